@@ -152,7 +152,8 @@ function consulClient(deployment: Deployment) {
     ...consulAgent(deployment),
     server: false,
     // Both on 127.0.0.1: certificate.sh reads the certificate in use from the first, sidecar proxies use the second.
-    ports: { https: API_PORTS.consul, grpc: 8502 },
+    // With a default certificate, Consul refuses `grpc` unless `grpc_tls` is mentioned, too.
+    ports: { https: API_PORTS.consul, grpc: 8502, grpc_tls: -1 },
   };
 }
 
@@ -212,6 +213,8 @@ function nomadServer(deployment: Deployment) {
     },
     keyring: { awskms: { active: true, region, kms_key_id: sealKeyAlias(name) } },
     consul: {
+      // This is the default. Nomad's JSON parser reads a section that holds only objects as labels, and drops them.
+      address: "127.0.0.1:8500",
       service_identity: { aud: ["consul.io"], ttl: "1h" },
       task_identity: { aud: ["consul.io"], ttl: "1h" },
     },
