@@ -15,6 +15,11 @@ variable "node_pool" {
   default = "batch"
 }
 
+variable "node_class" {
+  description = "The pool's nodeClass, if it differs from node_pool. This version of the autoscaler measures nodes by class only."
+  default     = ""
+}
+
 job "autoscaler" {
   # Not the pool that it scales: it would drain its own node.
   node_pool = "default"
@@ -83,7 +88,7 @@ job "autoscaler" {
 
               target "aws-asg" {
                 aws_asg_name           = "${var.group}"
-                node_pool              = "${var.node_pool}"
+                node_class             = "${var.node_class != "" ? var.node_class : var.node_pool}"
                 node_selector_strategy = "empty_ignore_system"
               }
             }

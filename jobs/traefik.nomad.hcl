@@ -113,6 +113,8 @@ job "traefik" {
           "--entrypoints.web.forwardedheaders.trustedips=${var.network}",
           "--entrypoints.web.transport.lifecycle.requestacceptgracetimeout=${var.accept_seconds}s",
           "--entrypoints.web.transport.lifecycle.gracetimeout=${var.kill_timeout_seconds - var.accept_seconds - 1}s",
+          # For the whole request with its body. Traefik's default of 60 s ends slow uploads.
+          "--entrypoints.web.transport.respondingtimeouts.readtimeout=1h",
           "--entrypoints.admin.address=:${NOMAD_PORT_admin}",
           "--ping.manualrouting=true",
           "--providers.consulcatalog.endpoint.address=${var.consul_address}",

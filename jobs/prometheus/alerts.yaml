@@ -24,7 +24,8 @@ groups:
           runbook_url: docs/runbook.md#servers-unhealthy
 
       - alert: VaultSealed
-        expr: max by (node) (vault_core_unsealed) == 0
+        # A sealed Vault reports 0 for two minutes, and then drops the gauge.
+        expr: up{job="vault"} == 1 unless on (node) vault_core_unsealed == 1
         for: 5m
         annotations:
           summary: Vault on {{ $labels.node }} is sealed.
