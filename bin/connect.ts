@@ -55,7 +55,8 @@ export VAULT_TOKEN=${read(secrets.vaultKeys, "rootToken")}`);
   await forwardPorts(server, region);
 }
 
-async function findServer(deployment: string, region: string): Promise<string | undefined> {
+/** The instance id of a healthy server. */
+export async function findServer(deployment: string, region: string): Promise<string | undefined> {
   const client = new AutoScalingClient({ region });
   const [group] = await listGroups(client, [groupName(deployment, "servers")]);
   return group?.Instances?.find(
@@ -67,19 +68,29 @@ async function findServer(deployment: string, region: string): Promise<string | 
 /** A session forwards one port. Ctrl-C reaches all of them, and each can also end by itself after 20 idle minutes. */
 async function forwardPorts(server: string, region: string): Promise<void> {
   const sessions = Object.entries(API_PORTS).map(async ([product, port]) => {
-    const args = [
-      ...["ssm", "start-session", "--region", region, "--target", server],
-      ...["--document-name", "AWS-StartPortForwardingSession"],
-      ...["--parameters", `portNumber=${port},localPortNumber=${port}`],
-    ];
+    const args = sessionArguments(server, region, port, port);
     const session = spawn("aws", args, { stdio: ["pipe", "inherit", "inherit"] });
     const [code] = await once(session, "exit").catch((cause: unknown) => {
-      throw new UserError("can't run aws: install the AWS CLI and its Session Manager plugin", {
-        cause,
-      });
+      throw new UserError(NO_AWS_CLI, { cause });
     });
     print(`the connection to ${product} has ended`);
     if (code !== 0) process.exitCode = 1;
   });
   await Promise.all(sessions);
+}
+
+export const NO_AWS_CLI = "can't run aws: install the AWS CLI and its Session Manager plugin";
+
+/** The arguments with which the AWS CLI forwards a local port to a port of a server. */
+export function sessionArguments(
+  server: string,
+  region: string,
+  port: number,
+  localPort: number,
+): string[] {
+  return [
+    ...["ssm", "start-session", "--region", region, "--target", server],
+    ...["--document-name", "AWS-StartPortForwardingSession"],
+    ...["--parameters", `portNumber=${port},localPortNumber=${localPort}`],
+  ];
 }

@@ -1,4 +1,4 @@
-import { explain } from "./output.ts";
+import { explain, print } from "./output.ts";
 
 /** The state of what could not be checked. It is never taken for "ok". */
 export const unknown = "could not check";
@@ -34,4 +34,18 @@ export type Subject = readonly [about: string, check: () => Promise<Result[]>];
 export async function look([about, check]: Subject): Promise<Finding[]> {
   const results = await check().catch((error: Error) => [unsure(explain(error))]);
   return results.map((result) => ({ about, ...result }));
+}
+
+/** Prints a finding, and its fix below it. */
+export function printFinding({ state, about, text, fix }: Finding): void {
+  print(`${state.padEnd(unknown.length)}  ${about}: ${text}`);
+  if (fix) print(`${" ".repeat(unknown.length)}    ${fix}`);
+}
+
+/** Prints the totals, or all findings as JSON. The exit code is 1 if one is wrong, else 2 if one could not be checked. */
+export function conclude(findings: readonly Finding[], json = false): void {
+  const count = (state: Finding["state"]) => findings.filter((each) => each.state === state).length;
+  const totals = `\n${count("ok")} ok, ${count("wrong")} wrong, ${count(unknown)} could not be checked`;
+  print(json ? JSON.stringify(findings, null, 2) : totals);
+  process.exitCode = count("wrong") > 0 ? 1 : count(unknown) > 0 ? 2 : 0;
 }

@@ -3,9 +3,8 @@ import { readConfigFile } from "../lambdas/contracts/config/file.ts";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
 import { checkCluster } from "./doctor-cluster.ts";
 import { checkDeployment, findTable } from "./doctor-deployment.ts";
-import { type Finding, look, type Subject, unknown } from "./doctor-finding.ts";
+import { conclude, look, printFinding, type Subject } from "./doctor-finding.ts";
 import { checkAgents, checkGroup, checkNetwork, checkSecrets } from "./doctor-surroundings.ts";
-import { print } from "./output.ts";
 
 interface Options {
   readonly config?: string;
@@ -65,17 +64,6 @@ async function doctor(options: Options): Promise<void> {
     ...(table ? checkDeployment(config, table, bus) : []),
   ];
   const all = [...findings, ...(await Promise.all(subjects.map(look))).flat()];
-  if (options.json) print(JSON.stringify(all, null, 2));
-  else printFindings(all);
-  const has = (state: Finding["state"]) => all.some((each) => each.state === state);
-  process.exitCode = has("wrong") ? 1 : has(unknown) ? 2 : 0;
-}
-
-function printFindings(findings: readonly Finding[]): void {
-  for (const { state, about, text, fix } of findings) {
-    print(`${state.padEnd(unknown.length)}  ${about}: ${text}`);
-    if (fix) print(`${" ".repeat(unknown.length)}    ${fix}`);
-  }
-  const count = (state: Finding["state"]) => findings.filter((each) => each.state === state).length;
-  print(`\n${count("ok")} ok, ${count("wrong")} wrong, ${count(unknown)} could not be checked`);
+  if (!options.json) all.forEach(printFinding);
+  conclude(all, options.json);
 }

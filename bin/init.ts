@@ -147,7 +147,7 @@ function printNewCluster({ name, account, alarmTopic }: Options): void {
 }
 
 /** Asks a question. @throws {UserError} naming the option when nobody is there to answer. */
-async function ask(question: string, option: string): Promise<string> {
+export async function ask(question: string, option: string): Promise<string> {
   if (!process.stdin.isTTY) throw new UserError(`pass ${option}: there is no terminal to ask in`);
   const terminal = createInterface({ input: process.stdin, output: process.stdout });
   const answer = await terminal.question(`${question}: `).finally(() => terminal.close());

@@ -60,11 +60,7 @@ async function printLogs(job: string, options: Options): Promise<void> {
   const logs = config.platform?.logs;
   if (!logs)
     throw new UserError(`${options.config} collects no logs: add platform.logs and deploy`);
-  const folder = job.replace(/\/(periodic|dispatch)-.*/, "").replace(/[^\w-]/gu, "_");
-  const read = (logs.to === "s3" ? fromS3 : fromCloudWatch)(
-    config,
-    `jobs/${options.namespace}/${folder}/`,
-  );
+  const read = openLogs(config, options.namespace, job);
   const since = parseSince(options.since);
   const isWanted = (line: Line) =>
     (line.job === job || line.job.startsWith(`${job}/`)) &&
@@ -120,6 +116,13 @@ function format({ time, allocation, group, task, message }: Line): string {
  * @param isNew is asked about the id of each event or object. The others are left out.
  */
 type Reader = (from: Date, isNew: (id: string) => boolean) => AsyncGenerator<string[]>;
+
+/** Opens the stored lines of a job, wherever `platform.logs` sends them. */
+export function openLogs(config: Config, namespace: string, job: string): Reader {
+  const folder = job.replace(/\/(periodic|dispatch)-.*/, "").replace(/[^\w-]/gu, "_");
+  const open = config.platform?.logs?.to === "s3" ? fromS3 : fromCloudWatch;
+  return open(config, `jobs/${namespace}/${folder}/`);
+}
 
 function fromCloudWatch(config: Config, logStreamNamePrefix: string): Reader {
   const client = new CloudWatchLogsClient({ region: config.region });
