@@ -2,7 +2,7 @@
 const NOT_CONTRACTS = "^lambdas/(?!contracts/)";
 const OUTSIDE = "^(infra|local|bin|test)/";
 /** A function's own folder; its name is the first group. */
-const ROOM = "^lambdas/(?!contracts/|engine/|clients/|runtime/)([^/]+)/";
+const ROOM = "^lambdas/(?!contracts/|engine/|nodes/|clients/|runtime/)([^/]+)/";
 /** What of it is connected to the world. */
 const CONNECTED = "^lambdas/[^/]+/(index[.]ts|connect[.]ts|clients/|kinds/)";
 const IMPURE =
@@ -36,6 +36,12 @@ export default {
       "^lambdas/engine/",
       `^lambdas/(?!engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
       "The engine sees its ports and the contracts, nothing else.",
+    ),
+    layer(
+      "rules-see-engine",
+      "^lambdas/nodes/",
+      `^lambdas/(?!nodes/|engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
+      "Rules that functions share use the engine's ports, like steps.",
     ),
     layer(
       "clients-see-engine",

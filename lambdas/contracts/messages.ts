@@ -155,6 +155,8 @@ export const Request = z.strictObject({
   action: z.enum(ASKED_ACTIONS),
   /** When the node gets work again. */
   until: Instant.optional(),
+  /** The jobs that may be harmed: `job`, `namespace/job` or `*`. */
+  acceptDowntime: z.array(z.string()).readonly().optional(),
 });
 export type Request = z.output<typeof Request>;
 

@@ -36,6 +36,11 @@ const STAYS = "The node stays as it is.";
 export const NEWS = {
   Outcome: {
     drained: { says: "drained and cleaned up", meanwhile: FINISHED },
+    disrupted: {
+      says: "drained, but a job was harmed",
+      meanwhile: "Nomad places what it can. Check the jobs that are named.",
+      needsYou: true,
+    },
     "gave-up": {
       says: "Drover gave up before the work was done",
       meanwhile: "It does no more about it, and lets the instance go on.",

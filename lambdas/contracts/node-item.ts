@@ -50,6 +50,8 @@ const IntentItem = z.object({
 const OutcomeItem = z.enum([
   /** Its node was drained and cleaned up. */
   "drained",
+  /** Its node was drained, but a job was harmed. */
+  "disrupted",
   /** The deadline passed while tasks still ran, or while Nomad could not be asked. */
   "gave-up",
   /** The instance ended before its node was empty: its hook timed out or somebody else completed it. */
@@ -159,6 +161,33 @@ const HealItem = z.object({
   handedOverAt: Instant.optional(),
 });
 
+/** What a drain has done to a job. */
+const HarmItem = z.object({
+  kind: z.enum([
+    "batch-stopped",
+    "agent-silent",
+    "unplaced",
+    "unhealthy",
+    "disk-lost",
+    "downtime",
+    "count-left",
+  ]),
+  /** `namespace/job`, or `job` in the default namespace. */
+  job: z.string(),
+  /** The request allows it. */
+  accepted: z.boolean().optional(),
+});
+
+/** A task group with one copy that gets a second one while it moves. It is stored before the job is scaled. */
+const SurgeItem = z.object({
+  namespace: z.string(),
+  jobId: z.string(),
+  group: z.string(),
+  /** The job's version and `JobModifyIndex` before Drover scaled it. */
+  version: z.number(),
+  index: z.number(),
+});
+
 /** What was seen and done, if no system can be asked for it later. */
 const ProgressItem = z.object({
   /** The instance's lifecycle state when last read. */
@@ -192,9 +221,24 @@ const ProgressItem = z.object({
       forceAt: Instant.optional(),
       /** When it is sent again if Nomad has not ended it, although nothing is left to wait for. */
       repeatAt: Instant.optional(),
+      /** Nomad was given no deadline, so it stops nothing by force. */
+      noDeadline: z.boolean().optional(),
     })
     .optional(),
+  /** Since when a service of the node has lacked healthy copies before the drain. */
+  incompleteSince: Instant.optional(),
+  /** Jobs that were broken before the drain: Drover does not wait for their health. */
+  brokenJobs: z.array(z.string()).readonly().optional(),
+  /** The allocations that ran when the drain began. */
+  moving: z.array(z.string()).readonly().optional(),
+  /** The task groups whose count has to be restored. */
+  surges: z.array(SurgeItem).readonly().optional(),
   emptyAt: Instant.optional(),
+  /** When Drover stopped following the work that has left the node. */
+  arrivedAt: Instant.optional(),
+  harm: z.array(HarmItem).readonly().optional(),
+  /** How the work ends once the counts are restored, unless a new intent comes after `at`. */
+  ending: z.object({ outcome: OutcomeItem, why: z.string(), at: Instant }).optional(),
   gaveUp: z.object({ at: Instant, why: z.string() }).optional(),
   cutShort: z.object({ at: Instant, why: z.string() }).optional(),
   neverJoined: z.boolean().optional(),
