@@ -128,9 +128,10 @@ async function instanceExists(
   // Auto Scaling forgets the instance a moment before EC2 shows that it ends.
   if (pass.hookCompleted) return next;
   await dropRefuted(pass, instance);
-  if (pass.record.progress.drain && isInterruptionOver(pass, member, instance)) {
+  if (isInterruptionOver(pass, member, instance)) {
+    if (pass.record.intents.some(isPowerOff)) return runsAgain(pass);
     const why = "EC2 announced that it would take the instance back, but it is still in service";
-    return cancel(pass, "cancelled", why);
+    if (pass.record.progress.drain) return cancel(pass, "cancelled", why);
   }
   const confirmation = await isConfirmed(pass, member, instance);
   if (confirmation === true) {
@@ -348,7 +349,7 @@ function reschedule(pass: Pass, startsAt: Date): void {
 /** Once this long after the announced time, an instance that is still in service is taken to stay. */
 const PATIENCE_SECONDS = 300;
 
-/** Whether the node was only drained for a warning of EC2 that has not come true. */
+/** Whether the node was only drained for a warning of EC2 that has not come true, or for a stop that is over. */
 function isInterruptionOver(
   { record, now }: Pass,
   member: GroupInstance | undefined,
@@ -359,10 +360,30 @@ function isInterruptionOver(
   return (
     forced.length > 0 &&
     forced.every((intent) => {
+      if (isPowerOff(intent)) return secondsBetween(intent.receivedAt, now) >= SETTLE_SECONDS;
       const end = announcedEnd(intent);
       return end !== undefined && secondsBetween(end, now) > PATIENCE_SECONDS;
     })
   );
+}
+
+function isPowerOff({ reason, confirmed }: Intent): boolean {
+  return reason === "state-change" && confirmed === true;
+}
+
+/** An instance was stopped and started. Its node gets work again, unless an operator still wants it without. */
+async function runsAgain(pass: Pass): Promise<StepResult> {
+  const why = "the instance was stopped, and runs again";
+  const { intents, progress } = pass.record;
+  const asked = intents.filter((intent) => intent.asked);
+  if (asked.length > 0 && progress.keptUntil) {
+    pass.saw(why);
+    keepIntents(pass, asked);
+    return next;
+  }
+  const node = await bestNode(pass);
+  if (node?.hasDrainedItself && !node.eligible) await giveWorkAgain(pass, node);
+  return cancel(pass, "cancelled", why);
 }
 
 function announcedEnd({ reason, occurredAt, deadlineAt }: Intent): Date | undefined {
