@@ -2,7 +2,15 @@ import { serversGroup } from "../contracts/config/cluster.ts";
 import { InstanceId } from "../contracts/ids.ts";
 import type { HintReason } from "../contracts/messages.ts";
 import { type FlowName, HOOKS, METRICS } from "../contracts/names.ts";
-import { healthyServers, isGone, nameChanges, type Quorum, readQuorum } from "../engine/quorum.ts";
+import { PortError } from "../engine/ports/index.ts";
+import {
+  healthyServers,
+  type Inventory,
+  isGone,
+  nameChanges,
+  type Quorum,
+  readQuorum,
+} from "../engine/quorum.ts";
 import type { Worker } from "../engine/work.ts";
 
 type Checker = Omit<Worker, "flow">;
@@ -10,11 +18,12 @@ type Checker = Omit<Worker, "flow">;
 /**
  * Runs every minute. Starts the work that no event has started, keeps the servers' name up to date, and writes the
  * metrics for the alarms about the quorum.
- * @throws {PortError} when AWS does not answer.
+ * @throws {PortError} when a part of AWS does not answer, after all checks that can do without it.
  */
 export async function checkServers(checker: Checker): Promise<void> {
   const { ports, config } = checker;
-  const quorum = await readQuorum(ports, config);
+  const failures: PortError[] = [];
+  const quorum = await readQuorum(ports, config, inventoryOf(checker, failures));
   // Before that, the alarms of first-start apply.
   if (quorum.wanted > 0 && quorum.servers.some(({ hasData }) => hasData)) {
     if (quorum.unread) ports.metrics.count(METRICS.serversWithoutLeader);
@@ -22,8 +31,49 @@ export async function checkServers(checker: Checker): Promise<void> {
       ports.metrics.count(METRICS.serversDegraded);
     }
   }
-  const findings = [...findWaiting(quorum), ...(await findDeadPeers(quorum, checker))];
-  for (const finding of findings) await startWork(finding, checker);
+  const start = (findings: readonly Finding[]) =>
+    Promise.all(findings.map((finding) => startWork(finding, checker)));
+  const results = await Promise.allSettled([
+    start(findWaiting(quorum)),
+    findDeadPeers(quorum, checker).then(start),
+    updateName(quorum, checker),
+  ]);
+  const failure = results.find((each) => each.status === "rejected")?.reason ?? failures[0];
+  if (failure) throw failure;
+}
+
+/**
+ * The APIs of EC2 and Auto Scaling can fail together with a zone. The servers' DNS records then stand in for them. That
+ * is enough to ask the agents, and never shows an instance as gone.
+ * @param failures gets the errors.
+ */
+function inventoryOf({ ports, config }: Checker, failures: PortError[]): Inventory {
+  const readRecords = (error: unknown) => {
+    if (!(error instanceof PortError)) throw error;
+    failures.push(error);
+    return ports.servers.name.list();
+  };
+  return {
+    group: () =>
+      ports.servers.group().catch(async (error: unknown) => {
+        const members = [...(await readRecords(error)).keys()].map((id) => ({
+          instanceId: InstanceId.parse(id),
+          lifecycleState: "InService",
+          zone: "unknown",
+          healthy: true,
+          protectedFromScaleIn: false,
+        }));
+        return { members, desiredCapacity: config.cluster?.servers.count ?? members.length };
+      }),
+    instance: (id) =>
+      ports.compute.instance(id).catch(async (error: unknown) => ({
+        state: "running",
+        privateIpAddress: (await readRecords(error)).get(id) ?? null,
+      })),
+  };
+}
+
+async function updateName(quorum: Quorum, { ports, config }: Checker): Promise<void> {
   const mode = (await ports.control.modes())(serversGroup(config));
   if (mode !== "act") return;
   for (const { make } of await nameChanges(quorum, ports.servers.name)) await make();

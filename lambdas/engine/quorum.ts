@@ -1,6 +1,7 @@
 import type { Config } from "../contracts/config/index.ts";
+import type { InstanceId } from "../contracts/ids.ts";
 import { PRODUCTS, type Product, TITLES } from "../contracts/snapshots.ts";
-import type { GroupMember, Instance } from "./ports/aws.ts";
+import type { GroupMember, Instance, ScalingGroup } from "./ports/aws.ts";
 import { PortError, type Ports } from "./ports/index.ts";
 import type { AgentState, RaftPeer, ServerAgent, ServersName } from "./ports/servers.ts";
 import type { NodeRecord } from "./record.ts";
@@ -33,10 +34,21 @@ export interface Quorum {
   readonly unread: string | undefined;
 }
 
+/** Tells which servers there are, and where. */
+export interface Inventory {
+  group(): Promise<Pick<ScalingGroup, "members" | "desiredCapacity"> | undefined>;
+  instance(id: InstanceId): Promise<Pick<Instance, "state" | "privateIpAddress"> | undefined>;
+}
+
 /** Reads the state of all servers. @throws {PortError} when AWS does not answer. */
-export async function readQuorum(ports: Ports, config: Config): Promise<Quorum> {
-  const { members = [], desiredCapacity = 0 } = (await ports.servers.group()) ?? {};
-  const servers = (await Promise.all(members.map((each) => readServer(each, ports)))).flat();
+export async function readQuorum(
+  ports: Ports,
+  config: Config,
+  inventory: Inventory = { group: ports.servers.group, instance: ports.compute.instance },
+): Promise<Quorum> {
+  const { members = [], desiredCapacity = 0 } = (await inventory.group()) ?? {};
+  const found = await Promise.all(members.map((each) => readServer(each, inventory, ports)));
+  const servers = found.flat();
   const read = await Promise.all(PRODUCTS.map((product) => readRaft(product, servers, ports)));
   return {
     wanted: Math.min(desiredCapacity, config.cluster?.servers.count ?? desiredCapacity),
@@ -47,9 +59,13 @@ export async function readQuorum(ports: Ports, config: Config): Promise<Quorum> 
   };
 }
 
-async function readServer(member: GroupMember, ports: Ports): Promise<Server[]> {
+async function readServer(
+  member: GroupMember,
+  inventory: Inventory,
+  ports: Ports,
+): Promise<Server[]> {
   const { instanceId, lifecycleState } = member;
-  const instance = await ports.compute.instance(instanceId);
+  const instance = await inventory.instance(instanceId);
   if (isGone(instance, member)) return [];
   const address = (instance?.state === "running" && instance.privateIpAddress) || undefined;
   const ask = async (product: Product) =>
@@ -101,7 +117,10 @@ function trusted(servers: readonly Server[]): readonly Server[] {
 }
 
 /** Whether an instance will never run again. A stopped one can, and EC2 may not know a new one yet. */
-export function isGone(instance: Instance | undefined, member: GroupMember | undefined): boolean {
+export function isGone(
+  instance: Pick<Instance, "state"> | undefined,
+  member: GroupMember | undefined,
+): boolean {
   if (!instance) return !member || isTerminating(member);
   return instance.state === "shutting-down" || instance.state === "terminated";
 }
@@ -168,7 +187,7 @@ interface NameChange {
 /** What has to change so that the servers' DNS name leads to those that work. */
 export async function nameChanges(quorum: Quorum, name: ServersName): Promise<NameChange[]> {
   const wanted = inName(quorum);
-  const listed = await name.list();
+  const listed = [...(await name.list()).keys()];
   const added = wanted.flatMap(({ instanceId: id, address }) =>
     address && !listed.includes(id)
       ? [{ id, isAdded: true, make: () => name.add(id, address) }]

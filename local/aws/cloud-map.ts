@@ -40,7 +40,10 @@ export function cloudMapApi({ cloudMap }: { readonly cloudMap: CloudMapModel }):
     name: "servicediscovery",
     operations: [
       operation(ListInstancesCommand, () => ({
-        Instances: [...cloudMap.records.keys()].map((Id) => ({ Id })),
+        Instances: [...cloudMap.records].map(([Id, AWS_INSTANCE_IPV4]) => ({
+          Id,
+          Attributes: { AWS_INSTANCE_IPV4 },
+        })),
       })),
       operation(RegisterInstanceCommand, ({ InstanceId, Attributes }) =>
         cloudMap.change(InstanceId, Attributes.AWS_INSTANCE_IPV4),

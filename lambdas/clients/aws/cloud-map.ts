@@ -19,7 +19,9 @@ export function createServersName(client: ServiceDiscoveryClient, ServiceId: str
       sdkCall(SYSTEM, "servicediscovery:ListInstances", async () => {
         // One page has room for 100.
         const { Instances = [] } = await client.send(new ListInstancesCommand({ ServiceId }));
-        return Instances.flatMap(({ Id }) => Id ?? []);
+        return new Map(
+          Instances.map(({ Id = "", Attributes }) => [Id, Attributes?.AWS_INSTANCE_IPV4]),
+        );
       }),
     async add(InstanceId, address) {
       const input = { ServiceId, InstanceId, Attributes: { AWS_INSTANCE_IPV4: address } };

@@ -47,8 +47,8 @@ export interface Servers {
 
 /** The DNS records of `servers.<name>.internal`. Changes take some seconds, and can be repeated. */
 export interface ServersName {
-  /** The ids of the instances that have a record. */
-  list(): Promise<string[]>;
+  /** The address in each record, by instance id. */
+  list(): Promise<ReadonlyMap<string, string | undefined>>;
   add(id: string, address: string): Promise<void>;
   remove(id: string): Promise<void>;
 }
