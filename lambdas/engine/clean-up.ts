@@ -66,22 +66,43 @@ const removeFromConsul: Step = {
   name: "remove from Consul",
   async run(pass) {
     const { consul } = pass.ports;
-    const name = consul && (await nodeName(pass));
-    if (!consul || !name) return next;
-    const node = await consul.node(name);
+    if (!consul) return next;
+    const node = await findInConsul(pass, consul);
     if (!node) return staysAway(pass);
     const owner = anotherOwner(pass, node);
     if (owner) {
-      pass.saw(`Consul's node ${name} now belongs to ${owner}: it is not removed`);
+      pass.saw(`Consul's node ${node.name} now belongs to ${owner}: it is not removed`);
       return next;
     }
     return deregister(pass, consul, node);
   },
 };
 
-async function deregister(pass: Pass, consul: Consul, { name }: ConsulNode): Promise<StepResult> {
+// The instance may have been gone before Drover could store its name, or its agent may have had another one.
+async function findInConsul(pass: Pass, consul: Consul): Promise<ConsulNode | undefined> {
+  const name = await nodeName(pass);
+  const named = name && (await consul.node(name));
+  if (named) return named;
+  const [other] = await consul.agentsOf(pass.record.nodeId);
+  return other ? consul.node(other) : undefined;
+}
+
+/** By then Serf has noticed that the agent of a terminated instance is dead. */
+const FAILS_WITHIN_SECONDS = 180;
+
+async function deregister(pass: Pass, consul: Consul, node: ConsulNode): Promise<StepResult> {
+  const { name, meta } = node;
+  const { record, config, now } = pass;
   const serf = (await consul.checks(name)).find(({ id }) => id === SERF_HEALTH);
   const alive = serf?.status === "passing";
+  const isIdentified = config.nodeNames === "instance-id" || meta.instance_id || record.consulNode;
+  if (alive && !isIdentified) {
+    const why = `Consul's node ${name} is alive, and may be another host with the same name`;
+    const goneSeconds = secondsBetween(record.progress.goneAt ?? now, now);
+    if (goneSeconds < FAILS_WITHIN_SECONDS) return again(15, why);
+    pass.saw(`${why}: it is not removed`);
+    return next;
+  }
   const once = pass.record.progress.consulLeft ? " again" : "";
   const done = await pass.act(`removed node ${name} from Consul${once}`, async () => {
     if (serf) await consul.forceLeave(name);

@@ -54,7 +54,18 @@ export const PAUSED = again(30, "an operator has paused Drover");
  * not reach the instance metadata at its start says nothing: so EC2 tells on which host it has to be.
  */
 export async function ownNodes(pass: Pass): Promise<NomadNode[]> {
-  return pass.ports.nomad.findNodes(pass.record.nodeId, hostNamesOf(await hostOf(pass)));
+  const host = await hostOf(pass);
+  if (pass.record.flow === "drain-client") rememberName(pass, host);
+  const nodes = await pass.ports.nomad.findNodes(pass.record.nodeId, hostNamesOf(host));
+  // join-client takes a stored name for a sign that the instance has joined.
+  if (nodes.length > 0) rememberName(pass, host);
+  return nodes;
+}
+
+/** The clean-up needs the host's name, and EC2 does not tell that of a terminated instance. */
+function rememberName(pass: Pass, { privateDnsName }: Partial<Host>): void {
+  if (pass.config.nodeNames !== "host-name" || pass.record.nodeName || !privateDnsName) return;
+  pass.record = { ...pass.record, nodeName: withoutDomain(privateDnsName) };
 }
 
 // Without an answer of EC2, or for an instance that is gone, there is the name that was noted when it joined.

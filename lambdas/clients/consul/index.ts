@@ -45,6 +45,10 @@ export function createConsul(options: ConsulOptions): Consul & { close(): void }
       const entry = await catalog.entry(name);
       return entry && nodeOf(entry);
     },
+    async agentsOf(id) {
+      const nodes = await listCatalogNodes(http, { "node-meta": `instance_id:${id}` });
+      return nodes.filter(({ meta }) => meta[EXTERNAL_NODE] !== "true").map(({ name }) => name);
+    },
     addMeta: (node, meta) => addMeta(catalog, node, meta),
     async forceLeave(name) {
       // Without `prune`: that also throws a living member out, who then does not come back (1.8.7).

@@ -237,6 +237,8 @@ export interface Consul {
   /** Names of the nodes whose agent has failed according to Serf; cached for 15 s. */
   failed(): Promise<ReadonlySet<string>>;
   node(name: string): Promise<ConsulNode | undefined>;
+  /** Names of the agents whose metadata has this `instance_id`. */
+  agentsOf(id: NodeId): Promise<string[]>;
   /** Adds metadata to a node's entry. The node's agent may overwrite it. */
   addMeta(node: ConsulNode, meta: Readonly<Record<string, string>>): Promise<void>;
   /** Tells the other agents that a failed one has left; undefined when they do not know it. */
