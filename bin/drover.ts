@@ -24,6 +24,7 @@ import { runCommand } from "./run.ts";
 import { runsCommand } from "./runs.ts";
 import { softwareCommand } from "./software.ts";
 import { statusCommand } from "./status.ts";
+import { verifyCommand } from "./verify/command.ts";
 
 const { version, description } = createRequire(import.meta.url)("../package.json") as {
   version: string;
@@ -53,6 +54,7 @@ const createProgram = () =>
     .addCommand(connectCommand())
     .addCommand(packageCommand())
     .addCommand(doctorCommand())
+    .addCommand(verifyCommand())
     .addCommand(consoleCommand())
     .addCommand(statusCommand())
     .addCommand(outcomesCommand())

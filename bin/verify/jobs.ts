@@ -1,0 +1,109 @@
+import type { Verification } from "./verification.ts";
+
+/** A job as Nomad's API takes it. */
+export interface Job {
+  readonly ID: string;
+  readonly [field: string]: unknown;
+}
+
+/** The name of each job's only group and task. */
+export const TASK = "verify";
+/** The copies of the service: one answers while the other moves. */
+export const COPIES = 2;
+/** The line that a probe writes after each success. */
+export const PASSED = "passed";
+/** Nomad's API counts nanoseconds. */
+const SECOND = 1e9;
+
+const SERVE = `
+cd /local
+echo "$SERVICE" | tee index.html
+echo "drover_verify 1" >metrics.txt
+httpd -f -p 8080 &
+wait`;
+
+/** Calls a copy of the service by the name and port in its SRV record. */
+export const CALL = `
+set -- $(timeout 5 nslookup -type=srv "$SERVICE.service.consul." | awk '/service = / { print $NF, $(NF-1) }')
+[ $# -gt 0 ] || { echo "$SERVICE.service.consul has no SRV record"; exit 1; }
+timeout 5 wget -qO- "http://$1:$2/" | grep -q "$SERVICE" || { echo "no answer from $1:$2"; exit 1; }`;
+
+/** A web server that answers with its own name, writes that to its log, and has one metric. */
+export function serviceJob(run: Verification): Job {
+  const { consul, platform } = run.config;
+  const service = {
+    Name: run.id,
+    PortLabel: "http",
+    Provider: consul ? "consul" : "nomad",
+    Tags: [...(platform?.ingress ? ["traefik.enable=true"] : []), "metrics"],
+    // Prometheus 3 needs a content type, which BusyBox takes from the file's ending.
+    Meta: { metrics_path: "/metrics.txt" },
+    Checks: [{ Type: "http", Path: "/", Interval: 2 * SECOND, Timeout: 5 * SECOND }],
+  };
+  return job(run, run.id, "service", {
+    Count: COPIES,
+    ShutdownDelay: 10 * SECOND,
+    Spreads: [{ Attribute: NODE_ID, Weight: 100 }],
+    Update: { MaxParallel: 1, MinHealthyTime: SECOND },
+    Networks: [{ DynamicPorts: [{ Label: "http", To: 8080 }] }],
+    Services: [service],
+    Tasks: [task(run, SERVE, ["http"])],
+  });
+}
+
+/**
+ * A batch job that runs a script every second, and writes one line each time: `PASSED`, or what the script said.
+ * @param fields more fields of its task.
+ */
+export function probeJob(
+  run: Verification,
+  name: string,
+  script: string,
+  fields: object = {},
+): Job {
+  const repeat = `for _ in $(seq 7200); do said=$( (${script}\n) 2>&1) && said=${PASSED}; echo $said; sleep 1; done`;
+  return job(run, `${run.id}-${name}`, "batch", {
+    RestartPolicy: { Attempts: 0, Mode: "fail" },
+    ReschedulePolicy: { Attempts: 0, Unlimited: false },
+    Tasks: [{ ...task(run, repeat, []), ...fields }],
+  });
+}
+
+/** A probe that calls the service from any node but one. */
+export function callerJob(run: Verification, notOn: string): Job {
+  const Constraints = [{ LTarget: NODE_ID, Operand: "!=", RTarget: notOn }];
+  return probeJob(run, "caller", CALL, { Constraints });
+}
+
+/** A template for a task's `Templates`. */
+export function template(path: string, text: string): object {
+  return { DestPath: path, EmbeddedTmpl: text, ChangeMode: "noop" };
+}
+
+const NODE_ID = `\${node.unique.id}`;
+
+function job(run: Verification, ID: string, Type: string, group: object): Job {
+  const TaskGroups = [{ Name: TASK, EphemeralDisk: { SizeMB: 10 }, ...group }];
+  // With the lowest priority it never preempts other work.
+  return {
+    ID,
+    Type,
+    Priority: 1,
+    Namespace: run.options.namespace,
+    NodePool: run.pool,
+    TaskGroups,
+  };
+}
+
+function task({ id, options }: Verification, script: string, ports: readonly string[]): object {
+  // As the container's first process, the shell would ignore SIGTERM.
+  const args = ["-c", `set -f; trap 'exit 0' TERM INT; ${script}`];
+  return {
+    Name: TASK,
+    Driver: "docker",
+    Config: { image: options.image, command: "sh", args, ports },
+    Env: { SERVICE: id },
+    Resources: { CPU: 20, MemoryMB: 32 },
+    LogConfig: { MaxFiles: 1, MaxFileSizeMB: 2 },
+  };
+}

@@ -1,0 +1,116 @@
+import * as z from "zod";
+import { INSTANCE_ID_ATTRIBUTE } from "../../lambdas/clients/nomad/nodes.ts";
+import { oneLine } from "../../lambdas/contracts/text.ts";
+import { UserError } from "../output.ts";
+import { type Job, TASK } from "./jobs.ts";
+import type { Verification } from "./verification.ts";
+
+const Node = z.object({
+  ID: z.string(),
+  NodePool: z.string(),
+  Status: z.string(),
+  SchedulingEligibility: z.string(),
+});
+
+const TaskState = z.object({
+  State: z.string(),
+  Events: z.array(z.object({ Type: z.string(), DisplayMessage: z.string() })).nullish(),
+});
+
+const Allocation = z.object({
+  ID: z.string(),
+  NodeID: z.string(),
+  NodeName: z.string(),
+  ClientStatus: z.string(),
+  DesiredStatus: z.string(),
+  DeploymentStatus: z.object({ Healthy: z.boolean().nullish() }).nullish(),
+  TaskStates: z.record(z.string(), TaskState).nullish(),
+});
+export type Allocation = z.output<typeof Allocation>;
+
+const Counts = z.record(z.string(), z.number()).nullish();
+const Evaluation = z.object({
+  FailedTGAllocs: z
+    .record(z.string(), z.object({ ConstraintFiltered: Counts, DimensionExhausted: Counts }))
+    .nullish(),
+});
+
+/** Submits a job, which the clean-up purges. */
+export function submit(run: Verification, job: Job): Promise<void> {
+  const path = `/v1/job/${job.ID}`;
+  const query = { purge: "true" };
+  return run.create(
+    `job ${job.ID}`,
+    () => run.nomad.send({ method: "POST", path, body: { Job: job }, repeatable: true }),
+    {
+      byHand: `nomad job stop -purge -namespace ${run.options.namespace} ${job.ID}`,
+      remove: () => run.nomad.send({ method: "DELETE", path, query, repeatable: true }),
+    },
+  );
+}
+
+/** The ids of the pool's nodes that take work. */
+export async function listNodes(run: Verification): Promise<string[]> {
+  const nodes = await get(run, "nodes", z.array(Node));
+  return nodes
+    .filter(({ NodePool, Status }) => NodePool === run.pool && Status === "ready")
+    .flatMap(({ ID, SchedulingEligibility }) => (SchedulingEligibility === "eligible" ? ID : []));
+}
+
+/** The instance that a node runs on, if the node says so. */
+export async function instanceOf(run: Verification, node: string): Promise<string | undefined> {
+  const Whole = z.object({ Name: z.string(), Attributes: z.record(z.string(), z.string()) });
+  const { Name, Attributes } = await get(run, `node/${node}`, Whole);
+  return run.config.nodeNames === "instance-id" ? Name : Attributes[INSTANCE_ID_ATTRIBUTE];
+}
+
+export function listAllocations(run: Verification, job: string): Promise<Allocation[]> {
+  return get(run, `job/${job}/allocations`, z.array(Allocation));
+}
+
+/** Whether it runs, is meant to, and has passed its checks. */
+export function isHealthy({ ClientStatus, DesiredStatus, DeploymentStatus }: Allocation): boolean {
+  return (
+    ClientStatus === "running" && DesiredStatus === "run" && DeploymentStatus?.Healthy === true
+  );
+}
+
+/** The lines that an allocation's task has written. There are none before it has started. */
+export async function readOutput(
+  run: Verification,
+  { ID, TaskStates }: Allocation,
+): Promise<string[]> {
+  if (!TaskStates?.[TASK]?.Events?.some(({ Type }) => Type === "Started")) return [];
+  const query = { task: TASK, type: "stdout", plain: "true" };
+  const answer = await run.nomad.send({ method: "GET", path: `/v1/client/fs/logs/${ID}`, query });
+  return answer?.body.split("\n").filter(Boolean) ?? [];
+}
+
+/** Why Nomad has found no node for a job. */
+export async function whyUnplaced(run: Verification, job: string): Promise<string> {
+  const evaluations = await get(run, `job/${job}/evaluations`, z.array(Evaluation));
+  const [failed] = evaluations.flatMap(({ FailedTGAllocs }) => Object.values(FailedTGAllocs ?? {}));
+  if (!failed) return "Nomad has not scheduled it";
+  const causes = [
+    ...Object.keys(failed.DimensionExhausted ?? {}).map((what) => `not enough ${what}`),
+    ...Object.keys(failed.ConstraintFiltered ?? {}),
+  ];
+  return `no node of pool ${run.pool} can run it: ${causes.join("; ") || "none is eligible"}`;
+}
+
+/** An allocation's last events. The job is purged, so this is all that the user will see of them. */
+export function describe({ NodeName, ClientStatus, TaskStates }: Allocation): string {
+  const events = TaskStates?.[TASK]?.Events ?? [];
+  const texts = new Set(events.slice(-4).map(({ DisplayMessage }) => oneLine(DisplayMessage, 300)));
+  return [`its task on ${NodeName} is ${ClientStatus}`, ...texts].join("; ");
+}
+
+async function get<Schema extends z.ZodType>(
+  run: Verification,
+  path: string,
+  schema: Schema,
+): Promise<z.output<Schema>> {
+  const found = await run.nomad.read({ method: "GET", path: `/v1/${path}` }, schema);
+  if (!found) throw new UserError(`Nomad no longer has ${path}`);
+  return found.value;
+}

@@ -1,0 +1,186 @@
+// How the command handles failures, against scripted answers. test/machines runs its jobs on a real cluster.
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { CreateSecretCommand, SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
+import { PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
+import { afterAll, expect, it, onTestFinished } from "vitest";
+import { caParameter } from "../../lambdas/contracts/certificates.ts";
+import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
+import { startCliWorld } from "../helpers/cli.ts";
+import { reply, selfSigned, startScriptedServer } from "../helpers/scripted-server.ts";
+import { drover } from "./in-process.ts";
+
+const SMALL = ["verify", "--config", "examples/small.yaml"];
+const folder = mkdtempSync(join(tmpdir(), "drover-verify-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+
+const allocation = (ID, ClientStatus, Type, DisplayMessage) => ({
+  ...{ ID, NodeID: "n1", NodeName: "node-1", ClientStatus, DesiredStatus: "run" },
+  DeploymentStatus: { Healthy: ClientStatus === "running" },
+  TaskStates: { verify: { State: ClientStatus, Events: [{ Type, DisplayMessage }] } },
+});
+
+/** Nomad and Vault in one. `faults` answer instead, by a pattern of method and path. */
+async function startServers(faults = {}, tls = undefined) {
+  const stored = new Set();
+  const server = await startScriptedServer(({ method, url: { pathname } }, response) => {
+    const [, fault] =
+      Object.entries(faults).find(([key]) => `${method} ${pathname}`.match(key)) ?? [];
+    const answer = typeof fault === "function" ? fault() : fault;
+    if (method === "POST" && answer?.[0] !== 403) stored.add(pathname);
+    if (answer) return reply(response, ...answer);
+    if (method === "DELETE") stored.delete(pathname.replace("metadata", "data"));
+    const running = allocation(pathname.split("/")[3], "running", "Started", "Task started");
+    if (pathname.endsWith("/allocations")) return reply(response, 200, [running, running]);
+    reply(response, 200, pathname.includes("/logs/") ? "passed\n" : []);
+  }, tls);
+  onTestFinished(server.close);
+  return { ...server, stored };
+}
+
+async function verify(faults, args = [], variables = {}) {
+  const { address, stored } = await startServers(faults);
+  const environment = { NOMAD_ADDR: address, VAULT_ADDR: address, ...variables };
+  const { code, stdout } = await drover(
+    [...SMALL, "--json", "--timeout", "1s", ...args],
+    environment,
+  );
+  const lines = JSON.parse(stdout).map(
+    (each) => `${each.state} ${each.about}: ${each.text} → ${each.fix}`,
+  );
+  return { code, lines: lines.join("\n"), left: [...stored] };
+}
+
+it.each([
+  [
+    "a refused token",
+    { nodes: [403, "Permission denied"] },
+    1,
+    /wrong connection: .*Set NOMAD_TOKEN/,
+  ],
+  [
+    "a token that may not run jobs",
+    { "(POST|DELETE) /v1/job": [403, ""] },
+    2,
+    /ok clean-up: nothing was created/,
+  ],
+  [
+    "a full pool",
+    {
+      allocations: [200, []],
+      evaluations: [200, [{ FailedTGAllocs: { verify: { DimensionExhausted: { memory: 2 } } } }]],
+    },
+    1,
+    /wrong placement: .*not enough memory.*add a node.*\ncould not check secret: it needs the placement/,
+  ],
+  [
+    "a registry out of reach",
+    { allocations: [200, [allocation("a", "pending", "Driver Failure", "Failed to pull")]] },
+    1,
+    /wrong placement: .*node-1.*Failed to pull.*--image/,
+  ],
+  [
+    "a secret that the task can't read",
+    {
+      "secret/allocations": [200, [allocation("a", "pending", "Template", "Missing: vault.read")]],
+    },
+    1,
+    /wrong secret: .*Missing: vault.read.*\nok Consul token/,
+  ],
+  [
+    "a name that does not resolve",
+    { "logs/.*-name": [200, "no SRV record\n"] },
+    1,
+    /wrong Consul name: no SRV record \(on node-1\)/,
+  ],
+  [
+    "a lost answer to the submission",
+    { "POST /v1/job": [502, ""] },
+    2,
+    /could not check placement: .*502/,
+  ],
+])("names %s, and leaves nothing behind", async (_, faults, code, line) => {
+  expect(await verify(faults)).toEqual({ code, lines: expect.stringMatching(line), left: [] });
+});
+
+it("removes the jobs and the secret after Ctrl-C", async () => {
+  const interrupt = () => {
+    process.listeners("SIGINT").at(-1)();
+    return [200, []];
+  };
+  const result = await verify({ "secret/allocations": interrupt }, ["--timeout", "15m"]);
+  expect(result).toEqual({
+    code: 130,
+    lines: expect.stringContaining("secret: interrupted"),
+    left: [],
+  });
+});
+
+it("says how to remove what it could not, and removes the rest", async () => {
+  const { code, lines, left } = await verify({ "DELETE /v1/secret": [403, ""] });
+  expect(lines).toMatch(/wrong clean-up: .* is left.* → vault kv metadata delete/);
+  expect([code, left]).toEqual([1, [expect.stringContaining("/v1/secret/")]]);
+});
+
+it("reports an ingress without a route, and logs that do not arrive", async () => {
+  const traefik = await startServers({
+    GET: [404, "404 page not found"],
+    POST: [200, { events: [] }],
+  });
+  const args = ["--config", "examples/production.yaml", "--ingress", traefik.address];
+  const { lines } = await verify({}, args, { AWS_ENDPOINT_URL: traefik.address });
+  expect(lines).toMatch(/wrong ingress: .*answered 404.*\nok metrics.*\nwrong logs: no line/);
+});
+
+it("finds the service's lines in CloudWatch Logs", async () => {
+  const logs = await startServers({ POST: [200, { events: [{ message: "{}" }] }] });
+  const args = ["--config", "examples/production.yaml", "--ingress", logs.address];
+  expect((await verify({}, args, { AWS_ENDPOINT_URL: logs.address })).lines).toContain("ok logs");
+  expect(logs.heard.find(({ body }) => body).body).toMatch(/"jobs\/default\/drover-verify-\w+\/"/);
+});
+
+it.each([
+  [["--disrupt"], "pass --yes"],
+  [["--node-pool", "nowhere"], "choose from default"],
+  [["--timeout", "soon"], "such as 90s"],
+  [["--ingress", "localhost:80"], "must be a URL"],
+])("refuses %j before it sends anything", async (args, message) => {
+  const { address, heard } = await startServers();
+  const { code, stderr } = await drover([...SMALL, ...args], { NOMAD_ADDR: address });
+  expect([code, stderr, heard]).toEqual([1, expect.stringContaining(message), []]);
+});
+
+it("connects through Session Manager with the management tokens, and ends the sessions", async () => {
+  const world = await startCliWorld();
+  onTestFinished(() => world.stop());
+  const run = () => drover(SMALL, { ...world.environment, NOMAD_ADDR: undefined, PATH: folder });
+  expect((await run()).stdout).toContain("small has no server in service");
+
+  const tls = await selfSigned("localhost");
+  const { address, heard, stored } = await startServers({}, tls);
+  world.cluster.addGroup({ name: "small-servers", instances: ["i-0123456789abcdef0"] });
+  await new SSMClient({}).send(
+    new PutParameterCommand({ Name: caParameter("small"), Value: tls.cert, Type: "String" }),
+  );
+  const { nomadManagementToken, vaultKeys } = clusterSecrets("small");
+  for (const [Name, SecretString] of [
+    [nomadManagementToken, '{"token":"of-nomad"}'],
+    [vaultKeys, '{"rootToken":"of-vault"}'],
+  ]) {
+    await new SecretsManagerClient({}).send(new CreateSecretCommand({ Name, SecretString }));
+  }
+  expect((await run()).stdout).toContain("install the AWS CLI");
+
+  const aws = `#!${process.execPath}
+    const net = require("net"), port = process.argv.at(-1).split("=").at(-1);
+    process.on("SIGTERM", () => process.exit(require("fs").appendFileSync("${folder}/ended", "x")));
+    process.on("uncaughtException", () => {});
+    net.createServer((from) => from.pipe(net.connect(${new URL(address).port}, "127.0.0.1")).pipe(from))
+      .listen(port, "127.0.0.1", () => console.log("Port " + port + " opened for sessionId test."));`;
+  writeFileSync(join(folder, "aws"), aws, { mode: 0o755 });
+  expect(await run()).toMatchObject({ code: 0, stdout: expect.stringContaining("6 ok, 0 wrong") });
+  const tokens = new Set(heard.map(({ token, headers }) => token ?? headers["x-vault-token"]));
+  expect([[...tokens], [...stored]]).toEqual([["of-nomad", "of-vault"], []]);
+  await expect.poll(() => readFileSync(join(folder, "ended"), "utf8")).toBe("xx");
+});
