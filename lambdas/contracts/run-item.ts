@@ -1,7 +1,7 @@
 import * as z from "zod";
 import { GroupName, NodeId, RunId } from "./ids.ts";
 import { Request } from "./messages.ts";
-import { JournalItem, WorkItem } from "./table.ts";
+import { LineItem, WorkItem } from "./table.ts";
 import { Instant } from "./time.ts";
 
 /** How a run can end. */
@@ -65,7 +65,7 @@ export function requestKey({
 }
 
 /** A line of a run's journal in the table. Those of a dry run say which node they are about. */
-export const RunLine = JournalItem.pick({ at: true, step: true, kind: true, text: true }).extend({
+export const RunLine = LineItem.extend({
   run: RunId,
   nodeId: NodeId.optional(),
 });

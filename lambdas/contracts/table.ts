@@ -148,11 +148,30 @@ export const WorkItem = z.object({
       why: z.string(),
       /** More of why, as it was in the last pass. */
       detail: z.string().optional(),
+      /** Since when the step has waited, whatever for. */
       since: Instant,
+      /** What it waits for, for programs. `why` is for people and may be reworded. */
+      code: z.string().optional(),
+      /** Since when it has waited with this code. */
+      codeSince: Instant.optional(),
     })
     .optional(),
 });
 export type WorkItem = z.output<typeof WorkItem>;
+
+/** The codes of journal lines and waits that other parts of Drover read. They are stored, so they never change. */
+export const CODES = {
+  /** The last line of a piece of work. It has an `outcome`. */
+  finished: "finished",
+  /** The last line of a dry run for one node. */
+  dryRunFinished: "dry-run-finished",
+  /** first-start has nothing to do. */
+  setUp: "set-up",
+  /** A roll waits until the replaced instances have healthy successors. */
+  successors: "successors",
+  /** A roll watches whether the first successor stays healthy. */
+  settling: "settling",
+} as const;
 
 /** The last journal line of a piece of work begins with it. `OUTCOME: WHY` follows. */
 export const FINISHED = "finished, ";
@@ -167,9 +186,26 @@ export const JournalItem = z.object({
   /** `saw`: what was found. `did`: what was changed. `would`: what observe mode held back. */
   kind: z.enum(["saw", "did", "would"]),
   text: z.string(),
+  /** What the line says, for programs. The line that begins a wait has the wait's code. */
+  code: z.string().optional(),
+  /** With the code `finished`: how the work ended, and why. */
+  outcome: z.string().optional(),
+  why: z.string().optional(),
   /** How long the step had taken when this was written. */
   tookMilliseconds: z.number(),
   /** It belongs to the dry run of this run. */
   run: RunId.optional(),
 });
 export type JournalItem = z.output<typeof JournalItem>;
+
+/** What the lines of all journals have. */
+export const LineItem = JournalItem.pick({
+  at: true,
+  step: true,
+  kind: true,
+  text: true,
+  code: true,
+  outcome: true,
+  why: true,
+});
+export type LineItem = z.output<typeof LineItem>;

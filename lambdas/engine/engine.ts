@@ -1,7 +1,13 @@
 import { TickId } from "../contracts/ids.ts";
-import { FINISHED, type JournalItem, type WorkItem } from "../contracts/table.ts";
+import {
+  CODES,
+  FINISHED,
+  type JournalItem,
+  type LineItem,
+  type WorkItem,
+} from "../contracts/table.ts";
 import { redact } from "../contracts/text.ts";
-import { addSeconds, TIMINGS } from "../contracts/time.ts";
+import { addSeconds, secondsBetween, TIMINGS } from "../contracts/time.ts";
 import { type Clock, PortError } from "./ports/index.ts";
 
 /**
@@ -26,6 +32,7 @@ export type Result<Outcome extends string> =
       readonly afterSeconds: number;
       readonly why: string;
       readonly detail?: string;
+      readonly code?: string;
     }
   | { readonly kind: "finish"; readonly outcome: Outcome; readonly why: string };
 
@@ -38,6 +45,11 @@ export const again = (afterSeconds: number, why: string, detail?: string): Again
   afterSeconds,
   why: redact(why),
   ...(detail && { detail: redact(detail) }),
+});
+/** A wait that later passes, or other programs, recognize by its code. The code is stored: never change it. */
+export const waitFor = (code: string, ...wait: Parameters<typeof again>): Again => ({
+  ...again(...wait),
+  code,
 });
 export const finish = <Outcome extends string>(outcome: Outcome, why: string): Finish<Outcome> => ({
   kind: "finish",
@@ -52,9 +64,7 @@ export interface PassEnd<Outcome extends string> {
 }
 
 /** A line of the journal, without what it is about. */
-export type Line = Readonly<
-  Pick<JournalItem, "at" | "step" | "kind" | "text" | "tookMilliseconds">
->;
+export type Line = Readonly<LineItem & Pick<JournalItem, "tookMilliseconds">>;
 
 /** One run of the steps over one record, and what it writes into the journal. */
 export abstract class WorkPass<Stored extends WorkRecord> {
@@ -85,22 +95,54 @@ export abstract class WorkPass<Stored extends WorkRecord> {
     return waiting?.step === this.#step ? waiting.since : undefined;
   }
 
+  /** How long the passes before this one have ended with this code, without a break; 0 if the last one did not. */
+  secondsWaitedFor(code: string): number {
+    return secondsBetween(codeSince(this.record, code) ?? this.now, this.now);
+  }
+
   /** Names the step whose lines the journal gets from here on. */
   begin(step: string): void {
     this.#step = step;
     this.#stepBeganAt = this.now;
   }
 
-  /** Writes what was found into the journal. */
-  saw(text: string): void {
-    this.note("saw", text);
+  /** Writes what was found into the journal. @param code for programs that look for this line. */
+  saw(text: string, code?: string): void {
+    this.note("saw", text, code ? { code } : {});
   }
 
-  protected note(kind: Line["kind"], text: string): void {
+  /** Writes how the pass has ended into the journal, unless the last one ended with the same wait. */
+  noteEnd({ step, result }: PassEnd<string>): void {
+    const { waiting } = this.record;
+    this.begin(step);
+    if (result.kind === "finish") {
+      const { outcome, why } = result;
+      this.note("saw", `${FINISHED}${outcome}: ${why}`, { code: CODES.finished, outcome, why });
+    } else if (waiting?.step !== step || waiting.why !== result.why) {
+      this.saw(`waits: ${result.why}`, result.code);
+    }
+  }
+
+  protected note(
+    kind: Line["kind"],
+    text: string,
+    fields: Pick<Line, "code" | "outcome" | "why"> = {},
+  ): void {
     const at = this.now;
     const tookMilliseconds = at.getTime() - this.#stepBeganAt.getTime();
-    this.lines.push({ at, step: this.#step, kind, text: redact(text), tookMilliseconds });
+    this.lines.push({
+      at,
+      step: this.#step,
+      kind,
+      text: redact(text),
+      ...fields,
+      tookMilliseconds,
+    });
   }
+}
+
+function codeSince({ waiting }: WorkRecord, code: string): Date | undefined {
+  return waiting?.code === code ? (waiting.codeSince ?? waiting.since) : undefined;
 }
 
 /** A pass that has taken so long ends before its next step: the function has 30 s. */
@@ -255,7 +297,7 @@ export async function runPass<
     const pass = await work.open(record);
     const end = await work.run(pass).catch((error: unknown) => fail(error, pass, work));
     if (!end) return undefined;
-    noteEnd(pass, end);
+    pass.noteEnd(end);
     await work.writeJournal(pass);
     const after = work.conclude(pass, end, freed(pass, end, followed, work.newId));
     if (await work.put(after)) {
@@ -269,13 +311,6 @@ export async function runPass<
   throw contended(work.subject);
 }
 
-function noteEnd(pass: WorkPass<WorkRecord>, { step, result }: PassEnd<string>): void {
-  const { waiting } = pass.record;
-  pass.begin(step);
-  if (result.kind === "finish") pass.saw(`${FINISHED}${result.outcome}: ${result.why}`);
-  else if (waiting?.step !== step || waiting.why !== result.why) pass.saw(`waits: ${result.why}`);
-}
-
 function freed<Stored extends WorkRecord, Outcome extends string>(
   { record, now }: WorkPass<Stored>,
   { step, result }: PassEnd<Outcome>,
@@ -285,12 +320,18 @@ function freed<Stored extends WorkRecord, Outcome extends string>(
   if (result.kind === "finish") {
     return { ...record, lease: undefined, tick: undefined, waiting: undefined };
   }
-  const { afterSeconds, why, detail } = result;
+  const { afterSeconds, why, detail, code } = result;
   const since = record.waiting?.step === step ? record.waiting.since : now;
   return {
     ...record,
     lease: undefined,
-    waiting: { step, why, since, ...(detail && { detail }) },
+    waiting: {
+      step,
+      why,
+      since,
+      ...(detail && { detail }),
+      ...(code && { code, codeSince: codeSince(record, code) ?? now }),
+    },
     tick: {
       id: TickId.parse(newId()),
       ...(followed && { replaced: followed }),

@@ -1,5 +1,6 @@
 import type { Config } from "../contracts/config/index.ts";
 import type { NodeId, RunId } from "../contracts/ids.ts";
+import { CODES } from "../contracts/table.ts";
 import { attempt, type Flow, Pass } from "./pass.ts";
 import type { Ports } from "./ports/index.ts";
 import { type Intent, mergeIntent, type NodeRecord } from "./record.ts";
@@ -46,6 +47,6 @@ export async function rehearse(
       break;
     }
   }
-  pass.saw(REHEARSED);
+  pass.saw(REHEARSED, CODES.dryRunFinished);
   await ports.journal.write(pass.journal.map((line) => ({ ...line, run })));
 }
