@@ -247,6 +247,8 @@ const ProgressItem = z.object({
   /** When the node was last deregistered in Consul, and whether its agent still seemed to run. */
   consulLeft: z.object({ at: Instant, alive: z.boolean() }).optional(),
   consulRevokedAt: Instant.optional(),
+  /** The Nomad nodes that the clean-up has purged. Consul's tokens of their tasks are found by these ids. */
+  purgedNodeIds: z.array(NomadNodeId).readonly().optional(),
   /** When the machine was found to be gone. The clean-up follows. */
   goneAt: Instant.optional(),
   /** When its Vault credentials were revoked and its parameters deleted. */

@@ -21,7 +21,13 @@ export function cleanUp(
   isGone: (pass: Pass) => Promise<StepResult>,
   ending: (pass: Pass) => Finish<Outcome>,
 ): Step {
-  const parts: readonly Step[] = [removeFromConsul, ...forgettingParts, endSmokeRun, purgeNodes];
+  const parts: readonly Step[] = [
+    removeFromConsul,
+    ...forgettingParts,
+    endSmokeRun,
+    purgeNodes,
+    revokeTaskTokens,
+  ];
   return {
     name: NAME,
     async run(pass) {
@@ -240,7 +246,30 @@ const purgeNodes: Step = {
       if (!isSilent(node)) {
         return again(5, "the instance is gone, but Nomad has not noticed yet");
       }
-      await pass.act(`purged Nomad node ${node.name} (${node.id})`, () => nomad.purge(node.id));
+      await pass.act(`purged Nomad node ${node.name} (${node.id})`, () => {
+        const { purgedNodeIds = [] } = pass.record.progress;
+        pass.progress({ purgedNodeIds: [...new Set([...purgedNodeIds, node.id])] });
+        return nomad.purge(node.id);
+      });
+    }
+    return next;
+  },
+};
+
+/** Only a living Nomad client logs its tasks out of Consul. One that Nomad still knows may need their tokens again. */
+const revokeTaskTokens: Step = {
+  name: "revoke the tasks' Consul tokens",
+  async run(pass: Pass): Promise<StepResult> {
+    const { consul, nomad } = pass.ports;
+    // Without introductions, Drover's token need not have the right.
+    if (!consul || !pass.config.introduction?.consul) return next;
+    const { nomadNodeId, progress } = pass.record;
+    const gone: string[] = [];
+    for (const id of new Set([nomadNodeId, ...(progress.purgedNodeIds ?? [])])) {
+      if (id && !(await nomad.node(id))) gone.push(id);
+    }
+    if (gone.length > 0) {
+      await pass.act("revoked the Consul tokens of its tasks", () => consul.revokeTaskTokens(gone));
     }
     return next;
   },

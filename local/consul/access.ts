@@ -18,6 +18,8 @@ interface Grants {
 /** A token, and what it may do. Rules of its own become a policy of its own. */
 export interface TokenInput extends Rules, Partial<Grants> {
   readonly description?: string;
+  /** The auth method by which somebody has logged in. */
+  readonly authMethod?: string;
   readonly local?: boolean;
   /** @default it never expires */
   readonly ttlSeconds?: number | undefined;
@@ -31,6 +33,7 @@ export interface Token extends Grants {
   readonly accessorId: string;
   readonly secretId: string;
   readonly description: string;
+  readonly authMethod?: string;
   readonly local: boolean;
   readonly createdAt: Date;
   readonly expiresAt: Date | undefined;
@@ -92,6 +95,7 @@ export class Access {
       roles: input.roles ?? [],
       serviceIdentities: input.serviceIdentities ?? [],
       nodeIdentities: input.nodeIdentities ?? [],
+      authMethod: input.authMethod,
       local: input.local ?? false,
       createdAt,
       expiresAt: ttlSeconds === undefined ? undefined : plusSeconds(createdAt, ttlSeconds),

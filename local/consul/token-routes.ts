@@ -124,7 +124,11 @@ export function createBindingRule(call: Call): unknown {
 export function tokens(call: Call): unknown {
   requireAcl(call, "read");
   const { access } = call.model;
-  return access.all().map((token) => ({ ...tokenJson(access, token), SecretID: undefined }));
+  const method = call.query.get("authmethod");
+  return access
+    .all()
+    .filter(({ authMethod }) => !method || authMethod === method)
+    .map((token) => ({ ...tokenJson(access, token), SecretID: undefined }));
 }
 
 function requireAcl(call: Call, level: "read" | "write"): void {

@@ -1,6 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
+import { taskToken } from "../contract-suites/consul/cluster.ts";
 import { LAUNCH_HOOK, Launches, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
@@ -43,6 +44,22 @@ describe("a node that is gone", () => {
     scenario.cluster.consul.faults.clear();
     expect(await scenario.finished(id)).toBe("drained");
     expect(scenario.traces(id)).toEqual([]);
+  });
+
+  it("loses the Consul tokens of its tasks, also if Consul is away when its node is purged", async () => {
+    const { scenario, id } = await joined();
+    const { consul } = scenario.cluster;
+    const { nomadNodeId } = await scenario.record(id);
+    consul.createToken(taskToken({ node_id: nomadNodeId }));
+    const neighbours = consul.createToken(taskToken({ node_id: "another" }));
+    consul.faults.set("away");
+    scenario.scaleIn(id);
+    await scenario.clock.advance(600);
+    consul.faults.clear();
+    await scenario.finished(id);
+    expect(consul.tokens().filter(({ authMethod }) => authMethod)).toMatchObject([
+      { secretId: neighbours },
+    ]);
   });
 
   it("is left to an operator after an hour in which a system did not answer", async () => {

@@ -212,7 +212,7 @@ function overBudget(world: World, broken: Broken): void {
 
 /** The calls that change something which is not Drover's own. */
 const CHANGES =
-  /^(nomad[.](setEligibility|drain|endDrain|purge|smokeRun)|consul[.](addMeta|forceLeave|deregister|issueNodeToken|revokeNodeToken)|vault[.](wrapSecretId|destroySecretIds|revokeToken)|autoScaling[.](complete|setUnhealthy|terminate)|commands[.]restart|externalNodes[.]registerExternal|introductions[.](put|withdraw|remove))$/;
+  /^(nomad[.](setEligibility|drain|endDrain|purge|smokeRun)|consul[.](addMeta|forceLeave|deregister|issueNodeToken|revokeNodeToken|revokeTaskTokens)|vault[.](wrapSecretId|destroySecretIds|revokeToken)|autoScaling[.](complete|setUnhealthy|terminate)|commands[.]restart|externalNodes[.]registerExternal|introductions[.](put|withdraw|remove))$/;
 
 function changesWhileObserving(world: World, broken: Broken): void {
   world.between.add(async (carryOut, name, args) => {

@@ -58,6 +58,7 @@ export function createConsul(options: ConsulOptions): Consul & { close(): void }
     },
     deregister: (name) => catalog.deregister({ Node: name }),
     ...createNodeTokens(http, options),
+    revokeTaskTokens: (ids) => revokeTaskTokens(http, ids),
     close,
   };
 }
@@ -136,6 +137,24 @@ export function createNodeTokens(
       return "done";
     },
   };
+}
+
+const Listed = z.array(z.object({ AccessorID: z.string(), Description: z.string() })).nullable();
+
+/** Consul writes the metadata of a login into the token's description. Nomad names its node there since 2.0.5. */
+async function revokeTaskTokens(
+  http: ApiHttp,
+  nomadNodeIds: readonly string[],
+): Promise<"done" | undefined> {
+  const query = { authmethod: "nomad-workloads" };
+  const listed = await http.read({ method: "GET", path: "/v1/acl/tokens", query }, Listed);
+  const tokens = (listed?.value ?? []).filter(({ Description }) =>
+    nomadNodeIds.some((id) => Description.includes(`"node_id":"${id}"`)),
+  );
+  for (const { AccessorID } of tokens) {
+    await http.send({ method: "DELETE", path: `${TOKEN_PATH}/${AccessorID}`, repeatable: true });
+  }
+  return tokens.length > 0 ? "done" : undefined;
 }
 
 type Identity = { readonly NodeName: string; readonly Datacenter: string };

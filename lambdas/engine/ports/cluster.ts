@@ -249,6 +249,8 @@ export interface Consul {
   issueNodeToken(id: NodeId, nodeName: string, secret?: string): Promise<string>;
   /** Undefined when there is no such token. */
   revokeNodeToken(id: NodeId): Promise<"done" | undefined>;
+  /** Deletes the tokens that these Nomad nodes got for their tasks and services. Undefined when there are none. */
+  revokeTaskTokens(nomadNodeIds: readonly string[]): Promise<"done" | undefined>;
 }
 
 /** The nodes without an agent in Consul's catalog. Errors are as those of `Consul`. */

@@ -150,6 +150,23 @@ export function consulTokenContract(cluster: () => ConsulCluster): void {
       await own.deregister("token-2");
     });
 
+    test("of a task is revoked by the id of its Nomad node, and no other is", async () => {
+      const consul = consulOf(cluster(), await cluster().createToken("drover"));
+      expect(await consul.revokeTaskTokens(["dead"])).toBeUndefined();
+      for (const node_id of ["dead", "dead", "alive"]) await cluster().logInTask({ node_id });
+      await consulOperator(cluster(), "PUT", "/v1/acl/token", {
+        Description: 'by hand: {"node_id":"dead"}',
+      });
+      expect(await consul.revokeTaskTokens(["dead"])).toBe("done");
+      const left = await consulOperator(cluster(), "GET", "/v1/acl/tokens");
+      expect(
+        left
+          .map(({ Description }) => Description)
+          .filter((text) => text.includes("node_id"))
+          .sort(),
+      ).toEqual(['by hand: {"node_id":"dead"}', 'token created via login: {"node_id":"alive"}']);
+    });
+
     test("is revoked once, and no good from then on; one that is not there is undefined", async () => {
       const id = NodeId.parse("i-0000000000070ce03");
       const consul = consulOf(cluster());

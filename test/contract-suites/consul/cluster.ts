@@ -31,6 +31,8 @@ export interface ConsulCluster {
    * an identity of a service and of a node. @returns its secret.
    */
   createRotated(): Promise<string>;
+  /** Logs in as Nomad's client does for a task. */
+  logInTask(meta: object): Promise<unknown>;
   startAgent(agent: ContractAgent): Promise<void>;
   /** Where a client agent's own API is. */
   agentAddress(name: string): Promise<string>;
@@ -78,6 +80,12 @@ const TOKENS: Record<ConsulTokenKind, TokenInput> = {
   },
 };
 
+/** The token that Consul creates at the login of a task. */
+export const taskToken = (meta) => ({
+  authMethod: "nomad-workloads",
+  description: `token created via login: ${JSON.stringify(meta)}`,
+});
+
 /** The model behind its HTTP face, in virtual time. */
 export async function startModelConsul(): Promise<ConsulCluster> {
   const clock = new VirtualClock();
@@ -99,6 +107,7 @@ export async function startModelConsul(): Promise<ConsulCluster> {
         nodeIdentities: [{ NodeName: "rotated-1", Datacenter: "dc1" }],
       });
     },
+    logInTask: async (meta) => model.createToken(taskToken(meta)),
     startAgent: async (agent) => model.startAgent({ ...agent, address: "127.0.0.1" }),
     async agentAddress(name) {
       const served = agentFaces.get(name) ?? (await startConsulAgentFace(model, name));

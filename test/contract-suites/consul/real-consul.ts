@@ -1,7 +1,9 @@
+import { generateKeyPairSync, sign } from "node:crypto";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
+import { once } from "../../../lambdas/clients/cache.ts";
 import { documentedPolicy } from "../../../local/hcl.ts";
 import {
   type AgentProcess,
@@ -38,8 +40,11 @@ export async function startOwnConsul(bin: string): Promise<ConsulCluster> {
     return (made as { SecretID: string }).SecretID;
   }
 
+  const taskLogin = once(() => createTaskLogin(consul));
   return {
     ...consul,
+    logInTask: async (Meta) =>
+      consulOperator(consul, "POST", "/v1/acl/login", { ...(await taskLogin()), Meta }),
     createToken: async (kind) =>
       create({ Policies: [await policy(`drover-contract-${kind}`, RULES[kind])] }),
     async createRotated() {
@@ -59,6 +64,29 @@ export async function startOwnConsul(bin: string): Promise<ConsulCluster> {
     },
     until: untilBy(),
   };
+}
+
+/** Creates the auth method of Nomad's tasks, and a JWT that it accepts. */
+async function createTaskLogin(consul) {
+  const AuthMethod = "nomad-workloads";
+  const { publicKey, privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
+  const Config = { JWTValidationPubKeys: [publicKey.export({ type: "spki", format: "pem" })] };
+  await consulOperator(consul, "PUT", "/v1/acl/auth-method", {
+    Name: AuthMethod,
+    Type: "jwt",
+    Config,
+  });
+  await consulOperator(consul, "PUT", "/v1/acl/binding-rule", {
+    AuthMethod,
+    BindType: "service",
+    BindName: "task",
+  });
+  const iat = Math.floor(Date.now() / 1_000);
+  const signed = [{ alg: "RS256" }, { iat, exp: iat + 3_600 }]
+    .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
+    .join(".");
+  const signature = sign("sha256", Buffer.from(signed), privateKey).toString("base64url");
+  return { AuthMethod, BearerToken: `${signed}.${signature}` };
 }
 
 function rules(level: "read" | "write"): string {
