@@ -41,7 +41,7 @@ export async function findOlder(client: EC2Client, group: GroupName, than: Date)
   });
 }
 
-/** The instances whose launch template or version is not what their group launches now. */
+/** The instances whose launch template, version or instance type is not what their group launches now. */
 export async function findOutdated(client: EC2Client, group: AutoScalingGroup) {
   const { LaunchConfigurationName, Instances = [] } = group;
   const current = await currentTemplates(client, group);
@@ -50,8 +50,17 @@ export async function findOutdated(client: EC2Client, group: AutoScalingGroup) {
       ? current.has(nameOf(instance.LaunchTemplate))
       : LaunchConfigurationName !== undefined &&
         instance.LaunchConfigurationName === LaunchConfigurationName;
-  const outdated = Instances.filter((instance) => !isCurrent(instance));
+  const outdated = Instances.filter(
+    (instance) => !isCurrent(instance) || isDropped(instance.InstanceType, group),
+  );
   return new Set(outdated.map((instance) => InstanceId.parse(instance.InstanceId)));
+}
+
+/** Whether the group lists its instance types, and this is not one. A group that chooses by attributes lists none. */
+function isDropped(type: string | undefined, { MixedInstancesPolicy }: AutoScalingGroup): boolean {
+  const overrides = MixedInstancesPolicy?.LaunchTemplate?.Overrides ?? [];
+  if (!type || overrides.length === 0) return false;
+  return overrides.every(({ InstanceType }) => InstanceType && InstanceType !== type);
 }
 
 /** The launch templates of a group with their versions: instance types can have templates of their own. */
