@@ -60,9 +60,17 @@ export function runRow(run: RunItem): string[] {
   return [id, formatTime(askedAt), runbook, by, String(asked?.why ?? "-"), stateOf(run)];
 }
 
-function stateOf({ finished, waiting, asked }: RunItem): string {
-  const state = finished ? `${finished.outcome}: ${finished.why}` : (waiting?.why ?? "begins");
-  return asked?.dryRun ? `dry run, ${state}` : state;
+function stateOf(run: RunItem): string {
+  const { finished, asked } = run;
+  const state = finished ? `${finished.outcome}: ${finished.why}` : progressOf(run);
+  if (!asked?.dryRun) return state;
+  return finished?.outcome === "done" ? `dry run: ${finished.why}` : `dry run, ${state}`;
+}
+
+/** How a run has ended, or what it waits for. */
+export function progressOf({ finished, waiting }: RunItem): string {
+  const detail = waiting?.detail ? `: ${waiting.detail}` : "";
+  return finished?.why ?? `${waiting?.why ?? "begins"}${detail}`;
 }
 
 async function showRun(
@@ -133,14 +141,26 @@ export async function followRun(
       `${id} is another request, of ${when}: nothing was done. Choose another --id`,
     );
   }
-  await follow([runJournal(connection, runId)], { follow: true, json });
-  // The record follows its journal.
-  let finished: RunItem["finished"];
-  while (!finished) {
-    await sleep(200);
+  if (run.asked?.dryRun && !json) await printVerdict(connection, runId);
+  // The record follows its journal, so the lines that are read after its end are complete. The journal of a continued
+  // run has an earlier end in it.
+  const journal = runJournal(connection, runId);
+  let { finished } = run;
+  const read = async () => {
     finished = (await readRun(connection, id))?.finished;
-  }
-  if (finished.outcome !== "done") {
+    return journal.read();
+  };
+  await follow([{ read, isOver: () => finished !== undefined }], { follow: true, json });
+  if (finished && finished.outcome !== "done") {
     throw new UserError(`the run has ended ${finished.outcome}: ${finished.why}`);
+  }
+}
+
+/** Waits for the end of a dry run, so that its result stands before its steps. */
+async function printVerdict(connection: TableConnection, id: RunId): Promise<void> {
+  for (;;) {
+    const run = await readRun(connection, id);
+    if (run?.finished) return print(`${stateOf(run)}\n`);
+    await sleep(500);
   }
 }

@@ -33,7 +33,7 @@ import {
   UNFINISHED_PARTITIONS,
   WATCH_ITEM,
 } from "../lambdas/contracts/table.ts";
-import { Instant } from "../lambdas/contracts/time.ts";
+import { addSeconds, Instant, TIMINGS } from "../lambdas/contracts/time.ts";
 import { printError, UserError } from "./output.ts";
 
 /** An option's value, or that of an environment variable. @throws {UserError} if both are missing. */
@@ -67,27 +67,36 @@ export function connectTable(table: string | undefined): TableConnection {
   return { table: required("--table", table, ENVIRONMENT.table), documents };
 }
 
+/** A line is stored when its pass ends, which is at most a lease after its time. Clocks differ, too. */
+const OVERLAP_SECONDS = 2 * TIMINGS.leaseSeconds;
+
 /** Opens a journal. @returns reads the entries since the last call, at first all of them. */
 export function openJournal<Schema extends z.ZodType>(
   connection: TableConnection,
   partition: string,
   schema: Schema,
 ): () => Promise<z.output<Schema>[]> {
-  let bookmark = JOURNAL_SORT_KEY_PREFIX;
+  let from: string = JOURNAL_SORT_KEY_PREFIX;
+  const seen = new Set<string>();
   return async () => {
     const items = await query(connection, {
       KeyConditionExpression: "#pk = :partition and #sk between :from and :to",
       ExpressionAttributeNames: { "#pk": TABLE.partitionKey, "#sk": TABLE.sortKey },
       ExpressionAttributeValues: {
         ":partition": partition,
-        // The blank leaves out the bookmarked entry: no other key begins with it.
-        ":from": `${bookmark} `,
+        ":from": from,
         ":to": JOURNAL_SORT_KEY_END,
       },
       ConsistentRead: true,
     });
-    bookmark = items.at(-1)?.[TABLE.sortKey] ?? bookmark;
-    return items.map((item) => schema.parse(item));
+    // Several functions write one journal, so a line can appear behind the latest one.
+    const latestAt = Instant.safeParse(items.at(-1)?.at).data;
+    if (latestAt) {
+      from = `${JOURNAL_SORT_KEY_PREFIX}${addSeconds(latestAt, -OVERLAP_SECONDS).toISOString()}`;
+    }
+    const news = items.filter((item) => !seen.has(item[TABLE.sortKey]));
+    for (const item of news) seen.add(item[TABLE.sortKey]);
+    return news.map((item) => schema.parse(item));
   };
 }
 

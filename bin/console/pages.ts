@@ -6,7 +6,7 @@ import { oneLine } from "../../lambdas/contracts/text.ts";
 import { peekDeadLetters } from "../dead-letters.ts";
 import { type Journal, openJournals } from "../history.ts";
 import { rotationRow, watchedRow } from "../rotations.ts";
-import { runJournal, runRow } from "../runs.ts";
+import { progressOf, runJournal, runRow } from "../runs.ts";
 import { readRun } from "../table.ts";
 import type { SeenNode } from "./nodes.ts";
 import { type Cluster, polled, type Source } from "./sources.ts";
@@ -115,9 +115,6 @@ export function runsTable(runs: readonly RunItem[]): Table {
   });
   return { head: ["Run", "State", "Runbook", "Why", "By", "Asked", "Progress"], rows };
 }
-
-const progressOf = ({ finished, waiting }: RunItem) =>
-  finished?.why ?? [waiting?.why ?? "begins", waiting?.detail].filter(Boolean).join(": ");
 
 /** The latest runs. */
 export function runsPage({ sources: { runs } }: Cluster): OpenPage {
