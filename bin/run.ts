@@ -53,7 +53,10 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
   const command = new Command(commandOf(name)).description(summary);
   for (const { field, text, isList, isRequired, byDefault } of fieldsOf(runbook)) {
     const shown = byDefault === undefined ? text : `${text} (default: ${byDefault})`;
-    if (field !== argument) command.option(`--${field} <${field}>`, shown);
+    if (field !== argument && isList) {
+      const add = (value: string, before: string[] = []) => [...before, ...value.split(",")];
+      command.option(`${flagOf(field)} <list>`, `${shown} Separate them with commas.`, add);
+    } else if (field !== argument) command.option(`${flagOf(field)} <${field}>`, shown);
     else
       command.argument(
         `${isRequired ? "<" : "["}${field}${isList ? "..." : ""}${isRequired ? ">" : "]"}`,
@@ -75,6 +78,11 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
     });
 }
 
+/** `acceptDowntime` is `--accept-downtime`. */
+function flagOf(field: string): string {
+  return `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
+}
+
 /** A field of a runbook that people fill in. */
 export interface Field {
   readonly field: string;
@@ -92,11 +100,12 @@ export function fieldsOf({ fields }: Runbook): readonly Field[] {
   return Object.entries({ ...fields, why, id }).map(([field, schema]) => {
     const type = schema as z.ZodType;
     const empty = type.safeParse(undefined);
-    const inner = type instanceof z.ZodDefault ? type.unwrap() : type;
+    const inner =
+      type instanceof z.ZodDefault || type instanceof z.ZodOptional ? type.unwrap() : type;
     return {
       field,
       text: type.description ?? "",
-      isList: type instanceof z.ZodArray,
+      isList: inner instanceof z.ZodArray,
       choices: inner instanceof z.ZodEnum ? inner.options.map(String) : undefined,
       isRequired: !empty.success,
       byDefault: empty.success && empty.data !== undefined ? String(empty.data) : undefined,
@@ -112,7 +121,7 @@ export function exampleOf(
 ): string {
   const { [argument]: value, ...options } = detail;
   const words = Object.entries(options).map(
-    ([field, each]) => `--${field} ${quoted(String(each))}`,
+    ([field, each]) => `${flagOf(field)} ${quoted(String(each))}`,
   );
   return [
     "drover run",

@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { GroupName, NodeId, RunId } from "./ids.ts";
+import { GroupName, InstanceId, NodeId, NomadNodeId, RunId } from "./ids.ts";
 import { Request } from "./messages.ts";
 import { LineItem, WorkItem } from "./table.ts";
 import { Instant } from "./time.ts";
@@ -16,6 +16,36 @@ export const RUN_OUTCOMES = [
   "stopped",
 ] as const;
 
+/** A node of a run, and what has become of it. */
+const RunNode = z.object({
+  nodeId: NodeId,
+  group: GroupName,
+  /** What the node waits for, or how the work on it has ended. */
+  state: z.string().optional(),
+  /** How far the work is. `blocked`: by something about this node, so another one may go first. */
+  phase: z.enum(["waiting", "blocked", "moving", "empty"]).optional(),
+  /** The run has nothing more to do about it. */
+  isOver: z.boolean().optional(),
+  /** The work has ended otherwise than was asked for. */
+  hasFailed: z.boolean().optional(),
+  /** A job was harmed although the request does not accept that. */
+  hasHarmed: z.boolean().optional(),
+  /** A roll's latest attempt to replace it. One that is withdrawn lets other nodes go first. */
+  attempt: z
+    .object({ number: z.number(), at: Instant, firstAt: Instant, withdrawnAt: Instant.optional() })
+    .optional(),
+  /** The instance that takes its place in a roll, from the time when Auto Scaling has to replace it. */
+  successor: z
+    .object({
+      id: InstanceId.optional(),
+      /** `not-needed`: the group has shrunk, or the successor has served and left. */
+      state: z.enum(["awaited", "healthy", "not-needed"]),
+      since: Instant,
+    })
+    .optional(),
+});
+export type RunNode = z.output<typeof RunNode>;
+
 /** A run of a runbook: who has asked for what, and how far it is. */
 export const RunItem = WorkItem.extend({
   id: RunId,
@@ -31,20 +61,18 @@ export const RunItem = WorkItem.extend({
   eventId: z.string(),
   askedAt: Instant,
   /** The nodes it is about, and what has become of each. */
-  nodes: z
-    .array(
-      z.object({
-        nodeId: NodeId,
-        group: GroupName,
-        /** What the node waits for, or how the work on it has ended. */
-        state: z.string().optional(),
-        /** The run has nothing more to do about it. */
-        isOver: z.boolean().optional(),
-        /** The work has ended otherwise than was asked for. */
-        hasFailed: z.boolean().optional(),
-      }),
-    )
-    .readonly()
+  nodes: z.array(RunNode).readonly().optional(),
+  /** The instances of a rolled group when the latest nodes were chosen. Their successors are not among them. */
+  known: z.array(InstanceId).readonly().optional(),
+  /** The outdated nodes that a roll keeps ineligible while work moves. It is stored before they are changed. */
+  cordon: z
+    .object({
+      at: Instant,
+      nodes: z.array(z.object({ nodeId: NodeId, nomadNodeId: NomadNodeId })).readonly(),
+      /** The jobs that Nomad could not place before. */
+      blockedJobs: z.array(z.string()).readonly(),
+      isSet: z.boolean().optional(),
+    })
     .optional(),
   /** Somebody has asked to stop it. */
   stopped: z.object({ why: z.string(), at: Instant }).optional(),
@@ -56,12 +84,13 @@ export const RunItem = WorkItem.extend({
 export type RunItem = z.output<typeof RunItem>;
 
 /** By this key a node's record knows what a run asks for, however often that arrives. */
-export function requestKey({
-  id,
-  continued,
-  stopped,
-}: Pick<RunItem, "id" | "continued" | "stopped">): string {
-  return `run/${id}${continued ? `/${continued}` : ""}${stopped ? "/stop" : ""}`;
+export function requestKey(
+  { id, continued, stopped }: Pick<RunItem, "id" | "continued" | "stopped">,
+  { attempt }: Pick<RunNode, "attempt"> = {},
+): string {
+  const again = attempt && attempt.number > 1 ? `/attempt-${attempt.number}` : "";
+  const stop = stopped || attempt?.withdrawnAt ? "/stop" : "";
+  return `run/${id}${continued ? `/${continued}` : ""}${again}${stop}`;
 }
 
 /** A line of a run's journal in the table. Those of a dry run say which node they are about. */

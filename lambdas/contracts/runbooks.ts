@@ -69,6 +69,17 @@ const FOR = {
     ),
 };
 
+const DOWNTIME = {
+  acceptDowntime: z
+    .array(z.string().regex(/^(\*|[^\s*]+)$/, "must be JOB, NAMESPACE/JOB or *"))
+    .min(1)
+    .max(100)
+    .optional()
+    .describe(
+      "Jobs that may go down, lose local data or be stopped unfinished: `JOB`, `NAMESPACE/JOB`, or `*` for all.",
+    ),
+};
+
 const IDS = ["i-0123456789abcdef0"];
 
 /** Every runbook, by the detail-type of the event that starts it. */
@@ -83,8 +94,8 @@ export const RUNBOOKS = {
   },
   "Drain Nodes": {
     summary: "move all work away from nodes for some time",
-    does: "Drains each node when its turn has come: the group and the servers are healthy, the budget has a slot, and every service has a healthy allocation elsewhere. The run ends when the nodes are empty. At the end of the time, or when a node is released, it is eligible again.",
-    fields: { ...NODES, ...FOR },
+    does: "Drains each node when its turn has come: the group and the servers are healthy, the budget has a slot, and its work can move without harm. The run ends when the nodes are empty and their work is healthy elsewhere. At the end of the time, or when a node is released, it is eligible again.",
+    fields: { ...NODES, ...FOR, ...DOWNTIME },
     argument: "nodes",
     example: { nodes: IDS, for: "4h", why: "disk check, OPS-412" },
     asks: { flow: "drain-client", action: "drain" },
@@ -92,7 +103,7 @@ export const RUNBOOKS = {
   "Replace Nodes": {
     summary: "drain nodes, and have Auto Scaling replace their instances",
     does: "Drains each node like Drain Nodes, and then tells Auto Scaling to replace its instance. The run ends when the instances are gone. If tasks still run at the deadline, the instance stays.",
-    fields: NODES,
+    fields: { ...NODES, ...DOWNTIME },
     argument: "nodes",
     example: { nodes: IDS, why: "kernel panic, OPS-413" },
     asks: { flow: "drain-client", action: "replace" },
@@ -118,6 +129,7 @@ export const RUNBOOKS = {
         .describe(
           "How long it may take, from the time of the event: from `10m` to `14d`. Then the run stops.",
         ),
+      ...DOWNTIME,
     },
     argument: "group",
     example: { group: "nomad-clients", why: "image of December, OPS-414" },

@@ -246,19 +246,26 @@ const REMEMBERED_SECONDS = 5;
 
 /** The requests of runs, as their records have them. */
 export function createRequests(client: DynamoDBDocumentClient, table: string): Requests {
+  async function read(run: string): Promise<RunItem | undefined> {
+    const Key = { [TABLE.partitionKey]: RUNS_PARTITION, [TABLE.sortKey]: run };
+    const command = new GetCommand({ TableName: table, Key, ConsistentRead: true });
+    const { Item } = await sdkCall("dynamodb", "dynamodb:GetItem", () => client.send(command));
+    return Item && RunItem.parse(Item);
+  }
   return {
     async of(run, id) {
-      const Key = { [TABLE.partitionKey]: RUNS_PARTITION, [TABLE.sortKey]: run };
-      const command = new GetCommand({ TableName: table, Key, ConsistentRead: true });
-      const { Item } = await sdkCall("dynamodb", "dynamodb:GetItem", () => client.send(command));
-      if (!Item) return undefined;
-      const item = RunItem.parse(Item);
+      const item = await read(run);
+      if (!item) return undefined;
       const { asked, nodes = [], request, stopped } = item;
       const isNamed = Array.isArray(asked?.nodes) && asked.nodes.includes(id);
       // Some runs choose their nodes themselves.
-      if (!request || !(isNamed || nodes.some(({ nodeId }) => nodeId === id))) return undefined;
-      const until = stopped && { until: stopped.at };
-      return { key: requestKey(item), asked: { ...request, run, ...until } };
+      const node = nodes.find(({ nodeId }) => nodeId === id);
+      if (!request || !(isNamed || node)) return undefined;
+      const until = stopped?.at ?? node?.attempt?.withdrawnAt;
+      return { key: requestKey(item, node), asked: { ...request, run, ...(until && { until }) } };
+    },
+    async cordonedBy(run) {
+      return (await read(run))?.cordon?.nodes.map(({ nomadNodeId }) => nomadNodeId) ?? [];
     },
   };
 }

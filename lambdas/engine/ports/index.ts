@@ -72,6 +72,8 @@ export interface Control {
 export interface Requests {
   /** @returns what a run asks for about a node, with the key of that; undefined when it does not. */
   of(run: RunId, id: NodeId): Promise<{ key: string; asked: Request } | undefined>;
+  /** The nodes that a roll keeps ineligible for some minutes, so that work does not move to them. They still serve. */
+  cordonedBy(run: RunId): Promise<readonly NomadNodeId[]>;
 }
 
 export type JournalEntry = Readonly<JournalItem>;

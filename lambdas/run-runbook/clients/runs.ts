@@ -13,7 +13,7 @@ import {
 } from "../../contracts/table.ts";
 import type { RunRecord, Runs } from "../run.ts";
 
-/** The records and the journal of runs in DynamoDB. They expire together. */
+/** The records and the journal of runs in DynamoDB. A record expires with the last line of its journal. */
 export function createRuns(client: DynamoDBDocumentClient, options: JournalOptions): Runs {
   const { table, retentionDays } = options;
   const records = createVersionedRecords<RunId, RunRecord>(client, table, {
@@ -22,7 +22,10 @@ export function createRuns(client: DynamoDBDocumentClient, options: JournalOptio
     toItem: (record) => ({
       ...z.encode(RunItem, record),
       ...key(record.id),
-      [TABLE.expiresAt]: Math.floor(record.askedAt.getTime() / 1_000) + retentionDays * 86_400,
+      ...(record.finished && {
+        [TABLE.expiresAt]:
+          Math.floor(record.finished.at.getTime() / 1_000) + retentionDays * 86_400,
+      }),
     }),
     fromItem: (item) => RunItem.parse(item),
   });
