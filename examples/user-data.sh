@@ -246,6 +246,10 @@ configure_for_cluster() { # introduction
   if jq --exit-status .cluster.server "$1" >/dev/null; then
     agents+=(vault)
     configure_vault
+    # Nomad's server is not root.
+    chgrp --reference "$(dirname "$NOMAD_CONFIG")" "$NOMAD_CONFIG"
+    chmod 640 "$NOMAD_CONFIG"
+    chown --reference "$NOMAD_DATA" "$NOMAD_DATA/client"
   elif [ -e "$kept/restart-consul" ]; then
     # Consul prefers this file to the configured key, and has missed all rotations while it was in a warm pool.
     systemctl stop consul

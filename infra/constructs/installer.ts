@@ -15,6 +15,10 @@ const REPOSITORY = join(import.meta.dirname, "..", "..");
 /** The install script, and the files that it needs beside it. */
 const FILES = [
   "infra/machines/certificate.sh",
+  "infra/machines/export-journal.sh",
+  "infra/machines/install-client.sh",
+  "infra/machines/prepare-client.sh",
+  "infra/machines/report-exit.sh",
   "infra/machines/install.sh",
   "infra/machines/software.sha256",
   "infra/machines/report-reserved.sh",

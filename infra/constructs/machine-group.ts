@@ -18,6 +18,7 @@ import {
 } from "../../lambdas/contracts/config/cluster.ts";
 import { architectureOf, type Pool, volumePath } from "../../lambdas/contracts/config/pools.ts";
 import { HOOKS } from "../../lambdas/contracts/names.ts";
+import { shipLogs } from "../machines/logs.ts";
 import { allow, combine, describe, NOTHING, type Permissions } from "../permissions/statements.ts";
 import type { PoolAttachments } from "../platform/platform.ts";
 import type { FoundationStack } from "../stacks/foundation-stack.ts";
@@ -118,7 +119,9 @@ export class MachineGroup extends Construct {
   #installer(props: MachineGroupProps): Installer {
     const { name, config, foundation, agents, volumes = [], permissions = NOTHING } = props;
     const files: Record<string, string> = {};
-    for (const [agent, configuration] of Object.entries(agents)) {
+    const logs = shipLogs(this, config.name, "vault" in agents ? "server" : "client");
+    const programs = { ...agents, "cloudwatch-agent": logs.configuration };
+    for (const [agent, configuration] of Object.entries(programs)) {
       files[`${agent}.json`] = `${JSON.stringify(configuration, null, 2)}\n`;
     }
     files.volumes = volumes.map(({ name }, at) => `${deviceOf(at)} ${volumePath(name)}\n`).join("");
@@ -137,6 +140,7 @@ export class MachineGroup extends Construct {
         describe("ec2:DescribeInstances"),
         onlyOwnParameters(this),
         report,
+        logs.permissions,
         permissions,
       ),
     });

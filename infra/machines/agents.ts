@@ -247,8 +247,10 @@ function nomadClient(deployment: Deployment, pool: ClientSettings, servers: stri
       default_ineligible: true,
       server_join: { retry_join: [servers] },
       max_kill_timeout: `${drain.maxKillTimeoutSeconds}s`,
-      // For the operating system and the agents. MHz and MB.
-      reserved: { cpu: 200, memory: 512, disk: 4_096 },
+      // For the operating system and the agents. MHz and MB. install-client.sh adds memory, by the machine's size.
+      reserved: { cpu: 200, disk: 4_096 },
+      // Without it, a task can't reach the address that it advertises.
+      bridge_network_hairpin_mode: true,
       host_volumes_dir: "/opt/nomad/volumes",
       ...(hostVolumes.length > 0 && { host_volume: hostVolumes }),
     },
@@ -258,6 +260,8 @@ function nomadClient(deployment: Deployment, pool: ClientSettings, servers: stri
           // CSI plugins mount volumes for other containers.
           allow_privileged: docker.privileged || storage?.pool === nodePoolOf(pool),
           auth: { config: "/etc/docker/nomad-auth.json" },
+          // install-client.sh builds it.
+          infra_image: "localhost/drover-pause:1",
           volumes: { enabled: docker.hostPaths },
           extra_labels: ["job_name", "task_group_name", "task_name", "namespace", "node_name"],
         },

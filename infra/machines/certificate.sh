@@ -85,13 +85,13 @@ renew() {
   cat "$work/certificate" "$work/key" >"$work/agent.pem"
   for agent in $agents; do
     place "$ROOT/etc/$agent.d" ca.pem 644
-    place "$ROOT/etc/$agent.d" agent.pem 600
+    place "$ROOT/etc/$agent.d" agent.pem 640
   done
   say "$instance has a new certificate"
 }
 
 place() { # agent's folder, file, mode
-  install -D --mode "$3" --owner "$(stat --format %u "$1")" "$work/$2" "$1/tls/$2.new"
+  install -D --mode "$3" --group "$(stat --format %g "$1")" "$work/$2" "$1/tls/$2.new"
   sync "$1/tls/$2.new"
   mv "$1/tls/$2.new" "$1/tls/$2"
 }

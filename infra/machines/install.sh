@@ -8,9 +8,14 @@
 # Beside it are software.sha256, the scripts and units that it installs, and for an instance:
 #   consul.json, nomad.json, vault.json   the configuration of each agent that it runs
 #   docker-auth.json                      how a client logs in to ECR
+#   cloudwatch-agent.json                 where its logs go
 #   volumes                               a line "DEVICE PATH" for each disk to mount
 #   scaled-group                          the name of its group, if that scales by reservations
-set -euo pipefail
+set -Eeuo pipefail
+# The output goes to the console, where Drover looks for lines that begin like this.
+trap 'echo "drover: the installation failed in ${FUNCNAME[0]:-install.sh}: ${BASH_COMMAND:0:200}" >&2' ERR
+
+CLIENT_PACKAGES=(docker amazon-ecr-credential-helper dnsmasq)
 
 bucket=$1
 parameter_path=${2:-}
@@ -24,6 +29,8 @@ case $(uname -m) in
   aarch64) architecture=arm64 ;;
   *) architecture=amd64 ;;
 esac
+
+write() { install -D --mode 644 /dev/stdin "$root$1"; }
 
 install_packages() { # names
   # Outside AWS the owner of the machine installs them, and add-node.sh has checked that.
@@ -50,16 +57,19 @@ install_program() { # name
   install -D --mode 644 /dev/stdin "$installed" <<<"$line"
 }
 
-install_agent() { # name, user, arguments, units that start before it
+install_agent() { # name, user, arguments, more for its unit
   install_program "$1"
-  id "$2" >/dev/null 2>&1 || useradd --system --shell /usr/sbin/nologin "$2"
-  install --directory --mode 750 --owner "$2" "$root/etc/$1.d" "$root/opt/$1" "$root/opt/$1/data"
-  install --mode 640 --owner "$2" "$files/$1.json" "$root/etc/$1.d/10-cluster.json"
+  id "$2" >/dev/null 2>&1 || useradd --system --user-group --shell /usr/sbin/nologin "$2"
+  # An agent writes its data, and only reads its configuration.
+  install --directory --mode 750 --owner "$2" "$root/opt/$1" "$root/opt/$1/data"
+  install --directory --mode 750 --owner root --group "$2" "$root/etc/$1.d"
+  install --mode 640 --group "$2" "$files/$1.json" "$root/etc/$1.d/10-cluster.json"
   install -D --mode 644 /dev/stdin "$root/etc/systemd/system/$1.service" <<EOF
 [Unit]
 Description=$1
 Wants=network-online.target
-After=network-online.target${4:+ $4}
+After=network-online.target
+StartLimitIntervalSec=0
 
 [Service]
 Type=exec
@@ -67,6 +77,7 @@ User=$2
 EnvironmentFile=-/etc/$1.d/own.env
 ExecStart=/usr/local/bin/$1 $3 /etc/$1.d
 ExecReload=/bin/kill --signal HUP \$MAINPID
+ExecStopPost=-+/usr/local/sbin/drover-report-exit $1
 # Tasks go on while Nomad restarts.
 KillMode=process
 Restart=on-failure
@@ -75,9 +86,15 @@ RestartForceExitStatus=SIGHUP
 RestartSec=2
 LimitNOFILE=65536
 TasksMax=infinity
+# A core dump would have tokens and keys.
+LimitCORE=0
+# Tasks do not inherit this.
+OOMScoreAdjust=$([ "$1" = nomad ] && echo -1000 || echo -500)
 
 [Install]
 WantedBy=multi-user.target
+
+${4:-}
 EOF
 }
 
@@ -104,69 +121,81 @@ WantedBy=timers.target
 EOF
 }
 
-install_docker() {
-  install_packages docker amazon-ecr-credential-helper
-  install -D --mode 644 "$files/docker-auth.json" "$root/etc/docker/nomad-auth.json"
-  install_program cni-plugins
-  # Nomad's bridge networks need iptables to see the traffic on a bridge.
-  install -D --mode 644 /dev/stdin "$root/etc/modules-load.d/nomad.conf" <<<br_netfilter
-  modprobe br_netfilter
-  systemctl enable --now docker
+install_server() {
+  install_agent nomad nomad "agent -config" "[Unit]
+After=consul.service"
+  install_agent vault vault "server -config" "[Service]
+ProtectSystem=full
+ProtectHome=read-only
+PrivateTmp=yes
+PrivateDevices=yes
+NoNewPrivileges=yes
+# Its output is the audit log, of which the journal must drop nothing.
+LogRateLimitIntervalSec=1s
+LogRateLimitBurst=1000000"
 }
 
-mount_volumes() {
-  local device path
-  while read -r device path; do
-    # Without -f, mkfs.xfs refuses a disk that has a file system.
-    blkid "$device" >/dev/null || mkfs.xfs -q "$device"
-    mkdir -p "$root$path"
-    grep --quiet --no-messages " $path " "$root/etc/fstab" ||
-      echo "$device $path xfs noatime,nodev,nosuid 0 0" >>"$root/etc/fstab"
-    mountpoint --quiet "$path" || mount "$path"
-    # Tasks run as any user.
-    chmod 1777 "$root$path"
-  done <"$files/volumes"
-}
-
-report_reservations() {
-  install -D --mode 755 "$files/report-reserved.sh" "$root/usr/local/sbin/drover-report-reserved"
-  install -D --mode 644 /dev/stdin "$root/etc/systemd/system/drover-report-reserved.service" <<EOF
+# A machine whose logs stay on it is still of use, so the CloudWatch agent may fail.
+ship_logs() {
+  install -D --mode 755 "$files/export-journal.sh" "$root/usr/local/sbin/drover-export-journal"
+  write /etc/systemd/system/drover-export-journal@.service <<EOF
 [Unit]
-Description=Reports how much of this node is reserved
-After=nomad.service
+Description=Writes the log "%i" to files for the CloudWatch agent
 
 [Service]
-Environment=AWS_REGION=$AWS_REGION
-ExecStart=/usr/local/sbin/drover-report-reserved $(<"$files/scaled-group")
-# Target tracking needs a value in every minute.
+ExecStart=/usr/local/sbin/drover-export-journal %i
+LogsDirectory=drover
+LogsDirectoryMode=0700
 Restart=always
-RestartSec=50
-RuntimeMaxSec=60
+RestartSec=60
 
 [Install]
-WantedBy=nomad.service
+WantedBy=multi-user.target
 EOF
-  systemctl enable drover-report-reserved
+  systemctl enable --now drover-export-journal@agents
+  if [ -e "$files/vault.json" ]; then systemctl enable --now drover-export-journal@audit; fi
+  write /etc/drover/cloudwatch-agent.json <"$files/cloudwatch-agent.json"
+  install_packages amazon-cloudwatch-agent
+  # Appending keeps what an image of your own collects.
+  "$root/opt/aws/amazon-cloudwatch-agent/bin/amazon-cloudwatch-agent-ctl" \
+    -a append-config -m ec2 -c file:/etc/drover/cloudwatch-agent.json -s >said 2>&1 ||
+    echo "drover: the CloudWatch agent does not start, so the logs stay on this machine: $(tail --lines 3 said)" >&2
+}
+
+validate() { # agent, command
+  "${@:2}" "$root/etc/$1.d" >said 2>&1 && return
+  echo "drover: $1 refuses its configuration: $(tr --squeeze-repeats '\n\t' ' ' <said)" >&2
+  exit 1
+}
+
+# Vault has no command that only validates. As a user who can't open the storage, diagnose ends there.
+parse_vault() { # folder
+  { runuser --user nobody --group vault -- "$root/usr/local/bin/vault" operator diagnose -format=json -config "$1" || true; } |
+    jq '.children[] | select(.name == "Parse Configuration" and .status == "fail") | .message | halt_error'
 }
 
 # Without dmidecode, Nomad finds 0 MHz on Graviton and places no job there (hashicorp/nomad#23811).
 install_packages jq openssl dmidecode
 if [ -z "$parameter_path" ]; then
-  install_packages docker amazon-ecr-credential-helper
+  install_packages "${CLIENT_PACKAGES[@]}" amazon-cloudwatch-agent
   for program in consul nomad vault cni-plugins; do install_program "$program"; done
   exit
 fi
 
+# First, so that the log of a failed installation is shipped, too.
+if [ -e "$files/cloudwatch-agent.json" ]; then ship_logs; fi
+install -D --mode 755 "$files/report-exit.sh" "$root/usr/local/sbin/drover-report-exit"
 install_agent consul consul "agent -config-dir"
-# Its clients start tasks as other users.
-install_agent nomad root "agent -config" "consul.service docker.service"
 if [ -e "$files/vault.json" ]; then
-  install_agent vault vault "server -config"
+  install_server
+  validate vault parse_vault
 else
-  install_docker
-  mount_volumes
-  if [ -e "$files/scaled-group" ]; then report_reservations; fi
+  # shellcheck source=infra/machines/install-client.sh
+  source "$files/install-client.sh"
+  install_client
 fi
+validate consul "$root/usr/local/bin/consul" validate
+validate nomad "$root/usr/local/bin/nomad" config validate
 
 install_renewal
 install -D --mode 755 "$files/user-data.sh" "$root/usr/local/sbin/drover-join"

@@ -16,6 +16,7 @@ import { caKeyAlias } from "../../lambdas/contracts/certificates.ts";
 import { API_PORTS, sealKeyAlias, zoneName } from "../../lambdas/contracts/config/cluster.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { existingVpc, networkOf } from "../constructs/network.ts";
+import { MachineLogs } from "../machines/logs.ts";
 import { softwareParameters } from "../machines/software.ts";
 
 interface FoundationStackProps extends StackProps {
@@ -70,6 +71,7 @@ export class FoundationStack extends Stack {
       reason:
         "It holds programs that everybody can download. Machines check them before they run them.",
     });
+    if (config.cluster) new MachineLogs(this, deployment, config.cluster.logRetentionDays);
     this.zone = new PrivateDnsNamespace(this, "Zone", {
       name: zoneName(deployment),
       vpc: this.vpc,

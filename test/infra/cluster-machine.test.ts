@@ -51,7 +51,7 @@ describe.skipIf(missingTool())("a machine of a cluster", () => {
       server: { encrypt: "nomad", bootstrap_expect: 3 },
     });
     expect(read("etc/vault.d/own.env")).toContain(`VAULT_RAFT_NODE_ID=${id}\n`);
-    expect(statSync(join(root, PEM)).mode & 0o777).toBe(0o600);
+    expect(statSync(join(root, PEM)).mode & 0o777).toBe(0o640);
     expect(told.splice(0).filter((line) => line.startsWith("enable"))).toEqual(
       ["drover-certificate.timer", "consul", "nomad", "vault"].map((unit) => `enable ${unit}`),
     );

@@ -31,6 +31,7 @@ function newMachine(files: readonly string[]) {
     write(`bin/${name}`, `#!/bin/bash\necho "${name} $*" >>${path("calls")}\n${script}`);
   for (const name of ["dnf", "systemctl", "useradd", "chown", "modprobe", "mount", "mkfs.xfs"])
     play(name);
+  for (const name of ["docker", "runuser"]) play(name);
   for (const name of ["id", "rpm", "mountpoint"]) play(name, "exit 1");
   play("blkid", `grep --quiet "^mkfs.xfs .*$1" ${path("calls")}`);
   // python3 -m zipfile --extract FILE: all archives are tar files here, so that the test needs no Python.
@@ -38,7 +39,7 @@ function newMachine(files: readonly string[]) {
   // Nobody but root may give files away.
   play(
     "install",
-    `args=(); while (($#)); do if [ "$1" = --owner ]; then shift 2; else args+=("$1"); shift; fi; done
+    `args=(); while (($#)); do if [[ $1 =~ ^--(owner|group)$ ]]; then shift 2; else args+=("$1"); shift; fi; done
     exec /usr/bin/install "\${args[@]}"`,
   );
   // aws s3 cp --only-show-errors s3://BUCKET/FILE FILE
@@ -50,7 +51,10 @@ function newMachine(files: readonly string[]) {
       const [, archive = ""] = line.split("  ");
       const [program = ""] = archive.split(/[_-]/);
       mkdirSync(path("bucket"), { recursive: true });
-      write(`made/${program}`, `#!/bin/sh\necho ${program}\n`);
+      write(
+        `made/${program}`,
+        `#!/bin/sh\necho ${program}\n! grep -rh bad_key "$DESTDIR/etc/${program}.d"\n`,
+      );
       const args = ["-czf", path("bucket", archive), "-C", path("made"), program];
       expect(spawnSync("tar", args).status).toBe(0);
       const sum = createHash("sha256")
@@ -67,13 +71,15 @@ function newMachine(files: readonly string[]) {
   }
   return {
     write,
-    install: (args = ["/drover/blue/nodes"]) =>
+    play,
+    install: (args = ["/drover/blue/nodes"], environment = {}) =>
       spawnSync("bash", [path("machine/install.sh"), "software", ...args], {
         encoding: "utf8",
         env: {
           PATH: `${path("bin")}:/usr/local/bin:/usr/bin:/bin`,
           DESTDIR: path("root"),
           AWS_REGION: "eu-central-1",
+          ...environment,
         },
       }),
     /** Has the list name another checksum for a program. */
@@ -115,7 +121,7 @@ it("a client gets Docker and network plugins, and joins as Drover introduces it;
     "PARAMETER_PATH=/drover/blue/nodes\n",
   );
   const started = machine.calls().match(/(?<=systemctl enable --now ).*/g);
-  expect(started).toEqual(["docker", "drover-join"]);
+  expect(started).toEqual(["drover-dns", "docker", "drover-join"]);
 });
 
 it("a program with another checksum is not installed, and nothing starts", () => {
@@ -124,6 +130,7 @@ it("a program with another checksum is not installed, and nothing starts", () =>
   const { status, stderr } = machine.install();
   expect(status).not.toBe(0);
   expect(stderr).toMatch(/nomad_.*FAILED|did NOT match/);
+  expect(stderr).toContain("drover: the installation failed in install_program: sha256sum");
   expect(machine.has("usr/local/bin/nomad")).toBe(false);
   expect(machine.calls()).not.toContain("systemctl");
 });
@@ -148,4 +155,67 @@ it("a volume is formatted once, and mounted at every boot", () => {
   expect(machine.install()).toMatchObject({ status: 0, stderr: "" });
   expect(machine.calls().match(/^mkfs.*/gm)).toEqual(["mkfs.xfs -q /dev/sdf"]);
   expect(machine.read("etc/fstab")).toMatch(/^\/dev\/sdf \/srv\/volumes\/scratch xfs .*\n$/);
+});
+
+it.each(["consul", "nomad", "vault"])(
+  "a machine does not join if %s refuses its configuration",
+  (agent) => {
+    const machine = newMachine(["consul.json", "nomad.json", "vault.json"]);
+    machine.write(`machine/${agent}.json`, '{"bad_key": 1}');
+    // As Vault 2.0.1 answers. The storage always fails.
+    const children = [
+      {
+        name: "Parse Configuration",
+        status: agent === "vault" ? "fail" : "ok",
+        message: "bad_key",
+      },
+      { name: "Check Storage", status: "fail" },
+    ];
+    machine.play("runuser", `echo '${JSON.stringify({ children })}'; exit 1`);
+    const { status, stderr } = machine.install();
+    expect(status).toBe(1);
+    expect(stderr).toMatch(new RegExp(`^drover: ${agent} refuses its configuration: .*bad_key`));
+    expect(machine.calls()).not.toContain("drover-join");
+  },
+);
+
+it.each([
+  [2, 512],
+  [8, 1_075],
+  [64, 3_860],
+])("a client with %i GB reserves %i MB", (gigabytes, memory) => {
+  const machine = newMachine(["consul.json", "nomad.json"]);
+  machine.play("getconf", `[ $1 = PAGE_SIZE ] && echo 4096 || echo ${gigabytes * 262_144}`);
+  machine.install();
+  expect(JSON.parse(machine.read("etc/nomad.d/20-reserved.json")).client.reserved).toEqual({
+    memory,
+  });
+});
+
+it("Docker keeps the settings of the image, and is restarted only for new ones", () => {
+  const machine = newMachine(["consul.json", "nomad.json"]);
+  machine.write("root/etc/docker/daemon.json", '{"mtu": 1400}');
+  machine.install();
+  machine.install();
+  expect(JSON.parse(machine.read("etc/docker/daemon.json"))).toEqual({
+    mtu: 1400,
+    "live-restore": true,
+    dns: ["169.254.0.53"],
+  });
+  expect(machine.calls().match(/restart docker/g)).toHaveLength(1);
+});
+
+it("a machine outside AWS keeps its packages, its resolver and Docker's settings", () => {
+  const machine = newMachine(["consul.json", "nomad.json"]);
+  expect(machine.install(undefined, { NODE_ID: "mi-1" })).toMatchObject({ status: 0, stderr: "" });
+  expect(machine.has("etc/docker/daemon.json")).toBe(false);
+  expect(machine.calls()).not.toMatch(/^dnf|drover-dns|restart docker/m);
+});
+
+it("logs are shipped before a program is installed, and a machine that can't ship them joins all the same", () => {
+  const machine = newMachine(["consul.json", "nomad.json", "vault.json", "cloudwatch-agent.json"]);
+  const { status, stderr } = machine.install();
+  expect(status).toBe(0);
+  expect(stderr).toContain("the logs stay on this machine");
+  expect(machine.calls()).toMatch(/journal@agents.*journal@audit.*s3 cp.*--now drover-join/s);
 });

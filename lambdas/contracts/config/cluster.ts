@@ -2,6 +2,7 @@ import * as z from "zod";
 import { caParameter } from "../certificates.ts";
 import { GroupName } from "../ids.ts";
 import { Backup } from "../snapshots.ts";
+import { LogDays } from "./fields.ts";
 import { type Architecture, Gigabytes, ImageId, InstanceType, nodePoolOf, Pool } from "./pools.ts";
 
 const Network = z.strictObject({
@@ -78,6 +79,9 @@ export const Cluster = z.strictObject({
     .describe("The Auto Scaling groups of Nomad clients."),
   images: Images.optional().describe(
     "Pipelines that build [machine images](cluster.md#machine-images). Without them, each machine installs its programs at its first boot.",
+  ),
+  logRetentionDays: LogDays.default(90).describe(
+    "How long [the machines' logs](machines.md#logs) and Vault's audit log are kept.",
   ),
   terminationProtection: z
     .boolean()

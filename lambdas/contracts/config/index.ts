@@ -298,8 +298,8 @@ export function endpointsOf({ cluster, platform }: Config): readonly string[] {
   const isReporting = cluster?.pools.some(({ scaling }) => scaling?.metric === "reserved");
   return [
     ...["autoscaling", "ec2", "sqs", "events", "ssm", "secretsmanager", "dynamodb"],
-    ...(cluster ? ["s3", "kms", "sts", "ssmmessages", "servicediscovery"] : []),
-    ...(cluster?.images ? ["imagebuilder", "logs"] : []),
+    ...(cluster ? ["s3", "kms", "sts", "ssmmessages", "servicediscovery", "logs"] : []),
+    ...(cluster?.images ? ["imagebuilder"] : []),
     ...(isReporting ? ["monitoring"] : []),
     ...(platform ? ["ecr.api", "ecr.dkr", "s3", "sts"] : []),
     ...(platform?.logs ? ["logs"] : []),

@@ -1,0 +1,145 @@
+# The part of install.sh that only clients need.
+# shellcheck shell=bash disable=SC2154
+
+# Link-local, so it collides with no VPC and with none of Docker's networks.
+DNS_ADDRESS=169.254.0.53
+
+install_client() {
+  install_packages "${CLIENT_PACKAGES[@]}"
+  install_program cni-plugins
+  install -D --mode 755 "$files/prepare-client.sh" "$root/usr/local/sbin/drover-prepare-client"
+  # It starts tasks as other users.
+  install_agent nomad root "agent -config" "[Unit]
+Wants=docker.service
+After=consul.service docker.service
+# Nomad stops every container when it loses its connection to Docker (hashicorp/nomad#24105).
+# So it stops before Docker does, and starts again with it.
+PartOf=docker.service
+
+[Service]
+ExecStartPre=-/usr/local/sbin/drover-prepare-client
+
+[Install]
+WantedBy=docker.service"
+  reserve_memory
+  # Outside AWS, Docker's settings and the resolver belong to the owner of the machine.
+  if [ -z "${NODE_ID:-}" ]; then
+    install_dns
+    configure_docker
+  fi
+  start_docker
+  build_pause_image
+  mount_volumes
+  if [ -e "$files/scaled-group" ]; then report_reservations; fi
+}
+
+# Nomad runs two log processes beside each container and counts neither, and a larger machine has more containers.
+reserve_memory() {
+  local megabytes=$(($(getconf _PHYS_PAGES) * $(getconf PAGE_SIZE) / 1048576))
+  jq '([., 16384] | min) as $first | (256 + $first * 0.1 + (. - $first) * 0.04 | floor) as $memory
+    | {client: {enabled: true, reserved: {memory: ([$memory, 512] | max)}}}' <<<"$megabytes" |
+    write /etc/nomad.d/20-reserved.json
+}
+
+# The resolver of containers. Only names under .consul depend on Consul, and the machine itself depends on neither.
+install_dns() {
+  write /etc/drover/dnsmasq.conf <<EOF
+listen-address=$DNS_ADDRESS
+bind-interfaces
+no-hosts
+server=/consul/127.0.0.1#8600
+cache-size=10000
+dns-forward-max=1000
+EOF
+  write /etc/systemd/system/drover-dns.service <<EOF
+[Unit]
+Description=Resolves names for containers
+Wants=network-online.target
+After=network-online.target
+Before=docker.service
+StartLimitIntervalSec=0
+
+[Service]
+# It forks when it listens, so a resolver that does not start fails the installation.
+Type=forking
+PIDFile=/run/drover-dns.pid
+ExecStartPre=ip address replace $DNS_ADDRESS/32 dev lo scope host
+ExecStart=dnsmasq --pid-file=/run/drover-dns.pid --conf-file=/etc/drover/dnsmasq.conf
+Restart=always
+RestartSec=1
+OOMScoreAdjust=-1000
+
+[Install]
+WantedBy=multi-user.target
+EOF
+  systemctl enable --now drover-dns
+}
+
+# What an image of your own has set is kept.
+configure_docker() {
+  local file=/etc/docker/daemon.json
+  [ -s "$root$file" ] || write "$file" <<<'{}'
+  jq --arg dns "$DNS_ADDRESS" '{"live-restore": true, dns: [$dns]} + .' "$root$file" >daemon.json
+  if cmp --silent daemon.json "$root$file"; then return; fi
+  write "$file" <daemon.json
+  systemctl try-restart docker
+}
+
+start_docker() {
+  write /etc/docker/nomad-auth.json <"$files/docker-auth.json"
+  # Nomad's bridge networks need iptables to see the traffic on a bridge.
+  write /etc/modules-load.d/nomad.conf <<<br_netfilter
+  modprobe br_netfilter
+  systemctl enable --now docker
+}
+
+# A container that only sleeps holds the network of each allocation in bridge mode. Nomad would pull its image from
+# the internet. This one is the machine's own sleep with its libraries.
+build_pause_image() {
+  local image program
+  image=$(jq --raw-output .plugin.docker.config.infra_image "$files/nomad.json")
+  program=$(command -v sleep)
+  if ! docker image inspect "$image" &>/dev/null; then
+    { echo "$program" && ldd "$program"; } | grep --only-matching '/[^ ]*' | cut --characters 2- | sort --unique |
+      tar --create --dereference --directory / --files-from - |
+      docker import --change "CMD [\"$program\", \"infinity\"]" - "$image" >/dev/null
+  fi
+  # Only a running container keeps Nomad and docker prune from removing an image.
+  docker start drover-pause &>/dev/null ||
+    docker run --detach --name drover-pause --restart always --stop-signal KILL --network none "$image" >/dev/null
+}
+
+mount_volumes() {
+  local device path
+  while read -r device path; do
+    # Without -f, mkfs.xfs refuses a disk that has a file system.
+    blkid "$device" >/dev/null || mkfs.xfs -q "$device"
+    mkdir -p "$root$path"
+    grep --quiet --no-messages " $path " "$root/etc/fstab" ||
+      echo "$device $path xfs noatime,nodev,nosuid 0 0" >>"$root/etc/fstab"
+    mountpoint --quiet "$path" || mount "$path"
+    # Tasks run as any user.
+    chmod 1777 "$root$path"
+  done <"$files/volumes"
+}
+
+report_reservations() {
+  install -D --mode 755 "$files/report-reserved.sh" "$root/usr/local/sbin/drover-report-reserved"
+  install -D --mode 644 /dev/stdin "$root/etc/systemd/system/drover-report-reserved.service" <<EOF
+[Unit]
+Description=Reports how much of this node is reserved
+After=nomad.service
+
+[Service]
+Environment=AWS_REGION=$AWS_REGION
+ExecStart=/usr/local/sbin/drover-report-reserved $(<"$files/scaled-group")
+# Target tracking needs a value in every minute.
+Restart=always
+RestartSec=50
+RuntimeMaxSec=60
+
+[Install]
+WantedBy=nomad.service
+EOF
+  systemctl enable drover-report-reserved
+}

@@ -1,0 +1,12 @@
+#!/usr/bin/env bash
+# Writes the last words of an agent that has failed to the console, which Drover reads when an instance does not come up.
+# systemd runs it after the agent has ended, and sets the variables.
+#
+#   report-exit.sh AGENT
+set -euo pipefail
+
+[ "$SERVICE_RESULT" != success ] || exit 0
+journalctl --sync
+# By its name, since the journal can't tell the unit of a process that has ended at once. JSON is Vault's audit log.
+words=$(journalctl --boot --identifier "$1" --lines 50 --output cat | sed '/^{/d; /^$/d; /\[INFO\]/d' | tail --lines 4 | tr '\n' ' ')
+echo "drover: $1 has ended ($SERVICE_RESULT ${EXIT_STATUS:-}): $(tail --bytes 600 <<<"$words")" >/dev/console
