@@ -160,6 +160,8 @@ export class ModelCluster {
   #goesOff(instanceId: string, at: Date): void {
     const allocations = this.running(instanceId);
     if (allocations.length > 0) this.killed.push({ instanceId, at, allocations });
+    const nodeId = this.#findNodeId(instanceId);
+    if (nodeId) this.nomad.powerOff(nodeId);
   }
 }
 

@@ -48,3 +48,33 @@ export function bodyOf({ body }: Call): Record<string, unknown> {
 export function lowerKeys(value: object): Record<string, unknown> {
   return Object.fromEntries(Object.entries(value).map(([key, v]) => [key.toLowerCase(), v]));
 }
+
+/** How to read the fields that a filter may name. A map is given the key. */
+export type Fields<Item> = Readonly<
+  Record<string, (item: Item, key: string) => string | undefined>
+>;
+
+const COMPARISON = /^(\w+)(?:\["([^"]+)"\])? (==|matches|not matches) "([^"]*)"$/;
+
+/**
+ * Makes a test out of the call's filter: comparisons with `and` and `or` between them, which is all of go-bexpr that
+ * Drover uses.
+ * @throws {Refusal} 400 for anything else.
+ */
+export function filterOf<Item>({ query }: Call, fields: Fields<Item>): (item: Item) => boolean {
+  const filter = query.get("filter");
+  if (!filter) return () => true;
+  const alternatives = filter
+    .split(" or ")
+    .map((each) => each.split(" and ").map((text) => comparison(text, fields)));
+  return (item) => alternatives.some((all) => all.every((holds) => holds(item)));
+}
+
+function comparison<Item>(text: string, fields: Fields<Item>): (item: Item) => boolean {
+  const [, field = "", key = "", operator, value = ""] = COMPARISON.exec(text) ?? [];
+  const read = fields[field];
+  if (!read) throw new Refusal(400, `failed to read filter expression: ${text}`);
+  if (operator === "==") return (item) => read(item, key) === value;
+  const pattern = new RegExp(value);
+  return (item) => pattern.test(read(item, key) ?? "") === (operator === "matches");
+}

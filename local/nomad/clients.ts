@@ -1,9 +1,9 @@
 import { type Cancel, plusSeconds } from "../clock.ts";
+import type { ModelJob } from "./job.ts";
 import {
   clientTerminal,
   type ModelAllocation,
   type ModelDriver,
-  type ModelJob,
   type ModelNode,
   type NodeInput,
   type State,
@@ -26,6 +26,8 @@ function findDocker(runs: boolean, before = UNDETECTED): ModelDriver {
 interface ClientAgent {
   readonly input: NodeInput;
   running: boolean;
+  /** False from the moment its machine goes off until the agent is back. */
+  hasPower: boolean;
   /** Whether its servers hear what it reports: not from its silence until it has registered again. */
   connected: boolean;
   /** Whether the machine's Docker daemon runs. */
@@ -40,7 +42,15 @@ interface ClientAgent {
 export class Clients {
   readonly #state: State;
   readonly #agents = new Map<string, ClientAgent>();
-  readonly #running = new Set<ModelAllocation>();
+  /** With the time from which its tasks serve. */
+  readonly #running = new Map<ModelAllocation, Date>();
+  readonly #failing = new Set<ModelAllocation>();
+  /** For which version of its job an allocation's health is watched, and until when. */
+  readonly #watched = new Map<ModelAllocation, { job: ModelJob; until: Date; cancel: Cancel }>();
+  /** Successors that are copying a disk. */
+  readonly #fetching = new Map<ModelAllocation, Cancel>();
+  /** Allocations whose disk a successor has copied completely. */
+  readonly #fetched = new Set<ModelAllocation>();
   readonly #stopping = new Set<ModelAllocation>();
   /** Those that clients know of. */
   readonly #begun = new Set<ModelAllocation>();
@@ -58,6 +68,7 @@ export class Clients {
     this.#agents.set(nodeId, {
       input,
       running: true,
+      hasPower: true,
       connected: true,
       hasDocker,
       docker: findDocker(hasDocker),
@@ -108,10 +119,44 @@ export class Clients {
     return this.#running.has(allocation);
   }
 
+  /** Whether its tasks would answer a request now. */
+  serves(allocation: ModelAllocation): boolean {
+    const since = this.#servesSince(allocation);
+    const hasPower = this.#agents.get(allocation.nodeId)?.hasPower === true;
+    return hasPower && since !== undefined && since <= this.#state.now();
+  }
+
+  #servesSince(allocation: ModelAllocation): Date | undefined {
+    const isIll = allocation.job.neverHealthy || this.#failing.has(allocation);
+    return isIll || this.#stopping.has(allocation) ? undefined : this.#running.get(allocation);
+  }
+
+  /** Its tasks run on, but serve no more; or they serve again. */
+  setFailing(allocation: ModelAllocation, isFailing: boolean): void {
+    if (isFailing) this.#failing.add(allocation);
+    else this.#failing.delete(allocation);
+    if (this.runs(allocation) && allocation.health === null) this.#watchHealth(allocation);
+  }
+
+  isFetched(allocation: ModelAllocation): boolean {
+    return this.#fetched.has(allocation);
+  }
+
+  powerOff(nodeId: string): void {
+    const agent = this.#agents.get(nodeId);
+    if (agent) agent.hasPower = false;
+  }
+
   /** The agent falls silent; its tasks go on. */
   silence(nodeId: string): void {
     const agent = this.#agents.get(nodeId);
     if (agent) Object.assign(agent, { running: false, connected: false });
+    // A copy that breaks off is not tried again: the task starts with an empty disk.
+    for (const [successor, cancel] of this.#fetching) {
+      if (successor.previous?.nodeId !== nodeId) continue;
+      cancel();
+      this.#state.clock.in(PICKUP_SECONDS, () => this.#start(successor));
+    }
   }
 
   /**
@@ -120,7 +165,8 @@ export class Clients {
    */
   resume(nodeId: string): void {
     const agent = this.#agents.get(nodeId);
-    if (agent) Object.assign(agent, { running: true, docker: findDocker(agent.hasDocker) });
+    if (agent)
+      Object.assign(agent, { running: true, hasPower: true, docker: findDocker(agent.hasDocker) });
   }
 
   /** The agent has registered again: it reports what it could not, and does what it was told. */
@@ -144,7 +190,7 @@ export class Clients {
     const next = this.#waiting.get(allocation);
     if (next && isReleased(allocation)) {
       this.#waiting.delete(allocation);
-      this.#state.clock.in(PICKUP_SECONDS, () => this.#start(next));
+      this.#state.clock.in(PICKUP_SECONDS, () => this.#prepare(next));
     }
     if (!this.#agents.get(allocation.nodeId)?.connected) return;
     if (allocation.desiredStatus === "stop") {
@@ -153,6 +199,8 @@ export class Clients {
     } else if (allocation.clientStatus === "pending" && !this.#begun.has(allocation)) {
       this.#begun.add(allocation);
       this.#begin(allocation);
+    } else if (this.runs(allocation) && this.#watched.get(allocation)?.job !== allocation.job) {
+      this.#watchHealth(allocation);
     }
   }
 
@@ -160,14 +208,32 @@ export class Clients {
   #begin(allocation: ModelAllocation): void {
     const { previous } = allocation;
     if (previous && !isReleased(previous)) this.#waiting.set(previous, allocation);
-    else this.#state.clock.in(PICKUP_SECONDS, () => this.#start(allocation));
+    else this.#state.clock.in(PICKUP_SECONDS, () => this.#prepare(allocation));
+  }
+
+  /** It stays pending while its client fetches a migrating disk from the agent of its predecessor. */
+  #prepare(allocation: ModelAllocation): void {
+    const { previous, job } = allocation;
+    const canFetch =
+      previous && this.isRunning(previous.nodeId) && this.#state.nodes.has(previous.nodeId);
+    if (!job.disk.migrate || !canFetch) {
+      this.#start(allocation);
+      return;
+    }
+    const cancel = this.#state.clock.in(job.disk.copySeconds, () => {
+      this.#fetched.add(previous);
+      this.#start(allocation);
+    });
+    this.#fetching.set(allocation, cancel);
   }
 
   #start(allocation: ModelAllocation): void {
+    this.#fetching.delete(allocation);
     if (allocation.desiredStatus === "stop" || allocation.clientStatus !== "pending") return;
-    this.#running.add(allocation);
+    const { job } = allocation;
+    this.#running.set(allocation, plusSeconds(this.#state.now(), job.warmUpSeconds));
+    this.#watchHealth(allocation);
     this.#report(allocation, { clientStatus: "running" });
-    const { job, previous } = allocation;
     const { clock } = this.#state;
     if (job.runsSeconds !== null) {
       const fails = failsOn(job, this.#state.nodes.get(allocation.nodeId)?.name);
@@ -176,12 +242,24 @@ export class Clients {
           this.#end(allocation, fails ? "failed" : "complete");
       });
     }
+  }
+
+  /** Gives one verdict for each deployment or migration (`client/allochealth`). */
+  #watchHealth(allocation: ModelAllocation): void {
+    const { job, inDeployment } = allocation;
     if (job.type === "batch" || job.type === "sysbatch") return;
-    const healthyAfter = previous ? job.migrate.minHealthySeconds : job.updateMinHealthySeconds;
-    clock.in(job.neverHealthy ? job.healthyDeadlineSeconds : healthyAfter, () => {
-      if (allocation.clientStatus !== "running") return;
-      this.#report(allocation, { health: !job.neverHealthy });
+    const now = this.#state.now();
+    const before = this.#watched.get(allocation);
+    before?.cancel();
+    const until = before?.job === job ? before.until : plusSeconds(now, job.healthyDeadlineSeconds);
+    const since = job.check || job.neverHealthy ? this.#servesSince(allocation) : now;
+    const seconds = inDeployment ? job.updateMinHealthySeconds : job.migrate.minHealthySeconds;
+    const healthyAt = since && plusSeconds(since > now ? since : now, seconds);
+    const health = healthyAt !== undefined && healthyAt <= until;
+    const cancel = this.#state.clock.at(health ? healthyAt : until, () => {
+      if (this.runs(allocation)) this.#report(allocation, { health });
     });
+    this.#watched.set(allocation, { job, until, cancel });
   }
 
   #stop(allocation: ModelAllocation): void {
@@ -231,99 +309,4 @@ function stopSeconds(job: ModelJob, maxKillTimeoutSeconds: number): number {
     return shutdownDelaySeconds + Math.min(job.stopTakesSeconds, limit);
   });
   return job.groupShutdownDelaySeconds + Math.max(0, ...tasks);
-}
-
-/** Between which times, in seconds, a silent node counts as down. */
-export interface DownAfter {
-  readonly least: number;
-  readonly most: number;
-}
-
-/** A silent node counts as down after the rest of its TTL and the grace time. */
-const DOWN_SECONDS: DownAfter = { least: 13, most: 30 };
-/** Nomad's `failover_heartbeat_ttl`: a new leader gives every client this much time. */
-const FAILOVER_SECONDS = 300;
-/** A client's next heartbeat comes within this. */
-const BEAT_SECONDS = 20;
-/** A disconnected client misses another heartbeat after 13 to 21 s, as seen. */
-const NEXT_MISSED_SECONDS = { least: 13, most: 21 };
-
-/** Which clients are silent, and when their nodes count as down or disconnected. */
-export class Heartbeats {
-  readonly #state: State;
-  readonly #downAfter: DownAfter;
-  readonly #missed: (nodeId: string) => boolean;
-  readonly #silent = new Map<string, Cancel | null>();
-  #leaderSince = Number.NEGATIVE_INFINITY;
-
-  /** @param missed is called after each heartbeat that did not come; true waits for another one. */
-  constructor(state: State, missed: (nodeId: string) => boolean, downAfter = DOWN_SECONDS) {
-    this.#downAfter = downAfter;
-    this.#state = state;
-    this.#missed = missed;
-  }
-
-  /** Seconds until a live client's next heartbeat. */
-  nextBeatSeconds(): number {
-    return this.#state.chance() * BEAT_SECONDS;
-  }
-
-  /**
-   * Seconds until a purged client that lives registers again: its next heartbeat, or a moment, when
-   * another of its calls is refused first (seen on Nomad 2.0).
-   */
-  registersAgainSeconds(): number {
-    return this.#state.chance() < 0.5 ? 0.02 : this.nextBeatSeconds();
-  }
-
-  /** When a live client was heard of last. */
-  lastBeatAt(): Date {
-    return plusSeconds(this.#state.now(), -this.#state.chance() * BEAT_SECONDS);
-  }
-
-  /** The client fell silent. */
-  silent(nodeId: string): void {
-    if (!this.#state.leadership.isLed) {
-      this.#silent.set(nodeId, null);
-      return;
-    }
-    const now = this.#state.now().getTime();
-    let seconds = this.#between(this.#downAfter);
-    // Died before the new leader heard of it once.
-    const sinceLeader = (now - this.#leaderSince) / 1_000;
-    if (sinceLeader < this.nextBeatSeconds()) seconds = FAILOVER_SECONDS - sinceLeader;
-    this.#downIn(nodeId, seconds);
-  }
-
-  /** The client was heard of. */
-  heard(nodeId: string): void {
-    this.#silent.get(nodeId)?.();
-    this.#silent.delete(nodeId);
-  }
-
-  /** Without a leader no heartbeat is missed. */
-  leaderLost(): void {
-    for (const [nodeId, cancel] of this.#silent) {
-      cancel?.();
-      this.#silent.set(nodeId, null);
-    }
-  }
-
-  leaderChanged(): void {
-    this.#leaderSince = this.#state.now().getTime();
-    for (const nodeId of [...this.#silent.keys()]) this.#downIn(nodeId, FAILOVER_SECONDS);
-  }
-
-  #downIn(nodeId: string, seconds: number): void {
-    this.#silent.get(nodeId)?.();
-    const cancel = this.#state.clock.in(seconds, () => {
-      this.#silent.delete(nodeId);
-      if (this.#missed(nodeId)) this.#downIn(nodeId, this.#between(NEXT_MISSED_SECONDS));
-    });
-    this.#silent.set(nodeId, cancel);
-  }
-
-  #between({ least, most }: DownAfter): number {
-    return least + this.#state.chance() * (most - least);
-  }
 }

@@ -1,11 +1,10 @@
 import { type Cancel, plusSeconds } from "../clock.ts";
+import { jobKey, type ModelJob } from "./job.ts";
 import type { Scheduler } from "./scheduler.ts";
 import {
   clientTerminal,
-  jobKey,
   type ModelAllocation,
   type ModelDrain,
-  type ModelJob,
   type ModelLastDrain,
   type ModelNode,
   type State,

@@ -10,6 +10,7 @@ import {
   serveAnswers,
 } from "../face.ts";
 import type { ServedFace } from "../server-model.ts";
+import * as allocations from "./allocation-routes.ts";
 import type { Call, Reply } from "./call.ts";
 import * as jobs from "./job-routes.ts";
 import type { FaultKind, NomadModel } from "./model.ts";
@@ -85,9 +86,14 @@ const ROUTES: readonly Route[] = [
   { path: /^\/v1\/node\/(.*)\/eligibility$/, methods: write(nodes.setEligibility) },
   { path: /^\/v1\/node\/(.*)\/purge$/, methods: write(nodes.purgeNode) },
   { path: /^\/v1\/node\/(.*)$/, methods: { GET: nodes.readNode } },
-  { path: /^\/v1\/allocations$/, methods: { GET: jobs.listAllocations } },
+  { path: /^\/v1\/allocations$/, methods: { GET: allocations.listAllocations } },
+  { path: /^\/v1\/client\/allocation\/(.*)\/checks$/, methods: { GET: allocations.readChecks } },
+  { path: /^\/v1\/evaluations$/, methods: { GET: jobs.listEvaluations } },
   { path: /^\/v1\/jobs$/, methods: write(jobs.registerJob) },
   { path: /^\/v1\/job\/(.*)\/allocations$/, methods: { GET: jobs.readJobAllocations } },
+  { path: /^\/v1\/job\/(.*)\/evaluations$/, methods: { GET: jobs.readEvaluations } },
+  { path: /^\/v1\/job\/(.*)\/deployment$/, methods: { GET: jobs.readDeployment } },
+  { path: /^\/v1\/job\/(.*)\/scale$/, methods: { GET: jobs.readScaling, ...write(jobs.scaleJob) } },
   { path: /^\/v1\/job\/(.*)$/, methods: { GET: jobs.readJob, DELETE: jobs.stopJob } },
   { path: /^\/v1\/namespaces$/, methods: { GET: tokens.namespaces } },
   { path: /^\/v1\/namespace$/, methods: write(tokens.putNamespace) },

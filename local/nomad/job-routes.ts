@@ -1,46 +1,37 @@
 import * as z from "zod";
 import { permissionDenied, Refusal } from "../face.ts";
+import { stubJson } from "./allocation-routes.ts";
 import { bodyOf, type Call, type Reply } from "./call.ts";
-import {
-  allocationName,
-  type JobInput,
-  jobKey,
-  type ModelAllocation,
-  type ModelJob,
-} from "./state.ts";
+import { jobKey, type ModelJob } from "./job.ts";
+import { Job, jobJson } from "./job-json.ts";
+import type { Misfit } from "./placement.ts";
 
 /**
  * The job that a call is about. The ACL is asked about the namespace's name; whether there is such a
  * namespace is not.
- * @throws {Refusal} 403 when the token lacks the capability there.
+ * @throws {Refusal} 403 when the token has none of the capabilities there.
  */
-function jobOf({ model, params: [id = ""], query, token }: Call, capability: string) {
+function jobOf({ model, params: [id = ""], query, token }: Call, ...capabilities: string[]) {
   const namespace = query.get("namespace") || "default";
-  if (model.access.may(token, capability, namespace)) return { id, namespace };
+  if (capabilities.some((each) => model.access.may(token, each, namespace)))
+    return { id, namespace };
   throw permissionDenied();
 }
 
-export function readJob(call: Call): Reply {
-  const job = call.model.state.jobs.get(jobKey(jobOf(call, "read-job")));
+function existingJob(call: Call, ...capabilities: string[]): ModelJob {
+  const job = call.model.state.jobs.get(jobKey(jobOf(call, ...capabilities)));
   if (!job) throw new Refusal(404, "job not found");
-  return { value: jobJson(job) };
+  return job;
 }
 
-/** The one filter that Drover uses is that for a node. What the token may not see is left out. */
-export function listAllocations({ model, query, token }: Call): Reply {
-  const namespace = query.get("namespace") ?? "default";
-  if (!model.access.may(token, "read-job", namespace)) throw permissionDenied();
-  const [, nodeId = ""] = /^NodeID == "([^"]+)"$/.exec(query.get("filter") ?? "") ?? [];
-  const seen = model.allocationsOn(nodeId).filter(({ job }) => {
-    const isAsked = namespace === "*" || namespace === job.namespace;
-    return isAsked && model.access.may(token, "read-job", job.namespace);
-  });
-  return { value: seen.map((each) => ({ ...stubJson(each), JobType: each.job.type })) };
+export function readJob(call: Call): Reply {
+  return { value: jobJson(existingJob(call, "read-job")) };
 }
 
 /** Of a job that there is not: an empty list. */
 export function readJobAllocations(call: Call): Reply {
-  return { value: call.model.state.ofJob(jobKey(jobOf(call, "read-job"))).map(stubJson) };
+  const allocations = call.model.state.ofJob(jobKey(jobOf(call, "read-job")));
+  return { value: allocations.map(stubJson) };
 }
 
 export function registerJob(call: Call): Reply {
@@ -63,155 +54,100 @@ export function stopJob(call: Call): Reply {
   return { value: {} };
 }
 
-const Seconds = z
-  .number()
-  .transform((nanoseconds) => nanoseconds / 1e9)
-  .optional();
+/** Only the blocked one, if there is one: the model keeps no others. */
+export function readEvaluations(call: Call): Reply {
+  const job = call.model.state.jobs.get(jobKey(jobOf(call, "read-job")));
+  return { value: job ? blockedEvaluations(call, job) : [] };
+}
 
-/** What a job's Meta says of its tasks: the model can't run their commands. */
-const MODEL_META = {
-  stop: "model_stop_seconds",
-  run: "model_run_seconds",
-  /** `true`, or the names of the nodes on which it fails, with commas between. */
-  fails: "model_fails",
-  neverHealthy: "model_never_healthy",
-} as const;
+/** What the token may not see is left out. */
+export function listEvaluations(call: Call): Reply {
+  const { model, query, token } = call;
+  const { namespace } = jobOf(call, "read-job");
+  if (query.get("status") !== "blocked")
+    throw new Refusal(400, "the model keeps only blocked evaluations");
+  const seen = [...model.state.jobs.values()].filter(
+    (job) =>
+      ["*", job.namespace].includes(namespace) &&
+      model.access.may(token, "read-job", job.namespace),
+  );
+  return { value: seen.flatMap((job) => blockedEvaluations(call, job)) };
+}
 
-const Constraint = z.object({
-  LTarget: z.literal(`\${node.unique.id}`, "the model knows constraints on the node's id alone"),
-  RTarget: z.string(),
-  Operand: z.literal("="),
+function blockedEvaluations({ model }: Call, job: ModelJob): object[] {
+  const misfits = model.blockedBy(job);
+  if (!misfits) return [];
+  const metrics: Record<Misfit["metric"], Record<string, number> | null> = {
+    ConstraintFiltered: null,
+    DimensionExhausted: null,
+  };
+  for (const { metric, reason } of misfits) {
+    metrics[metric] = { ...metrics[metric], [reason]: (metrics[metric]?.[reason] ?? 0) + 1 };
+  }
+  const FailedTGAllocs = { [job.group]: metrics };
+  return [
+    {
+      FailedTGAllocs,
+      ID: `blocked-${job.modifyIndex}`,
+      JobID: job.id,
+      Namespace: job.namespace,
+      Status: "blocked",
+    },
+  ];
+}
+
+export function readDeployment(call: Call): Reply {
+  const job = call.model.state.jobs.get(jobKey(jobOf(call, "read-job")));
+  const Status = job && call.model.deploymentOf(job);
+  return { value: job && Status ? { JobVersion: job.version, Status } : null };
+}
+
+export function readScaling(call: Call): Reply {
+  const job = existingJob(call, "read-job", "read-job-scaling");
+  const events = call.model.state.scalingEvents.get(jobKey(job))?.map((event) => ({
+    Count: event.count,
+    CreateIndex: event.createIndex,
+    Meta: event.meta,
+    PreviousCount: event.previousCount,
+  }));
+  return { value: { TaskGroups: { [job.group]: { Desired: job.count, Events: events ?? null } } } };
+}
+
+const Scaling = z.object({
+  count: z.number().int().nonnegative(),
+  target: z.object({ Group: z.string() }),
+  jobmodifyindex: z.number().default(0),
+  meta: z.record(z.string(), z.unknown()).optional(),
 });
 
-const TaskGroup = z.object({
-  Name: z.string(),
-  Count: z.number().int().optional(),
-  ShutdownDelay: Seconds,
-  Migrate: z.object({ MaxParallel: z.number().optional(), MinHealthyTime: Seconds }).default({}),
-  Update: z.object({ MinHealthyTime: Seconds, HealthyDeadline: Seconds }).default({}),
-  RestartPolicy: z.object({ Attempts: z.number().optional(), Delay: Seconds }).default({}),
-  ReschedulePolicy: z.object({}).optional(),
-  Disconnect: z
-    .object({ LostAfter: z.number(), Replace: z.boolean().default(true) })
-    .transform(({ LostAfter, Replace }) => ({
-      lostAfterSeconds: LostAfter / 1e9,
-      replace: Replace,
-    }))
-    .optional(),
-  Tasks: z.array(z.object({ KillTimeout: Seconds, ShutdownDelay: Seconds })),
-});
-
-/** Nomad's JSON for a job, of which the model keeps what it knows. */
-const Job = z
-  .object({
-    ID: z.string().min(1),
-    Namespace: z.string().optional(),
-    Type: z.enum(["service", "batch", "system", "sysbatch"]).optional(),
-    Datacenters: z.array(z.string()).optional(),
-    NodePool: z.string().optional(),
-    Meta: z.record(z.string(), z.string()).default({}),
-    Constraints: z.array(Constraint).max(1).default([]),
-    ParameterizedJob: z.object({}).optional(),
-    TaskGroups: z.tuple([TaskGroup], "the model knows jobs with one task group"),
-  })
-  .refine(({ Type, TaskGroups: [group] }) => !Type?.startsWith("sys") || !group.ReschedulePolicy, {
-    error: "System or sysbatch jobs should not have a reschedule policy",
-  })
-  .transform(({ TaskGroups: [group], Meta: meta, ...job }): JobInput => {
-    const { Migrate, Update, RestartPolicy } = group;
-    const fails = meta[MODEL_META.fails];
-    const runsSeconds = meta[MODEL_META.run];
-    return defined({
-      id: job.ID,
-      namespace: job.Namespace,
-      type: job.Type,
-      datacenters: job.Datacenters,
-      nodePool: job.NodePool,
-      group: group.Name,
-      count: group.Count,
-      groupShutdownDelaySeconds: group.ShutdownDelay,
-      migrate: defined({
-        maxParallel: Migrate.MaxParallel,
-        minHealthySeconds: Migrate.MinHealthyTime,
-      }),
-      disconnect: group.Disconnect,
-      neverHealthy: meta[MODEL_META.neverHealthy] === "true",
-      healthyDeadlineSeconds: Update.HealthyDeadline,
-      updateMinHealthySeconds: Update.MinHealthyTime,
-      tasks: group.Tasks.map(({ KillTimeout = 5, ShutdownDelay = 0 }) => ({
-        killTimeoutSeconds: KillTimeout,
-        shutdownDelaySeconds: ShutdownDelay,
-      })),
-      stopTakesSeconds: Number(meta[MODEL_META.stop] ?? 0),
-      fails: fails === "true" || fails?.split(","),
-      restarts: defined({ attempts: RestartPolicy.Attempts, delaySeconds: RestartPolicy.Delay }),
-      onlyNodeId: job.Constraints[0]?.RTarget,
-      parameterized: job.ParameterizedJob !== undefined,
-      runsSeconds: runsSeconds === undefined ? null : Number(runsSeconds),
-    });
-  });
-
-/** The object without its undefined fields, so that defaults apply. */
-function defined<T extends object>(value: T): T {
-  return Object.fromEntries(Object.entries(value).filter(([, field]) => field !== undefined)) as T;
-}
-
-/** Of a job what Drover reads, and what a copy of it needs to do the same. */
-function jobJson(job: ModelJob): object {
-  return {
-    Datacenters: job.datacenters,
-    ID: job.id,
-    Meta: metaOf(job),
-    Namespace: job.namespace,
-    NodePool: job.nodePool,
-    ParameterizedJob: job.parameterized ? { Payload: "optional" } : null,
-    Stop: job.stopped,
-    TaskGroups: [
-      {
-        Name: job.group,
-        RestartPolicy: {
-          Attempts: job.restarts.attempts,
-          Delay: job.restarts.delaySeconds * 1e9,
-        },
-        ShutdownDelay: job.groupShutdownDelaySeconds * 1e9 || null,
-        Tasks: job.tasks.map((task) => ({
-          KillTimeout: task.killTimeoutSeconds * 1e9,
-          ShutdownDelay: task.shutdownDelaySeconds * 1e9,
-        })),
-      },
-    ],
-    Type: job.type,
-  };
-}
-
-function metaOf(job: ModelJob): Record<string, string> {
-  const { stopTakesSeconds, runsSeconds, fails, neverHealthy } = job;
-  return {
-    ...(stopTakesSeconds > 0 && { [MODEL_META.stop]: `${stopTakesSeconds}` }),
-    ...(runsSeconds !== null && { [MODEL_META.run]: `${runsSeconds}` }),
-    ...(neverHealthy && { [MODEL_META.neverHealthy]: "true" }),
-    ...(fails && { [MODEL_META.fails]: fails === true ? "true" : fails.join(",") }),
-  };
-}
-
-/** An allocation as `GET /v1/node/:id/allocations` lists it. */
-export function allocationJson(allocation: ModelAllocation): object {
-  return { ...stubJson(allocation), Job: jobJson(allocation.job) };
-}
-
-/** An allocation as `GET /v1/job/:id/allocations` lists it: without its job. */
-function stubJson(allocation: ModelAllocation): object {
-  const { job, health } = allocation;
-  return {
-    ClientStatus: allocation.clientStatus,
-    DeploymentStatus: health === null ? null : { Healthy: health },
-    DesiredStatus: allocation.desiredStatus,
-    ID: allocation.id,
-    JobID: job.id,
-    ModifyTime: allocation.modifiedAt.getTime() * 1e6,
-    Name: allocationName(allocation),
-    Namespace: job.namespace,
-    NodeID: allocation.nodeId,
-    TaskGroup: job.group,
-  };
+/** Refuses in the order of Nomad's `Job.Scale`. */
+export function scaleJob(call: Call): Reply {
+  const { data, error } = Scaling.safeParse(bodyOf(call));
+  const named = jobOf(call, "scale-job", "submit-job");
+  const job = call.model.state.jobs.get(jobKey(named));
+  if (!job) throw new Refusal(404, `job "${named.id}" not found`);
+  if (!data) throw new Refusal(400, z.prettifyError(error));
+  const { count, target, jobmodifyindex: index, meta } = data;
+  if (target.Group !== job.group) {
+    throw new Refusal(
+      400,
+      `task group "${target.Group}" specified for scaling does not exist in job`,
+    );
+  }
+  if (job.maxCount !== null && count > job.maxCount) {
+    throw new Refusal(
+      400,
+      `group count was greater than scaling policy maximum: ${count} > ${job.maxCount}`,
+    );
+  }
+  if (call.model.deploymentOf(job) === "running") {
+    throw new Refusal(400, "job scaling blocked due to active deployment");
+  }
+  if (index > 0 && index !== job.modifyIndex) {
+    throw new Refusal(
+      500,
+      `Enforcing job modify index ${index}: job exists with conflicting job modify index: ${job.modifyIndex}`,
+    );
+  }
+  return { value: { JobModifyIndex: call.model.scaleJob(job, count, meta).modifyIndex } };
 }

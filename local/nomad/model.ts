@@ -1,21 +1,15 @@
 import type { ModelClock } from "../clock.ts";
 import { changeKeys, FaultQueue, type KeyChange, listKeys, type Seed } from "../server-model.ts";
 import { Access, type TokenInput } from "./access.ts";
-import { Clients, type DownAfter, Heartbeats } from "./clients.ts";
+import { Clients } from "./clients.ts";
 import { Drainer } from "./drainer.ts";
+import { type DownAfter, Heartbeats } from "./heartbeats.ts";
+import { type JobInput, jobKey, type ModelJob, newJob } from "./job.ts";
+import type { Misfit } from "./placement.ts";
 import { type ClientIntroduction, Introductions, Registrations } from "./registrations.ts";
 import { Scheduler } from "./scheduler.ts";
 import { RootKeys, Servers } from "./servers.ts";
-import {
-  type JobInput,
-  jobKey,
-  type ModelAllocation,
-  type ModelJob,
-  type ModelNode,
-  type NodeInput,
-  newJob,
-  State,
-} from "./state.ts";
+import { type ModelAllocation, type ModelNode, type NodeInput, State } from "./state.ts";
 
 /** An agent that comes back takes this long until its servers call it ready. */
 const REGISTER_SECONDS = 1;
@@ -92,24 +86,42 @@ export class NomadModel {
     return id;
   }
 
-  /** Registers a job, or another version of it: what runs of the old one goes on as it is. */
+  /** Registers a job, or another version of it. A service is deployed; what runs of another job goes on as it is. */
   registerJob(input: JobInput): ModelJob {
-    const job = newJob(input);
-    this.state.jobs.set(jobKey(job), job);
-    this.#scheduler.evaluate(jobKey(job));
-    return job;
+    return this.#putVersion(newJob(input));
+  }
+
+  /** Makes a version with another count, and a scaling event. Nomad keeps the last 20. */
+  scaleJob(job: ModelJob, count: number, meta: Record<string, unknown> | null = null): ModelJob {
+    const scaled = this.#putVersion({ ...job, count });
+    const event = { count, previousCount: job.count, meta, createIndex: ++this.state.index };
+    const before = this.state.scalingEvents.get(jobKey(job)) ?? [];
+    this.state.scalingEvents.set(jobKey(job), [event, ...before].slice(0, 20));
+    return scaled;
+  }
+
+  /** Promotes a service's canaries. @throws unless they are healthy. */
+  promote(job: ModelJob): void {
+    this.#scheduler.deployments.promote(job);
   }
 
   /** Stops a job and all its allocations. */
   stopJob(id: string, namespace = "default"): void {
     const job = this.state.jobs.get(jobKey({ id, namespace }));
-    if (!job) return;
-    this.state.jobs.set(jobKey(job), { ...job, stopped: true });
+    if (job) this.#putVersion({ ...job, stopped: true });
+  }
+
+  #putVersion(input: ModelJob): ModelJob {
+    const version = (this.state.jobs.get(jobKey(input))?.version ?? -1) + 1;
+    const job = { ...input, version, modifyIndex: ++this.state.index };
+    this.state.jobs.set(jobKey(job), job);
     this.#scheduler.evaluate(jobKey(job));
+    return job;
   }
 
   /** Stops a job and forgets it, with those of its allocations that have ended. */
   purgeJob(key: string): void {
+    this.state.scalingEvents.delete(key);
     if (this.state.jobs.delete(key)) this.#scheduler.jobPurged(key);
   }
 
@@ -136,6 +148,16 @@ export class NomadModel {
     this.#heartbeats.heard(nodeId);
     this.#clients.resume(nodeId);
     this.state.clock.in(REGISTER_SECONDS, () => this.#registrations.heard(nodeId));
+  }
+
+  /** A client's machine goes off: nothing on it serves until its agent is back. */
+  powerOff(nodeId: string): void {
+    this.#clients.powerOff(nodeId);
+  }
+
+  /** The tasks of an allocation run on but serve no more, so that its checks fail; or they recover. */
+  setFailing(allocation: ModelAllocation, isFailing = true): void {
+    this.#clients.setFailing(allocation, isFailing);
   }
 
   /** The Docker daemon of a client's machine dies, or runs again. The client notices within 30 s. */
@@ -185,6 +207,47 @@ export class NomadModel {
   /** The allocations on a node whose tasks run, also those that its servers call lost. */
   runningOn(nodeId: string): ModelAllocation[] {
     return this.state.onNode(nodeId).filter((allocation) => this.#clients.runs(allocation));
+  }
+
+  /** The latest version. @throws when there is no such job. */
+  job(id: string, namespace = "default"): ModelJob {
+    const job = this.state.jobs.get(jobKey({ id, namespace }));
+    if (job) return job;
+    throw new Error(`there is no job ${id} in ${namespace}`);
+  }
+
+  /** Whether its tasks would answer a request now, whatever the servers know of it. */
+  serves(allocation: ModelAllocation): boolean {
+    return this.#clients.serves(allocation);
+  }
+
+  /** The allocations that answer a service's requests now. Canaries get none. */
+  serving(id: string, namespace = "default"): ModelAllocation[] {
+    const all = this.state.ofJob(jobKey({ id, namespace }));
+    return all.filter((each) => !each.canary && this.serves(each));
+  }
+
+  /** The allocations that were moved or lost, and whose migrating disk no successor has fetched so far. */
+  disksLeftBehind(): ModelAllocation[] {
+    return [...this.state.allocations.values()].filter((each) => {
+      const hasLeft = each.migrate || each.nextId !== null || each.clientStatus === "lost";
+      return each.job.disk.migrate && hasLeft && !this.#clients.isFetched(each);
+    });
+  }
+
+  /** What was wrong with each candidate node; undefined unless the job has a blocked evaluation. */
+  blockedBy(job: ModelJob): readonly Misfit[] | undefined {
+    return this.#scheduler.blockedBy(jobKey(job));
+  }
+
+  /** The status of the deployment of this version; undefined if it has none. */
+  deploymentOf(job: ModelJob): string | undefined {
+    return this.#scheduler.deployments.of(job)?.status;
+  }
+
+  /** Whether the servers can pass a request on to a client. */
+  reaches(nodeId: string): boolean {
+    return this.#clients.isRunning(nodeId);
   }
 
   /** Calls the listener after each change of a node or an allocation. */

@@ -1,14 +1,21 @@
 import * as z from "zod";
 import { Refusal } from "../face.ts";
-import { bodyOf, type Call, lowerKeys, type Reply, requireRule } from "./call.ts";
-import { allocationJson } from "./job-routes.ts";
+import { allocationJson } from "./allocation-routes.ts";
+import {
+  bodyOf,
+  type Call,
+  type Fields,
+  filterOf,
+  lowerKeys,
+  type Reply,
+  requireRule,
+} from "./call.ts";
 import type { ModelNode } from "./state.ts";
 
 export function listNodes(call: Call): Reply {
   requireRule(call, "node", "read");
   const { model, query } = call;
-  const filter = query.get("filter");
-  const fits = filter ? nodeFilter(filter) : () => true;
+  const fits = filterOf(call, FIELDS);
   const from = query.get("next_token") ?? "";
   const limit = Number(query.get("per_page") ?? 0) || Number.POSITIVE_INFINITY;
   const nodes = [...model.state.nodes.values()]
@@ -117,9 +124,18 @@ function nodeJson(node: ModelNode): object {
     },
     Events: node.events.map(({ message }) => ({ Message: message })),
     HTTPAddr: `${node.address}:4646`,
+    HostVolumes: node.hostVolumes.length
+      ? Object.fromEntries(node.hostVolumes.map((Name) => [Name, { Name, ReadOnly: false }]))
+      : null,
     Meta: node.meta,
+    NodeResources: resourcesJson(node.resources),
+    ReservedResources: resourcesJson({ cpu: 0, memoryMb: 0, diskMb: 0 }),
     StatusUpdatedAt: Math.floor(node.statusUpdatedAt.getTime() / 1_000),
   };
+}
+
+function resourcesJson({ cpu, memoryMb, diskMb }: ModelNode["resources"]): object {
+  return { Cpu: { CpuShares: cpu }, Disk: { DiskMB: diskMb }, Memory: { MemoryMB: memoryMb } };
 }
 
 function common(node: ModelNode): object {
@@ -147,30 +163,10 @@ function common(node: ModelNode): object {
   };
 }
 
-const COMPARISON = /^(\w+)(?:\["([^"]+)"\])? (==|matches|not matches) "([^"]*)"$/;
-
-/**
- * Makes a test of nodes out of a filter: comparisons with `and` and `or` between them, which is all of go-bexpr that
- * Drover uses.
- * @throws {Refusal} 400 for anything else.
- */
-function nodeFilter(text: string): (node: ModelNode) => boolean {
-  const alternatives = text.split(" or ").map((each) => each.split(" and ").map(comparison));
-  return (node) => alternatives.some((all) => all.every((holds) => holds(node)));
-}
-
-function comparison(text: string): (node: ModelNode) => boolean {
-  const [, field = "", key = "", operator, value = ""] = COMPARISON.exec(text) ?? [];
-  const fields: Readonly<Record<string, (node: ModelNode) => string | undefined>> = {
-    Attributes: ({ attributes }) => attributes[key],
-    HTTPAddr: ({ address }) => `${address}:4646`,
-    Meta: ({ meta }) => meta[key],
-    Name: ({ name }) => name,
-    NodePool: ({ nodePool }) => nodePool,
-  };
-  const read = fields[field];
-  if (!read) throw new Refusal(400, `failed to read filter expression: ${text}`);
-  if (operator === "==") return (node) => read(node) === value;
-  const pattern = new RegExp(value);
-  return (node) => pattern.test(read(node) ?? "") === (operator === "matches");
-}
+const FIELDS: Fields<ModelNode> = {
+  Attributes: ({ attributes }, key) => attributes[key],
+  HTTPAddr: ({ address }) => `${address}:4646`,
+  Meta: ({ meta }, key) => meta[key],
+  Name: ({ name }) => name,
+  NodePool: ({ nodePool }) => nodePool,
+};

@@ -79,6 +79,8 @@ export class Registrations {
         ...input.attributes,
       },
       meta: input.meta ?? {},
+      resources: { cpu: 20_000, memoryMb: 60_000, diskMb: 60_000, ...input.resources },
+      hostVolumes: input.hostVolumes ?? [],
       createIndex: ++this.#state.index,
       status,
       statusUpdatedAt: now,

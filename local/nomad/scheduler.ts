@@ -1,31 +1,47 @@
 import { plusSeconds } from "../clock.ts";
+import { Deployments } from "./deployments.ts";
+import { jobKey, type ModelJob, onEveryNode } from "./job.ts";
+import { isCandidate, type Misfit, misfit } from "./placement.ts";
 import {
   clientTerminal,
-  jobKey,
   type ModelAllocation,
-  type ModelJob,
   type ModelNode,
   mayReturnUntil,
-  onEveryNode,
   type State,
-  takesWork,
   terminal,
 } from "./state.ts";
 
 /** Nomad's default `reschedule.delay` of services: an `unknown` allocation is replaced after it. */
 const RESCHEDULE_SECONDS = 30;
 
+/** An allocation that is still to be placed. */
+type Placement = Pick<ModelAllocation, "job" | "number" | "previous" | "canary">;
+
 /** Decides what runs where: stops what must go, places what is missing. */
 export class Scheduler {
+  readonly deployments: Deployments;
   readonly #state: State;
   /** Jobs to look at, in one go and a moment after what made it necessary. */
   readonly #due = new Set<string>();
-  /** Jobs with something that found no place. */
-  readonly #blocked = new Set<string>();
+  /** Jobs with something that found no place, and what was wrong with each candidate. */
+  readonly #blocked = new Map<string, readonly Misfit[]>();
   #cursor = 0;
 
   constructor(state: State) {
     this.#state = state;
+    this.deployments = new Deployments(state, (key) => this.evaluate(key));
+    state.onChange((change) => {
+      if (change.kind === "allocation" && clientTerminal(change.allocation)) this.#unblock();
+    });
+  }
+
+  /** Undefined unless the job has a blocked evaluation. */
+  blockedBy(key: string): readonly Misfit[] | undefined {
+    return this.#blocked.get(key);
+  }
+
+  #unblock(): void {
+    for (const key of this.#blocked.keys()) this.evaluate(key);
   }
 
   /** Looks at a job soon. */
@@ -40,7 +56,7 @@ export class Scheduler {
    * it: sysbatch ones stay on the nodes they found when registered (hashicorp/nomad#23858).
    */
   nodeTakesWork(): void {
-    for (const key of this.#blocked) this.evaluate(key);
+    this.#unblock();
     for (const job of this.#state.jobs.values()) {
       if (job.type === "system") this.evaluate(jobKey(job));
     }
@@ -94,7 +110,8 @@ export class Scheduler {
   }
 
   #reconcile(job: ModelJob, allocations: readonly ModelAllocation[]): void {
-    const replaced = new Map<number, ModelAllocation>();
+    const replaced: ModelAllocation[] = [];
+    const outdated = this.deployments.advance(job);
     for (const allocation of allocations) {
       this.#loseIfStopping(allocation);
       if (allocation.desiredStatus === "stop" || clientTerminal(allocation)) continue;
@@ -102,11 +119,12 @@ export class Scheduler {
       const isLost = this.#isLost(allocation);
       // A drain does not move what a disconnected client may come back with (seen on Nomad 2.0).
       const migrates = allocation.migrate && !mayReturnUntil(allocation);
-      const isWanted = !job.stopped && allocation.number < job.count;
+      const isWanted =
+        !job.stopped && allocation.number < job.count && !outdated.includes(allocation);
       if (!isLost && !migrates && isWanted) continue;
       if (isLost) this.#state.update(allocation, { desiredStatus: "stop", clientStatus: "lost" });
       else this.#stop(allocation);
-      replaced.set(allocation.number, allocation);
+      replaced.push(allocation);
     }
     this.#blocked.delete(jobKey(job));
     if (job.stopped || job.parameterized) return;
@@ -150,22 +168,51 @@ export class Scheduler {
   #fillCount(
     job: ModelJob,
     allocations: readonly ModelAllocation[],
-    replaced: ReadonlyMap<number, ModelAllocation>,
+    replaced: readonly ModelAllocation[],
   ): void {
-    const kept = allocations.filter((each) => holdsPlace(each) && !this.#isReplaceable(each));
-    const taken = new Set(kept.map(({ number }) => number));
     const used = new Set(allocations.filter((a) => !terminal(a)).map(({ nodeId }) => nodeId));
-    for (let number = 0; number < job.count; number++) {
-      if (taken.has(number)) continue;
-      const node = this.#pick(job, used);
+    const { stable, status } = this.deployments.of(job) ?? {};
+    const copies = this.#missing(stable ?? job, job.count, false, replaced);
+    const canaries = stable ? this.#missing(job, job.canaries, true, replaced) : [];
+    // A deployment that has failed or has canaries only replaces what is moved or lost just now.
+    const isHeld = status === "failed" || Boolean(stable);
+    for (const placement of [
+      ...copies.filter(({ previous }) => previous || !isHeld),
+      ...(status === "failed" ? [] : canaries),
+    ]) {
+      const node = this.#pick(placement.job, used);
       if (!node) {
-        this.#blocked.add(jobKey(job));
+        this.#block(placement.job);
         return;
       }
       used.add(node.id);
-      const previous = replaced.get(number) ?? allocations.findLast((a) => a.number === number);
-      this.#place(job, number, node, previous ?? null);
+      this.#place(placement, node);
     }
+  }
+
+  /** What finds its place only in a later evaluation has no predecessor, and so gets no disk. */
+  #missing(
+    job: ModelJob,
+    count: number,
+    canary: boolean,
+    replaced: readonly ModelAllocation[],
+  ): Placement[] {
+    const alike = this.#state.ofJob(jobKey(job)).filter((each) => each.canary === canary);
+    const kept = alike.filter((each) => holdsPlace(each) && !this.#isReplaceable(each));
+    const taken = new Set(kept.map(({ number }) => number));
+    const free = [...Array(count).keys()].filter((number) => !taken.has(number));
+    return free.map((number) => {
+      const previous = alike.findLast(
+        (each) => each.number === number && (!terminal(each) || replaced.includes(each)),
+      );
+      return { job, number, canary, previous: previous ?? null };
+    });
+  }
+
+  #block(job: ModelJob): void {
+    const candidates = [...this.#state.nodes.values()].filter((node) => isCandidate(job, node));
+    const misfits = candidates.flatMap((node) => misfit(this.#state, job, node) ?? []);
+    this.#blocked.set(jobKey(job), misfits);
   }
 
   /** It has been unknown for long enough to run elsewhere too, until its node is back. */
@@ -178,18 +225,23 @@ export class Scheduler {
   #fillNodes(job: ModelJob, allocations: readonly ModelAllocation[]): void {
     const taken = new Set(allocations.filter(holdsPlace).map(({ nodeId }) => nodeId));
     for (const node of this.#state.nodes.values()) {
-      if (takesWork(node) && fits(job, node) && !taken.has(node.id))
-        this.#place(job, 0, node, null);
+      if (!taken.has(node.id) && this.#fits(job, node))
+        this.#place({ job, number: 0, previous: null, canary: false }, node);
     }
   }
 
-  #place(job: ModelJob, number: number, node: ModelNode, previous: ModelAllocation | null): void {
+  #fits(job: ModelJob, node: ModelNode): boolean {
+    return isCandidate(job, node) && !misfit(this.#state, job, node);
+  }
+
+  #place({ job, number, previous, canary }: Placement, node: ModelNode): void {
     const id = this.#state.newId();
     if (previous) previous.nextId = id;
     this.#state.add({
       id,
       number,
       nodeId: node.id,
+      nodeName: node.name,
       job,
       previous,
       desiredStatus: "run",
@@ -198,6 +250,8 @@ export class Scheduler {
       migrate: false,
       migrateDisablePlacement: false,
       health: null,
+      inDeployment: this.deployments.of(job)?.status === "running",
+      canary,
       nextId: null,
     });
   }
@@ -208,7 +262,7 @@ export class Scheduler {
     let second: ModelNode | undefined;
     for (let i = 0; i < nodes.length; i++) {
       const node = nodes[(this.#cursor + i) % nodes.length];
-      if (!takesWork(node) || !fits(job, node)) continue;
+      if (!node || (second && used.has(node.id)) || !this.#fits(job, node)) continue;
       if (!used.has(node.id)) {
         this.#cursor = (this.#cursor + i + 1) % nodes.length;
         return node;
@@ -230,10 +284,4 @@ function holdsPlace(allocation: ModelAllocation): boolean {
   const mayEnd = type === "batch" || type === "sysbatch";
   const ended = allocation.clientStatus === "complete" || allocation.clientStatus === "failed";
   return mayEnd && ended && allocation.desiredStatus === "run";
-}
-
-function fits(job: ModelJob, node: ModelNode): boolean {
-  if (job.onlyNodeId !== null && job.onlyNodeId !== node.id) return false;
-  const datacenter = job.datacenters.includes("*") || job.datacenters.includes(node.datacenter);
-  return datacenter && (job.nodePool === "all" || job.nodePool === node.nodePool);
 }

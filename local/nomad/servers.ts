@@ -1,7 +1,7 @@
 import { generateKeyPairSync, type KeyPairKeyObjectResult, sign } from "node:crypto";
 import type { ModelClock } from "../clock.ts";
 import { type GossipMember, KeyRing, TimeAndChance } from "../server-model.ts";
-import type { Heartbeats } from "./clients.ts";
+import type { Heartbeats } from "./heartbeats.ts";
 import type { State } from "./state.ts";
 
 /** From the loss of a leader to the next one, as seen on three servers of 2.0. */

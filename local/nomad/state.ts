@@ -1,6 +1,9 @@
 import { plusSeconds } from "../clock.ts";
 import { Listeners } from "../listeners.ts";
 import { TimeAndChance } from "../server-model.ts";
+import { jobKey, type ModelJob } from "./job.ts";
+
+export type { JobInput } from "./job.ts";
 
 /** A change of Nomad's state. */
 type NomadChange =
@@ -13,13 +16,15 @@ export class State extends TimeAndChance {
   readonly nodes = new Map<string, ModelNode>();
   readonly namespaces = new Set(["default"]);
   readonly jobs = new Map<string, ModelJob>();
+  /** By job, the newest first. */
+  readonly scalingEvents = new Map<string, readonly ScalingEvent[]>();
   readonly allocations = new Map<string, ModelAllocation>();
   readonly #byNode: ByKey = new Map();
   readonly #byJob: ByKey = new Map();
   readonly #changes = new Listeners<[NomadChange]>();
   /** Calls a listener after each change, until the returned function is called. */
   readonly onChange = this.#changes.add;
-  /** Of the node that was registered last. */
+  /** Of the latest registration of a node or a job, or of the latest scaling. */
   index = 1;
 
   onNode(nodeId: string): readonly ModelAllocation[] {
@@ -30,8 +35,8 @@ export class State extends TimeAndChance {
     return this.#byJob.get(key) ?? [];
   }
 
-  add(input: Omit<ModelAllocation, "modifiedAt">): void {
-    const allocation = { ...input, modifiedAt: this.now() };
+  add(input: Omit<ModelAllocation, "createdAt" | "modifiedAt">): void {
+    const allocation = { ...input, createdAt: this.now(), modifiedAt: this.now() };
     this.allocations.set(allocation.id, allocation);
     push(this.#byNode, allocation.nodeId, allocation);
     push(this.#byJob, jobKey(allocation.job), allocation);
@@ -87,6 +92,21 @@ function drop(map: ByKey, key: string, value: ModelAllocation): void {
   list.splice(list.indexOf(value), 1);
 }
 
+interface ScalingEvent {
+  readonly count: number;
+  readonly previousCount: number;
+  readonly meta: Readonly<Record<string, unknown>> | null;
+  readonly createIndex: number;
+}
+
+/** What a node has for its allocations. */
+interface Resources {
+  /** In MHz. */
+  readonly cpu: number;
+  readonly memoryMb: number;
+  readonly diskMb: number;
+}
+
 /** A drain that runs. */
 export interface ModelDrain {
   readonly deadlineNanoseconds: number;
@@ -120,6 +140,8 @@ export interface ModelNode {
   readonly version: string;
   readonly attributes: Readonly<Record<string, string>>;
   readonly meta: Readonly<Record<string, string>>;
+  readonly resources: Resources;
+  readonly hostVolumes: readonly string[];
   readonly createIndex: number;
   status: "initializing" | "ready" | "down" | "disconnected";
   statusUpdatedAt: Date;
@@ -151,6 +173,9 @@ export interface NodeInput {
   readonly instanceId?: string;
   readonly attributes?: Readonly<Record<string, string>>;
   readonly meta?: Readonly<Record<string, string>>;
+  /** @default room for 200 allocations of Nomad's default size */
+  readonly resources?: Partial<Resources>;
+  readonly hostVolumes?: readonly string[];
   /** @default "dc1" */
   readonly datacenter?: string;
   /** @default "default" */
@@ -192,7 +217,10 @@ export interface ModelAllocation {
   /** Its place in the group: `job.group[number]`. */
   readonly number: number;
   readonly nodeId: string;
-  readonly job: ModelJob;
+  readonly nodeName: string;
+  /** The version that it runs. */
+  job: ModelJob;
+  readonly createdAt: Date;
   /** The allocation it replaces, for whose end it waits before it starts. */
   readonly previous: ModelAllocation | null;
   desiredStatus: "run" | "stop";
@@ -205,8 +233,12 @@ export interface ModelAllocation {
   migrate: boolean;
   /** Not to be placed anew: a batch allocation that a drain's deadline stopped. */
   migrateDisablePlacement: boolean;
-  /** Whether it is healthy; null until it is known. */
+  /** The client's verdict; null until there is one. It stays when checks fail later. */
   health: boolean | null;
+  /** Its health is judged by the job's `update` block, and not by `migrate`. */
+  inDeployment: boolean;
+  /** Until it is promoted. */
+  canary: boolean;
   nextId: string | null;
 }
 
@@ -231,112 +263,6 @@ export function terminal(allocation: ModelAllocation): boolean {
 
 export function allocationName({ job, number }: ModelAllocation): string {
   return `${job.id}.${job.group}[${number}]`;
-}
-
-interface ModelTask {
-  readonly killTimeoutSeconds: number;
-  readonly shutdownDelaySeconds: number;
-}
-
-/** Nomad's `disconnect` block: what happens to the allocations of a client that falls silent. */
-interface Disconnect {
-  /** They are `unknown` for so long, then `lost`. The node is `disconnected` meanwhile. */
-  readonly lostAfterSeconds: number;
-  /** Whether each is replaced after 30 s, before it is lost. */
-  readonly replace: boolean;
-  /** Which one stays when the client comes back and there is a replacement. */
-  readonly reconcile: "best_score" | "keep_original" | "keep_replacement" | "longest_running";
-}
-
-/** A job with one task group, which is all the model knows. */
-export interface ModelJob {
-  readonly id: string;
-  readonly namespace: string;
-  readonly type: "service" | "batch" | "system" | "sysbatch";
-  readonly group: string;
-  readonly count: number;
-  /** `*` is any. */
-  readonly datacenters: readonly string[];
-  readonly nodePool: string;
-  readonly tasks: readonly ModelTask[];
-  readonly groupShutdownDelaySeconds: number;
-  /** How long a task takes to stop when asked to; its kill timeout cuts that short. */
-  readonly stopTakesSeconds: number;
-  /** How long a batch task runs; null: for ever. */
-  readonly runsSeconds: number | null;
-  /** Whether a batch task fails at the end: everywhere, or on the nodes of these names. */
-  readonly fails: boolean | readonly string[];
-  /** How often a task that fails is started again in place, and after which pause. */
-  readonly restarts: { readonly attempts: number; readonly delaySeconds: number };
-  /** A constraint on `node.unique.id`; null: any node. */
-  readonly onlyNodeId: string | null;
-  /** It runs only as copies that somebody dispatches, which the model does not know. */
-  readonly parameterized: boolean;
-  readonly migrate: { readonly maxParallel: number; readonly minHealthySeconds: number };
-  /** Before its first allocations count as healthy (the job's update block). */
-  readonly updateMinHealthySeconds: number;
-  /** Its checks never pass: it counts as unhealthy at its healthy deadline. */
-  readonly neverHealthy: boolean;
-  readonly healthyDeadlineSeconds: number;
-  /** Null: the allocations of a silent client are lost at once (see `NomadModel.stopAgent`). */
-  readonly disconnect: Disconnect | null;
-  readonly stopped: boolean;
-}
-
-type Nested = "migrate" | "restarts" | "disconnect";
-
-/** A job as it is registered; what is left out has Nomad's default. */
-export type JobInput = Pick<ModelJob, "id"> &
-  Partial<Omit<ModelJob, Nested | "stopped">> & {
-    readonly migrate?: Partial<ModelJob["migrate"]>;
-    readonly restarts?: Partial<ModelJob["restarts"]>;
-    readonly disconnect?: Pick<Disconnect, "lostAfterSeconds"> & Partial<Disconnect>;
-    /** Of its one task, where no `tasks` are given. @default 5 */
-    readonly killTimeoutSeconds?: number;
-    /** The same. @default 0 */
-    readonly shutdownDelaySeconds?: number;
-  };
-
-const DEFAULTS = {
-  namespace: "default",
-  type: "service",
-  group: "g",
-  count: 1,
-  datacenters: ["*"],
-  nodePool: "default",
-  groupShutdownDelaySeconds: 0,
-  stopTakesSeconds: 0,
-  runsSeconds: null,
-  fails: false,
-  onlyNodeId: null,
-  parameterized: false,
-  updateMinHealthySeconds: 10,
-  neverHealthy: false,
-  healthyDeadlineSeconds: 300,
-  stopped: false,
-} as const;
-
-export function newJob(input: JobInput): ModelJob {
-  const { killTimeoutSeconds = 5, shutdownDelaySeconds = 0, ...job } = input;
-  return {
-    ...DEFAULTS,
-    tasks: [{ killTimeoutSeconds, shutdownDelaySeconds }],
-    ...job,
-    restarts: { attempts: 3, delaySeconds: 15, ...job.restarts },
-    migrate: { maxParallel: 1, minHealthySeconds: 10, ...job.migrate },
-    disconnect: job.disconnect
-      ? { replace: true, reconcile: "best_score", ...job.disconnect }
-      : null,
-  };
-}
-
-export function jobKey(job: { readonly namespace: string; readonly id: string }): string {
-  return `${job.namespace}/${job.id}`;
-}
-
-/** Whether the job has an allocation on each node instead of a number of them anywhere. */
-export function onEveryNode({ type }: ModelJob): boolean {
-  return type === "system" || type === "sysbatch";
 }
 
 /** Whether the servers have a leader. What is the leader's work waits until there is one. */

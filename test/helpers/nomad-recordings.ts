@@ -138,8 +138,17 @@ function deepShapeOf(value: unknown): unknown {
 }
 
 /** An answer can be JSON without saying so. */
+/** Cut from some recordings for their size. The contract suite compares them with a real Nomad's. */
+const NOT_RECORDED = new Set([
+  "DesiredTransition",
+  "NodeResources",
+  "ReservedResources",
+  "TaskStates",
+]);
+
 function jsonOf(body: string): unknown {
-  return /^[[{"]/.test(body) ? JSON.parse(body) : undefined;
+  const recorded = (key: string, value: unknown) => (NOT_RECORDED.has(key) ? undefined : value);
+  return /^[[{"]/.test(body) ? JSON.parse(body, recorded) : undefined;
 }
 
 /** The ids in a list, in its order; they tell which nodes were listed, and how sorted. */

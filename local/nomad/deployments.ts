@@ -1,0 +1,102 @@
+import type { Cancel } from "../clock.ts";
+import { jobKey, type ModelJob } from "./job.ts";
+import { type ModelAllocation, type State, terminal } from "./state.ts";
+
+/** The roll-out of one version of a service. */
+interface Deployment {
+  readonly job: ModelJob;
+  status: "running" | "successful" | "failed";
+  /** The version that serves until the canaries are promoted; null without canaries. */
+  stable: ModelJob | null;
+  healthy: number;
+  cancelDeadline?: Cancel;
+}
+
+/** The latest deployment of each service (`nomad/deploymentwatcher`). It knows no `auto_revert`. */
+export class Deployments {
+  readonly #state: State;
+  readonly #evaluate: (key: string) => void;
+  readonly #latest = new Map<string, Deployment>();
+
+  constructor(state: State, evaluate: (key: string) => void) {
+    this.#state = state;
+    this.#evaluate = evaluate;
+    state.onChange((change) => {
+      if (change.kind !== "allocation" || change.allocation.health === null) return;
+      const key = jobKey(change.allocation.job);
+      if (this.#latest.get(key)?.status === "running") evaluate(key);
+    });
+  }
+
+  /** That of this version of the job, once the scheduler has seen the version. */
+  of(job: ModelJob): Readonly<Deployment> | undefined {
+    const deployment = this.#latest.get(jobKey(job));
+    return deployment?.job === job ? deployment : undefined;
+  }
+
+  /** Begins the version's deployment, or takes it further. @returns the allocations that it stops now. */
+  advance(job: ModelJob): ModelAllocation[] {
+    if (job.type !== "service" || job.stopped) return [];
+    const live = this.#live(job);
+    const deployment: Deployment = this.of(job) ?? this.#begin(job, live);
+    if (deployment.status !== "running") return live.filter(({ canary }) => canary);
+    const current = live.filter((each) => each.job === job);
+    const healthy = current.filter(({ health }) => health).length;
+    if (healthy > deployment.healthy) this.#awaitProgress(deployment);
+    deployment.healthy = healthy;
+    const outdated = live.filter((each) => each.job !== job);
+    if (deployment.stable) return outdated.filter(({ canary }) => canary);
+    if (healthy >= job.count) deployment.status = "successful";
+    const superseded = outdated.filter(
+      (old) => old.canary || current.some(({ number }) => number === old.number),
+    );
+    if (superseded.length > 0) this.#evaluate(jobKey(job));
+    if (superseded.length > 0 || healthy < current.length) return superseded;
+    return outdated.filter((old) => old.job.image !== job.image).slice(0, 1);
+  }
+
+  /** Makes the canaries ordinary allocations. @throws unless all of them are healthy. */
+  promote(job: ModelJob): void {
+    const deployment: Deployment | undefined = this.of(job);
+    if (!deployment || !awaitsPromotion(deployment)) {
+      throw new Error(`${job.id} has no healthy canaries`);
+    }
+    deployment.stable = null;
+    this.#awaitProgress(deployment);
+    for (const each of this.#live(job))
+      if (each.canary) this.#state.update(each, { canary: false });
+  }
+
+  #live(job: ModelJob): ModelAllocation[] {
+    return this.#state.ofJob(jobKey(job)).filter((each) => !terminal(each));
+  }
+
+  /** An allocation whose tasks stay the same is updated in place, and has to prove its health again. */
+  #begin(job: ModelJob, live: readonly ModelAllocation[]): Deployment {
+    const staying = live.filter(({ canary }) => !canary);
+    const other = staying.find((each) => each.job.image !== job.image);
+    const stable = job.canaries > 0 && other ? other.job : null;
+    const deployment: Deployment = { job, status: "running", stable, healthy: 0 };
+    this.#latest.set(jobKey(job), deployment);
+    this.#awaitProgress(deployment);
+    for (const each of staying) {
+      if (each.job.image !== job.image) continue;
+      this.#state.update(each, { job, health: null, inDeployment: true });
+    }
+    return deployment;
+  }
+
+  #awaitProgress(deployment: Deployment): void {
+    const { job } = deployment;
+    deployment.cancelDeadline?.();
+    deployment.cancelDeadline = this.#state.clock.in(job.progressDeadlineSeconds, () => {
+      if (deployment.status !== "running" || awaitsPromotion(deployment)) return;
+      deployment.status = "failed";
+      this.#evaluate(jobKey(job));
+    });
+  }
+}
+
+function awaitsPromotion({ status, stable, healthy, job }: Deployment): boolean {
+  return status === "running" && stable !== null && healthy >= job.canaries;
+}

@@ -1,0 +1,227 @@
+import * as z from "zod";
+import type { JobInput, ModelJob } from "./job.ts";
+
+const Seconds = z
+  .number()
+  .transform((nanoseconds) => nanoseconds / 1e9)
+  .optional();
+
+/** What a job's Meta says of its tasks: the model can't run their commands. */
+const MODEL_META = {
+  stop: "model_stop_seconds",
+  run: "model_run_seconds",
+  /** `true`, or the names of the nodes on which it fails, with commas between. */
+  fails: "model_fails",
+  neverHealthy: "model_never_healthy",
+  warmUp: "model_warm_up_seconds",
+  image: "model_image",
+} as const;
+
+const Constraints = z
+  .array(
+    z.object({
+      LTarget: z.string().default(""),
+      RTarget: z.string().default(""),
+      Operand: z.enum(["=", "!=", "distinct_hosts"]),
+    }),
+  )
+  .default([]);
+
+const Task = z.object({
+  KillTimeout: Seconds,
+  ShutdownDelay: Seconds,
+  Resources: z
+    .object({ CPU: z.number().default(100), MemoryMB: z.number().default(300) })
+    .prefault({}),
+});
+
+const TaskGroup = z.object({
+  Name: z.string(),
+  Count: z.number().int().optional(),
+  ShutdownDelay: Seconds,
+  Migrate: z.object({ MaxParallel: z.number().optional(), MinHealthyTime: Seconds }).default({}),
+  Update: z
+    .object({
+      MinHealthyTime: Seconds,
+      HealthyDeadline: Seconds,
+      ProgressDeadline: Seconds,
+      Canary: z.number().optional(),
+    })
+    .default({}),
+  Constraints,
+  Meta: z.record(z.string(), z.string()).optional(),
+  EphemeralDisk: z
+    .object({ SizeMB: z.number(), Sticky: z.boolean(), Migrate: z.boolean() })
+    .partial()
+    .default({}),
+  Volumes: z
+    .record(z.string(), z.object({ Type: z.literal("host"), Source: z.string() }))
+    .default({}),
+  Networks: z
+    .array(z.object({ ReservedPorts: z.array(z.object({ Value: z.number() })).default([]) }))
+    .default([]),
+  Scaling: z.object({ Max: z.number() }).optional(),
+  Services: z.array(z.object({ Checks: z.array(z.unknown()).default([]) })).default([]),
+  RestartPolicy: z.object({ Attempts: z.number().optional(), Delay: Seconds }).default({}),
+  ReschedulePolicy: z.object({}).optional(),
+  Disconnect: z
+    .object({ LostAfter: z.number(), Replace: z.boolean().default(true) })
+    .transform(({ LostAfter, Replace }) => ({
+      lostAfterSeconds: LostAfter / 1e9,
+      replace: Replace,
+    }))
+    .optional(),
+  Tasks: z.array(Task),
+});
+
+/** Nomad's JSON for a job, of which the model keeps what it knows. */
+export const Job = z
+  .object({
+    ID: z.string().min(1),
+    Namespace: z.string().optional(),
+    Type: z.enum(["service", "batch", "system", "sysbatch"]).optional(),
+    Datacenters: z.array(z.string()).optional(),
+    NodePool: z.string().optional(),
+    Meta: z.record(z.string(), z.string()).default({}),
+    Constraints,
+    ParameterizedJob: z.object({}).optional(),
+    TaskGroups: z.tuple([TaskGroup], "the model knows jobs with one task group"),
+  })
+  .refine(({ Type, TaskGroups: [group] }) => !Type?.startsWith("sys") || !group.ReschedulePolicy, {
+    error: "System or sysbatch jobs should not have a reschedule policy",
+  })
+  .transform(({ TaskGroups: [group], Meta: meta, ...job }): JobInput => {
+    const { Migrate, Update, RestartPolicy, EphemeralDisk } = group;
+    const constraints = [...job.Constraints, ...group.Constraints];
+    const fails = meta[MODEL_META.fails];
+    const runsSeconds = meta[MODEL_META.run];
+    return defined({
+      id: job.ID,
+      namespace: job.Namespace,
+      type: job.Type,
+      datacenters: job.Datacenters,
+      nodePool: job.NodePool,
+      group: group.Name,
+      count: group.Count,
+      groupShutdownDelaySeconds: group.ShutdownDelay,
+      migrate: defined({
+        maxParallel: Migrate.MaxParallel,
+        minHealthySeconds: Migrate.MinHealthyTime,
+      }),
+      disconnect: group.Disconnect,
+      neverHealthy: meta[MODEL_META.neverHealthy] === "true",
+      healthyDeadlineSeconds: Update.HealthyDeadline,
+      updateMinHealthySeconds: Update.MinHealthyTime,
+      tasks: group.Tasks.map(({ KillTimeout = 5, ShutdownDelay = 0 }) => ({
+        killTimeoutSeconds: KillTimeout,
+        shutdownDelaySeconds: ShutdownDelay,
+      })),
+      stopTakesSeconds: Number(meta[MODEL_META.stop] ?? 0),
+      fails: fails === "true" || fails?.split(","),
+      restarts: defined({ attempts: RestartPolicy.Attempts, delaySeconds: RestartPolicy.Delay }),
+      constraints: constraints.flatMap(({ LTarget, Operand: operator, RTarget: value }) =>
+        operator === "distinct_hosts" ? [] : { attribute: LTarget.slice(2, -1), operator, value },
+      ),
+      distinctHosts: constraints.some(({ Operand }) => Operand === "distinct_hosts"),
+      cpu: group.Tasks.reduce((sum, { Resources }) => sum + Resources.CPU, 0),
+      memoryMb: group.Tasks.reduce((sum, { Resources }) => sum + Resources.MemoryMB, 0),
+      disk: defined({
+        sizeMb: EphemeralDisk.SizeMB,
+        sticky: EphemeralDisk.Sticky,
+        migrate: EphemeralDisk.Migrate,
+      }),
+      hostVolume: Object.values(group.Volumes)[0]?.Source,
+      staticPort: group.Networks[0]?.ReservedPorts[0]?.Value,
+      meta: group.Meta,
+      maxCount: group.Scaling?.Max,
+      image: meta[MODEL_META.image],
+      canaries: Update.Canary,
+      progressDeadlineSeconds: Update.ProgressDeadline,
+      check: group.Services.some(({ Checks }) => Checks.length > 0),
+      warmUpSeconds: Number(meta[MODEL_META.warmUp] ?? 0),
+      parameterized: job.ParameterizedJob !== undefined,
+      runsSeconds: runsSeconds === undefined ? null : Number(runsSeconds),
+    });
+  });
+
+/** The object without its undefined fields, so that defaults apply. */
+function defined<T extends object>(value: T): T {
+  return Object.fromEntries(Object.entries(value).filter(([, field]) => field !== undefined)) as T;
+}
+
+/** Of a job what Drover reads, and what a copy of it needs to do the same. */
+export function jobJson(job: ModelJob): object {
+  const constraints = job.constraints.map(({ attribute, operator, value }) => ({
+    LTarget: `\${${attribute}}`,
+    Operand: operator,
+    RTarget: value,
+  }));
+  return {
+    Constraints: constraints.length > 0 ? constraints : null,
+    Datacenters: job.datacenters,
+    ID: job.id,
+    JobModifyIndex: job.modifyIndex,
+    Meta: metaOf(job),
+    Namespace: job.namespace,
+    NodePool: job.nodePool,
+    ParameterizedJob: job.parameterized ? { Payload: "optional" } : null,
+    Stop: job.stopped,
+    TaskGroups: [groupJson(job)],
+    Type: job.type,
+    Version: job.version,
+  };
+}
+
+function groupJson(job: ModelJob): object {
+  const { disk, hostVolume, staticPort, restarts } = job;
+  const HealthyDeadline = job.healthyDeadlineSeconds * 1e9;
+  const migrate = {
+    HealthyDeadline,
+    MaxParallel: job.migrate.maxParallel,
+    MinHealthyTime: job.migrate.minHealthySeconds * 1e9,
+  };
+  const update = {
+    Canary: job.canaries,
+    HealthyDeadline,
+    MinHealthyTime: job.updateMinHealthySeconds * 1e9,
+    ProgressDeadline: job.progressDeadlineSeconds * 1e9,
+  };
+  return {
+    Constraints: job.distinctHosts
+      ? [{ LTarget: "", Operand: "distinct_hosts", RTarget: "true" }]
+      : null,
+    Count: job.count,
+    EphemeralDisk: { Migrate: disk.migrate, SizeMB: disk.sizeMb, Sticky: disk.sticky },
+    Meta: Object.keys(job.meta).length > 0 ? job.meta : null,
+    Migrate: job.type === "service" ? migrate : null,
+    Name: job.group,
+    Networks: staticPort ? [{ ReservedPorts: [{ Value: staticPort }] }] : null,
+    RestartPolicy: { Attempts: restarts.attempts, Delay: restarts.delaySeconds * 1e9 },
+    Scaling: job.maxCount === null ? null : { Max: job.maxCount },
+    Services: job.check ? [{ Checks: [{ Type: "http" }], Provider: "nomad" }] : null,
+    ShutdownDelay: job.groupShutdownDelaySeconds * 1e9 || null,
+    Tasks: job.tasks.map((task, index) => ({
+      Driver: "docker",
+      KillTimeout: task.killTimeoutSeconds * 1e9,
+      Name: taskName(index),
+      Resources: { CPU: job.cpu / job.tasks.length, MemoryMB: job.memoryMb / job.tasks.length },
+      ShutdownDelay: task.shutdownDelaySeconds * 1e9,
+    })),
+    Update: job.type === "service" ? update : null,
+    Volumes: hostVolume && { [hostVolume]: { ReadOnly: false, Source: hostVolume, Type: "host" } },
+  };
+}
+
+export function taskName(index: number): string {
+  return `t${index || ""}`;
+}
+
+function metaOf(job: ModelJob): Record<string, string> {
+  const { stopTakesSeconds, runsSeconds, fails, neverHealthy } = job;
+  return {
+    ...(stopTakesSeconds > 0 && { [MODEL_META.stop]: `${stopTakesSeconds}` }),
+    ...(runsSeconds !== null && { [MODEL_META.run]: `${runsSeconds}` }),
+    ...(neverHealthy && { [MODEL_META.neverHealthy]: "true" }),
+    ...(fails && { [MODEL_META.fails]: fails === true ? "true" : fails.join(",") }),
+  };
+}

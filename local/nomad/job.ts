@@ -1,0 +1,164 @@
+interface ModelTask {
+  readonly killTimeoutSeconds: number;
+  readonly shutdownDelaySeconds: number;
+}
+
+/** Nomad's `disconnect` block: what happens to the allocations of a client that falls silent. */
+interface Disconnect {
+  /** They are `unknown` for so long, then `lost`. The node is `disconnected` meanwhile. */
+  readonly lostAfterSeconds: number;
+  /** Whether each is replaced after 30 s, before it is lost. */
+  readonly replace: boolean;
+  /** Which one stays when the client comes back and there is a replacement. */
+  readonly reconcile: "best_score" | "keep_original" | "keep_replacement" | "longest_running";
+}
+
+/** Nomad's `constraint` block. */
+export interface Constraint {
+  /** Such as `meta.rack`, `attr.kernel.name` or `node.unique.id`. */
+  readonly attribute: string;
+  readonly operator: "=" | "!=";
+  readonly value: string;
+}
+
+/** Nomad's `ephemeral_disk` block. */
+interface Disk {
+  readonly sizeMb: number;
+  readonly sticky: boolean;
+  readonly migrate: boolean;
+  /** How long a successor takes to fetch the data from another node. */
+  readonly copySeconds: number;
+}
+
+/** A job with one task group, which is all the model knows. */
+export interface ModelJob {
+  readonly id: string;
+  readonly namespace: string;
+  readonly type: "service" | "batch" | "system" | "sysbatch";
+  readonly group: string;
+  readonly count: number;
+  /** `*` is any. */
+  readonly datacenters: readonly string[];
+  readonly nodePool: string;
+  readonly tasks: readonly ModelTask[];
+  readonly groupShutdownDelaySeconds: number;
+  /** How long a task takes to stop when asked to; its kill timeout cuts that short. */
+  readonly stopTakesSeconds: number;
+  /** How long a batch task runs; null: for ever. */
+  readonly runsSeconds: number | null;
+  /** Whether a batch task fails at the end: everywhere, or on the nodes of these names. */
+  readonly fails: boolean | readonly string[];
+  /** How often a task that fails is started again in place, and after which pause. */
+  readonly restarts: { readonly attempts: number; readonly delaySeconds: number };
+  readonly constraints: readonly Constraint[];
+  readonly distinctHosts: boolean;
+  /** Of all its tasks together, in MHz. */
+  readonly cpu: number;
+  readonly memoryMb: number;
+  readonly disk: Disk;
+  /** The name of a host volume that it writes to. */
+  readonly hostVolume: string | null;
+  readonly staticPort: number | null;
+  /** Of the group. */
+  readonly meta: Readonly<Record<string, string>>;
+  /** The `max` of its `scaling` block. */
+  readonly maxCount: number | null;
+  /** What its tasks run. A version with another one replaces a service's allocations. */
+  readonly image: string;
+  readonly canaries: number;
+  readonly progressDeadlineSeconds: number;
+  /** It has a service of the provider `nomad`, with a check. */
+  readonly check: boolean;
+  /** From the start of its tasks until they serve. Only a check lets Nomad notice that. */
+  readonly warmUpSeconds: number;
+  /** It runs only as copies that somebody dispatches, which the model does not know. */
+  readonly parameterized: boolean;
+  readonly migrate: { readonly maxParallel: number; readonly minHealthySeconds: number };
+  /** Before the allocations of a deployment count as healthy (the job's update block). */
+  readonly updateMinHealthySeconds: number;
+  /** Its checks never pass: it counts as unhealthy at its healthy deadline. */
+  readonly neverHealthy: boolean;
+  readonly healthyDeadlineSeconds: number;
+  /** Null: the allocations of a silent client are lost at once (see `NomadModel.stopAgent`). */
+  readonly disconnect: Disconnect | null;
+  readonly stopped: boolean;
+  readonly version: number;
+  readonly modifyIndex: number;
+}
+
+type Nested = "migrate" | "restarts" | "disconnect" | "disk";
+
+/** A job as it is registered; what is left out has Nomad's default. */
+export type JobInput = Pick<ModelJob, "id"> &
+  Partial<Omit<ModelJob, Nested | "stopped" | "version" | "modifyIndex">> & {
+    readonly disk?: Partial<Disk>;
+    /** Short for a constraint on `node.unique.id`. */
+    readonly onlyNodeId?: string;
+    readonly migrate?: Partial<ModelJob["migrate"]>;
+    readonly restarts?: Partial<ModelJob["restarts"]>;
+    readonly disconnect?: Pick<Disconnect, "lostAfterSeconds"> & Partial<Disconnect>;
+    /** Of its one task, where no `tasks` are given. @default 5 */
+    readonly killTimeoutSeconds?: number;
+    /** The same. @default 0 */
+    readonly shutdownDelaySeconds?: number;
+  };
+
+const DEFAULTS = {
+  namespace: "default",
+  type: "service",
+  group: "g",
+  count: 1,
+  datacenters: ["*"],
+  nodePool: "default",
+  groupShutdownDelaySeconds: 0,
+  stopTakesSeconds: 0,
+  runsSeconds: null,
+  fails: false,
+  distinctHosts: false,
+  cpu: 100,
+  memoryMb: 300,
+  hostVolume: null,
+  staticPort: null,
+  meta: {},
+  maxCount: null,
+  image: "1",
+  canaries: 0,
+  progressDeadlineSeconds: 600,
+  check: false,
+  warmUpSeconds: 0,
+  parameterized: false,
+  updateMinHealthySeconds: 10,
+  neverHealthy: false,
+  healthyDeadlineSeconds: 300,
+  stopped: false,
+  version: 0,
+  modifyIndex: 0,
+} as const;
+
+export function newJob(input: JobInput): ModelJob {
+  const { killTimeoutSeconds = 5, shutdownDelaySeconds = 0, onlyNodeId, ...job } = input;
+  const constraints = [...(job.constraints ?? [])];
+  if (onlyNodeId)
+    constraints.push({ attribute: "node.unique.id", operator: "=", value: onlyNodeId });
+  return {
+    ...DEFAULTS,
+    tasks: [{ killTimeoutSeconds, shutdownDelaySeconds }],
+    ...job,
+    constraints,
+    disk: { sizeMb: 300, sticky: false, migrate: false, copySeconds: 1, ...job.disk },
+    restarts: { attempts: 3, delaySeconds: 15, ...job.restarts },
+    migrate: { maxParallel: 1, minHealthySeconds: 10, ...job.migrate },
+    disconnect: job.disconnect
+      ? { replace: true, reconcile: "best_score", ...job.disconnect }
+      : null,
+  };
+}
+
+export function jobKey(job: { readonly namespace: string; readonly id: string }): string {
+  return `${job.namespace}/${job.id}`;
+}
+
+/** Whether the job has an allocation on each node instead of a number of them anywhere. */
+export function onEveryNode({ type }: ModelJob): boolean {
+  return type === "system" || type === "sysbatch";
+}

@@ -1,0 +1,65 @@
+import { type Constraint, jobKey, type ModelJob } from "./job.ts";
+import { clientTerminal, type ModelNode, type State } from "./state.ts";
+
+/** Why a node can't take an allocation, in the words of Nomad's placement metrics. */
+export interface Misfit {
+  readonly metric: "ConstraintFiltered" | "DimensionExhausted";
+  readonly reason: string;
+}
+
+/** Whether the scheduler considers the node for the job at all. */
+export function isCandidate(job: ModelJob, node: ModelNode): boolean {
+  if (node.status !== "ready" || !node.eligible || node.drain) return false;
+  const datacenter = job.datacenters.includes("*") || job.datacenters.includes(node.datacenter);
+  return datacenter && (job.nodePool === "all" || job.nodePool === node.nodePool);
+}
+
+/** Undefined if one more allocation of the job fits. One that is stopping still takes its room. */
+export function misfit(state: State, job: ModelJob, node: ModelNode): Misfit | undefined {
+  const present = state.onNode(node.id).flatMap((each) => (clientTerminal(each) ? [] : each.job));
+  const filtered = filteredBy(job, node, present);
+  if (filtered) return { metric: "ConstraintFiltered", reason: filtered };
+  const exhausted = exhaustedDimension(job, node, present);
+  return exhausted ? { metric: "DimensionExhausted", reason: exhausted } : undefined;
+}
+
+function filteredBy(
+  job: ModelJob,
+  node: ModelNode,
+  present: readonly ModelJob[],
+): string | undefined {
+  const broken = job.constraints.find((constraint) => !holds(constraint, node));
+  if (broken) return `\${${broken.attribute}} ${broken.operator} ${broken.value}`;
+  if (!node.drivers.docker?.healthy) return "missing drivers";
+  if (job.hostVolume && !node.hostVolumes.includes(job.hostVolume)) {
+    return "missing compatible host volumes";
+  }
+  const collides = job.distinctHosts && present.some((each) => jobKey(each) === jobKey(job));
+  return collides ? "distinct_hosts" : undefined;
+}
+
+function holds({ attribute, operator, value }: Constraint, node: ModelNode): boolean {
+  const [, scope = "", key = ""] = /^(\w+)\.(.+)$/.exec(attribute) ?? [];
+  const scopes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+    attr: node.attributes,
+    meta: node.meta,
+    node: { "unique.id": node.id, "unique.name": node.name, datacenter: node.datacenter },
+  };
+  return (scopes[scope]?.[key] === value) === (operator === "=");
+}
+
+function exhaustedDimension(
+  job: ModelJob,
+  { resources }: ModelNode,
+  present: readonly ModelJob[],
+): string | undefined {
+  const { staticPort } = job;
+  if (staticPort && present.some((each) => each.staticPort === staticPort)) {
+    return `network: reserved port collision http=${staticPort}`;
+  }
+  const total = (of: (job: ModelJob) => number): number =>
+    present.reduce((sum, each) => sum + of(each), of(job));
+  if (total(({ cpu }) => cpu) > resources.cpu) return "cpu";
+  if (total(({ memoryMb }) => memoryMb) > resources.memoryMb) return "memory";
+  return total(({ disk }) => disk.sizeMb) > resources.diskMb ? "disk" : undefined;
+}
