@@ -16,6 +16,7 @@ import { nodesCommand } from "./nodes.ts";
 import { outcomesCommand } from "./outcomes.ts";
 import { failWith } from "./output.ts";
 import { packageCommand } from "./package.ts";
+import { policiesCommand } from "./policies.ts";
 import { putEventCommand } from "./put-event.ts";
 import { restoreCommand } from "./restore.ts";
 import { rotateCommand } from "./rotate.ts";
@@ -65,6 +66,7 @@ const createProgram = () =>
     .addCommand(logsCommand())
     .addCommand(rotationsCommand())
     .addCommand(rotateCommand())
+    .addCommand(policiesCommand())
     .addCommand(runCommand())
     .addCommand(runsCommand())
     .addCommand(restoreCommand())

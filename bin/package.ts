@@ -1,5 +1,6 @@
 import { join, relative, resolve } from "node:path";
 import { Command } from "commander";
+import { missingSettings } from "../infra/missing-settings.ts";
 import { readConfigFile } from "../lambdas/contracts/config/file.ts";
 import { print, UserError } from "./output.ts";
 
@@ -27,6 +28,7 @@ async function writeFiles(path: string, { out }: { readonly out: string }): Prom
     );
   }
   print(`packaging ${path}`);
+  for (const text of missingSettings(config).values()) print(`warning: ${text}`);
   // The CDK takes a second to load, which no other command should wait for.
   const { writePackage } = await import("../infra/package.ts");
   const sizes = await writePackage(config, out);

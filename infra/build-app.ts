@@ -1,9 +1,10 @@
 import { join } from "node:path";
-import { type App, Tags, Validations } from "aws-cdk-lib";
+import { Annotations, type App, Tags, Validations } from "aws-cdk-lib";
 import { AwsSolutionsChecks } from "cdk-nag";
 import { type Config, endpointsOf, functionsOf } from "../lambdas/contracts/config/index.ts";
 import type { FunctionName } from "../lambdas/contracts/names.ts";
 import { bundle } from "./bundle.ts";
+import { missingSettings } from "./missing-settings.ts";
 import { AutomationStack } from "./stacks/automation-stack.ts";
 import { BackupStack } from "./stacks/backup-stack.ts";
 import { FoundationStack } from "./stacks/foundation-stack.ts";
@@ -70,6 +71,9 @@ export async function buildApp(
     foundation,
     vpc: made?.vpc,
   });
+  for (const [field, text] of missingSettings(config)) {
+    Annotations.of(automation).addWarningV2(`drover:${field}`, text);
+  }
   const services =
     config.platform &&
     new PlatformStack(app, "Platform", {

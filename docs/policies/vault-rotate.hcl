@@ -89,6 +89,51 @@ path "pki/revoke" {
   capabilities = ["update"]
 }
 
+# Kind vault-ca, of the engine at `pki`. It also needs the rules above that read issuers and revoke certificates.
+# Whoever has these rights decides whom the agents trust.
+path "pki/config/issuers" {
+  capabilities = ["read", "update"]
+}
+
+path "pki/issuer/+/issue/nomad-client" {
+  capabilities = ["update"]
+}
+
+path "pki/issuer/+/revoke" {
+  capabilities = ["update"]
+}
+
+path "pki/keys/" {
+  capabilities = ["list"]
+}
+
+# A CA without `parent`.
+path "pki/root/rotate/internal" {
+  capabilities = ["update"]
+}
+
+# A CA with the `parent` pki-root.
+path "pki/intermediate/generate/internal" {
+  capabilities = ["update"]
+}
+
+path "pki/intermediate/set-signed" {
+  capabilities = ["update"]
+}
+
+path "pki-root/root/sign-intermediate" {
+  capabilities = ["update"]
+}
+
+path "pki-root/revoke" {
+  capabilities = ["update"]
+}
+
+# A key that a crash has left without a CA. Vault refuses to delete a CA's key.
+path "pki/key/+" {
+  capabilities = ["delete"]
+}
+
 # Kind vault-barrier-key.
 path "sys/key-status" {
   capabilities = ["read"]

@@ -427,6 +427,13 @@ const ALARMS = {
     means: "Drover can't see the state of some rotations.",
     commands: [ROTATIONS],
   },
+  "rotation-stranded": {
+    of: ["rotate-tokens"],
+    metric: METRICS.rotationStranded,
+    ...IN_A_LOOK,
+    means: "A rotation was changed or removed during an attempt, so two credentials stay valid.",
+    commands: [ROTATIONS],
+  },
   "rotation-undone": {
     of: ["rotate-tokens"],
     metric: METRICS.rotationUndone,

@@ -73,6 +73,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   rotationStillUsed: "credentials",
   rotationHeldUp: "credentials",
   rotationUnwatched: "credentials",
+  rotationStranded: "credentials",
   rotationUndone: "credentials",
   jobChanged: "waits",
   jobFailing: "waits",

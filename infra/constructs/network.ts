@@ -76,6 +76,7 @@ function serverPorts(config: Config): Map<number, string[]> {
   for (const rotation of rotate?.of ?? []) {
     const agents = "agents" in rotation ? rotation.agents : undefined;
     if (consul && agents) add(agentPort(consul.address, agents), "Consul agents");
+    if ("server" in rotation && rotation.server) add(portOf(rotation.server.address), "Vault");
   }
   return ports;
 }

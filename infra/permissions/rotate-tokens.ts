@@ -16,7 +16,7 @@ export function rotateTokensPermissions(
 ): Permissions {
   const published = (config.rotate?.of ?? []).filter(isPublished);
   return may.combine(
-    may.useTable(table),
+    may.useTable(table, "dynamodb:Query"),
     may.tellOutcomes(bus),
     rotateSecrets(scope, published),
     writeParameters(scope, published),

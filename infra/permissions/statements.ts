@@ -6,7 +6,12 @@ import type { Construct } from "constructs";
 import { caParameter, certificatePaths } from "../../lambdas/contracts/certificates.ts";
 import { introductionsPath } from "../../lambdas/contracts/config/cluster.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { asMinting, mintingServers, type Server } from "../../lambdas/contracts/config/minting.ts";
+import {
+  asMinting,
+  mintingServers,
+  otherVaults,
+  type Server,
+} from "../../lambdas/contracts/config/minting.ts";
 import {
   hasJobRoles,
   ISSUER_DOCUMENTS,
@@ -194,8 +199,14 @@ export function readSecrets(scope: Construct, config: Config, servers: readonly 
 }
 
 /** Reading the certificates of CAs that are in parameters. They are no secret. */
-export function readAuthorities(scope: Construct, { nomad, consul, vault }: Config): Permissions {
-  const names = [nomad, consul, vault].flatMap((server) => server?.tls?.caParameter ?? []);
+export function readAuthorities(
+  scope: Construct,
+  { nomad, consul, vault }: Config,
+  others: readonly Config["vault"][] = [],
+): Permissions {
+  const names = [nomad, consul, vault, ...others].flatMap(
+    (server) => server?.tls?.caParameter ?? [],
+  );
   const arns = [...new Set(names)].map((name) => parameterArn(scope, name));
   return allow(["ssm:GetParameters"], arns);
 }
@@ -212,11 +223,13 @@ export function readTokenSecrets(scope: Construct, config: Config): Permissions 
  */
 export function readMintingAndWatchedSecrets(scope: Construct, config: Config): Permissions {
   const minting = asMinting(config);
+  const others = otherVaults(config).map(({ server }) => server);
   const secrets = [
     ...mintingServers(config).flatMap((server) => secretsOf(minting[server])),
+    ...others.flatMap(secretsOf),
     ...watchedIn(config).map(({ secret }) => secret),
   ];
-  return combine(readAll(scope, secrets), readAuthorities(scope, config));
+  return combine(readAll(scope, secrets), readAuthorities(scope, config, others));
 }
 
 /** Reading secrets, by name or ARN as configured. */

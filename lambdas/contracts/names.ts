@@ -145,6 +145,7 @@ export const METRICS = {
   rotationStillUsed: "ReplacedCredentialsStillUsed",
   rotationHeldUp: "RotationsHeldUp",
   rotationUnwatched: "RotationLooksFailed",
+  rotationStranded: "RotationsStranded",
   rotationUndone: "RotationErrandsFailed",
   rotationLookSeconds: "RotationLookSeconds",
   sweepSeconds: "SweepSeconds",

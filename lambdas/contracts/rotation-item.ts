@@ -44,6 +44,10 @@ const AttemptItem = z.object({
   startedAt: Instant,
   by: z.enum(ROTATION_DOORS),
   /** Kind, secret and place of the credential, as configured when the attempt began. */
+  of: z
+    .object({ kind: z.string(), secret: z.string().optional(), place: z.string().optional() })
+    .optional(),
+  /** The same in one line. Older records have only one of the two. */
   subject: z.string().optional(),
   /** Since when a server that it needs can't be used. */
   awaySince: Instant.optional(),
@@ -67,6 +71,12 @@ const AttemptItem = z.object({
   verifiedAt: Instant.optional(),
   /** When the former one had last been renewed at that moment, by its server's clock. */
   oldRenewedAt: Instant.optional(),
+  /** Of a CA: the default issuer when the new one was made; empty if there was none. */
+  formerIssuer: z.string().optional(),
+  /** Since then the new CA may have issued certificates. */
+  issuingAt: Instant.optional(),
+  /** Since then it is the default issuer. */
+  issuesAt: Instant.optional(),
   /** Why the new one is revoked and the former one kept. */
   takenBack: z.object({ at: Instant, why: z.string() }).optional(),
   /** When the former version became current again. */
@@ -114,7 +124,7 @@ export const RotationItem = WorkItem.extend({
     })
     .optional(),
   /** How often in a row attempts have failed. */
-  failures: z.object({ times: z.number() }).optional(),
+  failures: z.object({ last: AttemptId.optional(), times: z.number() }).optional(),
   /** When an attempt last succeeded. */
   rotatedAt: Instant.optional(),
   /** When an attempt last began because an operator had asked for it. */

@@ -1,11 +1,14 @@
+import { SSMClient } from "@aws-sdk/client-ssm";
+import { readParameter } from "../clients/aws/parameter-store.ts";
 import { once } from "../clients/cache.ts";
 import type { ConsulOptions } from "../clients/consul/index.ts";
 import type { VaultSession } from "../clients/vault/session.ts";
-import type { Config } from "../contracts/config/index.ts";
-import { mintingServers } from "../contracts/config/minting.ts";
-import type { Clock } from "../engine/ports/index.ts";
+import { allServers, mintingServers, otherVaults } from "../contracts/config/minting.ts";
+import type { RotationName } from "../contracts/config/rotation.ts";
+import { issuedBy } from "../contracts/config/vault-ca.ts";
+import { type TrustedCa, trustedCas } from "../contracts/config/watched.ts";
 import type { Wiring } from "../runtime/compose.ts";
-import { consulOptions, nomadOptions, openVault } from "../runtime/connect.ts";
+import { consulOptions, nomadOptions, openVault, openVaultAt } from "../runtime/connect.ts";
 import { type AclSession, createConsulSession, createNomadSession } from "./clients/sessions.ts";
 import type { WatchServers } from "./clients/watched.ts";
 import {
@@ -16,6 +19,7 @@ import {
 } from "./kinds/cluster-keys.ts";
 import { consulTokenKind } from "./kinds/consul-token.ts";
 import { nomadTokenKind } from "./kinds/nomad-token.ts";
+import { vaultCaKind } from "./kinds/vault-ca.ts";
 import { vaultCertificateKind } from "./kinds/vault-certificate.ts";
 import { vaultSecretIdKind } from "./kinds/vault-secret-id.ts";
 import { vaultTokenKind } from "./kinds/vault-token.ts";
@@ -24,6 +28,8 @@ import type { RotationPorts } from "./ports.ts";
 /** The servers that rotate-tokens needs; the others are undefined. */
 interface MintingServers {
   readonly vault: VaultSession | undefined;
+  /** The Vaults that rotations name in `server`. */
+  readonly otherVaults: ReadonlyMap<RotationName, VaultSession>;
   readonly consul: (AclSession & { readonly options: ConsulOptions }) | undefined;
   readonly nomad: AclSession | undefined;
 }
@@ -33,8 +39,13 @@ export async function connectMintingServers(wiring: Wiring): Promise<MintingServ
   const needed = mintingServers(wiring.config);
   const vault = needed.includes("vault") ? await openVault(wiring) : undefined;
   const consul = needed.includes("consul") ? await consulOptions(wiring, vault) : undefined;
+  const others = otherVaults(wiring.config).map(
+    async ({ rotation, section, server }) =>
+      [rotation, await openVaultAt(server, wiring, section)] as const,
+  );
   return {
     vault,
+    otherVaults: new Map(await Promise.all(others)),
     consul: consul && { ...createConsulSession(consul), options: consul },
     nomad: needed.includes("nomad")
       ? createNomadSession(await nomadOptions(wiring, vault))
@@ -43,21 +54,33 @@ export async function connectMintingServers(wiring: Wiring): Promise<MintingServ
 }
 
 /** The strategies of the rotations, over one client of each server that they need. */
-export function createKinds(
-  { vault, consul, nomad }: MintingServers,
-  { config, clock }: { readonly config: Pick<Config, "name">; readonly clock: Clock },
-): RotationPorts["kindOf"] {
+export function createKinds(servers: MintingServers, wiring: Wiring): RotationPorts["kindOf"] {
+  const { consul, nomad } = servers;
+  const { config, clock } = wiring;
   const deployment = config.name;
   return (rotation) => {
+    const vault = () => vaultOf(servers, rotation.name);
     switch (rotation.kind) {
       case "vault-token":
-        return vaultTokenKind({ session: requireServer(vault), rotation, deployment, clock });
+        return vaultTokenKind({ session: vault(), rotation, deployment, clock });
       case "vault-secret-id":
-        return vaultSecretIdKind({ session: requireServer(vault), rotation, deployment });
+        return vaultSecretIdKind({ session: vault(), rotation, deployment });
       case "vault-certificate":
-        return vaultCertificateKind({ session: requireServer(vault), rotation, deployment, clock });
+        return vaultCertificateKind({ session: vault(), rotation, deployment, clock });
+      case "vault-ca": {
+        const certificates = issuedBy(rotation, config);
+        const ownTrust = () => readOwnTrust(wiring);
+        return vaultCaKind({
+          session: vault(),
+          rotation,
+          deployment,
+          clock,
+          certificates,
+          ownTrust,
+        });
+      }
       case "vault-barrier-key":
-        return vaultBarrierKey(requireServer(vault));
+        return vaultBarrierKey(vault());
       case "consul-token":
         return consulTokenKind({ session: requireServer(consul), rotation, deployment });
       case "consul-gossip-key":
@@ -70,6 +93,22 @@ export function createKinds(
         return nomadRootKey(requireServer(nomad));
     }
   };
+}
+
+/** The Vault on which a rotation creates its credentials. */
+export function vaultOf({ vault, otherVaults }: MintingServers, name: RotationName): VaultSession {
+  return requireServer(otherVaults.get(name) ?? vault);
+}
+
+/** The CAs with which Drover checks servers: those in the configuration, and those in parameters. */
+async function readOwnTrust({ config, openClient }: Wiring): Promise<readonly TrustedCa[]> {
+  const found = [...trustedCas(config)];
+  for (const { section, server } of allServers(config)) {
+    const name = server.tls?.caParameter;
+    const pem = name && (await readParameter(openClient(SSMClient), name));
+    if (pem) found.push({ pem, fields: [`${section}.tls.caParameter`] });
+  }
+  return found;
 }
 
 /** The configuration was checked to describe every server whose credentials are rotated or watched. */
@@ -92,5 +131,5 @@ export function watchServers(wiring: Wiring, opened: MintingServers): WatchServe
     return createConsulSession(requireServer(options));
   });
   const vault = once(async () => requireServer(opened.vault ?? (await openVault(wiring))));
-  return { nomad, consul, vault };
+  return { nomad, consul, vault: async (name) => (name ? vaultOf(opened, name) : vault()) };
 }

@@ -11,7 +11,8 @@ import { fetchText } from "../clients/aws/secrets-manager.ts";
 import { once } from "../clients/cache.ts";
 import type { ConsulOptions } from "../clients/consul/index.ts";
 import { asMinting } from "../contracts/config/minting.ts";
-import { watchedIn } from "../contracts/config/watched.ts";
+import type { PublishedRotation } from "../contracts/config/rotation.ts";
+import { trustedCas, watchedIn } from "../contracts/config/watched.ts";
 import { describeIssues } from "../contracts/issues.ts";
 import { UnparsableMessage } from "../contracts/messages.ts";
 import { METRICS, mirrorKeyAlias } from "../contracts/names.ts";
@@ -41,8 +42,8 @@ import {
   createWatchRecord,
 } from "./clients/records.ts";
 import { createSecretVersions } from "./clients/secrets.ts";
-import { createWatched } from "./clients/watched.ts";
-import { connectMintingServers, createKinds, watchServers } from "./connect.ts";
+import { createWatched, watchCa } from "./clients/watched.ts";
+import { connectMintingServers, createKinds, vaultOf, watchServers } from "./connect.ts";
 import {
   type AgentTokens,
   createAgentTokens,
@@ -126,14 +127,17 @@ export async function composeRotateTokens(
     kindOf: createKinds(servers, wiring),
     variables: servers.nomad && createVariableMirrors(servers.nomad),
     agentTokens: servers.consul && agentTokens(servers.consul.options, wiring),
-    wrappings: servers.vault && vaultWrappings(servers.vault),
+    wrappingsOf: ({ name }) => vaultWrappings(vaultOf(servers, name)),
   });
   const access = {
     servers: watchServers({ ...wiring, config }, servers),
     text: (secret: string) => fetchText(wiring.secrets, secret),
     clock: wiring.clock,
   };
-  const watched = watchedIn(config).map((credential) => createWatched(credential, access));
+  const watched = [
+    ...watchedIn(config).map((credential) => createWatched(credential, access)),
+    ...trustedCas(config).map(watchCa),
+  ];
   return { rotations: rotate.of, watched, ports };
 }
 
@@ -143,8 +147,8 @@ export interface RotationServers extends Pick<RotationPorts, "kindOf"> {
   readonly variables: VariableMirrors | undefined;
   /** Undefined when no rotation names agents. */
   readonly agentTokens: AgentTokens | undefined;
-  /** Undefined when there is no Vault. */
-  readonly wrappings: Wrappings | undefined;
+  /** Those of a rotation's Vault, if it has one. */
+  readonly wrappingsOf: (rotation: PublishedRotation) => Wrappings | undefined;
 }
 
 /** Puts a client of AWS behind every other port. */
@@ -152,7 +156,7 @@ export function connectRotations(
   wiring: Wiring,
   { queueUrl, bus }: Pick<FunctionEnvironment, "queueUrl" | "bus">,
   metrics: Metrics,
-  { kindOf, variables, agentTokens, wrappings }: RotationServers,
+  { kindOf, variables, agentTokens, wrappingsOf }: RotationServers,
 ): RotationPorts {
   const { config, clock, secrets, documents, table, openClient, whenToSend, within, newId } =
     wiring;
@@ -171,7 +175,7 @@ export function connectRotations(
       reloads: createReloads({ ssm, autoScaling }, { deployment, whenToSend }),
       agentTokens,
       parameters: createMachineParameters(ssm, { account, region, kmsKeyId }),
-      wrappings,
+      wrappingsOf,
       clock,
     }),
     kindOf,

@@ -147,7 +147,8 @@ async function make(pass: Publishing, kind: Kind, stored: Value | undefined): Pr
   const others = Object.keys(held).join() === "token" ? {} : held;
   const store = (value: Value) =>
     ports.secrets.putPending(rotation.secret, attempt.id, { ...others, ...value });
-  await pass.saveAttempt({ mints: attempt.mints + 1 });
+  const issuer = kind.issuing && { formerIssuer: (await kind.issuing.current()) ?? "" };
+  await pass.saveAttempt({ mints: attempt.mints + 1, ...issuer });
   if (chosen && !stored) await store(chosen);
   const minted = await kind.mint(attempt.id, await modelFor(pass, kind, held), chosen);
   if (!chosen) await store(minted.value);
@@ -205,7 +206,7 @@ async function waitOrRollBack(pass: Publishing, notYet: string): Promise<Rotatio
   return isLate ? pass.rollBack(notYet) : again(5, notYet);
 }
 
-async function pendingValue({ attempt, rotation, ports }: Publishing): Promise<Value> {
+export async function pendingValue({ attempt, rotation, ports }: Publishing): Promise<Value> {
   const value = await ports.secrets.value(rotation.secret, attempt.id);
   if (value) return value;
   throw new Error(`secret ${rotation.secret}: version ${attempt.id} has gone`);

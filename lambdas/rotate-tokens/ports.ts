@@ -21,7 +21,10 @@ export interface Rotator {
 }
 
 /** Where the records of rotations are stored. Methods throw a `PortError` of system `dynamodb`. */
-export type Rotations = Records<RotationName, RotationRecord>;
+export interface Rotations extends Records<RotationName, RotationRecord> {
+  /** Those with an attempt under way, configured or not. */
+  underWay(): Promise<readonly RotationName[]>;
+}
 
 /** The versions of a secret by what they are. */
 export interface Versions {
@@ -176,6 +179,21 @@ export interface Kind {
   revoke(accessor: string): Promise<void>;
   /** Whether consumers renew their credential, so that `renewedAt` shows which one they use. */
   readonly isRenewed: boolean;
+  /** Only a CA has this. */
+  readonly issuing?: Issuing;
+}
+
+/** How a new CA takes over. `ca` and `old` are values of its secret, `held` is that of a certificate's secret. */
+export interface Issuing {
+  /** The rotations of the certificates that it issues. */
+  readonly certificates: readonly PublishedRotation[];
+  /** The accessor of the default issuer, if there is one. */
+  current(): Promise<string | undefined>;
+  makeDefault(accessor: string): Promise<void>;
+  isTrustedBy(ca: Value, held: Value): boolean;
+  hasIssued(ca: Value, held: Value): boolean;
+  /** The fields of the configuration by which Drover itself trusts the old CA, but not the new one. */
+  fieldsLacking(ca: Value, old: Value): Promise<readonly string[]>;
 }
 
 /** A kind of key that a cluster makes and keeps by itself. */

@@ -40,5 +40,10 @@ async function rehearseSteps(pass: Rotating): Promise<void> {
     const names = (await consumers.members()).join(", ") || "no machine, for none is in service";
     pass.would(`had ${consumers.what} on ${names}`);
   }
+  if (kind.issuing) {
+    const names = kind.issuing.certificates.map(({ name }) => name).join(", ");
+    const rotated = names && `, and after the next rotation of ${names}`;
+    pass.would(`made it the default issuer once Drover itself trusts it${rotated}`);
+  }
   if (standing) pass.would(`revoked ${standing.accessor} ${graceSeconds} s after that`);
 }

@@ -54,7 +54,7 @@ export const grace: RotationStep = {
     // Nobody uses an old credential that never was, or that was dead already.
     if (!before?.accessor) return rollBackIfOverwritten(pass);
     const graceMilliseconds = rotation.graceSeconds * 1_000;
-    const verified = verifiedAt?.getTime() ?? 0;
+    const verified = (attempt.issuesAt ?? verifiedAt)?.getTime() ?? 0;
     const missing = await tellWhoIsMissing(pass);
     const left = verified + graceMilliseconds - pass.now.getTime();
     if (left > 0) {
@@ -71,8 +71,9 @@ export const grace: RotationStep = {
       return again(MISSING_SECONDS, `the old one is not revoked: ${missing}`);
     }
     const renewed = standing.renewedAt?.getTime() ?? 0;
-    // Both times are by the server's clock.
-    if (renewed <= (oldRenewedAt?.getTime() ?? 0)) return next;
+    // Both times are by the server's clock. An attempt without `subject` may be older than `oldRenewedAt`.
+    const switchedAt = oldRenewedAt ?? (attempt.subject ? undefined : verifiedAt);
+    if (renewed <= (switchedAt?.getTime() ?? 0)) return next;
     // Whoever has renewed it since the switch may wait for its whole life before the next renewal.
     const life = Math.max(graceMilliseconds, (standing.lifeSeconds ?? 0) * 1_000);
     if (renewed + life < pass.now.getTime()) return next;
@@ -83,7 +84,7 @@ export const grace: RotationStep = {
 };
 
 /** An operator may have put another value into the secret since the new credential became current. */
-async function rollBackIfOverwritten(pass: Publishing): Promise<RotationResult> {
+export async function rollBackIfOverwritten(pass: Publishing): Promise<RotationResult> {
   const { current } = await pass.ports.secrets.versions(pass.rotation.secret);
   if (current === pass.attempt.id) return next;
   return pass.rollBack("somebody else has made another version of the secret current");

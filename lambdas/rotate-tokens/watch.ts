@@ -17,6 +17,7 @@ import {
   type Standing,
   type Watched,
 } from "./ports.ts";
+import { reportStranded } from "./stranded.ts";
 import { hasToDeliver } from "./tell.ts";
 
 /** Rotations that are looked at together. */
@@ -37,6 +38,7 @@ export async function lookAtAll(rotator: Rotator): Promise<void> {
   const begunAt = clock.now().getTime();
   const errors = [
     ...(await lookAtRotations(rotator)),
+    ...(await reportStranded(rotator)),
     ...(await watchAll(rotator.watched ?? [], rotator.ports)),
   ];
   // Once a look, whatever it could not see: the alarm counts the looks.

@@ -22,6 +22,7 @@ import {
   type Work,
 } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { issue, keepIssuer, reissue } from "./issue.ts";
 import { knowCurrent, mint, promote, testNew } from "./mint.ts";
 import { removeOrphans } from "./orphans.ts";
 import {
@@ -36,12 +37,14 @@ import {
 import { rehearse } from "./rehearse.ts";
 import { grace, ROLL_BACK, revokeOld, verifyUse } from "./revoke.ts";
 import { Rotating, type RotationOutcome, type RotationResult, type RotationStep } from "./step.ts";
+import { subjectOf, whyStranded } from "./stranded.ts";
 import { deliver, tell } from "./tell.ts";
 import { lookAtAll, retryAt } from "./watch.ts";
 
 /**
  * The steps of a rotation. `mint.ts` makes the new credential, tests it and makes it current; `tell.ts` has the
- * consumers take it; `revoke.ts` revokes the old one when nobody uses it any more, or rolls back.
+ * consumers take it; `issue.ts` lets a new CA take over; `revoke.ts` revokes the old one when nobody uses it any more,
+ * or rolls back.
  */
 const STEPS: readonly RotationStep[] = [
   knowCurrent,
@@ -50,6 +53,8 @@ const STEPS: readonly RotationStep[] = [
   promote,
   tell,
   verifyUse,
+  issue,
+  reissue,
   grace,
   revokeOld,
 ];
@@ -75,8 +80,11 @@ export async function workOnMessage(message: Message, rotator: Rotator): Promise
       return begin(rotation, { kind: "start", by: "operator", attemptId }, ports);
     }
     case "rotation": {
-      const { ask } = message.message;
-      const rotation = find(message.message.rotation, rotator);
+      const { ask, rotation: name } = message.message;
+      const isConfigured = rotator.rotations.some((each) => each.name === name);
+      // It was removed. The looks report an attempt that it has left.
+      if (!isConfigured && (await ports.rotations.get(name))) return;
+      const rotation = find(name, rotator);
       if (ask.kind === "start") return begin(rotation, ask, ports);
       if (ask.kind === "remove-orphans") return removeOrphans(rotation, ports);
       if (ask.kind === "deliver") return deliver(rotation, ports);
@@ -209,19 +217,7 @@ function workOf(
   };
 }
 
-/** What an attempt rotates: if the configuration changed it meanwhile, a credential of somebody else would end. */
-function subjectOf(rotation: Rotation): string {
-  const { kind } = rotation;
-  const place = kind === "vault-secret-id" ? `${rotation.mount}/${rotation.role}` : "";
-  const mount = kind === "vault-certificate" ? rotation.mount : "";
-  const secret = isPublished(rotation) ? rotation.secret : "";
-  return [kind, secret, place, mount].filter(Boolean).join(" ");
-}
-
-/**
- * Whether a rotation is to be worked on now; begins an attempt if that is asked and none is under way.
- * @throws when the attempt under way has begun with another configuration.
- */
+/** Whether a rotation is to be worked on now; begins an attempt if that is asked and none is under way. */
 function decide(
   rotation: Rotation,
   stored: RotationRecord | undefined,
@@ -238,13 +234,8 @@ function decide(
     isLeased(record, now)
       ? { kind: "drop", why: `another pass over ${name} is at work`, isBusy: true }
       : { kind: "take", record: taken };
-  const subject = subjectOf(rotation);
-  if (attempt?.subject && attempt.subject !== subject) {
-    throw new Error(
-      `${name}: attempt ${attempt.id} rotates "${attempt.subject}", and "${subject}" is configured now: ` +
-        "restore the former configuration until the attempt has ended",
-    );
-  }
+  const stranded = attempt && whyStranded(attempt, rotation);
+  if (stranded) return drop(stranded);
   if (occasion.kind === "tick") {
     return followsTick(record, occasion.tickId) ? take(record) : drop("a newer tick continues it");
   }
@@ -262,7 +253,7 @@ function decide(
   if (by === "schedule" && isDone) return drop(`${name} has been rotated meanwhile`);
   const id = attemptId ?? AttemptId.parse(newId());
   const upTo = until === "promote" ? undefined : until;
-  const begun = { id, by, subject, startedAt: now, mints: 0, ...(upTo && { upTo }) };
+  const begun = { id, by, ...subjectOf(rotation), startedAt: now, mints: 0, ...(upTo && { upTo }) };
   return take({ ...record, attempt: begun, ...(by === "operator" && { requestedAt: now }) });
 }
 
@@ -272,7 +263,7 @@ const NEXT_STEP_SECONDS = 3_600;
 /** A step that waits for so long raises an alarm. */
 const STUCK_SECONDS = 1_800;
 /** These steps wait for as long as they are configured to, or raise alarms of their own. */
-const PATIENT = new Set(["verify-use", "grace", "revoke-new"]);
+const PATIENT = new Set(["verify-use", "issue", "reissue", "grace", "revoke-new"]);
 
 /** Ends a pass at the step that Secrets Manager has asked for. */
 const waitForNextStep: RotationStep = {
@@ -301,7 +292,7 @@ async function runAttempt(pass: Rotating, until?: Until): Promise<PassEnd<Rotati
 async function runItsSteps(pass: Rotating, until?: Until): Promise<PassEnd<RotationOutcome>> {
   const { rotation, ports, mode } = pass;
   const { awaySince = pass.now, ...attempt } = pass.attempt;
-  pass.record = { ...pass.record, attempt };
+  pass.record = { ...pass.record, attempt: { of: subjectOf(rotation).of, ...attempt } };
   if (mode !== "act") {
     return { step: "mode", result: again(60, `the mode is ${mode}: nothing is changed`) };
   }
@@ -321,10 +312,11 @@ async function runItsSteps(pass: Rotating, until?: Until): Promise<PassEnd<Rotat
         .catch(endIfAway(pass, awaySince))
         .catch(waiting(pass, awaySince)),
     );
-  if (pass.attempt.takenBack) return run(ROLL_BACK);
+  const rollBack = [keepIssuer, ...ROLL_BACK];
+  if (pass.attempt.takenBack) return run(rollBack);
   const last = STEPS.findIndex(({ name }) => name === (until ?? pass.attempt.upTo));
   const end = await run(last < 0 ? STEPS : [...STEPS.slice(0, last + 1), waitForNextStep]);
-  return pass.attempt.takenBack ? run(ROLL_BACK) : end;
+  return pass.attempt.takenBack ? run(rollBack) : end;
 }
 
 /** Writes down up to which step Secrets Manager has asked, and gives up when it does not ask for more. */
@@ -346,7 +338,9 @@ function rollBackIfRefused(pass: Rotating<PublishedRotation>): (error: unknown) 
     const isLate = pass.isOver(waitingSince, rotation.verifySeconds);
     // Without an old credential there is nothing to go back to.
     const canGoBack = attempt.testedAt && !attempt.takenBack && attempt.before?.accessor;
-    if (isRefused && isLate && canGoBack) return pass.rollBack(error.message);
+    // Consumers have a CA before it issues.
+    const isDelivered = pass.step === issue.name || attempt.issuingAt;
+    if (isRefused && isLate && canGoBack && !isDelivered) return pass.rollBack(error.message);
     throw error;
   };
 }
@@ -399,7 +393,7 @@ function conclude(
     ...(attempt && { last: { attempt: attempt.id, at: pass.now, outcome, why } }),
     ...(outcome === "rotated"
       ? { rotatedAt: pass.now }
-      : { failures: { times: (failures?.times ?? 0) + 1 } }),
+      : { failures: { last: attempt?.id, times: (failures?.times ?? 0) + 1 } }),
   };
 }
 

@@ -146,10 +146,15 @@ export async function openVault(wiring: Wiring): Promise<VaultSession | undefine
 }
 
 /** A session with a Vault. It logs in at the first call. */
-export async function openVaultAt(vault: VaultConfig, wiring: Wiring): Promise<VaultSession> {
+export async function openVaultAt(
+  vault: VaultConfig,
+  wiring: Wiring,
+  section = "vault",
+): Promise<VaultSession> {
   const { address, namespace, login, requestTimeoutSeconds, maxSockets } = vault;
   const tls = await tlsOptions(vault, wiring);
   return createVaultSession({
+    section,
     address,
     ...(namespace && { namespace }),
     ...(tls && { tls }),

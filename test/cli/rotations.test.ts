@@ -145,6 +145,22 @@ describe("rotations in the table", () => {
     });
   });
 
+  describe("drover policies", () => {
+    it("prints those of one system, each under its name", async () => {
+      const text = await run("policies", "vault");
+      expect(text).toContain('path "auth/token/lookup-accessor"');
+      expect(text.match(/^# --- .* ---$/gm)).toEqual(
+        expect.arrayContaining(["# --- vault-drover ---", "# --- vault-rotate ---"]),
+      );
+    });
+
+    it("prints a single one as it is, to be piped on", async () => {
+      const text = await run("policies", "vault-rotate");
+      expect(text).not.toContain("---");
+      expect(text).toContain('path "sys/rotate"');
+    });
+  });
+
   it("drover history tells of rotations as of nodes", async () => {
     expect(await run("history", TOKEN)).toMatch(/mint +\* made a new one, accessor-2/);
   });

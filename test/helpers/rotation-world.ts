@@ -39,7 +39,7 @@ interface RotationWorldSettings extends Pick<RotationServers, "kindOf"> {
   readonly variables?: RotationServers["variables"];
   readonly agentTokens?: RotationServers["agentTokens"];
   /** Those of Vault, where a rotation delivers some. */
-  readonly wrappings?: RotationServers["wrappings"];
+  readonly wrappings?: ReturnType<RotationServers["wrappingsOf"]>;
 }
 
 /** All a rotation may touch, over models, and what can be looked at of it. */
@@ -79,7 +79,7 @@ export function createRotationWorld(settings: RotationWorldSettings): RotationWo
     kindOf,
     variables,
     agentTokens,
-    wrappings,
+    wrappingsOf: () => wrappings,
   });
   const told: z.output<typeof RotationDetail>[] = [];
   aws.eventBridge.createBus(environment.bus);

@@ -4,6 +4,7 @@ import "./automation-stack/cluster-page.ts";
 import "./automation-stack/roles.ts";
 import "./automation-stack/functions.ts";
 import "./automation-stack/ingress-and-metrics.ts";
+import "./automation-stack/older-settings.ts";
 import "./automation-stack/permissions.ts";
 import "./automation-stack/made-secrets.ts";
 import "./automation-stack/rotation.ts";

@@ -117,7 +117,9 @@ it.each<[string, (rotation: Rotation) => Rotation[]]>([
     await world.clock.advance(1_800);
     expect(world.thing.living()).toHaveLength(2);
     expect(world.aws.secrets.get("other").value).toBe(world.thing.first);
-    expect(world.world.deadLetters.bodies()).not.toEqual([]);
+    expect(world.world.deadLetters.bodies()).toEqual([]);
+    expect(world.metric("RotationsStranded")).toBe(6);
+    expect(world.history().match(/restore the former configuration/g)).toHaveLength(1);
     configured.splice(0, 1, world.thing.rotation);
     expect(await world.ended(3_600)).toBe("rotated");
     expect(world.thing.living()).toEqual([world.current()]);

@@ -3,10 +3,10 @@ import { describe, expect, it } from "vitest";
 import { fetchText } from "../../lambdas/clients/aws/secrets-manager.ts";
 import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
 import type { Rotation } from "../../lambdas/contracts/config/rotation.ts";
-import { watchedIn } from "../../lambdas/contracts/config/watched.ts";
+import { trustedCas, watchedIn } from "../../lambdas/contracts/config/watched.ts";
 import { METRICS, type MetricName } from "../../lambdas/contracts/names.ts";
 import type { WatchItem } from "../../lambdas/contracts/rotation-item.ts";
-import { createWatched } from "../../lambdas/rotate-tokens/clients/watched.ts";
+import { createWatched, watchCa } from "../../lambdas/rotate-tokens/clients/watched.ts";
 import { nomadTokenKind } from "../../lambdas/rotate-tokens/kinds/nomad-token.ts";
 import { inProcessClients } from "../../local/aws/clients.ts";
 import { AwsModel } from "../../local/aws/model.ts";
@@ -259,6 +259,17 @@ function withCertificate(text: string) {
   return world;
 }
 
+it("a configured CA is reported 90 days before its end", async () => {
+  const since = new Date(from.getTime() - 3_000 * DAY * 1_000);
+  const old = await newAuthority("old", { from: since, seconds: 3_090 * DAY + 5_400 });
+  const tls = { ca: `${root.certificate}\n${old.certificate}` };
+  const world = new Watching({ nomad: { address: NOMAD_ADDRESS, tls } });
+  await world.hours(1);
+  expect(world.seen("nomad.tls.ca")).toMatchObject({ kind: "ca", state: "lives" });
+  await world.hours(1);
+  expect(world.told("nomad.tls.ca")).toContain("ends at 2026-04-01");
+});
+
 describe("a client certificate that nobody rotates", () => {
   it("ends with what leads from it to its root", async () => {
     const between = await newAuthority("between", { from, seconds: DAY }, { by: root });
@@ -376,7 +387,10 @@ class Watching {
         vault: async () => modelVaultSession(this.vault, login),
       },
     };
-    const watched = watchedIn(config).map((each) => createWatched(each, access));
+    const watched = [
+      ...watchedIn(config).map((each) => createWatched(each, access)),
+      ...trustedCas(config).map(watchCa),
+    ];
     const kindOf = (rotation: Rotation) => {
       if (rotation.kind !== "nomad-token") throw new Error("only tokens of Nomad are rotated here");
       const session = modelNomadSession(this.nomad);

@@ -11,7 +11,11 @@ import { watchedIn } from "../../lambdas/contracts/config/watched.ts";
 import { NomadNodeId } from "../../lambdas/contracts/ids.ts";
 import type { Breaker } from "../../lambdas/engine/ports/index.ts";
 import { createWatched } from "../../lambdas/rotate-tokens/clients/watched.ts";
-import { connectMintingServers, watchServers } from "../../lambdas/rotate-tokens/connect.ts";
+import {
+  connectMintingServers,
+  createKinds,
+  watchServers,
+} from "../../lambdas/rotate-tokens/connect.ts";
 import { DEPLOYED, notUsed, readEnvironment, type Wiring } from "../../lambdas/runtime/compose.ts";
 import {
   connectConsul,
@@ -261,6 +265,71 @@ it("a server that can't be connected keeps nobody from the others", async () => 
     "nomad.tls.clientCertificateSecret": missing,
     "consul.tokenSecret": END,
   });
+});
+
+describe("another Vault, which a rotation names", () => {
+  it("is where it is rotated, by a login of its own; Drover's own is not asked", async () => {
+    const { wiring, heard } = await wiredWorld(
+      ({ url: { pathname } }, response) => {
+        const auth = { client_token: "of-other-login", lease_duration: 60 };
+        if (pathname.endsWith("/login")) reply(response, 200, { auth });
+        else reply(response, 403, { errors: ["1 error occurred:\n\t* permission denied\n\n"] });
+      },
+      (address) => ({
+        rotate: {
+          of: [
+            {
+              name: "backup-token",
+              kind: "vault-token",
+              role: "backup",
+              secret: "backup",
+              server: {
+                address,
+                namespace: "team",
+                login: { method: "approle", secret: "other", mount: "machines" },
+              },
+            },
+          ],
+        },
+      }),
+      { other: '{"roleId":"role-2","secretId":"secret-2"}' },
+    );
+    const [rotation = expect.fail()] = wiring.config.rotate?.of ?? [];
+    const servers = await connectMintingServers(wiring);
+    expect(servers.vault).toBeUndefined();
+    const kind = createKinds(servers, wiring)(rotation);
+    await expect(kind.lookUp("accessor")).rejects.toMatchObject({
+      kind: "denied",
+      message: expect.stringContaining(
+        "The role that rotate.of (backup-token).server.login names needs a policy",
+      ),
+    });
+    expect(heard[0]?.url.pathname).toBe("/v1/auth/machines/login");
+    expect(JSON.parse(heard[0]?.body ?? "")).toEqual({ role_id: "role-2", secret_id: "secret-2" });
+    expect(header(heard, "/v1/auth/token/", "x-vault-token")[0]).toBe("of-other-login");
+    expect(new Set(header(heard, "/v1/", "x-vault-namespace"))).toEqual(new Set(["team"]));
+  });
+});
+
+it("a Vault of a rotation's own is asked at its own address, by its own login", async () => {
+  const { ends, heard } = await looks(
+    (address) => {
+      const login = { method: "approle", secret: "other", mount: "machines" } as const;
+      const server = { address, namespace: "team", login };
+      const of = { name: "backup", kind: "vault-token", role: "backup", secret: "backup", server };
+      return { nomad: { address }, rotate: { of: [of] } } as Partial<ConfigInput>;
+    },
+    { other: '{"roleId":"role-2","secretId":"secret-2"}' },
+  );
+  expect(ends).toEqual({ "rotate.of (backup).server.login.secret": END });
+  expect(heard.map(({ url }) => url.pathname)).toEqual([
+    "/v1/auth/machines/login",
+    "/v1/auth/machines/role/drover/secret-id/lookup",
+    "/v1/auth/token/revoke-self",
+  ]);
+  expect(new Set(heard.map(({ headers }) => headers["x-vault-namespace"]))).toEqual(
+    new Set(["team"]),
+  );
 });
 
 const folder = mkdtempSync(join(tmpdir(), "drover-test-"));

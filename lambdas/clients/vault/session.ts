@@ -17,6 +17,8 @@ interface VaultSessionOptions extends Omit<ApiClientOptions, "token" | "refreshT
   /** For Vault Enterprise or OpenBao. */
   readonly namespace?: string;
   readonly login: LoginMethod;
+  /** Where the configuration describes this server, for errors. @default "vault" */
+  readonly section?: string;
   readonly clock: Clock;
 }
 
@@ -35,18 +37,19 @@ const LoginReading = z.object({
 
 /** Opens a session, which logs in at the first call. */
 export function createVaultSession(options: VaultSessionOptions): VaultSession {
-  const { namespace, login, clock } = options;
+  const { namespace, login, clock, section = "vault" } = options;
+  const api = vaultApi(section);
   const every = { ...(namespace && { headers: { "X-Vault-Namespace": namespace } }) };
-  const anonymous = openApi(VAULT, { ...options, token: async () => undefined }, every);
+  const anonymous = openApi(api, { ...options, token: async () => undefined }, every);
   const { transport, close } = anonymous;
   const leased = leaseToken(clock, () => logIn(anonymous.http, login));
   const own = { ...options, transport, token: leased.token, refreshToken: leased.refresh };
   return {
     ...leased,
-    http: openApi(VAULT, own, every).http,
+    http: openApi(api, own, every).http,
     as(token) {
       const others = { ...options, transport, token: async () => token };
-      return openApi(VAULT_FOR_OTHERS, others, every).http;
+      return openApi({ ...api, ...FOR_OTHERS }, others, every).http;
     },
     close,
   };
@@ -155,23 +158,26 @@ function leaseToken(clock: Clock, issue: () => Promise<Lease>): LeasedToken {
 }
 
 /** The HTTP API of Vault and of OpenBao. */
-export const VAULT: Api = {
-  system: "vault",
-  title: "Vault",
-  tokenHeader: "X-Vault-Token",
-  addressSetting: "vault.address",
-  meaningOf,
-  fixForDenied(call) {
-    if (call.path.endsWith("/login")) {
-      return "Vault refuses the login: check vault.login (mount, role and secret) and that role's bounds";
-    }
-    return `The role that vault.login names needs a policy with ${ruleFor(call)}`;
-  },
-};
+export const VAULT = vaultApi("vault");
+
+function vaultApi(section: string): Api {
+  return {
+    system: "vault",
+    title: "Vault",
+    tokenHeader: "X-Vault-Token",
+    addressSetting: `${section}.address`,
+    meaningOf,
+    fixForDenied(call) {
+      if (call.path.endsWith("/login")) {
+        return `Vault refuses the login: check ${section}.login (mount, role and secret) and that role's bounds`;
+      }
+      return `The role that ${section}.login names needs a policy with ${ruleFor(call)}`;
+    },
+  };
+}
 
 /** The same for calls with somebody else's token: what it may do is not up to Drover's login. */
-const VAULT_FOR_OTHERS: Api = {
-  ...VAULT,
+const FOR_OTHERS: Pick<Api, "meaningOf" | "fixForDenied"> = {
   meaningOf: meaningForOthers,
   fixForDenied(call, hasToken) {
     if (!hasToken) {

@@ -17,7 +17,13 @@ export function readConfigFile(path: string): Config {
   const wrong = wrongInTriggers(config.runbooks?.on ?? []).map((each) => `runbooks.on: ${each}`);
   if (wrong.length > 0) throw new ConfigError(`${path} can't be used:\n  ${wrong.join("\n  ")}`);
   const read = SERVERS.map((name) => [name, withCa(config[name], name, path)] as const);
-  return parseConfig({ ...config, ...Object.fromEntries(read) }, path);
+  const of = config.rotate?.of.map((each) =>
+    "server" in each
+      ? { ...each, server: withCa(each.server, `rotate.of (${each.name}).server`, path) }
+      : each,
+  );
+  const rotate = of && { rotate: { ...config.rotate, of } };
+  return parseConfig({ ...config, ...Object.fromEntries(read), ...rotate }, path);
 }
 
 function withCa(server: Config["nomad" | "consul" | "vault"], name: string, path: string) {

@@ -1,6 +1,7 @@
 import type * as z from "zod";
-import type { RotateConfig, Rotation, RotationKind } from "./rotation.ts";
-import type { ConsulConfig, NomadConfig, VaultConfig } from "./servers.ts";
+import type { RotateConfig, Rotation, RotationKind, RotationName } from "./rotation.ts";
+import type { ConsulConfig, NomadConfig, ServerConfig, VaultConfig } from "./servers.ts";
+import { checkCa } from "./vault-ca.ts";
 
 /** A kind of server. */
 export type Server = "nomad" | "consul" | "vault";
@@ -31,10 +32,42 @@ export function asMinting<Of extends Cluster>(config: Of): Of {
   };
 }
 
+/** A server, and where the configuration describes it. */
+interface Section<Of> {
+  readonly section: string;
+  readonly server: Of;
+}
+
+/** The Vaults that rotations name in `server`. */
+export function otherVaults({
+  rotate,
+}: Cluster): readonly (Section<VaultConfig> & { readonly rotation: RotationName })[] {
+  return (rotate?.of ?? []).flatMap((each) => {
+    const server = ownVault(each);
+    return server
+      ? { rotation: each.name, section: `rotate.of (${each.name}).server`, server }
+      : [];
+  });
+}
+
+/** Every server that the configuration describes. */
+export function allServers(config: Cluster): readonly Section<ServerConfig>[] {
+  const { nomad, consul, vault } = config;
+  const own = Object.entries({ nomad, consul, vault }).flatMap(([section, server]) =>
+    server ? { section, server } : [],
+  );
+  return [...own, ...otherVaults(config)];
+}
+
+function ownVault(rotation: Rotation): VaultConfig | undefined {
+  return "server" in rotation ? rotation.server : undefined;
+}
+
 /** The configured servers on which a rotation creates its credentials, or to which it writes them. */
 function serversOf(rotation: Rotation): readonly Server[] {
   const writesVariable = "nomadVariable" in rotation && rotation.nomadVariable !== undefined;
-  return [serverOf(rotation.kind), ...(writesVariable ? (["nomad"] as const) : [])];
+  const minting = ownVault(rotation) ? [] : [serverOf(rotation.kind)];
+  return [...minting, ...(writesVariable ? (["nomad"] as const) : [])];
 }
 
 /** The servers that rotate-tokens uses, and Vault if that gives the tokens for the others. */
@@ -53,8 +86,11 @@ export function checkMinting(config: Cluster, context: z.RefinementCtx): void {
   const say = (path: (string | number)[], message: string) =>
     context.addIssue({ code: "custom", path: ["rotate", ...path], message });
   for (const [index, rotation] of (rotate?.of ?? []).entries()) {
+    if (rotation.kind === "vault-ca") {
+      checkCa(rotation, config, (field, message) => say(["of", index, field], message));
+    }
     const server = serverOf(rotation.kind);
-    if (config[server]) continue;
+    if (config[server] || ownVault(rotation)) continue;
     say(["of", index, "kind"], `needs the section ${server}: that is where it is made`);
   }
   for (const server of ["nomad", "consul"] as const) {

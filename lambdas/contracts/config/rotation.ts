@@ -1,7 +1,7 @@
 import * as z from "zod";
 import { Groups, ParameterPath, SecretName, seconds, Text, UnitName } from "./fields.ts";
 import { RotationWindow } from "./rotation-window.ts";
-import { VaultLogin, VaultRole } from "./servers.ts";
+import { VaultConfig, VaultLogin, VaultRole } from "./servers.ts";
 
 const Principal = z
   .string()
@@ -122,7 +122,13 @@ const Lifetime = seconds(60);
 const LIFETIME =
   "Its lifetime, longer than `everySeconds`, `verifySeconds` and `graceSeconds` together.";
 
-const VaultToken = Published.extend({
+const OfVault = Published.extend({
+  server: VaultConfig.optional().describe(
+    "[Another Vault or OpenBao](rotate.md#another-vault). Without it, that of the section `vault`.",
+  ),
+});
+
+const VaultToken = OfVault.extend({
   kind: z.literal("vault-token").describe("A periodic service token of Vault."),
   role: Text.describe("A token role with `orphan` and `token_period`."),
   policies: z
@@ -137,7 +143,7 @@ const VaultToken = Published.extend({
     .describe("Whether the consumer renews its token, which proves that it uses the new one."),
 });
 
-const VaultSecretId = Published.extend({
+const VaultSecretId = OfVault.extend({
   kind: z.literal("vault-secret-id").describe("A secret id of an AppRole role."),
   mount: Text.default("approle").describe("Where the AppRole auth method is."),
   role: Text.describe("The AppRole role."),
@@ -150,7 +156,7 @@ const VaultSecretId = Published.extend({
 const HOST_NAME = /^(\*\.)?[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$/;
 const HostName = z.string().max(253).regex(HOST_NAME, "must be a host name in lower case");
 
-const VaultCertificate = Published.extend({
+const VaultCertificate = OfVault.extend({
   kind: z
     .literal("vault-certificate")
     .describe("A [certificate](rotate.md#certificates) of a PKI secrets engine of Vault."),
@@ -164,6 +170,21 @@ const VaultCertificate = Published.extend({
     .default([])
     .describe("IP addresses."),
   ttlSeconds: Lifetime.optional().describe(`${LIFETIME} Without it, that of the role.`),
+});
+
+const VaultCa = OfVault.extend({
+  kind: z.literal("vault-ca").describe("[The CA](rotate.md#the-ca) of a PKI secrets engine."),
+  mount: VaultCertificate.shape.mount,
+  commonName: Text.max(64).describe("Its name, such as `Nomad agents`."),
+  ttlSeconds: Lifetime.describe("Its lifetime, at least three times `everySeconds`."),
+  keyType: z.enum(["ec", "rsa"]).default("ec").describe("The type of its key."),
+  keyBits: z.int().min(224).max(8_192).optional().describe("Without it, the engine's default."),
+  parent: z
+    .strictObject({ mount: Text.describe("Where that engine is, on the same server.") })
+    .optional()
+    .describe("The engine whose default issuer signs it. Without this section it is a root."),
+  role: Text.describe("A role with which a new CA issues a test certificate."),
+  testName: HostName.describe("A host name that this role allows."),
 });
 
 /** The ACL tokens of a Consul agent (`acl.tokens`). */
@@ -259,6 +280,7 @@ export const Rotation = z.discriminatedUnion(
     VaultToken,
     VaultSecretId,
     VaultCertificate,
+    VaultCa,
     ConsulToken,
     NomadToken,
     ConsulGossipKey,

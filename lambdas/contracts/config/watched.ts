@@ -1,5 +1,6 @@
 import type { Config } from "./index.ts";
-import { isPublished } from "./rotation.ts";
+import { allServers, otherVaults } from "./minting.ts";
+import { isPublished, type RotationName } from "./rotation.ts";
 import type { ServerConfig, VaultLogin } from "./servers.ts";
 
 /** The kinds of Drover's own credentials. */
@@ -9,12 +10,19 @@ export const WATCHED_KINDS = [
   "vault-secret-id",
   "jwt",
   "client-certificate",
+  "ca",
 ] as const;
 
 type Found =
-  | { readonly kind: "vault-secret-id"; readonly secret: string; readonly mount: string }
   | {
-      readonly kind: Exclude<(typeof WATCHED_KINDS)[number], "vault-secret-id">;
+      readonly kind: "vault-secret-id";
+      readonly secret: string;
+      readonly mount: string;
+      /** The rotation that names its Vault. @default the section `vault` does */
+      readonly rotation?: RotationName;
+    }
+  | {
+      readonly kind: Exclude<(typeof WATCHED_KINDS)[number], "vault-secret-id" | "ca">;
       readonly secret: string;
     };
 
@@ -44,7 +52,23 @@ export function watchedIn(config: Config): readonly WatchedCredential[] {
   return [...found.values()];
 }
 
-function namedIn({ nomad, consul, vault, rotate }: Config): Named[] {
+/** CA certificates with which Drover checks servers. */
+export interface TrustedCa extends Pick<WatchedCredential, "fields"> {
+  readonly pem: string;
+}
+
+/** The CA certificates in the configuration, each text once. */
+export function trustedCas(config: Config): readonly TrustedCa[] {
+  const found = new Map<string, TrustedCa["fields"]>();
+  for (const { section, server } of allServers(config)) {
+    const pem = server.tls?.ca?.trim();
+    if (pem) found.set(pem, [...(found.get(pem) ?? ([] as const)), `${section}.tls.ca`]);
+  }
+  return [...found].map(([pem, fields]) => ({ pem, fields }));
+}
+
+function namedIn(config: Config): Named[] {
+  const { nomad, consul, vault, rotate } = config;
   return [
     ...tokenOf("nomad-token", "nomad", nomad),
     ...tokenOf("nomad-token", "rotate.nomad", rotate?.nomad),
@@ -55,6 +79,10 @@ function namedIn({ nomad, consul, vault, rotate }: Config): Named[] {
     ...(vault ? loginOf("vault", vault.login) : []),
     ...(vault && rotate?.vault ? loginOf("rotate.vault", rotate.vault.login) : []),
     ...tlsOf("vault", vault),
+    ...otherVaults(config).flatMap(({ rotation, section, server }) => [
+      ...loginOf(section, server.login).map((login) => ({ ...login, rotation })),
+      ...tlsOf(section, server),
+    ]),
   ];
 }
 
@@ -84,7 +112,10 @@ function loginOf(section: string, login: VaultLogin): Named[] {
 
 function keyOf(one: Found, config: Config): string {
   const key = `${one.kind} ${fullName(one.secret, config)}`;
-  return one.kind === "vault-secret-id" ? `${key} ${one.mount}` : key;
+  if (one.kind !== "vault-secret-id") return key;
+  const other = otherVaults(config).find(({ rotation }) => rotation === one.rotation);
+  const { address, namespace } = other?.server ?? config.vault ?? {};
+  return `${key} ${address} ${namespace} ${one.mount}`;
 }
 
 const ARN_START = /^arn:[^:]+:secretsmanager:/;

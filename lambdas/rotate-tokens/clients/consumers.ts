@@ -24,18 +24,19 @@ interface Through {
   /** Undefined when no rotation names agents. */
   readonly agentTokens: AgentTokens | undefined;
   readonly parameters: MachineParameters;
-  /** Undefined when there is no Vault. */
-  readonly wrappings: Wrappings | undefined;
+  /** Those of a rotation's Vault, if it has one. */
+  readonly wrappingsOf: (rotation: PublishedRotation) => Wrappings | undefined;
   readonly clock: Clock;
 }
 
 /** The consumers that a rotation's settings name. Wrappings come first: machines open them when they reload. */
 export function createConsumersOf(through: Through): RotationPorts["consumersOf"] {
-  const { reloads, agentTokens, wrappings } = through;
+  const { reloads, agentTokens, wrappingsOf } = through;
   return (rotation) => {
     const { name, reload } = rotation;
     const agents = "agents" in rotation ? rotation.agents : undefined;
     const wrapped = "wrapped" in rotation ? rotation.wrapped : undefined;
+    const wrappings = wrapped && wrappingsOf(rotation);
     if (agents && !agentTokens) throw new Error(`${name}: agents: there is no Consul`);
     if (wrapped && !wrappings) throw new Error(`${name}: wrapped: there is no Vault`);
     const mount = "mount" in rotation ? rotation.mount : "";

@@ -1,13 +1,13 @@
 import type { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import type { SQSClient } from "@aws-sdk/client-sqs";
-import { type DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-dynamodb";
+import { type DynamoDBDocumentClient, PutCommand, paginateQuery } from "@aws-sdk/lib-dynamodb";
 import * as z from "zod";
 import { createVersionedRecords } from "../../clients/aws/dynamodb.ts";
 import { putEvent } from "../../clients/aws/event-bridge.ts";
 import { createLines, type JournalOptions } from "../../clients/aws/records.ts";
 import { sdkCall } from "../../clients/aws/sdk.ts";
 import { sendDelayed } from "../../clients/aws/sqs.ts";
-import type { RotationName } from "../../contracts/config/rotation.ts";
+import { RotationName } from "../../contracts/config/rotation.ts";
 import { ROTATION_NEWS_DETAIL_TYPE } from "../../contracts/names.ts";
 import { RotationDetail } from "../../contracts/outcomes.ts";
 import { RotationItem, RotationLine, WatchItem } from "../../contracts/rotation-item.ts";
@@ -21,12 +21,26 @@ import type { RotationPorts, RotationRecord, Rotations } from "../ports.ts";
 
 /** The records of rotations in DynamoDB, read consistently. They never expire. */
 export function createRotations(client: DynamoDBDocumentClient, table: string): Rotations {
-  return createVersionedRecords<RotationName, RotationRecord>(client, table, {
+  const records = createVersionedRecords<RotationName, RotationRecord>(client, table, {
     key,
     idOf: ({ name }) => name,
     toItem: (record) => ({ ...key(record.name), ...z.encode(RotationItem, record) }),
     fromItem: (item) => RotationItem.parse(item),
   });
+  const query = {
+    TableName: table,
+    KeyConditionExpression: "#pk = :rotations",
+    ExpressionAttributeNames: { "#pk": TABLE.partitionKey },
+    ExpressionAttributeValues: { ":rotations": ROTATIONS_PARTITION },
+  };
+  const underWay = () =>
+    sdkCall("dynamodb", "dynamodb:Query", async () => {
+      const pages = await Array.fromAsync(paginateQuery({ client }, { ...query }));
+      return pages
+        .flatMap(({ Items = [] }) => Items.filter(({ attempt }) => attempt))
+        .flatMap((item) => RotationName.safeParse(item[TABLE.sortKey]).data ?? []);
+    });
+  return { ...records, underWay };
 }
 
 function key(name: RotationName) {

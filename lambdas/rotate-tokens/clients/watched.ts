@@ -8,7 +8,8 @@ import {
 } from "../../clients/aws/secrets-manager.ts";
 import type { AppRoleCredentials } from "../../clients/vault/login.ts";
 import type { VaultSession } from "../../clients/vault/session.ts";
-import type { WatchedCredential } from "../../contracts/config/watched.ts";
+import type { RotationName } from "../../contracts/config/rotation.ts";
+import type { TrustedCa, WatchedCredential } from "../../contracts/config/watched.ts";
 import { type Clock, PortError } from "../../engine/ports/index.ts";
 import { aclTokenStanding } from "../kinds/acl-token.ts";
 import { readOwnToken as readOwnConsulToken } from "../kinds/consul-token.ts";
@@ -50,11 +51,30 @@ export function createWatched(
   };
 }
 
+/** The last third of a CA's life can be years. With this, it is reported 90 days before its end at the earliest. */
+const MAX_CA_LIFE_SECONDS = 3 * 90 * 86_400;
+
+export function watchCa({ pem, fields }: TrustedCa): Watched {
+  return {
+    name: fields[0],
+    kind: "ca",
+    what: `a CA certificate in ${fields.join(", ")}`,
+    fix: "add its successor there and deploy; remove it when no server's certificate depends on it",
+    async look() {
+      const first = firstToEnd(pem);
+      if (!first) throw new PortError("configuration", "invalid", "it is no certificate in PEM");
+      const { lifeSeconds = 0, ...standing } = certificateStanding(first);
+      return { ...standing, lifeSeconds: Math.min(lifeSeconds, MAX_CA_LIFE_SECONDS) };
+    },
+  };
+}
+
 /** The servers, which are asked about a credential with the credential itself. Methods throw a `PortError`. */
 export interface WatchServers {
   nomad(): Promise<Pick<AclSession, "as">>;
   consul(): Promise<Pick<AclSession, "as">>;
-  vault(): Promise<Pick<VaultSession, "as">>;
+  /** @param rotation that names its own Vault. @default the section `vault` */
+  vault(rotation?: RotationName): Promise<Pick<VaultSession, "as">>;
 }
 
 /** Returns a function that reads how long a credential lives, given the text of its secret: see `Watched.look`. */
@@ -76,9 +96,9 @@ function lifetimeIn(
         return token && aclTokenStanding(token);
       };
     case "vault-secret-id": {
-      const { mount } = credential;
+      const { mount, rotation } = credential;
       return deadForAWhile(clock, async (text) =>
-        readOwnSecretId(await servers.vault(), mount, appRoleIn(text, secret)),
+        readOwnSecretId(await servers.vault(rotation), mount, appRoleIn(text, secret)),
       );
     }
     case "jwt":

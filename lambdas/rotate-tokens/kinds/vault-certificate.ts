@@ -138,21 +138,54 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
   };
 }
 
-const Issuer = z.object({
-  data: z.object({ certificate: z.string().min(1), revoked: z.boolean() }),
+/** A CA of a PKI secrets engine. */
+export interface Issuer {
+  readonly id: string;
+  /** Empty if the engine has only its certificate. */
+  readonly keyId: string;
+  readonly certificate: X509Certificate;
+  /** From itself up to its root, as far as the engine has them. */
+  readonly chain: readonly X509Certificate[];
+  readonly isRevoked: boolean;
+}
+
+const IssuerReading = z.object({
+  data: z.object({
+    certificate: Pem,
+    revoked: z.boolean(),
+    key_id: z.string().default(""),
+    ca_chain: z.array(Pem).nullish(),
+  }),
 });
 
-/** The CAs of a PKI secrets engine that are neither revoked nor expired: those that may have issued a certificate. */
-async function trustedIssuers(http: ApiHttp, mount: string, at: Date): Promise<X509Certificate[]> {
+export async function readIssuer(
+  http: ApiHttp,
+  mount: string,
+  id: string,
+): Promise<Issuer | undefined> {
+  const path = `/v1/${mount}/issuer/${id}`;
+  const data = (await http.read({ method: "GET", path }, IssuerReading))?.value.data;
+  const [certificate] = readCertificates(data?.certificate ?? "");
+  if (!data || !certificate) return undefined;
+  const chain = (data.ca_chain ?? []).flatMap(readCertificates);
+  return { id, keyId: data.key_id, certificate, chain, isRevoked: data.revoked };
+}
+
+export async function readIssuers(http: ApiHttp, mount: string): Promise<Issuer[]> {
   const ids = await listKeys(http, `/v1/${mount}/issuers/`);
-  const found = await Promise.all(
-    ids.map(async (id) => {
-      const path = `/v1/${mount}/issuer/${id}`;
-      const issuer = (await http.read({ method: "GET", path }, Issuer))?.value.data;
-      return issuer && !issuer.revoked ? readCertificates(issuer.certificate) : [];
-    }),
-  );
-  return found.flat().filter((each) => lives(each, at));
+  const found = await Promise.all(ids.map((id) => readIssuer(http, mount, id)));
+  return found.flatMap((each) => each ?? []);
+}
+
+/** Whether a CA is neither revoked nor expired. A new one counts even if Vault's clock is ahead. */
+export function isTrusted({ isRevoked, certificate }: Issuer, at: Date): boolean {
+  return !isRevoked && at < certificate.validToDate;
+}
+
+/** The CAs of an engine that may have issued a certificate. */
+async function trustedIssuers(http: ApiHttp, mount: string, at: Date): Promise<X509Certificate[]> {
+  const issuers = await readIssuers(http, mount);
+  return issuers.filter((each) => isTrusted(each, at)).map(({ certificate }) => certificate);
 }
 
 interface Shown extends Pick<Certificates, "own" | "between"> {
@@ -177,18 +210,21 @@ export function certificateDefect(
 }
 
 /** Whether a certificate is signed by one of those that are trusted, or leads there through those between. */
-function leadsTo(
+export function leadsTo(
   certificate: X509Certificate,
   between: readonly X509Certificate[],
   trusted: readonly X509Certificate[],
   at: Date,
 ): boolean {
-  const isItsCa = (ca: X509Certificate) =>
-    ca.ca && lives(ca, at) && certificate.checkIssued(ca) && certificate.verify(ca.publicKey);
+  const isItsCa = (ca: X509Certificate) => lives(ca, at) && hasIssued(ca, certificate);
   if (trusted.some(isItsCa)) return true;
   const next = between.find(isItsCa);
   const others = between.filter((each) => each !== next);
   return next !== undefined && leadsTo(next, others, trusted, at);
+}
+
+export function hasIssued(ca: X509Certificate, certificate: X509Certificate): boolean {
+  return ca.ca && certificate.checkIssued(ca) && certificate.verify(ca.publicKey);
 }
 
 function fits(certificate: X509Certificate, pem: string | undefined): boolean {
@@ -254,15 +290,15 @@ interface Certificates {
 
 /** @throws {PortError} `invalid` when there is none. */
 export function certificatesOf({ certificate, ca }: Value): Certificates {
-  const [own, ...between] = read("certificate", certificate);
+  const [own, ...between] = readField("certificate", certificate);
   if (!own) {
     const text = "the secret has no field certificate in PEM: put the certificate into it";
     throw new PortError("vault", "invalid", text);
   }
-  return { own, between, cas: ca ? read("ca", ca) : undefined };
+  return { own, between, cas: ca ? readField("ca", ca) : undefined };
 }
 
-function read(field: string, pem = ""): X509Certificate[] {
+export function readField(field: string, pem = ""): X509Certificate[] {
   try {
     return readCertificates(pem);
   } catch (cause) {
@@ -279,18 +315,18 @@ export function readCertificates(pem: string): X509Certificate[] {
 }
 
 /** Certificates as one text in PEM, each of them once. */
-function bundleOf(certificates: readonly X509Certificate[]): string {
+export function bundleOf(certificates: readonly X509Certificate[]): string {
   const all = new Map(certificates.map((each) => [each.fingerprint256, each.toString()]));
   return [...all.values()].join("");
 }
 
 /** The serial number as Vault writes it: `0a:1b:2c`. */
-function serialOf({ serialNumber }: X509Certificate): string {
+export function serialOf({ serialNumber }: X509Certificate): string {
   return (serialNumber.toLowerCase().match(/../g) ?? []).join(":");
 }
 
 /** Whether a time is between the beginning and the end of a certificate. */
-function lives({ validFromDate, validToDate }: X509Certificate, at: Date): boolean {
+export function lives({ validFromDate, validToDate }: X509Certificate, at: Date): boolean {
   return validFromDate <= at && at < validToDate;
 }
 

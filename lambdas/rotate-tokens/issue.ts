@@ -1,0 +1,123 @@
+import { METRICS } from "../contracts/names.ts";
+import { addSeconds, secondsBetween } from "../contracts/time.ts";
+import { type Again, again, finish, next } from "../engine/engine.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { pendingValue, readHeld } from "./mint.ts";
+import type { Issuing, Value } from "./ports.ts";
+import { rollBackIfOverwritten } from "./revoke.ts";
+import type { Publishing, RotationResult, RotationStep } from "./step.ts";
+import { tellWhoIsMissing } from "./tell.ts";
+
+/** Makes a new CA the default issuer, once everybody trusts it. */
+export const issue: RotationStep = {
+  name: "issue",
+  async run(pass, { issuing }) {
+    const { minted, issuesAt, issuingAt, formerIssuer } = pass.attempt;
+    if (!issuing || !minted || issuesAt) return next;
+    const trusted = issuingAt ? next : await awaitTrust(pass, issuing);
+    if (trusted.kind !== "next") return trusted;
+    const issuer = await issuing.current();
+    if (issuer && issuer !== minted.accessor && issuer !== formerIssuer) {
+      return pass.rollBack(`somebody has made ${issuer} the default issuer`);
+    }
+    if (!issuingAt) await pass.saveAttempt({ issuingAt: pass.now });
+    await issuing.makeDefault(minted.accessor);
+    if ((await issuing.current()) !== minted.accessor) {
+      return heldUp(pass, `${minted.accessor} is not the default issuer yet`);
+    }
+    await pass.saveAttempt({ issuesAt: pass.now });
+    pass.did(`made ${minted.accessor} the default issuer`);
+    return next;
+  },
+};
+
+/** Waits for those who read the CA's secret, for Drover itself, and for those who get the CA with their certificates. */
+async function awaitTrust(pass: Publishing, issuing: Issuing): Promise<RotationResult> {
+  const { secret, verifySeconds } = pass.rotation;
+  const { promotedAt = pass.now, before } = pass.attempt;
+  const overwritten = await rollBackIfOverwritten(pass);
+  if (overwritten.kind !== "next") return overwritten;
+  const readBy = addSeconds(promotedAt, verifySeconds);
+  if (pass.now < readBy) {
+    const why = `consumers have until ${readBy.toISOString()} to read the new CA`;
+    return again(secondsBetween(pass.now, readBy), why);
+  }
+  const waits = "the new CA does not issue yet";
+  const missing = await tellWhoIsMissing(pass);
+  if (missing) return heldUp(pass, `${waits}: ${missing}`);
+  const ca = await pendingValue(pass);
+  const old = before && (await pass.ports.secrets.value(secret, before.version));
+  if (!old) {
+    const text = `secret ${secret}: version ${before?.version} with the old CA has gone`;
+    throw new PortError("secrets-manager", "invalid", text);
+  }
+  const fields = await issuing.fieldsLacking(ca, old);
+  if (fields.length > 0) {
+    const fix = `add the new CA from secret ${secret} there, and deploy`;
+    return heldUp(pass, `${waits}: Drover trusts only the old one in ${fields.join(", ")}: ${fix}`);
+  }
+  return awaitRotated(pass, issuing, promotedAt, waits, (held) => issuing.isTrustedBy(ca, held));
+}
+
+/** Waits until every rotated certificate is one of the new CA. */
+export const reissue: RotationStep = {
+  name: "reissue",
+  async run(pass, { issuing }) {
+    const { minted, issuesAt } = pass.attempt;
+    if (!issuing || !issuesAt) return next;
+    const issuer = await issuing.current();
+    if (issuer !== minted?.accessor) {
+      return pass.rollBack(`somebody has made ${issuer ?? "none"} the default issuer`);
+    }
+    const ca = await pendingValue(pass);
+    const waits = "the old CA is still needed";
+    return awaitRotated(pass, issuing, issuesAt, waits, (held) => issuing.hasIssued(ca, held));
+  },
+};
+
+/** Ends a rollback if the new CA may have issued certificates: to revoke or withdraw it would cut off their users. */
+export const keepIssuer: RotationStep = {
+  name: "keep",
+  async run({ attempt, rotation, ports }, { issuing }) {
+    const { id, minted, issuingAt, takenBack } = attempt;
+    if (!issuing || !minted) return next;
+    if (!issuingAt && (await issuing.current()) !== minted.accessor) return next;
+    await ports.secrets.dropPending(rotation.secret, id);
+    const kept = `${minted.accessor} may have issued certificates, and stays valid`;
+    return finish("taken-back", `${takenBack?.why}: ${kept}`);
+  },
+};
+
+const LOOK_SECONDS = 300;
+/** How much longer than configured a certificate's rotation may take before the alarm. */
+const LATE_SECONDS = 3_600;
+
+/** Waits until each certificate of the CA has finished a rotation since then, and its secret holds a value that fits. */
+async function awaitRotated(
+  pass: Publishing,
+  { certificates }: Issuing,
+  since: Date,
+  waits: string,
+  fits: (value: Value) => boolean,
+): Promise<RotationResult> {
+  const { rotations, secrets } = pass.ports;
+  const names: string[] = [];
+  let isLate = false;
+  for (const { name, secret, everySeconds, verifySeconds, graceSeconds } of certificates) {
+    const { attempt, rotatedAt = since } = (await rotations.get(name)) ?? {};
+    // An attempt under way has not told all of its consumers yet.
+    const { value } = !attempt && rotatedAt > since ? await readHeld(secret, secrets) : {};
+    if (value && fits(value)) continue;
+    names.push(name);
+    isLate ||= pass.isOver(since, everySeconds + verifySeconds + graceSeconds + LATE_SECONDS);
+  }
+  if (names.length === 0) return next;
+  const why = `${waits}: waits for the next rotation of ${names.join(", ")}`;
+  return isLate ? heldUp(pass, why) : again(LOOK_SECONDS, why);
+}
+
+/** The alarm needs a pass each minute. */
+function heldUp({ ports }: Publishing, why: string): Again {
+  ports.metrics.count(METRICS.rotationHeldUp);
+  return again(45, why);
+}

@@ -1,0 +1,68 @@
+import { isPublished, type Rotation, type RotationName } from "../contracts/config/rotation.ts";
+import { METRICS } from "../contracts/names.ts";
+import { isLeased } from "../engine/engine.ts";
+import type { Attempt, Rotator } from "./ports.ts";
+
+const STEP = "configuration";
+
+/**
+ * Reports the attempts that can't continue because their rotation was changed or removed. They keep their tick, which
+ * the first look after the configuration is restored sends again.
+ * @returns what went wrong with any of them.
+ */
+export async function reportStranded(rotator: Rotator): Promise<readonly unknown[]> {
+  const errors: unknown[] = [];
+  const keep = (error: unknown) => void errors.push(error);
+  const names = (await rotator.ports.rotations.underWay().catch(keep)) ?? [];
+  await Promise.all(names.map((name) => report(name, rotator).catch(keep)));
+  return errors;
+}
+
+async function report(name: RotationName, { rotations, ports }: Rotator): Promise<void> {
+  const record = await ports.rotations.get(name);
+  const rotation = rotations.find((each) => each.name === name);
+  const why = record?.attempt && whyStranded(record.attempt, rotation);
+  if (!why) return;
+  ports.metrics.count(METRICS.rotationStranded);
+  const at = ports.clock.now();
+  if (record.waiting?.why === why || isLeased(record, at)) return;
+  await ports.journal.write([{ rotation: name, at, step: STEP, kind: "saw", text: why }]);
+  await ports.rotations.put({ ...record, waiting: { step: STEP, since: at, why } });
+}
+
+/** Why an attempt can't continue with the configured rotation: it would revoke somebody else's credential. */
+export function whyStranded(attempt: Attempt, rotation: Rotation | undefined): string | undefined {
+  const { id, of, subject } = attempt;
+  const fix = "restore the former configuration until the attempt has ended";
+  if (!rotation) return `attempt ${id} is of a rotation that is no longer configured: ${fix}`;
+  const configured = subjectOf(rotation);
+  const [before, now] = of
+    ? [describe(of), describe(configured.of)]
+    : [subject, configured.subject];
+  if (!before || before === now) return undefined;
+  return `attempt ${id} rotates "${before}", and "${now}" is configured now: ${fix}`;
+}
+
+type Of = NonNullable<Attempt["of"]>;
+
+/** What an attempt rotates. Records hold these texts, so their wording must not change. */
+export function subjectOf(rotation: Rotation): { readonly of: Of; readonly subject: string } {
+  const { kind } = rotation;
+  if (!isPublished(rotation)) return { of: { kind }, subject: kind };
+  const { secret } = rotation;
+  const { address, namespace } = ("server" in rotation && rotation.server) || {};
+  const mount = "mount" in rotation ? rotation.mount : undefined;
+  const role = kind === "vault-secret-id" ? rotation.role : undefined;
+  const words = [kind, secret, address, namespace, role ? `${mount}/${role}` : mount];
+  const subject = words.filter(Boolean).join(" ");
+  if (!kind.startsWith("vault-")) return { of: { kind, secret }, subject };
+  const vault = namespace
+    ? `${address} (namespace ${namespace})`
+    : (address ?? "Drover's own Vault");
+  const path = role ? `auth/${mount}/role/${role}` : mount;
+  return { of: { kind, secret, place: path ? `${path} of ${vault}` : vault }, subject };
+}
+
+function describe({ kind, secret, place }: Of): string {
+  return [kind, secret && `in secret ${secret}`, place && `at ${place}`].filter(Boolean).join(" ");
+}

@@ -1,0 +1,30 @@
+import { Annotations, Match } from "aws-cdk-lib/assertions";
+import { expect, it } from "vitest";
+import { parse } from "yaml";
+import { missingSettings } from "../../../infra/missing-settings.ts";
+import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
+import { parseConfig } from "../../../lambdas/contracts/config/index.ts";
+import { REPOSITORY } from "../../helpers/samples.ts";
+import { allowed, config, synthesize } from "./sample-stack.ts";
+
+const fixture = (name) => readConfigFile(`${REPOSITORY}/test/fixtures/${name}.yaml`);
+
+it("another Vault: rotate-tokens alone reads its login, and reaches its port", async () => {
+  const { template, stack } = await synthesize(fixture("ca-and-another-vault"));
+  expect(JSON.stringify(allowed(template, "rotate-tokens"))).toContain("edge/drover-rotate");
+  expect(JSON.stringify(allowed(template, "drain-client"))).not.toContain("edge/");
+  template.hasResourceProperties("AWS::EC2::SecurityGroup", {
+    SecurityGroupEgress: Match.arrayWith([Match.objectLike({ FromPort: 8300 })]),
+  });
+  Annotations.fromStack(stack).hasWarning("*", Match.stringLikeRegexp("replay.principals"));
+});
+
+it("the warnings about missing settings end when their lines are added", () => {
+  const old = fixture("external-nodes-without-networks");
+  const warnings = missingSettings(old);
+  expect([...warnings.keys()]).toEqual(["externalNodes.networks", "replay.principals"]);
+  const [networks, replay] = warnings.values().map((text) => parse(text.split("\n")[1]));
+  const added = { ...old, ...replay, externalNodes: { ...old.externalNodes, ...networks } };
+  expect(missingSettings(parseConfig(added, "added")).size).toBe(0);
+  expect(missingSettings(config).size).toBe(0);
+});
