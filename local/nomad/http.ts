@@ -86,6 +86,7 @@ const ROUTES: readonly Route[] = [
   { path: /^\/v1\/node\/(.*)\/eligibility$/, methods: write(nodes.setEligibility) },
   { path: /^\/v1\/node\/(.*)\/purge$/, methods: write(nodes.purgeNode) },
   { path: /^\/v1\/node\/(.*)$/, methods: { GET: nodes.readNode } },
+  { path: /^\/v1\/client\/stats$/, methods: { GET: nodes.readStats } },
   { path: /^\/v1\/allocations$/, methods: { GET: allocations.listAllocations } },
   { path: /^\/v1\/client\/allocation\/(.*)\/checks$/, methods: { GET: allocations.readChecks } },
   { path: /^\/v1\/evaluations$/, methods: { GET: jobs.listEvaluations } },

@@ -38,6 +38,7 @@ export class NomadModel {
   readonly introductions: Introductions | undefined;
   /** The secret of a token that may do everything; empty for new servers. */
   readonly managementToken: string;
+  readonly #diskUsed = new Map<string, number>();
   readonly #scheduler: Scheduler;
   readonly #clients: Clients;
   readonly #heartbeats: Heartbeats;
@@ -158,6 +159,15 @@ export class NomadModel {
   /** The tasks of an allocation run on but serve no more, so that its checks fail; or they recover. */
   setFailing(allocation: ModelAllocation, isFailing = true): void {
     this.#clients.setFailing(allocation, isFailing);
+  }
+
+  setDiskUsed(nodeId: string, percent: number): void {
+    this.#diskUsed.set(nodeId, percent);
+  }
+
+  /** How full a client's disk is, in percent. */
+  diskUsed(nodeId: string): number {
+    return this.#diskUsed.get(nodeId) ?? 20;
   }
 
   /** The Docker daemon of a client's machine dies, or runs again. The client notices within 30 s. */

@@ -47,6 +47,21 @@ export function readAllocations(call: Call): Reply {
   return { value: seen.map(allocationJson) };
 }
 
+const DISK_BYTES = 50e9;
+
+/** The servers pass the request on to the client. */
+export function readStats(call: Call): Reply {
+  requireRule(call, "node", "read");
+  const { model, query } = call;
+  const id = query.get("node_id") ?? "";
+  if (!model.node(id)) throw new Refusal(404, `Unknown node ${id}`);
+  if (!model.reaches(id)) throw new Refusal(404, "No path to node");
+  const UsedPercent = model.diskUsed(id);
+  const Used = (DISK_BYTES * UsedPercent) / 100;
+  const disk = { Available: DISK_BYTES - Used, Size: DISK_BYTES, Used, UsedPercent };
+  return { value: { AllocDirStats: { ...disk, InodesUsedPercent: 3 } } };
+}
+
 export function setEligibility(call: Call): Reply {
   const { eligibility: word = "" } = bodyOf(call);
   requireRule(call, "node", "write");
