@@ -17,7 +17,7 @@ After=consul.service docker.service
 PartOf=docker.service
 
 [Service]
-ExecStartPre=-/usr/local/sbin/drover-prepare-client
+ExecStartPre=-/usr/local/sbin/drover-prepare-client wait_for_consul
 
 [Install]
 WantedBy=docker.service"
@@ -28,6 +28,7 @@ WantedBy=docker.service"
     configure_docker
   fi
   start_docker
+  prepare_reboots
   build_pause_image
   mount_volumes
   if [ -e "$files/scaled-group" ]; then report_reservations; fi
@@ -78,6 +79,8 @@ EOF
 # What an image of your own has set is kept.
 configure_docker() {
   local file=/etc/docker/daemon.json
+  # Nomad sends no heartbeat while it waits for a Docker that hangs.
+  write /etc/systemd/system/docker.service.d/drover.conf <<<$'[Service]\nTimeoutStopSec=5'
   [ -s "$root$file" ] || write "$file" <<<'{}'
   jq --arg dns "$DNS_ADDRESS" '{"live-restore": true, dns: [$dns]} + .' "$root$file" >daemon.json
   if cmp --silent daemon.json "$root$file"; then return; fi
@@ -93,20 +96,39 @@ start_docker() {
   systemctl enable --now docker
 }
 
+prepare_reboots() {
+  write /etc/systemd/system/drover-containers.service <<EOF
+[Unit]
+Description=Stops Nomad's containers at a shutdown, and removes them after the boot
+After=docker.service
+Before=nomad.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=-/usr/local/sbin/drover-prepare-client remove_containers
+ExecStop=/usr/local/sbin/drover-prepare-client stop_containers
+TimeoutSec=60
+
+[Install]
+WantedBy=multi-user.target
+EOF
+  systemctl enable --now drover-containers
+}
+
 # A container that only sleeps holds the network of each allocation in bridge mode. Nomad would pull its image from
-# the internet. This one is the machine's own sleep with its libraries.
+# the internet. This one is the machine's own bash and sleep, with their libraries.
 build_pause_image() {
-  local image program
+  local image
   image=$(jq --raw-output .plugin.docker.config.infra_image "$files/nomad.json")
-  program=$(command -v sleep)
   if ! docker image inspect "$image" &>/dev/null; then
-    { echo "$program" && ldd "$program"; } | grep --only-matching '/[^ ]*' | cut --characters 2- | sort --unique |
+    ldd /bin/bash /bin/sleep | grep --only-matching '/[^ :]*' | cut --characters 2- | sort --unique |
       tar --create --dereference --directory / --files-from - |
-      docker import --change "CMD [\"$program\", \"infinity\"]" - "$image" >/dev/null
+      docker import --change 'CMD ["/bin/bash", "-c", "trap exit TERM INT; /bin/sleep infinity & wait"]' - "$image" >/dev/null
   fi
   # Only a running container keeps Nomad and docker prune from removing an image.
   docker start drover-pause &>/dev/null ||
-    docker run --detach --name drover-pause --restart always --stop-signal KILL --network none "$image" >/dev/null
+    docker run --detach --name drover-pause --restart always --network none "$image" >/dev/null
 }
 
 mount_volumes() {

@@ -121,7 +121,7 @@ it("a client gets Docker and network plugins, and joins as Drover introduces it;
     "PARAMETER_PATH=/drover/blue/nodes\n",
   );
   const started = machine.calls().match(/(?<=systemctl enable --now ).*/g);
-  expect(started).toEqual(["drover-dns", "docker", "drover-join"]);
+  expect(started).toEqual(["drover-dns", "docker", "drover-containers", "drover-join"]);
 });
 
 it("a program with another checksum is not installed, and nothing starts", () => {
