@@ -3,7 +3,9 @@ import { GetCommand } from "@aws-sdk/lib-dynamodb";
 import { softwareParameters } from "../infra/machines/software.ts";
 import { listGroups } from "../lambdas/clients/aws/auto-scaling.ts";
 import { type ClusterDeployment, groupName } from "../lambdas/contracts/config/cluster.ts";
-import { FIRST_START_ITEM, FirstStartItem, SET_UP } from "../lambdas/contracts/first-start.ts";
+import { FIRST_START_ITEM, FirstStartItem } from "../lambdas/contracts/first-start.ts";
+import { CODES } from "../lambdas/contracts/table.ts";
+import { fromStored } from "../lambdas/engine/stored.ts";
 import { ok, type Result, type Subject, wrong } from "./doctor-finding.ts";
 import { readParameter } from "./software.ts";
 import type { TableConnection } from "./table.ts";
@@ -51,6 +53,9 @@ async function checkFirstStart({ documents, table }: TableConnection): Promise<R
   const { Item } = await documents.send(
     new GetCommand({ TableName: table, Key: FIRST_START_ITEM }),
   );
-  const why = (Item && FirstStartItem.parse(Item).waiting?.why) ?? "it has not begun";
-  return why === SET_UP ? ok(why) : wrong(why, "drover history first-start --follow");
+  const waiting = Item && fromStored(FirstStartItem, Item).waiting;
+  const why = waiting?.why ?? "it has not begun";
+  return waiting?.code === CODES.setUp
+    ? ok(why)
+    : wrong(why, "drover history first-start --follow");
 }

@@ -4,6 +4,7 @@ import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
 import { checkCluster } from "./doctor-cluster.ts";
 import { checkDeployment, findTable } from "./doctor-deployment.ts";
 import { conclude, look, printFinding, type Subject } from "./doctor-finding.ts";
+import { checkItems } from "./doctor-items.ts";
 import { checkAgents, checkGroup, checkNetwork, checkSecrets } from "./doctor-surroundings.ts";
 
 interface Options {
@@ -62,6 +63,7 @@ async function doctor(options: Options): Promise<void> {
       ];
     }),
     ...(table ? checkDeployment(config, table, bus) : []),
+    ...(table ? [["stored items", () => checkItems(table)] satisfies Subject] : []),
   ];
   const all = [...findings, ...(await Promise.all(subjects.map(look))).flat()];
   if (!options.json) all.forEach(printFinding);

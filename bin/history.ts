@@ -1,12 +1,12 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Command } from "commander";
 import { RotationName } from "../lambdas/contracts/config/rotation.ts";
-import { FIRST_START_ITEM, FirstStartLine, SET_UP } from "../lambdas/contracts/first-start.ts";
+import { FIRST_START_ITEM, FirstStartLine } from "../lambdas/contracts/first-start.ts";
 import { NodeId } from "../lambdas/contracts/ids.ts";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
 import { RotationLine } from "../lambdas/contracts/rotation-item.ts";
 import {
-  FINISHED,
+  CODES,
   JournalItem,
   nodePartition,
   rotationPartition,
@@ -65,7 +65,7 @@ const DRY_RUN_STEP = "rehearse";
 /** Its only line says why a request is not followed. */
 const REFUSED_STEP = "start";
 
-type Line = Pick<JournalItem, "at" | "step" | "kind" | "text">;
+type Line = Pick<JournalItem, "at" | "step" | "kind" | "text" | "code">;
 
 /** A journal that is read bit by bit. */
 export interface Journal {
@@ -93,12 +93,12 @@ export function rotationJournal(
 /** The journal of a cluster's first start and restores. */
 export function firstStartJournal(connection: TableConnection): Journal {
   const read = openJournal(connection, FIRST_START_ITEM.pk, FirstStartLine);
-  return { read, isOver: (lines) => lines.at(-1)?.text.endsWith(SET_UP) ?? false };
+  return { read, isOver: (lines) => lines.at(-1)?.code === CODES.setUp };
 }
 
 /** Whether the work on a node is finished: it may begin anew, so only the last entry counts. */
-export function isOver(lines: readonly Pick<Line, "text">[]): boolean {
-  return lines.at(-1)?.text.startsWith(FINISHED) ?? false;
+export function isOver(lines: readonly Pick<Line, "code">[]): boolean {
+  return lines.at(-1)?.code === CODES.finished;
 }
 
 /**

@@ -5,7 +5,7 @@ import { RunId } from "../lambdas/contracts/ids.ts";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
 import { type RunItem, RunLine } from "../lambdas/contracts/run-item.ts";
 import type { Asked } from "../lambdas/contracts/runbooks.ts";
-import { FINISHED, runPartition } from "../lambdas/contracts/table.ts";
+import { CODES, runPartition } from "../lambdas/contracts/table.ts";
 import { follow, type Journal } from "./history.ts";
 import { formatTable, formatTime, print, UserError } from "./output.ts";
 import {
@@ -96,7 +96,7 @@ export function runJournal(connection: TableConnection, id: RunId): Journal {
   return {
     async read() {
       const lines = await read();
-      isOver ||= lines.some(({ nodeId, text }) => !nodeId && text.startsWith(FINISHED));
+      isOver ||= lines.some(({ nodeId, code }) => !nodeId && code === CODES.finished);
       return lines.map(({ nodeId, ...line }) => ({ ...line, step: nodeId ?? line.step }));
     },
     isOver: () => isOver,

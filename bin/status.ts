@@ -1,8 +1,9 @@
 import { Command } from "commander";
 import { createFirstStartRecord } from "../lambdas/clients/aws/records.ts";
-import { type FirstStartItem, SET_UP } from "../lambdas/contracts/first-start.ts";
+import type { FirstStartItem } from "../lambdas/contracts/first-start.ts";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
 import { BY_CHOICE, type NodeItem } from "../lambdas/contracts/node-item.ts";
+import { CODES } from "../lambdas/contracts/table.ts";
 import { secondsBetween } from "../lambdas/contracts/time.ts";
 import { formatDuration, formatTable, formatTime, print } from "./output.ts";
 import { connectTable, readUnfinished, type TableConnection, type TableOptions } from "./table.ts";
@@ -40,7 +41,7 @@ async function status(options: TableOptions): Promise<void> {
 async function printStart({ documents, table }: TableConnection): Promise<void> {
   const start = await createFirstStartRecord(documents, table).get("first-start");
   const waiting = start?.waiting;
-  if (!waiting || waiting.why === SET_UP) return;
+  if (!waiting || waiting.code === CODES.setUp) return;
   const work = startTitle(start);
   print(`${work} waits at "${waiting.step}" since ${formatTime(waiting.since)}: ${waiting.why}`);
   print("Its steps so far: drover history first-start\n");

@@ -12,16 +12,16 @@ import { Option } from "commander";
 import * as z from "zod";
 import { nodeKey } from "../lambdas/clients/aws/records.ts";
 import { RotationName } from "../lambdas/contracts/config/rotation.ts";
+import { FINISHED_WITHOUT_CODE, type Raw } from "../lambdas/contracts/formats.ts";
 import { GroupName, NodeId, RunId } from "../lambdas/contracts/ids.ts";
-import { describeIssues } from "../lambdas/contracts/issues.ts";
 import { ModeItem } from "../lambdas/contracts/mode.ts";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
 import { NodeItem } from "../lambdas/contracts/node-item.ts";
 import { RotationItem, WatchItem } from "../lambdas/contracts/rotation-item.ts";
 import { RunItem } from "../lambdas/contracts/run-item.ts";
 import {
+  CODES,
   CONTROL_ITEM,
-  FINISHED,
   JOURNAL_SORT_KEY_END,
   JOURNAL_SORT_KEY_PREFIX,
   NODE_RECORD_SORT_KEY,
@@ -34,6 +34,7 @@ import {
   WATCH_ITEM,
 } from "../lambdas/contracts/table.ts";
 import { addSeconds, Instant, TIMINGS } from "../lambdas/contracts/time.ts";
+import { allReadable, fromStored, reportingUnreadable } from "../lambdas/engine/stored.ts";
 import { printError, UserError } from "./output.ts";
 
 /** An option's value, or that of an environment variable. @throws {UserError} if both are missing. */
@@ -71,11 +72,11 @@ export function connectTable(table: string | undefined): TableConnection {
 const OVERLAP_SECONDS = 2 * TIMINGS.leaseSeconds;
 
 /** Opens a journal. @returns reads the entries since the last call, at first all of them. */
-export function openJournal<Schema extends z.ZodType>(
+export function openJournal<Line>(
   connection: TableConnection,
   partition: string,
-  schema: Schema,
-): () => Promise<z.output<Schema>[]> {
+  schema: z.ZodType<Line>,
+): () => Promise<Line[]> {
   let from: string = JOURNAL_SORT_KEY_PREFIX;
   const seen = new Set<string>();
   return async () => {
@@ -96,7 +97,7 @@ export function openJournal<Schema extends z.ZodType>(
     }
     const news = items.filter((item) => !seen.has(item[TABLE.sortKey]));
     for (const item of news) seen.add(item[TABLE.sortKey]);
-    return news.map((item) => schema.parse(item));
+    return readable(schema, news);
   };
 }
 
@@ -123,8 +124,10 @@ export async function readUnfinished(connection: TableConnection): Promise<NodeI
         readItem(connection, { [partitionKey]: item[partitionKey], [sortKey]: item[sortKey] }),
       ),
   );
-  return items
-    .flatMap((item) => (item ? [parseRecord(item)] : []))
+  return readable(
+    NodeItem,
+    items.filter((item) => item !== undefined),
+  )
     .filter(({ finished }) => !finished)
     .sort((a, b) => a.createdAt.getTime() - b.createdAt.getTime());
 }
@@ -137,15 +140,13 @@ async function readItem({ documents, table }: TableConnection, key: Record<strin
 /** The records of all rotations, by name. */
 export async function readRotations(connection: TableConnection): Promise<RotationItem[]> {
   const items = await readPartition(connection, ROTATIONS_PARTITION);
-  return items.map((item) => parse(RotationItem, item, `the record of rotation ${item.name}`));
+  return readable(RotationItem, items);
 }
 
 /** The records of all runs, the latest last. */
 export async function readRuns(connection: TableConnection): Promise<RunItem[]> {
   const items = await readPartition(connection, RUNS_PARTITION);
-  return items
-    .map((item) => parse(RunItem, item, `the record of run ${item.id}`))
-    .sort((a, b) => a.askedAt.getTime() - b.askedAt.getTime());
+  return readable(RunItem, items).sort((a, b) => a.askedAt.getTime() - b.askedAt.getTime());
 }
 
 /** The record of a run; undefined until run-runbook has taken it up. */
@@ -157,7 +158,7 @@ export async function readRun(
     [TABLE.partitionKey]: RUNS_PARTITION,
     [TABLE.sortKey]: id,
   });
-  return item && parse(RunItem, item, `the record of run ${id}`);
+  return item && fromStored(RunItem, item);
 }
 
 /** The record of a node; undefined if Drover has not worked on it. */
@@ -166,7 +167,7 @@ export async function readRecord(
   id: NodeId,
 ): Promise<NodeItem | undefined> {
   const item = await readItem(connection, nodeKey(id));
-  return item && parseRecord(item);
+  return item && fromStored(NodeItem, item);
 }
 
 function readPartition(connection: TableConnection, partition: string) {
@@ -181,13 +182,13 @@ function readPartition(connection: TableConnection, partition: string) {
 /** The result of the last check of credentials that nobody rotates; undefined before the first. */
 export async function readWatch(connection: TableConnection): Promise<WatchItem | undefined> {
   const item = await readItem(connection, WATCH_ITEM);
-  return item && parse(WatchItem, item, "the record of watched credentials");
+  return item && fromStored(WatchItem, item);
 }
 
 /** The operating mode; undefined if nobody has ever set it. */
 export async function readMode(connection: TableConnection): Promise<ModeItem | undefined> {
   const item = await readItem(connection, CONTROL_ITEM);
-  return item && parse(ModeItem, item, "the item with the mode");
+  return item && fromStored(ModeItem, item);
 }
 
 /** What the last sweep tells about itself; undefined before the first. */
@@ -195,7 +196,7 @@ export async function readSweepReport(
   connection: TableConnection,
 ): Promise<SweepReport | undefined> {
   const item = await readItem(connection, SWEEP_ITEM);
-  return item?.report && parse(SweepReport, item.report, "the report of the last sweep");
+  return item && fromStored(z.object({ report: SweepReport.optional() }), item).report;
 }
 
 /** All node records, finished ones too. No index has them all, so this reads the whole table. */
@@ -205,13 +206,14 @@ export async function readRecords(connection: TableConnection): Promise<NodeItem
     ExpressionAttributeNames: { "#sk": TABLE.sortKey },
     ExpressionAttributeValues: { ":record": NODE_RECORD_SORT_KEY },
   });
-  return items.map(parseRecord);
+  return readable(NodeItem, items);
 }
 
 /** The last line of any journal. Those of dry runs name a run and a node. */
 const LastLine = z.object({
   at: Instant,
-  text: z.string(),
+  outcome: z.string(),
+  why: z.string(),
   nodeId: NodeId.optional(),
   group: GroupName.optional(),
   rotation: RotationName.optional(),
@@ -235,22 +237,30 @@ export interface End {
  */
 export async function readEnds(connection: TableConnection, since: Date): Promise<End[]> {
   const items = await scan(connection, {
-    FilterExpression: "#sk between :from and :to and begins_with(#text, :finished)",
-    ExpressionAttributeNames: { "#sk": TABLE.sortKey, "#text": "text" },
+    FilterExpression: "#sk between :from and :to and (#code = :code or begins_with(#text, :text))",
+    ExpressionAttributeNames: { "#sk": TABLE.sortKey, "#code": "code", "#text": "text" },
     ExpressionAttributeValues: {
       ":from": `${JOURNAL_SORT_KEY_PREFIX}${since.toISOString()}`,
       ":to": JOURNAL_SORT_KEY_END,
-      ":finished": FINISHED,
+      ":code": CODES.finished,
+      ":text": FINISHED_WITHOUT_CODE,
     },
   });
-  return items
-    .flatMap((item) => endOf(parse(LastLine, item, `a line of ${item[TABLE.partitionKey]}`)))
+  return readable(LastLine, items)
+    .flatMap(endOf)
     .sort((a, b) => a.at.getTime() - b.at.getTime());
 }
 
-function endOf({ at, text, nodeId, group, rotation, run }: z.output<typeof LastLine>): End[] {
+function endOf({
+  at,
+  outcome,
+  why,
+  nodeId,
+  group,
+  rotation,
+  run,
+}: z.output<typeof LastLine>): End[] {
   if (nodeId && run) return [];
-  const [outcome = "", why = ""] = text.slice(FINISHED.length).split(/: (.*)/s);
   const how = { ...(group && { group }), outcome, why };
   if (nodeId) return [{ at, kind: "node", name: nodeId, ...how }];
   if (rotation) return [{ at, kind: "rotation", name: rotation, ...how }];
@@ -280,17 +290,14 @@ async function itemsOf(pages: AsyncIterable<Pick<QueryCommandOutput, "Items">>) 
   return (await Array.fromAsync(pages)).flatMap(({ Items = [] }) => Items);
 }
 
-function parseRecord(item: Record<string, unknown>): NodeItem {
-  return parse(NodeItem, item, `the record of ${item[TABLE.partitionKey]}`);
-}
+/** Each is reported once, however often a command polls. */
+const reported = new Set<string>();
 
-/** @throws {UserError} with the name of the item and the field that is wrong. */
-function parse<Schema extends z.ZodType>(
-  schema: Schema,
-  item: unknown,
-  name: string,
-): z.output<Schema> {
-  const result = schema.safeParse(item);
-  if (result.success) return result.data;
-  throw new UserError(`${name} can't be read: ${describeIssues(result.error)}`);
+/** Reads a list of items. Those that can't be read are named on standard error, and left out. */
+function readable<Content>(schema: z.ZodType<Content>, items: readonly Raw[]): Content[] {
+  const report = ({ message }: Error) => {
+    if (!reported.has(message)) printError(`left out: ${message}`);
+    reported.add(message);
+  };
+  return reportingUnreadable(report, () => allReadable(schema, items));
 }

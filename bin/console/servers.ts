@@ -1,8 +1,8 @@
 import type { ServerKind } from "../../lambdas/clients/http/variables.ts";
 import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import { SET_UP } from "../../lambdas/contracts/first-start.ts";
 import { InstanceId } from "../../lambdas/contracts/ids.ts";
 import type { SweepReport } from "../../lambdas/contracts/table.ts";
+import { CODES } from "../../lambdas/contracts/table.ts";
 import { firstStartJournal } from "../history.ts";
 import { startTitle } from "../status.ts";
 import { action, card, counted, type OpenPage, pathOf, timeline, timelineCard } from "./pages.ts";
@@ -86,7 +86,7 @@ export function* startNeeds({ config, sources: { control } }: Cluster): Iterable
   if (!config.cluster || !control.value) return;
   const { start } = control.value;
   const why = start?.waiting?.why ?? "It has not begun.";
-  if (why === SET_UP) return;
+  if (start?.waiting?.code === CODES.setUp) return;
   const tone = start?.completedAt ? "bad" : "warn";
   yield { tone, title: `${startTitle(start)} has not finished`, why, href: "#/servers" };
 }

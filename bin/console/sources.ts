@@ -194,7 +194,10 @@ export function watchCluster(deployment: Deployment) {
       ...agents.map(({ name }) => name),
     ]);
     const ids = [...all].flatMap((id) => NodeId.safeParse(id).data ?? []);
-    const found = await readNodeRecords(table.documents, table.table, ids);
+    const found = new Map<NodeId, NodeItem>();
+    for (const [id, record] of await readNodeRecords(table.documents, table.table, ids)) {
+      if (record !== "unreadable") found.set(id, record);
+    }
     for (const [id, { finished }] of records) if (finished && !found.has(id)) records.delete(id);
     found.forEach(remember);
     return found;

@@ -1,6 +1,6 @@
 import * as z from "zod";
 import { PRODUCTS } from "./snapshots.ts";
-import { JournalItem, WorkItem } from "./table.ts";
+import { LineItem, WorkItem } from "./table.ts";
 import { Instant } from "./time.ts";
 
 /** The item with the state of a cluster's first start. Its partition holds the journal, too. */
@@ -25,7 +25,7 @@ export type FirstStartItem = z.output<typeof FirstStartItem>;
 export const SET_UP = "the cluster is set up";
 
 /** A line of its journal. */
-export const FirstStartLine = JournalItem.pick({ at: true, step: true, kind: true, text: true });
+export const FirstStartLine = LineItem;
 export type FirstStartLine = z.output<typeof FirstStartLine>;
 
 /**

@@ -10,6 +10,7 @@ import {
   type NodeEventKind,
   REASONS,
 } from "./events.ts";
+import { isRaw, migrateMessage } from "./formats.ts";
 import { GroupName, NodeId, RunId, TickId } from "./ids.ts";
 import { describeIssues } from "./issues.ts";
 import {
@@ -54,11 +55,13 @@ export class UnparsableMessage extends Error {
 }
 
 /**
- * Reads the body of a queue message.
+ * Reads the body of a queue message, in any released format. Fields of a newer format are ignored.
+ * @param format its message attribute of that name; events have none.
  * @throws {UnparsableMessage} naming the fields that are wrong.
  */
-export function parseMessage(text: string): Message {
-  let body = parseJson(text);
+export function parseMessage(text: string, format?: string): Message {
+  const json = parseJson(text);
+  let body = isRaw(json) ? migrateMessage(json, format) : json;
   if (typeof body === "object" && body !== null) {
     if ("run" in body) return { kind: "run", message: parse(RunMessage, body) };
     if ("notification" in body) {
@@ -150,7 +153,7 @@ export const ASKED_ACTIONS = [
 export type AskedAction = (typeof ASKED_ACTIONS)[number];
 
 /** What a run asks a flow to do with one node. */
-export const Request = z.strictObject({
+export const Request = z.object({
   run: RunId,
   action: z.enum(ASKED_ACTIONS),
   /** When the node gets work again. */
@@ -164,9 +167,9 @@ export type Request = z.output<typeof Request>;
  * A message that one function puts into the queue of another. Nobody else may send one, so it names no account. Like
  * an event it is checked against AWS before Drover acts.
  */
-export const Hint = z.strictObject({
+export const Hint = z.object({
   nodeId: NodeId,
-  hint: z.strictObject({
+  hint: z.object({
     /** Two hints with the same key are the same hint, delivered twice. */
     key: z.string().min(1),
     reason: HintReason,
@@ -176,7 +179,7 @@ export const Hint = z.strictObject({
     /** When the work has to be finished, if that is known: a Spot interruption, a scheduled change. */
     deadlineAt: Instant.optional(),
     /** The hook at which the instance waits. Only the event has its token. */
-    hook: z.strictObject({ group: GroupName, name: z.string().min(1) }).optional(),
+    hook: z.object({ group: GroupName, name: z.string().min(1) }).optional(),
     /** What was found, as a sentence for the journal. */
     why: z.string(),
     /** The run that asks. What it asks for stands in its record. */
@@ -229,28 +232,28 @@ export const HINTS_TO: Readonly<Record<FunctionName, readonly FlowName[]>> = {
 };
 
 /** "Look at this node again." A record follows only the latest tick and drops older ones. */
-export const Tick = z.strictObject({ nodeId: NodeId, tickId: TickId });
+export const Tick = z.object({ nodeId: NodeId, tickId: TickId });
 export type Tick = z.infer<typeof Tick>;
 
 /** "Look at this run again", which run-runbook sends to its own queue. */
-export const RunMessage = z.strictObject({ run: RunId, tickId: TickId });
+export const RunMessage = z.object({ run: RunId, tickId: TickId });
 export type RunMessage = z.output<typeof RunMessage>;
 
 /** "Look at this notification again", which notify sends to its own queue. */
-export const NotificationMessage = z.strictObject({
+export const NotificationMessage = z.object({
   notification: z.string().min(1),
   tickId: TickId,
 });
 export type NotificationMessage = z.output<typeof NotificationMessage>;
 
 /** What rotate-tokens sends to its own queue. */
-export const RotationMessage = z.strictObject({
+export const RotationMessage = z.object({
   rotation: RotationName,
   ask: z.discriminatedUnion("kind", [
     /** "Look at it again." The record follows only the latest tick. */
-    z.strictObject({ kind: z.literal("tick"), tickId: TickId }),
+    z.object({ kind: z.literal("tick"), tickId: TickId }),
     /** "Start an attempt", unless one is under way. */
-    z.strictObject({
+    z.object({
       kind: z.literal("start"),
       /** Secrets Manager calls the function itself. */
       by: z.enum(ROTATION_DOORS).exclude(["secrets-manager"]),
@@ -258,9 +261,9 @@ export const RotationMessage = z.strictObject({
       attemptId: AttemptId.optional(),
     }),
     /** "Look for credentials that nobody uses", at most once a day and only between attempts. */
-    z.strictObject({ kind: z.literal("remove-orphans") }),
+    z.object({ kind: z.literal("remove-orphans") }),
     /** "Give new machines the current credential", only between attempts. */
-    z.strictObject({ kind: z.literal("deliver") }),
+    z.object({ kind: z.literal("deliver") }),
   ]),
 });
 export type RotationMessage = z.output<typeof RotationMessage>;

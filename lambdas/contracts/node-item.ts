@@ -20,6 +20,8 @@ const HookItem = z.object({
   over: z.object({ at: Instant, by: z.enum(["drover", "somebody-else"]) }).optional(),
   /** Since when AWS has said that nothing waits there, although the instance waits. */
   refusedSince: Instant.optional(),
+  /** Only format 1 writes it: how often AWS has said so. */
+  refusals: z.number().optional(),
 });
 
 /** Why a node has to be worked on. An intent whose key is already known is a repetition. */
@@ -44,6 +46,8 @@ const IntentItem = z.object({
   asked: Request.optional(),
   /** The event was not delivered by AWS, but put on Drover's bus. */
   replayed: z.boolean().optional(),
+  /** Only format 1 writes it: why the hook does not end the instance. */
+  notATermination: z.string().optional(),
 });
 
 /** How the work on a node ended. */
@@ -96,6 +100,8 @@ const OutcomeItem = z.enum([
   "to-be-replaced",
   /** What an operator had asked for is over: the node gets work again. */
   "released",
+  /** Only format 1 ends so: the instance went back into the warm pool, and was not drained. */
+  "not-a-termination",
 ]);
 
 /** The progress of an instance that joins. */

@@ -9,6 +9,8 @@ import { Instant } from "./time.ts";
 export const TABLE = {
   partitionKey: "pk",
   sortKey: "sk",
+  /** The format of an item: see formats.ts. */
+  format: "format",
   /** When DynamoDB deletes an item, in seconds since 1970. */
   expiresAt: "expiresAt",
   /** The index of node records whose work is not finished. */
@@ -172,9 +174,6 @@ export const CODES = {
   /** A roll watches whether the first successor stays healthy. */
   settling: "settling",
 } as const;
-
-/** The last journal line of a piece of work begins with it. `OUTCOME: WHY` follows. */
-export const FINISHED = "finished, ";
 
 /** A line of a node's journal as the table holds it. */
 export const JournalItem = z.object({

@@ -11,6 +11,7 @@ import {
   type Quorum,
   readQuorum,
 } from "../engine/quorum.ts";
+import { ifUnreadable } from "../engine/stored.ts";
 import type { Worker } from "../engine/work.ts";
 
 type Checker = Omit<Worker, "flow">;
@@ -116,7 +117,8 @@ async function findDeadPeers({ rafts, servers }: Quorum, { ports }: Checker): Pr
 
 async function startWork(finding: Finding, { ports, config }: Checker): Promise<void> {
   const { nodeId, flow, reason, hook: name, why } = finding;
-  const record = await ports.nodes.get(nodeId);
+  // With an unreadable record the flow only holds the hook.
+  const record = await ports.nodes.get(nodeId).catch(ifUnreadable(undefined));
   const knowsHook = !name || record?.intents.some(({ hook }) => hook?.name === name);
   if (record?.flow === flow && !record.finished && knowsHook) return;
   const group = serversGroup(config);

@@ -1,11 +1,5 @@
 import { TickId } from "../contracts/ids.ts";
-import {
-  CODES,
-  FINISHED,
-  type JournalItem,
-  type LineItem,
-  type WorkItem,
-} from "../contracts/table.ts";
+import { CODES, type JournalItem, type LineItem, type WorkItem } from "../contracts/table.ts";
 import { redact } from "../contracts/text.ts";
 import { addSeconds, secondsBetween, TIMINGS } from "../contracts/time.ts";
 import { type Clock, PortError } from "./ports/index.ts";
@@ -117,7 +111,7 @@ export abstract class WorkPass<Stored extends WorkRecord> {
     this.begin(step);
     if (result.kind === "finish") {
       const { outcome, why } = result;
-      this.note("saw", `${FINISHED}${outcome}: ${why}`, { code: CODES.finished, outcome, why });
+      this.note("saw", `finished, ${outcome}: ${why}`, { code: CODES.finished, outcome, why });
     } else if (waiting?.step !== step || waiting.why !== result.why) {
       this.saw(`waits: ${result.why}`, result.code);
     }

@@ -28,6 +28,7 @@ import {
   type Outcome,
   type Progress,
 } from "./record.ts";
+import { UnreadableItem } from "./stored.ts";
 
 /** One run of a flow's steps for a node: its record, what was read, and the journal. */
 export class Pass extends WorkPass<NodeRecord> {
@@ -315,7 +316,10 @@ function isRunningOut({ record, waitingSince, now }: Pass): boolean {
 }
 
 /** Counts a failed call. @returns whether AWS refused it. */
-export function countFailure({ system, kind }: PortError, { ports }: Pass): boolean {
+export function countFailure(error: PortError, { ports }: Pass): boolean {
+  // It has an alarm of its own.
+  if (error instanceof UnreadableItem) return false;
+  const { system, kind } = error;
   const metric = CLUSTER[system];
   const isRefused = !metric && (kind === "invalid" || kind === "denied");
   if (metric) ports.metrics.count(metric);

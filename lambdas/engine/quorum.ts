@@ -5,6 +5,7 @@ import type { GroupMember, Instance, ScalingGroup } from "./ports/aws.ts";
 import { PortError, type Ports } from "./ports/index.ts";
 import type { AgentState, RaftPeer, ServerAgent, ServersName } from "./ports/servers.ts";
 import type { NodeRecord } from "./record.ts";
+import { ifUnreadable } from "./stored.ts";
 
 /** An instance of the servers' group that EC2 has not ended. */
 export interface Server extends GroupMember {
@@ -72,7 +73,7 @@ async function readServer(
     address ? ports.servers.agent(product, address).state() : "silent";
   const [consul, nomad, vault] = await Promise.all([ask("consul"), ask("nomad"), ask("vault")]);
   const hasData = isTerminating(member)
-    ? mayHaveServed(await ports.nodes.get(instanceId))
+    ? mayHaveServed(await ports.nodes.get(instanceId).catch(ifUnreadable(undefined)))
     : !lifecycleState.startsWith("Pending");
   return [{ ...member, address, agents: { consul, nomad, vault }, hasData }];
 }

@@ -35,6 +35,7 @@ import {
   takeUpAgain,
 } from "./record.ts";
 import { rehearse } from "./rehearse.ts";
+import { ifUnreadable, UnreadableItem } from "./stored.ts";
 
 /**
  * Handles a message of a flow's queue: merges its intent into the node's record, takes the lease, runs one
@@ -48,7 +49,10 @@ export async function work(message: Message, worker: Worker, isCrowded = false):
   if (message.kind === "test-notification") return;
   if (message.kind === "scheduled" && flow.onSchedule) return flow.onSchedule(worker);
   if (message.kind === "tick") {
-    await workOn({ nodeId: message.tick.nodeId, tick: message.tick }, worker, isCrowded);
+    // The sweep sends the tick of an unreadable record again, until it can be read.
+    await workOn({ nodeId: message.tick.nodeId, tick: message.tick }, worker, isCrowded).catch(
+      ifUnreadable(undefined),
+    );
     return;
   }
   if (!isStartedBy(flow, message)) {
@@ -62,8 +66,32 @@ export async function work(message: Message, worker: Worker, isCrowded = false):
     return;
   }
   for (const ask of asks) {
-    if (!isForOtherKind(ask, worker)) await workOn(ask, worker, isCrowded);
+    if (isForOtherKind(ask, worker)) continue;
+    try {
+      await workOn(ask, worker, isCrowded);
+    } catch (error) {
+      if (!(error instanceof UnreadableItem)) throw error;
+      await holdAtHook(ask, worker);
+      // An event comes only once, so the dead-letter queue has to keep it.
+      if (ask.intent && message.kind !== "hint") throw error;
+    }
   }
+}
+
+/**
+ * Without the record nothing can be decided, and a hook that times out would end the instance. A hint about the hook
+ * arrives every minute.
+ */
+async function holdAtHook({ nodeId, intent }: Ask, { ports }: Worker): Promise<void> {
+  const hook = intent?.(undefined).hook;
+  if (!hook) return;
+  const { group, name, token } = hook;
+  await ports.autoScaling.heartbeat({
+    group,
+    hook: name,
+    token,
+    instanceId: InstanceId.parse(nodeId),
+  });
 }
 
 /** The flows for clients and those for servers both get the events of all groups. */

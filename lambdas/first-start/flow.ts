@@ -2,6 +2,7 @@ import { randomBytes } from "node:crypto";
 import { SET_UP } from "../contracts/first-start.ts";
 import type { Message } from "../contracts/messages.ts";
 import { METRICS } from "../contracts/names.ts";
+import { CODES } from "../contracts/table.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import {
   again,
@@ -14,6 +15,7 @@ import {
   runSteps,
   takeLease,
   type Work,
+  waitFor,
 } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { type FirstStartRecord, NEXT_MINUTE, type Part, Start, type Starter } from "./ports.ts";
@@ -210,7 +212,7 @@ async function setUpVault(pass: Start): Promise<Result<never>> {
 
 async function complete(pass: Start): Promise<Result<never>> {
   await pass.save({ completedAt: pass.now, restoring: undefined, chosen: undefined });
-  return again(NEXT_MINUTE, SET_UP);
+  return waitFor(CODES.setUp, NEXT_MINUTE, SET_UP);
 }
 
 /** Once the cluster is set up, operators may change everything, and nothing is made again. */
@@ -221,5 +223,5 @@ async function leaveAloneIfComplete(pass: Start): Promise<Result<never>> {
   if (chosen && secondsBetween(chosen.askedAt, pass.now) > HELD_UP_SECONDS) {
     await pass.save({ chosen: undefined });
   }
-  return again(NEXT_MINUTE, SET_UP);
+  return waitFor(CODES.setUp, NEXT_MINUTE, SET_UP);
 }

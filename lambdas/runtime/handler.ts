@@ -12,6 +12,7 @@ import { METRICS, METRICS_NAMESPACE } from "../contracts/names.ts";
 import { redactIn } from "../contracts/text.ts";
 import { TIMINGS } from "../contracts/time.ts";
 import { type Metrics, PortError, type Within } from "../engine/ports/index.ts";
+import { reportingUnreadable, type UnreadableItem } from "../engine/stored.ts";
 import { type Worker, work } from "../engine/work.ts";
 
 /**
@@ -46,11 +47,15 @@ export function messageHandler(
   observability: Observability,
   work: (delivery: Delivery) => Promise<void>,
 ): QueueHandler {
+  const report = ({ message }: UnreadableItem) => {
+    observability.logger.error(message);
+  };
   const handler = async (event: SQSEvent, context: Context): Promise<SQSBatchResponse> => {
     const isCrowded = event.Records.length >= TIMINGS.batchSize;
     return processPartialResponse(
       event,
-      (record: SQSRecord) => handleRecord(record, isCrowded, work, observability),
+      (record: SQSRecord) =>
+        reportingUnreadable(report, () => handleRecord(record, isCrowded, work, observability)),
       new BatchProcessor(EventType.SQS),
       { context, throwOnFullBatchFailure: false },
     );
@@ -62,7 +67,7 @@ export function messageHandler(
 }
 
 async function handleRecord(
-  { body, messageId, attributes }: SQSRecord,
+  { body, messageId, attributes, messageAttributes }: SQSRecord,
   isCrowded: boolean,
   work: (delivery: Delivery) => Promise<void>,
   { logger, metrics }: Observability,
@@ -70,7 +75,7 @@ async function handleRecord(
   const receiveCount = attributes.ApproximateReceiveCount;
   metrics.count(METRICS.message);
   try {
-    const message = parseMessage(body);
+    const message = parseMessage(body, messageAttributes?.format?.stringValue);
     await work({ message, receiveCount: Number(receiveCount), isCrowded }).catch(
       (error: unknown) => {
         if (message.kind !== "scheduled" || !(error instanceof MissingParameter)) throw error;

@@ -66,7 +66,8 @@ export async function reconcileJobs(submitter: Submitter): Promise<void> {
     submitter.log(`Nomad's signing keys were not published: ${error.message}`);
     submitter.metrics.count(METRICS.keysNotPublished);
   });
-  const { version = 0, jobs: reports = [] } = (await record.get("jobs")) ?? {};
+  const stored = await record.get("jobs");
+  const { version = 0, jobs: reports = [] } = stored ?? {};
   const wanted = await submitter.wanted();
   const known = new Map(
     reports.filter(({ state }) => state !== "removed").map((job) => [job.name, job]),
@@ -85,7 +86,7 @@ export async function reconcileJobs(submitter: Submitter): Promise<void> {
     }),
   );
   // If the CLI or another pass has written meanwhile, the next pass records the state.
-  await record.put({ version, checkedAt: clock.now(), jobs });
+  await record.put({ ...stored, version, checkedAt: clock.now(), jobs });
 }
 
 async function reconcile(

@@ -83,6 +83,12 @@ export async function chooseNews(
     for (const finding of some) {
       const { flow } = finding;
       const record = known.get(finding.instanceId);
+      if (record === "unreadable") {
+        // All that the flow can do is to hold the hook, with a heartbeat for each hint.
+        const hint = finding.hook && hintFor(finding, undefined, config, now);
+        if (hint) news.push({ flow, hint });
+        continue;
+      }
       const hint = hintFor(finding, record, config, now);
       if (finding.isToldAnyway && !isConfigured(config, record?.group)) unclaimed.push(finding);
       if (hint && !told.has(flow, hint, now)) news.push({ flow, hint });

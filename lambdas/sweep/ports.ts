@@ -94,7 +94,7 @@ export interface RecordSurvey {
   /** Ticks that were due before a time, the most overdue first. */
   overdue(before: Date, most: number): Promise<OverdueTick[]>;
   /** The records of these nodes, as far as they have one. */
-  records(ids: readonly NodeId[]): Promise<ReadonlyMap<NodeId, NodeRecord>>;
+  records(ids: readonly NodeId[]): Promise<ReadonlyMap<NodeId, NodeRecord | "unreadable">>;
 }
 
 /** The sweep's own item in the table. Errors are a `PortError` of system `dynamodb`. */

@@ -1,8 +1,9 @@
 import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { parseConfig } from "../../lambdas/contracts/config/index.ts";
-import { FIRST_START_ITEM, SET_UP } from "../../lambdas/contracts/first-start.ts";
+import { FIRST_START_ITEM } from "../../lambdas/contracts/first-start.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { PRODUCTS, type Product, TITLES } from "../../lambdas/contracts/snapshots.ts";
+import { CODES } from "../../lambdas/contracts/table.ts";
 import { lookAtCluster } from "../../lambdas/first-start/flow.ts";
 import { composeStarter } from "../../lambdas/first-start/index.ts";
 import { DEPLOYED, type Surroundings, wire } from "../../lambdas/runtime/compose.ts";
@@ -57,7 +58,7 @@ export const firstStart: Story = {
       for (let looks = 0; looks < MOST_LOOKS; looks++) {
         await lookAtCluster({ kind: "scheduled" }, starter);
         const record = await starter.ports.record.get("first-start");
-        if (record?.waiting?.why === SET_UP) return (Date.now() - beganAt) / 1_000;
+        if (record?.waiting?.code === CODES.setUp) return (Date.now() - beganAt) / 1_000;
         await servers.wait();
       }
       await narrator.next("");

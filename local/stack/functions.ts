@@ -167,7 +167,8 @@ function start(
 /** What the functions reach, and Slack instead of the Internet. */
 type LocalSurroundings = Surroundings & { readonly slack: SlackModel };
 
-function handlerOf(
+/** The handler of a function, with these environment variables. */
+export function handlerOf(
   name: FunctionName,
   variables: NodeJS.ProcessEnv,
   surroundings: LocalSurroundings,

@@ -248,15 +248,15 @@ it("prints all there is before a chapter", () => {
   expect(printed).toEqual(["just now", "the next part"]);
 });
 
-const lines = (...texts: string[]) => texts.map((text) => ({ text }));
+const lines = (...codes: (string | undefined)[]) => codes.map((code) => ({ code }));
 
 it("following ends with the line that says the work is finished", () => {
-  expect(isOver(lines("completed hook a", "finished, drained: empty"))).toBe(true);
-  expect(isOver(lines("completed hook a"))).toBe(false);
+  expect(isOver(lines(undefined, "finished"))).toBe(true);
+  expect(isOver(lines(undefined))).toBe(false);
   expect(isOver([])).toBe(false);
 });
 
 it("following goes on when the instance is in work again", () => {
-  expect(isOver(lines("finished, cancelled: it stays", "the Nomad node is web-1"))).toBe(false);
-  expect(isOver(lines("finished, cancelled: it stays", "drained", "finished, drained"))).toBe(true);
+  expect(isOver(lines("finished", undefined))).toBe(false);
+  expect(isOver(lines("finished", undefined, "finished"))).toBe(true);
 });

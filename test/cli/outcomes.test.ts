@@ -12,7 +12,9 @@ let world: CliWorld;
 
 /** A line of a journal that is as old as that. */
 function line(minutes: number, text: string, change: Partial<JournalItem> = {}): JournalItem {
+  const [, outcome, why] = /^finished, (.*?): (.*)/s.exec(text) ?? [];
   return {
+    ...(outcome && { code: "finished", outcome, why }),
     nodeId: NodeId.parse(ID),
     group: CLIENTS,
     at: new Date(NOW - minutes * MINUTE),

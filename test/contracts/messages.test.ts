@@ -20,10 +20,10 @@ describe("the parser of queue messages", () => {
     });
   });
 
-  it("reads a tick and refuses one with anything else in it", () => {
+  it("reads a tick and ignores anything else in it", () => {
     const tick = { nodeId: "i-0123456789abcdef0", tickId: "t-1" };
     expect(parseMessage(text(tick))).toEqual({ kind: "tick", tick });
-    expect(() => parseMessage(text({ ...tick, deadline: 600 }))).toThrow("deadline");
+    expect(parseMessage(text({ ...tick, deadline: 600 }))).toEqual({ kind: "tick", tick });
   });
 
   it("says which source and detail-type nobody handles, and which are known", () => {
@@ -108,7 +108,6 @@ describe("the parser of hints", () => {
     [{ occurredAt: undefined }, "hint.occurredAt: "],
     [{ deadlineAt: "tomorrow" }, "hint.deadlineAt: "],
     [{ hook: { name: "drover-terminate" } }, "hint.hook.group: "],
-    [{ token: "t-1" }, "token"],
   ])("names the field that is wrong in %j", (changes, reason) => {
     expect(() => parseMessage(of(changes))).toThrow(reason);
   });

@@ -10,6 +10,7 @@ import pRetry from "p-retry";
 import * as z from "zod";
 import { TABLE } from "../../contracts/table.ts";
 import { PortError, type Records } from "../../engine/ports/index.ts";
+import { fromStored, replacing, toStored } from "../../engine/stored.ts";
 import { isNamed, sdkCall, toPortError } from "./sdk.ts";
 
 /** The client for all tables. It leaves undefined fields out of an item. */
@@ -38,7 +39,7 @@ export function createVersionedRecords<Id, Stored extends { readonly version: nu
     const command = new GetCommand({ TableName: table, Key: key(id), ConsistentRead: true });
     return sdkCall(SYSTEM, "dynamodb:GetItem", async () => {
       const { Item } = await client.send(command);
-      return Item && fromItem(Item);
+      return Item && fromStored({ parse: fromItem }, Item);
     });
   }
 
@@ -50,7 +51,7 @@ export function createVersionedRecords<Id, Stored extends { readonly version: nu
     get,
     async put(record) {
       const stored = { ...record, version: record.version + 1 };
-      const Item = toItem(stored);
+      const Item = toStored(toItem(stored), stored);
       const before = onlyIfStill("version", record.version || undefined);
       const command = new PutCommand({ TableName: table, Item, ...before });
       try {
@@ -107,7 +108,7 @@ export function createSharedItems<Schema extends z.ZodObject>(
 ): ChangeItem<z.output<Schema>> {
   async function write(key: ItemKey, { content, expiresAt }: Write<Schema>, revision?: string) {
     const Item = {
-      ...z.encode(schema, content),
+      ...toStored(z.encode(schema, content), content),
       ...key,
       revision: randomUUID(),
       ...(expiresAt && { [TABLE.expiresAt]: Math.ceil(expiresAt.getTime() / 1_000) }),
@@ -128,7 +129,9 @@ export function createSharedItems<Schema extends z.ZodObject>(
     const command = new GetCommand({ TableName: table, Key, ConsistentRead: true });
     return sdkCall(SYSTEM, "dynamodb:GetItem", async () => {
       const { Item } = await client.send(command);
-      return Item && { content: schema.parse(Item), ...Revised.parse(Item) };
+      return (
+        Item && { content: fromStored(schema, Item), revision: fromStored(Revised, Item).revision }
+      );
     });
   }
 
@@ -136,7 +139,10 @@ export function createSharedItems<Schema extends z.ZodObject>(
     untilWon(async () => {
       const before = await read(key);
       const { answer, write: after } = await decide(before?.content);
-      if (after) await write(key, after, before?.revision);
+      if (after) {
+        const content = replacing(before?.content, after.content);
+        await write(key, { ...after, content }, before?.revision);
+      }
       return answer;
     });
 }

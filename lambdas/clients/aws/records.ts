@@ -8,6 +8,7 @@ import {
 } from "@aws-sdk/lib-dynamodb";
 import * as z from "zod";
 import { FIRST_START_ITEM, FirstStartItem } from "../../contracts/first-start.ts";
+import type { Raw } from "../../contracts/formats.ts";
 import { type GroupName, NodeId, NomadNodeId } from "../../contracts/ids.ts";
 import { JOBS_ITEM, JobsItem } from "../../contracts/jobs.ts";
 import { ModeItem, modeOf, withMode } from "../../contracts/mode.ts";
@@ -43,6 +44,7 @@ import type {
   Requests,
 } from "../../engine/ports/index.ts";
 import type { NodeRecord } from "../../engine/record.ts";
+import { allReadable, fromStored, ifUnreadable } from "../../engine/stored.ts";
 import { Remembered } from "../cache.ts";
 import { createSharedItems, createVersionedRecords } from "./dynamodb.ts";
 import { chunksOf, PartlyDone, sdkCall, untilDone } from "./sdk.ts";
@@ -165,7 +167,7 @@ const Holder = z.object({
 });
 type Holder = z.output<typeof Holder>;
 
-const BudgetItem = z.object({ holders: z.array(Holder) });
+export const BudgetItem = z.object({ holders: z.array(Holder) });
 
 /** The pools' budgets: one item for each pool. */
 export function createBudget(client: DynamoDBDocumentClient, table: string, clock: Clock): Budget {
@@ -206,7 +208,7 @@ function budgetKey(pool: string) {
   return { [TABLE.partitionKey]: poolPartition(pool), [TABLE.sortKey]: BUDGET_SORT_KEY };
 }
 
-const BreakerItem = z.object({ counts: z.array(z.object({ nodeId: NodeId, at: Instant })) });
+export const BreakerItem = z.object({ counts: z.array(z.object({ nodeId: NodeId, at: Instant })) });
 
 /**
  * The breakers: one item for each group and kind. A node counts until the window has passed. An open breaker
@@ -250,7 +252,7 @@ export function createRequests(client: DynamoDBDocumentClient, table: string): R
     const Key = { [TABLE.partitionKey]: RUNS_PARTITION, [TABLE.sortKey]: run };
     const command = new GetCommand({ TableName: table, Key, ConsistentRead: true });
     const { Item } = await sdkCall("dynamodb", "dynamodb:GetItem", () => client.send(command));
-    return Item && RunItem.parse(Item);
+    return Item && fromStored(RunItem, Item);
   }
   return {
     async of(run, id) {
@@ -280,8 +282,9 @@ export function createControl(
   const remembered = new Remembered(clock, REMEMBERED_SECONDS, () =>
     sdkCall("dynamodb", "dynamodb:GetItem", async () => {
       const { Item } = await client.send(new GetCommand({ TableName: table, Key: CONTROL_ITEM }));
-      return Item && ModeItem.parse(Item);
-    }),
+      return Item && fromStored(ModeItem, Item);
+      // Whoever wrote what can't be read may have wanted a pause.
+    }).catch(ifUnreadable({ mode: "pause" })),
   );
   const change = createSharedItems(client, table, ModeItem, "the mode");
   const modes = async (): Promise<ModeOf> => {
@@ -323,14 +326,20 @@ export async function readNodeRecords(
   client: DynamoDBDocumentClient,
   table: string,
   ids: readonly NodeId[],
-): Promise<Map<NodeId, NodeRecord>> {
+): Promise<Map<NodeId, NodeRecord | "unreadable">> {
   const keys = ids.map(nodeKey);
-  const found: NodeRecord[] = [];
+  const found: Raw[] = [];
   for (const some of chunksOf(chunksOf(keys, RECORDS_A_CALL), CALLS_AT_ONCE)) {
     const read = await Promise.all(some.map((each) => getAll(client, table, each)));
     found.push(...read.flat());
   }
-  return new Map(found.map((record) => [record.nodeId, record]));
+  const items = new Map(found.map((item) => [item[TABLE.partitionKey], item]));
+  const records = new Map<NodeId, NodeRecord | "unreadable">();
+  for (const id of ids) {
+    const item = items.get(nodePartition(id));
+    if (item) records.set(id, allReadable(NodeItem, [item])[0] ?? "unreadable");
+  }
+  return records;
 }
 
 /** Reads up to 100 records; what DynamoDB could not read at once is asked for again. */
@@ -338,13 +347,13 @@ async function getAll(
   client: DynamoDBDocumentClient,
   table: string,
   Keys: Record<string, unknown>[],
-): Promise<NodeRecord[]> {
-  const found: NodeRecord[] = [];
+): Promise<Raw[]> {
+  const found: Raw[] = [];
   let left: BatchGetCommandInput["RequestItems"] = { [table]: { Keys, ConsistentRead: true } };
   const read = () =>
     sdkCall(SYSTEM, "dynamodb:BatchGetItem", async () => {
       const answer = await client.send(new BatchGetCommand({ RequestItems: left }));
-      found.push(...(answer.Responses?.[table] ?? []).map(fromNodeItem));
+      found.push(...(answer.Responses?.[table] ?? []));
       left = answer.UnprocessedKeys;
       if (Object.keys(left ?? {}).length > 0) {
         const text = "dynamodb:BatchGetItem left records unread";

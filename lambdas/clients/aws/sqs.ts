@@ -5,11 +5,17 @@ import {
   type SQSClient,
 } from "@aws-sdk/client-sqs";
 import * as z from "zod";
+import { FORMAT } from "../../contracts/formats.ts";
 import { Hint } from "../../contracts/messages.ts";
 import { ENVIRONMENT, type FlowName } from "../../contracts/names.ts";
 import { TIMINGS } from "../../contracts/time.ts";
 import { type Hints, PortError, type Ticks } from "../../engine/ports/index.ts";
 import { chunksOf, FailedEntry, PartlyDone, sdkCall, toPortError, untilDone } from "./sdk.ts";
+
+/** Not in the body: formats 1 and 2 refuse unknown fields, and their functions still run during a deployment. */
+const WITH_FORMAT = {
+  MessageAttributes: { format: { DataType: "Number", StringValue: String(FORMAT) } },
+};
 
 export function createTicks(client: SQSClient, queueUrl: string): Ticks {
   return { send: (tick, afterSeconds) => sendDelayed(client, queueUrl, tick, afterSeconds) };
@@ -48,7 +54,7 @@ export async function sendDelayed(
   const DelaySeconds = Math.min(longestDelaySeconds, Math.max(0, Math.ceil(afterSeconds)));
   const MessageBody = JSON.stringify(message);
   await sdkCall("sqs", "sqs:SendMessage", () =>
-    client.send(new SendMessageCommand({ QueueUrl, MessageBody, DelaySeconds })),
+    client.send(new SendMessageCommand({ QueueUrl, MessageBody, DelaySeconds, ...WITH_FORMAT })),
   );
 }
 
@@ -75,7 +81,7 @@ async function sendBatch(
   QueueUrl: string,
   bodies: readonly string[],
 ): Promise<void> {
-  let left = bodies.map((MessageBody, index) => ({ Id: `${index}`, MessageBody }));
+  let left = bodies.map((MessageBody, index) => ({ Id: `${index}`, MessageBody, ...WITH_FORMAT }));
   await untilDone(async () => {
     const command = new SendMessageBatchCommand({ QueueUrl, Entries: left });
     const { Failed = [] } = await sdkCall(SYSTEM, ACTION, () => client.send(command));

@@ -11,6 +11,7 @@ import {
   runPartition,
   TABLE,
 } from "../../contracts/table.ts";
+import { allReadable } from "../../engine/stored.ts";
 import type { RunRecord, Runs } from "../run.ts";
 
 /** The records and the journal of runs in DynamoDB. A record expires with the last line of its journal. */
@@ -58,14 +59,14 @@ export function createRuns(client: DynamoDBDocumentClient, options: JournalOptio
     write,
     async unfinished() {
       const all = await readPartition(RUNS_PARTITION);
-      return all.map((item) => RunItem.parse(item)).filter(({ finished }) => !finished);
+      return allReadable(RunItem, all).filter(({ finished }) => !finished);
     },
     async journal(id) {
       const items = await readPartition(runPartition(id));
       const lines = items.filter((item) =>
         String(item[TABLE.sortKey]).startsWith(JOURNAL_SORT_KEY_PREFIX),
       );
-      return lines.map((line) => RunLine.parse(line));
+      return allReadable(RunLine, lines);
     },
   };
 }

@@ -13,6 +13,7 @@ import { NodeItem } from "../../contracts/node-item.ts";
 import { SWEEP_ITEM, TABLE, UNFINISHED_PARTITIONS } from "../../contracts/table.ts";
 import { addSeconds, Instant } from "../../contracts/time.ts";
 import type { Clock } from "../../engine/ports/index.ts";
+import { allReadable, ifUnreadable } from "../../engine/stored.ts";
 import {
   type OverdueTick,
   type RecordSurvey,
@@ -79,8 +80,8 @@ async function* readPartition(
   do {
     const command = new QueryCommand({ ...query, ExclusiveStartKey: from });
     const { items, next } = await sdkCall("dynamodb", "dynamodb:Query", async () => {
-      const { Items, LastEvaluatedKey } = await client.send(command);
-      return { items: z.array(Overdue).parse(Items), next: LastEvaluatedKey };
+      const { Items = [], LastEvaluatedKey } = await client.send(command);
+      return { items: allReadable(Overdue, Items), next: LastEvaluatedKey };
     });
     for (const { nodeId, flow, tick, nextTickAt: at } of items) {
       if (tick) yield { flow, tick: { nodeId, tickId: tick.id }, at };
@@ -106,11 +107,14 @@ function queryOf(table: string, partition: string, before: Date, pageSize: numbe
 /** What was remembered before is worth nothing after so long a pause. */
 const KEPT_SECONDS = 86_400;
 
-const SweepItem = SweepMemory.extend({
+export const SweepItem = SweepMemory.extend({
   lease: z.object({ owner: z.string(), until: Instant }).optional(),
 });
 
-/** The sweep's item in DynamoDB: its lease, and what one sweep leaves to the next. */
+/**
+ * The sweep's item in DynamoDB: its lease, and what one sweep leaves to the next. While it can't be read, sweeps
+ * run without either.
+ */
 export function createSweepRuns(
   client: DynamoDBDocumentClient,
   table: string,
@@ -128,12 +132,12 @@ export function createSweepRuns(
         if (held && held.owner !== owner && held.until > clock.now()) return { answer: undefined };
         const { lease: _over, ...memory } = before ?? { ...NOTHING, lease: undefined };
         return { answer: memory, write: write({ ...memory, lease: { owner, until } }) };
-      }),
+      }).catch(ifUnreadable(NOTHING)),
     end: (owner, memory) =>
       change<undefined>(SWEEP_ITEM, (before) => {
         if (before?.lease?.owner !== owner) return { answer: undefined };
         return { answer: undefined, write: write(memory) };
-      }),
+      }).catch(ifUnreadable(undefined)),
   };
 }
 
