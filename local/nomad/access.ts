@@ -40,7 +40,7 @@ const NAMESPACE = "1d5a2c0b-7f1c-5a44-9a38-5f4d0a7e6b21";
 /** ACL tokens, policies and roles, and what they allow. */
 export class Access {
   readonly enabled: boolean;
-  readonly policies = new Map<string, Rules>();
+  readonly policies = new Map<string, Rules & { readonly text?: string }>();
   readonly roles = new Map<string, Role>();
   /** By accessor. Those that have expired stay. */
   readonly tokens = new Map<string, Token>();
@@ -66,7 +66,7 @@ export class Access {
 
   /** @param text in HCL. */
   putPolicy(name: string, text: string): void {
-    this.policies.set(name, rulesOf(text));
+    this.policies.set(name, { ...rulesOf(text), text });
   }
 
   /** Makes a role, or gives the one of that name other policies. @returns its id. */

@@ -81,6 +81,7 @@ function write(act: (call: Call) => Reply) {
 /** The first path that matches counts. */
 const ROUTES: readonly Route[] = [
   { path: /^\/v1\/nodes$/, methods: { GET: nodes.listNodes } },
+  { path: /^\/v1\/node\/pools$/, methods: { GET: tokens.nodePools, ...write(tokens.putNodePool) } },
   { path: /^\/v1\/node\/(.*)\/allocations$/, methods: { GET: nodes.readAllocations } },
   { path: /^\/v1\/node\/(.*)\/drain$/, methods: write(nodes.drainNode) },
   { path: /^\/v1\/node\/(.*)\/eligibility$/, methods: write(nodes.setEligibility) },

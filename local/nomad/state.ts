@@ -14,6 +14,8 @@ type NomadChange =
 export class State extends TimeAndChance {
   readonly leadership = new Leadership();
   readonly nodes = new Map<string, ModelNode>();
+  /** Those that were created through the API. The pools of nodes exist, too. */
+  readonly nodePools = new Set(["all", "default"]);
   readonly namespaces = new Set(["default"]);
   readonly jobs = new Map<string, ModelJob>();
   /** By job, the newest first. */

@@ -48,7 +48,7 @@ export function readPolicy({ model: { access }, token, params: [Name = ""] }: Ca
   const Namespaces = [...rules].map((namespace) => {
     return { Name: namespace, Capabilities: policy.namespaces?.[namespace] ?? null };
   });
-  return { value: { Name, RulesJSON: { Namespaces } } };
+  return { value: { Name, Rules: policy.text ?? "", RulesJSON: { Namespaces } } };
 }
 
 export function putPolicy(call: Call): Reply {
@@ -68,6 +68,19 @@ export function namespaces({ model, token }: Call): Reply {
 export function putNamespace(call: Call): Reply {
   requireManagement(call);
   call.model.state.namespaces.add(String(bodyOf(call).name));
+  return { value: undefined };
+}
+
+/** Rules for node pools are not modelled: only a management token sees any. */
+export function nodePools({ model: { state, access }, token }: Call): Reply {
+  const ofNodes = [...state.nodes.values()].map(({ nodePool }) => nodePool);
+  const seen = access.mayManage(token) ? new Set([...state.nodePools, ...ofNodes]) : [];
+  return { value: [...seen].map((Name) => ({ Name })) };
+}
+
+export function putNodePool(call: Call): Reply {
+  requireManagement(call);
+  call.model.state.nodePools.add(String(bodyOf(call).name));
   return { value: undefined };
 }
 
