@@ -141,6 +141,8 @@ ship_logs() {
   write /etc/systemd/system/drover-export-journal@.service <<EOF
 [Unit]
 Description=Writes the log "%i" to files for the CloudWatch agent
+# So it stops after them.
+Before=consul.service nomad.service vault.service docker.service
 
 [Service]
 ExecStart=/usr/local/sbin/drover-export-journal %i
@@ -148,6 +150,7 @@ LogsDirectory=drover
 LogsDirectoryMode=0700
 Restart=always
 RestartSec=60
+TimeoutStopSec=2
 
 [Install]
 WantedBy=multi-user.target
