@@ -24,8 +24,10 @@ import { parseDocument, stringify } from "yaml";
 import { describeHooks } from "../lambdas/clients/aws/auto-scaling.ts";
 import { Address } from "../lambdas/contracts/config/fields.ts";
 import { type ConfigInput, parseConfig, parseWritten } from "../lambdas/contracts/config/index.ts";
+import { addressWarnings, mistakesIn } from "../lambdas/contracts/config/mistakes.ts";
 import { HOOKS } from "../lambdas/contracts/names.ts";
 import { putHookCommand, readRouteTables, wayOut } from "./doctor-surroundings.ts";
+import { readTokenFile } from "./input.ts";
 import { print, printError, UserError } from "./output.ts";
 
 interface Options {
@@ -91,7 +93,7 @@ async function init(options: Options): Promise<void> {
       `Nomad's address must be a URL such as https://nomad.example.internal:4646`,
     );
   }
-  const token = options.tokenFile && readFileSync(options.tokenFile, "utf8").trim();
+  const token = options.tokenFile && readTokenFile(options.tokenFile);
   const secret = options.secret ?? (token ? "drover/nomad-token" : undefined);
   const [{ AutoScalingGroupARN = "" } = {}] = groups;
   const config = {
@@ -111,7 +113,10 @@ async function init(options: Options): Promise<void> {
       ? { topicArn: options.alarmTopic }
       : { off: true, because: "drover init was given no SNS topic: name one to hear of problems." },
   } satisfies ConfigInput;
-  parseConfig(config, "what drover init was told");
+  const checked = parseConfig(config, "what drover init was told");
+  const [mistake] = mistakesIn(checked);
+  if (mistake) throw new UserError(mistake);
+  for (const text of addressWarnings(checked)) printError(`warning: ${text}`);
   const missing = await missingHooks(autoScaling, config.groups);
   if (token && secret) missing.push(newSecret(secret, token, options.tokenFile));
   const schema = relative(dirname(resolve(output)), SCHEMA);
@@ -271,7 +276,7 @@ async function missingHooks(
 function newSecret(name: string, token: string, file = ""): Missing {
   return {
     what: `the secret ${name} with the token in ${file}`,
-    command: `aws secretsmanager create-secret --name ${name} --secret-string file://${file}`,
+    command: `aws secretsmanager create-secret --name ${name} --secret-string file://${file}   # the file must hold the token alone`,
     create: () =>
       new SecretsManagerClient({})
         .send(new CreateSecretCommand({ Name: name, SecretString: token }))

@@ -9,7 +9,7 @@ import { readConfigFile } from "../lambdas/contracts/config/file.ts";
 import type { Config } from "../lambdas/contracts/config/index.ts";
 import { logBucketName, logGroupName } from "../lambdas/contracts/config/platform-parts.ts";
 import { addSeconds } from "../lambdas/contracts/time.ts";
-import { parseSince } from "./outcomes.ts";
+import { readPastTime } from "./input.ts";
 import { formatTime, print, printError, UserError } from "./output.ts";
 import { configOption } from "./table.ts";
 
@@ -31,7 +31,7 @@ export function logsCommand(): Command {
     .option("-n, --namespace <name>", "its namespace", process.env.NOMAD_NAMESPACE ?? "default")
     .option("--group <name>", "only this group")
     .option("--task <name>", "only this task")
-    .option("--since <duration>", "how far back, such as 10m, 2h or 7d", "1h")
+    .option("--since <duration>", "how far back, such as 10m, 2h or 7d, or a time in UTC", "1h")
     .option("-f, --follow", "go on printing new lines")
     .option("--json", "print JSON, one object on each line")
     .addOption(configOption())
@@ -61,7 +61,7 @@ async function printLogs(job: string, options: Options): Promise<void> {
   if (!logs)
     throw new UserError(`${options.config} collects no logs: add platform.logs and deploy`);
   const read = openLogs(config, options.namespace, job);
-  const since = parseSince(options.since);
+  const since = readPastTime("--since", options.since);
   const isWanted = (line: Line) =>
     (line.job === job || line.job.startsWith(`${job}/`)) &&
     line.namespace === options.namespace &&

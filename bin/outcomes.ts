@@ -1,8 +1,8 @@
 import { Command } from "commander";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
 import { NEWS, type News } from "../lambdas/contracts/news.ts";
-import { addSeconds, secondsOf } from "../lambdas/contracts/time.ts";
-import { formatTable, formatTime, print, UserError } from "./output.ts";
+import { readPastTime } from "./input.ts";
+import { formatTable, formatTime, print } from "./output.ts";
 import { connectTable, type End, readEnds, type TableOptions } from "./table.ts";
 
 interface Options extends TableOptions {
@@ -15,7 +15,11 @@ interface Options extends TableOptions {
 export function outcomesCommand(): Command {
   return new Command("outcomes")
     .description("count how the work on nodes, rotations and runs ended, and list what needs you")
-    .option("--since <duration>", "how far to look back, such as 90m, 24h or 7d", "24h")
+    .option(
+      "--since <duration>",
+      "how far to look back, such as 90m, 24h or 7d, or a time in UTC",
+      "24h",
+    )
     .option("--group <name>", "only nodes of this Auto Scaling group")
     .option("--all", "list everything that ended, not only what needs you")
     .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
@@ -31,17 +35,8 @@ This takes a scan of the whole table, which DynamoDB bills: less than a cent for
     .action(outcomes);
 }
 
-/** The time that `--since` means. @throws {UserError} if it is no duration. */
-export function parseSince(since: string): Date {
-  const seconds = secondsOf(since);
-  if (Number.isNaN(seconds)) {
-    throw new UserError("--since must be a duration such as 90m, 24h or 7d");
-  }
-  return addSeconds(new Date(), -seconds);
-}
-
 async function outcomes({ since, group, all, json, table }: Options): Promise<void> {
-  const from = parseSince(since);
+  const from = readPastTime("--since", since);
   const ends = (await readEnds(connectTable(table), from)).filter(
     (end) => !group || end.group === group,
   );

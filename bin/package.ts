@@ -2,6 +2,7 @@ import { join, relative, resolve } from "node:path";
 import { Command } from "commander";
 import { missingSettings } from "../infra/missing-settings.ts";
 import { readConfigFile } from "../lambdas/contracts/config/file.ts";
+import { addressWarnings } from "../lambdas/contracts/config/mistakes.ts";
 import { print, UserError } from "./output.ts";
 
 /** `drover package`: writes the stack as files, for Terraform and others that do not use the CDK. */
@@ -28,7 +29,8 @@ async function writeFiles(path: string, { out }: { readonly out: string }): Prom
     );
   }
   print(`packaging ${path}`);
-  for (const text of missingSettings(config).values()) print(`warning: ${text}`);
+  for (const text of [...missingSettings(config).values(), ...addressWarnings(config)])
+    print(`warning: ${text}`);
   // The CDK takes a second to load, which no other command should wait for.
   const { writePackage } = await import("../infra/package.ts");
   const sizes = await writePackage(config, out);

@@ -1,5 +1,4 @@
 import { randomUUID } from "node:crypto";
-import { readFileSync } from "node:fs";
 import {
   EventBridgeClient,
   PutEventsCommand,
@@ -15,6 +14,8 @@ import {
 } from "../lambdas/contracts/messages.ts";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
 import { replayEntry } from "../lambdas/contracts/replay.ts";
+import { readAsked } from "../lambdas/contracts/runbooks.ts";
+import { nameOf, readTextFile, withinLimits } from "../lambdas/contracts/text-file.ts";
 import { print, UserError } from "./output.ts";
 import { required } from "./table.ts";
 
@@ -53,19 +54,16 @@ async function putEvent(file: string, options: Options): Promise<void> {
   else print(`put ${event["detail-type"]} on ${busName} (event ${eventId})`);
 }
 
-function readEvent(file: string): Record<string, unknown> {
-  const text = readFileSync(file === "-" ? 0 : file, "utf8");
+/** The JSON object in a file. */
+export function readEvent(file: string): Record<string, unknown> {
+  const text = readTextFile(file);
   try {
-    const value: unknown = JSON.parse(text);
+    const value = withinLimits(JSON.parse(text), "it");
     if (typeof value === "object" && value !== null) return { ...value };
     throw new Error("it is not an object");
   } catch (cause) {
     throw new UserError(`${nameOf(file)} holds no event: ${(cause as Error).message}`, { cause });
   }
-}
-
-function nameOf(file: string): string {
-  return file === "-" ? "standard input" : file;
 }
 
 const PUT_EVENT_HELP = `
@@ -141,7 +139,9 @@ function refuseUseless(event: Record<string, unknown>, name: string, at: Date): 
   if (message.kind === "scheduled") {
     throw new UserError(`${name}: no rule leads it to a function: its own does so every minute`);
   }
-  const why = whyTooLate(message, at);
+  const request =
+    message.kind === "runbook" ? readAsked(event["detail-type"], event.detail) : undefined;
+  const why = request?.wrong ?? whyTooLate(message, at);
   if (why) throw new UserError(`${name}: ${why} (--no-check puts it as it is)`);
   return message.event;
 }

@@ -13,9 +13,10 @@ import { readConfigFile } from "../lambdas/contracts/config/file.ts";
 import type { Config } from "../lambdas/contracts/config/index.ts";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
 import { PRODUCTS, type Snapshot, snapshotBucket, TITLES } from "../lambdas/contracts/snapshots.ts";
-import { addSeconds, secondsBetween, secondsOf } from "../lambdas/contracts/time.ts";
+import { addSeconds, secondsBetween } from "../lambdas/contracts/time.ts";
 import { findTable } from "./doctor-deployment.ts";
 import { firstStartJournal, follow } from "./history.ts";
+import { readPastTime } from "./input.ts";
 import { formatDuration, formatTable, formatTime, print, UserError } from "./output.ts";
 import type { TableConnection } from "./table.ts";
 
@@ -135,13 +136,9 @@ export async function restore(
 }
 
 function parseTime(text: string, now: Date): Date {
-  const [, day, time] = /^(\d{4}-\d\d-\d\d)[ T](\d\d:\d\d(?::\d\d)?)(?:Z| UTC)?$/.exec(text) ?? [];
+  const at = readPastTime("--at", text, now);
   // A time that is copied from the list includes its snapshot, whatever the milliseconds.
-  const at = day
-    ? addSeconds(new Date(`${day}T${time}Z`), 0.999)
-    : addSeconds(now, -secondsOf(text));
-  if (!Number.isNaN(at.getTime())) return at;
-  throw new UserError(`--at must be such as 2h or "2026-03-01 14:30" (UTC), not "${text}"`);
+  return text.includes(":") && !text.includes(".") ? addSeconds(at, 0.999) : at;
 }
 
 async function findSnapshots(store: SnapshotStore, notAfter: Date | undefined, most: number) {

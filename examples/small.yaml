@@ -13,8 +13,8 @@ cluster:
   pools:
     - name: default # runs the jobs that name no node pool
       instanceTypes: [t4g.medium]
-      least: 1
-      most: 3
+      minSize: 1
+      maxSize: 3
 alarms:
   off: true
   because: This is a trial.

@@ -2,6 +2,7 @@ import { join } from "node:path";
 import { Annotations, type App, Tags, Validations } from "aws-cdk-lib";
 import { AwsSolutionsChecks } from "cdk-nag";
 import { type Config, endpointsOf, functionsOf } from "../lambdas/contracts/config/index.ts";
+import { addressWarnings } from "../lambdas/contracts/config/mistakes.ts";
 import type { FunctionName } from "../lambdas/contracts/names.ts";
 import { bundle } from "./bundle.ts";
 import { missingSettings } from "./missing-settings.ts";
@@ -74,6 +75,8 @@ export async function buildApp(
   for (const [field, text] of missingSettings(config)) {
     Annotations.of(automation).addWarningV2(`drover:${field}`, text);
   }
+  for (const text of addressWarnings(config))
+    Annotations.of(automation).addWarningV2("drover:address", text);
   const services =
     config.platform &&
     new PlatformStack(app, "Platform", {

@@ -50,6 +50,8 @@ export class PoolsStack extends Stack {
     for (const pool of config.cluster.pools) {
       new MachineGroup(this, pool.name, {
         ...pool,
+        least: pool.minSize,
+        most: pool.maxSize,
         ...props.platform?.attachmentsOf(nodePoolOf(pool)),
         config,
         foundation,

@@ -19,7 +19,10 @@ function inPlainWords(issue: z.core.$ZodRawIssue): string | undefined {
       const type = TYPES[issue.expected] ?? issue.expected;
       if (type === "text" && typeof issue.input !== "object")
         return "must be text: put it in quotes";
-      const isQuoted = typeof issue.input === "string" && /number|true/.test(type);
+      const isQuoted =
+        typeof issue.input === "string" &&
+        /^([\d.]+|true|false)$/.test(issue.input) &&
+        /number|true/.test(type);
       return `must be ${type}${isQuoted ? ", without quotes" : ""}`;
     }
     case "invalid_value":

@@ -61,12 +61,26 @@ export function addSeconds(time: Date, seconds: number): Date {
   return new Date(time.getTime() + seconds * 1_000);
 }
 
-const UNIT_SECONDS = { s: 1, m: 60, h: 3_600, d: 86_400 } as const;
+const UNIT_SECONDS = {
+  ns: 1e-9,
+  us: 1e-6,
+  µs: 1e-6,
+  ms: 1e-3,
+  s: 1,
+  m: 60,
+  h: 3_600,
+  d: 86_400,
+} as const;
+const DURATION_PART = /(\d{1,12}(?:\.\d*)?|\.\d+)([nuµm]?s|[mhd])/gy;
 
-/** The seconds of a duration such as `90m`, `4h` or `7d`; NaN if it is none. */
+/** The seconds of a duration in Nomad's syntax or with days, such as `90m`, `1h30m`, `1.5h` or `7d`; NaN if it is none. */
 export function secondsOf(duration: string): number {
-  const [, count, unit] = /^(\d{1,6})([smhd])$/.exec(duration) ?? [];
-  return Number(count) * UNIT_SECONDS[unit as keyof typeof UNIT_SECONDS];
+  if (!duration || duration.replace(DURATION_PART, "")) return Number.NaN;
+  const seconds = [...duration.matchAll(DURATION_PART)].reduce(
+    (sum, [, count, unit]) => sum + Number(count) * UNIT_SECONDS[unit as keyof typeof UNIT_SECONDS],
+    0,
+  );
+  return Math.round(seconds * 1_000) / 1_000;
 }
 
 /** A duration that people write, within limits. */

@@ -1,5 +1,3 @@
-import { readFileSync } from "node:fs";
-import { parse } from "yaml";
 import * as z from "zod";
 import {
   BudgetPolicy,
@@ -14,8 +12,10 @@ import {
 } from "../../lambdas/contracts/config/index.ts";
 import { Rotate, type Rotation } from "../../lambdas/contracts/config/rotation.ts";
 import { Runbooks } from "../../lambdas/contracts/config/runbooks.ts";
+import { respell } from "../../lambdas/contracts/config/spellings.ts";
 import { GroupName, InstanceId } from "../../lambdas/contracts/ids.ts";
 import { describeIssues } from "../../lambdas/contracts/issues.ts";
+import { parseYaml, readTextFile } from "../../lambdas/contracts/text-file.ts";
 import type { Failure } from "../machines/world.ts";
 import { SLACK_CHANNEL } from "../slack.ts";
 import { ROTATED_APP_ROLE, ROTATED_TOKEN_ROLE } from "../vault/set-up.ts";
@@ -92,12 +92,7 @@ export const DEFAULT_LOCAL_CONFIG: LocalConfig = LocalConfig.parse({
 
 /** @throws {ConfigError} naming the file and the fields that are wrong. */
 export function readLocalConfig(path: string): LocalConfig {
-  let value: unknown;
-  try {
-    value = parse(readFileSync(path, "utf8"));
-  } catch (cause) {
-    throw new ConfigError(`can't read ${path}: ${(cause as Error).message}`, { cause });
-  }
+  const value = respell(parseYaml(readTextFile(path), path), LocalConfig);
   const result = LocalConfig.safeParse(value);
   if (result.success) return result.data;
   throw new ConfigError(`${path} can't be used: ${describeIssues(result.error)}`);

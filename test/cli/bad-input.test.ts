@@ -49,8 +49,8 @@ nodes --group typo  →  no node in typo: check the name
 demo --story jion  →  Allowed choices are
 put-event examples/terminate-event.json --now --bus=  →  pass --bus or set DROVER_BUS
 put-event examples/terminate-event.json --now --bus other  →  Event bus other does not exist. (check --bus
-put-event missing.json  →  there is no such file: check the path
-put-event examples  →  there is no such file: check the path
+put-event missing.json  →  check the path
+put-event examples  →  check the path
 put-event examples/drover.yaml  →  examples/drover.yaml holds no event: Unexpected token
 put-event file:7  →  holds no event: it is not an object
 put-event file:[]  →  is no event: it needs source, detail-type and detail
@@ -71,7 +71,7 @@ put-event examples/node-announced.json --set detail.zoen=a  →  detail: there i
 put-event examples/node-announced.json --set time=yesterday  →  time: must be a time such as 2026
 local --port http  →  a port is a whole number from 0 to 65535
 local --config missing.yaml  →  can't read missing.yaml
-local --config file:a:·[  →  can't read
+local --config file:a:·[  →  is neither YAML nor JSON
 local --config file:  →  must be a section with fields of its own
 local --config file:rotate:·{}  →  groups: is missing
 local --config file:groups:·[{·spto:·true·}]  →  there is no field "spto": check the spelling

@@ -80,7 +80,7 @@ describe("the section cluster", () => {
   });
 
   it.each([
-    [{ least: 4 }, "most: must not be less than `least`"],
+    [{ least: 4 }, "maxSize: must not be less than `minSize`"],
     [
       { instanceTypes: ["m7g.large", "m7i.large"] },
       "instanceTypes: mixes Graviton (arm64) with other processors (amd64): make a pool for each",
@@ -95,7 +95,7 @@ describe("the section cluster", () => {
     ],
     [
       { scaling: {}, least: 0 },
-      "least: must be 1 or more with `scaling`: an empty pool has no metric, and never grows",
+      "minSize: must be 1 or more with `scaling`: an empty pool has no metric, and never grows",
     ],
     [{ name: "servers" }, "name: must not be `servers` or `all`: these names are taken"],
     [{ join: { nodePool: "x" } }, 'join: there is no field "nodePool": check the spelling'],

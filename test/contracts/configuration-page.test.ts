@@ -4,6 +4,7 @@ import { expect, it } from "vitest";
 import { parse } from "yaml";
 import * as z from "zod";
 import { Config } from "../../lambdas/contracts/config/index.ts";
+import { schemaForEditors } from "../../lambdas/contracts/config/spellings.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const PAGE = join(REPOSITORY, "docs/configuration.md");
@@ -134,11 +135,17 @@ it("the fields in docs/configuration.md are those of the code", async () => {
 
 it("editors get the same fields, and find nothing wrong in the examples", async () => {
   // The links of the page lead nowhere there.
-  const text = JSON.stringify(schema, (key, value) =>
+  const text = JSON.stringify(schemaForEditors(schema), (key, value) =>
     key === "description" ? value.replace(/\[([^\]]+)\]\([^)]+\)/g, "$1") : value,
   );
   await expect(`${text}\n`).toMatchFileSnapshot(join(REPOSITORY, "docs/configuration.schema.json"));
-  for (const name of ["attach", "drover", "small", "production"]) {
+  for (const name of [
+    "attach",
+    "drover",
+    "small",
+    "production",
+    ...["min-max", "bool-no", "duration-in-config"].map((name) => `../test/fixtures/input/${name}`),
+  ]) {
     const example = parse(readFileSync(join(REPOSITORY, `examples/${name}.yaml`), "utf8"));
     expect(z.fromJSONSchema(JSON.parse(text)).safeParse(example).error, name).toBeUndefined();
   }

@@ -1,5 +1,5 @@
-import { readFileSync } from "node:fs";
 import { ConfigError } from "../../contracts/config/index.ts";
+import { readTextFile } from "../../contracts/text-file.ts";
 import type { TlsOptions } from "./transport.ts";
 
 /** A Nomad, Consul or Vault, by the variables that its own CLI reads. */
@@ -63,9 +63,9 @@ function readTls(prefix: string, variables: Variables): TlsOptions {
 
 function readPem(variable: string, path: string): string {
   try {
-    return readFileSync(path, "utf8");
+    return readTextFile(path);
   } catch (cause) {
     const why = (cause as Error).message;
-    throw new ConfigError(`${variable}: can't read ${path}: ${why}`, { cause });
+    throw new ConfigError(`${variable}: ${why}`, { cause });
   }
 }

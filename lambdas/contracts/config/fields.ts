@@ -61,3 +61,41 @@ export const LogDays = z.literal(
   LOG_DAYS,
   `must be a time that CloudWatch Logs supports: ${LOG_DAYS.join(", ")}`,
 );
+
+type Aliased<Input, Aliases extends Record<string, keyof Input>> = Omit<
+  Input,
+  Aliases[keyof Aliases]
+> &
+  Partial<Input> & { [Alias in keyof Aliases]?: Input[Aliases[Alias]] };
+
+/** A section whose fields can also be written under other names. @param aliases the field that each name stands for. */
+export function withAliases<
+  Section extends z.ZodObject,
+  const Aliases extends Record<string, keyof z.input<Section> & string>,
+>(
+  section: Section,
+  aliases: Aliases,
+): z.ZodType<z.output<Section>, Aliased<z.input<Section>, Aliases>> {
+  const pairs = Object.entries(aliases);
+  // Only for the JSON schema: no value gets there under these names.
+  const declared = pairs.map(([alias, aliasOf]) => [
+    alias,
+    z
+      .unknown()
+      .optional()
+      .meta({ aliasOf, description: `Another name for \`${aliasOf}\`.` }),
+  ]);
+  const rename = (value: unknown, context: z.RefinementCtx): unknown => {
+    if (typeof value !== "object" || value === null || Array.isArray(value)) return value;
+    const renamed: Record<string, unknown> = { ...value };
+    for (const [alias, field] of pairs.filter(([name]) => name in value)) {
+      const message = `is another name for ${field}: leave one of them out`;
+      if (field in renamed) context.addIssue({ code: "custom", path: [alias], message });
+      renamed[field] = renamed[alias];
+      delete renamed[alias];
+    }
+    return renamed;
+  };
+  const schema: z.ZodType = z.preprocess(rename, section.extend(Object.fromEntries(declared)));
+  return schema as z.ZodType<z.output<Section>, Aliased<z.input<Section>, Aliases>>;
+}

@@ -1,8 +1,9 @@
-import { readFileSync } from "node:fs";
 import { dirname, resolve } from "node:path";
-import { parse } from "yaml";
 import { wrongInTriggers } from "../runbooks.ts";
-import { type Config, ConfigError, parseConfig, parseWritten } from "./index.ts";
+import { parseYaml, readTextFile } from "../text-file.ts";
+import { Config, ConfigError, parseConfig, parseWritten } from "./index.ts";
+import { mistakesIn } from "./mistakes.ts";
+import { respell } from "./spellings.ts";
 
 /** The sections that can name a CA certificate. */
 const SERVERS = ["nomad", "consul", "vault"] as const;
@@ -13,8 +14,12 @@ const SERVERS = ["nomad", "consul", "vault"] as const;
  * @throws {ConfigError} when a file can't be read or a field is wrong.
  */
 export function readConfigFile(path: string): Config {
-  const config = parseWritten(parseText(readText(path, "configuration file"), path), path);
+  const config = parseWritten(
+    respell(parseYaml(readText(path, "configuration file"), path), Config),
+    path,
+  );
   const wrong = wrongInTriggers(config.runbooks?.on ?? []).map((each) => `runbooks.on: ${each}`);
+  wrong.push(...mistakesIn(config));
   if (wrong.length > 0) throw new ConfigError(`${path} can't be used:\n  ${wrong.join("\n  ")}`);
   const read = SERVERS.map((name) => [name, withCa(config[name], name, path)] as const);
   const of = config.rotate?.of.map((each) =>
@@ -35,18 +40,8 @@ function withCa(server: Config["nomad" | "consul" | "vault"], name: string, path
 
 function readText(path: string, what: string): string {
   try {
-    return readFileSync(path, "utf8");
+    return readTextFile(path);
   } catch (cause) {
-    throw new ConfigError(`${what}: can't read ${path} (${(cause as Error).message})`, { cause });
-  }
-}
-
-function parseText(text: string, path: string): unknown {
-  try {
-    return parse(text);
-  } catch (cause) {
-    throw new ConfigError(`${path} is neither YAML nor JSON: ${(cause as Error).message}`, {
-      cause,
-    });
+    throw new ConfigError(`${what}: ${(cause as Error).message}`, { cause });
   }
 }

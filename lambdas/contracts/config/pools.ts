@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { seconds } from "./fields.ts";
+import { seconds, withAliases } from "./fields.ts";
 import { Group, JoinPolicy } from "./groups.ts";
 
 export const InstanceType = z
@@ -73,8 +73,8 @@ const Fields = z.strictObject({
     "Instead of `instanceTypes`: any current type with these attributes, except burstable and accelerated ones.",
   ),
   imageId: ImageId,
-  least: z.number().int().min(0).max(10_000).describe("The fewest instances."),
-  most: z.number().int().min(1).max(10_000).describe("The most instances."),
+  minSize: z.number().int().min(0).max(10_000).describe("The fewest instances."),
+  maxSize: z.number().int().min(1).max(10_000).describe("The most instances."),
   scaling: Scaling.optional().describe(
     "[Target tracking](cluster.md#scaling). Without it, you or the Nomad autoscaler set the size.",
   ),
@@ -124,20 +124,22 @@ const Fields = z.strictObject({
     .describe("What Drover checks before an instance goes into service."),
 });
 
+const ALIASES = { min: "minSize", least: "minSize", max: "maxSize", most: "maxSize" } as const;
+
 /** An Auto Scaling group of Nomad clients in a cluster that Drover creates. */
-export const Pool = Fields.superRefine((pool, context) => {
+export const Pool = withAliases(Fields, ALIASES).superRefine((pool, context) => {
   const refuse = (field: keyof typeof pool, message: string) =>
     context.addIssue({ code: "custom", path: [field], message });
-  if (pool.least > pool.most) refuse("most", "must not be less than `least`");
+  if (pool.minSize > pool.maxSize) refuse("maxSize", "must not be less than `minSize`");
   if (Boolean(pool.instanceTypes) === Boolean(pool.attributes)) {
     refuse("instanceTypes", "a pool needs either `instanceTypes` or `attributes`");
   }
   if (pool.warmPool > 0 && (pool.spotPercent > 0 || pool.instanceTypes?.length !== 1)) {
     refuse("warmPool", "needs a single instance type, and no Spot instances");
   }
-  if (pool.scaling && pool.least === 0) {
+  if (pool.scaling && pool.minSize === 0) {
     refuse(
-      "least",
+      "minSize",
       "must be 1 or more with `scaling`: an empty pool has no metric, and never grows",
     );
   }

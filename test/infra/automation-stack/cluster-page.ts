@@ -108,9 +108,9 @@ function items(): Item[] {
 function machinesOf({ config: { cluster } }: Example) {
   if (!cluster) return [];
   const { count, instanceType, volumeGigabytes } = cluster.servers;
-  const servers = { least: count, instanceTypes: [instanceType], volumeGigabytes, volumes: [] };
+  const servers = { minSize: count, instanceTypes: [instanceType], volumeGigabytes, volumes: [] };
   return [servers, ...cluster.pools].flatMap((group) =>
-    Array.from({ length: group.least }, () => ({
+    Array.from({ length: group.minSize }, () => ({
       type: group.instanceTypes?.[0] ?? "a type that is chosen by attributes",
       gigabytes: group.volumeGigabytes + sum(group.volumes.map(({ gigabytes }) => gigabytes)),
     })),

@@ -1,0 +1,53 @@
+import * as z from "zod";
+import { parseQuietly } from "../lambdas/clients/aws/secrets-manager.ts";
+import { readTextFile } from "../lambdas/contracts/text-file.ts";
+import { addSeconds, secondsOf } from "../lambdas/contracts/time.ts";
+import { formatTime, UserError } from "./output.ts";
+
+const TIME =
+  /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)? ?(?:Z|UTC|([+-]\d\d):?(\d\d))?$/i;
+
+/**
+ * Reads a time in the past: a duration before `now`, a date, or a date and time. Without an offset it is UTC.
+ * @throws {UserError} naming the option, also for a date that does not exist and for the future.
+ */
+export function readPastTime(option: string, text: string, now = new Date()): Date {
+  const [, date, time = "00:00", seconds = ":00", hours = "+00", minutes = "00"] =
+    TIME.exec(text.trim()) ?? [];
+  const iso = `${date}T${time}${seconds}${hours}:${minutes}`;
+  // Date itself would take 30 February for 2 March.
+  if (date && !z.iso.datetime({ offset: true }).safeParse(iso).success) {
+    throw new UserError(`${option}: there is no such date or time as ${text}`);
+  }
+  const at = date ? new Date(iso) : addSeconds(now, -secondsOf(text));
+  if (Number.isNaN(at.getTime())) {
+    throw new UserError(
+      `${option} must be a duration such as 90m, 24h or 7d, or a time such as "2026-03-01 14:30" (UTC)`,
+    );
+  }
+  if (at > now) throw new UserError(`${option} is in the future: it is ${formatTime(now)} now`);
+  return at;
+}
+
+/**
+ * Reads a Nomad token from a file: alone, in quotes, as the variable NOMAD_TOKEN, or in the output of `nomad acl token create`.
+ * @throws {UserError} unless there is exactly one. The message quotes nothing of the file.
+ */
+export function readTokenFile(path: string): string {
+  const text = readTextFile(path).trim();
+  if (!text) throw new UserError(`${path} is empty: write the token into it`);
+  const { SecretID, token = SecretID } = Object(parseQuietly(text));
+  const lines = text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter((line) => /^[^#]/.test(line));
+  const named = lines.flatMap(
+    (line) => /^(?:Secret ID|(?:export |set |\$env:)?NOMAD_TOKEN)\s*=\s*(.*)/.exec(line)?.[1] ?? [],
+  );
+  const found = typeof token === "string" ? [token] : named.length > 0 ? named : lines;
+  const bare = /^(["']?)([\w.-]+)\1$/.exec(found.join("\n"))?.[2];
+  if (bare) return bare;
+  throw new UserError(
+    `${path} must hold one token: its Secret ID, or the output of nomad acl token create`,
+  );
+}

@@ -1,0 +1,39 @@
+import * as z from "zod";
+import type { Config } from "./index.ts";
+
+/** What fits the schema and still can't be meant, as `field: what is wrong`. */
+export function mistakesIn(config: Config): string[] {
+  const { region, vpc } = config;
+  const elsewhere = (vpc?.availabilityZones ?? []).filter(
+    (zone) => /^[a-z]{2}(-[a-z]+)+-\d/.test(zone) && !zone.startsWith(region),
+  );
+  return [
+    ...elsewhere.map((zone) => `vpc.availabilityZones: ${zone} is not in ${region}`),
+    ...tokensAsNames(config, ""),
+  ];
+}
+
+/** The maps whose keys are the user's own. */
+const FREE_FORM = ["variables", "environment", "pattern", "meta"];
+
+function tokensAsNames(section: unknown, path: string): string[] {
+  return Object.entries(section ?? {}).flatMap(([key, value]) => {
+    if (typeof value === "object")
+      return FREE_FORM.includes(key) ? [] : tokensAsNames(value, `${path}${key}.`);
+    const isToken = z.guid().safeParse(value).success || /^(hvs\.|eyJ)\S{20}/.test(String(value));
+    if (!isToken || !/secret$/i.test(key)) return [];
+    return `${path}${key}: is a token, not the name of a secret: store it in Secrets Manager, and name that secret. If a secret really has this name, give its ARN`;
+  });
+}
+
+/** Addresses that were probably copied from a laptop's shell or browser. */
+export function addressWarnings(config: Config): string[] {
+  return (["nomad", "consul", "vault"] as const).flatMap((server) => {
+    const { hostname = "", pathname = "" } = URL.parse(config[server]?.address ?? "") ?? {};
+    if (/^(localhost|127\.[\d.]+|\[::1\]|0\.0\.0\.0)$/.test(hostname)) {
+      return `${server}.address: Drover's functions run on AWS and can't reach ${hostname}. Use the address that works inside the VPC`;
+    }
+    if (!/\/(ui|v1)(\/|$)/.test(pathname)) return [];
+    return `${server}.address: Drover puts the path ${pathname} before /v1/ in every call. Leave it out, unless a proxy needs it`;
+  });
+}
