@@ -66,7 +66,9 @@ job "traefik" {
     }
 
     restart {
-      mode = "delay"
+      attempts = 3
+      interval = "2m"
+      mode     = "delay"
     }
 
     service {

@@ -1,6 +1,7 @@
 import { spawnSync } from "node:child_process";
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { parse } from "@cdktf/hcl2json";
 import { expect, test } from "vitest";
 import { withTemporaryFile } from "../../../lambdas/clients/aws/snapshots.ts";
 import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
@@ -39,3 +40,15 @@ test("the autoscaler's example measures a node class that the production example
   const [, policy] = JSON.parse(stdout).Job.TaskGroups[0].Tasks[0].Templates;
   expect(policy.EmbeddedTmpl).toMatch(new RegExp(`node_class += "${pool.nodeClass}"`));
 });
+
+test.each(["traefik", "vector", "ebs-node", "efs-node"])(
+  "the system job %s, which no other node can take over, restarts within two minutes",
+  async (name) => {
+    const { job } = await parse(
+      name,
+      readFileSync(join(REPOSITORY, `jobs/${name}.nomad.hcl`), "utf8"),
+    );
+    const [[group]] = Object.values(job[name][0].group);
+    expect(group.restart).toMatchObject([{ interval: "2m", mode: "delay" }]);
+  },
+);
