@@ -18,6 +18,7 @@ export default defineConfig({
     expect: { poll: { timeout: HANGS_MILLISECONDS } },
     // Those of the CLI wait most of the time: on two cores two of them must not hold up the rest.
     maxWorkers: 4,
+    fsModuleCache: true,
     restoreMocks: true,
     unstubEnvs: true,
     env: {
