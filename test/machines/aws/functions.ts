@@ -1,0 +1,64 @@
+import { spawn } from "node:child_process";
+import { EventEmitter, once } from "node:events";
+import { openSync } from "node:fs";
+import { join } from "node:path";
+import { SCHEDULES } from "../../../lambdas/contracts/events.ts";
+import { ENVIRONMENT } from "../../../lambdas/contracts/names.ts";
+import type { AwsModel } from "../../../local/aws/model.ts";
+import { createFlowQueues, type QueueHandler, QueuePoller } from "../../../local/stack/queues.ts";
+import { MACHINE_LOGS } from "../settings.ts";
+import { assetFolder, resources } from "./assembly.ts";
+
+/** What is scheduled for every minute runs this often. */
+const MINUTE_SECONDS = 10;
+
+/** Runs the synthesized bundles with their synthesized environments, each in a process and on a queue of the model. */
+export function startFunctions(aws: AwsModel, deployment: string): void {
+  const functions = resources("Lambda::Function")
+    .filter(({ Environment }) => Environment?.Variables[ENVIRONMENT.queueUrl])
+    .map((each) => ({ ...each, name: each.FunctionName.slice(deployment.length + 1) }));
+  for (const { name, FunctionName, Code, Environment } of functions) {
+    let variables = JSON.stringify(Environment.Variables);
+    for (const each of functions) {
+      const url = `${process.env.AWS_ENDPOINT_URL}/${aws.account}/${each.name}`;
+      variables = variables.replaceAll(each.Environment.Variables[ENVIRONMENT.queueUrl], url);
+    }
+    const handler = inProcess(name, {
+      ...process.env,
+      ...JSON.parse(variables),
+      LAMBDA_TASK_ROOT: assetFolder(Code.S3Key),
+      // The stand-in for STS takes it for the name of the role.
+      AWS_ACCESS_KEY_ID: FunctionName,
+      POWERTOOLS_METRICS_DISABLED: "true",
+    });
+    const { queue } = createFlowQueues(aws, name, Environment.Variables[ENVIRONMENT.bus]);
+    new QueuePoller(queue, handler, { region: aws.region });
+    if (SCHEDULES[name as keyof typeof SCHEDULES] === 1) {
+      aws.eventBridge.schedule(name, MINUTE_SECONDS, queue, 0);
+    }
+  }
+}
+
+const RUNTIME = `process.on("message", ({ id, event }) =>
+  import("./index.mjs")
+    .then(({ handler }) => handler(event, {}))
+    .then((answer) => process.send({ id, answer }), (error) => process.send({ id, error: error.stack })))`;
+
+function inProcess(name: string, env: NodeJS.ProcessEnv): QueueHandler {
+  const log = openSync(join(MACHINE_LOGS, `${name}.log`), "w");
+  const cwd = env.LAMBDA_TASK_ROOT;
+  const child = spawn("node", ["--eval", RUNTIME], {
+    env,
+    cwd,
+    stdio: ["ignore", log, log, "ipc"],
+  });
+  const answers = new EventEmitter().setMaxListeners(0);
+  child.on("message", (message: { id: string }) => answers.emit(message.id, message));
+  return async (event) => {
+    const id = crypto.randomUUID();
+    child.send({ id, event });
+    const [{ answer, error }] = await once(answers, id);
+    if (error) throw new Error(`${name}: ${error}`);
+    return answer;
+  };
+}

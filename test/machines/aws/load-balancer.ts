@@ -1,0 +1,49 @@
+import { once } from "node:events";
+import { get, type IncomingMessage } from "node:http";
+import type { AwsModel } from "../../../local/aws/model.ts";
+import { TargetHealth } from "../../../local/ingress.ts";
+import { resources } from "./assembly.ts";
+import type { Answer } from "./services.ts";
+
+/**
+ * Stands for the load balancer, with the synthesized ports and health check. It repeats no request. Unlike AWS, it keeps
+ * a terminating instance as a target until that fails its check.
+ */
+export function startLoadBalancer(aws: AwsModel): (request: IncomingMessage) => Promise<Answer> {
+  const [group] = resources("ElasticLoadBalancingV2::TargetGroup");
+  const targets = new Map<string, TargetHealth>();
+  let turn = 0;
+
+  async function check(address: string, health: TargetHealth) {
+    const url = `http://${address}:${group.HealthCheckPort}${group.HealthCheckPath}`;
+    const signal = AbortSignal.timeout(group.HealthCheckTimeoutSeconds * 1_000);
+    const answer = await fetch(url, { signal }).catch(() => undefined);
+    if (health.record(answer?.ok ?? false)) {
+      console.log(new Date(), `target ${address} is ${health.isHealthy ? "healthy" : "unhealthy"}`);
+    }
+  }
+
+  setInterval(() => {
+    for (const { instanceId, lifecycleState } of aws.autoScaling.members()) {
+      const address = aws.ec2.get(instanceId).privateIpAddress;
+      if (lifecycleState !== "InService" || targets.has(address)) continue;
+      targets.set(address, new TargetHealth());
+    }
+    for (const target of targets) void check(...target);
+  }, group.HealthCheckIntervalSeconds * 1_000);
+
+  return async ({ url: path, headers }) => {
+    const healthy = [...targets.keys()].filter((address) => targets.get(address)?.isHealthy);
+    const host = healthy[turn++ % healthy.length];
+    if (!host) return { status: 503, body: "no healthy target" };
+    const request = get({
+      host,
+      port: group.Port,
+      path,
+      headers: { host: headers.host },
+      agent: false,
+    });
+    const [answer] = await once(request.on("error", console.error), "response");
+    return { status: answer.statusCode, headers: { "x-target": host }, body: answer };
+  };
+}

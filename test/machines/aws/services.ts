@@ -1,0 +1,138 @@
+import { generateKeyPairSync, sign } from "node:crypto";
+import { createReadStream, readFileSync } from "node:fs";
+import type { IncomingMessage } from "node:http";
+import { basename, join } from "node:path";
+import type { Readable } from "node:stream";
+import { text } from "node:stream/consumers";
+import { zipSync } from "fflate";
+import { clusterSecrets } from "../../../lambdas/contracts/first-start.ts";
+import { GROUP_TAG } from "../../../local/aws/auto-scaling/group.ts";
+import { operationsOf } from "../../../local/aws/clients.ts";
+import type { AwsModel } from "../../../local/aws/model.ts";
+import { answerRequest } from "../../../local/aws/wire.ts";
+import { adapt } from "../differences.ts";
+import { FOLDER } from "../settings.ts";
+import { assetFiles, resources } from "./assembly.ts";
+
+export interface Answer {
+  readonly status?: number;
+  readonly headers?: IncomingMessage["headers"];
+  readonly body: string | Uint8Array | Readable;
+}
+
+export const largeFile = (path: string) => createReadStream(path, { highWaterMark: 2 ** 21 });
+
+/** Answers a request to an API that the model of AWS lacks, or that agents call by its real name. */
+export async function answerApi(aws: AwsModel, request: IncomingMessage): Promise<Answer> {
+  const { url = "", headers } = request;
+  const body = await text(request);
+  const fields = new URLSearchParams(body);
+  const action = headers["x-amz-target"]?.toString().split(".").at(-1) ?? fields.get("Action");
+  const operation = JSON_OPERATIONS[action ?? ""];
+  if (operation) return { body: JSON.stringify(operation(JSON.parse(body))) };
+  if (action === "DescribeInstances") return findByTag(aws, fields);
+  if (action === "GetCallerIdentity") {
+    const role = /Credential=([^/]+)/.exec(headers.authorization ?? "")?.[1];
+    const caller = `<Arn>arn:aws:sts::${aws.account}:assumed-role/${role}/test</Arn>
+      <UserId>${role}:test</UserId><Account>${aws.account}</Account>`;
+    return {
+      headers: { "content-type": "text/xml" },
+      body: `<${action}Response xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><${action}Result>${caller}</${action}Result></${action}Response>`,
+    };
+  }
+  // There is no snapshot to restore.
+  if (/[?&]versions\b/.test(url)) return { body: "<ListVersionsResult></ListVersionsResult>" };
+  throw new Error(`there is no stand-in for ${action}`);
+}
+
+export const ECR_LOGIN = btoa("AWS:password");
+const CA_KEYS = generateKeyPairSync("ec", { namedCurve: "P-256" });
+
+/** ECR's login, and a KMS that signs but does not encrypt. */
+const JSON_OPERATIONS: Record<string, (input: Record<string, string>) => object> = {
+  DescribeKey: ({ KeyId }) => ({ KeyMetadata: { KeyId } }),
+  Encrypt: ({ KeyId, Plaintext }) => ({ KeyId, CiphertextBlob: Plaintext }),
+  Decrypt: ({ CiphertextBlob }) => ({ Plaintext: CiphertextBlob }),
+  GetPublicKey: () => ({
+    PublicKey: CA_KEYS.publicKey.export({ type: "spki", format: "der" }).toString("base64"),
+  }),
+  Sign({ Message = "" }) {
+    const signature = sign("sha256", Buffer.from(Message, "base64"), CA_KEYS.privateKey);
+    return { Signature: signature.toString("base64") };
+  },
+  GetAuthorizationToken: () => ({
+    authorizationData: [
+      {
+        authorizationToken: ECR_LOGIN,
+        proxyEndpoint: `https://${process.env.REGISTRY}`,
+        expiresAt: Date.now() / 1_000 + 43_200,
+      },
+    ],
+  }),
+};
+
+/** Instances of the model do not inherit tags, so this asks for those of the synthesized group that has the tag. */
+function findByTag(aws: AwsModel, fields: URLSearchParams): Promise<Answer> {
+  const [name, value] = ["Filter.1.Name", "Filter.1.Value.1"];
+  const group = resources("AutoScaling::AutoScalingGroup").find(({ Tags }) =>
+    Tags.some(
+      ({ Key, Value, PropagateAtLaunch }) =>
+        PropagateAtLaunch && `tag:${Key}` === fields.get(name) && Value === fields.get(value),
+    ),
+  );
+  fields.set(name, `tag:${GROUP_TAG}`);
+  fields.set(value, group?.AutoScalingGroupName);
+  return answerRequest(operationsOf(aws), { target: undefined, body: `${fields}` });
+}
+
+/** Answers the scripts of an instance: their questions for metadata, and their calls of `aws`. */
+export async function answerInstance(
+  aws: AwsModel,
+  deployment: string,
+  request: IncomingMessage,
+): Promise<Answer> {
+  const address = request.socket.remoteAddress;
+  const id = aws.ec2.list().find((each) => each.privateIpAddress === address)?.id ?? "";
+  if (request.url !== "/cli") {
+    const body = {
+      token: "token",
+      region: aws.region,
+      "instance-id": id,
+      "local-ipv4": address,
+      "target-lifecycle-state": "InService",
+    }[basename(request.url ?? "")];
+    return body ? { body } : { status: 404, body: "" };
+  }
+  const words = (await text(request)).split("\0").slice(0, -1);
+  const option = (flag: string) => words[words.indexOf(flag) + 1] ?? "";
+  const name = option("--name");
+  switch (words.slice(0, 2).join(" ")) {
+    case "s3 cp":
+      return { body: download(aws, deployment, basename(words.at(-2) ?? "")) };
+    case "ssm get-parameter":
+      return { body: `${aws.roleOf(id).read(name)}\n` };
+    case "ssm put-parameter": {
+      aws.roleOf(id).overwrite(name, option("--value"));
+      const detail = { operation: "Update", name, type: "String" };
+      aws.eventBridge.emit({ source: "aws.ssm", detailType: "Parameter Store Change", detail });
+      return { body: "{}" };
+    }
+    default:
+      throw new Error(`there is no stand-in for aws ${words.join(" ")}`);
+  }
+}
+
+/** A program's archive, or the synthesized files of a machine with their differences. */
+function download(aws: AwsModel, deployment: string, key: string): Answer["body"] {
+  if (key.includes("linux")) return largeFile(join(FOLDER, "software", key));
+  const secret = aws.secrets.get(clusterSecrets(deployment).consulManagementToken, {});
+  const values = {
+    checksums: readFileSync(join(FOLDER, "software/checksums"), "utf8"),
+    consulManagementToken: JSON.parse(secret.value ?? "").token,
+  };
+  const files = assetFiles(key).map(([name, shipped]) => [
+    name,
+    Buffer.from(adapt(name, shipped, values)),
+  ]);
+  return zipSync(Object.fromEntries(files));
+}

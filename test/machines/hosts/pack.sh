@@ -1,0 +1,43 @@
+#!/usr/bin/env bash
+# Packs what test hosts download into the current folder: the archives of the programs, and Docker images.
+# The environment has DISK, REPOSITORY, and the path of each program.
+set -euo pipefail
+architecture=$(chroot "$DISK" dpkg --print-architecture)
+mkdir -p software images
+
+for program in consul nomad vault; do
+  python3 -c 'import sys, zipfile; zipfile.ZipFile(sys.argv[1], "w", strict_timestamps=False).write(*sys.argv[2:])' \
+    "software/${program}_linux_$architecture.zip" "${!program}" "$program"
+  "${!program}" version | jq -Rn --arg name "$program" '{($name): [inputs | scan("v([0-9.]+)")][0][0]}'
+done | jq --slurp add >versions.json
+tar -c -C "${CNI_PATH:-$DISK/usr/lib/cni}" . | gzip -1 >"software/cni-plugins-linux-$architecture.tgz"
+(cd software && openssl sha256 -r ./*linux* | sed 's| \*\./|  |' >checksums)
+
+# Makes an image of what is in `layer`, with busybox, a program and its libraries.
+image() { # name, configuration, the program's name and path
+  mkdir -p layer/{bin,etc} && mkdir -m 1777 layer/tmp
+  cp "$DISK/bin/busybox" layer/bin && chroot layer /bin/busybox --install -s /bin
+  printf '%s\n' root:x:0:0::/: node:x:1000:1000::/: nobody:x:65534:65534::/: >layer/etc/passwd
+  if [ $# = 4 ]; then
+    cp "$4" "layer/bin/$3"
+    # Some programs need the loader although ldd calls them static. The shell names it.
+    { ldd /bin/sh && ldd "$4" || true; } 2>/dev/null | grep -o '/\S*' | sort -u | xargs cp --parents -L -t layer
+  fi
+  tar -c -C layer . | tee "images/$1.tar" | openssl sha256 -r | jq -R --arg architecture "$architecture" \
+    '{$architecture, os: "linux", rootfs: {type: "layers", diff_ids: ["sha256:" + .[:64]]}, config: '"$2}" >"images/$1.json"
+  rm -r layer
+}
+
+image busybox '{Cmd: ["sh"]}'
+image traefik '{Entrypoint: ["traefik"]}' traefik "$traefik"
+image prometheus '{Entrypoint: ["prometheus"], User: "nobody"}' prometheus "$prometheus"
+
+# Debian's build reads its default templates from files. The job uses none of them.
+for name in default email; do install -D -m 644 /dev/null "layer/usr/share/prometheus/alertmanager/$name.tmpl"; done
+image alertmanager '{Entrypoint: ["alertmanager"], User: "nobody"}' alertmanager "$alertmanager"
+
+example=$REPOSITORY/examples/hello
+instruction() { sed -n "s/^$1 //p" "$example/Dockerfile"; }
+copy=$(instruction COPY)
+(target=$PWD/layer${copy##* } && cd "$example" && install -D -m 644 -t "$target" ${copy% *})
+image hello "{Cmd: $(instruction CMD), User: \"$(instruction USER)\"}" node "$node"

@@ -1,0 +1,152 @@
+// Plays AWS for the synthesized deployment, in the namespaces that run.ts has made. It runs until it is killed.
+import { writeFileSync } from "node:fs";
+import { createServer, type IncomingMessage, type RequestListener } from "node:http";
+import { createServer as createTlsServer } from "node:https";
+import { join } from "node:path";
+import { Readable } from "node:stream";
+import { pipeline } from "node:stream/promises";
+import { setTimeout as pause } from "node:timers/promises";
+import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
+import { serversName } from "../../lambdas/contracts/config/cluster.ts";
+import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import { registryHost } from "../../lambdas/contracts/config/platform-parts.ts";
+import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
+import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { GROUP_TAG } from "../../local/aws/auto-scaling/group.ts";
+import { createNodeTable } from "../../local/aws/dynamodb.ts";
+import { startAwsFace } from "../../local/aws/http.ts";
+import { AwsModel } from "../../local/aws/model.ts";
+import { RealClock } from "../../local/clock.ts";
+import { issueBy, newAuthority } from "../../local/vault/pki.ts";
+import { resources, userDataOf } from "./aws/assembly.ts";
+import { startDns } from "./aws/dns.ts";
+import { startFunctions } from "./aws/functions.ts";
+import { startLoadBalancer } from "./aws/load-balancer.ts";
+import { answerPull } from "./aws/registry.ts";
+import { type Answer, answerApi, answerInstance } from "./aws/services.ts";
+import { cutPower, runHost, runOn } from "./hosts/hosts.ts";
+import { CONFIG_FILE, FOLDER, HUB } from "./settings.ts";
+
+const config = readConfigFile(CONFIG_FILE);
+const { name, account, region } = config;
+const aws = new AwsModel({
+  account,
+  region,
+  clock: new RealClock(),
+  ec2: { pendingSeconds: 1, shuttingDownSeconds: 3 },
+  autoScaling: { healthCheckSeconds: 3 },
+});
+const environment = {
+  AWS_ENDPOINT_URL: (await startAwsFace(aws)).endpoint,
+  AWS_ENDPOINT_URL_KMS: `http://${HUB}`,
+  AWS_ENDPOINT_URL_S3: `http://${HUB}`,
+  AWS_REGION: region,
+  AWS_ACCESS_KEY_ID: "operator",
+  AWS_SECRET_ACCESS_KEY: "test",
+  NODE_EXTRA_CA_CERTS: join(FOLDER, "public-ca.pem"),
+  REGISTRY: registryHost(config),
+  [ENVIRONMENT.table]: resources("DynamoDB::Table")[0].id,
+  [ENVIRONMENT.bus]: resources("Events::EventBus")[0].id,
+};
+Object.assign(process.env, environment);
+
+await serveNetwork();
+await createNodeTable(new DynamoDBClient(), environment[ENVIRONMENT.table]);
+for (const { Name, Value } of resources("SSM::Parameter")) {
+  aws.parameters.put({ name: Name, value: Value, type: "String" });
+}
+startFunctions(aws, name);
+// The stacks of the machines are deployed after that of the functions.
+while (!aws.secrets.has(clusterSecrets(name).vaultKeys)) await pause(250);
+connectHosts();
+createGroups();
+writeFileSync(join(FOLDER, "environment.json"), JSON.stringify(environment));
+
+/** The real names of AWS and of the registries lead here, so that no configuration has to name a stand-in. */
+async function serveNetwork(): Promise<void> {
+  const domain = `${config.platform?.ingress?.domain}`;
+  const hosts = [
+    ...[`*.${region}.amazonaws.com`, `*.${region}.api.aws`, `api.ecr.${region}.amazonaws.com`],
+    ...[environment.REGISTRY, "public.ecr.aws", "quay.io", `*.${domain}`],
+  ];
+  startDns((asked) => {
+    if (asked === serversName(name)) return [...aws.cloudMap.records.values()];
+    return hosts.includes(asked) || hosts.includes(asked.replace(/[^.]+/, "*")) ? [HUB] : [];
+  });
+  const forward = startLoadBalancer(aws);
+  const listener = listenerOf((request) => {
+    const { url = "", headers } = request;
+    if (headers.host?.endsWith(domain)) return forward(request);
+    if (url.startsWith("/v2/")) return answerPull(request);
+    if (/^\/(latest|cli)\b/.test(url)) return answerInstance(aws, name, request);
+    return answerApi(aws, request);
+  });
+  const life = { from: new Date(Date.now() - 60_000), seconds: 30 * 86_400 };
+  const authority = await newAuthority("test hosts", life);
+  writeFileSync(environment.NODE_EXTRA_CA_CERTS, authority.certificate);
+  const names = { commonName: "hub", hosts, addresses: [], uris: [] };
+  const { certificate: cert, privateKey: key } = await issueBy(authority, names, life);
+  createServer(listener).listen(80, HUB);
+  createTlsServer({ cert, key, keepAliveTimeout: 60_000 }, listener).listen(443, HUB);
+}
+
+function listenerOf(
+  answer: (request: IncomingMessage) => Answer | Promise<Answer>,
+): RequestListener {
+  return async (request, response) => {
+    try {
+      const { status = 200, headers, body } = await answer(request);
+      response.writeHead(status, headers);
+      if (body instanceof Readable) await pipeline(body, response);
+      else response.end(body);
+    } catch (error) {
+      console.error(new Date(), `${request.headers.host}${request.url}: ${error}`);
+      if (!response.headersSent) response.writeHead(502).end(`${error}`);
+    }
+  };
+}
+
+/** A launch boots a host, a termination cuts its power, and Run Command runs the synthesized document on it. */
+function connectHosts(): void {
+  aws.ec2.onStateChange((instance) => {
+    const { id, state, tags, privateIpAddress } = instance;
+    const group = tags[GROUP_TAG] ?? "";
+    console.log(new Date(), id, group, privateIpAddress, state);
+    if (state === "running") void runHost(aws, instance, userDataOf(group));
+    if (state === "shutting-down") void cutPower(id);
+  });
+  aws.runCommand.execute = ({ instanceId, documentName, parameters }) => {
+    const { Content } = resources("SSM::Document").find(({ Name }) => Name === documentName);
+    const script: string = Content.mainSteps[0].inputs.runCommand.join("\n");
+    const fill = (_: string, key: string) =>
+      parameters[key]?.[0] ?? Content.parameters[key].default;
+    return runOn(instanceId, script.replace(/\{\{ (\w+) \}\}/g, fill));
+  };
+}
+
+/** Pools start at twice their minimum, so that they can be scaled in. */
+function createGroups(): void {
+  let last = 1;
+  const template = {
+    spot: false,
+    get privateIpAddress() {
+      return HUB.replace(/1$/, `${++last}`);
+    },
+  };
+  for (const group of resources("AutoScaling::AutoScalingGroup")) {
+    aws.autoScaling.createGroup({
+      name: group.AutoScalingGroupName,
+      minSize: Number(group.MinSize),
+      maxSize: Number(group.MaxSize),
+      desiredCapacity: Number(group.DesiredCapacity ?? 2 * group.MinSize),
+      launchesFirst: group.InstanceMaintenancePolicy?.MinHealthyPercentage === 100,
+      template,
+      hooks: group.LifecycleHookSpecificationList.map((hook) => ({
+        name: hook.LifecycleHookName,
+        transition: hook.LifecycleTransition.split("_").at(-1).toLowerCase(),
+        heartbeatTimeoutSeconds: hook.HeartbeatTimeout,
+        defaultResult: hook.DefaultResult,
+      })),
+    });
+  }
+}

@@ -1,0 +1,17 @@
+import { beforeAll, describe } from "vitest";
+import { awaitCluster } from "./story/cluster.ts";
+import { configuration } from "./story/configuration.ts";
+import { faults, replacements } from "./story/replacements.ts";
+import { reboots, restarts } from "./story/restarts.ts";
+import { services } from "./story/services.ts";
+
+// One story. Once the services run, each test leaves a working cluster with two clients, and can be repeated on it.
+beforeAll(awaitCluster);
+
+describe("configuration", configuration);
+describe("services", services);
+describe("restarts", restarts);
+describe("replacements", replacements);
+// Drover heals nothing until Nomad has had the same leader for six minutes.
+describe("faults", faults);
+describe("reboots", reboots);

@@ -1,0 +1,88 @@
+import { execFile } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { getCACertificates, setDefaultCACertificates } from "node:tls";
+import { AutoScaling } from "@aws-sdk/client-auto-scaling";
+import { EC2 } from "@aws-sdk/client-ec2";
+import { expect, vi } from "vitest";
+import { runOn } from "../hosts/hosts.ts";
+import { operatorVariables } from "../operator.ts";
+
+export const autoScaling = new AutoScaling();
+
+/** Waits until the assertions hold. The limit only ends what hangs. */
+export function until<Value>(check: () => Promise<Value>, seconds = 300): Promise<Value> {
+  return vi.waitFor(check, { timeout: seconds * 1_000, interval: 1_000 });
+}
+
+/** Waits until Drover has let a server and two clients in, and becomes their operator. */
+export async function awaitCluster() {
+  await until(async () => {
+    expect(await inService("servers")).toHaveLength(1);
+    expect(await inService()).toHaveLength(2);
+  }, 480);
+  const variables = await operatorVariables();
+  Object.assign(process.env, variables);
+  setDefaultCACertificates([
+    ...getCACertificates("extra"),
+    readFileSync(variables.NOMAD_CACERT, "utf8"),
+  ]);
+}
+
+/** The instances of a pool or the `servers`, the oldest first. */
+export async function members(pool = "default") {
+  const { AutoScalingGroups } = await autoScaling.describeAutoScalingGroups({
+    AutoScalingGroupNames: [`test-${pool}`],
+  });
+  return AutoScalingGroups[0].Instances;
+}
+
+export async function inService(pool = "default"): Promise<string[]> {
+  const all = await members(pool);
+  return all.filter((each) => each.LifecycleState === "InService").map((each) => each.InstanceId);
+}
+
+export function resize(pool: string, DesiredCapacity: number) {
+  return autoScaling.setDesiredCapacity({ AutoScalingGroupName: `test-${pool}`, DesiredCapacity });
+}
+
+export async function addressOf(id: string): Promise<string> {
+  const { Reservations } = await new EC2().describeInstances({ InstanceIds: [id] });
+  return Reservations[0].Instances[0].PrivateIpAddress;
+}
+
+/** Runs a script on a machine. @throws unless it succeeds. */
+export async function on(id: string, script: string): Promise<string> {
+  const { exitStatus, output } = await runOn(id, `set -e; ${script}`);
+  if (exitStatus !== 0) throw new Error(`on ${id}, ${script} ended with ${exitStatus}: ${output}`);
+  return output.trim();
+}
+
+/** Runs `drover`, `nomad` or `vault`. @throws unless it succeeds. */
+export function run(command: string, ...args: string[]): Promise<string> {
+  return new Promise((resolve, reject) => {
+    execFile(command, args, (error, stdout) =>
+      error ? reject(new Error(error.message + stdout)) : resolve(stdout),
+    );
+  });
+}
+
+/** Reads from the server's API, with the management token. */
+export async function api(product: "nomad" | "consul" | "vault", path: string) {
+  const prefix = product === "consul" ? "CONSUL_HTTP" : product.toUpperCase();
+  const answer = await fetch(`${process.env[`${prefix}_ADDR`]}/v1/${path}`, {
+    headers: { Authorization: `Bearer ${process.env[`${prefix}_TOKEN`]}` },
+    signal: AbortSignal.timeout(20_000),
+  });
+  if (!answer.ok) throw new Error(`${product} ${path}: ${answer.status} ${await answer.text()}`);
+  return answer.headers.get("content-type")?.includes("json") ? answer.json() : answer.text();
+}
+
+export async function runningAllocations() {
+  const all = await api("nomad", "allocations?namespace=*");
+  return all.filter(({ ClientStatus }) => ClientStatus === "running");
+}
+
+/** An allocation of a job that runs. */
+export async function allocationOf(job: string) {
+  return (await runningAllocations()).find(({ JobID }) => JobID === job);
+}

@@ -1,0 +1,97 @@
+import { setTimeout as pause } from "node:timers/promises";
+import { expect, test } from "vitest";
+import { cutPower } from "../hosts/hosts.ts";
+import {
+  allocationOf,
+  api,
+  autoScaling,
+  inService,
+  members,
+  on,
+  resize,
+  run,
+  until,
+} from "./cluster.ts";
+import { awaitServices, expectNoFailedRequest, verify } from "./services.ts";
+
+export function replacements() {
+  test("no request fails while a client is scaled in and a new one joins", async () => {
+    const { NodeName: id } = await allocationOf("hello");
+    await expectNoFailedRequest(async () => {
+      await autoScaling.terminateInstanceInAutoScalingGroup({
+        InstanceId: id,
+        ShouldDecrementDesiredCapacity: true,
+      });
+      await resize("default", 2);
+      await awaitReplacement(id);
+    });
+    await awaitHistory(id, /finished, drained/);
+    expect(
+      JSON.stringify([await api("nomad", "nodes"), await api("consul", "catalog/nodes")]),
+    ).not.toContain(id);
+  });
+
+  test("drover verify --disrupt passes", async () => {
+    const before = await inService();
+    await expectNoFailedRequest(async () => {
+      expect(await verify("--disrupt", "--yes")).toContain("replacement");
+    });
+    await until(async () => {
+      expect((await inService()).map((id) => before.includes(id))).toEqual([true, false]);
+    });
+    await awaitServices();
+  });
+}
+
+export function faults() {
+  test.concurrent("Drover starts a dead Docker again, and keeps the node", async () => {
+    const before = await inService();
+    const id = before[1];
+    await on(id, "systemctl stop docker.socket docker");
+    await until(() => on(id, "systemctl is-active docker"), 600);
+    await awaitHistory(id, /finished, recovered/);
+    await awaitServices();
+    expect(await inService()).toEqual(before);
+  });
+
+  test.concurrent("drover history says why an installation has failed", async () => {
+    await resize("broken", 1);
+    const id = await until(async () => (await members("broken"))[0].InstanceId);
+    const group = { AutoScalingGroupName: "test-broken", ScalingProcesses: ["Launch"] };
+    await autoScaling.suspendProcesses(group);
+    await until(() =>
+      on(
+        id,
+        `systemctl is-active drover-install; echo '{"misspelt": 1}' >/etc/nomad.d/50-own.json`,
+      ),
+    );
+    await awaitHistory(id, /nomad refuses its configuration.*misspelt/);
+    await resize("broken", 0);
+    await autoScaling.resumeProcesses(group);
+  });
+
+  test("a client that has lost its power is replaced", async () => {
+    const { NodeName: id } = await allocationOf("hello");
+    await cutPower(id);
+    await awaitReplacement(id);
+    await awaitHistory(id, /system-impaired/);
+  });
+}
+
+async function awaitReplacement(id: string) {
+  await until(async () => {
+    const all = await members();
+    expect(all.map(({ InstanceId }) => InstanceId)).not.toContain(id);
+    expect(all.map(({ LifecycleState }) => LifecycleState)).toEqual(["InService", "InService"]);
+  }, 600);
+  await awaitServices();
+}
+
+function awaitHistory(id: string, line: RegExp) {
+  return until(async () => {
+    const history = await run("drover", "history", id);
+    // Each look starts a process.
+    if (!line.test(history)) await pause(5_000);
+    expect(history).toMatch(line);
+  });
+}

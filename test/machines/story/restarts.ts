@@ -1,0 +1,86 @@
+import { expect, test } from "vitest";
+import { isOlder } from "../differences.ts";
+import { allocationOf, api, inService, on, run, runningAllocations, until } from "./cluster.ts";
+import { awaitServices, expectNetworks, expectOtherName, inTask, verify } from "./services.ts";
+
+export function restarts() {
+  test.each(["docker", "nomad", "consul"])(
+    "a client's tasks go on when %s restarts",
+    async (unit) => {
+      const { NodeName: id, ID } = await allocationOf("hello");
+      const containers = () =>
+        on(id, "docker inspect -f '{{.Name}} {{.State.StartedAt}}' $(docker ps -q) | sort");
+      const before = await containers();
+      await on(id, `systemctl restart ${unit}`);
+      const line = crypto.randomUUID();
+      await until(async () => {
+        await inTask(id, "hello", `wget -qO- http://127.0.0.1:8080/${line}`);
+        expect(
+          await api("nomad", `client/fs/logs/${ID}?task=server&type=stdout&plain=true`),
+        ).toContain(line);
+      });
+      await awaitServices();
+      await until(() => expectNetworks(id));
+      expect(await containers()).toBe(before);
+    },
+  );
+
+  test("containers resolve other names while Consul is down", async () => {
+    const { NodeName: id } = await allocationOf("relay");
+    await on(id, "systemctl stop consul");
+    for (const job of ["hello", "relay", "traefik"]) await expectOtherName(id, job);
+    await on(id, "systemctl start consul");
+    await awaitServices();
+  });
+}
+
+export function reboots() {
+  test("a client serves again after a reboot", async () => {
+    const { NodeName: id } = await allocationOf("relay");
+    await reboot(id);
+    await until(() => inTask(id, "traefik", "true"));
+    await awaitServices();
+    // Nomad has moved the tasks if the reboot took longer than its heartbeat allows.
+    for (const job of ["hello", "relay"]) {
+      const copies = (await runningAllocations()).filter(({ JobID }) => JobID === job);
+      if (copies.some(({ NodeName }) => NodeName === id)) continue;
+      await run("nomad", "alloc", "stop", "-detach", copies[0].ID);
+    }
+    await until(() => expectNetworks(id));
+    // Older versions do not mount it again (hashicorp/nomad#28345).
+    if (!isOlder("nomad", "2.0.5")) {
+      expect(await inTask(id, "traefik", "grep /secrets /proc/mounts")).toContain("tmpfs");
+    }
+  });
+
+  test("the server's agents restart", async () => {
+    const [id] = await inService("servers");
+    await on(id, "systemctl restart consul nomad vault");
+    await awaitServer();
+  });
+
+  test("the server reboots", async () => {
+    const [id] = await inService("servers");
+    await reboot(id);
+    await awaitServer();
+  });
+
+  test("drover verify passes afterwards", async () => {
+    const checks = ["placement", "secret", "Consul token", "Consul name", "ingress", "metrics"];
+    expect(await verify()).toEqual(expect.arrayContaining(checks));
+    await awaitServices();
+  });
+}
+
+async function reboot(id: string) {
+  await on(
+    id,
+    "touch /run/before-reboot; systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot",
+  );
+  await until(() => on(id, "test ! -e /run/before-reboot; systemctl is-active nomad"));
+}
+
+async function awaitServer() {
+  await until(() => api("vault", "secret/data/default/hello/config"));
+  await awaitServices();
+}
