@@ -151,8 +151,12 @@ function isAt(item: Item, key: Key): boolean {
 function copyOf(value: unknown): unknown {
   if (typeof value !== "object" || value === null) return value;
   if (Array.isArray(value)) return Object.freeze(value.map(copyOf));
-  const entries = Object.entries(value).filter(([, field]) => field !== undefined);
-  return Object.freeze(Object.fromEntries(entries.map(([name, field]) => [name, copyOf(field)])));
+  const copy: Record<string, unknown> = {};
+  for (const name of Object.keys(value)) {
+    const field = (value as Item)[name];
+    if (field !== undefined) copy[name] = copyOf(field);
+  }
+  return Object.freeze(copy);
 }
 
 type Expressions = Pick<

@@ -27,7 +27,12 @@ export function applyFilters<T>(
         throw new AwsError("InvalidParameterValue", `The model does not know the filter '${Name}'`);
       }
       const wanted = new Set(Values);
-      return left.filter((item) => [read(item)].flat().some((value) => wanted.has(value)));
+      return left.filter((item) => {
+        const values = read(item);
+        return typeof values === "string"
+          ? wanted.has(values)
+          : values.some((each) => wanted.has(each));
+      });
     },
     [...items],
   );
