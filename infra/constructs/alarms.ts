@@ -276,6 +276,14 @@ const ALARMS = {
       "A machine uses a certificate with less than a third of its lifetime left, or can't renew it. The function's log names it.",
     commands: ["journalctl --unit drover-certificate"],
   },
+  "certificate-request-failed": {
+    of: ["issue-certificates"],
+    metric: METRICS.certificateRequestFailed,
+    ...OUTAGE,
+    means:
+      "A machine's request for a certificate keeps failing, or somebody else has written it. The function's log names it.",
+    commands: [CHECKS],
+  },
   "ca-expiring": {
     of: ["issue-certificates"],
     metric: METRICS.caExpiring,

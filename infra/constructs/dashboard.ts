@@ -67,6 +67,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   startHeldUp: "waits",
   rotationTakenBack: "credentials",
   certificateExpiring: "credentials",
+  certificateRequestFailed: "credentials",
   caExpiring: "credentials",
   certificateCheckSeconds: "seconds",
   rotationExpiring: "credentials",
@@ -84,6 +85,9 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   healthWithoutInstances: "messages",
 };
 
+/** CloudWatch refuses a dashboard with more. */
+const MAX_ALARMS_IN_A_WIDGET = 100;
+
 interface DeploymentDashboardProps {
   /** The name of the deployment, and of the dashboard. */
   readonly deployment: string;
@@ -98,10 +102,12 @@ export class DeploymentDashboard extends Dashboard {
     const alarms = made
       .flatMap(({ node }) => node.findAll())
       .filter((each) => each instanceof Alarm);
-    if (alarms.length > 0) {
-      const title = "Alarms that are on: all is well if there are none";
+    const parts = Math.ceil(alarms.length / MAX_ALARMS_IN_A_WIDGET);
+    for (let part = 1; part <= parts; part++) {
+      const title = `Alarms that are on${parts > 1 ? ` (${part} of ${parts})` : ""}: all is well if there are none`;
+      const shown = alarms.splice(0, MAX_ALARMS_IN_A_WIDGET);
       const states = [AlarmState.ALARM];
-      this.addWidgets(new AlarmStatusWidget({ title, alarms, states, width: 24 }));
+      this.addWidgets(new AlarmStatusWidget({ title, alarms: shown, states, width: 24 }));
     }
     const services = made.map((each) => each.function.functionName);
     const metrics = Object.entries(METRICS) as [keyof typeof METRICS, MetricName][];

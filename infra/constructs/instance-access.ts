@@ -12,6 +12,7 @@ import {
   NOTHING,
   type Permissions,
   parameterArn,
+  readCaKey,
   useKey,
 } from "../permissions/statements.ts";
 import { acknowledgeWildcards, charactersLeft, POLICY_CHARACTERS } from "./function-role.ts";
@@ -70,9 +71,10 @@ type SourceKey = "ec2:SourceInstanceARN" | "ssm:SourceInstanceARN";
 function introductionAccess(
   scope: Construct,
   { path, kmsKeyId }: IntroductionConfig,
-  { cluster }: Config,
+  config: Config,
   source: SourceKey,
 ): Permissions {
+  const { cluster } = config;
   const { requests, issued } = certificatePaths(path);
   const names = `${path}/*/introduction`;
   return combine(
@@ -85,6 +87,7 @@ function introductionAccess(
       source,
     ),
     useOwnParameters(scope, cluster ? [`${requests}/*`] : [], "ssm:PutParameter", source),
+    readCaKey(scope, config),
     denyOthersParameters(scope, [path], source),
     kmsKeyId ? useKey(scope, kmsKeyId, "kms:Decrypt", names) : NOTHING,
   );

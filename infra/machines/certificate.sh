@@ -62,13 +62,25 @@ is_due() {
 # Fails until the parameter has a valid certificate for the new key.
 fetch_certificate() { # public key
   get certificates >"$work/answer" || return
-  jq --raw-output .certificate "$work/answer" >"$work/certificate"
-  jq --raw-output .ca "$work/answer" >"$work/ca.pem"
+  # openssl keeps only the first certificate of each.
+  jq --raw-output .certificate "$work/answer" | openssl x509 >"$work/certificate" || return
+  jq --raw-output .ca "$work/answer" | openssl x509 >"$work/ca.pem" || return
   if [ "$(openssl x509 -in "$work/certificate" -noout -pubkey)" != "$1" ]; then
     echo "the certificate in the parameter is for an earlier key" >&2
     return 1
   fi
-  openssl verify -CAfile "$work/ca.pem" "$work/certificate" >&2
+  check_ca && openssl verify -check_ss_sig -CAfile "$work/ca.pem" "$work/certificate" >&2
+}
+
+# Whoever may write parameters could put their own CA into the answer. They can't change the key in KMS.
+check_ca() {
+  local alias key
+  alias=alias/$(basename "$(dirname "$path")")-ca
+  key=$(aws kms get-public-key --region "$region" --key-id "$alias" --query PublicKey --output text) || return
+  if [ "$(openssl x509 -in "$work/ca.pem" -noout -pubkey | grep -v ^- | tr -d '\n')" != "$key" ]; then
+    echo "the CA in the parameter is not that of $alias" >&2
+    return 1
+  fi
 }
 
 renew() {

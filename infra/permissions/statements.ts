@@ -3,7 +3,7 @@ import type { ITable } from "aws-cdk-lib/aws-dynamodb";
 import type { IEventBus } from "aws-cdk-lib/aws-events";
 import { PolicyStatement } from "aws-cdk-lib/aws-iam";
 import type { Construct } from "constructs";
-import { caParameter, certificatePaths } from "../../lambdas/contracts/certificates.ts";
+import { caKeyAlias, caParameter, certificatePaths } from "../../lambdas/contracts/certificates.ts";
 import { introductionsPath } from "../../lambdas/contracts/config/cluster.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import {
@@ -185,7 +185,10 @@ export function publishKeys(scope: Construct, config: Config): Permissions {
 }
 
 /** Reading the console output of instances of the configured groups. */
-export function readConsoles(scope: Construct, { groups }: Config): Permissions {
+export function readConsoles(
+  scope: Construct,
+  { groups }: { readonly groups: readonly { readonly name: string }[] },
+): Permissions {
   const names = groups.map(({ name }) => name);
   const conditions = { StringEquals: { "aws:ResourceTag/aws:autoscaling:groupName": names } };
   const because = IDS_UNKNOWN;
@@ -201,14 +204,22 @@ export function readSecrets(scope: Construct, config: Config, servers: readonly 
 /** Reading the certificates of CAs that are in parameters. They are no secret. */
 export function readAuthorities(
   scope: Construct,
-  { nomad, consul, vault }: Config,
+  config: Config,
   others: readonly Config["vault"][] = [],
 ): Permissions {
-  const names = [nomad, consul, vault, ...others].flatMap(
+  const names = [config.nomad, config.consul, config.vault, ...others].flatMap(
     (server) => server?.tls?.caParameter ?? [],
   );
   const arns = [...new Set(names)].map((name) => parameterArn(scope, name));
-  return allow(["ssm:GetParameters"], arns);
+  return combine(allow(["ssm:GetParameters"], arns), readCaKey(scope, config));
+}
+
+/** Reading the public key of a new cluster's CA, against which its certificate is checked. */
+export function readCaKey(scope: Construct, { name, cluster }: Config): Permissions {
+  return allow(["kms:GetPublicKey"], cluster ? [keyArn(scope, "*")] : [], {
+    conditions: { StringEquals: { "kms:RequestAlias": caKeyAlias(name) } },
+    because: "A policy names a key by its alias in a condition only.",
+  });
 }
 
 /** The same for a function that uses Nomad and Consul, and Vault only if that gives their tokens. */
@@ -340,6 +351,7 @@ export function answerCertificateRequests(scope: Construct, { name }: Config): P
       [`${requests}/*`, `${issued}/*`],
       ["ssm:DeleteParameters", "ssm:GetParameters"],
     ),
+    onParameters(scope, [`${requests}/*`], ["ssm:GetParameterHistory"]),
     putTagged(scope, [`${issued}/*`]),
   );
 }

@@ -115,6 +115,7 @@ export const METRICS = {
   joinBreakerOpen: "JoinBreakerOpen",
   introductionIntercepted: "IntroductionsIntercepted",
   certificateExpiring: "CertificatesExpiring",
+  certificateRequestFailed: "CertificateRequestsFailed",
   caExpiring: "CaExpiring",
   certificateCheckSeconds: "CertificateCheckSeconds",
   /** An event was about an instance of no configured group. */

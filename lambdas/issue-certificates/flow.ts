@@ -8,6 +8,7 @@ import { METRICS } from "../contracts/names.ts";
 import { addSeconds, secondsBetween, secondsOf } from "../contracts/time.ts";
 import type { Compute, Instance } from "../engine/ports/aws.ts";
 import type { Clock, Metrics } from "../engine/ports/index.ts";
+import { isMachineItself } from "./writer.ts";
 
 /** How long certificates are valid. Machines renew theirs after half of it (infra/machines/certificate.sh). */
 export const LIFETIME_SECONDS = { machine: secondsOf("30d"), ca: secondsOf("3650d") } as const;
@@ -24,7 +25,8 @@ export async function issueCertificates(message: Message, issuer: Issuer): Promi
     throw new Error(`issue-certificates does not handle ${message.kind}: its rules are wrong`);
   }
   const request = await issuer.parameters.request(message.event.detail.name);
-  if (request?.publicKey) await answer(await lookUp(request, issuer), issuer);
+  if (request?.publicKey)
+    await answer(await lookUp(request, issuer), await issuer.authority(), issuer);
 }
 
 /** A request, and what EC2 says about the machine whose parameter it is in. */
@@ -43,18 +45,27 @@ async function lookUp(request: Request, issuer: Issuer): Promise<Machine> {
 async function checkAll(issuer: Issuer): Promise<void> {
   const { parameters, metrics, clock } = issuer;
   const startedAt = clock.now();
-  const { expiresAt } = await issuer.authority();
-  if (secondsBetween(startedAt, expiresAt) < LIFETIME_SECONDS.ca / 3) {
+  const authority = await issuer.authority();
+  if (secondsBetween(startedAt, authority.expiresAt) < LIFETIME_SECONDS.ca / 3) {
     metrics.count(METRICS.caExpiring);
   }
   const requests = await parameters.requests();
   const machines = await Promise.all(requests.map((request) => lookUp(request, issuer)));
-  // First, so that the alarm does not depend on what may be its cause.
-  for (const machine of machines) await checkExpiry(machine, issuer);
-  await checkLostRequests(requests, issuer);
   // One after the other: Parameter Store accepts few writes a second.
-  for (const machine of machines) await answer(machine, issuer);
+  for (const machine of machines) {
+    const report = (error: unknown) =>
+      fail(`the request of ${machine.id} failed: ${error}`, issuer);
+    await checkExpiry(machine, issuer).catch(report);
+    await answer(machine, authority, issuer).catch(report);
+  }
+  await checkLostRequests(requests, issuer);
   metrics.seconds(METRICS.certificateCheckSeconds, secondsBetween(startedAt, clock.now()));
+}
+
+/** The next check tries again. The alarm fires if that does not help. */
+function fail(text: string, { metrics, log }: Issuer): void {
+  metrics.count(METRICS.certificateRequestFailed);
+  log.warn(text);
 }
 
 /** Raises the alarm for a running machine, and deletes what no drain has deleted of a terminated one. */
@@ -95,20 +106,24 @@ async function checkLostRequests(requests: readonly Request[], issuer: Issuer): 
 }
 
 /** Issues a certificate for the requested key, unless there is one. */
-async function answer(machine: Machine, issuer: Issuer): Promise<void> {
+async function answer(machine: Machine, authority: Authority, issuer: Issuer): Promise<void> {
   const { parameters, config, log } = issuer;
   const { id, publicKey } = machine;
   if (!publicKey) return;
   const key = readKey(publicKey);
   if (!key) return log.warn(`${id} gets no certificate: its request has no P-256 public key`);
-  if ((await parameters.certificate(id))?.publicKey.equals(key)) return;
+  const issued = await parameters.certificate(id);
+  if (issued && authority.hasIssued(issued) && issued.publicKey.equals(key)) return;
   const subject = subjectOf(machine, config);
   if (!subject) {
     return log.warn(
       `${id} gets no certificate: EC2 does not show it running in a group of the cluster`,
     );
   }
-  const authority = await issuer.authority();
+  const writer = (await parameters.writerOf(machine)) ?? "an unknown caller";
+  if (!isMachineItself(writer, id, machine.instance?.group, config)) {
+    return fail(`${id} gets no certificate: its request was written by ${writer}`, issuer);
+  }
   await parameters.deliver(id, await authority.issue(key, subject));
   log.info(
     `issued a certificate to ${id} for ${[...subject.hosts, ...subject.addresses].join(", ")}`,
@@ -160,6 +175,7 @@ export interface Issuer {
 
 export interface Authority {
   readonly expiresAt: Date;
+  hasIssued(certificate: X509Certificate): boolean;
   issue(key: KeyObject, subject: Subject): Promise<IssuedCertificate>;
 }
 
@@ -179,6 +195,8 @@ export interface CertificateParameters {
   requests(): Promise<readonly Request[]>;
   /** Undefined if the parameter is gone, or is no request of this cluster. */
   request(parameterName: string): Promise<Request | undefined>;
+  /** The ARN of whoever last wrote this very key into the request, even if it has changed since. */
+  writerOf(request: Request): Promise<string | undefined>;
   /** The latest one that was issued to a machine. */
   certificate(id: InstanceId): Promise<X509Certificate | undefined>;
   deliver(id: InstanceId, certificate: IssuedCertificate): Promise<void>;

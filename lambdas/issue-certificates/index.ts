@@ -34,7 +34,14 @@ export function composeIssuer(
   const ec2 = openClient(EC2Client);
   return {
     config,
-    authority: () => openAuthority({ kms, systemsManager, deployment: config.name, clock }),
+    authority: () =>
+      openAuthority({
+        kms,
+        systemsManager,
+        deployment: config.name,
+        clock,
+        warn: (text) => log.warn(text),
+      }),
     parameters: createCertificateParameters(systemsManager, config),
     instance: createInstanceReader(ec2, whenToSend),
     launchedBefore: (group, time) => findOlder(ec2, group, time),

@@ -2,12 +2,9 @@ import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { SSMClient } from "@aws-sdk/client-ssm";
 import { createAutoScaling } from "../clients/aws/auto-scaling.ts";
+import { readCa } from "../clients/aws/ca.ts";
 import { createCompute } from "../clients/aws/ec2.ts";
-import {
-  createIntroductions,
-  createWriteTurns,
-  readParameter,
-} from "../clients/aws/parameter-store.ts";
+import { createIntroductions, createWriteTurns } from "../clients/aws/parameter-store.ts";
 import {
   appRoleIn,
   clientCertificateIn,
@@ -264,7 +261,7 @@ function vaultLogin(login: VaultLogin, wiring: Wiring): LoginMethod {
 async function tlsOptions({ tls }: ServerConfig, wiring: Wiring): Promise<TlsOptions | undefined> {
   if (!tls) return undefined;
   const { caParameter, serverName, clientCertificateSecret: id } = tls;
-  const ca = caParameter ? await readParameter(wiring.openClient(SSMClient), caParameter) : tls.ca;
+  const ca = caParameter ? await readCa(caParameter, wiring) : tls.ca;
   return {
     ...(ca && { ca }),
     ...(serverName && { serverName }),

@@ -41,7 +41,7 @@ export async function composeSubmitter(
     ...(hasJobRoles(config) && {
       publishKeys: createKeyPublisher(nomad, wiring.openClient(S3Client), config),
     }),
-    wanted: () => readWantedJobs(parameters, config),
+    wanted: () => readWantedJobs(parameters, wiring),
     nomad: createNomadJobs(nomad),
     record: createJobsRecord(documents, table),
     mode: () => control.mode(),

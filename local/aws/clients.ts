@@ -4,6 +4,7 @@ import { cloudMapApi } from "./cloud-map.ts";
 import { AwsError } from "./context.ts";
 import { ec2Api } from "./ec2/api.ts";
 import { eventBridgeApi } from "./event-bridge.ts";
+import { kmsApi } from "./kms.ts";
 import type { AwsModel } from "./model.ts";
 import { type ApiName, type Callable, callables } from "./operations.ts";
 import { ssmApi } from "./run-command.ts";
@@ -18,6 +19,7 @@ export function operationsOf(model: AwsModel): ReadonlyMap<string, Callable> {
     cloudMapApi,
     ec2Api,
     eventBridgeApi,
+    kmsApi,
     s3Api,
     secretsManagerApi,
     sqsApi,

@@ -1,3 +1,4 @@
+import { GROUP_TAG } from "../../lambdas/clients/aws/ec2.ts";
 import { INSTANCE_TAG_KEY } from "../../lambdas/contracts/introduction.ts";
 import type { ModelClock } from "../clock.ts";
 import type { AutoScalingTimings } from "./auto-scaling/lifecycle-hooks.ts";
@@ -8,6 +9,7 @@ import type { Ec2Timings } from "./ec2/instances.ts";
 import { Ec2Model } from "./ec2/model.ts";
 import { Health } from "./ec2/scheduled-events.ts";
 import { EventBridgeModel } from "./event-bridge.ts";
+import { KmsModel } from "./kms.ts";
 import { LambdaModel } from "./lambda.ts";
 import { type Parameter, ParameterStore, type WriteRate } from "./parameter-store.ts";
 import { ManagedNodes, RunCommand } from "./run-command.ts";
@@ -36,6 +38,7 @@ export class AwsModel {
   readonly faults = new Faults();
   readonly sqs: SqsModel;
   readonly eventBridge: EventBridgeModel;
+  readonly kms = new KmsModel();
   readonly lambda = new LambdaModel();
   /** The versions of the objects in S3, the newest first. */
   readonly objects: { Key: string; VersionId: string; LastModified: Date; content: Buffer }[] = [];
@@ -105,9 +108,19 @@ export class AwsModel {
       /** PutParameter with `Overwrite`. */
       overwrite: (name: string, value: string): void => {
         own(name, "ssm:PutParameter");
-        this.parameters.put({ name, value, overwrite: true });
+        const by = `arn:aws:sts::${this.account}:assumed-role/${this.#roleName(instanceId)}/${instanceId}`;
+        this.parameters.put({ name, value, overwrite: true, by });
       },
     };
+  }
+
+  /** What CloudFormation calls the role of a group `<deployment>-<pool>`. The pool's name must have no hyphen. */
+  #roleName(instanceId: string): string {
+    const group = this.ec2.find(instanceId)?.tags[GROUP_TAG] ?? "";
+    const [, deployment, pool] = /^(.+)-(\w+)$/.exec(group) ?? [];
+    if (!pool) return "machine";
+    const place = pool === "servers" ? "servers-Servers" : `pools-${pool}`;
+    return `${deployment}-${place}InstallerRole0A1B2C3D-a1B2c3D4e5F6`;
   }
 
   /** Systems Manager takes no command for an instance that ends. */

@@ -40,6 +40,7 @@ export type ApiName =
   | "autoscaling"
   | "ec2"
   | "events"
+  | "kms"
   | "s3"
   | "secretsmanager"
   | "servicediscovery"

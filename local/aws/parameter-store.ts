@@ -5,6 +5,7 @@ import {
   DeleteParametersCommand,
   DescribeParametersCommand,
   GetParameterCommand,
+  GetParameterHistoryCommand,
   GetParametersByPathCommand,
   GetParametersCommand,
   PutParameterCommand,
@@ -20,6 +21,8 @@ const SCAN_SECONDS = 60;
 
 const MOST_CHARACTERS = { Standard: 4_096, Advanced: 8_192 };
 
+const MAX_VERSIONS = 100;
+
 const Expirations = z.array(
   z.object({ Type: z.literal("Expiration"), Attributes: z.object({ Timestamp: z.string() }) }),
 );
@@ -30,6 +33,7 @@ export class ParameterStore {
   defaultTier: ParameterTier = "Standard";
   readonly #context: AwsContext;
   readonly #parameters = new Map<string, Parameter>();
+  readonly #histories = new Map<string, readonly Parameter[]>();
   readonly #ends = new Map<string, Cancel>();
   readonly #writes: WriteLimit | undefined;
 
@@ -63,7 +67,10 @@ export class ParameterStore {
       ...(type === "SecureString" && { keyId: input.keyId ?? "alias/aws/ssm" }),
       tags: before?.tags ?? new Map(input.tags),
       modifiedAt: now,
+      modifiedBy: input.by ?? `arn:aws:iam::${this.#context.account}:user/local`,
     };
+    const earlier = this.#histories.get(input.name) ?? [];
+    this.#histories.set(input.name, [...earlier, parameter].slice(-MAX_VERSIONS));
     this.#parameters.set(parameter.name, parameter);
     // One that is overwritten keeps its policies until others are sent.
     if (input.policies !== undefined) this.#endAt(parameter.name, input.policies);
@@ -81,6 +88,11 @@ export class ParameterStore {
     throw new AwsError("ParameterNotFound", `Parameter ${name} not found.`);
   }
 
+  /** The versions of a parameter, the oldest first. @throws {AwsError} ParameterNotFound. */
+  history(name: string): readonly Parameter[] {
+    return this.#histories.get(this.get(name).name) ?? [];
+  }
+
   list(): Parameter[] {
     return [...this.#parameters.values()];
   }
@@ -89,6 +101,7 @@ export class ParameterStore {
   delete(name: string): boolean {
     this.#ends.get(name)?.();
     this.#ends.delete(name);
+    this.#histories.delete(name);
     return this.#parameters.delete(name);
   }
 
@@ -136,6 +149,7 @@ export interface Parameter {
   readonly keyId?: string;
   readonly tags: ReadonlyMap<string, string>;
   readonly modifiedAt: Date;
+  readonly modifiedBy: string;
 }
 
 /** What PutParameter is told. */
@@ -147,6 +161,8 @@ interface ParameterInput {
   readonly tier?: ParameterTier | undefined;
   readonly overwrite?: boolean | undefined;
   readonly keyId?: string | undefined;
+  /** The ARN of the caller. @default a user of the account */
+  readonly by?: string;
   /** A JSON array. */
   readonly policies?: string | undefined;
   readonly tags?: ReadonlyMap<string, string>;
@@ -217,6 +233,16 @@ export function parameterOperations(
     operation(GetParameterCommand, ({ Name, WithDecryption }) => ({
       Parameter: read(parameters.get(Name), WithDecryption),
     })),
+    operation(GetParameterHistoryCommand, ({ Name, MaxResults = 10, NextToken }) => {
+      checkBounds("maxResults", MaxResults, [1, 50]);
+      const { page, ...next } = pageOf(parameters.history(Name), MaxResults, NextToken);
+      const Parameters = page.map((each) => ({
+        ...described(each),
+        Value: readValue(each, false),
+        LastModifiedUser: each.modifiedBy,
+      }));
+      return { Parameters, ...next };
+    }),
     operation(GetParametersCommand, ({ Names, WithDecryption }) => {
       checkNames(Names);
       const found = Names.flatMap((name) => parameters.find(name) ?? []);

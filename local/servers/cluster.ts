@@ -1,3 +1,4 @@
+import { rootCertificates } from "node:tls";
 import { caParameter } from "../../lambdas/contracts/certificates.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
@@ -104,10 +105,9 @@ export class ServerCluster extends ModelCluster {
       this.aws.secrets.create(id, JSON.stringify(value));
     }
     this.consul.access.putPolicy(MACHINES_POLICY, {});
-    this.aws.parameters.put({
-      name: caParameter(name),
-      value: "models need no CA",
-      type: "String",
-    });
+    // Models speak no TLS, so any CA will do.
+    const [value = ""] = rootCertificates;
+    this.aws.kms.standInFor(value);
+    this.aws.parameters.put({ name: caParameter(name), value, type: "String" });
   }
 }

@@ -1,7 +1,5 @@
-import { generateKeyPairSync, sign } from "node:crypto";
-import { type GetPublicKeyCommand, SignCommand } from "@aws-sdk/client-kms";
+import { generateKeyPairSync } from "node:crypto";
 import { GROUP_TAG } from "../../lambdas/clients/aws/ec2.ts";
-import type { OpenClient } from "../../lambdas/clients/aws/sdk.ts";
 import { caParameter, certificatePaths } from "../../lambdas/contracts/certificates.ts";
 import { Cluster, expandCluster } from "../../lambdas/contracts/config/cluster.ts";
 import { EVENTS } from "../../lambdas/contracts/events.ts";
@@ -40,8 +38,6 @@ export class Certificates {
   });
   readonly counted = new Map<MetricName, number>();
   readonly logged: string[] = [];
-  /** The key behind the alias in KMS. */
-  caKeys = newKeys();
 
   get ca(): string {
     return this.aws.parameters.get(caParameter(DEPLOYMENT.name)).value;
@@ -72,23 +68,22 @@ export class Certificates {
 
   #handle(event: object): Promise<void> {
     const model = modelSurroundings(this, new MemoryTable(this.aws.faults));
-    const kms = { send: async (command: SignCommand | GetPublicKeyCommand) => this.#kms(command) };
-    const openClient: OpenClient = (Client) =>
-      Client.name === "KMSClient" ? Object.create(kms) : model.openClient(Client);
     const note = (text: string) => void this.logged.push(text);
     const issuer = composeIssuer(
       { metrics: countIn(this.counted), log: { info: note, warn: note } },
-      testConfig({ groups: [{ name: "test-general" }] }),
-      { ...model, openClient },
+      testConfig({
+        groups: [{ name: "test-general" }, { name: "test-office", site: { cidr: "10.9.0.0/24" } }],
+      }),
+      model,
     );
     const body = JSON.stringify({ ...sampleEvent("scheduled-event"), ...event });
     return issueCertificates(parseMessage(body), issuer);
   }
+}
 
-  #kms(command: SignCommand | GetPublicKeyCommand) {
-    const { publicKey, privateKey } = this.caKeys;
-    return command instanceof SignCommand
-      ? { Signature: sign("sha256", command.input.Message ?? Buffer.of(), privateKey) }
-      : { PublicKey: publicKey.export({ type: "spki", format: "der" }) };
-  }
+/** The certificate of another cluster's CA, which has the same name. */
+export async function otherCa(): Promise<string> {
+  const other = new Certificates();
+  await other.check();
+  return other.ca;
 }

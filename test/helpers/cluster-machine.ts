@@ -2,8 +2,9 @@ import { execFile } from "node:child_process";
 import { mkdir, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
+import { caKeyAlias } from "../../lambdas/contracts/certificates.ts";
 import type { InstanceId } from "../../lambdas/contracts/ids.ts";
-import { type Certificates, PATHS } from "./certificates.ts";
+import { type Certificates, DEPLOYMENT, PATHS } from "./certificates.ts";
 import { REPOSITORY } from "./samples.ts";
 import { type Heard, reply, startScriptedServer } from "./scripted-server.ts";
 
@@ -42,6 +43,10 @@ export async function startClusterMachine(
       return "";
     }
     if (name !== "aws") return metadata[name];
+    if (action === "kms") {
+      if (option("--key-id") !== caKeyAlias(DEPLOYMENT.name)) return undefined;
+      return aws.kms.publicKey.export({ type: "spki", format: "der" }).toString("base64");
+    }
     if (words[0] === "get-parameter") return aws.roleOf(id).read(option("--name"));
     aws.roleOf(id).overwrite(option("--name"), option("--value"));
     await certificates.changed(option("--name"));

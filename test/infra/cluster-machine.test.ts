@@ -15,7 +15,7 @@ import { createServer } from "node:tls";
 import { describe, expect, it, onTestFinished } from "vitest";
 import type { IntroductionParameter } from "../../lambdas/contracts/introduction.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
-import { Certificates } from "../helpers/certificates.ts";
+import { Certificates, otherCa, PATHS } from "../helpers/certificates.ts";
 import { startClusterMachine } from "../helpers/cluster-machine.ts";
 import { missingTool } from "./user-data/machine.ts";
 
@@ -92,6 +92,30 @@ describe.skipIf(missingTool())("a machine of a cluster", () => {
       "no certificate has arrived",
     );
     expect(read(PEM)).toBe(before);
+  });
+
+  it("accepts no answer from another CA than the one in KMS", async () => {
+    const { read, run, world } = await booted();
+    const before = read(PEM);
+    const answer = world.changed.bind(world);
+    world.changed = (name) => answer(name).then(() => world.aws.kms.replaceKey());
+    await expect(run("drover-certificate", { PATIENCE_SECONDS: "0" })).rejects.toThrow(
+      "is not that of alias/test-ca",
+    );
+    expect(read(PEM)).toBe(before);
+  });
+
+  it("does not trust a second CA that somebody has added to the answer", async () => {
+    const { id, read, run, world } = await booted();
+    const answer = world.changed.bind(world);
+    world.changed = async (request) => {
+      await answer(request);
+      const { name, value } = world.aws.parameters.get(`${PATHS.issued}/${id}`);
+      const added = { ...JSON.parse(value), ca: world.ca + (await otherCa()) };
+      world.aws.parameters.put({ name, value: JSON.stringify(added), overwrite: true });
+    };
+    expect(await run("drover-certificate")).toContain("has a new certificate");
+    expect(read("etc/nomad.d/tls/ca.pem")).toBe(world.ca);
   });
 
   it("has the alarm raised for an agent that ignores the reload", async () => {

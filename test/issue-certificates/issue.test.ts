@@ -1,9 +1,14 @@
 import { X509Certificate } from "node:crypto";
-import { beforeEach, describe, expect, it } from "vitest";
+import { AsnConvert } from "@peculiar/asn1-schema";
+import { BasicConstraints, Certificate, id_ce_basicConstraints } from "@peculiar/asn1-x509";
+import { beforeEach, describe, expect, it, vi } from "vitest";
+import { readCa } from "../../lambdas/clients/aws/ca.ts";
 import { caParameter } from "../../lambdas/contracts/certificates.ts";
 import { InstanceId } from "../../lambdas/contracts/ids.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
-import { Certificates, newKeys, PATHS } from "../helpers/certificates.ts";
+import { inProcessClients } from "../../local/aws/clients.ts";
+import { AwsError } from "../../local/aws/context.ts";
+import { Certificates, DEPLOYMENT, newKeys, otherCa, PATHS } from "../helpers/certificates.ts";
 
 const DAY = 86_400;
 let world: Certificates;
@@ -13,9 +18,13 @@ beforeEach(() => {
 
 const newKey = (curve?: string) => newKeys(curve).publicKey.export({ type: "spki", format: "pem" });
 
-function write(id: string, request: unknown): string {
-  const name = `${PATHS.requests}/${id}`;
-  world.aws.parameters.put({ name, value: JSON.stringify(request), overwrite: true });
+const session = (name: string) => `arn:aws:sts::${DEPLOYMENT.account}:assumed-role/${name}`;
+
+/** @param by @default the instance itself */
+function write(id: string, request: unknown, by?: string): string {
+  const [name, value] = [`${PATHS.requests}/${id}`, JSON.stringify(request)];
+  if (by) world.aws.parameters.put({ name, value, overwrite: true, by });
+  else world.aws.roleOf(id).overwrite(name, value);
   return name;
 }
 
@@ -24,8 +33,8 @@ function issuedTo(id: string): X509Certificate | undefined {
   return parameter && new X509Certificate(JSON.parse(parameter.value).certificate);
 }
 
-async function ask(id: string, more: object = {}) {
-  await world.changed(write(id, { publicKey: newKey(), ...more }));
+async function ask(id: string, more: object = {}, by?: string) {
+  await world.changed(write(id, { publicKey: newKey(), ...more }, by));
   return issuedTo(id);
 }
 
@@ -63,10 +72,24 @@ describe("names", () => {
     expect(issuedTo(server)).toBeUndefined();
   });
 
+  // `X509Certificate.ca` is false for CA:TRUE, too, as long as the key usage forbids signing.
+  it.each(["test-servers", "test-general"])("a certificate in %s says CA:FALSE", async (group) => {
+    const { raw } = await ask(await world.launch(group));
+    const { extensions } = AsnConvert.parse(raw, Certificate).tbsCertificate;
+    const { extnValue, critical } = extensions.find(
+      ({ extnID }) => extnID === id_ce_basicConstraints,
+    );
+    expect(AsnConvert.parse(extnValue, BasicConstraints).cA).toBe(false);
+    expect(critical).toBe(true);
+  });
+
   it("a node outside AWS is a client", async () => {
     const id = InstanceId.parse("mi-0123456789abcdef0");
     await world.introductions.prepare(id);
-    expect((await ask(id))?.subjectAltName).toBe(`${CLIENT}, IP Address:127.0.0.1`);
+    expect(await ask(id, {}, session(`test-general/${id}`))).toBeUndefined();
+    expect((await ask(id, {}, session(`test-office/${id}`)))?.subjectAltName).toBe(
+      `${CLIENT}, IP Address:127.0.0.1`,
+    );
   });
 
   it("an instance of another group gets none, and the log says why", async () => {
@@ -95,6 +118,70 @@ it("requests whose events were lost are answered once, whatever other machines h
   await world.check();
   const issued = world.aws.parameters.list().filter(({ name }) => name.startsWith(PATHS.issued));
   expect(issued.map(({ version }) => version)).toEqual(Array(12).fill(1));
+});
+
+describe("the writer of a request", () => {
+  const SERVERS = "test-servers-ServersInstallerRole0A1B2C3D-a1B2c3D4e5F6";
+
+  it.each([
+    ["a user", `arn:aws:iam::${DEPLOYMENT.account}:user/ID`],
+    ["a session that is named after the server", session("developer/ID")],
+    ["a role that is named after the group", session("test-servers-admin-role/ID")],
+    ["the role of clients", session("test-pools-generalInstallerRole0A1B2C3D-a1B2c3D4e5F6/ID")],
+    ["another server", session(`${SERVERS}/i-0fedcba9876543210`)],
+    ["another account", `arn:aws:sts::999999999999:assumed-role/${SERVERS}/ID`],
+  ])("gets no server's certificate if it is %s", async (_, arn) => {
+    const id = await world.launch("test-servers");
+    const writer = arn.replace("ID", id);
+    expect(await ask(id, {}, writer)).toBeUndefined();
+    expect(world.logged.at(-1)).toContain(`written by ${writer}`);
+    expect(world.counted.get(METRICS.certificateRequestFailed)).toBe(1);
+    expect(await ask(id, {}, session(`${SERVERS}/${id}`))).toBeDefined();
+  });
+
+  it("is not taken for the server that writes right after it", async () => {
+    const id = await world.launch("test-servers");
+    const { parameters } = world.aws;
+    const history = parameters.history.bind(parameters);
+    vi.spyOn(parameters, "history").mockImplementation(() => history(write(id, {})));
+    expect(await ask(id, {}, session("developer/me"))).toBeUndefined();
+  });
+
+  it("is found after years of renewals", async () => {
+    const id = await world.launch("test-servers");
+    for (let n = 0; n < 120; n++) write(id, {});
+    expect(await ask(id)).toBeDefined();
+  });
+});
+
+it.each(["find", "history", "put"])(
+  "a machine for which Parameter Store fails (%s) holds up no other",
+  async (call) => {
+    const [failing, other] = [
+      await world.launch("test-general"),
+      await world.launch("test-general"),
+    ];
+    for (const id of [failing, other]) write(id, { publicKey: newKey() });
+    const real = world.aws.parameters[call].bind(world.aws.parameters);
+    const broken = vi.spyOn(world.aws.parameters, call).mockImplementation((input) => {
+      if (JSON.stringify(input).includes(failing)) throw new AwsError("AccessDenied", "no");
+      return real(input);
+    });
+    await world.check();
+    expect(issuedTo(other)).toBeDefined();
+    expect(world.logged.join()).toContain(`the request of ${failing} failed`);
+    expect(world.counted.has(METRICS.certificateRequestFailed)).toBe(true);
+    broken.mockRestore();
+    await world.check();
+    expect(issuedTo(failing)).toBeDefined();
+  },
+);
+
+it("an answer that is no certificate is replaced", async () => {
+  const id = await world.launch("test-general");
+  const value = JSON.stringify({ certificate: "damaged", ca: "" });
+  world.aws.parameters.put({ name: `${PATHS.issued}/${id}`, value, type: "String" });
+  expect(await ask(id)).toBeDefined();
 });
 
 describe("the alarm", () => {
@@ -149,12 +236,42 @@ describe("the CA", () => {
     expect(certificate?.checkIssued(former) && certificate.verify(former.publicKey)).toBe(true);
   });
 
-  it("issues nothing with another key than that of its certificate", async () => {
-    await world.check();
-    world.caKeys = newKeys();
+  const name = caParameter("test");
+  const trusted = () =>
+    readCa(name, { config: DEPLOYMENT, openClient: inProcessClients(world.aws) });
+  const store = (value) => world.aws.parameters.put({ name, value, overwrite: true });
+
+  it.each([
+    ["is left from an earlier cluster", () => world.aws.kms.replaceKey()],
+    ["is somebody else's", async () => store(await otherCa())],
+    ["is a machine's certificate", (id) => store(`${issuedTo(id)}`)],
+    ["is no certificate", () => store("text")],
+  ])("is not trusted, and is replaced, if the parameter %s", async (_, change) => {
     const id = await world.launch("test-servers");
-    await expect(ask(id)).rejects.toThrow("is not the certificate of alias/test-ca");
-    expect(issuedTo(id)).toBeUndefined();
+    await ask(id);
+    await change(id);
+    await expect(trusted()).rejects.toThrow("is not the certificate of alias/test-ca");
+    await world.check();
+    expect(world.logged.join()).toContain(`replaced ${name}`);
+    expect(issuedTo(id)?.verify(new X509Certificate(await trusted()).publicKey)).toBe(true);
+  });
+
+  it("stays the only one when somebody adds another to the parameter", async () => {
+    await world.check();
+    const { ca } = world;
+    store(ca + (await otherCa()));
+    expect(await trusted()).toBe(ca);
+    await world.check();
+    expect(world.ca).toBe(ca);
+  });
+
+  it("is kept while the alias points at a key that Drover may not use", async () => {
+    await world.check();
+    const { ca } = world;
+    world.aws.kms.replaceKey();
+    world.aws.faults.deny("kms:Sign");
+    await expect(world.check()).rejects.toThrow("kms:Sign was denied");
+    expect(world.ca).toBe(ca);
   });
 });
 

@@ -1,19 +1,14 @@
-import {
-  createHash,
-  createPublicKey,
-  type KeyObject,
-  randomBytes,
-  X509Certificate,
-} from "node:crypto";
-import { GetPublicKeyCommand, type KMSClient, SignCommand } from "@aws-sdk/client-kms";
-import type { SSMClient } from "@aws-sdk/client-ssm";
+import { createHash, type KeyObject, randomBytes, X509Certificate } from "node:crypto";
+import { type KMSClient, SignCommand } from "@aws-sdk/client-kms";
+import { PutParameterCommand, type SSMClient } from "@aws-sdk/client-ssm";
 import { AsnConvert, OctetString } from "@peculiar/asn1-schema";
 import * as x509 from "@peculiar/asn1-x509";
-import { createParameter, findParameter } from "../../clients/aws/parameter-store.ts";
+import { caOf, readCaKey } from "../../clients/aws/ca.ts";
+import { findParameter } from "../../clients/aws/parameter-store.ts";
 import { sdkCall } from "../../clients/aws/sdk.ts";
 import { caKeyAlias, caParameter } from "../../contracts/certificates.ts";
 import { addSeconds, CLOCKS_APART_SECONDS } from "../../contracts/time.ts";
-import { type Clock, PortError } from "../../engine/ports/index.ts";
+import type { Clock } from "../../engine/ports/index.ts";
 import { type Authority, LIFETIME_SECONDS, type Subject } from "../flow.ts";
 
 interface AuthorityOptions {
@@ -21,38 +16,38 @@ interface AuthorityOptions {
   readonly systemsManager: SSMClient;
   readonly deployment: string;
   readonly clock: Clock;
+  readonly warn: (text: string) => void;
 }
 
 /**
- * The cluster's CA: a key in KMS, and a self-signed certificate in Parameter Store, which is created if it is missing.
- * A second one has the same name and key as the first, so each of them verifies everything that was issued.
+ * The cluster's CA: a key in KMS, and its self-signed certificate in Parameter Store, which is stored whenever the parameter
+ * holds anything else. A second one has the same name and key as the first, so each of them verifies everything that was issued.
  */
 export async function openAuthority(options: AuthorityOptions): Promise<Authority> {
-  const { systemsManager, deployment } = options;
+  const { kms, systemsManager, deployment, warn } = options;
   const Name = caParameter(deployment);
-  const stored = await findParameter(systemsManager, Name);
-  const ca = stored ? new X509Certificate(stored) : await selfSign(options);
-  // If another invocation is faster, its certificate is as good as this one.
-  if (!stored) await createParameter(systemsManager, { Name, Value: `${ca}`, Type: "String" });
+  const caKey = await readCaKey(kms, deployment);
+  const stored = (await findParameter(systemsManager, Name)) ?? "";
+  // The role may sign with the stack's key only, so an alias that points elsewhere fails here and replaces nothing.
+  const ca = caOf(caKey, stored) ?? (await selfSign(caKey, options));
+  if (stored.trim() !== `${ca}`.trim()) {
+    const put = new PutParameterCommand({ Name, Value: `${ca}`, Type: "String", Overwrite: true });
+    await sdkCall("ssm", "ssm:PutParameter", () => systemsManager.send(put));
+    if (stored) warn(`replaced ${Name}: it was not the certificate of ${caKeyAlias(deployment)}`);
+  }
   return {
     expiresAt: ca.validToDate,
+    hasIssued: (certificate) => certificate.verify(caKey),
     async issue(key, subject) {
-      const extensions = machineExtensions(subject, ca.publicKey);
+      const extensions = machineExtensions(subject, caKey);
       const content = { name: subject.id, key, seconds: LIFETIME_SECONDS.machine, extensions };
-      const certificate = await sign(content, options);
-      if (certificate.verify(ca.publicKey)) return { certificate: `${certificate}`, ca: `${ca}` };
-      const text = `${Name} is not the certificate of ${caKeyAlias(deployment)}: point the alias at the cluster's key again, or delete the parameter if it is left from an earlier cluster`;
-      throw new PortError("kms", "invalid", text);
+      return { certificate: `${await sign(content, options)}`, ca: `${ca}` };
     },
   };
 }
 
-async function selfSign(options: AuthorityOptions): Promise<X509Certificate> {
-  const { kms, deployment } = options;
-  const { PublicKey = [] } = await sdkCall("kms", "kms:GetPublicKey", () =>
-    kms.send(new GetPublicKeyCommand({ KeyId: caKeyAlias(deployment) })),
-  );
-  const key = createPublicKey({ key: Buffer.from(PublicKey), ...SPKI });
+async function selfSign(key: KeyObject, options: AuthorityOptions): Promise<X509Certificate> {
+  const { deployment } = options;
   const extensions = [
     extension(x509.id_ce_basicConstraints, new x509.BasicConstraints({ cA: true }), "critical"),
     extension(x509.id_ce_keyUsage, new x509.KeyUsage(x509.KeyUsageFlags.keyCertSign), "critical"),

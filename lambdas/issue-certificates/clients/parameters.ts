@@ -1,5 +1,9 @@
-import { X509Certificate } from "node:crypto";
-import { paginateGetParametersByPath, type SSMClient } from "@aws-sdk/client-ssm";
+import {
+  paginateGetParameterHistory,
+  paginateGetParametersByPath,
+  type SSMClient,
+} from "@aws-sdk/client-ssm";
+import { parseCertificate } from "../../clients/aws/ca.ts";
 import {
   deleteParameters,
   findParameter,
@@ -46,10 +50,19 @@ export function createCertificateParameters(
       const text = await findParameter(client, name);
       return parse(name, text);
     },
+    writerOf: ({ id, publicKey }) =>
+      sdkCall("ssm", "ssm:GetParameterHistory", async () => {
+        const Name = `${requests}/${id}`;
+        const pages = paginateGetParameterHistory({ client, pageSize: 50 }, { Name });
+        return (await Array.fromAsync(pages))
+          .flatMap(({ Parameters = [] }) => Parameters)
+          .filter(({ Value }) => parse(Name, Value)?.publicKey === publicKey)
+          .sort((a, b) => (b.Version ?? 0) - (a.Version ?? 0))[0]?.LastModifiedUser;
+      }),
     async certificate(id) {
       const text = (await findParameter(client, `${issued}/${id}`)) ?? "";
       const { data } = IssuedCertificate.safeParse(parseQuietly(text));
-      return data && new X509Certificate(data.certificate);
+      return data && parseCertificate(data.certificate);
     },
     deliver: (id, certificate) =>
       replaceParameter(client, {

@@ -3,9 +3,10 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { SSMClient } from "@aws-sdk/client-ssm";
 import * as z from "zod";
-import { findParameter, readParameter } from "../../clients/aws/parameter-store.ts";
-import type { Config } from "../../contracts/config/index.ts";
+import { readCa } from "../../clients/aws/ca.ts";
+import { findParameter } from "../../clients/aws/parameter-store.ts";
 import { jobsPath } from "../../contracts/config/platform.ts";
+import type { Wiring } from "../../runtime/compose.ts";
 import type { JobSource } from "../reconcile.ts";
 
 /** In the working directory, which is where Lambda has the function's code. */
@@ -21,8 +22,9 @@ const Variables = z.record(z.string(), z.unknown());
  */
 export async function readWantedJobs(
   client: SSMClient,
-  config: Config,
+  wiring: Wiring,
 ): Promise<Map<string, JobSource>> {
+  const { config } = wiring;
   const wanted = new Map<string, JobSource>();
   for (const entry of readdirSync(FOLDER).filter((each) => each.endsWith(ENDING))) {
     const name = entry.slice(0, -ENDING.length);
@@ -32,7 +34,7 @@ export async function readWantedJobs(
     const variables = toHcl({
       ...(existsSync(join(FOLDER, name)) && { files: readFiles(join(FOLDER, name)) }),
       ...(file.includes('variable "authorities"') && {
-        authorities: await readAuthorities(client, config),
+        authorities: await readAuthorities(wiring),
       }),
       ...Variables.parse(JSON.parse(stored)),
       ...config.platform?.variables[name],
@@ -47,11 +49,11 @@ function readFiles(folder: string): Record<string, string> {
   return Object.fromEntries(names.map((name) => [name, readFileSync(join(folder, name), "utf8")]));
 }
 
-async function readAuthorities(client: SSMClient, config: Config): Promise<Record<string, string>> {
+async function readAuthorities(wiring: Wiring): Promise<Record<string, string>> {
   const authorities: Record<string, string> = {};
   for (const server of ["nomad", "consul", "vault"] as const) {
-    const { ca, caParameter } = config[server]?.tls ?? {};
-    const found = caParameter ? await readParameter(client, caParameter) : ca;
+    const { ca, caParameter } = wiring.config[server]?.tls ?? {};
+    const found = caParameter ? await readCa(caParameter, wiring) : ca;
     if (found) authorities[server] = found;
   }
   return authorities;

@@ -71,6 +71,7 @@ export class ServerGroup {
       this.#products.set(product, await startMachines(deployment, agent, bin, rendered));
     }
     const value = this.#products.get("nomad")?.ca ?? "";
+    aws.kms.standInFor(value);
     aws.parameters.put({ name: caParameter(deployment.name), value, type: "String" });
     aws.ec2.onStateChange(({ id, state, privateIpAddress }) => {
       if (state === "running") void this.#boot(id, privateIpAddress ?? "");

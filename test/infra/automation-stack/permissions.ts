@@ -110,7 +110,9 @@ async function callsOf(name: FunctionName): Promise<string[]> {
 it.each(process.env.CI ? CORE_FUNCTIONS : (["join-client"] as const))(
   "%s may do what its small bundle calls, and what AWS does in its name",
   async (name) => {
-    const calls = (await callsOf(name)).filter((call) => !NEVER_MADE[name]?.includes(call));
+    // Only a cluster that Drover creates has its CA in KMS.
+    const neverMade = ["kms:GetPublicKey", ...(NEVER_MADE[name] ?? [])];
+    const calls = (await callsOf(name)).filter((call) => !neverMade.includes(call));
     const ofLambda = name === "notify" ? FOR_LAMBDA : [...FOR_LAMBDA, ...FOR_THE_VPC];
     const expected = [...calls, ...ofLambda, ...(BY_OTHERS[name] ?? [])];
     expect([...new Set(allowed(template, name).flatMap(actionsOf))].sort()).toEqual(

@@ -1,0 +1,35 @@
+import { groupName } from "../contracts/config/cluster.ts";
+import type { Config } from "../contracts/config/index.ts";
+import type { InstanceId } from "../contracts/ids.ts";
+
+/**
+ * Whether the writer of a parameter is the machine itself. Anybody can name a session after an instance, so the role
+ * counts too: only EC2 and Systems Manager can assume those of machines, and they name each session after its machine.
+ * @param writer an ARN, as Parameter Store records it.
+ * @param group the instance's Auto Scaling group; none for a node outside AWS.
+ */
+export function isMachineItself(
+  writer: string,
+  id: InstanceId,
+  group: string | null | undefined,
+  config: Pick<Config, "name" | "account" | "groups">,
+): boolean {
+  const [, account, role = "", session] = SESSION.exec(writer) ?? [];
+  if (account !== config.account || session !== id) return false;
+  if (!group) return config.groups.some(({ name, site }) => site && name === role);
+  const pool = group.slice(groupName(config.name, "").length);
+  const [stack, construct] = pool === "servers" ? ["servers", "Servers"] : ["pools", pool];
+  const logicalId = `${construct.replaceAll("-", "")}InstallerRole`;
+  const [, ofStack = "", ofId = ""] = GENERATED_NAME.exec(role) ?? [];
+  return beginsLike(ofStack, `${config.name}-${stack}`) && beginsLike(ofId, logicalId);
+}
+
+const SESSION = /^arn:[^:]+:sts::(\d+):assumed-role\/([^/]+)\/([^/]+)$/;
+
+/** CloudFormation names a role after its stack and its logical id, and adds random characters. */
+const GENERATED_NAME = /^(.+)-(\w+)-\w+$/;
+
+/** To stay within 64 characters it shortens both parts, to about 25 each. */
+function beginsLike(part: string, whole: string): boolean {
+  return part.startsWith(whole.slice(0, 20));
+}
