@@ -276,8 +276,15 @@ function readSecret<Value>(
   { secrets, clock }: Wiring,
 ) {
   const secret = createSecret(secrets, id, clock);
-  return {
-    read: async () => parse(await secret.text(), id),
-    refresh: async () => parse(await secret.refresh(), id),
-  };
+  const refresh = async (): Promise<Value> => parse(await secret.refresh(), id);
+  async function read(): Promise<Value> {
+    const text = await secret.text();
+    try {
+      return parse(text, id);
+    } catch {
+      // The cache may hold what was there before first-start or an operator stored the value.
+      return refresh();
+    }
+  }
+  return { read, refresh };
 }
