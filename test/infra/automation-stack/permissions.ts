@@ -71,6 +71,7 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
     ...COMMANDS,
   ],
   "run-runbook": [
+    CA_OF_SERVERS,
     MACHINES_OF_SITES,
     "autoscaling:CancelInstanceRefresh",
     "autoscaling:CompleteLifecycleAction",
