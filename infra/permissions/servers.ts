@@ -12,6 +12,7 @@ export function joinServerPermissions(scope: Construct, deployment: Deployment):
   const { consulGossipKey, nomadGossipKey, serverTokenSeed } = clusterSecrets(config.name);
   return may.combine(
     shared(scope, deployment),
+    may.readConsoles(scope, { groups: [{ name: serversGroup(config) }] }),
     may.writeIntroductions(scope, config),
     may.readAll(scope, [consulGossipKey, nomadGossipKey, serverTokenSeed]),
   );
@@ -57,6 +58,18 @@ function shared(scope: Construct, deployment: Deployment, ...onGroup: string[]):
       [
         `arn:${Stack.of(scope).partition}:route53:::hostedzone/${foundation.zone.namespaceHostedZoneId}`,
       ],
+    ),
+    may.allow(
+      [
+        ...["Create", "Delete", "Get", "Update"].map((verb) => `route53:${verb}HealthCheck`),
+        "route53:ListHostedZonesByName",
+      ],
+      ["*"],
+      {
+        conditions: { Bool: { "aws:ViaAWSService": "true" } },
+        because:
+          "Cloud Map's guide asks for them. The condition keeps the function itself from using them.",
+      },
     ),
     may.useTable(table),
     may.tellOutcomes(bus),
