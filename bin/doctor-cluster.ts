@@ -19,7 +19,7 @@ export function checkCluster(
   return [
     ["software", async () => [await checkSoftware(config, file)]],
     ["servers", async () => [await checkServers(config, file)]],
-    ["first start", async () => (table ? [await checkFirstStart(table)] : [])],
+    ["first start", async () => (table ? checkFirstStart(table) : [])],
   ];
 }
 
@@ -49,13 +49,28 @@ async function checkServers({ name, cluster }: ClusterDeployment, file: string):
   return wrong(text, joining ? `drover history ${joining.InstanceId}` : activities);
 }
 
-async function checkFirstStart({ documents, table }: TableConnection): Promise<Result> {
+async function checkFirstStart({ documents, table }: TableConnection): Promise<Result[]> {
   const { Item } = await documents.send(
     new GetCommand({ TableName: table, Key: FIRST_START_ITEM }),
   );
-  const waiting = Item && fromStored(FirstStartItem, Item).waiting;
+  const record = Item && fromStored(FirstStartItem, Item);
+  const waiting = record?.waiting;
   const why = waiting?.why ?? "it has not begun";
   return waiting?.code === CODES.setUp
-    ? ok(why)
-    : wrong(why, "drover history first-start --follow");
+    ? [ok(why), ...checkDifferences(record)]
+    : [wrong(why, "drover history first-start --follow")];
+}
+
+/** Operators may edit and delete what Drover has created. That is wrong only when it keeps an update out. */
+export function checkDifferences(record: FirstStartItem | undefined): Result[] {
+  return (record?.differences ?? []).map(({ state, reason }) => {
+    if (state === "outdated")
+      return wrong(reason, 'see "Updates of policies and roles" in docs/backup.md');
+    if (state === "failed")
+      return wrong(
+        reason,
+        "check that server and its root credential; Drover tries again every minute",
+      );
+    return ok(reason);
+  });
 }

@@ -101,6 +101,13 @@ export class NewModels {
     }[product];
     const { path, headers, body = "{}" } = request;
     if (path === "/v1/sys/leader") return answer(200, { leader_address: `https://${first}:8200` });
+    if (path.startsWith("/v1/sys/health") && this.vaults.has(host)) {
+      const health = await server.send(request);
+      const active = [...this.vaults].find(([, each]) => each === vault)?.[0];
+      return host === active
+        ? health
+        : answer(health.status, { ...JSON.parse(health.body), standby: true });
+    }
     if (path === "/v1/auth/aws/login") {
       const role = AwsRole.safeParse(vault.kept.get(`auth/aws/role/${JSON.parse(body).role}`)).data;
       if (!role) return answer(403, { errors: ["permission denied"] });

@@ -6,11 +6,20 @@ import { Instant } from "./time.ts";
 /** The item with the state of a cluster's first start. Its partition holds the journal, too. */
 export const FIRST_START_ITEM = { pk: "first-start", sk: "record" } as const;
 
+/** A policy, a role or the like that is not as Drover would write it. */
+const Difference = z.object({
+  name: z.string(),
+  /** `outdated`: edited, and Drover's own version has changed since. `failed`: a server could not be used. */
+  state: z.enum(["edited", "deleted", "outdated", "failed"]),
+  reason: z.string(),
+});
+export type Difference = z.output<typeof Difference>;
+
 /** How far the first start of a cluster is. */
 export const FirstStartItem = WorkItem.extend({
   /** The address of the server that initialises Vault. It is stored before the request is sent, and no other is asked. */
   vaultServer: z.string().optional(),
-  /** When the cluster was set up. From then on nothing is made any more, except after a restore. */
+  /** When the cluster was set up. What operators delete from then on is created again only after a restore. */
   completedAt: Instant.optional(),
   /** A restore is under way: first the servers get their snapshots, then the set-up is repeated. */
   restoring: z.enum(["servers", "set-up"]).optional(),
@@ -18,6 +27,12 @@ export const FirstStartItem = WorkItem.extend({
   lastRestored: z.enum(PRODUCTS).optional(),
   /** `drover restore` has chosen the snapshots that empty servers get. @default the newest */
   chosen: z.object({ notAfter: Instant, askedAt: Instant }).optional(),
+  /** What Drover has created in the cluster: by name and field, the fingerprints of the values that it has written. */
+  written: z.record(z.string(), z.record(z.string(), z.array(z.string()).readonly())).optional(),
+  /** Vault was seen empty after the set-up, so anybody in the VPC may have initialised it since. */
+  wasVaultEmpty: z.boolean().optional(),
+  /** What the last comparison has found. */
+  differences: z.array(Difference).optional(),
 });
 export type FirstStartItem = z.output<typeof FirstStartItem>;
 

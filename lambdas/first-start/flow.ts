@@ -20,6 +20,7 @@ import {
 import { PortError } from "../engine/ports/index.ts";
 import { type FirstStartRecord, NEXT_MINUTE, type Part, Start, type Starter } from "./ports.ts";
 import { restartClients, restoreAcls, restoreVault } from "./restore.ts";
+import { apply, keepUpToDate, vaultParts } from "./upkeep.ts";
 
 interface Step {
   readonly name: string;
@@ -34,15 +35,19 @@ const STEPS: readonly Step[] = [
   { name: "restore Vault", run: restoreVault },
   { name: "restore Nomad", run: (pass) => restoreAcls("nomad", pass) },
   { name: "restart clients", run: restartClients },
-  { name: "complete", run: leaveAloneIfComplete },
+  { name: "complete", run: maintainIfComplete },
   { name: "bootstrap Consul", run: (pass) => bootstrap("Consul", pass) },
   { name: "set up Consul", run: async (pass) => make(await pass.ports.consul.parts(), pass) },
+  {
+    name: "set up Consul",
+    run: async (pass) => make(await pass.ports.consul.serverTokens(), pass),
+  },
   { name: "initialise Vault", run: initialiseVault },
   { name: "bootstrap Nomad", run: (pass) => bootstrap("Nomad", pass) },
   { name: "set up Nomad", run: async (pass) => make(await pass.ports.nomad.parts(), pass) },
   { name: "wait for signing keys", run: waitForSigningKeys },
   { name: "let jobs into Consul", run: (pass) => make(pass.ports.consul.partsForJobs(), pass) },
-  { name: "set up Vault", run: setUpVault },
+  { name: "set up Vault", run: async (pass) => make(await vaultParts(pass), pass) },
   { name: "complete", run: complete },
 ];
 
@@ -111,13 +116,9 @@ function waitOut(error: unknown): Result<never> {
   throw error;
 }
 
-/** Makes the parts that are missing, in their order. */
+/** Creates the parts that are missing, in their order. Edits are reported once the cluster is set up. */
 async function make(parts: readonly Part[], pass: Start): Promise<Result<never>> {
-  for (const part of parts) {
-    if (await part.exists()) continue;
-    await part.make();
-    pass.did(part.deed);
-  }
+  for (const part of parts) await apply(part, pass, true);
   return next;
 }
 
@@ -145,9 +146,9 @@ async function createSecrets(pass: Start): Promise<Result<never>> {
     [names.consulToken, token],
   ] as const;
   const parts = secrets.map(([name, choose]) => ({
-    deed: `created secret ${name}`,
-    exists: async () => (await ports.secrets.read(name)) !== undefined,
-    make: () => ports.secrets.create(name, choose()),
+    name: `secret ${name}`,
+    read: () => ports.secrets.read(name),
+    write: () => ports.secrets.create(name, choose()),
   }));
   return make(parts, pass);
 }
@@ -202,26 +203,25 @@ async function waitForSigningKeys({ ports: { nomad } }: Start): Promise<Result<n
   return again(NEXT_MINUTE, "Nomad publishes no keys for workload identities yet");
 }
 
-async function setUpVault(pass: Start): Promise<Result<never>> {
-  const { vault, secrets } = pass.ports;
-  const { rootToken } = (await secrets.read(pass.names.vaultKeys)) ?? {};
-  const active = (await vault.servers()).find(({ isActive }) => isActive);
-  if (!rootToken || !active) return again(NEXT_MINUTE, "no server of Vault is active yet");
-  return make(await active.parts(rootToken), pass);
-}
-
 async function complete(pass: Start): Promise<Result<never>> {
-  await pass.save({ completedAt: pass.now, restoring: undefined, chosen: undefined });
+  await pass.save({
+    completedAt: pass.now,
+    restoring: undefined,
+    chosen: undefined,
+    differences: undefined,
+    wasVaultEmpty: undefined,
+  });
   return waitFor(CODES.setUp, NEXT_MINUTE, SET_UP);
 }
 
-/** Once the cluster is set up, operators may change everything, and nothing is made again. */
-async function leaveAloneIfComplete(pass: Start): Promise<Result<never>> {
+/** Once the cluster is set up, Drover only updates what operators have not changed. */
+async function maintainIfComplete(pass: Start): Promise<Result<never>> {
   const { completedAt, restoring, chosen } = pass.record;
   if (!completedAt || restoring) return next;
   // `drover restore` has not ended the servers after all. Its choice must not apply to a loss months later.
   if (chosen && secondsBetween(chosen.askedAt, pass.now) > HELD_UP_SECONDS) {
     await pass.save({ chosen: undefined });
   }
+  await keepUpToDate(pass);
   return waitFor(CODES.setUp, NEXT_MINUTE, SET_UP);
 }

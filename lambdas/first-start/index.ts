@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { S3Client } from "@aws-sdk/client-s3";
 import { SSMClient } from "@aws-sdk/client-ssm";
 import { createClusterKeys } from "../clients/aws/cluster-keys.ts";
+import { createControl } from "../clients/aws/records.ts";
 import { restartGroups } from "../clients/aws/run-command.ts";
 import { SnapshotStore } from "../clients/aws/snapshots.ts";
 import { once } from "../clients/cache.ts";
@@ -25,7 +26,7 @@ import { createVaultServers } from "./clients/vault.ts";
 import { lookAtCluster } from "./flow.ts";
 import type { Starter } from "./ports.ts";
 
-/** Runs every minute: makes a cluster of new servers, and restores it when its servers have lost their data. */
+/** Runs every minute: makes a cluster of new servers, keeps its policies up to date, and restores it after a loss. */
 export const handler = firstStartHandler((observability) => composeStarter(observability));
 
 /**
@@ -120,6 +121,7 @@ export async function composeStarter(
     nomad: createNomadServers({
       nomad: toNomad,
       deployment: config.name,
+      nodePools: config.groups.map(({ join }) => join.nodePool),
       secrets,
       names,
       policy,
@@ -139,6 +141,7 @@ export async function composeStarter(
     }),
     snapshots: new SnapshotStore(wiring.openClient(S3Client), config),
     restartClients: () => restartGroups(wiring.openClient(SSMClient), config),
+    control: createControl(documents, table, clock, config.mode),
     metrics,
     clock,
     newId,

@@ -3,15 +3,37 @@ import { METRICS } from "../contracts/names.ts";
 import type { Product, Snapshot } from "../contracts/snapshots.ts";
 import { addSeconds, timingsOf } from "../contracts/time.ts";
 import { again, LeaseLost, type Result, WorkPass } from "../engine/engine.ts";
-import { type Clock, type Metrics, PortError, type Records } from "../engine/ports/index.ts";
+import {
+  type Clock,
+  type Control,
+  type Metrics,
+  PortError,
+  type Records,
+} from "../engine/ports/index.ts";
+
+/** The fields of a policy, a role or the like. */
+export type Settings = Readonly<Record<string, unknown>>;
 
 /** Something that the cluster has to have, such as a policy. */
 export interface Part {
-  /** What `make` does, in the past tense. */
-  readonly deed: string;
-  exists(): Promise<boolean>;
-  /** Makes it. Whoever dies before the answer arrives finds it by `exists`. */
-  make(): Promise<unknown>;
+  /** Such as `Nomad policy drover`. The record knows the part by it, so it must not change. */
+  readonly name: string;
+  /** What the journal says when it is created. @default "created <name>" */
+  readonly deed?: string;
+  /**
+   * The fields that Drover keeps up to date, in the form in which `read` returns them. To take one back, give it an
+   * empty value. @default it only has to exist
+   */
+  readonly wanted?: Settings;
+  /** Whether it is created again when somebody has deleted it. @default only during a set-up */
+  readonly isRequired?: boolean;
+  /** @returns false or undefined when it does not exist. */
+  read(): Promise<Settings | false | undefined>;
+  /**
+   * Creates or updates it. Whoever dies before the answer arrives finds the result with `read`.
+   * @param settings what was read, with Drover's changes.
+   */
+  write(settings: Settings, exists: boolean): Promise<unknown>;
 }
 
 /** The fields of a secret's value. */
@@ -46,6 +68,8 @@ export interface AclServers extends Restorable {
 }
 
 export interface ConsulServers extends AclServers {
+  /** The tokens of the first servers. Later ones get theirs from join-server. */
+  serverTokens(): Promise<readonly Part[]>;
   /** What jobs need to log in with their workload identity. Nomad has to publish its signing keys by then. */
   partsForJobs(): readonly Part[];
 }
@@ -85,6 +109,7 @@ export interface FirstStartPorts {
   };
   /** Has all instances of the pools restart their agents. */
   restartClients(): Promise<void>;
+  readonly control: Pick<Control, "mode">;
   readonly metrics: Metrics;
   readonly clock: Clock;
   readonly newId: () => string;

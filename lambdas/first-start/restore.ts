@@ -42,6 +42,7 @@ export async function restoreVault(pass: Start): Promise<Result<never>> {
   if (!isEmpty && !record.restoring) return next;
   // Lost machines lose Consul's data, too. Otherwise the real Vault may be on servers that DNS does not list.
   if (record.completedAt && !record.restoring) {
+    pass.record = { ...record, wasVaultEmpty: true };
     return pass.stop(
       'Vault is empty, although Consul has its data: if Vault is lost, run "drover restore"',
     );

@@ -55,7 +55,7 @@ const GLOBAL_MANAGEMENT = "00000000-0000-0000-0000-000000000001";
 /** ACL tokens, policies and roles, and what they allow. The default is to deny. */
 export class Access {
   readonly enabled: boolean;
-  readonly policies = new Map<string, Named & { readonly rules: Rules }>();
+  readonly policies = new Map<string, Named & { readonly rules: Rules; readonly text?: string }>();
   readonly roles = new Map<string, Named & { readonly policies: readonly string[] }>();
   readonly #datacenter: string;
   readonly #source: TimeAndChance;
@@ -70,9 +70,9 @@ export class Access {
   }
 
   /** Makes a policy, or gives the one of that name other rules. @returns its id. */
-  putPolicy(name: string, rules: Rules): string {
+  putPolicy(name: string, rules: Rules, text = ""): string {
     const id = v5(`policy ${name}`, NAMESPACE);
-    this.policies.set(id, { id, name, rules });
+    this.policies.set(id, { id, name, rules, text });
     return id;
   }
 

@@ -75,19 +75,46 @@ export function listNamed(what: "policies" | "roles") {
 
 const PolicyBody = z.object({ Name: z.string(), Rules: z.string().default("") });
 
-export function createPolicy(call: Call): unknown {
+export function readPolicy(call: Call): unknown {
+  const { id, name, text } = named(call, call.model.access.policies);
+  return { ID: id, Name: name, Rules: text };
+}
+
+export function readRole(call: Call): unknown {
+  const { roles, policies } = call.model.access;
+  const role = named(call, roles);
+  const Policies = role.policies
+    .flatMap((id) => policies.get(id) ?? [])
+    .map(({ id, name }) => ({ ID: id, Name: name }));
+  return { ID: role.id, Name: role.name, Policies };
+}
+
+export function readAuthMethod(call: Call): unknown {
+  return named(call, call.model.logins.methods);
+}
+
+function named<Found>(call: Call, all: ReadonlyMap<string, Found>): Found {
+  requireAcl(call, "read");
+  const found = all.get(call.params[0] ?? "");
+  if (!found) throw new Refusal(404, "");
+  return found;
+}
+
+export function putPolicy(call: Call): unknown {
   requireAcl(call, "write");
   const { access } = call.model;
   const { Name, Rules } = bodyOf(call, PolicyBody);
-  if ([...access.policies.values()].some(({ name }) => name === Name)) {
+  if (
+    [...access.policies.values()].some(({ id, name }) => name === Name && id !== call.params[0])
+  ) {
     throw new Refusal(500, `Invalid Policy: A Policy with Name "${Name}" already exists`);
   }
-  return { ID: access.putPolicy(Name, rulesOf(Rules)), Name };
+  return { ID: access.putPolicy(Name, rulesOf(Rules), Rules), Name };
 }
 
 const RoleBody = z.object({ Name: z.string(), Policies: z.array(z.object({ Name: z.string() })) });
 
-export function createRole(call: Call): unknown {
+export function putRole(call: Call): unknown {
   requireAcl(call, "write");
   const { access } = call.model;
   const { Name, Policies } = bodyOf(call, RoleBody);

@@ -28,15 +28,16 @@ export function mount({ model, params: [kind, path = ""] }: Call): undefined {
 }
 
 export function readPolicy({ model, params: [name = ""] }: Call): Reply {
-  if (model.policies([name]).length === 0) throw new Refusal(404);
-  return { data: { name } };
+  const [policy] = model.policies([name]);
+  if (!policy) throw new Refusal(404);
+  return { data: { name, policy: policy.text } };
 }
 
 export function putPolicy(call: Call): undefined {
   call.model.putPolicy(call.params[0] ?? "", textOf(call, "policy"));
 }
 
-/** Settings that are read as they were written, and do nothing here. */
+/** Settings that are read as they were written, durations in seconds, and do nothing here. */
 export function readKept(call: Call): Reply {
   requireMount(call);
   const kept = call.model.kept.get(call.path);
@@ -46,7 +47,13 @@ export function readKept(call: Call): Reply {
 
 export function keep(call: Call): undefined {
   requireMount(call);
-  call.model.kept.set(call.path, call.body);
+  const fields = Object.entries(call.body).map(([field, value]) => [
+    field,
+    /^token_(ttl|period)$/.test(field) && /^\d+m$/.test(`${value}`)
+      ? Number.parseInt(`${value}`, 10) * 60
+      : value,
+  ]);
+  call.model.kept.set(call.path, Object.fromEntries(fields));
 }
 
 function requireMount({ model, path }: Call): void {

@@ -231,10 +231,12 @@ path "sys/wrapping/unwrap" { capabilities = ["update"] }
 
 /** A policy in HCL, of which the model reads paths, capabilities and the wrapping limits. */
 export class Policy {
+  readonly text: string;
   readonly rules: readonly Rule[];
 
   /** @throws for text in which it finds no rule. */
   constructor(text: string) {
+    this.text = text;
     const code = text.replace(/^\s*#.*$/gm, "");
     this.rules = [...code.matchAll(/path\s+"([^"]+)"\s*\{([^}]*)\}/g)].map(([, path = "", body]) =>
       rule(path, body ?? ""),

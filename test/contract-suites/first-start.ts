@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { FIRST_START_ITEM } from "../../lambdas/contracts/first-start.ts";
+import { fingerprint } from "../../lambdas/first-start/upkeep.ts";
 import { type AroundCall, Crashes } from "../helpers/crash.ts";
 import { FirstStart, type NewServers, SECRETS } from "../helpers/first-start.ts";
 
@@ -13,13 +14,17 @@ export async function ask(
   { config, addresses, transportTo }: NewServers,
   server: "nomad" | "consul" | "vault",
   path: string,
-  { token = "", body }: { readonly token?: string; readonly body?: object } = {},
+  {
+    token = "",
+    body,
+    method = body ? "POST" : "GET",
+  }: { readonly token?: string; readonly body?: object; readonly method?: string } = {},
 ) {
   const address = new URL(config[server]?.address ?? "");
   address.hostname = addresses[address.hostname]?.[0] ?? address.hostname;
   const transport = transportTo(server, address.origin);
   const { status, body: text } = await transport.send({
-    method: body ? "POST" : "GET",
+    method,
     path: `/v1/${path}`,
     headers: token ? { [`X-${server}-Token`]: token } : {},
     ...(body && { body: JSON.stringify(body) }),
@@ -29,9 +34,22 @@ export async function ask(
   return { status, body: /^[{[]/.test(text) ? JSON.parse(text) : text };
 }
 
+const GROUPS = [{ name: "empty", join: { nodePool: "empty" } }];
+
 interface World<Servers> {
   servers: Servers;
   start: FirstStart;
+}
+
+/** A request with the root credentials. @returns the body of the answer, which has to be a success. */
+export async function operate({ servers, start }, server, path, body?) {
+  const { token, rootToken } = start.secret(
+    SECRETS[`${server}ManagementToken`] ?? SECRETS.vaultKeys,
+  );
+  const method = body ? "PUT" : "GET";
+  const answer = await ask(servers, server, path, { token: token ?? rootToken, body, method });
+  expect(answer.status, JSON.stringify(answer.body)).toBeLessThan(300);
+  return answer.body;
 }
 
 /**
@@ -48,7 +66,10 @@ export function firstStartContract<Servers extends OwnNewServers>(
   describe(`First start: ${name}, and a function that dies after each change`, () => {
     beforeAll(async () => {
       world.servers = await setup();
-      world.start = new FirstStart(world.servers, dyingAfterEachChange());
+      world.start = new FirstStart(world.servers, {
+        ...dyingAfterEachChange(),
+        more: { groups: GROUPS },
+      });
       await world.start.complete(200);
     }, 240_000);
     afterAll(() => world.servers?.stop());
@@ -94,6 +115,48 @@ export function firstStartContract<Servers extends OwnNewServers>(
       expect((await ask(servers, "nomad", "acl/tokens", { token: nomad })).status).toBe(200);
       expect((await ask(servers, "vault", "sys/mounts", { token: vault })).status).toBe(200);
     });
+
+    test("a pool that never had a node exists in Nomad", async () => {
+      const pools = await operate(world, "nomad", "node/pools");
+      expect(pools).toContainEqual(expect.objectContaining({ Name: "empty" }));
+    });
+
+    const CONSUL_LISTS = { policy: "policies", role: "roles" };
+    test.for([
+      ["Nomad policy drover", "Rules", 'node { policy = "read" }'],
+      ["Consul policy drover", "Rules", 'operator = "read"'],
+      ["Consul role nomad-tasks", "Policies", [{ Name: "platform" }]],
+      ["Consul auth method nomad-workloads", "TokenLocality", ""],
+      [
+        "sys/policies/acl/nomad-workloads in Vault",
+        "policy",
+        'path "a" { capabilities = ["read"] }',
+      ],
+      ["auth/jwt-nomad/config in Vault", "default_role", "other"],
+      ["auth/jwt-nomad/role/nomad-workloads in Vault", "token_period", 60],
+    ])(
+      "%s keeps an operator's value, and loses an earlier one of Drover's",
+      async ([name, field, value]) => {
+        const { start } = world;
+        const [, title = "Vault", what, own] = /^(Nomad|Consul) (.+) (\S+)$/.exec(name) ?? [];
+        const call = (...args) => operate(world, title.toLowerCase(), ...args);
+        const list = title === "Consul" && CONSUL_LISTS[what];
+        const id = list ? (await call(`acl/${list}`)).find(({ Name }) => Name === own).ID : own;
+        const path = what ? `acl/${what.replace(" ", "-")}/${id}` : name.split(" ")[0];
+        const read = () => call(path).then((body) => body.data ?? body);
+        const before = await read();
+        await call(path, { ...before, [field]: value });
+        expect(await start.compare()).toEqual({ [name]: "edited" });
+        expect((await read())[field]).not.toEqual(before[field]);
+
+        const item = structuredClone(start.table.get(FIRST_START_ITEM));
+        // Consul leaves an empty field out.
+        item.written[name][field].push(fingerprint(value), fingerprint(undefined));
+        start.table.put(item);
+        expect(await start.compare()).toEqual({});
+        expect((await read())[field]).toEqual(before[field]);
+      },
+    );
 
     more(world);
   });

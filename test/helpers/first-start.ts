@@ -50,12 +50,18 @@ export class FirstStart {
   readonly #servers: NewServers;
   readonly #handler: QueueHandler;
 
-  /** @param around stands around each request that leaves the function. */
-  constructor(servers: NewServers, { crashes = new Crashes(), around = directly } = {}) {
+  /**
+   * @param around stands around each request that leaves the function.
+   * @param more sections of the configuration.
+   */
+  constructor(servers: NewServers, { crashes = new Crashes(), around = directly, more = {} } = {}) {
     this.crashes = crashes;
     this.#servers = servers;
     const { config, addresses } = servers;
-    const environment = { config: testConfig({ name: DEPLOYMENT, ...config }), table: TABLE_NAME };
+    const environment = {
+      config: testConfig({ name: DEPLOYMENT, ...config, ...more }),
+      table: TABLE_NAME,
+    };
     const surroundings = this.#surroundings(servers, (carryOut, args, name) =>
       around(() => crashes.around(carryOut), args, name),
     );
@@ -116,6 +122,13 @@ export class FirstStart {
       if (this.crashes.deaths === deaths && !lease && waiting?.why === SET_UP) return;
     }
     throw new Error(`not set up after ${mostLooks} looks: ${this.journal.join("\n")}`);
+  }
+
+  /** Has it compare the cluster with what it would write. @returns the states of what differs, by name. */
+  async compare(): Promise<Record<string, string>> {
+    await this.clock.advance(300);
+    await this.complete();
+    return Object.fromEntries(this.record.differences.map(({ name, state }) => [name, state]));
   }
 
   /** Runs snapshot-servers. @returns what has failed. */

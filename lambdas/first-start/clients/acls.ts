@@ -2,7 +2,7 @@ import * as z from "zod";
 import { type Api, type ApiClientOptions, type ApiHttp, openApi } from "../../clients/http/api.ts";
 import { type Product, SNAPSHOT_PATHS, TRANSFER_SECONDS } from "../../contracts/snapshots.ts";
 import { PortError } from "../../engine/ports/index.ts";
-import type { AclServers, Part } from "../ports.ts";
+import type { AclServers } from "../ports.ts";
 
 /** Calls to Consul or Nomad with the management token, and with others. */
 export interface AclApi extends Omit<AclServers, "parts"> {
@@ -64,21 +64,14 @@ export async function sendSnapshot(
   throw new PortError(product, "invalid", `PUT ${path}: the server does not know this call`);
 }
 
-const Named = z.array(z.object({ Name: z.string() }));
+const Named = z.array(z.object({ Name: z.string(), ID: z.string().optional() }));
 
-/** Something with a name, which a list of the server's shows. */
-export function namedPart(
+/** Looks for a name in a list of the server's. */
+export async function findNamed(
   http: ApiHttp,
-  what: string,
-  place: { readonly list: string; readonly path: string },
-  body: { readonly Name: string } & Readonly<Record<string, unknown>>,
-): Part {
-  return {
-    deed: `created ${what} ${body.Name}`,
-    async exists() {
-      const found = await http.read({ method: "GET", path: place.list }, Named);
-      return found?.value.some(({ Name }) => Name === body.Name) ?? false;
-    },
-    make: () => http.send({ method: "PUT", path: place.path, body }),
-  };
+  path: string,
+  name: string,
+): Promise<z.infer<typeof Named>[number] | undefined> {
+  const found = await http.read({ method: "GET", path }, Named);
+  return found?.value.find(({ Name }) => Name === name);
 }

@@ -13,8 +13,8 @@ import { NodeId } from "../../contracts/ids.ts";
 import { MACHINES_POLICY } from "../../contracts/introduction.ts";
 import { SNAPSHOT_POLICY } from "../../contracts/snapshots.ts";
 import type { ClusterKeys } from "../../engine/ports/aws.ts";
-import type { ConsulServers, Part } from "../ports.ts";
-import { namedPart, openAcls } from "./acls.ts";
+import type { ConsulServers, Part, Settings } from "../ports.ts";
+import { findNamed, openAcls } from "./acls.ts";
 
 interface ConsulServersOptions {
   /** As the servers are reached, with the management token. */
@@ -31,9 +31,13 @@ interface ConsulServersOptions {
   readonly signingKeys: { readonly url: string; readonly ca?: string | undefined };
 }
 
-const POLICIES = { list: "/v1/acl/policies", path: "/v1/acl/policy" };
-const ROLES = { list: "/v1/acl/roles", path: "/v1/acl/role" };
-const AUTH_METHODS = { list: "/v1/acl/auth-methods", path: "/v1/acl/auth-method" };
+const POLICIES = { what: "policy", list: "/v1/acl/policies", path: "/v1/acl/policy" };
+const ROLES = { what: "role", list: "/v1/acl/roles", path: "/v1/acl/role" };
+const AUTH_METHODS = {
+  what: "auth method",
+  list: "/v1/acl/auth-methods",
+  path: "/v1/acl/auth-method",
+};
 
 /** Consul's servers, as first-start sets them up. */
 export function createConsulServers(options: ConsulServersOptions): ConsulServers {
@@ -42,29 +46,54 @@ export function createConsulServers(options: ConsulServersOptions): ConsulServer
   return {
     ...acls,
     async parts() {
-      const found = await agents();
       const policyWithToken = (Name: string, file: string, token: string | undefined) => [
-        namedPart(http, "Consul policy", POLICIES, { Name, Rules: policy(file) }),
+        namedPart(http, POLICIES, { Name, Rules: policy(file) }),
         {
-          deed: `created Consul token ${Name}`,
-          exists: () => acls.knows(token),
-          make: () =>
+          name: `Consul token ${Name}`,
+          read: async () => (await acls.knows(token)) && {},
+          write: () =>
             addToken(http, token, { Description: `Made by Drover: ${Name}`, Policies: [{ Name }] }),
         },
       ];
       return [
         ...policyWithToken("drover", "consul-drover", await droverToken()),
         ...policyWithToken(SNAPSHOT_POLICY, "consul-snapshots", await options.snapshotToken()),
-        namedPart(http, "Consul policy", POLICIES, {
+        namedPart(http, POLICIES, {
           Name: MACHINES_POLICY,
           Rules: policy("consul-machines"),
         }),
-        ...(await Promise.all(
-          found.map((agent) => tokenOfAgent(http, agent, options.serverToken)),
-        )),
       ];
     },
+    serverTokens: async () =>
+      Promise.all((await agents()).map((agent) => tokenOfAgent(http, agent, options.serverToken))),
     partsForJobs: () => partsForJobs(http, options),
+  };
+}
+
+/** A role's policies are compared by their names. */
+const Stored = z.looseObject({ Policies: z.array(z.object({ Name: z.string() })).nullish() });
+
+/** Policies and roles are addressed by their id, auth methods by their name. An update replaces all fields. */
+function namedPart(
+  http: ApiHttp,
+  { what, list, path }: typeof POLICIES,
+  { Name, Description, ...wanted }: Settings & { readonly Name: string },
+): Part {
+  return {
+    name: `Consul ${what} ${Name}`,
+    wanted,
+    async read() {
+      const listed = await findNamed(http, list, Name);
+      if (!listed) return undefined;
+      return (await http.read({ method: "GET", path: `${path}/${listed.ID ?? Name}` }, Stored))
+        ?.value;
+    },
+    write: (settings, exists) =>
+      http.send({
+        method: "PUT",
+        path: exists ? `${path}/${settings.ID ?? Name}` : path,
+        body: { Name, Description, ...settings },
+      }),
   };
 }
 
@@ -87,9 +116,10 @@ async function tokenOfAgent(
   const { NodeName, Datacenter } = self.value.Config;
   const accessor = accessorOf(NodeName);
   return {
+    name: "Consul token of a server",
     deed: `gave server ${NodeName} its Consul token`,
-    exists: async () => (await readToken(http, accessor, z.object({}))) !== undefined,
-    async make() {
+    read: () => readToken(http, accessor, z.object({})),
+    async write() {
       const tokens = createNodeTokens(http, {
         datacenter: Datacenter,
         nodePolicy: MACHINES_POLICY,
@@ -113,7 +143,7 @@ function partsForJobs(http: ApiHttp, options: ConsulServersOptions): readonly Pa
   const { policy, signingKeys } = options;
   const Description = "Made by Drover for Nomad's jobs";
   return [
-    namedPart(http, "Consul auth method", AUTH_METHODS, {
+    namedPart(http, AUTH_METHODS, {
       Name: METHOD,
       Description,
       Type: "jwt",
@@ -126,22 +156,22 @@ function partsForJobs(http: ApiHttp, options: ConsulServersOptions): readonly Pa
         ClaimMappings: Object.fromEntries(CLAIMS.map((claim) => [claim, claim])),
       },
     }),
-    namedPart(http, "Consul policy", POLICIES, {
+    namedPart(http, POLICIES, {
       Name: "platform",
       Description,
       Rules: policy("consul-platform"),
     }),
-    namedPart(http, "Consul role", ROLES, {
+    namedPart(http, ROLES, {
       Name: "nomad-platform-tasks",
       Description,
       Policies: [{ Name: "platform" }],
     }),
-    namedPart(http, "Consul policy", POLICIES, {
+    namedPart(http, POLICIES, {
       Name: "nomad-tasks",
       Description,
       Rules: policy("consul-tasks"),
     }),
-    namedPart(http, "Consul role", ROLES, {
+    namedPart(http, ROLES, {
       Name: "nomad-tasks",
       Description,
       Policies: [{ Name: "nomad-tasks" }],
@@ -171,13 +201,14 @@ const Rule = z.object({ BindType: z.string(), BindName: z.string(), Selector: z.
 function bindingRule(http: ApiHttp, rule: z.infer<typeof Rule>): Part {
   const query = { authmethod: METHOD };
   return {
+    name: `Consul binding rule ${rule.BindName} for ${rule.Selector}`,
     deed: `created Consul binding rule ${rule.BindName}`,
-    async exists() {
+    async read() {
       const call = { method: "GET", path: "/v1/acl/binding-rules", query } as const;
       const found = await http.read(call, z.array(Rule));
-      return found?.value.some((each) => isDeepStrictEqual(each, rule)) ?? false;
+      return found?.value.find((each) => isDeepStrictEqual(each, rule));
     },
-    make: () =>
+    write: () =>
       http.send({
         method: "PUT",
         path: "/v1/acl/binding-rule",

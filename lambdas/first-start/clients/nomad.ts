@@ -5,20 +5,23 @@ import { PLATFORM_NAMESPACE } from "../../contracts/config/platform.ts";
 import { SNAPSHOT_POLICY } from "../../contracts/snapshots.ts";
 import { PortError } from "../../engine/ports/index.ts";
 import type { NomadServers, Part, Secrets, Starter } from "../ports.ts";
-import { namedPart, openAcls } from "./acls.ts";
+import { findNamed, openAcls } from "./acls.ts";
 
 interface NomadServersOptions {
   /** As the servers are reached, with the management token. */
   readonly nomad: ApiClientOptions;
   /** Drover's own name. */
   readonly deployment: string;
+  /** Those of the configured pools and sites. */
+  readonly nodePools: readonly string[];
   readonly secrets: Secrets;
   readonly names: Starter["names"];
   /** The text of a policy in docs/policies. */
   readonly policy: (name: string) => string;
 }
 
-const NAMESPACES = { list: "/v1/namespaces", path: "/v1/namespace" };
+const NAMESPACES = { what: "namespace", list: "/v1/namespaces", path: "/v1/namespace" };
+const NODE_POOLS = { what: "node pool", list: "/v1/node/pools", path: "/v1/node/pools" };
 
 /** Where Nomad publishes the keys that it signs workload identities with. */
 export const SIGNING_KEYS_PATH = "/.well-known/jwks.json";
@@ -26,16 +29,16 @@ const SigningKeys = z.object({ keys: z.array(z.unknown()) });
 
 /** Nomad's servers, as first-start sets them up. */
 export function createNomadServers(options: NomadServersOptions): NomadServers {
-  const { nomad, deployment, secrets, names, policy } = options;
+  const { nomad, deployment, nodePools, secrets, names, policy } = options;
   const { http, ...acls } = openAcls("nomad", NOMAD, NOMAD_FOR_OTHERS, nomad);
 
   /** Nomad chooses the token, so it is stored once it is made. */
   const policyWithToken = (name: string, file: string, secret: string): Part[] => [
     policyPart(http, name, policy(file)),
     {
-      deed: `created Nomad token ${name}`,
-      exists: async () => acls.knows((await secrets.read(secret))?.token),
-      async make() {
+      name: `Nomad token ${name}`,
+      read: async () => (await acls.knows((await secrets.read(secret))?.token)) && {},
+      async write() {
         const tokenName = `${name} ${deployment}`;
         await removeTokens(http, tokenName);
         await secrets.put(secret, { token: await createToken(http, tokenName, name) });
@@ -53,20 +56,37 @@ export function createNomadServers(options: NomadServersOptions): NomadServers {
       return [
         ...policyWithToken("drover", "nomad-drover", names.nomadToken),
         ...policyWithToken(SNAPSHOT_POLICY, "nomad-snapshots", names.nomadSnapshotToken),
-        // Also without the section platform: it may be added later, when nothing is set up any more.
-        namedPart(http, "Nomad namespace", NAMESPACES, { Name: PLATFORM_NAMESPACE }),
+        namedPart(http, NAMESPACES, PLATFORM_NAMESPACE),
         ...policyWithToken("platform", "nomad-platform", names.nomadPlatformToken),
+        // Nomad itself creates a pool only with its first node, and refuses jobs for it until then.
+        ...[...new Set(nodePools)].map((pool) => ({
+          ...namedPart(http, NODE_POOLS, pool),
+          isRequired: true,
+        })),
       ];
     },
   };
 }
 
+const Policy = z.looseObject({ Rules: z.string() });
+
 function policyPart(http: ApiHttp, Name: string, Rules: string): Part {
   const path = `/v1/acl/policy/${Name}`;
   return {
-    deed: `created Nomad policy ${Name}`,
-    exists: async () => (await http.send({ method: "GET", path })) !== undefined,
-    make: () => http.send({ method: "PUT", path, body: { Name, Rules } }),
+    name: `Nomad policy ${Name}`,
+    wanted: { Rules },
+    read: async () => (await http.read({ method: "GET", path }, Policy))?.value,
+    write: ({ Rules, Description, JobACL }) =>
+      http.send({ method: "PUT", path, body: { Name, Rules, Description, JobACL } }),
+  };
+}
+
+/** Something that only has to exist. Its settings are the operators'. */
+function namedPart(http: ApiHttp, { what, list, path }: typeof NAMESPACES, Name: string): Part {
+  return {
+    name: `Nomad ${what} ${Name}`,
+    read: () => findNamed(http, list, Name),
+    write: () => http.send({ method: "PUT", path, body: { Name } }),
   };
 }
 

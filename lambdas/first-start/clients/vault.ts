@@ -6,7 +6,7 @@ import type { VaultSession } from "../../clients/vault/session.ts";
 import type { Config } from "../../contracts/config/index.ts";
 import { SNAPSHOT_POLICY } from "../../contracts/snapshots.ts";
 import { PortError } from "../../engine/ports/index.ts";
-import type { FirstStartPorts, Part, VaultServer } from "../ports.ts";
+import type { FirstStartPorts, Part, Settings, VaultServer } from "../ports.ts";
 import { sendSnapshot } from "./acls.ts";
 
 interface VaultConnection {
@@ -115,10 +115,11 @@ function partsOf(http: ApiHttp, options: VaultServersOptions): readonly Part[] {
       jwt_supported_algs: ["RS256", "EdDSA"],
       default_role: WORKLOAD_ROLE,
     }),
-    stored(http, `sys/policies/acl/${WORKLOAD_ROLE}`, async () => {
-      const accessor = (await mounts(http, "auth"))[`${WORKLOADS}/`]?.accessor ?? "";
-      return { policy: policy("vault-jobs").replaceAll("NOMAD_LOGIN", accessor) };
-    }),
+    filledIn(
+      stored(http, `sys/policies/acl/${WORKLOAD_ROLE}`, { policy: policy("vault-jobs") }),
+      "NOMAD_LOGIN",
+      async () => (await mounts(http, "auth"))[`${WORKLOADS}/`]?.accessor,
+    ),
     stored(http, `auth/${WORKLOADS}/role/${WORKLOAD_ROLE}`, {
       role_type: "jwt",
       bound_audiences: ["vault.io"],
@@ -128,7 +129,7 @@ function partsOf(http: ApiHttp, options: VaultServersOptions): readonly Part[] {
       claim_mappings: Object.fromEntries(KEPT_CLAIMS.map((claim) => [claim, claim])),
       token_type: "service",
       token_policies: [WORKLOAD_ROLE],
-      token_period: "30m",
+      token_period: 1_800,
     }),
   ];
 }
@@ -141,24 +142,34 @@ function loginOfDrover(http: ApiHttp, { name, account, region, vault }: Config):
   const login = vault?.login;
   if (login?.method !== "aws") return [];
   const { mount: path, role, serverId, stsRegion = region } = login;
-  const roleFor = (vaultRole: string, policy: string, functions: readonly string[]) =>
-    stored(http, `auth/${path}/role/${vaultRole}`, {
+  const arnStart = async () => `arn:${partitionOf(region)}:iam::${account}:role/${name}-`;
+  const roleFor = (vaultRole: string, policy: string, functions: readonly string[]) => {
+    const wanted = {
       auth_type: "iam",
-      bound_iam_principal_arn: functions.map(
-        (each) => `arn:${partitionOf(region)}:iam::${account}:role/${name}-${each}`,
-      ),
+      bound_iam_principal_arn: functions.map((each) => `ROLE_OF_${each}`),
       // Vault would ask IAM, which it can't reach without NAT. And a role that is deployed anew has another id.
       resolve_aws_unique_ids: false,
       token_policies: [policy],
-      token_ttl: "15m",
-    });
+      token_ttl: 900,
+    };
+    return filledIn(
+      stored(http, `auth/${path}/role/${vaultRole}`, wanted, "patch"),
+      "ROLE_OF_",
+      arnStart,
+    );
+  };
   return [
     mount(http, "auth", path, { type: "aws" }),
-    stored(http, `auth/${path}/config/client`, {
-      sts_endpoint: `https://${hostOf("sts", stsRegion)}`,
-      sts_region: stsRegion,
-      ...(serverId && { iam_server_id_header_value: serverId }),
-    }),
+    stored(
+      http,
+      `auth/${path}/config/client`,
+      {
+        sts_endpoint: `https://${hostOf("sts", stsRegion)}`,
+        sts_region: stsRegion,
+        ...(serverId && { iam_server_id_header_value: serverId }),
+      },
+      "patch",
+    ),
     roleFor(role, "drover", VAULT_USERS),
     roleFor(SNAPSHOT_POLICY, SNAPSHOT_POLICY, ["snapshot-servers"]),
   ];
@@ -182,21 +193,44 @@ async function mounts(http: ApiHttp, kind: Mounted) {
 function mount(http: ApiHttp, kind: Mounted, path: string, body: object): Part {
   const call = { method: "POST", path: `/v1/sys/${kind}/${path}`, body } as const;
   return {
+    name: `${kind}/${path} in Vault`,
     deed: `enabled ${kind}/${path} in Vault`,
-    exists: async () => `${path}/` in (await mounts(http, kind)),
-    make: () => http.send(call),
+    read: async () => (await mounts(http, kind))[`${path}/`],
+    write: () => http.send(call),
   };
 }
 
-/** Something that is read where it is written. */
-function stored(http: ApiHttp, name: string, body: object | (() => Promise<object>)): Part {
+const Stored = z.object({ data: z.looseObject({}) });
+
+/**
+ * Something that is read where it is written. Vault reads durations back in seconds.
+ * @param update `patch`: Vault keeps the fields that an update leaves out, and refuses some that it has shown.
+ */
+function stored(http: ApiHttp, name: string, wanted: Settings, update?: "patch"): Part {
   const path = `/v1/${name}`;
   return {
+    name: `${name} in Vault`,
     deed: `wrote ${name} in Vault`,
-    exists: async () => (await http.send({ method: "GET", path })) !== undefined,
-    async make() {
-      const text = typeof body === "function" ? await body() : body;
-      await http.send({ method: "POST", path, body: text });
+    wanted,
+    read: async () => (await http.read({ method: "GET", path }, Stored))?.value.data,
+    write(settings) {
+      const fields = Object.entries(settings).filter(([field]) => !update || field in wanted);
+      return http.send({ method: "POST", path, body: Object.fromEntries(fields) });
     },
+  };
+}
+
+/** A part with a placeholder for a text of this cluster, so that its fingerprints are the same in all clusters. */
+function filledIn(part: Part, placeholder: string, text: () => Promise<string | undefined>): Part {
+  const replace = (settings: Settings, from = placeholder, to = placeholder): Settings =>
+    JSON.parse(JSON.stringify(settings).replaceAll(from, to));
+  return {
+    ...part,
+    async read() {
+      const found = await part.read();
+      return found && replace(found, await text(), placeholder);
+    },
+    write: async (settings, exists) =>
+      part.write(replace(settings, placeholder, await text()), exists),
   };
 }

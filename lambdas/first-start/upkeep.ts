@@ -1,0 +1,145 @@
+import { hash } from "node:crypto";
+import type { Difference } from "../contracts/first-start.ts";
+import { redact } from "../contracts/text.ts";
+import { secondsBetween } from "../contracts/time.ts";
+import { PortError } from "../engine/ports/index.ts";
+import type { FirstStartPorts, Part, Settings, Start } from "./ports.ts";
+import unrecorded from "./unrecorded.json" with { type: "json" };
+
+/*
+ * The record has a fingerprint of every value that Drover has given a field of a part. A field that still has one of
+ * them is Drover's to update. Any other value is an operator's. Earlier values count, too: a snapshot brings them back.
+ */
+
+type Fingerprints = Readonly<Record<string, readonly string[]>>;
+
+/** What Drover wrote before it kept fingerprints. Fields that depend on the configuration have none. */
+const UNRECORDED: Readonly<Record<string, Fingerprints>> = unrecorded;
+const MAX_FINGERPRINTS = 20;
+
+/** The parts that are kept up to date. An error ends the work on its own list only. */
+const LISTS: Readonly<Record<string, (pass: Start) => Promise<readonly Part[]>>> = {
+  Nomad: ({ ports }) => ports.nomad.parts(),
+  Consul: async ({ ports: { consul } }) => [...(await consul.parts()), ...consul.partsForJobs()],
+  Vault: vaultParts,
+};
+
+/** Each comparison fills Vault's audit log a little. */
+const COMPARE_SECONDS = 300;
+/** A deployment starts new instances of the function, and those compare at once. */
+const COMPARED_AT = new WeakMap<FirstStartPorts, Date>();
+
+/** Brings a cluster that is set up to this version of Drover, and records what it has to leave as it is. */
+export async function keepUpToDate(pass: Start): Promise<void> {
+  const { ports, record, now } = pass;
+  const last = COMPARED_AT.get(ports);
+  const isSettled = record.differences?.every(({ state }) => state !== "failed");
+  if (isSettled && last && secondsBetween(last, now) < COMPARE_SECONDS) return;
+  if ((await ports.control.mode()) !== "act") return;
+  const differences: Difference[] = [];
+  for (const [title, list] of Object.entries(LISTS)) {
+    try {
+      for (const part of await list(pass)) differences.push(...(await apply(part, pass)));
+    } catch (error) {
+      if (!(error instanceof PortError)) throw error;
+      const reason = `can't keep the policies and roles in ${title} up to date: ${error.message}`;
+      differences.push({ name: title, state: "failed", reason: redact(reason) });
+    }
+  }
+  for (const { name, state, reason } of differences) {
+    const isKnown = record.differences?.some((each) => each.name === name && each.state === state);
+    if (!isKnown) pass.saw(reason);
+  }
+  // `drover history --follow` ends at the line of the wait, so that has to be written again after new lines.
+  pass.record = {
+    ...pass.record,
+    differences,
+    ...(pass.lines.length > 0 && { waiting: undefined }),
+  };
+  COMPARED_AT.set(ports, now);
+}
+
+/** @throws {PortError} if no server is active, or if the active one may be somebody else's, which must not get the root token. */
+export async function vaultParts({ ports, names, record }: Start): Promise<readonly Part[]> {
+  const { rootToken } = (await ports.secrets.read(names.vaultKeys)) ?? {};
+  const [active, other] = (await ports.vault.servers()).filter(({ isActive }) => isActive);
+  const notNow = (why: string) => new PortError("vault", "unavailable", why);
+  if (!rootToken) throw notNow(`secret ${names.vaultKeys} has no rootToken`);
+  if (!active) throw notNow("no server of Vault is active yet");
+  if (other) throw notNow(`Vault is active at both ${active.address} and ${other.address}`);
+  if (record.wasVaultEmpty && !record.restoring) {
+    throw notNow(
+      "Vault was empty for a while: if it has your data, repeat the set-up (docs/backup.md)",
+    );
+  }
+  return active.parts(rootToken);
+}
+
+/**
+ * Creates a part, or updates the fields that nobody has edited.
+ * @param recreate whether it is created again if somebody has deleted it.
+ * @returns what is not as Drover wants it.
+ */
+export async function apply(
+  part: Part,
+  pass: Start,
+  recreate = part.isRequired,
+): Promise<readonly Difference[]> {
+  const { name, wanted = {} } = part;
+  const known = pass.record.written?.[name] ?? UNRECORDED[name];
+  const found = (await part.read()) || undefined;
+  if (!found && known && !recreate) {
+    return [{ name, state: "deleted", reason: `${name} was deleted: Drover leaves it so` }];
+  }
+  const differing = Object.keys(wanted).filter(
+    (field) => found && fingerprint(found[field]) !== fingerprint(wanted[field]),
+  );
+  const edited = differing.filter((field) => !known || !isOurs(found?.[field], known[field]));
+  const ours = Object.fromEntries(
+    Object.entries(wanted).filter(([field]) => !edited.includes(field)),
+  );
+  if (!found || differing.length > edited.length) {
+    await part.write({ ...found, ...ours }, Boolean(found));
+    pass.did(found ? `updated ${name}` : (part.deed ?? `created ${name}`));
+  }
+  // Somebody else's part of the same name does not become Drover's.
+  if (known || edited.length === 0) {
+    const written = { ...pass.record.written, [name]: withValues(known, ours) };
+    pass.record = { ...pass.record, written };
+  }
+  if (edited.length === 0) return [];
+  const text = `${name} was edited (${edited.join(", ")})`;
+  return edited.every((field) => isOurs(wanted[field], known?.[field]))
+    ? [{ name, state: "edited", reason: `${text}: Drover leaves it so` }]
+    : [
+        {
+          name,
+          state: "outdated",
+          reason: `${text}, and does not get the change that Drover needs`,
+        },
+      ];
+}
+
+/** A field that Drover has never written is free while it is empty. */
+function isOurs(value: unknown, known: readonly string[] | undefined): boolean {
+  if (known) return known.includes(fingerprint(value));
+  return !value || (typeof value === "object" && Object.keys(value).length === 0);
+}
+
+function withValues(known: Fingerprints | undefined, values: Settings): Fingerprints {
+  const fields = Object.entries(values).map(([field, value]) => {
+    const all = new Set(known?.[field]).add(fingerprint(value));
+    return [field, [...all].slice(-MAX_FINGERPRINTS)];
+  });
+  return { ...known, ...Object.fromEntries(fields) };
+}
+
+/** Ignores the order of keys, and blank lines. Records hold the result, so it must not change. */
+export function fingerprint(value: unknown): string {
+  const text = JSON.stringify(value ?? null, (_key, each: unknown) => {
+    if (typeof each === "string") return each.trim().replace(/\s*\n/g, "\n");
+    if (!each || typeof each !== "object" || Array.isArray(each)) return each;
+    return Object.fromEntries(Object.entries(each).sort(([a], [b]) => (a < b ? -1 : 1)));
+  });
+  return hash("sha256", text).slice(0, 12);
+}
