@@ -243,12 +243,16 @@ configure_vault() {
 
 # Only in a cluster that Drover has created.
 configure_for_cluster() { # introduction
+  local file
+  # The agents only read their configuration, as the group of its folder.
+  for file in "$CONSUL_CONFIG" "$NOMAD_CONFIG"; do
+    chown --reference "$(dirname "$file")" "$file"
+    chmod 640 "$file"
+  done
   if jq --exit-status .cluster.server "$1" >/dev/null; then
     agents+=(vault)
     configure_vault
     # Nomad's server is not root.
-    chgrp --reference "$(dirname "$NOMAD_CONFIG")" "$NOMAD_CONFIG"
-    chmod 640 "$NOMAD_CONFIG"
     chown --reference "$NOMAD_DATA" "$NOMAD_DATA/client"
   elif [ -e "$kept/restart-consul" ]; then
     # Consul prefers this file to the configured key, and has missed all rotations while it was in a warm pool.

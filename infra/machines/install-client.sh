@@ -17,6 +17,7 @@ After=consul.service docker.service
 PartOf=docker.service
 
 [Service]
+ExecStartPre=-/usr/local/sbin/drover-prepare-client end_log_processes
 ExecStartPre=-/usr/local/sbin/drover-prepare-client wait_for_consul
 
 [Install]

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prepares a client for the start of Nomad, or for a shutdown. Its units say when each part runs.
 #
-#   prepare-client.sh remove_containers | stop_containers | wait_for_consul
+#   prepare-client.sh remove_containers | stop_containers | end_log_processes | wait_for_consul
 set -euo pipefail
 
 containers() { docker ps --quiet --filter label=com.hashicorp.nomad.alloc_id "$@"; }
@@ -15,6 +15,20 @@ remove_containers() {
 # Docker leaves them running when it stops, and one that ignores SIGTERM would hold up the shutdown for 90 seconds.
 stop_containers() {
   systemctl is-active --quiet nomad || containers | xargs --no-run-if-empty docker stop -t 10
+}
+
+# Two processes of Nomad pass a container's output through a FIFO, and a restart of Docker breaks them. Nomad replaces
+# them only if they are gone when it starts; otherwise `nomad alloc logs` ends for good.
+end_log_processes() {
+  local seen=/run/drover-docker-invocation now fifos label=com.hashicorp.nomad
+  now=$(systemctl show --value --property InvocationID docker)
+  if grep --quiet --no-messages --line-regexp "$now" "$seen"; then return; fi
+  fifos=$(timeout 5 docker ps --filter label=$label.task_name \
+    --format "/{{.Label \"$label.alloc_id\"}}/alloc/logs/.{{.Label \"$label.task_name\"}}.stdout.fifo")
+  echo "$now" >"$seen"
+  [ -n "$fifos" ] || return 0
+  find /proc/[0-9]*/fd -lname '/opt/nomad/data/alloc/*.fifo' -printf '%p %l\n' 2>/dev/null |
+    grep --fixed-strings "$fifos" | cut --delimiter / --fields 3 | xargs --no-run-if-empty kill -KILL
 }
 
 # Nomad logs its tasks in to Consul while it restores them. A longer wait would cost the node its heartbeat.

@@ -8,5 +8,6 @@ set -euo pipefail
 [ "$SERVICE_RESULT" != success ] || exit 0
 journalctl --sync
 # By its name, since the journal can't tell the unit of a process that has ended at once. JSON is Vault's audit log.
-words=$(journalctl --boot --identifier "$1" --lines 50 --output cat | sed '/^{/d; /^$/d; /\[INFO\]/d' | tail --lines 4 | tr '\n' ' ')
-echo "drover: $1 has ended ($SERVICE_RESULT ${EXIT_STATUS:-}): $(tail --bytes 600 <<<"$words")" >/dev/console
+words=$(journalctl --boot --identifier "$1" --lines 50 --output cat |
+  awk 'NF && !/^[{]|\[INFO\]/ && !seen[$0]++' | tail --lines 3 | tr '\n' ' ')
+echo "drover: $1 has ended ($SERVICE_RESULT ${EXIT_STATUS:-}): $words" >/dev/console
