@@ -1,5 +1,4 @@
 import { METRICS } from "../contracts/names.ts";
-import { quote } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { cleanUp, endSmokeRun, waitUntilTerminated, withdrawalParts } from "../engine/clean-up.ts";
 import { again, type Finish, finish, next } from "../engine/engine.ts";
@@ -14,6 +13,7 @@ import {
 } from "../engine/pass.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { Outcome } from "../engine/record.ts";
+import { describeConsole, orReason } from "../nodes/console.ts";
 import { consulAlive, isLate, MODE_SECONDS, nomadReady } from "./checks.ts";
 import { vaultProven } from "./introduce.ts";
 
@@ -116,16 +116,12 @@ async function makeIneligible(pass: Pass): Promise<StepResult> {
   return next;
 }
 
-/** How much of the console's output is kept, counted from its end. */
-const LINES = 15;
-const MOST_CHARACTERS = 2_000;
-
 /**
  * Reads what may explain why the instance did not come up while it still exists: the end of its console's
  * output and the state of its SSM agent. It goes into the journal and the notification.
  */
 async function readClues(pass: Pass): Promise<string[]> {
-  const seen = [await orReason(ssmAgent(pass)), await orReason(consoleOutput(pass))];
+  const seen = [await orReason(ssmAgent(pass)), await orReason(describeConsole(pass))];
   for (const text of seen) pass.saw(text);
   return seen;
 }
@@ -137,25 +133,6 @@ async function ssmAgent({ ports, record, now }: Pass): Promise<string> {
   const seconds = lastPingAt && Math.round(secondsBetween(lastPingAt, now));
   const heard = seconds === null ? "" : `, last heard ${seconds} s ago`;
   return `its SSM agent${version ? ` (${version})` : ""} is ${pingStatus}${heard}`;
-}
-
-async function consoleOutput({ ports, instanceId }: Pass): Promise<string> {
-  const output = await ports.compute.consoleOutput(instanceId);
-  const end = quote(output ?? "", MOST_CHARACTERS)
-    .split("\n")
-    .slice(-LINES)
-    .join("\n");
-  return end === "" ? "its console has no output" : `its console ends with:\n${end}`;
-}
-
-// A failed read must not hold the instance.
-async function orReason(reading: Promise<string>): Promise<string> {
-  try {
-    return await reading;
-  } catch (error) {
-    if (error instanceof PortError) return `it could not be read: ${error.message}`;
-    throw error;
-  }
 }
 
 /** How long Drover waits for the Nomad client of an instance that was let in after all. */

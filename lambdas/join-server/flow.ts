@@ -23,6 +23,7 @@ import {
   wait,
   whileServerWaits,
 } from "../engine/server-steps.ts";
+import { describeConsole, orReason } from "../nodes/console.ts";
 
 /** Completes the launch hook of a new server when it is a healthy voter in Consul, Nomad and Vault. */
 export const joinServer: Flow = {
@@ -173,7 +174,9 @@ async function abandon(pass: Pass): Promise<StepResult> {
   const isCluster = hasPredecessor(pass) || !quorumOf(pass).unread;
   const left = isCluster ? await leaveRaft(pass) : next;
   if (left.kind !== "next") return left;
-  pass.join({ verdict: { at: pass.now, abandon: true, why: gaveUp.why, seen: [] } });
+  const seen = await orReason(describeConsole(pass));
+  pass.saw(seen);
+  pass.join({ verdict: { at: pass.now, abandon: true, why: gaveUp.why, seen: [seen] } });
   pass.ports.metrics.count(METRICS.joinAbandoned);
   return again(1, WRITTEN_DOWN_FIRST);
 }

@@ -65,6 +65,22 @@ describe("an instance is abandoned, and replaced by one that works, when", () =>
   });
 });
 
+it("tells why the installation failed, without secrets, however much the console shows after that", async () => {
+  const scenario = new Launches({ image: firstFails({ kind: "no-nomad" }), join });
+  const id = scenario.launchOne();
+  await scenario.clock.advance(120);
+  const failure =
+    "bash[85]: drover: nomad refuses its configuration: token=hunter22 is unexpected\r\n";
+  scenario.cluster.aws.ec2.consoles.append(
+    id,
+    failure.repeat(9) + "cloud-init: done\n".repeat(200),
+  );
+  await scenario.finished(id, 3_600);
+  expect((await scenario.history(id)).join("\n")).toContain(
+    "its scripts wrote:\ndrover: nomad refuses its configuration: token=[redacted] is unexpected\nits console ends with:",
+  );
+});
+
 it("is not deceived by an agent that Serf hears and whose token is wrong", async () => {
   const scenario = new Launches({ image: {}, join });
   const id = scenario.launchOne();

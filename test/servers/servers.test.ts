@@ -36,9 +36,12 @@ describe("a new server", () => {
     world.servers.broken = ["nomad"];
     const [bad = ""] = world.members();
     await world.clock.advance(300);
+    const reason = "drover: nomad refuses its configuration: unexpected keys colour";
+    world.aws.ec2.consoles.append(bad, `${reason}\n`);
     world.servers.broken = [];
     await world.settle();
     expect(world.history(bad)).toContain("finished, abandoned: its Nomad does not answer");
+    expect(String(world.history(bad))).toContain(reason);
   });
 
   it.each([1, 3])(
