@@ -91,7 +91,7 @@ timeout 5 nslookup -type=a "$SERVICE.service.consul." | grep -q ^Name: || { echo
   return probe(run, probeJob(run, "name", script), {
     success: `a container has called ${run.id}.service.consul`,
     fix: run.config.cluster
-      ? "roll the pool if its nodes are outdated; otherwise look at resolvectl status on that node"
+      ? "roll the pool if its nodes are outdated; otherwise look at systemctl status drover-dns on that node"
       : "have the containers' resolver forward the domain consul to the Consul agent, and open Nomad's dynamic ports between the nodes",
   });
 }

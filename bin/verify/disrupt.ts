@@ -53,13 +53,13 @@ async function replace(
   dryRun: boolean,
 ): Promise<Result> {
   const bus = run.options.bus ?? process.env[ENVIRONMENT.bus] ?? run.config.name;
-  const id = newRunId("Replace Nodes");
   const why = "drover verify --disrupt";
-  const request = (): Promise<unknown> =>
-    requestRun("Replace Nodes", { nodes: [instance], id, why, dryRun }, bus);
+  const detail = { nodes: [instance], id: newRunId("Replace Nodes"), why, dryRun };
+  const request = (): Promise<{ runId: string }> => requestRun("Replace Nodes", detail, bus);
+  // A dry run is stored under another id than the one it was given.
+  const id = dryRun ? (await request()).runId : detail.id;
   const fix = `drover runs ${id}`;
-  if (dryRun) await request();
-  else {
+  if (!dryRun) {
     await run.create(`run ${id}`, request, {
       byHand: `drover run stop-run ${id} --why "${why}"`,
       async remove(): Promise<void> {
