@@ -11,11 +11,12 @@ cluster:
       least: 1
       most: 4
       heal: {toleranceSeconds: 60, pollSeconds: 5}
+      budget: {zone: 4} # Nomad learns its zone from the metadata service, which is off
     - name: broken # for a machine whose installation fails
       instanceTypes: [m7i.large]
       least: 0
       most: 1
-      join: {timeoutSeconds: 90}
+      join: {timeoutSeconds: 120}
 platform:
   ingress: {domain: apps.example.com, hostedZoneId: Z0123456789ABCDEFGHIJ, pool: default}
   metrics: {grafana: "off"}

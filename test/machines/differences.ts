@@ -74,7 +74,7 @@ export const DIFFERENCES: readonly Difference[] = [
   },
   {
     reason: "Nomad lacks this setting, so a new node takes work before Drover has checked it.",
-    before: ["nomad", "2.0.0"],
+    before: ["nomad", "2.0.3"],
     file: "nomad.json",
     remove: ["client.default_ineligible"],
   },

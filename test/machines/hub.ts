@@ -38,7 +38,6 @@ const aws = new AwsModel({
 });
 const environment = {
   AWS_ENDPOINT_URL: (await startAwsFace(aws)).endpoint,
-  AWS_ENDPOINT_URL_KMS: `http://${HUB}`,
   AWS_ENDPOINT_URL_S3: `http://${HUB}`,
   AWS_REGION: region,
   AWS_ACCESS_KEY_ID: "operator",

@@ -115,8 +115,8 @@ export const NOMAD: Agent = {
   command: ["agent", "-config"],
   adapt: ({ keyring: _awskms, client, ...rendered }) => ({
     ...rendered,
-    consul: { ...rendered.consul, address: "127.0.0.1:8500" },
     ...(client && {
+      consul: { address: "127.0.0.1:8500" },
       client: {
         ...client,
         default_ineligible: undefined,

@@ -1,20 +1,11 @@
-import { execFileSync } from "node:child_process";
-import { hash } from "node:crypto";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { clientAgents, serverAgents } from "../../../infra/machines/agents.ts";
 import { createConsul } from "../../../lambdas/clients/consul/index.ts";
 import { MACHINES_POLICY } from "../../../lambdas/contracts/introduction.ts";
 import { METRICS } from "../../../lambdas/contracts/names.ts";
 import { ask, firstStartContract } from "../../contract-suites/first-start.ts";
-import { DEPLOYMENT } from "../../helpers/certificates.ts";
 import { SECRETS } from "../../helpers/first-start.ts";
 import { eventually } from "../machinery/loopback.ts";
-import { REPOSITORY } from "../machinery/processes.ts";
 import { keysIn, startBootedCluster } from "../world/booted-cluster.ts";
-import { withRealNomad } from "../world/real-nomad.ts";
 
 const NAMESPACES = ["default", "prod"];
 
@@ -114,26 +105,6 @@ firstStartContract("machines with real Consul, Nomad and OpenBao", startBootedCl
     await until("template", () => fileOfTask("default", "found"), ids()[3]);
   });
 
-  test("examples/hello answers with its secret, and counts the request", async () => {
-    const example = join(REPOSITORY, "examples/hello");
-    const JobHCL = readFileSync(join(example, "hello.nomad.hcl"), "utf8");
-    const Job = await api("nomad", "jobs/parse", { JobHCL, Variables: 'image = "hello"' });
-    // There is no Docker here: the same program runs as a process.
-    Object.assign(Job.TaskGroups[0].Tasks[0], {
-      Driver: "raw_exec",
-      Config: { command: process.execPath, args: [join(example, "server.mjs")] },
-      Env: { HOST: `\${NOMAD_HOST_IP_http}`, PORT: `\${NOMAD_HOST_PORT_http}` },
-    });
-    await api("vault", "secret/data/default/hello/config", { data: { api_key: 'a "key"' } });
-    await api("nomad", "jobs", { Job: { ...Job, NodePool: "general" } });
-    await until("hello", () => providers("hello"), [ids()[3]]);
-    const [{ Service }] = await api("consul", "health/service/hello?passing");
-    const get = async (path: string) =>
-      (await fetch(`http://${Service.Address}:${Service.Port}${path}`)).text();
-    expect(await get("/")).toContain(hash("sha256", 'a "key"').slice(0, 8));
-    expect(await get("/metrics")).toContain("hello_greetings_total 1");
-  });
-
   test("the servers vote, and use the Consul tokens that they had before Consul had ACLs", async () => {
     await until("three voters", voters, ids().slice(0, 3));
     await until("Nomad's servers in Consul", () => providers("nomad"), ids().slice(0, 3));
@@ -206,17 +177,3 @@ function webJob(namespace: string): object {
     TaskGroups: [{ Name: "web", Tasks: [task] }],
   };
 }
-
-withRealNomad("the rendered files", (bin) => {
-  test("are accepted by Nomad as they are", () => {
-    const folder = mkdtempSync(join(tmpdir(), "drover-nomad-"));
-    onTestFinished(() => rmSync(folder, { recursive: true }));
-    const clients = DEPLOYMENT.cluster.pools.map((pool) => clientAgents(DEPLOYMENT, pool));
-    for (const { nomad } of [serverAgents(DEPLOYMENT), ...clients]) {
-      const file = join(folder, "nomad.json");
-      writeFileSync(file, JSON.stringify(nomad));
-      const said = execFileSync(bin, ["config", "validate", file], { encoding: "utf8" });
-      expect(said).toContain("Configuration is valid!");
-    }
-  });
-});

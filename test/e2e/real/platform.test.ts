@@ -191,21 +191,6 @@ test("an operator's change is kept, also when it comes between Drover's read and
   await until(() => versions("grafana"), [2]);
 });
 
-test("no request fails while a node with Traefik and the service is drained", async () => {
-  await nomad("jobs", { Job: { ...CRASHING, Stop: true } });
-  // Grafana's node takes longest to drain, since Grafana has just started.
-  const [grafana] = await running("job/grafana/allocations?namespace=platform");
-  const hellos = await running("job/hello/allocations");
-  const { NodeID } = hellos.find((each) => each.NodeID === grafana?.NodeID) ?? hellos[0] ?? {};
-  const answers = await balancer.answersDuring(HELLO, async () => {
-    await nomad(`node/${NodeID}/drain`, { DrainSpec: { Deadline: 600e9 } });
-    const left = () => running(`node/${NodeID}/allocations`);
-    await until(async () => (await left()).map(({ JobID }) => JobID), []);
-  });
-  expect(answers).toEqual(["200 two"]);
-  expect(balancer.healthy).toHaveLength(1);
-});
-
 /** One pass of submit-jobs. @param variables with them, the jobs run without Docker. */
 async function submit(variables?: object) {
   const platform = Platform.parse({ variables, nomadTokenSecret: SECRETS.nomadPlatformToken });

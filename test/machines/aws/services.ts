@@ -1,4 +1,3 @@
-import { generateKeyPairSync, sign } from "node:crypto";
 import { createReadStream, readFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
 import { basename, join } from "node:path";
@@ -46,20 +45,12 @@ export async function answerApi(aws: AwsModel, request: IncomingMessage): Promis
 }
 
 export const ECR_LOGIN = btoa("AWS:password");
-const CA_KEYS = generateKeyPairSync("ec", { namedCurve: "P-256" });
 
-/** ECR's login, and a KMS that signs but does not encrypt. */
+/** ECR's login, and a seal key that does not encrypt. */
 const JSON_OPERATIONS: Record<string, (input: Record<string, string>) => object> = {
   DescribeKey: ({ KeyId }) => ({ KeyMetadata: { KeyId } }),
   Encrypt: ({ KeyId, Plaintext }) => ({ KeyId, CiphertextBlob: Plaintext }),
   Decrypt: ({ CiphertextBlob }) => ({ Plaintext: CiphertextBlob }),
-  GetPublicKey: () => ({
-    PublicKey: CA_KEYS.publicKey.export({ type: "spki", format: "der" }).toString("base64"),
-  }),
-  Sign({ Message = "" }) {
-    const signature = sign("sha256", Buffer.from(Message, "base64"), CA_KEYS.privateKey);
-    return { Signature: signature.toString("base64") };
-  },
   GetAuthorizationToken: () => ({
     authorizationData: [
       {
@@ -109,6 +100,8 @@ export async function answerInstance(
   switch (words.slice(0, 2).join(" ")) {
     case "s3 cp":
       return { body: download(aws, deployment, basename(words.at(-2) ?? "")) };
+    case "kms get-public-key":
+      return { body: aws.kms.publicKey.export({ type: "spki", format: "der" }).toString("base64") };
     case "ssm get-parameter":
       return { body: `${aws.roleOf(id).read(name)}\n` };
     case "ssm put-parameter": {

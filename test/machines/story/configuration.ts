@@ -77,7 +77,7 @@ export function configuration() {
         NodePool: "default",
         MaxKillTimeout: "30s",
         Reserved: { CPU: 200, DiskMB: 4_096 },
-        ...(!isOlder("nomad", "2.0.0") && { DefaultIneligible: true }),
+        ...(!isOlder("nomad", "2.0.3") && { DefaultIneligible: true }),
       },
       Plugins: [{ Name: "docker", Config: { allow_privileged: false } }],
       Vaults: [{ Addr: process.env.VAULT_ADDR, JWTAuthBackendPath: "jwt-nomad" }],

@@ -25,7 +25,7 @@ export function replacements() {
       await resize("default", 2);
       await awaitReplacement(id);
     });
-    await awaitHistory(id, /finished, drained/);
+    await awaitHistory(id, /removed node \S+ from Consul.*purged Nomad node/s);
     expect(
       JSON.stringify([await api("nomad", "nodes"), await api("consul", "catalog/nodes")]),
     ).not.toContain(id);
@@ -44,7 +44,7 @@ export function replacements() {
 }
 
 export function faults() {
-  test.concurrent("Drover starts a dead Docker again, and keeps the node", async () => {
+  test("Drover starts a dead Docker again, and keeps the node", async () => {
     const before = await inService();
     const id = before[1];
     await on(id, "systemctl stop docker.socket docker");
@@ -57,8 +57,6 @@ export function faults() {
   test.concurrent("drover history says why an installation has failed", async () => {
     await resize("broken", 1);
     const id = await until(async () => (await members("broken"))[0].InstanceId);
-    const group = { AutoScalingGroupName: "test-broken", ScalingProcesses: ["Launch"] };
-    await autoScaling.suspendProcesses(group);
     await until(() =>
       on(
         id,
@@ -67,10 +65,9 @@ export function faults() {
     );
     await awaitHistory(id, /nomad refuses its configuration.*misspelt/);
     await resize("broken", 0);
-    await autoScaling.resumeProcesses(group);
   });
 
-  test("a client that has lost its power is replaced", async () => {
+  test.concurrent("a client that has lost its power is replaced", async () => {
     const { NodeName: id } = await allocationOf("hello");
     await cutPower(id);
     await awaitReplacement(id);

@@ -1,7 +1,14 @@
 import { expect, test } from "vitest";
 import { isOlder } from "../differences.ts";
 import { allocationOf, api, inService, on, run, runningAllocations, until } from "./cluster.ts";
-import { awaitServices, expectNetworks, expectOtherName, inTask, verify } from "./services.ts";
+import {
+  awaitServices,
+  expectNetworks,
+  expectNoFailedRequest,
+  expectOtherName,
+  inTask,
+  verify,
+} from "./services.ts";
 
 export function restarts() {
   test.each(["docker", "nomad", "consul"])(
@@ -10,17 +17,18 @@ export function restarts() {
       const { NodeName: id, ID } = await allocationOf("hello");
       const containers = () =>
         on(id, "docker inspect -f '{{.Name}} {{.State.StartedAt}}' $(docker ps -q) | sort");
+      const readLog = () => api("nomad", `client/fs/logs/${ID}?task=server&type=stdout&plain=true`);
       const before = await containers();
-      await on(id, `systemctl restart ${unit}`);
-      const line = crypto.randomUUID();
-      await until(async () => {
-        await inTask(id, "hello", `wget -qO- http://127.0.0.1:8080/${line}`);
-        expect(
-          await api("nomad", `client/fs/logs/${ID}?task=server&type=stdout&plain=true`),
-        ).toContain(line);
+      // hello logs each request, so it writes all the time.
+      await expectNoFailedRequest(async () => {
+        await on(id, `systemctl restart ${unit}`);
+        await until(readLog);
+        await awaitServices();
+        await until(() => expectNetworks(id));
       });
-      await awaitServices();
-      await until(() => expectNetworks(id));
+      const line = crypto.randomUUID();
+      await inTask(id, "hello", `wget -qO- http://127.0.0.1:8080/${line}`);
+      await until(async () => expect(await readLog()).toContain(line), 60);
       expect(await containers()).toBe(before);
     },
   );
