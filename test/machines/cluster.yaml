@@ -8,14 +8,14 @@ cluster:
   pools:
     - name: default
       instanceTypes: [m7i.large]
-      least: 1
-      most: 4
+      minSize: 1
+      maxSize: 4
       heal: {toleranceSeconds: 60, pollSeconds: 5}
       budget: {zone: 4} # Nomad learns its zone from the metadata service, which is off
     - name: broken # for a machine whose installation fails
       instanceTypes: [m7i.large]
-      least: 0
-      most: 1
+      minSize: 0
+      maxSize: 1
       join: {timeoutSeconds: 120}
 platform:
   ingress: {domain: apps.example.com, hostedZoneId: Z0123456789ABCDEFGHIJ, pool: default}
