@@ -18,13 +18,13 @@ jobs:
     # The end-to-end tests unpack the Consul of Debian.
     container:
       image: node:24-bookworm
-      # The restore test creates a network namespace.
-      options: --privileged
+      # The test hosts need namespaces and cgroups.
+      options: --privileged --cgroupns=host
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - name: Install what the tests need
-        run: apt-get update && apt-get install --yes --no-install-recommends iproute2 jq python3-venv
+        run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
       - name: Keep the logs of the end-to-end tests
