@@ -52,7 +52,7 @@ describe("what others have written", () => {
     world.tell("Finding", { finding: "instance-refresh", group: "<!here>", why: HOSTILE });
     await world.clock.advance(60);
     const [message] = world.slack.messages.values();
-    expect(message?.text).toBe("&#60;!here&#62;: an instance refresh did not succeed");
+    expect(message?.text).toBe("&lt;!here&gt;: an instance refresh did not succeed");
     expect(message?.lines[1]).toBe(
       "<!channel> <https://evil|click> `rm` *bold* gnp.exe [redacted]",
     );

@@ -136,7 +136,7 @@ function slackContent({ title, lines, meanwhile, command }: Message) {
   const section = (...elements: object[]) => ({ type: "rich_text_section", elements });
   return {
     // For the notification on a phone. Here these characters would begin a mention.
-    text: title.replace(/[&<>]/g, (each) => `&#${each.charCodeAt(0)};`),
+    text: title.replaceAll("&", "&amp;").replaceAll("<", "&lt;").replaceAll(">", "&gt;"),
     blocks: [
       {
         type: "rich_text",
