@@ -14,7 +14,7 @@ import { CodeBuildProject } from "aws-cdk-lib/aws-events-targets";
 import { Policy, Role, ServicePrincipal } from "aws-cdk-lib/aws-iam";
 import { Key } from "aws-cdk-lib/aws-kms";
 import { LogGroup } from "aws-cdk-lib/aws-logs";
-import { BlockPublicAccess, Bucket } from "aws-cdk-lib/aws-s3";
+import { BlockPublicAccess, Bucket, ObjectLockRetention } from "aws-cdk-lib/aws-s3";
 import { Asset } from "aws-cdk-lib/aws-s3-assets";
 import { Construct } from "constructs";
 import type { ClusterConfig } from "../../lambdas/contracts/config/cluster.ts";
@@ -37,6 +37,8 @@ export class BackupStack extends Stack {
   constructor(scope: Construct, id: string, props: BackupStackProps) {
     super(scope, id, props);
     const { config } = props;
+    const { retentionDays, objectLock } = config.cluster.backup;
+    const retention = Duration.days(retentionDays);
     // With AWS's own key, everybody who may read S3 would get the management tokens.
     const key = new Key(this, "Key", {
       description: `Encrypts the snapshots of ${config.name}`,
@@ -51,9 +53,9 @@ export class BackupStack extends Stack {
       enforceSSL: true,
       // Each snapshot is a version. The current one never expires, however long the cluster is down.
       versioned: true,
-      lifecycleRules: [
-        { noncurrentVersionExpiration: Duration.days(config.cluster.backup.retentionDays) },
-      ],
+      lifecycleRules: [{ noncurrentVersionExpiration: retention }],
+      // A bucket policy would not do: `s3:*` includes changing it.
+      objectLockDefaultRetention: ObjectLockRetention[objectLock](retention),
       removalPolicy: RemovalPolicy.RETAIN_ON_UPDATE_OR_DELETE,
     });
     Validations.of(bucket).acknowledge({

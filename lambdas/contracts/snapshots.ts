@@ -27,6 +27,12 @@ export const Backup = z.strictObject({
     .max(3_650)
     .default(14)
     .describe("How long a snapshot is kept after the next one was taken. The newest always stays."),
+  objectLock: z
+    .enum(["compliance", "governance"])
+    .default("compliance")
+    .describe(
+      "The mode of S3 Object Lock. With `compliance` nobody can delete a snapshot within `retentionDays`, not even the root user. With `governance`, whoever has `s3:BypassGovernanceRetention` or `s3:*` can.",
+    ),
 });
 
 /** The bucket has a fixed name, so that a cluster that is deployed anew finds the snapshots of its predecessor. */
