@@ -15,6 +15,7 @@ import {
 import { paginateDescribeInstanceInformation, SSMClient } from "@aws-sdk/client-ssm";
 import { createAutoScaling, listGroups } from "../lambdas/clients/aws/auto-scaling.ts";
 import { chunksOf } from "../lambdas/clients/aws/sdk.ts";
+import { deletedSecretFix } from "../lambdas/clients/aws/secrets-manager.ts";
 import { type Config, endpointsOf } from "../lambdas/contracts/config/index.ts";
 import { watchedIn } from "../lambdas/contracts/config/watched.ts";
 import { HOOKS } from "../lambdas/contracts/names.ts";
@@ -261,9 +262,14 @@ export async function checkSecrets(config: Config): Promise<Result[]> {
   ]);
   const checks = [...secrets].map(async ([SecretId, field]): Promise<Result> => {
     try {
-      const { VersionIdsToStages = {} } = await client.send(
+      const { VersionIdsToStages = {}, DeletedDate } = await client.send(
         new DescribeSecretCommand({ SecretId }),
       );
+      if (DeletedDate)
+        return wrong(
+          `${SecretId} is scheduled for deletion (${field})`,
+          deletedSecretFix(SecretId),
+        );
       const hasValue = Object.values(VersionIdsToStages).flat().includes("AWSCURRENT");
       if (hasValue) return ok(`${SecretId} exists (${field})`);
       const command = `aws secretsmanager put-secret-value --secret-id ${SecretId} --secret-string file://token.txt`;

@@ -28,6 +28,7 @@ export class SecretsManagerModel {
    */
   create(name: string, value?: string, id?: string): Secret {
     const before = this.#secrets.get(name);
+    refuseDeleted(before);
     if (before?.versions.some((each) => each.id === id && each.value === value)) return before;
     if (before) {
       const text = `The operation failed because the secret ${name} already exists.`;
@@ -54,6 +55,7 @@ export class SecretsManagerModel {
    */
   put(idOrArn: string, value: string, stages = [CURRENT], id?: string): SecretVersion {
     const secret = this.secret(idOrArn);
+    refuseDeleted(secret);
     const before = secret.versions.find((each) => each.id === id);
     if (before?.value === value) return before;
     if (before && before.value !== undefined) {
@@ -155,6 +157,12 @@ export class SecretsManagerModel {
   }
 }
 
+function refuseDeleted(secret: Secret | undefined): void {
+  if (!secret?.deletedAt) return;
+  const text = "You can't perform this operation on the secret because it was marked for deletion.";
+  throw new AwsError("InvalidRequestException", text);
+}
+
 function notFound(message: string): AwsError {
   return new AwsError("ResourceNotFoundException", message);
 }
@@ -177,6 +185,8 @@ export interface Secret {
   readonly name: string;
   readonly arn: string;
   readonly versions: SecretVersion[];
+  /** Set while it is scheduled for deletion. */
+  deletedAt?: Date | undefined;
 }
 
 /** The version that bears a label. */
@@ -213,6 +223,7 @@ export function secretsManagerApi({ secrets }: { readonly secrets: SecretsManage
       operation(
         GetSecretValueCommand,
         ({ SecretId, VersionStage: stage, VersionId: versionId }) => {
+          refuseDeleted(secrets.secret(SecretId));
           const version = secrets.get(SecretId, { stage, versionId });
           const { value: SecretString, createdAt: CreatedDate } = version;
           return { ...head(SecretId), ...described(version), CreatedDate, SecretString };
@@ -230,7 +241,11 @@ export function secretsManagerApi({ secrets }: { readonly secrets: SecretsManage
         const VersionIdsToStages = Object.fromEntries(
           labelled.map(({ id, stages }) => [id, [...stages]]),
         );
-        return { ...head(SecretId), VersionIdsToStages };
+        return {
+          ...head(SecretId),
+          VersionIdsToStages,
+          DeletedDate: secrets.secret(SecretId).deletedAt,
+        };
       }),
       operation(UpdateSecretVersionStageCommand, (input) => {
         const { SecretId, VersionStage: stage, RemoveFromVersionId, MoveToVersionId } = input;

@@ -63,9 +63,18 @@ export function secretError(id: string, action: string, cause: unknown): PortErr
     const text = `${action}: there is no secret ${id}, or no such version or value of it: create it, or correct its name in the configuration`;
     return new PortError(SYSTEM, "invalid", text, { cause });
   }
+  if (isNamed(cause, "InvalidRequestException") && /(for deletion|was deleted)/.test(`${cause}`)) {
+    const text = `secret ${id} is scheduled for deletion: ${deletedSecretFix(id)}`;
+    return new PortError(SYSTEM, "invalid", text, { cause });
+  }
   const error = withoutValue(SYSTEM, action, cause);
   const text = `secret ${id}: ${error.message}`;
   return new PortError(SYSTEM, error.kind, text, { cause: error.cause });
+}
+
+/** For up to 30 days a deleted secret can be neither read nor created again. */
+export function deletedSecretFix(id: string): string {
+  return `run "aws secretsmanager restore-secret --secret-id ${id}", or, to give its value up, delete-secret with --force-delete-without-recovery`;
 }
 
 const AppRole = z.object({ roleId: z.string().min(1), secretId: z.string().min(1) });
