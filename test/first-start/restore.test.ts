@@ -175,6 +175,44 @@ test("servers with data are not overwritten, even if they know none of Drover's 
   expect(servers.restored).toEqual([]);
 });
 
+test.for(["consul", "nomad"])(
+  "a live %s is not overwritten after an operator has reset its bootstrap",
+  async (product) => {
+    const { servers, start, put } = await backedUp();
+    await put(SECRETS[`${product}ManagementToken`], { token: crypto.randomUUID() });
+    const { transportTo } = servers;
+    servers.transportTo = (...to) => ({
+      ...transportTo(...to),
+      async send(request) {
+        if (!request.path.startsWith("/v1/acl/bootstrap")) return transportTo(...to).send(request);
+        const SecretID = servers[product].bootstrap(JSON.parse(request.body).BootstrapSecret);
+        return { status: 200, headers: {}, body: JSON.stringify({ SecretID }) };
+      },
+    });
+    await start.clock.advance(600);
+    await start.look();
+    expect(servers.restored).toEqual([]);
+    await expectHeldUp(start, "has data, and does not know the token");
+  },
+);
+
+test("an empty Vault beside a Consul with data is neither initialised nor restored", async () => {
+  const { servers, start } = await backedUp();
+  servers.replaceVaults();
+  await expectHeldUp(start, "Vault is empty, although Consul has its data");
+  expect(servers.initialised).toEqual([]);
+});
+
+test("a secret that was deleted with an earlier cluster is named, with the way out", async () => {
+  const start = new FirstStart(new NewModels());
+  const secret = start.aws.secrets.create(SECRETS.vaultKeys, "{}");
+  secret.deletedAt = start.clock.now();
+  await start.look();
+  expect(start.record?.waiting?.why).toContain(`restore-secret --secret-id ${SECRETS.vaultKeys}`);
+  secret.deletedAt = undefined;
+  await start.complete();
+});
+
 test("new servers are not set up while S3 does not say whether there is a snapshot", async () => {
   const servers = new NewModels();
   const start = new FirstStart(servers);
