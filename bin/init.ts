@@ -25,8 +25,10 @@ import { describeHooks } from "../lambdas/clients/aws/auto-scaling.ts";
 import { Address } from "../lambdas/contracts/config/fields.ts";
 import { type ConfigInput, parseConfig, parseWritten } from "../lambdas/contracts/config/index.ts";
 import { addressWarnings, mistakesIn } from "../lambdas/contracts/config/mistakes.ts";
+import { placeholderOperator } from "../lambdas/contracts/config/runbooks.ts";
 import { HOOKS } from "../lambdas/contracts/names.ts";
 import { putHookCommand, readRouteTables, wayOut } from "./doctor-surroundings.ts";
+import { checkOperators, findOperator } from "./init-operators.ts";
 import { readTokenFile } from "./input.ts";
 import { print, printError, UserError } from "./output.ts";
 
@@ -36,6 +38,7 @@ interface Options {
   readonly tokenFile?: string;
   readonly secret?: string;
   readonly alarmTopic?: string;
+  readonly operator?: string[];
   readonly name: string;
   readonly output: string;
   readonly yes?: boolean;
@@ -55,6 +58,10 @@ export function initCommand(): Command {
       "the secret with that token (default: drover/nomad-token if there is a file, else no token)",
     )
     .option("--alarm-topic <arn>", "the SNS topic for alarms (default: no alarms)")
+    .option(
+      "--operator <arn...>",
+      "the roles or users that may give Drover orders (default: yours; with --new, a placeholder)",
+    )
     .option("--name <name>", "the name of this deployment", "drover")
     .option("--output <file>", "where to write the configuration", "drover.yaml")
     .option("--yes", "create the terminate hooks and the secret without asking")
@@ -70,7 +77,7 @@ With this configuration Drover can only drain nodes, and in the mode observe it 
 into the history what it would do. docs/deploy.md says how to go on.
 
 Examples:
-  drover init --new --account 111122223333 > cluster.yaml
+  drover init --new --account 111122223333 --operator arn:aws:iam::111122223333:role/admin > cluster.yaml
   drover init --group nomad-clients --nomad https://nomad.example.internal:4646 --token-file token.txt`,
     )
     .action(init);
@@ -78,6 +85,7 @@ Examples:
 
 async function init(options: Options): Promise<void> {
   const { output, name } = options;
+  checkOperators(options.operator);
   if (options.new) return printNewCluster(options);
   if (existsSync(output)) {
     throw new UserError(`${output} exists already: name another file with --output`);
@@ -96,10 +104,12 @@ async function init(options: Options): Promise<void> {
   const token = options.tokenFile && readTokenFile(options.tokenFile);
   const secret = options.secret ?? (token ? "drover/nomad-token" : undefined);
   const [{ AutoScalingGroupARN = "" } = {}] = groups;
+  const account = AutoScalingGroupARN.split(":")[4] ?? "";
+  const operators = options.operator ?? [(await findOperator()) ?? []].flat();
   const config = {
     name,
     mode: "observe",
-    account: AutoScalingGroupARN.split(":")[4] ?? "",
+    account,
     region: await autoScaling.config.region(),
     vpc: await readNetwork(groups, address),
     nomad: { address, ...(secret && { tokenSecret: secret }) },
@@ -109,6 +119,8 @@ async function init(options: Options): Promise<void> {
       launchHooks: [HOOKS.launch],
       heal: { enabled: false },
     })),
+    runbooks: { principals: orPlaceholder(operators, account) },
+    replay: { principals: operators },
     alarms: options.alarmTopic
       ? { topicArn: options.alarmTopic }
       : { off: true, because: "drover init was given no SNS topic: name one to hear of problems." },
@@ -130,6 +142,12 @@ async function init(options: Options): Promise<void> {
   print(`With Terraform: drover package ${output}`);
 }
 
+function orPlaceholder(operators: readonly string[], account: string): string[] {
+  if (operators.length > 0) return [...operators];
+  printError("Put the roles of your operators into runbooks.principals, or pass --operator.");
+  return [placeholderOperator(account)];
+}
+
 /** With it, editors complete and explain the fields. */
 const SCHEMA = resolve(import.meta.dirname, "../docs/configuration.schema.json");
 const HEAD = `# Written by drover init. docs/configuration.md describes every field.
@@ -138,7 +156,7 @@ const HEAD = `# Written by drover init. docs/configuration.md describes every fi
 `;
 
 /** Prints examples/small.yaml with the user's name, account and Region. Advice goes to stderr, not into the file. */
-function printNewCluster({ name, account, alarmTopic }: Options): void {
+function printNewCluster({ name, account, alarmTopic, operator = [] }: Options): void {
   const example = readFileSync(resolve(import.meta.dirname, "../examples/small.yaml"), "utf8");
   const file = parseDocument(example.replace(/(?<=\$schema=).*/, relative("", SCHEMA)));
   const alarms = alarmTopic && { topicArn: alarmTopic };
@@ -146,6 +164,7 @@ function printNewCluster({ name, account, alarmTopic }: Options): void {
   for (const [field, value] of Object.entries({ name, account, region, alarms })) {
     if (value) file.set(field, value);
   }
+  file.setIn(["runbooks", "principals"], orPlaceholder(operator, String(file.get("account"))));
   parseWritten(file.toJS(), "what drover init was told");
   print(file.toString({ flowCollectionPadding: false }).trimEnd());
   if (!account) printError("Put your AWS account into the file before you deploy it.");

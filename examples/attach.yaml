@@ -15,6 +15,9 @@ groups:
   - name: nomad-clients
     terminateHooks: [drover-terminate]
     launchHooks: [drover-launch]
+runbooks:
+  # Who may drain, replace and roll machines.
+  principals: ["arn:aws:iam::123456789012:role/YOUR-OPERATORS"]
 alarms:
   off: true
   because: This is a trial beside a test cluster.

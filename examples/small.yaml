@@ -15,6 +15,9 @@ cluster:
       instanceTypes: [t4g.medium]
       minSize: 1
       maxSize: 3
+runbooks:
+  # Who may drain, replace and roll machines.
+  principals: ["arn:aws:iam::123456789012:role/YOUR-OPERATORS"]
 alarms:
   off: true
   because: This is a trial.

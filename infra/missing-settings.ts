@@ -1,6 +1,7 @@
 import type { Config } from "../lambdas/contracts/config/index.ts";
+import { placeholderOperator } from "../lambdas/contracts/config/runbooks.ts";
 
-/** What a valid configuration leaves switched off for security: by field, a warning with the line to add. */
+/** What a valid configuration leaves switched off for security, or too open: by field, a warning with the line to add. */
 export function missingSettings(config: Config): ReadonlyMap<string, string> {
   const { account, cluster, replay, externalNodes } = config;
   const { networks, services } = externalNodes;
@@ -25,5 +26,22 @@ export function missingSettings(config: Config): ReadonlyMap<string, string> {
         `with your own roles:\n  replay: { principals: ["arn:aws:iam::${account}:role/OPERATOR"] }`,
     );
   }
+  const problem = problemOfOperators(config);
+  if (problem) {
+    warnings.set(
+      "runbooks.principals",
+      `${problem} Name your own roles:\n  runbooks: { principals: ["arn:aws:iam::${account}:role/OPERATOR"] }\n`,
+    );
+  }
   return warnings;
+}
+
+function problemOfOperators({ account, runbooks }: Config): string | undefined {
+  if (!runbooks) return 'Without runbooks.principals nobody may use "drover run".';
+  // The examples have it with another account.
+  if (runbooks.principals.some((arn) => arn === placeholderOperator(arn.split(":")[4] ?? ""))) {
+    return "runbooks.principals still has the placeholder.";
+  }
+  if (!runbooks.principals.some((arn) => arn.endsWith(`::${account}:root`))) return undefined;
+  return "Everybody in the account who may put events can drain, replace and roll machines.";
 }

@@ -7,6 +7,9 @@ export const MODES = ["act", "observe", "pause"] as const;
 export const Mode = z.enum(MODES);
 export type Mode = z.output<typeof Mode>;
 
+/** How long a pause lasts by default. One that nobody ends would be forgotten. */
+export const DEFAULT_PAUSE = "1h";
+
 /** A mode, and perhaps another one that counts instead until some time. */
 const Setting = z.object({
   mode: Mode.optional(),

@@ -1,6 +1,7 @@
 import { isServersGroup } from "../contracts/config/cluster.ts";
 import { functionsOf } from "../contracts/config/index.ts";
 import { TickId } from "../contracts/ids.ts";
+import { DEFAULT_PAUSE } from "../contracts/mode.ts";
 import { type AskedBy, type OwnRunbook, runbookOf } from "../contracts/runbooks.ts";
 import { addSeconds, secondsOf } from "../contracts/time.ts";
 import { again, finish } from "../engine/engine.ts";
@@ -30,11 +31,8 @@ const DOES: {
   "Continue Run": continueRun,
 };
 
-/** A pause that nobody ends would be forgotten. */
-const PAUSE = "1h";
-
 async function setMode(pass: RunPass, asked: AskedBy<"Set Mode">): Promise<RunResult> {
-  const { mode, group, for: duration = mode === "pause" ? PAUSE : undefined } = asked;
+  const { mode, group, for: duration = mode === "pause" ? DEFAULT_PAUSE : undefined } = asked;
   const isClients = pass.config.groups.some(({ name }) => name === group);
   if (group && !isClients && !isServersGroup(pass.config, group)) {
     return finish("refused", `group ${group} is not in the configuration`);

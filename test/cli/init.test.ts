@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
-import { afterAll, beforeAll, beforeEach, expect, it } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, it, vi } from "vitest";
 import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";
@@ -62,6 +62,54 @@ it("creates nothing unless it is told to, and prints the commands for it", async
   expect(hooks()).toEqual([]);
   const again = await run("init", "--output", output(), "--group", GROUP);
   expect(again.stderr).toContain("exists already: name another file with --output");
+});
+
+const operators = () => {
+  const { runbooks, replay } = readConfigFile(output());
+  return [runbooks?.principals, replay.principals];
+};
+const IAM = "arn:aws:iam::111111111111";
+const SESSION = "arn:aws:sts::111111111111:assumed-role/AWSReservedSSO_Admin_1a/me";
+const ROLE = `${IAM}:role/aws-reserved/sso.amazonaws.com/AWSReservedSSO_Admin_1a`;
+
+it.each([
+  ["the caller", [], `${IAM}:user/local`],
+  ["those of --operator", ["--operator", ROLE], ROLE],
+])("names %s as operators", async (_, args, arn) => {
+  await run("init", "--output", output(), "--group", GROUP, ...args);
+  expect(operators()).toEqual([[arn], [arn]]);
+});
+
+it.each([
+  ["its role, with the path", `<Arn>${ROLE}</Arn>`, [[ROLE], [ROLE]]],
+  [
+    "a placeholder, if IAM refuses",
+    "<Code>AccessDenied</Code>",
+    [[`${IAM}:role/YOUR-OPERATORS`], []],
+  ],
+])("writes for a session %s", async (_, ofIam, expected) => {
+  vi.spyOn(globalThis, "fetch").mockImplementation(
+    async (_url, { body }) =>
+      new Response(/GetRole.*Admin_1a$/.test(body) ? ofIam : `<Arn>${SESSION}</Arn>`),
+  );
+  await run("init", "--output", output(), "--group", GROUP);
+  expect(operators()).toEqual(expected);
+});
+
+it.each([SESSION, `${IAM}:root`, "admin"])("refuses the operator %s", async (arn) => {
+  const { stdout, stderr } = await run("init", "--new", "--operator", arn);
+  expect([stdout, stderr]).toEqual(["", expect.stringContaining("aws iam get-role")]);
+});
+
+it.each([
+  [["--operator", ROLE], ROLE],
+  [[], `${IAM}:role/YOUR-OPERATORS`],
+])("a new cluster with %j is not open to the account", async (args, arn) => {
+  writeFileSync(
+    output(),
+    (await run("init", "--new", "--account", "111111111111", ...args)).stdout,
+  );
+  expect(operators()).toEqual([[arn], []]);
 });
 
 /** The commands of the README that lead from nothing to the first drained node. */
@@ -123,6 +171,8 @@ it("the five commands of the README lead to a drained node", async () => {
       .poll(async () => (await history()).stdout)
       .toContain("* completed hook drover-terminate with CONTINUE");
     expect(world.cluster.killed).toEqual([]);
+    const pause = ["mode", "pause", "--table", TABLE_NAME, "--bus", "drover"];
+    expect((await drover(pause, environment)).stdout).toContain("finished, done");
   } finally {
     process.chdir(home);
     await functions?.stop();

@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import { modeLines } from "../../bin/mode.ts";
 import { ModeItem } from "../../lambdas/contracts/mode.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
@@ -53,6 +53,29 @@ describe("runbooks on the local stack, from the command line", () => {
     expect((await run("mode")).stdout).toMatch(
       /^everything: pause until \S+ \S+ UTC, then as configured\n$/,
     );
+  });
+
+  it("pauses and goes on where nobody may start runbooks, if the table allows it", async () => {
+    const { faults } = stack.cluster.aws;
+    onTestFinished(() => faults.heal());
+    faults.deny("events:PutEvents");
+    expect(await run("mode", "act")).toMatchObject({ code: 0, stdout: "everything: act\n" });
+    const paused = await run("mode", "pause");
+    expect(paused.stdout).toMatch(/^everything: pause until .*, then act\n$/);
+    expect(paused.stderr).toContain("You may not start runbooks");
+    faults.deny("dynamodb:PutItem");
+    expect((await run("mode", "act")).code).toBe(1);
+    expect((await run("mode")).stdout).toBe(paused.stdout);
+  });
+
+  it("checks a mode that it writes directly like any other", async () => {
+    expect((await run("mode", "pause", "--direct", "--for", "1y")).stderr).toContain("1m to 7d");
+    expect((await run("mode", "stop", "--direct")).code).toBe(1);
+    expect(await run("mode", "act", "--direct")).toEqual({
+      code: 0,
+      stdout: "everything: act\n",
+      stderr: "",
+    });
   });
 });
 

@@ -13,6 +13,8 @@ interface Query {
   /** The name of the service in its address and in signatures, such as `sts`. */
   readonly service: string;
   readonly region: string;
+  /** @default the regional endpoint */
+  readonly hostname?: string;
   /** The action and its parameters as form fields. */
   readonly body: string;
   readonly headers?: Readonly<Record<string, string>>;
@@ -27,7 +29,7 @@ export function hostOf(service: string, region: string): string {
 
 /** Signs a POST to one of AWS's query APIs, where the SDK's client can't send it. */
 export async function signQuery({ service, region, body, credentials, clock, ...query }: Query) {
-  const hostname = hostOf(service, region);
+  const hostname = query.hostname ?? hostOf(service, region);
   const signer = new SignatureV4({
     service,
     region,

@@ -26,6 +26,11 @@ const Trigger = z.strictObject({
 });
 export type Trigger = z.output<typeof Trigger>;
 
+/** Stands in a file until somebody names the operators. It can be deployed, and synthesis warns about it. */
+export function placeholderOperator(account: string): string {
+  return `arn:aws:iam::${account}:role/YOUR-OPERATORS`;
+}
+
 /** Who may start runbooks, and how much they may ask for. */
 export const Runbooks = z.strictObject({
   principals: z

@@ -22,9 +22,18 @@ it("another Vault: rotate-tokens alone reads its login, and reaches its port", a
 it("the warnings about missing settings end when their lines are added", () => {
   const old = fixture("external-nodes-without-networks");
   const warnings = missingSettings(old);
-  expect([...warnings.keys()]).toEqual(["externalNodes.networks", "replay.principals"]);
-  const [networks, replay] = warnings.values().map((text) => parse(text.split("\n")[1]));
-  const added = { ...old, ...replay, externalNodes: { ...old.externalNodes, ...networks } };
+  expect([...warnings.keys()]).toEqual([
+    "externalNodes.networks",
+    "replay.principals",
+    "runbooks.principals",
+  ]);
+  const [networks, replay, runbooks] = warnings.values().map((text) => parse(text.split("\n")[1]));
+  const added = {
+    ...old,
+    ...replay,
+    ...runbooks,
+    externalNodes: { ...old.externalNodes, ...networks },
+  };
   expect(missingSettings(parseConfig(added, "added")).size).toBe(0);
   expect(missingSettings(config).size).toBe(0);
 });
