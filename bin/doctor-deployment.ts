@@ -11,6 +11,7 @@ import {
   LambdaClient,
   ListEventSourceMappingsCommand,
 } from "@aws-sdk/client-lambda";
+import { BUS_DENIALS, busStatementId } from "../lambdas/contracts/bus-policy.ts";
 import { type Config, concurrencyOf, functionsOf } from "../lambdas/contracts/config/index.ts";
 import type { GroupName } from "../lambdas/contracts/ids.ts";
 import { type Mode, modeOf } from "../lambdas/contracts/mode.ts";
@@ -214,8 +215,7 @@ async function checkFunctions(config: Config): Promise<Result[]> {
 async function checkEvents(config: Config, bus: string): Promise<Result[]> {
   const events = new EventBridgeClient({});
   const { Policy = "{}" } = await events.send(new DescribeEventBusCommand({ Name: bus }));
-  const { Statement = [] }: { Statement?: { Effect: string }[] } = JSON.parse(Policy);
-  const isOpen = !Statement.some(({ Effect }) => Effect === "Deny");
+  const { Statement = [] }: { Statement?: { Sid?: string; Effect: string }[] } = JSON.parse(Policy);
   const { Rules: rules = [] } = await events.send(new ListRulesCommand({ EventBusName: bus }));
   const queues = await findQueues(config);
   const results = await Promise.all(queues.map((queue) => checkQueue(events, queue, config)));
@@ -223,8 +223,10 @@ async function checkEvents(config: Config, bus: string): Promise<Result[]> {
     .filter(({ State }) => State === "DISABLED")
     .map(({ Name }) => disabledRule(`${Name} --event-bus-name ${bus}`));
   const found = [...disabled, ...results.flat()];
-  if (isOpen) {
-    const text = `the policy of the bus ${bus} is gone: everybody in the account who may put events can give Drover orders`;
+  for (const [statement, deed] of Object.entries(BUS_DENIALS)) {
+    const id = busStatementId(config.name, statement);
+    if (Statement.some(({ Sid, Effect }) => Sid === id && Effect === "Deny")) continue;
+    const text = `the policy of the bus ${bus} lacks ${id}: everybody in the account who may put events can ${deed}`;
     found.push(wrong(text, "npx cdk deploy, after the stack's drift is repaired"));
   }
   if (rules.length === 0 || queues.length === 0)

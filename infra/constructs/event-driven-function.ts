@@ -11,13 +11,14 @@ import { SqsEventSource } from "aws-cdk-lib/aws-lambda-event-sources";
 import { LogGroup } from "aws-cdk-lib/aws-logs";
 import { Construct } from "constructs";
 import { concurrencyOf } from "../../lambdas/contracts/config/index.ts";
+import { SCHEDULES } from "../../lambdas/contracts/events.ts";
 import { ENVIRONMENT, type FlowName, type FunctionName } from "../../lambdas/contracts/names.ts";
 import { isLongRunning, TIMINGS, timingsOf } from "../../lambdas/contracts/time.ts";
 import { CONFIG_FILE_NAME } from "../bundle.ts";
 import { FUNCTION_PERMISSIONS } from "../permissions/function-permissions.ts";
 import type { Deployment } from "../permissions/statements.ts";
 import { type AlarmChoice, FunctionAlarms } from "./alarms.ts";
-import { TriggerRules, WorkQueue } from "./events.ts";
+import { KeepActiveRule, TriggerRules, WorkQueue } from "./events.ts";
 import { FunctionRole } from "./function-role.ts";
 import type { Network } from "./network.ts";
 
@@ -98,6 +99,7 @@ export class EventDrivenFunction extends Construct {
     );
     this.work.queue.grantSendMessages(this.role);
     new TriggerRules(this, name, bus, this.work);
+    if (isInVpc && !(name in SCHEDULES)) new KeepActiveRule(this, name, this.function);
     if ("off" in props.alarms) {
       Stack.of(this).addMetadata(`AlarmsOff-${name}`, props.alarms.because);
       return;

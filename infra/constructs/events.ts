@@ -1,24 +1,28 @@
-import { Duration } from "aws-cdk-lib";
+import { CfnResource, Duration, Lazy } from "aws-cdk-lib";
 import {
-  CfnEventBusPolicy,
   EventBus,
   EventField,
   type EventPattern,
   type IEventBus,
+  type IRuleTarget,
   Rule,
+  type RuleTargetConfig,
   RuleTargetInput,
   Schedule,
 } from "aws-cdk-lib/aws-events";
-import { SqsQueue } from "aws-cdk-lib/aws-events-targets";
+import { LambdaFunction } from "aws-cdk-lib/aws-events-targets";
 import {
   AnyPrincipal,
   ArnPrincipal,
   Effect,
   PolicyStatement,
   type PolicyStatementProps,
+  ServicePrincipal,
 } from "aws-cdk-lib/aws-iam";
+import type { IFunction } from "aws-cdk-lib/aws-lambda";
 import { Queue, QueueEncryption } from "aws-cdk-lib/aws-sqs";
 import { Construct } from "constructs";
+import { type BusStatement, busStatementId } from "../../lambdas/contracts/bus-policy.ts";
 import { type Trigger, triggeredMessage } from "../../lambdas/contracts/config/runbooks.ts";
 import { EVENT_ENTRIES, SCHEDULES } from "../../lambdas/contracts/events.ts";
 import {
@@ -39,6 +43,7 @@ const ACCOUNT_ROOT = /^arn:[^:]+:iam::(\d{12}):root$/;
 /** Drover's own bus. It receives replayed events, announcements and requests, and Drover's outcomes. */
 export class DroverBus extends EventBus {
   readonly #deployment: string;
+  #lastStatement: CfnResource | undefined;
 
   constructor(scope: Construct, id: string, deployment: string) {
     super(scope, id, {
@@ -84,15 +89,18 @@ export class DroverBus extends EventBus {
   }
 
   /**
-   * Lets only the listed principals start runbooks.
+   * Lets only the listed principals start runbooks, as far as their own policies allow it.
    * @param principals ARNs, as for `restrictTo`. Empty: nobody.
    */
   restrictRunbooksTo(principals: readonly string[]): void {
     const accounts = principals.flatMap((arn) => ACCOUNT_ROOT.exec(arn)?.[1] ?? []);
     const identities = principals.filter((arn) => !ACCOUNT_ROOT.test(arn));
     if (principals.length > 0) {
+      // Within an account, naming the role here would allow it every runbook, whatever its own policy says.
+      const ofThisAccount = new RegExp(`(?<=::${this.stack.account}:).*`);
+      const named = new Set(principals.map((arn) => arn.replace(ofThisAccount, "root")));
       this.#addStatement("AllowRunbooks", {
-        principals: principals.map((arn) => new ArnPrincipal(arn)),
+        principals: [...named].map((arn) => new ArnPrincipal(arn)),
         conditions: { StringEquals: { "events:source": RUNBOOK_SOURCE } },
       });
     }
@@ -107,16 +115,18 @@ export class DroverBus extends EventBus {
     });
   }
 
-  #addStatement(id: string, props: PolicyStatementProps): void {
-    // CloudFormation knows the policy by this id alone, whichever bus it belongs to.
-    const sid = `${this.#deployment}-${id}`;
+  #addStatement(id: BusStatement, props: PolicyStatementProps): void {
+    const sid = busStatementId(this.#deployment, id);
     const on = { actions: ["events:PutEvents"], resources: [this.eventBusArn] };
     const statement = new PolicyStatement({ sid, ...on, ...props }).toStatementJson();
-    new CfnEventBusPolicy(this, id, {
-      eventBusName: this.eventBusName,
-      statementId: sid,
-      statement,
+    // With CfnEventBusPolicy, cdk-nag reads a deprecated property, and each synthesis warns about it.
+    const resource = new CfnResource(this, id, {
+      type: "AWS::Events::EventBusPolicy",
+      properties: { EventBusName: this.eventBusName, StatementId: sid, Statement: statement },
     });
+    // They all change the bus's one policy, so one written in parallel could be lost.
+    if (this.#lastStatement) resource.node.addDependency(this.#lastStatement);
+    this.#lastStatement = resource;
   }
 }
 
@@ -134,6 +144,7 @@ const RETENTION = Duration.days(4);
 export class WorkQueue extends Construct {
   readonly queue: Queue;
   readonly deadLetterQueue: Queue;
+  readonly #ruleArns: string[] = [];
 
   constructor(scope: Construct, id: string, name: FunctionName) {
     super(scope, id);
@@ -152,12 +163,37 @@ export class WorkQueue extends Construct {
         maxReceiveCount: TIMINGS.maxReceiveCount,
       },
     });
+    // The CDK's own target adds a statement for each rule, and a queue's policy takes only 20 of them and 8 KB.
+    for (const queue of [this.queue, this.deadLetterQueue]) {
+      queue.addToResourcePolicy(
+        new PolicyStatement({
+          sid: "AllowRules",
+          principals: [new ServicePrincipal("events.amazonaws.com")],
+          actions: ["sqs:SendMessage"],
+          resources: [queue.queueArn],
+          conditions: {
+            ArnEquals: { "aws:SourceArn": Lazy.list({ produce: () => this.#ruleArns }) },
+          },
+        }),
+      );
+    }
+  }
+
+  /** The queue as the target of a rule. By default, what can't be delivered goes to the dead-letter queue. */
+  target(more: Partial<RuleTargetConfig> = {}): IRuleTarget {
+    return {
+      bind: (rule) => {
+        this.#ruleArns.push(rule.ruleRef.ruleArn);
+        const deadLetterConfig = { arn: this.deadLetterQueue.queueArn };
+        return { arn: this.queue.queueArn, deadLetterConfig, ...more };
+      },
+    };
   }
 
   /**
    * Lets only the listed principals and Drover's functions send messages or take them out, whatever other policies say;
    * others may still look at dead letters. AWS services are left out: they need a permission of the queue's own policy,
-   * which has one for each of Drover's rules.
+   * which names Drover's rules.
    * @param principals ARNs. One that stands for a whole account is ignored.
    */
   restrictTo(principals: readonly string[], functionRoles: readonly string[]): void {
@@ -192,7 +228,6 @@ export class WorkQueue extends Construct {
 export class TriggerRules extends Construct {
   constructor(scope: Construct, starts: FunctionName, own: IEventBus, work: WorkQueue) {
     super(scope, "Triggers");
-    const { queue, deadLetterQueue } = work;
     for (const { id, description, bus, pattern } of queueRules(starts)) {
       const { "detail-type": detailType, ...rest } = pattern;
       new Rule(this, id, {
@@ -200,30 +235,45 @@ export class TriggerRules extends Construct {
         ...(bus && { eventBus: own }),
         // CDK's types allow no filters among detail-types, but it copies them into the template.
         eventPattern: { ...rest, ...(detailType && { detailType }) } as EventPattern,
-        targets: [new SqsQueue(queue, { deadLetterQueue })],
+        targets: [work.target()],
       });
     }
     const schedules: Partial<Record<FunctionName, number>> = SCHEDULES;
     if (!schedules[starts]) return;
     const interval = Duration.minutes(schedules[starts]);
+    const retryPolicy = { maximumEventAgeInSeconds: interval.toSeconds() };
     new Rule(this, "Schedule", {
       description: `the time starts ${starts}`,
       schedule: Schedule.rate(interval),
       // A start that could not be delivered before the next one is dropped, so it needs no dead-letter queue.
-      targets: [new SqsQueue(queue, { maxEventAge: interval })],
+      targets: [work.target({ deadLetterConfig: undefined, retryPolicy })],
+    });
+  }
+}
+
+/**
+ * Invokes a function once a day with an empty batch. After 14 idle days Lambda takes the network interfaces from a
+ * function in a VPC, and its next invocation fails. The redelivery would take most of a Spot warning's two minutes.
+ */
+export class KeepActiveRule extends Rule {
+  constructor(scope: Construct, name: FunctionName, target: IFunction) {
+    super(scope, "KeepActive", {
+      description: `keeps ${name} from becoming inactive`,
+      schedule: Schedule.rate(Duration.days(1)),
+      targets: [new LambdaFunction(target, { event: RuleTargetInput.fromObject({ Records: [] }) })],
     });
   }
 }
 
 /** The rule by which an event of any kind starts a runbook. */
 export class RunbookRule extends Rule {
-  constructor(scope: Construct, trigger: Trigger, { queue, deadLetterQueue }: WorkQueue) {
+  constructor(scope: Construct, trigger: Trigger, work: WorkQueue) {
     const { "detail-type": detailType, ...rest } = trigger.pattern;
     const message = RuleTargetInput.fromObject(triggeredMessage(trigger, EventField.fromPath));
     super(scope, `On-${trigger.name}`, {
       description: `${trigger.name} starts the runbook ${trigger.run}`,
       eventPattern: { ...rest, ...(detailType !== undefined && { detailType }) } as EventPattern,
-      targets: [new SqsQueue(queue, { deadLetterQueue, message })],
+      targets: [work.target({ input: message })],
     });
   }
 }

@@ -1,6 +1,7 @@
 import { type GetSecretValueRequest, SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import type { Context } from "aws-lambda";
 import { type OpenClient, openAwsClient } from "../../lambdas/clients/aws/sdk.ts";
+import { BUS_DENIALS, busStatementId } from "../../lambdas/contracts/bus-policy.ts";
 import { type Config, functionsOf } from "../../lambdas/contracts/config/index.ts";
 import { SCHEDULES } from "../../lambdas/contracts/events.ts";
 import { HINTS_TO } from "../../lambdas/contracts/messages.ts";
@@ -100,7 +101,7 @@ export function startFunctions(
   const { "rotate-tokens": rotation, "run-runbook": runs } = queues;
   for (const trigger of config.runbooks?.on ?? []) if (runs) putTrigger(aws, trigger, runs);
   const { eventBridge } = aws;
-  eventBridge.putPolicy(environment[ENVIRONMENT.bus], DENY_OTHERS);
+  eventBridge.putPolicy(environment[ENVIRONMENT.bus], busPolicy(config.name));
   const ends = [
     eventBridge.schedule("sweep", seconds.sweep, queues.sweep.queue),
     // The first look is due at once: before it, nobody knows what rotations there are.
@@ -116,8 +117,11 @@ export function startFunctions(
   };
 }
 
-/** The deployed bus has such a statement, with conditions. The model lets everybody in who has its access key. */
-const DENY_OTHERS = JSON.stringify({ Statement: [{ Effect: "Deny", Action: "events:PutEvents" }] });
+/** The deployed bus has such statements, with conditions. The model lets everybody in who has its access key. */
+function busPolicy(deployment: string): string {
+  const ids = Object.keys(BUS_DENIALS).map((each) => busStatementId(deployment, each));
+  return JSON.stringify({ Statement: ids.map((Sid) => ({ Sid, Effect: "Deny" })) });
+}
 
 /** Makes clients that call the model, but for secrets that are not in it. */
 function openClientWith(secrets: OwnSecrets): OpenClient {

@@ -229,13 +229,20 @@ const FAULTS: readonly (readonly [
     /request-service-quota-increase/,
     () => Object.assign(aws().lambda, { concurrencyLimit: 1_000 }),
   ],
-  [
-    "a bus that is open to the whole account",
-    () => aws().eventBridge.putPolicy(busName(), undefined),
-    /everybody in the account who may put events can give Drover orders/,
-    /cdk deploy/,
-    () => aws().eventBridge.putPolicy(busName(), '{"Statement":[{"Effect":"Deny"}]}'),
-  ],
+  ...[
+    ["DenyOthers", /everybody in the account who may put events can give Drover orders/],
+    ["DenyOtherRunbooks", /lacks \S+-DenyOtherRunbooks: .* can start runbooks/],
+  ].map(([statement, text]) => {
+    const rename = (from, to) => () =>
+      aws().eventBridge.putPolicy(busName(), aws().eventBridge.policy(busName()).replace(from, to));
+    return [
+      `a bus without ${statement}`,
+      rename(statement, "Lost"),
+      text,
+      /cdk deploy/,
+      rename("Lost", statement),
+    ];
+  }),
   [
     "a token that may read nodes, but not drain them",
     () => narrowToken(true),

@@ -60,7 +60,7 @@ describe("rotation", () => {
   });
 
   it("lets Secrets Manager call the function, from this account, before there is a schedule", () => {
-    const id = logicalId(template, "AWS::Lambda::Permission");
+    const id = logicalId(template, "AWS::Lambda::Permission", "Rotat");
     expect(template.findResources("AWS::Lambda::Permission")[id]?.Properties).toEqual({
       Action: "lambda:InvokeFunction",
       FunctionName: FUNCTION,
@@ -138,9 +138,14 @@ describe("what only some rotations need", () => {
 
   it("the others have none of it", async () => {
     const made = await stackOf(TOKEN, { name: "barrier", kind: "vault-barrier-key" });
-    for (const type of ["AWS::KMS::Key", SCHEDULE, "AWS::Lambda::Permission"]) {
+    for (const type of ["AWS::KMS::Key", SCHEDULE]) {
       made.resourceCountIs(type, 0);
     }
+    made.resourcePropertiesCountIs(
+      "AWS::Lambda::Permission",
+      { Principal: "secretsmanager.amazonaws.com" },
+      0,
+    );
     const actions = allowed(made, "rotate-tokens").flatMap(actionsOf);
     expect(actions.filter((action) => /^(ssm|autoscaling):/.test(action))).toEqual([]);
     made.resourceCountIs("AWS::SSM::Document", 1);
@@ -174,8 +179,13 @@ it.each([
         AlarmName: `drover-rotate-tokens-${alarm}`,
       });
     }
-    for (const type of [SCHEDULE, "AWS::KMS::Key", "AWS::Lambda::Permission"]) {
+    for (const type of [SCHEDULE, "AWS::KMS::Key"]) {
       made.resourceCountIs(type, 0);
     }
+    made.resourcePropertiesCountIs(
+      "AWS::Lambda::Permission",
+      { Principal: "secretsmanager.amazonaws.com" },
+      0,
+    );
   },
 );

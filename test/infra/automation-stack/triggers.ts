@@ -91,7 +91,9 @@ describe("the rules", () => {
     ["RotateTokens", "rate(5 minutes)", 300],
     ["RunRunbook", "rate(5 minutes)", 300],
   ])("start %s at a %s, and drop what could not be delivered before the next", (id, rate, age) => {
-    const byTime = allRules.filter(({ EventPattern }) => !EventPattern);
+    const byTime = allRules.filter(({ ScheduleExpression = "" }) =>
+      /minute/.test(ScheduleExpression),
+    );
     expect(byTime).toHaveLength(3);
     const Arn = arnOf(template, "AWS::SQS::Queue", `${id}WorkQueue`);
     const target = { Arn, Id: expect.any(String), RetryPolicy: { MaximumEventAgeInSeconds: age } };
@@ -310,19 +312,6 @@ describe("Drover's bus", () => {
     expect(statements).toContainEqual(expect.objectContaining({ Effect, Condition }));
     expect(statements.some(({ Sid }) => Sid === "drover-AllowRunbooks")).toBe(Boolean(principals));
   });
-});
-
-it("no queue has a policy that SQS would refuse", () => {
-  // "Quotas related to policies" in its guide. A reference counts as the longest ARN that can take its place.
-  const reference = (value: unknown) => /^\{"(Ref|Fn::\w+)":/.test(JSON.stringify(value));
-  for (const { Properties } of Object.values(template.findResources("AWS::SQS::QueuePolicy"))) {
-    const { PolicyDocument: document } = Properties;
-    const text = JSON.stringify(document, (_key, each) =>
-      reference(each) ? "x".repeat(120) : each,
-    );
-    expect(document.Statement.length).toBeLessThanOrEqual(20);
-    expect(text.length).toBeLessThanOrEqual(8_192);
-  }
 });
 
 it("every name that two deployments could share has the deployment's in it", () => {
