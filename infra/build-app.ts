@@ -1,5 +1,13 @@
 import { join } from "node:path";
-import { Annotations, type App, Tags, Validations } from "aws-cdk-lib";
+import {
+  Annotations,
+  type App,
+  CfnResource,
+  CfnWaitConditionHandle,
+  Stack,
+  Tags,
+  Validations,
+} from "aws-cdk-lib";
 import { AwsSolutionsChecks } from "cdk-nag";
 import { type Config, endpointsOf, functionsOf } from "../lambdas/contracts/config/index.ts";
 import { addressWarnings } from "../lambdas/contracts/config/mistakes.ts";
@@ -77,10 +85,11 @@ export async function buildApp(
   }
   for (const text of addressWarnings(config))
     Annotations.of(automation).addWarningV2("drover:address", text);
+  const platformProps = props("platform", "the services on top of a cluster");
   const services =
     config.platform &&
     new PlatformStack(app, "Platform", {
-      ...props("platform", "the services on top of a cluster"),
+      ...platformProps,
       submitterArn: automation.roleArnOf("submit-jobs"),
       alarms: automation.alarms,
       config,
@@ -103,16 +112,25 @@ export async function buildApp(
       platform: services?.platform,
       ...machines,
     });
-    if (cluster.images) {
-      new ImagesStack(app, "Images", { ...props("images", "builds machine images"), ...machines });
-    }
+    // A stack that leaves the app stays in AWS. These two stay in the app, so that a deployment empties them.
+    const images = props("images", "builds machine images");
+    if (cluster.images) new ImagesStack(app, "Images", { ...images, ...machines });
+    else new Stack(app, "Images", images).addStackDependency(foundation);
+    if (!services) new Stack(app, "Platform", platformProps).addStackDependency(pools);
     // Their hooks hold instances until Drover lets them in.
     servers.addStackDependency(automation);
     // New servers are not set up until it is certain that there is no snapshot.
     servers.addStackDependency(backup);
     pools.addStackDependency(servers);
   }
+  for (const stack of app.node.children.filter(Stack.isStack)) keepIfEmpty(stack);
   Tags.of(app).add("drover:deployment", config.name);
   Validations.of(app).addPlugins(new AwsSolutionsChecks(app));
   return automation;
+}
+
+/** The CDK deletes a stack without resources, which termination protection refuses. This resource does nothing. */
+function keepIfEmpty(stack: Stack): void {
+  if (stack.node.findAll().some(CfnResource.isCfnResource)) return;
+  new CfnWaitConditionHandle(stack, "Empty");
 }

@@ -39,7 +39,7 @@ job "ebs-controller" {
 
       config {
         image = var.image
-        args  = ["controller", "--endpoint=unix:///csi/csi.sock", "--extra-tags=drover-volumes=${var.deployment}"]
+        args  = ["controller", "--endpoint=unix:///csi/csi.sock", "--extra-tags=drover-volumes=${var.deployment},drover:deployment=${var.deployment}"]
       }
 
       csi_plugin {
