@@ -1,6 +1,7 @@
 import { Command } from "commander";
 import { readConfigFile } from "../lambdas/contracts/config/file.ts";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
+import { checkCertificates } from "./doctor-certificates.ts";
 import { checkCluster } from "./doctor-cluster.ts";
 import { checkDeployment, findTable } from "./doctor-deployment.ts";
 import { conclude, look, printFinding, type Subject } from "./doctor-finding.ts";
@@ -51,6 +52,7 @@ async function doctor(options: Options): Promise<void> {
   const { cluster } = config;
   const subjects: Subject[] = [
     ...(cluster ? checkCluster({ ...config, cluster }, file, table) : []),
+    ["certificates", () => checkCertificates(config)],
     ["network", () => checkNetwork(config)],
     ["secrets", () => checkSecrets(config)],
     ...config.groups.flatMap((group): Subject[] => {

@@ -5,6 +5,7 @@ import { certificatePaths } from "../../lambdas/contracts/certificates.ts";
 import { type Config, ConfigError } from "../../lambdas/contracts/config/index.ts";
 import type { IntroductionConfig } from "../../lambdas/contracts/config/introduction.ts";
 import { INSTANCE_TAG_KEY } from "../../lambdas/contracts/introduction.ts";
+import { pathsAbove } from "../permissions/service-control-policy.ts";
 import {
   allow,
   combine,
@@ -189,8 +190,7 @@ function denyOthersParameters(
   source: SourceKey = "ec2:SourceInstanceARN",
 ): Permissions {
   const below = paths.map((path) => parameterArn(scope, `${path}/*`));
-  const above = [...new Set(paths.flatMap(pathsAbove))].map((path) => parameterArn(scope, path));
-  above.push(parameterArn(scope, "//*"), parameterArn(scope, "/*//*"));
+  const above = pathsAbove(paths).map((path) => parameterArn(scope, path));
   const deny = (actions: string[], resources: string[], conditions?: Record<string, object>) =>
     new PolicyStatement({
       effect: Effect.DENY,
@@ -209,13 +209,4 @@ function denyOthersParameters(
     ],
     wildcards: {},
   };
-}
-
-/** `/`, `/drover`, `/drover/` and `/drover/nodes`: IAM compares a path as the caller has written it. */
-function pathsAbove(path: string): string[] {
-  const ends = [...path.matchAll(/\//g)].map(({ index }) => index);
-  return [
-    ...ends.flatMap((end) => (end === 0 ? ["/"] : [path.slice(0, end), path.slice(0, end + 1)])),
-    path,
-  ];
 }

@@ -32,6 +32,15 @@ it("drover init --new prints a configuration, and nothing else", async () => {
   expect(await drover(["init", "--new", "--account", "1"])).toMatchObject({ code: 1, stdout: "" });
 });
 
+it("drover policies aws prints the deployment's service control policy, if it needs one", async () => {
+  const policy = (file) => drover(["policies", "aws", "--config", file]);
+  const { Statement } = JSON.parse((await policy(FILE)).stdout);
+  expect(Statement.flatMap(({ Resource }) => Resource)).toContain(
+    "arn:aws:ssm:eu-central-1:123456789012:parameter/drover/small/ca.pem",
+  );
+  expect(await policy("examples/attach.yaml")).toMatchObject({ code: 1, stdout: "" });
+});
+
 it("drover package says that a cluster needs the CDK", async () => {
   const { code, stderr } = await drover(["package", FILE, "--out", folder]);
   expect([code, stderr]).toEqual([1, expect.stringContaining("npx cdk deploy --all")]);
@@ -73,6 +82,23 @@ it("the doctor names each next step of the first deployment, and then an operato
     /(?<=i-0123456789abcdef0 .*=)\d+$/gm,
   );
   expect(ports?.sort()).toEqual(["4646", "8200", "8501"]);
+});
+
+it("the doctor says how far the first certificate has come, and names a deleted secret", async () => {
+  const { parameters, secrets } = world.cluster.aws;
+  async function findingsAfter(folder, value) {
+    const name = `/drover/small/nodes/${folder}/i-0123456789abcdef0`;
+    parameters.put({ name, value: JSON.stringify(value), type: "String", overwrite: true });
+    return (await drover(["doctor", "--config", FILE], world.environment)).stdout;
+  }
+  expect(await findingsAfter("certificate-requests", {})).toContain("are denied ssm:PutParameter");
+  expect(await findingsAfter("certificate-requests", { publicKey: "key" })).toContain(
+    "although i-0123456789abcdef0 has asked",
+  );
+  secrets.create("small/nomad-token", "token").deletedAt = new Date();
+  const findings = await findingsAfter("certificates", { certificate: "issued", ca: "" });
+  expect(findings).toMatch(/^ok +certificates:/m);
+  expect(findings).toContain("restore-secret --secret-id small/nomad-token");
 });
 
 describe("drover software", async () => {

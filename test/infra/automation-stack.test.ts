@@ -1,6 +1,9 @@
 // One file, since loading the CDK takes longer than all these checks together.
 import "./automation-stack/cluster.ts";
 import "./automation-stack/cluster-page.ts";
+import "./automation-stack/cluster-access.ts";
+import "./automation-stack/life-cycle.ts";
+import "./automation-stack/limits.ts";
 import "./automation-stack/roles.ts";
 import "./automation-stack/functions.ts";
 import "./automation-stack/ingress-and-metrics.ts";

@@ -59,13 +59,12 @@ export async function decide(
   resource: string,
   more: Readonly<Record<string, string | string[]>> = {},
   organization: readonly unknown[] = [],
+  ofResources = RESOURCE_STATEMENTS,
 ): Promise<"allowed" | "denied"> {
   const isService = role.endsWith(".amazonaws.com");
   const policies = [{ name: "all", policy: policy([allow("*")]) }];
   if (organization.length > 0) policies.push({ name: "own", policy: policy(organization) });
-  const own = RESOURCE_STATEMENTS.filter(({ on }) => on === resource).map(
-    ({ statement }) => statement,
-  );
+  const own = ofResources.filter(({ on }) => on === resource).map(({ statement }) => statement);
   // Keys and roles admit nobody unless their own policy leaves that to the account, as the default for keys does.
   if (/^(kms|sts):/.test(action)) {
     const toAccount = { ...allow(action), Principal: { AWS: `arn:aws:iam::${account}:root` } };

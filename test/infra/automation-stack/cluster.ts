@@ -57,15 +57,6 @@ it("another zone or a NAT gateway moves no subnet, and changes no address", () =
   expect(subnets(isolated)).toHaveLength(4);
 });
 
-it("every template has room below CloudFormation's limits of 500 resources and 1 MB", () => {
-  for (const { id, template, templateFullPath } of [EXAMPLES.production, ISOLATED].flatMap(
-    ({ assembly }) => assembly.stacks,
-  )) {
-    expect(Object.keys(template.Resources).length, id).toBeLessThan(450);
-    expect(readFileSync(templateFullPath).length, id).toBeLessThan(800_000);
-  }
-});
-
 it("a deployment keeps the size to which a pool has been scaled, and replaces no instance", () => {
   production.Pools?.allResources("AWS::AutoScaling::AutoScalingGroup", {
     Properties: { DesiredCapacity: Match.absent() },

@@ -1,7 +1,8 @@
 import { join } from "node:path";
 import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
-import { synthesize } from "./sample-stack.ts";
+import * as sample from "./sample-stack.ts";
+import { type Statement, synthesize } from "./sample-stack.ts";
 
 /** A resource of a template, with names and ARNs in the place of its references. */
 export interface Resource {
@@ -37,11 +38,20 @@ export const EXAMPLES = {
 };
 /** A cluster with everything that the examples leave out. */
 export const ISOLATED = await synthesizeExample("test/fixtures/isolated-cluster.yaml");
+/** examples/drover.yaml, beside an existing cluster. */
+export const EVERY_FIELD = withResources(sample);
 export type Example = typeof EXAMPLES.small;
 
 async function synthesizeExample(file: string) {
   const config = readConfigFile(join(REPOSITORY, file));
-  const { app, assembly } = await synthesize(config);
+  return withResources({ config, ...(await synthesize(config)) });
+}
+
+function withResources({
+  config,
+  app,
+  assembly,
+}: Pick<typeof sample, "config" | "app" | "assembly">) {
   type Stack = (typeof assembly.stacks)[number];
 
   function identify(stack: Stack, id: string) {
@@ -91,3 +101,28 @@ async function synthesizeExample(file: string) {
   const ofType = (type: string) => resources.filter(({ Type }) => Type === `AWS::${type}`);
   return { config, app, assembly, resources, ofType };
 }
+
+const list = (value: unknown = []) => [value].flat();
+/** `Foundation/SealKey`: without the hash. */
+export const titleOf = ({ stack, id }: Resource) => `${stack}/${id.replace(/[0-9A-F]{8}$/, "")}`;
+
+/** Every role of every stack, with the policies that the templates define. Those that AWS manages are not known here. */
+export const rolesOf = ({ ofType, config }: Example) =>
+  ofType("IAM::Role").map((resource) => {
+    const role = resource.arn.split("/").at(-1) ?? "";
+    const { ManagedPolicyArns, Policies } = resource.Properties;
+    const attached = [...ofType("IAM::Policy"), ...ofType("IAM::ManagedPolicy")].filter(
+      ({ arn: own, Properties: { Roles, ManagedPolicyName } }) =>
+        list(Roles).includes(role) ||
+        list(ManagedPolicyArns).some(
+          (each) =>
+            each === own || each === `arn:aws:iam::${config.account}:policy/${ManagedPolicyName}`,
+        ),
+    );
+    const policies = [...attached.map(({ Properties }) => Properties), ...list(Policies)];
+    const statements = policies.flatMap(
+      (each): Statement[] => Object(each).PolicyDocument.Statement,
+    );
+    const allowing = statements.filter(({ Effect }) => Effect === "Allow");
+    return { title: titleOf(resource), arn: resource.arn, role, statements, allowing };
+  });

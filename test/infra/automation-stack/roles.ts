@@ -3,35 +3,12 @@ import { describe, expect, it } from "vitest";
 import { endpointsOf } from "../../../lambdas/contracts/config/index.ts";
 import { clusterSecrets } from "../../../lambdas/contracts/first-start.ts";
 import { decide } from "../../security/iam.ts";
-import { EXAMPLES, type Example, ISOLATED, type Resource } from "./examples.ts";
+import { EXAMPLES, ISOLATED, rolesOf, titleOf } from "./examples.ts";
 import { actionsOf, resourcesOf, type Statement } from "./sample-stack.ts";
 
 const { config, ofType } = EXAMPLES.production;
 const arn = (service: string, resource: string) =>
   `arn:aws:${service}:${service === "iam" ? "" : config.region}:${config.account}:${resource}`;
-const list = (value: unknown = []) => [value].flat();
-/** `Foundation/SealKey`: without the hash. */
-const titleOf = ({ stack, id }: Resource) => `${stack}/${id.replace(/[0-9A-F]{8}$/, "")}`;
-
-/** Every role of every stack, with the policies that the templates define. Those that AWS manages are not known here. */
-const rolesOf = ({ ofType }: Example) =>
-  ofType("IAM::Role").map((resource) => {
-    const role = resource.arn.split("/").at(-1) ?? "";
-    const { ManagedPolicyArns, Policies } = resource.Properties;
-    const attached = [...ofType("IAM::Policy"), ...ofType("IAM::ManagedPolicy")].filter(
-      ({ arn: own, Properties: { Roles, ManagedPolicyName } }) =>
-        list(Roles).includes(role) ||
-        list(ManagedPolicyArns).some(
-          (each) => each === own || each === arn("iam", `policy/${ManagedPolicyName}`),
-        ),
-    );
-    const policies = [...attached.map(({ Properties }) => Properties), ...list(Policies)];
-    const statements = policies.flatMap(
-      (each): Statement[] => Object(each).PolicyDocument.Statement,
-    );
-    const allowing = statements.filter(({ Effect }) => Effect === "Allow");
-    return { title: titleOf(resource), arn: resource.arn, role, statements, allowing };
-  });
 
 const ROLES = rolesOf(EXAMPLES.production);
 const OTHER_ROLES = rolesOf(ISOLATED).filter(

@@ -1,0 +1,48 @@
+import { expect, it, vi } from "vitest";
+import { Platform } from "../../../lambdas/contracts/config/platform.ts";
+import { queueHandler } from "../../../lambdas/runtime/handler.ts";
+import { EXAMPLES } from "./examples.ts";
+import { synthesize } from "./sample-stack.ts";
+
+const { small, production, attach } = EXAMPLES;
+const stacksOf = ({ assembly }) =>
+  assembly.stacks
+    .filter(({ template }) => template.Resources)
+    .map(({ id }) => id)
+    .sort();
+
+it("a cluster keeps all its stacks when `platform` and `images` are taken out", () => {
+  expect(stacksOf(small)).toEqual(stacksOf(production));
+});
+
+it("`platform: {}` leaves a stack that the CDK does not delete, and nothing is deprecated", async () => {
+  vi.stubEnv("JSII_DEPRECATED", "fail");
+  const empty = await synthesize({ ...attach.config, platform: Platform.parse({}) });
+  expect(stacksOf(empty)).toEqual(["Automation", "Platform"]);
+});
+
+it("every function in the VPC is invoked each day, so Lambda never makes it inactive", async () => {
+  const { ofType } = production;
+  const targets = ofType("Events::Rule")
+    .filter(({ Properties }) => /^rate\((\d+ minutes?|1 day)\)/.test(Properties.ScheduleExpression))
+    .flatMap(({ Properties }) => Properties.Targets);
+  const sources = ofType("Lambda::EventSourceMapping").map(({ Properties }) => Properties);
+  for (const { arn, Properties } of ofType("Lambda::Function")) {
+    if (!Properties.VpcConfig) continue;
+    const source = sources.find(({ FunctionName }) => FunctionName === Properties.FunctionName);
+    expect(
+      targets.filter(({ Arn }) => [arn, source.EventSourceArn].includes(Arn)),
+      arn,
+    ).toHaveLength(1);
+  }
+  const { Input } = targets.find(({ Arn }) => Arn.endsWith("-drain-client"));
+  const handler = queueHandler(() => expect.unreachable());
+  expect(await handler(JSON.parse(Input), {})).toEqual({ batchItemFailures: [] });
+});
+
+it("the statements of the bus's policy are written one after the other", () => {
+  const { Resources } = production.assembly.getStackArtifact("Automation").template;
+  const ids = production.ofType("Events::EventBusPolicy").map(({ id }) => id);
+  expect(ids).toHaveLength(4);
+  expect(ids.slice(1).flatMap((id) => Resources[id].DependsOn)).toEqual(ids.slice(0, -1));
+});
