@@ -1,6 +1,6 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { GetCommand } from "@aws-sdk/lib-dynamodb";
-import { softwareParameters } from "../infra/machines/software.ts";
+import { archivesOf, softwareParameters } from "../infra/machines/software.ts";
 import { listGroups } from "../lambdas/clients/aws/auto-scaling.ts";
 import { type ClusterDeployment, groupName } from "../lambdas/contracts/config/cluster.ts";
 import { FIRST_START_ITEM, FirstStartItem } from "../lambdas/contracts/first-start.ts";
@@ -23,8 +23,11 @@ export function checkCluster(
   ];
 }
 
-async function checkSoftware({ name, region }: ClusterDeployment, file: string): Promise<Result> {
-  const { bucket, copied } = softwareParameters(name);
+async function checkSoftware(
+  { name, region, cluster }: ClusterDeployment,
+  file: string,
+): Promise<Result> {
+  const { bucket, copied } = softwareParameters(name, archivesOf({ name, cluster }));
   if (!(await readParameter(bucket, region))) {
     return wrong("there is no bucket yet", `npx cdk deploy Foundation -c config=${file}`);
   }

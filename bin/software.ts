@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import { HeadObjectCommand, NotFound, PutObjectCommand, S3Client } from "@aws-sdk/client-s3";
 import { GetParametersCommand, PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
 import { Command } from "commander";
-import { ARCHIVES, type Archive, softwareParameters } from "../infra/machines/software.ts";
+import { type Archive, archivesOf, softwareParameters } from "../infra/machines/software.ts";
 import { readConfigFile } from "../lambdas/contracts/config/file.ts";
 import { print, UserError } from "./output.ts";
 
@@ -16,12 +16,13 @@ export function softwareCommand(): Command {
     .addHelpText(
       "after",
       `
-Run it after "cdk deploy Foundation", and again after an upgrade. It skips what the bucket has already.
+Run it after "cdk deploy Foundation", and again after an upgrade or a change of cluster.software.
+It skips what the bucket has already.
 
-Each archive must have the checksum that infra/machines/software.sha256 pins. For Nomad, Consul and Vault, HashiCorp's
+Each archive must have the checksum in cluster.software, or Drover's default. For Nomad, Consul and Vault, HashiCorp's
 release key must also have signed that checksum. The CNI plugins are checked by their checksum only.`,
     )
-    .action((path: string) => copySoftware(path, ARCHIVES));
+    .action((path: string) => copySoftware(path));
 }
 
 /**
@@ -34,10 +35,13 @@ const RELEASE_KEY = {
 };
 
 /** Copies the archives that the bucket of the cluster in a configuration file lacks, and then lets its stacks be deployed. */
-export async function copySoftware(path: string, archives: readonly Archive[]): Promise<void> {
+export async function copySoftware(
+  path: string,
+  archives = archivesOf(readConfigFile(path)),
+): Promise<void> {
   const { name, account, region, cluster } = readConfigFile(path);
   if (!cluster) throw new UserError(`${path} has no section cluster, so Drover installs nothing`);
-  const parameters = softwareParameters(name);
+  const parameters = softwareParameters(name, archivesOf({ name, cluster }));
   const Bucket = await readParameter(parameters.bucket, region);
   if (!Bucket) {
     throw new UserError(

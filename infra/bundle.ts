@@ -2,6 +2,7 @@ import { cp, mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { type BuildOptions, build, type Metafile, type Plugin } from "esbuild";
 import type { Config } from "../lambdas/contracts/config/index.ts";
+import { withSoftware } from "./machines/software.ts";
 
 /** The file a function reads its configuration from, beside its code. */
 export const CONFIG_FILE_NAME = "drover.json";
@@ -32,7 +33,10 @@ export async function bundle(
   const outfile = resolve(outDir, BUNDLE_FILE_NAME);
   const metafile = await buildModule(entry, outfile);
   if (options.config) {
-    await writeFile(join(outDir, CONFIG_FILE_NAME), `${JSON.stringify(options.config, null, 2)}\n`);
+    await writeFile(
+      join(outDir, CONFIG_FILE_NAME),
+      `${JSON.stringify(withSoftware(options.config), null, 2)}\n`,
+    );
   }
   for (const path of options.files ?? []) {
     await cp(join(REPOSITORY, path), join(outDir, path), { recursive: true });

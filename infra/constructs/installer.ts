@@ -7,7 +7,12 @@ import type { IBucket } from "aws-cdk-lib/aws-s3";
 import { Asset } from "aws-cdk-lib/aws-s3-assets";
 import { StringParameter } from "aws-cdk-lib/aws-ssm";
 import { Construct } from "constructs";
-import { ARCHIVES, softwareParameters } from "../machines/software.ts";
+import {
+  archivesOf,
+  checksumsOf,
+  type Installing,
+  softwareParameters,
+} from "../machines/software.ts";
 import { allow, combine, type Permissions } from "../permissions/statements.ts";
 import { acknowledgeWildcards } from "./function-role.ts";
 
@@ -20,14 +25,13 @@ const FILES = [
   "infra/machines/prepare-client.sh",
   "infra/machines/report-exit.sh",
   "infra/machines/install.sh",
-  "infra/machines/software.sha256",
   "infra/machines/report-reserved.sh",
   "examples/user-data.sh",
   "examples/drover-join.service",
 ];
 
 interface InstallerProps {
-  readonly deployment: string;
+  readonly config: Installing;
   /** Undefined for machines that bring their own programs. */
   readonly software: IBucket | undefined;
   /** @default one for EC2 */
@@ -56,7 +60,7 @@ export class Installer extends Construct {
     this.addAwsPolicy("AmazonSSMManagedInstanceCore");
     const downloads = [
       this.files.bucket.arnForObjects(this.files.s3ObjectKey),
-      ...ARCHIVES.flatMap(({ file }) => props.software?.arnForObjects(file) ?? []),
+      ...archivesOf(props.config).flatMap(({ file }) => props.software?.arnForObjects(file) ?? []),
     ];
     const { statements, wildcards } = combine(
       allow(["s3:GetObject"], downloads),
@@ -67,7 +71,7 @@ export class Installer extends Construct {
       roles: [this.role],
     });
     acknowledgeWildcards(policy, wildcards);
-    if (props.software) requireSoftware(Stack.of(this), props.deployment);
+    if (props.software) requireSoftware(Stack.of(this), props.config);
   }
 
   /** Adds the policy that AWS manages for one of its agents to the role. */
@@ -121,11 +125,12 @@ systemctl enable --now --no-block drover-install
 `);
   }
 
-  #writeFiles({ files = {} }: InstallerProps): string {
+  #writeFiles({ config, files = {} }: InstallerProps): string {
     const folder = join(Stage.of(this)?.outdir ?? "", "machines", this.node.path);
     rmSync(folder, { recursive: true, force: true });
     mkdirSync(folder, { recursive: true });
     for (const file of FILES) copyFileSync(join(REPOSITORY, file), join(folder, basename(file)));
+    writeFileSync(join(folder, "software.sha256"), checksumsOf(config));
     for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text);
     return folder;
   }
@@ -135,9 +140,9 @@ systemctl enable --now --no-block drover-install
  * Has CloudFormation refuse the stack, before it changes anything, until the bucket has the pinned versions. Otherwise
  * an upgrade would succeed, and every instance that is launched later would fail.
  */
-function requireSoftware(stack: Stack, deployment: string): void {
+function requireSoftware(stack: Stack, config: Installing): void {
   if (stack.node.tryFindChild("Software")) return;
-  const { copied } = softwareParameters(deployment);
+  const { copied } = softwareParameters(config.name, archivesOf(config));
   const value = StringParameter.valueForStringParameter(stack, copied);
   new CfnOutput(stack, "Software", { value, description: "What new machines install" });
 }

@@ -132,7 +132,7 @@ export class MachineGroup extends Construct {
       because: "Metrics have no ARN. The condition names their namespace.",
     });
     const installer = new Installer(this, "Installer", {
-      deployment: config.name,
+      config,
       software: foundation.software,
       files,
       // Agents find the servers by their tag.

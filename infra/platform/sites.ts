@@ -64,7 +64,7 @@ export class Sites extends Construct {
     if (!introduction) throw new Error("a configuration with sites has the section introduction");
     const conditions = { StringEquals: { "aws:SourceAccount": account } };
     const { role, files } = new Installer(scope, "Installer", {
-      deployment: name,
+      config,
       software,
       files: filesOf(config, site),
       role: {

@@ -28,7 +28,7 @@ export class ImagesStack extends Stack {
     const { software, vpc } = foundation;
     const { servers, pools } = config.cluster;
     const installer = new Installer(this, "Installer", {
-      deployment: config.name,
+      config,
       software,
       permissions: onlyOwnParameters(this),
     });

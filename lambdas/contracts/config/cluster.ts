@@ -4,6 +4,7 @@ import { GroupName } from "../ids.ts";
 import { Backup } from "../snapshots.ts";
 import { LogDays } from "./fields.ts";
 import { type Architecture, Gigabytes, ImageId, InstanceType, nodePoolOf, Pool } from "./pools.ts";
+import { Software } from "./software.ts";
 
 const Network = z.strictObject({
   cidr: z
@@ -77,6 +78,9 @@ export const Cluster = z.strictObject({
       error: "two pools have the same name",
     })
     .describe("The Auto Scaling groups of Nomad clients."),
+  software: Software.optional().describe(
+    "The [versions](cluster.md#software) that new machines install. A program that is left out follows Drover's default, which an upgrade can change.",
+  ),
   images: Images.optional().describe(
     "Pipelines that build [machine images](cluster.md#machine-images). Without them, each machine installs its programs at its first boot.",
   ),
