@@ -1,4 +1,3 @@
-import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import {
   CfnOutput,
@@ -22,6 +21,7 @@ import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
 import { PRODUCTS, restoreTestName, snapshotBucket } from "../../lambdas/contracts/snapshots.ts";
 import { acknowledgeWildcards } from "../constructs/function-role.ts";
+import { checksumsOf } from "../machines/software.ts";
 import { useSnapshots } from "../permissions/snapshots.ts";
 import { allow, combine, readAll } from "../permissions/statements.ts";
 import type { FoundationStack } from "./foundation-stack.ts";
@@ -74,9 +74,7 @@ class RestoreTest extends Construct {
     const { software, sealKey } = foundation;
     const { consulManagementToken, nomadManagementToken, vaultKeys } = clusterSecrets(config.name);
     const pins =
-      readFileSync(join(import.meta.dirname, "../machines/software.sha256"), "utf8").match(
-        /^.+ (consul|vault|nomad)_[^_]+_linux_amd64\.zip$/gm,
-      ) ?? [];
+      checksumsOf(config).match(/^.+ (consul|vault|nomad)_[^_]+_linux_amd64\.zip$/gm) ?? [];
     const archives = pins.map((pin) => pin.slice(pin.lastIndexOf(" ") + 1));
     const script = new Asset(this, "Script", {
       path: join(import.meta.dirname, "../backup/restore-test.sh"),
