@@ -151,7 +151,7 @@ const ROTATIONS = "drover rotations";
 const CHECKS = "drover doctor";
 
 /** Every alarm, named like its heading in docs/runbook.md. */
-const ALARMS = {
+export const ALARMS = {
   "dlq-not-empty": {
     of: FUNCTION_NAMES,
     metric: ({ work }: FunctionAlarmsProps) =>
@@ -191,6 +191,15 @@ const ALARMS = {
     metric: METRICS.awsRefused,
     means: "AWS refuses one of Drover's calls.",
     commands: [IN_WORK],
+  },
+  "unreadable-item": {
+    // In the other functions the message fails, and ends as a dead letter.
+    of: [...ALL_FLOWS, "sweep", "rotate-tokens", "run-runbook"],
+    metric: METRICS.unreadableItem,
+    // It stays on between two overdue ticks.
+    withinMinutes: 20,
+    means: "An item of Drover's table can't be read, and the work that needs it waits.",
+    commands: [CHECKS],
   },
   "outcome-untold": {
     of: FLOW_NAMES,

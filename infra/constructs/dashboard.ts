@@ -58,6 +58,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   nomadUnavailable: "waits",
   consulUnavailable: "waits",
   vaultUnavailable: "waits",
+  unreadableItem: "waits",
   awsRefused: "waits",
   nomadTokenTooNarrow: "waits",
   sweepBlind: "waits",

@@ -20,6 +20,7 @@ interface Migration {
 
 const OF_ITEMS: readonly Migration[] = [
   { to: 2, migrate: addBrokenTestAt },
+  { to: 2, migrate: confirmNewRootVolume },
   { to: 3, migrate: addCodeToWait },
   { to: 3, migrate: addCodeToLine },
 ];
@@ -55,6 +56,16 @@ function addBrokenTestAt(item: Raw): Raw {
   if (partition !== ROTATIONS_PARTITION || !isRaw(attempt) || !isRaw(attempt.tests)) return item;
   const brokenTestAt = attempt.tests.begunAt ?? attempt.tests.brokeOffAt;
   return { ...item, attempt: { brokenTestAt, ...attempt } };
+}
+
+/** join-client takes over an instance with a new root volume only if the intent is `confirmed`. */
+function confirmNewRootVolume(item: Raw): Raw {
+  const { intents, finished } = item;
+  const isReplaced = isRaw(finished) && finished.outcome === "root-volume-replaced";
+  if (!isReplaced || !Array.isArray(intents)) return item;
+  const confirm = (intent: unknown) =>
+    isRaw(intent) && intent.reason === "root-volume-hook" ? { ...intent, confirmed: true } : intent;
+  return { ...item, intents: intents.map(confirm) };
 }
 
 function renameTidy(body: Raw): Raw {

@@ -94,6 +94,7 @@ export const METRICS = {
   message: "Messages",
   pass: "Passes",
   unparsable: "UnparsableMessages",
+  unreadableItem: "UnreadableItems",
   deadlinePassed: "DrainDeadlinePassed",
   endingUndrained: "EndingUndrained",
   nomadUnavailable: "NomadUnavailable",

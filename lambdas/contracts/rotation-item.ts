@@ -1,7 +1,7 @@
 import * as z from "zod";
 import { ROTATION_STARTERS, RotationName } from "./config/rotation.ts";
 import { WATCHED_KINDS } from "./config/watched.ts";
-import { JournalItem, WorkItem } from "./table.ts";
+import { LineItem, WorkItem } from "./table.ts";
 import { addSeconds, Instant } from "./time.ts";
 
 /** The id of an attempt to rotate, and of the secret version that it creates. */
@@ -58,6 +58,8 @@ const AttemptItem = z.object({
   minted: CredentialItem.optional(),
   /** When the latest test began that may have crashed, and left a login. */
   brokenTestAt: Instant.optional(),
+  /** Only format 1 writes it, instead of `brokenTestAt`. */
+  tests: z.object({ begunAt: Instant.optional(), brokeOffAt: Instant.optional() }).optional(),
   testedAt: Instant.optional(),
   /** The former credential. */
   before: CredentialItem.optional(),
@@ -153,10 +155,7 @@ export function whyNotRequested(
 }
 
 /** A line of a rotation's journal in the table. */
-export const RotationLine = JournalItem.pick({ step: true, kind: true, text: true }).extend({
-  rotation: RotationName,
-  at: Instant,
-});
+export const RotationLine = LineItem.extend({ rotation: RotationName });
 export type RotationLine = z.output<typeof RotationLine>;
 
 /** The state of a credential that nobody rotates. */

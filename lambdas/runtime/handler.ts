@@ -48,6 +48,7 @@ export function messageHandler(
   work: (delivery: Delivery) => Promise<void>,
 ): QueueHandler {
   const report = ({ message }: UnreadableItem) => {
+    observability.metrics.count(METRICS.unreadableItem);
     observability.logger.error(message);
   };
   const handler = async (event: SQSEvent, context: Context): Promise<SQSBatchResponse> => {

@@ -59,8 +59,9 @@ describe("rotations in the table", () => {
     step: string,
     kind: RotationLine["kind"],
     text: string,
+    code?: string,
   ): Promise<void> {
-    await world.rotationJournal.write([{ rotation, at: new Date(), step, kind, text }]);
+    await world.rotationJournal.write([{ rotation, at: new Date(), step, kind, text, code }]);
   }
 
   const run = (...command: Parameters<typeof drover>[0]) =>
@@ -109,7 +110,13 @@ describe("rotations in the table", () => {
     it("follows what is written after it asked, to its end", async () => {
       const following = run("rotate", TOKEN, "--follow");
       await expect.poll(() => onBus).toHaveLength(1);
-      await write(TOKEN, "revoke-old", "saw", "finished, rotated: accessor-2 is in use");
+      await write(
+        TOKEN,
+        "revoke-old",
+        "saw",
+        "finished, rotated: accessor-2 is in use",
+        "finished",
+      );
       const text = await following;
       expect(text).toContain("revoke-old");
       expect(text).toContain("  finished, rotated: accessor-2 is in use");

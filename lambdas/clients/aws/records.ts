@@ -44,7 +44,7 @@ import type {
   Requests,
 } from "../../engine/ports/index.ts";
 import type { NodeRecord } from "../../engine/record.ts";
-import { allReadable, fromStored, ifUnreadable } from "../../engine/stored.ts";
+import { allReadable, fromStored, ifUnreadable, toStored } from "../../engine/stored.ts";
 import { Remembered } from "../cache.ts";
 import { createSharedItems, createVersionedRecords } from "./dynamodb.ts";
 import { chunksOf, PartlyDone, sdkCall, untilDone } from "./sdk.ts";
@@ -123,7 +123,7 @@ export function createLines<Line extends { readonly at: Date }>(
     written += 1;
     const sequence = `${String(written).padStart(8, "0")}-${writerId}`;
     return {
-      ...toItem(line),
+      ...toStored(toItem(line)),
       [TABLE.sortKey]: `${JOURNAL_SORT_KEY_PREFIX}${line.at.toISOString()}#${sequence}`,
       [TABLE.expiresAt]: Math.floor(line.at.getTime() / 1_000) + retentionDays * 86_400,
     };

@@ -17,6 +17,7 @@ import {
   TABLE,
   WATCH_ITEM,
 } from "../../contracts/table.ts";
+import { toStored } from "../../engine/stored.ts";
 import type { RotationPorts, RotationRecord, Rotations } from "../ports.ts";
 
 /** The records of rotations in DynamoDB, read consistently. They never expire. */
@@ -84,7 +85,7 @@ export function createWatchRecord(
 ): RotationPorts["watch"] {
   return {
     async put(seen) {
-      const Item = { ...z.encode(WatchItem, seen), ...WATCH_ITEM };
+      const Item = { ...toStored(z.encode(WatchItem, seen)), ...WATCH_ITEM };
       const command = new PutCommand({ TableName: table, Item });
       await sdkCall("dynamodb", "dynamodb:PutItem", () => client.send(command));
     },
