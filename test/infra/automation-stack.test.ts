@@ -11,5 +11,6 @@ import "./automation-stack/older-settings.ts";
 import "./automation-stack/permissions.ts";
 import "./automation-stack/made-secrets.ts";
 import "./automation-stack/rotation.ts";
+import "./automation-stack/software.ts";
 import "./automation-stack/triggers.ts";
 import "./automation-stack/platform-parts.ts";
