@@ -93,7 +93,6 @@ export class Actions {
       // The record follows its journal, so the lines that are read after it are complete.
       const run = await readRun(table, id);
       ofRotation.push(...((await rotation?.read()) ?? []));
-      // From its beginning: several functions write it, so lines arrive out of order.
       const lines = [...(await runJournal(table, id).read()), ...ofRotation].map(lineOf);
       const { outcome, why = "" } = run?.finished ?? {};
       if (outcome && outcome !== "done")
@@ -104,7 +103,7 @@ export class Actions {
           id,
           lines,
           state: "passed",
-          why: "Nothing was changed. This is what would happen:",
+          why: `${run?.nodes ? `${why}. ` : ""}Nothing was changed. This is what would happen:`,
         };
       if ((!run || outcome) && Date.now() - at > UNHEARD_SECONDS * 1_000) {
         return {

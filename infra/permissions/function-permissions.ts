@@ -142,8 +142,8 @@ export const FUNCTION_PERMISSIONS: Readonly<
       }),
     );
   },
-  // The flows do the work on nodes.
-  "run-runbook": (_scope, { config, table, bus }) =>
+  // The flows do the work on nodes. A roll reads the servers' versions, and keeps work away from outdated nodes.
+  "run-runbook": (scope, { config, table, bus }) =>
     may.combine(
       may.describe(
         "autoscaling:DescribeAutoScalingGroups",
@@ -156,6 +156,11 @@ export const FUNCTION_PERMISSIONS: Readonly<
       may.useTable(table, "dynamodb:Query"),
       may.tellOutcomes(bus),
       may.putEvents(bus, ROTATION_SOURCE),
+      may.readSecrets(scope, config, [
+        "nomad",
+        ...(config.cluster ? ["consul" as const] : []),
+        ...(config.nomad.tokenFromVault ? ["vault" as const] : []),
+      ]),
     ),
   notify: (scope, { config: { notifications = {} }, table }) => {
     const { topicArn, slack, webhook } = notifications;

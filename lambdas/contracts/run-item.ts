@@ -28,6 +28,8 @@ const RunNode = z.object({
   isOver: z.boolean().optional(),
   /** The work has ended otherwise than was asked for. */
   hasFailed: z.boolean().optional(),
+  /** Which jobs were harmed, and how. */
+  harm: z.string().optional(),
   /** A job was harmed although the request does not accept that. */
   hasHarmed: z.boolean().optional(),
   /** A roll's latest attempt to replace it. One that is withdrawn lets other nodes go first. */

@@ -110,7 +110,7 @@ export const RUNBOOKS = {
   },
   "Roll Group": {
     summary: "replace the outdated instances of a group, a few at a time",
-    does: "Replaces each instance whose launch template or version is not what the group launches now. It begins with one. When the group has been complete and healthy again for the time `settle`, it goes on with as many at once as the budget allows. If no healthy successor comes within `settle` and the group's `join.timeoutSeconds`, or the first one has to be healed, the run stops, and the other instances stay as they are. Whatever could not be replaced is skipped, and named at the end. The group `<name>-servers` is rolled one server at a time, and the run stops at the first that could not be replaced.",
+    does: "Replaces each instance whose launch template, version or instance type is not what the group launches now. It begins with one. When its successor has been healthy for the time `settle`, it goes on in growing batches, up to the budget. If no healthy successor comes within `settle` and the group's `join.timeoutSeconds`, the first one has to be healed, or a job is harmed, the run stops, and the other instances stay as they are. Whatever could not be replaced is skipped, and named at the end. The group `<name>-servers` is rolled one server at a time, and the run stops at the first that could not be replaced.",
     fields: {
       group: GroupName.describe("The Auto Scaling group."),
       instances: z
@@ -128,6 +128,12 @@ export const RUNBOOKS = {
         .default("1d")
         .describe(
           "How long it may take, from the time of the event: from `10m` to `14d`. Then the run stops.",
+        ),
+      cordon: z
+        .enum(["outdated", "none"])
+        .optional()
+        .describe(
+          "While work moves, the other `outdated` nodes are ineligible, so that it moves only once. `none` leaves them eligible.",
         ),
       ...DOWNTIME,
     },

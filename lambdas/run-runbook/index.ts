@@ -21,13 +21,16 @@ import {
 import { RunDetail } from "../contracts/outcomes.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";
+import { consulOptions, nomadOptions, openVault } from "../runtime/connect.ts";
 import {
   messageHandler,
   type Observability,
   observe,
   type QueueHandler,
 } from "../runtime/handler.ts";
+import { createRollNomad } from "./clients/nomad.ts";
 import { createRuns } from "./clients/runs.ts";
+import { whyTooNew } from "./clients/versions.ts";
 import type { Runner } from "./run.ts";
 import { workOnMessage } from "./work.ts";
 
@@ -59,12 +62,16 @@ export async function composeRunner(
   surroundings = DEPLOYED,
 ): Promise<Runner> {
   const { config, table, queueUrl, hintQueues, deadLetters, bus } = environment;
-  const { clock, documents, openClient, whenToSend, newId } = wire(environment, surroundings);
+  const wiring = wire(environment, surroundings);
+  const { clock, documents, openClient, whenToSend, newId } = wiring;
   const queues = openClient(SQSClient);
   const autoScaling = openClient(AutoScalingClient);
   const events = openClient(EventBridgeClient);
   const sites = createSites(openClient(SSMClient), config.groups, clock);
   const { retentionDays } = config.journal;
+  const nomad = once(async () =>
+    nomadOptions(wiring, config.nomad.tokenFromVault && (await openVault(wiring))),
+  );
   const ports = {
     runs: createRuns(documents, { table, retentionDays, writerId: newId().slice(0, 8) }),
     ticks: {
@@ -73,6 +80,11 @@ export async function composeRunner(
     nodes: createNodes(documents, table),
     autoScaling: groupsWithSites(createAutoScaling(autoScaling, clock, whenToSend), sites),
     groups: createGroups(autoScaling, openClient(EC2Client)),
+    nomad: once(async () => createRollNomad(await nomad())),
+    whyTooNew: (group: string) =>
+      whyTooNew(group, config, (product) =>
+        product === "nomad" ? nomad() : consulOptions(wiring, undefined),
+      ),
     hints: createHints(queues, hintQueues),
     news: {
       tell: (news: RunDetail) => {

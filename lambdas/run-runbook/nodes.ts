@@ -1,14 +1,15 @@
 import { InstanceId, isHybrid } from "../contracts/ids.ts";
-import { requestKey } from "../contracts/run-item.ts";
+import { type RunNode, requestKey } from "../contracts/run-item.ts";
 import type { Runbook } from "../contracts/runbooks.ts";
+import { CODES } from "../contracts/table.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { again, finish } from "../engine/engine.ts";
 import { hasHeard, type NodeRecord, type Outcome } from "../engine/record.ts";
-import { REHEARSED } from "../engine/rehearse.ts";
-import type { RunPass, RunRecord, RunResult } from "./run.ts";
+import { ifUnreadable } from "../engine/stored.ts";
+import { describeHarm, hasUnacceptedHarm } from "../nodes/harm.ts";
+import type { RunPass, RunResult } from "./run.ts";
 
 export type Asks = NonNullable<Runbook["asks"]>;
-type RunNode = NonNullable<RunRecord["nodes"]>[number];
 
 /**
  * Asks a flow to do something with each node, and follows the work until there is no more to do about it for the run.
@@ -33,10 +34,25 @@ export async function askFlow(pass: RunPass, asks: Asks): Promise<RunResult> {
   }
   pass.record = { ...pass.record, nodes: looked };
   const open = looked.filter(({ isOver }) => !isOver);
-  if (open.length === 0) return conclude(looked);
-  const unheard = open.filter(({ state }) => !state);
+  // heal-node answers a dry run with its diagnosis.
+  const hasVerdict = pass.asked.dryRun && asks.flow !== "heal-node";
+  if (open.length === 0) return conclude(looked, hasVerdict);
+  const unheard = open.filter(({ state, attempt }) => !state || attempt?.withdrawnAt);
   if (unheard.length > 0) await send(pass, unheard, asks, isRehearsal);
-  return again(pauseSeconds(pass), `${open.length} of ${looked.length} nodes are not finished`);
+  const why = `${open.length} of ${looked.length} nodes are not finished`;
+  const blocked = open.filter(({ phase }) => phase === "blocked");
+  return again(
+    pauseSeconds(pass),
+    why,
+    statesOf((blocked.length > 0 ? blocked : open).slice(0, MAX_SHOWN)),
+  );
+}
+
+/** How many nodes the progress of a run names. */
+const MAX_SHOWN = 3;
+
+function statesOf(nodes: readonly RunNode[]): string {
+  return nodes.map(({ nodeId, state = "asked" }) => `${nodeId} ${state}`).join("; ");
 }
 
 /** @returns the nodes with their groups, or why Drover may not touch them. */
@@ -61,10 +77,10 @@ async function send(
 ): Promise<void> {
   const { why, by } = asked;
   const reason = asks.flow === "heal-node" ? "asked-to-heal" : "asked";
-  const hints = nodes.map(({ nodeId, group }) => ({
+  const hints = nodes.map(({ nodeId, group, attempt }) => ({
     nodeId,
     hint: {
-      key: requestKey(record),
+      key: requestKey(record, { attempt }),
       reason,
       group,
       occurredAt: now,
@@ -79,11 +95,17 @@ async function send(
 /** Takes the request back where nothing has been done yet: its time is over. */
 async function stop(nodes: readonly RunNode[], pass: RunPass, asks: Asks): Promise<RunResult> {
   const open = nodes.filter(({ isOver }) => !isOver);
-  const records = await Promise.all(open.map(({ nodeId }) => pass.ports.nodes.get(nodeId)));
+  const records = await Promise.all(
+    open.map(({ nodeId }) => pass.ports.nodes.get(nodeId).catch(ifUnreadable(undefined))),
+  );
   const waiting = open.filter((_node, index) => !records[index]?.progress.ineligibleAt);
   if (asks.flow !== "heal-node") await send(pass, waiting, asks);
   const names = waiting.map(({ nodeId }) => nodeId).join(", ") || "no node";
-  return finish("stopped", `${pass.record.stopped?.why}; not begun: ${names}`);
+  const blocked = statesOf(
+    nodes.filter(({ phase, successor }) => phase === "blocked" && !successor),
+  );
+  const why = `${pass.record.stopped?.why}; not begun: ${names}`;
+  return finish("stopped", blocked ? `${why}; blocked: ${blocked}` : why);
 }
 
 /** A flow that has not taken a request up by then works on something that can't wait. */
@@ -93,14 +115,25 @@ const UNHEARD_SECONDS = 300;
 async function lookAt(node: RunNode, pass: RunPass, asks: Asks): Promise<RunNode> {
   const { flow } = asks;
   if (node.isOver) return node;
-  const record = await pass.ports.nodes.get(node.nodeId);
-  const key = requestKey(pass.record);
-  const { nodeId, group } = node;
-  if (record && hasHeard(record, key)) return { nodeId, group, ...stateOf(record, key, asks) };
-  if (!isUnheard(pass)) return { nodeId, group };
+  const record = await pass.ports.nodes.get(node.nodeId).catch(ifUnreadable("unreadable"));
+  if (record === "unreadable") {
+    const state = "has a record that can't be read: drover doctor says more";
+    return { ...node, state, isOver: true, hasFailed: true };
+  }
+  const key = requestKey(pass.record, node);
+  const isHeard = record && hasHeard(record, key);
+  const { withdrawnAt } = node.attempt ?? {};
+  if (withdrawnAt) {
+    // It keeps the state that says what has blocked it.
+    const isOver = isHeard || secondsBetween(withdrawnAt, pass.now) >= UNHEARD_SECONDS;
+    return isOver ? { ...node, isOver, hasFailed: true } : node;
+  }
+  const { state: _state, phase: _phase, ...kept } = node;
+  if (isHeard) return { ...kept, ...stateOf(record, key, asks) };
+  if (!isUnheard(pass)) return kept;
   const others = record && !record.finished ? `, since ${record.flow} works on the node` : "";
   const state = `not begun: ${flow} has not taken it up${others}`;
-  return { nodeId, group, state, isOver: true, hasFailed: true };
+  return { ...kept, state, isOver: true, hasFailed: true };
 }
 
 function isUnheard({ waitingSince, now }: RunPass): boolean {
@@ -115,10 +148,12 @@ async function readRehearsals(
 ): Promise<RunNode[]> {
   const lines = await pass.ports.runs.journal(pass.record.id);
   const answered = new Set(
-    lines.filter(({ text }) => text === REHEARSED).map((line) => line.nodeId),
+    lines.filter(({ code }) => code === CODES.dryRunFinished).map((line) => line.nodeId),
   );
   return nodes.map(({ nodeId, group }) => {
-    if (answered.has(nodeId)) return { nodeId, group, isOver: true };
+    const blocked = lines.find((line) => line.nodeId === nodeId && line.code === "verdict-blocked");
+    const verdict = blocked && { phase: "blocked" as const, state: blocked.text };
+    if (answered.has(nodeId)) return { nodeId, group, isOver: true, ...verdict };
     if (!isUnheard(pass)) return { nodeId, group };
     return { nodeId, group, state: `${flow} has not answered`, isOver: true, hasFailed: true };
   });
@@ -127,37 +162,67 @@ async function readRehearsals(
 /** Outcomes of work that was done as it was asked for. */
 const FULFILLED: ReadonlySet<Outcome> = new Set<Outcome>(["drained", "released", "recovered"]);
 
-function stateOf(
-  { intents, later = [], flow, finished, progress, waiting }: NodeRecord,
-  key: string,
-  { action }: Asks,
-): Omit<RunNode, "nodeId" | "group"> {
-  if (later.some((intent) => intent.key === key)) return { state: `waits for ${flow} to finish` };
+type State = Omit<RunNode, "nodeId" | "group">;
+
+function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
+  const { intents, later = [], flow, finished, progress } = record;
+  if (later.some((intent) => intent.key === key)) {
+    return { state: `waits for ${flow} to finish`, phase: "blocked" };
+  }
   if (!intents.some((intent) => intent.key === key)) {
     return { state: "other work has taken its place", isOver: true, hasFailed: true };
   }
+  const { keptUntil, gaveUp } = progress;
+  // A release does not answer for the drain before it.
+  const harm = action === "release" ? undefined : describeHarm(progress);
+  const isUnaccepted = harm !== undefined && hasUnacceptedHarm(progress);
+  // The tasks under a dead agent were lost before the run came to them.
+  const hasHarmed = progress.harm?.some(
+    ({ kind, accepted }) => !accepted && kind !== "agent-silent",
+  );
+  const over = (state: string, hasFailed: boolean): State => ({
+    state,
+    isOver: true,
+    hasFailed: hasFailed || isUnaccepted,
+    ...(harm && { harm, hasHarmed }),
+  });
   if (finished) {
     const { outcome, why } = finished;
-    if (outcome === "released" && action !== "release" && !progress.keptUntil) {
-      return { state: `not begun: ${why}`, isOver: true, hasFailed: true };
-    }
-    return { state: `${outcome}: ${why}`, isOver: true, hasFailed: !FULFILLED.has(outcome) };
+    const isUndone = outcome === "released" && action !== "release" && !keptUntil;
+    return isUndone
+      ? over(`not begun: ${why}`, true)
+      : over(`${outcome}: ${why}`, !FULFILLED.has(outcome));
   }
-  const { keptUntil, gaveUp } = progress;
-  if (!keptUntil) return { state: waiting?.why ?? "begun" };
+  if (!keptUntil) return { state: record.waiting?.why ?? "begun", phase: phaseOf(record) };
   const until = `it gets no work until ${keptUntil.toISOString()}`;
   const state = gaveUp ? `${until}, but tasks may still run: ${gaveUp.why}` : until;
-  return { state, isOver: true, hasFailed: gaveUp !== undefined };
+  return over(harm ? `${state}; ${harm}` : state, gaveUp !== undefined);
 }
 
-function conclude(nodes: readonly RunNode[]): RunResult {
+function phaseOf({ progress, waiting }: NodeRecord): RunNode["phase"] {
+  if (progress.emptyAt ?? progress.replacedAt) return "empty";
+  if (waiting?.code === "blocked-by-job" && !progress.drain) return "blocked";
+  return progress.ineligibleAt ? "moving" : "waiting";
+}
+
+function conclude(nodes: readonly RunNode[], hasVerdict: boolean): RunResult {
   const failed = nodes.filter(({ hasFailed }) => hasFailed);
-  if (failed.length === 0) return finish("done", `${nodes.length} of ${nodes.length} nodes`);
-  const states = failed.map(({ nodeId, state }) => `${nodeId} ${state}`).join("; ");
+  const count = `${nodes.length - failed.length} of ${nodes.length} nodes`;
+  if (failed.length > 0)
+    return finish("incomplete", `${count}; ${statesOf(failed)}${harmOf(nodes)}`);
+  if (!hasVerdict) return finish("done", `${count}${harmOf(nodes)}`);
+  const blocked = nodes.filter(({ phase }) => phase === "blocked");
+  if (blocked.length === 0) return finish("done", `${count} would go ahead`);
   return finish(
-    "incomplete",
-    `${nodes.length - failed.length} of ${nodes.length} nodes; ${states}`,
+    "done",
+    `${blocked.length} of ${nodes.length} nodes would be blocked: ${statesOf(blocked)}`,
   );
+}
+
+/** The harm that the request has accepted, to be appended to an outcome. */
+export function harmOf(nodes: readonly RunNode[]): string {
+  const harms = nodes.flatMap(({ harm, hasFailed }) => (harm && !hasFailed ? `; ${harm}` : []));
+  return [...new Set(harms)].join("");
 }
 
 /** From 3 s at the beginning to a minute. */

@@ -1,167 +1,210 @@
 import { isServersGroup } from "../contracts/config/cluster.ts";
 import { nodesOf, policiesOf } from "../contracts/config/groups.ts";
+import type { RunNode } from "../contracts/run-item.ts";
 import type { AskedBy } from "../contracts/runbooks.ts";
 import { addSeconds, secondsBetween, secondsOf } from "../contracts/time.ts";
 import { again, finish } from "../engine/engine.ts";
 import { WRITTEN_DOWN_FIRST } from "../engine/pass.ts";
 import type { GroupMember } from "../engine/ports/aws.ts";
-import type { NodeRecord, Outcome } from "../engine/record.ts";
-import { type Asks, askFlow } from "./nodes.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { isTerminating } from "../engine/quorum.ts";
+import { CORDON_POLL_SECONDS, keepCordon, liftCordon, planCordon } from "./cordon.ts";
+import { type Asks, askFlow, harmOf } from "./nodes.ts";
 import type { GroupToRoll, RunPass, RunResult } from "./run.ts";
+import { followSuccessors, isUnwell, provenSuccessors, restartWaits } from "./successors.ts";
 
 /**
- * Replaces the outdated instances of a group: first one, then as many at a time as the budget allows. Before the next
- * ones the group has to be complete and healthy. What is left to do is read from the group in each pass.
+ * Replaces the outdated instances of a group in batches: first one, then more, up to the budget. A batch begins when
+ * every replaced instance has a healthy successor. What is left to do is read from the group in each pass.
  */
 export async function rollGroup(pass: RunPass, ofClients: Asks): Promise<RunResult> {
+  const { group } = pass.asked as AskedBy<"Roll Group">;
+  const isServers = isServersGroup(pass.config, group);
+  pass.record = { nodes: [], ...pass.record };
+  await keepCordon(pass, group);
+  const result = await roll(pass, isServers ? { ...ofClients, flow: "drain-server" } : ofClients);
+  if (result.kind === "finish") {
+    await liftCordon(pass, "the run ends");
+    return result;
+  }
+  const maxSeconds = pass.record.cordon ? CORDON_POLL_SECONDS : POLL_SECONDS;
+  return { ...result, afterSeconds: Math.min(result.afterSeconds, maxSeconds) };
+}
+
+const POLL_SECONDS = 60;
+
+async function roll(pass: RunPass, asks: Asks): Promise<RunResult> {
   const { group: name, instances, within, dryRun } = pass.asked as AskedBy<"Roll Group">;
   const { config, ports } = pass;
-  const { nodes = [], askedAt, continuedAt = askedAt, stopped } = pass.record;
-  pass.record = { ...pass.record, nodes };
+  const { askedAt, continuedAt = askedAt, stopped } = pass.record;
   const isServers = isServersGroup(config, name);
-  const asks: Asks = isServers ? { ...ofClients, flow: "drain-server" } : ofClients;
-  if (stopped) return askFlow(pass, asks);
+  if (stopped || (dryRun && pass.nodes.length > 0)) return askFlow(pass, asks);
   if (!isServers && !config.groups.some((group) => group.name === name)) {
     return finish("refused", `group ${name} is not in the configuration`);
   }
   const end = addSeconds(continuedAt, secondsOf(within));
-  if (pass.now >= end) return stop(pass, `it was to end by ${end.toISOString()}`);
-  if (nodes.some(({ isOver }) => !isOver)) {
-    const result = await askFlow(pass, asks);
-    if (result.kind === "again" || dryRun) return result;
-    // What has kept one server from being replaced would keep the next one, too.
-    const last = pass.record.nodes?.at(-1);
-    if (isServers && last?.hasFailed) return stop(pass, `${last.nodeId} ${last.state}`);
-  }
+  if (pass.now >= end) return pass.stop(`it was to end by ${end.toISOString()}`);
+  const followed = await askFlow(pass, asks);
+  const busy = followed.kind === "again" ? followed : undefined;
+  // What has kept one server from being replaced would keep the next one, too.
+  const failed = pass.nodes.find(
+    ({ hasHarmed, hasFailed }) => hasHarmed || (isServers && hasFailed),
+  );
+  if (failed) return pass.stop(`${failed.nodeId} ${failed.state}`);
+  if (busy && (isServers || pass.record.cordon)) return busy;
   const mode = (await ports.control.modes())(name);
-  if (mode !== "act" && !dryRun) return again(60, `the mode of the group is ${mode}`);
+  if (mode !== "act" && !dryRun) {
+    restartWaits(pass);
+    return again(POLL_SECONDS, `the mode of the group is ${mode}`);
+  }
   const group = await ports.groups.toRoll(name, instances === "all" ? askedAt : undefined);
   if (!group) return finish("refused", `Auto Scaling has no group ${name}`);
-  return (await waitForSuccessors(pass, group)) ?? replaceNext(pass, group);
+  const left = leftIn(group, pass);
+  if (left.length > 0 && withdrawBlocked(pass)) return again(1, WRITTEN_DOWN_FIRST);
+  const wait = await followSuccessors(pass, group);
+  if (wait) return wait;
+  const size = Math.min(left.length, batchSize(pass, group));
+  if (size <= 0) return busy ?? conclude(pass, group);
+  return (
+    (await checkVersions(pass, group)) ?? beginBatch(pass, group, await choose(left, size, pass))
+  );
 }
 
-/** Stores first that the run stops: the nodes that wait for their turn are then let go. */
-function stop(pass: RunPass, why: string): RunResult {
-  pass.record = { ...pass.record, stopped: { why, at: pass.now } };
-  return again(1, `it stops: ${why}`);
+/** Before each batch, since a deployment can change the versions during a roll. */
+async function checkVersions(pass: RunPass, { name }: GroupToRoll): Promise<RunResult | undefined> {
+  try {
+    const why = await pass.ports.whyTooNew(name);
+    if (why) return pass.nodes.length > 0 ? pass.stop(why) : finish("refused", why);
+  } catch (error) {
+    if (!(error instanceof PortError)) throw error;
+    const why = `the servers' versions can't be read: ${error.message}`;
+    if (error.kind === "unavailable" || error.kind === "throttled") return again(POLL_SECONDS, why);
+    // An existing Vault may not know this function's role.
+    pass.saw(why);
+  }
+  return undefined;
 }
+
+/** A node that a job blocks gives up its first turn after this time. */
+const BLOCKED_SECONDS = 120;
+/** After this time the others no longer wait for a node, whatever keeps it. */
+const TURN_SECONDS = 900;
 
 /**
- * Waits until the group is complete and healthy. If that takes too long, or the first successor has to be healed, what
- * the group launches now does not work.
+ * Takes back the requests for nodes that do not begin, so that others get their turn. If they stayed, all of them could
+ * begin at once, before any successor has proved the image.
+ * @returns whether there are any.
  */
-async function waitForSuccessors(
-  pass: RunPass,
-  group: GroupToRoll,
-): Promise<RunResult | undefined> {
-  const count = replacedIn(group, pass).length;
-  if (count === 0) return undefined;
-  const settleSeconds = secondsOf((pass.asked as AskedBy<"Roll Group">).settle);
-  const unwell = await whyNotWell(pass, group);
-  if (unwell) {
-    const why = "the replaced instances need healthy successors";
-    const { timeoutSeconds } = policiesOf(pass.config, group.name).join;
-    const isLate = secondsWaited(pass, why) > timeoutSeconds + settleSeconds;
-    if (!isLate && !(unwell.isIll && count === 1)) return again(15, why, unwell.why);
-    return stop(pass, `no healthy successor has come: ${unwell.why}`);
-  }
-  const why = "the first successor has to stay healthy for some time";
-  return count === 1 && secondsWaited(pass, why) < settleSeconds ? again(15, why) : undefined;
-}
-
-async function whyNotWell(
-  { ports, now }: RunPass,
-  { members, outdated, desiredCapacity }: GroupToRoll,
-): Promise<{ readonly why: string; readonly isIll: boolean } | undefined> {
-  const serving = members.filter((each) => each.lifecycleState === "InService" && each.healthy);
-  const successors = serving.filter(({ instanceId }) => !outdated.has(instanceId));
-  const records = await Promise.all(successors.map((each) => ports.nodes.get(each.instanceId)));
-  const unwell = records.find((each) => each && isUnwell(each, now));
-  if (unwell) {
-    const { nodeId, flow, finished } = unwell;
-    const why = `${nodeId} is not well: drover history ${nodeId} says more`;
-    return { why, isIll: flow === "heal-node" || finished !== undefined };
-  }
-  if (serving.length >= desiredCapacity) return undefined;
-  const why = `${serving.length} of ${desiredCapacity} instances are in service`;
-  return { why, isIll: false };
-}
-
-/** What has been said of a node that was not well. */
-const UNWELL: ReadonlySet<Outcome> = new Set<Outcome>([
-  "let-in-unproven",
-  "reported",
-  "held-off",
-  "to-be-replaced",
-]);
-/** The sweep repeats within an hour what is still true. */
-const OLD_SECONDS = 7_200;
-
-/** Whether a node has not passed its checks yet, or is being healed. */
-function isUnwell({ flow, finished }: NodeRecord, now: Date): boolean {
-  if (flow !== "join-client" && flow !== "heal-node") return false;
-  if (!finished) return true;
-  return UNWELL.has(finished.outcome) && secondsBetween(finished.at, now) < OLD_SECONDS;
-}
-
-/** How long the run has waited for this, over all passes. */
-function secondsWaited(pass: RunPass, why: string): number {
-  const { waiting } = pass.record;
-  if (waiting?.why === why) return secondsBetween(waiting.since, pass.now);
-  pass.record = { ...pass.record, waiting: undefined };
-  return 0;
-}
-
-function replacedIn({ members }: GroupToRoll, { record: { nodes = [] } }: RunPass) {
-  return nodes.filter(({ nodeId }) => !members.some(({ instanceId }) => instanceId === nodeId));
-}
-
-/** Chooses the next nodes, or ends the run when none is left. */
-function replaceNext(pass: RunPass, group: GroupToRoll): RunResult {
-  const { nodes = [] } = pass.record;
-  const isEnding = ({ lifecycleState }: GroupMember) => lifecycleState.startsWith("Terminat");
-  const old = group.members.filter(
-    (each) => group.outdated.has(each.instanceId) && !isEnding(each),
-  );
-  const skipped = old.flatMap((member) => {
-    const why = whySkipped(member, nodes);
-    return why ? [`${member.instanceId} ${why}`] : [];
+function withdrawBlocked(pass: RunPass): boolean {
+  const { nodes, now } = pass;
+  pass.nodes = nodes.map((node) => {
+    const { phase, isOver, successor, attempt = { number: 1, at: now, firstAt: now } } = node;
+    if (isOver || successor || attempt.withdrawnAt) return node;
+    const seconds = phase === "blocked" && attempt.number === 1 ? BLOCKED_SECONDS : TURN_SECONDS;
+    const hasBegun = phase === "moving" || phase === "empty";
+    if (hasBegun || secondsBetween(attempt.at, now) < seconds) return { ...node, attempt };
+    pass.saw(`${node.nodeId} is tried again after the others`);
+    return { ...node, attempt: { ...attempt, withdrawnAt: now } };
   });
-  const left = old.filter((member) => !whySkipped(member, nodes));
-  const replaced = replacedIn(group, pass).length;
-  if (left.length === 0) {
-    const count = `${replaced} instances were replaced`;
-    if (skipped.length === 0) return finish("done", `${count}, and none is outdated`);
-    return finish("incomplete", `${count}; skipped: ${skipped.join("; ")}`);
-  }
-  const { budget } = policiesOf(pass.config, group.name);
-  const isAlone = replaced === 0 || isServersGroup(pass.config, group.name);
-  const most = isAlone ? 1 : nodesOf(budget.pool, group.desiredCapacity);
-  const next = choose(left, most).map(({ instanceId }) => instanceId);
-  pass.saw(`${old.length} of ${group.members.length} are outdated; next: ${next.join(", ")}`);
-  if (pass.asked.dryRun && left.length > 1)
-    pass.saw(`the roll would replace ${left.length} instances; this dry run shows only the first`);
-  const added = next.map((nodeId) => ({ nodeId, group: group.name }));
-  // The time in which a flow has to take them up begins now.
-  pass.record = { ...pass.record, nodes: [...nodes, ...added], waiting: undefined };
-  return again(1, WRITTEN_DOWN_FIRST);
+  return pass.nodes.some(({ attempt }) => attempt?.withdrawnAt === now);
 }
 
-function whySkipped(
-  { instanceId, lifecycleState, protectedFromScaleIn }: GroupMember,
-  nodes: NonNullable<RunPass["record"]["nodes"]>,
-): string | undefined {
-  const tried = nodes.find(({ nodeId }) => nodeId === instanceId);
-  if (tried) return tried.state ?? "is still there";
+/** A batch has no more nodes than there are successors to take their work. */
+function batchSize(pass: RunPass, group: GroupToRoll): number {
+  const { config, asked, nodes, now } = pass;
+  if (asked.dryRun) return config.runbooks?.mostNodes ?? 1;
+  const open = nodes.filter(({ isOver }) => !isOver);
+  if (open.some(({ attempt }) => secondsBetween(attempt?.at ?? now, now) < TURN_SECONDS)) return 0;
+  if (isServersGroup(config, group.name)) return 1;
+  const budget = nodesOf(policiesOf(config, group.name).budget.pool, group.desiredCapacity);
+  const proven = provenSuccessors(pass, group).length;
+  return proven === 0 ? 1 - open.length : Math.min(proven, budget - open.length);
+}
+
+function outdatedIn({ members, outdated }: GroupToRoll): GroupMember[] {
+  return members.filter((each) => outdated.has(each.instanceId) && !isTerminating(each));
+}
+
+function leftIn(group: GroupToRoll, pass: RunPass): GroupMember[] {
+  return outdatedIn(group).filter((member) => !whySkipped(member, pass));
+}
+
+function whySkipped(member: GroupMember, pass: RunPass): string | undefined {
+  const { instanceId, lifecycleState, protectedFromScaleIn } = member;
+  const tried = pass.node(instanceId);
+  if (tried && !isTriedAgain(tried, pass)) return tried.state ?? "is still there";
   if (protectedFromScaleIn) return "is protected from scale-in";
   return lifecycleState === "InService" ? undefined : `is ${lifecycleState}`;
 }
 
-/** Takes each from the zone in which most are left. */
-function choose(left: readonly GroupMember[], most: number): GroupMember[] {
-  const zones = [...Map.groupBy(left, ({ zone }) => zone).values()];
-  return Array.from({ length: Math.min(most, left.length) }, () => {
-    const [largest] = zones.sort((a, b) => b.length - a.length);
-    return largest?.shift();
-  }).filter((member) => member !== undefined);
+function isTriedAgain({ isOver, attempt, successor, group }: RunNode, pass: RunPass): boolean {
+  if (!isOver || !attempt?.withdrawnAt || successor) return false;
+  const { patienceSeconds } = policiesOf(pass.config, group).events;
+  return secondsBetween(attempt.firstAt, attempt.withdrawnAt) < patienceSeconds;
+}
+
+/**
+ * Of those that were tried least often: first the unwell ones, which use up the budget while they stay, then each from
+ * the zone in which most are left.
+ */
+async function choose(
+  left: readonly GroupMember[],
+  size: number,
+  pass: RunPass,
+): Promise<GroupMember[]> {
+  const attempts = left.map(({ instanceId }) => pass.node(instanceId)?.attempt?.number ?? 0);
+  const fewest = Math.min(...attempts);
+  const due = left.filter((_member, index) => attempts[index] === fewest);
+  const unwell = await Promise.all(due.map(({ instanceId }) => isUnwell(instanceId, pass)));
+  const well = due.filter((_member, index) => !unwell[index]);
+  const zones = [...Map.groupBy(well, ({ zone }) => zone).values()];
+  const spread = well.flatMap(() => zones.sort((a, b) => b.length - a.length)[0]?.shift() ?? []);
+  return [...due.filter((_member, index) => unwell[index]), ...spread].slice(0, size);
+}
+
+async function beginBatch(
+  pass: RunPass,
+  group: GroupToRoll,
+  batch: readonly GroupMember[],
+): Promise<RunResult> {
+  const { cordon, dryRun } = pass.asked as AskedBy<"Roll Group">;
+  const ids = batch.map(({ instanceId }) => instanceId);
+  const old = outdatedIn(group);
+  const which = dryRun ? `this dry run checks ${ids.length} of them` : "next";
+  pass.saw(`${old.length} of ${group.members.length} are outdated; ${which}: ${ids.join(", ")}`);
+  const hasTarget = provenSuccessors(pass, group).length > 0;
+  if (hasTarget && cordon !== "none" && !isServersGroup(pass.config, group.name)) {
+    await planCordon(
+      pass,
+      old.filter((member) => !batch.includes(member)),
+    );
+  }
+  const added = ids.map((nodeId) => {
+    const { number = 0, firstAt = pass.now } = pass.node(nodeId)?.attempt ?? {};
+    return { nodeId, group: group.name, attempt: { number: number + 1, at: pass.now, firstAt } };
+  });
+  const others = pass.nodes.filter(({ nodeId }) => !ids.some((id) => id === nodeId));
+  pass.record = {
+    ...pass.record,
+    nodes: [...others.map(shorten), ...added],
+    known: group.members.map(({ instanceId }) => instanceId),
+    // Pauses are short again, and the time in which a flow has to take the nodes up begins now.
+    waiting: undefined,
+  };
+  return again(1, WRITTEN_DOWN_FIRST);
+}
+
+/** All nodes of a large group have to fit into one item of the table. */
+function shorten(node: RunNode): RunNode {
+  const { nodeId, group, isOver, hasFailed, harm, successor } = node;
+  if (!isOver || hasFailed || harm || !successor) return node;
+  return { nodeId, group, isOver, successor, state: "replaced" };
+}
+
+function conclude(pass: RunPass, group: GroupToRoll): RunResult {
+  const skipped = outdatedIn(group).map((each) => `${each.instanceId} ${whySkipped(each, pass)}`);
+  const count = `${pass.nodes.filter(({ successor }) => successor).length} instances were replaced`;
+  const harm = harmOf(pass.nodes);
+  if (skipped.length === 0) return finish("done", `${count}, and none is outdated${harm}`);
+  return finish("incomplete", `${count}; skipped: ${skipped.join("; ")}${harm}`);
 }

@@ -1,12 +1,13 @@
 import type { Config } from "../contracts/config/index.ts";
-import type { GroupName, InstanceId, RunId } from "../contracts/ids.ts";
+import type { GroupName, InstanceId, NodeId, RunId } from "../contracts/ids.ts";
 import type { RunMessage } from "../contracts/messages.ts";
 import type { FunctionName } from "../contracts/names.ts";
 import type { RunDetail } from "../contracts/outcomes.ts";
-import type { RunItem, RunLine } from "../contracts/run-item.ts";
+import type { RunItem, RunLine, RunNode } from "../contracts/run-item.ts";
 import type { Asked } from "../contracts/runbooks.ts";
-import { type Result, WorkPass } from "../engine/engine.ts";
+import { again, type Result, WorkPass } from "../engine/engine.ts";
 import type { AutoScaling, ScalingGroup } from "../engine/ports/aws.ts";
+import type { Nomad } from "../engine/ports/cluster.ts";
 import type { Clock, Control, Hints, Metrics, Nodes, Records } from "../engine/ports/index.ts";
 
 /** What Drover stores about a run. `RunItem` explains the fields. */
@@ -28,6 +29,12 @@ export interface GroupToRoll extends ScalingGroup {
   readonly outdated: ReadonlySet<InstanceId>;
 }
 
+/** Errors are as those of `Nomad`. */
+export interface RollNomad extends Pick<Nomad, "findNodes" | "node" | "setEligibility"> {
+  /** The jobs with an allocation that fits nowhere, as `namespace/job`. */
+  blockedJobs(): Promise<string[]>;
+}
+
 /** What runs work with. */
 export interface RunPorts {
   readonly runs: Runs;
@@ -43,6 +50,10 @@ export interface RunPorts {
      */
     toRoll(name: GroupName, launchedBefore?: Date): Promise<GroupToRoll | undefined>;
   };
+  /** Connects at the first call: only rolls need Nomad, and a pause has to work without it. */
+  readonly nomad: () => Promise<RollNomad>;
+  /** Why the group's new clients would be newer than a server. */
+  readonly whyTooNew: (group: GroupName) => Promise<string | undefined>;
   readonly hints: Hints;
   /** Drover's bus. */
   readonly news: { tell(news: RunDetail): Promise<void> };
@@ -80,6 +91,24 @@ export class RunPass extends WorkPass<RunRecord> {
   get asked(): Asked {
     if (!this.record.asked) throw new Error(`run ${this.record.id} has no valid request`);
     return this.record.asked as Asked;
+  }
+
+  get nodes(): readonly RunNode[] {
+    return this.record.nodes ?? [];
+  }
+
+  set nodes(nodes: readonly RunNode[]) {
+    this.record = { ...this.record, nodes };
+  }
+
+  node(id: NodeId): RunNode | undefined {
+    return this.nodes.find(({ nodeId }) => nodeId === id);
+  }
+
+  /** Stores first that the run stops: the nodes that wait for their turn are then let go. */
+  stop(why: string): RunResult {
+    this.record = { ...this.record, stopped: { why, at: this.now } };
+    return again(1, `it stops: ${why}`);
   }
 
   get journal(): readonly RunLine[] {

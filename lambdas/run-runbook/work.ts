@@ -157,7 +157,12 @@ function workOf(id: RunId, runner: Runner): Work<RunRecord, RunPass, RunOutcome>
       if (tick) await ticks.send({ run: id, tickId: tick.id }, secondsBetween(now, tick.at));
     },
     // Others only stop it.
-    merge: (stored, { nodes }) => ({ ...stored, ...(nodes && { nodes }) }),
+    merge: (stored, { nodes, known, cordon }) => ({
+      ...stored,
+      ...(nodes && { nodes }),
+      known,
+      cordon,
+    }),
   };
 }
 
@@ -171,16 +176,22 @@ async function attempt(pass: RunPass) {
 
 /** A run ends when a system that it needs could not be used for so long. */
 const PATIENCE_SECONDS = 900;
+/** The same while a roll has nodes to make eligible again. */
+const CORDON_PATIENCE_SECONDS = 86_400;
 const TROUBLE_SECONDS = 20;
 /** A step of its own: how long the run has waited for its work before does not count. */
 const TROUBLE = "wait for a system";
 
 function waitOut(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
   if (!(error instanceof PortError)) throw error;
-  const { waiting } = pass.record;
+  const { waiting, cordon } = pass.record;
   const since = waiting?.step === TROUBLE ? waiting.since : pass.now;
-  const isOver = secondsBetween(since, pass.now) > PATIENCE_SECONDS;
-  const { message } = error;
+  const isOver =
+    secondsBetween(since, pass.now) > (cordon ? CORDON_PATIENCE_SECONDS : PATIENCE_SECONDS);
+  const ids = cordon?.nodes.map(({ nodeId }) => nodeId).join(" ");
+  const message = ids
+    ? `${error.message}; these nodes may still be ineligible: ${ids}`
+    : error.message;
   return {
     step: TROUBLE,
     result: isOver ? finish("incomplete", message) : again(TROUBLE_SECONDS, message),

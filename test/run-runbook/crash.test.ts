@@ -1,6 +1,13 @@
 import { expect, it } from "vitest";
-import { aroundPortCalls, type Crashes, crashAtAnyCall } from "../helpers/crash.ts";
+import {
+  type AroundCall,
+  aroundPortCalls,
+  type Crashes,
+  crashAtAnyCall,
+} from "../helpers/crash.ts";
+import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { Runbooks } from "../helpers/runbooks.ts";
+import { GROUP } from "../helpers/scenario.ts";
 
 /** Drains a node on request while run-runbook dies after given port calls; the end must be the same. */
 async function drainThrough(crashes: Crashes): Promise<void> {
@@ -21,3 +28,30 @@ async function drainThrough(crashes: Crashes): Promise<void> {
 
 it("run-runbook dies after any single call, and the run ends as if it had not", () =>
   crashAtAnyCall(drainThrough));
+
+// A death after a call that only reads is like one after the change before it. Most calls are looks.
+const CHANGES = /^(runs\.(put|write)|ticks|hints|news)\b/;
+
+it("run-runbook dies after any single change, and the group is rolled all the same", () =>
+  crashAtAnyCall(async (crashes: Crashes) => {
+    const around: AroundCall = (carryOut, args, name = "") =>
+      CHANGES.test(name) ? crashes.around(carryOut, args, name) : carryOut();
+    const scenario = await Runbooks.atWork(
+      {
+        group: { image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] },
+        config: WHOLE_CLUSTER,
+        runPorts: (ports) => aroundPortCalls(ports as never, around) as never,
+        invoke: crashes.invoke,
+      },
+      { id: "web", count: 3, stopTakesSeconds: 3 },
+    );
+    scenario.cluster.releaseImage(GROUP, {});
+    // It stays, and shows whether a cordon was left behind.
+    const kept = scenario.instances[2];
+    scenario.cluster.aws.autoScaling.protectInstances(GROUP, [kept]);
+    const id = scenario.ask("Roll Group", { group: GROUP, settle: "10s" });
+    expect((await scenario.ended(id))?.why).toMatch(/^2 instances were replaced/);
+    expect(scenario.instances.filter((each) => scenario.lifecycleState(each))).toEqual([kept]);
+    expect(scenario.node(kept)?.eligible).toBe(true);
+    expect(scenario.cluster.killed).toEqual([]);
+  }));

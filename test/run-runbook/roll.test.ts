@@ -1,11 +1,6 @@
 import { describe, expect, it } from "vitest";
+import { CODES, RUNS_PARTITION, TABLE } from "../../lambdas/contracts/table.ts";
 import type { MachineImage } from "../../local/machines/world.ts";
-import {
-  type AroundCall,
-  aroundPortCalls,
-  type Crashes,
-  crashAtAnyCall,
-} from "../helpers/crash.ts";
 import { LAUNCH_HOOK, startSweeping, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { type RunbookOptions, Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
@@ -48,7 +43,7 @@ it("replaces every outdated instance: first one, then as many at once as the bud
   while (!scenario.run(id)?.finished) {
     await scenario.clock.advance(5);
     const old = scenario.instances.filter((each) => scenario.lifecycleState(each) === "InService");
-    const away = old.filter((each) => !scenario.node(each)?.eligible).length;
+    const away = old.filter((each) => scenario.node(each)?.lastDrain).length;
     mostAway = Math.max(mostAway, away);
   }
   expect(scenario.run(id)?.finished).toMatchObject({
@@ -145,7 +140,7 @@ describe("does not begin with more nodes", () => {
       why: expect.stringContaining("it was to end by"),
     });
     await scenario.clock.advance(3_600);
-    expect(left(scenario)).toHaveLength(2);
+    expect(left(scenario)).toHaveLength(3);
   });
 });
 
@@ -162,16 +157,87 @@ it("skips what it can't replace, and says why", async () => {
   expect(left(scenario)).toEqual([first]);
 });
 
-it("a dry run says what is outdated and what would happen to the first", async () => {
+it("a dry run says what is outdated and what would happen", async () => {
   const scenario = await withNewImage({});
   const id = scenario.ask("Roll Group", { group: GROUP, dryRun: true });
   expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
   const said = scenario.said(id).join("\n");
   expect(said).toContain("5 of 5 are outdated");
-  expect(said).toContain("would replace 5 instances; this dry run shows only the first");
+  expect(scenario.run(id)?.finished?.why).toBe("5 of 5 nodes would go ahead");
   expect(said).toContain("would have");
   await scenario.clock.advance(600);
   expect(left(scenario)).toHaveLength(5);
+});
+
+it.each([0, 30, 600])(
+  "waits for the first successor when the old instance is listed for %i s more",
+  async (listsTerminatedSeconds) => {
+    const options = { aws: { autoScaling: { listsTerminatedSeconds } } };
+    const good = await withNewImage({}, options);
+    const id = good.ask("Roll Group", { group: GROUP });
+    await good.clock.advance(900);
+    expect(left(good)).toHaveLength(4);
+    expect(good.said(id)).toContain(
+      `${members(good).at(-1)?.instanceId} is the successor of ${good.first}`,
+    );
+
+    const broken = await withNewImage(BROKEN, options);
+    expect(await broken.runToEnd("Roll Group", { group: GROUP })).toMatchObject({
+      outcome: "stopped",
+    });
+    expect(broken.instances.slice(1).every((each) => broken.node(each)?.eligible)).toBe(true);
+  },
+);
+
+describe("is not held up", () => {
+  async function settling() {
+    const scenario = await withNewImage({});
+    const id = scenario.ask("Roll Group", { group: GROUP });
+    await scenario.until(() => scenario.run(id)?.waiting?.code === CODES.settling, 1_200);
+    return { scenario, id, autoScaling: scenario.cluster.aws.autoScaling };
+  }
+
+  it("by a group that grows every few minutes", async () => {
+    const { scenario, id, autoScaling } = await settling();
+    for (let size = 6; size < 14; size++) {
+      autoScaling.setDesiredCapacity(GROUP, size);
+      await scenario.clock.advance(300);
+    }
+    expect(scenario.run(id)?.finished?.outcome).toBe("done");
+  });
+
+  it("by a new node that is no successor and has to be healed", async () => {
+    const { scenario, id, autoScaling } = await settling();
+    startSweeping(scenario);
+    autoScaling.setDesiredCapacity(GROUP, 6);
+    await scenario.clock.advance(300);
+    await scenario.cluster.breakAgent(members(scenario).at(-1).instanceId, "nomad");
+    expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
+  });
+
+  it("by a scale-in that takes the first successor, and tries the image with one node again", async () => {
+    const { scenario, id } = await settling();
+    scenario.scaleIn(members(scenario).at(-1).instanceId);
+    await scenario.clock.advance(900);
+    expect(left(scenario)).toHaveLength(3);
+    expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
+  });
+});
+
+it("its record expires only after it has ended", async () => {
+  const scenario = await withNewImage({});
+  const id = scenario.ask("Roll Group", { group: GROUP });
+  const expiresAt = () => scenario.ports.table.partition(RUNS_PARTITION)[0][TABLE.expiresAt];
+  await scenario.clock.advance(600);
+  expect(expiresAt()).toBeUndefined();
+  const { at } = await scenario.ended(id);
+  expect(expiresAt()).toBe(Math.floor(at / 1_000) + scenario.config.journal.retentionDays * DAY);
+});
+
+it("refuses clients that would be newer than the servers", async () => {
+  const scenario = await withNewImage({}, { policies: { join: { nomadVersion: "2.1" } } });
+  const end = await scenario.runToEnd("Roll Group", { group: GROUP });
+  expect(end).toMatchObject({ outcome: "refused", why: expect.stringContaining("Nomad 2.1") });
 });
 
 it("refuses a group that Drover does not have", async () => {
@@ -179,25 +245,3 @@ it("refuses a group that Drover does not have", async () => {
   const end = await scenario.runToEnd("Roll Group", { group: "webb" });
   expect(end).toMatchObject({ outcome: "refused", why: expect.stringContaining("webb") });
 });
-
-// A death after a call that only reads is like one after the change before it. Most of 800 calls are looks.
-const CHANGES = /^(runs\.(put|write)|ticks|hints|news)\b/;
-
-it("run-runbook dies after any single change, and the group is rolled all the same", () =>
-  crashAtAnyCall(async (crashes: Crashes) => {
-    const around: AroundCall = (carryOut, args, name = "") =>
-      CHANGES.test(name) ? crashes.around(carryOut, args, name) : carryOut();
-    const scenario = await withNewImage(
-      {},
-      {
-        group: { instances: 3 },
-        runPorts: (ports) => aroundPortCalls(ports as never, around) as never,
-        invoke: crashes.invoke,
-      },
-    );
-    const id = scenario.ask("Roll Group", { group: GROUP, settle: "10s" });
-    expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
-    expect(left(scenario)).toEqual([]);
-    expect(isWhole(scenario)).toBe(true);
-    expect(scenario.cluster.killed).toEqual([]);
-  }));

@@ -6,7 +6,9 @@ import { GROUP, Scenario, type ScenarioOptions } from "../helpers/scenario.ts";
 
 describe("an instance that is gone", () => {
   it("has its node purged from Nomad after a second look", async () => {
-    const scenario = await Scenario.atWork({ group: { hooks: [] } });
+    // While Auto Scaling lists the instance as terminating, that is the second source.
+    const aws = { autoScaling: { listsTerminatedSeconds: 0 } };
+    const scenario = await Scenario.atWork({ group: { hooks: [] }, aws });
     await startSettledSweeping(scenario);
     scenario.loseEvents();
     scenario.scaleIn();

@@ -361,7 +361,7 @@ const CONNECTION_LIMITS = [
 
 /** All function instances together must stay below the connections that a server accepts from one address. */
 function checkConnections(config: z.output<typeof Fields>, context: z.RefinementCtx): void {
-  // run-runbook only asks the others, and notify only tells people.
+  // register-node never calls Nomad, which leaves room for the rolls of run-runbook. notify only tells people.
   const names = functionsOf({ rotate: config.rotate });
   const { maxConcurrency } = config.functions;
   const instances = names.reduce((sum, name) => sum + concurrencyOf(name, maxConcurrency), 0);

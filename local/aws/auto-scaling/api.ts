@@ -116,9 +116,10 @@ function groupOperations(model: AwsModel): readonly Operation[] {
       if (ids && ids.length > INSTANCES_AT_ONCE) {
         throw validationError("The number of instance ids that may be passed in is limited to 50");
       }
+      const terminated = new Map(autoScaling.groups().flatMap((group) => [...group.terminated]));
       const found = ids
-        ? ids.flatMap((id) => autoScaling.findMember(id) ?? [])
-        : autoScaling.members();
+        ? ids.flatMap((id) => autoScaling.findMember(id) ?? terminated.get(id) ?? [])
+        : [...autoScaling.members(), ...terminated.values()];
       const { page, ...next } = pageOf(found, pageSize(input, INSTANCES_AT_ONCE), input.NextToken);
       const AutoScalingInstances = page.map((member) => ({
         AutoScalingGroupName: member.group,

@@ -196,6 +196,9 @@ export class Fleet {
     const ended = () => {
       if (!group.members.has(instanceId)) return;
       this.#announce("Terminate", "Successful", member);
+      group.terminated.set(instanceId, { ...member, lifecycleState: `${pool}Terminating:Proceed` });
+      const { listsTerminatedSeconds } = this.#timings;
+      this.#context.clock.in(listsTerminatedSeconds, () => group.terminated.delete(instanceId));
       this.#forget(group, member);
     };
     if ((this.#ec2.find(instanceId)?.state ?? "terminated") === "terminated") {

@@ -60,6 +60,8 @@ export interface Group {
   readonly suspended: Set<ScalingProcess>;
   readonly hooks: Map<string, Hook>;
   readonly members: Map<string, Member>;
+  /** Former members that the API still lists. */
+  readonly terminated: Map<string, Member>;
 }
 
 /** Whether an instance counts towards the desired capacity. */
@@ -129,6 +131,7 @@ export function makeGroup({ region }: Place, input: GroupInput): Group {
     suspended: new Set(),
     hooks: new Map((input.hooks ?? []).map((hook) => [hook.name, makeHook(hook)])),
     members: new Map(),
+    terminated: new Map(),
   };
 }
 
@@ -280,7 +283,7 @@ export function poolSize({ warmPool, maxSize, desiredCapacity }: Group): number 
 
 /** The instances that a group's description lists; those of its warm pool are described apart. */
 export function outsidePool(group: Group): Member[] {
-  return [...group.members.values()].filter(
+  return [...group.members.values(), ...group.terminated.values()].filter(
     ({ lifecycleState }) => !lifecycleState.startsWith("Warmed:"),
   );
 }

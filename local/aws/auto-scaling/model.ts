@@ -30,6 +30,7 @@ const TIMINGS: AutoScalingTimings = {
   proceedSeconds: 1,
   eventLeadSeconds: 0,
   healthCheckSeconds: 30,
+  listsTerminatedSeconds: 30,
   terminateHooksAfterAbandon: true,
 };
 

@@ -1,0 +1,118 @@
+import type { GroupName } from "../contracts/ids.ts";
+import { secondsBetween } from "../contracts/time.ts";
+import type { GroupMember } from "../engine/ports/aws.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { ifUnreadable } from "../engine/stored.ts";
+import type { RunPass, RunRecord } from "./run.ts";
+
+/**
+ * Nomad would move the work of a drained node to outdated nodes, too, from where it has to move again. So a roll makes
+ * those ineligible, but only while work moves and nothing lacks room. If Nomad can't be used, the roll does without.
+ */
+
+type Cordon = NonNullable<RunRecord["cordon"]>;
+
+/** How soon a roll notices that an allocation lacks room. */
+export const CORDON_POLL_SECONDS = 3;
+const MAX_SECONDS = 300;
+/** A node that has not begun to drain by then waits for something else. */
+const BEGIN_SECONDS = 45;
+/** One pass has to be able to change all of them. */
+const MAX_NODES = 200;
+
+/** Notes in the record which of these instances' nodes will be made ineligible. */
+export async function planCordon(pass: RunPass, members: readonly GroupMember[]): Promise<void> {
+  if (members.length === 0 || members.length > MAX_NODES || pass.record.cordon) return;
+  try {
+    const nomad = await pass.ports.nomad();
+    const blockedJobs = await nomad.blockedJobs();
+    const found = members.map(async ({ instanceId: nodeId }) => {
+      const [[node], record] = await Promise.all([
+        nomad.findNodes(nodeId, []),
+        pass.ports.nodes.get(nodeId).catch(ifUnreadable(undefined)),
+      ]);
+      const isFree = node?.status === "ready" && node.eligible && (!record || record.finished);
+      return isFree ? [{ nodeId, nomadNodeId: node.id }] : [];
+    });
+    const nodes = (await Promise.all(found)).flat();
+    if (nodes.length > 0)
+      pass.record = { ...pass.record, cordon: { at: pass.now, nodes, blockedJobs } };
+  } catch (error) {
+    if (!(error instanceof PortError)) throw error;
+    pass.saw(`work may move to outdated nodes, since Nomad can't be used: ${error.message}`);
+  }
+}
+
+/** Sets a planned cordon, and lifts one whose reason is over. */
+export async function keepCordon(pass: RunPass, group: GroupName): Promise<void> {
+  const { cordon } = pass.record;
+  if (!cordon) return;
+  let why: string | undefined;
+  try {
+    why = await whyLift(pass, cordon, group);
+    if (!why && !cordon.isSet) await setCordon(pass, cordon);
+  } catch (error) {
+    if (!(error instanceof PortError)) throw error;
+    why = error.message;
+  }
+  if (why) await liftCordon(pass, why);
+}
+
+async function setCordon(pass: RunPass, cordon: Cordon): Promise<void> {
+  const nomad = await pass.ports.nomad();
+  const deed = `made ${cordon.nodes.length} outdated nodes ineligible, so that work moves to new ones`;
+  await pass.act(deed, async () => {
+    // No write may still be under way when the cordon is lifted after a failure.
+    const writes = cordon.nodes.map(({ nomadNodeId }) => nomad.setEligibility(nomadNodeId, false));
+    await Promise.allSettled(writes);
+    await Promise.all(writes);
+  });
+  pass.record = { ...pass.record, cordon: { ...cordon, isSet: true } };
+}
+
+async function whyLift(
+  { record, nodes, ports, now }: RunPass,
+  cordon: Cordon,
+  group: GroupName,
+): Promise<string | undefined> {
+  const seconds = secondsBetween(cordon.at, now);
+  if (record.stopped) return "the run stops";
+  if (seconds >= MAX_SECONDS) return "the drains take long";
+  const isMoving = nodes.some(
+    ({ isOver, phase = "waiting" }) =>
+      !isOver && (phase === "moving" || (phase === "waiting" && seconds < BEGIN_SECONDS)),
+  );
+  if (!isMoving) return "no work is moving";
+  const mode = (await ports.control.modes())(group);
+  if (mode !== "act") return `the mode of the group is ${mode}`;
+  const blocked = await (await ports.nomad()).blockedJobs();
+  const job = blocked.find((each) => !cordon.blockedJobs.includes(each));
+  return job && `job ${job} needs room`;
+}
+
+/**
+ * Makes the nodes eligible again, except those whose work somebody has taken away meanwhile.
+ * @throws {PortError} and keeps the cordon in the record, so that the next pass tries again.
+ */
+export async function liftCordon(pass: RunPass, why: string): Promise<void> {
+  const { cordon } = pass.record;
+  if (!cordon) return;
+  const nomad = await pass.ports.nomad();
+  const lift = async ({ nodeId, nomadNodeId }: Cordon["nodes"][number]) => {
+    const [node, record] = await Promise.all([
+      nomad.node(nomadNodeId),
+      pass.ports.nodes.get(nodeId).catch(ifUnreadable(undefined)),
+    ]);
+    if (!node || node.eligible || node.drain) return;
+    const isDrained = node.lastDrain?.status === "complete" && node.lastDrain.startedAt > cordon.at;
+    const isTaken =
+      record?.flow === "drain-client" && !record.finished && record.progress.ineligibleAt;
+    if (isDrained || isTaken)
+      pass.saw(`${nodeId} stays ineligible: it is drained or cordoned for another reason`);
+    else await nomad.setEligibility(nomadNodeId, true);
+  };
+  await pass.act(`made the outdated nodes eligible again: ${why}`, () =>
+    Promise.all(cordon.nodes.map(lift)),
+  );
+  pass.record = { ...pass.record, cordon: undefined };
+}
