@@ -2,7 +2,7 @@ import type { RunbookEvent } from "../contracts/event-schemas.ts";
 import { RunId } from "../contracts/ids.ts";
 import type { Message } from "../contracts/messages.ts";
 import { METRICS } from "../contracts/names.ts";
-import { type Asked, type AskedBy, readAsked, runbookOf, runIdOf } from "../contracts/runbooks.ts";
+import { type Asked, readAsked, runbookOf, runIdOf } from "../contracts/runbooks.ts";
 import { addSeconds, secondsBetween, secondsOf, TIMINGS } from "../contracts/time.ts";
 import {
   again,
@@ -70,12 +70,7 @@ function requested(event: RunbookEvent, { ports: { clock }, config }: Runner): R
         `${count} nodes are more than one request may name (runbooks.mostNodes: ${most})`;
   const action = runbookOf(runbook)?.asks?.action;
   const until = typeof asked.for === "string" && addSeconds(askedAt, secondsOf(asked.for));
-  const { acceptDowntime } = asked as AskedBy<"Replace Nodes">;
-  const request = action && {
-    action,
-    ...(until && { until }),
-    ...(acceptDowntime && { acceptDowntime }),
-  };
+  const request = action && { action, ...(until && { until }) };
   return { ...record, id, asked, ...(request && { request }), ...(wrong && { wrong }) };
 }
 

@@ -264,7 +264,9 @@ export function createRequests(client: DynamoDBDocumentClient, table: string): R
       const node = nodes.find(({ nodeId }) => nodeId === id);
       if (!request || !(isNamed || node)) return undefined;
       const until = stopped?.at ?? node?.attempt?.withdrawnAt;
-      return { key: requestKey(item, node), asked: { ...request, run, ...(until && { until }) } };
+      const acceptDowntime = z.array(z.string()).optional().parse(asked?.acceptDowntime);
+      const more = { ...(until && { until }), ...(acceptDowntime && { acceptDowntime }) };
+      return { key: requestKey(item, node), asked: { ...request, run, ...more } };
     },
     async cordonedBy(run) {
       return (await read(run))?.cordon?.nodes.map(({ nomadNodeId }) => nomadNodeId) ?? [];
