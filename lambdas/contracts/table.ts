@@ -34,7 +34,7 @@ export const UNFINISHED_PARTITIONS = Array.from({ length: 16 }, (_, n) => `open#
 
 /** The value for the record of a node. */
 export function unfinishedPartition(id: NodeId): string {
-  const number = hash("sha256", id, "buffer").readUInt32BE() % UNFINISHED_PARTITIONS.length;
+  const number = Number.parseInt(hash("sha256", id).slice(0, 8), 16) % UNFINISHED_PARTITIONS.length;
   return `open#${number}`;
 }
 

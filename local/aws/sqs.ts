@@ -1,4 +1,4 @@
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
 import {
   type BatchResultErrorEntry,
   GetQueueAttributesCommand,
@@ -284,7 +284,7 @@ export function sqsApi({ sqs }: { readonly sqs: SqsModel }): Api {
 
 /** The SDK compares it. */
 function md5Of(body: string): string {
-  return createHash("md5").update(body).digest("hex");
+  return hash("md5", body);
 }
 
 interface Message {
