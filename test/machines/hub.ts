@@ -13,6 +13,7 @@ import { registryHost } from "../../lambdas/contracts/config/platform-parts.ts";
 import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { GROUP_TAG } from "../../local/aws/auto-scaling/group.ts";
+import { AwsError } from "../../local/aws/context.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";
 import { startAwsFace } from "../../local/aws/http.ts";
 import { AwsModel } from "../../local/aws/model.ts";
@@ -99,7 +100,9 @@ function listenerOf(
       if (body instanceof Readable) await pipeline(body, response);
       else response.end(body);
     } catch (error) {
-      console.error(new Date(), `${request.headers.host}${request.url}: ${error}`);
+      // Machines ask for their parameters until these exist.
+      if (!(error instanceof AwsError))
+        console.error(new Date(), `${request.headers.host}${request.url}: ${error}`);
       if (!response.headersSent) response.writeHead(502).end(`${error}`);
     }
   };

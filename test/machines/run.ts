@@ -15,9 +15,9 @@ const USAGE = `npm run test:machines -- [COMMAND]
   up                   boots a cluster, and keeps it until Ctrl-C
   run COMMAND...       runs nomad, consul, vault, drover, curl or a shell as its operator
   on ID COMMAND...     runs a command on one of its machines
-  deploy               synthesizes again: machines that are launched later get the new files
-  install              only installs the programs and builds the disk`;
+  deploy               synthesizes again: machines that are launched later get the new files`;
 
+const OPERATOR = join(import.meta.dirname, "operator.ts");
 const HUB_PID = join(FOLDER, "pid");
 /** The hub writes it when it is ready. */
 const HUB_ENVIRONMENT = join(FOLDER, "environment.json");
@@ -44,20 +44,27 @@ async function main(args: string[]): Promise<unknown> {
   checkThisMachine();
   mkdirSync(MACHINE_LOGS, { recursive: true });
   switch (command) {
-    case "install":
-      return install();
     case "deploy":
       return synthesize();
     case "run":
-      return inHub("node", join(import.meta.dirname, "operator.ts"), ...rest);
+      return inHub("node", OPERATOR, ...rest);
     case "on":
       return inHub(HOST_SCRIPT, join(FOLDER, rest[0] ?? ""), "run", ...rest.slice(1));
     case "up":
       return withCluster(() => once(interruption.signal, "abort"));
   }
+  return isUp() ? test(args) : withCluster(() => test(args));
+}
+
+/** Runs the story. After a failure it shows the cluster's state, which is about to be removed. */
+async function test(args: string[]): Promise<void> {
   const vitest = ["node_modules/vitest/vitest.mjs", "run", "-c", "test/machines/vitest.config.ts"];
-  const test = () => inHub("node", ...vitest, ...args);
-  return isUp() ? test() : withCluster(test);
+  await inHub("node", ...vitest, ...args);
+  if (process.exitCode === 0) return;
+  const show = `cd "$0"; tail -n 20 hub.log; drover status; nomad node status -allocs
+    for file in *.journal; do grep -aHE 'drover:|Task event' $file | tail -n 15; done`;
+  await inHub("node", OPERATOR, "timeout", "60", "bash", "-c", show, MACHINE_LOGS);
+  process.exitCode = 1;
 }
 
 function checkThisMachine(): void {
@@ -74,10 +81,6 @@ function checkThisMachine(): void {
   }
 }
 
-async function install(): Promise<void> {
-  await Promise.all([installPrograms(processes), buildDisk(processes)]);
-}
-
 /** Boots a cluster, and removes all of it afterwards but its logs. */
 async function withCluster(use: () => Promise<unknown>): Promise<void> {
   if (isUp()) throw new CommandFailed("a cluster is up already");
@@ -88,7 +91,8 @@ async function withCluster(use: () => Promise<unknown>): Promise<void> {
   }
   writeFileSync(join(FOLDER, "cgroups"), `${cgroups().join("\n")}\n`);
   try {
-    await Promise.all([install().then(pack), synthesize()]);
+    const installed = Promise.all([installPrograms(processes), buildDisk(processes)]);
+    await Promise.all([installed.then(pack), synthesize()]);
     const { ended } = startHub();
     while (!existsSync(HUB_ENVIRONMENT)) {
       await Promise.race([ended, pause(250, undefined, { signal: interruption.signal })]);

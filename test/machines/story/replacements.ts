@@ -12,12 +12,12 @@ import {
   run,
   until,
 } from "./cluster.ts";
-import { awaitServices, expectNoFailedRequest, verify } from "./services.ts";
+import { awaitServices, underRequests, verify } from "./services.ts";
 
 export function replacements() {
   test("no request fails while a client is scaled in and a new one joins", async () => {
     const { NodeName: id } = await allocationOf("hello");
-    await expectNoFailedRequest(async () => {
+    const failed = await underRequests(async () => {
       await autoScaling.terminateInstanceInAutoScalingGroup({
         InstanceId: id,
         ShouldDecrementDesiredCapacity: true,
@@ -25,6 +25,7 @@ export function replacements() {
       await resize("default", 2);
       await awaitReplacement(id);
     });
+    expect(failed).toEqual([]);
     await awaitHistory(id, /removed node \S+ from Consul.*purged Nomad node/s);
     expect(
       JSON.stringify([await api("nomad", "nodes"), await api("consul", "catalog/nodes")]),
@@ -33,9 +34,10 @@ export function replacements() {
 
   test("drover verify --disrupt passes", async () => {
     const before = await inService();
-    await expectNoFailedRequest(async () => {
+    const failed = await underRequests(async () => {
       expect(await verify("--disrupt", "--yes")).toContain("replacement");
     });
+    expect(failed).toEqual([]);
     await until(async () => {
       expect((await inService()).map((id) => before.includes(id))).toEqual([true, false]);
     });

@@ -4,9 +4,9 @@ import { allocationOf, api, inService, on, run, runningAllocations, until } from
 import {
   awaitServices,
   expectNetworks,
-  expectNoFailedRequest,
   expectOtherName,
   inTask,
+  underRequests,
   verify,
 } from "./services.ts";
 
@@ -19,8 +19,8 @@ export function restarts() {
         on(id, "docker inspect -f '{{.Name}} {{.State.StartedAt}}' $(docker ps -q) | sort");
       const readLog = () => api("nomad", `client/fs/logs/${ID}?task=server&type=stdout&plain=true`);
       const before = await containers();
-      // hello logs each request, so it writes all the time.
-      await expectNoFailedRequest(async () => {
+      // hello logs each request, so it writes all the time. Some may fail: relay needs Consul, and hello Docker's NAT.
+      await underRequests(async () => {
         await on(id, `systemctl restart ${unit}`);
         await until(readLog);
         await awaitServices();

@@ -92,15 +92,15 @@ export function awaitServices() {
   });
 }
 
-/** Sends five requests a second to each service while something happens. None may fail. */
-export async function expectNoFailedRequest(happen: () => Promise<unknown>) {
+/** Sends five requests a second to each service while something happens. @returns those that failed. */
+export async function underRequests(happen: () => Promise<unknown>) {
   const sent = [];
   const timer = setInterval(() => sent.push(request("hello"), request("relay")), 200);
   await happen()
     .then(() => pause(1_000))
     .finally(() => clearInterval(timer));
   expect(sent).not.toHaveLength(0);
-  expect((await Promise.all(sent)).filter(({ text }) => !GREETING.test(text))).toEqual([]);
+  return (await Promise.all(sent)).filter(({ text }) => !GREETING.test(text));
 }
 
 /** Looks names up from the tasks of a node: hello is on Docker's bridge, relay on Nomad's, Traefik on the host's network. */
