@@ -77,8 +77,10 @@ async function replace(
     async () => {
       // Keeps the connection through Session Manager from becoming idle.
       await listNodes(run);
-      const { finished, waiting } = (await readRun(table, id)) ?? {};
-      if (finished?.outcome === "done") return ok(finished.why);
+      const { finished, waiting, nodes } = (await readRun(table, id)) ?? {};
+      // A dry run is done even if the node would have to wait.
+      const isBlocked = dryRun && nodes?.some(({ phase }) => phase === "blocked");
+      if (finished?.outcome === "done" && !isBlocked) return ok(finished.why);
       const text = finished?.why ?? `the run has not ended: ${waiting?.why ?? "it has not begun"}`;
       return { ...wrong(text, fix), isFinal: finished !== undefined };
     },
