@@ -1,6 +1,7 @@
 import { mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { PutSecretValueCommand } from "@aws-sdk/client-secrets-manager";
 import { PutParameterCommand } from "@aws-sdk/client-ssm";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
@@ -118,6 +119,16 @@ it("tokens from Secrets Manager go to Nomad and Consul, each its own; Vault is n
   expect(header(heard, "/v1/health", "x-consul-token")).toEqual(["consul-token"]);
   expect(heard.at(-1)?.url.searchParams.get("dc")).toBe("dc9");
   expect(calls().filter((call) => call.includes("/auth/"))).toEqual([]);
+});
+
+it("a token is used as soon as it has replaced the placeholder in its secret", async () => {
+  const sections = (address: string) => ({ nomad: { address, tokenSecret: "nomad" } });
+  const { wiring, heard } = await wiredWorld(answers, sections, { nomad: "{}" });
+  const nomad = await connectNomad(wiring, undefined);
+  await expect(nomad.node(NODE)).rejects.toThrow("must hold a token");
+  await wiring.secrets.send(new PutSecretValueCommand({ SecretId: "nomad", SecretString: "new" }));
+  await nomad.node(NODE);
+  expect(header(heard, "/v1/node/", "x-nomad-token")).toEqual(["new"]);
 });
 
 it("the CA of a server can be in a parameter, and an error names the one that is missing", async () => {
