@@ -2,6 +2,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { createConsul } from "../../../lambdas/clients/consul/index.ts";
 import { MACHINES_POLICY } from "../../../lambdas/contracts/introduction.ts";
 import { METRICS } from "../../../lambdas/contracts/names.ts";
+import { whyTooNew } from "../../../lambdas/run-runbook/clients/versions.ts";
 import { ask, firstStartContract } from "../../contract-suites/first-start.ts";
 import { SECRETS } from "../../helpers/first-start.ts";
 import { eventually } from "../machinery/loopback.ts";
@@ -108,6 +109,19 @@ firstStartContract("machines with real Consul, Nomad and OpenBao", startBootedCl
   test("the servers vote, and use the Consul tokens that they had before Consul had ACLs", async () => {
     await until("three voters", voters, ids().slice(0, 3));
     await until("Nomad's servers in Consul", () => providers("nomad"), ids().slice(0, 3));
+  });
+
+  test.for(["nomad", "consul"])("a roll learns the servers' version of %s", async (product) => {
+    const token = async () => world.start.secret(`test/${product}-token`).token;
+    const config = { name: "test", nomad: {}, groups: [{ name: "pool", join: {} }] };
+    const check = (version) =>
+      whyTooNew(
+        "pool",
+        { ...config, cluster: { software: { [product]: { version } } } },
+        async () => ({ ...world.servers.at(product), token }),
+      );
+    expect(await check("1.0.0")).toBeUndefined();
+    expect(await check("99.0.0")).toMatch(/runs \d+\.\d+\.\d+/);
   });
 
   test("all agents take a renewed certificate while tasks go on, and the alarm ends", async () => {
