@@ -131,7 +131,7 @@ type Outcome = NonNullable<NodeItem["finished"]>["outcome"];
 type Rule = (row: NodeRow, context: Context) => string | false | undefined;
 
 /** Outcomes after which an instance should no longer be in service. */
-const ENDED: readonly Outcome[] = ["drained", "disrupted", "gave-up", "cut-short", "abandoned"];
+const ENDED: readonly Outcome[] = ["drained", "gave-up", "cut-short", "abandoned"];
 
 const RULES = {
   "in-service-without-nomad-node": (row, { sources, nomadGroups }) =>

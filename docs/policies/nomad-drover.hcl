@@ -9,7 +9,8 @@ operator {
   policy = "read"
 }
 
-# Anything narrower hides allocations. With a smoke job, add "submit-job" in its namespace.
+# Anything narrower than read-job everywhere hides allocations. With a smoke job, add "submit-job" in its namespace.
+# scale-job gives a task group with drover_surge in its meta a second copy while it moves.
 namespace "*" {
-  capabilities = ["read-job"]
+  capabilities = ["read-job", "scale-job"]
 }

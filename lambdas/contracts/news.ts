@@ -36,19 +36,14 @@ const STAYS = "The node stays as it is.";
 export const NEWS = {
   Outcome: {
     drained: { says: "drained and cleaned up", meanwhile: FINISHED },
-    disrupted: {
-      says: "drained, but a job was harmed",
-      meanwhile: "Nomad places what it can. Check the jobs that are named.",
-      needsYou: true,
-    },
     "gave-up": {
       says: "Drover gave up before the work was done",
       meanwhile: "It does no more about it, and lets the instance go on.",
       needsYou: true,
     },
     "cut-short": {
-      says: "ended before the node was empty",
-      meanwhile: "Nomad starts the lost tasks elsewhere.",
+      says: "not all of its work was moved safely",
+      meanwhile: "Nomad starts lost tasks elsewhere if there is room.",
       needsYou: true,
     },
     "never-joined": { says: "ended without ever having had a Nomad node", meanwhile: FINISHED },

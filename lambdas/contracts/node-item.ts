@@ -44,6 +44,8 @@ const IntentItem = z.object({
   confirmed: z.boolean().optional(),
   /** What an operator has asked for. */
   asked: Request.optional(),
+  /** The jobs that the request allows to be harmed: `job`, `namespace/job` or `*`. */
+  acceptDowntime: z.array(z.string()).readonly().optional(),
   /** The event was not delivered by AWS, but put on Drover's bus. */
   replayed: z.boolean().optional(),
   /** Only format 1 writes it: why the hook does not end the instance. */
@@ -54,11 +56,9 @@ const IntentItem = z.object({
 const OutcomeItem = z.enum([
   /** Its node was drained and cleaned up. */
   "drained",
-  /** Its node was drained, but a job was harmed. */
-  "disrupted",
   /** The deadline passed while tasks still ran, or while Nomad could not be asked. */
   "gave-up",
-  /** The instance ended before its node was empty: its hook timed out or somebody else completed it. */
+  /** The instance ended before its node was empty, or the drain has harmed a job. */
   "cut-short",
   /** The instance never had a Nomad node. */
   "never-joined",
@@ -231,12 +231,19 @@ const ProgressItem = z.object({
       noDeadline: z.boolean().optional(),
     })
     .optional(),
-  /** Since when a service of the node has lacked healthy copies before the drain. */
-  incompleteSince: Instant.optional(),
-  /** Jobs that were broken before the drain: Drover does not wait for their health. */
+  /** Since when jobs of the node have lacked healthy copies before the drain. */
+  incomplete: z
+    .array(z.object({ job: z.string(), since: Instant }))
+    .readonly()
+    .optional(),
+  /** When the services of the node were last found to survive its drain. */
+  checkedAt: Instant.optional(),
+  /** Jobs that were broken then. */
   brokenJobs: z.array(z.string()).readonly().optional(),
-  /** The allocations that ran when the drain began. */
-  moving: z.array(z.string()).readonly().optional(),
+  /** Allocations whose successors need not be waited for: they are healthy, or the allocation was not. */
+  settled: z.array(z.string()).readonly().optional(),
+  /** When the first drain of this work began, by Nomad's clock. */
+  movingSince: Instant.optional(),
   /** The task groups whose count has to be restored. */
   surges: z.array(SurgeItem).readonly().optional(),
   emptyAt: Instant.optional(),

@@ -76,3 +76,12 @@ export function quote(text: string, mostCharacters: number): string {
 function replaceAll(text: string, patterns: readonly RegExp[]): string {
   return patterns.reduce((rest, pattern) => rest.replace(pattern, "$<keep>[redacted]"), text);
 }
+
+const MAX_LISTED = 5;
+
+/** The first few of them, as one text. */
+export function listed(items: readonly string[], separator = ", "): string {
+  return [...items.slice(0, MAX_LISTED), ...(items.length > MAX_LISTED ? ["…"] : [])].join(
+    separator,
+  );
+}

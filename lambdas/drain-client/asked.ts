@@ -1,9 +1,10 @@
 import { secondsBetween } from "../contracts/time.ts";
 import { again, finish, next } from "../engine/engine.ts";
 import { requestOf } from "../engine/intents.ts";
-import { bestNode, giveWorkAgain } from "../engine/node.ts";
+import { bestNode, giveWorkAgain, PAUSED } from "../engine/node.ts";
 import type { Pass, Step, StepResult } from "../engine/pass.ts";
 import { keepIntents } from "./is-leaving.ts";
+import { forgetDrain } from "./suspend.ts";
 
 /**
  * Gives a node work again when an operator releases it, or when the time is over for which he wanted it without work.
@@ -25,14 +26,28 @@ export const releaseNode: Step = {
       ({ asked, reason }) => !asked && reason !== "left-over",
     );
     if (others.length > 0) {
+      if (pass.isPaused()) {
+        await restoreWork(pass, true);
+        forgetDrain(pass);
+        pass.progress({ cordoned: undefined, ineligibleAt: undefined });
+      }
       pass.saw(`${why}: other reasons to work on it count again`);
       pass.progress({ keptUntil: undefined });
       keepIntents(pass, others);
-      return next;
+      return pass.isPaused() ? PAUSED : next;
     }
-    return (await restoreWork(pass, isReleased)) ?? finish("released", why);
+    return (await restoreWork(pass, isReleased)) ?? released(pass, why);
   },
 };
+
+/** The outcome `released` says that the node gets work again, so it has to be eligible. */
+async function released(pass: Pass, why: string): Promise<StepResult> {
+  const node = await bestNode(pass);
+  if (node?.eligible || pass.isRehearsal) return finish("released", why);
+  if (!node) return finish("cancelled", `${why}, but Nomad has no such node`);
+  const cause = pass.mode === "observe" ? "the mode is observe" : "somebody else has made it so";
+  return finish("cancelled", `${why}, but it stays ineligible: ${cause}`);
+}
 
 /** What Auto Scaling was told can't be taken back: the instance ends, so its node must get no work. */
 function tooLate(pass: Pass): StepResult {
@@ -43,7 +58,7 @@ function tooLate(pass: Pass): StepResult {
       : intent,
   );
   pass.record = { ...pass.record, intents };
-  return next;
+  return pass.isPaused() ? PAUSED : next;
 }
 
 /**

@@ -6,16 +6,19 @@ import { again, finish, next } from "../engine/engine.ts";
 import {
   chosenAction,
   isByChoice,
+  isGentle,
   isLastMoment,
   isLeftOver,
   isOnlyTo,
   isOwnIdea,
+  requestOf,
   wanted,
 } from "../engine/intents.ts";
 import { bestNode, giveWorkAgain } from "../engine/node.ts";
 import { type Obstacle, obstacleInGroup, obstacleTo } from "../engine/obstacles.ts";
 import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "../engine/pass.ts";
 import { deadlineOf, earlier, type Intent } from "../engine/record.ts";
+import { checkAvailability } from "../nodes/availability.ts";
 import { keepWithoutWork } from "./asked.ts";
 import { cancel, keepIntents, makeEligibleAgain } from "./is-leaving.ts";
 
@@ -73,7 +76,7 @@ const OBSTACLE_PAUSE_SECONDS = 30;
 
 /**
  * A voluntary drain waits for its maintenance window, until nothing blocks it, for a slot in its pool's budget,
- * and for a healthy allocation elsewhere of every service on the node. Until then the node gets work as usual.
+ * and until every service on the node would survive it. Until then the node gets work as usual.
  * When it is too late, the drain is cancelled. A forced drain begins at once.
  */
 export const waitForTurn: Step = {
@@ -93,9 +96,15 @@ export const waitForTurn: Step = {
       await makeEligibleAgain(pass);
       return (await leaveSlot(pass)) ?? waitFor(pass, obstacle, OBSTACLE_PAUSE_SECONDS);
     }
+    // A cordoned node keeps its allocations.
+    const isGuarded = isGentle(pass) && chosenAction(pass) !== "cordon";
+    if (isGuarded) await giveUpStaleSlot(pass);
     if (planSlot(pass)) return again(1, WRITTEN_DOWN_FIRST);
-    const full = await takeSlot(pass);
-    if (full) return waitFor(pass, full, slotPauseSeconds(pass));
+    const full = await takeSlot(pass, isGuarded ? checkAvailability : undefined);
+    if (full) {
+      if (!requestOf(pass)?.until) await makeEligibleAgain(pass);
+      return waitFor(pass, full, slotPauseSeconds(pass));
+    }
     // The time for the drain counts from here.
     const end = addSeconds(pass.now, pass.policy.timeoutSeconds);
     pass.record = { ...pass.record, deadlineAt: earlier(pass.record.deadlineAt, end) };
@@ -103,11 +112,23 @@ export const waitForTurn: Step = {
   },
 };
 
+const CHECK_VALID_SECONDS = 60;
+
+/** The services are checked when the slot is given. After a new request, a pause or a long wait it has to be taken anew. */
+async function giveUpStaleSlot(pass: Pass): Promise<void> {
+  const { slot, checkedAt } = pass.record.progress;
+  const isFresh = checkedAt && secondsBetween(checkedAt, pass.now) < CHECK_VALID_SECONDS;
+  if (!slot?.takenAt || isFresh) return;
+  pass.progress({ slot: { pool: slot.pool } });
+  if (pass.mode === "act") await pass.ports.budget.release(slot.pool, pass.record.nodeId);
+}
+
 /** After a long pause, a drain would stop all tasks at once to keep to its deadline. */
 function tooLate(pass: Pass): Obstacle | undefined {
   const isLate = wanted(pass).every((intent) => isLastMoment(intent, pass));
   if (pass.record.progress.ineligibleAt || !isLate) return undefined;
-  return { why: "it could not begin in time" };
+  const { why, detail } = pass.record.waiting ?? {};
+  return { why: `it could not begin in time${why ? `: ${why}` : ""}`, ...(detail && { detail }) };
 }
 
 // Only scheduled changes wait for a maintenance window.
@@ -142,7 +163,7 @@ export const cordonOnly: Step = {
  */
 async function waitFor(
   pass: Pass,
-  { why, detail, isOutage }: Obstacle,
+  { why, detail, code, isOutage }: Obstacle,
   seconds: number,
 ): Promise<StepResult> {
   const { metrics } = pass.ports;
@@ -156,7 +177,7 @@ async function waitFor(
     keepOnly(rest, pass, reason);
   }
   pass.record = { ...pass.record, deadlineAt: deadlineOf(rest) };
-  return again(seconds, why, detail);
+  return { ...again(seconds, why, detail), ...(code && { code }) };
 }
 
 // A scheduled change, for example, still has days when a rebalance recommendation is cancelled.
@@ -218,7 +239,13 @@ function waitUntilOver(pass: Pass, { why, detail }: Obstacle): Promise<StepResul
   return holdOff(pass, detail ? `${why}: ${detail}` : why);
 }
 
-function holdOff(pass: Pass, why: string): Promise<StepResult> {
+async function holdOff(pass: Pass, why: string): Promise<StepResult> {
+  // Otherwise Auto Scaling would end the instance later, when its node has work again.
+  if (pass.record.progress.replacedAt) {
+    await pass.act("told Auto Scaling to keep the instance", () =>
+      pass.ports.autoScaling.setHealthy(pass.instanceId),
+    );
+  }
   pass.ports.metrics.count(METRICS.heldOff);
   return cancel(pass, "held-off", why);
 }

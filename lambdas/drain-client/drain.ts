@@ -1,11 +1,12 @@
 import type { DrainPolicy } from "../contracts/config/index.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { DRAIN_META_KEY, METRICS } from "../contracts/names.ts";
+import { listed } from "../contracts/text.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import { again, finish, next } from "../engine/engine.ts";
-import { isByChoice, isOwnIdea } from "../engine/intents.ts";
+import { isByChoice, isGentle, isOwnIdea } from "../engine/intents.ts";
 import { isSilent, ownNodes } from "../engine/node.ts";
-import { mayHaveUnknownNode } from "../engine/obstacles.ts";
+import { isServing, mayHaveUnknownNode } from "../engine/obstacles.ts";
 import {
   countFailure,
   giveUp,
@@ -14,9 +15,10 @@ import {
   type Step,
   type StepResult,
 } from "../engine/pass.ts";
+import type { GroupMember } from "../engine/ports/aws.ts";
 import type { Allocation, DrainStrategy, NomadNode } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { earlier, type NodeRecord } from "../engine/record.ts";
+import { deadlineOf, earlier, type NodeRecord } from "../engine/record.ts";
 
 /** Finds the Nomad node of the instance. */
 export const findNode: Step = {
@@ -42,6 +44,7 @@ function rememberNode(pass: Pass, { id, name, status, createIndex }: NomadNode):
     ineligibleAt: undefined,
     drain: undefined,
     emptyAt: undefined,
+    arrivedAt: undefined,
     otherNodes: undefined,
   };
   pass.progress({
@@ -137,9 +140,23 @@ export const makeIneligible: Step = {
     if (!done) return again(1, "the node has just left Nomad");
     pass.progress({ ineligibleAt: pass.now, cordoned: true });
     ports.metrics.seconds(METRICS.ineligibleAfterSeconds, pass.secondsSinceEvent);
-    return again(pauseSeconds(pass, pass.now), OTHERS_FIRST);
+    pass.node = { ...node, eligible: false };
+    return (await leavesAlone(pass)) ? next : again(pauseSeconds(pass, pass.now), OTHERS_FIRST);
   },
 };
+
+/** Whether Auto Scaling ends this instance, ends no other of its group, and has no more than the group wants. */
+async function leavesAlone({ record, ports, isCrowded }: Pass): Promise<boolean> {
+  if (isCrowded || !record.group || !record.intents.every(({ hook }) => hook)) return false;
+  const isEnding = ({ lifecycleState }: GroupMember): boolean =>
+    /^Terminating(:Wait)?$/.test(lifecycleState);
+  const isOwn = (each: GroupMember): boolean => each.instanceId === record.nodeId;
+  let group = await ports.autoScaling.group(record.group);
+  // A cached answer that shows nobody leaving is older than the event.
+  if (!group?.members.some(isEnding)) group = await ports.autoScaling.group(record.group, "fresh");
+  if (!group?.members.every((each) => isEnding(each) === isOwn(each))) return false;
+  return group.members.filter(isServing).length <= group.desiredCapacity;
+}
 
 /** Whether many nodes are to leave and the others may not be ineligible yet. */
 function hasToLetOthersGoFirst(pass: Pass): boolean {
@@ -170,8 +187,13 @@ export const drainOnce: Step = {
       const end = addSeconds(pass.now, pass.policy.timeoutSeconds);
       pass.record = { ...pass.record, deadlineAt: earlier(pass.record.deadlineAt, end) };
     }
+    if (pass.record.progress.drain && !pass.record.progress.movingSince) {
+      pass.progress({ movingSince: node.lastDrain?.startedAt });
+    }
     if (node.drain) return adopt(pass, node, node.drain);
-    if (pass.record.progress.drain ?? isDroversDrain(pass, node)) return drainIsOver(pass, node);
+    const { drain, movingSince } = pass.record.progress;
+    // With `movingSince` and no drain, Drover has suspended or cancelled it.
+    if (drain ?? (!movingSince && isDroversDrain(pass, node))) return drainIsOver(pass, node);
     return startDrain(pass, node, "drained the node");
   },
 };
@@ -190,10 +212,9 @@ export const drainOthers: Step = {
     const living = (await ownNodes(pass)).filter((each) => !isSilent(each));
     const others = living.filter(({ id }) => id !== node.id);
     const request = {
-      deadlineNanoseconds: deadlineNanoseconds(
-        drainEndsAt(record.deadlineAt, now, policy, []),
-        now,
-      ),
+      deadlineNanoseconds: drain.noDeadline
+        ? 0
+        : deadlineNanoseconds(drainEndsAt(record.deadlineAt, now, policy, []), now),
       ignoreSystemJobs: policy.ignoreSystemJobs,
       meta: { [DRAIN_META_KEY]: record.drainId },
     };
@@ -222,7 +243,14 @@ async function adopt(pass: Pass, node: NomadNode, drain: DrainStrategy): Promise
     rememberDrain(pass, by, drain.startedAt, known?.forceAt);
   }
   if (by === "operator") return stopInTime(pass, node);
-  if (!drain.forceAt) return next;
+  if (drain.deadlineNanoseconds === 0 && !isGentle(pass)) {
+    // The time that the voluntary drain had does not count for the forced one.
+    const { intents, progress } = pass.record;
+    const end = earlier(deadlineOf(intents), addSeconds(pass.now, pass.policy.timeoutSeconds));
+    pass.record = { ...pass.record, deadlineAt: earlier(end, progress.hookEndsAt ?? end) };
+    return startDrain(pass, node, "gave the drain a deadline");
+  }
+  if (!drain.forceAt || isGentle(pass)) return next;
   const before = known?.forDeadlineAt ?? drain.forceAt;
   const isLate = secondsBetween(pass.record.deadlineAt, before) > EARLIER_BY_SECONDS;
   return isLate ? startDrain(pass, node, "moved the drain's deadline forward") : next;
@@ -242,7 +270,19 @@ function rememberDrain(
   forceAt?: Date | null,
 ): void {
   const forDeadlineAt = pass.record.deadlineAt;
-  pass.progress({ drain: { by, startedAt, forDeadlineAt, ...(forceAt && { forceAt }) } });
+  const { drain, lastDrain } = pass.node ?? {};
+  const noDeadline = by === "drover" && (drain ? drain.deadlineNanoseconds === 0 : isGentle(pass));
+  const isCurrent = pass.node && (drain || isDroversDrain(pass, pass.node));
+  pass.progress({
+    drain: {
+      by,
+      startedAt,
+      forDeadlineAt,
+      ...(forceAt && { forceAt }),
+      ...(noDeadline && { noDeadline }),
+    },
+    movingSince: pass.record.progress.movingSince ?? (isCurrent ? lastDrain?.startedAt : undefined),
+  });
 }
 
 async function drainIsOver(pass: Pass, node: NomadNode): Promise<StepResult> {
@@ -269,6 +309,17 @@ async function stopInTime(pass: Pass, node: NomadNode): Promise<StepResult> {
   return startDrain(pass, node, "drained the node, since its instance ends", endsAt);
 }
 
+/** Stops what a voluntary drain has left, and gives it time to end and to start elsewhere. */
+export function forceDrain(pass: Pass, node: NomadNode): Promise<StepResult> {
+  pass.record = { ...pass.record, deadlineAt: addSeconds(pass.now, pass.policy.timeoutSeconds) };
+  return startDrain(
+    pass,
+    node,
+    "stopped the jobs that were broken or whose downtime is accepted",
+    pass.now,
+  );
+}
+
 async function startDrain(
   pass: Pass,
   node: NomadNode,
@@ -277,19 +328,25 @@ async function startDrain(
 ): Promise<StepResult> {
   const { nomad } = pass.ports;
   const allocations = await readable(pass, node);
-  const deadlineAt = deadlineOfDrain(pass, allocations);
+  // Nomad gets no deadline for a voluntary drain, so that nothing is forced even if Drover fails.
+  const noDeadline = isGentle(pass) && !latest;
+  const deadlineAt = noDeadline
+    ? addSeconds(pass.now, pass.policy.timeoutSeconds)
+    : deadlineOfDrain(pass, allocations);
   const { drainId } = pass.record;
   const endsAt = latest ?? drainEndsAt(deadlineAt, pass.now, pass.policy, allocations);
   const request = {
-    deadlineNanoseconds: deadlineNanoseconds(endsAt, pass.now),
+    deadlineNanoseconds: noDeadline ? 0 : deadlineNanoseconds(endsAt, pass.now),
     ignoreSystemJobs: pass.policy.ignoreSystemJobs,
     meta: { [DRAIN_META_KEY]: drainId },
   };
-  const how = request.deadlineNanoseconds < 0 ? "at once" : `until ${endsAt.toISOString()}`;
+  const until = request.deadlineNanoseconds < 0 ? "at once" : `until ${endsAt.toISOString()}`;
+  const how = noDeadline ? "without force" : until;
   const done = await pass.act(`${deed}, ${how}`, () => nomad.drain(node.id, request));
   if (done === "held back") return next;
   if (!done) return again(1, "the node has just left Nomad");
   pass.record = { ...pass.record, deadlineAt };
+  pass.progress({ otherNodes: undefined });
   tellCutShort(pass, allocations);
   rememberDrain(pass, "drover", pass.now);
   pass.node = await nomad.node(node.id);
@@ -331,7 +388,7 @@ export async function readAllocations(pass: Pass, id: NomadNodeId): Promise<read
 }
 
 // Without the list a drain leaves tasks the policy's margin, which is better than no drain.
-async function readable(pass: Pass, { id }: NomadNode): Promise<readonly Allocation[]> {
+export async function readable(pass: Pass, { id }: NomadNode): Promise<readonly Allocation[]> {
   try {
     return await readAllocations(pass, id);
   } catch (error) {
@@ -375,12 +432,4 @@ export function isRunning({ clientStatus }: Allocation): boolean {
 export function deadlineNanoseconds(endsAt: Date, now: Date): number {
   const milliseconds = endsAt.getTime() - now.getTime();
   return milliseconds < 1_000 ? -1 : milliseconds * 1_000_000;
-}
-
-/** How many allocations a line names. */
-const MOST_NAMES = 5;
-
-/** The first few of them, as one text. */
-export function listed(items: readonly string[]): string {
-  return [...items.slice(0, MOST_NAMES), ...(items.length > MOST_NAMES ? ["…"] : [])].join(", ");
 }

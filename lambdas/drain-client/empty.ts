@@ -1,11 +1,13 @@
 import { METRICS } from "../contracts/names.ts";
+import { listed } from "../contracts/text.ts";
 import { addSeconds, CLOCKS_APART_SECONDS, secondsBetween } from "../contracts/time.ts";
 import { again, next } from "../engine/engine.ts";
 import { isOwnIdea } from "../engine/intents.ts";
 import { isSilent } from "../engine/node.ts";
 import { giveUp, type Pass, type Step, type StepResult } from "../engine/pass.ts";
 import type { Allocation, DrainStrategy, NomadNode } from "../engine/ports/cluster.ts";
-import { deadlineNanoseconds, isRunning, listed, readAllocations } from "./drain.ts";
+import { shortId } from "../nodes/harm.ts";
+import { deadlineNanoseconds, isRunning, readAllocations } from "./drain.ts";
 
 const TOO_NARROW =
   'so an empty list of allocations proves nothing: its policies need namespace "*" { capabilities = ["read-job"] }, and no narrower rule for another namespace';
@@ -31,7 +33,7 @@ export const waitUntilEmpty: Step = {
     const { gaveUp, cutShort, drain } = record.progress;
     // An operator may have made an empty node eligible again after Auto Scaling was told to replace its instance.
     const getsWork = node?.eligible && !pass.hookCompleted && !pass.instanceGone;
-    if (getsWork) pass.progress({ emptyAt: undefined });
+    if (getsWork) pass.progress({ emptyAt: undefined, arrivedAt: undefined });
     if (!node || pass.record.progress.emptyAt || gaveUp || cutShort) return next;
     if (pass.instanceGone && !drain) return next;
     const isOver = pass.instanceGone || (isSilent(node) && (await isOff(pass)));
@@ -67,12 +69,26 @@ async function checkAllocations(
   // A node that an operator has made eligible again can get new tasks at any time.
   if (remaining.length > 0 || (wish && pass.node?.eligible)) {
     const why = isAway ? SILENT : (wish ?? "allocations have not stopped yet");
-    return waitOrGiveUp(pass, why, describe(remaining));
+    const result = waitOrGiveUp(pass, why, describe(remaining));
+    return result.kind === "again" && endsSoon(pass, remaining)
+      ? { ...result, afterSeconds: 1 }
+      : result;
   }
   pass.saw(isAway ? GIVEN_UP : "empty: every allocation has stopped");
   pass.progress({ emptyAt: pass.now });
   pass.ports.metrics.seconds(METRICS.emptyAfterSeconds, pass.secondsSinceEvent);
   return next;
+}
+
+/** Most tasks stop within this time. For slower ones a second does not matter. */
+const SOON_SECONDS = 15;
+
+/** Whether a hook waits only for tasks that have just been told to stop. */
+function endsSoon({ openHooks, isCrowded, now }: Pass, remaining: readonly Allocation[]): boolean {
+  const isStopping = ({ desiredStatus, changedAt }: Allocation): boolean =>
+    desiredStatus !== "run" && secondsBetween(changedAt, now) < SOON_SECONDS;
+  const isLast = remaining.every((each) => each.jobType === "system" || isStopping(each));
+  return openHooks.length > 0 && !isCrowded && isLast && remaining.some(isStopping);
 }
 
 // The instance is off. What ran when Drover last looked and is not reported as stopped was killed.
@@ -168,11 +184,6 @@ function noteStopped(
     const end = clientStatus === "lost" ? "is given up" : "has stopped";
     pass.saw(`${name} (${shortId({ id })}) ${end}: ${clientStatus}`);
   }
-}
-
-// Short, since the record is written in every pass and a node can hold hundreds of allocations.
-function shortId({ id }: Pick<Allocation, "id">): string {
-  return id.slice(0, 8);
 }
 
 function describe(remaining: readonly Allocation[]): string {

@@ -4,6 +4,7 @@ import { releaseSlot } from "../engine/budget.ts";
 import { cleanUp, waitUntilTerminated } from "../engine/clean-up.ts";
 import { completeHooks, heartbeatHooks, keepWithinHook } from "../engine/node.ts";
 import type { Flow } from "../engine/pass.ts";
+import { waitForSuccessors, watchServices } from "./arrival.ts";
 import { releaseNode } from "./asked.ts";
 import {
   cordonOnly,
@@ -14,8 +15,11 @@ import {
 } from "./by-choice.ts";
 import { drainOnce, drainOthers, findNode, makeIneligible } from "./drain.ts";
 import { waitUntilEmpty } from "./empty.ts";
+import { endAsDecided, restoreCounts, withTrueEnding } from "./ending.ts";
 import { drainEnding, isLeaving, returnToPool } from "./is-leaving.ts";
+import { addSecondCopies, waitForRoom } from "./prepare.ts";
 import { renewRootVolume } from "./root-volume.ts";
+import { suspendDrain } from "./suspend.ts";
 
 /**
  * Drains the node of an instance that ends, completes the hook, and removes what is left of the node. The
@@ -26,24 +30,31 @@ export const drainClient: Flow = {
   startedBy: eventsOf("drain-client"),
   deadlineMetric: METRICS.deadlinePassed,
   steps: [
+    suspendDrain,
     isLeaving,
     releaseNode,
+    endAsDecided,
     reportLeftOver,
     findNode,
     waitForTurn,
     makeIneligible,
     cordonOnly,
     keepWithinHook,
+    waitForRoom,
+    addSecondCopies,
     drainOnce,
     drainOthers,
+    watchServices,
     waitUntilEmpty,
+    waitForSuccessors,
+    restoreCounts,
     replaceInstance,
     completeHooks,
     renewRootVolume,
     endRetained,
     returnToPool,
     cleanUp(waitUntilTerminated, drainEnding),
-  ],
+  ].map(withTrueEnding),
   // Needed even when Nomad does not answer: otherwise the hook would time out.
   whileWaiting: [keepWithinHook, heartbeatHooks],
   atEnd: [releaseSlot],

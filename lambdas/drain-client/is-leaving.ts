@@ -10,6 +10,7 @@ import {
   isOnlyTo,
   isOwnIdea,
   isUnderWay,
+  requestOf,
   SPOT_SECONDS,
 } from "../engine/intents.ts";
 import {
@@ -36,14 +37,19 @@ export const isLeaving: Step = {
     if (isOnlyTo("ignore", pass) && !isLeftOver(pass)) {
       return finish("ignored", `${intents[0]?.found}: the group's policy is to ignore that`);
     }
-    if (pass.isPaused()) return PAUSED;
+    if (waitsForResume(pass)) return PAUSED;
     const isHeld = pass.mode === "observe" && hasBegun(pass);
     if (isHeld && !pass.isRehearsal) return HELD;
     const result = await askAws(pass);
     // The group, which may have a mode of its own, may be known only now.
-    return result.kind === "next" && pass.isPaused() ? PAUSED : result;
+    return result.kind === "next" && waitsForResume(pass) ? PAUSED : result;
   },
 };
+
+// An operator can release a node during a pause.
+function waitsForResume(pass: Pass): boolean {
+  return pass.isPaused() && !(isOwnIdea(pass) && requestOf(pass)?.action === "release");
+}
 
 // Drover has made the node ineligible, or has begun to introduce the instance.
 function hasBegun({ record: { progress } }: Pass): boolean {

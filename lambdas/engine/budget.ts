@@ -1,13 +1,11 @@
 import { nodesOf, type Share } from "../contracts/config/groups.ts";
-import { PLATFORM_NAMESPACE } from "../contracts/config/platform.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import { again, next } from "./engine.ts";
-import { chosenAction } from "./intents.ts";
-import { isSilent } from "./node.ts";
+import { requestOf } from "./intents.ts";
 import { isIn, isServing, type Obstacle, type Roster, readRoster } from "./obstacles.ts";
 import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "./pass.ts";
-import type { Allocation, NomadNode, PooledNode } from "./ports/cluster.ts";
+import type { PooledNode } from "./ports/cluster.ts";
 import { PortError, type SlotHolder } from "./ports/index.ts";
 import type { NodeRecord } from "./record.ts";
 
@@ -28,19 +26,29 @@ export function planSlot(pass: Pass): boolean {
   return true;
 }
 
+/** The other nodes of the pool at the moment when a slot is given. */
+export interface Neighbours {
+  /** Their allocations are about to go. */
+  readonly leaving: ReadonlySet<NomadNodeId>;
+  readonly poolSize: number;
+}
+
+type Condition = (pass: Pass, neighbours: Neighbours) => Promise<Obstacle | undefined>;
+
 /**
  * Takes a slot in the budget of the node's pool for a voluntary replacement.
+ * @param condition is asked last. Slots are given one at a time, so two nodes never rely on each other.
  * @returns what stands in the way, or undefined when the node has a slot.
  */
-export async function takeSlot(pass: Pass): Promise<Obstacle | undefined> {
+export async function takeSlot(pass: Pass, condition?: Condition): Promise<Obstacle | undefined> {
   const { ports, record, node } = pass;
   const { slot } = record.progress;
   if (slot?.takenAt) return undefined;
   const pool = slot?.pool ?? poolOf(pass);
   const until = addSeconds(record.deadlineAt, AFTER_DEADLINE_SECONDS);
-  if (pass.isRehearsal) return whyNotFree(pass, pool, until);
+  if (pass.isRehearsal) return whyNotFree(pass, pool, until, condition);
   const taken = await pass.act(`reserved a slot in the budget of pool ${pool}`, async () => {
-    const whyNot = (others: readonly SlotHolder[]) => whyNoSlot(pass, pool, others);
+    const whyNot = (others: readonly SlotHolder[]) => whyNoSlot(pass, pool, others, condition);
     const holder = { nodeId: record.nodeId, nomadNodeId: node?.id };
     return (await ports.budget.take(pool, holder, until, whyNot)) ?? "done";
   });
@@ -51,15 +59,22 @@ export async function takeSlot(pass: Pass): Promise<Obstacle | undefined> {
 }
 
 /** What stands in the way of a slot. It is asked for like any other, and then not taken. */
-async function whyNotFree(pass: Pass, pool: string, until: Date): Promise<Obstacle | undefined> {
+async function whyNotFree(
+  pass: Pass,
+  pool: string,
+  until: Date,
+  condition?: Condition,
+): Promise<Obstacle | undefined> {
   const free = { why: "it is free" };
   const { nodeId } = pass.record;
   const found = await pass.ports.budget.take<Obstacle>(
     pool,
     { nodeId },
     until,
-    async (others) => (await whyNoSlot(pass, pool, others)) ?? free,
+    async (others) => (await whyNoSlot(pass, pool, others, condition)) ?? free,
   );
+  // A node that has its slot is not asked again.
+  if (!found) return whyNoSlot(pass, pool, [], condition);
   return found === free ? undefined : found;
 }
 
@@ -107,9 +122,9 @@ async function whyNoSlot(
   pass: Pass,
   pool: string,
   held: readonly SlotHolder[],
+  condition?: Condition,
 ): Promise<Obstacle | undefined> {
-  const look = (isRecentEnough: boolean) => whyNoRoom(pass, pool, held, isRecentEnough);
-  return (await look(true)) ?? look(false);
+  return (await whyNoRoom(pass, pool, held, true)) ?? whyNoRoom(pass, pool, held, false, condition);
 }
 
 async function whyNoRoom(
@@ -117,9 +132,12 @@ async function whyNoRoom(
   pool: string,
   held: readonly SlotHolder[],
   isRecentEnough: boolean,
+  condition?: Condition,
 ): Promise<Obstacle | undefined> {
-  const { record, policies, node } = pass;
-  const roster = await readRoster(pass, pool, isRecentEnough);
+  const { record, policies } = pass;
+  const run = requestOf(pass)?.run;
+  const cordoned = run ? await pass.ports.requests.cordonedBy(run) : [];
+  const roster = stillServing(cordoned, await readRoster(pass, pool, isRecentEnough));
   const own = roster.groups.find(({ name }) => name === record.group);
   if (!own) throw new PortError("auto-scaling", "unavailable", "the node's group can't be read");
   const away = countAway(pass, roster, held);
@@ -128,16 +146,23 @@ async function whyNoRoom(
   const member = own.members.find(({ instanceId }) => instanceId === record.nodeId);
   const zone = member?.zone ?? (await pass.ports.compute.instance(pass.instanceId))?.zone;
   if (zone) {
-    const there = await readRoster(pass, pool, isRecentEnough, zone);
+    const there = stillServing(cordoned, await readRoster(pass, pool, isRecentEnough, zone));
     const awayThere = countAway(pass, there, held, zone);
     const inZone = whyFull(`zone ${zone}`, awayThere, there.size, policies.budget.zone);
     if (inZone) return inZone;
   }
-  // A cordoned node keeps its allocations.
-  if (!node || isSilent(node) || chosenAction(pass) === "cordon") return undefined;
   const going = roster.listed.filter((each) => isTaken(each, held) || each.status !== "ready");
   const taken = going.filter(({ id }) => id !== record.nomadNodeId).map(({ id }) => id);
-  return findLastAllocation(pass, node, new Set(taken), roster.size);
+  return condition?.(pass, { leaving: new Set(taken), poolSize: roster.size });
+}
+
+/** The nodes that a roll has cordoned, so that work moves only once, do not count against that roll. */
+function stillServing(cordoned: readonly NomadNodeId[], roster: Roster): Roster {
+  const restore = (node: PooledNode): PooledNode =>
+    cordoned.includes(node.id) && !node.draining
+      ? { ...node, eligible: true, drained: false }
+      : node;
+  return { ...roster, nodes: roster.nodes.map(restore), listed: roster.listed.map(restore) };
 }
 
 function whyFull(where: string, away: number, size: number, share: Share): Obstacle | undefined {
@@ -225,54 +250,4 @@ function isLaunching({ lifecycleState }: { readonly lifecycleState: string }): b
 
 function sum(numbers: readonly number[]): number {
   return numbers.reduce((total, each) => total + each, 0);
-}
-
-/** These jobs of the platform can have all allocations on one node. Waiting would block every roll of their pool. */
-const MAY_PAUSE = new Set(["prometheus", "grafana", "ebs-controller"]);
-
-/** Whether the allocation's job has to be healthy on another node before this one is drained. */
-function mustSurvive({ jobType, jobId, namespace }: Allocation, poolSize: number): boolean {
-  if (namespace !== PLATFORM_NAMESPACE) return jobType === "service";
-  // A new node joins even if Traefik can't start on it, so a roll could end all ingress.
-  if (jobId === "traefik") return poolSize > 1;
-  return jobType === "service" && !MAY_PAUSE.has(jobId);
-}
-
-/**
- * Finds a service that would have no healthy allocation left if the node was drained now.
- * @param taken nodes whose own allocations are about to go.
- * @returns what stands in the way, or undefined when every service survives.
- */
-async function findLastAllocation(
-  pass: Pass,
-  node: NomadNode,
-  taken: ReadonlySet<NomadNodeId>,
-  poolSize: number,
-): Promise<Obstacle | undefined> {
-  const { nomad } = pass.ports;
-  const hidden = await nomad.hiddenNamespaces();
-  if (hidden) {
-    const why = `the Nomad token lacks read-job in ${hidden}: services on the node may be hidden`;
-    return { why };
-  }
-  pass.allocations ??= await nomad.allocations(node.id);
-  const groups = new Map<string, { id: string; namespace: string; group: string }>();
-  for (const allocation of pass.allocations) {
-    const { clientStatus, jobId: id, namespace, group } = allocation;
-    if (clientStatus !== "running" || !mustSurvive(allocation, poolSize)) continue;
-    groups.set(JSON.stringify([namespace, id, group]), { id, namespace, group });
-  }
-  for (const { id, namespace, group } of groups.values()) {
-    const running = await nomad.serviceAllocations({ id, namespace });
-    const survives = running.some(
-      (each) =>
-        each.group === group && each.healthy && each.nodeId !== node.id && !taken.has(each.nodeId),
-    );
-    if (survives) continue;
-    return {
-      why: "the last healthy allocation of a service runs here",
-      detail: `${id}, group ${group}, namespace ${namespace}`,
-    };
-  }
-  return undefined;
 }

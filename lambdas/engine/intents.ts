@@ -379,6 +379,12 @@ export function isByChoice(pass: Pass): boolean {
   return isOwnIdea(pass) && !wanted(pass).some((intent) => isDue(intent, pass));
 }
 
+/** Whether the drain is cancelled rather than harm a job: it is voluntary, and healing has not given the node up. */
+export function isGentle(pass: Pass): boolean {
+  const isFailing = pass.record.intents.some(({ reason }) => reason === "replace");
+  return isByChoice(pass) && !isFailing && !pass.record.progress.replacedAt;
+}
+
 /** Whether nobody but Drover has a reason to end the instance. */
 export function isOwnIdea({ record }: Pick<Pass, "record">): boolean {
   return record.intents.every(({ reason }) => BY_CHOICE.has(reason));
@@ -395,8 +401,11 @@ export function wanted({ record, policies }: Pass): readonly Intent[] {
 }
 
 /** Whether the drain has to begin now to have its full time before the intent's deadline. */
-export function isLastMoment({ deadlineAt }: Intent, { policy, now }: Pass): boolean {
-  return now >= addSeconds(deadlineAt, -policy.timeoutSeconds);
+export function isLastMoment({ deadlineAt, reason }: Intent, { policies, now }: Pass): boolean {
+  const { drain, events } = policies;
+  // With less patience than a drain takes, no voluntary work could ever begin.
+  const isImpatient = reason !== "health" && events.patienceSeconds <= drain.timeoutSeconds;
+  return now >= addSeconds(deadlineAt, isImpatient ? 0 : -drain.timeoutSeconds);
 }
 
 /** Whether AWS is about to make a scheduled change, so that the drain is no longer voluntary. */

@@ -101,8 +101,8 @@ export async function bestNode(pass: Pass): Promise<NomadNode | undefined> {
 export function giveWorkAgain(pass: Pass, { id, drain }: NomadNode) {
   const { nomad } = pass.ports;
   return drain
-    ? pass.act("ended the drain and made the node eligible again", () => nomad.endDrain(id))
-    : pass.act("made the node eligible again", () => nomad.setEligibility(id, true));
+    ? pass.undo("ended the drain and made the node eligible again", () => nomad.endDrain(id))
+    : pass.undo("made the node eligible again", () => nomad.setEligibility(id, true));
 }
 
 /** Whether Nomad gets no heartbeats from the client. Its tasks may still run, above all if it is `disconnected`. */

@@ -55,6 +55,8 @@ export interface Obstacle {
   readonly why: string;
   /** Details that change from pass to pass. */
   readonly detail?: string;
+  /** For the wait, if other programs have to recognize it. */
+  readonly code?: string;
   /** The network or the servers are the cause, not this node. */
   readonly isOutage?: true;
 }
@@ -177,11 +179,16 @@ export async function readRoster(
 ): Promise<Roster> {
   const { nomad } = pass.ports;
   const listing = isRecentEnough ? nomad.recentPool(pool, zone) : nomad.pool(pool, zone);
-  const [listed, groups] = await Promise.all([listing, groupsOf(pass, pool)]);
+  const [found, groups] = await Promise.all([listing, groupsOf(pass, pool)]);
   const members = groups.flatMap((group) => group.members).filter(isIn(zone));
   const serving = new Set<string>(members.filter(isServing).map(({ instanceId }) => instanceId));
   const ids = members.map(({ instanceId }) => instanceId);
-  const names = await agentNames(pass, ids, listed);
+  // Clients without EC2's fingerprint do not know their zone. Their names tell.
+  const isBlind = zone !== undefined && found.length < serving.size;
+  const all = isBlind ? await (isRecentEnough ? nomad.recentPool(pool) : nomad.pool(pool)) : found;
+  const names = await agentNames(pass, ids, all);
+  const inZone = new Set(found.map(({ id }) => id));
+  const listed = all.filter(({ id, name }) => inZone.has(id) || names.has(withoutDomain(name)));
   const isPassing = (node: PooledNode) => {
     const name = withoutDomain(node.name);
     const id = names.get(name);

@@ -133,17 +133,24 @@ export class Pass extends WorkPass<NodeRecord> {
    * @returns what `deed` returned, or "held back" in observe mode.
    */
   async act<T>(text: string, deed: () => Promise<"done" | T>): Promise<"done" | "held back" | T> {
-    if (this.mode === "act") {
-      const result = await deed();
-      if (result === "done") this.note("did", text);
-      return result;
-    }
+    if (this.mode === "act") return this.#do(text, deed);
     const would = this.record.progress.would ?? [];
     if (!would.includes(text)) {
       this.note("would", `would have ${text}`);
       this.progress({ would: [...would, text] });
     }
     return "held back";
+  }
+
+  /** Like `act`, for a change that takes a drain back: a pause does not hold it up. */
+  undo<T>(text: string, deed: () => Promise<"done" | T>): Promise<"done" | "held back" | T> {
+    return this.isPaused() ? this.#do(text, deed) : this.act(text, deed);
+  }
+
+  async #do<T>(text: string, deed: () => Promise<"done" | T>): Promise<"done" | T> {
+    const result = await deed();
+    if (result === "done") this.note("did", text);
+    return result;
   }
 
   /** Writes the reasons that are new since the last pass to the journal. */

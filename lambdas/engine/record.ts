@@ -259,8 +259,8 @@ function keepForLater(record: NodeRecord, intent: Intent): NodeRecord {
 
 /** Whether a flow interrupts the drain of this record: a voluntary one that has not begun, and may not for days. */
 export function goesFirst(flow: FlowName, record: NodeRecord): boolean {
-  const { ineligibleAt, drain, emptyAt } = record.progress;
-  if (record.flow !== "drain-client" || record.finished) return false;
+  const { ineligibleAt, drain, emptyAt, surges } = record.progress;
+  if (record.flow !== "drain-client" || record.finished || surges?.length) return false;
   if (!GOES_FIRST.has(flow) || (ineligibleAt ?? drain ?? emptyAt)) return false;
   // heal-node does not interrupt a replacement that it has ordered itself.
   const isPutOff = flow === "join-client" ? BY_CHOICE : GIVES_WAY;
@@ -324,14 +324,21 @@ export function addIntent(record: NodeRecord, intent: Intent): NodeRecord {
   const hasOnlyPatience = !isBegun && record.intents.every(isPatience);
   const intents = withIntent(record.intents, intent);
   const earliest = deadlineOf(intents);
+  // What was found and done for one request does not answer the next.
+  const isNewRequest = intent.asked && intents.some(({ key }) => key === intent.key);
   const deadlineAt =
-    hasOnlyPatience && !isPatience(intent) ? earliest : earlier(record.deadlineAt, earliest);
+    (isNewRequest && keptUntil) || (hasOnlyPatience && !isPatience(intent))
+      ? earliest
+      : earlier(record.deadlineAt, earliest);
   const heard = { ...record, intents: [...record.intents, intent] };
   return {
     ...record,
     ...(!record.group && intent.group && { group: intent.group }),
     intents,
     ...(intents.length <= record.intents.length && { heard: keysOf(heard, intents) }),
+    ...(isNewRequest && {
+      progress: { ...record.progress, keptUntil: undefined, checkedAt: undefined },
+    }),
     deadlineAt,
   };
 }

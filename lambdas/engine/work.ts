@@ -141,7 +141,10 @@ async function readRequest(occasion: Occasion, worker: Worker): Promise<Occasion
   const { run, dryRun } = request;
   const asked = run && (await worker.ports.requests.of(run, nodeId));
   if (!asked) return void worker.ports.metrics.count(METRICS.notOurs);
-  const whole = (group: GroupName | undefined) => ({ ...intent(group), ...asked });
+  // It is stored beside the request: after a rollback, format 2 would reject it there.
+  const { acceptDowntime, ...plain } = asked.asked;
+  const stored = { key: asked.key, asked: plain, ...(acceptDowntime && { acceptDowntime }) };
+  const whole = (group: GroupName | undefined) => ({ ...intent(group), ...stored });
   if (!dryRun) return { ...occasion, intent: whole };
   await rehearse({ nodeId, run, intent: whole(undefined) }, worker);
   return undefined;
@@ -182,11 +185,11 @@ function workOf(
 }
 
 function mergeRecords(fresh: NodeRecord, worked: NodeRecord): NodeRecord {
-  const { progress, group, nomadNodeId, consulNode, nodeName, vaultTokenAccessor } = worked;
+  const { group, nomadNodeId, consulNode, nodeName, vaultTokenAccessor } = worked;
   const known = new Set([...(worked.heard ?? []), ...worked.intents.map(({ key }) => key)]);
   // The pass may have dropped an intent, and its deadline with it. Only what has come meanwhile is added.
   const news = fresh.intents.filter(({ key }) => !known.has(key));
-  const { intents, deadlineAt } = news.reduce(addIntent, worked);
+  const { intents, deadlineAt, progress } = news.reduce(addIntent, worked);
   const heard = [...(fresh.heard ?? []), ...(worked.heard ?? [])];
   return {
     ...fresh,

@@ -1,3 +1,6 @@
+import { PLATFORM_NAMESPACE } from "../contracts/config/platform.ts";
+import type { Pass } from "../engine/pass.ts";
+import type { JobRef } from "../engine/ports/workloads.ts";
 import type { Progress } from "../engine/record.ts";
 
 /** What a drain has done to a job. */
@@ -25,4 +28,49 @@ export function describeHarm({ harm = [] }: Progress): string | undefined {
 /** Whether a job was harmed although no request allowed that. */
 export function hasUnacceptedHarm({ harm = [] }: Progress): boolean {
   return harm.some(({ accepted }) => !accepted);
+}
+
+/** The record and the outcome event have to stay small. */
+const MAX_HARMS = 50;
+
+/** Writes harm to a job into the record and the journal, once. */
+export function noteHarm(pass: Pass, kind: Harm["kind"], ref: JobRef): void {
+  const { harm = [] } = pass.record.progress;
+  const job = jobName(ref);
+  if (harm.some((each) => each.kind === kind && each.job === job)) return;
+  const added = { kind, job, ...(isAccepted(pass, ref) && { accepted: true }) };
+  const alike = harm.filter((each) => each.kind === kind && each.accepted === added.accepted);
+  if (alike.length < MAX_HARMS) pass.progress({ harm: [...harm, added] });
+  pass.saw(`${TEXTS[kind]}: ${job}`);
+}
+
+/** These jobs of the platform can have all allocations on one node. Waiting would block every roll of their pool. */
+const MAY_PAUSE = ["prometheus", "grafana", "ebs-controller"];
+
+/** Whether the job may be harmed. A periodic or parameterized job stands for the jobs that it launches. */
+export function isAccepted(pass: Pass, job: JobRef): boolean {
+  const parent = job.jobId.replace(/\/(periodic|dispatch)-[^/]+$/, "");
+  const names = [job.jobId, parent].flatMap((jobId) => [
+    jobName({ ...job, jobId }),
+    `${job.namespace}/${jobId}`,
+  ]);
+  const accepted = pass.record.intents.flatMap(({ acceptDowntime = [] }) => acceptDowntime);
+  return (
+    isPlatformJob(job, ...MAY_PAUSE) ||
+    accepted.some((name) => name === "*" || names.includes(name))
+  );
+}
+
+export function isPlatformJob({ namespace, jobId }: JobRef, ...ids: readonly string[]): boolean {
+  return namespace === PLATFORM_NAMESPACE && ids.includes(jobId);
+}
+
+/** The job as messages and requests name it. */
+export function jobName({ namespace, jobId }: JobRef): string {
+  return namespace === "default" ? jobId : `${namespace}/${jobId}`;
+}
+
+/** Short, since the record is written in every pass and a node can hold hundreds of allocations. */
+export function shortId({ id }: { readonly id: string }): string {
+  return id.slice(0, 8);
 }

@@ -166,17 +166,13 @@ async function scheduled(startsInSeconds: number, patienceSeconds = 21_600) {
 }
 
 describe("a scheduled change that is under way when Drover hears of it", () => {
-  it("has its node drained with the time of every drain, and replaced", async () => {
+  it("has its node drained without force, and replaced", async () => {
     const { scenario, tell } = await scheduled(-300);
-    const [{ drain } = { drain: undefined }] = scenario.config.groups;
     tell();
-    const toldAt = scenario.clock.now().getTime();
     expect(await scenario.finished(scenario.first, 3_600)).toBe("drained");
 
     expect(scenario.cluster.killed).toEqual([]);
-    const [end] = scenario.drainEnds();
-    const least = (drain?.timeoutSeconds ?? Infinity) - KILL_TIMEOUT_SECONDS - 30;
-    expect(end?.getTime()).toBeGreaterThan(toldAt + least * 1_000);
+    expect(scenario.drainEnds()).toEqual([]);
     expect(scenario.lifecycleState()).toBeUndefined();
   });
 

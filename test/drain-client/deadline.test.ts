@@ -7,6 +7,7 @@ import type { Allocation } from "../../lambdas/engine/ports/cluster.ts";
 import type { JobInput } from "../../local/nomad/state.ts";
 import { PROPERTY } from "../helpers/crash.ts";
 import {
+  expectBatchStopped,
   expectDrained,
   expectLetGoAtDeadline,
   expectQueuesEmpty,
@@ -53,7 +54,7 @@ it.each([
     { id: "report", ...quick, runsSeconds: 600 },
   );
   scenario.scaleIn();
-  await expectDrained(scenario);
+  await expectBatchStopped(scenario);
   const history = (await scenario.history()).join("\n");
   if (told) expect(history).toContain(told);
   else expect(history).not.toContain("may be killed");
@@ -77,7 +78,7 @@ it("an event that comes after its deadline still leaves tasks their kill timeout
   aws.eventBridge.delivery = () => [16 * 60];
   scenario.scaleIn();
 
-  expect(await scenario.finished()).toBe("drained");
+  expect(await scenario.finished()).toBe("cut-short");
   expect(killed).toEqual([]);
   expectQueuesEmpty(scenario);
 });
@@ -101,7 +102,7 @@ it.each([
     scenario.scaleIn();
     await scenario.finished();
 
-    await expectDrained(scenario);
+    await (jobs.includes(slowBatch) ? expectBatchStopped : expectDrained)(scenario);
     const stoppedAt = scenario.lastStopAt();
     expect(secondsBetween(scenario.drainCompleteAt(), stoppedAt)).toBeGreaterThan(atLeast);
     expect(secondsBetween(stoppedAt, scenario.letGoAt())).toBeGreaterThan(0);

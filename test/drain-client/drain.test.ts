@@ -1,7 +1,12 @@
 import { describe, expect, it } from "vitest";
 import type { ClientGroup } from "../../local/cluster.ts";
 import type { JobInput } from "../../local/nomad/state.ts";
-import { expectDrained, expectQueuesEmpty, secondsBetween } from "../helpers/expect-drained.ts";
+import {
+  expectBatchStopped,
+  expectDrained,
+  expectQueuesEmpty,
+  secondsBetween,
+} from "../helpers/expect-drained.ts";
 import { TERMINATE_HOOK } from "../helpers/launches.ts";
 import { GROUP, Scenario } from "../helpers/scenario.ts";
 
@@ -131,7 +136,7 @@ describe("a drain an operator has begun", () => {
     const scenario = await drainedByOperator(300);
     const [end] = scenario.drainEnds();
     scenario.scaleIn();
-    await expectDrained(scenario);
+    await expectBatchStopped(scenario);
     expect(scenario.drainEnds()).toEqual([end]);
     expect(secondsBetween(end, scenario.lastStopAt())).toBeGreaterThanOrEqual(0);
     expect(await scenario.history()).toContainEqual(
@@ -150,7 +155,7 @@ describe("a drain an operator has begun", () => {
     await scenario.clock.advance(830);
     expect(scenario.node()?.drain).toEqual(before);
     await expectToldEnd(scenario, "an operator drains the node");
-    await expectDrained(scenario);
+    await expectBatchStopped(scenario);
     expect(secondsBetween(leftAt, scenario.lastStopAt())).toBeGreaterThan(840);
   });
 
@@ -172,7 +177,7 @@ describe("a drain an operator has begun", () => {
     );
     await scenario.scaleInAndBegin();
     operatorDrains(scenario, 300);
-    await expectDrained(scenario);
+    await expectBatchStopped(scenario);
     expect(scenario.drainEnds()).toHaveLength(2);
   });
 });
@@ -184,7 +189,7 @@ it.each([7_200, 0])(
     const scenario = await Scenario.atWork({ drain: { timeoutSeconds: 600 } }, slow);
     await scenario.scaleInAndBegin();
     operatorDrains(scenario, seconds, scenario.first, {});
-    expect(await scenario.finished()).toBe("drained");
+    expect(await scenario.finished()).toBe("cut-short");
     expect(scenario.cluster.killed).toEqual([]);
   },
 );
@@ -207,7 +212,7 @@ describe("an operator takes the node back", () => {
       expect(scenario.node()).toMatchObject({ eligible, drain: null });
       expect(scenario.running()).toHaveLength(1);
       await expectToldEnd(scenario, "an operator has cancelled the drain");
-      await expectDrained(scenario);
+      await expectBatchStopped(scenario);
       expectQueuesEmpty(scenario);
     },
   );
@@ -231,7 +236,7 @@ it("stops tasks in time that came after the drain, since an operator made the no
   await scenario.clock.advance(200);
   expect(scenario.running().map(({ job }) => job.id)).toContain(LONG.id);
   await expectToldEnd(scenario, "an operator has made the node eligible again");
-  await expectDrained(scenario);
+  await expectBatchStopped(scenario);
 });
 
 /** The history says when the instance ends, whatever the operator has decided. */

@@ -2,7 +2,12 @@ import { describe, expect, it } from "vitest";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { TIMINGS } from "../../lambdas/contracts/time.ts";
 import { validationError } from "../../local/aws/context.ts";
-import { expectDrained, expectQueuesEmpty, secondsBetween } from "../helpers/expect-drained.ts";
+import {
+  expectBatchStopped,
+  expectDrained,
+  expectQueuesEmpty,
+  secondsBetween,
+} from "../helpers/expect-drained.ts";
 import { TERMINATE_HOOK } from "../helpers/launches.ts";
 import { GROUP, Scenario } from "../helpers/scenario.ts";
 
@@ -160,7 +165,7 @@ it("keeps a hook of 30 s alive until its deadline, which is before the hook's ca
   );
   scenario.scaleIn();
   const leftAt = scenario.clock.now();
-  await expectDrained(scenario);
+  await expectBatchStopped(scenario);
   // The cap is 100 times 30 s; the drain ends earlier by the margin for kill timeouts.
   expect(secondsBetween(leftAt, scenario.letGoAt())).toBeLessThan(3_000);
   expect(secondsBetween(leftAt, scenario.letGoAt())).toBeGreaterThan(2_900);

@@ -293,7 +293,8 @@ it.each([
   }
   const from = scenario.clock.now();
 
-  expect(await scenario.finished()).toBe("drained");
+  expect(await scenario.finished()).toBe("cut-short");
+  expect((await scenario.record())?.finished?.why).toContain(`stopped gracefully: ${LONG.id}`);
   expect(secondsBetween(from, scenario.letGoAt())).toBeLessThan(seconds);
   expect(scenario.node()).toBeUndefined();
   expect(await scenario.history()).toContainEqual(

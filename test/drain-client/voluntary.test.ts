@@ -136,7 +136,7 @@ describe("replacements and what stands in their way", () => {
         .filter(({ job }) => job.id === TRAEFIK.id);
       for (const each of stuck) each.clientStatus = "pending";
       recommend();
-      await waitsFor("the last healthy allocation of a service runs here: traefik");
+      await waitsFor("the last healthy allocation of a service runs here: platform/traefik");
       for (const each of stuck) each.clientStatus = "running";
       expect(await scenario.finished()).toBe("drained");
     });

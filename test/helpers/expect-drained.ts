@@ -13,8 +13,23 @@ export async function expectDrained(
   instanceId = scenario.first,
   hooks: readonly string[] = ["drover-terminate"],
 ): Promise<void> {
-  const { cluster, witness } = scenario;
   expect(await scenario.finished(instanceId)).toBe("drained");
+  expectEndedInOrder(scenario, instanceId, hooks);
+}
+
+/** The same, except that a batch job had to be stopped, which the outcome says. */
+export async function expectBatchStopped(scenario: Scenario): Promise<void> {
+  expect(await scenario.finished()).toBe("cut-short");
+  expect((await scenario.record())?.finished?.why).toContain("a batch job was stopped");
+  expectEndedInOrder(scenario, scenario.first, ["drover-terminate"]);
+}
+
+function expectEndedInOrder(
+  scenario: Scenario,
+  instanceId: string,
+  hooks: readonly string[],
+): void {
+  const { cluster, witness } = scenario;
   expect(cluster.killed.filter((each) => each.instanceId === instanceId)).toEqual([]);
   expect(cluster.aws.ec2.find(instanceId)?.state).toBe("terminated");
   expect(cluster.nomad.node(cluster.nodeId(instanceId))).toBeUndefined();

@@ -110,7 +110,7 @@ describe("a node that waits for its maintenance window", () => {
     world.stop(world.first, "nomad");
     await world.replaced(world.first, 3 * 3_600);
     expect(world.clock.now().toISOString()).toMatch(/^2026-01-01T0[01]:/);
-    expect(await world.finished()).toBe("drained");
+    expect(await world.finished()).toBe("cut-short");
     expect(world.ports.budget.holders("default")).toEqual([]);
   });
 });

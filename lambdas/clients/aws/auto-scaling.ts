@@ -65,7 +65,7 @@ export function createAutoScaling(
       (ids: readonly InstanceId[]) => describeInstances(client, ids),
       whenToSend,
     ),
-    group: (name) => groups.get(name),
+    group: (name, age) => (age ? groups.refresh(name) : groups.get(name)),
     isRefreshing: (name) => refreshes.get(name),
     async cancelRefresh(AutoScalingGroupName, launchedAt) {
       const refresh = await runningRefresh(client, AutoScalingGroupName);

@@ -1,7 +1,7 @@
 import * as z from "zod";
 import type { Nomad } from "../../engine/ports/cluster.ts";
 import { PortError } from "../../engine/ports/index.ts";
-import type { ApiHttp } from "../http/api.ts";
+import type { ApiCall, ApiHttp } from "../http/api.ts";
 
 export const OWN_TOKEN_PATH = "/v1/acl/token/self";
 
@@ -28,10 +28,24 @@ export function createNamespaceCheck(
   };
 }
 
-async function mayReadUnknown(http: ApiHttp): Promise<boolean> {
+function mayReadUnknown(http: ApiHttp): Promise<boolean> {
   const query = { namespace: PROBE_NAMESPACE };
+  return isAllowed(http, { method: "GET", path: "/v1/job/drover", query });
+}
+
+/**
+ * Whether the token has `scale-job`. The request has no count and names a job that does not exist.
+ * @param namespace @default one that only a rule for `*` covers
+ */
+export function mayScale(http: ApiHttp, namespace = PROBE_NAMESPACE): Promise<boolean> {
+  const path = "/v1/job/drover-scale-probe/scale";
+  const body = { Target: { Group: "probe" } };
+  return isAllowed(http, { method: "POST", path, query: { namespace }, body, repeatable: true });
+}
+
+async function isAllowed(http: ApiHttp, call: ApiCall): Promise<boolean> {
   try {
-    await http.send({ method: "GET", path: "/v1/job/drover", query });
+    await http.send(call);
     return true;
   } catch (error) {
     if (error instanceof PortError && error.kind === "denied") return false;

@@ -1,9 +1,10 @@
 import * as z from "zod";
-import { NomadNodeId } from "../../contracts/ids.ts";
-import type { Allocation, Nomad, RunningAllocation, SmokeJob } from "../../engine/ports/cluster.ts";
+import type { NomadNodeId } from "../../contracts/ids.ts";
+import type { Allocation, Nomad, SmokeJob } from "../../engine/ports/cluster.ts";
 import { PortError } from "../../engine/ports/index.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { TooLong } from "../http/transport.ts";
+import { GroupOutline, outlineOf } from "./task-groups.ts";
 
 const Nanoseconds = z.number().nullish();
 
@@ -16,8 +17,7 @@ const Task = z.object({
 type Task = z.infer<typeof Task>;
 
 /** The fields that decide how long a task group takes to stop. */
-const TaskGroup = z.object({
-  Name: z.string(),
+const TaskGroup = GroupOutline.extend({
   ShutdownDelay: Nanoseconds,
   Tasks: z.array(Task).nullish(),
 });
@@ -61,6 +61,8 @@ const Listed = z.object({
   TaskGroup: z.string(),
   ClientStatus,
   DesiredStatus,
+  DesiredTransition: z.object({ Migrate: z.boolean().nullish() }).nullish(),
+  NextAllocation: z.string().nullish(),
   /** In nanoseconds. */
   ModifyTime: z.number(),
 });
@@ -72,7 +74,7 @@ const WithJobs = z.array(
   Listed.extend({ Job }).transform(({ Job, ...body }) => {
     const group = Job.TaskGroups?.find(({ Name }) => Name === body.TaskGroup);
     const ofGroup = (most = Number.POSITIVE_INFINITY) => stopSeconds(group, most);
-    return allocationOf(body, Job.Type, ofGroup);
+    return allocationOf(body, Job.Type, ofGroup, group && outlineOf(group));
   }),
 );
 
@@ -87,6 +89,7 @@ function allocationOf(
   body: z.infer<typeof Listed>,
   jobType: Allocation["jobType"],
   stopSeconds: Allocation["stopSeconds"],
+  outline?: Allocation["outline"],
 ): Allocation {
   return {
     id: body.ID,
@@ -97,6 +100,9 @@ function allocationOf(
     jobType,
     clientStatus: body.ClientStatus,
     desiredStatus: body.DesiredStatus,
+    isMigrating: body.DesiredTransition?.Migrate ?? false,
+    nextId: body.NextAllocation || undefined,
+    outline,
     changedAt: new Date(body.ModifyTime / 1e6),
     stopSeconds,
   };
@@ -133,41 +139,9 @@ export function createAllocations(http: ApiHttp): Nomad["allocations"] {
   };
 }
 
-/** `GET /v1/job/:id/allocations` */
-const Stubs = z.array(
-  z.object({
-    NodeID: NomadNodeId,
-    TaskGroup: z.string(),
-    ClientStatus,
-    DesiredStatus,
-    /** Null or without `Healthy` if there is no verdict (yet). */
-    DeploymentStatus: z.object({ Healthy: z.boolean().nullish() }).nullish(),
-  }),
-);
-
 /** Dots are encoded, too: Nomad's HTTP server redirects a path with `..` to another one. */
-function jobPath(id: string): string {
+export function jobPath(id: string): string {
   return `/v1/job/${encodeURIComponent(id).replaceAll(".", "%2E")}`;
-}
-
-/**
- * The allocations of a job that run and are not to stop. Without `read-job` in the namespace this is a 403,
- * unlike a node's list.
- */
-export async function serviceAllocations(
-  http: ApiHttp,
-  { id, namespace }: Pick<SmokeJob, "id" | "namespace">,
-): Promise<RunningAllocation[]> {
-  const path = `${jobPath(id)}/allocations`;
-  const found = await http.read({ method: "GET", path, query: { namespace } }, Stubs);
-  const running = (found?.value ?? []).filter(
-    (each) => each.ClientStatus === "running" && each.DesiredStatus === "run",
-  );
-  return running.map((each) => ({
-    nodeId: each.NodeID,
-    group: each.TaskGroup,
-    healthy: each.DeploymentStatus?.Healthy !== false,
-  }));
 }
 
 /**

@@ -14,8 +14,9 @@ import {
   openApi,
 } from "../http/api.ts";
 import { createNamespaceCheck, OWN_TOKEN_PATH } from "./access.ts";
-import { createAllocations, createSmokeJobs, serviceAllocations } from "./allocations.ts";
+import { createAllocations, createSmokeJobs } from "./allocations.ts";
 import { createFindNodes, createPool, readNode } from "./nodes.ts";
+import { createWorkloads } from "./workloads.ts";
 
 export interface NomadOptions extends ApiClientOptions {
   readonly region?: string;
@@ -55,6 +56,7 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
       }),
     // Without a DrainSpec the drain ends.
     endDrain: (id) => write(id, "drain", { MarkEligible: true }, true),
+    cancelDrain: (id) => write(id, "drain", { MarkEligible: false }, true),
     purge: (id) => write(id, "purge", {}),
     allocations: createAllocations(http),
     hiddenNamespaces: createNamespaceCheck(http, options.token, now),
@@ -63,7 +65,7 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
     pool,
     recentPool: cachedFor(RECENT_SECONDS, now, pool),
     anonymous,
-    serviceAllocations: (job) => serviceAllocations(http, job),
+    ...createWorkloads(http),
     servers,
     recentServers: cachedFor(RECENT_SECONDS, now, servers),
     close,
@@ -154,6 +156,7 @@ const ROTATION_RULES: readonly (readonly [pathStart: string, needs: string])[] =
 const SMOKE_POLICY = "submit-job in the namespace of the smoke job";
 
 const VARIABLE = new RegExp(`^${VARIABLE_PATH}`);
+const SCALE = /^\/v1\/job\/.*\/scale$/;
 const KEYRING = /^\/v1\/agent\/keyring\//;
 
 /**
@@ -167,6 +170,13 @@ const MEANINGS: readonly MeaningRow[] = [
   // Autopilot says 429 when a server is unhealthy. A 429 for too many connections is not JSON.
   { path: AUTOPILOT_PATH, status: 429, text: /^\{/, means: "answer" },
   { status: 429, means: "throttled" },
+  // The job can't be scaled as it was read. A server that forwards the call may turn the status into 500.
+  {
+    path: SCALE,
+    status: [400, 404, 500],
+    text: /due to active deployment$|job modify index|job ".*" not found$/,
+    means: "absent",
+  },
   // Somebody else has removed the peer.
   { status: 500, text: /was not found in the Raft configuration/, means: "absent" },
   // Drain, eligibility and purge say it with 500.
@@ -208,7 +218,8 @@ export const NOMAD: Api = {
   fixForDenied(call, hasToken) {
     const rotates = ROTATION_RULES.find(([start]) => call.path.startsWith(start))?.[1];
     if (rotates) return forRotation(rotates, hasToken);
-    const needs = isJobWrite(call) ? `${POLICY}, and ${SMOKE_POLICY}` : POLICY;
+    const write = SCALE.test(call.path) ? "scale-job in the job's namespace" : SMOKE_POLICY;
+    const needs = isJobWrite(call) ? `${POLICY}, and ${write}` : POLICY;
     return hasToken
       ? `The Nomad token (nomad.tokenSecret) is unknown, expired or lacks a policy: it needs ${needs}`
       : `No Nomad token was sent: name its secret in nomad.tokenSecret; it needs ${needs}`;
@@ -231,7 +242,7 @@ function forRotation(needs: string, hasToken: boolean): string {
     : `No Nomad token was sent: name its source in rotate.nomad; it needs ${needs}`;
 }
 
-/** Drover only writes the runs of smoke jobs. */
+/** Drover only writes the runs of smoke jobs, and counts. */
 function isJobWrite({ method, path }: NamedCall): boolean {
   return method !== "GET" && path.startsWith("/v1/job");
 }

@@ -321,7 +321,9 @@ const POOL_PER_PAGE = 1_000;
 /** Lists the nodes of a pool or of a part of it. A node without the AWS fingerprint is in no zone. */
 export function createPool(http: ApiHttp): Pick<Nomad, "pool" | "anonymous"> {
   function list(nodePool: string, ...conditions: readonly string[]) {
-    const filter = [`NodePool == ${JSON.stringify(nodePool)}`, ...conditions].join(" and ");
+    // The built-in pool `all` has every node.
+    const inPool = nodePool === "all" ? [] : [`NodePool == ${JSON.stringify(nodePool)}`];
+    const filter = [...inPool, ...conditions].join(" and ");
     return allNodes(http, NodeStub, { filter, perPage: POOL_PER_PAGE });
   }
   return {

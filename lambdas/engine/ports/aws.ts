@@ -60,8 +60,8 @@ export interface AutoScaling {
     action: LifecycleAction,
     result: "CONTINUE" | "ABANDON",
   ): Promise<"done" | "no-active-action">;
-  /** Undefined when there is no such group; cached for 15 s. */
-  group(name: GroupName): Promise<ScalingGroup | undefined>;
+  /** Undefined when there is no such group; cached for 15 s, unless it has to be fresh. */
+  group(name: GroupName, age?: "fresh"): Promise<ScalingGroup | undefined>;
   /** Whether an instance refresh of the group has not ended. */
   isRefreshing(name: GroupName): Promise<boolean>;
   /**

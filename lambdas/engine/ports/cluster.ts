@@ -1,4 +1,5 @@
 import type { InstanceId, NodeId, NomadNodeId } from "../../contracts/ids.ts";
+import type { TaskGroup, Workloads } from "./workloads.ts";
 
 /** `unknown`: a status that Drover does not know. docs/heal.md says what follows from each. */
 export type NomadNodeStatus = "initializing" | "ready" | "down" | "disconnected" | "unknown";
@@ -58,6 +59,12 @@ export interface Allocation {
   readonly jobType: "service" | "batch" | "system" | "sysbatch";
   readonly clientStatus: AllocationStatus;
   readonly desiredStatus: "run" | "stop" | "evict";
+  /** A drain has chosen it to be stopped. */
+  readonly isMigrating: boolean;
+  /** The allocation that Nomad has placed in its stead. */
+  readonly nextId: string | undefined;
+  /** Undefined if the jobs of the node are too large to be read with its allocations. */
+  readonly outline: Pick<TaskGroup, "count" | "disk" | "wantsSurge"> | undefined;
   /** When its servers changed it last. */
   readonly changedAt: Date;
   /**
@@ -93,13 +100,6 @@ export interface ListedNode extends PooledNode {
   readonly lastDrain: Pick<LastDrain, "status" | "meta"> | null;
 }
 
-export interface RunningAllocation {
-  readonly nodeId: NomadNodeId;
-  readonly group: string;
-  /** Its deployment does not call it unhealthy. */
-  readonly healthy: boolean;
-}
-
 /** A Nomad server according to autopilot. */
 export interface NomadServer {
   readonly name: string;
@@ -113,7 +113,7 @@ export interface NomadServer {
 }
 
 interface DrainRequest {
-  /** From now. A negative value stops all allocations at once. */
+  /** From now. A negative value stops all allocations at once, and 0 means no deadline. */
   readonly deadlineNanoseconds: number;
   readonly ignoreSystemJobs: boolean;
   readonly meta: Readonly<Record<string, string>>;
@@ -123,7 +123,7 @@ interface DrainRequest {
  * Nomad. Errors are a `PortError` of system `nomad`, also for 403 (`denied`), 429 (`throttled`), 5xx and
  * silence (`unavailable`): they never mean that something does not exist.
  */
-export interface Nomad {
+export interface Nomad extends Workloads {
   /**
    * The nodes of an EC2 instance, best first: on its host before elsewhere, heard before silent, newer before older. They
    * have one of the host's names or addresses, or are named after the instance, whatever their domain. If there are
@@ -138,6 +138,8 @@ export interface Nomad {
   drain(id: NomadNodeId, request: DrainRequest): Promise<"done" | undefined>;
   /** Ends the node's drain, and makes it eligible. What has moved away does not come back. */
   endDrain(id: NomadNodeId): Promise<"done" | undefined>;
+  /** The same, but the node stays ineligible. */
+  cancelDrain(id: NomadNodeId): Promise<"done" | undefined>;
   /** The node's allocations, as far as the token may see them: check `hiddenNamespaces` first. */
   allocations(id: NomadNodeId): Promise<Allocation[]>;
   /**
@@ -168,11 +170,6 @@ export interface Nomad {
   recentPool(nodePool: string, zone?: string): Promise<PooledNode[]>;
   /** The nodes of a pool that do not say on which instance they are. */
   anonymous(nodePool: string): Promise<PooledNode[]>;
-  /** The running allocations of a service; none when the job does not exist. */
-  serviceAllocations(job: {
-    readonly id: string;
-    readonly namespace: string;
-  }): Promise<RunningAllocation[]>;
   /**
    * The servers according to autopilot, which notices a dead one after up to 40 s. `unavailable` without a
    * leader.

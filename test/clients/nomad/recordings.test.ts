@@ -183,17 +183,17 @@ test("task drivers: one that is not detected is missing, and one whose daemon ha
 });
 
 describe("the allocations of a service", () => {
-  const job = { id: "any", namespace: "default" };
-  const on = (nodeId: string, healthy: boolean) => ({ nodeId, group: "g", healthy });
+  const job = { jobId: "any", namespace: "default" };
+  const on = (nodeId: string, healthy?: boolean) => ({ nodeId, group: "g", healthy });
 
   test.each([
     ["allocations of a healthy service", [on(SECOND, true), on(FIRST, true)]],
     ["allocations of an unhealthy service", [on(SECOND, false), on(FIRST, false)]],
-    ["allocations of a service whose health is not known yet", [on(SECOND, true), on(FIRST, true)]],
+    ["allocations of a service whose health is not known yet", [on(SECOND), on(FIRST)]],
     ["allocations of a stopped service", []],
     ["allocations of no job", []],
   ])("%s", async (name, seen) => {
-    expect(await clientFor(exchange("services", name)).serviceAllocations(job)).toEqual(seen);
+    expect(await clientFor(exchange("services", name)).copies(job)).toMatchObject(seen);
   });
 
   test("are what the model has: not known, then healthy or not, then stopped", async () => {

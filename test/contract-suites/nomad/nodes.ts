@@ -219,18 +219,18 @@ export function surveyContract(cluster: () => Cluster): void {
 
   describe("a service", () => {
     afterEach(() => tidyUp(cluster(), [SURVEY_JOB, ILL]), 60_000);
-    const named = { id: SURVEY_JOB, namespace: "default" };
+    const named = { jobId: SURVEY_JOB, namespace: "default" };
 
     test("has those allocations that run, until they are told to stop", async () => {
       const nomad = clientOf(cluster(), await cluster().createToken("drover"));
       const [node] = cluster().nodes;
-      expect(await nomad.serviceAllocations(named)).toEqual([]);
+      expect(await nomad.copies(named)).toEqual([]);
       await runOn(cluster(), node, [{ id: SURVEY_JOB, count: 2, stopTakesSeconds: 3 }]);
-      const one = { nodeId: node.id, group: "g", healthy: true };
-      await cluster().until(async () => (await nomad.serviceAllocations(named)).length === 2, 20);
-      expect(await nomad.serviceAllocations(named)).toEqual([one, one]);
+      const one = { nodeId: node.id, group: "g", isCanary: false };
+      await cluster().until(async () => (await nomad.copies(named)).length === 2, 20);
+      expect(await nomad.copies(named)).toMatchObject([one, one]);
       await operator(cluster(), "DELETE", `/v1/job/${SURVEY_JOB}`);
-      await cluster().until(async () => (await nomad.serviceAllocations(named)).length === 0, 2.5);
+      await cluster().until(async () => (await nomad.copies(named)).length === 0, 2.5);
     }, 60_000);
 
     test.each(["..", 'a//"b\\\\'])(
@@ -239,10 +239,10 @@ export function surveyContract(cluster: () => Cluster): void {
         const nomad = clientOf(cluster());
         const [node] = cluster().nodes;
         await runOn(cluster(), node, [{ id }]);
-        expect(await nomad.serviceAllocations({ ...named, id })).toHaveLength(1);
+        expect(await nomad.copies({ ...named, jobId: id })).toHaveLength(1);
         // Nomad redirects a request to delete it.
         await operator(cluster(), "POST", "/v1/jobs", jobBody({ id, count: 0 }));
-        const isGone = async () => (await nomad.serviceAllocations({ ...named, id })).length === 0;
+        const isGone = async () => (await nomad.copies({ ...named, jobId: id })).length === 0;
         await cluster().until(isGone, 10);
       },
       60_000,
@@ -253,14 +253,14 @@ export function surveyContract(cluster: () => Cluster): void {
       const [node] = cluster().nodes;
       await runOn(cluster(), node, [{ id: ILL, neverHealthy: true }]);
       const health = async () =>
-        (await nomad.serviceAllocations({ ...named, id: ILL })).map(({ healthy }) => healthy);
-      expect(await health()).toEqual([true]);
+        (await nomad.copies({ ...named, jobId: ILL })).map(({ healthy }) => healthy);
+      expect(await health()).toEqual([undefined]);
       await cluster().until(async () => (await health())[0] === false, 15);
     }, 60_000);
 
     test("is not shown to a token without read-job in its namespace: denied, not empty", async () => {
       const nomad = clientOf(cluster(), await cluster().createToken("nowhere"));
-      await expect(nomad.serviceAllocations(named)).rejects.toMatchObject({ kind: "denied" });
+      await expect(nomad.copies(named)).rejects.toMatchObject({ kind: "denied" });
     });
   });
 
@@ -335,7 +335,7 @@ export function accessContract(cluster: () => Cluster): void {
       const short = createNomad({ address, token, transport: { ...transport, send } });
       const [{ id }] = cluster().nodes;
       const seen = (all: readonly Allocation[]) =>
-        all.map(({ stopSeconds, ...rest }) => rest).sort((a, b) => (a.id < b.id ? -1 : 1));
+        all.map(({ stopSeconds, outline, ...rest }) => rest).sort((a, b) => (a.id < b.id ? -1 : 1));
       expect(seen(await short.allocations(id))).toEqual(seen(await nomad.allocations(id)));
       short.close();
     });

@@ -1,0 +1,93 @@
+import * as z from "zod";
+import type { NomadNodeId } from "../../contracts/ids.ts";
+import type { Host, Tenant } from "../../engine/ports/workloads.ts";
+import type { ApiHttp } from "../http/api.ts";
+import { entriesOf, Lifecycle, listOf, peak } from "./task-groups.ts";
+
+/** Reads nodes with what runs on them. The allocations come from one list, which leaves their jobs out. */
+export async function readHosts(http: ApiHttp, ids: readonly NomadNodeId[]): Promise<Host[]> {
+  if (ids.length === 0) return [];
+  const prefixes = ids.map((id) => id.slice(0, 8)).join("|");
+  const filter = `NodeID matches "^(${prefixes})" and ClientStatus matches "^(pending|running)$"`;
+  const query = { namespace: "*", resources: "true", task_states: "false", filter };
+  const [listed, nodes] = await Promise.all([
+    http.read({ method: "GET", path: "/v1/allocations", query }, z.array(Placed)),
+    Promise.all(ids.map((id) => http.read({ method: "GET", path: `/v1/node/${id}` }, Node))),
+  ]);
+  const placed = Map.groupBy(listed?.value ?? [], ({ NodeID }) => NodeID);
+  return nodes.flatMap((node) => (node ? hostOf(node.value, placed.get(node.value.ID) ?? []) : []));
+}
+
+const Amounts = z
+  .object({
+    Cpu: z.object({ CpuShares: z.number().optional() }).nullish(),
+    Memory: z.object({ MemoryMB: z.number() }).nullish(),
+    Disk: z.object({ DiskMB: z.number() }).nullish(),
+  })
+  .nullish()
+  .transform((all) => ({
+    cpu: all?.Cpu?.CpuShares,
+    memory: all?.Memory?.MemoryMB,
+    disk: all?.Disk?.DiskMB,
+  }));
+
+const Node = z.object({
+  ID: z.string(),
+  Name: z.string(),
+  Datacenter: z.string(),
+  NodeClass: z.string().default(""),
+  NodePool: z.string().default("default"),
+  Attributes: entriesOf(z.string()),
+  Meta: entriesOf(z.string()),
+  Drivers: entriesOf(z.object({ Healthy: z.boolean() })),
+  HostVolumes: entriesOf(z.object({ ReadOnly: z.boolean().default(false) })),
+  NodeResources: Amounts,
+  ReservedResources: Amounts,
+});
+
+const Placed = z.object({
+  NodeID: z.string(),
+  Namespace: z.string(),
+  JobID: z.string(),
+  TaskGroup: z.string(),
+  AllocatedResources: z
+    .object({
+      Tasks: entriesOf(Amounts),
+      TaskLifecycles: z.record(z.string(), Lifecycle).nullish(),
+      Shared: z.object({ DiskMB: z.number(), Ports: listOf(z.object({ Value: z.number() })) }),
+    })
+    .nullish(),
+});
+type Placed = z.infer<typeof Placed>;
+
+function hostOf(node: z.infer<typeof Node>, placed: readonly Placed[]): Host {
+  const usable = (what: keyof Host["capacity"]): number =>
+    (node.NodeResources[what] ?? Number.POSITIVE_INFINITY) - (node.ReservedResources[what] ?? 0);
+  return {
+    properties: new Map<string, string>([
+      ["node.unique.id", node.ID],
+      ["node.unique.name", node.Name],
+      ["node.datacenter", node.Datacenter],
+      ["node.class", node.NodeClass],
+      ["node.pool", node.NodePool],
+      ...node.Attributes.map(([name, value]) => [`attr.${name}`, value] as const),
+      ...node.Meta.map(([name, value]) => [`meta.${name}`, value] as const),
+    ]),
+    drivers: node.Drivers.flatMap(([name, { Healthy }]) => (Healthy ? name : [])),
+    volumes: node.HostVolumes.map(([name, { ReadOnly }]) => ({ name, readOnly: ReadOnly })),
+    capacity: { cpu: usable("cpu"), memory: usable("memory"), disk: usable("disk") },
+    tenants: placed.map(tenantOf),
+  };
+}
+
+function tenantOf({ Namespace, JobID, TaskGroup, AllocatedResources: all }: Placed): Tenant {
+  const used = (what: "cpu" | "memory"): number =>
+    peak((all?.Tasks ?? []).map(([name, task]) => [all?.TaskLifecycles?.[name], task[what] ?? 0]));
+  return {
+    namespace: Namespace,
+    jobId: JobID,
+    group: TaskGroup,
+    resources: { cpu: used("cpu"), memory: used("memory"), disk: all?.Shared.DiskMB ?? 0 },
+    ports: all?.Shared.Ports.map(({ Value }) => Value) ?? [],
+  };
+}

@@ -1,0 +1,177 @@
+import * as z from "zod";
+import type { Constraint, Job, JobRef, TaskGroup } from "../../engine/ports/workloads.ts";
+import { SURGE_META_KEY } from "../../engine/ports/workloads.ts";
+import { Texts } from "./nodes.ts";
+
+/** Go writes an empty list as null. */
+export function listOf<Item extends z.ZodType>(item: Item): z.ZodType<z.output<Item>[]> {
+  return z
+    .array(item)
+    .nullish()
+    .transform((items) => items ?? []);
+}
+
+/** The same for a map, as a list of its entries. */
+export function entriesOf<Item extends z.ZodType>(
+  item: Item,
+): z.ZodType<[string, z.output<Item>][]> {
+  return z
+    .record(z.string(), item)
+    .nullish()
+    .transform((items) => Object.entries(items ?? {}));
+}
+
+const Flag = z.boolean().default(false);
+const Text = z.string().default("");
+const Amount = z.number().default(0);
+
+const Constraints = listOf(
+  z.object({ LTarget: Text, Operand: Text, RTarget: Text }).transform(
+    (each): Constraint => ({
+      attribute: each.LTarget,
+      operator: each.Operand,
+      value: each.RTarget,
+    }),
+  ),
+);
+const Services = listOf(z.object({ Provider: Text, Checks: listOf(z.unknown()) }));
+
+const Task = z.object({
+  Driver: Text,
+  Constraints,
+  Services,
+  Lifecycle: z.object({ Hook: Text, Sidecar: Flag }).nullish(),
+  Resources: z
+    .object({ CPU: Amount, MemoryMB: Amount, Cores: Amount, Devices: listOf(z.unknown()) })
+    .nullish(),
+});
+
+/** The fields of a task group that say what a drain has to take care of. */
+export const GroupOutline = z.object({
+  Name: z.string(),
+  Count: Amount,
+  Meta: Texts,
+  EphemeralDisk: z.object({ Migrate: Flag, Sticky: Flag, SizeMB: Amount }).nullish(),
+});
+
+export function outlineOf({
+  Count,
+  Meta,
+  EphemeralDisk: disk,
+}: z.infer<typeof GroupOutline>): Pick<TaskGroup, "count" | "disk" | "wantsSurge"> {
+  return {
+    count: Count,
+    disk: disk?.Migrate ? "migrate" : disk?.Sticky ? "sticky" : "plain",
+    // HCL 1 turns an unquoted true into "1".
+    wantsSurge: ["true", "1"].includes(Meta?.[SURGE_META_KEY] ?? ""),
+  };
+}
+
+const Group = GroupOutline.extend({
+  Constraints,
+  Services,
+  Migrate: z.object({ MaxParallel: z.number(), HealthyDeadline: Amount }).nullish(),
+  Scaling: z.object({ Max: z.number() }).nullish(),
+  Networks: listOf(
+    z.object({ ReservedPorts: listOf(z.object({ Value: z.number(), IgnoreCollision: Flag })) }),
+  ),
+  Volumes: entriesOf(
+    z.object({
+      Type: Text,
+      Source: Text,
+      AccessMode: Text,
+      ReadOnly: Flag,
+      PerAlloc: Flag,
+      Sticky: Flag,
+    }),
+  ),
+  Tasks: listOf(Task),
+});
+
+/** `GET /v1/job/:id` */
+export const JobBody = z.object({
+  Stop: Flag,
+  Version: Amount,
+  JobModifyIndex: Amount,
+  NodePool: Text,
+  Datacenters: listOf(z.string()),
+  Constraints,
+  TaskGroups: listOf(Group),
+});
+type JobBody = z.infer<typeof JobBody>;
+
+export function jobOf(ref: JobRef, job: JobBody): Job {
+  const groups = job.TaskGroups.map((group) => groupOf(ref, job, group));
+  return { version: job.Version, index: job.JobModifyIndex, groups };
+}
+
+const DEFAULT_HEALTHY_NANOSECONDS = 300e9;
+const DISTINCT_HOSTS = "distinct_hosts";
+
+function groupOf(
+  { namespace, jobId }: JobRef,
+  job: JobBody,
+  group: z.infer<typeof Group>,
+): TaskGroup {
+  const { Tasks: tasks } = group;
+  const checked = [group, ...tasks]
+    .flatMap((each) => each.Services)
+    .find(({ Checks }) => Checks.length > 0);
+  const isDistinct = ({ operator, value }: Constraint): boolean =>
+    operator === DISTINCT_HOSTS && value !== "false";
+  return {
+    namespace,
+    jobId,
+    name: group.Name,
+    ...outlineOf(group),
+    maxCount: group.Scaling?.Max ?? Number.POSITIVE_INFINITY,
+    maxParallel: group.Migrate?.MaxParallel ?? 1,
+    healthyDeadlineSeconds: (group.Migrate?.HealthyDeadline || DEFAULT_HEALTHY_NANOSECONDS) / 1e9,
+    checkedBy: checked && (checked.Provider === "nomad" ? "nomad" : "consul"),
+    nodePool: job.NodePool || "default",
+    datacenters: job.Datacenters,
+    constraints: [job, group, ...tasks]
+      .flatMap((each) => each.Constraints)
+      .filter(({ operator }) => operator !== DISTINCT_HOSTS),
+    distinctHosts: job.Constraints.some(isDistinct)
+      ? "job"
+      : group.Constraints.some(isDistinct)
+        ? "group"
+        : undefined,
+    drivers: tasks.flatMap(({ Driver }) => Driver || []),
+    volumes: group.Volumes.map(([, volume]) => ({
+      type: volume.Type || "host",
+      source: volume.Source,
+      readOnly: volume.ReadOnly,
+      perAlloc: volume.PerAlloc,
+      sticky: volume.Sticky,
+      isExclusive:
+        volume.PerAlloc ||
+        volume.Sticky ||
+        (volume.Type === "csi"
+          ? !/^multi-node-(reader-only|multi-writer)$/.test(volume.AccessMode)
+          : !volume.ReadOnly),
+    })),
+    resources: {
+      cpu: peak(tasks.map((task) => [task.Lifecycle, task.Resources?.CPU ?? 0])),
+      memory: peak(tasks.map((task) => [task.Lifecycle, task.Resources?.MemoryMB ?? 0])),
+      disk: group.EphemeralDisk?.SizeMB ?? 0,
+    },
+    staticPorts: group.Networks.flatMap((each) => each.ReservedPorts).flatMap((port) =>
+      port.IgnoreCollision ? [] : port.Value,
+    ),
+    hasOtherResources: tasks.some(({ Resources }) => Resources?.Cores || Resources?.Devices.length),
+  };
+}
+
+export const Lifecycle = Task.shape.Lifecycle;
+
+/** What tasks need together: those before and after the main ones do not run with them (`AllocatedResources.Comparable`). */
+export function peak(tasks: readonly (readonly [z.infer<typeof Lifecycle>, number])[]): number {
+  const sums = { sidecars: 0, prestart: 0, main: 0, poststop: 0 };
+  for (const [lifecycle, amount] of tasks) {
+    if (lifecycle?.Hook === "prestart") sums[lifecycle.Sidecar ? "sidecars" : "prestart"] += amount;
+    else sums[lifecycle?.Hook === "poststop" ? "poststop" : "main"] += amount;
+  }
+  return sums.sidecars + Math.max(sums.prestart, sums.main, sums.poststop);
+}

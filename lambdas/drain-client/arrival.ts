@@ -1,0 +1,187 @@
+import { listed } from "../contracts/text.ts";
+import { secondsBetween } from "../contracts/time.ts";
+import { again, next, waitFor } from "../engine/engine.ts";
+import { isGentle } from "../engine/intents.ts";
+import { isSilent } from "../engine/node.ts";
+import type { Pass, Step, StepResult } from "../engine/pass.ts";
+import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
+import { deadlineOf } from "../engine/record.ts";
+import { mayBeForced, surgeOf } from "../nodes/availability.ts";
+import { isAccepted, jobName, noteHarm, shortId } from "../nodes/harm.ts";
+import { type Move, readMoves } from "../nodes/services.ts";
+import { forceDrain, isRunning, readAllocations } from "./drain.ts";
+import { callOff } from "./ending.ts";
+
+/** Room may be on its way: a roll makes nodes eligible again when it sees a blocked evaluation. */
+const UNPLACED_SECONDS = 20;
+const UNPLACED = "successor-unplaced";
+const BATCH_PAUSE_SECONDS = 15;
+
+/** Calls a voluntary drain off when a successor finds no place or does not become healthy, or when time runs out. */
+export const watchServices: Step = {
+  name: "watch the services",
+  async run(pass) {
+    const { drain, arrivedAt, gaveUp } = pass.record.progress;
+    if (!isGentle(pass) || !drain || arrivedAt) return next;
+    const { node } = pass;
+    if (gaveUp && drain.noDeadline && (!node || node.drain)) return callOff(pass, gaveUp.why);
+    if (!node || gaveUp) return next;
+    const allocations = await readAllocations(pass, node.id);
+    const open = (await follow(pass, allocations)).filter((move) => isAwaited(pass, move));
+    const trouble = await checkSuccessors(pass, open);
+    if (trouble || !drain.noDeadline) return trouble ?? next;
+    const isLate =
+      pass.pastDeadline || secondsBetween(drain.startedAt, pass.now) >= pass.policy.timeoutSeconds;
+    return isLate ? timeIsUp(pass, node, allocations, open) : next;
+  },
+};
+
+async function checkSuccessors(pass: Pass, open: readonly Move[]): Promise<StepResult | undefined> {
+  const unhealthy = open.filter(({ state }) => state === "unhealthy");
+  if (unhealthy.length > 0)
+    return fail(pass, unhealthy, "a successor does not pass its health checks");
+  const unplaced = open.filter(({ state }) => state === "unplaced");
+  const from = unplaced[0]?.from;
+  if (!from) return undefined;
+  const why = `Nomad finds no place for ${from.name}`;
+  if (pass.secondsWaitedFor(UNPLACED) < UNPLACED_SECONDS)
+    return waitFor(UNPLACED, pass.policy.pollSeconds, why);
+  const reasons = (await pass.ports.nomad.blockedGroups(from)).get(from.group);
+  return fail(pass, unplaced, reasons ? `${why} (${reasons})` : why);
+}
+
+async function timeIsUp(
+  pass: Pass,
+  node: NomadNode,
+  allocations: readonly Allocation[],
+  open: readonly Move[],
+): Promise<StepResult> {
+  const left = allocations.filter((each) => isRunning(each) && each.jobType !== "system");
+  const waiting = left.filter(({ desiredStatus }) => desiredStatus === "run");
+  const why = `the time ran out for ${namesOf([...left, ...open.map(({ from }) => from)])}`;
+  if (open.length > 0) return fail(pass, open, why);
+  const batch = waiting.filter((each) => each.jobType !== "service" && !isAccepted(pass, each));
+  const others = waiting.filter((each) => !batch.includes(each));
+  if (!(await mayBeForced(pass, others))) return callOff(pass, why);
+  if (batch.length === 0) return others.length > 0 ? forceDrain(pass, node) : next;
+  // Batch jobs have as long as voluntary work may wait.
+  pass.record = { ...pass.record, deadlineAt: deadlineOf(pass.record.intents) };
+  if (pass.pastDeadline) return callOff(pass, why);
+  return again(BATCH_PAUSE_SECONDS, `batch jobs may finish first: ${namesOf(batch)}`);
+}
+
+/**
+ * Keeps the instance until successors have fetched their migrating disks, and in a voluntary drain until they are
+ * healthy. Then it notes which jobs were harmed.
+ */
+export const waitForSuccessors: Step = {
+  name: "wait for the successors",
+  skippedAtDeadline: true,
+  async run(pass) {
+    const { node, record } = pass;
+    const { arrivedAt, ineligibleAt, replacedAt } = record.progress;
+    if (!node || arrivedAt || replacedAt || !ineligibleAt || pass.mode !== "act") return next;
+    const allocations = await readAllocations(pass, node.id);
+    const moves = await follow(pass, allocations);
+    const isReachable = !pass.instanceEnds && !pass.hookCompleted && !isSilent(node);
+    const isGuarded = isReachable && isGentle(pass);
+    const fetching = moves.filter(
+      ({ needsDisk, state }) => isReachable && needsDisk && state !== "unplaced",
+    );
+    const open = moves.filter((move) => isGuarded && isAwaited(pass, move));
+    if (!pass.pastDeadline && fetching.length + open.length > 0) {
+      const [what, some] =
+        fetching.length > 0 ? ["still fetch their disks", fetching] : ["are not healthy yet", open];
+      return again(
+        pass.policy.pollSeconds,
+        `successors ${what}: ${namesOf(some.map(({ from }) => from))}`,
+      );
+    }
+    noteStopped(pass, allocations);
+    if (open.length > 0) return fail(pass, open, "the time ran out");
+    noteMoves(
+      pass,
+      moves.filter(({ state, needsDisk }) => needsDisk || state !== "starting"),
+    );
+    if (isGuarded && moves.length === 0 && allocations.some((each) => hasMoved(pass, each))) {
+      pass.saw("no service waits for a successor any more");
+    }
+    pass.progress({ arrivedAt: pass.now });
+    return next;
+  },
+};
+
+/** The moves that are not complete. A forced drain needs no request for an allocation that is placed and has no disk. */
+async function follow(pass: Pass, allocations: readonly Allocation[]): Promise<Move[]> {
+  const { settled = [] } = pass.record.progress;
+  const followed = allocations.filter((each) => {
+    if (each.jobType !== "service" || !hasMoved(pass, each)) return false;
+    if ((each.outline?.disk ?? "migrate") === "migrate") return true;
+    return !settled.includes(shortId(each)) && (isGentle(pass) || !each.nextId);
+  });
+  if (followed.length === 0) return [];
+  const moves = await readMoves(pass, followed);
+  for (const { from, state, needsDisk } of moves) {
+    // A successor that is placed later starts with an empty disk.
+    if (state === "unplaced" && needsDisk) noteHarm(pass, "disk-lost", from);
+  }
+  const arrived = moves.filter(({ state }) => state === "arrived").map(({ from }) => shortId(from));
+  pass.progress({ settled: [...new Set([...settled, ...arrived])] });
+  return moves.filter(
+    ({ from, state, needsDisk }) =>
+      needsDisk || (state !== "arrived" && !settled.includes(shortId(from))),
+  );
+}
+
+/** Whether this drain has told it to stop, or Nomad has given it up with its node. */
+function hasMoved(
+  { record }: Pass,
+  { isMigrating, desiredStatus, clientStatus, changedAt }: Allocation,
+): boolean {
+  const { movingSince } = record.progress;
+  const isDrained =
+    isMigrating && desiredStatus !== "run" && movingSince !== undefined && changedAt >= movingSince;
+  return isDrained || clientStatus === "lost";
+}
+
+// A job whose downtime is accepted is waited for as long as its successor may still come up.
+function isAwaited(pass: Pass, { from, state }: Move): boolean {
+  if (from.clientStatus === "lost") return false;
+  return !isAccepted(pass, from) || (state === "starting" && !pass.pastDeadline);
+}
+
+function fail(pass: Pass, moves: readonly Move[], why: string): StepResult {
+  // The instance stays, so a disk that is on its way still arrives.
+  noteMoves(
+    pass,
+    moves.map((move) => (move.state === "unplaced" ? move : { ...move, needsDisk: false })),
+  );
+  return callOff(pass, why);
+}
+
+function noteMoves(pass: Pass, moves: readonly Move[]): void {
+  for (const { from, state, needsDisk } of moves) {
+    if (state === "unplaced") noteHarm(pass, "unplaced", from);
+    if (needsDisk) noteHarm(pass, "disk-lost", from);
+    else if (state !== "unplaced") noteHarm(pass, "unhealthy", from);
+  }
+}
+
+function noteStopped(pass: Pass, allocations: readonly Allocation[]): void {
+  for (const each of allocations) {
+    const { clientStatus, jobType, outline } = each;
+    if (clientStatus === "lost" || clientStatus === "unknown") {
+      noteHarm(pass, "agent-silent", each);
+      if (outline?.disk === "migrate") noteHarm(pass, "disk-lost", each);
+    } else if (hasMoved(pass, each) && jobType !== "system") {
+      const wasBroken = pass.record.progress.brokenJobs?.includes(jobName(each));
+      if (jobType !== "service") noteHarm(pass, "batch-stopped", each);
+      else if (outline?.count === 1 && !wasBroken && !surgeOf(pass, each))
+        noteHarm(pass, "downtime", each);
+    }
+  }
+}
+
+function namesOf(allocations: readonly Allocation[]): string {
+  return listed([...new Set(allocations.map(jobName))]);
+}

@@ -1,0 +1,144 @@
+import { listed } from "../contracts/text.ts";
+import { secondsBetween } from "../contracts/time.ts";
+import { again, next } from "../engine/engine.ts";
+import { isGentle, isOwnIdea } from "../engine/intents.ts";
+import { isSilent } from "../engine/node.ts";
+import { readRoster } from "../engine/obstacles.ts";
+import { heldUntil, type Pass, type Step, WRITTEN_DOWN_FIRST } from "../engine/pass.ts";
+import type { Allocation } from "../engine/ports/cluster.ts";
+import { PortError } from "../engine/ports/index.ts";
+import {
+  demandsOf,
+  describeUnplaced,
+  readRoom,
+  surgeOf,
+  whyNoSurge,
+} from "../nodes/availability.ts";
+import { isAccepted, jobName } from "../nodes/harm.ts";
+import { readServices, type Service } from "../nodes/services.ts";
+import { isRunning, readAllocations, readable } from "./drain.ts";
+import { callOff } from "./ending.ts";
+
+/**
+ * Gives each task group with one copy a second one before the drain, if its `meta` asks for that. Nomad itself stops an
+ * allocation before it starts the successor (hashicorp/nomad#5916). `ending.ts` restores the count.
+ */
+export const addSecondCopies: Step = {
+  name: "add second copies",
+  async run(pass) {
+    const { node } = pass;
+    if (!node || !isBeforeDrain(pass)) return next;
+    if (!isGentle(pass) && !hasTime(pass)) return next;
+    const allocations = await (isGentle(pass)
+      ? readAllocations(pass, node.id)
+      : readable(pass, node));
+    const single = allocations.filter((each) => {
+      const { outline } = each;
+      const mayWant =
+        !outline || (outline.wantsSurge && (outline.count === 1 || surgeOf(pass, each)));
+      return isService(each) && mayWant;
+    });
+    if (single.length === 0) return next;
+    const waits: string[] = [];
+    try {
+      for (const service of await readServices(pass, single)) {
+        const why = service.group.wantsSurge && (await addCopy(pass, service));
+        if (why) waits.push(why);
+      }
+    } catch (error) {
+      // A forced drain does without.
+      if (error instanceof PortError && !isGentle(pass)) return next;
+      throw error;
+    }
+    if (waits.length === 0) return next;
+    const why = listed([...new Set(waits)], "; ");
+    return pass.pastDeadline
+      ? callOff(pass, `the time ran out: ${why}`)
+      : again(pass.policy.pollSeconds, why);
+  },
+};
+
+/**
+ * A forced drain waits for instances that are on their way if a single copy or a migrating disk has no room. Nomad would
+ * stop it all the same, and a successor that is placed later gets no disk.
+ */
+export const waitForRoom: Step = {
+  name: "wait for room",
+  isOptional: true,
+  async run(pass) {
+    const { node } = pass;
+    if (!node || !isBeforeDrain(pass) || isOwnIdea(pass)) return next;
+    const fragile = (await readable(pass, node)).filter(
+      (each) => isService(each) && (each.outline?.count === 1 || each.outline?.disk === "migrate"),
+    );
+    if (fragile.length === 0 || !hasTime(pass)) return next;
+    const { groups, serving, absent } = await readRoster(pass, node.nodePool, true);
+    const desired = groups.reduce((sum, { desiredCapacity }) => sum + desiredCapacity, 0);
+    const joined = serving.size - absent - Number(serving.has(pass.instanceId));
+    if (joined >= desired) return next;
+    const services = await readServices(pass, fragile);
+    const lacking = describeUnplaced(await readRoom(pass, services.flatMap(demandsOf)));
+    return lacking.length > 0
+      ? again(ROOM_PAUSE_SECONDS, `a new instance may bring room: ${listed(lacking, "; ")}`)
+      : next;
+  },
+};
+
+const ROOM_PAUSE_SECONDS = 15;
+
+function isBeforeDrain({ node, record, instanceEnds }: Pass): boolean {
+  return (
+    node !== undefined && !node.drain && !record.progress.drain && !isSilent(node) && !instanceEnds
+  );
+}
+
+function isService(allocation: Allocation): boolean {
+  return allocation.jobType === "service" && isRunning(allocation);
+}
+
+/** A forced drain keeps at least this, and two thirds of its time. */
+const DRAIN_SECONDS = 120;
+
+function hasTime(pass: Pass): boolean {
+  const { deadlineAt, progress } = pass.record;
+  const spent = secondsBetween(progress.ineligibleAt ?? pass.now, pass.now);
+  const isHeld = isOwnIdea(pass) || heldUntil(pass) !== undefined;
+  return isHeld && secondsBetween(pass.now, deadlineAt) > Math.max(DRAIN_SECONDS, 2 * spent);
+}
+
+/** @returns what to wait for; undefined when the drain may begin. */
+async function addCopy(pass: Pass, service: Service): Promise<string | undefined> {
+  const { job, group, serving } = service;
+  const name = jobName(group);
+  const ref = { namespace: group.namespace, jobId: group.jobId, group: group.name };
+  const planned = surgeOf(pass, ref);
+  const starts = `the second copy of ${name} is not healthy yet`;
+  if (group.count !== 1) return planned && serving.length < group.count ? starts : undefined;
+  if (planned?.index !== job.index) {
+    if (service.copies.some(({ healthy, isPending }) => healthy === undefined && !isPending)) {
+      return `${name} is not known to be healthy yet`;
+    }
+    if (serving.length === 0) return undefined;
+    const why =
+      (await whyNoSurge(pass, service)) ??
+      describeUnplaced(await readRoom(pass, demandsOf(service)))[0];
+    if (why) return withoutCopy(pass, service, `${name} gets no second copy: ${why}`);
+    if (pass.mode === "act") {
+      const others = pass.record.progress.surges?.filter((each) => each !== planned) ?? [];
+      pass.progress({ surges: [...others, { ...ref, version: job.version, index: job.index }] });
+      return WRITTEN_DOWN_FIRST;
+    }
+  }
+  const scaling = { group: group.name, count: 2, index: job.index, drainId: pass.record.drainId };
+  const done = await pass.act(`scaled group ${group.name} of ${name} from 1 to 2`, () =>
+    pass.ports.nomad.scale(group, scaling),
+  );
+  if (done === "held back") return undefined;
+  return done ? starts : `${name} can't be scaled before its deployment has ended`;
+}
+
+function withoutCopy(pass: Pass, { group }: Service, why: string): string | undefined {
+  if (isGentle(pass) && !isAccepted(pass, group)) return why;
+  if (!pass.waitingSince) pass.saw(why);
+  return undefined;
+}

@@ -1,0 +1,129 @@
+import type { NomadNodeId } from "../../contracts/ids.ts";
+
+/** The key in a task group's `meta` that allows a second copy while the only one moves. */
+export const SURGE_META_KEY = "drover_surge";
+
+export interface JobRef {
+  readonly namespace: string;
+  readonly jobId: string;
+}
+
+/** CPU in MHz, memory and disk in MB. */
+export type Resources = Readonly<Record<"cpu" | "memory" | "disk", number>>;
+
+/** A `constraint` block. */
+export interface Constraint {
+  readonly attribute: string;
+  readonly operator: string;
+  readonly value: string;
+}
+
+interface Volume {
+  readonly type: string;
+  readonly source: string;
+  readonly readOnly: boolean;
+  readonly perAlloc: boolean;
+  /** The allocation is bound to this very volume, and so to its node. */
+  readonly sticky: boolean;
+  /** Two allocations on different nodes can't use it at the same time. */
+  readonly isExclusive: boolean;
+}
+
+/** A task group, with what it inherits from its job and what its tasks add. */
+export interface TaskGroup extends JobRef {
+  readonly name: string;
+  readonly count: number;
+  /** The maximum of its `scaling` block, or infinity. */
+  readonly maxCount: number;
+  /** From its `migrate` block. */
+  readonly maxParallel: number;
+  readonly healthyDeadlineSeconds: number;
+  readonly disk: "plain" | "sticky" | "migrate";
+  /** Its `meta` allows a second copy while the only one moves. */
+  readonly wantsSurge: boolean;
+  /** Who runs the health checks of its services; undefined if it has none. */
+  readonly checkedBy: "nomad" | "consul" | undefined;
+  readonly nodePool: string;
+  readonly datacenters: readonly string[];
+  readonly constraints: readonly Constraint[];
+  /** Which allocations may not share a node. */
+  readonly distinctHosts: "job" | "group" | undefined;
+  readonly drivers: readonly string[];
+  readonly volumes: readonly Volume[];
+  readonly resources: Resources;
+  readonly staticPorts: readonly number[];
+  /** It reserves devices or whole cores, which `resources` leaves out. */
+  readonly hasOtherResources: boolean;
+}
+
+export interface Job {
+  readonly version: number;
+  /** Its `JobModifyIndex`. */
+  readonly index: number;
+  readonly groups: readonly TaskGroup[];
+}
+
+/** An allocation that is pending or runs, and has not been told to stop. */
+export interface Copy {
+  readonly id: string;
+  /** Its successor gets the same name. */
+  readonly name: string;
+  readonly group: string;
+  readonly nodeId: NomadNodeId;
+  readonly nodeName: string;
+  readonly createdAt: Date;
+  readonly isPending: boolean;
+  /** It is a canary that has not been promoted. */
+  readonly isCanary: boolean;
+  /** Nomad's verdict, which it gives once and never revises; undefined until then. */
+  readonly healthy: boolean | undefined;
+}
+
+/** A node as the scheduler sees it. */
+export interface Host {
+  /** What constraints can refer to, by names such as `node.pool`, `attr.kernel.name` and `meta.rack`. */
+  readonly properties: ReadonlyMap<string, string>;
+  /** The healthy ones. */
+  readonly drivers: readonly string[];
+  readonly volumes: readonly { readonly name: string; readonly readOnly: boolean }[];
+  /** Without what the client reserves for itself. */
+  readonly capacity: Resources;
+  readonly tenants: readonly Tenant[];
+}
+
+/** What an allocation takes of its node. */
+export interface Tenant extends JobRef {
+  readonly group: string;
+  readonly resources: Resources;
+  readonly ports: readonly number[];
+}
+
+/** A change of a task group's count. */
+export interface Scaling {
+  readonly group: string;
+  readonly count: number;
+  /** The raft index of the change; in a request, the `JobModifyIndex` that the job must still have. */
+  readonly index: number;
+  /** Set if Drover made it. */
+  readonly drainId: string | undefined;
+}
+
+/** Nomad's jobs, and the room that there is for them. */
+export interface Workloads {
+  /** Undefined when it does not exist or is stopped. */
+  job(job: JobRef): Promise<Job | undefined>;
+  /** Without `read-job` in the namespace this is `denied`, unlike a node's list. */
+  copies(job: JobRef): Promise<Copy[]>;
+  /** Whether the checks that Nomad runs for an allocation pass now; undefined if there are no results. */
+  passesChecks(job: JobRef, allocationId: string): Promise<boolean | undefined>;
+  /** The task groups for which the scheduler has found no place, each with its reasons. */
+  blockedGroups(job: JobRef): Promise<ReadonlyMap<string, string>>;
+  /** Nodes that Nomad does not know are left out. */
+  hosts(ids: readonly NomadNodeId[]): Promise<Host[]>;
+  /** Whether the token has `scale-job` in the namespace. */
+  mayScale(namespace: string): Promise<boolean>;
+  /** @returns undefined when a deployment runs, or the job has changed or is gone. */
+  scale(job: JobRef, scaling: Scaling): Promise<"done" | undefined>;
+  /** The latest first. Nomad keeps twenty for each task group. */
+  scalings(job: JobRef): Promise<Scaling[]>;
+}

@@ -1,0 +1,131 @@
+import { secondsBetween } from "../contracts/time.ts";
+import type { Pass } from "../engine/pass.ts";
+import type { Allocation } from "../engine/ports/cluster.ts";
+import { PortError } from "../engine/ports/index.ts";
+import type { Copy, Job, JobRef, TaskGroup } from "../engine/ports/workloads.ts";
+
+/** A task group as it runs now. */
+export interface Service {
+  readonly job: Job;
+  readonly group: TaskGroup;
+  readonly copies: readonly Copy[];
+  /** The copies that take requests: started, promoted, and with passing checks. */
+  readonly serving: readonly Copy[];
+  /** Some checks could not be read, so Nomad's verdict from the copy's start had to do. */
+  readonly hasUnreadChecks: boolean;
+  /** The allocations for which it was read. */
+  readonly own: readonly Allocation[];
+}
+
+type GroupRef = JobRef & { readonly group: string };
+
+/** Reads the task groups of these allocations. Those of stopped jobs are left out. */
+export async function readServices(
+  pass: Pass,
+  allocations: readonly Allocation[],
+): Promise<Service[]> {
+  const groups = Map.groupBy(allocations, ({ namespace, jobId, group }) =>
+    JSON.stringify([namespace, jobId, group]),
+  );
+  const read = await Promise.all(
+    [...groups.values()].map((own) => own[0] && readService(pass, own[0], own)),
+  );
+  return read.filter((service) => service !== undefined);
+}
+
+/** The checks of each copy cost a request. Of a larger service, this many are a sample. */
+const MAX_CHECKED = 20;
+
+/** @returns undefined when the job is stopped, or no longer has the group. */
+export async function readService(
+  pass: Pass,
+  ref: GroupRef,
+  own: readonly Allocation[] = [],
+): Promise<Service | undefined> {
+  const { nomad } = pass.ports;
+  const [job, all] = await Promise.all([nomad.job(ref), nomad.copies(ref)]);
+  const group = job?.groups.find(({ name }) => name === ref.group);
+  if (!job || !group) return undefined;
+  const copies = all.filter((copy) => copy.group === group.name);
+  const isOwn = (copy: Copy): number => Number(own.some(({ name }) => name === copy.name));
+  // Before 1.11 Nomad gives system jobs no verdict.
+  const needsVerdict = own[0]?.jobType !== "system";
+  const started = copies
+    .filter(
+      (copy) => !copy.isPending && !copy.isCanary && !(needsVerdict && copy.healthy === undefined),
+    )
+    .sort((a, b) => isOwn(b) - isOwn(a));
+  const sample = group.checkedBy ? started.slice(0, MAX_CHECKED) : [];
+  const passing = await Promise.all(sample.map((copy) => passesChecks(pass, group, copy)));
+  const serving = started.filter((copy, index) => passing[index] ?? copy.healthy !== false);
+  return { job, group, copies, serving, hasUnreadChecks: passing.includes(undefined), own };
+}
+
+async function passesChecks(
+  { ports }: Pass,
+  group: TaskGroup,
+  { id, nodeName }: Copy,
+): Promise<boolean | undefined> {
+  try {
+    if (group.checkedBy === "nomad") return await ports.nomad.passesChecks(group, id);
+    const checks = (await ports.consul?.checks(nodeName)) ?? [];
+    // Nomad puts the allocation's id into the ids of its services. A failing check of the node hides them all.
+    const own = checks.filter(({ serviceId }) => !serviceId || serviceId.includes(id));
+    if (!own.some(({ serviceId }) => serviceId)) return undefined;
+    return own.every(({ status }) => status === "passing" || status === "warning");
+  } catch (error) {
+    if (error instanceof PortError) return undefined;
+    throw error;
+  }
+}
+
+/** How far the successor of an allocation that was told to stop has come. */
+export interface Move {
+  readonly from: Allocation;
+  readonly state: "unplaced" | "starting" | "unhealthy" | "arrived";
+  /** Its disk migrates, and the successor does not have it yet. */
+  readonly needsDisk: boolean;
+}
+
+/** Finds the successors of service allocations. */
+export async function readMoves(pass: Pass, stopped: readonly Allocation[]): Promise<Move[]> {
+  const services = await readServices(pass, stopped);
+  return services.flatMap((service) => service.own.map((from) => moveOf(pass, service, from)));
+}
+
+function moveOf(pass: Pass, service: Service, from: Allocation): Move {
+  const { group, serving } = service;
+  const copies = service.copies.filter(({ id, isCanary }) => id !== from.id && !isCanary);
+  // One that is placed late or rescheduled is not linked to the allocation, but has its name.
+  const to =
+    copies.find(({ id }) => id === from.nextId) ?? copies.find(({ name }) => name === from.name);
+  const hasDisk = (from.outline ?? group).disk === "migrate";
+  if (!to) {
+    if (copies.length >= group.count) return { from, state: "arrived", needsDisk: false };
+    // A successor that has failed or was moved on may get one of its own.
+    return {
+      from,
+      state: from.nextId ? "starting" : "unplaced",
+      needsDisk: hasDisk && !from.nextId,
+    };
+  }
+  if (serving.includes(to)) return { from, state: "arrived", needsDisk: false };
+  const state = to.healthy === false || isAboutToFail(pass, service, to) ? "unhealthy" : "starting";
+  // Its tasks start only when the disk is there.
+  return { from, state, needsDisk: hasDisk && to.isPending };
+}
+
+/** Time to store the decision and cancel the drain, beside the pause between two looks. */
+const CANCEL_SECONDS = 8;
+
+// At `healthy_deadline` Nomad calls the successor unhealthy, and takes that as the signal to stop the next copy.
+function isAboutToFail(
+  { now, node, policy }: Pass,
+  { group, serving }: Service,
+  to: Copy,
+): boolean {
+  if (to.healthy || !serving.some(({ nodeId }) => nodeId === node?.id)) return false;
+  const { healthyDeadlineSeconds: seconds } = group;
+  const margin = Math.min(policy.pollSeconds + CANCEL_SECONDS, seconds / 4);
+  return secondsBetween(to.createdAt, now) >= seconds - margin;
+}

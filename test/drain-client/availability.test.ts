@@ -1,0 +1,266 @@
+import { describe, expect, it } from "vitest";
+import { FEW_LOOKS } from "../helpers/crash.ts";
+import { Services } from "../helpers/services.ts";
+
+const HALF_A_NODE = 30_000;
+const PAIR = { id: "shop", count: 2, check: true };
+const LONG_BATCH = { id: "report", type: "batch", runsSeconds: 2_000 };
+const DISK = { migrate: true, sticky: true, copySeconds: 120 };
+
+describe("a voluntary drain does not begin", () => {
+  it.each([
+    [
+      "without room",
+      { count: 6, memoryMb: HALF_A_NODE },
+      () => {},
+      "2 allocations of shop (group g) fit nowhere: not enough memory",
+    ],
+    ["when its port is taken", { count: 3, staticPort: 80 }, () => {}, "port 80 is taken"],
+    [
+      "when the other copy has begun to fail its checks",
+      {},
+      (nomad) => nomad.setFailing(nomad.serving("shop")[1]),
+      "last healthy allocation of a service runs here: shop",
+    ],
+    [
+      "when the other copy is a canary",
+      { count: 1 },
+      (nomad) => nomad.registerJob({ ...PAIR, count: 1, image: "2", canaries: 1 }),
+      "last healthy allocation of a service runs here: shop",
+    ],
+    [
+      "while a copy is starting",
+      { count: 2 },
+      (nomad) => nomad.registerJob({ ...PAIR, count: 3, updateMinHealthySeconds: 200 }),
+      "shop (group g) lacks healthy copies",
+    ],
+  ])("%s, and the dry run says so first", async (_name, job, spoil, why) => {
+    const world = await Services.atWork({}, { ...PAIR, ...job });
+    spoil(world.nomad);
+    await world.clock.advance(20);
+    const dryRun = world.askFor("Drain", { dryRun: true });
+    await world.ended(dryRun);
+    expect(world.said(dryRun).find((line) => /^(verdict|would)/.test(line))).toMatch(
+      /^verdict: blocked/,
+    );
+    expect(world.said(dryRun).join()).toContain(why);
+    world.askFor("Drain");
+    await world.clock.advance(60);
+    expect((await world.record()).waiting.why).toContain(why);
+    expect(world.node()).toMatchObject({ eligible: true, lastDrain: null });
+  });
+
+  it("when Nomad would stop both copies of a node at once", async () => {
+    const world = await Services.packed({ ...PAIR, migrate: { maxParallel: 2 } });
+    world.askFor("Drain");
+    await world.clock.advance(60);
+    expect(world.node().lastDrain).toBeNull();
+  });
+
+  it("just because the node was cordoned before", async () => {
+    const world = await Services.atWork({}, { id: "shop" });
+    await world.ended(world.askFor("Cordon"));
+    const run = world.askFor("Drain");
+    await world.clock.advance(120);
+    expect(world.run(run).finished).toBeUndefined();
+    expect(world.node()).toMatchObject({ eligible: false, lastDrain: null });
+  });
+});
+
+describe("a voluntary drain", () => {
+  it("moves two copies of one node in turn, and is done when both serve again", async () => {
+    const world = await Services.packed({ ...PAIR, warmUpSeconds: 15 });
+    const fewest = world.watch("shop");
+    expect(await world.ended(world.askFor("Drain"))).toMatchObject({ outcome: "done" });
+    expect(world.nomad.serving("shop")).toHaveLength(2);
+    expect([fewest(), world.running(), world.drainEnds()]).toEqual([1, [], []]);
+  });
+
+  it("follows each of cordon, drain and replace to its own end", async () => {
+    const world = await Services.atWork({}, { ...PAIR, stopTakesSeconds: 4 });
+    await world.ended(world.askFor("Cordon"));
+    expect((await world.ended(world.askFor("Drain"))).outcome).toBe("done");
+    expect(world.running()).toEqual([]);
+    expect((await world.ended(world.askFor("Replace"))).outcome).toBe("done");
+    expect(world.cluster.aws.ec2.get(world.first).state).toBe("terminated");
+  });
+
+  it("is cancelled when somebody else has taken the room", async () => {
+    const world = await Services.packed(PAIR);
+    const fewest = world.watch("shop");
+    const run = world.askFor("Replace");
+    await world.until(() => !world.node().eligible);
+    world.nomad.registerJob({ id: "hog", count: 4, memoryMb: HALF_A_NODE });
+    expect(await world.ended(run)).toMatchObject({
+      outcome: "incomplete",
+      why: expect.stringMatching(/held-off.*no place for shop.*memory/),
+    });
+    await world.clock.advance(30);
+    expect([fewest(), world.nomad.serving("shop").length]).toEqual([1, 2]);
+    expect(world.node()).toMatchObject({ eligible: true, drain: null });
+  });
+
+  it("is cancelled before Nomad takes an unhealthy successor as the signal to go on", async () => {
+    const world = await Services.packed(PAIR);
+    const fewest = world.watch("shop");
+    world.failNewCopies();
+    expect((await world.ended(world.askFor("Replace"))).why).toContain(
+      "did not become healthy: shop",
+    );
+    await world.clock.advance(1_000);
+    expect(fewest()).toBe(1);
+  });
+
+  it("that was cancelled is forced before EC2 retires the instance", async () => {
+    const world = await Services.packed(PAIR);
+    world.failNewCopies();
+    world.retireIn(7_200);
+    await world.clock.advance(1_000);
+    expect(world.node()).toMatchObject({ eligible: true, lastDrain: { status: "canceled" } });
+    await world.finished(world.first, 8_000);
+    expect(world.running()).toEqual([]);
+    expect(world.cluster.killed).toEqual([]);
+  });
+
+  it("lets a long batch job finish", async () => {
+    const world = await Services.atWork({ drain: FEW_LOOKS }, LONG_BATCH);
+    const [report] = world.running();
+    expect((await world.ended(world.askFor("Replace"))).outcome).toBe("done");
+    expect(report).toMatchObject({ clientStatus: "complete", desiredStatus: "run" });
+  });
+
+  it("leaves the instance to a batch job that outlasts its patience", async () => {
+    const world = await Services.atWork(
+      { drain: FEW_LOOKS, policies: { events: { patienceSeconds: 1_200 } } },
+      LONG_BATCH,
+    );
+    expect((await world.ended(world.askFor("Replace"))).why).toContain(
+      "the time ran out for report",
+    );
+    expect(world.hostsOf("report")).toEqual([world.first]);
+    expect(world.node().eligible).toBe(true);
+  });
+
+  it.each([[{ id: "shop" }], [LONG_BATCH]])(
+    "harms only the job that the request names: %j",
+    async (job) => {
+      const world = await Services.atWork({ drain: { timeoutSeconds: 100 } }, job);
+      world.askFor("Replace", { acceptDowntime: ["other"] });
+      await world.clock.advance(200);
+      expect(world.hostsOf(job.id)).toEqual([world.first]);
+      expect(
+        (await world.ended(world.askFor("Replace", { acceptDowntime: [job.id] }))).outcome,
+      ).toBe("done");
+      expect((await world.record()).finished.why).toContain(`${job.id} (accepted)`);
+    },
+  );
+
+  it("is suspended by a pause, and begins anew after it", async () => {
+    const world = await Services.packed({ ...PAIR, migrate: { minHealthySeconds: 60 } });
+    const run = world.askFor("Drain");
+    await world.until(() => world.running().length === 1);
+    world.ask("Set Mode", { mode: "pause", for: "30m" });
+    await world.clock.advance(1_500);
+    expect(world.running()).toHaveLength(1);
+    expect(world.node()).toMatchObject({ eligible: false, drain: null });
+    expect((await world.ended(run)).outcome).toBe("done");
+    expect(world.running()).toEqual([]);
+  });
+
+  it("can be released during a pause", async () => {
+    const world = await Services.atWork({ drain: FEW_LOOKS }, LONG_BATCH);
+    world.askFor("Drain");
+    await world.clock.advance(20);
+    world.ask("Set Mode", { mode: "pause" });
+    await world.clock.advance(60);
+    expect((await world.ended(world.askFor("Release"), 60)).outcome).toBe("done");
+    expect(world.node().eligible).toBe(true);
+  });
+
+  it("does not say that a node gets work again which somebody else keeps ineligible", async () => {
+    const world = await Services.atWork({ drain: FEW_LOOKS }, LONG_BATCH);
+    world.nomad.writes.setEligibility(world.node(), false);
+    world.askFor("Drain", { for: "10m" });
+    expect(await world.finished()).toBe("cancelled");
+    expect(world.node()).toMatchObject({ eligible: false, drain: null });
+  });
+
+  it("gets a deadline when the instance has to end after all", async () => {
+    const world = await Services.atWork({ drain: FEW_LOOKS }, LONG_BATCH);
+    world.askFor("Drain");
+    await world.clock.advance(880);
+    world.scaleIn();
+    await world.clock.advance(600);
+    expect(world.hostsOf("report")).toEqual([world.first]);
+    expect(await world.finished()).toBe("cut-short");
+    expect(world.cluster.killed).toEqual([]);
+  });
+
+  it.each([0, 1])(
+    "is not blocked for ever by a job whose copy %i was broken before",
+    async (index) => {
+      const world = await Services.atWork({}, { ...PAIR, count: 3 });
+      world.nomad.setFailing(world.nomad.serving("shop")[index]);
+      const fewest = world.watch("shop");
+      expect((await world.ended(world.askFor("Replace"))).outcome).toBe("done");
+      expect(fewest()).toBeGreaterThan(0);
+    },
+  );
+
+  it.each([
+    ["its patience is shorter than a drain", { policies: { events: { patienceSeconds: 600 } } }],
+    [
+      "clients do not know their zone",
+      {
+        group: {
+          instances: 6,
+          client: ({ id }) => ({ instanceId: id, name: id, attributes: {} }),
+        },
+      },
+    ],
+  ])("begins although %s", async (_name, options) => {
+    const world = await Services.atWork(options, PAIR);
+    expect((await world.ended(world.askFor("Drain"), 120)).outcome).toBe("done");
+  });
+
+  it("keeps the instance until a disk is copied", async () => {
+    const world = await Services.atWork({}, { ...PAIR, disk: DISK });
+    expect((await world.ended(world.askFor("Replace"))).outcome).toBe("done");
+    expect(world.nomad.disksLeftBehind()).toEqual([]);
+  });
+});
+
+describe("a scale-in", () => {
+  it.each([
+    [LONG_BATCH, "cut-short", "stopped before it had finished: report"],
+    [{ id: "shop", count: 3, distinctHosts: true }, "cut-short", "found no new place: shop"],
+    [{ ...PAIR, disk: { ...DISK, copySeconds: 2_000 } }, "cut-short", "disk was not copied: shop"],
+    [{ id: "shop" }, "drained", "stopped before the next one started: shop"],
+  ])("names the job that it has harmed: %j", async (job, outcome, why) => {
+    const world = await Services.atWork({ drain: FEW_LOOKS }, job);
+    world.scaleIn();
+    expect(await world.finished()).toBe(outcome);
+    expect((await world.record()).finished.why).toContain(why);
+  });
+
+  it("waits for the instance that brings room for a migrating disk", async () => {
+    const world = await Services.atWork({ group: { instances: 1 } }, { id: "shop", disk: DISK });
+    world.cluster.aws.autoScaling.terminateInstance(world.first, false);
+    await world.clock.advance(100);
+    world.nomad.addNode();
+    expect(await world.finished()).toBe("drained");
+    expect(world.nomad.serving("shop")[0].previous).not.toBeNull();
+    expect(world.nomad.disksLeftBehind()).toEqual([]);
+  });
+
+  it.each([
+    [1, 0],
+    [2, 3_000],
+  ])("of %i instances pauses for %i ms before the drain", async (count, pause) => {
+    const world = await Services.atWork({}, PAIR);
+    for (const id of world.instances.slice(0, count)) world.scaleIn(id);
+    await world.finished();
+    const { ineligibleAt, drain } = (await world.record()).progress;
+    expect(drain.startedAt - ineligibleAt).toBe(pause);
+  });
+});

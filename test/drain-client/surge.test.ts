@@ -1,0 +1,86 @@
+import { describe, expect, it } from "vitest";
+import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
+import { crashAtAnyCall, FEW_LOOKS } from "../helpers/crash.ts";
+import { Services } from "../helpers/services.ts";
+
+const SHOP = { id: "shop", check: true, warmUpSeconds: 8, meta: { drover_surge: "true" } };
+const NO_SCALING = { ...DROVER_NOMAD_TOKEN, namespaces: { "*": ["read-job"] } };
+
+/** Drains the node of the only copy until its count is raised. */
+async function raised() {
+  const world = await Services.atWork({ drain: FEW_LOOKS }, SHOP);
+  const fewest = world.watch("shop");
+  const run = world.askFor("Drain");
+  await world.until(() => world.nomad.job("shop").count === 2);
+  return { world, fewest, run };
+}
+
+describe("a service with one copy that opts in", () => {
+  it("moves without a gap, wherever the function dies", () =>
+    crashAtAnyCall(async ({ ports, invoke }) => {
+      const world = await Services.atWork({ ports, invoke, drain: FEW_LOOKS }, SHOP);
+      const fewest = world.watch("shop");
+      expect((await world.ended(world.askFor("Drain"))).outcome).toBe("done");
+      expect([fewest(), world.nomad.job("shop").count, world.running()]).toEqual([1, 1, []]);
+    }));
+
+  it("moves without a gap in a scale-in", async () => {
+    const world = await Services.atWork({}, SHOP);
+    const fewest = world.watch("shop");
+    world.scaleIn();
+    expect(await world.finished()).toBe("drained");
+    expect([fewest(), world.nomad.job("shop").count]).toEqual([1, 1]);
+  });
+
+  it("gets its count back when the node is released", async () => {
+    const { world, fewest } = await raised();
+    expect((await world.ended(world.askFor("Release"))).outcome).toBe("done");
+    expect([fewest(), world.nomad.job("shop").count]).toEqual([1, 1]);
+    expect(world.node()).toMatchObject({ eligible: true, lastDrain: null });
+  });
+
+  it("stays where it is when the second copy never works", async () => {
+    const { world, fewest, run } = await raised();
+    world.failNewCopies();
+    expect((await world.ended(run)).why).toContain("second copy of shop is not healthy");
+    expect([fewest(), world.nomad.job("shop").count]).toEqual([1, 1]);
+  });
+
+  it("keeps the second copy when the moved one never works", async () => {
+    const { world, fewest, run } = await raised();
+    await world.until(() => world.node().drain !== null);
+    world.failNewCopies();
+    expect((await world.ended(run)).why).toContain("could not be restored: shop");
+    expect(fewest()).toBe(1);
+  });
+
+  it.each([
+    ["scaled", 3, (nomad) => nomad.scaleJob(nomad.job("shop"), 3)],
+    ["submitted", 2, (nomad) => nomad.registerJob({ ...SHOP, count: 2, maxCount: 5 })],
+  ])("keeps a count that somebody has %s meanwhile", async (_how, count, change) => {
+    const { world, run } = await raised();
+    await world.until(() => world.node().drain !== null);
+    change(world.nomad);
+    await world.ended(run);
+    expect(world.nomad.job("shop").count).toBe(count);
+  });
+
+  it.each([
+    ["sticky disk", { disk: { sticky: true } }, {}],
+    [
+      "volume data",
+      { hostVolume: "data" },
+      { group: { client: ({ id }) => ({ instanceId: id, hostVolumes: ["data"] }) } },
+    ],
+    ["scaling block", { maxCount: 1 }, {}],
+    ["lacks scale-job", {}, { nomadToken: NO_SCALING }],
+  ])("is never scaled, and only a scale-in moves it: %s", async (why, job, options) => {
+    const world = await Services.atWork(options, { ...SHOP, ...job });
+    world.askFor("Drain");
+    await world.clock.advance(60);
+    expect((await world.record()).waiting.why).toContain(why);
+    world.scaleIn();
+    expect(await world.finished()).toBe("drained");
+    expect(world.nomad.job("shop").version).toBe(0);
+  });
+});

@@ -1,0 +1,80 @@
+import { expect, test } from "vitest";
+import { JobBody, jobOf } from "../../lambdas/clients/nomad/task-groups.ts";
+import { findRoom } from "../../lambdas/nodes/room.ts";
+
+const task = (MemoryMB, more = {}) => ({
+  Driver: "docker",
+  Resources: { CPU: 100, MemoryMB },
+  ...more,
+});
+const where = (name, Operand, RTarget = "") => ({
+  Constraints: [{ LTarget: `\${${name}}`, Operand, RTarget }],
+});
+const volume = (Source, more = {}) => ({ Volumes: { v: { Type: "host", Source, ...more } } });
+
+function demand(group = {}, job = {}) {
+  const TaskGroups = [{ Name: "g", Tasks: [task(100)], ...group }];
+  const body = JobBody.parse({ Datacenters: ["eu-*"], TaskGroups, ...job });
+  return {
+    name: "shop.g[1]",
+    group: jobOf({ namespace: "default", jobId: "shop" }, body).groups[0],
+  };
+}
+
+const host = (rack = "a,b") => ({
+  properties: new Map([
+    ["node.pool", "default"],
+    ["node.datacenter", "eu-1"],
+    ["meta.rack", rack],
+  ]),
+  drivers: ["docker"],
+  volumes: [
+    { name: "data[1]", readOnly: false },
+    { name: "certs", readOnly: true },
+  ],
+  capacity: { cpu: 1_000, memory: 1_000, disk: 1_000 },
+  tenants: [],
+});
+
+test.each([
+  ["not in pool gpu", {}, { NodePool: "gpu" }],
+  ["not in datacenter us-*", {}, { Datacenters: ["us-*"] }],
+  ["no healthy driver java", { Tasks: [task(1, { Driver: "java" })] }, {}],
+  ["not enough memory", { Tasks: [task(600), task(401)] }, {}],
+  ["not enough disk", { EphemeralDisk: { SizeMB: 1_001 } }, {}],
+  ["no host volume data", volume("data"), {}],
+  ["no host volume certs", volume("certs"), {}],
+  ["sticky host volume", volume("data[1]", { Sticky: true }), {}],
+  ["= c", {}, where("meta.rack", "=", "c")],
+  ["set_contains a,c", { Tasks: [task(1, where("meta.rack", "set_contains", "a,c"))] }, {}],
+  ["version >= 1", where("attr.vault.version", "version", ">= 1"), {}],
+])("an allocation fits nowhere: %s", (why, group, job) => {
+  expect(findRoom([demand(group, job)], [host()]).unplaced[0].why).toContain(why);
+});
+
+test.each([
+  [{ Tasks: [task(1_000), task(900, { Lifecycle: { Hook: "prestart" } })] }],
+  [volume("data", { PerAlloc: true })],
+  [volume("certs", { ReadOnly: true })],
+  [where("meta.missing", "!=", "a")],
+  [where("meta.rack", "set_contains_any", "b, c")],
+])("an allocation fits: %j", (group) => {
+  expect(findRoom([demand(group)], [host()])).toEqual({ unplaced: [], unsure: [] });
+});
+
+test("allocations take room from each other, the choosiest first, and the hosts stay as they were", () => {
+  const large = { Tasks: [task(600)] };
+  const demands = [demand(large), demand(large), demand(large, where("meta.rack", "=", "a"))];
+  const hosts = [host("a"), host("b")];
+  expect(findRoom(demands, hosts).unplaced).toEqual([{ ...demands[1], why: "not enough memory" }]);
+  expect(hosts).toEqual([host("a"), host("b")]);
+});
+
+test("what only Nomad can judge is said, unless the present node is alike", () => {
+  const picky = [demand(where("meta.rack", "regexp", "^(a+)+$"))];
+  expect(findRoom(picky, [host("a")], host("aa")).unsure[0].what).toContain("regexp");
+  expect(findRoom(picky, [host("a")], host("a")).unsure).toEqual([]);
+  expect(findRoom([demand(volume("ebs", { Type: "csi" }))], [host()]).unsure[0].what).toBe(
+    "CSI volume ebs",
+  );
+});
