@@ -23,8 +23,8 @@ ${Object.entries(STORIES)
 Drover's real functions work on in-memory models of AWS, Nomad, Consul and Vault. Each line names its
 source; "*" marks what Drover did. No secret is printed.
 
-The exit code is 1 if an expected event did not happen, a task was killed, or something of a removed
-instance or credential was left behind.`,
+The exit code is 1 if an expected event did not happen, a task that could be stopped was killed, or
+something of a removed instance or credential was left behind.`,
     )
     .action(playDemo);
 }
@@ -34,7 +34,7 @@ const STORIES: Readonly<Record<StoryName, string>> = {
   join: "an instance joins the cluster, works, and is removed completely",
   spot: "EC2 takes a Spot instance back, and its node is drained in time",
   health: "AWS retires two instances, and they are drained and replaced one after the other",
-  heal: "two Nomad agents die: a restart heals one node, the other is replaced",
+  heal: "two Nomad agents die: a restart heals one node, the other is replaced (4 minutes)",
   missed: "the event of a terminate hook is lost, and the sweep finds the waiting instance",
   platform:
     "a service is deployed, called and measured, and its node is drained without a failed request",

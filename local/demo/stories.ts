@@ -140,7 +140,7 @@ const health: Story = {
       affected.some((id) => !aws.autoScaling.findMember(id)),
     );
     await narrator.next(
-      "\n2  The second one waited: ineligible, but still running its tasks. Its turn comes when the first one's\n" +
+      "\n2  The second one waited, and went on running its tasks. Its turn comes when the first one's\n" +
         "   replacement is in service.\n",
     );
     for (const subject of subjects) await narrator.untilFinished(subject, "drained");
@@ -199,7 +199,11 @@ const heal: Story = {
       narrator,
     );
     const end: Moment[] = ["Nomad agent down", "terminate event", ...ENDING];
-    const second = watch(cluster, { id: broken, name: "2", expected: end }, narrator);
+    const second = watch(
+      cluster,
+      { id: broken, name: "2", expected: end, hasDeadAgent: true },
+      narrator,
+    );
     await cluster.killAgent(healed, "nomad");
     await cluster.breakAgent(broken, "nomad");
     await narrator.untilFinished(first, "recovered");
@@ -208,7 +212,10 @@ const heal: Story = {
         "   then it is replaced, if budget and breaker allow it.\n",
     );
     await narrator.untilFinished(second, "to-be-replaced");
-    await narrator.untilFinished(second, "drained");
+    await narrator.untilFinished(second, "cut-short");
+    await narrator.until("the services are complete", () =>
+      WORK.every(({ id, count }) => cluster.nomad.serving(id).length === count),
+    );
     await narrator.until("another one serves in its place", () => serves(cluster, 5, [broken]));
     return {
       subjects: [first, second],
@@ -220,8 +227,9 @@ const heal: Story = {
         ),
       },
       moral:
-        "A restart healed one node. The other was replaced when its time to recover was over, and not before;\n" +
-        "nothing of it is left.",
+        "A restart healed one node. The other was replaced when its time to recover was over, and not before.\n" +
+        "Nobody can stop tasks under a dead agent: they ended with the instance, after Nomad had started them\n" +
+        "elsewhere. So the outcome is cut-short, and names their jobs.",
     };
   },
 };

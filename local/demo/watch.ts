@@ -6,15 +6,25 @@ import type { InstanceInput, Narrator, Subject } from "./narrator.ts";
 
 const LOOK_SECONDS = 0.05;
 
+interface Fate {
+  /** @default true */
+  readonly ends?: boolean;
+  /** Nobody can stop its tasks, so those that Nomad has given up and replaced may end with it. @default false */
+  readonly hasDeadAgent?: boolean;
+}
+
 /** Has all that happens to an instance told, from now on: by the systems, by itself and by Drover. */
 export function watch(
   cluster: ModelCluster,
-  { ends = true, ...input }: InstanceInput & { readonly ends?: boolean },
+  { ends = true, hasDeadAgent = false, ...input }: InstanceInput & Fate,
   narrator: Pick<Narrator, "follow">,
 ): Subject {
   const { aws, consul, nomad } = cluster;
   const { id } = input;
-  const subject = narrator.follow({ ...input, troubles: () => troublesOf(cluster, id, ends) });
+  const subject = narrator.follow({
+    ...input,
+    troubles: () => troublesOf(cluster, id, { ends, hasDeadAgent }),
+  });
   aws.eventBridge.onEvent(({ source, detail, "detail-type": type }) => {
     const who = SPEAKERS[source];
     // EC2 says each change of state twice: the change itself is told.
@@ -86,10 +96,12 @@ const EVENTS: Readonly<Record<string, string>> = {
 const Announcement = z.object({ eventTypeCode: z.string(), startTime: z.string() });
 
 /** The tasks that were killed, and what any system still knows of an instance that has ended. */
-function troublesOf(cluster: ModelCluster, id: string, ends: boolean): string[] {
+function troublesOf(cluster: ModelCluster, id: string, { ends, hasDeadAgent }: Fate): string[] {
   const tasks = cluster.killed
     .filter(({ instanceId }) => instanceId === id)
-    .flatMap(({ allocations }) => allocations.map(allocationName));
+    .flatMap(({ allocations }) => allocations)
+    .filter(({ clientStatus, nextId }) => !(hasDeadAgent && clientStatus === "lost" && nextId))
+    .map(allocationName);
   const left = [...whatIsKnown(cluster, id)].flatMap(([name, { who, gone }]) =>
     ends && gone ? [`${name} in ${who}`] : [],
   );
