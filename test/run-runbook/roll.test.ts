@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { progressOf } from "../../bin/runs.ts";
 import { CODES, RUNS_PARTITION, TABLE } from "../../lambdas/contracts/table.ts";
 import type { MachineImage } from "../../local/machines/world.ts";
 import { LAUNCH_HOOK, startSweeping, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
@@ -221,6 +222,41 @@ describe("is not held up", () => {
     await scenario.clock.advance(900);
     expect(left(scenario)).toHaveLength(3);
     expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
+  });
+});
+
+describe("a node with the only copy of a service", () => {
+  async function withLedger() {
+    const scenario = await withNewImage({});
+    await scenario.startWork({ id: "ledger" });
+    return { scenario, host: scenario.hostsOf("ledger")[0] };
+  }
+
+  it("is named by a dry run, and at the end", async () => {
+    const { scenario, host } = await withLedger();
+    const dry = await scenario.runToEnd("Roll Group", { group: GROUP, dryRun: true });
+    expect(dry?.why).toMatch(new RegExp(`^1 of 5 nodes would be blocked: ${host} .*ledger`));
+    const end = await scenario.ended(scenario.ask("Roll Group", { group: GROUP }), DAY);
+    expect(end?.why).toMatch(new RegExp(`^4 instances were replaced; skipped: ${host} .*ledger`));
+  });
+
+  it("is replaced after the others, once the service has a second copy", async () => {
+    const { scenario, host } = await withLedger();
+    const id = scenario.ask("Roll Group", { group: GROUP });
+    await scenario.clock.advance(2_700);
+    expect(left(scenario)).toEqual([host]);
+    expect(progressOf(scenario.run(id))).toContain("ledger");
+    await scenario.startWork({ id: "ledger", count: 2 });
+    expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
+  });
+
+  it("is replaced if the request accepts the downtime, and the outcome says so", async () => {
+    const { scenario } = await withLedger();
+    const end = await scenario.runToEnd("Roll Group", { group: GROUP, acceptDowntime: ["ledger"] });
+    expect(end).toMatchObject({
+      outcome: "done",
+      why: expect.stringContaining("ledger (accepted)"),
+    });
   });
 });
 

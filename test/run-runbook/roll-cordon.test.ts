@@ -1,0 +1,95 @@
+import { expect, it } from "vitest";
+import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
+import { type RunbookOptions, Runbooks } from "../helpers/runbooks.ts";
+import { GROUP } from "../helpers/scenario.ts";
+
+/** Rolls six nodes with 30 allocations. */
+async function rolling(detail = {}, options: RunbookOptions = {}) {
+  const group = { instances: 6, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] };
+  const jobs = Array.from({ length: 10 }, (_, n) => ({
+    id: `job-${n}`,
+    count: 3,
+    stopTakesSeconds: 20,
+  }));
+  const scenario = await Runbooks.atWork({ group, config: WHOLE_CLUSTER, ...options }, ...jobs);
+  scenario.cluster.releaseImage(GROUP, {});
+  const id = scenario.ask("Roll Group", { group: GROUP, settle: "1m", ...detail });
+  const moves = () => scenario.cluster.nomad.state.allocations.size - 30;
+  return { scenario, id, moves };
+}
+
+/** The same, while the work of the second node moves. */
+async function cordoned() {
+  const { scenario, id } = await rolling();
+  await scenario.until(() => scenario.run(id)?.cordon?.isSet === true, 1_200);
+  await scenario.clock.advance(6);
+  const others = scenario.instances.slice(2);
+  const eligible = () => others.filter((each) => scenario.node(each)?.eligible);
+  expect(eligible()).toEqual([]);
+  return { scenario, id, others, eligible };
+}
+
+it.each([1, 2])("an allocation moves at most 1.2 times, with a budget of %i", async (pool) => {
+  const { scenario, id, moves } = await rolling(
+    {},
+    { policies: { budget: { pool, zone: "100%" } } },
+  );
+  expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
+  expect(moves()).toBeGreaterThanOrEqual(30);
+  expect(moves()).toBeLessThanOrEqual(36);
+});
+
+it("leaves outdated nodes eligible if asked to", async () => {
+  const { scenario, id, moves } = await rolling({ cordon: "none" });
+  expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
+  expect(moves()).toBeGreaterThan(36);
+});
+
+it("rolls all the same when run-runbook can't use Nomad", async () => {
+  const nomad = () => Promise.reject(new PortError("vault", "denied", "unknown role"));
+  const { scenario, id } = await rolling({}, { runPorts: (ports) => ({ ...ports, nomad }) });
+  expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
+  expect(scenario.said(id)).toContainEqual(expect.stringContaining("unknown role"));
+});
+
+it("outdated nodes are eligible while the roll waits for a successor", async () => {
+  const { scenario, others, eligible } = await cordoned();
+  await scenario.until(() => scenario.running(scenario.instances[1]).length === 0);
+  await scenario.clock.advance(12);
+  expect(eligible()).toEqual(others);
+});
+
+it("a job that fits only on an outdated node is placed within seconds", async () => {
+  const { scenario, others } = await cordoned();
+  scenario.cluster.nomad.registerJob({
+    id: "urgent",
+    onlyNodeId: scenario.cluster.nodeId(others[0]),
+  });
+  await scenario.clock.advance(6);
+  expect(scenario.hostsOf("urgent")).toEqual([others[0]]);
+});
+
+it.each(["Stop Run", "Set Mode"])("%s makes them eligible again", async (runbook) => {
+  const { scenario, id, others, eligible } = await cordoned();
+  scenario.ask(runbook, runbook === "Stop Run" ? { run: id } : { mode: "pause" });
+  await scenario.clock.advance(12);
+  expect(eligible()).toEqual(others);
+});
+
+it("one that is scaled in meanwhile stays ineligible", async () => {
+  const { scenario, id, others, eligible } = await cordoned();
+  scenario.scaleIn(others[0]);
+  await scenario.until(() => !scenario.run(id)?.cordon);
+  expect(eligible()).toEqual(others.slice(1));
+});
+
+it("a run does not end before they are eligible, even if Nomad is away for an hour", async () => {
+  const { scenario, id, others, eligible } = await cordoned();
+  scenario.cluster.nomad.faults.set("away");
+  scenario.ask("Stop Run", { run: id });
+  await scenario.clock.advance(3_600);
+  scenario.cluster.nomad.faults.clear();
+  expect(await scenario.ended(id)).toMatchObject({ outcome: "stopped" });
+  expect(eligible()).toEqual(others);
+});
