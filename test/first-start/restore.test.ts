@@ -17,8 +17,7 @@ const CLIENT = "i-0000000000000c001";
 const SERVER = "i-0000000000000a001";
 
 /** A cluster that is set up and has one snapshot of each product. */
-async function backedUp() {
-  const servers = new NewModels();
+async function backedUp(servers = new NewModels()) {
   const start = new FirstStart(servers);
   for (const [name, id] of [
     ["nomad-clients", CLIENT],
@@ -178,17 +177,21 @@ test("servers with data are not overwritten, even if they know none of Drover's 
 test.for(["consul", "nomad"])(
   "a live %s is not overwritten after an operator has reset its bootstrap",
   async (product) => {
-    const { servers, start, put } = await backedUp();
-    await put(SECRETS[`${product}ManagementToken`], { token: crypto.randomUUID() });
+    const servers = new NewModels();
+    let isReset = false;
     const { transportTo } = servers;
     servers.transportTo = (...to) => ({
       ...transportTo(...to),
       async send(request) {
-        if (!request.path.startsWith("/v1/acl/bootstrap")) return transportTo(...to).send(request);
+        if (!isReset || !request.path.startsWith("/v1/acl/bootstrap"))
+          return transportTo(...to).send(request);
         const SecretID = servers[product].bootstrap(JSON.parse(request.body).BootstrapSecret);
         return { status: 200, headers: {}, body: JSON.stringify({ SecretID }) };
       },
     });
+    const { start, put } = await backedUp(servers);
+    await put(SECRETS[`${product}ManagementToken`], { token: crypto.randomUUID() });
+    isReset = true;
     await start.clock.advance(600);
     await start.look();
     expect(servers.restored).toEqual([]);
