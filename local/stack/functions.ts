@@ -88,7 +88,7 @@ export function startFunctions(
   aws: AwsModel,
   endpoint: string,
   environment: SharedEnvironment,
-  config: Pick<Config, "rotate" | "runbooks" | "notifications">,
+  config: Pick<Config, "name" | "rotate" | "runbooks" | "notifications">,
   secrets: OwnSecrets,
   seconds: { readonly sweep: number; readonly rotations: number },
   slack: SlackModel,
