@@ -22,7 +22,8 @@ if (NOMAD_BIN) {
   const use = () => useCluster(TEST_NOMAD_ADDR, TEST_NOMAD_TOKEN);
   nomadContract(`a real Nomad (${TEST_NOMAD_ADDR})`, use);
 } else {
-  const why = "neither NOMAD_BIN nor TEST_NOMAD_ADDR with TEST_NOMAD_TOKEN is set";
+  const why =
+    "neither NOMAD_BIN nor TEST_NOMAD_ADDR with TEST_NOMAD_TOKEN is set; `npm run test:real` checks it";
   console.warn(`\n*** THE CONTRACT WAS NOT CHECKED AGAINST A REAL NOMAD: ${why}\n`);
 }
 

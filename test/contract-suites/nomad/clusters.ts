@@ -183,6 +183,9 @@ function atLeastTwo([a, b, ...others]: readonly ContractNode[]): Cluster["nodes"
   throw new Error("there are fewer than two clients");
 }
 
+/** What a real Nomad may take longer than the model, on a busy machine. */
+const BUSY_SECONDS = 60;
+
 function realCluster(address: string, managementToken: string, nodes: Cluster["nodes"]): Cluster {
   return {
     address,
@@ -212,7 +215,7 @@ function realCluster(address: string, managementToken: string, nodes: Cluster["n
     },
     gossipKey: undefined,
     now: () => new Date(),
-    until: untilBy(),
+    until: (isSo, limitSeconds) => untilBy()(isSo, limitSeconds + BUSY_SECONDS),
     stop: async () => undefined,
   };
 }

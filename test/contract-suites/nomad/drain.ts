@@ -14,7 +14,7 @@ export function drainContract(cluster: () => Cluster): void {
     afterEach(async () => {
       await tidyUp(cluster(), [...jobs]);
       jobs.clear();
-    }, 60_000);
+    });
 
     async function run(...list: TestJob[]) {
       for (const { id } of list) jobs.add(id);
@@ -54,7 +54,7 @@ export function drainContract(cluster: () => Cluster): void {
         lastDrain: { status: "complete", meta: { drover: "a" } },
       });
       await cluster().until(async () => (await statusOf("contract-agent")) === "complete", 20);
-    }, 90_000);
+    });
 
     test("are called complete at their deadline while tasks still run", async () => {
       const { nomad, node, statusOf, isOver } = await run({
@@ -68,7 +68,7 @@ export function drainContract(cluster: () => Cluster): void {
       expect((await nomad.node(node.id))?.lastDrain?.status).toBe("complete");
       expect(await statusOf("contract-stubborn")).toBe("running");
       await cluster().until(async () => (await statusOf("contract-stubborn")) === "complete", 20);
-    }, 90_000);
+    });
 
     test("leave system tasks alone when told to", async () => {
       const { nomad, node, statusOf, isOver } = await run({ id: "contract-kept", type: "system" });
@@ -78,14 +78,14 @@ export function drainContract(cluster: () => Cluster): void {
         { clientStatus: "running", desiredStatus: "run" },
       ]);
       expect(await statusOf("contract-kept")).toBe("running");
-    }, 90_000);
+    });
 
     test("below zero stop everything at once", async () => {
       const { nomad, node, statusOf, isOver } = await run({ id: "contract-forced", type: "batch" });
       await nomad.drain(node.id, request(-1e-9));
       await cluster().until(isOver, 15);
       await cluster().until(async () => (await statusOf("contract-forced")) === "complete", 15);
-    }, 90_000);
+    });
 
     test("get a later deadline from a second request, and keep their start", async () => {
       const { nomad, node } = await run({ id: "contract-batch", type: "batch" });
@@ -97,7 +97,7 @@ export function drainContract(cluster: () => Cluster): void {
       const after = (await nomad.node(node.id))?.drain;
       expect(after?.startedAt).toEqual(before?.startedAt);
       expect(after?.forceAt?.getTime()).toBeGreaterThan(before?.forceAt?.getTime() ?? 0);
-    }, 90_000);
+    });
 
     test("end on request, and the node can get work again", async () => {
       const { nomad, node } = await run({ id: "contract-ended", type: "batch" });
@@ -108,7 +108,7 @@ export function drainContract(cluster: () => Cluster): void {
         drain: null,
         lastDrain: { status: "canceled" },
       });
-    }, 90_000);
+    });
 
     test("refuse eligibility while they run, and a misspelt request cancels them", async () => {
       const { nomad, node } = await run({ id: "contract-misspelt", type: "batch" });
@@ -121,7 +121,7 @@ export function drainContract(cluster: () => Cluster): void {
         drain: null,
         lastDrain: { status: "canceled", meta: { drover: "b" } },
       });
-    }, 90_000);
+    });
 
     test("are never over before their deadline by the end of a sysbatch task alone", async () => {
       const job = { id: "contract-sysbatch", type: "sysbatch" } as const;
@@ -131,7 +131,7 @@ export function drainContract(cluster: () => Cluster): void {
       await cluster().until(async () => (await statusOf(job.id)) === "complete", 7);
       expect(await isOver()).toBe(false);
       await cluster().until(isOver, 15);
-    }, 90_000);
+    });
 
     test("wait until a service's replacement is healthy before the next one goes", async () => {
       const { nomad, node } = await run({ id: "contract-paced", count: 2 });
@@ -150,7 +150,7 @@ export function drainContract(cluster: () => Cluster): void {
         return (await running()) === 0;
       }, 60);
       expect([...seen]).toContain(1);
-    }, 120_000);
+    });
   });
 }
 
@@ -166,7 +166,7 @@ export function lossContract(cluster: () => Cluster): void {
     afterEach(async () => {
       await tidyUp(cluster(), [...jobs]);
       jobs.clear();
-    }, 60_000);
+    });
 
     const statusesOf = async (node: ContractNode, id: string) =>
       (await allocationsOf(clientOf(cluster()), node, id)).map(
@@ -189,7 +189,7 @@ export function lossContract(cluster: () => Cluster): void {
       }, 40);
       // Whether it is eligible goes by what the client heard at its last heartbeat.
       expect(await nomad.node(node.id)).toMatchObject({ drain: null, lastDrain: null });
-    }, 90_000);
+    });
 
     test("a client killed while its task stops: lost, and only then replaced elsewhere", async () => {
       const { killClient } = cluster();
@@ -218,7 +218,7 @@ export function lossContract(cluster: () => Cluster): void {
       );
       await cluster().until(() => isDrained(node), 10);
       expect(await nomad.purge(node.id)).toBe("done");
-    }, 150_000);
+    });
 
     test("a killed client: disconnected while a job allows that, and no drain moves it; then down, drained at once, purged", async () => {
       const { killClient } = cluster();
@@ -245,6 +245,6 @@ export function lossContract(cluster: () => Cluster): void {
       expect(await nomad.purge(node.id)).toBe("done");
       expect(await nomad.node(node.id)).toBeUndefined();
       expect(await statusesOf(node, JOB)).toEqual(["stop lost"]);
-    }, 150_000);
+    });
   });
 }

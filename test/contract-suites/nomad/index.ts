@@ -4,28 +4,46 @@ import { drainContract, lossContract } from "./drain.ts";
 import { introductionContract, smokeContract } from "./joining.ts";
 import { accessContract, nodeContract, surveyContract } from "./nodes.ts";
 import { nomadAclTokenContract, nomadKeysContract, nomadVariableContract } from "./rotation.ts";
+import { schedulingContract } from "./scheduling.ts";
+
+/** Each part has a cluster of its own. Losses come last: the clients do not come back. */
+const PARTS = {
+  "nodes and tokens": [
+    nodeContract,
+    accessContract,
+    surveyContract,
+    introductionContract,
+    nomadAclTokenContract,
+    nomadKeysContract,
+    nomadVariableContract,
+    smokeContract,
+  ],
+  jobs: [schedulingContract],
+  drains: [drainContract],
+  losses: [lossContract],
+};
 
 /**
  * What Drover relies on in Nomad, as tests that a real Nomad and the model both have to pass. All go
  * through Drover's own client over HTTP.
+ * @param concurrent runs the parts side by side, which needs a `setup` that starts a new cluster each time.
  */
-export function nomadContract(name: string, setup: () => Promise<Cluster>): void {
-  describe(`Nomad contract: ${name}`, () => {
-    let cluster: Cluster;
-    beforeAll(async () => {
-      cluster = await setup();
-    }, 90_000);
-    afterAll(() => cluster?.stop(), 60_000);
+export function nomadContract(
+  name: string,
+  setup: () => Promise<Cluster>,
+  { concurrent = false } = {},
+): void {
+  for (const [part, contracts] of Object.entries(PARTS)) {
+    describe(`Nomad contract: ${name}`, { concurrent }, () => {
+      describe(part, { concurrent: false }, () => {
+        let cluster: Cluster;
+        beforeAll(async () => {
+          cluster = await setup();
+        }, 180_000);
+        afterAll(() => cluster?.stop(), 60_000);
 
-    nodeContract(() => cluster);
-    accessContract(() => cluster);
-    surveyContract(() => cluster);
-    introductionContract(() => cluster);
-    nomadAclTokenContract(() => cluster);
-    nomadKeysContract(() => cluster);
-    nomadVariableContract(() => cluster);
-    smokeContract(() => cluster);
-    drainContract(() => cluster);
-    lossContract(() => cluster);
-  });
+        for (const contract of contracts) contract(() => cluster);
+      });
+    });
+  }
 }

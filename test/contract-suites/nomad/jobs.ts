@@ -19,6 +19,13 @@ export interface TestJob {
   readonly neverHealthy?: boolean;
   /** So long its task may go on without being heard of, and is not replaced. */
   readonly lostAfterSeconds?: number;
+  readonly memoryMb?: number;
+  /** A version with another one replaces the allocations. */
+  readonly image?: string;
+  /** More for its `update` block. */
+  readonly update?: object;
+  /** More for its task group. */
+  readonly group?: object;
 }
 
 /**
@@ -33,6 +40,7 @@ export function jobBody(job: TestJob): object {
     runsSeconds === undefined
       ? "while :; do sleep 0.1; done"
       : `sleep ${runsSeconds}; exit ${fails ? 1 : 0}`;
+  const deadline = job.neverHealthy && { HealthyDeadline: 3e9 };
   const script = `trap 'sleep ${stop}; exit 0' TERM INT; ${work}`;
   return {
     Job: {
@@ -43,6 +51,7 @@ export function jobBody(job: TestJob): object {
       Meta: {
         model_stop_seconds: `${stop}`,
         ...(runsSeconds !== undefined && { model_run_seconds: `${runsSeconds}` }),
+        ...(job.image && { model_image: job.image }),
         ...(fails && { model_fails: "true" }),
         ...(job.neverHealthy && { model_never_healthy: "true" }),
       },
@@ -58,11 +67,16 @@ export function jobBody(job: TestJob): object {
             Disconnect: { LostAfter: job.lostAfterSeconds * 1e9, Replace: false },
           }),
           ...(type === "service" && {
-            Migrate: migrate,
-            Update: { ...update, ...(job.neverHealthy && { HealthyDeadline: 3e9 }) },
+            Migrate: { ...migrate, ...deadline },
+            Update: { ...update, ...deadline, ...job.update },
           }),
+          ...job.group,
           Tasks: [
-            { ...task(script), Name: "t", KillTimeout: (job.killTimeoutSeconds ?? 5) * 1e9 },
+            {
+              ...task(script, job.memoryMb),
+              Name: "t",
+              KillTimeout: (job.killTimeoutSeconds ?? 5) * 1e9,
+            },
             // The other one waits for its end.
             ...(job.neverHealthy
               ? [{ ...task("sleep 3600"), Name: "first", Lifecycle: first }]
@@ -74,11 +88,11 @@ export function jobBody(job: TestJob): object {
   };
 }
 
-function task(script: string): object {
+function task(script: string, MemoryMB = 20): object {
   return {
     Driver: "raw_exec",
     Config: { command: "/bin/sh", args: ["-c", script] },
-    Resources: { CPU: 20, MemoryMB: 20 },
+    Resources: { CPU: 20, MemoryMB },
     LogConfig: { MaxFiles: 1, MaxFileSizeMB: 1 },
   };
 }

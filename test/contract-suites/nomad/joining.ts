@@ -50,7 +50,7 @@ export function smokeContract(cluster: () => Cluster): void {
     afterEach(async () => {
       await tidyUp(cluster(), [...jobs]);
       jobs.clear();
-    }, 60_000);
+    });
 
     async function register(job: TestJob) {
       jobs.add(job.id);
@@ -115,7 +115,7 @@ export function smokeContract(cluster: () => Cluster): void {
       await cluster().until(async () => (await statuses(run))[0] === "failed", 20);
       await pass(32);
       expect(await statuses(run)).toEqual(["failed"]);
-    }, 90_000);
+    });
 
     test("are stopped by their end", async () => {
       const job = { id: "contract-smoke-long", parameterized: true, type: "batch" } as const;
@@ -125,7 +125,7 @@ export function smokeContract(cluster: () => Cluster): void {
       await cluster().until(async () => (await statuses(run))[0] === "running", 20);
       await nomad.endSmokeRun(named(job.id), run);
       await cluster().until(async () => (await statuses(run)).every((s) => s === "complete"), 20);
-    }, 90_000);
+    });
 
     test("need submit-job in the job's namespace, and nothing else of jobs", async () => {
       const job = { id: "contract-smoke-denied", parameterized: true, type: "batch" } as const;
@@ -136,7 +136,7 @@ export function smokeContract(cluster: () => Cluster): void {
         kind: "denied",
         message: expect.stringContaining("submit-job"),
       });
-    }, 90_000);
+    });
 
     test("of no job, of a stopped one and of a service there are none", async () => {
       const stopped = { id: "contract-smoke-stopped", parameterized: true, type: "batch" } as const;
@@ -146,7 +146,7 @@ export function smokeContract(cluster: () => Cluster): void {
       for (const id of ["contract-smoke-unknown", stopped.id, "contract-smoke-service"]) {
         expect(await nomad.smokeRun(named(id), node.id)).toBeUndefined();
       }
-    }, 90_000);
+    });
 
     test("are needed, since a sysbatch job does not come to a newer node by itself", async () => {
       const job = { id: "contract-sysbatch-stays", type: "sysbatch", runsSeconds: 0.2 } as const;
@@ -155,6 +155,6 @@ export function smokeContract(cluster: () => Cluster): void {
       await nomad.setEligibility(node.id, true);
       await pass(20);
       expect(await statuses()).toEqual([]);
-    }, 90_000);
+    });
   });
 }

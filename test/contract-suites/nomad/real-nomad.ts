@@ -1,4 +1,5 @@
 import { execFile, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
 import { mkdir, mkdtemp, readdir, readFile, readlink, rm, writeFile } from "node:fs/promises";
 import { createServer as createHttpServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -6,6 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
+import { INSTANCE_ID_ATTRIBUTE } from "../../../lambdas/clients/nomad/nodes.ts";
 import { freePorts, watchProcess } from "../../../local/stack/consul-agents.ts";
 
 export interface RealNomad {
@@ -23,10 +25,12 @@ export interface RealNomad {
   stop(): Promise<void>;
 }
 
+const MAX_STARTS = 5;
+
 /**
  * Starts a Nomad server with ACLs, and clients with raw_exec that believe to be EC2 instances, on
  * free ports and in a directory of their own.
- * @throws when the agents are not ready within a minute; what they logged is in the message.
+ * @throws when the agents do not get ready; what they logged is in the message.
  */
 export async function startRealNomad(options: {
   readonly bin: string;
@@ -47,19 +51,38 @@ export async function startRealNomad(options: {
     const server = await startServerAgent(options.bin, directory, options.gossipKey);
     agents.push(server);
     const managementToken = await bootstrap(server);
-    const clients: { agent: Agent; readonly imdsAddress: string }[] = [];
+    const clients: { agent: Agent; readonly identity: Identity; readonly imdsAddress: string }[] =
+      [];
     const nodeIds: string[] = [];
-    const start = async (index: number, imdsAddress: string) => {
-      const agent = await startClientAgent(options.bin, directory, index, server, imdsAddress);
+    const start = async (index: number, identity: Identity, imdsAddress: string) => {
+      const { name = `client-${index}`, client } = identity;
+      const agent = await startClientAgent(
+        options.bin,
+        directory,
+        name,
+        server,
+        imdsAddress,
+        client,
+      );
       agents.push(agent);
-      clients[index] = { agent, imdsAddress };
+      clients[index] = { agent, identity, imdsAddress };
       return agent;
     };
+    let added = 0;
     const addClient = async (identity: Identity) => {
+      const index = added++;
       const imds = await startFakeImds(identity);
       closers.push(imds.close);
-      const agent = await start(clients.length, imds.address);
-      return readyNode(server, managementToken, agent);
+      // On a busy machine the EC2 fingerprint runs out of its two seconds. Then the agent ends, or has no instance id.
+      for (let attempt = 1; ; attempt++) {
+        const agent = await start(index, identity, imds.address);
+        try {
+          return await readyNode(server, managementToken, agent, identity);
+        } catch (error) {
+          if (attempt === MAX_STARTS) throw error;
+          await agent.kill();
+        }
+      }
     };
     for (const identity of options.clients) nodeIds.push(await addClient(identity));
     return {
@@ -68,13 +91,14 @@ export async function startRealNomad(options: {
       nodeIds,
       stop,
       async killClient(index) {
-        await clients[index]?.agent.kill();
-        await killAllUnder(join(directory, `client-${index}`));
+        const agent = clients[index]?.agent;
+        await agent?.kill();
+        if (agent) await killAllUnder(join(directory, agent.name));
       },
       async startClient(index) {
         const client = clients[index];
         if (!client) throw new Error(`there is no client ${index}`);
-        await start(index, client.imdsAddress);
+        await start(index, client.identity, client.imdsAddress);
       },
       addClient,
     };
@@ -104,9 +128,15 @@ async function bootstrap(server: Agent): Promise<string> {
   });
 }
 
-async function readyNode(server: Agent, token: string, client: Agent): Promise<string> {
+async function readyNode(
+  server: Agent,
+  token: string,
+  client: Agent,
+  { instanceId }: Identity,
+): Promise<string> {
+  const filter = `Attributes["${INSTANCE_ID_ATTRIBUTE}"] == "${instanceId}"`;
   return eventually(client, "a ready node", async () => {
-    const answer = await fetch(`${server.address}/v1/nodes`, {
+    const answer = await fetch(`${server.address}/v1/nodes?${new URLSearchParams({ filter })}`, {
       headers: { "X-Nomad-Token": token },
     });
     const nodes = (await answer.json()) as { ID: string; Name: string; Status: string }[];
@@ -121,7 +151,10 @@ async function eventually<Value>(
 ): Promise<Value> {
   const end = Date.now() + 60_000;
   while (Date.now() < end) {
-    if (agent.ended()) throw new Error(`${agent.name} ended before there was ${what}`);
+    if (agent.ended())
+      throw new Error(
+        `${agent.name} ended before there was ${what}:\n${agent.log().slice(-2_000)}`,
+      );
     const value = await look().catch(() => undefined);
     if (value !== undefined) return value;
     await pause(200);
@@ -136,15 +169,15 @@ interface Agent extends ReturnType<typeof watchProcess> {
   readonly rpcPort: number;
 }
 
-/** A server with ACLs. Down nodes show after 12 to 22 s, since its grace is short. */
-export async function startServerAgent(
+/** A server with ACLs. */
+async function startServerAgent(
   bin: string,
   directory: string,
   gossipKey?: string,
 ): Promise<Agent> {
   const encrypt = gossipKey === undefined ? {} : { encrypt: gossipKey };
   return startAgent(bin, directory, "server-0", {
-    server: { enabled: true, bootstrap_expect: 1, heartbeat_grace: "2s", ...encrypt },
+    server: { enabled: true, bootstrap_expect: 1, ...encrypt },
     vault: {
       enabled: true,
       default_identity: {
@@ -156,22 +189,41 @@ export async function startServerAgent(
   });
 }
 
-/** A client of that server whose EC2 fingerprint asks the given metadata service. @param more of its configuration */
-export async function startClientAgent(
+/** Clients share the loopback address, so each has its own hundred of Nomad's dynamic ports. */
+const PORT_RANGES = 120;
+let portRange = randomInt(PORT_RANGES);
+
+/** A client of that server that asks the given metadata service, and no other. @param more of its `client` block */
+async function startClientAgent(
   bin: string,
   directory: string,
-  index: number,
+  name: string,
   server: Agent,
   imdsAddress: string,
   more: object = {},
 ): Promise<Agent> {
+  const firstPort = 20_000 + 100 * (portRange++ % PORT_RANGES);
   const config = {
-    ...more,
-    client: { enabled: true, servers: [`127.0.0.1:${server.rpcPort}`] },
+    client: {
+      enabled: true,
+      servers: [`127.0.0.1:${server.rpcPort}`],
+      network_interface: "lo",
+      min_dynamic_port: firstPort,
+      max_dynamic_port: firstPort + 99,
+      // On a disk that is nearly full, a client would remove stopped allocations before their data is fetched.
+      gc_disk_usage_threshold: 100,
+      options: {
+        "driver.allowlist": "raw_exec",
+        "fingerprint.denylist": "env_gce,env_azure,env_digitalocean,consul,vault",
+      },
+      ...more,
+    },
     plugin: [{ raw_exec: [{ config: [{ enabled: true }] }] }],
   };
-  return startAgent(bin, directory, `client-${index}`, config, {
+  return startAgent(bin, directory, name, config, {
     AWS_EC2_METADATA_SERVICE_ENDPOINT: imdsAddress,
+    // If the caller's environment has turned look-ups off, the client would not ask this stand-in either.
+    AWS_EC2_METADATA_DISABLED: "false",
   });
 }
 
@@ -192,6 +244,13 @@ async function startAgent(
     advertise: { http: "127.0.0.1", rpc: "127.0.0.1", serf: "127.0.0.1" },
     ports: { http, rpc, serf },
     acl: { enabled: true },
+    // There is no Consul, and the agent is not to find one that runs on this machine.
+    consul: {
+      address: `unix://${home}/consul.sock`,
+      auto_advertise: false,
+      client_auto_join: false,
+      server_auto_join: false,
+    },
     disable_update_check: true,
     leave_on_terminate: false,
   };
@@ -258,6 +317,10 @@ function kill(pid: number): void {
 interface Identity {
   readonly instanceId: string;
   readonly zone?: string;
+  /** Of its node. @default `client-` and its index */
+  readonly name?: string;
+  /** More for the `client` block of its agent. */
+  readonly client?: object;
 }
 
 /** The instance metadata service (IMDSv2) of one instance, as far as Nomad's fingerprint asks. */

@@ -1,0 +1,254 @@
+import { afterEach, describe, expect, test } from "vitest";
+import { type Cluster, operator } from "./clusters.ts";
+import { clientOf, jobBody, runOn, type TestJob, tidyUp } from "./jobs.ts";
+
+const NO_DEADLINE = { deadlineNanoseconds: 0, ignoreSystemJobs: false, meta: {} };
+const MIGRATING = { EphemeralDisk: { SizeMB: 120, Migrate: true, Sticky: true } };
+const STATIC_PORT = { Networks: [{ ReservedPorts: [{ Label: "http", Value: 19_999 }] }] };
+/** Nothing listens on its port. */
+const CHECKED = {
+  Networks: [{ DynamicPorts: [{ Label: "http" }] }],
+  Services: [
+    {
+      Name: "checked",
+      Provider: "nomad",
+      PortLabel: "http",
+      Checks: [{ Type: "tcp", Interval: 1e9, Timeout: 1e9 }],
+    },
+  ],
+};
+
+interface Stub {
+  readonly ID: string;
+  readonly ClientStatus: string;
+  readonly DesiredStatus: string;
+}
+
+/** Where work is placed, when it counts as healthy, and what a drain makes of both. */
+export function schedulingContract(cluster: () => Cluster): void {
+  const jobs = new Set<string>();
+  const nomad = () => clientOf(cluster());
+  const until = (isSo: () => Promise<boolean>) => cluster().until(isSo, 60);
+  const get = (path: string) => operator(cluster(), "GET", path);
+
+  /** A job that is stopped after the test, and ways to look at it. */
+  function jobOf(job: TestJob) {
+    jobs.add(job.id);
+    const ref = { namespace: "default", jobId: job.id };
+    const copies = () => nomad().copies(ref);
+    const deployment = async () =>
+      (await get(`/v1/job/${job.id}/deployment`)) as { Status: string; JobVersion: number } | null;
+    const deployed = (version: number, status = "successful") =>
+      until(async () => {
+        const latest = await deployment();
+        return latest?.JobVersion === version && latest.Status === status;
+      });
+    return {
+      ref,
+      copies,
+      deployed,
+      register: (changes: Partial<TestJob> = {}) =>
+        operator(cluster(), "POST", "/v1/jobs", jobBody({ ...job, ...changes })),
+      async runOnFirst() {
+        await runOn(cluster(), cluster().nodes[0], [job]);
+        if (!job.neverHealthy) await deployed(0);
+      },
+      async stopped() {
+        const all = (await get(`/v1/job/${job.id}/allocations`)) as Stub[];
+        return all.filter(({ DesiredStatus }) => DesiredStatus === "stop");
+      },
+      async whyBlocked() {
+        await until(async () => (await nomad().blockedGroups(ref)).size > 0);
+        return (await nomad().blockedGroups(ref)).get("g");
+      },
+    };
+  }
+
+  async function shareOfMemory(share: number): Promise<number> {
+    const [host] = await nomad().hosts([cluster().nodes[0].id]);
+    return Math.floor((host?.capacity.memory ?? Number.NaN) * share);
+  }
+
+  describe("scheduling", () => {
+    afterEach(async () => {
+      await tidyUp(cluster(), [...jobs]);
+      jobs.clear();
+    });
+
+    test("a job says what it needs, and a node what is taken of it", async () => {
+      const group = {
+        ...MIGRATING,
+        ...STATIC_PORT,
+        Meta: { drover_surge: "true" },
+        Scaling: { Max: 3 },
+      };
+      const job = jobOf({ id: "contract-needs", memoryMb: 64, group });
+      await job.runOnFirst();
+      const resources = { cpu: 20, memory: 64, disk: 120 };
+      expect((await nomad().job(job.ref))?.groups).toMatchObject([
+        {
+          count: 1,
+          maxCount: 3,
+          maxParallel: 1,
+          healthyDeadlineSeconds: 30,
+          disk: "migrate",
+          wantsSurge: true,
+          resources,
+          staticPorts: [19_999],
+        },
+      ]);
+      expect(await nomad().hosts(cluster().nodes.map(({ id }) => id))).toMatchObject([
+        { tenants: [{ ...job.ref, resources, ports: [19_999] }] },
+        { tenants: [] },
+      ]);
+    });
+
+    test.each([
+      ["distinct_hosts", { Constraints: [{ Operand: "distinct_hosts", RTarget: "true" }] }],
+      ["network: reserved port collision http=19999 exhausted", STATIC_PORT],
+      [
+        `\${meta.rack} = 7`,
+        { Constraints: [{ LTarget: `\${meta.rack}`, Operand: "=", RTarget: "7" }] },
+      ],
+      ["missing compatible host volumes", { Volumes: { data: { Type: "host", Source: "data" } } }],
+    ])("what fits nowhere is blocked: %s", async (why, group) => {
+      // A node has a static port once for each of its two loopback addresses.
+      const job = jobOf({ id: `contract-${why.replaceAll(/\W/g, "")}`, count: 5, group });
+      await job.register();
+      expect(await job.whyBlocked()).toContain(why);
+      expect((await job.copies()).length).toBeLessThan(5);
+      expect(await get("/v1/evaluations?namespace=*&status=blocked")).toContainEqual(
+        expect.objectContaining({ Namespace: "default", JobID: job.ref.jobId }),
+      );
+    });
+
+    test("a drain stops one copy although it fits nowhere; placed later, it inherits no disk", async () => {
+      const job = jobOf({
+        id: "contract-full",
+        count: 2,
+        memoryMb: await shareOfMemory(0.4),
+        group: MIGRATING,
+      });
+      await job.runOnFirst();
+      const filler = jobOf({
+        id: "contract-filler",
+        memoryMb: await shareOfMemory(0.7),
+        stopTakesSeconds: 2,
+      });
+      await filler.register();
+      await filler.deployed(0);
+      await nomad().drain(cluster().nodes[0].id, NO_DEADLINE);
+      expect(await job.whyBlocked()).toBe("memory exhausted");
+      await until(async () => (await job.stopped())[0]?.ClientStatus === "complete");
+      const stopped = await job.stopped();
+      expect(stopped).toMatchObject([
+        { DesiredTransition: { Migrate: true }, TaskStates: { t: { State: "dead" } } },
+      ]);
+
+      await operator(cluster(), "DELETE", "/v1/job/contract-filler");
+      await until(async () => (await job.copies()).length === 2);
+      // Its room is free only when its task has ended.
+      expect(await filler.stopped()).toMatchObject([{ ClientStatus: "complete" }]);
+      expect(await job.stopped()).toContainEqual(
+        expect.objectContaining({ ID: stopped[0]?.ID, NextAllocation: "" }),
+      );
+      await until(async () => (await nomad().blockedGroups(job.ref)).size === 0);
+    });
+
+    test("the successor of a migrating disk is named, and pending until its predecessor has ended", async () => {
+      const job = jobOf({ id: "contract-disk", stopTakesSeconds: 3, group: MIGRATING });
+      await job.runOnFirst();
+      const [from, to] = cluster().nodes;
+      await nomad().drain(from.id, NO_DEADLINE);
+      await until(async () =>
+        (await job.copies()).some((each) => each.nodeId === to.id && !each.isPending),
+      );
+      const [successor] = await job.copies();
+      expect(await job.stopped()).toMatchObject([
+        { ClientStatus: "complete", NextAllocation: successor?.id },
+      ]);
+      await until(async () => (await job.copies())[0]?.healthy === true);
+    });
+
+    test("a drain goes on to the next copy after a verdict of unhealthy, too", async () => {
+      const job = jobOf({ id: "contract-unhealthy", count: 2, neverHealthy: true, group: CHECKED });
+      await job.runOnFirst();
+      await until(async () => (await job.copies()).every(({ healthy }) => healthy === false));
+      const [copy] = await job.copies();
+      expect(await nomad().passesChecks(job.ref, copy?.id ?? "")).toBe(false);
+      await nomad().drain(cluster().nodes[0].id, NO_DEADLINE);
+      await until(async () => (await job.stopped()).length === 2);
+      expect((await job.copies()).filter(({ healthy }) => healthy)).toEqual([]);
+    });
+
+    test("a canary runs beside the old copy, and a drain moves that copy all the same", async () => {
+      const job = jobOf({ id: "contract-canary", update: { Canary: 1 } });
+      await job.runOnFirst();
+      const [old] = await job.copies();
+      const [from, to] = cluster().nodes;
+      await nomad().setEligibility(from.id, false);
+      await job.register({ image: "2" });
+      await until(async () => (await job.copies()).some((each) => each.isCanary && each.healthy));
+      expect(await job.copies()).toContainEqual(old);
+      await nomad().drain(from.id, NO_DEADLINE);
+      await until(async () => (await job.copies()).every(({ nodeId }) => nodeId === to.id));
+      expect((await job.copies()).map(({ isCanary }) => isCanary).sort()).toEqual([false, true]);
+      await job.deployed(1, "running");
+    });
+
+    test("a canary that never gets healthy ends with its deployment", async () => {
+      const job = jobOf({ id: "contract-bad-canary" });
+      await job.runOnFirst();
+      const before = await job.copies();
+      await job.register({
+        image: "2",
+        neverHealthy: true,
+        update: { Canary: 1, ProgressDeadline: 6e9 },
+      });
+      await job.deployed(1, "failed");
+      await until(async () => (await job.stopped()).length > 0);
+      expect(await job.copies()).toEqual(before);
+    });
+
+    test("scaling is a deployment: copies stay, lose their verdict, and nobody scales meanwhile", async () => {
+      const job = jobOf({ id: "contract-scaled", update: { MinHealthyTime: 8e9 } });
+      await job.runOnFirst();
+      const [original] = await job.copies();
+      const drover = clientOf(cluster(), await cluster().createToken("drover"));
+      const index = async () => (await drover.job(job.ref))?.index ?? 0;
+      const scale = (count: number, index: number) =>
+        drover.scale(job.ref, { group: "g", count, index, drainId: "a" });
+      const first = await index();
+      expect(await scale(2, first)).toBe("done");
+      await job.deployed(1, "running");
+      expect(await job.copies()).toContainEqual({ ...original, healthy: undefined });
+      expect(await scale(1, await index())).toBeUndefined();
+
+      await job.deployed(1);
+      expect(await scale(1, first)).toBeUndefined();
+      expect(await scale(1, await index())).toBe("done");
+      await until(async () => (await job.copies()).length === 1);
+      expect(await job.copies()).toMatchObject([{ id: original?.id }]);
+      const scalings = await drover.scalings(job.ref);
+      expect(scalings).toMatchObject([
+        { count: 1, drainId: "a" },
+        { count: 2, drainId: "a" },
+      ]);
+      expect(scalings[0]?.index).toBeGreaterThan(await index());
+    });
+
+    test("reading a job needs read-job, and scaling it scale-job or submit-job", async () => {
+      const as = async (kind: Parameters<Cluster["createToken"]>[0]) =>
+        clientOf(cluster(), await cluster().createToken(kind));
+      expect(await (await as("drover")).mayScale("default")).toBe(true);
+      expect(await (await as("submitting")).mayScale("default")).toBe(true);
+      expect(await (await as("everywhere")).mayScale("default")).toBe(false);
+      const blind = await as("nowhere");
+      for (const read of [blind.job, blind.copies, blind.blockedGroups, blind.scalings]) {
+        await expect(read({ namespace: "default", jobId: "any" })).rejects.toMatchObject({
+          kind: "denied",
+        });
+      }
+    });
+  });
+}
