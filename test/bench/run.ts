@@ -19,6 +19,7 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   latency: async () => (await import("./latency.ts")).latency(),
   tail: async () => (await import("./tail.ts")).tail(),
   drains: async () => (await import("./drains.ts")).drains(),
+  availability: async () => (await import("./availability.ts")).availability(),
   sweep: async () => (await import("./sweep.ts")).sweep(),
   servers: async () => (await import("./servers.ts")).deadServer(),
   console: async () => (await import("./console.ts")).consoleLoad(),

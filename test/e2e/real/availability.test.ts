@@ -1,0 +1,140 @@
+import { afterAll, beforeAll, expect, it } from "vitest";
+import { Pools, until } from "../world/pools.ts";
+import { Workload } from "../world/workload.ts";
+
+/** Blocked work gives up within two minutes, and not after six hours. */
+const IMPATIENT = { events: { patienceSeconds: 90 }, drain: { timeoutSeconds: 60 } };
+
+const POOLS = {
+  batch: { nodes: 2, ...IMPATIENT },
+  volumes: { nodes: 3, ...IMPATIENT },
+  canary: { nodes: 2, ...IMPATIENT },
+  full: { nodes: 3, ...IMPATIENT },
+  single: { nodes: 3 },
+  packed: { nodes: 2 },
+  disk: { nodes: 2 },
+};
+
+let pools: Pools;
+
+beforeAll(async () => {
+  pools = await Pools.start(POOLS);
+});
+
+afterAll(() => pools?.stop());
+
+type Run = (file: string, variables?: string) => Promise<Workload>;
+
+/** A test in a pool of its own, beside the others. */
+function inPool(
+  pool: keyof typeof POOLS,
+  title: string,
+  test: (run: Run, instances: string[]) => Promise<void>,
+) {
+  const run: Run = (file, variables) => Workload.run(pools.nomad, pool, file, variables);
+  it.concurrent(title, () => pools.use(pool, (instances) => test(run, instances)), 600_000);
+}
+
+async function expectHeldOff(instance: string, why: RegExp): Promise<void> {
+  const run = await pools.ended(pools.ask("Drain Nodes", { nodes: [instance] }));
+  expect(run.outcome).not.toBe("done");
+  expect(run.journal).toMatch(why);
+  expect(await pools.node(instance)).toMatchObject({
+    SchedulingEligibility: "eligible",
+    DrainStrategy: null,
+  });
+}
+
+inPool(
+  "batch",
+  "a long batch job outlives a drain and a pause, and a scale-in says that it stopped it",
+  async (run) => {
+    const job = await run("long-batch");
+    const [host = ""] = await job.hosts();
+    const isDraining = async () => (await pools.node(host)).DrainStrategy !== null;
+    const setMode = (detail: object) =>
+      pools.ended(pools.ask("Set Mode", { group: "batch", ...detail }));
+    const pauseMidway = async () => {
+      await until(isDraining);
+      await setMode({ mode: "pause", for: "1h" });
+      await until(async () => !(await isDraining()));
+      await setMode({ mode: "act" });
+    };
+    await Promise.all([expectHeldOff(host, /long-batch/), pauseMidway()]);
+    expect(await job.hosts()).toEqual([host]);
+
+    await pools.scaleIn(host);
+    await pools.says(host, /finished, cut-short.*long-batch/);
+  },
+);
+
+inPool(
+  "volumes",
+  "a roll leaves replicas on a host volume that new instances lack",
+  async (run, instances) => {
+    const job = await run("host-volume-replicas");
+    const roll = { group: "volumes", instances: "all" };
+    const dryRun = await pools.ended(pools.ask("Roll Group", { ...roll, dryRun: true }));
+    expect(dryRun.journal).toMatch(/host-volume-replicas.*volume data/);
+    const { outcome, journal } = await pools.ended(pools.ask("Roll Group", roll));
+    expect(outcome).not.toBe("done");
+    expect(journal).toContain("host-volume-replicas");
+    expect(await job.hosts()).toEqual(instances);
+  },
+);
+
+inPool("canary", "a failing canary does not stand in for the only copy", async (run) => {
+  const job = await run("failing-canary", "warm_up = 1");
+  const [host = ""] = await job.hosts();
+  await pools.without(host, async () => {
+    await Workload.submit(pools.nomad, "canary", "failing-canary", "warm_up = 9999");
+    await until(async () => (await job.running()).length === 2);
+  });
+  expect(await job.secondsDownWhile(() => expectHeldOff(host, /failing-canary/))).toBe(0);
+});
+
+inPool("full", "a node of a full pool keeps its work", async (run, [first = ""]) => {
+  const job = await run("no-room");
+  const dryRun = await pools.ended(pools.ask("Drain Nodes", { nodes: [first], dryRun: true }));
+  expect(dryRun.journal).toMatch(/2 allocations of .*no-room.* fit nowhere/);
+  await expectHeldOff(first, /no-room/);
+  expect(await job.allocations()).toMatchObject(Array(6).fill({ ClientStatus: "running" }));
+});
+
+inPool(
+  "single",
+  "a single copy moves without a gap in a scale-in, and its count is restored",
+  async (run) => {
+    const job = await run("web");
+    const [host = ""] = await job.hosts();
+    const seconds = await job.secondsDownWhile(async () => {
+      await pools.scaleIn(host);
+      await job.settled();
+    });
+    expect(seconds).toBe(0);
+    expect(pools.poweredOff.get(host)?.killed).toEqual([]);
+    await pools.says(host, /finished, drained/);
+  },
+);
+
+inPool(
+  "packed",
+  "two copies on one node move one after the other",
+  async (run, [first = "", second = ""]) => {
+    const job = await pools.without(second, () => run("packed-pair"));
+    const seconds = await job.secondsDownWhile(async () => {
+      const drain = pools.ask("Drain Nodes", { nodes: [first] });
+      expect(await pools.ended(drain)).toMatchObject({ outcome: "done" });
+    });
+    expect(seconds).toBe(0);
+    expect(await job.hosts()).toEqual([second, second]);
+  },
+);
+
+inPool("disk", "a migrating disk arrives with all its files in a scale-in", async (run) => {
+  const job = await run("migrating-disk");
+  const [host = ""] = await job.hosts();
+  await pools.scaleIn(host);
+  await job.settled();
+  expect(await job.filesLost()).toBe(0);
+});

@@ -1,0 +1,143 @@
+import { readFile } from "node:fs/promises";
+import { setTimeout as pause } from "node:timers/promises";
+import { operator } from "../../contract-suites/nomad/clusters.ts";
+import type { RealNomad } from "../../contract-suites/nomad/real-nomad.ts";
+import { until } from "./pools.ts";
+
+interface Allocation {
+  readonly ID: string;
+  readonly CreateIndex: number;
+  /** The id of its instance. */
+  readonly NodeName: string;
+  readonly ClientStatus: string;
+  readonly DesiredStatus: string;
+  readonly DeploymentStatus: { readonly Healthy: boolean | null } | null;
+  readonly TaskStates: Record<string, { readonly FinishedAt: string }> | null;
+}
+
+interface Job {
+  readonly ID: string;
+  readonly Type: string;
+  readonly TaskGroups: [
+    {
+      readonly Count: number;
+      readonly Services: unknown[] | null;
+      readonly EphemeralDisk: { readonly Migrate: boolean };
+    },
+  ];
+}
+
+const PROBE_MILLISECONDS = 100;
+
+/** A job of `test/fixtures/jobs` on a real Nomad, as its users see it. Nothing here asks Drover. */
+export class Workload {
+  readonly #nomad: RealNomad;
+  readonly #pool: string;
+  readonly #job: Job;
+
+  /** Submits a job file to a pool and its namespace. */
+  static async submit(
+    nomad: RealNomad,
+    pool: string,
+    file: string,
+    Variables = "",
+  ): Promise<Workload> {
+    const JobHCL = await readFile(
+      new URL(`../../fixtures/jobs/${file}.nomad.hcl`, import.meta.url),
+      "utf8",
+    );
+    const job = (await operator(nomad, "POST", "/v1/jobs/parse", {
+      JobHCL,
+      Variables,
+      Canonicalize: true,
+    })) as Job;
+    await operator(nomad, "POST", "/v1/jobs", { Job: { ...job, Namespace: pool, NodePool: pool } });
+    return new Workload(nomad, pool, job);
+  }
+
+  /** Also waits until it has settled. */
+  static async run(...what: Parameters<typeof Workload.submit>): Promise<Workload> {
+    const workload = await Workload.submit(...what);
+    await workload.settled();
+    return workload;
+  }
+
+  private constructor(nomad: RealNomad, pool: string, job: Job) {
+    this.#nomad = nomad;
+    this.#pool = pool;
+    this.#job = job;
+  }
+
+  allocations(): Promise<Allocation[]> {
+    return this.#get(`/v1/job/${this.#job.ID}/allocations`);
+  }
+
+  /** The allocations that run and are meant to. */
+  async running(): Promise<Allocation[]> {
+    const all = await this.allocations();
+    return all.filter((each) => each.ClientStatus === "running" && each.DesiredStatus === "run");
+  }
+
+  /** The instance of each allocation that runs. */
+  async hosts(): Promise<string[]> {
+    return (await this.running()).map(({ NodeName }) => NodeName).sort();
+  }
+
+  /** Waits until it runs as often as its file says; a service healthy, and with its deployment over. */
+  settled(): Promise<void> {
+    const { ID, Type, TaskGroups } = this.#job;
+    return until(async () => {
+      const running = await this.running();
+      if (running.length !== TaskGroups[0].Count) return false;
+      if (Type !== "service") return true;
+      const { Status } = await this.#get<{ Status: string }>(`/v1/job/${ID}/deployment`);
+      return Status === "successful" && running.every((each) => each.DeploymentStatus?.Healthy);
+    });
+  }
+
+  /** Sends requests while `act` runs. @returns for how many seconds no copy has answered them. */
+  async secondsDownWhile(act: () => Promise<unknown>): Promise<number> {
+    let isOver = false;
+    const probe = async () => {
+      let milliseconds = 0;
+      while (!isOver) {
+        const began = performance.now();
+        const isUp = await this.#isUp();
+        await pause(PROBE_MILLISECONDS);
+        if (!isUp) milliseconds += performance.now() - began;
+      }
+      return milliseconds / 1_000;
+    };
+    const acting = act().finally(() => {
+      isOver = true;
+    });
+    return (await Promise.all([probe(), acting]))[0];
+  }
+
+  /** Whether a registered address answers 200. A job without a service is up while a copy runs. */
+  async #isUp(): Promise<boolean> {
+    if (!this.#job.TaskGroups[0].Services) return (await this.running()).length > 0;
+    for (const { Port } of await this.#get<{ Port: number }[]>(`/v1/service/${this.#job.ID}`)) {
+      const answer = await fetch(`http://127.0.0.1:${Port}`).catch(() => undefined);
+      await answer?.body?.cancel();
+      if (answer?.ok) return true;
+    }
+    return false;
+  }
+
+  /** How many files of a migrating disk the newest allocation missed when it started. */
+  async filesLost(): Promise<number> {
+    if (!this.#job.TaskGroups[0].EphemeralDisk.Migrate) return 0;
+    const { ID } = (await this.running()).reduce((a, b) => (a.CreateIndex > b.CreateIndex ? a : b));
+    const { address, managementToken } = this.#nomad;
+    const url = `${address}/v1/client/fs/cat/${ID}?path=alloc/found&namespace=${this.#pool}`;
+    const text = await (await fetch(url, { headers: { "X-Nomad-Token": managementToken } })).text();
+    const [, found, all] = /^(\d+) of (\d+) files/.exec(text) ?? [];
+    if (!all) throw new Error(`allocation ${ID} does not say what it has found: ${text}`);
+    return Number(all) - Number(found);
+  }
+
+  async #get<Answer>(path: string): Promise<Answer> {
+    return (await operator(this.#nomad, "GET", `${path}?namespace=${this.#pool}`)) as Answer;
+  }
+}
