@@ -14,10 +14,11 @@ import {
 import { BUS_DENIALS, busStatementId } from "../lambdas/contracts/bus-policy.ts";
 import { type Config, concurrencyOf, functionsOf } from "../lambdas/contracts/config/index.ts";
 import type { GroupName } from "../lambdas/contracts/ids.ts";
-import { type Mode, modeOf } from "../lambdas/contracts/mode.ts";
+import { type Mode, type ModeItem, modeOf } from "../lambdas/contracts/mode.ts";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
 import type { SweepReport, WorkItem } from "../lambdas/contracts/table.ts";
 import { secondsBetween } from "../lambdas/contracts/time.ts";
+import { ifUnreadable } from "../lambdas/engine/stored.ts";
 import {
   type FunctionQueue,
   findQueues,
@@ -77,7 +78,7 @@ export async function findTable(
         return [unsure(`several deployments had this name: pass --table (${names.join(", ")})`)];
       }
       const table = connectTable(name);
-      const item = await readMode(table);
+      const item = await readMode(table).catch(ifUnreadable<ModeItem>({ mode: "pause" }));
       const now = new Date();
       const modeIn = (group?: GroupName) => modeOf(item, group, now, config.mode);
       Object.assign(found, { table, modeOf: modeIn });

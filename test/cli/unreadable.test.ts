@@ -14,7 +14,7 @@ const put = (Item: object) =>
   table.send(new PutCommand({ TableName: environment.DROVER_TABLE, Item }));
 await remember(record());
 await put({ ...toNodeItem(record(undefined, { nodeId: OTHER })), flow: "new", format: 99 });
-await put({ pk: "control", sk: "watch", lookedAt: "never" });
+await put({ pk: "control", sk: "mode", mode: "paused" });
 await put({ pk: "of-a-newer-version", sk: "record" });
 
 const NEWER = `the item node#${OTHER} / record can't be read (a newer Drover wrote it, in format 99): flow:`;
@@ -32,7 +32,7 @@ it("drover doctor names each item that can't be read", async () => {
   );
   const found = JSON.parse(stdout).filter(({ about }) => about === "stored items");
   expect(found.map(({ state, text }) => `${state} ${text}`).sort()).toEqual([
-    expect.stringContaining("wrong the item control / watch can't be read: lookedAt:"),
+    expect.stringContaining("wrong the item control / mode can't be read: mode:"),
     expect.stringContaining(`wrong ${NEWER}`),
   ]);
 });

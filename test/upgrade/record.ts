@@ -1,0 +1,146 @@
+// npm run record-release -- COMMIT: runs the code of a commit, and writes test/fixtures/releases/COMMIT.
+import { execFile, execFileSync } from "node:child_process";
+import {
+  copyFileSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+import { REPOSITORY } from "../helpers/samples.ts";
+import { recordWork } from "./record-work.ts";
+import { FIXTURES } from "./releases.ts";
+import { declaredNames, deployedNames, keysOf, type Name, printedNames } from "./surface.ts";
+
+/** The release's tests that write the kinds of items which no story has: their files and parts of their titles. */
+const WRITING_TESTS = {
+  "first-start/restore": "get the chosen snapshots",
+  "notify/grouping": "are told apart",
+  "run-runbook/others": "does not end the pause|Continue Run goes on",
+  "submit-jobs/reconcile": "a reset does not cover",
+  "servers/servers": "without an election, in a cluster of 3",
+};
+
+const [commit] = process.argv.slice(2);
+if (!commit || !/^\w[\w.-]*$/.test(commit)) {
+  console.error("usage: npm run record-release -- COMMIT (a hash or a tag)");
+  process.exit(2);
+}
+delete process.env.AWS_PROFILE;
+Object.assign(process.env, {
+  AWS_REGION: "eu-central-1",
+  AWS_ACCESS_KEY_ID: "test",
+  AWS_SECRET_ACCESS_KEY: "test",
+  AWS_EC2_METADATA_DISABLED: "true",
+  // A client that is not led to the models must not reach AWS.
+  AWS_ENDPOINT_URL: "http://127.0.0.1:0",
+  POWERTOOLS_LOG_LEVEL: "ERROR",
+  POWERTOOLS_METRICS_DISABLED: "true",
+  CDK_VALIDATION: "false",
+});
+
+const root = mkdtempSync(join(tmpdir(), "drover-release-"));
+try {
+  const archive = join(root, "release.tar");
+  execFileSync("git", ["archive", "--output", archive, commit], { cwd: REPOSITORY });
+  execFileSync("tar", ["-xf", archive], { cwd: root });
+  symlinkSync(join(REPOSITORY, "node_modules"), join(root, "node_modules"));
+  await record(join(FIXTURES, commit));
+} finally {
+  rmSync(root, { recursive: true });
+}
+
+async function record(folder: string): Promise<void> {
+  const examples = join(root, "examples");
+  const work = await recordWork(root);
+  const items = oneOfEachForm([...work.items, ...itemsOfTests()]);
+  const deployed: Name[] = [];
+  for (const example of globSync(`${examples}/*.yaml`))
+    deployed.push(...(await Array.fromAsync(deployedNames(root, example))));
+  const files = {
+    work: work.entries,
+    items,
+    messages: oneOfEachForm(work.messages),
+    declared: byPlace(await Array.fromAsync(declaredNames(root))),
+    deployed: byPlace(deployed),
+    printed: byPlace(await Array.fromAsync(printedNames(examples, items, runCli))),
+  };
+  mkdirSync(folder, { recursive: true });
+  for (const [name, lines] of Object.entries(files)) {
+    writeFileSync(
+      join(folder, `${name}.jsonl`),
+      lines.map((line) => `${JSON.stringify(line)}\n`).join(""),
+    );
+    console.log(`${name}.jsonl: ${lines.length} lines`);
+  }
+  for (const file of globSync(`${examples}/{*.yaml,*.pem,node-announced.json}`)) {
+    const withoutComments = readFileSync(file, "utf8").replaceAll(/^ *(#.*)?\n/gm, "");
+    writeFileSync(join(folder, basename(file)), withoutComments);
+  }
+}
+
+/** A command that the release does not have prints nothing. */
+function runCli(args: string[], environment: object): Promise<string> {
+  const options = { cwd: root, env: { ...process.env, ...environment } };
+  return new Promise((resolve) =>
+    execFile(process.execPath, ["bin/drover.ts", ...args], options, (_error, stdout, stderr) => {
+      if (!stdout) console.log(`not recorded: drover ${args[0]} (${stderr.split("\n")[0]})`);
+      resolve(stdout);
+    }),
+  );
+}
+
+function itemsOfTests(): object[] {
+  const include = Object.keys(WRITING_TESTS)
+    .map((name) => `test/${name}.test.ts`)
+    .filter((file) => existsSync(join(root, file)));
+  if (include.length === 0) return [];
+  copyFileSync(join(import.meta.dirname, "record-writes.ts"), join(root, "record-writes.ts"));
+  const env = { POWERTOOLS_LOG_LEVEL: "SILENT" };
+  const test = {
+    include,
+    env,
+    testNamePattern: Object.values(WRITING_TESTS).join("|"),
+    setupFiles: ["record-writes.ts"],
+    testTimeout: 600_000,
+    maxWorkers: 1,
+    restoreMocks: true,
+    unstubEnvs: true,
+  };
+  writeFileSync(join(root, "vitest.config.ts"), `export default ${JSON.stringify({ test })};`);
+  execFileSync("node_modules/.bin/vitest", ["run", "--reporter=dot"], {
+    cwd: root,
+    stdio: "inherit",
+  });
+  return readFileSync(join(root, "written.jsonl"), "utf8")
+    .trim()
+    .split("\n")
+    .map((line) => JSON.parse(line));
+}
+
+/** Keeps those that have a field, or one of the values that programs look for, which none before them has. */
+function oneOfEachForm(all: object[]): object[] {
+  const seen = new Set<string>();
+  return all.filter((each) => {
+    const { pk = "", flow, ask, hint, finished, waiting, text = waiting?.why ?? "" } = each;
+    const kind = `${pk.split("#")[0]} ${"text" in each}`;
+    const mark = /^finished, |was a dry run|is set up$|successors?/.exec(text);
+    const values = [flow, ask?.kind, hint?.reason, finished?.outcome, mark];
+    const before = seen.size;
+    for (const feature of [...keysOf("", each), ...values]) seen.add(`${kind} ${feature}`);
+    return seen.size > before;
+  });
+}
+
+function byPlace(names: readonly Name[]): string[][] {
+  return [...Map.groupBy(names, ([place]) => place)].map(([place, all]) => [
+    place,
+    ...new Set(all.map(([, name]) => name)),
+  ]);
+}

@@ -1,0 +1,20 @@
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+
+export const FIXTURES = join(import.meta.dirname, "../fixtures/releases");
+
+/** The releases that `npm run record-release` has recorded. */
+export function releases() {
+  const folders = readdirSync(FIXTURES, { withFileTypes: true }).filter((each) =>
+    each.isDirectory(),
+  );
+  return folders.map(({ name }) => {
+    const folder = join(FIXTURES, name);
+    const read = (file: string) =>
+      readFileSync(join(folder, `${file}.jsonl`), "utf8")
+        .trim()
+        .split("\n")
+        .map((line) => JSON.parse(line));
+    return { name, folder, read };
+  });
+}

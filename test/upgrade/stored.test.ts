@@ -1,0 +1,54 @@
+import { describe, expect, it } from "vitest";
+import * as z from "zod";
+import { schemaOf } from "../../bin/doctor-items.ts";
+import { parseMessage } from "../../lambdas/contracts/messages.ts";
+import { RotationItem } from "../../lambdas/contracts/rotation-item.ts";
+import { CODES, PARAMETER_WRITES_ITEM } from "../../lambdas/contracts/table.ts";
+import { fromStored } from "../../lambdas/engine/stored.ts";
+import { releases } from "./releases.ts";
+
+/** DynamoDB itself counts in that one item: no schema reads it. */
+const itemsOf = (read) => read("items").filter(({ sk }) => sk !== PARAMETER_WRITES_ITEM.sk);
+
+describe.each(releases())("what $name stored", ({ read }) => {
+  it("opens whole", () => {
+    for (const item of itemsOf(read)) {
+      const { pk, sk, format, revision, expiresAt, work, nextTickAt, ...content } = item;
+      // A flow writes the lines of a dry run like those of a node, and a run's journal shows less of them.
+      const schema = item.run && item.flow ? schemaOf({ pk: "node", sk }) : schemaOf(item);
+      expect(z.encode(schema, fromStored(schema, item)), `${pk} ${sk}`).toMatchObject(content);
+    }
+  });
+
+  it("in its queues is understood", () => {
+    for (const body of read("messages"))
+      expect(() => parseMessage(JSON.stringify(body))).not.toThrow();
+  });
+});
+
+it("gives the sentences of formats 1 and 2 their codes", () => {
+  const items = releases().flatMap(({ read }) => itemsOf(read));
+  const all = items.filter(({ format }) => !format).map((item) => fromStored(schemaOf(item), item));
+  const { finished, dryRunFinished, setUp, successors, settling } = CODES;
+  expect(new Set(all.flatMap(({ code }) => code ?? []))).toEqual(
+    new Set([finished, dryRunFinished, setUp]),
+  );
+  expect(new Set(all.flatMap(({ waiting }) => waiting?.code ?? []))).toEqual(
+    new Set([successors, settling, setUp]),
+  );
+  for (const { text, outcome, why } of all.filter(({ code }) => code === finished)) {
+    expect(text).toBe(`finished, ${outcome}: ${why}`);
+  }
+});
+
+it.each(["begunAt", "brokeOffAt"])("remembers a test that broke off in format 1: %s", (field) => {
+  const item = releases()
+    .flatMap(({ read }) => read("items"))
+    .find(({ attempt, format }) => attempt?.of && !format);
+  const at = "2026-01-01T00:00:00.000Z";
+  const { attempt } = fromStored(RotationItem, {
+    ...item,
+    attempt: { ...item.attempt, tests: { [field]: at } },
+  });
+  expect(attempt.brokenTestAt).toEqual(new Date(at));
+});

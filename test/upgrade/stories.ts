@@ -1,0 +1,142 @@
+import { ROTATED_TOKEN_ROLE } from "../../local/vault/set-up.ts";
+import { GROUP } from "../helpers/scenario.ts";
+import { ROTATE, ROTATED, type World } from "./world.ts";
+
+interface Story {
+  readonly config?: object;
+  /** Of the instances that are launched in it. */
+  readonly image?: object;
+  /** Releases without this function leave the story out. */
+  readonly needs?: string;
+  /** What AWS, the machines and operators do. Recordings depend on it: add stories, and change none. */
+  begin(world: World): unknown;
+  /** Whether users have what they wanted. */
+  isDone(world: World): boolean;
+}
+
+/** The cluster has settled by then. */
+export const BEGIN_SECONDS = 130;
+
+const outcomeOf = (world: World, id = world.instances[0]) =>
+  world.records().find(({ nodeId, sk }) => (nodeId ?? sk) === id)?.finished?.outcome;
+
+/** So many instances are in service and take work, and there is no other. */
+function serve(world: World, count: number): boolean {
+  const nodes = [...world.cluster.nomad.state.nodes.values()];
+  const members = world.members();
+  return (
+    members.length === count &&
+    members.every(({ lifecycleState }) => lifecycleState === "InService") &&
+    nodes.length === count &&
+    nodes.every(({ eligible, status }) => eligible && status === "ready")
+  );
+}
+
+const RUNBOOKS = {
+  needs: "run-runbook",
+  config: { runbooks: { principals: ["arn:aws:iam::111111111111:root"] } },
+};
+const run = (world: World, runbook: string, detail: object) =>
+  world.put("drover.runbook", runbook, { id: "OPS-1", why: "an upgrade", ...detail });
+
+/** Work that a release begins, and today's code has to finish. */
+export const STORIES: Record<string, Story> = {
+  "scale-in": {
+    begin: ({ aws, instances }) => aws.autoScaling.terminateInstance(instances[0], true),
+    isDone: (world) => outcomeOf(world) === "drained" && serve(world, 2),
+  },
+  join: {
+    begin: ({ aws }) => aws.autoScaling.setDesiredCapacity(GROUP, 4),
+    isDone: (world) => serve(world, 4),
+  },
+  "Spot interruption": {
+    begin: ({ aws, instances }) => aws.ec2.interruptSpot(instances[0]),
+    isDone: (world) => outcomeOf(world) === "drained" && serve(world, 3),
+  },
+  "voluntary replacement": {
+    config: { groups: [{ name: GROUP, events: { rebalance: "replace" } }] },
+    begin: ({ aws, instances }) => aws.ec2.recommendRebalance(instances[0]),
+    isDone: (world) => outcomeOf(world) === "drained" && serve(world, 3),
+  },
+  "new root volume": {
+    begin: ({ aws, instances }) => aws.autoScaling.replaceRootVolume(instances[0]),
+    isDone: (world) => outcomeOf(world) === "joined" && serve(world, 3),
+  },
+  "into the warm pool and back": {
+    begin({ aws: { autoScaling }, clock }) {
+      autoScaling.putWarmPool(GROUP, { maxPreparedCapacity: 3, reuseOnScaleIn: true });
+      autoScaling.setDesiredCapacity(GROUP, 2);
+      clock.in(600, () => autoScaling.setDesiredCapacity(GROUP, 3));
+    },
+    isDone: (world) => outcomeOf(world) === "joined" && serve(world, 3),
+  },
+  healing: {
+    begin: ({ cluster, instances }) => cluster.killAgent(instances[0], "nomad"),
+    isDone: (world) => outcomeOf(world) === "recovered" && serve(world, 3),
+  },
+  "healing by replacement": {
+    begin: ({ cluster, instances }) => cluster.breakAgent(instances[0], "consul"),
+    isDone: (world) => outcomeOf(world) === "drained" && serve(world, 3),
+  },
+  roll: {
+    image: { bootSeconds: 90 },
+    ...RUNBOOKS,
+    begin: (world) => run(world, "Roll Group", { group: GROUP, settle: "2m" }),
+    isDone: (world) =>
+      outcomeOf(world, "OPS-1") === "done" &&
+      serve(world, 3) &&
+      world.instances.every((id) => outcomeOf(world, id) === "drained"),
+  },
+  "drain for some time": {
+    ...RUNBOOKS,
+    begin: (world) => run(world, "Drain Nodes", { nodes: [world.instances[0]], for: "10m" }),
+    isDone: (world) =>
+      outcomeOf(world, "OPS-1") === "done" && outcomeOf(world) === "released" && serve(world, 3),
+  },
+  "dry run": {
+    ...RUNBOOKS,
+    begin: (world) => run(world, "Drain Nodes", { nodes: [world.instances[0]], dryRun: true }),
+    isDone: (world) =>
+      world.records().some(({ finished }) => finished?.outcome === "done") && serve(world, 3),
+  },
+  rotation: {
+    config: { rotate: ROTATE },
+    begin(world) {
+      const { aws, vault } = world.cluster;
+      const first = vault.createToken({
+        policies: ["default", "user"],
+        role: ROTATED_TOKEN_ROLE,
+        ttlSeconds: 3_600,
+      });
+      aws.secrets.create(
+        ROTATED,
+        JSON.stringify({ token: first }),
+        "11111111-1111-4111-8111-111111111111",
+      );
+      const renew = () => {
+        vault.tokens.renew(vault.tokens.find(currentToken(world)), 0, true);
+        world.clock.in(60, renew);
+      };
+      renew();
+      world.clock.in(90, () =>
+        world.put("drover.rotation", "Rotation Requested", { name: ROTATED }),
+      );
+    },
+    isDone(world) {
+      const living = world.cluster.vault
+        .liveTokens()
+        .filter(({ policies }) => policies.includes("user"));
+      const isRotated = world.records().some(({ last }) => last?.outcome === "rotated");
+      return isRotated && living.length === 1 && living[0].id === currentToken(world);
+    },
+  },
+};
+
+function currentToken({ aws }: World): string {
+  return JSON.parse(aws.secrets.get(ROTATED).value).token;
+}
+
+/** Whether the story is done, and Drover has no work left. */
+export function isOver(story: Story, world: World): boolean {
+  return story.isDone(world) && world.records().every(({ tick }) => !tick);
+}
