@@ -37,6 +37,13 @@ export const watchServices: Step = {
 };
 
 async function checkSuccessors(pass: Pass, open: readonly Move[]): Promise<StepResult | undefined> {
+  const empty = open.filter(({ state }) => state === "without-disk");
+  if (empty.length > 0)
+    return fail(
+      pass,
+      empty,
+      "a successor has started without its data, which is still on this node",
+    );
   const unhealthy = open.filter(({ state }) => state === "unhealthy");
   if (unhealthy.length > 0)
     return fail(pass, unhealthy, "a successor does not pass its health checks");
@@ -85,9 +92,7 @@ export const waitForSuccessors: Step = {
     const moves = await follow(pass, allocations);
     const isReachable = !pass.instanceEnds && !pass.hookCompleted && !isSilent(node);
     const isGuarded = isReachable && isGentle(pass);
-    const fetching = moves.filter(
-      ({ needsDisk, state }) => isReachable && needsDisk && state !== "unplaced",
-    );
+    const fetching = moves.filter((move) => isReachable && isFetching(move));
     const open = moves.filter((move) => isGuarded && isAwaited(pass, move));
     if (!pass.pastDeadline && fetching.length + open.length > 0) {
       const [what, some] =
@@ -121,10 +126,6 @@ async function follow(pass: Pass, allocations: readonly Allocation[]): Promise<M
   });
   if (followed.length === 0) return [];
   const moves = await readMoves(pass, followed);
-  for (const { from, state, needsDisk } of moves) {
-    // A successor that is placed later starts with an empty disk.
-    if (state === "unplaced" && needsDisk) noteHarm(pass, "disk-lost", from);
-  }
   const arrived = moves.filter(({ state }) => state === "arrived").map(({ from }) => shortId(from));
   pass.progress({ settled: [...new Set([...settled, ...arrived])] });
   return moves.filter(
@@ -150,11 +151,15 @@ function isAwaited(pass: Pass, { from, state }: Move): boolean {
   return !isAccepted(pass, from) || (state === "starting" && !pass.pastDeadline);
 }
 
+function isFetching({ needsDisk, from }: Move): boolean {
+  return needsDisk && from.nextId !== undefined;
+}
+
 function fail(pass: Pass, moves: readonly Move[], why: string): StepResult {
   // The instance stays, so a disk that is on its way still arrives.
   noteMoves(
     pass,
-    moves.map((move) => (move.state === "unplaced" ? move : { ...move, needsDisk: false })),
+    moves.map((move) => (isFetching(move) ? { ...move, needsDisk: false } : move)),
   );
   return callOff(pass, why);
 }

@@ -187,10 +187,14 @@ const MAX_HOSTS = 200;
 
 /** Looks for room on the other eligible nodes. */
 export async function readRoom(
-  { ports: { nomad }, node }: Pass,
+  pass: Pass,
   demands: readonly Demand[],
   leaving: ReadonlySet<NomadNodeId> = new Set(),
 ): Promise<Room> {
+  const {
+    node,
+    ports: { nomad },
+  } = pass;
   let room = findRoom(demands, []);
   if (!node || demands.length === 0) return room;
   const pools = new Set(demands.map(({ group }) => group.nodePool));
@@ -204,6 +208,11 @@ export async function readRoom(
         status === "ready" && eligible && id !== node.id && !leaving.has(id),
     )
     .map(({ id }) => id);
+  const draining = nodes.flat().filter(({ id, status }) => status === "ready" && leaving.has(id));
+  const reserved = await readReserved(
+    pass,
+    draining.map(({ id }) => id),
+  );
   const [origin] = await nomad.hosts([node.id]);
   const hosts: Host[] = [];
   for (let read = 0; read < ids.length && room.unplaced.length > 0; read += HOSTS_AT_ONCE) {
@@ -215,9 +224,20 @@ export async function readRoom(
       };
     }
     hosts.push(...(await nomad.hosts(ids.slice(read, read + HOSTS_AT_ONCE))));
-    room = findRoom(demands, hosts, origin);
+    room = findRoom([...reserved, ...demands], hosts, origin);
   }
   return room;
+}
+
+/** The room that the services of other leaving nodes are going to take. */
+async function readReserved(pass: Pass, ids: readonly NomadNodeId[]): Promise<Demand[]> {
+  const allocations = (await Promise.all(ids.map((id) => pass.ports.nomad.allocations(id)))).flat();
+  const waiting = allocations.filter(
+    (each) =>
+      each.jobType === "service" && each.desiredStatus === "run" && each.clientStatus === "running",
+  );
+  const services = await readServices(pass, waiting);
+  return services.flatMap(demandsOf).map((demand) => ({ ...demand, isReserved: true }));
 }
 
 /** A sentence for each task group that lacks room. */

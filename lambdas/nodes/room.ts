@@ -5,6 +5,8 @@ export interface Demand {
   /** As Nomad names it: `job.group[index]`. */
   readonly name: string;
   readonly group: TaskGroup;
+  /** Its room is promised already: it is placed before all others, and left out of the answer. */
+  readonly isReserved?: boolean;
 }
 
 export interface Room {
@@ -28,10 +30,11 @@ export function findRoom(demands: readonly Demand[], hosts: readonly Host[], ori
   const queue = demands
     .map((demand) => ({
       demand,
+      turn: demand.isReserved ? 0 : 1,
       choices: fitting(demand).length,
       size: demand.group.resources.memory,
     }))
-    .sort((a, b) => a.choices - b.choices || b.size - a.size);
+    .sort((a, b) => a.turn - b.turn || a.choices - b.choices || b.size - a.size);
   const unplaced: Room["unplaced"][number][] = [];
   const unsure: Room["unsure"][number][] = [];
   for (const { demand } of queue) {
@@ -45,7 +48,8 @@ export function findRoom(demands: readonly Demand[], hosts: readonly Host[], ori
       unplaced.push({ ...demand, why: [...reasons].sort().join(", ") || "no eligible node" });
     }
   }
-  return { unplaced, unsure };
+  const isAsked = ({ isReserved }: Demand): boolean => !isReserved;
+  return { unplaced: unplaced.filter(isAsked), unsure: unsure.filter(isAsked) };
 }
 
 function whyNot(demand: Demand, host: Host, origin: Host | undefined): string | undefined {

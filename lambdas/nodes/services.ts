@@ -82,7 +82,8 @@ async function passesChecks(
 /** How far the successor of an allocation that was told to stop has come. */
 export interface Move {
   readonly from: Allocation;
-  readonly state: "unplaced" | "starting" | "unhealthy" | "arrived";
+  /** `without-disk`: it was placed late, and Nomad copies no disk then. */
+  readonly state: "unplaced" | "without-disk" | "starting" | "unhealthy" | "arrived";
   /** Its disk migrates, and the successor does not have it yet. */
   readonly needsDisk: boolean;
 }
@@ -109,6 +110,7 @@ function moveOf(pass: Pass, service: Service, from: Allocation): Move {
       needsDisk: hasDisk && !from.nextId,
     };
   }
+  if (hasDisk && !from.nextId) return { from, state: "without-disk", needsDisk: true };
   if (serving.includes(to)) return { from, state: "arrived", needsDisk: false };
   const state = to.healthy === false || isAboutToFail(pass, service, to) ? "unhealthy" : "starting";
   // Its tasks start only when the disk is there.

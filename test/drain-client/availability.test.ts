@@ -57,6 +57,14 @@ describe("a voluntary drain does not begin", () => {
     expect(world.node().lastDrain).toBeNull();
   });
 
+  it("and names the job when its patience ends", async () => {
+    const world = await Services.atWork(
+      { policies: { events: { patienceSeconds: 120 } } },
+      { id: "shop" },
+    );
+    expect((await world.ended(world.askFor("Drain"))).why).toMatch(/held-off.*runs here: shop/);
+  });
+
   it("just because the node was cordoned before", async () => {
     const world = await Services.atWork({}, { id: "shop" });
     await world.ended(world.askFor("Cordon"));
@@ -83,6 +91,25 @@ describe("a voluntary drain", () => {
     expect(world.running()).toEqual([]);
     expect((await world.ended(world.askFor("Replace"))).outcome).toBe("done");
     expect(world.cluster.aws.ec2.get(world.first).state).toBe("terminated");
+  });
+
+  it("does not count on room that another drain is going to take", async () => {
+    const options = { group: { instances: 4 }, policies: { budget: { pool: 2, zone: 2 } } };
+    const world = await Services.atWork(options, { ...PAIR, count: 3, memoryMb: 35_000 });
+    const nodes = world.hostsOf("shop").slice(0, 2);
+    world.askFor("Drain", { nodes });
+    await world.clock.advance(120);
+    expect(nodes.filter((id) => world.node(id).lastDrain)).toHaveLength(1);
+  });
+
+  it("keeps the instance when a successor was placed too late to get its disk", async () => {
+    const world = await Services.atWork({}, { ...PAIR, disk: DISK });
+    const run = world.askFor("Replace");
+    await world.until(() => !world.node().eligible);
+    for (const id of world.instances) world.nomad.writes.setEligibility(world.node(id), false);
+    await world.until(() => world.running().length === 0);
+    world.nomad.addNode();
+    expect((await world.ended(run)).why).toMatch(/held-off.*disk was not copied: shop/);
   });
 
   it("is cancelled when somebody else has taken the room", async () => {

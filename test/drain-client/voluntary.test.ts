@@ -198,7 +198,7 @@ describe("replacements and what stands in their way", () => {
     recommend();
     await scenario.until(() => scenario.node()?.drain !== null, 60);
     nomad.stopAgent(scenario.node()?.id ?? "");
-    expect(await scenario.finished()).toBe("gave-up");
+    expect(await scenario.finished()).toBe("held-off");
     nomad.startAgent(scenario.node()?.id ?? "");
     await scenario.clock.advance(60);
     expect(scenario.node()).toMatchObject({ status: "ready", eligible: true });
