@@ -16,7 +16,8 @@ export function restartAgents(scope: Construct, { name, groups }: Config): CfnDo
     name: restartDocument(name),
     description: "Drover: restarts a node's agents and shows how they are then",
     actions: ["restart"],
-    mostUnits: Math.max(...groups.map(({ heal }) => heal.units.length)),
+    // One more for Docker.
+    mostUnits: Math.max(...groups.map(({ heal }) => heal.units.length)) + 1,
   });
 }
 

@@ -3,6 +3,7 @@ import { bestNode, nodeName } from "./node.ts";
 import { countFailure, type Pass } from "./pass.ts";
 import type { CheckStatus, InstanceState } from "./ports/aws.ts";
 import {
+  type NodeDisk,
   type NomadNode,
   type NomadNodeStatus,
   type NomadServer,
@@ -18,21 +19,45 @@ export async function isWell(pass: Pass): Promise<boolean> {
   const no = "unknown" as const;
   const [checks, nomad, consul] = await Promise.all([
     readSource(pass, readChecks, { system: no, instance: no, attachedEbs: no }),
-    readSource(pass, readStatus, { nomad: no, drivers: [] }),
+    readSource(pass, readStatus, { nomad: no, drivers: [], disk: no }),
     readSource(pass, readConsul, { consul: no, checks: [] }),
   ]);
   const { system, instance, attachedEbs } = checks.signs;
   const isSound = [system, instance, attachedEbs].every((c) => c !== "impaired" && c !== no);
   const isHeard = consul.signs.consul === "alive" || consul.signs.consul === "none";
   const doesWork = nomad.signs.nomad === "ready" && nomad.signs.drivers.length === 0;
-  return isSound && isHeard && doesWork && !recoversTooOften(pass);
+  const hasSpace = nomad.signs.disk !== "full" && nomad.signs.disk !== no;
+  return isSound && isHeard && doesWork && hasSpace && !recoversTooOften(pass);
 }
 
 // A node that was down is only ready again after a heartbeat.
-async function readStatus(pass: Pass): Promise<Reading<Pick<Signs, "nomad" | "drivers">>> {
+async function readStatus(pass: Pass): Promise<Reading<Pick<Signs, "nomad" | "drivers" | "disk">>> {
   const node = await bestNode(pass);
   const nomad = node?.status ?? "missing";
-  return { signs: { nomad, drivers: node ? driversToHeal(pass, node) : [] }, said: nomad };
+  const { disk } = (await readDiskSpace(pass, node)).signs;
+  return { signs: { nomad, drivers: node ? driversToHeal(pass, node) : [], disk }, said: nomad };
+}
+
+/** The disk of a node's allocations. Without an answer, one that was full does not count as recovered. */
+export async function readDiskSpace(
+  pass: Pass,
+  node: NomadNode | undefined,
+): Promise<Reading<Pick<Signs, "disk">>> {
+  const disk = node?.status === "ready" ? await pass.ports.nomad.disk(node.id) : undefined;
+  if (!disk) {
+    const wasFull = pass.healing.condition?.verdict === "disk-full";
+    return {
+      signs: { disk: wasFull ? "unknown" : "none" },
+      said: "its Nomad client does not tell",
+    };
+  }
+  const said = `${disk.usedPercent}% used, ${disk.freeMegabytes} MB free, ${disk.inodesUsedPercent}% of the inodes used`;
+  return { signs: { disk: isFull(disk) ? "full" : "ok" }, said };
+}
+
+/** Whether a disk has no room for another task. Nomad has removed ended allocations long before, from 80% on. */
+export function isFull({ freeMegabytes, usedPercent, inodesUsedPercent }: NodeDisk): boolean {
+  return (usedPercent >= 95 && freeMegabytes < 512) || inodesUsedPercent >= 99;
 }
 
 /**
@@ -86,6 +111,8 @@ export interface Signs {
   readonly nomad: NomadNodeStatus | "missing" | Unknown;
   /** Task drivers of its Nomad node that are not healthy. */
   readonly drivers: readonly string[];
+  /** The disk of its allocations; `none`: its client does not tell. */
+  readonly disk: "ok" | "full" | "none" | Unknown;
   /** The Nomad leader is too new to know which clients are silent. */
   readonly hasNewLeader: boolean;
   /** Its Consul agent according to Serf; `none`: Drover knows of none. */

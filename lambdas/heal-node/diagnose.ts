@@ -7,6 +7,7 @@ import {
   type Reading,
   readChecks,
   readConsul,
+  readDiskSpace,
   readMachine,
   readSource,
   recoversTooOften,
@@ -58,7 +59,9 @@ async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly ta
     readSource(pass, readNomad, { nomad: no, drivers: [], hasNewLeader: false }),
     readSource(pass, readConsul, { consul: no, checks: [] }),
   ]);
+  const disk = await readDiskSpace(pass, pass.node);
   const signs: Signs = {
+    ...disk.signs,
     ...machine.signs,
     ...checks.signs,
     ...ssm.signs,
@@ -70,6 +73,7 @@ async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly ta
     ...(!isHybrid(pass.instanceId) && { EC2: machine, "status checks": checks }),
     "SSM agent": ssm,
     Nomad: nomad,
+    disk,
     Consul: consul,
     ...(pass.config.introduction?.vault && { Vault: { said: vaultLogin(pass) } }),
   })
@@ -201,6 +205,12 @@ const RULES = [
     applies: ({ nomad }) => nomad === "initializing",
   },
   {
+    name: "disk-full",
+    weight: "hard",
+    why: "its disk is full, so the tasks that Nomad places on it fail",
+    applies: ({ disk }) => disk === "full",
+  },
+  {
     name: "consul-failed",
     weight: "soft",
     restart: true,
@@ -210,6 +220,7 @@ const RULES = [
   {
     name: "driver-unhealthy",
     weight: "soft",
+    restart: true,
     why: ({ drivers }) =>
       `Nomad places no tasks on it that need ${drivers.join(", ")}: the task driver is not healthy`,
     applies: ({ drivers }) => drivers.length > 0,

@@ -60,13 +60,23 @@ async function restart(pass: Pass): Promise<StepResult> {
     return again(1, WRITTEN_DOWN_FIRST);
   }
   try {
-    const text = `ordered a restart of ${pass.policies.heal.units.join(", ")} through Systems Manager`;
+    const text = `ordered a restart of ${unitsToRestart(pass).join(", ")} through Systems Manager`;
     const done = await pass.act(text, () => order(pass));
     return done === "done" ? again(5, "its agents are being restarted") : next;
   } catch (error) {
     return orderWasUnanswered(pass, error);
   }
 }
+
+// A Docker that works is left alone: without live restore, its restart ends every container.
+function unitsToRestart(pass: Pass): readonly string[] {
+  const { units } = pass.policies.heal;
+  // What Nomad says about the drivers of a silent node is old.
+  const isDead = pass.node?.status === "ready" && pass.healing.drivers?.includes("docker");
+  const isListed = units.some((unit) => /^docker(\.service)?$/.test(unit));
+  return isDead && !isListed ? ["docker", ...units] : units;
+}
+
 /** An order that did not reach the machine may be given again after this time, if its SSM agent reports again. */
 const REPEAT_SECONDS = 60;
 
@@ -85,9 +95,9 @@ function isPlanned({ healing: { restart }, now }: Pass): boolean {
 }
 
 async function order(pass: Pass): Promise<"done" | "not known"> {
-  const { ports, record, policies, healing, now } = pass;
+  const { ports, record, healing, now } = pass;
   const plannedAt = healing.restart?.plannedAt ?? now;
-  const commandId = await ports.commands.restart(record.nodeId, policies.heal.units);
+  const commandId = await ports.commands.restart(record.nodeId, unitsToRestart(pass));
   if (commandId) {
     pass.heal({ restart: { plannedAt, commandId } });
     ports.metrics.count(METRICS.restarted);

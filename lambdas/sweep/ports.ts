@@ -10,7 +10,7 @@ import type {
   InstanceStatus,
   LifecycleHook,
 } from "../engine/ports/aws.ts";
-import type { ListedNode, NodePlace, NomadServer } from "../engine/ports/cluster.ts";
+import type { ListedNode, NodePlace, Nomad, NomadServer } from "../engine/ports/cluster.ts";
 import type { Clock, Hints, Metrics, Outcomes, Within } from "../engine/ports/index.ts";
 import type { NodeRecord } from "../engine/record.ts";
 
@@ -52,7 +52,7 @@ export interface InstanceSurvey {
 export type SurveyedNode = Omit<ListedNode, "draining" | "drained">;
 
 /** Nomad's servers. Errors are a `PortError` of system `nomad`. */
-export interface NomadSurvey {
+export interface NomadSurvey extends Pick<Nomad, "disk"> {
   nodes(): Promise<SurveyedNode[]>;
   /** Which instance and zone a node is on; undefined when Nomad does not know it. */
   place(id: NomadNodeId): Promise<NodePlace | undefined>;

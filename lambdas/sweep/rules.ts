@@ -54,6 +54,7 @@ export const RULES: readonly ((survey: Survey) => Finding[])[] = [
   unjoined,
   nodeUnready,
   driverUnhealthy,
+  diskFull,
   nodeAbsent,
   consulFailed,
   consulCritical,
@@ -188,6 +189,10 @@ function driverUnhealthy(survey: Survey): Finding[] {
     const why = `Nomad's task driver ${broken.join(", ")} is not healthy there`;
     return unhealthy(survey, id, "driver", why);
   });
+}
+
+function diskFull(survey: Survey): Finding[] {
+  return survey.fullDisks.flatMap((id) => unhealthy(survey, id, "disk", "its disk is full"));
 }
 
 function nodeAbsent(survey: Survey): Finding[] {

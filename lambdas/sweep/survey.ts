@@ -57,6 +57,8 @@ export interface Survey {
   readonly absent: readonly InstanceId[];
   /** Instances in service that may have passed no launch hook: their node is missing, or never got work. */
   readonly unjoined: readonly InstanceId[];
+  /** Instances in service whose disk is full. A sweep asks only some. */
+  readonly fullDisks: readonly InstanceId[];
   readonly entries: readonly PlacedEntry[] | undefined;
   readonly isConsulSettled: boolean;
 }

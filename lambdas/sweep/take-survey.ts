@@ -7,6 +7,7 @@ import { hostNamesOf, isSilent, withoutDomain } from "../engine/node.ts";
 import type { GroupInstance, Instance, LifecycleHook } from "../engine/ports/aws.ts";
 import type { NodePlace } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { findFullDisks } from "./disks.ts";
 import type {
   KnownLeader,
   NomadSurvey,
@@ -79,6 +80,7 @@ export async function takeSurvey(
     isNomadSettled: seen.servers !== undefined && isSettled(nomadLeader, now),
     absent,
     unjoined,
+    fullDisks: await findFullDisks(seenNodes, ports, look),
     entries,
     isConsulSettled: isSettled(consulLeader, now),
   };

@@ -241,6 +241,8 @@ export class HealWorld extends Launches {
         output: `== ${units.join(", ")}: failed\ntoken=s.0123456789abcdefghijklmn`,
       };
     }
+    if (units.includes("docker"))
+      this.cluster.nomad.setDocker(this.node(instanceId)?.id ?? "", true);
     const agents = units.filter((unit) => unit === "nomad" || unit === "consul");
     this.start(instanceId, ...agents.filter((each) => this.#isStopped.get(instanceId)?.has(each)));
     return { exitStatus: 0, output: units.map((unit) => `== ${unit} is active`).join("\n") };

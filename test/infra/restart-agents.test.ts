@@ -91,7 +91,7 @@ describe("the script that restarts or reloads agents", () => {
     expect(output).toContain("systemctl ended with 124");
     expect(calls).toContain("timeout 60 systemctl restart -- nomad");
     const most = Math.max(...sampleConfig().groups.map(({ heal }) => heal.units.length));
-    expect(Number(step.inputs.timeoutSeconds)).toBe((most + 1) * 60);
+    expect(Number(step.inputs.timeoutSeconds)).toBe((most + 2) * 60);
   });
 
   it("fails when one was not reloaded, although it is active: it has not read anything", () => {

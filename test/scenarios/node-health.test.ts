@@ -60,6 +60,42 @@ it("replaces a node whose Docker daemon stays dead, also if its agent forgets th
   expect(world.members()).not.toContain(world.first);
 });
 
+it("restarts a dead Docker, and keeps the node", async () => {
+  const world = await startWatched();
+  world.restartHelps = true;
+  world.cluster.nomad.setDocker(world.node()?.id ?? "", false);
+  expect(await world.finished(world.first, 600)).toBe("recovered");
+  expect(world.restarts().map(({ parameters }) => parameters.Units)).toEqual([
+    ["docker consul nomad"],
+  ]);
+});
+
+describe("a node whose disk is full", () => {
+  async function fillDisk() {
+    const world = await startWatched();
+    const use = (percent, id = world.first) =>
+      world.cluster.nomad.setDiskUsed(world.node(id)?.id ?? "", percent);
+    use(100);
+    use(96, world.instances[1]);
+    await world.clock.advance(420);
+    expect((await world.history()).join("\n")).toMatch(/disk-full: .*disk +100% used, 0 MB free/s);
+    return { world, use };
+  }
+
+  it("is replaced, unlike one that has 2 GB left", async () => {
+    const { world } = await fillDisk();
+    await world.clock.advance(1_500);
+    expect(world.instances.filter((id) => !world.members().includes(id))).toEqual([world.first]);
+    expect(world.restarts()).toEqual([]);
+  });
+
+  it("is kept if it has room again in time", async () => {
+    const { world, use } = await fillDisk();
+    use(70);
+    expect(await world.finished(world.first, 60)).toBe("recovered");
+  });
+});
+
 describe("an instance goes into service only with a Docker daemon that runs", () => {
   it("if that has died since its agent started", async () => {
     const world = new Launches({ image: { readyAfterSeconds: 60 } });

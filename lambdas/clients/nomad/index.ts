@@ -15,6 +15,7 @@ import {
 } from "../http/api.ts";
 import { createNamespaceCheck, OWN_TOKEN_PATH } from "./access.ts";
 import { createAllocations, createSmokeJobs } from "./allocations.ts";
+import { readDisk } from "./disk.ts";
 import { createFindNodes, createPool, readNode } from "./nodes.ts";
 import { createWorkloads } from "./workloads.ts";
 
@@ -46,6 +47,7 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
 
   return {
     node,
+    disk: (id) => readDisk(http, id),
     findNodes: createFindNodes(http, node),
     setEligibility: (id, eligible) =>
       write(id, "eligibility", { Eligibility: eligible ? "eligible" : "ineligible" }, true),

@@ -4,6 +4,13 @@ import type { TaskGroup, Workloads } from "./workloads.ts";
 /** `unknown`: a status that Drover does not know. docs/heal.md says what follows from each. */
 export type NomadNodeStatus = "initializing" | "ready" | "down" | "disconnected" | "unknown";
 
+/** The file system that holds a node's allocations. */
+export interface NodeDisk {
+  readonly freeMegabytes: number;
+  readonly usedPercent: number;
+  readonly inodesUsedPercent: number;
+}
+
 /** The task drivers that a node has, and whether each is healthy. One that Nomad does not detect is missing. */
 export type TaskDrivers = Readonly<Record<string, boolean>>;
 
@@ -132,6 +139,8 @@ export interface Nomad extends Workloads {
    */
   findNodes(id: NodeId, hostNames: readonly string[]): Promise<NomadNode[]>;
   node(id: NomadNodeId): Promise<NomadNode | undefined>;
+  /** Undefined when the client does not answer, for whatever reason. */
+  disk(id: NomadNodeId): Promise<NodeDisk | undefined>;
   /** Undefined when Nomad does not know the node, here and below. */
   setEligibility(id: NomadNodeId, eligible: boolean): Promise<"done" | undefined>;
   /** Starts or replaces the node's drain. */

@@ -8,6 +8,7 @@ import {
 } from "../../clients/consul/catalog.ts";
 import type { ConsulOptions } from "../../clients/consul/index.ts";
 import { openApi } from "../../clients/http/api.ts";
+import { readDisk } from "../../clients/nomad/disk.ts";
 import { NOMAD, type NomadOptions, readServers } from "../../clients/nomad/index.ts";
 import {
   allNodes,
@@ -33,6 +34,7 @@ export function createNomadSurvey(
   return {
     nodes: () => allNodes(http, NodeStub, { perPage: NODES_A_PAGE }),
     place: (id) => readPlace(http, id),
+    disk: (id) => readDisk(http, id),
     hasNodeOn: async (id, hostNames) =>
       (await findNodes(id, hostNames)).some((node) => !isSilent(node)),
     servers: () => readServers(http),

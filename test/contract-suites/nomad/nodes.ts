@@ -33,6 +33,12 @@ export function nodeContract(cluster: () => Cluster): void {
       expect(await nomad.findNodes(InstanceId.parse("i-00000000000abcfff"), [name])).toEqual([]);
     });
 
+    test("tell how full their disk is", async () => {
+      const nomad = clientOf(cluster());
+      expect((await nomad.disk(cluster().nodes[0].id))?.freeMegabytes).toBeGreaterThan(0);
+      expect(await nomad.disk(NOBODY)).toBeUndefined();
+    });
+
     test("say who and how they are", async () => {
       const [a] = cluster().nodes;
       expect(await clientOf(cluster()).node(a.id)).toMatchObject({

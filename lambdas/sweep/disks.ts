@@ -1,0 +1,38 @@
+import type { InstanceId } from "../contracts/ids.ts";
+import { addSeconds } from "../contracts/time.ts";
+import { isFull } from "../engine/health.ts";
+import type { SweepPorts } from "./ports.ts";
+import { isReady, type Survey } from "./survey.ts";
+import { inTurn, type Look } from "./sweeper.ts";
+
+/** Nomad's list of nodes says nothing about disks, so each client has to be asked. Larger clusters take turns. */
+const MAX_ASKED = 25;
+const AT_ONCE = 5;
+/** Slow clients must not delay what else the sweep has found. */
+const MAX_SECONDS = 2;
+
+/** The instances in service whose disk is full, among those whose turn it is. */
+export async function findFullDisks(
+  { members, nodes }: Pick<Survey, "members" | "nodes">,
+  { nomad, clock }: Pick<SweepPorts, "nomad" | "clock">,
+  look: Look,
+): Promise<InstanceId[]> {
+  const serving = [...(nodes ?? [])].flatMap(([id, all]) =>
+    members?.get(id)?.lifecycleState === "InService" ? all.filter(isReady) : [],
+  );
+  const turn = [...inTurn(serving, MAX_ASKED, clock.now())];
+  const until = addSeconds(clock.now(), MAX_SECONDS);
+  const full: InstanceId[] = [];
+  async function askInTurn(): Promise<void> {
+    for (let node = turn.pop(); node && clock.now() < until; node = turn.pop()) {
+      const disk = await nomad.disk(node.id);
+      if (disk && isFull(disk)) full.push(node.instanceId);
+    }
+  }
+  if (turn.length > 0) {
+    await look("the disks of Nomad's clients", () =>
+      Promise.all(Array.from({ length: AT_ONCE }, askInTurn)),
+    );
+  }
+  return full;
+}
