@@ -84,8 +84,8 @@ export default {
     layer(
       "cli-sees-contracts-and-clients",
       "^bin/",
-      "^lambdas/(?!contracts/|clients/)|^test/",
-      "The CLI asks servers by the clients that the functions have.",
+      "^lambdas/(?!contracts/|clients/|engine/stored[.]ts)|^test/",
+      "The CLI asks servers, and reads stored items, as the functions do.",
     ),
     layer(
       "page-sees-the-view",

@@ -140,7 +140,9 @@ export class MachineGroup extends Construct {
         describe("ec2:DescribeInstances"),
         onlyOwnParameters(this),
         report,
-        logs.permissions,
+        allow(["logs:CreateLogStream", "logs:PutLogEvents"], logs.streams, {
+          because: "Each instance has a log stream of its own.",
+        }),
         permissions,
       ),
     });

@@ -1,7 +1,6 @@
 import { RemovalPolicy, Stack } from "aws-cdk-lib";
 import { LogGroup } from "aws-cdk-lib/aws-logs";
 import { Construct } from "constructs";
-import { allow, type Permissions } from "../permissions/statements.ts";
 
 /** Each log group has one writer, so that a client can't write into the servers' logs. `file` is a log of export-journal.sh. */
 const LOGS = [
@@ -24,12 +23,12 @@ export class MachineLogs extends Construct {
   }
 }
 
-/** What the CloudWatch agent of a machine reads, and what it may do. It can neither read nor delete a log. */
+/** What the CloudWatch agent of a machine reads, and the ARNs of the streams that it writes. */
 export function shipLogs(
   scope: Construct,
   deployment: string,
   machine: "server" | "client",
-): { readonly configuration: object; readonly permissions: Permissions } {
+): { readonly configuration: object; readonly streams: readonly string[] } {
   const { partition, region, account } = Stack.of(scope);
   const files = LOGS.filter(({ writer }) => writer === machine).map(({ name, file }) => ({
     file_path: `/var/log/drover/${file}-*`,
@@ -41,9 +40,7 @@ export function shipLogs(
   );
   return {
     configuration: { logs: { logs_collected: { files: { collect_list: files } } } },
-    permissions: allow(["logs:CreateLogStream", "logs:PutLogEvents"], streams, {
-      because: "Each instance has a log stream of its own.",
-    }),
+    streams,
   };
 }
 

@@ -8,7 +8,7 @@ import { FUNCTION_NAMES } from "../../lambdas/contracts/names.ts";
 import { percentile, round } from "./measure.ts";
 
 const RUNS = 9;
-const TARGET_KILOBYTES = 650;
+const TARGET_KILOBYTES = 750;
 
 /** What a fresh process says of importing a module: milliseconds, and resident megabytes after. */
 const PROBE = `

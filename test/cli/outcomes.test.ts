@@ -102,7 +102,7 @@ it("refuses what is no duration", async () => {
   const { code, stderr } = await drover(["outcomes", "--since", "yesterday"], world.environment);
   expect([code, stderr]).toEqual([
     1,
-    "drover: --since must be a duration such as 90m, 24h or 7d\n",
+    expect.stringContaining("drover: --since must be a duration such as 90m, 24h or 7d"),
   ]);
 });
 

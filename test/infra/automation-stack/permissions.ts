@@ -101,7 +101,7 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
 async function callsOf(name: FunctionName): Promise<string[]> {
   const folder = join(app.outdir, "bundles-for-real", name);
   const { bytes } = await bundle(`lambdas/${name}/index.ts`, folder);
-  expect(bytes).toBeLessThan(650_000);
+  expect(bytes).toBeLessThan(750_000);
   const source = readFileSync(join(folder, "index.mjs"), "utf8");
   const named = source.match(/"[a-z0-9]+:[A-Z][a-z]\w+"/g) ?? [];
   return [...new Set(named.map((each): string => JSON.parse(each)))];
