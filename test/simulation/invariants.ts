@@ -4,20 +4,19 @@ import { NODE_RECORD_SORT_KEY, TABLE } from "../../lambdas/contracts/table.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import type { ModelNode } from "../../local/nomad/state.ts";
 import { GROUP } from "../helpers/scenario.ts";
+import { SERVICE_INVARIANTS } from "./services.ts";
 import type { World } from "./world.ts";
 
 /** Says how an invariant is broken. */
-type Broken = (how: string) => void;
+export type Broken = (how: string) => void;
 
-interface Invariant {
+export interface Invariant {
   /** Looks on from the beginning. */
   readonly watch?: (world: World, broken: Broken) => void;
   /** How it is broken when everything has had its time. */
   readonly atEnd?: (world: World) => readonly string[];
 }
 
-/** Events have whole seconds, and Auto Scaling needs a moment. */
-const TOLERANCE_SECONDS = 5;
 /** Tasks on a client that has been silent for longer can't be stopped by anybody: Drover gives it a minute. */
 const SILENT_SECONDS = 80;
 /** All functions notice another mode within this time. */
@@ -25,6 +24,7 @@ const MODE_SECONDS = 5;
 
 /** What Drover promises. */
 export const INVARIANTS: Readonly<Record<string, Invariant>> = {
+  ...SERVICE_INVARIANTS,
   "no task is killed before its deadline": { watch: tasksKilled },
   "no hook runs into its timeout": { watch: hooksTimeOut },
   "no instance is let in before it works": { watch: letInTooEarly },
@@ -62,6 +62,12 @@ export const INVARIANTS: Readonly<Record<string, Invariant>> = {
         .filter(({ finished }) => !finished)
         .map(({ nodeId, flow, waiting }) => `${flow} of ${nodeId} waits: ${waiting?.why}`),
   },
+  "every run ends, or stops for an operator": {
+    atEnd: (world) =>
+      world
+        .unfinishedRuns()
+        .flatMap(({ id, stopped, waiting }) => (stopped ? [] : `${id} waits: ${waiting?.why}`)),
+  },
   "no message is given up": {
     atEnd: (world) =>
       [...world.queuesOf].flatMap(([flow, { deadLetters }]) =>
@@ -71,17 +77,9 @@ export const INVARIANTS: Readonly<Record<string, Invariant>> = {
 };
 
 function tasksKilled(world: World, broken: Broken): void {
-  const dueAt = new Map<string, Date>();
-  world.onAwsEvent.add(({ "detail-type": type, detail }) => {
-    if (!type.endsWith("terminate Lifecycle Action")) return;
-    const { EC2InstanceId: id } = detail as { EC2InstanceId: string };
-    const seconds = world.setting.drainTimeoutSeconds;
-    dueAt.set(id, new Date(world.clock.now().getTime() + seconds * 1_000));
-  });
   const look = (id: string) => {
     const now = world.clock.now();
-    const due = [dueAt.get(id), world.endsAt.get(id)].filter((at) => at !== undefined);
-    if (due.some((at) => secondsBetween(now, at) <= TOLERANCE_SECONDS)) return;
+    if (world.isDue(id)) return;
     const silentSince = world.silentSince.get(id);
     if (silentSince && secondsBetween(silentSince, now) > SILENT_SECONDS) return;
     const isOut = (status: string) => status === "lost" && silentSince !== undefined;
@@ -89,8 +87,9 @@ function tasksKilled(world: World, broken: Broken): void {
       .allocationsOn(world.findNode(id)?.id ?? "")
       .filter(({ clientStatus: status }) => /^(running|unknown)$/.test(status) || isOut(status));
     if (tasks.length === 0 || !world.isActing) return;
-    const left = due.map((at) => `${secondsBetween(now, at)} s`).join(", ") || "no deadline at all";
-    broken(`${tasks.map(({ job }) => job.id).join(", ")} on ${id}, with ${left} left`);
+    broken(
+      `${tasks.map(({ job }) => job.id).join(", ")} on ${id}, with ${world.secondsLeft(id)} s left`,
+    );
   };
   world.cluster.aws.ec2.onStateChange(({ id, state }) => {
     if (state === "shutting-down" || state === "stopping") look(id);
@@ -205,14 +204,21 @@ function overBudget(world: World, broken: Broken): void {
     return isOut && !isForced && !world.touched.has(id) && world.lifecycleState(id) === "InService";
   };
   onWorkTaken(world, () => {
-    const out = world.members().filter(isVoluntary);
+    // A roll keeps new work from its other outdated nodes for a while. What runs there goes on.
+    const kept = world.unfinishedRuns().flatMap(({ cordon }) => cordon?.nodes ?? []);
+    const isKept = (id: string) =>
+      kept.some(({ nodeId }) => nodeId === id) && !world.findNode(id)?.drain;
+    const out = world.members().filter((id) => isVoluntary(id) && !isKept(id));
     if (out.length > world.setting.budget) broken(`${out.join(", ")} are without work`);
   });
 }
 
 /** The calls that change something which is not Drover's own. */
 const CHANGES =
-  /^(nomad[.](setEligibility|drain|endDrain|purge|smokeRun)|consul[.](addMeta|forceLeave|deregister|issueNodeToken|revokeNodeToken|revokeTaskTokens)|vault[.](wrapSecretId|destroySecretIds|revokeToken)|autoScaling[.](complete|setUnhealthy|terminate)|commands[.]restart|externalNodes[.]registerExternal|introductions[.](put|withdraw|remove))$/;
+  /^(nomad[.](setEligibility|drain|endDrain|cancelDrain|scale|purge|smokeRun)|consul[.](addMeta|forceLeave|deregister|issueNodeToken|revokeNodeToken|revokeTaskTokens)|vault[.](wrapSecretId|destroySecretIds|revokeToken)|autoScaling[.](complete|setUnhealthy|terminate)|commands[.]restart|externalNodes[.]registerExternal|introductions[.](put|withdraw|remove))$/;
+
+/** During a pause Drover may still take back what it has begun. */
+const UNDOES = /^nomad[.](endDrain|cancelDrain|setEligibility .*true|scale .*"count":1,)/;
 
 function changesWhileObserving(world: World, broken: Broken): void {
   world.between.add(async (carryOut, name, args) => {
@@ -222,7 +228,8 @@ function changesWhileObserving(world: World, broken: Broken): void {
     // Instances are let in whatever the mode: else they would be replaced again and again.
     const said = JSON.stringify(args);
     const isLetIn = name === "autoScaling.complete" && /drover-launch.*CONTINUE/.test(said);
-    if (isKnown && !isLetIn) broken(`${is}: ${name} ${said}`);
+    const isUndone = is === "pause" && UNDOES.test(`${name} ${said}`);
+    if (isKnown && !isLetIn && !isUndone) broken(`${is}: ${name} ${said}`);
     return carryOut();
   });
 }

@@ -17,13 +17,13 @@ const seconds = (min: number, max: number) => fc.integer({ min, max });
 const NOTHING: fc.Arbitrary<number> = fc.constant(0);
 
 /** Something that happens to an instance in service. @param lasts a number of seconds that matters. */
-const toServing = (
+export const toServing = (
   happen: (world: World, id: string, seconds: number) => ReturnType<Happening>,
   lasts = NOTHING,
 ) => toOneOf((world) => world.members().filter((id) => world.isServing(id)), happen, lasts);
 
 /** The same, for one that may be leaving or joining. */
-const toAny = (
+export const toAny = (
   happen: (world: World, id: string, seconds: number) => ReturnType<Happening>,
   lasts = NOTHING,
 ) => toOneOf((world) => world.members().filter((id) => world.findNode(id)), happen, lasts);
@@ -58,25 +58,13 @@ const settingFor = (
       },
   );
 
-/** An operator has Drover take the work of a node away for some time. */
-const asking = (runbook: "Cordon Nodes" | "Drain Nodes") =>
-  toServing(
-    (world, id, lasts) => {
-      world.giveReason(id, "an operator has asked for it");
-      ask(world, runbook, { nodes: [id], for: `${lasts}s` });
-      world.later(lasts, () => undefined);
-      return `an operator asks for ${runbook}: ${id}, for ${lasts} s`;
-    },
-    seconds(600, 3_600),
-  );
-
 const scheduled = (code: "instance-retirement" | "system-reboot") =>
   toServing(
     (world, id, within) => {
       const notBefore = plusSeconds(world.clock.now(), within);
       world.cluster.aws.ec2.schedule(id, { code, notBefore });
       world.endsWithin(id, within);
-      world.giveReason(id, code);
+      world.giveChoice(id, code);
       return `EC2 schedules ${code} for ${id} in ${within} s`;
     },
     seconds(300, 5_400),
@@ -84,7 +72,7 @@ const scheduled = (code: "instance-retirement" | "system-reboot") =>
 
 function recommendRebalance(world: World, id: string): void {
   world.cluster.aws.ec2.recommendRebalance(id);
-  if (world.setting.rebalance === "replace") world.giveReason(id, "rebalance recommendation");
+  if (world.setting.rebalance === "replace") world.giveChoice(id, "rebalance recommendation");
 }
 
 /** Within this time a client that Nomad calls down returns without harm. */
@@ -138,7 +126,7 @@ function forgeEvent(world: World, id: string, sample: object, when: Date) {
 
 /**
  * What AWS, machines and operators do to a cluster. What gives Drover a reason to take a node's work away says so
- * with `giveReason`, and what ends an instance whatever Drover does, with `endsAt`.
+ * with `giveReason` or `giveChoice`, and what ends an instance whatever Drover does, with `endsAt`.
  */
 export const OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
   "scale in": fc.constant((world) => {
@@ -179,7 +167,7 @@ export const OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
     (world, id, lasts) => {
       const nodeId = world.cluster.nodeId(id);
       world.cluster.nomad.stopAgent(nodeId);
-      world.silentSince.set(id, world.clock.now());
+      world.fallsSilent(id);
       if (lasts > SHORT_SILENCE_SECONDS) world.giveReason(id, "its Nomad client was silent");
       world.later(lasts, () => {
         // It may have died meanwhile.
@@ -193,14 +181,14 @@ export const OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
   ),
   "Nomad client dies": toAny(async (world, id) => {
     world.giveReason(id, "its Nomad client died");
-    world.silentSince.set(id, world.clock.now());
+    world.fallsSilent(id);
     await world.cluster.killAgent(id, "nomad");
     return `the Nomad client of ${id} dies, until somebody restarts it`;
   }),
   "Nomad client flaps": toServing(
     (world, id, times) => {
       world.giveReason(id, "its Nomad client dies again and again");
-      world.silentSince.set(id, world.clock.now());
+      world.fallsSilent(id);
       for (let n = 0; n < times; n++) {
         world.later(n * 300, () => world.runs(id) && world.cluster.killAgent(id, "nomad"));
       }
@@ -300,6 +288,7 @@ export const OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
       const { writes } = world.cluster.nomad;
       const by = { markEligible: true, meta: null };
       const spec = { deadlineNanoseconds: lasts * 1e9, ignoreSystemJobs: false };
+      world.drainedByHand.add(id);
       world.byOperator(id, (node) => writes.drain(node, spec, by));
       world.later(lasts, () => world.byOperator(id, (node) => writes.drain(node, null, by)));
       return `an operator drains ${id}, and ends that after ${lasts} s`;
@@ -324,26 +313,6 @@ export const OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
     },
     seconds(60, 5_400),
   ),
-  "operator asks to cordon": asking("Cordon Nodes"),
-  "operator asks to drain": asking("Drain Nodes"),
-  "operator asks to replace": toServing((world, id) => {
-    world.giveReason(id, "an operator has asked to replace it");
-    ask(world, "Replace Nodes", { nodes: [id] });
-    return `an operator asks Drover to replace ${id}`;
-  }),
-  "operator rolls the group": seconds(10, 600).map(
-    (settles): Happening =>
-      (world) => {
-        for (const id of world.members()) world.giveReason(id, "an operator rolls the group");
-        ask(world, "Roll Group", { group: GROUP, instances: "all", settle: `${settles}s` });
-        return `an operator rolls the group, and waits ${settles} s after the first`;
-      },
-  ),
-  "operator asks to release": toAny((world, id) => {
-    world.touched.add(id);
-    ask(world, "Release Nodes", { nodes: [id] });
-    return `an operator asks Drover to release ${id}`;
-  }),
   "operator asks to restart": toServing((world, id) => {
     ask(world, "Restart Agents", { nodes: [id] });
     return `an operator asks Drover to restart the agents of ${id}`;

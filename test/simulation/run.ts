@@ -4,7 +4,9 @@ import { isMainThread, parentPort, Worker, workerData } from "node:worker_thread
 import type { Played } from "./simulate.ts";
 
 const HELP = `npm run simulate -- --seeds N [--from K]   plays N stories, from seed K on (1)
-npm run simulate -- --seed K               plays one again, and prints it with Drover's journal`;
+npm run simulate -- --seed K               plays one again, and prints it with Drover's journal
+
+--no-servers leaves out each seed's story about the servers, and --no-shorten the search for the shortest story.`;
 
 // Set before anything reads them: the handlers' own logs and metrics are no part of a story.
 Object.assign(process.env, {
@@ -26,6 +28,7 @@ interface Seeds {
   readonly from: number;
   readonly to: number;
   readonly step: number;
+  readonly servers: boolean;
 }
 
 if (isMainThread) process.exit((await main()) ? 0 : 1);
@@ -34,23 +37,28 @@ else await work(workerData as Seeds);
 /** @returns whether all invariants hold. */
 async function main(): Promise<boolean> {
   const number = { type: "string" } as const;
-  const { values } = parseArgs({ options: { seeds: number, from: number, seed: number } });
+  const on = { type: "boolean", default: true } as const;
+  const options = { seeds: number, from: number, seed: number, servers: on, shorten: on };
+  const { values } = parseArgs({ options, allowNegative: true });
   const [seeds, from, seed] = [values.seeds, values.from ?? "1", values.seed].map(Number) as [
     number,
     number,
     number,
   ];
-  if (seed) return [tell(await simulate(seed), true), await tellOfServers(seed)].every(Boolean);
+  if (seed)
+    return [tell(await simulate(seed), true), !values.servers || (await tellOfServers(seed))].every(
+      Boolean,
+    );
   if (!seeds || !from) {
     console.error(HELP);
     return false;
   }
-  const broken = await playAll(from, from + seeds);
+  const broken = await playAll(from, from + seeds, values.servers);
   for (const [invariant, its] of broken) {
     console.log(`\n${invariant}: broken by ${its.length} of ${seeds} seeds: ${its.join(", ")}`);
     const [first = from] = its;
     if (Object.values<string>(SERVER_INVARIANTS).includes(invariant)) await tellOfServers(first);
-    else tell(await shorten(first, invariant), false);
+    else if (values.shorten) tell(await shorten(first, invariant), false);
     console.log(`The whole story: npm run simulate -- --seed ${first}`);
   }
   console.log(`\n${seeds} seeds, ${broken.size} invariants broken`);
@@ -70,14 +78,15 @@ async function tellOfServers(seed: number): Promise<boolean> {
 }
 
 /** Plays the stories of all seeds, on every core. @returns the seeds that break an invariant, by invariant. */
-async function playAll(from: number, to: number): Promise<Map<string, number[]>> {
+async function playAll(from: number, to: number, servers: boolean): Promise<Map<string, number[]>> {
   const broken = new Map<string, number[]>();
   const step = availableParallelism();
   const workers = Array.from({ length: step }, (_, n) => {
     const worker = new Worker(new URL(import.meta.url), {
-      workerData: { from: from + n, to, step } satisfies Seeds,
+      workerData: { from: from + n, to, step, servers } satisfies Seeds,
     });
     worker.on("message", ({ seed, invariants }: Found) => {
+      console.log(`seed ${seed} breaks: ${invariants.join("; ")}`);
       for (const each of invariants) broken.set(each, [...(broken.get(each) ?? []), seed]);
     });
     return new Promise((resolve, reject) => worker.on("error", reject).on("exit", resolve));
@@ -87,10 +96,10 @@ async function playAll(from: number, to: number): Promise<Map<string, number[]>>
   return broken;
 }
 
-async function work({ from, to, step }: Seeds): Promise<void> {
+async function work({ from, to, step, servers }: Seeds): Promise<void> {
   for (let seed = from; seed < to; seed += step) {
     const { breaches } = await simulate(seed);
-    const { broken } = await simulateServers(seed);
+    const broken = servers ? (await simulateServers(seed)).broken : [];
     const invariants = [...new Set(breaches.map(({ invariant }) => invariant)), ...broken];
     if (invariants.length > 0) parentPort?.postMessage({ seed, invariants } satisfies Found);
   }

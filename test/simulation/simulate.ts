@@ -1,15 +1,17 @@
 import fc from "fast-check";
 import { plusSeconds } from "../../local/clock.ts";
-import type { JobInput } from "../../local/nomad/state.ts";
 import { FAULTS } from "./faults.ts";
 import { INVARIANTS } from "./invariants.ts";
+import { JOB_OPERATIONS, job } from "./jobs.ts";
 import { type Happening, OPERATIONS } from "./operations.ts";
+import { RUNBOOK_OPERATIONS } from "./runbooks.ts";
 import { type Setting, World } from "./world.ts";
 
 /** A happening of a story, and when. */
 interface Scene {
   readonly at: number;
   readonly happening: Happening;
+  readonly isFault?: boolean;
 }
 
 export interface Story {
@@ -26,26 +28,13 @@ export interface Breach {
 
 /** How long things happen. */
 const STORY_SECONDS = 900;
-/** Then everything comes to its end within this time, voluntary work that may wait an hour included. */
+/** Then everything comes to its end within this time, voluntary work that has to wait included. */
 const LONGEST_SECONDS = 4 * 3_600;
 /** How long everything has to stay well before the story is over. */
 const QUIET_SECONDS = 900;
 
 /** Half of it happens at once. */
 const at = fc.oneof(fc.nat({ max: 60 }), fc.nat({ max: STORY_SECONDS }));
-
-const job: fc.Arbitrary<JobInput> = fc.record({
-  id: fc.constantFrom("web", "api", "agent", "report"),
-  type: fc.constantFrom("service", "service", "system", "batch"),
-  count: fc.integer({ min: 1, max: 6 }),
-  killTimeoutSeconds: fc.integer({ min: 5, max: 30 }),
-  stopTakesSeconds: fc.nat({ max: 30 }),
-  shutdownDelaySeconds: fc.nat({ max: 5 }),
-  disconnect: fc.option(fc.record({ lostAfterSeconds: fc.constantFrom(60, 600) }), {
-    nil: undefined,
-    freq: 4,
-  }),
-});
 
 const setting: fc.Arbitrary<Setting> = fc.record({
   seed: fc.noShrink(fc.integer({ min: 1, max: 1_000_000 })),
@@ -54,6 +43,7 @@ const setting: fc.Arbitrary<Setting> = fc.record({
   jobs: fc.uniqueArray(fc.noShrink(job), { minLength: 1, maxLength: 3, selector: ({ id }) => id }),
   drainTimeoutSeconds: fc.constantFrom(120, 300, 900),
   rebalance: fc.constantFrom("ignore", "replace"),
+  launchesFirst: fc.boolean(),
   budget: fc.integer({ min: 1, max: 3 }),
   nomadAheadSeconds: fc.constantFrom(0, 0, -100, 100),
 });
@@ -72,8 +62,22 @@ function scenes(table: Readonly<Record<string, fc.Arbitrary<Happening>>>, most: 
 const LEFT_OUT: ReadonlySet<string> = new Set([]);
 
 const story: fc.Arbitrary<Story> = fc
-  .tuple(scenes(OPERATIONS, 8), scenes(FAULTS, 4), setting)
-  .map(([operations, faults, setting]) => ({ setting, scenes: [...operations, ...faults] }));
+  .tuple(
+    scenes(OPERATIONS, 8),
+    scenes(RUNBOOK_OPERATIONS, 2),
+    scenes(JOB_OPERATIONS, 2),
+    scenes(FAULTS, 4),
+    setting,
+  )
+  .map(([operations, runbooks, jobs, faults, setting]) => ({
+    setting,
+    scenes: [
+      ...operations,
+      ...runbooks,
+      ...jobs,
+      ...faults.map((each) => ({ ...each, isFault: true })),
+    ],
+  }));
 
 /** A story that was played. */
 export interface Played {
@@ -127,7 +131,7 @@ export function tellStory({ story, world, breaches }: Played, withJournal: boole
 }
 
 /** Plays a story to its end, and until everything has been well for a while. */
-export async function play(story: Story): Promise<Played> {
+export async function play(story: Story, longestSeconds = LONGEST_SECONDS): Promise<Played> {
   const world = new World(story.setting);
   const { clock } = world;
   const breaches: Breach[] = [];
@@ -137,15 +141,16 @@ export async function play(story: Story): Promise<Played> {
   };
   await world.begin();
   for (const [name, { watch }] of Object.entries(INVARIANTS)) watch?.(world, broken(name));
-  for (const { at, happening } of story.scenes) {
+  for (const { at, happening, isFault = false } of story.scenes) {
     world.later(at, async () => {
+      world.hasFault ||= isFault;
       const text = await happening(world);
-      if (text) world.story.push({ at: clock.now(), text });
+      if (text) world.tell(text);
     });
   }
   // What happens can last, so that the story gets longer.
   while (clock.now() < world.busyUntil) await clock.advance(LOOK_SECONDS);
-  const latest = plusSeconds(clock.now(), LONGEST_SECONDS);
+  const latest = plusSeconds(clock.now(), longestSeconds);
   for (let quiet = 0; quiet < QUIET_SECONDS && clock.now() < latest; quiet += LOOK_SECONDS) {
     if (unfinished(world).length > 0) quiet = 0;
     await clock.advance(LOOK_SECONDS);

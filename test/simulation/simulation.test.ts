@@ -1,8 +1,10 @@
 import { expect, it } from "vitest";
 import { nodeKey } from "../../lambdas/clients/aws/records.ts";
 import { plusSeconds } from "../../local/clock.ts";
+import type { JobInput } from "../../local/nomad/job.ts";
 import type { INVARIANTS } from "./invariants.ts";
 import type { Happening } from "./operations.ts";
+import { askFor } from "./runbooks.ts";
 import { SERVER_INVARIANTS, simulateServers } from "./servers.ts";
 import { play, simulate, tellStory } from "./simulate.ts";
 import type { Between, World } from "./world.ts";
@@ -35,8 +37,64 @@ const cordon = (world: World, id: string) => {
   if (node) world.cluster.nomad.writes.setEligibility(node, false);
 };
 
+/** Runs a job, and does something to its instance once it has been healthy for a while. */
+const withJob =
+  (job: Omit<JobInput, "id">, act: (world: World, id: string) => void): Happening =>
+  (world) => {
+    const { nomad } = world.cluster;
+    world.later(200, () => nomad.registerJob({ id: "victim", ...job }));
+    world.later(300, () => act(world, nomad.serving("victim")[0]?.nodeName ?? ""));
+    return undefined;
+  };
+
+/** Drains a node by force, and gives it work again after a minute. */
+function drain(world: World, id: string): void {
+  const node = world.findNode(id) ?? expect.fail();
+  const { writes } = world.cluster.nomad;
+  const by = { markEligible: true, meta: null };
+  writes.drain(node, { deadlineNanoseconds: -1, ignoreSystemJobs: false }, by);
+  world.later(60, () => writes.drain(node, null, by));
+}
+
+/** Hides from Drover that allocations are being moved, and has the instance replaced. */
+function replaceBlindly(world: World, id: string): void {
+  world.between.add(async (carryOut, name) => {
+    const answer = await carryOut();
+    if (name !== "nomad.allocations") return answer;
+    return (answer as object[]).map((each) => ({ ...each, isMigrating: false })) as never;
+  });
+  world.cluster.aws.autoScaling.terminateInstance(id, false);
+}
+
 /** For each invariant what a Drover would do that breaks it. */
 const SABOTAGE: Readonly<Record<keyof typeof INVARIANTS, Happening>> = {
+  "chosen work takes no service down": withJob({}, drain),
+  "chosen work stops nothing that fits nowhere": withJob({ count: 4, distinctHosts: true }, drain),
+  "chosen work ends no batch job": withJob({ type: "batch" }, drain),
+  "no disk is lost while there is time to copy it": withJob(
+    { disk: { migrate: true, copySeconds: 100 } },
+    replaceBlindly,
+  ),
+  "a pause suspends chosen drains": withJob({}, (world, id) => {
+    world.turn("pause");
+    world.later(60, () => drain(world, id));
+    world.later(120, () => world.turn("act"));
+  }),
+  "an outcome names the jobs that were harmed": withJob({ type: "batch" }, replaceBlindly),
+  "a run is done only when its node is empty": withJob({ type: "batch" }, (world, id) => {
+    askFor(world, id, { runbook: "Drain Nodes" });
+    // Nomad loses sight of it, and its task runs on.
+    for (const each of world.cluster.nomad.serving("victim"))
+      world.cluster.nomad.state.remove(each);
+  }),
+  "in the end every job has its owner's count": ({ cluster: { nomad } }) => {
+    nomad.scaleJob(nomad.job("web"), 5);
+    return undefined;
+  },
+  "every run ends, or stops for an operator": toNodes(1, (world, id) => {
+    world.turn("pause");
+    askFor(world, id, { runbook: "Replace Nodes" });
+  }),
   "no task is killed before its deadline": toNodes(1, (world, id) => {
     world.cluster.aws.ec2.terminate(id);
   }),
@@ -78,6 +136,7 @@ const setting = {
   jobs: [{ id: "web", count: 4, stopTakesSeconds: 4 }],
   drainTimeoutSeconds: 300,
   rebalance: "ignore",
+  launchesFirst: false,
   budget: 1,
   nomadAheadSeconds: 0,
 } as const;
@@ -91,7 +150,7 @@ it.each(Object.entries(SABOTAGE))("notices what breaks: %s", async (invariant, s
     { at: 0, happening: sabotage },
     { at: 10, happening: replace },
   ];
-  const { breaches } = await play({ setting, scenes });
+  const { breaches } = await play({ setting, scenes }, 1_800);
   expect(breaches.map((breach) => breach.invariant)).toContain(invariant);
 });
 

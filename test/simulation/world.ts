@@ -1,7 +1,10 @@
+import { RunItem } from "../../lambdas/contracts/run-item.ts";
+import { RUNS_PARTITION } from "../../lambdas/contracts/table.ts";
+import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import type { Mode } from "../../lambdas/engine/ports/index.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
 import { plusSeconds } from "../../local/clock.ts";
-import type { JobInput } from "../../local/nomad/state.ts";
+import type { JobInput, ModelAllocation } from "../../local/nomad/state.ts";
 import { type AroundCall, aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Launches, startSweeping } from "../helpers/launches.ts";
 import { startRunbooks } from "../helpers/runbooks.ts";
@@ -15,6 +18,8 @@ export interface Setting {
   readonly jobs: readonly JobInput[];
   readonly drainTimeoutSeconds: number;
   readonly rebalance: "ignore" | "replace";
+  /** The group launches a successor before it ends an instance, like those that Drover creates. */
+  readonly launchesFirst: boolean;
   /** How many nodes voluntary work may take at once. */
   readonly budget: number;
   /** How far the clock of Nomad's servers is ahead. */
@@ -32,6 +37,8 @@ export type Between = <R>(
 const SETTLED_SECONDS = 480;
 /** After a pause hooks may have little time left, and launches may have failed. */
 const RECOVERY_SECONDS = 900;
+/** Events have whole seconds, and Auto Scaling needs a moment. */
+const TOLERANCE_SECONDS = 5;
 
 /**
  * A cluster to which anything may happen, with all of Drover's functions at work. It knows what really happened,
@@ -60,6 +67,24 @@ export class World extends Launches {
   readonly endsAt = new Map<string, Date>();
   /** Instances whose machine or Nomad client was taken from Drover without a word. */
   readonly silentSince = new Map<string, Date>();
+  readonly wasSilent = new Set<string>();
+  /** Instances with a reason that leaves Drover no choice. */
+  readonly #failing = new Set<string>();
+  /** When the time of an instance's terminate hook is over. */
+  readonly #hookEndsAt = new Map<string, Date>();
+  /** Instances that leave because Drover has asked Auto Scaling for it. */
+  readonly replaced = new Set<string>();
+  readonly drainedByHand = new Set<string>();
+  /** `INSTANCE JOB` for each downtime that a request has accepted. */
+  readonly accepted = new Set<string>();
+  /** By run: its instance, and what ran there when it was asked for. */
+  readonly asked = new Map<string, { id: string; allocations: readonly ModelAllocation[] }>();
+  /** The count that each job has from its owner. */
+  readonly counts = new Map<string, number>();
+  /** When a job last changed without Drover's doing, by Nomad's clock. */
+  readonly jobChangedAt = new Map<string, Date>();
+  /** Something has gone wrong around Drover. */
+  hasFault = false;
   /** An operator changes the cluster now: it is not Drover's doing. */
   operatorActs = false;
   /** Instances that came while Drover gave nobody credentials: only Drover's replacing them helps, if it may. */
@@ -85,13 +110,20 @@ export class World extends Launches {
     super({
       seed: setting.seed,
       image: { failure: () => (image.isBroken ? { kind: "no-nomad" } : undefined) },
-      group: { instances: setting.instances, template: { spot: setting.spot } },
+      group: {
+        instances: setting.instances,
+        template: { spot: setting.spot },
+        launchesFirst: setting.launchesFirst,
+      },
       // Drover looks less often than by default, since each look takes its time.
       drain: { timeoutSeconds: setting.drainTimeoutSeconds, pollSeconds: 5 },
       join: { pollSeconds: 20 },
       aws: { nomadAheadSeconds: setting.nomadAheadSeconds },
       policies: {
-        events: { rebalance: setting.rebalance, patienceSeconds: 3_600 },
+        events: {
+          rebalance: setting.rebalance,
+          patienceSeconds: setting.drainTimeoutSeconds + 900,
+        },
         budget: { pool: setting.budget, zone: "100%" },
         // In so small a cluster two dead nodes would be an outage, which waits for an operator.
         heal: { breaker: { unhealthy: "100%" }, pollSeconds: 60 },
@@ -110,13 +142,24 @@ export class World extends Launches {
       for (const hear of this.onAwsEvent) hear(event);
       return this.deliveries;
     };
+    this.onAwsEvent.add(({ "detail-type": type, detail }) => {
+      if (!type.endsWith("terminate Lifecycle Action")) return;
+      const { EC2InstanceId: id } = detail as { EC2InstanceId: string };
+      this.#hookEndsAt.set(id, plusSeconds(this.clock.now(), setting.drainTimeoutSeconds));
+    });
+    between.add((carryOut, name, [id]) => {
+      const ends = name === "autoScaling.setUnhealthy" || name === "autoScaling.terminate";
+      if (ends && this.isServing(String(id))) this.replaced.add(String(id));
+      return carryOut();
+    });
   }
 
   /** Starts the cluster's work and the sweep, and lets time pass until all is as it is on a quiet day. */
   async begin(): Promise<void> {
     startSweeping(this);
     startRunbooks(this);
-    for (const job of this.setting.jobs) this.cluster.nomad.registerJob(job);
+    for (const job of this.setting.jobs)
+      this.counts.set(job.id, this.cluster.nomad.registerJob(job).count);
     await this.clock.advance(SETTLED_SECONDS);
   }
 
@@ -124,8 +167,18 @@ export class World extends Launches {
     return this.lifecycleState(id) === "InService";
   }
 
-  /** Notes why the node of an instance may lose its work from now on. */
+  tell(text: string): void {
+    this.story.push({ at: this.clock.now(), text });
+  }
+
+  /** Notes why the node of an instance may lose its work from now on, if need be by force. */
   giveReason(id: string, reason: string): void {
+    this.#failing.add(id);
+    this.giveChoice(id, reason);
+  }
+
+  /** The same for a reason that can wait until no job is harmed. */
+  giveChoice(id: string, reason: string): void {
     this.#reasons.set(id, [...this.reasonsFor(id), reason]);
   }
 
@@ -138,6 +191,42 @@ export class World extends Launches {
     const at = plusSeconds(this.clock.now(), seconds);
     const known = this.endsAt.get(id);
     if (!known || at < known) this.endsAt.set(id, at);
+  }
+
+  fallsSilent(id: string): void {
+    this.silentSince.set(id, this.clock.now());
+    this.wasSilent.add(id);
+  }
+
+  changeJob(id: string): void {
+    this.jobChangedAt.set(id, this.cluster.nomad.state.now());
+  }
+
+  /** Until the instance has to end; infinity if it need not. */
+  secondsLeft(id: string): number {
+    const ends = [this.#hookEndsAt.get(id), this.endsAt.get(id)];
+    return Math.min(...ends.flatMap((at) => (at ? secondsBetween(this.clock.now(), at) : [])));
+  }
+
+  isDue(id: string): boolean {
+    return this.secondsLeft(id) <= TOLERANCE_SECONDS;
+  }
+
+  /** Whether the work has to leave an instance, whatever becomes of it. */
+  isForced(id: string): boolean {
+    if (this.#failing.has(id) || this.wasSilent.has(id)) return true;
+    if (!this.isServing(id)) return !this.replaced.has(id);
+    return this.secondsLeft(id) <= this.setting.drainTimeoutSeconds + TOLERANCE_SECONDS;
+  }
+
+  /** Whether a fault or the mode may have kept Drover from acting within seconds. */
+  get isHindered(): boolean {
+    return this.hasFault || !this.isActing;
+  }
+
+  unfinishedRuns(): RunItem[] {
+    const items = this.ports.table.partition(RUNS_PARTITION);
+    return items.filter(({ finished }) => !finished).map((item) => RunItem.parse(item));
   }
 
   /** Whether EC2 runs the instance. */

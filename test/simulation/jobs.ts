@@ -1,0 +1,102 @@
+import fc from "fast-check";
+import type { JobInput, ModelJob } from "../../local/nomad/job.ts";
+import type { Happening } from "./operations.ts";
+import type { World } from "./world.ts";
+
+const SURGE = { count: 1, meta: { drover_surge: "true" } };
+
+/** What makes a job hard to move. A node has 60,000 MB. */
+const KINDS: readonly Partial<JobInput>[] = [
+  {},
+  { count: 2 },
+  { distinctHosts: true },
+  { memoryMb: 25_000 },
+  { memoryMb: 35_000 },
+  { migrate: { maxParallel: 2 } },
+  SURGE,
+  { ...SURGE, distinctHosts: true },
+  { disk: { migrate: true, sticky: true, copySeconds: 20 } },
+  { disk: { migrate: true, sticky: true, copySeconds: 150 }, distinctHosts: true },
+  { type: "system" },
+  { type: "system" },
+  { type: "batch", runsSeconds: 1_000 },
+  { type: "batch" },
+];
+
+export const job: fc.Arbitrary<JobInput> = fc
+  .record({
+    id: fc.constantFrom("web", "api", "shop", "search"),
+    kind: fc.constantFrom(...KINDS),
+    count: fc.integer({ min: 1, max: 6 }),
+    warmUpSeconds: fc.constantFrom(0, 5, 40),
+    killTimeoutSeconds: fc.integer({ min: 5, max: 30 }),
+    stopTakesSeconds: fc.nat({ max: 30 }),
+    shutdownDelaySeconds: fc.nat({ max: 5 }),
+    disconnect: fc.option(fc.record({ lostAfterSeconds: fc.constantFrom(60, 600) }), {
+      nil: undefined,
+      freq: 4,
+    }),
+  })
+  .map(({ kind, ...job }) => ({ ...job, check: job.warmUpSeconds > 0, ...kind }));
+
+/** Something that happens to a service. @param number matters to some. */
+const toService = (
+  number: fc.Arbitrary<number>,
+  happen: (world: World, job: ModelJob, number: number) => string | undefined,
+) =>
+  fc.tuple(fc.nat({ max: 2 }), number).map(
+    ([nth, number]): Happening =>
+      (world) => {
+        const all = [...world.cluster.nomad.state.jobs.values()].filter(
+          ({ type }) => type === "service",
+        );
+        const job = all[nth % all.length];
+        return job && happen(world, job, number);
+      },
+  );
+
+const lasts = fc.integer({ min: 60, max: 1_200 });
+
+/** What jobs and their owners do. */
+export const JOB_OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
+  "a copy fails": toService(lasts, (world, job, seconds) => {
+    const { nomad } = world.cluster;
+    const copy = nomad.serving(job.id).at(-1);
+    if (!copy || !job.check) return undefined;
+    world.changeJob(job.id);
+    nomad.setFailing(copy);
+    world.later(seconds, () => nomad.setFailing(copy, false));
+    return `${job.id} on ${copy.nodeName} fails its checks for ${seconds} s`;
+  }),
+  "new copies fail": toService(lasts, (world, job, seconds) => {
+    const { nomad } = world.cluster;
+    if (!job.check) return undefined;
+    const end = nomad.onAllocationChange((copy) => {
+      if (copy.job.id !== job.id || copy.clientStatus !== "pending") return;
+      nomad.setFailing(copy);
+      world.later(seconds, () => nomad.setFailing(copy, false));
+    });
+    world.later(seconds, end);
+    return `for ${seconds} s, new copies of ${job.id} take as long to pass their checks`;
+  }),
+  canary: toService(lasts, (world, job, seconds) => {
+    const { nomad } = world.cluster;
+    const deploy = (changes: Partial<JobInput>) => {
+      const first = world.setting.jobs.find(({ id }) => id === job.id);
+      world.changeJob(job.id);
+      nomad.registerJob({ id: job.id, ...first, count: world.counts.get(job.id), ...changes });
+    };
+    const neverHealthy = seconds % 2 === 0;
+    deploy({ image: `after ${job.version}`, canaries: 1, neverHealthy });
+    world.later(seconds, () => deploy({}));
+    return `${job.id} gets a ${neverHealthy ? "failing" : "healthy"} canary, and is reverted after ${seconds} s`;
+  }),
+  "owner scales": toService(fc.integer({ min: 1, max: 4 }), (world, job, count) => {
+    const { nomad } = world.cluster;
+    if (nomad.deploymentOf(job) === "running") return undefined;
+    world.changeJob(job.id);
+    world.counts.set(job.id, count);
+    nomad.scaleJob(job, count);
+    return `its owner scales ${job.id} to ${count}`;
+  }),
+};

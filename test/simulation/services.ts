@@ -1,0 +1,183 @@
+import { RunEvent } from "../../lambdas/contracts/outcomes.ts";
+import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { jobKey } from "../../local/nomad/job.ts";
+import { type ModelAllocation, terminal } from "../../local/nomad/state.ts";
+import type { Broken, Invariant } from "./invariants.ts";
+import type { World } from "./world.ts";
+
+/** What Drover promises to the jobs on a node. These go by what tasks really do, not by what Nomad says of them. */
+export const SERVICE_INVARIANTS: Readonly<Record<string, Invariant>> = {
+  "chosen work takes no service down": { watch: serviceDown },
+  "chosen work stops nothing that fits nowhere": { watch: leftUnplaced },
+  "chosen work ends no batch job": { watch: batchEnded },
+  "no disk is lost while there is time to copy it": { watch: diskLost },
+  "a pause suspends chosen drains": { watch: drainedInPause },
+  "an outcome names the jobs that were harmed": { watch: harmUntold },
+  "a run is done only when its node is empty": { watch: doneTooEarly },
+  "in the end every job has its owner's count": {
+    atEnd: (world) =>
+      [...world.counts].flatMap(([id, wanted]) => {
+        const { count } = world.cluster.nomad.job(id);
+        return count === wanted ? [] : `${id} has ${count} instead of ${wanted}`;
+      }),
+  },
+};
+
+/** Nomad notices a silent client within this time, and Drover a pause. */
+const NOTICE_SECONDS = 45;
+
+/** Calls back when a drain that no operator has started takes an allocation, just before its tasks are told to stop. */
+function onEviction(world: World, look: (allocation: ModelAllocation, id: string) => void): void {
+  const seen = new Set<ModelAllocation>();
+  world.cluster.nomad.onAllocationChange((allocation) => {
+    if (!allocation.migrate || seen.has(allocation)) return;
+    seen.add(allocation);
+    const id = world.instanceOf(allocation.nodeId);
+    if (id && !world.drainedByHand.has(id) && !terminal(allocation)) look(allocation, id);
+  });
+}
+
+/** The same, if nothing forces the drain and no request accepts harm to the job. */
+function onChosenEviction(world: World, look: Parameters<typeof onEviction>[1]): void {
+  onEviction(world, (allocation, id) => {
+    if (!world.isForced(id) && !world.accepted.has(`${id} ${allocation.job.id}`))
+      look(allocation, id);
+  });
+}
+
+function serviceDown(world: World, broken: Broken): void {
+  const { nomad } = world.cluster;
+  onChosenEviction(world, (allocation, id) => {
+    const { job } = allocation;
+    const serving = nomad.serving(job.id);
+    const isLast = serving.includes(allocation) && serving.every(({ migrate }) => migrate);
+    if (job.type === "service" && isLast && !wasHitMeanwhile(world, allocation)) {
+      broken(`the last copy of ${job.id} is stopped on ${id}`);
+    }
+  });
+}
+
+/** Whether something else has hit the job since its node was checked: Nomad goes on faster than anybody could cancel. */
+function wasHitMeanwhile(world: World, { job, nodeId }: ModelAllocation): boolean {
+  const { nomad } = world.cluster;
+  const isRecent = isRecentFor(world, nodeId);
+  if (isRecent(world.jobChangedAt.get(job.id))) return true;
+  return nomad.state.ofJob(jobKey(job)).some((other) => {
+    if (terminal(other) && !isRecent(other.modifiedAt)) return false;
+    // Drover has to cancel the drain just before such a verdict.
+    if (other.health === false && isRecent(other.createdAt) && world.isHindered) return true;
+    const id = world.instanceOf(other.nodeId);
+    return (
+      !id ||
+      world.isForced(id) ||
+      world.drainedByHand.has(id) ||
+      world.accepted.has(`${id} ${job.id}`)
+    );
+  });
+}
+
+/** A roll may keep nodes ineligible until it sees a blocked evaluation. */
+const PLACED_SECONDS = 15;
+
+function leftUnplaced(world: World, broken: Broken): void {
+  const { nomad } = world.cluster;
+  onChosenEviction(world, (allocation, id) => {
+    const { job, number } = allocation;
+    if (job.type !== "service" || !nomad.serving(job.id).includes(allocation)) return;
+    world.clock.in(job.disk.migrate ? 1 : PLACED_SECONDS, () => {
+      const copies = nomad.state.ofJob(jobKey(job)).filter((each) => !terminal(each));
+      if (!nomad.blockedBy(job) || copies.some((each) => each.number === number)) return;
+      if (!hasRoomShrunk(world, allocation)) broken(`${job.id} from ${id}`);
+    });
+  });
+}
+
+/** Whether something else may have taken the room that there was. */
+function hasRoomShrunk(world: World, { nodeId }: ModelAllocation): boolean {
+  const { state } = world.cluster.nomad;
+  const isTaken = ({ id: other }: { id: string }) => {
+    const id = world.instanceOf(other);
+    return !id || world.isForced(id) || world.touched.has(id);
+  };
+  if ([...state.nodes.values()].some(isTaken)) return true;
+  return [...world.jobChangedAt.values()].some(isRecentFor(world, nodeId));
+}
+
+/** Tells the times, by Nomad's clock, of which Drover could not know when it began to drain the node. */
+function isRecentFor({ cluster: { nomad } }: World, nodeId: string) {
+  const began = nomad.node(nodeId)?.lastDrain?.startedAt ?? nomad.state.now();
+  return (at: Date | undefined) => at && secondsBetween(at, began) < NOTICE_SECONDS;
+}
+
+function batchEnded(world: World, broken: Broken): void {
+  onChosenEviction(world, ({ job }, id) => {
+    if (job.type === "batch") broken(`${job.id} is stopped on ${id}`);
+  });
+}
+
+function diskLost(world: World, broken: Broken): void {
+  const { nomad, aws } = world.cluster;
+  const chosen = new Set<ModelAllocation>();
+  onChosenEviction(world, (allocation) => chosen.add(allocation));
+  aws.ec2.onStateChange(({ id, state }) => {
+    if (state !== "shutting-down" && state !== "stopping") return;
+    if (world.isDue(id) || world.wasSilent.has(id) || !world.isActing) return;
+    for (const left of nomad.disksLeftBehind()) {
+      if (world.instanceOf(left.nodeId) !== id) continue;
+      if (world.replaced.has(id) && world.accepted.has(`${id} ${left.job.id}`)) continue;
+      const next = nomad.state.allocations.get(left.nextId ?? "");
+      const isCopying = next?.clientStatus === "pending" && !terminal(next);
+      const isUnplaced = !next && chosen.has(left) && !wasHitMeanwhile(world, left);
+      if (isCopying || isUnplaced) broken(`${id} ends with the disk of ${left.job.id}`);
+    }
+  });
+}
+
+function drainedInPause(world: World, broken: Broken): void {
+  onEviction(world, ({ job }, id) => {
+    const { is, since } = world.mode;
+    if (is !== "pause" || world.isForced(id) || world.hasFault) return;
+    if (secondsBetween(since, world.clock.now()) > NOTICE_SECONDS)
+      broken(`${job.id} is stopped on ${id}`);
+  });
+}
+
+function harmUntold(world: World, broken: Broken): void {
+  const { nomad, aws } = world.cluster;
+  const evicted = new Map<string, ModelAllocation[]>();
+  onEviction(world, (allocation, id) => evicted.set(id, [...(evicted.get(id) ?? []), allocation]));
+  aws.eventBridge.onEvent((event) => {
+    const { nodeId, flow, outcome, why } = event.detail as Record<string, string>;
+    if (flow !== "drain-client") return;
+    const left = nomad.disksLeftBehind();
+    for (const each of outcome === "drained" ? (evicted.get(nodeId) ?? []) : []) {
+      const isHarmed = each.job.type === "batch" || (left.includes(each) && !world.runs(nodeId));
+      if (isHarmed && !why.includes(each.job.id))
+        broken(`${nodeId} is drained, without a word of ${each.job.id}: ${why}`);
+    }
+    evicted.delete(nodeId);
+  });
+}
+
+function doneTooEarly(world: World, broken: Broken): void {
+  const { nomad, aws } = world.cluster;
+  aws.eventBridge.onEvent((event) => {
+    const { run, outcome, runbook } = RunEvent.safeParse(event).data?.detail ?? {};
+    const asked = run && world.asked.get(run);
+    if (!asked || outcome !== "done" || !world.runs(asked.id)) return;
+    if (runbook !== "Drain Nodes" && runbook !== "Replace Nodes") return;
+    const { id, allocations } = asked;
+    const left = allocations.filter(
+      (each) => each.job.type !== "system" && !terminal(each) && nomad.serves(each),
+    );
+    if (left.length > 0) broken(`${runbook}: ${left.map(({ job }) => job.id)} still on ${id}`);
+    if (
+      runbook === "Replace Nodes" &&
+      world.isServing(id) &&
+      !world.replaced.has(id) &&
+      !world.isForced(id)
+    ) {
+      broken(`${runbook}: ${id} is still in service`);
+    }
+  });
+}
