@@ -38,7 +38,7 @@ export function drainContract(cluster: () => Cluster): void {
     test("wait for service tasks, and are over while system tasks still stop", async () => {
       const { nomad, node, statusOf, isOver } = await run(
         { id: "contract-web", stopTakesSeconds: 2 },
-        { id: "contract-agent", type: "system", stopTakesSeconds: 2 },
+        { id: "contract-agent", type: "system", stopTakesSeconds: 15, killTimeoutSeconds: 20 },
       );
       await nomad.drain(node.id, request(60, { drover: "a" }));
       expect(await nomad.node(node.id)).toMatchObject({
@@ -60,8 +60,8 @@ export function drainContract(cluster: () => Cluster): void {
       const { nomad, node, statusOf, isOver } = await run({
         id: "contract-stubborn",
         type: "batch",
-        stopTakesSeconds: 6,
-        killTimeoutSeconds: 10,
+        stopTakesSeconds: 15,
+        killTimeoutSeconds: 20,
       });
       await nomad.drain(node.id, request(2));
       await cluster().until(isOver, 15);
@@ -126,7 +126,7 @@ export function drainContract(cluster: () => Cluster): void {
     test("are never over before their deadline by the end of a sysbatch task alone", async () => {
       const job = { id: "contract-sysbatch", type: "sysbatch" } as const;
       const { nomad, node, statusOf, isOver } = await run(job);
-      await nomad.drain(node.id, request(8));
+      await nomad.drain(node.id, request(14));
       await operator(cluster(), "DELETE", `/v1/job/${job.id}`);
       await cluster().until(async () => (await statusOf(job.id)) === "complete", 7);
       expect(await isOver()).toBe(false);

@@ -15,7 +15,7 @@ export interface TestJob {
   /** At the end of that, and without another try. */
   readonly fails?: boolean;
   readonly parameterized?: boolean;
-  /** It runs, and its deployment calls it unhealthy after 3 s. */
+  /** It runs, and its deployment calls it unhealthy after 14 s. */
   readonly neverHealthy?: boolean;
   /** So long its task may go on without being heard of, and is not replaced. */
   readonly lostAfterSeconds?: number;
@@ -40,7 +40,7 @@ export function jobBody(job: TestJob): object {
     runsSeconds === undefined
       ? "while :; do sleep 0.1; done"
       : `sleep ${runsSeconds}; exit ${fails ? 1 : 0}`;
-  const deadline = job.neverHealthy && { HealthyDeadline: 3e9 };
+  const deadline = job.neverHealthy && { HealthyDeadline: 14e9 };
   const script = `trap 'sleep ${stop}; exit 0' TERM INT; ${work}`;
   return {
     Job: {

@@ -203,7 +203,7 @@ export function schedulingContract(cluster: () => Cluster): void {
       await job.register({
         image: "2",
         neverHealthy: true,
-        update: { Canary: 1, ProgressDeadline: 6e9 },
+        update: { Canary: 1, HealthyDeadline: 3e9, ProgressDeadline: 6e9 },
       });
       await job.deployed(1, "failed");
       await until(async () => (await job.stopped()).length > 0);
