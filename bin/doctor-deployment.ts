@@ -136,6 +136,11 @@ export function checkDeployment(config: Config, table: TableConnection, bus: str
 /** A sweep begins every minute. */
 const SILENT_SECONDS = 300;
 
+const NO_SCALING = ok(
+  `drains work, but the Nomad token lacks scale-job in namespace "*", which task groups with drover_surge need`,
+  "nomad acl policy apply drover docs/policies/nomad-drover.hcl",
+);
+
 /** Whether the sweep runs, and reaches all of its sources. */
 export function judgeSweep({ name }: Config, report: SweepReport | undefined, now: Date): Result[] {
   const logs = `aws logs tail --since 15m --filter-pattern ERROR "$(aws lambda get-function-configuration --function-name ${name}-sweep --query LoggingConfig.LogGroup --output text)"`;
@@ -144,7 +149,12 @@ export function judgeSweep({ name }: Config, report: SweepReport | undefined, no
   if (silentFor > SILENT_SECONDS) {
     return [wrong(`no sweep has finished for ${formatDuration(silentFor)}`, logs)];
   }
-  if (report.unread.length === 0) return [ok("the functions reach AWS, Nomad and Consul")];
+  if (report.unread.length === 0) {
+    return [
+      ok("the functions reach AWS, Nomad and Consul"),
+      ...(report.mayScale === false ? [NO_SCALING] : []),
+    ];
+  }
   return report.unread.map(({ source, why }) =>
     wrong(
       `the functions have no access to ${source}: ${why}`,

@@ -50,6 +50,8 @@ export const SweepReport = z.object({
   at: Instant,
   /** The sources that it could not read, and why. */
   unread: z.array(z.object({ source: z.string(), why: z.string() })).readonly(),
+  /** Whether Drover's Nomad token has `scale-job` in every namespace. */
+  mayScale: z.boolean().optional(),
   /** Nomad's servers, for a console that can't reach them. */
   servers: z
     .array(

@@ -10,7 +10,6 @@ import {
   isLastMoment,
   isLeftOver,
   isOnlyTo,
-  isOwnIdea,
   requestOf,
   wanted,
 } from "../engine/intents.ts";
@@ -201,7 +200,7 @@ export const replaceInstance: Step = {
   name: "replace the instance",
   async run(pass) {
     const isEnding = /^(Warmed:)?Terminat/.test(pass.lifecycleState ?? "");
-    if (!isOwnIdea(pass) || pass.instanceEnds || isEnding) return next;
+    if (pass.instanceEnds || isEnding) return next;
     const { replacedAt, gaveUp } = pass.record.progress;
     // A voluntary replacement never terminates an instance on which tasks may still run.
     if (gaveUp || chosenAction(pass) !== "replace") {

@@ -2,8 +2,10 @@ import { eventsOf } from "../contracts/events.ts";
 import { METRICS } from "../contracts/names.ts";
 import { releaseSlot } from "../engine/budget.ts";
 import { cleanUp, waitUntilTerminated } from "../engine/clean-up.ts";
+import { next } from "../engine/engine.ts";
+import { isOwnIdea } from "../engine/intents.ts";
 import { completeHooks, heartbeatHooks, keepWithinHook } from "../engine/node.ts";
-import type { Flow } from "../engine/pass.ts";
+import type { Flow, Pass, Step } from "../engine/pass.ts";
 import { waitForSuccessors, watchServices } from "./arrival.ts";
 import { releaseNode } from "./asked.ts";
 import {
@@ -17,7 +19,7 @@ import { drainOnce, drainOthers, findNode, makeIneligible } from "./drain.ts";
 import { waitUntilEmpty } from "./empty.ts";
 import { endAsDecided, restoreCounts, withTrueEnding } from "./ending.ts";
 import { drainEnding, isLeaving, returnToPool } from "./is-leaving.ts";
-import { addSecondCopies, waitForRoom } from "./prepare.ts";
+import { addSecondCopies, mayNeedPreparation, waitForRoom } from "./prepare.ts";
 import { renewRootVolume } from "./root-volume.ts";
 import { suspendDrain } from "./suspend.ts";
 
@@ -34,21 +36,21 @@ export const drainClient: Flow = {
     isLeaving,
     releaseNode,
     endAsDecided,
-    reportLeftOver,
+    onlyIf(isOwnIdea, reportLeftOver),
     findNode,
-    waitForTurn,
+    onlyIf(isOwnIdea, waitForTurn),
     makeIneligible,
-    cordonOnly,
+    onlyIf(isOwnIdea, cordonOnly),
     keepWithinHook,
-    waitForRoom,
-    addSecondCopies,
+    onlyIf(mayNeedPreparation, waitForRoom),
+    onlyIf(mayNeedPreparation, addSecondCopies),
     drainOnce,
     drainOthers,
     watchServices,
     waitUntilEmpty,
     waitForSuccessors,
     restoreCounts,
-    replaceInstance,
+    onlyIf(isOwnIdea, replaceInstance),
     completeHooks,
     renewRootVolume,
     endRetained,
@@ -59,3 +61,7 @@ export const drainClient: Flow = {
   whileWaiting: [keepWithinHook, heartbeatHooks],
   atEnd: [releaseSlot],
 };
+
+function onlyIf(applies: (pass: Pass) => boolean | Promise<boolean>, step: Step): Step {
+  return { ...step, run: async (pass) => ((await applies(pass)) ? step.run(pass) : next) };
+}

@@ -19,6 +19,18 @@ import { readServices, type Service } from "../nodes/services.ts";
 import { isRunning, readAllocations, readable } from "./drain.ts";
 import { callOff } from "./ending.ts";
 
+/** Whether the drain is still to begin, and the node may have a single copy or a migrating disk. It reads the allocations. */
+export async function mayNeedPreparation(pass: Pass): Promise<boolean> {
+  const { node, record, instanceEnds } = pass;
+  if (!node || node.drain || record.progress.drain || isSilent(node) || instanceEnds) return false;
+  const all = await (isGentle(pass) ? readAllocations(pass, node.id) : readable(pass, node));
+  return all.some(
+    ({ jobType, outline: group }) =>
+      jobType === "service" &&
+      (!group || group.count === 1 || group.wantsSurge || group.disk === "migrate"),
+  );
+}
+
 /**
  * Gives each task group with one copy a second one before the drain, if its `meta` asks for that. Nomad itself stops an
  * allocation before it starts the successor (hashicorp/nomad#5916). `ending.ts` restores the count.
@@ -26,12 +38,8 @@ import { callOff } from "./ending.ts";
 export const addSecondCopies: Step = {
   name: "add second copies",
   async run(pass) {
-    const { node } = pass;
-    if (!node || !isBeforeDrain(pass)) return next;
+    const { allocations = [] } = pass;
     if (!isGentle(pass) && !hasTime(pass)) return next;
-    const allocations = await (isGentle(pass)
-      ? readAllocations(pass, node.id)
-      : readable(pass, node));
     const single = allocations.filter((each) => {
       const { outline } = each;
       const mayWant =
@@ -66,9 +74,9 @@ export const waitForRoom: Step = {
   name: "wait for room",
   isOptional: true,
   async run(pass) {
-    const { node } = pass;
-    if (!node || !isBeforeDrain(pass) || isOwnIdea(pass)) return next;
-    const fragile = (await readable(pass, node)).filter(
+    const { node, allocations = [] } = pass;
+    if (!node || isOwnIdea(pass)) return next;
+    const fragile = allocations.filter(
       (each) => isService(each) && (each.outline?.count === 1 || each.outline?.disk === "migrate"),
     );
     if (fragile.length === 0 || !hasTime(pass)) return next;
@@ -85,12 +93,6 @@ export const waitForRoom: Step = {
 };
 
 const ROOM_PAUSE_SECONDS = 15;
-
-function isBeforeDrain({ node, record, instanceEnds }: Pass): boolean {
-  return (
-    node !== undefined && !node.drain && !record.progress.drain && !isSilent(node) && !instanceEnds
-  );
-}
 
 function isService(allocation: Allocation): boolean {
   return allocation.jobType === "service" && isRunning(allocation);

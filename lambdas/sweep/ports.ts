@@ -61,6 +61,8 @@ export interface NomadSurvey extends Pick<Nomad, "disk"> {
   servers(): Promise<NomadServer[]>;
   /** Fails if Drover's token may not drain nodes. It changes nothing. */
   checkWriteAccess(): Promise<void>;
+  /** Whether the token has `scale-job` in every namespace. Drains work without it. */
+  mayScale(): Promise<boolean>;
 }
 
 /** An entry of Consul's catalog. */

@@ -2,6 +2,7 @@ import type { Config } from "../contracts/config/index.ts";
 import { type RefreshEvent, type RefreshStage, stageOf } from "../contracts/event-schemas.ts";
 import type { Message } from "../contracts/messages.ts";
 import { METRICS } from "../contracts/names.ts";
+import type { SweepReport } from "../contracts/table.ts";
 import { addSeconds, secondsBetween, TIMINGS } from "../contracts/time.ts";
 import type { NomadServer } from "../engine/ports/cluster.ts";
 import { sendHints } from "./hints.ts";
@@ -70,8 +71,8 @@ async function sweep(sweeper: Sweeper): Promise<void> {
   const lookAtRecords = looking(ports, after(SEND_SECONDS));
   await allDone([
     resendTicks(ports, lookAtRecords),
-    findProblems(sweeper, memory, { look, lookAtRecords }, (then, servers) =>
-      runs.end(owner, { ...then, report: { ...report, ...(servers && { servers }) } }),
+    findProblems(sweeper, memory, { look, lookAtRecords }, (then, seen) =>
+      runs.end(owner, { ...then, report: { ...report, ...seen } }),
     ),
   ]);
   metrics.seconds(METRICS.sweepSeconds, secondsBetween(begunAt, clock.now()));
@@ -81,14 +82,18 @@ async function findProblems(
   sweeper: Sweeper,
   before: SweepMemory,
   { look, lookAtRecords }: Readonly<Record<"look" | "lookAtRecords", Look>>,
-  remember: (memory: SweepMemory, servers?: readonly NomadServer[]) => Promise<void>,
+  remember: (memory: SweepMemory, seen: Partial<SweepReport>) => Promise<void>,
 ): Promise<void> {
   const { ports } = sweeper;
   const { survey, servers, memory } = await takeSurvey(sweeper, before, look);
   const loneVoters = await checkVoters(servers, before.loneVoters, ports, look);
+  const mayScale =
+    servers && (await look("Nomad's permission to scale jobs", () => ports.nomad.mayScale()));
   const findings = RULES.flatMap((rule) => rule(survey));
   const after = { ...memory, loneVoters };
-  await sendHints(findings, sweeper, lookAtRecords).finally(() => remember(after, servers));
+  await sendHints(findings, sweeper, lookAtRecords).finally(() =>
+    remember(after, servers ? { servers, mayScale } : {}),
+  );
 }
 
 /** The stages of a refresh that are reported, and whether they are a failure. */

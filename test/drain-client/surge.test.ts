@@ -1,6 +1,10 @@
 import { describe, expect, it } from "vitest";
+import { judgeSweep } from "../../bin/doctor-deployment.ts";
+import { METRICS } from "../../lambdas/contracts/names.ts";
+import { SWEEP_ITEM, SweepReport } from "../../lambdas/contracts/table.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { crashAtAnyCall, FEW_LOOKS } from "../helpers/crash.ts";
+import { startSweeping } from "../helpers/launches.ts";
 import { Services } from "../helpers/services.ts";
 
 const SHOP = { id: "shop", check: true, warmUpSeconds: 8, meta: { drover_surge: "true" } };
@@ -83,4 +87,17 @@ describe("a service with one copy that opts in", () => {
     expect(await world.finished()).toBe("drained");
     expect(world.nomad.job("shop").version).toBe(0);
   });
+});
+
+it.each([
+  [NO_SCALING, true],
+  [DROVER_NOMAD_TOKEN, false],
+])("the doctor names scale-job only if it is missing (%#)", async (nomadToken, isNamed) => {
+  const world = new Services({ nomadToken });
+  const sweeping = startSweeping(world);
+  await world.clock.advance(90);
+  const report = SweepReport.parse(world.ports.table.get(SWEEP_ITEM).report);
+  const results = judgeSweep(world.config, report, world.clock.now());
+  expect(results.some(({ text }) => text.includes("lacks scale-job"))).toBe(isNamed);
+  expect(sweeping.metric(METRICS.sweepBlind)).toBe(0);
 });

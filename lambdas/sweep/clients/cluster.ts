@@ -8,6 +8,7 @@ import {
 } from "../../clients/consul/catalog.ts";
 import type { ConsulOptions } from "../../clients/consul/index.ts";
 import { openApi } from "../../clients/http/api.ts";
+import { mayScale } from "../../clients/nomad/access.ts";
 import { readDisk } from "../../clients/nomad/disk.ts";
 import { NOMAD, type NomadOptions, readServers } from "../../clients/nomad/index.ts";
 import {
@@ -38,6 +39,7 @@ export function createNomadSurvey(
     hasNodeOn: async (id, hostNames) =>
       (await findNodes(id, hostNames)).some((node) => !isSilent(node)),
     servers: () => readServers(http),
+    mayScale: () => mayScale(http),
     async checkWriteAccess() {
       const path = `/v1/node/${NO_NODE}/eligibility`;
       const body = { Eligibility: "eligible" };
