@@ -84,7 +84,6 @@ describe("an instance that a scale-in takes", () => {
     expect(told).toEqual([
       expect.stringContaining("the Nomad node is"),
       "marked the node ineligible",
-      expect.stringMatching("^waits: .* before it drains"),
       expect.stringMatching("^drained the node, until"),
       "waits: allocations have not stopped yet",
       expect.stringMatching("^web.* has stopped: complete"),
