@@ -28,12 +28,13 @@ async function checkSoftware(
   file: string,
 ): Promise<Result> {
   const { bucket, copied } = softwareParameters(name, archivesOf({ name, cluster }));
-  if (!(await readParameter(bucket, region))) {
+  const bucketName = await readParameter(bucket, region);
+  if (!bucketName) {
     return wrong("there is no bucket yet", `npx cdk deploy Foundation -c config=${file}`);
   }
-  return (await readParameter(copied, region))
+  return (await readParameter(copied, region)) === bucketName
     ? ok("the pinned versions have been copied to the bucket")
-    : wrong("the bucket lacks the pinned versions", `drover software ${file}`);
+    : wrong("the pinned versions are not known to be in the bucket", `drover software ${file}`);
 }
 
 async function checkServers({ name, cluster }: ClusterDeployment, file: string): Promise<Result> {

@@ -66,9 +66,13 @@ export async function copySoftware(
     print(`${archive.file}: verified, uploading ${Math.ceil(Body.length / 2 ** 20)} MB`);
     await s3.send(new PutObjectCommand({ ...object, Body, ChecksumSHA256 }));
   }
-  const Value = archives.map(({ file }) => file).join(" ");
   await new SSMClient({ region }).send(
-    new PutParameterCommand({ Name: parameters.copied, Value, Type: "String", Overwrite: true }),
+    new PutParameterCommand({
+      Name: parameters.copied,
+      Value: Bucket,
+      Type: "String",
+      Overwrite: true,
+    }),
   );
   print(`\nNext: npx cdk deploy --all -c config=${path}`);
   print("For a new cluster, add --no-rollback: a rollback deletes servers that are half set up.");

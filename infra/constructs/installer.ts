@@ -1,6 +1,6 @@
 import { copyFileSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
-import { CfnOutput, Stack, Stage, Validations } from "aws-cdk-lib";
+import { CfnOutput, CfnRule, Fn, Stack, Stage, Validations } from "aws-cdk-lib";
 import { UserData } from "aws-cdk-lib/aws-ec2";
 import { ManagedPolicy, Policy, Role, type RoleProps, ServicePrincipal } from "aws-cdk-lib/aws-iam";
 import type { IBucket } from "aws-cdk-lib/aws-s3";
@@ -142,7 +142,14 @@ systemctl enable --now --no-block drover-install
  */
 function requireSoftware(stack: Stack, config: Installing): void {
   if (stack.node.tryFindChild("Software")) return;
-  const { copied } = softwareParameters(config.name, archivesOf(config));
-  const value = StringParameter.valueForStringParameter(stack, copied);
+  const archives = archivesOf(config);
+  const { bucket, copied } = softwareParameters(config.name, archives);
+  const read = (name: string) => StringParameter.valueForStringParameter(stack, name);
+  // The parameter outlives the stacks, so it may be about the bucket of an earlier cluster.
+  new CfnRule(stack, "SoftwareIsCopied").addAssertion(
+    Fn.conditionEquals(read(copied), read(bucket)),
+    "Run drover software first: it has not checked the software bucket of this cluster.",
+  );
+  const value = archives.map(({ file }) => file).join(" ");
   new CfnOutput(stack, "Software", { value, description: "What new machines install" });
 }

@@ -66,7 +66,7 @@ export function softwareParameters(deployment: string, archives = DEFAULTS) {
   return {
     /** The name of the software bucket. */
     bucket: `/drover/${deployment}/software-bucket`,
-    /** Exists once the bucket has the pinned archives. Its name is all that CloudFormation says when it is missing. */
+    /** Holds the name of the bucket once that has the pinned archives. Its name is all that CloudFormation says when it is missing. */
     copied: `/drover/${deployment}/run-drover-software-first/${pinned}`,
   };
 }

@@ -54,7 +54,9 @@ it("the doctor names each next step of the first deployment, and then an operato
     return Object.fromEntries(findings.map(({ about, fix }) => [about, fix]));
   };
   const put = (Name: string, Value: string) =>
-    new SSMClient({}).send(new PutParameterCommand({ Name, Value, Type: "String" }));
+    new SSMClient({}).send(
+      new PutParameterCommand({ Name, Value, Type: "String", Overwrite: true }),
+    );
   const { bucket, copied } = softwareParameters("small");
   expect(await fixes()).toMatchObject({
     software: `npx cdk deploy Foundation -c config=${FILE}`,
@@ -63,7 +65,9 @@ it("the doctor names each next step of the first deployment, and then an operato
   expect((await run("software", FILE)).stderr).toContain("npx cdk deploy Foundation");
   await put(bucket, "software");
   expect(await fixes()).toMatchObject({ software: `drover software ${FILE}` });
-  await put(copied, "all");
+  await put(copied, "the-bucket-of-an-earlier-cluster");
+  expect(await fixes()).toMatchObject({ software: `drover software ${FILE}` });
+  await put(copied, "software");
   expect(await fixes()).toMatchObject({
     software: undefined,
     servers: `npx cdk deploy --all -c config=${FILE}`,

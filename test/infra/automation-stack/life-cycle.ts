@@ -46,3 +46,15 @@ it("the statements of the bus's policy are written one after the other", () => {
   expect(ids).toHaveLength(4);
   expect(ids.slice(1).flatMap((id) => Resources[id].DependsOn)).toEqual(ids.slice(0, -1));
 });
+
+it.each(["Servers", "Pools", "Images"])(
+  "%s is refused until drover software has filled this very bucket",
+  (id) => {
+    const { Rules, Parameters } = production.assembly.getStackArtifact(id).template;
+    const compared = Rules.SoftwareIsCopied.Assertions[0].Assert["Fn::Equals"];
+    expect(compared.map(({ Ref }) => Parameters[Ref].Default)).toEqual([
+      expect.stringContaining("/run-drover-software-first/"),
+      "/drover/production/software-bucket",
+    ]);
+  },
+);
