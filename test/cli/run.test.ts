@@ -1,6 +1,9 @@
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { modeLines } from "../../bin/mode.ts";
+import { runJournal } from "../../bin/runs.ts";
+import { connectTable } from "../../bin/table.ts";
 import { ModeItem } from "../../lambdas/contracts/mode.ts";
+import { createRuns } from "../../lambdas/run-runbook/clients/runs.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
 import { drover } from "./in-process.ts";
@@ -20,7 +23,8 @@ describe("runbooks on the local stack, from the command line", () => {
   it("shows what would happen, and does it only then", async () => {
     const { code, stdout } = await run("run", "drain-nodes", FIRST, "--dry-run", "--id", "OPS-412");
     expect(code).toBe(0);
-    expect(stdout).toMatch(/i-0123456789abcdef0 {2}\? would have drained the node, until/);
+    expect(stdout.split("\n")[1]).toMatch(/^dry run: 1 of 1 nodes would /);
+    expect(stdout).toMatch(/i-0123456789abcdef0 {2}\? would have drained the node, without force/);
     expect(node()).toMatchObject({ eligible: true, lastDrain: null });
 
     const why = "disk check, OPS-412";
@@ -34,6 +38,28 @@ describe("runbooks on the local stack, from the command line", () => {
     expect((await run("runs", "OPS-412")).stdout).toContain("finished, done: 1 of 1 nodes");
     const other = await run("run", "cordon-nodes", FIRST, "--why", why, "--id", "OPS-412", "-f");
     expect(other.stderr).toContain("OPS-412 is another request");
+  });
+
+  it("follows a line that is stored after a later one, and shows each once", async () => {
+    for (const [name, value] of Object.entries(stack.environment)) vi.stubEnv(name, value);
+    const connection = connectTable(undefined);
+    const { documents, table } = connection;
+    const runs = createRuns(documents, { table, retentionDays: 1, writerId: "test" });
+    const journal = runJournal(connection, "late");
+    const shown = [];
+    for (const second of [30, 10, 31]) {
+      const at = new Date(Date.UTC(2026, 0, 1, 0, 0, second));
+      await runs.write([{ run: "late", at, step: "step", kind: "saw", text: `${second}` }]);
+      shown.push(...(await journal.read()).map(({ text }) => text));
+    }
+    expect(shown).toEqual(["30", "10", "31"]);
+  });
+
+  it("takes the jobs whose downtime is accepted", async () => {
+    const flags = ["--accept-downtime", "web,team/db", "--accept-downtime", "cache", "--dry-run"];
+    await run("run", "replace-nodes", ...flags, "i-0fffffffffffffff0", "--id", "accepts");
+    const { stdout } = await run("runs", "dry-run:accepts");
+    expect(stdout).toContain('"acceptDowntime":["web","team/db","cache"]');
   });
 
   it("says why a request is refused, before it is sent or after", async () => {
