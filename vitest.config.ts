@@ -8,6 +8,14 @@ const IN_A_PROCESS = [
   "test/rotate-tokens/secrets.test.ts",
 ];
 
+/** Drover replaces clients in them. They run a second time with groups that launch first, as Drover's own pools do. */
+const BOTH_WAYS = [
+  "test/drain-client/{announced-ends,voluntary}.test.ts",
+  "test/heal-node/{heal,limits}.test.ts",
+  "test/run-runbook/{nodes,roll,roll-cordon}.test.ts",
+  "test/scenarios/{budget,roll-in-a-window,roll-unplaced-member}.test.ts",
+];
+
 /** These only end what hangs: no test may fail because a machine is slow. */
 const HANGS_MILLISECONDS = 1_200_000;
 
@@ -45,6 +53,15 @@ export default defineConfig({
           include: ["test/**/*.test.ts"],
           exclude: [...IN_A_PROCESS, "test/e2e/*.test.ts", "test/e2e/real/**"],
           // They keep nothing in modules: loading those anew for each file would take a third of the time.
+          isolate: false,
+        },
+      },
+      {
+        extends: true,
+        test: {
+          name: "launch-first",
+          include: BOTH_WAYS,
+          env: { TEST_LAUNCHES_FIRST: "true" },
           isolate: false,
         },
       },

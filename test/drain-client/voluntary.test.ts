@@ -69,6 +69,7 @@ describe("replacements and what stands in their way", () => {
     nomad.registerJob({ id: "late", type: "system", stopTakesSeconds: 20, killTimeoutSeconds: 30 });
     const node = scenario.node();
     if (node) nomad.writes.setEligibility(node, true);
+    await scenario.until(() => scenario.letGoAt() !== undefined);
     expect(await scenario.finished()).toBe("drained");
     expect(scenario.cluster.killed).toEqual([]);
   });

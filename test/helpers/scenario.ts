@@ -27,6 +27,9 @@ import { testConfig } from "./samples.ts";
 
 export const GROUP = "nomad-clients";
 
+/** Whether groups launch a successor before they terminate. vitest.config.ts runs some files both ways. */
+const LAUNCHES_FIRST = process.env.TEST_LAUNCHES_FIRST === "true";
+
 export type GroupInput = ConfigInput["groups"][number];
 
 export interface ScenarioOptions {
@@ -85,7 +88,12 @@ export class Scenario {
     const { seed, group, aws, invoke = (handler) => handler() } = options;
     this.cluster = new ModelCluster(this.clock, { ...aws, ...(seed && { seed }) });
     this.witness = new Witness(this.cluster, this.clock);
-    this.instances = this.cluster.addGroup({ name: GROUP, instances: 3, ...group });
+    this.instances = this.cluster.addGroup({
+      name: GROUP,
+      instances: 3,
+      launchesFirst: LAUNCHES_FIRST,
+      ...group,
+    });
     const config = testConfig({
       groups: [
         { name: GROUP, ...(options.drain && { drain: options.drain }), ...options.policies },

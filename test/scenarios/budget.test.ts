@@ -27,7 +27,7 @@ describe("the budget of a pool", () => {
       return !world.members().some((id) => missing.includes(id)) && world.serving().length === 20;
     }, 2 * HOUR);
     expect(mostHolders).toBe(1);
-    expect(fewestServing).toBe(19);
+    expect(fewestServing).toBeGreaterThanOrEqual(19);
   });
 
   it.each(["replace", "cordon"] as const)(
@@ -53,7 +53,7 @@ describe("the budget of a pool", () => {
   it("counts a successor that does not serve yet beside a node that still drains", async () => {
     const scenario = await Launches.atWork({
       image: { bootSeconds: 600 },
-      group: { instances: 10, template: { spot: true } },
+      group: { launchesFirst: false, instances: 10, template: { spot: true } },
       policies: {
         events: { rebalance: "replace" },
         budget: { pool: 2, zone: "100%" },
@@ -104,7 +104,12 @@ describe("the budget of a pool", () => {
   it("has a successor count in the zone it comes to", async () => {
     const scenario = await Launches.atWork({
       image: { bootSeconds: 600 },
-      group: { instances: 9, zones: ["a", "b", "c"], template: { spot: true } },
+      group: {
+        launchesFirst: false,
+        instances: 9,
+        zones: ["a", "b", "c"],
+        template: { spot: true },
+      },
       policies: { events: { rebalance: "replace" }, budget: { pool: "100%", zone: 1 } },
     });
     const { ec2 } = scenario.cluster.aws;
