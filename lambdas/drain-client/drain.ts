@@ -36,7 +36,10 @@ export const findNode: Step = {
 };
 
 // What was done to another node, or to this one before it registered again, has to be repeated.
-function rememberNode(pass: Pass, { id, name, status, createIndex }: NomadNode): void {
+export function rememberNode(
+  pass: Pass,
+  { id, name, status, createIndex }: Pick<NomadNode, "id" | "name" | "status" | "createIndex">,
+): void {
   const { nomadNodeId, progress } = pass.record;
   if (nomadNodeId === id && progress.nodeIndex === createIndex) return;
   pass.saw(`the Nomad node is ${name} (${id}), ${status}`);
@@ -115,7 +118,7 @@ export const makeIneligible: Step = {
   name: "make ineligible",
   skippedAtDeadline: true,
   async run(pass) {
-    const { node, record, ports } = pass;
+    const { node, record } = pass;
     if (!node || pass.instanceGone || pass.instanceEnds || pass.hookCompleted) return next;
     if (!node.eligible) {
       if (!record.progress.ineligibleAt) {
@@ -133,17 +136,22 @@ export const makeIneligible: Step = {
         : "so its instance stays";
       return finish("cancelled", `an operator made the node eligible again, ${then}`);
     }
-    const done = await pass.act("marked the node ineligible", () =>
-      ports.nomad.setEligibility(node.id, false),
-    );
-    if (done === "held back") return next;
-    if (!done) return again(1, "the node has just left Nomad");
-    pass.progress({ ineligibleAt: pass.now, cordoned: true });
-    ports.metrics.seconds(METRICS.ineligibleAfterSeconds, pass.secondsSinceEvent);
-    pass.node = { ...node, eligible: false };
-    return (await leavesAlone(pass)) ? next : again(pauseSeconds(pass, pass.now), OTHERS_FIRST);
+    return markIneligible(pass, node.id);
   },
 };
+
+/** Makes an eligible node ineligible, and lets others that leave with it do the same before it drains. */
+export async function markIneligible(pass: Pass, id: NomadNodeId): Promise<StepResult> {
+  const done = await pass.act("marked the node ineligible", () =>
+    pass.ports.nomad.setEligibility(id, false),
+  );
+  if (done === "held back") return next;
+  if (!done) return again(1, "the node has just left Nomad");
+  pass.progress({ ineligibleAt: pass.now, cordoned: true });
+  pass.ports.metrics.seconds(METRICS.ineligibleAfterSeconds, pass.secondsSinceEvent);
+  pass.node &&= { ...pass.node, eligible: false };
+  return (await leavesAlone(pass)) ? next : again(pauseSeconds(pass, pass.now), OTHERS_FIRST);
+}
 
 /** Whether Auto Scaling ends this instance, ends no other of its group, and has no more than the group wants. */
 async function leavesAlone({ record, ports, isCrowded }: Pass): Promise<boolean> {

@@ -15,6 +15,7 @@ import {
   reportLeftOver,
   waitForTurn,
 } from "./by-choice.ts";
+import { cordonCrowd } from "./crowd.ts";
 import { drainOnce, drainOthers, findNode, makeIneligible } from "./drain.ts";
 import { waitUntilEmpty } from "./empty.ts";
 import { endAsDecided, restoreCounts, withTrueEnding } from "./ending.ts";
@@ -37,6 +38,7 @@ export const drainClient: Flow = {
     releaseNode,
     endAsDecided,
     onlyIf(isOwnIdea, reportLeftOver),
+    cordonCrowd,
     findNode,
     onlyIf(isOwnIdea, waitForTurn),
     makeIneligible,

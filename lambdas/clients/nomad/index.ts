@@ -16,6 +16,7 @@ import {
 import { createNamespaceCheck, OWN_TOKEN_PATH } from "./access.ts";
 import { createAllocations, createSmokeJobs } from "./allocations.ts";
 import { readDisk } from "./disk.ts";
+import { createFindEligible } from "./find-eligible.ts";
 import { createFindNodes, createPool, readNode } from "./nodes.ts";
 import { createWorkloads } from "./workloads.ts";
 
@@ -49,6 +50,7 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
     node,
     disk: (id) => readDisk(http, id),
     findNodes: createFindNodes(http, node),
+    findEligible: createFindEligible(http),
     setEligibility: (id, eligible) =>
       write(id, "eligibility", { Eligibility: eligible ? "eligible" : "ineligible" }, true),
     drain: (id, { deadlineNanoseconds, ignoreSystemJobs, meta }) =>

@@ -138,6 +138,11 @@ export interface Nomad extends Workloads {
    * claims another instance is left out.
    */
   findNodes(id: NodeId, hostNames: readonly string[]): Promise<NomadNode[]>;
+  /** The only node that is named after an instance, if it has this address, is ready and is eligible. */
+  findEligible(
+    id: InstanceId,
+    address: string,
+  ): Promise<Pick<NomadNode, "id" | "createIndex"> | undefined>;
   node(id: NomadNodeId): Promise<NomadNode | undefined>;
   /** Undefined when the client does not answer, for whatever reason. */
   disk(id: NomadNodeId): Promise<NodeDisk | undefined>;

@@ -39,6 +39,13 @@ export function nodeContract(cluster: () => Cluster): void {
       expect(await nomad.disk(NOBODY)).toBeUndefined();
     });
 
+    test("are found in the list by their name and address", async () => {
+      const nomad = clientOf(cluster());
+      const { id, name, hosts, createIndex } = await nomad.node(cluster().nodes[0].id);
+      expect(await nomad.findEligible(name, hosts.at(-1))).toEqual({ id, createIndex });
+      expect(await nomad.findEligible(name, "192.0.2.1")).toBeUndefined();
+    });
+
     test("say who and how they are", async () => {
       const [a] = cluster().nodes;
       expect(await clientOf(cluster()).node(a.id)).toMatchObject({
