@@ -1,7 +1,9 @@
 import type { GroupName } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/time.ts";
+import { isLeased } from "../engine/engine.ts";
 import type { GroupMember } from "../engine/ports/aws.ts";
 import { PortError } from "../engine/ports/index.ts";
+import type { NodeRecord } from "../engine/record.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import type { RunPass, RunRecord } from "./run.ts";
 
@@ -61,12 +63,9 @@ export async function keepCordon(pass: RunPass, group: GroupName): Promise<void>
 async function setCordon(pass: RunPass, cordon: Cordon): Promise<void> {
   const nomad = await pass.ports.nomad();
   const deed = `made ${cordon.nodes.length} outdated nodes ineligible, so that work moves to new ones`;
-  await pass.act(deed, async () => {
-    // No write may still be under way when the cordon is lifted after a failure.
-    const writes = cordon.nodes.map(({ nomadNodeId }) => nomad.setEligibility(nomadNodeId, false));
-    await Promise.allSettled(writes);
-    await Promise.all(writes);
-  });
+  await pass.act(deed, () =>
+    allEnded(cordon.nodes.map(({ nomadNodeId }) => nomad.setEligibility(nomadNodeId, false))),
+  );
   pass.record = { ...pass.record, cordon: { ...cordon, isSet: true } };
 }
 
@@ -103,16 +102,30 @@ export async function liftCordon(pass: RunPass, why: string): Promise<void> {
       nomad.node(nomadNodeId),
       pass.ports.nodes.get(nodeId).catch(ifUnreadable(undefined)),
     ]);
-    if (!node || node.eligible || node.drain) return;
-    const isDrained = node.lastDrain?.status === "complete" && node.lastDrain.startedAt > cordon.at;
+    if (!node || node.eligible) return;
     const isTaken =
       record?.flow === "drain-client" && !record.finished && record.progress.ineligibleAt;
-    if (isDrained || isTaken)
-      pass.saw(`${nodeId} stays ineligible: it is drained or cordoned for another reason`);
+    if (isTaken) return handOver(record, pass);
+    const isDrained = node.lastDrain?.status === "complete" && node.lastDrain.startedAt > cordon.at;
+    if (node.drain || isDrained) pass.saw(`${nodeId} stays ineligible: somebody has drained it`);
     else await nomad.setEligibility(nomadNodeId, true);
   };
   await pass.act(`made the outdated nodes eligible again: ${why}`, () =>
-    Promise.all(cordon.nodes.map(lift)),
+    allEnded(cordon.nodes.map(lift)),
   );
   pass.record = { ...pass.record, cordon: undefined };
+}
+
+/** drain-client has found the node ineligible. It undoes that at the end of its work only if the cordon is Drover's. */
+async function handOver(record: NodeRecord, { ports, now }: RunPass): Promise<void> {
+  if (record.progress.cordoned) return;
+  const progress = { ...record.progress, cordoned: true };
+  if (!isLeased(record, now) && (await ports.nodes.put({ ...record, progress }))) return;
+  throw new PortError("dynamodb", "unavailable", `drain-client is working on ${record.nodeId}`);
+}
+
+/** Throws the first error, but only when no write is under way any more. */
+async function allEnded(writes: readonly Promise<unknown>[]): Promise<void> {
+  await Promise.allSettled(writes);
+  await Promise.all(writes);
 }

@@ -40,7 +40,7 @@ export interface RunPorts {
   readonly runs: Runs;
   /** Sends the message that continues a run. */
   readonly ticks: { send(message: RunMessage, afterSeconds: number): Promise<void> };
-  readonly nodes: Pick<Nodes, "get">;
+  readonly nodes: Pick<Nodes, "get" | "put">;
   readonly autoScaling: Pick<AutoScaling, "instance">;
   readonly groups: {
     /**

@@ -20,8 +20,8 @@ async function rolling(detail = {}, options: RunbookOptions = {}) {
 }
 
 /** The same, while the work of the second node moves. */
-async function cordoned() {
-  const { scenario, id } = await rolling();
+async function cordoned(options?: RunbookOptions) {
+  const { scenario, id } = await rolling({}, options);
   await scenario.until(() => scenario.run(id)?.cordon?.isSet === true, 1_200);
   await scenario.clock.advance(6);
   const others = scenario.instances.slice(2);
@@ -91,5 +91,17 @@ it("a run does not end before they are eligible, even if Nomad is away for an ho
   await scenario.clock.advance(3_600);
   scenario.cluster.nomad.faults.clear();
   expect(await scenario.ended(id)).toMatchObject({ outcome: "stopped" });
+  expect(eligible()).toEqual(others);
+});
+
+it("one that an operator cordons meanwhile gets work again at the end of that time", async () => {
+  const { scenario, id, others, eligible } = await cordoned({
+    policies: { budget: { pool: "100%", zone: "100%" } },
+  });
+  await scenario.runToEnd("Cordon Nodes", { nodes: [others[0]], for: "10m" });
+  expect(await scenario.history(others[0])).toContain("the node was already ineligible");
+  await scenario.runToEnd("Stop Run", { run: id });
+  expect(eligible()).toEqual(others.slice(1));
+  await scenario.clock.advance(660);
   expect(eligible()).toEqual(others);
 });
