@@ -182,7 +182,8 @@ describe("a machine that comes in during the grace period and can't take the new
   it("holds it no more when it has left its group", async () => {
     const { world, aws, added } = await held();
     aws.autoScaling.terminateInstance(added, true);
-    expect(await world.ended(60)).toBe("rotated");
+    // Auto Scaling lists it for another 30 s.
+    expect(await world.ended(90)).toBe("rotated");
     expect(world.thing.living()).toEqual([world.current()]);
   });
 
