@@ -10,8 +10,10 @@ import type { Raw } from "../lambdas/contracts/formats.ts";
 import { JOBS_ITEM, JobsItem } from "../lambdas/contracts/jobs.ts";
 import { ModeItem } from "../lambdas/contracts/mode.ts";
 import { NodeItem } from "../lambdas/contracts/node-item.ts";
+import { NotificationItem } from "../lambdas/contracts/notification-item.ts";
 import { RotationItem, RotationLine, WatchItem } from "../lambdas/contracts/rotation-item.ts";
 import { RunItem, RunLine } from "../lambdas/contracts/run-item.ts";
+import { SweepItem } from "../lambdas/contracts/sweep-item.ts";
 import {
   BREAKER_SORT_KEYS,
   BUDGET_SORT_KEY,
@@ -26,8 +28,6 @@ import {
   WATCH_ITEM,
 } from "../lambdas/contracts/table.ts";
 import { fromStored, UnreadableItem } from "../lambdas/engine/stored.ts";
-import { NotificationItem } from "../lambdas/notify/notification.ts";
-import { SweepItem } from "../lambdas/sweep/clients/table.ts";
 import { ok, type Result, wrong } from "./doctor-finding.ts";
 import type { TableConnection } from "./table.ts";
 

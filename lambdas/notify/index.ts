@@ -6,6 +6,7 @@ import { sendDelayed } from "../clients/aws/sqs.ts";
 import { inBatches, once } from "../clients/cache.ts";
 import { createNodeTransport, type Transport } from "../clients/http/transport.ts";
 import { DroverEvent } from "../contracts/news.ts";
+import { NotificationItem } from "../contracts/notification-item.ts";
 import { NOTIFICATIONS_PARTITION, TABLE } from "../contracts/table.ts";
 import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";
 import {
@@ -15,12 +16,7 @@ import {
   type QueueHandler,
 } from "../runtime/handler.ts";
 import { createReceivers } from "./clients/receivers.ts";
-import {
-  NotificationItem,
-  type NotificationRecord,
-  type Telling,
-  tellingOf,
-} from "./notification.ts";
+import { type NotificationRecord, type Telling, tellingOf } from "./notification.ts";
 import { goOn, hear, type Notifier } from "./work.ts";
 
 /** Tells people what Drover does, and what needs them. */

@@ -1,9 +1,7 @@
-import * as z from "zod";
-import { type GroupName, InstanceId, type NodeId, type NomadNodeId } from "../contracts/ids.ts";
+import type { GroupName, InstanceId, NodeId, NomadNodeId } from "../contracts/ids.ts";
 import type { Tick } from "../contracts/messages.ts";
 import type { FlowName } from "../contracts/names.ts";
-import { SweepReport } from "../contracts/table.ts";
-import { Instant } from "../contracts/time.ts";
+import type { SweepMemory } from "../contracts/sweep-item.ts";
 import type {
   GroupInstance,
   Instance,
@@ -141,22 +139,3 @@ export interface SweepPorts {
   /** A new unique id. */
   readonly newId: () => string;
 }
-
-/** Which server leads (its address and, for Nomad, its term), and since when. */
-const KnownLeader = z.object({ who: z.string(), since: Instant });
-export type KnownLeader = z.output<typeof KnownLeader>;
-
-/** What one sweep stores for the next. */
-export const SweepMemory = z.object({
-  nomadLeader: KnownLeader.optional(),
-  consulLeader: KnownLeader.optional(),
-  /** Instances in service that have no Nomad node, and since when. */
-  absences: z.array(z.object({ instanceId: InstanceId, since: Instant })).readonly(),
-  /** Voting Nomad servers whose address no running instance has, since when, and whether they were reported. */
-  loneVoters: z
-    .array(z.object({ address: z.string(), since: Instant.optional(), told: z.boolean() }))
-    .readonly(),
-  /** For people: no sweep reads it. */
-  report: SweepReport.optional(),
-});
-export type SweepMemory = z.output<typeof SweepMemory>;

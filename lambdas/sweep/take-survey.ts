@@ -1,6 +1,7 @@
 import type { Config } from "../contracts/config/index.ts";
 import { GroupName, InstanceId, isHybrid, type NomadNodeId } from "../contracts/ids.ts";
 import { METRICS } from "../contracts/names.ts";
+import type { KnownLeader, SweepMemory } from "../contracts/sweep-item.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import { leadOf } from "../engine/health.ts";
 import { hostNamesOf, isSilent, withoutDomain } from "../engine/node.ts";
@@ -9,12 +10,10 @@ import type { NodePlace } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { findFullDisks } from "./disks.ts";
 import type {
-  KnownLeader,
   NomadSurvey,
   SurveyedEntry,
   SurveyedGroup,
   SurveyedNode,
-  SweepMemory,
   SweepPorts,
 } from "./ports.ts";
 import { WAITING } from "./rules.ts";

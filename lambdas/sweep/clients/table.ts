@@ -4,23 +4,18 @@ import {
   QueryCommand,
   type QueryCommandInput,
 } from "@aws-sdk/lib-dynamodb";
-import * as z from "zod";
+import type * as z from "zod";
 import { createSharedItems } from "../../clients/aws/dynamodb.ts";
 import { readNodeRecords } from "../../clients/aws/records.ts";
 import { sdkCall } from "../../clients/aws/sdk.ts";
 import { type HintQueues, queueOf, sendMessages } from "../../clients/aws/sqs.ts";
 import { NodeItem } from "../../contracts/node-item.ts";
+import { SweepItem, type SweepMemory } from "../../contracts/sweep-item.ts";
 import { SWEEP_ITEM, TABLE, UNFINISHED_PARTITIONS } from "../../contracts/table.ts";
 import { addSeconds, Instant } from "../../contracts/time.ts";
 import type { Clock } from "../../engine/ports/index.ts";
 import { allReadable, ifUnreadable } from "../../engine/stored.ts";
-import {
-  type OverdueTick,
-  type RecordSurvey,
-  SweepMemory,
-  type SweepPorts,
-  type SweepRuns,
-} from "../ports.ts";
+import type { OverdueTick, RecordSurvey, SweepPorts, SweepRuns } from "../ports.ts";
 
 /** Node records in DynamoDB, many at once. */
 export function createRecordSurvey(client: DynamoDBDocumentClient, table: string): RecordSurvey {
@@ -106,10 +101,6 @@ function queryOf(table: string, partition: string, before: Date, pageSize: numbe
 
 /** What was remembered before is worth nothing after so long a pause. */
 const KEPT_SECONDS = 86_400;
-
-export const SweepItem = SweepMemory.extend({
-  lease: z.object({ owner: z.string(), until: Instant }).optional(),
-});
 
 /**
  * The sweep's item in DynamoDB: its lease, and what one sweep leaves to the next. While it can't be read, sweeps

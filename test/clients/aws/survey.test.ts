@@ -1,6 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { createNodes } from "../../../lambdas/clients/aws/records.ts";
 import { GroupName, InstanceId, NodeId, TickId } from "../../../lambdas/contracts/ids.ts";
+import type { SweepMemory } from "../../../lambdas/contracts/sweep-item.ts";
 import { UNFINISHED_PARTITIONS, unfinishedPartition } from "../../../lambdas/contracts/table.ts";
 import type { Nodes } from "../../../lambdas/engine/ports/index.ts";
 import { createGroupSurvey, createInstanceSurvey } from "../../../lambdas/sweep/clients/aws.ts";
@@ -9,7 +10,6 @@ import {
   createRecordSurvey,
   createSweepRuns,
 } from "../../../lambdas/sweep/clients/table.ts";
-import type { SweepMemory } from "../../../lambdas/sweep/ports.ts";
 import { plusSeconds, VirtualClock } from "../../../local/clock.ts";
 import { at, instanceId, newRecord, openTable, startFaceWorld, TABLES } from "../../helpers/aws.ts";
 
