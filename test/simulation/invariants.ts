@@ -5,17 +5,7 @@ import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import type { ModelNode } from "../../local/nomad/state.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import { SERVICE_INVARIANTS } from "./services.ts";
-import type { World } from "./world.ts";
-
-/** Says how an invariant is broken. */
-export type Broken = (how: string) => void;
-
-export interface Invariant {
-  /** Looks on from the beginning. */
-  readonly watch?: (world: World, broken: Broken) => void;
-  /** How it is broken when everything has had its time. */
-  readonly atEnd?: (world: World) => readonly string[];
-}
+import type { Broken, Invariant, World } from "./world.ts";
 
 /** Tasks on a client that has been silent for longer can't be stopped by anybody: Drover gives it a minute. */
 const SILENT_SECONDS = 80;

@@ -2,8 +2,7 @@ import { RunEvent } from "../../lambdas/contracts/outcomes.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import { jobKey } from "../../local/nomad/job.ts";
 import { type ModelAllocation, terminal } from "../../local/nomad/state.ts";
-import type { Broken, Invariant } from "./invariants.ts";
-import type { World } from "./world.ts";
+import type { Broken, Invariant, World } from "./world.ts";
 
 /** What Drover promises to the jobs on a node. These go by what tasks really do, not by what Nomad says of them. */
 export const SERVICE_INVARIANTS: Readonly<Record<string, Invariant>> = {

@@ -26,6 +26,16 @@ export interface Setting {
   readonly nomadAheadSeconds: number;
 }
 
+/** Says how an invariant is broken. */
+export type Broken = (how: string) => void;
+
+export interface Invariant {
+  /** Looks on from the beginning. */
+  readonly watch?: (world: World, broken: Broken) => void;
+  /** How it is broken when everything has had its time. */
+  readonly atEnd?: (world: World) => readonly string[];
+}
+
 /** Stands between a function and what it calls. */
 export type Between = <R>(
   carryOut: () => Promise<R>,
