@@ -10,7 +10,6 @@ import { caParameter } from "../../lambdas/contracts/certificates.ts";
 import { API_PORTS } from "../../lambdas/contracts/config/cluster.ts";
 import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
 import { oneLine } from "../../lambdas/contracts/text.ts";
-import { freePorts } from "../../local/stack/consul-agents.ts";
 import { findServer, NO_AWS_CLI, sessionArguments } from "../connect.ts";
 import { ok, type Result, unsure, wrong } from "../doctor-finding.ts";
 import { explain, UserError } from "../output.ts";
@@ -82,6 +81,7 @@ async function openThroughServer(run: Verification): Promise<string> {
 
 /** Forwards a free local port to the server. @returns that port, once Session Manager's plugin listens on it. */
 async function forward(run: Verification, server: string, port: number): Promise<number> {
+  const { freePorts } = await import("../../local/stack/consul-agents.ts");
   const [local = 0] = await freePorts(1);
   // In a process group of its own, which Ctrl-C does not reach: the clean-up still needs it.
   const args = sessionArguments(server, run.config.region, port, local);

@@ -3,7 +3,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { secondsOf } from "../../lambdas/contracts/time.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
 import { ok, type Result, unsure, wrong } from "../doctor-finding.ts";
 import { explain, UserError } from "../output.ts";
 
@@ -70,7 +69,7 @@ export class Verification {
     for (;;) {
       this.signal.throwIfAborted();
       const { isFinal, ...result } = await look().catch((error: unknown): Attempt => {
-        if (!(error instanceof PortError) || isRefusal(error)) throw error;
+        if (!isPortError(error) || isRefusal(error)) throw error;
         return unsure(error.message);
       });
       if (result.state === "ok" || isFinal || performance.now() >= endAt) return result;
@@ -116,5 +115,9 @@ export class Verification {
 }
 
 function isRefusal(error: unknown): boolean {
-  return error instanceof PortError && (error.kind === "denied" || error.kind === "invalid");
+  return isPortError(error) && (error.kind === "denied" || error.kind === "invalid");
+}
+
+function isPortError(error: unknown): error is Error & { readonly kind: string } {
+  return error instanceof Error && error.name === "PortError";
 }
