@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { FEW_LOOKS } from "../helpers/crash.ts";
+import { GROUP } from "../helpers/scenario.ts";
 import { Services } from "../helpers/services.ts";
 
 const HALF_A_NODE = 30_000;
@@ -248,6 +249,17 @@ describe("a voluntary drain", () => {
   ])("begins although %s", async (_name, options) => {
     const world = await Services.atWork(options, PAIR);
     expect((await world.ended(world.askFor("Drain"), 120)).outcome).toBe("done");
+  });
+
+  it("of a roll gets past a broken job, although each node has only short turns", async () => {
+    const world = await Services.atWork(
+      { drain: { timeoutSeconds: 1_200 } },
+      { ...PAIR, count: 6 },
+    );
+    world.nomad.setFailing(world.nomad.serving("shop")[0]);
+    world.ask("Roll Group", { group: GROUP, instances: "all" });
+    await world.clock.advance(1_800);
+    expect(world.witness.drainsBegun.size).toBe(1);
   });
 
   it("keeps the instance until a disk is copied", async () => {
