@@ -26,7 +26,7 @@ export const watchServices: Step = {
     const { node } = pass;
     if (gaveUp && drain.noDeadline && (!node || node.drain)) return callOff(pass, gaveUp.why);
     if (!node || gaveUp) return next;
-    const allocations = await readAllocations(pass, node.id);
+    const allocations = await readCurrent(pass, node);
     const open = (await follow(pass, allocations)).filter((move) => isAwaited(pass, move));
     const trouble = await checkSuccessors(pass, open);
     if (trouble || !drain.noDeadline) return trouble ?? next;
@@ -88,7 +88,7 @@ export const waitForSuccessors: Step = {
     const { node, record } = pass;
     const { arrivedAt, ineligibleAt, replacedAt } = record.progress;
     if (!node || arrivedAt || replacedAt || !ineligibleAt || pass.mode !== "act") return next;
-    const allocations = await readAllocations(pass, node.id);
+    const allocations = await readCurrent(pass, node);
     const moves = await follow(pass, allocations);
     const isReachable = !pass.instanceEnds && !pass.hookCompleted && !isSilent(node);
     const isGuarded = isReachable && isGentle(pass);
@@ -115,6 +115,15 @@ export const waitForSuccessors: Step = {
     return next;
   },
 };
+
+/** The node's allocations, without those that were lost in a silence from which it had recovered before the drain. */
+async function readCurrent(pass: Pass, node: NomadNode): Promise<readonly Allocation[]> {
+  const all = await readAllocations(pass, node.id);
+  const { createdAt } = pass.record;
+  return isSilent(node)
+    ? all
+    : all.filter((each) => each.clientStatus !== "lost" || each.changedAt >= createdAt);
+}
 
 /** The moves that are not complete. A forced drain needs no request for an allocation that is placed and has no disk. */
 async function follow(pass: Pass, allocations: readonly Allocation[]): Promise<Move[]> {

@@ -2,6 +2,7 @@ import type { NomadNodeId } from "../contracts/ids.ts";
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import type { Neighbours } from "../engine/budget.ts";
+import { requestOf } from "../engine/intents.ts";
 import { isSilent } from "../engine/node.ts";
 import type { Obstacle } from "../engine/obstacles.ts";
 import type { Pass } from "../engine/pass.ts";
@@ -42,6 +43,7 @@ export async function checkAvailability(
   const blocks = [
     ...outages.filter((why) => why !== undefined),
     ...describeUnplaced(room),
+    ...(await disksAtRisk(pass, room)),
     ...mayRecover(pass, incomplete, leaving).map(
       ({ group }) => `${describe(group)} lacks healthy copies`,
     ),
@@ -247,6 +249,14 @@ export function describeUnplaced({ unplaced }: Room): string[] {
       some.length === 1 ? ["1 allocation", "fits"] : [`${some.length} allocations`, "fit"];
     return `${count} of ${describe(group)} ${verb} nowhere: ${some[0]?.why}`;
   });
+}
+
+/** A roll lifts its cordon when a successor is blocked, which is too late for a disk. It also does when a job blocks. */
+async function disksAtRisk(pass: Pass, { unsure }: Room): Promise<string[]> {
+  const doubt = unsure.find(({ group }) => group.disk === "migrate");
+  const run = requestOf(pass)?.run;
+  if (!doubt || !run || (await pass.ports.requests.cordonedBy(run)).length === 0) return [];
+  return [`${describe(doubt.group)} may need one of the nodes that the roll has cordoned`];
 }
 
 function noteDoubts(pass: Pass, services: readonly Service[], { unsure }: Room): void {

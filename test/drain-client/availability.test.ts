@@ -262,6 +262,15 @@ describe("a voluntary drain", () => {
     expect(world.witness.drainsBegun.size).toBe(1);
   });
 
+  it("does not answer for an allocation that was lost long before", async () => {
+    const world = await Services.atWork({}, PAIR);
+    const [old] = world.running();
+    world.nomad.stopJob("shop");
+    await world.clock.advance(600);
+    old.clientStatus = "lost";
+    expect((await world.ended(world.askFor("Drain"))).outcome).toBe("done");
+  });
+
   it("keeps the instance until a disk is copied", async () => {
     const world = await Services.atWork({}, { ...PAIR, disk: DISK });
     expect((await world.ended(world.askFor("Replace"))).outcome).toBe("done");
