@@ -11,7 +11,6 @@ cluster:
       minSize: 1
       maxSize: 4
       heal: {toleranceSeconds: 60, pollSeconds: 5}
-      budget: {zone: 4} # Nomad learns its zone from the metadata service, which is off
     - name: broken # for a machine whose installation fails
       instanceTypes: [m7i.large]
       minSize: 0
