@@ -1,6 +1,8 @@
+import { policiesOf } from "../contracts/config/groups.ts";
 import type { GroupName } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { isLeased } from "../engine/engine.ts";
+import { isOwnIdea } from "../engine/intents.ts";
 import type { GroupMember } from "../engine/ports/aws.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { NodeRecord } from "../engine/record.ts";
@@ -70,10 +72,11 @@ async function setCordon(pass: RunPass, cordon: Cordon): Promise<void> {
 }
 
 async function whyLift(
-  { record, nodes, ports, now }: RunPass,
+  pass: RunPass,
   cordon: Cordon,
   group: GroupName,
 ): Promise<string | undefined> {
+  const { record, nodes, ports, now } = pass;
   const seconds = secondsBetween(cordon.at, now);
   if (record.stopped) return "the run stops";
   if (seconds >= MAX_SECONDS) return "the drains take long";
@@ -84,9 +87,42 @@ async function whyLift(
   if (!isMoving) return "no work is moving";
   const mode = (await ports.control.modes())(group);
   if (mode !== "act") return `the mode of the group is ${mode}`;
+  const leaving = await findLeaving(pass, group);
+  if (leaving) return `${leaving} has to leave, and its work may need them`;
   const blocked = await (await ports.nomad()).blockedJobs();
   const job = blocked.find((each) => !cordon.blockedJobs.includes(each));
   return job && `job ${job} needs room`;
+}
+
+/**
+ * An instance of the pool that ends although the roll is not replacing it. Waiting for a blocked evaluation would be too
+ * late: an allocation that is placed late gets no migrating disk.
+ */
+async function findLeaving(pass: RunPass, group: GroupName): Promise<string | undefined> {
+  const { config, ports } = pass;
+  const { nodePool } = policiesOf(config, group).join;
+  const ofPool = config.groups.filter(({ join }) => join.nodePool === nodePool);
+  const groups = await Promise.all(
+    ofPool.map(({ name }) => ports.autoScaling.group(name, "fresh")),
+  );
+  const others = groups
+    .flatMap((each) => each?.members ?? [])
+    .filter(({ instanceId }) => {
+      const node = pass.node(instanceId);
+      return !node || node.isOver;
+    });
+  const ending = others.find(({ lifecycleState }) => /^Terminating(:Wait)?$/.test(lifecycleState));
+  if (ending) return ending.instanceId;
+  // Auto Scaling does not show a Spot warning.
+  const serving = others
+    .filter(({ lifecycleState }) => lifecycleState === "InService")
+    .slice(0, MAX_NODES);
+  const records = await Promise.all(
+    serving.map(({ instanceId }) => ports.nodes.get(instanceId).catch(ifUnreadable(undefined))),
+  );
+  return records.find(
+    (record) => record?.flow === "drain-client" && !record.finished && !isOwnIdea({ record }),
+  )?.nodeId;
 }
 
 /**

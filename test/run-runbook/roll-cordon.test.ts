@@ -6,7 +6,12 @@ import { GROUP } from "../helpers/scenario.ts";
 
 /** Rolls six nodes with 30 allocations. */
 async function rolling(detail = {}, options: RunbookOptions = {}) {
-  const group = { instances: 6, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] };
+  const group = {
+    instances: 6,
+    template: { spot: true },
+    image: {},
+    hooks: [LAUNCH_HOOK, TERMINATE_HOOK],
+  };
   const jobs = Array.from({ length: 10 }, (_, n) => ({
     id: `job-${n}`,
     count: 3,
@@ -77,12 +82,16 @@ it.each(["Stop Run", "Set Mode"])("%s makes them eligible again", async (runbook
   expect(eligible()).toEqual(others);
 });
 
-it("one that is scaled in meanwhile stays ineligible", async () => {
-  const { scenario, id, others, eligible } = await cordoned();
-  scenario.scaleIn(others[0]);
-  await scenario.until(() => !scenario.run(id)?.cordon);
-  expect(eligible()).toEqual(others.slice(1));
-});
+it.each(["a scale-in", "a Spot warning"])(
+  "%s meanwhile makes all but its own node eligible",
+  async (cause) => {
+    const { scenario, others, eligible } = await cordoned();
+    if (cause === "a scale-in") scenario.scaleIn(others[0]);
+    else scenario.cluster.aws.ec2.interruptSpot(others[0]);
+    await scenario.clock.advance(4);
+    expect(eligible()).toEqual(others.slice(1));
+  },
+);
 
 it("a run does not end before they are eligible, even if Nomad is away for an hour", async () => {
   const { scenario, id, others, eligible } = await cordoned();

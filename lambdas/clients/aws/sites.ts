@@ -76,8 +76,8 @@ export function groupsWithSites(autoScaling: AutoScaling, sites: Sites): AutoSca
     instance: (id) => (isHybrid(id) ? sites.machine(id) : autoScaling.instance(id)),
     hooks: async (group) => (sites.has(group) ? [] : autoScaling.hooks(group)),
     isRefreshing: async (group) => !sites.has(group) && autoScaling.isRefreshing(group),
-    async group(name) {
-      if (!sites.has(name)) return autoScaling.group(name);
+    async group(name, fresh) {
+      if (!sites.has(name)) return autoScaling.group(name, fresh);
       const members = (await sites.machines())
         .filter(({ group }) => group === name)
         .map((machine) => ({ ...machine, healthy: true, protectedFromScaleIn: false }));
