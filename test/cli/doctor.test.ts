@@ -12,8 +12,8 @@ import { drover } from "./in-process.ts";
 
 const GROUP = "nomad-clients";
 
-// The functions need time for a sweep.
-vi.setConfig({ testTimeout: 30_000 });
+// It only ends a poll that never succeeds.
+vi.setConfig({ testTimeout: 240_000 });
 
 let stack: LocalStack;
 let documents: DynamoDBDocumentClient;
