@@ -163,6 +163,8 @@ const HealItem = z.object({
     .optional(),
   /** The node was eligible before its agents were restarted. */
   wasEligible: z.boolean().optional(),
+  /** When a job first blocked its replacement. */
+  blockedAt: Instant.optional(),
   /** drain-client was asked to replace it, and has taken over its slot in the budget. */
   handedOverAt: Instant.optional(),
 });

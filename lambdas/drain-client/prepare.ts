@@ -80,14 +80,27 @@ export const waitForRoom: Step = {
       (each) => isService(each) && (each.outline?.count === 1 || each.outline?.disk === "migrate"),
     );
     if (fragile.length === 0 || !hasTime(pass)) return next;
-    const { groups, serving, absent } = await readRoster(pass, node.nodePool, true);
+    const { groups, serving, absent, nodes, isPassing } = await readRoster(
+      pass,
+      node.nodePool,
+      pass.isCrowded,
+    );
     const desired = groups.reduce((sum, { desiredCapacity }) => sum + desiredCapacity, 0);
     const joined = serving.size - absent - Number(serving.has(pass.instanceId));
-    if (joined >= desired) return next;
+    // A roll lifts its cordon within seconds when an instance has to end.
+    const hasCordoned = nodes.some(
+      (each) =>
+        each.id !== node.id &&
+        each.status === "ready" &&
+        !each.eligible &&
+        !each.draining &&
+        !isPassing(each),
+    );
+    if (joined >= desired && !hasCordoned) return next;
     const services = await readServices(pass, fragile);
     const lacking = describeUnplaced(await readRoom(pass, services.flatMap(demandsOf)));
     return lacking.length > 0
-      ? again(ROOM_PAUSE_SECONDS, `a new instance may bring room: ${listed(lacking, "; ")}`)
+      ? again(ROOM_PAUSE_SECONDS, `a new or cordoned node may bring room: ${listed(lacking, "; ")}`)
       : next;
   },
 };

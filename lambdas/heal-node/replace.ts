@@ -6,7 +6,7 @@ import { recentRecoveries } from "../engine/health.ts";
 import { giveWorkAgain } from "../engine/node.ts";
 import { type Obstacle, obstacleTo, outage } from "../engine/obstacles.ts";
 import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "../engine/pass.ts";
-import { checkAvailability } from "../nodes/availability.ts";
+import { checkFailingNode } from "../nodes/availability.ts";
 import {
   findings,
   type Verdict,
@@ -103,12 +103,7 @@ export const replace: Step = {
     if (open) return again(BREAKER_PAUSE_SECONDS, open);
     if (planSlot(pass)) return again(1, WRITTEN_DOWN_FIRST);
     const hadSlot = pass.record.progress.slot?.takenAt;
-    // A failing node has to go in the end: its services delay that only by the time of a drain.
-    const waited = secondsBetween(pass.waitingSince ?? pass.now, pass.now);
-    const full = await takeSlot(
-      pass,
-      waited < pass.policy.timeoutSeconds ? checkAvailability : undefined,
-    );
+    const full = await takeSlot(pass, checkFailingNode);
     if (full) return again(slotPauseSeconds(pass), full.why, full.detail);
     // The slot has to be in the record before drain-client continues with it.
     const isNew = !hadSlot && pass.record.progress.slot?.takenAt;

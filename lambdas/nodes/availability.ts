@@ -59,6 +59,34 @@ export async function checkAvailability(
   return undefined;
 }
 
+/** A failing node has to go in the end: its services delay that by the time of a drain, and only their data for longer. */
+export async function checkFailingNode(
+  pass: Pass,
+  neighbours: Neighbours,
+): Promise<Obstacle | undefined> {
+  const obstacle = await checkAvailability(pass, neighbours);
+  if (!pass.node || isSilent(pass.node)) return undefined;
+  // They were not read, since the token may not see all of them.
+  if (!pass.allocations) return obstacle;
+  const guarded = pass.allocations.filter(
+    (each) => each.jobType === "service" && isGuarded(pass, each, neighbours.poolSize),
+  );
+  const stateful = (await readServices(pass, guarded)).filter(
+    ({ group }) => group.disk !== "plain" || group.volumes.some(isLocalData),
+  );
+  // On a failing node even a copy that fails its checks may have the only data.
+  const only = stateful.find(({ serving }) => serving.every(isHere(pass)));
+  if (only)
+    return {
+      why: `the only data of ${describe(only.group)} may be on this node`,
+      code: BLOCKED_BY_JOB,
+    };
+  if (!obstacle || stateful.length > 0) return obstacle;
+  const { blockedAt = pass.now } = pass.healing;
+  pass.heal({ blockedAt });
+  return secondsBetween(blockedAt, pass.now) < pass.policy.timeoutSeconds ? obstacle : undefined;
+}
+
 function isGuarded(pass: Pass, allocation: Allocation, poolSize: number): boolean {
   const { jobType, clientStatus, desiredStatus } = allocation;
   if (desiredStatus !== "run" || !["pending", "running"].includes(clientStatus)) return false;
@@ -130,7 +158,8 @@ async function whyItGoesDown(
   const { group, copies, serving } = service;
   const here = mayServe(service).filter(isHere(pass));
   if (here.length === 0) return undefined;
-  if (await isRaised(pass, service)) return `${describe(group)} is being moved from another node`;
+  if (await isRaised(pass, service))
+    return `${describe(group)} has a second copy for the drain of another node; if that is over, set its count with nomad job scale`;
   const elsewhere = serving.filter((copy) => !here.includes(copy));
   if (elsewhere.some(({ nodeId }) => !leaving.has(nodeId))) return undefined;
   // Nomad paces a drain by the copies that have a verdict, even canaries and unhealthy ones.

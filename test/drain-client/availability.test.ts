@@ -291,6 +291,15 @@ describe("a scale-in", () => {
     expect((await world.record()).finished.why).toContain(why);
   });
 
+  it("waits for a cordoned node that has room for a migrating disk", async () => {
+    const world = await Services.atWork({ group: { instances: 2 } }, { id: "shop", disk: DISK });
+    const other = world.node(world.instances[1]);
+    world.nomad.writes.setEligibility(other, false);
+    await world.scaleInAndBegin();
+    world.nomad.writes.setEligibility(other, true);
+    expect(await world.finished()).toBe("drained");
+  });
+
   it("waits for the instance that brings room for a migrating disk", async () => {
     const world = await Services.atWork({ group: { instances: 1 } }, { id: "shop", disk: DISK });
     world.cluster.aws.autoScaling.terminateInstance(world.first, false);

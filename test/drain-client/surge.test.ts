@@ -55,6 +55,10 @@ describe("a service with one copy that opts in", () => {
     await world.until(() => world.node().drain !== null);
     world.failNewCopies();
     expect((await world.ended(run)).why).toContain("could not be restored: shop");
+    const nodes = world.hostsOf("shop");
+    expect((await world.ended(world.askFor("Drain", { nodes, dryRun: true }))).why).toContain(
+      "nomad job scale",
+    );
     expect(fewest()).toBe(1);
   });
 

@@ -32,5 +32,5 @@ it("can't hide the last allocation of another service behind a similar name", as
   scenario.cluster.aws.ec2.recommendRebalance(host);
   await scenario.clock.advance(60);
   expect(scenario.node(host)).toMatchObject({ eligible: true, drain: null });
-  expect((await scenario.record(host))?.waiting?.detail).toContain("shop/web, group api");
+  expect((await scenario.record(host))?.waiting?.why).toContain("shop/web (group api)");
 });

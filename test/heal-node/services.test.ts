@@ -1,0 +1,39 @@
+import { expect, it } from "vitest";
+import { HealWorld, startSweeping } from "../helpers/launches.ts";
+import { GROUP } from "../helpers/scenario.ts";
+
+/** The only copy of a service runs on a living node that does not heal. */
+async function failing(job) {
+  const world = new HealWorld({ restartHelps: false, drain: { timeoutSeconds: 300 } });
+  const { nomad, aws } = world.cluster;
+  for (const id of world.instances)
+    nomad.state.updateNode(world.node(id), { hostVolumes: ["data"] });
+  await world.startWork({ id: "shop", check: true, ...job });
+  const [host] = world.hostsOf("shop");
+  aws.autoScaling.suspendProcesses(GROUP, ["Launch"]);
+  startSweeping(world);
+  world.stop(host, "consul");
+  await world.until(async () => (await world.record(host))?.waiting?.step === "replace", 7_200);
+  await world.clock.advance(400);
+  aws.autoScaling.resumeProcesses(GROUP, ["Launch"]);
+  return { world, host };
+}
+
+it("a service delays the replacement by the time of a drain, whatever was waited for before", async () => {
+  const { world, host } = await failing({});
+  await world.clock.advance(250);
+  expect(world.hostsOf("shop")).toEqual([host]);
+  await world.clock.advance(350);
+  expect(world.hostsOf("shop")).not.toContain(host);
+});
+
+it.each([{ hostVolume: "data" }, { disk: { sticky: true } }])(
+  "the only data of a service keeps the node, even if its checks fail: %j",
+  async (job) => {
+    const { world, host } = await failing(job);
+    world.cluster.nomad.setFailing(world.cluster.nomad.serving("shop")[0]);
+    await world.clock.advance(600);
+    expect((await world.record(host)).waiting.why).toContain("the only data of shop");
+    expect(world.hostsOf("shop")).toEqual([host]);
+  },
+);
