@@ -54,7 +54,8 @@ async function setUp(deployed = {}, Status = "Success") {
     reply(response, 200, answers[action] ?? {});
   });
   onTestFinished(() => ssm.close().then(() => rmSync(folder, { recursive: true })));
-  const attach = readFileSync(join(REPOSITORY, "examples/attach.yaml"), "utf8");
+  const example = readFileSync(join(REPOSITORY, "examples/attach.yaml"), "utf8");
+  const attach = example.replace(/^runbooks:\n( .*\n)+/m, "");
   write(
     "drover.yaml",
     `${attach}introduction: {}\nplatform: {sites: [{name: berlin, cidr: 192.0.2.0/24}]}\n`,
