@@ -33,7 +33,12 @@ it("a job is placed on a pool's volume, and its reservation is reported for targ
   const config = {
     ports: { http, rpc, serf },
     telemetry: { ...telemetry, collection_interval: "1s" },
-    client: { host_volume: client.host_volume, memory_total_mb: 1_000, cpu_total_compute: 1_000 },
+    client: {
+      host_volume: client.host_volume,
+      memory_total_mb: 1_000,
+      cpu_total_compute: 1_000,
+      options: { "fingerprint.denylist": "env_aws,env_gce,env_azure,env_digitalocean" },
+    },
   };
   writeFileSync(join(folder, "nomad.json"), JSON.stringify(config));
   writeFileSync(join(folder, "aws"), '#!/bin/sh\necho "$*"', { mode: 0o755 });
