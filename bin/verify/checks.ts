@@ -1,6 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { createNodeTransport, NoAnswer } from "../../lambdas/clients/http/transport.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { nodePoolOf } from "../../lambdas/contracts/config/pools.ts";
 import { oneLine } from "../../lambdas/contracts/text.ts";
 import { addSeconds } from "../../lambdas/contracts/time.ts";
 import { ok, type Result, unsure, wrong } from "../doctor-finding.ts";
@@ -90,7 +91,7 @@ function checkName(run: Verification): Promise<Result> {
 timeout 5 nslookup -type=a "$SERVICE.service.consul." | grep -q ^Name: || { echo "$SERVICE.service.consul has no A record"; exit 1; }`;
   return probe(run, probeJob(run, "name", script), {
     success: `a container has called ${run.id}.service.consul`,
-    fix: run.config.cluster
+    fix: run.config.cluster?.pools.some((pool) => nodePoolOf(pool) === run.pool)
       ? "roll the pool if its nodes are outdated; otherwise look at systemctl status drover-dns on that node"
       : "have the containers' resolver forward the domain consul to the Consul agent, and open Nomad's dynamic ports between the nodes",
   });
