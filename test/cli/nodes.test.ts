@@ -117,7 +117,7 @@ describe("a source that fails is named, and the others are shown", () => {
     [
       "Nomad's CA missing",
       { NOMAD_CACERT: "missing.pem" },
-      "drover: Nomad: NOMAD_CACERT: can't read missing.pem: ENOENT",
+      "drover: Nomad: NOMAD_CACERT: can't read missing.pem: check the path (ENOENT",
     ],
     [
       "Consul away",
