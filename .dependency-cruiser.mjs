@@ -1,6 +1,6 @@
 // Imports go one way: functions → runtime → clients → engine → contracts.
 const NOT_CONTRACTS = "^lambdas/(?!contracts/)";
-const OUTSIDE = "^(infra|local|bin|test)/";
+const OUTSIDE = "^(infra|local|bin|cli|console|test)/";
 /** A function's own folder; its name is the first group. */
 const ROOM = "^lambdas/(?!contracts/|engine/|nodes/|clients/|runtime/)([^/]+)/";
 /** What of it is connected to the world. */
@@ -83,20 +83,20 @@ export default {
     ),
     layer(
       "cli-sees-contracts-and-clients",
-      "^bin/",
+      "^(bin|cli|console)/",
       "^lambdas/(?!contracts/|clients/|engine/stored[.]ts)|^test/",
       "The CLI asks servers, and reads stored items, as the functions do.",
     ),
     layer(
       "page-sees-the-view",
-      "^bin/console/page/",
-      "^(?!bin/console/(page/|view[.]ts)|node_modules/(preact|htm)/)",
+      "^console/page/",
+      "^(?!console/(page/|server/view[.]ts)|node_modules/(preact|htm)/)",
       "The browser loads only its own files, preact and htm.",
     ),
     {
-      name: "only-tests-and-bin-import-local",
+      name: "only-tests-and-cli-import-local",
       severity: "error",
-      from: { pathNot: "^(local|test|bin)/" },
+      from: { pathNot: "^(local|test|cli)/" },
       to: { path: "^local/" },
     },
     {
@@ -109,7 +109,7 @@ export default {
       name: "cli-loads-local-late",
       comment: "The local cluster is slow to load: a command that runs it imports it when it runs.",
       severity: "error",
-      from: { path: "^bin/" },
+      from: { path: "^(bin|cli|console)/" },
       to: { path: "^local/", dynamic: false, dependencyTypesNot: ["type-only"] },
     },
   ],

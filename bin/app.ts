@@ -1,8 +1,8 @@
 import { App } from "aws-cdk-lib";
+import { failWith } from "../cli/output.ts";
 import { buildApp } from "../infra/build-app.ts";
 import { readConfigFile } from "../lambdas/contracts/config/file.ts";
 import { ConfigError } from "../lambdas/contracts/config/index.ts";
-import { failWith } from "./output.ts";
 
 async function main(): Promise<void> {
   const app = new App();

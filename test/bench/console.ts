@@ -1,7 +1,7 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Browser } from "playwright-core";
-import { connectTable, readUnfinished } from "../../bin/table.ts";
+import { connectTable, readUnfinished } from "../../cli/table.ts";
 import { LocalConfig } from "../../local/stack/config.ts";
 import { startLocalStack } from "../../local/stack/stack.ts";
 import { launchChromium } from "../e2e/machinery/browser.ts";

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
 import { createMessage, generateKey, revokeKey, sign } from "openpgp";
 import { afterAll, describe, expect, it, vi } from "vitest";
-import { downloadVerified } from "../../bin/software.ts";
+import { downloadVerified } from "../../cli/commands/software.ts";
 import { softwareParameters } from "../../infra/machines/software.ts";
 import { caParameter } from "../../lambdas/contracts/certificates.ts";
 import { readConfigFile } from "../../lambdas/contracts/config/file.ts";

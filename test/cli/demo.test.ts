@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
-import { isOver } from "../../bin/history.ts";
+import { isOver } from "../../cli/commands/history.ts";
 import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { assertAllWell, Narrator, type Subject } from "../../local/demo/narrator.ts";

@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { DeleteCommand, DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-dynamodb";
 import { afterAll, beforeAll, expect, it, vi } from "vitest";
-import type { Finding } from "../../bin/doctor-finding.ts";
+import type { Finding } from "../../cli/doctor/finding.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { CONTROL_ITEM } from "../../lambdas/contracts/table.ts";
 import { ISOLATED_SUBNET, PUBLIC_SUBNET } from "../../local/aws/ec2/network.ts";

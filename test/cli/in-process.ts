@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { vi } from "vitest";
-import { runDrover } from "../../bin/drover.ts";
+import { runDrover } from "../../cli/program.ts";
 import type { CliRun } from "../helpers/cli.ts";
 
 /** Several commands may run at the same time: each has its own output. */

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { compareNodes, type Said, sideBySide } from "../../bin/compare-nodes.ts";
-import { statusRow } from "../../bin/status.ts";
+import { statusRow } from "../../cli/commands/status.ts";
+import { compareNodes, type Said, sideBySide } from "../../cli/compare-nodes.ts";
 import type { Reason } from "../../lambdas/contracts/events.ts";
 import {
   consulNode,

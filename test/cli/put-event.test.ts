@@ -2,7 +2,7 @@ import { mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { setField, whyTooLate } from "../../bin/put-event.ts";
+import { setField, whyTooLate } from "../../cli/commands/put-event.ts";
 import { type EventMessage, parseMessage } from "../../lambdas/contracts/messages.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
 import { type CliWorld, startCliWorld } from "../helpers/cli.ts";

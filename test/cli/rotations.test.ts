@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { formatTime } from "../../bin/output.ts";
-import { rotationRow } from "../../bin/rotations.ts";
+import { rotationRow } from "../../cli/commands/rotations.ts";
+import { formatTime } from "../../cli/output.ts";
 import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
 import { parseMessage } from "../../lambdas/contracts/messages.ts";
 import {

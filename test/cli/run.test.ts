@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
-import { modeLines } from "../../bin/mode.ts";
-import { runJournal } from "../../bin/runs.ts";
-import { connectTable } from "../../bin/table.ts";
+import { modeLines } from "../../cli/commands/mode.ts";
+import { runJournal } from "../../cli/commands/runs.ts";
+import { connectTable } from "../../cli/table.ts";
 import { ModeItem } from "../../lambdas/contracts/mode.ts";
 import { createRuns } from "../../lambdas/run-runbook/clients/runs.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";

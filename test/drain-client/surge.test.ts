@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { judgeSweep } from "../../bin/doctor-deployment.ts";
+import { judgeSweep } from "../../cli/doctor/deployment.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { SWEEP_ITEM, SweepReport } from "../../lambdas/contracts/table.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";

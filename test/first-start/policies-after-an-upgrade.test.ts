@@ -3,7 +3,7 @@ import { appendFileSync, cpSync, mkdtempSync, readdirSync, rmSync } from "node:f
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
-import { checkDifferences } from "../../bin/doctor-cluster.ts";
+import { checkDifferences } from "../../cli/doctor/cluster.ts";
 import { FIRST_START_ITEM } from "../../lambdas/contracts/first-start.ts";
 import { CONTROL_ITEM } from "../../lambdas/contracts/table.ts";
 import { NewModels } from "../../local/new-servers.ts";

@@ -1,7 +1,7 @@
 import { writeFile } from "node:fs/promises";
 import { PutSecretValueCommand } from "@aws-sdk/client-secrets-manager";
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { restore } from "../../bin/restore.ts";
+import { restore } from "../../cli/commands/restore.ts";
 import { withTemporaryFile } from "../../lambdas/clients/aws/snapshots.ts";
 import { FIRST_START_ITEM } from "../../lambdas/contracts/first-start.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";

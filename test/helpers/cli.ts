@@ -11,7 +11,7 @@ import {
   type NomadView,
   type Said,
   type Sources,
-} from "../../bin/compare-nodes.ts";
+} from "../../cli/compare-nodes.ts";
 import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
 import { createJobsRecord, createJournal, toNodeItem } from "../../lambdas/clients/aws/records.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";

@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
 import { parse } from "yaml";
-import { LOCAL_HELP } from "../../bin/local.ts";
+import { LOCAL_HELP } from "../../cli/commands/local.ts";
 import { DEFAULT_LOCAL_CONFIG, LocalConfig } from "../../local/stack/config.ts";
 import {
   readRealServers,

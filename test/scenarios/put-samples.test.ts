@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { describe, expect, it } from "vitest";
-import { UserError } from "../../bin/output.ts";
-import { busEntry, eventToPut } from "../../bin/put-event.ts";
+import { busEntry, eventToPut } from "../../cli/commands/put-event.ts";
+import { UserError } from "../../cli/output.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { TIMINGS } from "../../lambdas/contracts/time.ts";
 import { plusSeconds } from "../../local/clock.ts";

@@ -26,7 +26,7 @@ it("A package runs nothing when it is installed", () => {
 });
 
 it("No command that Drover prints or documents asks a registry for the free name drover", () => {
-  const files = ["README.md", "docs", "examples", "bin", "infra", "lambdas"];
+  const files = ["README.md", "docs", "examples", "bin", "cli", "console", "infra", "lambdas"];
   const found = spawnSync("grep", ["-rnE", "np(x|m exec)( -+[a-z]+)* drover", ...files], {
     cwd: REPOSITORY,
   });

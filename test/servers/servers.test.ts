@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { statusRow } from "../../bin/status.ts";
+import { statusRow } from "../../cli/commands/status.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { callsToTry } from "../helpers/crash.ts";
 import { Servers } from "../helpers/servers.ts";

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import * as z from "zod";
-import { schemaOf } from "../../bin/doctor-items.ts";
+import { schemaOf } from "../../cli/doctor/items.ts";
 import { parseMessage } from "../../lambdas/contracts/messages.ts";
 import { RotationItem } from "../../lambdas/contracts/rotation-item.ts";
 import { CODES, PARAMETER_WRITES_ITEM } from "../../lambdas/contracts/table.ts";

@@ -1,6 +1,6 @@
 import { PutCommand } from "@aws-sdk/lib-dynamodb";
 import { describe, expect, it } from "vitest";
-import { openJournal, readUnfinished, type TableConnection } from "../../../bin/table.ts";
+import { openJournal, readUnfinished, type TableConnection } from "../../../cli/table.ts";
 import { createControl, createJournal, createNodes } from "../../../lambdas/clients/aws/records.ts";
 import { InstanceId, NodeId } from "../../../lambdas/contracts/ids.ts";
 import { CONTROL_ITEM, JournalItem, nodePartition } from "../../../lambdas/contracts/table.ts";

@@ -1,6 +1,6 @@
 import { QueryCommand } from "@aws-sdk/lib-dynamodb";
 import { describe, expect, it } from "vitest";
-import { openJournal } from "../../../bin/table.ts";
+import { openJournal } from "../../../cli/table.ts";
 import { RotationName } from "../../../lambdas/contracts/config/rotation.ts";
 import { TickId } from "../../../lambdas/contracts/ids.ts";
 import { AttemptId, RotationLine } from "../../../lambdas/contracts/rotation-item.ts";

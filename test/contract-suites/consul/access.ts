@@ -1,5 +1,5 @@
 import { beforeAll, describe, expect, test } from "vitest";
-import { askServer } from "../../../bin/nodes.ts";
+import { askServer } from "../../../cli/commands/nodes.ts";
 import { readRaft } from "../../../lambdas/clients/raft.ts";
 import type { ConsulAgents } from "../../../lambdas/contracts/config/rotation.ts";
 import { NodeId } from "../../../lambdas/contracts/ids.ts";

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { afterAll, expect, it, vi } from "vitest";
-import { copySoftware } from "../../../bin/software.ts";
+import { copySoftware } from "../../../cli/commands/software.ts";
 import { listGroups } from "../../../lambdas/clients/aws/auto-scaling.ts";
 import { freePorts } from "../../../local/stack/consul-agents.ts";
 import { leaveOutUnknownTypes } from "../machinery/deploy.ts";

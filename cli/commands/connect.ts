@@ -1,0 +1,96 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
+import { Command } from "commander";
+import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
+import { caParameter } from "../../lambdas/contracts/certificates.ts";
+import { API_PORTS, groupName } from "../../lambdas/contracts/config/cluster.ts";
+import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
+import { print, UserError } from "../output.ts";
+import { readParameter } from "./software.ts";
+
+/** `drover connect`: makes the APIs and web UIs of a cluster available on localhost. */
+export function connectCommand(): Command {
+  return new Command("connect")
+    .description("reach a cluster's Nomad, Consul and Vault on localhost, through Session Manager")
+    .argument("<config>", "the configuration of the cluster")
+    .option("--server <instance>", "the server to connect to (default: a healthy one)")
+    .addHelpText(
+      "after",
+      `
+It needs the AWS CLI with its Session Manager plugin, and runs until you press Ctrl-C. It prints the variables for
+the commands nomad, consul and vault, and the commands that read the management tokens. It reads no token itself.`,
+    )
+    .action(connect);
+}
+
+async function connect(path: string, options: { readonly server?: string }): Promise<void> {
+  const { name, region, cluster } = readConfigFile(path);
+  if (!cluster) throw new UserError(`${path} has no section cluster: Drover knows no servers`);
+  const server = options.server ?? (await findServer(name, region));
+  const ca = await readParameter(caParameter(name), region);
+  if (!server || !ca) {
+    throw new UserError(`${name} has no server in service: run drover doctor --config ${path}`);
+  }
+  const caFile = join(mkdtempSync(join(tmpdir(), "drover-")), "ca.pem");
+  writeFileSync(caFile, ca);
+  const secrets = clusterSecrets(name);
+  const read = (secret: string, field: string) =>
+    `$(aws secretsmanager get-secret-value --region ${region} --secret-id ${secret} --query SecretString --output text | jq -r .${field})`;
+  print(`Connecting to ${server}. The web UIs have the same addresses. In another shell:
+
+export NOMAD_ADDR=https://localhost:${API_PORTS.nomad} NOMAD_CACERT=${caFile}
+export CONSUL_HTTP_ADDR=https://localhost:${API_PORTS.consul} CONSUL_CACERT=${caFile}
+export VAULT_ADDR=https://localhost:${API_PORTS.vault} VAULT_CACERT=${caFile}
+
+The management tokens, until you have logins of your own:
+
+export NOMAD_TOKEN=${read(secrets.nomadManagementToken, "token")}
+export CONSUL_HTTP_TOKEN=${read(secrets.consulManagementToken, "token")}
+export VAULT_TOKEN=${read(secrets.vaultKeys, "rootToken")}`);
+  await forwardPorts(server, region);
+}
+
+/** The instance id of a healthy server. */
+export async function findServer(deployment: string, region: string): Promise<string | undefined> {
+  const client = new AutoScalingClient({ region });
+  const [group] = await listGroups(client, [groupName(deployment, "servers")]);
+  return group?.Instances?.find(
+    ({ LifecycleState, HealthStatus }) =>
+      LifecycleState === "InService" && HealthStatus === "Healthy",
+  )?.InstanceId;
+}
+
+/** A session forwards one port. Ctrl-C reaches all of them, and each can also end by itself after 20 idle minutes. */
+async function forwardPorts(server: string, region: string): Promise<void> {
+  const sessions = Object.entries(API_PORTS).map(async ([product, port]) => {
+    const args = sessionArguments(server, region, port, port);
+    const session = spawn("aws", args, { stdio: ["pipe", "inherit", "inherit"] });
+    const [code] = await once(session, "exit").catch((cause: unknown) => {
+      throw new UserError(NO_AWS_CLI, { cause });
+    });
+    print(`the connection to ${product} has ended`);
+    if (code !== 0) process.exitCode = 1;
+  });
+  await Promise.all(sessions);
+}
+
+export const NO_AWS_CLI = "can't run aws: install the AWS CLI and its Session Manager plugin";
+
+/** The arguments with which the AWS CLI forwards a local port to a port of a server. */
+export function sessionArguments(
+  server: string,
+  region: string,
+  port: number,
+  localPort: number,
+): string[] {
+  return [
+    ...["ssm", "start-session", "--region", region, "--target", server],
+    ...["--document-name", "AWS-StartPortForwardingSession"],
+    ...["--parameters", `portNumber=${port},localPortNumber=${localPort}`],
+  ];
+}

@@ -1,0 +1,77 @@
+import { Command, Option } from "commander";
+import type { StoryName } from "../../local/demo/stories.ts";
+import { formatTable, print, printEntry } from "../output.ts";
+import { connectTable } from "../table.ts";
+import { openJournals } from "./history.ts";
+
+/** `drover demo`: plays a story in a cluster in this process. */
+export function demoCommand(): Command {
+  return new Command("demo")
+    .description("watch Drover at work in a cluster in this process, for about a minute")
+    .addOption(
+      new Option("--story <name>", "what to show").choices(Object.keys(STORIES)).default("join"),
+    )
+    .option("--json", "print the measured times as JSON instead of the timeline")
+    .addHelpText(
+      "after",
+      `
+Stories:
+${Object.entries(STORIES)
+  .map(([name, about]) => `  ${name.padEnd(13)}${about}`)
+  .join("\n")}
+
+Drover's real functions work on in-memory models of AWS, Nomad, Consul and Vault. Each line names its
+source; "*" marks what Drover did. No secret is printed.
+
+The exit code is 1 if an expected event did not happen, a task that could be stopped was killed, or
+something of a removed instance or credential was left behind.`,
+    )
+    .action(playDemo);
+}
+
+const STORIES: Readonly<Record<StoryName, string>> = {
+  "first-start": "empty servers become a cluster, are lost, and are restored from snapshots",
+  join: "an instance joins the cluster, works, and is removed completely",
+  spot: "EC2 takes a Spot instance back, and its node is drained in time",
+  health: "AWS retires two instances, and they are drained and replaced one after the other",
+  heal: "two Nomad agents die: a restart heals one node, the other is replaced (4 minutes)",
+  missed: "the event of a terminate hook is lost, and the sweep finds the waiting instance",
+  platform:
+    "a service is deployed, called and measured, and its node is drained without a failed request",
+  roll: "a group gets a new image: a broken one costs one instance, the repaired one replaces all (4 minutes)",
+  server: "a server is lost, its raft peers are removed, and its successor votes",
+  rotate: "a Vault token is rotated while a consumer uses it every second",
+};
+
+interface DemoOptions {
+  readonly story: StoryName;
+  readonly json?: boolean;
+}
+
+/** Plays a story. @throws {StoryError} if something expected did not happen. */
+async function playDemo({ story, json }: DemoOptions): Promise<void> {
+  // Imported here, since the models are slow to load and the other commands do not need them.
+  const { Narrator } = await import("../../local/demo/narrator.ts");
+  const { playStory } = await import("../../local/demo/stage.ts");
+  const { STORIES } = await import("../../local/demo/stories.ts");
+  const beganAt = new Date();
+  const narrator = new Narrator({
+    print(line) {
+      if (json) return;
+      if (typeof line === "string") print(line);
+      else printEntry({ kind: "saw", ...line }, beganAt);
+    },
+    openJournal(of) {
+      const journals = openJournals(connectTable(undefined), of);
+      return async () => (await Promise.all(journals.map((journal) => journal.read()))).flat();
+    },
+  });
+  const { measured, moral } = await playStory(STORIES[story], narrator);
+  if (json) {
+    print(JSON.stringify({ seconds: measured }));
+    return;
+  }
+  const times = Object.values(measured).flatMap((part) => Object.entries(part));
+  const rows = times.map(([name, seconds]) => [name, `${seconds.toFixed(2)} s`]);
+  print(`${formatTable(["measured", "time"], rows)}\n${moral}`);
+}

@@ -1,0 +1,73 @@
+import { Command } from "commander";
+import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { checkCertificates } from "../doctor/certificates.ts";
+import { checkCluster } from "../doctor/cluster.ts";
+import { checkDeployment, findTable } from "../doctor/deployment.ts";
+import { conclude, look, printFinding, type Subject } from "../doctor/finding.ts";
+import { checkItems } from "../doctor/items.ts";
+import { checkAgents, checkGroup, checkNetwork, checkSecrets } from "../doctor/surroundings.ts";
+
+interface Options {
+  readonly config?: string;
+  readonly table?: string;
+  readonly bus?: string;
+  readonly json?: boolean;
+}
+
+/** `drover doctor`: checks a deployment and what it needs, without changing anything. */
+export function doctorCommand(): Command {
+  return new Command("doctor")
+    .description("check Drover's deployment and what it needs, and show how to repair it")
+    .option(
+      "--config <file>",
+      `Drover's configuration (default: $${ENVIRONMENT.configFile}, or drover.yaml)`,
+    )
+    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table}, or found by name)`)
+    .option("--bus <name>", `Drover's event bus (default: $${ENVIRONMENT.bus}, or found by name)`)
+    .option("--json", "print JSON: a list of {about, state, text, fix}")
+    .addHelpText(
+      "after",
+      `
+It only reads. Each line is "ok", "wrong" or "could not check"; what is wrong has a command or a field that
+repairs it. What only Drover's functions can see, such as Nomad's answers inside the VPC, comes from the last
+sweep.
+
+Exit codes:
+  0  all is well
+  1  something is wrong, or the configuration can't be read
+  2  nothing is wrong, but something could not be checked`,
+    )
+    .action(doctor);
+}
+
+async function doctor(options: Options): Promise<void> {
+  const file = options.config ?? process.env[ENVIRONMENT.configFile] ?? "drover.yaml";
+  const config = readConfigFile(file);
+  // Clients work in the Region of the deployment, whatever the shell's is.
+  process.env.AWS_REGION = config.region;
+  const bus = options.bus ?? process.env[ENVIRONMENT.bus] ?? config.name;
+  const found = await findTable(config, options.table ?? process.env[ENVIRONMENT.table], file);
+  const { table, modeOf, findings } = found;
+  const { cluster } = config;
+  const subjects: Subject[] = [
+    ...(cluster ? checkCluster({ ...config, cluster }, file, table) : []),
+    ["certificates", () => checkCertificates(config)],
+    ["network", () => checkNetwork(config)],
+    ["secrets", () => checkSecrets(config)],
+    ...config.groups.flatMap((group): Subject[] => {
+      if (group.site) return [];
+      const about = `group ${group.name}`;
+      const agents: Subject = [about, () => checkAgents(group)];
+      return [
+        [about, () => checkGroup(group, config, modeOf?.(group.name))],
+        ...(group.heal.enabled ? [agents] : []),
+      ];
+    }),
+    ...(table ? checkDeployment(config, table, bus) : []),
+    ...(table ? [["stored items", () => checkItems(table)] satisfies Subject] : []),
+  ];
+  const all = [...findings, ...(await Promise.all(subjects.map(look))).flat()];
+  if (!options.json) all.forEach(printFinding);
+  conclude(all, options.json);
+}

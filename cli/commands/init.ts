@@ -1,0 +1,328 @@
+import { lookup } from "node:dns/promises";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, relative, resolve } from "node:path";
+import { createInterface } from "node:readline/promises";
+import {
+  AutoScalingClient,
+  type AutoScalingGroup,
+  PutLifecycleHookCommand,
+  paginateDescribeAutoScalingGroups,
+} from "@aws-sdk/client-auto-scaling";
+import {
+  DescribeNetworkInterfacesCommand,
+  DescribeSubnetsCommand,
+  DescribeVpcsCommand,
+  EC2Client,
+} from "@aws-sdk/client-ec2";
+import {
+  CreateSecretCommand,
+  ResourceExistsException,
+  SecretsManagerClient,
+} from "@aws-sdk/client-secrets-manager";
+import { Command } from "commander";
+import { parseDocument, stringify } from "yaml";
+import { describeHooks } from "../../lambdas/clients/aws/auto-scaling.ts";
+import { Address } from "../../lambdas/contracts/config/fields.ts";
+import {
+  type ConfigInput,
+  parseConfig,
+  parseWritten,
+} from "../../lambdas/contracts/config/index.ts";
+import { addressWarnings, mistakesIn } from "../../lambdas/contracts/config/mistakes.ts";
+import { placeholderOperator } from "../../lambdas/contracts/config/runbooks.ts";
+import { HOOKS } from "../../lambdas/contracts/names.ts";
+import { putHookCommand, readRouteTables, wayOut } from "../doctor/surroundings.ts";
+import { checkOperators, findOperator } from "../init-operators.ts";
+import { readTokenFile } from "../input.ts";
+import { print, printError, UserError } from "../output.ts";
+
+interface Options {
+  readonly group?: readonly string[];
+  readonly nomad?: string;
+  readonly tokenFile?: string;
+  readonly secret?: string;
+  readonly alarmTopic?: string;
+  readonly operator?: string[];
+  readonly name: string;
+  readonly output: string;
+  readonly yes?: boolean;
+  readonly new?: boolean;
+  readonly account?: string;
+}
+
+/** `drover init`: writes a configuration for the account. */
+export function initCommand(): Command {
+  return new Command("init")
+    .description("write the smallest configuration that works, from what is in the AWS account")
+    .option("--group <name...>", "the Auto Scaling groups of Nomad clients")
+    .option("--nomad <url>", "Nomad's address, as seen from the VPC (default: $NOMAD_ADDR)")
+    .option("--token-file <file>", "a file with Drover's Nomad token, for a new secret")
+    .option(
+      "--secret <name>",
+      "the secret with that token (default: drover/nomad-token if there is a file, else no token)",
+    )
+    .option("--alarm-topic <arn>", "the SNS topic for alarms (default: no alarms)")
+    .option(
+      "--operator <arn...>",
+      "the roles or users that may give Drover orders (default: yours; with --new, a placeholder)",
+    )
+    .option("--name <name>", "the name of this deployment", "drover")
+    .option("--output <file>", "where to write the configuration", "drover.yaml")
+    .option("--yes", "create the terminate hooks and the secret without asking")
+    .option("--new", "print the configuration of a new cluster instead; needs no credentials")
+    .option("--account <id>", "with --new: the AWS account (default: a placeholder)")
+    .addHelpText(
+      "after",
+      `
+Asks for what no option says. Without a terminal it asks nothing: it fails if something is missing, and creates
+hooks and the secret only with --yes.
+
+With this configuration Drover can only drain nodes, and in the mode observe it does not even do that: it writes
+into the history what it would do. docs/deploy.md says how to go on.
+
+Examples:
+  drover init --new --account 111122223333 --operator arn:aws:iam::111122223333:role/admin > cluster.yaml
+  drover init --group nomad-clients --nomad https://nomad.example.internal:4646 --token-file token.txt`,
+    )
+    .action(init);
+}
+
+async function init(options: Options): Promise<void> {
+  const { output, name } = options;
+  checkOperators(options.operator);
+  if (options.new) return printNewCluster(options);
+  if (existsSync(output)) {
+    throw new UserError(`${output} exists already: name another file with --output`);
+  }
+  const autoScaling = new AutoScalingClient({});
+  const groups = await chooseGroups(autoScaling, options.group);
+  const address =
+    options.nomad ??
+    process.env.NOMAD_ADDR ??
+    (await ask("Nomad's address, as seen from the VPC (https://…:4646)", "--nomad"));
+  if (!Address.safeParse(address).success) {
+    throw new UserError(
+      `Nomad's address must be a URL such as https://nomad.example.internal:4646`,
+    );
+  }
+  const token = options.tokenFile && readTokenFile(options.tokenFile);
+  const secret = options.secret ?? (token ? "drover/nomad-token" : undefined);
+  const [{ AutoScalingGroupARN = "" } = {}] = groups;
+  const account = AutoScalingGroupARN.split(":")[4] ?? "";
+  const operators = options.operator ?? [(await findOperator()) ?? []].flat();
+  const config = {
+    name,
+    mode: "observe",
+    account,
+    region: await autoScaling.config.region(),
+    vpc: await readNetwork(groups, address),
+    nomad: { address, ...(secret && { tokenSecret: secret }) },
+    groups: groups.map(({ AutoScalingGroupName = "" }) => ({
+      name: AutoScalingGroupName,
+      terminateHooks: [HOOKS.terminate],
+      launchHooks: [HOOKS.launch],
+      heal: { enabled: false },
+    })),
+    runbooks: { principals: orPlaceholder(operators, account) },
+    replay: { principals: operators },
+    alarms: options.alarmTopic
+      ? { topicArn: options.alarmTopic }
+      : { off: true, because: "drover init was given no SNS topic: name one to hear of problems." },
+  } satisfies ConfigInput;
+  const checked = parseConfig(config, "what drover init was told");
+  const [mistake] = mistakesIn(checked);
+  if (mistake) throw new UserError(mistake);
+  for (const text of addressWarnings(checked)) printError(`warning: ${text}`);
+  const missing = await missingHooks(autoScaling, config.groups);
+  if (token && secret) missing.push(newSecret(secret, token, options.tokenFile));
+  const schema = relative(dirname(resolve(output)), SCHEMA);
+  const head = `# yaml-language-server: $schema=${schema}\n${HEAD}`;
+  writeFileSync(output, `${head}${stringify(config)}`, { flag: "wx" });
+  print(
+    `wrote ${output}: Drover will drain nodes of ${config.groups.map((each) => each.name).join(", ")}`,
+  );
+  await createMissing(missing, options.yes);
+  print(`\nNext: npx cdk deploy -c config=${output}`);
+  print(`With Terraform: drover package ${output}`);
+}
+
+function orPlaceholder(operators: readonly string[], account: string): string[] {
+  if (operators.length > 0) return [...operators];
+  printError("Put the roles of your operators into runbooks.principals, or pass --operator.");
+  return [placeholderOperator(account)];
+}
+
+/** With it, editors complete and explain the fields. */
+const SCHEMA = resolve(import.meta.dirname, "../../docs/configuration.schema.json");
+const HEAD = `# Written by drover init. docs/configuration.md describes every field.
+# mode: observe changes nothing. Set it to act, and deploy again, to have nodes drained.
+# heal.enabled: true has the agents of unhealthy nodes restarted, and the nodes replaced.
+`;
+
+/** Prints examples/small.yaml with the user's name, account and Region. Advice goes to stderr, not into the file. */
+function printNewCluster({ name, account, alarmTopic, operator = [] }: Options): void {
+  const example = readFileSync(resolve(import.meta.dirname, "../../examples/small.yaml"), "utf8");
+  const file = parseDocument(example.replace(/(?<=\$schema=).*/, relative("", SCHEMA)));
+  const alarms = alarmTopic && { topicArn: alarmTopic };
+  const region = process.env.AWS_REGION ?? process.env.AWS_DEFAULT_REGION;
+  for (const [field, value] of Object.entries({ name, account, region, alarms })) {
+    if (value) file.set(field, value);
+  }
+  file.setIn(["runbooks", "principals"], orPlaceholder(operator, String(file.get("account"))));
+  parseWritten(file.toJS(), "what drover init was told");
+  print(file.toString({ flowCollectionPadding: false }).trimEnd());
+  if (!account) printError("Put your AWS account into the file before you deploy it.");
+}
+
+/** Asks a question. @throws {UserError} naming the option when nobody is there to answer. */
+export async function ask(question: string, option: string): Promise<string> {
+  if (!process.stdin.isTTY) throw new UserError(`pass ${option}: there is no terminal to ask in`);
+  const terminal = createInterface({ input: process.stdin, output: process.stdout });
+  const answer = await terminal.question(`${question}: `).finally(() => terminal.close());
+  if (answer.trim()) return answer.trim();
+  throw new UserError(`there was no answer: pass ${option}`);
+}
+
+async function chooseGroups(
+  client: AutoScalingClient,
+  asked: readonly string[] | undefined,
+): Promise<AutoScalingGroup[]> {
+  const pages = await Array.fromAsync(paginateDescribeAutoScalingGroups({ client }, {}));
+  const all = pages.flatMap(({ AutoScalingGroups = [] }) => AutoScalingGroups);
+  const known = all.map(({ AutoScalingGroupName: name = "" }) => name);
+  if (known.length === 0) {
+    throw new UserError("there is no Auto Scaling group: check the account and AWS_REGION");
+  }
+  const question = `Groups of Nomad clients, separated by blanks (${known.join(", ")})`;
+  const names = asked ?? (await ask(question, "--group")).split(/[\s,]+/);
+  const wrong = names.find((name) => !known.includes(name));
+  if (wrong) throw new UserError(`there is no group ${wrong}, only: ${known.join(", ")}`);
+  return all.filter(({ AutoScalingGroupName: name = "" }) => names.includes(name));
+}
+
+/** One private subnet in each zone of the groups' VPC, if possible one that the groups use. */
+async function readNetwork(
+  groups: readonly AutoScalingGroup[],
+  address: string,
+): Promise<ConfigInput["vpc"]> {
+  const client = new EC2Client({});
+  const used = groups.flatMap(({ VPCZoneIdentifier = "" }) => VPCZoneIdentifier.split(","));
+  const subnetsBy = async (Name: string, Values: string[]) =>
+    (await client.send(new DescribeSubnetsCommand({ Filters: [{ Name, Values }] }))).Subnets ?? [];
+  const vpcs = new Set((await subnetsBy("subnet-id", used)).map(({ VpcId }) => VpcId));
+  const [id = ""] = vpcs;
+  if (vpcs.size !== 1) {
+    throw new UserError(
+      "the groups must be in one VPC: make a deployment for each (--group, --name)",
+    );
+  }
+  const tables = await readRouteTables(client, id);
+  const subnets = (await subnetsBy("vpc-id", [id]))
+    .filter((subnet) => wayOut(subnet, tables) === "private")
+    .sort(
+      (a, b) => Number(used.includes(b.SubnetId ?? "")) - Number(used.includes(a.SubnetId ?? "")),
+    );
+  const byZone = new Map(
+    subnets
+      .toReversed()
+      .map(({ AvailabilityZone = "", SubnetId = "" }) => [AvailabilityZone, SubnetId]),
+  );
+  if (byZone.size === 0) {
+    throw new UserError(
+      `${id} has no private subnet with a way to the internet: see docs/deploy.md#the-network, and start from ` +
+        "examples/attach.yaml",
+    );
+  }
+  const zones = [...byZone].sort();
+  const vpc = new DescribeVpcsCommand({ Filters: [{ Name: "vpc-id", Values: [id] }] });
+  return {
+    id,
+    cidr: (await client.send(vpc)).Vpcs?.[0]?.CidrBlock ?? "",
+    availabilityZones: zones.map(([zone]) => zone),
+    privateSubnetIds: zones.map(([, subnet]) => subnet),
+    serverSecurityGroupIds: await securityGroupsAt(client, address),
+  };
+}
+
+/** The security groups of the server or load balancer at an address; none if this machine can't resolve its name. */
+async function securityGroupsAt(client: EC2Client, address: string): Promise<string[]> {
+  const hosts = await lookup(new URL(address).hostname, { all: true, family: 4 }).catch(() => []);
+  if (hosts.length === 0) return [];
+  const Values = hosts.map((host) => host.address);
+  const Filters = [{ Name: "addresses.private-ip-address", Values }];
+  const { NetworkInterfaces = [] } = await client.send(
+    new DescribeNetworkInterfacesCommand({ Filters }),
+  );
+  const ids = NetworkInterfaces.flatMap(({ Groups = [] }) =>
+    Groups.flatMap(({ GroupId }) => GroupId ?? []),
+  );
+  return [...new Set(ids)];
+}
+
+/** Something that Drover needs and the account lacks. */
+interface Missing {
+  readonly what: string;
+  /** Creates it by hand. */
+  readonly command: string;
+  create(): Promise<unknown>;
+}
+
+/** From one heartbeat to the next, which leaves room for an outage of some minutes. */
+const HEARTBEAT_SECONDS = 300;
+
+async function missingHooks(
+  client: AutoScalingClient,
+  groups: readonly { readonly name: string }[],
+): Promise<Missing[]> {
+  const missing: Missing[] = [];
+  for (const { name } of groups) {
+    const hooks = await describeHooks(client, name);
+    if (hooks.some((hook) => hook.name === HOOKS.terminate)) continue;
+    missing.push({
+      what: `the terminate hook ${HOOKS.terminate} on ${name}: until Drover acts, instances end 5 minutes later`,
+      command: putHookCommand(name, HOOKS.terminate, HEARTBEAT_SECONDS),
+      create: () =>
+        client.send(
+          new PutLifecycleHookCommand({
+            AutoScalingGroupName: name,
+            LifecycleHookName: HOOKS.terminate,
+            LifecycleTransition: "autoscaling:EC2_INSTANCE_TERMINATING",
+            HeartbeatTimeout: HEARTBEAT_SECONDS,
+            DefaultResult: "CONTINUE",
+          }),
+        ),
+    });
+  }
+  return missing;
+}
+
+function newSecret(name: string, token: string, file = ""): Missing {
+  return {
+    what: `the secret ${name} with the token in ${file}`,
+    command: `aws secretsmanager create-secret --name ${name} --secret-string file://${file}   # the file must hold the token alone`,
+    create: () =>
+      new SecretsManagerClient({})
+        .send(new CreateSecretCommand({ Name: name, SecretString: token }))
+        .catch((error: unknown) => {
+          if (!(error instanceof ResourceExistsException)) throw error;
+          print(`the secret ${name} exists already, and was not changed`);
+        }),
+  };
+}
+
+/** Lists what is missing, and creates it if the user agrees; otherwise prints the commands for it. */
+async function createMissing(missing: readonly Missing[], yes = false): Promise<void> {
+  if (missing.length === 0) return;
+  print("\nDrover also needs:");
+  for (const { what } of missing) print(`  ${what}`);
+  const isAgreed =
+    yes ||
+    (process.stdin.isTTY && /^y(es)?$/i.test(await ask("Create this now? (yes or no)", "--yes")));
+  if (!isAgreed) {
+    print("\nNothing was created. These commands do it:");
+    for (const { command } of missing) print(`  ${command}`);
+    return;
+  }
+  for (const { create } of missing) await create();
+  print("created");
+}

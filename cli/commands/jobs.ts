@@ -1,0 +1,64 @@
+import { Command } from "commander";
+import { createJobsRecord } from "../../lambdas/clients/aws/records.ts";
+import { JOB_STATES } from "../../lambdas/contracts/jobs.ts";
+import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { formatDuration, formatTable, print, UserError } from "../output.ts";
+import { connectTable, type TableOptions } from "../table.ts";
+
+/** `drover jobs`: the state of the platform's jobs. */
+export function jobsCommand(): Command {
+  const states = Object.entries(JOB_STATES).map(
+    ([state, means]) => `  ${state.padEnd(11)}${means}`,
+  );
+  const jobs = new Command("jobs")
+    .description("list the platform's jobs, such as Traefik and Prometheus, and their state")
+    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .option("--json", "print the state as JSON")
+    .addHelpText(
+      "after",
+      `\nStates:\n${states.join("\n")}\n\nFor your own jobs, run "nomad job status".`,
+    )
+    .action(list);
+  jobs
+    .command("reset")
+    .description("discard an operator's changes: Drover submits its own job file again")
+    .argument("<job>", "a job in the state changed")
+    .action((name: string) => reset(name, jobs.opts()));
+  return jobs;
+}
+
+async function list(options: TableOptions): Promise<void> {
+  const { item } = await read(options);
+  if (options.json) return print(JSON.stringify(item ?? { jobs: [] }, null, 2));
+  if (!item)
+    return print(
+      "Drover has not checked any jobs yet. They need the section platform (docs/platform.md).",
+    );
+  const age = (time: Date) => formatDuration(secondsBetween(time, new Date()));
+  const rows = item.jobs.map(({ name, state, since, detail }) => [name, state, age(since), detail]);
+  print(
+    rows.length > 0
+      ? formatTable(["job", "state", "for", "detail"], rows, 80)
+      : "The platform has no jobs.",
+  );
+  print(`Checked ${age(item.checkedAt)} ago. Drover checks every minute.`);
+}
+
+async function reset(name: string, options: TableOptions): Promise<void> {
+  const { item, record } = await read(options);
+  const job = item?.jobs.find((each) => each.name === name);
+  if (!item || !job)
+    throw new UserError(`the platform has no job ${name}: "drover jobs" lists them`);
+  if (!job.change)
+    throw new UserError(`Drover has seen no change of job ${name}: it is ${job.state}`);
+  job.change.mayOverwrite = true;
+  if (!(await record.put(item))) throw new UserError("Drover has just checked the jobs: try again");
+  print(`Drover takes job ${name} back within a minute, unless it is changed again before that.`);
+}
+
+async function read(options: TableOptions) {
+  const { documents, table } = connectTable(options.table);
+  const record = createJobsRecord(documents, table);
+  return { record, item: await record.get("jobs") };
+}

@@ -1,0 +1,173 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { gunzipSync } from "node:zlib";
+import { CloudWatchLogsClient, paginateFilterLogEvents } from "@aws-sdk/client-cloudwatch-logs";
+import { GetObjectCommand, paginateListObjectsV2, S3Client } from "@aws-sdk/client-s3";
+import { Command } from "commander";
+import * as z from "zod";
+import { parseQuietly } from "../../lambdas/clients/aws/secrets-manager.ts";
+import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { logBucketName, logGroupName } from "../../lambdas/contracts/config/platform-parts.ts";
+import { addSeconds } from "../../lambdas/contracts/time.ts";
+import { readPastTime } from "../input.ts";
+import { formatTime, print, printError, UserError } from "../output.ts";
+import { configOption } from "../table.ts";
+
+interface Options {
+  readonly config: string;
+  readonly namespace: string;
+  readonly since: string;
+  readonly group?: string;
+  readonly task?: string;
+  readonly follow?: boolean;
+  readonly json?: boolean;
+}
+
+/** `drover logs`: prints what the tasks of a job have written. */
+export function logsCommand(): Command {
+  return new Command("logs")
+    .description("print the logs of a job, from all its allocations, past and present")
+    .argument("<job>", "the name of the job")
+    .option("-n, --namespace <name>", "its namespace", process.env.NOMAD_NAMESPACE ?? "default")
+    .option("--group <name>", "only this group")
+    .option("--task <name>", "only this task")
+    .option("--since <duration>", "how far back, such as 10m, 2h or 7d, or a time in UTC", "1h")
+    .option("-f, --follow", "go on printing new lines")
+    .option("--json", "print JSON, one object on each line")
+    .addOption(configOption())
+    .addHelpText("after", "\nExample:\n  drover logs hello --since 10m --follow")
+    .action(printLogs);
+}
+
+/** A line as `jobs/vector/describe.vrl` has it stored. */
+const Line = z.looseObject({
+  time: z.coerce.date(),
+  message: z.string(),
+  namespace: z.string(),
+  job: z.string(),
+  group: z.string(),
+  task: z.string(),
+  allocation: z.string(),
+});
+type Line = z.infer<typeof Line>;
+
+const POLL_MILLISECONDS = 2_000;
+/** Nodes send their lines at different times, so each look goes back this far. */
+const OVERLAP_SECONDS = 120;
+
+async function printLogs(job: string, options: Options): Promise<void> {
+  const config = readConfigFile(options.config);
+  const logs = config.platform?.logs;
+  if (!logs)
+    throw new UserError(`${options.config} collects no logs: add platform.logs and deploy`);
+  const read = openLogs(config, options.namespace, job);
+  const since = readPastTime("--since", options.since);
+  const isWanted = (line: Line) =>
+    (line.job === job || line.job.startsWith(`${job}/`)) &&
+    line.namespace === options.namespace &&
+    line.time >= since &&
+    line.group === (options.group ?? line.group) &&
+    line.task === (options.task ?? line.task);
+
+  let seen = new Set<string>();
+  const printNew = async (from: Date) => {
+    const before = seen;
+    seen = new Set();
+    const isNew = (id: string) => {
+      if (options.follow) seen.add(id);
+      return !before.has(id);
+    };
+    let count = 0;
+    for await (const texts of read(from, isNew)) {
+      const lines = texts.flatMap(parseLine).filter(isWanted);
+      lines.sort((a, b) => a.time.getTime() - b.time.getTime());
+      for (const line of lines) print(options.json ? JSON.stringify(line) : format(line));
+      count += lines.length;
+    }
+    return count;
+  };
+
+  let lookedAt = new Date();
+  if ((await printNew(since)) === 0) {
+    printError(
+      `no lines of job ${job} in namespace ${options.namespace} since ${formatTime(since)}`,
+    );
+  }
+  while (options.follow) {
+    await sleep(POLL_MILLISECONDS);
+    const from = addSeconds(lookedAt, -OVERLAP_SECONDS);
+    lookedAt = new Date();
+    await printNew(from);
+  }
+}
+
+function parseLine(text: string): Line[] {
+  const { data } = Line.safeParse(parseQuietly(text));
+  if (!data) printError(`skipped a line in an unknown format: ${text.slice(0, 200)}`);
+  return data ? [data] : [];
+}
+
+function format({ time, allocation, group, task, message }: Line): string {
+  return `${formatTime(time)}  ${allocation.slice(0, 8)} ${group}/${task}  ${message}`;
+}
+
+/**
+ * Reads stored lines in batches, the oldest batch first.
+ * @param isNew is asked about the id of each event or object. The others are left out.
+ */
+type Reader = (from: Date, isNew: (id: string) => boolean) => AsyncGenerator<string[]>;
+
+/** Opens the stored lines of a job, wherever `platform.logs` sends them. */
+export function openLogs(config: Config, namespace: string, job: string): Reader {
+  const folder = job.replace(/\/(periodic|dispatch)-.*/, "").replace(/[^\w-]/gu, "_");
+  const open = config.platform?.logs?.to === "s3" ? fromS3 : fromCloudWatch;
+  return open(config, `jobs/${namespace}/${folder}/`);
+}
+
+function fromCloudWatch(config: Config, logStreamNamePrefix: string): Reader {
+  const client = new CloudWatchLogsClient({ region: config.region });
+  const where = { logGroupName: logGroupName(config), logStreamNamePrefix };
+  return async function* (from, isNew) {
+    const pages = paginateFilterLogEvents({ client }, { ...where, startTime: from.getTime() });
+    try {
+      for await (const { events = [] } of pages) {
+        yield events.flatMap(({ message = "", eventId = message }) =>
+          isNew(eventId) ? [message] : [],
+        );
+      }
+    } catch (cause) {
+      if ((cause as Error).name !== "ResourceNotFoundException") throw cause;
+      const text = `there is no log group ${where.logGroupName}: check the account, and deploy the platform stack`;
+      throw new UserError(text, { cause });
+    }
+  };
+}
+
+const OBJECTS_AT_ONCE = 20;
+
+/** The objects of all nodes are in one folder for each hour. Each hour is one batch. */
+function fromS3(config: Config, Prefix: string): Reader {
+  const client = new S3Client({ region: config.region });
+  const Bucket = logBucketName(config);
+  const download = async (Key: string) => {
+    const { Body } = await client.send(new GetObjectCommand({ Bucket, Key }));
+    const text = Body ? gunzipSync(await Body.transformToByteArray()).toString() : "";
+    return text.split("\n").filter(Boolean);
+  };
+  return async function* (from, isNew) {
+    const StartAfter = Prefix + from.toISOString().slice(0, "2027-01-01T00".length);
+    const pages = await Array.fromAsync(
+      paginateListObjectsV2({ client }, { Bucket, Prefix, StartAfter }),
+    );
+    const keys = pages.flatMap(({ Contents = [] }) => Contents.flatMap(({ Key }) => Key ?? []));
+    for (const hour of Map.groupBy(keys.filter(isNew), (key) =>
+      key.slice(0, StartAfter.length),
+    ).values()) {
+      const objects: string[][] = [];
+      while (hour.length > 0) {
+        objects.push(...(await Promise.all(hour.splice(0, OBJECTS_AT_ONCE).map(download))));
+      }
+      yield objects.flat();
+    }
+  };
+}

@@ -1,0 +1,139 @@
+import { readFileSync } from "node:fs";
+import {
+  CreateActivationCommand,
+  DeregisterManagedInstanceCommand,
+  SSMClient,
+  waitUntilCommandExecuted,
+} from "@aws-sdk/client-ssm";
+import { Command } from "commander";
+import * as z from "zod";
+import { readParameter } from "../../lambdas/clients/aws/parameter-store.ts";
+import { sendCommand } from "../../lambdas/clients/aws/run-command.ts";
+import { createSites } from "../../lambdas/clients/aws/sites.ts";
+import { groupName } from "../../lambdas/contracts/config/cluster.ts";
+import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import { SITE_TAG, siteParameter } from "../../lambdas/contracts/config/platform-parts.ts";
+import { InstanceId } from "../../lambdas/contracts/ids.ts";
+import { addSeconds } from "../../lambdas/contracts/time.ts";
+import { formatTime, print, printError, UserError } from "../output.ts";
+import { configOption, connectTable } from "../table.ts";
+import { run } from "./run.ts";
+
+/** `drover node`: adds and removes machines outside AWS. */
+export function nodeCommand(): Command {
+  const add = new Command("add")
+    .description("print the script that makes a machine outside AWS a node")
+    .argument("[site]", "an entry of platform.sites (default: the only one)")
+    .addOption(configOption())
+    .addHelpText(
+      "after",
+      `
+The script admits one machine within an hour. Keep it secret until then. See docs/sites.md.
+
+Example:
+  drover node add berlin | ssh admin@192.168.10.7 sudo -H bash`,
+    )
+    .action(addNode);
+  const remove = new Command("remove")
+    .description("drain a machine outside AWS, stop its agents, and take its credentials away")
+    .argument("<node>", "its id, such as mi-0123456789abcdef0")
+    .option(
+      "--force",
+      "for a lost or stolen machine: do not drain it, and do not insist that its agents stop",
+    )
+    .addOption(configOption())
+    .action(removeNode);
+  return new Command("node")
+    .description("add or remove a machine outside AWS")
+    .addCommand(add)
+    .addCommand(remove);
+}
+
+interface Options {
+  readonly config: string;
+  readonly force?: boolean;
+}
+
+const ACTIVATION_SECONDS = 3_600;
+const SCRIPT = new URL("../../infra/machines/add-node.sh", import.meta.url);
+const Variables = z.record(z.string().regex(/^[A-Z_]+$/), z.string());
+
+async function addNode(named: string | undefined, options: Options): Promise<void> {
+  const { name, region, platform } = readConfigFile(options.config);
+  const sites = (platform?.sites ?? []).map((site) => site.name);
+  if (sites.length === 0)
+    throw new UserError(`${options.config} has no site: add platform.sites and deploy`);
+  const site = named ?? (sites.length === 1 ? sites[0] : undefined);
+  if (!site || !sites.includes(site))
+    throw new UserError(`name one of these sites: ${sites.join(", ")}`);
+
+  const client = new SSMClient({ region });
+  const deployed = JSON.parse(await readParameter(client, siteParameter(name, site)));
+  const group = groupName(name, site);
+  const expiresAt = addSeconds(new Date(), ACTIVATION_SECONDS);
+  const { ActivationId, ActivationCode } = await client.send(
+    new CreateActivationCommand({
+      Description: `A node of ${group}`,
+      IamRole: group,
+      RegistrationLimit: 1,
+      ExpirationDate: expiresAt,
+      Tags: [{ Key: SITE_TAG, Value: group }],
+    }),
+  );
+  const variables = Variables.parse({
+    ...deployed,
+    ACTIVATION_ID: ActivationId,
+    ACTIVATION_CODE: ActivationCode,
+  });
+  const lines = Object.entries(variables).map(
+    ([key, value]) => `${key}='${value.replaceAll("'", "'\\''")}'`,
+  );
+  print(["#!/usr/bin/env bash", ...lines, "", readFileSync(SCRIPT, "utf8")].join("\n"));
+  printError(`Run this script as root on one machine in ${site}, before ${formatTime(expiresAt)}.`);
+}
+
+async function removeNode(node: string, { config: file, force }: Options): Promise<void> {
+  const { region, groups, runbooks } = readConfigFile(file);
+  process.env.AWS_REGION = region;
+  const client = new SSMClient({ region });
+  const id = InstanceId.safeParse(node).data;
+  if (!id || !(await createSites(client, groups, { now: () => new Date() }).machine(id))) {
+    throw new UserError(`no site of ${file} has a machine ${node}: drover nodes lists them`);
+  }
+  if (!force) {
+    if (!runbooks) {
+      throw new UserError(
+        "a drain needs runbooks.principals: set it, or drain the node with Nomad and pass --force",
+      );
+    }
+    const { table } = connectTable(undefined);
+    await run("Drain Nodes", { nodes: [id] }, { why: "drover node remove", follow: true, table });
+  }
+  print(`stopping the agents of ${id}`);
+  const failure = await stopAgents(client, id);
+  if (failure && !force) throw new UserError(`${failure}; pass --force to remove it anyway`);
+  await client.send(new DeregisterManagedInstanceCommand({ InstanceId: id }));
+  if (failure) printError(`${failure}. If they still run, see docs/sites.md#a-stolen-machine`);
+  print(`deregistered ${id}. Drover now removes it from Nomad and Consul: drover history ${id}`);
+}
+
+/** The timers exist only in a cluster that Drover has created. */
+const STOP_AGENTS = [
+  "systemctl disable --now drover-certificate.timer drover-find-servers.timer || true",
+  "systemctl disable --now drover-join nomad consul",
+];
+
+/** @returns why they may still run; undefined if they have stopped. */
+async function stopAgents(client: SSMClient, InstanceId: string): Promise<string | undefined> {
+  const CommandId = await sendCommand(client, {
+    DocumentName: "AWS-RunShellScript",
+    InstanceIds: [InstanceId],
+    Parameters: { commands: STOP_AGENTS },
+  });
+  if (!CommandId) return "Systems Manager can't reach the machine to stop its agents";
+  const patience = { client, minDelay: 1, maxDelay: 5, maxWaitTime: 120 };
+  return waitUntilCommandExecuted(patience, { CommandId, InstanceId }).then(
+    () => undefined,
+    () => `its agents did not confirm that they stopped (Run Command ${CommandId})`,
+  );
+}

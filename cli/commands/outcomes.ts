@@ -1,0 +1,83 @@
+import { Command } from "commander";
+import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { NEWS, type News } from "../../lambdas/contracts/news.ts";
+import { readPastTime } from "../input.ts";
+import { formatTable, formatTime, print } from "../output.ts";
+import { connectTable, type End, readEnds, type TableOptions } from "../table.ts";
+
+interface Options extends TableOptions {
+  readonly since: string;
+  readonly group?: string;
+  readonly all?: boolean;
+}
+
+/** `drover outcomes`: how the work on nodes, the rotations and the runs have ended. */
+export function outcomesCommand(): Command {
+  return new Command("outcomes")
+    .description("count how the work on nodes, rotations and runs ended, and list what needs you")
+    .option(
+      "--since <duration>",
+      "how far to look back, such as 90m, 24h or 7d, or a time in UTC",
+      "24h",
+    )
+    .option("--group <name>", "only nodes of this Auto Scaling group")
+    .option("--all", "list everything that ended, not only what needs you")
+    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .option("--json", "print everything that ended as JSON")
+    .addHelpText(
+      "after",
+      `
+Work that has not ended is in "drover status". A node, rotation or run that ended several times in the same way
+counts once, and is listed with the latest reason.
+
+This takes a scan of the whole table, which DynamoDB bills: less than a cent for 10,000 nodes.`,
+    )
+    .action(outcomes);
+}
+
+async function outcomes({ since, group, all, json, table }: Options): Promise<void> {
+  const from = readPastTime("--since", since);
+  const ends = (await readEnds(connectTable(table), from)).filter(
+    (end) => !group || end.group === group,
+  );
+  if (json) return print(JSON.stringify(ends, null, 2));
+  if (ends.length === 0) return print(`nothing has ended since ${formatTime(from)}`);
+  print(countTable(ends));
+  const listed = latestOf(all ? ends : ends.filter(needsYou));
+  if (listed.length === 0) return print("nothing of this needs you");
+  const title = all ? "All of it" : "This needs you";
+  print(`\n${title} (drover history NAME or drover runs ID says more):`);
+  const rows = listed.map(({ at, name, outcome, why }) => [formatTime(at), name, outcome, why]);
+  print(formatTable(["ended", "name", "outcome", "why"], rows, 80));
+}
+
+const NEWS_OF = { node: NEWS.Outcome, rotation: NEWS.Rotation, run: NEWS.Run } as const;
+
+/** Whether a person has to look at something. */
+function needsYou({ kind, outcome }: End): boolean {
+  const news: Readonly<Record<string, News>> = NEWS_OF[kind];
+  return news[outcome]?.needsYou ?? false;
+}
+
+/** How many nodes of each group, rotations and runs ended in each way. */
+function countTable(ends: readonly End[]): string {
+  const byWay = Map.groupBy(latestOf(ends), ({ kind, group, outcome }) =>
+    [group ? `${kind}s of ${group}` : `${kind}s`, outcome].join("\n"),
+  );
+  const rows = [...byWay].map(([way, same]) => {
+    const latest = same.at(-1)?.at;
+    return [...way.split("\n"), String(same.length), latest ? formatTime(latest) : ""];
+  });
+  return formatTable(["what", "outcome", "how many", "latest"], rows.sort());
+}
+
+/** Of ends in the same way the latest: the sweep reports every hour what is still wrong. */
+function latestOf(ends: readonly End[]): End[] {
+  const latest = new Map<string, End>();
+  for (const end of ends) {
+    const way = [end.kind, end.name, end.outcome].join("\n");
+    latest.delete(way);
+    latest.set(way, end);
+  }
+  return [...latest.values()];
+}

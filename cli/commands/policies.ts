@@ -1,0 +1,71 @@
+import { readdirSync, readFileSync } from "node:fs";
+import { Command } from "commander";
+import { serviceControlStatements } from "../../infra/permissions/service-control-policy.ts";
+import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { print, UserError } from "../output.ts";
+
+const FOLDER = new URL("../../docs/policies/", import.meta.url);
+
+/** `drover policies`: the policies that Drover needs in Vault, Consul and Nomad. */
+export function policiesCommand(): Command {
+  return new Command("policies")
+    .description("print the policies that Drover needs in Vault, Consul and Nomad")
+    .argument(
+      "[name]",
+      "vault, consul or nomad, or a single policy such as vault-rotate; aws for the service control policy",
+    )
+    .option(
+      "--config <file>",
+      `for aws: Drover's configuration (default: $${ENVIRONMENT.configFile}, or drover.yaml)`,
+    )
+    .addHelpText(
+      "after",
+      `
+Comments at the top of each policy say what it is for and which names you have to change.
+
+Examples:
+  drover policies
+  drover policies aws --config cluster.yaml > scp.json
+  drover policies vault-rotate > rotate.hcl && vault policy write drover-rotate rotate.hcl
+  drover policies consul-rotate | consul acl policy create -name drover-rotate -rules -
+  drover policies nomad-rotate | nomad acl policy apply drover-rotate -`,
+    )
+    .action(printPolicies);
+}
+
+function printPolicies(wanted: string | undefined, options: { readonly config?: string }): void {
+  if (wanted === "aws") {
+    printServiceControlPolicy(
+      options.config ?? process.env[ENVIRONMENT.configFile] ?? "drover.yaml",
+    );
+    return;
+  }
+  const names = readdirSync(FOLDER)
+    .filter((file) => file.endsWith(".hcl"))
+    .map((file) => file.replace(/\.hcl$/, ""))
+    .sort();
+  const chosen = names.filter(
+    (name) => !wanted || name === wanted || name.startsWith(`${wanted}-`),
+  );
+  if (chosen.length === 0) {
+    throw new UserError(`there is no policy ${wanted}; choose one of: ${names.join(", ")}`);
+  }
+  const texts = chosen.map((name) => {
+    const text = readFileSync(new URL(`${name}.hcl`, FOLDER), "utf8").trimEnd();
+    return chosen.length === 1 ? text : `# --- ${name} ---\n\n${text}`;
+  });
+  print(texts.join("\n\n"));
+}
+
+function printServiceControlPolicy(file: string): void {
+  const statements = serviceControlStatements(readConfigFile(file));
+  if (statements.length === 0) {
+    throw new UserError(
+      `with ${file} Drover stores no parameters for machines or jobs, so it needs no such policy`,
+    );
+  }
+  // A statement on each line: AWS counts indentation against the policy's size.
+  const lines = statements.map((each) => JSON.stringify(each)).join(",\n");
+  print(`{"Version":"2012-10-17","Statement":[\n${lines}\n]}`);
+}

@@ -1,0 +1,262 @@
+import { randomUUID } from "node:crypto";
+import {
+  EventBridgeClient,
+  PutEventsCommand,
+  type PutEventsRequestEntry,
+} from "@aws-sdk/client-eventbridge";
+import { Command } from "commander";
+import { EVENT_ENTRIES, EVENTS, type EventEntry, kindOf } from "../../lambdas/contracts/events.ts";
+import {
+  type EventMessage,
+  type Message,
+  parseMessage,
+  UnparsableMessage,
+} from "../../lambdas/contracts/messages.ts";
+import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { replayEntry } from "../../lambdas/contracts/replay.ts";
+import { readAsked } from "../../lambdas/contracts/runbooks.ts";
+import { nameOf, readTextFile, withinLimits } from "../../lambdas/contracts/text-file.ts";
+import { print, UserError } from "../output.ts";
+import { required } from "../table.ts";
+
+interface Options extends EventChanges {
+  readonly bus?: string;
+  readonly json?: boolean;
+}
+
+const collect = (value: string, before: readonly string[]) => [...before, value];
+
+/** `drover put-event`: puts an event on Drover's bus. */
+export function putEventCommand(): Command {
+  return new Command("put-event")
+    .description("send an event to Drover: replay one of AWS, or announce a node of your own")
+    .argument("<file>", "a JSON file with the complete EventBridge event, or - for standard input")
+    .option("--bus <name>", `Drover's event bus (default: $${ENVIRONMENT.bus})`)
+    .option("--now", "give the event a new id and the current time, from which its deadline counts")
+    .option(
+      "--set <path=value>",
+      "change a field, such as detail.instance-id=i-… or detail.affectedEntities.0.entityValue=i-…",
+      collect,
+      [],
+    )
+    .option("--no-check", "send the event even if no function would understand it")
+    .option("--json", "print the result as JSON")
+    .addHelpText("after", PUT_EVENT_HELP)
+    .action(putEvent);
+}
+
+async function putEvent(file: string, options: Options): Promise<void> {
+  const busName = required("--bus", options.bus, ENVIRONMENT.bus);
+  const event = eventToPut(readEvent(file), nameOf(file), options, new Date());
+  const entry = busEntry(event, busName);
+  const eventId = await putOnBus(entry);
+  if (options.json) print(JSON.stringify({ bus: busName, eventId }));
+  else print(`put ${event["detail-type"]} on ${busName} (event ${eventId})`);
+}
+
+/** The JSON object in a file. */
+export function readEvent(file: string): Record<string, unknown> {
+  const text = readTextFile(file);
+  try {
+    const value = withinLimits(JSON.parse(text), "it");
+    if (typeof value === "object" && value !== null) return { ...value };
+    throw new Error("it is not an object");
+  } catch (cause) {
+    throw new UserError(`${nameOf(file)} holds no event: ${(cause as Error).message}`, { cause });
+  }
+}
+
+const PUT_EVENT_HELP = `
+Drover checks the event with AWS before it acts. A terminate event drains a node only if Auto Scaling
+says that the instance is leaving, a Health event only if EC2 has something scheduled. The exception:
+a Spot warning drains the node of any Spot instance in a configured group.
+
+Events about nodes outside Auto Scaling (source drover.node) need only source, detail-type and detail.
+
+The command refuses events that are too old or that no function understands, and names the wrong field.
+With --no-check such an event ends in a dead-letter queue.
+
+Samples, relative to Drover's source code. Set their account to yours, or Drover ignores them ("drover local"
+has the same):
+${EVENT_ENTRIES.map(([kind, { sample }]) => `  ${kind.padEnd(22)} ${sample}`).join("\n")}
+
+Examples:
+  drover put-event ${EVENTS["spot-interruption"].sample} --now \\
+    --set account=111111111111 --set detail.instance-id=i-0123456789abcdef0
+  drover put-event ${EVENTS["node-announcement"].sample} --set detail.address=192.0.2.10
+
+The instance is in detail.EC2InstanceId for hooks, in detail.affectedEntities.0.entityValue for health, and
+in detail.configuration.metrics.0.metricStat.metric.dimensions.InstanceId for status-alarm.`;
+
+/** How an event is changed before it is put. */
+interface EventChanges {
+  /** Gives it a new id and the present time. */
+  readonly now?: boolean;
+  /** Fields to change, as `path=value`. */
+  readonly set: readonly string[];
+  /** Whether one that no function would act on is refused. */
+  readonly check: boolean;
+}
+
+/**
+ * The event as it is to be put.
+ * @param name what errors call it.
+ * @throws {UserError} for a field that can't be set, and for an event that no function would act on.
+ */
+export function eventToPut(
+  event: Record<string, unknown>,
+  name: string,
+  { now, set, check }: EventChanges,
+  at: Date,
+): Record<string, unknown> {
+  const renewed = now ? { ...event, id: randomUUID(), time: at.toISOString() } : event;
+  const changed = set.reduce(setField, renewed);
+  if (!check) return changed;
+  const understood = refuseUseless(changed, name, at);
+  const unread = set.find((each) => !hasField(event, each) && !hasField(understood, each));
+  if (!unread) return changed;
+  throw new UserError(
+    `--set ${unread}: ${name} has no such field, and no function reads it (--no-check puts it all the same)`,
+  );
+}
+
+/** Whether there is the field that an assignment such as `detail.state=stopped` names. */
+function hasField(event: object, assignment: string): boolean {
+  const path = assignment.slice(0, assignment.indexOf("=")).split(".");
+  const below = (found: unknown, key: string) => (isBranch(found) ? Object(found)[key] : undefined);
+  return path.reduce(below, event) !== undefined;
+}
+
+/** @returns what a function reads of the event. @throws {UserError} if none would act on it. */
+function refuseUseless(event: Record<string, unknown>, name: string, at: Date): object {
+  if (typeof event.source !== "string" || typeof event["detail-type"] !== "string") {
+    throw new UserError(
+      `${name} is no event: it needs source, detail-type and detail, as in ${EVENTS["terminate-hook"].sample}`,
+    );
+  }
+  const message = read(event, name);
+  if (!("event" in message)) throw new UserError(`${name} is no event, but a message of a queue`);
+  if (message.kind === "scheduled") {
+    throw new UserError(`${name}: no rule leads it to a function: its own does so every minute`);
+  }
+  const request =
+    message.kind === "runbook" ? readAsked(event["detail-type"], event.detail) : undefined;
+  const why = request?.wrong ?? whyTooLate(message, at);
+  if (why) throw new UserError(`${name}: ${why} (--no-check puts it as it is)`);
+  return message.event;
+}
+
+function read(event: Record<string, unknown>, name: string): Message {
+  try {
+    return parseMessage(JSON.stringify(asDelivered(event)));
+  } catch (error) {
+    if (!(error instanceof UnparsableMessage)) throw error;
+    throw new UserError(`${name}: ${error.message} (--no-check puts it all the same)`);
+  }
+}
+
+type Branch = Readonly<Record<string, unknown>> | readonly unknown[];
+
+/**
+ * Sets a field by its path, as in `detail.EC2InstanceId=i-1`; a number is a place in a list, as in
+ * `detail.affectedEntities.0.entityValue=i-1`, one after the last adds to it. Objects on the way are
+ * made. The value is a string.
+ * @returns a changed copy.
+ * @throws {UserError} for a path that can't be followed.
+ */
+export function setField(
+  object: Record<string, unknown>,
+  assignment: string,
+): Record<string, unknown> {
+  const [, path, value] = /^([\w-]+(?:\.[\w-]+)*)=(.*)$/s.exec(assignment) ?? [];
+  if (path === undefined || value === undefined) {
+    throw new UserError(`--set ${assignment}: write it as path=value`);
+  }
+  return { ...setIn(object, path.split("."), value, assignment) };
+}
+
+function setIn(
+  branch: Branch,
+  [key = "", ...rest]: readonly string[],
+  value: string,
+  assignment: string,
+): Branch {
+  const below = (child: unknown): unknown =>
+    rest.length === 0 ? value : setIn(isBranch(child) ? child : {}, rest, value, assignment);
+  if (!isList(branch)) return { ...branch, [key]: below(branch[key]) };
+  const place = /^\d+$/.test(key) ? Number(key) : Number.NaN;
+  if (place <= branch.length) return branch.toSpliced(place, 1, below(branch[place]));
+  const most = `a number from 0 to ${branch.length}`;
+  throw new UserError(`--set ${assignment}: "${key}" is to be a place in a list: ${most}`);
+}
+
+function isBranch(value: unknown): value is Branch {
+  return typeof value === "object" && value !== null;
+}
+
+function isList(branch: Branch): branch is readonly unknown[] {
+  return Array.isArray(branch);
+}
+
+/** Why an event comes too late to have an effect, and how to correct it; undefined if it is in time. */
+export function whyTooLate(message: EventMessage, now: Date): string | undefined {
+  const { kind, event } = message;
+  if (kind === "capacity-interruption") {
+    const field = "instance-termination-time";
+    const end = event.detail[field];
+    if (Date.parse(end) > now.getTime()) return undefined;
+    return `detail.${field}: ${end} has passed: give it a later one with --set`;
+  }
+  const { lateAfterMinutes: minutes }: EventEntry = EVENTS[kind];
+  if (!minutes || Date.parse(event.time) >= now.getTime() - minutes * 60_000) return undefined;
+  return (
+    `time: ${event.time} is more than ${minutes} minutes ago, so its deadline would have passed: ` +
+    "add --now to give it the present time"
+  );
+}
+
+type EventObject = Readonly<Record<string, unknown>>;
+
+/**
+ * The `PutEvents` entry of an event: as it is if Drover's bus is where such events are put anyway,
+ * else wrapped for replay.
+ */
+export function busEntry(event: EventObject, busName: string): PutEventsRequestEntry {
+  if (!isOwn(event)) return replayEntry(event, busName);
+  const { source, "detail-type": detailType, detail, resources, time } = event;
+  return {
+    EventBusName: busName,
+    Source: String(source),
+    DetailType: String(detailType),
+    Detail: JSON.stringify(detail ?? {}),
+    ...(Array.isArray(resources) && { Resources: resources.map(String) }),
+    ...(typeof time === "string" && !Number.isNaN(Date.parse(time)) && { Time: new Date(time) }),
+  };
+}
+
+/** The event as a function will see it: EventBridge gives one that is put as it is these fields. */
+function asDelivered(event: EventObject): EventObject {
+  if (!EVENT_ENTRIES.some(([, { bus, source }]) => bus && source === event.source)) return event;
+  return {
+    time: new Date().toISOString(),
+    ...event,
+    id: "of EventBridge",
+    account: "000000000000",
+    region: "of EventBridge",
+  };
+}
+
+// An unknown type of such a source is wrapped like any other event: no rule would match it as it is.
+function isOwn(event: EventObject): boolean {
+  const kind = kindOf(event);
+  return kind !== undefined && "bus" in EVENTS[kind];
+}
+
+/** Puts an event on its bus. @returns its id. @throws {UserError} when the bus refuses it. */
+export async function putOnBus(entry: PutEventsRequestEntry): Promise<string> {
+  const answer = await new EventBridgeClient({}).send(new PutEventsCommand({ Entries: [entry] }));
+  const [result] = answer.Entries ?? [];
+  if (result?.EventId) return result.EventId;
+  const why = `${result?.ErrorCode}: ${result?.ErrorMessage}`;
+  throw new UserError(`${entry.EventBusName} refused it: ${why} (check --bus or DROVER_BUS)`);
+}

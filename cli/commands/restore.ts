@@ -1,0 +1,185 @@
+import {
+  EC2Client,
+  paginateDescribeInstances,
+  TerminateInstancesCommand,
+} from "@aws-sdk/client-ec2";
+import { S3Client } from "@aws-sdk/client-s3";
+import { Command, Option } from "commander";
+import { createControl, createFirstStartRecord } from "../../lambdas/clients/aws/records.ts";
+import { openAwsClient } from "../../lambdas/clients/aws/sdk.ts";
+import { SnapshotStore } from "../../lambdas/clients/aws/snapshots.ts";
+import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
+import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import {
+  PRODUCTS,
+  type Snapshot,
+  snapshotBucket,
+  TITLES,
+} from "../../lambdas/contracts/snapshots.ts";
+import { addSeconds, secondsBetween } from "../../lambdas/contracts/time.ts";
+import { findTable } from "../doctor/deployment.ts";
+import { readPastTime } from "../input.ts";
+import { formatDuration, formatTable, formatTime, print, UserError } from "../output.ts";
+import type { TableConnection } from "../table.ts";
+import { firstStartJournal, follow } from "./history.ts";
+
+interface Options {
+  readonly config?: string;
+  readonly table?: string;
+  readonly list?: boolean;
+  readonly at?: string;
+  readonly replaceServers?: boolean;
+  readonly follow?: boolean;
+}
+
+/** Snapshots of each product that `--list` shows: three hours. */
+const LISTED = 12;
+
+/** `drover restore`: replaces all servers by empty ones, which first-start then restores. */
+export function restoreCommand(): Command {
+  return new Command("restore")
+    .description("list the snapshots of a cluster, or recover it from them")
+    .option(
+      "--config <file>",
+      `Drover's configuration (default: $${ENVIRONMENT.configFile}, or drover.yaml)`,
+    )
+    .option("--table <name>", "Drover's table (default: found by name)")
+    .addOption(
+      new Option("--list", `list the last ${LISTED} snapshots of each product`).conflicts(
+        "replaceServers",
+      ),
+    )
+    .option(
+      "--at <time>",
+      'leave out later snapshots: such as 2h (ago) or "2026-03-01 14:30" (UTC)',
+    )
+    .option("--replace-servers", "terminate all servers, and restore the snapshots on new ones")
+    .option("--no-follow", "do not wait for the restore")
+    .addHelpText(
+      "after",
+      `
+Without --replace-servers it only shows what it would do. Servers that are empty get the newest snapshots
+automatically: use this command when the servers have lost their quorum, or to go back in time.
+
+Examples:
+  drover restore --list
+  drover restore --replace-servers
+  drover restore --at "2026-03-01 14:30" --replace-servers`,
+    )
+    .action(async (options: Options) => {
+      const file = options.config ?? process.env[ENVIRONMENT.configFile] ?? "drover.yaml";
+      const config = readConfigFile(file);
+      if (!config.cluster)
+        throw new UserError(
+          `${file} has no section cluster: Drover takes snapshots only of servers that it creates`,
+        );
+      process.env.AWS_REGION = config.region;
+      // Not DROVER_TABLE: it may be that of another deployment than the one whose servers are terminated.
+      const { table, findings } = await findTable(config, options.table, file);
+      if (!table) throw new UserError(findings.map(({ text }) => text).join("; "));
+      await restore(config, options, table);
+    });
+}
+
+/** Lists, plans or starts a restore. @throws {UserError} before it changes anything, if it could not succeed. */
+export async function restore(
+  config: Pick<Config, "name" | "account" | "mode">,
+  options: Options,
+  table: TableConnection,
+  openClient = openAwsClient,
+  now = new Date(),
+): Promise<void> {
+  const notAfter = options.at === undefined ? undefined : parseTime(options.at, now);
+  const store = new SnapshotStore(openClient(S3Client), config);
+  const snapshots = await findSnapshots(store, notAfter, options.list ? LISTED : 1);
+  if (snapshots.length > 0)
+    print(
+      formatTable(
+        ["taken", "age", "product", "size"],
+        snapshots.map((each) => rowOf(each, now)),
+      ),
+    );
+  const missing = PRODUCTS.filter((product) => !snapshots.some((each) => each.product === product));
+  if (missing.length > 0) {
+    const when = notAfter ? ` from before ${formatTime(notAfter)}` : "";
+    throw new UserError(
+      `bucket ${snapshotBucket(config)} has no snapshot of ${missing.map((each) => TITLES[each]).join(", ")}${when}`,
+    );
+  }
+  if (options.list) return;
+
+  const ec2 = openClient(EC2Client);
+  const group = serversGroup(config);
+  const servers = await instancesOf(ec2, group);
+  print(`The instances of ${group}: ${servers.join(", ") || "none"}`);
+  if (!options.replaceServers) {
+    print(
+      "Nothing was changed. With --replace-servers they are terminated, and new servers get these snapshots.",
+    );
+    print("Everything that was written after the snapshots is then lost.");
+    return;
+  }
+  const control = createControl(table.documents, table.table, { now: () => now }, config.mode);
+  const mode = (await control.modes())(group);
+  if (mode !== "act") {
+    throw new UserError(
+      `nothing was changed: no new server would start while the mode of ${group} is ${mode}. Run "drover mode act" first (with --group if the group has its own mode)`,
+    );
+  }
+  const journal = firstStartJournal(table);
+  await journal.read();
+  await choose(table, { notAfter: notAfter ?? now, askedAt: now });
+  // Not through Auto Scaling: drain-server would protect the quorum.
+  if (servers.length > 0) await ec2.send(new TerminateInstancesCommand({ InstanceIds: servers }));
+  print(
+    "Auto Scaling now launches new servers, which takes some minutes. The restore continues without",
+  );
+  print('this command; "drover history first-start --follow" shows it.');
+  if (options.follow) await follow([journal], options);
+}
+
+function parseTime(text: string, now: Date): Date {
+  const at = readPastTime("--at", text, now);
+  // A time that is copied from the list includes its snapshot, whatever the milliseconds.
+  return text.includes(":") && !text.includes(".") ? addSeconds(at, 0.999) : at;
+}
+
+async function findSnapshots(store: SnapshotStore, notAfter: Date | undefined, most: number) {
+  const lists = PRODUCTS.map(async (product) => {
+    const found: Snapshot[] = [];
+    for await (const snapshot of store.list(product, notAfter))
+      if (found.push(snapshot) === most) break;
+    return found;
+  });
+  return (await Promise.all(lists)).flat().sort((a, b) => a.at.getTime() - b.at.getTime());
+}
+
+function rowOf({ at, product, bytes }: Snapshot, now: Date): string[] {
+  const size = `${Math.ceil(bytes / 1_000).toLocaleString("en")} kB`;
+  return [formatTime(at), formatDuration(secondsBetween(at, now)), TITLES[product], size];
+}
+
+async function instancesOf(client: EC2Client, group: string): Promise<string[]> {
+  const Filters = [
+    { Name: "tag:aws:autoscaling:groupName", Values: [group] },
+    { Name: "instance-state-name", Values: ["pending", "running", "stopping", "stopped"] },
+  ];
+  return (await Array.fromAsync(paginateDescribeInstances({ client }, { Filters })))
+    .flatMap(({ Reservations = [] }) => Reservations)
+    .flatMap(({ Instances = [] }) => Instances)
+    .flatMap(({ InstanceId }) => InstanceId ?? []);
+}
+
+/** Tells first-start which snapshots the new servers get. */
+async function choose(
+  { documents, table }: TableConnection,
+  chosen: { notAfter: Date; askedAt: Date },
+): Promise<void> {
+  const records = createFirstStartRecord(documents, table);
+  if (await records.put({ version: 0, ...(await records.get("first-start")), chosen })) return;
+  throw new UserError(
+    "first-start wrote its record at the same moment, and nothing was changed: run the command again",
+  );
+}

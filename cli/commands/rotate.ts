@@ -1,0 +1,72 @@
+import { Command } from "commander";
+import {
+  ENVIRONMENT,
+  ROTATION_DETAIL_TYPE,
+  ROTATION_SOURCE,
+} from "../../lambdas/contracts/names.ts";
+import { type RotationItem, whyNotRequested } from "../../lambdas/contracts/rotation-item.ts";
+import { print, UserError } from "../output.ts";
+import { connectTable, readRotations, required, type TableConnection } from "../table.ts";
+import { follow, rotationJournal } from "./history.ts";
+import { busEntry, putOnBus } from "./put-event.ts";
+
+interface Options {
+  readonly bus?: string;
+  readonly table?: string;
+  readonly dryRun?: boolean;
+  readonly follow?: boolean;
+  readonly json?: boolean;
+}
+
+/** `drover rotate`: starts a rotation. */
+export function rotateCommand(): Command {
+  return new Command("rotate")
+    .description("rotate a credential now, or check what a rotation would do")
+    .argument("<name>", "the rotation, as listed by drover rotations")
+    .option("--dry-run", "change nothing: check everything a rotation needs")
+    .option("-f, --follow", "show what happens until the end, which includes the grace period")
+    .option("--bus <name>", `Drover's event bus (default: $${ENVIRONMENT.bus})`)
+    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .option("--json", "print JSON, one object on each line")
+    .addHelpText(
+      "after",
+      `
+The old credential stays valid until consumers use the new one and the grace period has passed.
+
+Examples:
+  drover rotate nomad-vault-token --dry-run --follow
+  drover rotate nomad-vault-token
+  drover history nomad-vault-token --follow`,
+    )
+    .action(rotate);
+}
+
+async function rotate(name: string, options: Options): Promise<void> {
+  const { dryRun = false, json } = options;
+  const bus = required("--bus", options.bus, ENVIRONMENT.bus);
+  const connection = connectTable(options.table);
+  const record = await findRotation(name, connection);
+  const { name: rotation } = record;
+  const why = dryRun ? undefined : whyNotRequested(record, new Date());
+  if (why) throw new UserError(`${rotation}: ${why} (drover history ${rotation} shows more)`);
+  const journal = rotationJournal(connection, rotation, dryRun ? "dry-run" : "attempt");
+  // Only what is written from now on belongs to this request.
+  await journal.read();
+  const event = { source: ROTATION_SOURCE, "detail-type": ROTATION_DETAIL_TYPE };
+  const eventId = await putOnBus(busEntry({ ...event, detail: { name: rotation, dryRun } }, bus));
+  if (json) print(JSON.stringify({ bus, eventId, rotation, dryRun }));
+  else print(`requested ${dryRun ? "a dry run" : "a rotation"} of ${rotation}`);
+  if (options.follow) await follow([journal], { follow: true, ...(json && { json }) });
+  else if (!json) print(`drover history ${rotation} --follow shows what happens`);
+}
+
+/** @throws {UserError} if there is no such rotation. */
+async function findRotation(name: string, connection: TableConnection): Promise<RotationItem> {
+  const records = await readRotations(connection);
+  const found = records.find((record) => record.name === name);
+  if (found) return found;
+  const names = records.map((record) => record.name).join(", ") || "none";
+  throw new UserError(
+    `there is no rotation ${name}, only: ${names}. A new one is known five minutes after its deployment`,
+  );
+}

@@ -1,0 +1,127 @@
+import { Command, InvalidArgumentError } from "commander";
+import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { nodePoolsOf } from "../../lambdas/contracts/config/platform.ts";
+import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { Duration } from "../../lambdas/contracts/time.ts";
+import {
+  conclude,
+  type Finding,
+  look,
+  printFinding,
+  type Result,
+  unsure,
+} from "../doctor/finding.ts";
+import { printError, UserError } from "../output.ts";
+import { configOption } from "../table.ts";
+import { checkPlacement, checksOf } from "../verify/checks.ts";
+import { checkConnection } from "../verify/connection.ts";
+import { checkReplacement } from "../verify/disrupt.ts";
+import { type Check, type Options, Verification } from "../verify/verification.ts";
+import { ask } from "./init.ts";
+
+const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
+
+/** `drover verify`: proves with a small service that the cluster works. */
+export function verifyCommand(): Command {
+  return new Command("verify")
+    .description("run a small service on the cluster, check that it works, and remove it")
+    .addOption(configOption())
+    .option("--node-pool <name>", "where it runs (default: default, or else the first pool)")
+    .option("--namespace <name>", "its Nomad namespace", "default")
+    .option("--image <name>", "a BusyBox image", "public.ecr.aws/docker/library/busybox:1.37")
+    .option("--ingress <url>", "where to send requests (default: the service's own URL)", readUrl)
+    .option("--timeout <duration>", "how long each check may wait", readTimeout, "3m")
+    .option("--disrupt", "also replace one client while the service gets requests")
+    .option("--yes", "do not ask before --disrupt")
+    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table}, or found by name)`)
+    .option("--bus <name>", `Drover's event bus (default: $${ENVIRONMENT.bus}, or found by name)`)
+    .option("--json", "print JSON: a list of {about, state, text, fix}")
+    .addHelpText(
+      "after",
+      `
+It uses NOMAD_ADDR, NOMAD_TOKEN, VAULT_ADDR and VAULT_TOKEN. Without NOMAD_ADDR it reaches a cluster that Drover has
+created as drover connect does, and reads the management tokens from Secrets Manager. See docs/verify.md.
+
+Exit codes:
+  0    all is well
+  1    something is wrong
+  2    nothing is wrong, but something could not be checked
+  130  interrupted`,
+    )
+    .action(verify);
+}
+
+async function verify(options: Options): Promise<void> {
+  const config = readConfigFile(options.config);
+  process.env.AWS_REGION = config.region;
+  const pool = choosePool(config, options);
+  if (options.disrupt && !options.yes) await confirm(config, pool, options);
+
+  const interruption = new AbortController();
+  const interrupt = (): void => {
+    printError("removing what drover verify has created");
+    interruption.abort(new UserError("interrupted"));
+  };
+  const run = new Verification(config, options, pool, interruption.signal);
+  const findings: Finding[] = [];
+  const report = (found: readonly Finding[]): void => {
+    findings.push(...found);
+    if (!options.json) found.forEach(printFinding);
+  };
+  for (const signal of SIGNALS) process.on(signal, interrupt);
+  try {
+    await runChecks(run, report);
+  } finally {
+    report(await look(["clean-up", () => run.cleanUp()]));
+    for (const signal of SIGNALS) process.off(signal, interrupt);
+  }
+  conclude(findings, options.json);
+  if (interruption.signal.aborted) process.exitCode = 130;
+}
+
+/** The checks of a stage run side by side, and only if those that they need have passed. */
+async function runChecks(run: Verification, report: (found: Finding[]) => void): Promise<void> {
+  const stages: Readonly<Record<string, Check>>[] = [
+    { connection: checkConnection },
+    { placement: checkPlacement },
+    checksOf(run.config),
+    run.options.disrupt ? { replacement: checkReplacement } : {},
+  ];
+  const needed = ["connection", "placement"];
+  for (const stage of stages) {
+    const failed = needed.find((about) => run.passed.get(about) === false);
+    const make = async (check: Check): Promise<Result[]> => {
+      run.signal.throwIfAborted();
+      return [failed ? unsure(`it needs the ${failed}`) : await check(run)];
+    };
+    const started = Object.entries(stage).map(([about, check]) => look([about, () => make(check)]));
+    for await (const found of started) {
+      for (const { about, state } of found) run.passed.set(about, state === "ok");
+      report(found);
+    }
+  }
+}
+
+function choosePool(config: Config, { nodePool }: Options): string {
+  const pools = nodePoolsOf(config);
+  const pool = nodePool ?? (pools.includes("default") ? "default" : pools[0]);
+  if (pool && pools.includes(pool)) return pool;
+  throw new UserError(`there is no node pool ${pool}: choose from ${pools.join(", ")}`);
+}
+
+async function confirm({ name }: Config, pool: string, { json }: Options): Promise<void> {
+  if (json) throw new UserError("pass --yes: with --json, --disrupt can't ask for a confirmation");
+  const question = `This drains and terminates one client of pool ${pool} in ${name}. Go on? (yes or no)`;
+  if (!/^y(es)?$/i.test(await ask(question, "--yes"))) throw new UserError("nothing was done");
+}
+
+function readUrl(text: string): string {
+  if (/^https?:\/\//.test(text) && URL.canParse(text)) return text;
+  throw new InvalidArgumentError("it must be a URL such as https://localhost:8443.");
+}
+
+function readTimeout(text: string): string {
+  if (Duration("1s", "15m").safeParse(text).success) return text;
+  throw new InvalidArgumentError("it must be a duration from 1s to 15m, such as 90s.");
+}

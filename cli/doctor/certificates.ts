@@ -1,0 +1,37 @@
+import { basename } from "node:path/posix";
+import { type Parameter, paginateGetParametersByPath, SSMClient } from "@aws-sdk/client-ssm";
+import { certificatePaths } from "../../lambdas/contracts/certificates.ts";
+import { introductionsPath } from "../../lambdas/contracts/config/cluster.ts";
+import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { ok, type Result, unsure } from "./finding.ts";
+
+/**
+ * Whether machines get certificates in this account. That takes IAM letting an instance overwrite the parameter with
+ * its tag, and Parameter Store naming the instance as the writer. One certificate shows both.
+ */
+export async function checkCertificates(config: Config): Promise<Result[]> {
+  if (!config.cluster) return [];
+  const paths = certificatePaths(introductionsPath(config.name));
+  const [issued] = await firstOf(paths.issued);
+  if (issued) return [ok(`${machineOf(issued)} has asked for one, and got it`)];
+  const requests = await firstOf(paths.requests);
+  const asking = requests.find(({ Value }) => Value?.includes("publicKey"));
+  if (asking) {
+    const text = `no machine has one yet, although ${machineOf(asking)} has asked`;
+    return [unsure(text, "if this lasts, see docs/runbook.md#certificate-request-failed")];
+  }
+  const [silent] = requests;
+  if (!silent) return [];
+  const text =
+    "no machine has asked yet: they are still installing, or are denied ssm:PutParameter";
+  return [unsure(text, `if this lasts: drover history ${machineOf(silent)}`)];
+}
+
+const machineOf = ({ Name = "" }: Parameter): string => basename(Name);
+
+/** The first page of a folder that has parameters. Earlier ones can be empty. */
+async function firstOf(Path: string): Promise<Parameter[]> {
+  const pages = paginateGetParametersByPath({ client: new SSMClient({}) }, { Path });
+  for await (const { Parameters = [] } of pages) if (Parameters.length > 0) return Parameters;
+  return [];
+}

@@ -1,0 +1,80 @@
+import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
+import { GetCommand } from "@aws-sdk/lib-dynamodb";
+import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
+import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
+import { type ClusterDeployment, groupName } from "../../lambdas/contracts/config/cluster.ts";
+import { FIRST_START_ITEM, FirstStartItem } from "../../lambdas/contracts/first-start.ts";
+import { CODES } from "../../lambdas/contracts/table.ts";
+import { fromStored } from "../../lambdas/engine/stored.ts";
+import { readParameter } from "../commands/software.ts";
+import type { TableConnection } from "../table.ts";
+import { ok, type Result, type Subject, wrong } from "./finding.ts";
+
+/** The checks of a cluster that Drover creates, in the order of its first deployment. */
+export function checkCluster(
+  config: ClusterDeployment,
+  file: string,
+  table: TableConnection | undefined,
+): Subject[] {
+  return [
+    ["software", async () => [await checkSoftware(config, file)]],
+    ["servers", async () => [await checkServers(config, file)]],
+    ["first start", async () => (table ? checkFirstStart(table) : [])],
+  ];
+}
+
+async function checkSoftware(
+  { name, region, cluster }: ClusterDeployment,
+  file: string,
+): Promise<Result> {
+  const { bucket, copied } = softwareParameters(name, archivesOf({ name, cluster }));
+  const bucketName = await readParameter(bucket, region);
+  if (!bucketName) {
+    return wrong("there is no bucket yet", `npx cdk deploy Foundation -c config=${file}`);
+  }
+  return (await readParameter(copied, region)) === bucketName
+    ? ok("the pinned versions have been copied to the bucket")
+    : wrong("the pinned versions are not known to be in the bucket", `drover software ${file}`);
+}
+
+async function checkServers({ name, cluster }: ClusterDeployment, file: string): Promise<Result> {
+  const servers = groupName(name, "servers");
+  const [group] = await listGroups(new AutoScalingClient({}), [servers]);
+  if (!group)
+    return wrong(`there is no group ${servers}`, `npx cdk deploy --all -c config=${file}`);
+  const inState = (state: string) =>
+    (group.Instances ?? []).filter(({ LifecycleState }) => LifecycleState === state);
+  const { length } = inState("InService");
+  const text = `${length} of ${cluster.servers.count} are in service`;
+  if (length >= cluster.servers.count) return ok(text);
+  const [joining] = inState("Pending:Wait");
+  // Without an instance, only Auto Scaling knows why: often it is the account's quota of vCPUs.
+  const activities = `aws autoscaling describe-scaling-activities --max-items 3 --auto-scaling-group-name ${servers}`;
+  return wrong(text, joining ? `drover history ${joining.InstanceId}` : activities);
+}
+
+async function checkFirstStart({ documents, table }: TableConnection): Promise<Result[]> {
+  const { Item } = await documents.send(
+    new GetCommand({ TableName: table, Key: FIRST_START_ITEM }),
+  );
+  const record = Item && fromStored(FirstStartItem, Item);
+  const waiting = record?.waiting;
+  const why = waiting?.why ?? "it has not begun";
+  return waiting?.code === CODES.setUp
+    ? [ok(why), ...checkDifferences(record)]
+    : [wrong(why, "drover history first-start --follow")];
+}
+
+/** Operators may edit and delete what Drover has created. That is wrong only when it keeps an update out. */
+export function checkDifferences(record: FirstStartItem | undefined): Result[] {
+  return (record?.differences ?? []).map(({ state, reason }) => {
+    if (state === "outdated")
+      return wrong(reason, 'see "Updates of policies and roles" in docs/backup.md');
+    if (state === "failed")
+      return wrong(
+        reason,
+        "check that server and its root credential; Drover tries again every minute",
+      );
+    return ok(reason);
+  });
+}

@@ -1,0 +1,284 @@
+import { DynamoDBClient, paginateListTables } from "@aws-sdk/client-dynamodb";
+import {
+  DescribeEventBusCommand,
+  DescribeRuleCommand,
+  EventBridgeClient,
+  ListRuleNamesByTargetCommand,
+  ListRulesCommand,
+} from "@aws-sdk/client-eventbridge";
+import {
+  GetAccountSettingsCommand,
+  LambdaClient,
+  ListEventSourceMappingsCommand,
+} from "@aws-sdk/client-lambda";
+import { BUS_DENIALS, busStatementId } from "../../lambdas/contracts/bus-policy.ts";
+import { type Config, concurrencyOf, functionsOf } from "../../lambdas/contracts/config/index.ts";
+import type { GroupName } from "../../lambdas/contracts/ids.ts";
+import { type Mode, type ModeItem, modeOf } from "../../lambdas/contracts/mode.ts";
+import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import type { SweepReport, WorkItem } from "../../lambdas/contracts/table.ts";
+import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { ifUnreadable } from "../../lambdas/engine/stored.ts";
+import {
+  type FunctionQueue,
+  findQueues,
+  openSqs,
+  peekDeadLetters,
+  readDeadLetterQueue,
+} from "../dead-letters.ts";
+import { formatDuration } from "../output.ts";
+import {
+  connectTable,
+  readMode,
+  readSweepReport,
+  readUnfinished,
+  readWatch,
+  type TableConnection,
+} from "../table.ts";
+import { type Finding, look, ok, type Result, type Subject, unsure, wrong } from "./finding.ts";
+
+interface Found {
+  /** Undefined when Drover is not deployed, or its table can't be read. */
+  readonly table?: TableConnection;
+  /** The mode of each group. */
+  readonly modeOf?: (group: GroupName) => Mode;
+  readonly findings: readonly Finding[];
+}
+
+/**
+ * Finds Drover's table and the mode in it.
+ * @param named the table, if somebody has named it. @default the one that belongs to the configuration's stack
+ * @param file the configuration, for the command that deploys it.
+ */
+export async function findTable(
+  config: Config,
+  named: string | undefined,
+  file: string,
+): Promise<Found> {
+  const found: { -readonly [Field in "table" | "modeOf"]?: Found[Field] } = {};
+  const findings = await look([
+    "deployment",
+    async () => {
+      const names = named ? [named] : await listTables(`${config.name}-automation-Nodes`);
+      const [name] = names;
+      if (!name) {
+        const text = `there is no table of the stack ${config.name}-automation: Drover is not deployed`;
+        const stacks = config.cluster || config.platform ? " --all" : "";
+        return [wrong(text, `npx cdk deploy${stacks} -c config=${file}`)];
+      }
+      if (names.length > 1) {
+        return [unsure(`several deployments had this name: pass --table (${names.join(", ")})`)];
+      }
+      const table = connectTable(name);
+      const item = await readMode(table).catch(ifUnreadable<ModeItem>({ mode: "pause" }));
+      const now = new Date();
+      const modeIn = (group?: GroupName) => modeOf(item, group, now, config.mode);
+      Object.assign(found, { table, modeOf: modeIn });
+      const variables = `export AWS_REGION=${config.region} ${ENVIRONMENT.table}=${name} ${ENVIRONMENT.bus}=${config.name}`;
+      const groups = config.groups.filter((group) => modeIn(group.name) !== modeIn());
+      const isSet = Boolean(item?.mode ?? item?.meanwhile);
+      return [
+        ok(`its table is ${name}`, named ? undefined : variables),
+        checkMode(modeIn(), isSet ? undefined : file),
+        ...groups.map((group) => checkMode(modeIn(group.name), undefined, group.name)),
+      ];
+    },
+  ]);
+  return { ...found, findings };
+}
+
+async function listTables(prefix: string): Promise<string[]> {
+  // DynamoDB has no filter, but lists the names in their order, from behind the given one.
+  const client = new DynamoDBClient({});
+  const pages = paginateListTables({ client }, { ExclusiveStartTableName: prefix });
+  const found: string[] = [];
+  for await (const { TableNames = [] } of pages) {
+    const matching = TableNames.filter((name) => name.startsWith(prefix));
+    found.push(...matching);
+    if (matching.length < TableNames.length) break;
+  }
+  return found;
+}
+
+/** @param file the configuration, if the mode comes from there. */
+function checkMode(mode: Mode, file: string | undefined, group?: GroupName): Result {
+  const what = group ? `the mode of group ${group}` : "the mode";
+  if (mode === "act") return ok(`${what} is act`);
+  const command = `drover mode act${group ? ` --group ${group}` : ""}`;
+  const fix = file ? `set mode to act in ${file}, and deploy again` : command;
+  if (mode === "observe") {
+    const text = `${what} is observe: Drover writes what it would do into the history, and changes nothing`;
+    return ok(text, `to let it act: ${fix}`);
+  }
+  const text = `${what} is pause: Drover does nothing, and terminate hooks run into their timeouts`;
+  return wrong(text, fix);
+}
+
+/** What Drover's functions have reported, and whether events reach them. */
+export function checkDeployment(config: Config, table: TableConnection, bus: string): Subject[] {
+  return [
+    ["sweep", async () => judgeSweep(config, await readSweepReport(table), new Date())],
+    ["work", () => checkWork(table)],
+    ["credentials", () => checkCredentials(table)],
+    ["functions", () => checkFunctions(config)],
+    ["events", () => checkEvents(config, bus)],
+  ];
+}
+
+/** A sweep begins every minute. */
+const SILENT_SECONDS = 300;
+
+const NO_SCALING = ok(
+  `drains work, but the Nomad token lacks scale-job in namespace "*", which task groups with drover_surge need`,
+  "nomad acl policy apply drover docs/policies/nomad-drover.hcl",
+);
+
+/** Whether the sweep runs, and reaches all of its sources. */
+export function judgeSweep({ name }: Config, report: SweepReport | undefined, now: Date): Result[] {
+  const logs = `aws logs tail --since 15m --filter-pattern ERROR "$(aws lambda get-function-configuration --function-name ${name}-sweep --query LoggingConfig.LogGroup --output text)"`;
+  if (!report) return [unsure("no sweep has finished yet: the first takes two minutes", logs)];
+  const silentFor = secondsBetween(report.at, now);
+  if (silentFor > SILENT_SECONDS) {
+    return [wrong(`no sweep has finished for ${formatDuration(silentFor)}`, logs)];
+  }
+  if (report.unread.length === 0) {
+    return [
+      ok("the functions reach AWS, Nomad and Consul"),
+      ...(report.mayScale === false ? [NO_SCALING] : []),
+    ];
+  }
+  return report.unread.map(({ source, why }) =>
+    wrong(
+      `the functions have no access to ${source}: ${why}`,
+      "see docs/runbook.md#sweep-source-unread",
+    ),
+  );
+}
+
+/** The longest delay of a tick is four minutes, and the sweep sends lost ones again after a minute. */
+const STUCK_SECONDS = 600;
+
+/** Whether nobody continues a piece of work. */
+export function isStuck({ tick }: WorkItem, now: Date): boolean {
+  return tick !== undefined && secondsBetween(tick.at, now) > STUCK_SECONDS;
+}
+
+async function checkWork(table: TableConnection): Promise<Result[]> {
+  const records = await readUnfinished(table);
+  const now = new Date();
+  const stuck = records.filter((record) => isStuck(record, now));
+  const [first] = stuck;
+  if (!first) return [ok(`${records.length} nodes in work, and none of them is stuck`)];
+  const text = `nobody has continued the work on ${stuck.length} nodes for ${formatDuration(STUCK_SECONDS)}, such as ${first.nodeId}`;
+  return [wrong(text, `drover history ${first.nodeId}`)];
+}
+
+async function checkCredentials(table: TableConnection): Promise<Result[]> {
+  const watch = await readWatch(table);
+  if (!watch) {
+    const text = "nobody watches when Drover's own credentials expire";
+    return [unsure(text, "add the section rotate: {} to the configuration")];
+  }
+  return watch.credentials.map(({ name, state, why = state }) => {
+    if (state === "lives") return ok(`${name} is valid`);
+    if (state === "unseen") return unsure(`${name}: ${why}`);
+    return wrong(`${name}: ${why}`, "see docs/runbook.md#credential-expiring");
+  });
+}
+
+/** Whether Lambda starts the functions, and enough of them at once. */
+async function checkFunctions(config: Config): Promise<Result[]> {
+  const client = new LambdaClient({});
+  const names = functionsOf(config);
+  const mappings = names.map(async (name): Promise<Result[]> => {
+    const FunctionName = `${config.name}-${name}`;
+    const list = new ListEventSourceMappingsCommand({ FunctionName });
+    const { EventSourceMappings = [] } = await client.send(list);
+    return EventSourceMappings.filter(({ State }) => /^Disabl/.test(State ?? "")).map(({ UUID }) =>
+      wrong(
+        `${FunctionName} gets no messages from its queue: the event source mapping is disabled`,
+        `aws lambda update-event-source-mapping --uuid ${UUID} --enabled`,
+      ),
+    );
+  });
+  const found = (await Promise.all(mappings)).flat();
+  const { maxConcurrency } = config.functions;
+  const needed = names.reduce((sum, name) => sum + concurrencyOf(name, maxConcurrency), 0);
+  const { AccountLimit } = await client.send(new GetAccountSettingsCommand({}));
+  const { UnreservedConcurrentExecutions: limit = 0 } = AccountLimit ?? {};
+  if (limit < needed) {
+    const text = `Lambda runs ${limit} functions of the account at once, and Drover alone may need ${needed}`;
+    const quota = "--service-code lambda --quota-code L-B99A9384 --desired-value 1000";
+    found.push(wrong(text, `aws service-quotas request-service-quota-increase ${quota}`));
+  }
+  return found.length > 0 ? found : [ok("Lambda starts them, and up to enough at once")];
+}
+
+/** The rules that lead events to the functions, who may put events, and the messages that failed. */
+async function checkEvents(config: Config, bus: string): Promise<Result[]> {
+  const events = new EventBridgeClient({});
+  const { Policy = "{}" } = await events.send(new DescribeEventBusCommand({ Name: bus }));
+  const { Statement = [] }: { Statement?: { Sid?: string; Effect: string }[] } = JSON.parse(Policy);
+  const { Rules: rules = [] } = await events.send(new ListRulesCommand({ EventBusName: bus }));
+  const queues = await findQueues(config);
+  const results = await Promise.all(queues.map((queue) => checkQueue(events, queue, config)));
+  const disabled = rules
+    .filter(({ State }) => State === "DISABLED")
+    .map(({ Name }) => disabledRule(`${Name} --event-bus-name ${bus}`));
+  const found = [...disabled, ...results.flat()];
+  for (const [statement, deed] of Object.entries(BUS_DENIALS)) {
+    const id = busStatementId(config.name, statement);
+    if (Statement.some(({ Sid, Effect }) => Sid === id && Effect === "Deny")) continue;
+    const text = `the policy of the bus ${bus} lacks ${id}: everybody in the account who may put events can ${deed}`;
+    found.push(wrong(text, "npx cdk deploy, after the stack's drift is repaired"));
+  }
+  if (rules.length === 0 || queues.length === 0)
+    return [unsure(`no rule on the bus ${bus} starts a function`)];
+  return found.length > 0
+    ? found
+    : [
+        ok(
+          "all rules are enabled, only listed principals may put events, and no message has failed",
+        ),
+      ];
+}
+
+function disabledRule(name: string): Result {
+  return wrong(
+    "a rule that starts a function is disabled",
+    `aws events enable-rule --name ${name}`,
+  );
+}
+
+async function checkQueue(
+  events: EventBridgeClient,
+  queue: FunctionQueue,
+  { runbooks }: Config,
+): Promise<Result[]> {
+  const { RuleNames = [] } = await events.send(
+    new ListRuleNamesByTargetCommand({ TargetArn: queue.arn }),
+  );
+  const rules = await Promise.all(
+    RuleNames.map((Name) => events.send(new DescribeRuleCommand({ Name }))),
+  );
+  const disabled = rules.filter(({ State }) => State === "DISABLED");
+  const sqs = openSqs();
+  const { arn: deadLetters, name, of, count } = await readDeadLetterQueue(sqs, queue);
+  const [oldest] = count > 0 ? await peekDeadLetters(sqs, deadLetters) : [];
+  const age =
+    oldest &&
+    `, one of them sent ${formatDuration(secondsBetween(oldest.sentAt, new Date()))} ago,`;
+  return [
+    ...disabled.map(({ Name }) => disabledRule(`${Name}`)),
+    ...(count > 0
+      ? [
+          wrong(
+            `${count} messages have failed${age || ""} and are in the dead-letter queue ${name} (docs/runbook.md#dlq-not-empty)`,
+            runbooks
+              ? `drover run redrive-dead-letters ${of} --why "the cause is repaired"`
+              : `aws sqs start-message-move-task --source-arn ${deadLetters}`,
+          ),
+        ]
+      : []),
+  ];
+}

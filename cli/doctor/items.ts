@@ -1,0 +1,86 @@
+import { paginateScan } from "@aws-sdk/lib-dynamodb";
+import type * as z from "zod";
+import { BreakerItem, BudgetItem } from "../../lambdas/clients/aws/records.ts";
+import {
+  FIRST_START_ITEM,
+  FirstStartItem,
+  FirstStartLine,
+} from "../../lambdas/contracts/first-start.ts";
+import type { Raw } from "../../lambdas/contracts/formats.ts";
+import { JOBS_ITEM, JobsItem } from "../../lambdas/contracts/jobs.ts";
+import { ModeItem } from "../../lambdas/contracts/mode.ts";
+import { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import { NotificationItem } from "../../lambdas/contracts/notification-item.ts";
+import { RotationItem, RotationLine, WatchItem } from "../../lambdas/contracts/rotation-item.ts";
+import { RunItem, RunLine } from "../../lambdas/contracts/run-item.ts";
+import { SweepItem } from "../../lambdas/contracts/sweep-item.ts";
+import {
+  BREAKER_SORT_KEYS,
+  BUDGET_SORT_KEY,
+  CONTROL_ITEM,
+  JournalItem,
+  NODE_RECORD_SORT_KEY,
+  NOTIFICATIONS_PARTITION,
+  ROTATIONS_PARTITION,
+  RUNS_PARTITION,
+  SWEEP_ITEM,
+  TABLE,
+  WATCH_ITEM,
+} from "../../lambdas/contracts/table.ts";
+import { fromStored, UnreadableItem } from "../../lambdas/engine/stored.ts";
+import type { TableConnection } from "../table.ts";
+import { ok, type Result, wrong } from "./finding.ts";
+
+const MAX_NAMED = 20;
+const FIX = "deploy the version that wrote it, or repair it: docs/runbook.md#unreadable-item";
+
+/** Reads the whole table, page by page, and names the items that this version can't read. */
+export async function checkItems({ documents, table }: TableConnection): Promise<Result[]> {
+  const problems: string[] = [];
+  for await (const { Items = [] } of paginateScan({ client: documents }, { TableName: table })) {
+    problems.push(...Items.flatMap((item) => problemOf(item) ?? []));
+  }
+  if (problems.length === 0) return [ok("this version can read all items of the table")];
+  const { length: more } = problems.splice(MAX_NAMED);
+  if (more > 0) problems.push(`${more} more can't be read`);
+  return problems.map((problem) => wrong(problem, FIX));
+}
+
+function problemOf(item: Raw): string | undefined {
+  const schema = schemaOf(item);
+  try {
+    if (schema) fromStored(schema, item);
+    return undefined;
+  } catch (error) {
+    if (error instanceof UnreadableItem) return error.message;
+    throw error;
+  }
+}
+
+/** The kinds of items: by their keys, each up to its first `#`. */
+const KINDS: readonly (readonly [{ readonly pk: string; readonly sk?: string }, z.ZodType])[] = [
+  [{ pk: "node", sk: NODE_RECORD_SORT_KEY }, NodeItem],
+  [{ pk: "node", sk: "journal" }, JournalItem],
+  [{ pk: ROTATIONS_PARTITION }, RotationItem],
+  [{ pk: "rotation", sk: "journal" }, RotationLine],
+  [{ pk: RUNS_PARTITION }, RunItem],
+  [{ pk: "run", sk: "journal" }, RunLine],
+  [FIRST_START_ITEM, FirstStartItem],
+  [{ pk: FIRST_START_ITEM.pk, sk: "journal" }, FirstStartLine],
+  [{ pk: NOTIFICATIONS_PARTITION }, NotificationItem],
+  [{ pk: "pool", sk: BUDGET_SORT_KEY }, BudgetItem],
+  [{ pk: "group", sk: BREAKER_SORT_KEYS.launch }, BreakerItem],
+  [{ pk: "group", sk: BREAKER_SORT_KEYS.replace }, BreakerItem],
+  [CONTROL_ITEM, ModeItem],
+  [SWEEP_ITEM, SweepItem],
+  [WATCH_ITEM, WatchItem],
+  [JOBS_ITEM, JobsItem],
+];
+
+/** The schema of an item; undefined for a kind that this version never parses. */
+export function schemaOf(item: Raw): z.ZodType | undefined {
+  const [pk, sk] = [TABLE.partitionKey, TABLE.sortKey].map(
+    (key) => String(item[key]).split("#")[0],
+  );
+  return KINDS.find(([key]) => key.pk === pk && (key.sk ?? sk) === sk)?.[1];
+}

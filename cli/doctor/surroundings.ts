@@ -1,0 +1,289 @@
+import { AutoScalingClient, type AutoScalingGroup } from "@aws-sdk/client-auto-scaling";
+import {
+  DescribeRouteTablesCommand,
+  DescribeSubnetsCommand,
+  DescribeVpcEndpointsCommand,
+  EC2Client,
+  type RouteTable,
+  type Subnet,
+} from "@aws-sdk/client-ec2";
+import {
+  DescribeSecretCommand,
+  ResourceNotFoundException,
+  SecretsManagerClient,
+} from "@aws-sdk/client-secrets-manager";
+import { paginateDescribeInstanceInformation, SSMClient } from "@aws-sdk/client-ssm";
+import { createAutoScaling, listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
+import { chunksOf } from "../../lambdas/clients/aws/sdk.ts";
+import { deletedSecretFix } from "../../lambdas/clients/aws/secrets-manager.ts";
+import { type Config, endpointsOf } from "../../lambdas/contracts/config/index.ts";
+import { watchedIn } from "../../lambdas/contracts/config/watched.ts";
+import { HOOKS } from "../../lambdas/contracts/names.ts";
+import { explain, formatDuration } from "../output.ts";
+import { ok, type Result, unsure, wrong } from "./finding.ts";
+
+type Group = Config["groups"][number];
+
+/** The command that creates a hook of a group. */
+export function putHookCommand(
+  group: string,
+  hook: string,
+  heartbeatSeconds: number,
+  transition: "TERMINATING" | "LAUNCHING" = "TERMINATING",
+): string {
+  return (
+    `aws autoscaling put-lifecycle-hook --auto-scaling-group-name ${group} --lifecycle-hook-name ${hook} ` +
+    `--lifecycle-transition autoscaling:EC2_INSTANCE_${transition} --heartbeat-timeout ${heartbeatSeconds} ` +
+    `--default-result ${transition === "LAUNCHING" ? "ABANDON" : "CONTINUE"}`
+  );
+}
+
+/** An Auto Scaling group: its hooks, and settings that keep Drover from its work. */
+export async function checkGroup(
+  group: Group,
+  config: Config,
+  mode: string | undefined,
+): Promise<Result[]> {
+  const client = new AutoScalingClient({});
+  const [found] = await listGroups(client, [group.name]);
+  if (!found && config.cluster) return [wrong("it does not exist yet", "deploy the stack Pools")];
+  if (!found) {
+    const list = "aws autoscaling describe-auto-scaling-groups";
+    const query = "--query 'AutoScalingGroups[].AutoScalingGroupName'";
+    return [
+      wrong(
+        `there is no such group in ${config.region}`,
+        `${list} --region ${config.region} ${query}`,
+      ),
+    ];
+  }
+  const autoScaling = createAutoScaling(client, { now: () => new Date() });
+  const hooks = await autoScaling.hooks(group.name);
+  const launching = hooks
+    .filter(({ transition }) => transition === "launching")
+    .filter(({ name }) => group.launchHooks?.includes(name) ?? true);
+  const isRefreshing = await autoScaling.isRefreshing(group.name);
+  return [
+    checkTerminateHook(group, hooks),
+    ...(launching.length > 0 && mode === "observe"
+      ? [
+          wrong(
+            `the launch hook ${launching[0]?.name} exists in the mode observe: new instances get no credentials and no work`,
+            `aws autoscaling delete-lifecycle-hook --auto-scaling-group-name ${group.name} --lifecycle-hook-name ${launching[0]?.name}`,
+          ),
+        ]
+      : []),
+    ...(launching.length === 0 && mode === "act"
+      ? [
+          ok(
+            "no launch hook: new instances go into service unchecked. Once a drain has worked, you can add one (docs/join.md):",
+            putHookCommand(group.name, group.launchHooks?.[0] ?? "drover-launch", 300, "LAUNCHING"),
+          ),
+        ]
+      : []),
+    ...checkSettings(group, config, found),
+    ...(isRefreshing ? [ok("an instance refresh runs: voluntary work waits for its end")] : []),
+  ];
+}
+
+function checkTerminateHook(
+  { name, terminateHooks, drain }: Group,
+  all: Awaited<ReturnType<ReturnType<typeof createAutoScaling>["hooks"]>>,
+): Result {
+  const hooks = all
+    .filter(({ transition }) => transition === "terminating")
+    .filter((hook) => terminateHooks?.includes(hook.name) ?? true);
+  const [hook] = hooks;
+  if (!hook) {
+    const command = putHookCommand(name, terminateHooks?.[0] ?? HOOKS.terminate, 300);
+    return wrong("no terminate hook: instances end before they are drained", command);
+  }
+  if (hooks.length > 1 && !terminateHooks) {
+    const names = hooks.map((each) => each.name).join(", ");
+    return wrong(
+      `Drover completes all of the terminate hooks ${names}, also those of other tools`,
+      "list Drover's own in the field groups[].terminateHooks",
+    );
+  }
+  const { globalTimeoutSeconds: longest } = hook;
+  if (longest < drain.timeoutSeconds) {
+    // The wait can be extended to a hundred heartbeats.
+    const heartbeat = Math.min(7_200, Math.max(300, Math.ceil(drain.timeoutSeconds / 100)));
+    return wrong(
+      `${hook.name} holds an instance for ${formatDuration(longest)} at most, and a drain may take ` +
+        `${formatDuration(drain.timeoutSeconds)} (drain.timeoutSeconds)`,
+      putHookCommand(name, hook.name, heartbeat),
+    );
+  }
+  return ok(`${hook.name} holds instances while they are drained`);
+}
+
+/** While one of them is suspended, Drover replaces nothing. */
+const NEEDED = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];
+/** Drover asks for a replacement again and again for so long. */
+const ASKED_SECONDS = 3_600;
+
+function checkSettings({ name, events, heal }: Group, config: Config, found: AutoScalingGroup) {
+  const results: Result[] = [];
+  const [, , , , account] = (found.AutoScalingGroupARN ?? "").split(":");
+  if (account !== config.account) {
+    const text = `belongs to account ${account}, and Drover ignores its events: account is ${config.account}`;
+    results.push(wrong(text, `set the field account to "${account}"`));
+  }
+  const suspended = (found.SuspendedProcesses ?? [])
+    .flatMap(({ ProcessName }) => ProcessName ?? [])
+    .filter((process) => NEEDED.includes(process))
+    .join(" ");
+  if (suspended) {
+    const command = `aws autoscaling resume-processes --auto-scaling-group-name ${name} --scaling-processes ${suspended}`;
+    results.push(wrong(`${suspended} suspended: Drover replaces nothing here`, command));
+  }
+  const { HealthCheckGracePeriod: grace = 0 } = found;
+  if (grace > ASKED_SECONDS && heal.respectGracePeriod) {
+    results.push(
+      wrong(
+        `for ${formatDuration(grace)} after a launch Auto Scaling ignores that Drover asks for a replacement`,
+        `aws autoscaling update-auto-scaling-group --auto-scaling-group-name ${name} --health-check-grace-period 300`,
+      ),
+    );
+  }
+  if (found.CapacityRebalance && /drain|replace/.test(events.rebalance)) {
+    const text =
+      "both Auto Scaling (capacity rebalancing) and Drover replace Spot instances at risk";
+    results.push(wrong(text, "set the field groups[].events.rebalance to ignore"));
+  }
+  const { MinHealthyPercentage: least = 0 } = found.InstanceMaintenancePolicy ?? {};
+  if (heal.enabled && heal.replace && least < 100) {
+    results.push(
+      ok(
+        "Auto Scaling ends an unhealthy instance before its successor is there. To have it launch first:",
+        `aws autoscaling update-auto-scaling-group --auto-scaling-group-name ${name} ` +
+          "--instance-maintenance-policy MinHealthyPercentage=100,MaxHealthyPercentage=110",
+      ),
+    );
+  }
+  return results;
+}
+
+/** The most ids that a filter takes. */
+const IDS_A_CALL = 50;
+
+/** Whether Systems Manager reaches the instances in service, whose agents Drover is to restart. */
+export async function checkAgents({ name }: Group): Promise<Result[]> {
+  const [{ Instances = [] } = {}] = await listGroups(new AutoScalingClient({}), [name]);
+  const inService = Instances.flatMap(({ InstanceId, LifecycleState }) =>
+    InstanceId && LifecycleState === "InService" ? [InstanceId] : [],
+  );
+  const online = new Set<string | undefined>();
+  for (const Values of chunksOf(inService, IDS_A_CALL)) {
+    const Filters = [{ Key: "InstanceIds", Values }];
+    const pages = paginateDescribeInstanceInformation({ client: new SSMClient({}) }, { Filters });
+    for await (const { InstanceInformationList = [] } of pages) {
+      const reached = InstanceInformationList.filter(({ PingStatus }) => PingStatus === "Online");
+      for (const { InstanceId } of reached) online.add(InstanceId);
+    }
+  }
+  const silent = inService.filter((id) => !online.has(id));
+  if (silent.length === 0) return [ok("Systems Manager reaches the instances in service")];
+  const named = silent.slice(0, 3).join(", ") + (silent.length > 3 ? ", …" : "");
+  return [
+    wrong(
+      `Systems Manager does not reach ${silent.length} of ${inService.length} instances in service (${named}): ` +
+        "Drover can't restart agents there, and replaces the instance instead",
+      "give the instance role the policy AmazonSSMManagedInstanceCore, and see docs/deploy.md#aws-settings",
+    ),
+  ];
+}
+
+/** The subnets of the functions, and their way to the AWS APIs. */
+export async function checkNetwork(config: Config): Promise<Result[]> {
+  const { vpc, region } = config;
+  if (!vpc) return [ok("Drover's own stack makes the subnets and their way to the AWS APIs")];
+  const client = new EC2Client({});
+  const Filters = [{ Name: "subnet-id", Values: vpc.privateSubnetIds }];
+  const { Subnets = [] } = await client.send(new DescribeSubnetsCommand({ Filters }));
+  const tables = await readRouteTables(client, vpc.id);
+  const checks = vpc.privateSubnetIds.map(async (id) => {
+    const subnet = Subnets.find(({ SubnetId }) => SubnetId === id);
+    const list = `aws ec2 describe-subnets --filters Name=vpc-id,Values=${vpc.id}`;
+    if (subnet?.VpcId !== vpc.id) return wrong(`there is no subnet ${id} in ${vpc.id}`, list);
+    if (!vpc.availabilityZones.includes(subnet.AvailabilityZone ?? "")) {
+      const text = `${id} is in ${subnet.AvailabilityZone}, which vpc.availabilityZones lacks`;
+      return wrong(text, list);
+    }
+    const way = wayOut(subnet, tables);
+    if (way === "public") {
+      const text = `${id} is a public subnet, from which functions reach no AWS API`;
+      return wrong(text, "name private subnets in the field vpc.privateSubnetIds");
+    }
+    const missing = way === "none" ? await missingEndpoints(client, vpc.id, config) : [];
+    if (missing.length === 0) return ok(`${id} has a way to the AWS APIs`);
+    return wrong(
+      `${id} has no way to the internet, and ${vpc.id} no endpoint for ${missing.join(", ")}`,
+      `aws ec2 create-vpc-endpoint --vpc-id ${vpc.id} --vpc-endpoint-type Interface --subnet-ids ${id} ` +
+        `--service-name com.amazonaws.${region}.${missing[0]}`,
+    );
+  });
+  return Promise.all(checks);
+}
+
+async function missingEndpoints(client: EC2Client, vpc: string, config: Config): Promise<string[]> {
+  const Filters = [{ Name: "vpc-id", Values: [vpc] }];
+  const { VpcEndpoints = [] } = await client.send(new DescribeVpcEndpointsCommand({ Filters }));
+  return [...new Set(endpointsOf(config))].filter(
+    (service) => !VpcEndpoints.some(({ ServiceName }) => ServiceName?.endsWith(`.${service}`)),
+  );
+}
+
+export async function readRouteTables(client: EC2Client, vpc: string): Promise<RouteTable[]> {
+  const Filters = [{ Name: "vpc-id", Values: [vpc] }];
+  return (await client.send(new DescribeRouteTablesCommand({ Filters }))).RouteTables ?? [];
+}
+
+/** Where a subnet's traffic to the internet goes: through a gateway that needs a public address, or another way. */
+export function wayOut({ SubnetId }: Subnet, tables: readonly RouteTable[]) {
+  const own = tables.find((table) =>
+    table.Associations?.some((each) => each.SubnetId === SubnetId),
+  );
+  const table = own ?? tables.find((each) => each.Associations?.some(({ Main }) => Main));
+  const route = table?.Routes?.find((each) => each.DestinationCidrBlock === "0.0.0.0/0");
+  if (!route || route.State === "blackhole") return "none";
+  return route.GatewayId?.startsWith("igw-") ? "public" : "private";
+}
+
+/** The secrets that Drover needs. Their values are not read. */
+export async function checkSecrets(config: Config): Promise<Result[]> {
+  const client = new SecretsManagerClient({});
+  const { slack, webhook } = config.notifications ?? {};
+  const secrets = new Map([
+    ...watchedIn(config).map(({ secret, fields }) => [secret, fields[0]] as const),
+    ...(slack ? [[slack.tokenSecret, "notifications.slack.tokenSecret"] as const] : []),
+    ...(webhook ? [[webhook.secret, "notifications.webhook.secret"] as const] : []),
+  ]);
+  const checks = [...secrets].map(async ([SecretId, field]): Promise<Result> => {
+    try {
+      const { VersionIdsToStages = {}, DeletedDate } = await client.send(
+        new DescribeSecretCommand({ SecretId }),
+      );
+      if (DeletedDate)
+        return wrong(
+          `${SecretId} is scheduled for deletion (${field})`,
+          deletedSecretFix(SecretId),
+        );
+      const hasValue = Object.values(VersionIdsToStages).flat().includes("AWSCURRENT");
+      if (hasValue) return ok(`${SecretId} exists (${field})`);
+      const command = `aws secretsmanager put-secret-value --secret-id ${SecretId} --secret-string file://token.txt`;
+      return wrong(`${SecretId} has no value (${field})`, command);
+    } catch (error) {
+      if (!(error instanceof ResourceNotFoundException)) {
+        return unsure(`${SecretId} (${field}): ${explain(error as Error)}`);
+      }
+      if (config.cluster && /^(nomad|consul)\./.test(field ?? "")) {
+        return wrong(`the first start has not created ${SecretId}`, "drover history first-start");
+      }
+      const command = `aws secretsmanager create-secret --name ${SecretId} --secret-string file://token.txt`;
+      return wrong(`there is no secret ${SecretId} (${field})`, command);
+    }
+  });
+  return Promise.all(checks);
+}

@@ -1,0 +1,58 @@
+import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
+import { signQuery } from "../lambdas/clients/aws/signed-query.ts";
+import { whoAmI } from "./commands/run.ts";
+import { printError, UserError } from "./output.ts";
+
+/** @throws {UserError} unless each is the ARN of one role or user. */
+export function checkOperators(arns: readonly string[] = []): void {
+  const wrong = arns.find((arn) => !IDENTITY.test(arn));
+  if (wrong === undefined) return;
+  const role = SESSION.exec(wrong)?.[2] ?? "NAME";
+  throw new UserError(
+    `--operator takes the ARN of a role or user, and ${wrong} is none: aws iam get-role --role-name ${role} --query Role.Arn`,
+  );
+}
+
+/** The role or user of whoever has the credentials, as a policy has to name it; undefined if AWS does not say. */
+export async function findOperator(): Promise<string | undefined> {
+  const caller = (await whoAmI()) ?? "";
+  const [, partition = "", role] = SESSION.exec(caller) ?? [];
+  if (!role) return IDENTITY.test(caller) ? caller : undefined;
+  return readRoleArn(partition, role).catch((error: Error) => {
+    printError(`iam:GetRole does not give the ARN of your role ${role}: ${error.message}`);
+    return undefined;
+  });
+}
+
+const IDENTITY = /^arn:aws[a-z-]*:iam::\d{12}:(role|user)\/[^\s*]+$/;
+const SESSION = /^arn:([^:]+):sts::\d{12}:assumed-role\/([\w+=,.@-]+)\//;
+
+/** IAM has one endpoint in each partition. */
+const IAM: Readonly<Record<string, { readonly hostname: string; readonly region: string }>> = {
+  aws: { hostname: "iam.amazonaws.com", region: "us-east-1" },
+  "aws-cn": { hostname: "iam.cn-north-1.amazonaws.com.cn", region: "cn-north-1" },
+  "aws-us-gov": { hostname: "iam.us-gov.amazonaws.com", region: "us-gov-west-1" },
+};
+
+/** The ARN of a session lacks the role's path, and every role of IAM Identity Center has one. */
+async function readRoleArn(partition: string, RoleName: string): Promise<string> {
+  const iam = IAM[partition];
+  if (!iam) throw new Error(`its endpoint in ${partition} is not known`);
+  const { url, headers, body } = await signQuery({
+    ...iam,
+    service: "iam",
+    body: `${new URLSearchParams({ Action: "GetRole", Version: "2010-05-08", RoleName })}`,
+    credentials: await new EventBridgeClient({}).config.credentials(),
+    clock: { now: () => new Date() },
+  });
+  const endpoint = process.env.AWS_ENDPOINT_URL_IAM ?? process.env.AWS_ENDPOINT_URL ?? url;
+  const answer = await fetch(endpoint, {
+    method: "POST",
+    headers,
+    body,
+    signal: AbortSignal.timeout(5_000),
+  });
+  const arn = /<Arn>(.*?)<\/Arn>/.exec(await answer.text())?.[1];
+  if (!arn) throw new Error(`it answered ${answer.status}`);
+  return arn;
+}

@@ -1,0 +1,115 @@
+import { spawn } from "node:child_process";
+import { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
+import * as z from "zod";
+import { fetchText, jsonIn, tokenIn } from "../../lambdas/clients/aws/secrets-manager.ts";
+import { openApi } from "../../lambdas/clients/http/api.ts";
+import { type RealServer, readServer } from "../../lambdas/clients/http/variables.ts";
+import { NOMAD } from "../../lambdas/clients/nomad/index.ts";
+import { VAULT } from "../../lambdas/clients/vault/session.ts";
+import { caParameter } from "../../lambdas/contracts/certificates.ts";
+import { API_PORTS } from "../../lambdas/contracts/config/cluster.ts";
+import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
+import { oneLine } from "../../lambdas/contracts/text.ts";
+import { findServer, NO_AWS_CLI, sessionArguments } from "../commands/connect.ts";
+import { readParameter } from "../commands/software.ts";
+import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
+import { explain, UserError } from "../output.ts";
+import { listNodes } from "./nomad.ts";
+import type { Verification } from "./verification.ts";
+
+type Product = "nomad" | "vault";
+
+/** Connects to Nomad and Vault. The cluster's management tokens never go to an address from the environment. */
+export async function checkConnection(run: Verification): Promise<Result> {
+  const nomad = readServer("nomad", process.env);
+  if (!nomad && !run.config.cluster) {
+    const fix = `export NOMAD_ADDR=${run.config.nomad.address}, and NOMAD_TOKEN with a token that may run jobs`;
+    return wrong("NOMAD_ADDR is not set", fix);
+  }
+  try {
+    const vault = nomad && readServer("vault", process.env);
+    if (nomad) open(run, "nomad", nomad);
+    if (vault) open(run, "vault", vault);
+    const where = nomad?.address ?? (await openThroughServer(run));
+    const { length } = await listNodes(run);
+    return ok(`Nomad answers at ${where}; eligible nodes in pool ${run.pool}: ${length}`);
+  } catch (error) {
+    run.signal.throwIfAborted();
+    return wrong(explain(error as Error), `drover doctor --config ${run.options.config}`);
+  }
+}
+
+function open(run: Verification, product: Product, { address, token, tls }: RealServer): void {
+  const { namespace } = run.options;
+  const { region } = run.config.nomad;
+  const vaultNamespace = run.config.vault?.namespace;
+  const prefix = product.toUpperCase();
+  const api = {
+    ...(product === "nomad" ? NOMAD : VAULT),
+    addressSetting: `${prefix}_ADDR`,
+    fixForDenied: () => `Set ${prefix}_TOKEN to a token with the rights in docs/verify.md`,
+  };
+  const everywhere =
+    product === "nomad"
+      ? { query: { namespace, ...(region && { region }) } }
+      : { headers: { ...(vaultNamespace && { "X-Vault-Namespace": vaultNamespace }) } };
+  const options = { address, tls, token: async () => token, requestTimeoutSeconds: 20 };
+  const connection = openApi(api, options, everywhere);
+  run.connections.push(connection);
+  run.servers[product] = connection.http;
+}
+
+/** @returns the instance id of the server. */
+async function openThroughServer(run: Verification): Promise<string> {
+  const { name, region } = run.config;
+  const server = await findServer(name, region);
+  const ca = await readParameter(caParameter(name), region);
+  if (!server || !ca) throw new UserError(`${name} has no server in service`);
+  const client = new SecretsManagerClient({ region });
+  const { nomadManagementToken, vaultKeys } = clusterSecrets(name);
+  const Keys = z.object({ rootToken: z.string() });
+  const tokens = {
+    nomad: tokenIn(await fetchText(client, nomadManagementToken), nomadManagementToken),
+    vault: jsonIn(Keys, await fetchText(client, vaultKeys), vaultKeys, "rootToken").rootToken,
+  };
+  for (const product of ["nomad", "vault"] as const) {
+    const address = `https://localhost:${await forward(run, server, API_PORTS[product])}`;
+    open(run, product, { address, token: tokens[product], tls: { ca } });
+  }
+  return server;
+}
+
+/** Forwards a free local port to the server. @returns that port, once Session Manager's plugin listens on it. */
+async function forward(run: Verification, server: string, port: number): Promise<number> {
+  const { freePorts } = await import("../../local/stack/consul-agents.ts");
+  const [local = 0] = await freePorts(1);
+  // In a process group of its own, which Ctrl-C does not reach: the clean-up still needs it.
+  const args = sessionArguments(server, run.config.region, port, local);
+  const session = spawn("aws", args, { detached: true });
+  let output = "";
+  let ended: string | undefined;
+  for (const stream of [session.stdout, session.stderr])
+    stream.on("data", (text) => {
+      output += text;
+    });
+  session.on("error", () => {
+    ended = NO_AWS_CLI;
+  });
+  session.on("close", () => {
+    ended ??= `the session with ${server} has ended: ${oneLine(output, 300)}`;
+  });
+  run.connections.push({
+    close(): void {
+      if (ended || !session.pid) return;
+      if (process.platform === "win32") session.kill();
+      else process.kill(-session.pid);
+    },
+  });
+  const { state, text } = await run.until(async () => {
+    if (ended) throw new UserError(ended);
+    const isOpen = output.includes(`Port ${local} opened`);
+    return isOpen ? ok("") : unsure(`Session Manager has not connected to ${server}`);
+  });
+  if (state !== "ok") throw new UserError(text);
+  return local;
+}

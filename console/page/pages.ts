@@ -1,0 +1,112 @@
+import { html } from "htm/preact";
+import { useState } from "preact/hooks";
+import type { NodeView, Page } from "../server/view.ts";
+import { WORK_HEAD, workCells } from "./overview.ts";
+import {
+  badge,
+  card,
+  cell,
+  heading,
+  link,
+  mark,
+  nodeHref,
+  note,
+  type Open,
+  onValue,
+  STATES,
+  section,
+  table,
+  useFirst,
+} from "./parts.ts";
+
+/** A page as the server describes it. */
+export function page({ title, about, node, actions, columns, sections }: Page, open: Open) {
+  const contradiction = (text: string) =>
+    html`<div class="banner warn">${mark("warn")}<p><strong>Contradiction:</strong> ${text}</p></div>`;
+  return [
+    heading(
+      [title, node && badge(node.state, STATES[node.state])],
+      about,
+      actions?.map((action) => cell(action, open)),
+    ),
+    node?.contradictions.map(contradiction),
+    node?.work &&
+      card("In work", null, table(WORK_HEAD, [{ key: node.id, cells: workCells(node.work) }])),
+    columns && html`<div class="columns">${columns.map((each) => section(each, open))}</div>`,
+    sections.map((each) => section(each, open)),
+  ];
+}
+
+const FILTERS = ["state", "group", "zone"] as const;
+
+const ORDERS: Readonly<Record<string, (node: NodeView) => string | undefined>> = {
+  attention: ({ contradictions, work, state }) =>
+    [!contradictions[0], !work, state === "ready"].map(Number).join(""),
+  name: ({ id }) => id,
+  state: ({ state }) => state,
+  group: ({ group }) => group,
+  zone: ({ zone }) => zone,
+};
+
+/** All nodes: the search at the left and the filters at the right, as in Nomad's own list of clients. */
+export function NodeList({ nodes }: { readonly nodes: readonly NodeView[] }) {
+  const [chosen, setChosen] = useState({
+    search: "",
+    state: "",
+    group: "",
+    zone: "",
+    order: "attention",
+  });
+  const choose = (name: keyof typeof chosen) =>
+    onValue((value) => setChosen({ ...chosen, [name]: value }));
+  const search = chosen.search.trim().toLowerCase();
+  const found = nodes
+    .filter((node) => FILTERS.every((name) => !chosen[name] || node[name] === chosen[name]))
+    .filter(({ id, nomadId, group }) =>
+      [id, nomadId, group].join(" ").toLowerCase().includes(search),
+    )
+    .map((node) => ({ node, rank: `${ORDERS[chosen.order]?.(node) ?? "~"} ${node.id}` }))
+    .sort((a, b) => (a.rank < b.rank ? -1 : 1));
+  const [shown, more] = useFirst(found, 25);
+  const filter = (name: (typeof FILTERS)[number]) => {
+    const values = [...new Set([chosen[name], ...nodes.map((node) => node[name])])]
+      .filter(Boolean)
+      .sort();
+    return html`<select aria-label="Filter by ${name}" value=${chosen[name]} onChange=${choose(name)}>
+      <option value="">All ${name}s</option>
+      ${values.map((value) => html`<option key=${value}>${value}</option>`)}
+    </select>`;
+  };
+  const head = ["Node", "State", "Nomad ID", "Group", "Zone", "Consul", "Notes"];
+  return html`
+    ${heading("Nodes", `${found.length} of ${nodes.length} nodes that Auto Scaling, Nomad, Consul or Drover know.`)}
+    <div class="filters">
+      <input type="search" aria-label="Search nodes" placeholder="Search by instance, Nomad ID or group" onInput=${choose("search")} />
+      ${FILTERS.map(filter)}
+      <select aria-label="Order" onChange=${choose("order")}>
+        ${Object.keys(ORDERS).map((name) => html`<option value=${name}>Sort by ${name}</option>`)}
+      </select>
+    </div>
+    <div class="card">${shown[0] ? table(head, shown.map(row)) : note("No node matches.")}${more}</div>`;
+}
+
+function row({ node }: { readonly node: NodeView }) {
+  const { id, state, nomadId, group, zone, consul, work, isOutdated, contradictions } = node;
+  const notes = [
+    work && `${work.reason}: ${work.phase}`,
+    isOutdated && "outdated",
+    ...contradictions,
+  ];
+  return {
+    key: id,
+    cells: [
+      link(id, nodeHref(node)),
+      badge(state, STATES[state]),
+      nomadId && html`<code>${nomadId}</code>`,
+      group,
+      zone,
+      consul,
+      notes.filter(Boolean).join("; "),
+    ],
+  };
+}

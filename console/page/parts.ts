@@ -1,0 +1,190 @@
+/** The parts that all pages are made of. They are called as functions, since TypeScript does not look into templates. */
+import { html } from "htm/preact";
+import { type ComponentChildren, h } from "preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import type {
+  Action,
+  Cell,
+  Line,
+  NodeState,
+  NodeView,
+  Section,
+  Table,
+  Tone,
+} from "../server/view.ts";
+
+/** Opens the form of a runbook. */
+export type Open = (action: Action) => void;
+
+const ICONS = {
+  overview: "M4 4h6v6H4zM14 4h6v6h-6zM4 14h6v6H4zM14 14h6v6h-6z",
+  nodes: "M12 3l8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9",
+  servers: "M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01",
+  runs: "M7 4l13 8-13 8z",
+  rotations: "M20 11A8 8 0 0 0 5 8M4 4v5h5M4 13a8 8 0 0 0 15 3M20 20v-5h-5",
+  "dead-letters": "M3 5h18v14H3zM3 7l9 6 9-6",
+  theme: "M20 14A8 8 0 1 1 10 4a7 7 0 0 0 10 10z",
+  keys: "M3 6h18v12H3zM7 10h.01M12 10h.01M17 10h.01M8 14h8",
+  close: "M6 6l12 12M18 6L6 18",
+  ok: "M5 13l4 4L19 7",
+  busy: "M12 6h.01M12 11v7",
+  idle: "M9 9a3 3 0 1 1 4.5 2.6c-1 .6-1.5 1.2-1.5 2.4M12 18h.01",
+  warn: "M12 6v8M12 18h.01",
+  bad: "M12 6v8M12 18h.01",
+};
+
+export const icon = (name: keyof typeof ICONS) =>
+  html`<svg class="icon" viewBox="0 0 24 24" aria-hidden="true"><path d=${ICONS[name]} /></svg>`;
+export const mark = (tone: Tone) => html`<span class="mark ${tone}">${icon(tone)}</span>`;
+export const badge = (text: string, tone: Tone) => html`<span class="badge ${tone}">${text}</span>`;
+
+export const STATES: Readonly<Record<NodeState, Tone>> = {
+  ready: "ok",
+  "in service": "idle",
+  initializing: "busy",
+  ineligible: "warn",
+  draining: "warn",
+  leaving: "idle",
+  down: "bad",
+  other: "idle",
+};
+export const nodeHref = ({ id }: NodeView) => `#/nodes/${encodeURIComponent(id)}`;
+
+/** A link. Those to other programs open a tab of their own. */
+export function link(text: ComponentChildren, href: string, style = "id") {
+  return html`<a class=${style} href=${href} target=${href.startsWith("#") ? undefined : "_blank"}>${text}</a>`;
+}
+
+export function button(label: ComponentChildren, onClick: () => void, style = "button") {
+  return html`<button type="button" class=${style} onClick=${onClick}>${label}</button>`;
+}
+
+export function iconButton(name: keyof typeof ICONS, label: string, onClick: () => void) {
+  return html`<button type="button" class="plain" aria-label=${label} title=${label} onClick=${onClick}>${icon(name)}</button>`;
+}
+
+export function duration(milliseconds: number): string {
+  const seconds = Math.round(Math.abs(milliseconds) / 1_000);
+  const minutes = Math.floor(seconds / 60);
+  if (minutes === 0) return `${seconds} s`;
+  if (minutes < 60) return `${minutes} min ${seconds % 60} s`;
+  return minutes < 2_880
+    ? `${Math.floor(minutes / 60)} h ${minutes % 60} min`
+    : `${Math.floor(minutes / 1_440)} d`;
+}
+
+/** In UTC, like the command line, the logs and AWS. */
+const utc = (at: number) => `${new Date(at).toISOString().slice(0, 19).replace("T", " ")} UTC`;
+
+/** A text of Drover's with its times shortened. Those of today have no date. */
+export function readable(text: string): string {
+  const today = utc(Date.now()).slice(0, 11);
+  return text.replace(/(\d{4}-\d\d-\d\d)T([\d:]{8})(\.\d+)?Z/g, "$1 $2 UTC").replaceAll(today, "");
+}
+
+export function relative(at: number) {
+  const text = duration(at - Date.now());
+  return html`<time title=${utc(at)}>${at > Date.now() ? `in ${text}` : `${text} ago`}</time>`;
+}
+
+export function cell(value: Cell, open: Open): ComponentChildren {
+  if (typeof value === "string") return value === "-" ? undefined : readable(value);
+  if ("at" in value) return relative(value.at);
+  if ("runbook" in value) return button(value.label, () => open(value));
+  if (value.tone) return badge(value.text, value.tone);
+  return value.href ? link(value.text, value.href) : value.text;
+}
+
+export interface Row {
+  readonly key: string | number;
+  readonly cells: readonly ComponentChildren[];
+}
+
+/** A table. On a narrow screen each row becomes a list, with the headings as its labels. */
+export function table(head: readonly string[], rows: readonly Row[]) {
+  const row = ({ key, cells }: Row) =>
+    html`<tr key=${key}>${cells.map((each, column) => html`<td data-label=${head[column]}><div>${each}</div></td>`)}</tr>`;
+  return html`<table>
+    <thead><tr>${head.map((name) => html`<th scope="col">${name}</th>`)}</tr></thead>
+    <tbody>${rows.map(row)}</tbody>
+  </table>`;
+}
+
+function tableOf({ head, rows }: Table, open: Open) {
+  // Counted from the end, since new rows come first.
+  return table(
+    head,
+    rows.map((cells, index) => ({
+      key: rows.length - index,
+      cells: cells.map((each) => cell(each, open)),
+    })),
+  );
+}
+
+export function timeline(lines: readonly Line[]) {
+  const line = ({ at, step, kind, text }: Line) => html`<li class=${kind}>
+    <time>${readable(utc(at))}</time><span class="text">${readable(text)}</span><span class="step">${step}</span>
+  </li>`;
+  return html`<ol class="timeline">${lines.map(line)}</ol>`;
+}
+
+export function card(title: string, aside: ComponentChildren, body: ComponentChildren) {
+  return html`<section class="card" key=${title} aria-label=${title}>
+    <header><h2>${title}</h2>${aside}</header>
+    ${body}
+  </section>`;
+}
+
+export const note = (text: string) => html`<p class="note">${text}</p>`;
+
+/** A card as the server describes it. */
+export function section({ title, facts, lines, ...parts }: Section, open: Open) {
+  return card(title, parts.badge && cell(parts.badge, open), [
+    parts.note && note(parts.note),
+    facts?.[0] &&
+      html`<dl>${facts.map(([name, value]) => html`<div><dt>${name}</dt><dd>${cell(value, open)}</dd></div>`)}</dl>`,
+    parts.table?.rows[0] && tableOf(parts.table, open),
+    lines?.[0] && timeline(lines),
+  ]);
+}
+
+export function heading(title: ComponentChildren, about: string, actions?: ComponentChildren) {
+  return html`<div class="heading">
+    <div><h1>${title}</h1><p>${about}</p></div>
+    <div class="buttons">${actions}</div>
+  </div>`;
+}
+
+/** The beginning of a long list, and a button for more of it. */
+export function useFirst<Item>(items: readonly Item[], count: number) {
+  const [shown, setShown] = useState(count);
+  const more =
+    items.length > shown &&
+    button(`Show more (${items.length - shown} left)`, () => setShown(shown + 100), "more");
+  return [items.slice(0, shown), more] as const;
+}
+
+interface DialogProps {
+  readonly title: string;
+  readonly onClose: () => void;
+  readonly body: ComponentChildren;
+}
+
+/** A modal dialog. The browser keeps the focus inside, closes it on Escape, and gives the focus back. */
+export const dialog = (props: DialogProps) => h(Dialog, props);
+
+function Dialog({ title, onClose, body }: DialogProps) {
+  const element = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => {
+    element.current?.showModal();
+    element.current?.querySelector<HTMLElement>("input:invalid, select:invalid")?.focus();
+  }, []);
+  return html`<dialog ref=${element} aria-label=${title} onClose=${onClose}>
+    <div class="title"><h2>${title}</h2>${iconButton("close", "Close", () => element.current?.close())}</div>
+    ${body}
+  </dialog>`;
+}
+
+/** A handler that gets the value of an input or a select. */
+export const onValue = (take: (value: string) => void) => (event: Event) =>
+  take((event.target as HTMLInputElement).value);

@@ -1,0 +1,138 @@
+import * as z from "zod";
+import { rotationJournal } from "../../cli/commands/history.ts";
+import { exampleOf, fieldsOf, newRunId, requestRun } from "../../cli/commands/run.ts";
+import { runJournal, UNHEARD_SECONDS, unheard } from "../../cli/commands/runs.ts";
+import { UserError } from "../../cli/output.ts";
+import { readRun } from "../../cli/table.ts";
+import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
+import type { RunId } from "../../lambdas/contracts/ids.ts";
+import {
+  RUNBOOK_NAMES,
+  RUNBOOKS,
+  type RunbookName,
+  readAsked,
+} from "../../lambdas/contracts/runbooks.ts";
+import { type Entry, lineOf } from "./pages.ts";
+import { type Cluster, polled, type Source } from "./sources.ts";
+import type { DryRun, Setup } from "./view.ts";
+
+/** The forms of all runbooks, with the fields that `drover run` has. The console names the runs itself. */
+export const FORMS: Setup["runbooks"] = Object.fromEntries(
+  RUNBOOK_NAMES.map((name) => [
+    name,
+    {
+      does: RUNBOOKS[name].does,
+      fields: fieldsOf(RUNBOOKS[name]).filter(({ field }) => field !== "id"),
+    },
+  ]),
+);
+
+/** Why this console starts no runbook; undefined if it does. */
+export function whyReadOnly({ mayAct, config }: Cluster): string | undefined {
+  if (!config.runbooks)
+    return "Runbooks are not deployed: set runbooks.principals in Drover's configuration.";
+  return mayAct
+    ? undefined
+    : "This console is read-only. Start it with --act, or copy the command.";
+}
+
+const Form = z.object({ runbook: z.enum(RUNBOOK_NAMES), fields: z.record(z.string(), z.string()) });
+
+function readForm(body: unknown) {
+  const { runbook, fields } = Form.parse(body);
+  const filled = fieldsOf(RUNBOOKS[runbook]).flatMap(({ field, isList }) => {
+    const text = fields[field]?.trim();
+    return text ? [[field, isList ? text.match(/[^\s,]+/g) : text] as const] : [];
+  });
+  return { runbook, detail: Object.fromEntries(filled) };
+}
+
+/** The command that asks for the same as a form, whatever deployment the shell is set to. It sends nothing. */
+export function commandFor({ config, bus }: Cluster, body: unknown): string {
+  const { runbook, detail } = readForm(body);
+  return `AWS_REGION=${config.region} ${exampleOf(runbook, RUNBOOKS[runbook], { ...detail, bus })}`;
+}
+
+interface Request {
+  readonly runbook: RunbookName;
+  readonly detail: object;
+  readonly result: Source<DryRun>;
+  readonly at: number;
+}
+
+/** An older dry run says little about what would happen now. */
+const VALID_MINUTES = 10;
+
+/** Starts runbooks by the events of `drover run`: first as a dry run, then exactly the same request for real. */
+export class Actions {
+  readonly #cluster: Cluster;
+  readonly #requests = new Map<string, Request>();
+
+  constructor(cluster: Cluster) {
+    this.#cluster = cluster;
+  }
+
+  /** @returns the id of the dry run. @throws {UserError} when a field is wrong. */
+  async dryRun(body: unknown): Promise<RunId> {
+    const { table, bus } = this.#cluster;
+    const { runbook, detail: fields } = readForm(body);
+    // With its id, a request that is sent twice is one run.
+    const detail = { ...fields, id: newRunId(runbook) };
+    const { wrong } = readAsked(runbook, detail);
+    if (wrong) throw new UserError(wrong);
+    // A rotation writes its dry run into its own journal. Only what comes from now on belongs to it.
+    const rotation =
+      runbook === "Rotate"
+        ? rotationJournal(table, RotationName.parse(fields.name), "dry-run")
+        : undefined;
+    await rotation?.read();
+    const { runId: id } = await requestRun(runbook, { ...detail, dryRun: true }, bus);
+    const ofRotation: Entry[] = [];
+    const at = Date.now();
+    const result = polled("The dry run", 0.5, async (): Promise<DryRun> => {
+      // The record follows its journal, so the lines that are read after it are complete.
+      const run = await readRun(table, id);
+      ofRotation.push(...((await rotation?.read()) ?? []));
+      const lines = [...(await runJournal(table, id).read()), ...ofRotation].map(lineOf);
+      const { outcome, why = "" } = run?.finished ?? {};
+      if (outcome && outcome !== "done")
+        return { id, lines, state: "failed", why: `${outcome}: ${why}` };
+      const isRehearsed = rotation?.isOver(ofRotation) ?? true;
+      if (outcome && isRehearsed)
+        return {
+          id,
+          lines,
+          state: "passed",
+          why: `${run?.nodes ? `${why}. ` : ""}Nothing was changed. This is what would happen:`,
+        };
+      if ((!run || outcome) && Date.now() - at > UNHEARD_SECONDS * 1_000) {
+        return {
+          id,
+          lines,
+          state: "failed",
+          why: run ? "rotate-tokens has not answered" : unheard(id),
+        };
+      }
+      return { id, lines, state: "waiting", why: "Drover checks what would happen …" };
+    });
+    this.#requests.set(id, { runbook, detail, result, at });
+    return id;
+  }
+
+  /** What a dry run of this console has found so far. */
+  resultOf(id: string): Source<DryRun> | undefined {
+    return this.#requests.get(id)?.result;
+  }
+
+  /** Sends the request of a dry run. @returns the id of the run. @throws {UserError} unless the dry run has passed. */
+  async run(body: unknown): Promise<RunId> {
+    const request = this.#requests.get(z.object({ dryRun: z.string() }).parse(body).dryRun);
+    if (request?.result.value?.state !== "passed")
+      throw new UserError("a runbook starts only after its dry run has passed");
+    if (Date.now() - request.at > VALID_MINUTES * 60_000)
+      throw new UserError(
+        `the dry run is more than ${VALID_MINUTES} minutes old: make another one`,
+      );
+    return (await requestRun(request.runbook, request.detail, this.#cluster.bus)).runId;
+  }
+}

@@ -1,0 +1,164 @@
+import { typeOf, waitsFor } from "../../cli/commands/status.ts";
+import { type ComparedNode, compareNodes, consulText, type Said } from "../../cli/compare-nodes.ts";
+import { readScalingGroup } from "../../lambdas/clients/aws/auto-scaling.ts";
+import { nodesOf } from "../../lambdas/contracts/config/groups.ts";
+import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import type { Cluster } from "./sources.ts";
+import type { NodeState, NodeView, Pool, Work } from "./view.ts";
+
+/** What the sources say about a node, and what the browser gets of it. */
+export interface SeenNode extends ComparedNode {
+  readonly view: NodeView;
+}
+
+/** Every node as `drover nodes` compares them. A stale answer is still shown, but contradicts nobody. */
+export function seeNodes(cluster: Cluster): SeenNode[] {
+  const { groups, nomad, consul, outdated, work } = cluster.sources;
+  const members = (groups.value ?? [])
+    .map(readScalingGroup)
+    .flatMap(({ name, members }) =>
+      members.map((member) => ({ ...member, group: name, isHealthy: member.healthy })),
+    );
+  const zones = new Map<string, string>(members.map(({ instanceId, zone }) => [instanceId, zone]));
+  const names: string[] = (groups.value ?? []).flatMap((group) => group.AutoScalingGroupName ?? []);
+  const compare = (age: "value" | "fresh") => {
+    const sources = {
+      autoScaling: said(groups[age] && members),
+      nomad: said(nomad[age]),
+      consul: said(consul[age]),
+      records: said(work[age] && [...cluster.records.values()]),
+    };
+    return compareNodes(sources, { isAllOurs: true }).nodes;
+  };
+  const all = compare("value");
+  const isStale = [groups, nomad, consul, work].some(({ value, fresh }) => value !== fresh);
+  const proven = new Map(
+    (isStale ? compare("fresh") : all).map((row) => [row.node, row.disagreements]),
+  );
+  return all.map((row) => {
+    const { node: id, group, record } = row;
+    // Other groups and warm pools are not read, so it means nothing that their instances are not found.
+    const isListed = names.includes(group ?? "") && record?.finished?.outcome !== "warmed";
+    const disagreements = (proven.get(id) ?? []).filter(
+      ({ kind }) => isListed || !kind.endsWith("-without-instance"),
+    );
+    const view = {
+      id,
+      nomadId: row.nomad[0]?.id.slice(0, 8),
+      group,
+      zone: zones.get(id),
+      state: stateOf(row, nomad.fresh !== undefined),
+      consul: consul.fresh && row.consul.map(consulText).join(", "),
+      isOutdated: outdated.value?.has(id) ?? false,
+      contradictions: disagreements.map(({ text }) => text),
+      work: record && !record.finished ? workOf(record) : undefined,
+    };
+    return { ...row, disagreements, view };
+  });
+}
+
+function said<Value>(value: Value | undefined): Said<Value> {
+  return value ? { kind: "said", value } : { kind: "not-asked", because: "it has not answered" };
+}
+
+/** Records are read more often than Nomad, and also where Nomad is out of reach. Only Nomad makes a node `ready`. */
+function stateOf({ instance, nomad, record }: ComparedNode, isNomadLive: boolean): NodeState {
+  const node = isNomadLive ? nomad[0] : undefined;
+  const { drain, emptyAt, ineligibleAt, replacedAt, goneAt, heal } =
+    record && !record.finished ? record.progress : {};
+  const lifecycle = instance?.lifecycleState ?? "";
+  if (!emptyAt && !goneAt && (drain || node?.isDraining)) return "draining";
+  if (lifecycle.startsWith("Terminat") || replacedAt || goneAt || (emptyAt && !instance))
+    return "leaving";
+  if (lifecycle.startsWith("Pending") || node?.status === "initializing") return "initializing";
+  if (node ? node.status !== "ready" : heal?.condition?.confirmedAt) return "down";
+  if (ineligibleAt || node?.isEligible === false) return "ineligible";
+  if (node) return "ready";
+  return lifecycle === "InService" ? "in service" : "other";
+}
+
+function workOf(record: NodeItem): Work {
+  const phases = Object.entries(phasesOf(record));
+  const reached = phases.findLastIndex(([, proof]) => proof) + 1;
+  const [phase = "waiting"] = phases[reached - 1] ?? [];
+  const { remaining, emptyAt, goneAt, keptUntil } = record.progress;
+  const left = remaining?.length;
+  const reasons = record.intents.map(({ reason, asked }) =>
+    asked ? `asked to ${asked.action}` : reason,
+  );
+  return {
+    phases: phases.map(([name]) => name),
+    reached,
+    phase: phase === "draining" && left ? `draining, ${left} left` : phase,
+    reason: [...new Set(reasons)].join(", "),
+    isForced: typeOf(record) === "forced",
+    waitsFor: waitsFor(record),
+    deadlineAt: (emptyAt || goneAt) && !keptUntil ? undefined : record.deadlineAt.getTime(),
+  };
+}
+
+/** The phases of the work in their order, each with what proves that it is reached. */
+function phasesOf({ flow, progress, intents, waiting }: NodeItem): Record<string, unknown> {
+  const { join, heal } = progress;
+  const isHookOver = intents.some(({ hook }) => hook?.over);
+  switch (flow) {
+    case "drain-client": {
+      const cordon = { cordoned: progress.ineligibleAt };
+      const drain = { ...cordon, draining: progress.drain, empty: progress.emptyAt };
+      const isOnly = (action: string) => intents.every(({ asked }) => asked?.action === action);
+      if (isOnly("cordon")) return cordon;
+      if (isOnly("drain")) return drain;
+      return { ...drain, terminating: isHookOver || progress.replacedAt, gone: progress.goneAt };
+    }
+    case "join-client":
+      return {
+        launched: true,
+        introduced: join?.introduced,
+        "in Nomad": join?.nomadReadyAt,
+        "in Consul": join?.consulAliveAt,
+        decided: isHookOver,
+      };
+    case "heal-node":
+      return {
+        diagnosing: true,
+        unhealthy: heal?.condition?.confirmedAt,
+        restarting: heal?.restart,
+        restarted: heal?.restart?.endedAt,
+        replacing: heal?.handedOverAt,
+      };
+    default:
+      return { [waiting?.step ?? "starting"]: true };
+  }
+}
+
+/** The pools, with how many nodes each lacks. The functions decide by a count of their own, from current answers. */
+export function poolsOf({ config, sources }: Cluster, nodes: readonly SeenNode[]): Pool[] {
+  const found = sources.groups.value?.map(readScalingGroup);
+  if (!found) return [];
+  const serving: NodeState = sources.nomad.fresh ? "ready" : "in service";
+  const inAws = config.groups.filter(({ site }) => !site);
+  return [...Map.groupBy(inAws, ({ join }) => join.nodePool)].map(([name, configured]) => {
+    const groups: string[] = configured.map((group) => group.name);
+    const size = found
+      .filter((group) => groups.includes(group.name))
+      .reduce((sum, group) => sum + group.desiredCapacity, 0);
+    const own = nodes.filter(({ group = "", instance }) => instance && groups.includes(group));
+    const inService = own.filter(({ instance }) => instance?.lifecycleState === "InService");
+    const off = inService.filter(
+      ({ view, record }) => view.state !== serving || record?.progress.slot?.takenAt,
+    );
+    const leaving = own.filter(({ instance }) => instance?.lifecycleState.startsWith("Terminat"));
+    // A leaving node and its successor are one missing node, not two.
+    const away = off.length + Math.max(leaving.length, size - inService.length);
+    const mayBeAway = Math.min(
+      ...configured.map(({ budget }) => nodesOf(budget.pool, inService.length + leaving.length)),
+    );
+    return {
+      name,
+      groups,
+      size,
+      away,
+      mayBeAway,
+    };
+  });
+}

@@ -1,0 +1,326 @@
+import { type Journal, openJournals } from "../../cli/commands/history.ts";
+import { rotationRow, watchedRow } from "../../cli/commands/rotations.ts";
+import { progressOf, runJournal, runRow } from "../../cli/commands/runs.ts";
+import { peekDeadLetters } from "../../cli/dead-letters.ts";
+import { readRun } from "../../cli/table.ts";
+import { NodeId, RunId } from "../../lambdas/contracts/ids.ts";
+import { parseMessage, UnparsableMessage } from "../../lambdas/contracts/messages.ts";
+import type { RunItem } from "../../lambdas/contracts/run-item.ts";
+import type { RunbookName } from "../../lambdas/contracts/runbooks.ts";
+import { oneLine } from "../../lambdas/contracts/text.ts";
+import type { SeenNode } from "./nodes.ts";
+import { type Cluster, polled, type Source } from "./sources.ts";
+import type { Action, Cell, Line, Page, Section, Table, Text, Tone } from "./view.ts";
+
+/** A page that a browser has open. */
+export interface OpenPage {
+  /** What is read for this page alone. */
+  readonly sources: readonly Source<unknown>[];
+  show(nodes: readonly SeenNode[], now: Date): Page | null;
+}
+
+/** The address of a page in the browser. */
+export const pathOf = (list: string, id: string) => `#/${list}/${encodeURIComponent(id)}`;
+/** A number with its noun. */
+export const counted = (count: number, noun: string) =>
+  `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
+/** A button for a runbook, with the fields that are filled in already. */
+export const action = (label: string, runbook: RunbookName, fields: Action["fields"]): Action => ({
+  label,
+  runbook,
+  fields,
+});
+
+export const link = (list: string, id: string): Text => ({ text: id, href: pathOf(list, id) });
+export const time = (at: Date): Cell => ({ at: at.getTime() });
+
+const TONES: Readonly<Record<string, Tone>> = {
+  done: "ok",
+  rotated: "ok",
+  lives: "ok",
+  running: "busy",
+  stopped: "warn",
+  incomplete: "warn",
+  "taken-back": "warn",
+  expiring: "warn",
+  refused: "bad",
+  expired: "bad",
+  dead: "bad",
+};
+const badge = (text: string): Text => ({ text, tone: TONES[text] ?? "idle" });
+
+/**
+ * A card with the answer of a source, or with why there is none.
+ * @param ifNothing is said when the source has answered, and there is nothing to show.
+ */
+export function card(source: Source<unknown>, section: Section, ifNothing = ""): Section {
+  const { state, why = "Reading …", asOf } = source.state;
+  const isEmpty = !(section.facts ?? section.lines ?? section.table?.rows)?.length;
+  if (state === "live") return isEmpty ? { ...section, note: ifNothing } : section;
+  if (state === "not-asked") return { title: section.title, note: `Not asked, because ${why}.` };
+  if (!asOf) return { title: section.title, note: why };
+  return {
+    ...section,
+    badge: { text: "stale", tone: "warn" },
+    facts: [["As of", { at: asOf }], ...(section.facts ?? [])],
+  };
+}
+
+/** `drover history` shows the earlier ones. */
+const MOST_LINES = 300;
+
+export type Entry = Awaited<ReturnType<Journal["read"]>>[number];
+/** An entry of a journal as the browser gets it. */
+export const lineOf = ({ at, step, kind, text }: Entry): Line => ({
+  at: at.getTime(),
+  step,
+  kind,
+  text,
+});
+
+/** Journals as one timeline. They are read from their beginning each time, since lines can be stored out of order. */
+export function timeline(open: () => readonly Journal[]): Source<Line[]> {
+  return polled("History", 2, async () => {
+    const lines = (await Promise.all(open().map((journal) => journal.read()))).flat().map(lineOf);
+    return lines.sort((a, b) => a.at - b.at).slice(-MOST_LINES);
+  });
+}
+
+/** A timeline, the latest entry first. */
+export function timelineCard(source: Source<Line[]>): Section {
+  const note =
+    source.value?.length === MOST_LINES
+      ? `The latest ${MOST_LINES} entries. The command line shows all.`
+      : undefined;
+  return card(
+    source,
+    { title: "Timeline", note, lines: source.value?.toReversed() },
+    "Drover has written nothing about it.",
+  );
+}
+
+/** Runs as a table, the latest first. */
+export function runsTable(runs: readonly RunItem[]): Table {
+  const rows = runs.toReversed().map((run) => {
+    const [, , runbook = "", by = "", why = ""] = runRow(run);
+    return [
+      link("runs", run.id),
+      badge(run.finished?.outcome ?? "running"),
+      runbook,
+      why,
+      by,
+      time(run.askedAt),
+      progressOf(run),
+    ];
+  });
+  return { head: ["Run", "State", "Runbook", "Why", "By", "Asked", "Progress"], rows };
+}
+
+/** The latest runs. */
+export function runsPage({ sources: { runs } }: Cluster): OpenPage {
+  const latest = (isDry: boolean, most: number) =>
+    runsTable(
+      (runs.value ?? []).filter(({ asked }) => Boolean(asked?.dryRun) === isDry).slice(-most),
+    );
+  const show = () => ({
+    title: "Runs",
+    about: "Who asked for which runbook, why, and what became of it.",
+    actions: [action("Start a runbook", "Diagnose Nodes", {})],
+    sections: [
+      card(
+        runs,
+        { title: "Latest runs", table: latest(false, 100) },
+        "Nobody has started a runbook.",
+      ),
+      card(
+        runs,
+        { title: "Latest dry runs", table: latest(true, 10) },
+        "Nobody has made a dry run.",
+      ),
+    ],
+  });
+  return { sources: [], show };
+}
+
+/** A run: who, why, its nodes, and what is left. */
+export function runPage({ table }: Cluster, id: string): OpenPage {
+  const runId = RunId.safeParse(id).data;
+  const stored = polled("The run", 1, async () => (await readRun(table, id)) ?? null);
+  const history = timeline(() => (runId ? [runJournal(table, runId)] : []));
+  function show(): Page {
+    const run = stored.value;
+    if (!run)
+      return {
+        title: id,
+        about: "Run",
+        sections: [
+          card(
+            stored,
+            { title: "Request" },
+            "Drover has no such run. A new one appears here within seconds.",
+          ),
+        ],
+      };
+    const { nodes: _nodes, id: _id, dryRun, ...asked } = run.asked ?? {};
+    const state = run.finished?.outcome ?? "running";
+    const rows = (run.nodes ?? []).map(({ nodeId, group, state = "asked", isOver, hasFailed }) => [
+      link("nodes", nodeId),
+      badge(hasFailed ? "incomplete" : isOver ? "done" : (run.finished?.outcome ?? "running")),
+      group,
+      state,
+    ]);
+    return {
+      title: id,
+      about: `${run.runbook}${dryRun ? ", as a dry run" : ""}`,
+      actions: [
+        ...(state === "running" ? [action("Stop", "Stop Run", { run: id })] : []),
+        ...(state === "stopped" ? [action("Continue", "Continue Run", { run: id })] : []),
+      ],
+      columns: [
+        card(stored, {
+          title: "State",
+          badge: badge(state),
+          facts: [
+            ["Progress", progressOf(run)],
+            ["Asked", time(run.askedAt)],
+            ["Event", run.eventId],
+          ],
+        }),
+        {
+          title: "Request",
+          facts: Object.entries(asked).map(([name, value]) => [name, String(value)]),
+        },
+      ],
+      sections: [
+        ...(rows.length > 0
+          ? [{ title: "Nodes", table: { head: ["Node", "State", "Group", "Detail"], rows } }]
+          : []),
+        timelineCard(history),
+      ],
+    };
+  }
+  return { sources: [stored, history], show };
+}
+
+/** All rotations and watched credentials, or one rotation with its timeline. */
+export function rotationsPage({ table, sources: { rotations } }: Cluster, only: string): OpenPage {
+  const history = only
+    ? timeline(() => (NodeId.safeParse(only).success ? openJournals(table, only) : []))
+    : undefined;
+  function show(_nodes: unknown, now: Date): Page {
+    const { rotated = [], watch } = rotations.value ?? {};
+    const rows = rotated
+      .filter(({ name }) => !only || name === only)
+      .map((record) => {
+        const [name = "", kind = "", age = "", next = "", state = "", detail = ""] = rotationRow(
+          record,
+          now,
+        );
+        return [
+          link("rotations", name),
+          badge(state),
+          kind,
+          age,
+          next,
+          detail,
+          action("Rotate", "Rotate", { name }),
+        ];
+      });
+    const watched = (watch?.credentials.map((each) => watchedRow(each, watch, now)) ?? []).map(
+      ([name = "", kind = "", age = "", , state = "", detail = ""]) => [
+        name,
+        badge(state),
+        kind,
+        age,
+        detail,
+      ],
+    );
+    return {
+      title: only || "Rotations",
+      about:
+        "Drover replaces credentials before they expire. The console never reads their values.",
+      sections: [
+        card(
+          rotations,
+          {
+            title: "Rotated",
+            table: { head: ["Name", "State", "Kind", "Age", "Next", "Detail", "Action"], rows },
+          },
+          "No rotation was found. A new one appears five minutes after its deployment.",
+        ),
+        history
+          ? timelineCard(history)
+          : card(
+              rotations,
+              {
+                title: "Watched, but not rotated",
+                table: { head: ["Name", "State", "Kind", "Age", "Detail"], rows: watched },
+              },
+              "No credential is watched.",
+            ),
+      ],
+    };
+  }
+  return { sources: history ? [history] : [], show };
+}
+
+/** The dead-letter queues, and what some of their messages are about. */
+export function deadLettersPage({ sqs, sources: { deadLetters } }: Cluster): OpenPage {
+  deadLetters.expire();
+  const sample = polled("Failed messages", 15, async () => {
+    await deadLetters.refresh();
+    const rows = (deadLetters.value ?? [])
+      .filter(({ count }) => count > 0)
+      .map(async ({ arn, of }) =>
+        (await peekDeadLetters(sqs, arn)).map(({ body, sentAt }) => {
+          const [node] = /\bm?i-[0-9a-f]{8,17}\b/.exec(body) ?? [];
+          return [of, time(sentAt), node ? link("nodes", node) : "-", summaryOf(body)];
+        }),
+      );
+    return (await Promise.all(rows)).flat();
+  });
+  function show(): Page {
+    const queues = deadLetters.value ?? [];
+    const rows = queues
+      .filter(({ count }) => count > 0)
+      .map(({ of, name, count }): Cell[] => [
+        of,
+        { text: counted(count, "message"), tone: "bad" },
+        name,
+        action("Redrive", "Redrive Dead Letters", { function: of }),
+      ]);
+    const messages = {
+      title: "Messages",
+      note: "Up to ten of each queue.",
+      table: { head: ["Function", "Sent", "Node", "Message"], rows: sample.value ?? [] },
+    };
+    return {
+      title: "Dead letters",
+      about:
+        "Messages that a function could not handle. After a redrive, Drover checks each like a new one.",
+      sections: [
+        card(
+          deadLetters,
+          {
+            title: "Queues",
+            table: { head: ["Function", "State", "Queue", "Action"], rows },
+          },
+          `No message has failed. The dead-letter queues of ${queues.map(({ of }) => of).join(", ")} are empty.`,
+        ),
+        ...(rows.length > 0 ? [card(sample, messages, "SQS has returned none so far.")] : []),
+      ],
+    };
+  }
+  return { sources: [sample], show };
+}
+
+/** Not the message itself: that of a hook has the token which completes it. */
+function summaryOf(body: string): string {
+  try {
+    const message = parseMessage(body);
+    return "event" in message ? message.event["detail-type"] : message.kind;
+  } catch (error) {
+    if (error instanceof UnparsableMessage) return `Not understood: ${oneLine(error.message, 200)}`;
+    throw error;
+  }
+}
