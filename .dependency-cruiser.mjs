@@ -1,8 +1,8 @@
-// Imports go one way: functions → runtime → clients → engine → contracts.
+// Imports go one way: functions → runtime → clients → nodes, servers → engine → contracts.
 const NOT_CONTRACTS = "^lambdas/(?!contracts/)";
 const OUTSIDE = "^(infra|local|bin|cli|console|test)/";
 /** A function's own folder; its name is the first group. */
-const ROOM = "^lambdas/(?!contracts/|engine/|nodes/|clients/|runtime/)([^/]+)/";
+const ROOM = "^lambdas/(?!contracts/|engine/|nodes/|servers/|clients/|runtime/)([^/]+)/";
 /** What of it is connected to the world. */
 const CONNECTED = "^lambdas/[^/]+/(index[.]ts|connect[.]ts|clients/|kinds/)";
 const IMPURE =
@@ -39,20 +39,20 @@ export default {
     ),
     layer(
       "rules-see-engine",
-      "^lambdas/nodes/",
-      `^lambdas/(?!nodes/|engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
+      "^lambdas/(nodes|servers)/",
+      `^lambdas/(?!nodes/|servers/|engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
       "Rules that functions share use the engine's ports, like steps.",
     ),
     layer(
       "clients-see-engine",
       "^lambdas/clients/",
-      `^lambdas/(?!clients/|engine/|contracts/)|${OUTSIDE}`,
+      `^lambdas/(?!clients/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
       "Clients implement the engine's ports.",
     ),
     layer(
       "runtime-sees-clients",
       "^lambdas/runtime/",
-      `^lambdas/(?!runtime/|clients/|engine/|contracts/)|${OUTSIDE}`,
+      `^lambdas/(?!runtime/|clients/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
       "The runtime has what the handlers share, and knows no function.",
     ),
     layer(
@@ -63,7 +63,8 @@ export default {
     ),
     {
       name: "functions-do-not-see-each-other",
-      comment: "What two functions need belongs into the engine, the clients or the runtime.",
+      comment:
+        "What two functions need belongs into the engine, the shared rules, the clients or the runtime.",
       severity: "error",
       from: { path: ROOM },
       to: { path: ROOM, pathNot: "^lambdas/$1/" },

@@ -1,13 +1,13 @@
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { again, next, waitFor } from "../engine/engine.ts";
-import { isGentle } from "../engine/intents.ts";
-import { isSilent } from "../engine/node.ts";
-import type { Pass, Step, StepResult } from "../engine/pass.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
-import { deadlineOf } from "../engine/record.ts";
 import { mayBeForced, surgeOf } from "../nodes/availability.ts";
 import { isAccepted, jobName, noteHarm, shortId } from "../nodes/harm.ts";
+import { isGentle } from "../nodes/intents.ts";
+import { isSilent } from "../nodes/node.ts";
+import type { Pass, Step, StepResult } from "../nodes/pass.ts";
+import { deadlineOf } from "../nodes/record.ts";
 import { type Move, readMoves } from "../nodes/services.ts";
 import { forceDrain, isRunning, readAllocations } from "./drain.ts";
 import { callOff } from "./ending.ts";

@@ -1,8 +1,8 @@
 import { secondsBetween } from "../contracts/time.ts";
 import { again, finish, next } from "../engine/engine.ts";
-import { requestOf } from "../engine/intents.ts";
-import { bestNode, giveWorkAgain, PAUSED } from "../engine/node.ts";
-import type { Pass, Step, StepResult } from "../engine/pass.ts";
+import { requestOf } from "../nodes/intents.ts";
+import { bestNode, giveWorkAgain, PAUSED } from "../nodes/node.ts";
+import type { Pass, Step, StepResult } from "../nodes/pass.ts";
 import { keepIntents } from "./is-leaving.ts";
 import { forgetDrain } from "./suspend.ts";
 

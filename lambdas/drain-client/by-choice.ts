@@ -1,8 +1,9 @@
 import { dayName, type MaintenanceWindow } from "../contracts/config/groups.ts";
 import { METRICS } from "../contracts/names.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { leaveSlot, planSlot, slotPauseSeconds, takeSlot } from "../engine/budget.ts";
 import { again, finish, next } from "../engine/engine.ts";
+import { checkAvailability } from "../nodes/availability.ts";
+import { leaveSlot, planSlot, slotPauseSeconds, takeSlot } from "../nodes/budget.ts";
 import {
   chosenAction,
   isByChoice,
@@ -12,12 +13,11 @@ import {
   isOnlyTo,
   requestOf,
   wanted,
-} from "../engine/intents.ts";
-import { bestNode, giveWorkAgain } from "../engine/node.ts";
-import { type Obstacle, obstacleInGroup, obstacleTo } from "../engine/obstacles.ts";
-import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "../engine/pass.ts";
-import { deadlineOf, earlier, type Intent } from "../engine/record.ts";
-import { checkAvailability } from "../nodes/availability.ts";
+} from "../nodes/intents.ts";
+import { bestNode, giveWorkAgain } from "../nodes/node.ts";
+import { type Obstacle, obstacleInGroup, obstacleTo } from "../nodes/obstacles.ts";
+import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import { deadlineOf, earlier, type Intent } from "../nodes/record.ts";
 import { keepWithoutWork } from "./asked.ts";
 import { cancel, keepIntents, makeEligibleAgain } from "./is-leaving.ts";
 

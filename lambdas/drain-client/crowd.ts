@@ -1,6 +1,6 @@
 import { next } from "../engine/engine.ts";
-import { isOwnIdea } from "../engine/intents.ts";
-import type { Step } from "../engine/pass.ts";
+import { isOwnIdea } from "../nodes/intents.ts";
+import type { Step } from "../nodes/pass.ts";
 import { markIneligible, rememberNode } from "./drain.ts";
 
 /**

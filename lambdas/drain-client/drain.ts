@@ -4,9 +4,12 @@ import { DRAIN_META_KEY, METRICS } from "../contracts/names.ts";
 import { listed } from "../contracts/text.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import { again, finish, next } from "../engine/engine.ts";
-import { isByChoice, isGentle, isOwnIdea } from "../engine/intents.ts";
-import { isSilent, ownNodes } from "../engine/node.ts";
-import { isServing, mayHaveUnknownNode } from "../engine/obstacles.ts";
+import type { GroupMember } from "../engine/ports/aws.ts";
+import type { Allocation, DrainStrategy, NomadNode } from "../engine/ports/cluster.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { isByChoice, isGentle, isOwnIdea } from "../nodes/intents.ts";
+import { isSilent, ownNodes } from "../nodes/node.ts";
+import { isServing, mayHaveUnknownNode } from "../nodes/obstacles.ts";
 import {
   countFailure,
   giveUp,
@@ -14,11 +17,8 @@ import {
   type Pass,
   type Step,
   type StepResult,
-} from "../engine/pass.ts";
-import type { GroupMember } from "../engine/ports/aws.ts";
-import type { Allocation, DrainStrategy, NomadNode } from "../engine/ports/cluster.ts";
-import { PortError } from "../engine/ports/index.ts";
-import { deadlineOf, earlier, type NodeRecord } from "../engine/record.ts";
+} from "../nodes/pass.ts";
+import { deadlineOf, earlier, type NodeRecord } from "../nodes/record.ts";
 
 /** Finds the Nomad node of the instance. */
 export const findNode: Step = {

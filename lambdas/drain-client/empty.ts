@@ -2,11 +2,11 @@ import { METRICS } from "../contracts/names.ts";
 import { listed } from "../contracts/text.ts";
 import { addSeconds, CLOCKS_APART_SECONDS, secondsBetween } from "../contracts/time.ts";
 import { again, next } from "../engine/engine.ts";
-import { isOwnIdea } from "../engine/intents.ts";
-import { isSilent } from "../engine/node.ts";
-import { giveUp, type Pass, type Step, type StepResult } from "../engine/pass.ts";
 import type { Allocation, DrainStrategy, NomadNode } from "../engine/ports/cluster.ts";
 import { shortId } from "../nodes/harm.ts";
+import { isOwnIdea } from "../nodes/intents.ts";
+import { isSilent } from "../nodes/node.ts";
+import { giveUp, type Pass, type Step, type StepResult } from "../nodes/pass.ts";
 import { deadlineNanoseconds, isRunning, readAllocations } from "./drain.ts";
 
 const TOO_NARROW =

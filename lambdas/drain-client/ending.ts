@@ -1,11 +1,11 @@
 import { METRICS } from "../contracts/names.ts";
-import { releaseSlot } from "../engine/budget.ts";
 import { type Again, again, type Finish, finish, next, waitFor } from "../engine/engine.ts";
-import { isByChoice, isOwnIdea, wanted } from "../engine/intents.ts";
-import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "../engine/pass.ts";
-import type { Outcome } from "../engine/record.ts";
 import type { Surge } from "../nodes/availability.ts";
+import { releaseSlot } from "../nodes/budget.ts";
 import { describeHarm, jobName, noteHarm } from "../nodes/harm.ts";
+import { isByChoice, isOwnIdea, wanted } from "../nodes/intents.ts";
+import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import type { Outcome } from "../nodes/record.ts";
 import { readService, type Service } from "../nodes/services.ts";
 import { makeEligibleAgain } from "./is-leaving.ts";
 import { cancelOwnDrain, forgetDrain } from "./suspend.ts";

@@ -1,11 +1,11 @@
 import { eventsOf } from "../contracts/events.ts";
 import { METRICS } from "../contracts/names.ts";
-import { releaseSlot } from "../engine/budget.ts";
-import { cleanUp, waitUntilTerminated } from "../engine/clean-up.ts";
 import { next } from "../engine/engine.ts";
-import { isOwnIdea } from "../engine/intents.ts";
-import { completeHooks, heartbeatHooks, keepWithinHook } from "../engine/node.ts";
-import type { Flow, Pass, Step } from "../engine/pass.ts";
+import { releaseSlot } from "../nodes/budget.ts";
+import { cleanUp, waitUntilTerminated } from "../nodes/clean-up.ts";
+import { isOwnIdea } from "../nodes/intents.ts";
+import { completeHooks, heartbeatHooks, keepWithinHook } from "../nodes/node.ts";
+import type { Flow, Pass, Step } from "../nodes/pass.ts";
 import { waitForSuccessors, watchServices } from "./arrival.ts";
 import { releaseNode } from "./asked.ts";
 import {

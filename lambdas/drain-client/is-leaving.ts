@@ -3,7 +3,8 @@ import { DRAIN_META_KEY } from "../contracts/names.ts";
 import { BY_CHOICE } from "../contracts/node-item.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import { again, type Finish, finish, next } from "../engine/engine.ts";
-import { isWell, readConsul } from "../engine/health.ts";
+import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
+import { isWell, readConsul } from "../nodes/health.ts";
 import {
   changeDeadline,
   isLeftOver,
@@ -12,7 +13,7 @@ import {
   isUnderWay,
   requestOf,
   SPOT_SECONDS,
-} from "../engine/intents.ts";
+} from "../nodes/intents.ts";
 import {
   bestNode,
   foreignAccount,
@@ -22,10 +23,9 @@ import {
   ownNodes,
   PAUSED,
   rememberState,
-} from "../engine/node.ts";
-import type { Pass, Step, StepResult } from "../engine/pass.ts";
-import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
-import { deadlineOf, earlier, type Intent, keysOf, type Outcome } from "../engine/record.ts";
+} from "../nodes/node.ts";
+import type { Pass, Step, StepResult } from "../nodes/pass.ts";
+import { deadlineOf, earlier, type Intent, keysOf, type Outcome } from "../nodes/record.ts";
 
 /** Checks with Auto Scaling and EC2 that the instance is one of Drover's and really has to be drained. */
 export const isLeaving: Step = {

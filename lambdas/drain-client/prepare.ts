@@ -1,10 +1,6 @@
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { again, next } from "../engine/engine.ts";
-import { isGentle, isOwnIdea } from "../engine/intents.ts";
-import { isSilent } from "../engine/node.ts";
-import { readRoster } from "../engine/obstacles.ts";
-import { heldUntil, type Pass, type Step, WRITTEN_DOWN_FIRST } from "../engine/pass.ts";
 import type { Allocation } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
 import {
@@ -15,6 +11,10 @@ import {
   whyNoSurge,
 } from "../nodes/availability.ts";
 import { isAccepted, jobName } from "../nodes/harm.ts";
+import { isGentle, isOwnIdea } from "../nodes/intents.ts";
+import { isSilent } from "../nodes/node.ts";
+import { readRoster } from "../nodes/obstacles.ts";
+import { heldUntil, type Pass, type Step, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import { readServices, type Service } from "../nodes/services.ts";
 import { isRunning, readAllocations, readable } from "./drain.ts";
 import { callOff } from "./ending.ts";

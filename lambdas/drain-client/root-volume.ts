@@ -1,9 +1,9 @@
 import { BY_CHOICE } from "../contracts/node-item.ts";
 import { addSeconds } from "../contracts/time.ts";
-import { nodesOf } from "../engine/clean-up.ts";
 import { again, finish, next } from "../engine/engine.ts";
-import { isSilent } from "../engine/node.ts";
-import type { Pass, Step, StepResult } from "../engine/pass.ts";
+import { nodesOf } from "../nodes/clean-up.ts";
+import { isSilent } from "../nodes/node.ts";
+import type { Pass, Step, StepResult } from "../nodes/pass.ts";
 
 /** An event that was to end the instance is ignored once it is this late. */
 const LATE_SECONDS = 60;

@@ -1,8 +1,8 @@
 import { DRAIN_META_KEY } from "../contracts/names.ts";
 import { again, next } from "../engine/engine.ts";
-import { isByChoice, isOnlyTo } from "../engine/intents.ts";
-import { type Pass, type Step, WRITTEN_DOWN_FIRST } from "../engine/pass.ts";
-import { deadlineOf } from "../engine/record.ts";
+import { isByChoice, isOnlyTo } from "../nodes/intents.ts";
+import { type Pass, type Step, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import { deadlineOf } from "../nodes/record.ts";
 
 /**
  * Stops Drover's voluntary drain during a pause, or when the node is now only to be cordoned. The node stays ineligible.

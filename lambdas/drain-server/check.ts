@@ -3,6 +3,8 @@ import { InstanceId } from "../contracts/ids.ts";
 import type { HintReason } from "../contracts/messages.ts";
 import { type FlowName, HOOKS, METRICS } from "../contracts/names.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { ifUnreadable } from "../engine/stored.ts";
+import type { Worker } from "../nodes/work.ts";
 import {
   healthyServers,
   type Inventory,
@@ -10,9 +12,7 @@ import {
   nameChanges,
   type Quorum,
   readQuorum,
-} from "../engine/quorum.ts";
-import { ifUnreadable } from "../engine/stored.ts";
-import type { Worker } from "../engine/work.ts";
+} from "../servers/quorum.ts";
 
 type Checker = Omit<Worker, "flow">;
 

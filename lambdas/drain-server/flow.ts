@@ -2,11 +2,11 @@ import { eventsOf } from "../contracts/events.ts";
 import { METRICS } from "../contracts/names.ts";
 import { TITLES } from "../contracts/snapshots.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { cleanUp, waitUntilTerminated } from "../engine/clean-up.ts";
 import { again, finish, next } from "../engine/engine.ts";
-import { requestOf } from "../engine/intents.ts";
-import { completeHooks } from "../engine/node.ts";
-import type { Flow, Pass, Step, StepResult } from "../engine/pass.ts";
+import { cleanUp, waitUntilTerminated } from "../nodes/clean-up.ts";
+import { requestOf } from "../nodes/intents.ts";
+import { completeHooks } from "../nodes/node.ts";
+import type { Flow, Pass, Step, StepResult } from "../nodes/pass.ts";
 import {
   healthyServers,
   isAbandoned,
@@ -14,7 +14,7 @@ import {
   peerOf,
   type Quorum,
   whyNoVoter,
-} from "../engine/quorum.ts";
+} from "../servers/quorum.ts";
 import {
   keepName,
   leaveRaft,
@@ -25,7 +25,7 @@ import {
   unconfirmed,
   wait,
   whileServerWaits,
-} from "../engine/server-steps.ts";
+} from "../servers/steps.ts";
 import { checkServers } from "./check.ts";
 
 const endTurn: Step = { name: "let the next one go", run: releaseSlot };

@@ -1,6 +1,9 @@
 import { isHybrid } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { next } from "../engine/engine.ts";
+import type { SsmAgent } from "../engine/ports/aws.ts";
+import type { NomadNode } from "../engine/ports/cluster.ts";
+import { PortError } from "../engine/ports/index.ts";
 import {
   driversToHeal,
   leadOf,
@@ -12,13 +15,10 @@ import {
   readSource,
   recoversTooOften,
   type Signs,
-} from "../engine/health.ts";
-import { bestNode } from "../engine/node.ts";
-import { mayHaveUnknownNode } from "../engine/obstacles.ts";
-import type { Pass, Step } from "../engine/pass.ts";
-import type { SsmAgent } from "../engine/ports/aws.ts";
-import type { NomadNode } from "../engine/ports/cluster.ts";
-import { PortError } from "../engine/ports/index.ts";
+} from "../nodes/health.ts";
+import { bestNode } from "../nodes/node.ts";
+import { mayHaveUnknownNode } from "../nodes/obstacles.ts";
+import type { Pass, Step } from "../nodes/pass.ts";
 
 /** The verdict of each pass. */
 const verdicts = new WeakMap<Pass, Verdict>();

@@ -1,8 +1,8 @@
 import { eventsOf } from "../contracts/events.ts";
 import { InstanceId } from "../contracts/ids.ts";
 import { finish, next } from "../engine/engine.ts";
-import { foreignAccount, foreignGroup, PAUSED } from "../engine/node.ts";
-import type { Flow, Pass, Step, StepResult } from "../engine/pass.ts";
+import { foreignAccount, foreignGroup, PAUSED } from "../nodes/node.ts";
+import type { Flow, Pass, Step, StepResult } from "../nodes/pass.ts";
 import { diagnose } from "./diagnose.ts";
 import { conclude, confirm, releaseUnlessHandedOver, replace, waitForRecovery } from "./replace.ts";
 import { followRestart, restartAgents, restartAsAsked, verify } from "./restart.ts";

@@ -1,12 +1,12 @@
 import { METRICS } from "../contracts/names.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { leaveSlot, planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../engine/budget.ts";
 import { again, finish, next } from "../engine/engine.ts";
-import { recentRecoveries } from "../engine/health.ts";
-import { giveWorkAgain } from "../engine/node.ts";
-import { type Obstacle, obstacleTo, outage } from "../engine/obstacles.ts";
-import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "../engine/pass.ts";
 import { checkFailingNode } from "../nodes/availability.ts";
+import { leaveSlot, planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../nodes/budget.ts";
+import { recentRecoveries } from "../nodes/health.ts";
+import { giveWorkAgain } from "../nodes/node.ts";
+import { type Obstacle, obstacleTo, outage } from "../nodes/obstacles.ts";
+import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import {
   findings,
   type Verdict,

@@ -2,17 +2,17 @@ import { METRICS } from "../contracts/names.ts";
 import { quote } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { again, finish, next } from "../engine/engine.ts";
-import { outage } from "../engine/obstacles.ts";
+import type { CommandResult } from "../engine/ports/aws.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { outage } from "../nodes/obstacles.ts";
 import {
   countFailure,
   type Pass,
   type Step,
   type StepResult,
   WRITTEN_DOWN_FIRST,
-} from "../engine/pass.ts";
-import type { CommandResult } from "../engine/ports/aws.ts";
-import { PortError } from "../engine/ports/index.ts";
-import type { HealProgress } from "../engine/record.ts";
+} from "../nodes/pass.ts";
+import type { HealProgress } from "../nodes/record.ts";
 import { verdictIn } from "./diagnose.ts";
 import { waitForObstacle } from "./replace.ts";
 

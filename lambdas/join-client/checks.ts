@@ -1,8 +1,15 @@
 import { isHybrid } from "../contracts/ids.ts";
 import { addSeconds } from "../contracts/time.ts";
-import { endSmokeRun } from "../engine/clean-up.ts";
 import { again, finish, next } from "../engine/engine.ts";
-import { brokenDrivers } from "../engine/health.ts";
+import {
+  type ConsulCheck,
+  type ConsulNode,
+  type NomadNode,
+  SERF_HEALTH,
+  type SmokeJob,
+} from "../engine/ports/cluster.ts";
+import { endSmokeRun } from "../nodes/clean-up.ts";
+import { brokenDrivers } from "../nodes/health.ts";
 import {
   bestNode,
   foreignAccount,
@@ -11,21 +18,14 @@ import {
   nodeName,
   PAUSED,
   rememberState,
-} from "../engine/node.ts";
+} from "../nodes/node.ts";
 import {
   giveUp,
   type Pass,
   type Step,
   type StepResult,
   WRITTEN_DOWN_FIRST,
-} from "../engine/pass.ts";
-import {
-  type ConsulCheck,
-  type ConsulNode,
-  type NomadNode,
-  SERF_HEALTH,
-  type SmokeJob,
-} from "../engine/ports/cluster.ts";
+} from "../nodes/pass.ts";
 
 /** How long Auto Scaling may take to show what an event has already reported. */
 const SETTLE_SECONDS = 60;

@@ -1,8 +1,10 @@
 import { METRICS } from "../contracts/names.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { cleanUp, endSmokeRun, waitUntilTerminated, withdrawalParts } from "../engine/clean-up.ts";
 import { again, type Finish, finish, next } from "../engine/engine.ts";
-import { hasOwnName, ownNodes } from "../engine/node.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { cleanUp, endSmokeRun, waitUntilTerminated, withdrawalParts } from "../nodes/clean-up.ts";
+import { describeConsole, orReason } from "../nodes/console.ts";
+import { hasOwnName, ownNodes } from "../nodes/node.ts";
 import {
   attempt,
   countFailure,
@@ -10,10 +12,8 @@ import {
   type Step,
   type StepResult,
   WRITTEN_DOWN_FIRST,
-} from "../engine/pass.ts";
-import { PortError } from "../engine/ports/index.ts";
-import type { Outcome } from "../engine/record.ts";
-import { describeConsole, orReason } from "../nodes/console.ts";
+} from "../nodes/pass.ts";
+import type { Outcome } from "../nodes/record.ts";
 import { consulAlive, isLate, MODE_SECONDS, nomadReady } from "./checks.ts";
 import { vaultProven } from "./introduce.ts";
 

@@ -1,7 +1,7 @@
 import { eventsOf } from "../contracts/events.ts";
 import { next } from "../engine/engine.ts";
-import { completeHooks, heartbeatHooks, keepWithinHook } from "../engine/node.ts";
-import type { Flow, Step } from "../engine/pass.ts";
+import { completeHooks, heartbeatHooks, keepWithinHook } from "../nodes/node.ts";
+import type { Flow, Step } from "../nodes/pass.ts";
 import {
   consulAlive,
   describeInConsul,

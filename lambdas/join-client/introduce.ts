@@ -2,13 +2,13 @@ import type { IntroductionParameter } from "../contracts/introduction.ts";
 import { METRICS } from "../contracts/names.ts";
 import { quote } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { revokeVault } from "../engine/clean-up.ts";
 import { again, finish, next } from "../engine/engine.ts";
-import { bestNode, nodeName } from "../engine/node.ts";
-import { giveUp, type Pass, type Step, type StepResult } from "../engine/pass.ts";
 import type { Introductions } from "../engine/ports/aws.ts";
 import type { WrappedSecretId } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { revokeVault } from "../nodes/clean-up.ts";
+import { bestNode, nodeName } from "../nodes/node.ts";
+import { giveUp, type Pass, type Step, type StepResult } from "../nodes/pass.ts";
 import { isLate, missing } from "./checks.ts";
 
 /**

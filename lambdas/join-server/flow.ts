@@ -3,7 +3,8 @@ import { METRICS } from "../contracts/names.ts";
 import { PRODUCTS, TITLES } from "../contracts/snapshots.ts";
 import { addSeconds } from "../contracts/time.ts";
 import { again, finish, next } from "../engine/engine.ts";
-import { completeHooks } from "../engine/node.ts";
+import { describeConsole, orReason } from "../nodes/console.ts";
+import { completeHooks } from "../nodes/node.ts";
 import {
   type Flow,
   giveUp,
@@ -11,8 +12,8 @@ import {
   type Step,
   type StepResult,
   WRITTEN_DOWN_FIRST,
-} from "../engine/pass.ts";
-import { isTerminating, type Server, whyNoVoter } from "../engine/quorum.ts";
+} from "../nodes/pass.ts";
+import { isTerminating, type Server, whyNoVoter } from "../servers/quorum.ts";
 import {
   keepName,
   leaveRaft,
@@ -22,8 +23,7 @@ import {
   unconfirmed,
   wait,
   whileServerWaits,
-} from "../engine/server-steps.ts";
-import { describeConsole, orReason } from "../nodes/console.ts";
+} from "../servers/steps.ts";
 
 /** Completes the launch hook of a new server when it is a healthy voter in Consul, Nomad and Vault. */
 export const joinServer: Flow = {

@@ -1,15 +1,15 @@
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import type { Neighbours } from "../engine/budget.ts";
-import { requestOf } from "../engine/intents.ts";
-import { isSilent } from "../engine/node.ts";
-import type { Obstacle } from "../engine/obstacles.ts";
-import type { Pass } from "../engine/pass.ts";
 import type { Allocation } from "../engine/ports/cluster.ts";
 import type { Copy, Host, TaskGroup } from "../engine/ports/workloads.ts";
 import { SURGE_META_KEY } from "../engine/ports/workloads.ts";
+import type { Neighbours } from "./budget.ts";
 import { isAccepted, isPlatformJob, jobName, shortId } from "./harm.ts";
+import { requestOf } from "./intents.ts";
+import { isSilent } from "./node.ts";
+import type { Obstacle } from "./obstacles.ts";
+import type { Pass } from "./pass.ts";
 import { type Demand, findRoom, type Room } from "./room.ts";
 import { readServices, type Service } from "./services.ts";
 

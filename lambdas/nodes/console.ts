@@ -1,6 +1,6 @@
 import { quote } from "../contracts/text.ts";
-import type { Pass } from "../engine/pass.ts";
 import { PortError } from "../engine/ports/index.ts";
+import type { Pass } from "./pass.ts";
 
 /** How much of the console's end is kept. */
 const LINES = 15;

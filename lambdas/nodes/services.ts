@@ -1,8 +1,8 @@
 import { secondsBetween } from "../contracts/time.ts";
-import type { Pass } from "../engine/pass.ts";
 import type { Allocation } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { Copy, Job, JobRef, TaskGroup } from "../engine/ports/workloads.ts";
+import type { Pass } from "./pass.ts";
 
 /** A task group as it runs now. */
 export interface Service {

@@ -2,11 +2,11 @@ import { policiesOf } from "../contracts/config/groups.ts";
 import type { GroupName } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { isLeased } from "../engine/engine.ts";
-import { isOwnIdea } from "../engine/intents.ts";
 import type { GroupMember } from "../engine/ports/aws.ts";
 import { PortError } from "../engine/ports/index.ts";
-import type { NodeRecord } from "../engine/record.ts";
 import { ifUnreadable } from "../engine/stored.ts";
+import { isOwnIdea } from "../nodes/intents.ts";
+import type { NodeRecord } from "../nodes/record.ts";
 import type { RunPass, RunRecord } from "./run.ts";
 
 /**

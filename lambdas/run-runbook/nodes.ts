@@ -4,9 +4,9 @@ import type { Runbook } from "../contracts/runbooks.ts";
 import { CODES } from "../contracts/table.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { again, finish } from "../engine/engine.ts";
-import { hasHeard, type NodeRecord, type Outcome } from "../engine/record.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import { describeHarm, hasUnacceptedHarm } from "../nodes/harm.ts";
+import { hasHeard, type NodeRecord, type Outcome } from "../nodes/record.ts";
 import type { RunPass, RunResult } from "./run.ts";
 
 export type Asks = NonNullable<Runbook["asks"]>;

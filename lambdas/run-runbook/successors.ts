@@ -6,9 +6,9 @@ import { CODES } from "../contracts/table.ts";
 import { secondsBetween, secondsOf } from "../contracts/time.ts";
 import { waitFor } from "../engine/engine.ts";
 import type { GroupMember } from "../engine/ports/aws.ts";
-import { isTerminating } from "../engine/quorum.ts";
-import type { Outcome } from "../engine/record.ts";
 import { ifUnreadable } from "../engine/stored.ts";
+import type { Outcome } from "../nodes/record.ts";
+import { isTerminating } from "../servers/quorum.ts";
 import type { GroupToRoll, RunPass, RunResult } from "./run.ts";
 
 type Successor = NonNullable<RunNode["successor"]>;

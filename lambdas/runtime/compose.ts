@@ -23,9 +23,9 @@ import type { ServerKind } from "../clients/http/variables.ts";
 import { type Config, parseConfig } from "../contracts/config/index.ts";
 import { describeIssues } from "../contracts/issues.ts";
 import { ALL_FLOWS, ENVIRONMENT, FUNCTION_NAMES, type FunctionName } from "../contracts/names.ts";
-import type { Flow } from "../engine/pass.ts";
 import type { Clock, Ports, Within } from "../engine/ports/index.ts";
-import type { Worker } from "../engine/work.ts";
+import type { Flow } from "../nodes/pass.ts";
+import type { Worker } from "../nodes/work.ts";
 import { type Observability, within } from "./handler.ts";
 
 /** The systems that a flow works with. A port that is left out throws when the flow calls it. */

@@ -13,7 +13,7 @@ import { redactIn } from "../contracts/text.ts";
 import { TIMINGS } from "../contracts/time.ts";
 import { type Metrics, PortError, type Within } from "../engine/ports/index.ts";
 import { reportingUnreadable, type UnreadableItem } from "../engine/stored.ts";
-import { type Worker, work } from "../engine/work.ts";
+import { type Worker, work } from "../nodes/work.ts";
 
 /**
  * Makes the Lambda handler of a flow's queue.

@@ -1,6 +1,6 @@
 import type { InstanceId } from "../contracts/ids.ts";
 import { addSeconds } from "../contracts/time.ts";
-import { isFull } from "../engine/health.ts";
+import { isFull } from "../nodes/health.ts";
 import type { SweepPorts } from "./ports.ts";
 import { isReady, type Survey } from "./survey.ts";
 import { inTurn, type Look } from "./sweeper.ts";

@@ -3,7 +3,7 @@ import type { Config } from "../contracts/config/index.ts";
 import type { Hint, HintReason } from "../contracts/messages.ts";
 import { type FlowName, METRICS } from "../contracts/names.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { goesFirst, hasHeard, type NodeRecord, RANK } from "../engine/record.ts";
+import { goesFirst, hasHeard, type NodeRecord, RANK } from "../nodes/record.ts";
 import type { SweepPorts } from "./ports.ts";
 import { type Finding, isConfigured } from "./survey.ts";
 import { allDone, type Look, type RecentlyTold, type Sweeper } from "./sweeper.ts";

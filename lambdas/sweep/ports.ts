@@ -10,7 +10,7 @@ import type {
 } from "../engine/ports/aws.ts";
 import type { ListedNode, NodePlace, Nomad, NomadServer } from "../engine/ports/cluster.ts";
 import type { Clock, Hints, Metrics, Outcomes, Within } from "../engine/ports/index.ts";
-import type { NodeRecord } from "../engine/record.ts";
+import type { NodeRecord } from "../nodes/record.ts";
 
 /** An Auto Scaling group with all its instances, including those in its warm pool. */
 export interface SurveyedGroup {

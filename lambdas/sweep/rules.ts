@@ -3,10 +3,10 @@ import type { GroupName, InstanceId } from "../contracts/ids.ts";
 import type { HintReason } from "../contracts/messages.ts";
 import type { FlowName } from "../contracts/names.ts";
 import { addSeconds } from "../contracts/time.ts";
-import { brokenDrivers } from "../engine/health.ts";
-import { SPOT_SECONDS } from "../engine/intents.ts";
-import { isSilent } from "../engine/node.ts";
 import type { GroupInstance, InstanceState, LifecycleHook } from "../engine/ports/aws.ts";
+import { brokenDrivers } from "../nodes/health.ts";
+import { SPOT_SECONDS } from "../nodes/intents.ts";
+import { isSilent } from "../nodes/node.ts";
 import {
   describedGroup,
   droverDrain,

@@ -2,13 +2,13 @@ import type { Config } from "../contracts/config/index.ts";
 import type { GroupName, InstanceId } from "../contracts/ids.ts";
 import type { HintReason } from "../contracts/messages.ts";
 import { DRAIN_META_KEY, type FlowName } from "../contracts/names.ts";
-import { isSilent } from "../engine/node.ts";
 import type {
   GroupInstance,
   Instance,
   InstanceStatus,
   LifecycleHook,
 } from "../engine/ports/aws.ts";
+import { isSilent } from "../nodes/node.ts";
 import type { MarkedInstance, SurveyedNode } from "./ports.ts";
 
 /** A Nomad node and the instance it is on. */

@@ -3,11 +3,11 @@ import { GroupName, InstanceId, isHybrid, type NomadNodeId } from "../contracts/
 import { METRICS } from "../contracts/names.ts";
 import type { KnownLeader, SweepMemory } from "../contracts/sweep-item.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { leadOf } from "../engine/health.ts";
-import { hostNamesOf, isSilent, withoutDomain } from "../engine/node.ts";
 import type { GroupInstance, Instance, LifecycleHook } from "../engine/ports/aws.ts";
 import type { NodePlace } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { leadOf } from "../nodes/health.ts";
+import { hostNamesOf, isSilent, withoutDomain } from "../nodes/node.ts";
 import { findFullDisks } from "./disks.ts";
 import type {
   NomadSurvey,

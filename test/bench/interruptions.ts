@@ -2,7 +2,7 @@ import { toNodeItem } from "../../lambdas/clients/aws/records.ts";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
 import { TABLE } from "../../lambdas/contracts/table.ts";
 import type { Clock, Nodes } from "../../lambdas/engine/ports/index.ts";
-import type { NodeRecord } from "../../lambdas/engine/record.ts";
+import type { NodeRecord } from "../../lambdas/nodes/record.ts";
 import { queueHandler } from "../../lambdas/runtime/handler.ts";
 import { plusSeconds, VirtualClock } from "../../local/clock.ts";
 import { ModelCluster } from "../../local/cluster.ts";

@@ -4,7 +4,7 @@ import { AWS_CLIENT_OPTIONS, type OpenClient } from "../../lambdas/clients/aws/s
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { drainClient } from "../../lambdas/drain-client/flow.ts";
 import { connectDrainClient } from "../../lambdas/drain-client/index.ts";
-import type { Worker } from "../../lambdas/engine/work.ts";
+import type { Worker } from "../../lambdas/nodes/work.ts";
 import { composeWorker, DEPLOYED, type Surroundings } from "../../lambdas/runtime/compose.ts";
 import { createNomadSurvey } from "../../lambdas/sweep/clients/cluster.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";

@@ -3,14 +3,14 @@ import { describe, expect, it } from "vitest";
 import { GroupName, NodeId, NomadNodeId, TickId } from "../../lambdas/contracts/ids.ts";
 import type { FlowName } from "../../lambdas/contracts/names.ts";
 import { followsTick } from "../../lambdas/engine/engine.ts";
-import { terminateIntent } from "../../lambdas/engine/intents.ts";
+import { terminateIntent } from "../../lambdas/nodes/intents.ts";
 import {
   hasHeard,
   type Intent,
   mergeIntent,
   type NodeRecord,
   takeUpAgain,
-} from "../../lambdas/engine/record.ts";
+} from "../../lambdas/nodes/record.ts";
 import { terminateEvent, testConfig } from "../helpers/samples.ts";
 
 const at = (second: number) => new Date(Date.UTC(2026, 0, 1, 0, 0, second));

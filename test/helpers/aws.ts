@@ -9,7 +9,7 @@ import { onTestFinished } from "vitest";
 import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
 import { AWS_CLIENT_OPTIONS, type OpenClient } from "../../lambdas/clients/aws/sdk.ts";
 import { GroupName, InstanceId, NodeId, NomadNodeId, TickId } from "../../lambdas/contracts/ids.ts";
-import type { NodeRecord } from "../../lambdas/engine/record.ts";
+import type { NodeRecord } from "../../lambdas/nodes/record.ts";
 import { inProcessClients } from "../../local/aws/clients.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";
 import { startAwsFace } from "../../local/aws/http.ts";

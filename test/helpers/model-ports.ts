@@ -28,8 +28,8 @@ import {
 import { Instant } from "../../lambdas/contracts/time.ts";
 import type { AutoScaling } from "../../lambdas/engine/ports/aws.ts";
 import type { Clock, Mode } from "../../lambdas/engine/ports/index.ts";
-import type { NodeRecord } from "../../lambdas/engine/record.ts";
-import type { Worker } from "../../lambdas/engine/work.ts";
+import type { NodeRecord } from "../../lambdas/nodes/record.ts";
+import type { Worker } from "../../lambdas/nodes/work.ts";
 import { composeRunner } from "../../lambdas/run-runbook/index.ts";
 import type { Runner } from "../../lambdas/run-runbook/run.ts";
 import { composeWorker, type FunctionEnvironment } from "../../lambdas/runtime/compose.ts";

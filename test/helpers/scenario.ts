@@ -8,7 +8,7 @@ import {
   type MetricName,
 } from "../../lambdas/contracts/names.ts";
 import type { Ports } from "../../lambdas/engine/ports/index.ts";
-import type { NodeRecord, Outcome } from "../../lambdas/engine/record.ts";
+import type { NodeRecord, Outcome } from "../../lambdas/nodes/record.ts";
 import { queueHandler } from "../../lambdas/runtime/handler.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { type ClientGroup, ModelCluster, type ModelClusterSettings } from "../../local/cluster.ts";

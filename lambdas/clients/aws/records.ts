@@ -43,8 +43,8 @@ import type {
   Records,
   Requests,
 } from "../../engine/ports/index.ts";
-import type { NodeRecord } from "../../engine/record.ts";
 import { allReadable, fromStored, ifUnreadable, toStored } from "../../engine/stored.ts";
+import type { NodeRecord } from "../../nodes/record.ts";
 import { Remembered } from "../cache.ts";
 import { createSharedItems, createVersionedRecords } from "./dynamodb.ts";
 import { chunksOf, PartlyDone, sdkCall, untilDone } from "./sdk.ts";

@@ -1,6 +1,5 @@
 import * as z from "zod";
 import { InstanceId, type NodeId, NomadNodeId } from "../../contracts/ids.ts";
-import { isSilent, withoutDomain } from "../../engine/node.ts";
 import type {
   ListedNode,
   NodePlace,
@@ -8,6 +7,7 @@ import type {
   NomadNode,
   TaskDrivers,
 } from "../../engine/ports/cluster.ts";
+import { isSilent, withoutDomain } from "../../nodes/node.ts";
 import { inBatches } from "../cache.ts";
 import { type ApiHttp, Time } from "../http/api.ts";
 

@@ -2,10 +2,10 @@ import type { GroupName, NodeId, NomadNodeId, RunId } from "../../contracts/ids.
 import type { Hint, Request, Tick } from "../../contracts/messages.ts";
 import type { Mode, withMode } from "../../contracts/mode.ts";
 import type { FlowName, MetricName } from "../../contracts/names.ts";
+import type { NodeItem } from "../../contracts/node-item.ts";
 import type { FindingDetail, OutcomeDetail } from "../../contracts/outcomes.ts";
 import type { JournalItem } from "../../contracts/table.ts";
 import { redact } from "../../contracts/text.ts";
-import type { NodeRecord } from "../record.ts";
 import type { AutoScaling, ClusterKeys, Commands, Compute, Introductions } from "./aws.ts";
 import type { Consul, ExternalNodes, Nomad, Vault } from "./cluster.ts";
 import type { Servers } from "./servers.ts";
@@ -52,7 +52,7 @@ export interface Records<Id, Stored> {
   put(record: Stored): Promise<Stored | undefined>;
 }
 
-export type Nodes = Records<NodeId, NodeRecord>;
+export type Nodes = Records<NodeId, Readonly<NodeItem>>;
 
 export type { Mode };
 

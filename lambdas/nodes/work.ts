@@ -17,11 +17,12 @@ import {
   runPass,
   takeLease,
   type Work,
-} from "./engine.ts";
+} from "../engine/engine.ts";
+import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
+import { PortError, type Ports } from "../engine/ports/index.ts";
+import { ifUnreadable, UnreadableItem } from "../engine/stored.ts";
 import { type Ask, asksOf, healthHints, isDue, isIgnored } from "./intents.ts";
 import { attempt, type Flow, Pass, retrySeconds, runFlow, upkeep } from "./pass.ts";
-import type { GroupInstance, Instance } from "./ports/aws.ts";
-import { PortError, type Ports } from "./ports/index.ts";
 import {
   addIntent,
   hintsToContinue,
@@ -35,7 +36,6 @@ import {
   takeUpAgain,
 } from "./record.ts";
 import { rehearse } from "./rehearse.ts";
-import { ifUnreadable, UnreadableItem } from "./stored.ts";
 
 /**
  * Handles a message of a flow's queue: merges its intent into the node's record, takes the lease, runs one

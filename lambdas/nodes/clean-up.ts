@@ -1,9 +1,14 @@
 import { METRICS } from "../contracts/names.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { type Again, again, type Finish, finish, next } from "./engine.ts";
+import { type Again, again, type Finish, finish, next } from "../engine/engine.ts";
+import {
+  type Consul,
+  type ConsulNode,
+  type NomadNode,
+  SERF_HEALTH,
+} from "../engine/ports/cluster.ts";
 import { isSilent, nodeName, ownNodes } from "./node.ts";
 import { attempt, type Pass, type Step, type StepResult } from "./pass.ts";
-import { type Consul, type ConsulNode, type NomadNode, SERF_HEALTH } from "./ports/cluster.ts";
 import type { Outcome } from "./record.ts";
 
 const NAME = "clean up";

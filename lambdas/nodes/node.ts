@@ -1,11 +1,11 @@
 import type { GroupName } from "../contracts/ids.ts";
 import { type FlowName, isJoinFlow, isServerFlow, METRICS } from "../contracts/names.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { again, next } from "./engine.ts";
+import { again, next } from "../engine/engine.ts";
+import type { Instance } from "../engine/ports/aws.ts";
+import type { NomadNode } from "../engine/ports/cluster.ts";
+import { PortError } from "../engine/ports/index.ts";
 import { countFailure, type Pass, retrySeconds, type Step, type StepResult } from "./pass.ts";
-import type { Instance } from "./ports/aws.ts";
-import type { NomadNode } from "./ports/cluster.ts";
-import { PortError } from "./ports/index.ts";
 import { earlier, type HookIntent } from "./record.ts";
 
 /** How long a lifecycle state counts before it is read again. */

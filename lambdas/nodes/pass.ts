@@ -14,10 +14,17 @@ import {
   type Result,
   runSteps,
   WorkPass,
-} from "./engine.ts";
-import type { Allocation, ConsulNode, NomadNode } from "./ports/cluster.ts";
-import { type JournalEntry, type Mode, type ModeOf, PortError, type Ports } from "./ports/index.ts";
-import type { Quorum } from "./quorum.ts";
+} from "../engine/engine.ts";
+import type { Allocation, ConsulNode, NomadNode } from "../engine/ports/cluster.ts";
+import {
+  type JournalEntry,
+  type Mode,
+  type ModeOf,
+  PortError,
+  type Ports,
+} from "../engine/ports/index.ts";
+import { UnreadableItem } from "../engine/stored.ts";
+import type { Quorum } from "../servers/quorum.ts";
 import {
   deadlineOf,
   earlier,
@@ -28,7 +35,6 @@ import {
   type Outcome,
   type Progress,
 } from "./record.ts";
-import { UnreadableItem } from "./stored.ts";
 
 /** One run of a flow's steps for a node: its record, what was read, and the journal. */
 export class Pass extends WorkPass<NodeRecord> {

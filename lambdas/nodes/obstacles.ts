@@ -1,11 +1,11 @@
 import { nodesOf } from "../contracts/config/groups.ts";
 import { InstanceId } from "../contracts/ids.ts";
+import type { GroupMember, ScalingGroup } from "../engine/ports/aws.ts";
+import type { PooledNode } from "../engine/ports/cluster.ts";
+import { PortError } from "../engine/ports/index.ts";
 import { brokenDrivers } from "./health.ts";
 import { hostNamesOf, withoutDomain } from "./node.ts";
 import { countFailure, type Pass } from "./pass.ts";
-import type { GroupMember, ScalingGroup } from "./ports/aws.ts";
-import type { PooledNode } from "./ports/cluster.ts";
-import { PortError } from "./ports/index.ts";
 
 /** If one of these is suspended, Auto Scaling does not replace an instance completely. */
 const NEEDED_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];

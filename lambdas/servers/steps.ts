@@ -2,10 +2,11 @@ import { serversGroup, serversName } from "../contracts/config/cluster.ts";
 import { METRICS } from "../contracts/names.ts";
 import { type Product, TITLES } from "../contracts/snapshots.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { again, finish, next } from "./engine.ts";
-import { heartbeatHooks } from "./node.ts";
-import type { Pass, Step, StepResult } from "./pass.ts";
-import { PortError } from "./ports/index.ts";
+import { again, finish, next } from "../engine/engine.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { heartbeatHooks } from "../nodes/node.ts";
+import type { Pass, Step, StepResult } from "../nodes/pass.ts";
+import type { Outcome } from "../nodes/record.ts";
 import {
   isGone,
   isTerminating,
@@ -15,7 +16,6 @@ import {
   readQuorum,
   whyNeeded,
 } from "./quorum.ts";
-import type { Outcome } from "./record.ts";
 
 /** Looks at the servers again: after 5 s at first, and after 30 s when the step has waited for five minutes. */
 export function wait({ waitingSince, now }: Pass, why: string, detail?: string): StepResult {

@@ -1,11 +1,11 @@
 import type { Config } from "../contracts/config/index.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { PRODUCTS, type Product, TITLES } from "../contracts/snapshots.ts";
-import type { GroupMember, Instance, ScalingGroup } from "./ports/aws.ts";
-import { PortError, type Ports } from "./ports/index.ts";
-import type { AgentState, RaftPeer, ServerAgent, ServersName } from "./ports/servers.ts";
-import type { NodeRecord } from "./record.ts";
-import { ifUnreadable } from "./stored.ts";
+import type { GroupMember, Instance, ScalingGroup } from "../engine/ports/aws.ts";
+import { PortError, type Ports } from "../engine/ports/index.ts";
+import type { AgentState, RaftPeer, ServerAgent, ServersName } from "../engine/ports/servers.ts";
+import { ifUnreadable } from "../engine/stored.ts";
+import type { NodeRecord } from "../nodes/record.ts";
 
 /** An instance of the servers' group that EC2 has not ended. */
 export interface Server extends GroupMember {

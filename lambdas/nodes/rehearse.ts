@@ -1,9 +1,9 @@
 import type { Config } from "../contracts/config/index.ts";
 import type { NodeId, RunId } from "../contracts/ids.ts";
 import { CODES } from "../contracts/table.ts";
-import { type Again, again, type Finish, type Line } from "./engine.ts";
+import { type Again, again, type Finish, type Line } from "../engine/engine.ts";
+import type { Ports } from "../engine/ports/index.ts";
 import { attempt, type Flow, Pass } from "./pass.ts";
-import type { Ports } from "./ports/index.ts";
 import { type Intent, mergeIntent, type NodeRecord, type Outcome } from "./record.ts";
 
 /** The last line of a node's dry run. */

@@ -1,15 +1,15 @@
 import { secondsBetween } from "../contracts/time.ts";
-import { bestNode, nodeName } from "./node.ts";
-import { countFailure, type Pass } from "./pass.ts";
-import type { CheckStatus, InstanceState } from "./ports/aws.ts";
+import type { CheckStatus, InstanceState } from "../engine/ports/aws.ts";
 import {
   type NodeDisk,
   type NomadNode,
   type NomadNodeStatus,
   type NomadServer,
   SERF_HEALTH,
-} from "./ports/cluster.ts";
-import { PortError } from "./ports/index.ts";
+} from "../engine/ports/cluster.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { bestNode, nodeName } from "./node.ts";
+import { countFailure, type Pass } from "./pass.ts";
 
 /**
  * Whether the node is healthy again, so that it need not be replaced. Without an answer from a source it is

@@ -1,12 +1,12 @@
 import { nodesOf, type Share } from "../contracts/config/groups.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { again, next } from "./engine.ts";
+import { again, next } from "../engine/engine.ts";
+import type { PooledNode } from "../engine/ports/cluster.ts";
+import { PortError, type SlotHolder } from "../engine/ports/index.ts";
 import { requestOf } from "./intents.ts";
 import { isIn, isServing, type Obstacle, type Roster, readRoster } from "./obstacles.ts";
 import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "./pass.ts";
-import type { PooledNode } from "./ports/cluster.ts";
-import { PortError, type SlotHolder } from "./ports/index.ts";
 import type { NodeRecord } from "./record.ts";
 
 /** A slot that is never released becomes free this long after the work's deadline. */
