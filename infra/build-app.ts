@@ -24,7 +24,7 @@ import { PlatformStack } from "./stacks/platform-stack.ts";
 
 /** Files and folders of the repository that a function reads. They have the same path in its working directory. */
 const BUNDLED_FILES: Partial<Record<FunctionName, readonly string[]>> = {
-  "first-start": ["docs/policies"],
+  "first-start": ["infra/policies"],
   "submit-jobs": ["jobs"],
 };
 

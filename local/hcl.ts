@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 /** The text of a policy that docs/ tells operators to make. */
 export function documentedPolicy(name: string): string {
-  return readFileSync(join(import.meta.dirname, `../docs/policies/${name}.hcl`), "utf8");
+  return readFileSync(join(import.meta.dirname, `../infra/policies/${name}.hcl`), "utf8");
 }
 
 /** A rule of an ACL policy of Nomad or Consul, such as `node_prefix "web-" { policy = "read" }`. */

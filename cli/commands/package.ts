@@ -14,7 +14,7 @@ export function packageCommand(): Command {
     .addHelpText(
       "after",
       `
-Run it again after each change of the configuration, and after an upgrade. examples/terraform deploys the folder;
+Run it again after each change of the configuration, and after an upgrade. infra/terraform deploys the folder;
 docs/deploy.md#with-terraform explains it.`,
     )
     .action(writeFiles);
@@ -36,7 +36,7 @@ async function writeFiles(path: string, { out }: { readonly out: string }): Prom
   const sizes = await writePackage(config, out);
   for (const [name, bytes] of sizes) print(`  ${join(out, name)}  ${Math.ceil(bytes / 1024)} KB`);
   // Terraform resolves paths in the folder of -chdir, and notices when the path of a file has changed.
-  const example = resolve(import.meta.dirname, "../../examples/terraform");
+  const example = resolve(import.meta.dirname, "../../infra/terraform");
   const terraform = `terraform -chdir=${relative("", example) || "."}`;
   print(`
 Next:

@@ -5,7 +5,7 @@ import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { print, UserError } from "../output.ts";
 
-const FOLDER = new URL("../../docs/policies/", import.meta.url);
+const FOLDER = new URL("../../infra/policies/", import.meta.url);
 
 /** `drover policies`: the policies that Drover needs in Vault, Consul and Nomad. */
 export function policiesCommand(): Command {

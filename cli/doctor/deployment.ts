@@ -130,7 +130,7 @@ const SILENT_SECONDS = 300;
 
 const NO_SCALING = ok(
   `drains work, but the Nomad token lacks scale-job in namespace "*", which task groups with drover_surge need`,
-  "nomad acl policy apply drover docs/policies/nomad-drover.hcl",
+  "nomad acl policy apply drover infra/policies/nomad-drover.hcl",
 );
 
 /** Whether the sweep runs, and reaches all of its sources. */

@@ -26,8 +26,8 @@ const FILES = [
   "infra/machines/report-exit.sh",
   "infra/machines/install.sh",
   "infra/machines/report-reserved.sh",
-  "examples/user-data.sh",
-  "examples/drover-join.service",
+  "infra/machines/user-data.sh",
+  "infra/machines/drover-join.service",
 ];
 
 interface InstallerProps {

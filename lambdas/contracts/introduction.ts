@@ -39,7 +39,7 @@ export const IntroductionParameter = z.object({
 });
 export type IntroductionParameter = z.infer<typeof IntroductionParameter>;
 
-/** The Consul policy of the machines' tokens in a cluster that Drover has created: docs/policies/consul-machines.hcl. */
+/** The Consul policy of the machines' tokens in a cluster that Drover has created: infra/policies/consul-machines.hcl. */
 export const MACHINES_POLICY = "machines";
 
 /** What the instance itself writes beside it. */

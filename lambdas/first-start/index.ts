@@ -51,10 +51,10 @@ async function lookUp(hostname: string): Promise<readonly string[]> {
   return found.map(({ address }) => address);
 }
 
-/** A policy of docs/policies, which is beside the code in a bundle. */
+/** A policy of infra/policies, which is beside the code in a bundle. */
 function policy(name: string): string {
   const root = process.env.LAMBDA_TASK_ROOT ?? join(import.meta.dirname, "../..");
-  return readFileSync(join(root, "docs/policies", `${name}.hcl`), "utf8");
+  return readFileSync(join(root, "infra/policies", `${name}.hcl`), "utf8");
 }
 
 /** Vault has its keys in the answer to its initialisation alone, so the answer is waited for patiently. */

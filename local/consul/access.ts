@@ -224,7 +224,7 @@ export function rulesOf(policy: string): Rules {
   };
 }
 
-/** What Drover's token may do by docs/policies. */
+/** What Drover's token may do by infra/policies. */
 export const DROVER_TOKEN: TokenInput = {
   description: "Drover",
   ...rulesOf(documentedPolicy("consul-drover")),

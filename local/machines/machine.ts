@@ -21,7 +21,7 @@ const UNIT_SECONDS = 1;
 
 /**
  * What runs on an instance: it boots, waits for its introduction, proves to Vault who it is, and
- * starts its Consul agent and its Nomad client, as examples/user-data.sh does at each boot.
+ * starts its Consul agent and its Nomad client, as infra/machines/user-data.sh does at each boot.
  */
 export class Machine {
   readonly units: Units;

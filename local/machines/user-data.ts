@@ -15,7 +15,7 @@ const CREATION_PATH = `auth/approle/role/${NODE_ROLE}/custom-secret-id`;
 const POLL_SECONDS = 5;
 /** And for how long. */
 const PATIENCE_SECONDS = 1_800;
-/** `RestartSec` of examples/drover-join.service. */
+/** `RestartSec` of infra/machines/drover-join.service. */
 const RESTART_SECONDS = 30;
 /** And for how long for another one, at a later boot. */
 const RETURN_SECONDS = 300;
@@ -107,7 +107,7 @@ export class UserData {
   }
 }
 
-/** How often each call is tried while nobody answers: half an hour, as in examples/user-data.sh. */
+/** How often each call is tried while nobody answers: half an hour, as in infra/machines/user-data.sh. */
 const TRIES = 360;
 
 /**

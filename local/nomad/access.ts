@@ -188,5 +188,5 @@ function rulesOf(policy: string): Rules {
   };
 }
 
-/** What the token may do that docs/policies has for Drover. */
+/** What the token may do that infra/policies has for Drover. */
 export const DROVER_NOMAD_TOKEN: TokenInput = rulesOf(documentedPolicy("nomad-drover"));

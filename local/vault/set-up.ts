@@ -119,7 +119,7 @@ const SecretId = z.object({ data: z.object({ secret_id: z.string() }) });
 
 /**
  * Sets up for Drover, on a real server, what docs/join.md tells operators to: AppRole, a role for new
- * nodes, and one for Drover itself with the policy of docs/policies. What has these names is written
+ * nodes, and one for Drover itself with the policy of infra/policies. What has these names is written
  * over.
  * @returns what Drover logs in with, for a day.
  * @throws {OperatorError} when the operator's token may not do that.

@@ -43,8 +43,8 @@ function deploy(mark) {
     vi.unstubAllEnvs();
     rmSync(bundle, { recursive: true });
   });
-  const policies = join(bundle, "docs/policies");
-  cpSync(join(REPOSITORY, "docs/policies"), policies, { recursive: true });
+  const policies = join(bundle, "infra/policies");
+  cpSync(join(REPOSITORY, "infra/policies"), policies, { recursive: true });
   for (const file of readdirSync(policies)) appendFileSync(join(policies, file), `${mark}\n`);
   vi.stubEnv("LAMBDA_TASK_ROOT", bundle);
 }

@@ -9,7 +9,7 @@ import { REPOSITORY } from "./samples.ts";
 import { type Heard, reply, startScriptedServer } from "./scripted-server.ts";
 
 const SCRIPTS = {
-  "drover-join": "examples/user-data.sh",
+  "drover-join": "infra/machines/user-data.sh",
   "drover-certificate": "infra/machines/certificate.sh",
 };
 

@@ -44,7 +44,7 @@ export interface ScenarioOptions {
   readonly ports?: (ports: Ports) => Ports;
   /** Stands around each invocation of the function. */
   readonly invoke?: (handler: () => Promise<SQSBatchResponse>) => Promise<SQSBatchResponse>;
-  /** What Drover's Nomad token may do. @default what docs/policies has for it */
+  /** What Drover's Nomad token may do. @default what infra/policies has for it */
   readonly nomadToken?: TokenInput;
   /** Hears of each request that leaves a function. */
   readonly onCall?: OnCall;

@@ -19,13 +19,15 @@ import { call, sessionOf, type VaultServer, vaultOf } from "../contract-suites/v
 import { REPOSITORY } from "../helpers/samples.ts";
 import { INSTANCE, missingTool, startImds } from "./user-data/machine.ts";
 
-const SCRIPT = join(REPOSITORY, "examples/fetch-secret-id.sh");
+const SCRIPT = join(REPOSITORY, "infra/machines/fetch-secret-id.sh");
 const missing = missingTool();
 if (missing) {
-  it.skip(`NOT RUN: examples/fetch-secret-id.sh, for want of ${missing} (apt-get install curl jq)`);
+  it.skip(
+    `NOT RUN: infra/machines/fetch-secret-id.sh, for want of ${missing} (apt-get install curl jq)`,
+  );
 }
 
-describe.skipIf(missing)("examples/fetch-secret-id.sh", () => {
+describe.skipIf(missing)("infra/machines/fetch-secret-id.sh", () => {
   let server: VaultServer;
   beforeAll(async () => {
     server = await startModelVault();

@@ -1,7 +1,6 @@
 import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import {
-  copyFileSync,
   cpSync,
   existsSync,
   mkdirSync,
@@ -66,9 +65,6 @@ function newMachine(files: readonly string[]) {
   write("machine/volumes", "");
   write("machine/docker-auth.json", "{}");
   cpSync(MACHINES, path("machine"), { recursive: true, force: false });
-  for (const file of ["user-data.sh", "drover-join.service"]) {
-    copyFileSync(join(REPOSITORY, "examples", file), path("machine", file));
-  }
   return {
     write,
     play,

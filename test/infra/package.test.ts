@@ -58,8 +58,8 @@ it("a second package is the same, and holds no code of an earlier one", async ()
   expect(read(second)).toEqual(read(first));
 });
 
-it("examples/terraform passes what the template asks for, and names only what is there", async () => {
-  const example = join(REPOSITORY, "examples/terraform");
+it("infra/terraform passes what the template asks for, and names only what is there", async () => {
+  const example = join(REPOSITORY, "infra/terraform");
   const parsed = await Promise.all([...read(example)].map(([name, hcl]) => parse(name, `${hcl}`)));
   const { resource, variable } = Object.assign({}, ...parsed);
   const [stack] = resource.aws_cloudformation_stack.drover;

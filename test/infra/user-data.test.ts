@@ -5,7 +5,7 @@ import { INSTANCE, Machine, missingTool } from "./user-data/machine.ts";
 
 const missing = missingTool();
 if (missing) {
-  it.skip(`NOT RUN: examples/user-data.sh, for want of ${missing} (apt-get install curl jq)`);
+  it.skip(`NOT RUN: infra/machines/user-data.sh, for want of ${missing} (apt-get install curl jq)`);
 } else {
   // With a real OpenBao: test/e2e/contracts.test.ts.
   userDataContract("the model of Vault", startModelVault);

@@ -1,9 +1,9 @@
-// docs/policies/aws-introductions.json, with the path of a new cluster put in.
+// infra/policies/aws-introductions.json, with the path of a new cluster put in.
 import { readFileSync } from "node:fs";
 import { expect, it } from "vitest";
 import { allow, decide } from "./iam.ts";
 
-const text = readFileSync("docs/policies/aws-introductions.json", "utf8");
+const text = readFileSync("infra/policies/aws-introductions.json", "utf8");
 const { Statement } = JSON.parse(text.replaceAll("/drover/nodes", "/drover/small/nodes"));
 const developer = { role: "developer", statements: [allow("ssm:*")] };
 

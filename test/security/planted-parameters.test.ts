@@ -10,7 +10,7 @@ import { introductionBy, missingTool, worldOf } from "../infra/user-data/machine
 // may do that is in policies.test.ts. Here is what a new instance makes of an introduction that somebody has planted.
 
 const missing = missingTool();
-if (missing) it.skip(`NOT RUN: examples/user-data.sh, for want of ${missing}`);
+if (missing) it.skip(`NOT RUN: infra/machines/user-data.sh, for want of ${missing}`);
 
 describe.skipIf(missing)("a planted introduction", () => {
   let server: VaultServer;

@@ -222,11 +222,11 @@ describeCaller("an operator of runbooks.principals", onCall, [
   ["denied", "events:PutEvents", BUS, from("drover.outcome")],
 ]);
 
-const file = join(REPOSITORY, "docs/policies/aws-introductions.json");
+const file = join(REPOSITORY, "infra/policies/aws-introductions.json");
 const { Statement: guard } = JSON.parse(readFileSync(file, "utf8")) as { Statement: unknown[] };
 
 describeCaller(
-  "somebody else, with docs/policies/aws-introductions.json for the whole account",
+  "somebody else, with infra/policies/aws-introductions.json for the whole account",
   inAccount,
   [
     ...READS.map((action): Row => ["denied", action, introduction(OWN), tagged(OWN)]),

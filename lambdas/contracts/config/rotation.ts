@@ -323,13 +323,13 @@ export const Rotate = z.strictObject({
     .strictObject({ login: VaultLogin.describe("The same fields as in the section `vault`.") })
     .optional()
     .describe(
-      "A login that [may do more](policies/vault-rotate.hcl) than that of the section `vault`.",
+      "A login that [may do more](../infra/policies/vault-rotate.hcl) than that of the section `vault`.",
     ),
   nomad: MintingToken.optional().describe(
     "A management token, from a secret or from Vault. Without it, that of the section `nomad`.",
   ),
   consul: MintingToken.optional().describe(
-    "A token that [may do more](policies/consul-rotate.hcl) than that of the section `consul`, from a secret or from Vault.",
+    "A token that [may do more](../infra/policies/consul-rotate.hcl) than that of the section `consul`, from a secret or from Vault.",
   ),
   of: z
     .array(Rotation)

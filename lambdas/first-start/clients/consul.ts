@@ -25,7 +25,7 @@ interface ConsulServersOptions {
   readonly droverToken: () => Promise<string | undefined>;
   readonly snapshotToken: () => Promise<string | undefined>;
   readonly serverToken: ClusterKeys["serverToken"];
-  /** The text of a policy in docs/policies. */
+  /** The text of a policy in infra/policies. */
   readonly policy: (name: string) => string;
   /** Where Nomad publishes its signing keys, and the CA of its certificate. */
   readonly signingKeys: { readonly url: string; readonly ca?: string | undefined };

@@ -16,7 +16,7 @@ interface NomadServersOptions {
   readonly nodePools: readonly string[];
   readonly secrets: Secrets;
   readonly names: Starter["names"];
-  /** The text of a policy in docs/policies. */
+  /** The text of a policy in infra/policies. */
   readonly policy: (name: string) => string;
 }
 

@@ -18,7 +18,7 @@ interface VaultServersOptions {
   /** A connection to each server. */
   readonly sessions: () => Promise<readonly VaultConnection[]>;
   readonly config: Config;
-  /** The text of a policy in docs/policies. */
+  /** The text of a policy in infra/policies. */
   readonly policy: (name: string) => string;
   /** Where Nomad publishes its signing keys, and the CA of its certificate. */
   readonly signingKeys: { readonly url: string; readonly ca?: string | undefined };

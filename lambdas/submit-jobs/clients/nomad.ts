@@ -9,7 +9,7 @@ import type { JobSource, NomadJobs, RegisteredJob } from "../reconcile.ts";
 const API: Api = {
   ...NOMAD,
   fixForDenied: () =>
-    "The Nomad token (platform.nomadTokenSecret, or else Drover's own) needs the policy docs/policies/nomad-platform.hcl",
+    "The Nomad token (platform.nomadTokenSecret, or else Drover's own) needs the policy infra/policies/nomad-platform.hcl",
 };
 
 const Meta = z.record(z.string(), z.string()).nullish();

@@ -9,7 +9,7 @@ import { FIRST_GOSSIP_KEY, oneAToken, operatorOf, type Until, untilBy } from "..
 
 /**
  * What a token may do: all that Drover needs, nothing, read what it should write, or read nodes whose name
- * begins with `survey-`; or what docs/policies/consul-rotate.hcl says.
+ * begins with `survey-`; or what infra/policies/consul-rotate.hcl says.
  */
 export type ConsulTokenKind = "drover" | "nothing" | "reader" | "some-nodes" | "rotate";
 

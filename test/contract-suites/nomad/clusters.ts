@@ -12,7 +12,7 @@ import { type RealNomad, startRealNomad } from "./real-nomad.ts";
 /**
  * What a token may do: what the docs tell operators to give Drover; or node writes and read-job everywhere,
  * nowhere, in one namespace, or in all but one; or read-job everywhere with submit-job in one namespace; or look at nodes
- * and no more; or what docs/policies/nomad-rotate.hcl says; or write variables and read none.
+ * and no more; or what infra/policies/nomad-rotate.hcl says; or write variables and read none.
  */
 type TokenKind =
   | "drover"

@@ -1,4 +1,4 @@
-// Rotates a CA on real PKI engines, with the policy of docs/policies. Only Drover's time is virtual.
+// Rotates a CA on real PKI engines, with the policy of infra/policies. Only Drover's time is virtual.
 import { X509Certificate } from "node:crypto";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { appRoleLogin } from "../../../lambdas/clients/vault/login.ts";

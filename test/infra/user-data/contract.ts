@@ -10,7 +10,7 @@ import {
   worldOf,
 } from "./machine.ts";
 
-/** What examples/user-data.sh does with a Vault or OpenBao, real or not. */
+/** What infra/machines/user-data.sh does with a Vault or OpenBao, real or not. */
 export function userDataContract(name: string, setup: () => Promise<VaultServer>): void {
   describe(`the user data, with ${name}`, () => {
     let server: VaultServer;

@@ -24,7 +24,7 @@ import { type VaultServer, vaultOf } from "../../contract-suites/vault/server.ts
 import { REPOSITORY } from "../../helpers/samples.ts";
 import { type Heard, reply, startScriptedServer } from "../../helpers/scripted-server.ts";
 
-const SCRIPT = join(REPOSITORY, "examples/user-data.sh");
+const SCRIPT = join(REPOSITORY, "infra/machines/user-data.sh");
 export const INSTANCE = "i-0123456789abcdef0";
 
 /** What the script runs, beside the AWS CLI and systemctl, which are played here. */
@@ -206,7 +206,7 @@ function findPath(tool: string): string {
   try {
     return execFileSync("bash", ["-c", `command -v ${tool}`], { encoding: "utf8" }).trim();
   } catch (cause) {
-    const needs = "examples/user-data.sh and its tests need bash, curl, jq and util-linux";
+    const needs = "infra/machines/user-data.sh and its tests need bash, curl, jq and util-linux";
     throw new Error(`there is no ${tool}: ${needs} (apt-get install curl jq)`, { cause });
   }
 }
