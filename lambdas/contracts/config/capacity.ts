@@ -1,0 +1,23 @@
+import * as z from "zod";
+import { seconds } from "./fields.ts";
+
+/** How Drover sets the size of a group from the jobs of its node pool. */
+export const CapacityPolicy = z.strictObject({
+  shrink: z
+    .enum(["underused", "empty", "never"])
+    .default("underused")
+    .describe(
+      "Which nodes are removed. `empty`: those without work. `underused`: also those whose services fit on other nodes.",
+    ),
+  shrinkAfterSeconds: seconds(10, 86_400)
+    .default(300)
+    .describe("How long a node has to be unneeded before it is removed."),
+  headroomPercent: z
+    .number()
+    .int()
+    .min(0)
+    .max(90)
+    .default(10)
+    .describe("The share of the node pool's CPU and memory that a removal has to leave free."),
+});
+export type CapacityPolicy = z.infer<typeof CapacityPolicy>;
