@@ -11,7 +11,7 @@ import {
 import { AwsSolutionsChecks } from "cdk-nag";
 import { type Config, endpointsOf, functionsOf } from "../lambdas/contracts/config/index.ts";
 import { addressWarnings } from "../lambdas/contracts/config/mistakes.ts";
-import type { FunctionName } from "../lambdas/contracts/names.ts";
+import { FUNCTIONS, type FunctionName } from "../lambdas/contracts/functions.ts";
 import { bundle } from "./bundle.ts";
 import { missingSettings } from "./missing-settings.ts";
 import { AutomationStack } from "./stacks/automation-stack.ts";
@@ -21,12 +21,6 @@ import { ImagesStack } from "./stacks/images-stack.ts";
 import { PoolsStack, ServersStack } from "./stacks/machine-stacks.ts";
 import { NetworkStack } from "./stacks/network-stack.ts";
 import { PlatformStack } from "./stacks/platform-stack.ts";
-
-/** Files and folders of the repository that a function reads. They have the same path in its working directory. */
-const BUNDLED_FILES: Partial<Record<FunctionName, readonly string[]>> = {
-  "first-start": ["infra/policies"],
-  "submit-jobs": ["jobs"],
-};
 
 export interface BuildOptions {
   /** The module of a function. @default `lambdas/<name>/index.ts` */
@@ -45,7 +39,7 @@ export async function buildApp(
 ): Promise<AutomationStack> {
   const bundleFunction = async (name: FunctionName) => {
     const folder = join(app.outdir, "bundles", name);
-    await bundle(entry(name), folder, { config, files: BUNDLED_FILES[name] });
+    await bundle(entry(name), folder, { config, files: FUNCTIONS[name].files });
     return [name, folder] as const;
   };
   const folders = await Promise.all(functionsOf(config).map(bundleFunction));

@@ -34,8 +34,8 @@ import type { ServerKind, Variables } from "../../lambdas/clients/http/variables
 import { readRaft } from "../../lambdas/clients/raft.ts";
 import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { isAlarmOf } from "../../lambdas/contracts/functions.ts";
 import { GroupName, NodeId } from "../../lambdas/contracts/ids.ts";
-import { isAlarmOf } from "../../lambdas/contracts/names.ts";
 import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
 import { oneLine } from "../../lambdas/contracts/text.ts";
 import type { SourceState } from "./view.ts";

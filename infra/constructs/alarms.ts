@@ -12,12 +12,10 @@ import type { IFunction } from "aws-cdk-lib/aws-lambda";
 import { type ITopic, Topic } from "aws-cdk-lib/aws-sns";
 import { EmailSubscription } from "aws-cdk-lib/aws-sns-subscriptions";
 import { Construct } from "constructs";
-import { SCHEDULES } from "../../lambdas/contracts/events.ts";
+import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
 import {
   ALL_FLOWS,
   FLOW_NAMES,
-  FUNCTION_NAMES,
-  type FunctionName,
   METRICS,
   METRICS_NAMESPACE,
   type MetricName,
@@ -138,7 +136,7 @@ const period = Duration.minutes(1);
 /** Minutes of five that make an outage, or a breaker that stays open. An election takes only seconds. */
 const OUTAGE = { minutesOfFive: 3 };
 /** Minutes from one look at the rotations to the next. */
-const LOOK = SCHEDULES["rotate-tokens"];
+const LOOK = FUNCTIONS["rotate-tokens"].everyMinutes;
 /** Once in two looks: the alarm then stays on between them. */
 const IN_A_LOOK = { withinMinutes: 2 * LOOK };
 

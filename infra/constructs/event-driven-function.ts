@@ -11,9 +11,9 @@ import { SqsEventSource } from "aws-cdk-lib/aws-lambda-event-sources";
 import { LogGroup } from "aws-cdk-lib/aws-logs";
 import { Construct } from "constructs";
 import { concurrencyOf } from "../../lambdas/contracts/config/index.ts";
-import { SCHEDULES } from "../../lambdas/contracts/events.ts";
-import { ENVIRONMENT, type FlowName, type FunctionName } from "../../lambdas/contracts/names.ts";
-import { isLongRunning, TIMINGS, timingsOf } from "../../lambdas/contracts/time.ts";
+import { FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
+import { ENVIRONMENT, type FlowName } from "../../lambdas/contracts/names.ts";
+import { TIMINGS, timingsOf } from "../../lambdas/contracts/time.ts";
 import { CONFIG_FILE_NAME } from "../bundle.ts";
 import { FUNCTION_PERMISSIONS } from "../permissions/function-permissions.ts";
 import type { Deployment } from "../permissions/statements.ts";
@@ -52,8 +52,7 @@ export class EventDrivenFunction extends Construct {
     this.secrets = permissions.secrets ?? [];
     this.work = new WorkQueue(this, "Work", name);
     const logGroup = new LogGroup(this, "Log", { retention: logRetentionDays });
-    // It calls Slack and the like, and nothing in the VPC. From outside it needs no NAT gateway.
-    const isInVpc = name !== "notify";
+    const { isInVpc, load, everyMinutes } = FUNCTIONS[name];
     // The Vault of a cluster knows the functions by the ARNs of their roles.
     const roleName = config.cluster && functionName;
     this.role = new FunctionRole(this, "Role", {
@@ -71,8 +70,7 @@ export class EventDrivenFunction extends Construct {
       architecture: Architecture.ARM_64,
       memorySize: memoryMegabytes,
       timeout: Duration.seconds(timingsOf(name).functionTimeoutSeconds),
-      // For snapshots.
-      ...(isLongRunning(name) && { ephemeralStorageSize: Size.gibibytes(10) }),
+      ...(load === "snapshots" && { ephemeralStorageSize: Size.gibibytes(10) }),
       role: this.role,
       logGroup,
       ...(isInVpc && { vpc: network.vpc, securityGroups: [network.securityGroup] }),
@@ -92,14 +90,14 @@ export class EventDrivenFunction extends Construct {
     this.function.addEventSource(
       new SqsEventSource(this.work.queue, {
         batchSize: TIMINGS.batchSize,
-        ...(name === "notify" && TOLD_TOGETHER),
+        ...(load === "batched" && TOLD_TOGETHER),
         reportBatchItemFailures: true,
         maxConcurrency: concurrencyOf(name, maxConcurrency),
       }),
     );
     this.work.queue.grantSendMessages(this.role);
     new TriggerRules(this, name, bus, this.work);
-    if (isInVpc && !(name in SCHEDULES)) new KeepActiveRule(this, name, this.function);
+    if (isInVpc && !everyMinutes) new KeepActiveRule(this, name, this.function);
     if ("off" in props.alarms) {
       Stack.of(this).addMetadata(`AlarmsOff-${name}`, props.alarms.because);
       return;

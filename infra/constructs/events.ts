@@ -24,13 +24,9 @@ import { Queue, QueueEncryption } from "aws-cdk-lib/aws-sqs";
 import { Construct } from "constructs";
 import { type BusStatement, busStatementId } from "../../lambdas/contracts/bus-policy.ts";
 import { type Trigger, triggeredMessage } from "../../lambdas/contracts/config/runbooks.ts";
-import { EVENT_ENTRIES, SCHEDULES } from "../../lambdas/contracts/events.ts";
-import {
-  type FunctionName,
-  OUTCOME_SOURCE,
-  REPLAY_SOURCE,
-  RUNBOOK_SOURCE,
-} from "../../lambdas/contracts/names.ts";
+import { EVENT_ENTRIES } from "../../lambdas/contracts/events.ts";
+import { FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
+import { OUTCOME_SOURCE, REPLAY_SOURCE, RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
 import { queueRules } from "../../lambdas/contracts/replay.ts";
 import { TIMINGS, timingsOf } from "../../lambdas/contracts/time.ts";
 
@@ -238,9 +234,9 @@ export class TriggerRules extends Construct {
         targets: [work.target()],
       });
     }
-    const schedules: Partial<Record<FunctionName, number>> = SCHEDULES;
-    if (!schedules[starts]) return;
-    const interval = Duration.minutes(schedules[starts]);
+    const { everyMinutes } = FUNCTIONS[starts];
+    if (!everyMinutes) return;
+    const interval = Duration.minutes(everyMinutes);
     const retryPolicy = { maximumEventAgeInSeconds: interval.toSeconds() };
     new Rule(this, "Schedule", {
       description: `the time starts ${starts}`,

@@ -2,11 +2,8 @@ import type { Construct } from "constructs";
 import { withPlatformToken } from "../../lambdas/contracts/config/index.ts";
 import { jobsPath } from "../../lambdas/contracts/config/platform.ts";
 import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
-import {
-  type FunctionName,
-  ROTATION_SOURCE,
-  restartDocument,
-} from "../../lambdas/contracts/names.ts";
+import type { FunctionName } from "../../lambdas/contracts/functions.ts";
+import { ROTATION_SOURCE, restartDocument } from "../../lambdas/contracts/names.ts";
 import { rotateTokensPermissions } from "./rotate-tokens.ts";
 import { drainServerPermissions, joinServerPermissions } from "./servers.ts";
 import { restoreSnapshots, takeSnapshots } from "./snapshots.ts";

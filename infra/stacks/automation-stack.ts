@@ -12,8 +12,8 @@ import { Topic } from "aws-cdk-lib/aws-sns";
 import type { Construct } from "constructs";
 import { type Config, functionsOf } from "../../lambdas/contracts/config/index.ts";
 import type { RotateConfig } from "../../lambdas/contracts/config/rotation.ts";
-import { HINTS_TO } from "../../lambdas/contracts/messages.ts";
-import { ENVIRONMENT, type FunctionName, SERVER_FLOWS } from "../../lambdas/contracts/names.ts";
+import { FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
+import { ENVIRONMENT, SERVER_FLOWS } from "../../lambdas/contracts/names.ts";
 import { TABLE } from "../../lambdas/contracts/table.ts";
 import { type AlarmChoice, alarmTopic } from "../constructs/alarms.ts";
 import { DeploymentDashboard } from "../constructs/dashboard.ts";
@@ -104,7 +104,7 @@ export class AutomationStack extends Stack {
       this.#output(`${id}RoleArn`, made.role.roleArn);
     }
     for (const [name, each] of this.#functions) {
-      const deployed = HINTS_TO[name].filter((flow) => this.#functions.has(flow));
+      const deployed = FUNCTIONS[name].hintsTo.filter((flow) => this.#functions.has(flow));
       const flows = deployed.map((flow) => [flow, this.#function(flow)] as const);
       each.sendHintsTo(Object.fromEntries(flows));
     }

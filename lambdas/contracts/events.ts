@@ -1,9 +1,9 @@
 import type * as z from "zod";
 import * as schemas from "./event-schemas.ts";
+import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "./functions.ts";
 import {
   FINDING_DETAIL_TYPE,
   type FlowName,
-  type FunctionName,
   NODE_DETAIL_TYPES,
   NODE_SOURCE,
   OUTCOME_DETAIL_TYPE,
@@ -244,16 +244,11 @@ export function eventsOf(flow: FlowName): readonly NodeEventKind[] {
 }
 
 /** The functions that start by the clock, with the minutes from one start to the next. */
-export const SCHEDULES = {
-  sweep: 1,
-  "drain-server": 1,
-  "rotate-tokens": 5,
-  "run-runbook": 5,
-  "submit-jobs": 1,
-  "issue-certificates": 1,
-  "first-start": 1,
-  "snapshot-servers": 15,
-} as const;
+export const SCHEDULES: Readonly<Partial<Record<FunctionName, number>>> = Object.fromEntries(
+  FUNCTION_NAMES.flatMap((name) =>
+    FUNCTIONS[name].everyMinutes ? [[name, FUNCTIONS[name].everyMinutes]] : [],
+  ),
+);
 
 /** Reasons to work on a node that Drover's own functions find, or that an event gives beside its usual one. */
 const MORE_REASONS = {

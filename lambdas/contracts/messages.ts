@@ -13,13 +13,7 @@ import {
 import { isRaw, migrateMessage } from "./formats.ts";
 import { GroupName, NodeId, RunId, TickId } from "./ids.ts";
 import { describeIssues } from "./issues.ts";
-import {
-  ALL_FLOWS,
-  type FlowName,
-  type FunctionName,
-  REPLAY_SOURCE,
-  SERVER_FLOWS,
-} from "./names.ts";
+import { type FlowName, REPLAY_SOURCE } from "./names.ts";
 import { AttemptId, ROTATION_DOORS } from "./rotation-item.ts";
 import { Instant } from "./time.ts";
 
@@ -210,25 +204,6 @@ export const HINTS_FOR: Readonly<Record<FlowName, readonly HintReason[]>> = {
   "heal-node": ["unhealthy", "asked-to-heal"],
   "join-server": ["launch-hook"],
   "drain-server": ["terminate-hook", "gone", "asked"],
-};
-
-/** The flows to whose queues each function may send, if they are deployed. */
-export const HINTS_TO: Readonly<Record<FunctionName, readonly FlowName[]>> = {
-  "drain-client": ["drain-client", "join-client"],
-  "join-client": ["drain-client"],
-  "register-node": [],
-  "heal-node": ["drain-client"],
-  "join-server": [],
-  "drain-server": SERVER_FLOWS,
-  // It sends overdue ticks again, whichever flow they belong to.
-  sweep: ALL_FLOWS,
-  "rotate-tokens": [],
-  "submit-jobs": [],
-  "run-runbook": ["drain-client", "heal-node", "drain-server"],
-  notify: [],
-  "issue-certificates": [],
-  "first-start": [],
-  "snapshot-servers": [],
 };
 
 /** "Look at this node again." A record follows only the latest tick and drops older ones. */

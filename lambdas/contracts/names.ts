@@ -17,39 +17,6 @@ export function isJoinFlow(name: FlowName): boolean {
   return name === "join-client" || name === "join-server";
 }
 
-/**
- * The functions for any cluster. Beside the flows, the sweep checks all nodes, rotate-tokens rotates credentials,
- * run-runbook does what operators ask for, and notify tells people.
- */
-export const CORE_FUNCTIONS = [
-  ...FLOW_NAMES,
-  "sweep",
-  "rotate-tokens",
-  "run-runbook",
-  "notify",
-] as const;
-
-/** The functions that only a cluster has which Drover creates. */
-export const CLUSTER_FUNCTIONS = [
-  // Signs the keys of machines.
-  "issue-certificates",
-  ...SERVER_FLOWS,
-  // Sets up new servers, or restores them.
-  "first-start",
-  // Stores snapshots of their data.
-  "snapshot-servers",
-] as const;
-
-export type CoreFunction = (typeof CORE_FUNCTIONS)[number];
-export const FUNCTION_NAMES = [...CORE_FUNCTIONS, ...CLUSTER_FUNCTIONS, "submit-jobs"] as const;
-export type FunctionName = (typeof FUNCTION_NAMES)[number];
-
-/** Whether Drover has created an alarm for this deployment. Those of `prod-eu` begin with `prod-`, too. */
-export function isAlarmOf(deployment: string, alarmName: string): boolean {
-  if (alarmName === `${deployment}-ingress-down`) return true;
-  return FUNCTION_NAMES.some((part) => alarmName.startsWith(`${deployment}-${part}-`));
-}
-
 /** The source of replayed events. */
 export const REPLAY_SOURCE = "drover.replay";
 /** The detail-type of a replayed event; the event itself stands under `detail.event`. */

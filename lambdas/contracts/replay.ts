@@ -1,5 +1,6 @@
 import { EVENT_ENTRIES, type EventEntry, type Filter } from "./events.ts";
-import { type FunctionName, REPLAY_DETAIL_TYPE, REPLAY_SOURCE } from "./names.ts";
+import type { FunctionName } from "./functions.ts";
+import { REPLAY_DETAIL_TYPE, REPLAY_SOURCE } from "./names.ts";
 
 /** A pattern in EventBridge's own JSON. */
 export type EventPattern = {

@@ -1,11 +1,12 @@
 import * as z from "zod";
 import { RotationName } from "./config/rotation.ts";
 import { FROM_EVENT, type Trigger } from "./config/runbooks.ts";
+import { FUNCTION_NAMES } from "./functions.ts";
 import { GroupName, InstanceId, RunId } from "./ids.ts";
 import { describeIssues } from "./issues.ts";
 import type { AskedAction } from "./messages.ts";
 import { Mode } from "./mode.ts";
-import { type FlowName, FUNCTION_NAMES } from "./names.ts";
+import type { FlowName } from "./names.ts";
 import { Duration } from "./time.ts";
 
 /** One runbook. All that is said about it, in code, in the CLI and in docs/runbooks.md, comes from here. */

@@ -1,5 +1,5 @@
 import * as z from "zod";
-import type { FunctionName } from "./names.ts";
+import { FUNCTIONS, type FunctionName } from "./functions.ts";
 
 /** A time, stored as text in ISO 8601 with milliseconds in UTC, so that text order is time order. */
 export const Instant = z.codec(z.iso.datetime(), z.date(), {
@@ -27,19 +27,16 @@ export const TIMINGS = {
   batchSize: 10,
 } as const;
 
-/** The functions that move snapshots. */
-const LONG_RUNNING: readonly FunctionName[] = ["first-start", "snapshot-servers"];
+/** For the functions that move snapshots. */
 const LONG_TIMINGS = {
   functionTimeoutSeconds: 300,
   leaseSeconds: 310,
   visibilityTimeoutSeconds: 330,
 };
 
-export const isLongRunning = (name: FunctionName) => LONG_RUNNING.includes(name);
-
 /** The times that differ between functions. */
 export function timingsOf(name: FunctionName): typeof LONG_TIMINGS {
-  return isLongRunning(name) ? LONG_TIMINGS : TIMINGS;
+  return FUNCTIONS[name].load === "snapshots" ? LONG_TIMINGS : TIMINGS;
 }
 
 /**

@@ -12,12 +12,8 @@ import { sdkCall } from "../clients/aws/sdk.ts";
 import { createSites, groupsWithSites } from "../clients/aws/sites.ts";
 import { createHints, sendDelayed } from "../clients/aws/sqs.ts";
 import { once } from "../clients/cache.ts";
-import {
-  type FunctionName,
-  ROTATION_DETAIL_TYPE,
-  ROTATION_SOURCE,
-  RUN_DETAIL_TYPE,
-} from "../contracts/names.ts";
+import type { FunctionName } from "../contracts/functions.ts";
+import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE, RUN_DETAIL_TYPE } from "../contracts/names.ts";
 import { RunDetail } from "../contracts/outcomes.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";

@@ -1,7 +1,7 @@
 import type { Config } from "../contracts/config/index.ts";
+import type { FunctionName } from "../contracts/functions.ts";
 import type { GroupName, InstanceId, NodeId, RunId } from "../contracts/ids.ts";
 import type { RunMessage } from "../contracts/messages.ts";
-import type { FunctionName } from "../contracts/names.ts";
 import type { RunDetail } from "../contracts/outcomes.ts";
 import type { RunItem, RunLine, RunNode } from "../contracts/run-item.ts";
 import type { Asked } from "../contracts/runbooks.ts";

@@ -3,15 +3,8 @@ import type { Context } from "aws-lambda";
 import { type OpenClient, openAwsClient } from "../../lambdas/clients/aws/sdk.ts";
 import { BUS_DENIALS, busStatementId } from "../../lambdas/contracts/bus-policy.ts";
 import { type Config, functionsOf } from "../../lambdas/contracts/config/index.ts";
-import { SCHEDULES } from "../../lambdas/contracts/events.ts";
-import { HINTS_TO } from "../../lambdas/contracts/messages.ts";
-import {
-  ENVIRONMENT,
-  type FLOW_NAMES,
-  type FlowName,
-  FUNCTION_NAMES,
-  type FunctionName,
-} from "../../lambdas/contracts/names.ts";
+import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
+import { ENVIRONMENT, type FLOW_NAMES, type FlowName } from "../../lambdas/contracts/names.ts";
 import { drainClient } from "../../lambdas/drain-client/flow.ts";
 import { connectDrainClient } from "../../lambdas/drain-client/index.ts";
 import { drainServer } from "../../lambdas/drain-server/flow.ts";
@@ -106,7 +99,7 @@ export function startFunctions(
     eventBridge.schedule("sweep", seconds.sweep, queues.sweep.queue),
     // The first look is due at once: before it, nobody knows what rotations there are.
     rotation && eventBridge.schedule("rotations", seconds.rotations, rotation.queue, 0),
-    runs && eventBridge.schedule("runs", 60 * SCHEDULES["run-runbook"], runs.queue),
+    runs && eventBridge.schedule("runs", 60 * FUNCTIONS["run-runbook"].everyMinutes, runs.queue),
   ];
   return {
     queues,
@@ -155,7 +148,7 @@ function start(
     ...environment,
     [ENVIRONMENT.queueUrl]: urlOf(name),
     [ENVIRONMENT.hintQueues]: JSON.stringify(
-      Object.fromEntries(HINTS_TO[name].map((flow) => [flow, urlOf(flow)])),
+      Object.fromEntries(FUNCTIONS[name].hintsTo.map((flow) => [flow, urlOf(flow)])),
     ),
     [ENVIRONMENT.deadLetters]: JSON.stringify(
       Object.fromEntries(FUNCTION_NAMES.map((each) => [each, deadLettersOf(aws, each)])),

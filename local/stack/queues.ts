@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import { inspect } from "node:util";
 import type { SQSBatchResponse, SQSEvent, SQSRecord } from "aws-lambda";
 import { type Trigger, triggeredMessage } from "../../lambdas/contracts/config/runbooks.ts";
-import type { FunctionName } from "../../lambdas/contracts/names.ts";
+import type { FunctionName } from "../../lambdas/contracts/functions.ts";
 import { queueRules } from "../../lambdas/contracts/replay.ts";
 import { redact } from "../../lambdas/contracts/text.ts";
 import { TIMINGS } from "../../lambdas/contracts/time.ts";

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { bundle } from "../../infra/bundle.ts";
-import { FUNCTION_NAMES } from "../../lambdas/contracts/names.ts";
+import { FUNCTION_NAMES } from "../../lambdas/contracts/functions.ts";
 import { percentile, round } from "./measure.ts";
 
 const RUNS = 9;

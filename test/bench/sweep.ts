@@ -8,7 +8,7 @@ import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { bundle } from "../../infra/bundle.ts";
 import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { HINTS_TO } from "../../lambdas/contracts/messages.ts";
+import { FUNCTIONS } from "../../lambdas/contracts/functions.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { createSweepRuns } from "../../lambdas/sweep/clients/table.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";
@@ -261,7 +261,7 @@ async function sweepStage(nodes: number, nodeNames: Config["nodeNames"]): Promis
   const entry = fileURLToPath(new URL("../../lambdas/sweep/index.ts", import.meta.url));
   await bundle(entry, join(folder, "sweep"), { config });
   const urlOf = (queue: string) => `${face.address}/${aws.account}/${queue}`;
-  const queues = HINTS_TO.sweep.map((flow) => createFlowQueues(aws, flow, BUS));
+  const queues = FUNCTIONS.sweep.hintsTo.map((flow) => createFlowQueues(aws, flow, BUS));
   return {
     bundle: join(folder, "sweep", "index.mjs"),
     environment: {
@@ -276,7 +276,7 @@ async function sweepStage(nodes: number, nodeNames: Config["nodeNames"]): Promis
       [ENVIRONMENT.queueUrl]: urlOf("sweep"),
       [ENVIRONMENT.bus]: BUS,
       [ENVIRONMENT.hintQueues]: JSON.stringify(
-        Object.fromEntries(HINTS_TO.sweep.map((flow) => [flow, urlOf(flow)])),
+        Object.fromEntries(FUNCTIONS.sweep.hintsTo.map((flow) => [flow, urlOf(flow)])),
       ),
     },
     queues,

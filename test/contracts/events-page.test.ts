@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import { EVENT_ENTRIES, type EventEntry, SCHEDULES } from "../../lambdas/contracts/events.ts";
-import { FUNCTION_NAMES } from "../../lambdas/contracts/names.ts";
+import { FUNCTION_NAMES } from "../../lambdas/contracts/functions.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const PAGE = join(REPOSITORY, "docs/events.md");

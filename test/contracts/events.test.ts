@@ -8,8 +8,8 @@ import {
   StatusAlarmEvent,
   stageOf,
 } from "../../lambdas/contracts/event-schemas.ts";
+import { FUNCTION_NAMES } from "../../lambdas/contracts/functions.ts";
 import { parseMessage } from "../../lambdas/contracts/messages.ts";
-import { FUNCTION_NAMES } from "../../lambdas/contracts/names.ts";
 import { queueRules } from "../../lambdas/contracts/replay.ts";
 import { FIXTURE_EVENTS, fixtureNames, sampleEvent, TABLE_SAMPLES } from "../helpers/samples.ts";
 

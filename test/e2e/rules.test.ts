@@ -1,6 +1,6 @@
 import { beforeAll, describe, expect, it } from "vitest";
 import { EVENTS, type EventKind } from "../../lambdas/contracts/events.ts";
-import { CORE_FUNCTIONS, type CoreFunction } from "../../lambdas/contracts/names.ts";
+import { CORE_FUNCTIONS, type CoreFunction } from "../../lambdas/contracts/functions.ts";
 import { replayEntry, UNKNOWN_REPLAYS_GO_TO } from "../../lambdas/contracts/replay.ts";
 import { FIXTURE_EVENTS, sampleEvent } from "../helpers/samples.ts";
 import { readSettings } from "./settings.ts";

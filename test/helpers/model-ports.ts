@@ -1,14 +1,9 @@
 import * as z from "zod";
 import { fromNodeItem, nodeKey } from "../../lambdas/clients/aws/records.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
 import type { NodeId } from "../../lambdas/contracts/ids.ts";
-import { HINTS_TO } from "../../lambdas/contracts/messages.ts";
-import {
-  type FlowName,
-  FUNCTION_NAMES,
-  type FunctionName,
-  type MetricName,
-} from "../../lambdas/contracts/names.ts";
+import type { FlowName, MetricName } from "../../lambdas/contracts/names.ts";
 import {
   type FindingDetail,
   FindingEvent,
@@ -133,7 +128,7 @@ export function countIn(counted: Map<string, number>) {
 
 /** What a function is told where queues can be named without a URL. */
 export function environmentOf(name: FunctionName, config: Config): FunctionEnvironment {
-  const hintQueues = Object.fromEntries(HINTS_TO[name].map((flow) => [flow, flow]));
+  const hintQueues = Object.fromEntries(FUNCTIONS[name].hintsTo.map((flow) => [flow, flow]));
   const arns = FUNCTION_NAMES.map((each) => [
     each,
     `arn:aws:sqs:eu-central-1:111111111111:${each}-dead-letters`,

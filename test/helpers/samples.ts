@@ -8,8 +8,8 @@ import {
 } from "../../lambdas/contracts/config/index.ts";
 import { REFRESH_STAGES, TerminateLifecycleEvent } from "../../lambdas/contracts/event-schemas.ts";
 import { EVENT_ENTRIES, type EventKind } from "../../lambdas/contracts/events.ts";
+import { CORE_FUNCTIONS } from "../../lambdas/contracts/functions.ts";
 import type { Message } from "../../lambdas/contracts/messages.ts";
-import { CORE_FUNCTIONS } from "../../lambdas/contracts/names.ts";
 
 export const REPOSITORY = resolve(import.meta.dirname, "../..");
 

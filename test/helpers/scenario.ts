@@ -1,12 +1,8 @@
 import type { Context, SQSBatchResponse } from "aws-lambda";
 import type { Config, ConfigInput, DrainPolicy } from "../../lambdas/contracts/config/index.ts";
+import type { FunctionName } from "../../lambdas/contracts/functions.ts";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
-import {
-  FLOW_NAMES,
-  type FlowName,
-  type FunctionName,
-  type MetricName,
-} from "../../lambdas/contracts/names.ts";
+import { FLOW_NAMES, type FlowName, type MetricName } from "../../lambdas/contracts/names.ts";
 import type { Ports } from "../../lambdas/engine/ports/index.ts";
 import type { NodeRecord, Outcome } from "../../lambdas/nodes/record.ts";
 import { queueHandler } from "../../lambdas/runtime/handler.ts";

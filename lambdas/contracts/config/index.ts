@@ -1,7 +1,7 @@
 import * as z from "zod";
 import { clusterSecrets } from "../first-start.ts";
+import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../functions.ts";
 import { describeIssues } from "../issues.ts";
-import { CLUSTER_FUNCTIONS, FUNCTION_NAMES, type FunctionName } from "../names.ts";
 import { Cluster, expandCluster } from "./cluster.ts";
 import { Arn, LogDays, Text, TopicArn } from "./fields.ts";
 import { Group } from "./groups.ts";
@@ -270,27 +270,17 @@ function withSites(config: z.output<typeof Fields>, from: string): Config {
 }
 
 /** The functions that a configuration asks for. */
-export function functionsOf({
-  rotate,
-  runbooks,
-  notifications,
-  cluster,
-  platform,
-}: {
+export function functionsOf(config: {
   readonly cluster?: unknown;
   readonly platform?: unknown;
   readonly rotate?: unknown;
   readonly runbooks?: unknown;
   readonly notifications?: unknown;
 }): readonly FunctionName[] {
-  const unwanted: readonly FunctionName[] = [
-    ...(rotate ? [] : ["rotate-tokens" as const]),
-    ...(runbooks ? [] : ["run-runbook" as const]),
-    ...(notifications ? [] : ["notify" as const]),
-    ...(cluster ? [] : CLUSTER_FUNCTIONS),
-    ...(platform ? [] : ["submit-jobs" as const]),
-  ];
-  return FUNCTION_NAMES.filter((name) => !unwanted.includes(name));
+  return FUNCTION_NAMES.filter((name) => {
+    const { section } = FUNCTIONS[name];
+    return section === "always" || Boolean(config[section]);
+  });
 }
 
 /** The AWS APIs that functions and machines call, by the names of their VPC endpoints. */
@@ -308,20 +298,9 @@ export function endpointsOf({ cluster, platform }: Config): readonly string[] {
   ];
 }
 
-/** These have little to do: Lambda's minimum of two instances is enough. */
-const RARELY_BUSY: ReadonlySet<FunctionName> = new Set([
-  "heal-node",
-  "sweep",
-  "rotate-tokens",
-  "run-runbook",
-  "notify",
-  "submit-jobs",
-  ...CLUSTER_FUNCTIONS,
-]);
-
 /** How many instances of a function may run at once. */
 export function concurrencyOf(name: FunctionName, maxConcurrency: number): number {
-  return RARELY_BUSY.has(name) ? 2 : maxConcurrency;
+  return FUNCTIONS[name].load === "storm" ? maxConcurrency : 2;
 }
 
 /** Drover makes the network, or it exists already. */

@@ -2,7 +2,7 @@ import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
 import type { ConfigInput } from "../../../lambdas/contracts/config/index.ts";
-import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/names.ts";
+import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/functions.ts";
 import {
   NODE_ROLE,
   READABLE_PATH,

@@ -21,6 +21,7 @@ import {
 import { expect } from "vitest";
 import * as z from "zod";
 import { NoAnswer } from "../../../lambdas/clients/http/transport.ts";
+import type { CoreFunction } from "../../../lambdas/contracts/functions.ts";
 import { InstanceId, NodeId } from "../../../lambdas/contracts/ids.ts";
 import {
   INSTANCE_TAG_KEY,
@@ -29,7 +30,6 @@ import {
   instanceArn,
   introductionNames,
 } from "../../../lambdas/contracts/introduction.ts";
-import type { CoreFunction } from "../../../lambdas/contracts/names.ts";
 import { RotationItem } from "../../../lambdas/contracts/rotation-item.ts";
 import { TIMINGS } from "../../../lambdas/contracts/time.ts";
 import type { MachineParameters } from "../../../local/machines/world.ts";

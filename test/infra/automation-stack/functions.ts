@@ -14,12 +14,14 @@ import {
 } from "../../../infra/constructs/alarms.ts";
 import type { EventDrivenFunctionProps } from "../../../infra/constructs/event-driven-function.ts";
 import { Group } from "../../../lambdas/contracts/config/groups.ts";
-import { HINTS_TO } from "../../../lambdas/contracts/messages.ts";
 import {
   CORE_FUNCTIONS,
+  FUNCTIONS,
+  type FunctionName,
+} from "../../../lambdas/contracts/functions.ts";
+import {
   ENVIRONMENT,
   FLOW_NAMES,
-  type FunctionName,
   isServerFlow,
   METRICS,
 } from "../../../lambdas/contracts/names.ts";
@@ -84,7 +86,7 @@ describe.each(CORE_FUNCTIONS)("the function %s", (name) => {
   });
 
   it("is told the queues of the flows it sends hints to, and of no other", () => {
-    const flows = HINTS_TO[name].filter((flow) => !isServerFlow(flow));
+    const flows = FUNCTIONS[name].hintsTo.filter((flow) => !isServerFlow(flow));
     const urls = flows.map((flow) => [flow, `https://${flow}`] as const);
     const queues = Object.fromEntries(
       urls.map(([flow, url]) => [

@@ -2,7 +2,7 @@ import type { Template } from "aws-cdk-lib/assertions";
 import { describe, expect, it } from "vitest";
 import type { Config } from "../../../lambdas/contracts/config/index.ts";
 import { Rotate } from "../../../lambdas/contracts/config/rotation.ts";
-import { CORE_FUNCTIONS } from "../../../lambdas/contracts/names.ts";
+import { CORE_FUNCTIONS } from "../../../lambdas/contracts/functions.ts";
 import { sampleConfig } from "../../helpers/samples.ts";
 import { allowedOn, arnOf, idOf, logicalId, type Statement, synthesize } from "./sample-stack.ts";
 

@@ -4,9 +4,9 @@ import { Match, type Template } from "aws-cdk-lib/assertions";
 import { describe, expect, it } from "vitest";
 import { bundle } from "../../../infra/bundle.ts";
 import { Rotate } from "../../../lambdas/contracts/config/rotation.ts";
+import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/functions.ts";
 import { InstanceId } from "../../../lambdas/contracts/ids.ts";
 import { introductionNames } from "../../../lambdas/contracts/introduction.ts";
-import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/names.ts";
 import { sampleConfig } from "../../helpers/samples.ts";
 import {
   actionsOf,

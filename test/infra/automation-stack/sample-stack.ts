@@ -5,7 +5,7 @@ import { App } from "aws-cdk-lib";
 import { Template } from "aws-cdk-lib/assertions";
 import { buildApp } from "../../../infra/build-app.ts";
 import type { Config } from "../../../lambdas/contracts/config/index.ts";
-import type { FunctionName } from "../../../lambdas/contracts/names.ts";
+import type { FunctionName } from "../../../lambdas/contracts/functions.ts";
 import { REPOSITORY, sampleConfig } from "../../helpers/samples.ts";
 
 /** The stack of examples/drover.yaml, synthesized once for all that look at it. */

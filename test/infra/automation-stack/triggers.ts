@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { EVENTS, type EventKind } from "../../../lambdas/contracts/events.ts";
+import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/functions.ts";
 import { parseMessage } from "../../../lambdas/contracts/messages.ts";
-import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/names.ts";
 import {
   queueRules,
   replayEntry,
