@@ -1,0 +1,85 @@
+import { existsSync, globSync, readFileSync } from "node:fs";
+import { dirname, join, normalize } from "node:path";
+import { expect, it } from "vitest";
+import { REPOSITORY } from "../helpers/samples.ts";
+
+const PAGES = find("*.md", "docs/**/*.md", "test/**/README.md");
+/** What ships: its messages, comments and alarms send people to the manual. */
+const SOURCES = find(
+  "{bin,cli,console,examples,infra,jobs,lambdas,local}/**/*.{ts,hcl,yaml,yml,sh,tf,service}",
+);
+
+it("every relative link in the docs leads to a file, and to a heading in it", () => {
+  const links = PAGES.flatMap((page) =>
+    matches(prose(page).replaceAll(/`[^`\n]*`/g, ""), /\]\(([^)\s]+)\)/g)
+      .filter((link) => !/^[a-z]+:/.test(link))
+      .map((link) => ({
+        from: page,
+        to: link.startsWith("#") ? page + link : normalize(join(dirname(page), link)),
+      })),
+  );
+  expect(links.length).toBeGreaterThan(100);
+  expect(links.filter(({ to }) => !resolves(to))).toEqual([]);
+});
+
+it("every page and heading that the source names exists", () => {
+  const links = SOURCES.flatMap((from) =>
+    matches(read(from), /\b(docs\/[\w/-]+\.(?:md|schema\.json)(?:#[\w-]+)?)/g).map((to) => ({
+      from,
+      to,
+    })),
+  );
+  expect(links.length).toBeGreaterThan(20);
+  expect(links.filter(({ to }) => !resolves(to))).toEqual([]);
+});
+
+it("the README lists every page of the manual", () => {
+  const pages = find("docs/*.md").filter((page) => page !== "docs/runbook.md");
+  expect(pages.filter((page) => !read("README.md").includes(`](${page})`))).toEqual([]);
+});
+
+// Deployed alarms, and every `alarms.runbookUrl` that users have set, lead to the former name. GitHub shows a symbolic
+// link as its path, so the page is a file. `npx vitest run test/contracts/links-page.test.ts -u` writes it anew.
+it("docs/runbook.md leads from each alarm's heading to docs/alarms.md", async () => {
+  const sections = matches(prose("docs/alarms.md"), /^## (.+)$/gm).map(
+    (alarm) => `## ${alarm}\n\n[Moved](alarms.md#${alarm})\n`,
+  );
+  const head = "# Runbook\n\nThis page is now [Alarms](alarms.md). Older alarms still link here.\n";
+  await expect([head, ...sections].join("\n")).toMatchFileSnapshot(
+    join(REPOSITORY, "docs/runbook.md"),
+  );
+});
+
+function resolves(link: string): boolean {
+  const [file = "", anchor] = link.split("#");
+  if (!existsSync(join(REPOSITORY, file))) return false;
+  return anchor === undefined || !file.endsWith(".md") || anchorsOf(file).includes(anchor);
+}
+
+/** The ids that GitHub gives to the headings of a page, and those that the page sets itself. */
+function anchorsOf(page: string): string[] {
+  const headings = matches(prose(page), /^#+ (.+)$/gm).map((heading) =>
+    heading
+      .toLowerCase()
+      .replaceAll(/[^\w -]/g, "")
+      .replaceAll(" ", "-"),
+  );
+  return [...headings, ...matches(prose(page), /<a id="([^"]+)">/g)];
+}
+
+/** A page without its code blocks, where `#` begins a comment. */
+function prose(page: string): string {
+  return read(page).replaceAll(/^ *```.*?^ *```/gms, "");
+}
+
+function matches(text: string, pattern: RegExp): string[] {
+  return [...text.matchAll(pattern)].map(([, found = ""]) => found);
+}
+
+function find(...patterns: string[]): string[] {
+  return globSync(patterns, { cwd: REPOSITORY });
+}
+
+function read(file: string): string {
+  return readFileSync(join(REPOSITORY, file), "utf8");
+}
