@@ -38,8 +38,8 @@ variable "files" {
 }
 
 variable "runbook" {
-  description = "Replaces docs/runbook.md in the rules."
-  default     = "docs/runbook.md"
+  description = "Replaces docs/alarms.md in the rules."
+  default     = "docs/alarms.md"
 }
 
 variable "topic_arn" {
@@ -233,7 +233,7 @@ EOT
         for_each = var.files
         content {
           destination = "local/rules/${template.key}"
-          data        = replace(template.value, "docs/runbook.md", var.runbook)
+          data        = replace(template.value, "docs/alarms.md", var.runbook)
           # The braces in the rules are for Prometheus.
           left_delimiter = "{{nomad"
         }

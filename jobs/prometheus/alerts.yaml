@@ -7,21 +7,21 @@ groups:
         for: 10m
         annotations:
           summary: Prometheus can't scrape {{ $labels.job }} at {{ $labels.instance }}.
-          runbook_url: docs/runbook.md#target-down
+          runbook_url: docs/alarms.md#target-down
 
       - alert: TargetsMissing
         expr: absent(up{job="nomad"}) or absent(up{job="nomad-client"}) or absent(up{job="consul"})
         for: 10m
         annotations:
           summary: Prometheus finds no {{ $labels.job }} in Consul's catalog.
-          runbook_url: docs/runbook.md#targets-missing
+          runbook_url: docs/alarms.md#targets-missing
 
       - alert: ServersUnhealthy
         expr: max by (job) ({__name__=~"(nomad_nomad|consul|vault)_autopilot_healthy"}) == 0
         for: 10m
         annotations:
           summary: Autopilot reports an unhealthy server of {{ $labels.job }}.
-          runbook_url: docs/runbook.md#servers-unhealthy
+          runbook_url: docs/alarms.md#servers-unhealthy
 
       - alert: VaultSealed
         # A sealed Vault reports 0 for two minutes, and then drops the gauge.
@@ -29,28 +29,28 @@ groups:
         for: 5m
         annotations:
           summary: Vault on {{ $labels.node }} is sealed.
-          runbook_url: docs/runbook.md#vault-sealed
+          runbook_url: docs/alarms.md#vault-sealed
 
       - alert: HostDiskFull
         expr: max by (node) (nomad_client_host_disk_used_percent or consul_host_disk_used_percent) > 90
         for: 10m
         annotations:
           summary: A disk of {{ $labels.node }} is more than 90% full.
-          runbook_url: docs/runbook.md#host-disk-full
+          runbook_url: docs/alarms.md#host-disk-full
 
       - alert: HostMemoryLow
         expr: max by (node) (100 * (1 - nomad_client_host_memory_available / nomad_client_host_memory_total) or consul_host_memory_used_percent) > 95
         for: 10m
         annotations:
           summary: Node {{ $labels.node }} uses more than 95% of its memory.
-          runbook_url: docs/runbook.md#host-memory-low
+          runbook_url: docs/alarms.md#host-memory-low
 
       - alert: JobNotPlaced
         expr: max by (namespace, exported_job) (nomad_nomad_job_summary_queued) > 0
         for: 15m
         annotations:
           summary: Job {{ $labels.exported_job }} in namespace {{ $labels.namespace }} waits for a node.
-          runbook_url: docs/runbook.md#job-not-placed
+          runbook_url: docs/alarms.md#job-not-placed
 
       - alert: TaskRestarting
         expr: >-
@@ -60,11 +60,11 @@ groups:
         for: 20m
         annotations:
           summary: Tasks of job {{ $labels.exported_job }} in namespace {{ $labels.namespace }} keep restarting.
-          runbook_url: docs/runbook.md#task-restarting
+          runbook_url: docs/alarms.md#task-restarting
 
       - alert: ServiceErrors
         expr: sum by (service) (rate(traefik_service_requests_total{code=~"5.."}[5m])) / sum by (service) (rate(traefik_service_requests_total[5m])) > 0.05
         for: 5m
         annotations:
           summary: More than 5% of the requests to {{ $labels.service }} fail.
-          runbook_url: docs/runbook.md#service-errors
+          runbook_url: docs/alarms.md#service-errors

@@ -26,11 +26,11 @@ it.each([
   expect(JobFile.safeParse(await parse("wrong.hcl", file)).success).toBe(false);
 });
 
-it("every alert rule links to a heading of the runbook", () => {
+it("every alert rule links to a heading of alarms.md", () => {
   const rules = read("jobs/prometheus/alerts.yaml");
-  const links = matches(rules, /runbook_url: docs\/runbook\.md#(.+)/g);
+  const links = matches(rules, /runbook_url: docs\/alarms\.md#(.+)/g);
   expect(links).toHaveLength(matches(rules, /alert: (.+)/g).length);
-  expect(matches(read("docs/runbook.md"), /^## (.+)$/gm)).toEqual(expect.arrayContaining(links));
+  expect(matches(read("docs/alarms.md"), /^## (.+)$/gm)).toEqual(expect.arrayContaining(links));
 });
 
 it("the dashboard Drover shows metrics that Drover writes", () => {
