@@ -99,6 +99,8 @@ function* ofJsonSchema(place: string, schema): Iterable<Name> {
 
 /** Starts the CLI, and takes its program before it parses anything. */
 async function programOf(root: string): Promise<Command> {
+  const wholeProgram = await exportsOf(root)("wholeProgram");
+  if (wholeProgram) return wholeProgram();
   const { parseAsync } = Command.prototype;
   let program: Command;
   Command.prototype.parseAsync = async function () {
