@@ -1,0 +1,93 @@
+import * as z from "zod";
+import { GroupName, InstanceId } from "./ids.ts";
+import { WorkItem } from "./table.ts";
+import { Instant } from "./time.ts";
+
+/** The key of the record of scale-pools. Its journal is in the same partition. */
+export const CAPACITY_ITEM = { pk: "capacity", sk: "record" } as const;
+
+/** scale-pools writes its record every minute. One that is older than this says nothing about the present. */
+export const CAPACITY_VALID_SECONDS = 180;
+
+/** A task group with allocations for which Nomad has found no place. */
+const WaitingJob = z.object({
+  namespace: z.string(),
+  /** Dispatched and periodic runs count under their parent. */
+  jobId: z.string(),
+  taskGroup: z.string(),
+  nodePool: z.string(),
+  /** How many allocations wait. */
+  count: z.number(),
+  since: Instant,
+  /** Why Nomad can't place them. */
+  reason: z.string(),
+  /** Whether another node would help. */
+  nodeHelps: z.enum(["yes", "no", "unknown"]),
+  /** What Drover does about it, or why it does nothing. */
+  detail: z.string(),
+  /** The job's version, to which the next fields belong. */
+  version: z.number(),
+  /** Since when a node has seemed to have room for it. */
+  fitsSince: Instant.optional(),
+  /** The groups whose new nodes it has waited for. */
+  tried: z.array(GroupName),
+  /** Those whose new node has taken nothing of it. */
+  refusedBy: z.array(GroupName),
+});
+export type WaitingJob = z.output<typeof WaitingJob>;
+
+const Resources = z.object({ cpu: z.number(), memory: z.number(), disk: z.number() });
+
+/** What a new node of a group is like, as learned from its largest one. It outlasts the nodes. */
+const NodeTemplate = z.object({
+  properties: z.array(z.tuple([z.string(), z.string()])),
+  drivers: z.array(z.string()),
+  volumes: z.array(z.object({ name: z.string(), readOnly: z.boolean() })),
+  /** What system jobs leave. */
+  capacity: Resources,
+  /** The ports that they take. */
+  ports: z.array(z.number()),
+});
+export type NodeTemplate = z.output<typeof NodeTemplate>;
+
+const GroupMemory = z.object({
+  name: GroupName,
+  /** A digest of its launch template and instance types. */
+  launch: z.string(),
+  /** Nodes that registered up to this raft index were launched with other settings. */
+  outdatedIndex: z.number(),
+  template: NodeTemplate.optional(),
+  /** How many nodes it lacks, and since when that number has not fallen. */
+  lacks: z.object({ count: z.number(), since: Instant }).optional(),
+  /** What observe mode has last written into the journal. */
+  would: z.string().optional(),
+});
+export type GroupMemory = z.output<typeof GroupMemory>;
+
+/** A node that its pool can do without. */
+const UnneededNode = z.object({
+  instanceId: InstanceId,
+  since: Instant,
+  /** Only system jobs run on it. */
+  isEmpty: z.boolean(),
+  /** When drain-client was asked to remove it. It does so only as long as this stands here. */
+  askedAt: Instant.optional(),
+});
+export type UnneededNode = z.output<typeof UnneededNode>;
+
+/** What scale-pools found in its last pass, and what it remembers for the next. */
+export const CapacityItem = WorkItem.extend({
+  /** When it last had Nomad's answer. */
+  checkedAt: Instant.optional(),
+  /** Those that have waited longest come first. */
+  jobs: z.array(WaitingJob),
+  /** How many more jobs wait than it has looked at. */
+  moreJobs: z.number().optional(),
+  /** A digest of Nomad's blocked evaluations. */
+  evaluations: z.string().optional(),
+  groups: z.array(GroupMemory),
+  unneeded: z.array(UnneededNode),
+  /** Nodes whose services could not be moved, and when that may be tried again. */
+  kept: z.array(z.object({ instanceId: InstanceId, until: Instant })),
+});
+export type CapacityItem = z.output<typeof CapacityItem>;
