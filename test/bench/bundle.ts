@@ -1,14 +1,12 @@
 import { execFileSync } from "node:child_process";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
-import { bundle } from "../../infra/bundle.ts";
+import { functionFolder } from "../../infra/bundle.ts";
 import { FUNCTION_NAMES } from "../../lambdas/contracts/functions.ts";
 import { percentile, round } from "./measure.ts";
 
 const RUNS = 9;
-const TARGET_KILOBYTES = 750;
 
 /** What a fresh process says of importing a module: milliseconds, and resident megabytes after. */
 const PROBE = `
@@ -24,13 +22,11 @@ export async function bundleSizes(): Promise<Record<string, unknown>[]> {
   writeFileSync(empty, "export const handler = async () => undefined;\n");
   const lines: Record<string, unknown>[] = [];
   for (const name of FUNCTION_NAMES) {
-    const entry = fileURLToPath(new URL(`../../lambdas/${name}/index.ts`, import.meta.url));
-    const { bytes } = await bundle(entry, join(folder, name));
+    const path = join(functionFolder(name), "index.mjs");
     lines.push({
       function: name,
-      kilobytes: round(bytes / 1_000),
-      targetKilobytes: TARGET_KILOBYTES,
-      ...measure(join(folder, name, "index.mjs")),
+      kilobytes: round(statSync(path).size / 1_000),
+      ...measure(path),
       empty: measure(empty),
     });
   }

@@ -41,7 +41,7 @@ it("a package has everything that CloudFormation needs, and says how to deploy i
   for (const [name, zip] of files) {
     if (!name.endsWith(".zip")) continue;
     const { "drover.json": config = Buffer.of(), ...code } = unzipSync(zip);
-    expect(Object.keys(code)).toEqual(["index.mjs"]);
+    expect(Object.keys(code)).toEqual(["index.mjs", "index.mjs.map"]);
     expect(parseConfig(JSON.parse(Buffer.from(config).toString()), name)).toEqual(sampleConfig());
   }
 });
