@@ -1,4 +1,4 @@
-import { ArnFormat, Stack } from "aws-cdk-lib";
+import { ArnFormat, Stack, Tokenization } from "aws-cdk-lib";
 import type { ITable } from "aws-cdk-lib/aws-dynamodb";
 import type { IEventBus } from "aws-cdk-lib/aws-events";
 import { PolicyStatement } from "aws-cdk-lib/aws-iam";
@@ -249,7 +249,7 @@ export function readAll(scope: Construct, names: readonly string[]): Permissions
   const arns = secrets.map((name) => secretArn(scope, name));
   // The key's own policy is enough for a secret of this account, but not for one of another.
   const { account } = Stack.of(scope);
-  const ofOthers = arns.filter((arn) => accountOf(arn) !== account);
+  const ofOthers = arns.filter((arn) => accountOf(scope, arn) !== account);
   const permissions = combine(
     allow(["secretsmanager:GetSecretValue"], arns),
     useKeysOf(scope, "secretsmanager", ofOthers, "kms:Decrypt"),
@@ -257,8 +257,14 @@ export function readAll(scope: Construct, names: readonly string[]): Permissions
   return { ...permissions, secrets };
 }
 
-function accountOf(arn: string): string {
-  return arn.split(":")[4] ?? "";
+function accountOf(scope: Construct, arn: string): string {
+  return isReference(arn) ? Stack.of(scope).account : (arn.split(":")[4] ?? "");
+}
+
+/** Whether the whole text is one reference that CloudFormation resolves. For a secret, that is its full ARN. */
+function isReference(text: string): boolean {
+  const { length, firstToken } = Tokenization.reverseString(text);
+  return length === 1 && firstToken !== undefined;
 }
 
 /**
@@ -272,7 +278,7 @@ export function useKeysOf(
   ...actions: readonly string[]
 ): Permissions {
   const key = { service: "kms", resource: "key", resourceName: "*" };
-  const accounts = [...new Set(arns.map(accountOf))];
+  const accounts = [...new Set(arns.map((arn) => accountOf(scope, arn)))];
   const keys = accounts.map((account) => Stack.of(scope).formatArn({ ...key, account }));
   return allow(actions, keys, {
     conditions: keyUsedFor(scope, service, arns),
@@ -302,6 +308,7 @@ const ANY_SUFFIX = "-??????";
  * @param nameOrArn as configured. A name, or an ARN without its suffix, gets `-??????`.
  */
 export function secretArn(scope: Construct, nameOrArn: string): string {
+  if (isReference(nameOrArn)) return nameOrArn;
   if (nameOrArn.startsWith("arn:")) {
     return SUFFIX.test(nameOrArn) ? nameOrArn : `${nameOrArn}${ANY_SUFFIX}`;
   }
