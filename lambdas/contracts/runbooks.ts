@@ -7,6 +7,7 @@ import { describeIssues } from "./issues.ts";
 import type { AskedAction } from "./messages.ts";
 import { Mode } from "./mode.ts";
 import type { FlowName } from "./names.ts";
+import { redact } from "./text.ts";
 import { Duration } from "./time.ts";
 
 /** One runbook. All that is said about it, in code, in the CLI and in docs/runbooks.md, comes from here. */
@@ -29,6 +30,7 @@ export interface Runbook {
 export const COMMON_FIELDS = {
   why: z
     .string()
+    .overwrite(redact)
     .trim()
     .min(1)
     .max(500)
