@@ -125,6 +125,7 @@ function describeInstance(instance: Ec2Instance) {
         ? ("capacity-block" as const)
         : undefined,
     Placement: { AvailabilityZone: instance.zone },
+    ImageId: instance.imageId,
     LaunchTime: instance.launchedAt,
     Tags: Object.entries(instance.tags).map(([Key, Value]) => ({ Key, Value })),
   };

@@ -1,6 +1,7 @@
 import type { InstanceState } from "../../../lambdas/engine/ports/aws.ts";
 import { Listeners } from "../../listeners.ts";
 import { type AwsContext, AwsError, arn } from "../context.ts";
+import { DEFAULT_IMAGE } from "./launch-template.ts";
 
 /** How long an instance takes for what no setting changes. */
 const STOPPING_SECONDS = 20;
@@ -44,6 +45,7 @@ export class Instances {
       reserved: launch.reserved ?? false,
       nitro: launch.nitro ?? true,
       tags: launch.tags ?? {},
+      imageId: launch.imageId ?? DEFAULT_IMAGE,
       privateIpAddress: address,
       privateDnsName:
         launch.privateDnsName ?? `ip-${address.replaceAll(".", "-")}.${region}.compute.internal`,
@@ -63,7 +65,7 @@ export class Instances {
   /** Starts a stopped instance again. @throws {AwsError} if unknown or in another state. */
   start(id: string): void {
     this.#expect(id, "stopped");
-    this.#move(id, "stopped", { state: "pending" });
+    this.#move(id, "stopped", { state: "pending", launchedAt: this.context.clock.now() });
     this.#comeUp(id);
   }
 
@@ -157,6 +159,7 @@ export class Instances {
 export interface Ec2Instance {
   readonly id: string;
   readonly zone: string;
+  /** When it was started last. */
   readonly launchedAt: Date;
   readonly spot: boolean;
   /** It runs in a Capacity Block, and ends with it. */
@@ -164,6 +167,7 @@ export interface Ec2Instance {
   /** Its console can be read as it is now. */
   readonly nitro: boolean;
   readonly tags: Readonly<Record<string, string>>;
+  readonly imageId: string;
   /** Both are empty once the instance has ended, as EC2 answers. */
   readonly privateIpAddress: string;
   readonly privateDnsName: string;
@@ -183,6 +187,7 @@ export interface Launch {
   /** @default true */
   readonly nitro?: boolean;
   readonly tags?: Readonly<Record<string, string>>;
+  readonly imageId?: string;
   /** true: it runs already, as if started long ago. */
   readonly running?: boolean;
 }

@@ -2,6 +2,7 @@ import type { CheckStatus } from "../../../lambdas/engine/ports/aws.ts";
 import { plusSeconds } from "../../clock.ts";
 import type { AwsContext } from "../context.ts";
 import { type Ec2Instance, type Ec2Timings, Instances } from "./instances.ts";
+import { DEFAULT_IMAGE } from "./launch-template.ts";
 import {
   type Health,
   type ScheduledChange,
@@ -20,11 +21,14 @@ export class Ec2Model extends Instances {
   /** The Spot instances that EC2 is about to take back, by their ids. */
   readonly marked = new Map<string, SpotMark>();
   readonly scheduled: ScheduledEvents;
+  /** The images that are registered, by their ids. */
+  readonly images = new Map<string, Image>();
   readonly #impaired = new Map<string, Set<Check>>();
   readonly #runningSince = new Map<string, Date>();
 
   constructor(context: AwsContext, health: Health, timings: Partial<Ec2Timings> = {}) {
     super(context, timings);
+    this.images.set(DEFAULT_IMAGE, { createdAt: context.clock.now() });
     this.scheduled = new ScheduledEvents(context, health, (change) => this.#carryOut(change));
     this.onStateChange((instance, before) => {
       const { id, state } = instance;
@@ -122,6 +126,14 @@ export class Ec2Model extends Instances {
       detail: { "instance-id": id, ...detail },
     });
   }
+}
+
+interface Image {
+  readonly createdAt: Date;
+  /** @default available */
+  readonly state?: "pending" | "available";
+  /** Lists leave it out unless they are asked not to. Amazon Linux's images are after three months. */
+  readonly isDeprecated?: boolean;
 }
 
 /** The status of a Spot request whose instance EC2 is about to take back. */
