@@ -15,6 +15,8 @@ groups:
   - name: nomad-clients
     terminateHooks: [drover-terminate]
     launchHooks: [drover-launch]
+    # capacity: {}                 # grow and shrink with the jobs: docs/capacity.md
+    # patching: { maxAgeDays: 21 } # replace old machines: docs/patching.md
 runbooks:
   # Who may drain, replace and roll machines.
   principals: ["arn:aws:iam::123456789012:role/YOUR-OPERATORS"]

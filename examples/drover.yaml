@@ -228,6 +228,11 @@ groups:
     budget:
       pool: "25%"
       zone: "50%"
+    # Drover sets the size of this group from its jobs (docs/capacity.md).
+    capacity:
+      shrink: underused
+      shrinkAfterSeconds: 300
+      headroomPercent: 10
 
 # Where alarms go. The alternative says why there are none:
 #   alarms: { off: true, because: "This is a trial beside a test cluster." }

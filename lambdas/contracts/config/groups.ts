@@ -1,5 +1,6 @@
 import * as z from "zod";
 import { GroupName } from "../ids.ts";
+import { CapacityPolicy } from "./capacity.ts";
 import { seconds, Text, UnitName } from "./fields.ts";
 
 /** A number of nodes, or a share of a pool such as `"10%"`. A share of less than one node means one node. */
@@ -44,6 +45,28 @@ export function dayName(day: number): (typeof DAYS)[number] {
   return DAYS[day % 7] ?? "sun";
 }
 
+const Days = z.number().int().min(1).max(365);
+
+/** When Drover replaces the machines of a group because of their age. */
+export const PatchingPolicy = z
+  .strictObject({
+    maxAgeDays: Days.describe("A machine is replaced in the last window before it is this old."),
+    windows: z
+      .array(MaintenanceWindow)
+      .default([])
+      .describe("When replacements may begin. Without a list, every day from midnight UTC."),
+    maxImageAgeDays: Days.optional().describe(
+      "An older image raises [an alarm](patching.md#alarms). Without it, 30 days more than `maxAgeDays`.",
+    ),
+  })
+  .refine(
+    ({ maxAgeDays, windows }) =>
+      maxAgeDays >= DAYS.length ||
+      [0, DAYS.length].includes(new Set(windows.flatMap(({ days }) => days)).size),
+    { path: ["maxAgeDays"], error: "must be 7 or more unless there is a window on every day" },
+  );
+export type PatchingPolicy = z.infer<typeof PatchingPolicy>;
+
 /** How Drover reacts to announcements of AWS, and to what the sweep finds. */
 export const EventsPolicy = z.strictObject({
   rebalance: NodeAction.default("ignore").describe(
@@ -73,7 +96,7 @@ export const EventsPolicy = z.strictObject({
     .describe("What happens to an instance that Drover has drained and that is still in service."),
   patienceSeconds: seconds(60, 604_800)
     .default(21_600)
-    .describe("How long voluntary work may [stay blocked](runbook.md#work-held-off)."),
+    .describe("How long voluntary work may [stay blocked](alarms.md#work-held-off)."),
 });
 export type EventsPolicy = z.infer<typeof EventsPolicy>;
 
@@ -119,7 +142,7 @@ export const HealPolicy = z.strictObject({
   breaker: z
     .strictObject({
       unhealthy: Share.default("20%").describe(
-        "If more of the pool is unhealthy, [nothing is restarted or replaced](runbook.md#heal-breaker-open).",
+        "If more of the pool is unhealthy, [nothing is restarted or replaced](alarms.md#heal-breaker-open).",
       ),
       replacements: z
         .number()
@@ -213,7 +236,7 @@ export const JoinPolicy = z.strictObject({
         .max(100)
         .default(3)
         .describe(
-          "After so many instances that did not come up, [no more are abandoned](runbook.md#join-breaker-open) within the window.",
+          "After so many instances that did not come up, [no more are abandoned](alarms.md#join-breaker-open) within the window.",
         ),
       windowSeconds: seconds(60, 86_400).default(3_600).describe("The length of that window."),
     })
@@ -252,8 +275,31 @@ export const Group = z.strictObject({
     "How many nodes may be out of service through voluntary work: a number, or a share of at least one node. Forced drains start at once and count against it.",
   ),
   heal: HealPolicy.prefault({}).describe("How unhealthy nodes are [healed](heal.md)."),
+  capacity: CapacityPolicy.optional().describe(
+    "`capacity: {}` lets Drover [grow and shrink the group](capacity.md) with its jobs. Nothing else may set its size then.",
+  ),
+  patching: PatchingPolicy.optional().describe(
+    "Has Drover [replace machines](patching.md) that reach a maximum age. Without it, they stay until you roll the group.",
+  ),
 });
 export type Group = z.infer<typeof Group>;
+
+/** Refuses settings of a group that could have no effect. */
+export function checkGroups(
+  config: { readonly groups: readonly Group[]; readonly runbooks?: unknown },
+  context: z.RefinementCtx,
+): void {
+  for (const [index, group] of config.groups.entries()) {
+    const refuse = (field: keyof Group, message: string) =>
+      context.addIssue({ code: "custom", path: ["groups", index, field], message });
+    for (const field of ["capacity", "patching"] as const) {
+      if (group.site && group[field]) refuse(field, "needs an Auto Scaling group, and not a site");
+    }
+    if (group.patching && !config.runbooks) {
+      refuse("patching", "needs the section runbooks: Roll Group replaces the machines");
+    }
+  }
+}
 
 /** Whether Drover completes a hook of a group. */
 export function isOurHook(

@@ -76,7 +76,7 @@ const Fields = z.strictObject({
   minSize: z.number().int().min(0).max(10_000).describe("The fewest instances."),
   maxSize: z.number().int().min(1).max(10_000).describe("The most instances."),
   scaling: Scaling.optional().describe(
-    "[Target tracking](cluster.md#scaling). Without it, you or the Nomad autoscaler set the size.",
+    "[Target tracking](cluster.md#scaling). Without it or `capacity`, you or the Nomad autoscaler set the size.",
   ),
   spotPercent: z
     .number()
@@ -137,10 +137,15 @@ export const Pool = withAliases(Fields, ALIASES).superRefine((pool, context) => 
   if (pool.warmPool > 0 && (pool.spotPercent > 0 || pool.instanceTypes?.length !== 1)) {
     refuse("warmPool", "needs a single instance type, and no Spot instances");
   }
-  if (pool.scaling && pool.minSize === 0) {
+  if (pool.scaling && pool.capacity) {
+    refuse(
+      "capacity",
+      "can't be combined with `scaling`: only one of them can own the pool's size",
+    );
+  } else if (pool.scaling && pool.minSize === 0) {
     refuse(
       "minSize",
-      "must be 1 or more with `scaling`: an empty pool has no metric, and never grows",
+      "must be 1 or more with `scaling`: an empty pool has no metric, and never grows. `capacity: {}` can start from 0",
     );
   }
 });

@@ -26,6 +26,15 @@ const Trigger = z.strictObject({
 });
 export type Trigger = z.output<typeof Trigger>;
 
+/** The events that start a runbook. */
+export const Triggers = z
+  .array(Trigger)
+  .refine((all) => new Set(all.map(({ name }) => name)).size === all.length, {
+    error: "two have the same name",
+  })
+  .default([])
+  .describe("[Events that start a runbook](runbooks.md#from-any-other-event).");
+
 /** Stands in a file until somebody names the operators. It can be deployed, and synthesis warns about it. */
 export function placeholderOperator(account: string): string {
   return `arn:aws:iam::${account}:role/YOUR-OPERATORS`;
@@ -46,13 +55,7 @@ export const Runbooks = z.strictObject({
     .max(100)
     .default(10)
     .describe("The most nodes that one request may name."),
-  on: z
-    .array(Trigger)
-    .refine((all) => new Set(all.map(({ name }) => name)).size === all.length, {
-      error: "two have the same name",
-    })
-    .default([])
-    .describe("[Events that start a runbook](runbooks.md#from-any-other-event)."),
+  on: Triggers,
 });
 
 /**
