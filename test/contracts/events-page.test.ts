@@ -40,18 +40,23 @@ function eventRow({
   const types = isPrefix ? `${code(detailTypeFilter.prefix)}…` : named;
   const asks = reason ? `${code(reason)}, ${urgency}` : "";
   const where = bus ? "put on Drover's bus" : conditions(detail).join("; ");
-  const [file = ""] = sample.split("/").slice(-1);
   const functions = entry.forServers ? `${starts}, or ${entry.forServers}` : starts;
-  return row([functions, `${code(source)}<br>${types}`, where, asks, `[${file}](../${sample})`]);
+  return row([functions, `[${code(source)}](../${sample})<br>${types}`, where, asks]);
 }
 
-const schedules = Object.entries(SCHEDULES).map(([name, minutes]) =>
-  row([name, "its schedule", minutes === 1 ? "every minute" : `every ${minutes} minutes`, "", ""]),
+const schedules = [...Map.groupBy(Object.entries(SCHEDULES), ([, minutes]) => minutes)].map(
+  ([minutes, functions]) =>
+    row([
+      functions.map(([name]) => name).join(", "),
+      minutes === 1 ? "every minute" : `every ${minutes} minutes`,
+      "",
+      "",
+    ]),
 );
 
 const table = [
-  row(["function", "event", "only if", "asks for", "sample"]),
-  "|---|---|---|---|---|",
+  row(["function", "event", "only if", "asks for"]),
+  "|---|---|---|---|",
   ...FUNCTION_NAMES.flatMap((name) =>
     EVENT_ENTRIES.filter(([, { starts }]) => starts === name).map(([, entry]) => eventRow(entry)),
   ),

@@ -9,18 +9,15 @@ const PAGE = join(REPOSITORY, "docs/notifications.md");
 /** The table stands between two comments. */
 const TABLE = /(<!-- news: [^\n]+ -->\n).*?(<!-- end of news -->)/s;
 
-const rows = Object.entries(NEWS).flatMap(([type, byOutcome]) =>
-  Object.entries<News>(byOutcome).map(([outcome, { says, meanwhile, needsYou }]) => {
-    const isEssential = needsYou || type === "Run";
-    return `| \`${type}\` | \`${outcome}\` | ${says} | ${meanwhile} | ${isEssential ? "yes |" : "|"}`;
-  }),
-);
-
-const table = [
-  "| event | outcome or finding | the message says | meanwhile | by default |",
-  "|---|---|---|---|---|",
-  ...rows,
-].join("\n");
+const table = Object.entries(NEWS)
+  .map(([type, byOutcome]) => {
+    const rows = Object.entries<News>(byOutcome).map(([outcome, { says, needsYou }]) => {
+      const bold = needsYou || type === "Run" ? "**" : "";
+      return `| ${bold}\`${outcome}\`${bold} | ${says} |`;
+    });
+    return [`| \`${type}\` | the message says |`, "|---|---|", ...rows].join("\n");
+  })
+  .join("\n\n");
 
 // `npx vitest run test/contracts/notifications-page.test.ts -u` writes both anew.
 it("the table in docs/notifications.md is that of the code", async () => {
