@@ -28,12 +28,14 @@ const undescribed: string[] = [];
 const sections: string[] = [];
 /** The section that describes some fields. Several fields can hold the same. */
 const sectionOf = new Map<string, string>();
+/** A link to the first field that holds some fields, for those that are too few for a section. */
+const firstWith = new Map<string, string>();
 // Pools share fields with `groups`, where other pages link to them: so `cluster` comes last.
 const { cluster = {}, ...others } = schema.properties ?? {};
 writeSection("", { ...schema, properties: { ...others, cluster } });
 
 /** Writes the table of a section, then the sections within it. */
-function writeSection(path: string, { description, ...schema }: Schema): void {
+function writeSection(path: string, schema: Schema): void {
   const within: (readonly [string, Schema])[] = [];
   const rowsOf = (schema: Schema, prefix: string): string[] =>
     fieldsOf(schema).flatMap((field) => {
@@ -42,17 +44,23 @@ function writeSection(path: string, { description, ...schema }: Schema): void {
       const full = `${path && `${path}.`}${name}${list}`;
       if (!field.schema.description) undescribed.push(full);
       const inner = fieldsOf(field.schema);
+      const key = JSON.stringify(inner);
       if (inner.length < SECTION_FIELDS) {
+        const first = inner.length > 1 && firstWith.get(key);
+        if (first) {
+          const description = `${field.schema.description} Same fields as ${first}.`;
+          return [rowOf(name, { ...field, schema: { ...field.schema, description } })];
+        }
+        firstWith.set(key, `[${code(full)}](#${anchorOf(path) || "configuration"})`);
         return [rowOf(name, field), ...rowsOf(field.schema, `${name}${list}.`)];
       }
-      const key = JSON.stringify(inner);
       if (!sectionOf.has(key)) within.push([full, field.schema]);
       const section = sectionOf.get(key) ?? full;
       sectionOf.set(key, section);
       return [rowOf(name, field, section)];
     });
   const table = ["| field | value | default | |", "|---|---|---|---|", ...rowsOf(schema, "")];
-  sections.push(...(path ? [`## ${path}`, description ?? ""] : []), table.join("\n"));
+  sections.push(...(path ? [`## ${path}`] : []), table.join("\n"));
   for (const section of within) writeSection(...section);
 }
 
@@ -85,7 +93,7 @@ function objectsIn(schema: Schema): readonly Schema[] {
 function rowOf(name: string, { schema, isRequired }: Field, section?: string): string {
   const { const: only, default: byDefault, description = "" } = schema;
   if (only !== undefined) return `| **\`${name}: ${only}\`** | | | ${description} |`;
-  const anchor = section?.toLowerCase().replace(/[^a-z]/g, "");
+  const anchor = section && anchorOf(section);
   const hasDefault = byDefault !== undefined && JSON.stringify(byDefault) !== "{}";
   const cells = [
     anchor ? `[\`${name}\`](#${anchor})` : code(name),
@@ -94,6 +102,10 @@ function rowOf(name: string, { schema, isRequired }: Field, section?: string): s
     description,
   ];
   return `| ${cells.join(" | ")} |`.replace("|  |  |", "| | |").replace("|  |", "| |");
+}
+
+function anchorOf(section: string): string {
+  return section.toLowerCase().replace(/[^a-z]/g, "");
 }
 
 /** The values that a field can have. */
