@@ -1,4 +1,20 @@
-# The Nomad autoscaler, for one pool without `scaling`. docs/cluster.md#scaling says what it needs.
+# The Nomad autoscaler, for one pool whose size nothing else sets (docs/cluster.md#scaling). It removes only empty nodes,
+# which suits batch jobs. Give it a role in Drover's configuration:
+#
+#   platform:
+#     jobRoles:
+#       - job: autoscaler
+#         allow:
+#           - actions: ["autoscaling:DescribeAutoScalingGroups", "autoscaling:DescribeScalingActivities", "autoscaling:DescribeInstanceRefreshes"]
+#             resources: ["*"]
+#           - actions: ["autoscaling:UpdateAutoScalingGroup", "autoscaling:TerminateInstanceInAutoScalingGroup", "autoscaling:CreateOrUpdateTags"]
+#             resources: ["arn:aws:autoscaling:*:*:autoScalingGroup:*:autoScalingGroupName/production-batch"]
+#
+# Then give it a policy in Nomad, and run it:
+#
+#   printf 'node { policy = "write" }\nnamespace "*" { policy = "read" }\n' |
+#     nomad acl policy apply -namespace default -job autoscaler autoscaler -
+#   nomad job run autoscaler.nomad.hcl
 variable "aws_region" {
   default = "eu-central-1"
 }
