@@ -27,6 +27,8 @@ export interface ServerClusterOptions extends Pick<Hosting, "invoke" | "onError"
   readonly count?: number;
   readonly settings?: ModelClusterSettings;
   readonly group?: Partial<GroupInput>;
+  /** Replaces fields of the configuration's section `cluster`. */
+  readonly cluster?: object;
   /** Changes what the functions reach. */
   readonly surround?: (models: Required<Surroundings>) => Surroundings;
 }
@@ -45,7 +47,7 @@ export class ServerCluster extends ModelCluster {
   constructor(clock: ModelClock, options: ServerClusterOptions = {}) {
     super(clock, options.settings);
     const { count = 3, surround = (models) => models } = options;
-    const { consul, ...config } = clusterConfig(this.aws, count);
+    const { consul, ...config } = clusterConfig(this.aws, count, undefined, options.cluster);
     this.config = {
       ...config,
       consul: consul && { ...consul, datacenter: this.consul.datacenter },

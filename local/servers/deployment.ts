@@ -23,9 +23,10 @@ export function clusterConfig(
   { account, region }: AwsModel,
   count: number,
   name = "local",
+  more: object = {},
 ): Config {
   const pools = [{ name: "default", instanceTypes: ["m7g.large"], least: 0, most: 1 }];
-  const cluster = { network: {}, servers: { count }, pools };
+  const cluster = { network: {}, servers: { count }, pools, ...more };
   const alarms = { off: true, because: "It runs in one process." };
   const written = { name, account, region, cluster, alarms };
   const { vault, ...config } = parseWritten(written, "the local cluster");

@@ -11,7 +11,7 @@ import {
   parseConfig,
 } from "../../lambdas/contracts/config/index.ts";
 import { Rotate, type Rotation } from "../../lambdas/contracts/config/rotation.ts";
-import { Runbooks } from "../../lambdas/contracts/config/runbooks.ts";
+import { Triggers } from "../../lambdas/contracts/config/runbooks.ts";
 import { respell } from "../../lambdas/contracts/config/spellings.ts";
 import { GroupName, InstanceId } from "../../lambdas/contracts/ids.ts";
 import { describeIssues } from "../../lambdas/contracts/issues.ts";
@@ -75,7 +75,7 @@ export const LocalConfig = z.strictObject({
   /** What is rotated, and how. @default nothing */
   rotate: LocalRotate.optional(),
   /** Which events start a runbook. @default none */
-  runbooks: Runbooks.pick({ on: true }).prefault({}),
+  runbooks: z.strictObject({ on: Triggers }).prefault({}),
 });
 export type LocalConfig = z.infer<typeof LocalConfig>;
 export type LocalConfigInput = z.input<typeof LocalConfig>;

@@ -12,6 +12,7 @@ import {
   SetInstanceHealthCommand,
   StartInstanceRefreshCommand,
   TerminateInstanceInAutoScalingGroupCommand,
+  UpdateAutoScalingGroupCommand,
 } from "@aws-sdk/client-auto-scaling";
 import { type Place, validationError } from "../context.ts";
 import { subnetsIn } from "../ec2/network.ts";
@@ -182,7 +183,7 @@ function describeGroup(place: Place, group: Group) {
     AvailabilityZones: [...group.zones],
     HealthCheckType: "EC2",
     CreatedTime: undefined,
-    LaunchTemplate: { LaunchTemplateId: group.launchTemplate.id, Version: "$Latest" },
+    LaunchTemplate: group.launchTemplate.specification,
     Instances: outsidePool(group).map(describeMember(group)),
     SuspendedProcesses: [...group.suspended].map((ProcessName) => ({ ProcessName })),
     WarmPoolConfiguration: describePool(group),
@@ -207,8 +208,19 @@ const describeMember =
   });
 
 /** The calls that change groups and end their instances. */
-function changes({ autoScaling, clock }: AwsModel): readonly Operation[] {
+function changes({ autoScaling, ec2, clock }: AwsModel): readonly Operation[] {
   return [
+    // Only the version of the launch template. Auto Scaling checks its image.
+    operation(UpdateAutoScalingGroupCommand, ({ AutoScalingGroupName, LaunchTemplate }) => {
+      const template = autoScaling.group(AutoScalingGroupName).launchTemplate;
+      const { LaunchTemplateId, Version } = LaunchTemplate ?? {};
+      const number = LaunchTemplateId === template.id ? template.find(Version) : undefined;
+      const image = number ? ec2.images.get(template.imageOf(number)) : undefined;
+      if (!image || image.state === "pending") {
+        throw validationError("You must use a valid fully-formed launch template.");
+      }
+      template.pinned = Version === "$Latest" ? undefined : number;
+    }),
     operation(SetDesiredCapacityCommand, ({ AutoScalingGroupName, DesiredCapacity }) => {
       autoScaling.setDesiredCapacity(AutoScalingGroupName, DesiredCapacity);
     }),

@@ -68,7 +68,7 @@ export class Fleet {
       group: group.name,
       zone: zone ?? `${this.#context.region}a`,
       launchedAt: this.#context.clock.now(),
-      templateVersion: group.launchTemplate.latest,
+      templateVersion: group.launchTemplate.used,
       lifecycleState: launch.running ? "InService" : pending,
       healthy: true,
       protectedFromScaleIn: false,
@@ -76,7 +76,8 @@ export class Fleet {
     };
     group.members.set(id, member);
     const tags = { ...launch.tags, [GROUP_TAG]: group.name };
-    this.#ec2.run({ ...group.template, ...launch, id, zone: member.zone, tags });
+    const imageId = group.launchTemplate.imageOf();
+    this.#ec2.run({ ...group.template, imageId, ...launch, id, zone: member.zone, tags });
   }
 
   /** EC2 says that an instance runs: now it comes to its launch hooks. */

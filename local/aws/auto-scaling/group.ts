@@ -1,6 +1,7 @@
 import { hash } from "node:crypto";
 import { type Place, validationError } from "../context.ts";
 import type { Launch } from "../ec2/instances.ts";
+import { LaunchTemplate } from "../ec2/launch-template.ts";
 
 /** The tag that Auto Scaling gives to what it launches. */
 export const GROUP_TAG = "aws:autoscaling:groupName";
@@ -45,8 +46,8 @@ export interface Group {
   readonly zones: readonly string[];
   /** What its instances are launched with. */
   readonly template: Pick<Launch, "spot" | "reserved" | "nitro">;
-  /** Its launch template, whose latest version it uses. */
-  readonly launchTemplate: { readonly id: string; latest: number };
+  /** Its launch template, and the version that it uses. */
+  readonly launchTemplate: LaunchTemplate;
   minSize: number;
   maxSize: number;
   desiredCapacity: number;
@@ -121,7 +122,7 @@ export function makeGroup({ region }: Place, input: GroupInput): Group {
     name: input.name,
     zones: input.zones ?? [`${region}a`],
     template: input.template ?? {},
-    launchTemplate: { id: `lt-${hash("sha1", input.name).slice(0, 17)}`, latest: 1 },
+    launchTemplate: new LaunchTemplate(`lt-${hash("sha1", input.name).slice(0, 17)}`),
     minSize: input.minSize ?? 0,
     maxSize: input.maxSize ?? Math.max(desiredCapacity, 1_000),
     desiredCapacity,
