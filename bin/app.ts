@@ -4,7 +4,7 @@ import { buildApp } from "../infra/build-app.ts";
 import { readConfigFile } from "../lambdas/contracts/config/file.ts";
 import { ConfigError } from "../lambdas/contracts/config/index.ts";
 
-async function main(): Promise<void> {
+function main(): void {
   const app = new App();
   const path: unknown = app.node.tryGetContext("config");
   if (typeof path !== "string" || path === "") {
@@ -13,8 +13,12 @@ async function main(): Promise<void> {
         "`npx cdk synth -c config=examples/drover.yaml`; examples/ has samples to start from",
     );
   }
-  await buildApp(app, readConfigFile(path));
+  buildApp(app, readConfigFile(path));
   app.synth();
 }
 
-await main().catch(failWith);
+try {
+  main();
+} catch (error) {
+  failWith(error);
+}

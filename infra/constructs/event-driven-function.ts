@@ -1,5 +1,6 @@
 import { Duration, Size, Stack } from "aws-cdk-lib";
 import { PolicyStatement } from "aws-cdk-lib/aws-iam";
+import type { IKey } from "aws-cdk-lib/aws-kms";
 import {
   Architecture,
   type Code,
@@ -16,7 +17,14 @@ import { ENVIRONMENT, type FlowName } from "../../lambdas/contracts/names.ts";
 import { TIMINGS, timingsOf } from "../../lambdas/contracts/time.ts";
 import { CONFIG_FILE_NAME } from "../bundle.ts";
 import { FUNCTION_PERMISSIONS } from "../permissions/function-permissions.ts";
-import type { Deployment } from "../permissions/statements.ts";
+import {
+  allow,
+  combine,
+  type Deployment,
+  keyUsedFor,
+  type Permissions,
+  secretArn,
+} from "../permissions/statements.ts";
 import { type AlarmChoice, FunctionAlarms } from "./alarms.ts";
 import { KeepActiveRule, TriggerRules, WorkQueue } from "./events.ts";
 import { FunctionRole } from "./function-role.ts";
@@ -30,6 +38,10 @@ export interface EventDrivenFunctionProps extends Deployment {
   readonly name: FunctionName;
   /** A folder with `index.mjs` that exports `handler`. */
   readonly code: Code;
+  /** More environment variables. */
+  readonly variables: Readonly<Record<string, string>>;
+  /** The customer's keys of some secrets, by the names that the secrets have in the configuration. */
+  readonly keys?: ReadonlyMap<string, IKey> | undefined;
   /** Alarms on, or off with the reason. There is no default. */
   readonly alarms: AlarmChoice;
   readonly network: Network;
@@ -40,6 +52,7 @@ export class EventDrivenFunction extends Construct {
   readonly function: LambdaFunction;
   readonly work: WorkQueue;
   readonly role: FunctionRole;
+  readonly triggers: TriggerRules;
   /** The secrets that it may read, by name or ARN as configured. */
   readonly secrets: readonly string[];
 
@@ -48,7 +61,7 @@ export class EventDrivenFunction extends Construct {
     const { name, config, table, bus, network } = props;
     const functionName = `${config.name}-${name}`;
     const { memoryMegabytes, maxConcurrency, logRetentionDays, environment } = config.functions;
-    const permissions = FUNCTION_PERMISSIONS[name](this, props);
+    const permissions = withKeys(this, FUNCTION_PERMISSIONS[name](this, props), props.keys);
     this.secrets = permissions.secrets ?? [];
     this.work = new WorkQueue(this, "Work", name);
     const logGroup = new LogGroup(this, "Log", { retention: logRetentionDays });
@@ -73,7 +86,11 @@ export class EventDrivenFunction extends Construct {
       ...(load === "snapshots" && { ephemeralStorageSize: Size.gibibytes(10) }),
       role: this.role,
       logGroup,
-      ...(isInVpc && { vpc: network.vpc, securityGroups: [network.securityGroup] }),
+      ...(isInVpc && {
+        vpc: network.vpc,
+        vpcSubnets: network.subnets,
+        securityGroups: [network.securityGroup],
+      }),
       // Ticks go to the function's own queue. Lambda's loop detection would stop that after about 16 of them, but
       // every chain of ticks ends at the node's deadline.
       recursiveLoop: RecursiveLoop.ALLOW,
@@ -84,6 +101,7 @@ export class EventDrivenFunction extends Construct {
         POWERTOOLS_SERVICE_NAME: functionName,
         [ENVIRONMENT.configFile]: CONFIG_FILE_NAME,
         [ENVIRONMENT.table]: table.tableName,
+        ...props.variables,
         ...environment,
       },
     });
@@ -96,7 +114,7 @@ export class EventDrivenFunction extends Construct {
       }),
     );
     this.work.queue.grantSendMessages(this.role);
-    new TriggerRules(this, name, bus, this.work);
+    this.triggers = new TriggerRules(this, name, bus, this.work);
     if (isInVpc && !everyMinutes) new KeepActiveRule(this, name, this.function);
     if ("off" in props.alarms) {
       Stack.of(this).addMetadata(`AlarmsOff-${name}`, props.alarms.because);
@@ -150,4 +168,20 @@ export class EventDrivenFunction extends Construct {
     if (resources.length === 0) return;
     this.role.addToPolicy(new PolicyStatement({ actions: ["sqs:SendMessage"], resources }));
   }
+}
+
+/** Adds decrypting the secrets that may be read, if they are under one of the keys. */
+function withKeys(
+  scope: Construct,
+  permissions: Permissions,
+  keys: EventDrivenFunctionProps["keys"],
+): Permissions {
+  const decrypting = [...(keys ?? [])]
+    .filter(([secret]) => permissions.secrets?.includes(secret))
+    .map(([secret, { keyArn }]) =>
+      allow(["kms:Decrypt"], [keyArn], {
+        conditions: keyUsedFor(scope, "secretsmanager", secretArn(scope, secret)),
+      }),
+    );
+  return combine(permissions, ...decrypting);
 }

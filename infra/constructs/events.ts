@@ -1,4 +1,4 @@
-import { CfnResource, Duration, Lazy } from "aws-cdk-lib";
+import { CfnResource, Duration, Lazy, Token, TokenComparison } from "aws-cdk-lib";
 import {
   EventBus,
   EventField,
@@ -15,6 +15,9 @@ import {
   AnyPrincipal,
   ArnPrincipal,
   Effect,
+  Grant,
+  Group,
+  type IGrantable,
   PolicyStatement,
   type PolicyStatementProps,
   ServicePrincipal,
@@ -23,22 +26,28 @@ import type { IFunction } from "aws-cdk-lib/aws-lambda";
 import { Queue, QueueEncryption } from "aws-cdk-lib/aws-sqs";
 import { Construct } from "constructs";
 import { type BusStatement, busStatementId } from "../../lambdas/contracts/bus-policy.ts";
+import { ConfigError } from "../../lambdas/contracts/config/index.ts";
 import { type Trigger, triggeredMessage } from "../../lambdas/contracts/config/runbooks.ts";
 import { EVENT_ENTRIES } from "../../lambdas/contracts/events.ts";
 import { FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
 import { OUTCOME_SOURCE, REPLAY_SOURCE, RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
 import { queueRules } from "../../lambdas/contracts/replay.ts";
+import type { RunbookName } from "../../lambdas/contracts/runbooks.ts";
 import { TIMINGS, timingsOf } from "../../lambdas/contracts/time.ts";
 
 /** The sources of the events that operators put on Drover's bus. Runbooks have principals of their own. */
 const OWN_SOURCES = EVENT_ENTRIES.flatMap(([, { bus, source }]) =>
   bus && source !== RUNBOOK_SOURCE && source !== OUTCOME_SOURCE ? [source] : [],
 );
-const ACCOUNT_ROOT = /^arn:[^:]+:iam::(\d{12}):root$/;
+/** The account can be a token. */
+const ACCOUNT_ROOT = /^arn:[^:]+:iam::([^:]+):root$/;
 
 /** Drover's own bus. It receives replayed events, announcements and requests, and Drover's outcomes. */
 export class DroverBus extends EventBus {
   readonly #deployment: string;
+  /** Who may start runbooks: ARNs, each with its account. */
+  readonly #operators = new Map<string, string>();
+  readonly #statements = new Map<BusStatement, PolicyStatement>();
   #lastStatement: CfnResource | undefined;
 
   constructor(scope: Construct, id: string, deployment: string) {
@@ -89,14 +98,55 @@ export class DroverBus extends EventBus {
    * @param principals ARNs, as for `restrictTo`. Empty: nobody.
    */
   restrictRunbooksTo(principals: readonly string[]): void {
+    // A token, such as the ARN of a role of the app, hides its account.
+    for (const arn of principals) this.#operators.set(arn, arn.split(":")[4] ?? this.env.account);
+    this.#admitOperators();
+  }
+
+  /**
+   * Adds somebody to those who may start runbooks, and gives them the permission.
+   * @param runbooks empty: all.
+   * @throws {ConfigError} unless the grantee is a role, a user or an account.
+   */
+  grantRunbooks(grantee: IGrantable, runbooks: readonly RunbookName[]): Grant {
+    const principal = grantee.grantPrincipal;
+    const [arn, ...others] = principal.policyFragment.principalJson.AWS ?? [];
+    if (!arn || arn === "*" || others.length > 0 || principal instanceof Group) {
+      throw new ConfigError(
+        "grantRunbooks takes one role, user or account: the policy of the bus has to name its ARN",
+      );
+    }
+    this.#operators.set(arn, principal.principalAccount ?? arn.split(":")[4] ?? this.env.account);
+    this.#admitOperators();
+    const named = runbooks.length > 0 && { "events:detail-type": [...runbooks] };
+    return Grant.addToPrincipal({
+      grantee,
+      actions: ["events:PutEvents"],
+      // By its name, so that the grantee's stack does not depend on this one, which depends on it.
+      resourceArns: [
+        this.stack.formatArn({
+          service: "events",
+          resource: "event-bus",
+          resourceName: this.#deployment,
+        }),
+      ],
+      conditions: { StringEquals: { "events:source": RUNBOOK_SOURCE, ...named } },
+    });
+  }
+
+  #admitOperators(): void {
+    const principals = [...this.#operators.keys()];
     const accounts = principals.flatMap((arn) => ACCOUNT_ROOT.exec(arn)?.[1] ?? []);
     const identities = principals.filter((arn) => !ACCOUNT_ROOT.test(arn));
-    if (principals.length > 0) {
-      // Within an account, naming the role here would allow it every runbook, whatever its own policy says.
-      const ofThisAccount = new RegExp(`(?<=::${this.stack.account}:).*`);
-      const named = new Set(principals.map((arn) => arn.replace(ofThisAccount, "root")));
+    // Within an account, naming the role here would allow it every runbook, whatever its own policy says. A stack
+    // without an account may turn out to be in that of the role.
+    const named = [...this.#operators].map(([arn, account]) => {
+      if (Token.compareStrings(account, this.env.account) === TokenComparison.DIFFERENT) return arn;
+      return `arn:${/^arn:([^:]+)/.exec(arn)?.[1] ?? this.stack.partition}:iam::${account}:root`;
+    });
+    if (named.length > 0) {
       this.#addStatement("AllowRunbooks", {
-        principals: [...named].map((arn) => new ArnPrincipal(arn)),
+        principals: [...new Set(named)].map((arn) => new ArnPrincipal(arn)),
         conditions: { StringEquals: { "events:source": RUNBOOK_SOURCE } },
       });
     }
@@ -111,10 +161,14 @@ export class DroverBus extends EventBus {
     });
   }
 
+  /** Replaces a statement that has the same id. */
   #addStatement(id: BusStatement, props: PolicyStatementProps): void {
     const sid = busStatementId(this.#deployment, id);
     const on = { actions: ["events:PutEvents"], resources: [this.eventBusArn] };
-    const statement = new PolicyStatement({ sid, ...on, ...props }).toStatementJson();
+    const exists = this.#statements.has(id);
+    this.#statements.set(id, new PolicyStatement({ sid, ...on, ...props }));
+    if (exists) return;
+    const statement = Lazy.any({ produce: () => this.#statements.get(id)?.toStatementJson() });
     // With CfnEventBusPolicy, cdk-nag reads a deprecated property, and each synthesis warns about it.
     const resource = new CfnResource(this, id, {
       type: "AWS::Events::EventBusPolicy",

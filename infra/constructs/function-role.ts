@@ -1,4 +1,4 @@
-import { ArnFormat, Stack, Validations } from "aws-cdk-lib";
+import { ArnFormat, Stack, Token, Validations } from "aws-cdk-lib";
 import {
   Effect,
   ManagedPolicy,
@@ -176,6 +176,12 @@ export const POLICY_CHARACTERS = 6_144;
 const AROUND_STATEMENTS = '{"Version":"2012-10-17","Statement":[]}'.length;
 /** Stands for a reference to a resource of the stack, whose ARN or name is not longer. */
 const REFERENCE = "x".repeat(200);
+/** In a stack without an account or the flag for literal partitions, every ARN has these. */
+const PSEUDO_PARAMETERS: Readonly<Record<string, string>> = {
+  "AWS::AccountId": "123456789012",
+  "AWS::Partition": "aws-us-gov",
+  "AWS::Region": "ap-southeast-10",
+};
 
 /** The characters that a policy with some statements has left for another one. */
 export function charactersLeft(scope: Construct, statements: readonly PolicyStatement[]): number {
@@ -186,10 +192,29 @@ export function charactersLeft(scope: Construct, statements: readonly PolicyStat
 /** The length of a statement as IAM counts it, or a little more. */
 function charactersOf(scope: Construct, statement: PolicyStatement): number {
   const resolved = Stack.of(scope).resolve(statement.toJSON());
-  return JSON.stringify(resolved, (_key, value) => (isReference(value) ? REFERENCE : value)).length;
+  return JSON.stringify(resolved, (_key, value) => (isReference(value) ? longest(value) : value))
+    .length;
 }
 
-function isReference(value: unknown): boolean {
+/** A text that is as long as a reference can become. */
+function longest(part: string | Reference): string {
+  if (typeof part === "string") return part;
+  const [separator, parts] = part["Fn::Join"] ?? [];
+  return Array.isArray(parts)
+    ? parts.map(longest).join(separator)
+    : (PSEUDO_PARAMETERS[part.Ref ?? ""] ?? REFERENCE);
+}
+
+/** A function of CloudFormation, as a template has it. */
+interface Reference {
+  readonly Ref?: string;
+  readonly "Fn::GetAtt"?: readonly string[];
+  readonly "Fn::ImportValue"?: string | Reference;
+  readonly "Fn::Join"?: readonly [separator: string, parts: (string | Reference)[]];
+  readonly "Fn::Sub"?: string;
+}
+
+function isReference(value: unknown): value is Reference {
   if (typeof value !== "object" || value === null) return false;
   const [key = "", ...others] = Object.keys(value);
   return others.length === 0 && /^(Ref|Fn::.+)$/.test(key);
@@ -201,9 +226,25 @@ export function acknowledgeWildcards(
   reasons: Readonly<Record<string, string>>,
 ): void {
   for (const [finding, reason] of Object.entries(reasons)) {
-    // cdk-nag writes references in this way. `Validations.acknowledge` would refuse or change the names of some groups.
-    const named = finding.replaceAll("$" + "{", "<").replaceAll("}", ">");
-    const accepted = { [`AwsSolutions-IAM5[${named}]`]: reason };
-    scope.node.addMetadata(Validations.ACKNOWLEDGED_RULES_METADATA_KEY, accepted);
+    const accept = (): string[] => {
+      // `Validations.acknowledge` would refuse or change the names of some groups.
+      const id = `AwsSolutions-IAM5[${asFinding(Stack.of(scope).resolve(finding))}]`;
+      scope.node.addMetadata(Validations.ACKNOWLEDGED_RULES_METADATA_KEY, { [id]: reason });
+      return [];
+    };
+    // A reference to another stack gets its final form only just before the constructs are validated.
+    if (Token.isUnresolved(finding)) scope.node.addValidation({ validate: accept });
+    else accept();
   }
+}
+
+/** A resource as cdk-nag writes it in a finding. */
+function asFinding(part: string | Reference): string {
+  if (typeof part === "string") return part.replaceAll("$" + "{", "<").replaceAll("}", ">");
+  const joined = part["Fn::Join"];
+  if (joined) return joined[1].map(asFinding).join(joined[0]);
+  const name = part.Ref ?? part["Fn::GetAtt"]?.join(".");
+  if (name) return `<${name}>`;
+  const inner = part["Fn::ImportValue"] ?? part["Fn::Sub"];
+  return inner ? asFinding(inner) : JSON.stringify(part);
 }

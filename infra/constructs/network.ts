@@ -1,26 +1,39 @@
-import { Validations } from "aws-cdk-lib";
+import { Names, Validations } from "aws-cdk-lib";
 import {
   type ISecurityGroup,
   type IVpc,
   Peer,
   Port,
   SecurityGroup,
+  type SubnetSelection,
   Vpc,
 } from "aws-cdk-lib/aws-ec2";
 import { Construct } from "constructs";
 import { type Config, ConfigError } from "../../lambdas/contracts/config/index.ts";
 import { agentPort } from "../../lambdas/contracts/config/rotation.ts";
+import { withoutTokens } from "./tokens.ts";
 
 const HTTPS_PORT = 443;
+
+interface NetworkProps {
+  readonly config: Config;
+  /** @default the configured one */
+  readonly vpc?: IVpc | undefined;
+  readonly vpcSubnets?: SubnetSelection;
+  /** Beside those of the configuration. */
+  readonly serverSecurityGroups?: readonly ISecurityGroup[];
+}
 
 /** The network the functions run in, and a security group of their own. */
 export class Network extends Construct {
   readonly vpc: IVpc;
+  readonly subnets: SubnetSelection | undefined;
   readonly securityGroup: ISecurityGroup;
 
-  constructor(scope: Construct, id: string, config: Config, made?: IVpc) {
+  constructor(scope: Construct, id: string, { config, ...props }: NetworkProps) {
     super(scope, id);
-    this.vpc = made ?? existingVpc(this, config);
+    this.vpc = props.vpc ?? existingVpc(this, config);
+    this.subnets = props.vpcSubnets;
     const cidr = networkOf(config);
     const group = new SecurityGroup(this, "Functions", {
       vpc: this.vpc,
@@ -30,8 +43,12 @@ export class Network extends Construct {
     for (const [port, servers] of serverPorts(config)) {
       group.addEgressRule(Peer.ipv4(cidr), Port.tcp(port), servers.join(", "));
     }
-    for (const id of config.vpc?.serverSecurityGroupIds ?? []) {
-      const servers = SecurityGroup.fromSecurityGroupId(this, id, id);
+    const opened = new Map(config.vpc?.serverSecurityGroupIds.map((id) => [id, id]));
+    for (const each of props.serverSecurityGroups ?? [])
+      opened.set(Names.uniqueId(each), each.securityGroupId);
+    for (const [name, id] of opened) {
+      // Rules of an imported group belong to this stack, so the servers' stack does not depend on it.
+      const servers = SecurityGroup.fromSecurityGroupId(this, name, id);
       for (const port of serverPorts(config).keys()) {
         servers.addIngressRule(group, Port.tcp(port), `Functions of ${config.name}`);
       }
@@ -75,13 +92,13 @@ function serverPorts(config: Config): Map<number, string[]> {
   }
   for (const rotation of rotate?.of ?? []) {
     const agents = "agents" in rotation ? rotation.agents : undefined;
-    if (consul && agents) add(agentPort(consul.address, agents), "Consul agents");
+    if (consul && agents) add(agentPort(withoutTokens(consul.address), agents), "Consul agents");
     if ("server" in rotation && rotation.server) add(portOf(rotation.server.address), "Vault");
   }
   return ports;
 }
 
 function portOf(address: string): number {
-  const { port, protocol } = new URL(address);
+  const { port, protocol } = new URL(withoutTokens(address));
   return port ? Number(port) : protocol === "https:" ? HTTPS_PORT : 80;
 }

@@ -163,11 +163,13 @@ export async function* deployedNames(root: string, example: string): AsyncIterab
   const exported = exportsOf(root);
   const { context } = JSON.parse(readFileSync(join(root, "cdk.json"), "utf8"));
   const outdir = mkdtempSync(join(tmpdir(), "drover-cdk-"));
-  const standIn = join(outdir, "stand-in.ts");
-  writeFileSync(standIn, "export const handler = async () => ({});\n");
+  const standIn = mkdtempSync(join(outdir, "stand-in-"));
+  const entry = join(standIn, "index.mjs");
+  writeFileSync(entry, "export const handler = async () => ({});\n");
   const app = new App({ context, outdir });
   const config = (await exported("readConfigFile"))(example);
-  await (await exported("buildApp"))(app, config, { entry: () => standIn });
+  // Older releases bundle an `entry`.
+  await (await exported("buildApp"))(app, config, { entry: () => entry, code: () => standIn });
   for (const { stackName, template } of app.synth().stacks) {
     const place = `${basename(example)} ${stackName}`;
     for (const output of Object.keys(template.Outputs ?? {})) {

@@ -28,7 +28,7 @@ function diagramOf({ app }: Example): string {
   const lines = app.node.children.filter(Stack.isStack).flatMap((stack) => {
     const { id, children } = stack.node;
     const parts = children
-      .flatMap((child) => (child.node.id === id ? child.node.children : [child]))
+      .flatMap((child) => ([id, "Default"].includes(child.node.id) ? child.node.children : [child]))
       .filter(({ node }) => !node.id.startsWith("Custom::"))
       .filter(({ node }) =>
         node

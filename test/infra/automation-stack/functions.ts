@@ -216,7 +216,7 @@ const namesOf = (name: FunctionName) =>
     .map(({ AlarmName }) => AlarmName)
     .filter((alarm) => alarm.startsWith(`drover-${name}-`))
     .sort();
-const runbook = readFileSync(join(REPOSITORY, "docs/runbook.md"), "utf8");
+const runbook = readFileSync(join(REPOSITORY, "docs/alarms.md"), "utf8");
 const headings = [...runbook.matchAll(/^## (.+)$/gm)].map(([, heading]) => heading);
 
 describe("alarms that are on", () => {
@@ -238,7 +238,7 @@ describe("alarms that are on", () => {
   });
 
   it.each(ALARM_NAMES)("%s links to its heading in the runbook", (name) => {
-    const url = "https://git.example.internal/platform/drover/blob/main/docs/runbook.md";
+    const url = config.alarms.runbookUrl;
     const described = alarms.filter(({ AlarmDescription }) =>
       AlarmDescription.endsWith(` What to do: ${url}#${name}`),
     );

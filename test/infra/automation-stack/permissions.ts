@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Match, type Template } from "aws-cdk-lib/assertions";
 import { describe, expect, it } from "vitest";
-import { bundle } from "../../../infra/bundle.ts";
+import { functionFolder } from "../../../infra/bundle.ts";
 import { Rotate } from "../../../lambdas/contracts/config/rotation.ts";
 import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/functions.ts";
 import { InstanceId } from "../../../lambdas/contracts/ids.ts";
@@ -12,7 +12,6 @@ import {
   actionsOf,
   allowed,
   allowedWith,
-  app,
   config,
   idOf,
   logicalId,
@@ -98,22 +97,18 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
 };
 
 /** The SDK calls in a function's bundle: each is named by its IAM action, for the error's text. */
-async function callsOf(name: FunctionName): Promise<string[]> {
-  const folder = join(app.outdir, "bundles-for-real", name);
-  const { bytes } = await bundle(`lambdas/${name}/index.ts`, folder);
-  expect(bytes).toBeLessThan(750_000);
-  const source = readFileSync(join(folder, "index.mjs"), "utf8");
-  const named = source.match(/"[a-z0-9]+:[A-Z][a-z]\w+"/g) ?? [];
-  return [...new Set(named.map((each): string => JSON.parse(each)))];
+function callsOf(name: FunctionName): string[] {
+  const source = readFileSync(join(functionFolder(name), "index.mjs"), "utf8");
+  const named = source.matchAll(/["`]([a-z0-9]+:[A-Z][a-z]\w+)["`]/g);
+  return [...new Set([...named].map(([, call]) => call))];
 }
 
-// Bundling takes long, so one function stands for all outside CI.
-it.each(process.env.CI ? CORE_FUNCTIONS : (["join-client"] as const))(
-  "%s may do what its small bundle calls, and what AWS does in its name",
-  async (name) => {
+it.each(CORE_FUNCTIONS)(
+  "%s may do what its bundle calls, and what AWS does in its name",
+  (name) => {
     // Only a cluster that Drover creates has its CA in KMS.
     const neverMade = ["kms:GetPublicKey", ...(NEVER_MADE[name] ?? [])];
-    const calls = (await callsOf(name)).filter((call) => !neverMade.includes(call));
+    const calls = callsOf(name).filter((call) => !neverMade.includes(call));
     const ofLambda = name === "notify" ? FOR_LAMBDA : [...FOR_LAMBDA, ...FOR_THE_VPC];
     const expected = [...calls, ...ofLambda, ...(BY_OTHERS[name] ?? [])];
     expect([...new Set(allowed(template, name).flatMap(actionsOf))].sort()).toEqual(

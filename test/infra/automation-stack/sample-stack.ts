@@ -95,9 +95,9 @@ export function newApp(): App {
  */
 export async function synthesize(config: Config) {
   const app = newApp();
-  const standIn = join(app.outdir, "stand-in.ts");
-  writeFileSync(standIn, "export const handler = async () => ({});\n");
-  const stack = await buildApp(app, config, { entry: () => standIn });
+  const standIn = mkdtempSync(join(app.outdir, "stand-in-"));
+  writeFileSync(join(standIn, "index.mjs"), "export const handler = async () => ({});\n");
+  const stack = buildApp(app, config, { code: () => standIn });
   const assembly = app.synth();
   const template = Template.fromStack(stack);
   return { app, assembly, stack, template };

@@ -12,7 +12,7 @@ it("machines, images, the restore test and rolls all get the configured release"
       .match(/(?<=nomad_)[\d.]+(?=_linux)/g);
     expect([...new Set(versions)], pattern).toEqual(["9.8.7"]);
   }
-  expect(JSON.parse(read("bundles/run-runbook/drover.json")[0]).cluster.software).toMatchObject({
+  expect(JSON.parse(read("bundles/*/run-runbook/drover.json")[0]).cluster.software).toMatchObject({
     nomad: { version: "9.8.7" },
     consul: { version: expect.any(String) },
   });

@@ -1,0 +1,45 @@
+import { cpSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { Stage } from "aws-cdk-lib";
+import { Code } from "aws-cdk-lib/aws-lambda";
+import type { Construct } from "constructs";
+import type { FunctionName } from "../../lambdas/contracts/functions.ts";
+import { CONFIG_FILE_NAME, functionFolder } from "../bundle.ts";
+import { withSoftware } from "../machines/software.ts";
+import type { Checked } from "./settings.ts";
+import { deferTokens } from "./tokens.ts";
+
+export interface CodeOptions {
+  /** @internal The folder with a function's `index.mjs`. @default Drover's own code */
+  readonly code?: ((name: FunctionName) => string) | undefined;
+}
+
+/** The code of a deployment's functions, each with the configuration beside it. */
+export class FunctionCode {
+  /** For the environment of each function: the values of the configuration that only CloudFormation knows. */
+  readonly variables: Readonly<Record<string, string>>;
+  readonly #configuration: string;
+  readonly #source: (name: FunctionName) => string;
+  readonly #folder: string;
+
+  constructor(scope: Construct, { config, vpc, code = functionFolder }: Checked & CodeOptions) {
+    // A network that is an object has no true section `vpc`. No function reads it.
+    const { text, variables } = deferTokens(
+      withSoftware(vpc ? { ...config, vpc: undefined } : config),
+    );
+    this.variables = variables;
+    this.#configuration = text;
+    this.#source = code;
+    // The CDK takes two assets with one path for the same, so each deployment of an app has its own folder.
+    this.#folder = join(Stage.of(scope)?.outdir ?? "", "bundles", scope.node.addr);
+  }
+
+  /** Copies a function's code into the cloud assembly. */
+  of(name: FunctionName): Code {
+    const folder = join(this.#folder, name);
+    rmSync(folder, { recursive: true, force: true });
+    cpSync(this.#source(name), folder, { recursive: true });
+    writeFileSync(join(folder, CONFIG_FILE_NAME), this.#configuration);
+    return Code.fromAsset(folder, { displayName: name });
+  }
+}

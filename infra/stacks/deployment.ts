@@ -1,0 +1,61 @@
+import { CfnResource, CfnWaitConditionHandle, type StackProps, Tags } from "aws-cdk-lib";
+import type { Construct } from "constructs";
+import type { Config } from "../../lambdas/contracts/config/index.ts";
+import type { FromConfig } from "../constructs/automation.ts";
+import { AutomationStack } from "./automation-stack.ts";
+import { PlatformStack } from "./platform-stack.ts";
+
+/** The stacks that a deployment can have. */
+const DESCRIPTIONS = {
+  network: "the network of a cluster",
+  foundation: "what outlives the machines of a cluster",
+  automation:
+    "joins, drains, heals and registers the nodes of a Nomad cluster, and rotates its tokens",
+  platform: "the services on top of a cluster",
+  backup: "the snapshots of a cluster, and their test",
+  servers: "the servers of Nomad, Consul and Vault",
+  pools: "the Nomad clients",
+  images: "builds machine images",
+} as const;
+
+/** The name, place and protection of one of a deployment's stacks. */
+export function stackProps(config: Config, name: keyof typeof DESCRIPTIONS): StackProps {
+  return {
+    stackName: `${config.name}-${name}`,
+    description: `Drover: ${DESCRIPTIONS[name]}`,
+    env: { account: config.account, region: config.region },
+    terminationProtection: config.cluster?.terminationProtection,
+  };
+}
+
+/** Adds the stacks that a new and an existing cluster have in common: Drover itself, and the platform if there is one. */
+export function addAutomation(
+  scope: Construct,
+  props: FromConfig,
+): { readonly stack: AutomationStack; readonly services: PlatformStack | undefined } {
+  const { config, foundation } = props;
+  const stack = new AutomationStack(scope, "Automation", {
+    ...stackProps(config, "automation"),
+    ...props,
+  });
+  const services =
+    config.platform &&
+    new PlatformStack(scope, "Platform", {
+      ...stackProps(config, "platform"),
+      submitterArn: stack.automation.roleOf("submit-jobs").roleArn,
+      alarms: stack.automation.alarms,
+      config,
+      foundation,
+    });
+  // Its function has the job files that go with the platform's variables.
+  services?.addStackDependency(stack);
+  return { stack, services };
+}
+
+/** Tags the resources of a stack, and keeps it if it has none. */
+export function finishStack(stack: Construct, { name }: Config): void {
+  Tags.of(stack).add("drover:deployment", name);
+  // The CDK deletes a stack without resources, which termination protection refuses. This resource does nothing.
+  if (!stack.node.findAll().some(CfnResource.isCfnResource))
+    new CfnWaitConditionHandle(stack, "Empty");
+}
