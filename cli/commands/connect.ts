@@ -10,6 +10,7 @@ import { caParameter } from "../../lambdas/contracts/certificates.ts";
 import { API_PORTS, groupName } from "../../lambdas/contracts/config/cluster.ts";
 import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
+import { authMethod, SESSION_PRODUCTS, sessionDocument } from "../../lambdas/contracts/logins.ts";
 import { print, UserError } from "../output.ts";
 import { readParameter } from "./software.ts";
 
@@ -19,16 +20,24 @@ export function connectCommand(): Command {
     .description("reach a cluster's Nomad, Consul and Vault on localhost, through Session Manager")
     .argument("<config>", "the configuration of the cluster")
     .option("--server <instance>", "the server to connect to (default: a healthy one)")
+    .option(
+      "--root",
+      "also reach Consul, and show how to get the root credentials although there are logins",
+    )
     .addHelpText(
       "after",
       `
 It needs the AWS CLI with its Session Manager plugin, and runs until you press Ctrl-C. It prints the variables for
-the commands nomad, consul and vault, and the commands that read the management tokens. It reads no token itself.`,
+the commands nomad and vault, and how to log in. Without cluster.logins.oidc it works as with --root. It reads no
+token itself.`,
     )
     .action(connect);
 }
 
-async function connect(path: string, options: { readonly server?: string }): Promise<void> {
+async function connect(
+  path: string,
+  options: { readonly server?: string; readonly root?: boolean },
+): Promise<void> {
   const { name, region, cluster } = readConfigFile(path);
   if (!cluster) throw new UserError(`${path} has no section cluster: Drover knows no servers`);
   const server = options.server ?? (await findServer(name, region));
@@ -38,21 +47,40 @@ async function connect(path: string, options: { readonly server?: string }): Pro
   }
   const caFile = join(mkdtempSync(join(tmpdir(), "drover-")), "ca.pem");
   writeFileSync(caFile, ca);
-  const secrets = clusterSecrets(name);
-  const read = (secret: string, field: string) =>
-    `$(aws secretsmanager get-secret-value --region ${region} --secret-id ${secret} --query SecretString --output text | jq -r .${field})`;
+  const isRoot = options.root || !cluster.logins?.oidc;
   print(`Connecting to ${server}. The web UIs have the same addresses. In another shell:
 
 export NOMAD_ADDR=https://localhost:${API_PORTS.nomad} NOMAD_CACERT=${caFile}
-export CONSUL_HTTP_ADDR=https://localhost:${API_PORTS.consul} CONSUL_CACERT=${caFile}
 export VAULT_ADDR=https://localhost:${API_PORTS.vault} VAULT_CACERT=${caFile}
+${isRoot ? rootCredentials(name, region, caFile) : LOG_IN}`);
+  const sessions = isRoot
+    ? Object.entries(API_PORTS).map(([product, port]) =>
+        forward(product, sessionArguments(server, region, port, port)),
+      )
+    : SESSION_PRODUCTS.map((product) =>
+        forward(product, startSession(server, region, sessionDocument(name, product))),
+      );
+  await Promise.all(sessions);
+}
 
-The management tokens, until you have logins of your own:
+/** What people are told to run. */
+export const LOG_IN = `
+Log in with your own identity. Each command opens a browser:
+
+export NOMAD_TOKEN=$(nomad login -method=${authMethod("oidc")} -t '{{.SecretID}}')
+vault login -method=oidc -no-print`;
+
+function rootCredentials(deployment: string, region: string, caFile: string): string {
+  const secrets = clusterSecrets(deployment);
+  const read = (secret: string, field: string) =>
+    `$(aws secretsmanager get-secret-value --region ${region} --secret-id ${secret} --query SecretString --output text | jq -r .${field})`;
+  return `export CONSUL_HTTP_ADDR=https://localhost:${API_PORTS.consul} CONSUL_CACERT=${caFile}
+
+The root credentials. For daily work, give people logins of their own (docs/logins.md):
 
 export NOMAD_TOKEN=${read(secrets.nomadManagementToken, "token")}
 export CONSUL_HTTP_TOKEN=${read(secrets.consulManagementToken, "token")}
-export VAULT_TOKEN=${read(secrets.vaultKeys, "rootToken")}`);
-  await forwardPorts(server, region);
+export VAULT_TOKEN=${read(secrets.vaultKeys, "rootToken")}`;
 }
 
 /** The instance id of a healthy server. */
@@ -66,17 +94,13 @@ export async function findServer(deployment: string, region: string): Promise<st
 }
 
 /** A session forwards one port. Ctrl-C reaches all of them, and each can also end by itself after 20 idle minutes. */
-async function forwardPorts(server: string, region: string): Promise<void> {
-  const sessions = Object.entries(API_PORTS).map(async ([product, port]) => {
-    const args = sessionArguments(server, region, port, port);
-    const session = spawn("aws", args, { stdio: ["pipe", "inherit", "inherit"] });
-    const [code] = await once(session, "exit").catch((cause: unknown) => {
-      throw new UserError(NO_AWS_CLI, { cause });
-    });
-    print(`the connection to ${product} has ended`);
-    if (code !== 0) process.exitCode = 1;
+async function forward(product: string, args: readonly string[]): Promise<void> {
+  const session = spawn("aws", args, { stdio: ["pipe", "inherit", "inherit"] });
+  const [code] = await once(session, "exit").catch((cause: unknown) => {
+    throw new UserError(NO_AWS_CLI, { cause });
   });
-  await Promise.all(sessions);
+  print(`the connection to ${product} has ended`);
+  if (code !== 0) process.exitCode = 1;
 }
 
 export const NO_AWS_CLI = "can't run aws: install the AWS CLI and its Session Manager plugin";
@@ -89,8 +113,20 @@ export function sessionArguments(
   localPort: number,
 ): string[] {
   return [
-    ...["ssm", "start-session", "--region", region, "--target", server],
-    ...["--document-name", "AWS-StartPortForwardingSession"],
+    ...startSession(server, region, "AWS-StartPortForwardingSession"),
     ...["--parameters", `portNumber=${port},localPortNumber=${localPort}`],
+  ];
+}
+
+function startSession(server: string, region: string, document: string): string[] {
+  return [
+    "ssm",
+    "start-session",
+    "--region",
+    region,
+    "--target",
+    server,
+    "--document-name",
+    document,
   ];
 }

@@ -33,6 +33,16 @@ export const FirstStartItem = WorkItem.extend({
   wasVaultEmpty: z.boolean().optional(),
   /** What the last comparison has found. */
   differences: z.array(Difference).optional(),
+  /** The last comparison of `cluster.logins`. It stays when that section goes: a snapshot can bring logins back. */
+  logins: z
+    .object({
+      /** `loginsVersion` of the section that was compared. */
+      version: z.string(),
+      differences: z.array(Difference),
+      /** By part, the id of the client secret's version that it was given. The servers do not show the secret. */
+      secretVersions: z.record(z.string(), z.string()).optional(),
+    })
+    .optional(),
 });
 export type FirstStartItem = z.output<typeof FirstStartItem>;
 

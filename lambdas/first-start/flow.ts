@@ -18,6 +18,7 @@ import {
   waitFor,
 } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { keepLogins } from "./logins.ts";
 import { type FirstStartRecord, NEXT_MINUTE, type Part, Start, type Starter } from "./ports.ts";
 import { restartClients, restoreAcls, restoreVault } from "./restore.ts";
 import { apply, keepUpToDate, vaultParts } from "./upkeep.ts";
@@ -209,6 +210,8 @@ async function complete(pass: Start): Promise<Result<never>> {
     restoring: undefined,
     chosen: undefined,
     differences: undefined,
+    // A snapshot may have brought an earlier client secret back.
+    logins: pass.record.logins && { ...pass.record.logins, secretVersions: undefined },
     wasVaultEmpty: undefined,
   });
   return waitFor(CODES.setUp, NEXT_MINUTE, SET_UP);
@@ -222,6 +225,6 @@ async function maintainIfComplete(pass: Start): Promise<Result<never>> {
   if (chosen && secondsBetween(chosen.askedAt, pass.now) > HELD_UP_SECONDS) {
     await pass.save({ chosen: undefined });
   }
-  await keepUpToDate(pass);
+  await keepUpToDate(pass, keepLogins);
   return waitFor(CODES.setUp, NEXT_MINUTE, SET_UP);
 }

@@ -21,6 +21,7 @@ import {
 } from "../runtime/handler.ts";
 import { createConsulServers } from "./clients/consul.ts";
 import { createNomadServers, SIGNING_KEYS_PATH } from "./clients/nomad.ts";
+import { createProviders } from "./clients/providers.ts";
 import { createRecord, createSecrets } from "./clients/stored.ts";
 import { createVaultServers } from "./clients/vault.ts";
 import { lookAtCluster } from "./flow.ts";
@@ -97,6 +98,7 @@ export async function composeStarter(
     return found.map((hostname) => serverAt(server, hostname));
   }
 
+  const logins = createProviders(config.cluster?.logins, wiring.secrets);
   const ports = {
     ...createRecord(documents, {
       table,
@@ -104,6 +106,7 @@ export async function composeStarter(
       writerId: newId().slice(0, 8),
     }),
     secrets,
+    logins,
     consul: createConsulServers({
       consul: await serverOptions("consul", managingConsul, undefined, wiring),
       agents: async () => {
@@ -125,6 +128,7 @@ export async function composeStarter(
       secrets,
       names,
       policy,
+      logins,
     }),
     vault: createVaultServers({
       sessions: async () => {
@@ -137,6 +141,7 @@ export async function composeStarter(
       },
       config,
       policy,
+      logins,
       signingKeys,
     }),
     snapshots: new SnapshotStore(wiring.openClient(S3Client), config),

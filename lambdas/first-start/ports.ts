@@ -1,3 +1,4 @@
+import type { Logins } from "../contracts/config/logins.ts";
 import type { clusterSecrets, FirstStartItem, FirstStartLine } from "../contracts/first-start.ts";
 import { METRICS } from "../contracts/names.ts";
 import type { Product, Snapshot } from "../contracts/snapshots.ts";
@@ -34,6 +35,29 @@ export interface Part {
    * @param settings what was read, with Drover's changes.
    */
   write(settings: Settings, exists: boolean): Promise<unknown>;
+}
+
+export interface LoginPart extends Part {
+  /** Whether `write` also sends the client secret, which can't be read back. */
+  readonly hasSecret?: boolean;
+  /** An earlier part without which this one could let the wrong people in. */
+  readonly needs?: Part;
+}
+
+/** What a server needs for `cluster.logins`, and what it still has of earlier configurations. */
+export interface LoginPlan {
+  readonly parts: readonly LoginPart[];
+  /** Each under the name that it had as a part. */
+  readonly obsolete: readonly { readonly name: string; remove(): Promise<unknown> }[];
+}
+
+/** The configured logins, and what they need outside the cluster. */
+export interface LoginPorts {
+  readonly config: Logins | undefined;
+  /** The current client secret of the OIDC provider. */
+  clientSecret(): Promise<{ readonly value: string; readonly version: string }>;
+  /** @throws {PortError} unless a provider answers under this issuer. */
+  discover(provider: { readonly issuer: string; readonly ca?: string | undefined }): Promise<void>;
 }
 
 /** The fields of a secret's value. */
@@ -77,6 +101,7 @@ export interface ConsulServers extends AclServers {
 export interface NomadServers extends AclServers {
   /** Whether Nomad publishes the keys that it signs workload identities with. */
   hasSigningKeys(): Promise<boolean>;
+  logins(): Promise<LoginPlan>;
 }
 
 /** A server of Vault, as it was when it was asked. */
@@ -91,6 +116,7 @@ export interface VaultServer extends Restorable {
   countVoters(rootToken: string): Promise<number>;
   /** What Drover and jobs need. Only the active server knows for certain what there is. */
   parts(rootToken: string): Promise<readonly Part[]>;
+  logins(rootToken: string): Promise<LoginPlan>;
 }
 
 export interface FirstStartPorts {
@@ -103,6 +129,7 @@ export interface FirstStartPorts {
     /** @throws {PortError} when one does not answer and no other is initialised: it could be the one that is. */
     servers(): Promise<readonly VaultServer[]>;
   };
+  readonly logins: LoginPorts;
   readonly snapshots: {
     newest(product: Product, notAfter?: Date): Promise<Snapshot | undefined>;
     withFile(snapshot: Snapshot, use: (file: string) => Promise<void>): Promise<void>;

@@ -3,7 +3,7 @@ import type { Difference } from "../contracts/first-start.ts";
 import { redact } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { PortError } from "../engine/ports/index.ts";
-import type { FirstStartPorts, Part, Settings, Start } from "./ports.ts";
+import type { FirstStartPorts, Part, Settings, Start, VaultServer } from "./ports.ts";
 import unrecorded from "./unrecorded.json" with { type: "json" };
 
 /*
@@ -29,8 +29,14 @@ const COMPARE_SECONDS = 300;
 /** A deployment starts new instances of the function, and those compare at once. */
 const COMPARED_AT = new WeakMap<FirstStartPorts, Date>();
 
-/** Brings a cluster that is set up to this version of Drover, and records what it has to leave as it is. */
-export async function keepUpToDate(pass: Start): Promise<void> {
+/**
+ * Brings a cluster that is set up to this version of Drover, and records what it has to leave as it is.
+ * @param thenKeep what is compared as often, after Drover's own policies.
+ */
+export async function keepUpToDate(
+  pass: Start,
+  thenKeep: (pass: Start) => Promise<void>,
+): Promise<void> {
   const { ports, record, now } = pass;
   const last = COMPARED_AT.get(ports);
   const isSettled = record.differences?.every(({ state }) => state !== "failed");
@@ -46,10 +52,8 @@ export async function keepUpToDate(pass: Start): Promise<void> {
       differences.push({ name: title, state: "failed", reason: redact(reason) });
     }
   }
-  for (const { name, state, reason } of differences) {
-    const isKnown = record.differences?.some((each) => each.name === name && each.state === state);
-    if (!isKnown) pass.saw(reason);
-  }
+  noteNew(differences, record.differences, pass);
+  await thenKeep(pass);
   // `drover history --follow` ends at the line of the wait, so that has to be written again after new lines.
   pass.record = {
     ...pass.record,
@@ -59,8 +63,29 @@ export async function keepUpToDate(pass: Start): Promise<void> {
   COMPARED_AT.set(ports, now);
 }
 
+/** Writes the differences into the journal that the comparison before has not found. */
+export function noteNew(
+  differences: readonly Difference[],
+  before: readonly Difference[] | undefined,
+  pass: Start,
+): void {
+  for (const { name, state, reason } of differences) {
+    if (!before?.some((each) => each.name === name && each.state === state)) pass.saw(reason);
+  }
+}
+
+/** @throws {PortError} like `activeVault`. */
+export async function vaultParts(pass: Start): Promise<readonly Part[]> {
+  const { active, rootToken } = await activeVault(pass);
+  return active.parts(rootToken);
+}
+
 /** @throws {PortError} if no server is active, or if the active one may be somebody else's, which must not get the root token. */
-export async function vaultParts({ ports, names, record }: Start): Promise<readonly Part[]> {
+export async function activeVault({
+  ports,
+  names,
+  record,
+}: Start): Promise<{ readonly active: VaultServer; readonly rootToken: string }> {
   const { rootToken } = (await ports.secrets.read(names.vaultKeys)) ?? {};
   const [active, other] = (await ports.vault.servers()).filter(({ isActive }) => isActive);
   const notNow = (why: string) => new PortError("vault", "unavailable", why);
@@ -72,7 +97,7 @@ export async function vaultParts({ ports, names, record }: Start): Promise<reado
       "Vault was empty for a while: if it has your data, repeat the set-up (docs/backup.md)",
     );
   }
-  return active.parts(rootToken);
+  return { active, rootToken };
 }
 
 /**

@@ -48,7 +48,8 @@ export class FirstStart {
   /** For other functions beside the same servers. They do not crash. */
   readonly wiring: Wiring;
   readonly #servers: NewServers;
-  readonly #handler: QueueHandler;
+  readonly #around: AroundCall;
+  #handler: QueueHandler;
 
   /**
    * @param around stands around each request that leaves the function.
@@ -57,24 +58,30 @@ export class FirstStart {
   constructor(servers: NewServers, { crashes = new Crashes(), around = directly, more = {} } = {}) {
     this.crashes = crashes;
     this.#servers = servers;
-    const { config, addresses } = servers;
-    const environment = {
-      config: testConfig({ name: DEPLOYMENT, ...config, ...more }),
-      table: TABLE_NAME,
-    };
-    const surroundings = this.#surroundings(servers, (carryOut, args, name) =>
-      around(() => crashes.around(carryOut), args, name),
+    this.#around = around;
+    this.wiring = wire(this.#environment(more), this.#surroundings(servers, directly));
+    this.deploy(more);
+  }
+
+  /** Replaces the function by one with other sections of the configuration. */
+  deploy(more: Partial<ConfigInput>): void {
+    const surroundings = this.#surroundings(this.#servers, (carryOut, args, name) =>
+      this.#around(() => this.crashes.around(carryOut), args, name),
     );
-    this.wiring = wire(environment, this.#surroundings(servers, directly));
     // Each invocation may be the first one of its process.
     this.#handler = firstStartHandler(() =>
       composeStarter(
         { metrics: countIn(this.counted) },
-        environment,
+        this.#environment(more),
         surroundings,
-        async (hostname) => addresses[hostname] ?? [],
+        async (hostname) => this.#servers.addresses[hostname] ?? [],
       ),
     );
+  }
+
+  #environment(more: Partial<ConfigInput>) {
+    const config = testConfig({ name: DEPLOYMENT, ...this.#servers.config, ...more });
+    return { config, table: TABLE_NAME };
   }
 
   get record(): FirstStartItem | undefined {

@@ -3,6 +3,7 @@ import { caParameter } from "../certificates.ts";
 import { GroupName } from "../ids.ts";
 import { Backup } from "../snapshots.ts";
 import { LogDays } from "./fields.ts";
+import { Logins } from "./logins.ts";
 import { type Architecture, Gigabytes, ImageId, InstanceType, nodePoolOf, Pool } from "./pools.ts";
 import { Software } from "./software.ts";
 
@@ -83,6 +84,9 @@ export const Cluster = z.strictObject({
   ),
   images: Images.optional().describe(
     "Pipelines that build [machine images](cluster.md#machine-images). Without them, each machine installs its programs at its first boot.",
+  ),
+  logins: Logins.optional().describe(
+    "[Who may log in](logins.md) to Nomad and Vault. Without it, there are only the root credentials.",
   ),
   logRetentionDays: LogDays.default(90).describe(
     "How long [the machines' logs](machines.md#logs) and Vault's audit log are kept.",

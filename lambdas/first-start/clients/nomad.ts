@@ -4,8 +4,17 @@ import { NOMAD, NOMAD_FOR_OTHERS } from "../../clients/nomad/index.ts";
 import { PLATFORM_NAMESPACE } from "../../contracts/config/platform.ts";
 import { SNAPSHOT_POLICY } from "../../contracts/snapshots.ts";
 import { PortError } from "../../engine/ports/index.ts";
-import type { NomadServers, Part, Secrets, Starter } from "../ports.ts";
-import { findNamed, openAcls } from "./acls.ts";
+import type { LoginPorts, NomadServers, Part, Secrets, Starter } from "../ports.ts";
+import { openAcls } from "./acls.ts";
+import { nomadLogins } from "./nomad-logins.ts";
+import {
+  deleteToken,
+  listTokens,
+  NAMESPACES,
+  NODE_POOLS,
+  namedPart,
+  policyPart,
+} from "./nomad-parts.ts";
 
 interface NomadServersOptions {
   /** As the servers are reached, with the management token. */
@@ -18,10 +27,8 @@ interface NomadServersOptions {
   readonly names: Starter["names"];
   /** The text of a policy in infra/policies. */
   readonly policy: (name: string) => string;
+  readonly logins: LoginPorts;
 }
-
-const NAMESPACES = { what: "namespace", list: "/v1/namespaces", path: "/v1/namespace" };
-const NODE_POOLS = { what: "node pool", list: "/v1/node/pools", path: "/v1/node/pools" };
 
 /** Where Nomad publishes the keys that it signs workload identities with. */
 export const SIGNING_KEYS_PATH = "/.well-known/jwks.json";
@@ -52,6 +59,7 @@ export function createNomadServers(options: NomadServersOptions): NomadServers {
       const found = await http.read({ method: "GET", path: SIGNING_KEYS_PATH }, SigningKeys);
       return Boolean(found?.value.keys.length);
     },
+    logins: () => nomadLogins(http, options),
     async parts() {
       return [
         ...policyWithToken("drover", "nomad-drover", names.nomadToken),
@@ -68,31 +76,8 @@ export function createNomadServers(options: NomadServersOptions): NomadServers {
   };
 }
 
-const Policy = z.looseObject({ Rules: z.string() });
-
-function policyPart(http: ApiHttp, Name: string, Rules: string): Part {
-  const path = `/v1/acl/policy/${Name}`;
-  return {
-    name: `Nomad policy ${Name}`,
-    wanted: { Rules },
-    read: async () => (await http.read({ method: "GET", path }, Policy))?.value,
-    write: ({ Rules, Description, JobACL }) =>
-      http.send({ method: "PUT", path, body: { Name, Rules, Description, JobACL } }),
-  };
-}
-
-/** Something that only has to exist. Its settings are the operators'. */
-function namedPart(http: ApiHttp, { what, list, path }: typeof NAMESPACES, Name: string): Part {
-  return {
-    name: `Nomad ${what} ${Name}`,
-    read: () => findNamed(http, list, Name),
-    write: () => http.send({ method: "PUT", path, body: { Name } }),
-  };
-}
-
 const TOKEN_PATH = "/v1/acl/token";
 const Token = z.object({ SecretID: z.string().min(1) });
-const Listed = z.array(z.object({ AccessorID: z.string(), Name: z.string() }));
 
 async function createToken(http: ApiHttp, Name: string, policy: string): Promise<string> {
   const body = { Name, Type: "client", Policies: [policy] };
@@ -103,9 +88,7 @@ async function createToken(http: ApiHttp, Name: string, policy: string): Promise
 
 /** Removes tokens that were made and never stored, because the function died in between. */
 async function removeTokens(http: ApiHttp, name: string): Promise<void> {
-  const found = await http.read({ method: "GET", path: "/v1/acl/tokens" }, Listed);
-  for (const { AccessorID, Name } of found?.value ?? []) {
-    if (Name !== name) continue;
-    await http.send({ method: "DELETE", path: `${TOKEN_PATH}/${AccessorID}`, repeatable: true });
+  for (const token of await listTokens(http)) {
+    if (token.Name === name) await deleteToken(http, token);
   }
 }

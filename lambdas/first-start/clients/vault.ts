@@ -6,8 +6,10 @@ import type { VaultSession } from "../../clients/vault/session.ts";
 import type { Config } from "../../contracts/config/index.ts";
 import { SNAPSHOT_POLICY } from "../../contracts/snapshots.ts";
 import { PortError } from "../../engine/ports/index.ts";
-import type { FirstStartPorts, Part, Settings, VaultServer } from "../ports.ts";
+import type { FirstStartPorts, LoginPorts, Part, Settings, VaultServer } from "../ports.ts";
 import { sendSnapshot } from "./acls.ts";
+import { vaultLogins } from "./vault-logins.ts";
+import { mount, mounts, stored } from "./vault-parts.ts";
 
 interface VaultConnection {
   readonly address: string;
@@ -22,6 +24,7 @@ interface VaultServersOptions {
   readonly policy: (name: string) => string;
   /** Where Nomad publishes its signing keys, and the CA of its certificate. */
   readonly signingKeys: { readonly url: string; readonly ca?: string | undefined };
+  readonly logins: LoginPorts;
 }
 
 /** Vault's own statuses for these states would look like errors. */
@@ -90,6 +93,7 @@ async function lookAt(
     },
     restore: (token, file) => sendSnapshot("vault", session.as(token), file),
     parts: async (rootToken) => partsOf(session.as(rootToken), options),
+    logins: (rootToken) => vaultLogins(session.as(rootToken), options),
   };
 }
 
@@ -178,46 +182,6 @@ function loginOfDrover(http: ApiHttp, { name, account, region, vault }: Config):
 function partitionOf(region: string): string {
   if (region.startsWith("cn-")) return "aws-cn";
   return region.startsWith("us-gov-") ? "aws-us-gov" : "aws";
-}
-
-type Mounted = "mounts" | "auth" | "audit";
-const Mounts = z.object({
-  data: z.record(z.string(), z.object({ accessor: z.string().optional() })),
-});
-
-async function mounts(http: ApiHttp, kind: Mounted) {
-  const found = await http.read({ method: "GET", path: `/v1/sys/${kind}` }, Mounts);
-  return found?.value.data ?? {};
-}
-
-function mount(http: ApiHttp, kind: Mounted, path: string, body: object): Part {
-  const call = { method: "POST", path: `/v1/sys/${kind}/${path}`, body } as const;
-  return {
-    name: `${kind}/${path} in Vault`,
-    deed: `enabled ${kind}/${path} in Vault`,
-    read: async () => (await mounts(http, kind))[`${path}/`],
-    write: () => http.send(call),
-  };
-}
-
-const Stored = z.object({ data: z.looseObject({}) });
-
-/**
- * Something that is read where it is written. Vault reads durations back in seconds.
- * @param update `patch`: Vault keeps the fields that an update leaves out, and refuses some that it has shown.
- */
-function stored(http: ApiHttp, name: string, wanted: Settings, update?: "patch"): Part {
-  const path = `/v1/${name}`;
-  return {
-    name: `${name} in Vault`,
-    deed: `wrote ${name} in Vault`,
-    wanted,
-    read: async () => (await http.read({ method: "GET", path }, Stored))?.value.data,
-    write(settings) {
-      const fields = Object.entries(settings).filter(([field]) => !update || field in wanted);
-      return http.send({ method: "POST", path, body: Object.fromEntries(fields) });
-    },
-  };
 }
 
 /** A part with a placeholder for a text of this cluster, so that its fingerprints are the same in all clusters. */

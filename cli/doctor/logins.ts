@@ -1,0 +1,46 @@
+import { createFirstStartRecord } from "../../lambdas/clients/aws/records.ts";
+import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { providersOf } from "../../lambdas/contracts/config/logins.ts";
+import type { FirstStartItem } from "../../lambdas/contracts/first-start.ts";
+import { loginsVersion, pipelineGrants, pipelineRole } from "../../lambdas/contracts/logins.ts";
+import type { TableConnection } from "../table.ts";
+import { ok, type Result, wrong } from "./finding.ts";
+
+/** Whether the cluster has the configured logins and reaches their providers, as first-start has last seen it. */
+export async function checkLogins(
+  config: Config,
+  connection: TableConnection | undefined,
+): Promise<Result[]> {
+  if (!config.cluster || !connection) return [];
+  const records = createFirstStartRecord(connection.documents, connection.table);
+  return judgeLogins(config, (await records.get("first-start"))?.logins);
+}
+
+/** @param compared what first-start has recorded. */
+export function judgeLogins(
+  { name, cluster }: Config,
+  compared: FirstStartItem["logins"],
+): Result[] {
+  const logins = cluster?.logins;
+  if (!logins && !compared) return [];
+  if (compared?.version !== loginsVersion(logins)) {
+    const fix =
+      'drover deploy; they follow within a minute once the cluster is set up and "drover mode" says act';
+    return [wrong("the cluster does not have those of this configuration", fix)];
+  }
+  const { differences } = compared;
+  const answering = providersOf(logins).filter(
+    ({ provider }) => !differences.some((each) => each.name === provider),
+  );
+  return [
+    ...differences.map(({ state, reason }) =>
+      state === "edited"
+        ? ok(reason)
+        : wrong(reason, 'see "If it does not work" in docs/logins.md'),
+    ),
+    ...answering.map(({ issuer }) => ok(`${issuer} answers`)),
+    ...pipelineGrants(logins).map((grant) =>
+      ok(`${grant.repository} (${grant.branch}) has the IAM role ${pipelineRole(name, grant)}`),
+    ),
+  ];
+}

@@ -1,0 +1,46 @@
+import * as z from "zod";
+import type { ApiHttp } from "../../clients/http/api.ts";
+import type { Part, Settings } from "../ports.ts";
+
+type Mounted = "mounts" | "auth" | "audit";
+const Mounts = z.object({
+  data: z.record(
+    z.string(),
+    z.object({ accessor: z.string().optional(), description: z.string().optional() }),
+  ),
+});
+
+export async function mounts(http: ApiHttp, kind: Mounted) {
+  const found = await http.read({ method: "GET", path: `/v1/sys/${kind}` }, Mounts);
+  return found?.value.data ?? {};
+}
+
+export function mount(http: ApiHttp, kind: Mounted, path: string, body: object): Part {
+  const call = { method: "POST", path: `/v1/sys/${kind}/${path}`, body } as const;
+  return {
+    name: `${kind}/${path} in Vault`,
+    deed: `enabled ${kind}/${path} in Vault`,
+    read: async () => (await mounts(http, kind))[`${path}/`],
+    write: () => http.send(call),
+  };
+}
+
+const Stored = z.object({ data: z.looseObject({}) });
+
+/**
+ * Something that is read where it is written. Vault reads durations back in seconds.
+ * @param update `patch`: Vault keeps the fields that an update leaves out, and refuses some that it has shown.
+ */
+export function stored(http: ApiHttp, name: string, wanted: Settings, update?: "patch"): Part {
+  const path = `/v1/${name}`;
+  return {
+    name: `${name} in Vault`,
+    deed: `wrote ${name} in Vault`,
+    wanted,
+    read: async () => (await http.read({ method: "GET", path }, Stored))?.value.data,
+    write(settings) {
+      const fields = Object.entries(settings).filter(([field]) => !update || field in wanted);
+      return http.send({ method: "POST", path, body: Object.fromEntries(fields) });
+    },
+  };
+}
