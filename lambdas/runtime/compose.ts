@@ -20,6 +20,7 @@ import { createHints, createTicks } from "../clients/aws/sqs.ts";
 import { gatherCalls, type WhenToSend } from "../clients/cache.ts";
 import type { Transport } from "../clients/http/transport.ts";
 import type { ServerKind } from "../clients/http/variables.ts";
+import { parseDeployed } from "../contracts/config/deployed.ts";
 import { type Config, parseConfig } from "../contracts/config/index.ts";
 import { FUNCTION_NAMES, type FunctionName } from "../contracts/functions.ts";
 import { describeIssues } from "../contracts/issues.ts";
@@ -134,7 +135,7 @@ export function readEnvironment(variables: NodeJS.ProcessEnv) {
   const serversService = data[ENVIRONMENT.serversService];
   return {
     ...(serversService && { serversService }),
-    config: parseConfig(JSON.parse(readFileSync(path, "utf8")), file),
+    config: parseConfig(parseDeployed(readFileSync(path, "utf8"), variables), file),
     table: data[ENVIRONMENT.table],
     queueUrl: data[ENVIRONMENT.queueUrl],
     bus: data[ENVIRONMENT.bus],
