@@ -115,10 +115,12 @@ export const FUNCTION_PERMISSIONS: Readonly<
   "first-start": (scope, { config, table }) => {
     const tokens = [config.nomad, config.consul].flatMap((server) => server?.tokenSecret ?? []);
     const secrets = [...Object.values(clusterSecrets(config.name)), ...tokens];
+    const oidc = config.cluster?.logins?.oidc;
     return may.combine(
       may.useTable(table),
       may.readAuthorities(scope, config),
       may.readAll(scope, secrets),
+      may.readAll(scope, oidc ? [oidc.clientSecretName] : []),
       restoreSnapshots(scope, config),
       may.allow(
         ["secretsmanager:CreateSecret", "secretsmanager:PutSecretValue"],
