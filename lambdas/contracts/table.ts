@@ -169,6 +169,8 @@ export const CODES = {
   finished: "finished",
   /** The last line of a dry run for one node. */
   dryRunFinished: "dry-run-finished",
+  /** A voluntary drain waits for one of the node's jobs. */
+  blockedByJob: "blocked-by-job",
   /** first-start has nothing to do. */
   setUp: "set-up",
   /** A roll waits until the replaced instances have healthy successors. */

@@ -1,6 +1,6 @@
 import * as z from "zod";
 import type { Constraint, Job, JobRef, TaskGroup } from "../../engine/ports/workloads.ts";
-import { SURGE_META_KEY } from "../../engine/ports/workloads.ts";
+import { KEEP_META_KEY, SURGE_META_KEY } from "../../engine/ports/workloads.ts";
 import { Texts } from "./nodes.ts";
 
 /** Go writes an empty list as null. */
@@ -62,9 +62,13 @@ export function outlineOf({
   return {
     count: Count,
     disk: disk?.Migrate ? "migrate" : disk?.Sticky ? "sticky" : "plain",
-    // HCL 1 turns an unquoted true into "1".
-    wantsSurge: ["true", "1"].includes(Meta?.[SURGE_META_KEY] ?? ""),
+    wantsSurge: isTrue(Meta?.[SURGE_META_KEY]),
   };
+}
+
+// HCL 1 turns an unquoted true into "1".
+function isTrue(value: string | undefined): boolean {
+  return value === "true" || value === "1";
 }
 
 const Group = GroupOutline.extend({
@@ -94,6 +98,7 @@ export const JobBody = z.object({
   Version: Amount,
   JobModifyIndex: Amount,
   NodePool: Text,
+  Meta: Texts,
   Datacenters: listOf(z.string()),
   Constraints,
   TaskGroups: listOf(Group),
@@ -124,6 +129,7 @@ function groupOf(
     jobId,
     name: group.Name,
     ...outlineOf(group),
+    ...(isTrue(group.Meta?.[KEEP_META_KEY] ?? job.Meta?.[KEEP_META_KEY]) && { keepsNode: true }),
     maxCount: group.Scaling?.Max ?? Number.POSITIVE_INFINITY,
     maxParallel: group.Migrate?.MaxParallel ?? 1,
     healthyDeadlineSeconds: (group.Migrate?.HealthyDeadline || DEFAULT_HEALTHY_NANOSECONDS) / 1e9,

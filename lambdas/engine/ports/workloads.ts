@@ -3,6 +3,9 @@ import type { NomadNodeId } from "../../contracts/ids.ts";
 /** The key in a task group's `meta` that allows a second copy while the only one moves. */
 export const SURGE_META_KEY = "drover_surge";
 
+/** The key in the `meta` of a job or task group that keeps a pool from shrinking by its nodes. */
+export const KEEP_META_KEY = "drover_keep_node";
+
 export interface JobRef {
   readonly namespace: string;
   readonly jobId: string;
@@ -41,6 +44,8 @@ export interface TaskGroup extends JobRef {
   readonly disk: "plain" | "sticky" | "migrate";
   /** Its `meta` allows a second copy while the only one moves. */
   readonly wantsSurge: boolean;
+  /** Its `meta` or that of its job forbids to remove its nodes for being underused. */
+  readonly keepsNode?: boolean;
   /** Who runs the health checks of its services; undefined if it has none. */
   readonly checkedBy: "nomad" | "consul" | undefined;
   readonly nodePool: string;
