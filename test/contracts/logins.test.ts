@@ -20,8 +20,10 @@ it.for([
   [team({ hostVolumes: ["docker-socket"] }), "root on every node"],
   [{ teams: [{ name: "shop" }, { name: "shop" }] }, "same name"],
   [team({ groups: ["shop"] }), "oidc: is missing"],
+  [{ oidc, administrators: ["Ops"], readers: ["ops"] }, "Ops and ops"],
   [{ oidc }, "lets nobody in"],
-  [{ oidc, readers: ['a "b"'] }, "without quotes"],
+  [{ oidc, readers: ["a`b"] }, "one group"],
+  [{ oidc: { ...oidc, issuer: "https://id.example.com:99999" }, readers: ["a"] }, "must be a URL"],
   [{ oidc: { ...oidc, issuer: "http://id.example.com" }, readers: ["a"] }, "https"],
   [{ oidc: { ...oidc, clientSecret: "value" }, readers: ["a"] }, "clientSecret"],
 ])("%j is refused", ([section, message]) => {

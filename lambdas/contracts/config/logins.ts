@@ -1,16 +1,17 @@
 import * as z from "zod";
 import { SecretName, seconds } from "./fields.ts";
 
-/** Nomad's selectors have it in quotes, and in Vault a `*` can be a pattern. */
+/** Nomad's selectors have it in backticks. Who writes a `*` expects a pattern. */
 const GroupName = z
   .string()
   .max(200)
-  .regex(/^[^"\\*\p{C}]+$/u, "must be the name of a group, without quotes, backslashes and *");
+  .regex(/^[^`*\p{C}]+$/u, "must be the name of one group, without ` and *");
 const Groups = z.array(GroupName).default([]);
 
 const Issuer = z
   .string()
   .regex(/^https:\/\/[\w.-]+(:\d+)?(\/[\w./~-]*)?$/, "must be an https URL without a query")
+  .refine((url) => URL.canParse(url), "must be a URL")
   .refine((url) => !url.includes("/.well-known/"), "must end before /.well-known");
 
 const Ca = z
@@ -116,8 +117,12 @@ export const Logins = z
     gitlab: ciProvider("https://gitlab.com").describe("GitLab, if a pipeline runs there."),
   })
   .superRefine(({ oidc, administrators, readers, teams }, context) => {
-    const hasGroups = [administrators, readers, ...teams.map(({ groups }) => groups)].flat().length;
-    if (Boolean(oidc) === Boolean(hasGroups)) return;
+    const groups = new Set([administrators, readers, ...teams.map((team) => team.groups)].flat());
+    for (const same of Map.groupBy(groups, (group) => group.toLowerCase()).values()) {
+      const message = `has the groups ${same.join(" and ")}, which are the same to Vault`;
+      if (same.length > 1) context.addIssue({ code: "custom", message });
+    }
+    if (Boolean(oidc) === groups.size > 0) return;
     const message = oidc
       ? "lets nobody in: name a group in administrators, readers or a team"
       : "is missing: groups need a provider";

@@ -222,7 +222,8 @@ function rulePart(http: ApiHttp, grant: Grant, id: string | undefined): Part {
 }
 
 function selectorOf(grant: Grant): string {
-  if (grant.provider === "oidc") return `"${grant.group}" in list.groups`;
+  // In quotes, a name with a leading slash would be read as a path, and one with a backslash would need escapes.
+  if (grant.provider === "oidc") return `\`${grant.group}\` in list.groups`;
   return [
     `value.repository == "${grant.repository}"`,
     `value.ref == "refs/heads/${grant.branch}"`,

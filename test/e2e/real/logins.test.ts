@@ -19,9 +19,10 @@ import { eventually } from "../machinery/loopback.ts";
 import { program } from "../machinery/programs.ts";
 import { ROOT_TOKEN, startLoginServers } from "../world/login-servers.ts";
 
+// Group names as Active Directory and Keycloak write them.
 const PEOPLE = {
-  ann: ["Shop Team"],
-  bob: ["Shop Team", "blog", "staff"],
+  ann: ["ACME\\Shop Team"],
+  bob: ["ACME\\Shop Team", "/teams/blog", "staff"],
   rita: ["staff"],
   ada: ["platform", "staff"],
   nick: ["sales"],
@@ -30,6 +31,7 @@ const REDIRECTS = {
   nomad: "https://localhost:4646/ui/settings/tokens",
   vault: "https://localhost:8200/ui/vault/auth/oidc/oidc/callback",
 };
+const NO_RULE = "no role or policy bindings matched";
 const SECRET = "test/oidc-client-secret";
 const CLAIMS = {
   github: { repository: "acme/shop", ref: "refs/heads/main", event_name: "push", actor: "ann" },
@@ -68,13 +70,13 @@ beforeAll(async () => {
     teams: [
       {
         name: "shop",
-        groups: ["Shop Team"],
+        groups: ["ACME\\Shop Team"],
         pipelines: [
           { provider: "github", repository: "acme/shop", branch: "main" },
           { provider: "gitlab", repository: "acme/web/shop", branch: "main" },
         ],
       },
-      { name: "blog", groups: ["blog"], hostVolumes: ["cache"] },
+      { name: "blog", groups: ["/teams/blog"], hostVolumes: ["cache"] },
     ],
     github: { issuer: `${issuer.address}/github`, ca },
     gitlab: { issuer: `${issuer.address}/gitlab`, ca },
@@ -299,18 +301,18 @@ test("only administrators manage the cluster, and a reader gets no logs", async 
 });
 
 test.for([
-  ["github", { repository: "acme/other" }, 400],
-  ["github", { repository: undefined }, 400],
-  ["github", { ref: "refs/heads/other" }, 400],
-  ["github", { ref: "refs/tags/main" }, 400],
-  ["github", { event_name: "pull_request_target" }, 400],
-  ["github", { aud: "drover:other" }, 401],
-  ["github", { iss: "https://other.test" }, 401],
-  ["gitlab", { project_path: "acme/shop" }, 400],
-  ["gitlab", { ref_path: "refs/tags/main" }, 400],
-  ["gitlab", { pipeline_source: "merge_request_event" }, 400],
-])("a JWT of %s with %j is refused", async ([provider, change, status]) => {
-  expect((await logInByJwt(provider, change)).status).toBe(status);
+  ["github", { repository: "acme/other" }, NO_RULE],
+  ["github", { repository: undefined }, NO_RULE],
+  ["github", { ref: "refs/heads/other" }, NO_RULE],
+  ["github", { ref: "refs/tags/main" }, NO_RULE],
+  ["github", { event_name: "pull_request_target" }, NO_RULE],
+  ["github", { aud: "drover:other" }, "audience"],
+  ["github", { iss: "https://other.test" }, "issuer"],
+  ["gitlab", { project_path: "acme/shop" }, NO_RULE],
+  ["gitlab", { ref_path: "refs/tags/main" }, NO_RULE],
+  ["gitlab", { pipeline_source: "merge_request_event" }, NO_RULE],
+])("a JWT of %s with %j is refused", async ([provider, change, reason]) => {
+  expect((await logInByJwt(provider, change)).body).toContain(reason);
 });
 
 test.for(["github", "gitlab"])(
@@ -356,7 +358,7 @@ test("a removed rule or group loses its access at once, and the others keep thei
   logins = { ...logins, administrators: ["sales"], teams: [{ ...shop, pipelines }, blog] };
   expect(await deploy(logins)).toEqual([]);
   expect(await rightsOf("gitlab", "shop")).toEqual([]);
-  expect((await logInByJwt("gitlab")).status).toBe(400);
+  expect((await logInByJwt("gitlab")).body).toContain(NO_RULE);
   expect(await rightsOf("ada", "platform")).toEqual([]);
   expect(await rightsOf("github", "shop")).toContain("run jobs");
   expect(await rightsOf("operator", "shop")).toContain("run jobs");
@@ -384,7 +386,7 @@ test("a removed team loses its access at once, also while a provider is down; it
 });
 
 test("what was deleted by hand comes back, and an edit stays", async () => {
-  logins = { ...logins, teams: [{ name: "blog", groups: ["blog"] }] };
+  logins = { ...logins, teams: [{ name: "blog", groups: ["/teams/blog"] }] };
   await servers.shell("vault auth disable oidc", { VAULT_TOKEN: ROOT_TOKEN });
   await root("nomad", "acl/auth-method/drover-oidc", { Name: "drover-oidc", MaxTokenTTL: "2h" });
   expect(await deploy(logins)).toEqual([]);
@@ -410,7 +412,7 @@ test("without the section all logins go, and what operators made stays", async (
   ]);
   expect(Object.keys(start.record.written).join()).not.toContain("drover-login");
   expect(left).not.toMatch(/drover-(login|oidc|git)|oidc\//);
-  expect([left.match(/"own"/g).length, left]).toEqual([2, expect.stringContaining("Shop Team")]);
+  expect([left.match(/"own"/g).length, left]).toEqual([2, expect.stringContaining("staff")]);
 });
 
 test("an operator's own logins are left alone", async () => {
