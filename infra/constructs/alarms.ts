@@ -12,6 +12,7 @@ import type { IFunction } from "aws-cdk-lib/aws-lambda";
 import { type ITopic, Topic } from "aws-cdk-lib/aws-sns";
 import { EmailSubscription } from "aws-cdk-lib/aws-sns-subscriptions";
 import { Construct } from "constructs";
+import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
 import {
   ALL_FLOWS,
@@ -56,22 +57,23 @@ export function alarmTopic(
 interface FunctionAlarmsProps {
   readonly name: FunctionName;
   readonly deployment: string;
+  readonly config?: Config;
   readonly work: WorkQueue;
   readonly function: IFunction;
   /** The dimension `service` under which the function writes its own metrics. */
   readonly serviceName: string;
   /** Told when an alarm goes off, and when it is over. */
   readonly topic: ITopic;
-  /** Where docs/runbook.md is. */
+  /** Where docs/alarms.md is. */
   readonly runbook: string;
 }
 
-/** The alarms of a function. Each says how to find out what it is about, and links to its heading in the runbook. */
+/** The alarms of a function. Each says how to find out what it is about, and links to its heading in docs/alarms.md. */
 export class FunctionAlarms extends Construct {
   constructor(scope: Construct, id: string, props: FunctionAlarmsProps) {
     super(scope, id);
     const action = new SnsAction(props.topic);
-    for (const name of alarmsOf(props.name)) {
+    for (const name of alarmsOf(props.name, props.config)) {
       const entry: AlarmEntry = ALARMS[name];
       const commands = entry.commands.map((command) => `"${command}"`).join(" and ");
       const alarm = new Alarm(this, name, {
@@ -87,8 +89,11 @@ export class FunctionAlarms extends Construct {
 }
 
 /** The names of a function's alarms. */
-export function alarmsOf(name: FunctionName): readonly AlarmName[] {
-  return ALARM_NAMES.filter((alarm) => ALARMS[alarm].of.some((each) => each === name));
+export function alarmsOf(name: FunctionName, config?: Config): readonly AlarmName[] {
+  return ALARM_NAMES.filter((alarm) => {
+    const { of, isNeeded }: AlarmEntry = ALARMS[alarm];
+    return of.includes(name) && (!isNeeded || (config && isNeeded(config)));
+  });
 }
 
 function metricOf({ metric, ...entry }: AlarmEntry, props: FunctionAlarmsProps): IMetric {
@@ -97,7 +102,7 @@ function metricOf({ metric, ...entry }: AlarmEntry, props: FunctionAlarmsProps):
     namespace: METRICS_NAMESPACE,
     metricName: metric,
     dimensionsMap: { service: props.serviceName },
-    statistic: entry.silentMinutes ? "SampleCount" : "Sum",
+    statistic: entry.statistic ?? (entry.silentMinutes ? "SampleCount" : "Sum"),
     period: Duration.minutes(entry.withinMinutes ?? 1),
   });
 }
@@ -116,6 +121,10 @@ function limitOf({ atLeast = 1, minutesOfFive, silentMinutes }: AlarmEntry) {
 interface AlarmEntry {
   /** The functions that write the metric. */
   readonly of: readonly FunctionName[];
+  /** @default every deployment with one of these functions has the alarm */
+  readonly isNeeded?: (config: Config) => boolean;
+  /** For a level that is written several times a minute. @default the sum */
+  readonly statistic?: "Maximum";
   /** One of Drover's own metrics, or one that AWS measures. */
   readonly metric: MetricName | ((source: FunctionAlarmsProps) => IMetric);
   /** One sentence for whoever is woken. */
@@ -148,7 +157,7 @@ const ALL_ENDED = `${ENDED} --all`;
 const ROTATIONS = "drover rotations";
 const CHECKS = "drover doctor";
 
-/** Every alarm, named like its heading in docs/runbook.md. */
+/** Every alarm, named like its heading in docs/alarms.md. */
 export const ALARMS = {
   "dlq-not-empty": {
     of: FUNCTION_NAMES,

@@ -109,6 +109,11 @@ export const METRICS = {
   startHeldUp: "FirstStartsHeldUp",
   /** Written when the snapshots of all three products are stored. */
   snapshotSeconds: "SnapshotSeconds",
+  /** The longest time that a job has now been waiting for a place; 0 if none waits. */
+  jobWaitSeconds: "JobWaitSeconds",
+  imageTooOld: "ImagesTooOld",
+  imageRejected: "ImagesRejected",
+  patchingOverdue: "PatchingOverdue",
   rotationTakenBack: "RotationsTakenBack",
   rotationExpiring: "CredentialsExpiring",
   rotationStillUsed: "ReplacedCredentialsStillUsed",
@@ -173,6 +178,11 @@ export function reloadDocument(deployment: string): string {
 /** The SSM document that makes a server's agents leave raft and stop. */
 export function retireDocument(deployment: string): string {
   return `Drover-RetireServer-${deployment}`;
+}
+
+/** The EventBridge rule that matches the failed builds of a deployment's machine images. */
+export function failedBuildsRule(deployment: string): string {
+  return `${deployment}-failed-image-builds`;
 }
 
 /** The names of systemd units that these documents accept, as part of a regular expression. */

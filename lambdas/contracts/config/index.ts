@@ -4,7 +4,7 @@ import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../functions.ts";
 import { describeIssues } from "../issues.ts";
 import { Cluster, expandCluster } from "./cluster.ts";
 import { Arn, LogDays, Text, TopicArn } from "./fields.ts";
-import { Group } from "./groups.ts";
+import { checkGroups, Group } from "./groups.ts";
 import { checkIngressAndMetrics } from "./ingress-and-metrics.ts";
 import { checkLifetimes, ExternalNodes, Introduction } from "./introduction.ts";
 import { checkMinting } from "./minting.ts";
@@ -22,7 +22,7 @@ const RunbookUrl = z
   .max(500)
   .optional()
   .describe(
-    "The web page on which your people read [the runbook](runbook.md). Each alarm links to its heading there. Without it, alarms only name the file.",
+    "The web page on which your people read [alarms.md](alarms.md). Each alarm links to its heading there. Without it, alarms only name the file.",
   );
 
 const Alarms = z.union(
@@ -127,7 +127,7 @@ const Fields = z.strictObject({
   platform: Platform.optional().describe(
     "[The services](platform.md) that Drover runs on top of the cluster.",
   ),
-  alarms: Alarms.describe("Where [alarms](runbook.md) go, or why there are none."),
+  alarms: Alarms.describe("Where [alarms](alarms.md) go, or why there are none."),
   notifications: Notifications.optional().describe(
     "Where people hear of [what needs them](notifications.md). Without it nobody does, and the function for it is not deployed.",
   ),
@@ -190,7 +190,7 @@ export const Config = Fields.superRefine(checkConnections)
   .superRefine(checkRegions)
   .superRefine(checkLifetimes)
   .superRefine(checkMinting)
-  .superRefine(checkNetwork)
+  .superRefine(checkGroups)
   .superRefine(checkIngressAndMetrics)
   .superRefine(checkSites)
   .superRefine(checkStorage)
@@ -266,7 +266,9 @@ export function withPlatformToken(config: Config): Config {
 /** Adds a group for each site outside AWS, and checks the whole. */
 function withSites(config: z.output<typeof Fields>, from: string): Config {
   const sites = (config.platform?.sites ?? []).map((site) => siteGroup(config.name, site));
-  return parseConfig({ ...config, groups: [...config.groups, ...sites] }, from);
+  // Only a file names the network. The constructs are given a VPC, and no function reads it.
+  const whole = Config.superRefine(checkNetwork);
+  return check(whole, { ...config, groups: [...config.groups, ...sites] }, from);
 }
 
 /** The functions that a configuration asks for. */
