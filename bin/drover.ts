@@ -1,4 +1,2 @@
 #!/usr/bin/env node
-import { runDrover } from "../cli/program.ts";
-
-await runDrover(process.argv.slice(2));
+import "./drover.js";

@@ -1,3 +1,4 @@
+import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import {
   cpSync,
@@ -12,16 +13,13 @@ import {
   utimesSync,
   writeFileSync,
 } from "node:fs";
-import { createRequire } from "node:module";
-import { basename, join, relative, resolve } from "node:path";
+import { join, relative, resolve } from "node:path";
 import type { Config } from "../lambdas/contracts/config/index.ts";
 import { FUNCTIONS, type FunctionName } from "../lambdas/contracts/functions.ts";
 import { withSoftware } from "./machines/software.ts";
 
 /** The file a function reads its configuration from, beside its code. */
 export const CONFIG_FILE_NAME = "drover.json";
-/** The bundled module; Lambda calls its export `handler`. */
-const BUNDLE_FILE_NAME = "index.mjs";
 
 /** The checkout, or the package's `dist`. */
 const ROOT = resolve(import.meta.dirname, "..");
@@ -29,9 +27,7 @@ const IS_COMPILED = import.meta.filename.endsWith(".js");
 /** Has a folder for each state of the sources. */
 const CACHE = join(ROOT, ".drover", "functions");
 const MAX_UNUSED_MILLISECONDS = 24 * 3_600_000;
-/** For CommonJS dependencies that `require` a built-in module, which an ES module can't. */
-const REQUIRE_BANNER =
-  'import{createRequire as __createRequire}from"node:module";const require=__createRequire(import.meta.url);';
+const BUNDLER = join(ROOT, "scripts", "bundle.ts");
 
 let cacheOfSources: string | undefined;
 
@@ -60,8 +56,8 @@ export function functionFolder(name: FunctionName): string {
 /** Creates the cache's folder for today's sources, and removes the folders that are no longer used. */
 function openCache(): string {
   const files = Object.values(FUNCTIONS).flatMap((entry) => entry.files);
-  const inputs = ["lambdas", "package-lock.json", "tsconfig.json", import.meta.filename, ...files];
-  const folder = join(CACHE, hashOf(ROOT, inputs));
+  const inputs = ["lambdas", "package-lock.json", "tsconfig.json", BUNDLER, ...files];
+  const folder = join(CACHE, hashOf(inputs));
   mkdirSync(folder, { recursive: true });
   const now = new Date();
   utimesSync(folder, now, now);
@@ -74,14 +70,14 @@ function openCache(): string {
 }
 
 /** A hash of the names and contents of files, and of all files in folders. */
-export function hashOf(root: string, paths: readonly string[]): string {
+function hashOf(paths: readonly string[]): string {
   const hash = createHash("sha256");
   const add = (path: string): void => {
     const stats = statSync(path, { throwIfNoEntry: false });
     if (stats?.isDirectory()) for (const name of readdirSync(path).sort()) add(join(path, name));
-    else if (stats) hash.update(`${relative(root, path)}\0`).update(readFileSync(path));
+    else if (stats) hash.update(`${relative(ROOT, path)}\0`).update(readFileSync(path));
   };
-  for (const path of paths) add(resolve(root, path));
+  for (const path of paths) add(resolve(ROOT, path));
   return hash.digest("hex").slice(0, 16);
 }
 
@@ -91,37 +87,16 @@ export function hashOf(root: string, paths: readonly string[]): string {
  * @param entry path of the module, absolute or relative to the repository.
  * @param options.config is written to `drover.json` beside the code. @default no configuration file
  * @param options.files of the repository, which are copied to the same path in `outDir`.
- * @returns the size of the module in bytes.
- * @throws esbuild's `BuildFailure` when a module can't be found or read.
+ * @throws with the bundler's message when a module can't be found or read.
  */
 export function bundle(
   entry: string,
   outDir: string,
   options: { readonly config?: Config; readonly files?: readonly string[] } = {},
-): { readonly bytes: number } {
-  // Not imported: the package has no esbuild.
-  const esbuild: typeof import("esbuild") = createRequire(import.meta.url)("esbuild");
-  const { outputFiles } = esbuild.buildSync({
-    absWorkingDir: ROOT,
-    entryPoints: [resolve(ROOT, entry)],
-    // The source map names files relative to this, which is never written.
-    outfile: BUNDLE_FILE_NAME,
-    write: false,
-    bundle: true,
-    minify: true,
-    sourcemap: true,
-    sourcesContent: false,
-    platform: "node",
-    format: "esm",
-    target: "node24",
-    mainFields: ["module", "main"],
-    banner: { js: REQUIRE_BANNER },
-    logLevel: "silent",
-  });
+): void {
   rmSync(outDir, { recursive: true, force: true });
   mkdirSync(outDir, { recursive: true });
-  for (const { path, contents } of outputFiles)
-    writeFileSync(join(outDir, basename(path)), contents);
+  execFileSync(process.execPath, [BUNDLER, entry, outDir], { stdio: "pipe" });
   if (options.config) {
     writeFileSync(
       join(outDir, CONFIG_FILE_NAME),
@@ -130,5 +105,4 @@ export function bundle(
   }
   for (const path of options.files ?? [])
     cpSync(join(ROOT, path), join(outDir, path), { recursive: true });
-  return { bytes: statSync(join(outDir, BUNDLE_FILE_NAME)).size };
 }

@@ -7,7 +7,6 @@ import { extname } from "node:path";
 import { json } from "node:stream/consumers";
 import { pipeline } from "node:stream/promises";
 import { constants, createGzip, gzipSync } from "node:zlib";
-import { transform } from "esbuild";
 import * as z from "zod";
 import { explain, printError, UserError } from "../../cli/output.ts";
 import { Actions, commandFor, whyReadOnly } from "./actions.ts";
@@ -145,6 +144,7 @@ const TYPES: Readonly<Record<string, string>> = {
   ".css": "text/css",
   ".svg": "image/svg+xml",
   ".ts": "text/javascript",
+  ".js": "text/javascript",
   ".mjs": "text/javascript",
 };
 
@@ -154,9 +154,7 @@ async function loadPage() {
     imports: Object.fromEntries(LIBRARIES.map((name) => [name, `/lib/${name}`])),
   });
   const places = [
-    ...(await readdir(PAGE)).map(
-      (name) => [name === "index.html" ? "/" : `/${name}`, new URL(name, PAGE)] as const,
-    ),
+    ...(await readdir(PAGE)).map((name) => [pathOf(name), new URL(name, PAGE)] as const),
     ...LIBRARIES.map((name) => [`/lib/${name}`, new URL(import.meta.resolve(name))] as const),
   ];
   // Otherwise the browser would learn of each module only from the one that imports it.
@@ -173,7 +171,7 @@ async function loadPage() {
     );
     files.set(path, {
       type,
-      body: gzipSync(path.endsWith(".ts") ? (await transform(text, { loader: "ts" })).code : text),
+      body: gzipSync(place.pathname.endsWith(".ts") ? await withoutTypes(path, text) : text),
     });
   }
   const headers = new Headers({
@@ -185,4 +183,17 @@ async function loadPage() {
     "cache-control": "no-store",
   });
   return { files, headers };
+}
+
+/** The package has the page's modules as `.js` files, which still import each other as `.ts`. */
+function pathOf(name: string): string {
+  return name === "index.html" ? "/" : `/${name.replace(/\.js$/, ".ts")}`;
+}
+
+/** Only a checkout needs this, and has the library. */
+async function withoutTypes(path: string, text: string): Promise<string> {
+  const { transform } = await import("rolldown/utils");
+  const { code, errors } = await transform(path, text);
+  if (errors.length > 0) throw errors[0];
+  return code;
 }

@@ -25,7 +25,7 @@ function newFolder(): string {
 /** A checkout in which submit-jobs is a few lines. */
 function newCheckout() {
   const root = newFolder();
-  for (const path of ["package.json", "infra", "lambdas/contracts", "jobs"])
+  for (const path of ["package.json", "infra", "lambdas/contracts", "jobs", "scripts"])
     cpSync(join(REPOSITORY, path), join(root, path), { recursive: true });
   symlinkSync(join(REPOSITORY, "node_modules"), join(root, "node_modules"));
   cpSync(join(root, "lambdas/contracts/ids.ts"), join(root, "lambdas/submit-jobs/index.ts"));
@@ -80,7 +80,9 @@ describe("a bundle", () => {
     expect(await answerOf(outDir)).toBe("\n");
   });
 
-  it("fails when the entry is not there", () => {
-    expect(() => bundle("lambdas/nothing.ts", newFolder())).toThrow(/Could not resolve/);
+  it("fails when a module is not there", () => {
+    const entry = join(newFolder(), "index.ts");
+    writeFileSync(entry, 'export { handler } from "not-installed";');
+    expect(() => bundle(entry, newFolder())).toThrow(/Could not resolve 'not-installed'/);
   });
 });

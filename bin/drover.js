@@ -1,0 +1,24 @@
+#!/usr/bin/env node
+// Plain JavaScript that an old Node can run too, so that it can say what is wrong.
+import { existsSync } from "node:fs";
+import module from "node:module";
+
+const MIN_NODE = 24;
+
+if (Number.parseInt(process.versions.node, 10) < MIN_NODE) {
+  fail(`Node ${MIN_NODE} or newer is needed, but ${process.execPath} is ${process.version}`);
+}
+const program = ["../cli/program.ts", "../dist/cli/program.js"]
+  .map((path) => new URL(path, import.meta.url))
+  .find((url) => existsSync(url));
+if (!program) {
+  fail("npm has not built this package: pack or install it again with --ignore-scripts=false");
+}
+module.enableCompileCache();
+const { runDrover } = await import(program);
+await runDrover(process.argv.slice(2));
+
+function fail(message) {
+  process.stderr.write(`drover: ${message}\n`);
+  process.exit(1);
+}

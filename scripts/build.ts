@@ -1,0 +1,43 @@
+// Builds dist, which is all that the package has beside bin/drover.js. It mirrors the repository, so code finds its
+// files by the same relative paths in both.
+import { execFileSync } from "node:child_process";
+import { cpSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { basename, join, resolve } from "node:path";
+import { transformSync } from "rolldown/utils";
+import { functionFolder } from "../infra/bundle.ts";
+import { FUNCTION_NAMES } from "../lambdas/contracts/functions.ts";
+
+/** Their TypeScript is compiled, and their other files are copied. */
+const SOURCES = ["cli", "console", "infra", "lambdas", "local"];
+const COPIED = ["cdk.json", "CHANGELOG.md", "docs", "examples", "jobs"];
+/** What Terraform leaves in a checkout from which it was run. The state has to stay out of a package. */
+const OF_TERRAFORM = /^\.terraform|\.tfstate|\.tfvars/;
+
+process.chdir(resolve(import.meta.dirname, ".."));
+rmSync("dist", { recursive: true, force: true });
+mkdirSync("dist");
+
+for (const path of [...SOURCES, ...COPIED]) {
+  const isSource = (file: string) => SOURCES.includes(path) && /\.ts$|tsconfig\.json$/.test(file);
+  const filter = (file: string) => !isSource(file) && !OF_TERRAFORM.test(basename(file));
+  // npm leaves links out of a package.
+  cpSync(path, join("dist", path), { recursive: true, dereference: true, filter });
+}
+
+for (const project of ["scripts/tsconfig.code.json", "scripts/tsconfig.types.json"]) {
+  const args = ["node_modules/typescript/bin/tsc", "--project", project];
+  execFileSync(process.execPath, args, { stdio: "inherit" });
+}
+
+// The browser asks for these by the names in their imports, which therefore stay as they are.
+for (const path of globSync("console/page/*.ts")) {
+  const { code, errors } = transformSync(path, readFileSync(path, "utf8"));
+  if (errors.length > 0) throw errors[0];
+  writeFileSync(join("dist", path.replace(/\.ts$/, ".js")), code);
+}
+
+for (const name of FUNCTION_NAMES)
+  cpSync(functionFolder(name), join("dist/functions", name), { recursive: true });
+
+const { version, description, type } = JSON.parse(readFileSync("package.json", "utf8"));
+writeFileSync("dist/package.json", `${JSON.stringify({ version, description, type }, null, 2)}\n`);
