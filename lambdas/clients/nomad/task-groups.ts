@@ -1,6 +1,6 @@
 import * as z from "zod";
 import type { Constraint, Job, JobRef, TaskGroup } from "../../engine/ports/workloads.ts";
-import { KEEP_META_KEY, SURGE_META_KEY } from "../../engine/ports/workloads.ts";
+import { KEEP_META_KEY, LEAVE_DATA_META_KEY, SURGE_META_KEY } from "../../engine/ports/workloads.ts";
 import { Texts } from "./nodes.ts";
 
 /** Go writes an empty list as null. */
@@ -52,16 +52,33 @@ export const GroupOutline = z.object({
   Count: Amount,
   Meta: Texts,
   EphemeralDisk: z.object({ Migrate: Flag, Sticky: Flag, SizeMB: Amount }).nullish(),
+  Volumes: entriesOf(
+    z.object({
+      Type: Text,
+      Source: Text,
+      AccessMode: Text,
+      ReadOnly: Flag,
+      PerAlloc: Flag,
+      Sticky: Flag,
+    }),
+  ),
 });
 
 export function outlineOf({
   Count,
   Meta,
   EphemeralDisk: disk,
-}: z.infer<typeof GroupOutline>): Pick<TaskGroup, "count" | "disk" | "wantsSurge"> {
+  Volumes,
+}: z.infer<typeof GroupOutline>): Pick<TaskGroup, "count" | "disk" | "localData" | "wantsSurge"> {
+  const written = Volumes.filter(([, { Type, ReadOnly }]) => Type !== "csi" && !ReadOnly);
+  const localData = [
+    ...(disk?.Sticky && !disk.Migrate ? ["a sticky disk without migrate"] : []),
+    ...written.map(([, { Source }]) => `host volume ${Source}`),
+  ];
   return {
     count: Count,
     disk: disk?.Migrate ? "migrate" : disk?.Sticky ? "sticky" : "plain",
+    localData: isTrue(Meta?.[LEAVE_DATA_META_KEY]) ? [] : localData,
     wantsSurge: isTrue(Meta?.[SURGE_META_KEY]),
   };
 }
@@ -78,16 +95,6 @@ const Group = GroupOutline.extend({
   Scaling: z.object({ Max: z.number() }).nullish(),
   Networks: listOf(
     z.object({ ReservedPorts: listOf(z.object({ Value: z.number(), IgnoreCollision: Flag })) }),
-  ),
-  Volumes: entriesOf(
-    z.object({
-      Type: Text,
-      Source: Text,
-      AccessMode: Text,
-      ReadOnly: Flag,
-      PerAlloc: Flag,
-      Sticky: Flag,
-    }),
   ),
   Tasks: listOf(Task),
 });

@@ -71,7 +71,7 @@ export interface Allocation {
   /** The allocation that Nomad has placed in its stead. */
   readonly nextId: string | undefined;
   /** Undefined if the jobs of the node are too large to be read with its allocations. */
-  readonly outline: Pick<TaskGroup, "count" | "disk" | "wantsSurge"> | undefined;
+  readonly outline: Pick<TaskGroup, "count" | "disk" | "localData" | "wantsSurge"> | undefined;
   /** When its servers changed it last. */
   readonly changedAt: Date;
   /**

@@ -1,7 +1,9 @@
-import type { NomadNodeId } from "../../contracts/ids.ts";
+import type { NodeId, NomadNodeId } from "../../contracts/ids.ts";
 
 /** The key in a task group's `meta` that allows a second copy while the only one moves. */
 export const SURGE_META_KEY = "drover_surge";
+/** The one that allows its sticky disk and host volumes to stay behind: they hold a cache or a replica, say. */
+export const LEAVE_DATA_META_KEY = "drover_leave_data";
 
 /** The key in the `meta` of a job or task group that keeps a pool from shrinking by its nodes. */
 export const KEEP_META_KEY = "drover_keep_node";
@@ -42,6 +44,8 @@ export interface TaskGroup extends JobRef {
   readonly maxParallel: number;
   readonly healthyDeadlineSeconds: number;
   readonly disk: "plain" | "sticky" | "migrate";
+  /** What it writes that no successor gets, such as "host volume db". Empty if its `meta` allows that. */
+  readonly localData: readonly string[];
   /** Its `meta` allows a second copy while the only one moves. */
   readonly wantsSurge: boolean;
   /** Its `meta` or that of its job forbids to remove its nodes for being underused. */
@@ -111,6 +115,8 @@ export interface Scaling {
   readonly index: number;
   /** Set if Drover made it. */
   readonly drainId: string | undefined;
+  /** The node of that drain. Earlier releases did not name it. */
+  readonly nodeId?: NodeId | undefined;
 }
 
 /** Nomad's jobs, and the room that there is for them. */
