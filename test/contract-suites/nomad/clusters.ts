@@ -42,6 +42,8 @@ export interface Cluster {
   createRotated(): Promise<string>;
   /** Undefined when it is not known. */
   readonly gossipKey: string | undefined;
+  /** Promotes the canaries of a job. */
+  promote(jobId: string): Promise<void>;
   /** Its time. */
   now(): Date;
   readonly until: Until;
@@ -102,6 +104,7 @@ export async function startModelCluster(): Promise<Cluster> {
       return model.createToken({ policies: ["rotated-nodes"], roles, global: true });
     },
     gossipKey: FIRST_GOSSIP_KEY,
+    promote: async (jobId) => model.promote(model.job(jobId)),
     now: () => clock.now(),
     killClient: async (index) => model.stopAgent(nodes[index]?.id ?? ""),
     until: untilBy(clock),
@@ -214,6 +217,16 @@ function realCluster(address: string, managementToken: string, nodes: Cluster["n
       return (made as { SecretID: string }).SecretID;
     },
     gossipKey: undefined,
+    async promote(jobId) {
+      const lookup = { address, managementToken };
+      const { ID } = (await operator(lookup, "GET", `/v1/job/${jobId}/deployment`)) as {
+        ID: string;
+      };
+      await operator(lookup, "POST", `/v1/deployment/promote/${ID}`, {
+        DeploymentID: ID,
+        All: true,
+      });
+    },
     now: () => new Date(),
     until: (isSo, limitSeconds) => untilBy()(isSo, limitSeconds + BUSY_SECONDS),
     stop: async () => undefined,

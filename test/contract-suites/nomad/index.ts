@@ -3,6 +3,7 @@ import type { Cluster } from "./clusters.ts";
 import { drainContract, lossContract } from "./drain.ts";
 import { introductionContract, smokeContract } from "./joining.ts";
 import { accessContract, nodeContract, surveyContract } from "./nodes.ts";
+import { rollingContract } from "./rolling.ts";
 import { nomadAclTokenContract, nomadKeysContract, nomadVariableContract } from "./rotation.ts";
 import { schedulingContract } from "./scheduling.ts";
 
@@ -20,7 +21,7 @@ const PARTS = {
   ],
   jobs: [schedulingContract],
   drains: [drainContract],
-  losses: [lossContract],
+  losses: [rollingContract, lossContract],
 };
 
 /**

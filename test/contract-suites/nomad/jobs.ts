@@ -147,3 +147,60 @@ export async function tidyUp(cluster: Cluster, jobIds: readonly string[]): Promi
     }, 40);
   }
 }
+
+export const NO_DEADLINE = { deadlineNanoseconds: 0, ignoreSystemJobs: false, meta: {} };
+export const MIGRATING = { EphemeralDisk: { SizeMB: 120, Migrate: true, Sticky: true } };
+
+interface Stub {
+  readonly ID: string;
+  readonly ClientStatus: string;
+  readonly DesiredStatus: string;
+}
+
+/** Ways to run jobs and look at them. `tidy` stops the jobs. */
+export function jobsIn(cluster: () => Cluster) {
+  const jobs = new Set<string>();
+  const nomad = () => clientOf(cluster());
+  const until = (isSo: () => Promise<boolean>) => cluster().until(isSo, 60);
+  const get = (path: string) => operator(cluster(), "GET", path);
+
+  /** A job that is stopped after the test, and ways to look at it. */
+  function jobOf(job: TestJob) {
+    jobs.add(job.id);
+    const ref = { namespace: "default", jobId: job.id };
+    const copies = () => nomad().copies(ref);
+    const deployment = async () =>
+      (await get(`/v1/job/${job.id}/deployment`)) as { Status: string; JobVersion: number } | null;
+    const deployed = (version: number, status = "successful") =>
+      until(async () => {
+        const latest = await deployment();
+        return latest?.JobVersion === version && latest.Status === status;
+      });
+    return {
+      ref,
+      copies,
+      deployed,
+      register: (changes: Partial<TestJob> = {}) =>
+        operator(cluster(), "POST", "/v1/jobs", jobBody({ ...job, ...changes })),
+      async runOnFirst() {
+        await runOn(cluster(), cluster().nodes[0], [job]);
+        if (!job.neverHealthy) await deployed(0);
+      },
+      async stopped() {
+        const all = (await get(`/v1/job/${job.id}/allocations`)) as Stub[];
+        return all.filter(({ DesiredStatus }) => DesiredStatus === "stop");
+      },
+      async whyBlocked() {
+        await until(async () => (await nomad().blockedGroups(ref)).size > 0);
+        return (await nomad().blockedGroups(ref)).get("g");
+      },
+    };
+  }
+
+  async function tidy(): Promise<void> {
+    await tidyUp(cluster(), [...jobs]);
+    jobs.clear();
+  }
+
+  return { nomad, until, get, jobOf, tidy };
+}

@@ -1,9 +1,7 @@
 import { afterEach, describe, expect, test } from "vitest";
 import { type Cluster, operator } from "./clusters.ts";
-import { clientOf, jobBody, runOn, type TestJob, tidyUp } from "./jobs.ts";
+import { clientOf, jobsIn, MIGRATING, NO_DEADLINE } from "./jobs.ts";
 
-const NO_DEADLINE = { deadlineNanoseconds: 0, ignoreSystemJobs: false, meta: {} };
-const MIGRATING = { EphemeralDisk: { SizeMB: 120, Migrate: true, Sticky: true } };
 const STATIC_PORT = { Networks: [{ ReservedPorts: [{ Label: "http", Value: 19_999 }] }] };
 /** Nothing listens on its port. */
 const CHECKED = {
@@ -18,51 +16,9 @@ const CHECKED = {
   ],
 };
 
-interface Stub {
-  readonly ID: string;
-  readonly ClientStatus: string;
-  readonly DesiredStatus: string;
-}
-
 /** Where work is placed, when it counts as healthy, and what a drain makes of both. */
 export function schedulingContract(cluster: () => Cluster): void {
-  const jobs = new Set<string>();
-  const nomad = () => clientOf(cluster());
-  const until = (isSo: () => Promise<boolean>) => cluster().until(isSo, 60);
-  const get = (path: string) => operator(cluster(), "GET", path);
-
-  /** A job that is stopped after the test, and ways to look at it. */
-  function jobOf(job: TestJob) {
-    jobs.add(job.id);
-    const ref = { namespace: "default", jobId: job.id };
-    const copies = () => nomad().copies(ref);
-    const deployment = async () =>
-      (await get(`/v1/job/${job.id}/deployment`)) as { Status: string; JobVersion: number } | null;
-    const deployed = (version: number, status = "successful") =>
-      until(async () => {
-        const latest = await deployment();
-        return latest?.JobVersion === version && latest.Status === status;
-      });
-    return {
-      ref,
-      copies,
-      deployed,
-      register: (changes: Partial<TestJob> = {}) =>
-        operator(cluster(), "POST", "/v1/jobs", jobBody({ ...job, ...changes })),
-      async runOnFirst() {
-        await runOn(cluster(), cluster().nodes[0], [job]);
-        if (!job.neverHealthy) await deployed(0);
-      },
-      async stopped() {
-        const all = (await get(`/v1/job/${job.id}/allocations`)) as Stub[];
-        return all.filter(({ DesiredStatus }) => DesiredStatus === "stop");
-      },
-      async whyBlocked() {
-        await until(async () => (await nomad().blockedGroups(ref)).size > 0);
-        return (await nomad().blockedGroups(ref)).get("g");
-      },
-    };
-  }
+  const { nomad, until, get, jobOf, tidy } = jobsIn(cluster);
 
   async function shareOfMemory(share: number): Promise<number> {
     const [host] = await nomad().hosts([cluster().nodes[0].id]);
@@ -70,10 +26,7 @@ export function schedulingContract(cluster: () => Cluster): void {
   }
 
   describe("scheduling", () => {
-    afterEach(async () => {
-      await tidyUp(cluster(), [...jobs]);
-      jobs.clear();
-    });
+    afterEach(tidy);
 
     test("a job says what it needs, and a node what is taken of it", async () => {
       const group = {
@@ -92,6 +45,7 @@ export function schedulingContract(cluster: () => Cluster): void {
           maxParallel: 1,
           healthyDeadlineSeconds: 30,
           disk: "migrate",
+          localData: [],
           wantsSurge: true,
           resources,
           staticPorts: [19_999],
@@ -100,6 +54,18 @@ export function schedulingContract(cluster: () => Cluster): void {
       expect(await nomad().hosts(cluster().nodes.map(({ id }) => id))).toMatchObject([
         { tenants: [{ ...job.ref, resources, ports: [19_999] }] },
         { tenants: [] },
+      ]);
+    });
+
+    test("a job says which data stays on its node", async () => {
+      const group = {
+        EphemeralDisk: { SizeMB: 120, Sticky: true },
+        Volumes: { db: { Type: "host", Source: "db" } },
+      };
+      const job = jobOf({ id: "contract-local-data", group });
+      await job.register();
+      expect((await nomad().job(job.ref))?.groups).toMatchObject([
+        { localData: ["a sticky disk without migrate", "host volume db"] },
       ]);
     });
 
@@ -217,7 +183,7 @@ export function schedulingContract(cluster: () => Cluster): void {
       const drover = clientOf(cluster(), await cluster().createToken("drover"));
       const index = async () => (await drover.job(job.ref))?.index ?? 0;
       const scale = (count: number, index: number) =>
-        drover.scale(job.ref, { group: "g", count, index, drainId: "a" });
+        drover.scale(job.ref, { group: "g", count, index, drainId: "a", nodeId: "n" });
       const first = await index();
       expect(await scale(2, first)).toBe("done");
       await job.deployed(1, "running");
@@ -231,8 +197,8 @@ export function schedulingContract(cluster: () => Cluster): void {
       expect(await job.copies()).toMatchObject([{ id: original?.id }]);
       const scalings = await drover.scalings(job.ref);
       expect(scalings).toMatchObject([
-        { count: 1, drainId: "a" },
-        { count: 2, drainId: "a" },
+        { count: 1, drainId: "a", nodeId: "n" },
+        { count: 2, drainId: "a", nodeId: "n" },
       ]);
       expect(scalings[0]?.index).toBeGreaterThan(await index());
     });

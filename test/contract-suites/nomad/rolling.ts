@@ -1,0 +1,95 @@
+import { afterEach, describe, expect, test } from "vitest";
+import { createRollNomad } from "../../../lambdas/run-runbook/clients/nomad.ts";
+import type { Cluster } from "./clusters.ts";
+import { jobsIn, MIGRATING, NO_DEADLINE } from "./jobs.ts";
+
+/** How Nomad rolls out a new version of a job, and what a roll's cordon does to placements. */
+export function rollingContract(cluster: () => Cluster): void {
+  const { nomad, until, jobOf, tidy } = jobsIn(cluster);
+  const ids = (copies) => copies.map(({ id }) => id).sort();
+
+  describe("updates and cordons", () => {
+    afterEach(tidy);
+
+    test("an update replaces one copy at a time, each under its name", async () => {
+      const job = jobOf({ id: "contract-rolling", count: 2 });
+      await job.runOnFirst();
+      const before = await job.copies();
+      await job.register({ image: "2" });
+      const seen = new Set<string>();
+      await until(async () => {
+        const copies = await job.copies();
+        const old = copies.filter(({ id }) => ids(before).includes(id));
+        const healthy = copies.filter(({ healthy }) => healthy);
+        expect(copies.filter(({ isCanary }) => isCanary)).toEqual([]);
+        seen.add(`${old.length} old, ${healthy.length} healthy`);
+        return old.length === 0 && healthy.length === 2;
+      });
+      expect([...seen]).toEqual(expect.arrayContaining(["1 old, 1 healthy", "0 old, 1 healthy"]));
+      expect([...seen].filter((each) => each.endsWith("0 healthy"))).toEqual([]);
+      const names = (copies) => copies.map(({ name }) => name).sort();
+      expect(names(await job.copies())).toEqual(names(before));
+      await job.deployed(1);
+    });
+
+    test("an update whose first copy is unhealthy fails, and leaves the other one", async () => {
+      const job = jobOf({ id: "contract-bad-update", count: 2 });
+      await job.runOnFirst();
+      const before = await job.copies();
+      const update = { HealthyDeadline: 2e9, ProgressDeadline: 5e9 };
+      await job.register({ image: "2", neverHealthy: true, update });
+      await job.deployed(1, "failed");
+      const healthy = (await job.copies()).filter((each) => each.healthy);
+      expect(healthy).toHaveLength(1);
+      expect(before).toContainEqual(healthy[0]);
+    });
+
+    test("a promoted canary becomes an ordinary copy, and the update goes on", async () => {
+      const job = jobOf({ id: "contract-promoted", count: 2, update: { Canary: 1 } });
+      await job.runOnFirst();
+      const before = await job.copies();
+      await job.register({ image: "2" });
+      const healthyCanary = async () =>
+        (await job.copies()).find((each) => each.isCanary && each.healthy);
+      await until(async () => (await healthyCanary()) !== undefined);
+      const canary = await healthyCanary();
+      expect(await job.copies()).toEqual(expect.arrayContaining(before));
+      expect(before.map(({ name }) => name)).toContain(canary?.name);
+
+      await cluster().promote(job.ref.jobId);
+      await job.deployed(1);
+      const after = await job.copies();
+      expect(after).toMatchObject(Array(2).fill({ isCanary: false, healthy: true }));
+      expect(ids(after)).toContain(canary?.id);
+      expect((await job.stopped()).map(({ ID }) => ID).sort()).toEqual(ids(before));
+    });
+
+    test.each([
+      ["before the drain lets the disk move", true],
+      ["once the successor is blocked places it without its disk", false],
+    ])("a cordon keeps a node's work; lifting it %s", async (_name, isInTime) => {
+      const token = await cluster().createToken("drover");
+      const roll = createRollNomad({ address: cluster().address, token: async () => token });
+      const job = jobOf({ id: `contract-cordon-${isInTime}`, group: MIGRATING });
+      const isBlocked = async () => (await roll.blockedJobs()).includes(`default/${job.ref.jobId}`);
+      await job.runOnFirst();
+      const before = await job.copies();
+      const [from, to] = cluster().nodes;
+      for (const { id } of cluster().nodes) await roll.setEligibility(id, false);
+      expect(await roll.node(to.id)).toMatchObject({ eligible: false, drain: null });
+      expect([await job.copies(), await isBlocked()]).toEqual([before, false]);
+
+      if (isInTime) await roll.setEligibility(to.id, true);
+      await nomad().drain(from.id, NO_DEADLINE);
+      if (!isInTime) {
+        await until(isBlocked);
+        await roll.setEligibility(to.id, true);
+      }
+      await until(async () => (await job.copies())[0]?.nodeId === to.id && !(await isBlocked()));
+      const [successor] = await job.copies();
+      expect(await job.stopped()).toMatchObject([
+        { NextAllocation: isInTime ? successor?.id : "" },
+      ]);
+    });
+  });
+}
