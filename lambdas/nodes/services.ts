@@ -71,8 +71,8 @@ async function passesChecks(
     const checks = (await ports.consul?.checks(nodeName)) ?? [];
     // Nomad puts the allocation's id into the ids of its services. A failing check of the node hides them all.
     const own = checks.filter(({ serviceId }) => !serviceId || serviceId.includes(id));
-    if (!own.some(({ serviceId }) => serviceId)) return undefined;
-    return own.every(({ status }) => status === "passing" || status === "warning");
+    if (own.some(({ status }) => status !== "passing" && status !== "warning")) return false;
+    return own.some(({ serviceId }) => serviceId) || undefined;
   } catch (error) {
     if (error instanceof PortError) return undefined;
     throw error;
@@ -101,6 +101,12 @@ function moveOf(pass: Pass, service: Service, from: Allocation): Move {
   const to =
     copies.find(({ id }) => id === from.nextId) ?? copies.find(({ name }) => name === from.name);
   const hasDisk = (from.outline ?? group).disk === "migrate";
+  // A canary has the name of a copy that serves, and only its disk has to arrive.
+  const canary = service.copies.find(({ id, isCanary }) => isCanary && id === from.nextId);
+  if (canary) {
+    const needsDisk = hasDisk && canary.isPending;
+    return { from, state: needsDisk ? "starting" : "arrived", needsDisk };
+  }
   if (!to) {
     if (copies.length >= group.count) return { from, state: "arrived", needsDisk: false };
     // A successor that has failed or was moved on may get one of its own.

@@ -291,6 +291,17 @@ describe("a scale-in", () => {
     expect((await world.record()).finished.why).toContain(why);
   });
 
+  it("keeps the instance until the disk of a canary is copied", async () => {
+    const job = { id: "shop", disk: DISK };
+    const world = await Services.atWork({}, job);
+    world.nomad.registerJob({ ...job, image: "2", canaries: 1 });
+    await world.clock.advance(30);
+    const host = world.instances.find((id) => world.running(id).some(({ canary }) => canary));
+    world.scaleIn(host);
+    await world.finished(host);
+    expect(world.nomad.disksLeftBehind()).toEqual([]);
+  });
+
   it("waits for a cordoned node that has room for a migrating disk", async () => {
     const world = await Services.atWork({ group: { instances: 2 } }, { id: "shop", disk: DISK });
     const other = world.node(world.instances[1]);
