@@ -184,11 +184,13 @@ function noteMoves(pass: Pass, moves: readonly Move[]): void {
 function noteStopped(pass: Pass, allocations: readonly Allocation[]): void {
   for (const each of allocations) {
     const { clientStatus, jobType, outline } = each;
+    const leavesData = jobType === "service" && Boolean(outline?.localData.length);
     if (clientStatus === "lost" || clientStatus === "unknown") {
       noteHarm(pass, "agent-silent", each);
-      if (outline?.disk === "migrate") noteHarm(pass, "disk-lost", each);
+      if (leavesData || outline?.disk === "migrate") noteHarm(pass, "disk-lost", each);
     } else if (hasMoved(pass, each) && jobType !== "system") {
       const wasBroken = pass.record.progress.brokenJobs?.includes(jobName(each));
+      if (leavesData) noteHarm(pass, "disk-lost", each);
       if (jobType !== "service") noteHarm(pass, "batch-stopped", each);
       else if (outline?.count === 1 && !wasBroken && !surgeOf(pass, each))
         noteHarm(pass, "downtime", each);

@@ -67,8 +67,8 @@ export const addSecondCopies: Step = {
 };
 
 /**
- * A forced drain waits for instances that are on their way if a single copy or a migrating disk has no room. Nomad would
- * stop it all the same, and a successor that is placed later gets no disk.
+ * A forced drain waits for new or cordoned nodes if a single copy or a migrating disk has no room. Nomad would stop it
+ * all the same, and a successor that is placed later gets no disk.
  */
 export const waitForRoom: Step = {
   name: "wait for room",
@@ -79,7 +79,9 @@ export const waitForRoom: Step = {
     const fragile = allocations.filter(
       (each) => isService(each) && (each.outline?.count === 1 || each.outline?.disk === "migrate"),
     );
-    if (fragile.length === 0 || !hasTime(pass)) return next;
+    const hasDisk = fragile.some(({ outline }) => outline?.disk === "migrate");
+    const mayWaitLong = hasTime(pass);
+    if (fragile.length === 0 || !(mayWaitLong || (hasDisk && hasMoment(pass)))) return next;
     const { groups, serving, absent, nodes, isPassing } = await readRoster(
       pass,
       node.nodePool,
@@ -96,16 +98,26 @@ export const waitForRoom: Step = {
         !each.draining &&
         !isPassing(each),
     );
-    if (joined >= desired && !hasCordoned) return next;
-    const services = await readServices(pass, fragile);
-    const lacking = describeUnplaced(await readRoom(pass, services.flatMap(demandsOf)));
-    return lacking.length > 0
-      ? again(ROOM_PAUSE_SECONDS, `a new or cordoned node may bring room: ${listed(lacking, "; ")}`)
-      : next;
+    // Room that is free now may go to the work of others that leave, and Drover can't judge every constraint.
+    if (hasCordoned && hasDisk && secondsSpent(pass) < LIFT_SECONDS)
+      return again(1, "a cordoned node may bring room for a migrating disk");
+    if (!hasCordoned && (joined >= desired || !mayWaitLong)) return next;
+    const services = await readServices(pass, allocations.filter(isService));
+    // Nomad moves all jobs at once, so the others may take the room first.
+    const demands = services.flatMap((service) => {
+      const isReserved = !service.own.some((each) => fragile.includes(each));
+      return demandsOf(service).map((demand) => ({ ...demand, isReserved }));
+    });
+    const lacking = describeUnplaced(await readRoom(pass, demands));
+    if (lacking.length === 0) return next;
+    const why = `a new or cordoned node may bring room: ${listed(lacking, "; ")}`;
+    return again(mayWaitLong ? ROOM_PAUSE_SECONDS : pass.policy.pollSeconds, why);
   },
 };
 
 const ROOM_PAUSE_SECONDS = 15;
+/** The time in which a roll usually sees that an instance has to end, and makes its cordoned nodes eligible. */
+const LIFT_SECONDS = 8;
 
 function isService(allocation: Allocation): boolean {
   return allocation.jobType === "service" && isRunning(allocation);
@@ -115,10 +127,27 @@ function isService(allocation: Allocation): boolean {
 const DRAIN_SECONDS = 120;
 
 function hasTime(pass: Pass): boolean {
-  const { deadlineAt, progress } = pass.record;
-  const spent = secondsBetween(progress.ineligibleAt ?? pass.now, pass.now);
   const isHeld = isOwnIdea(pass) || heldUntil(pass) !== undefined;
-  return isHeld && secondsBetween(pass.now, deadlineAt) > Math.max(DRAIN_SECONDS, 2 * spent);
+  return isHeld && secondsLeft(pass) > Math.max(DRAIN_SECONDS, 2 * secondsSpent(pass));
+}
+
+/** Even a Spot warning leaves a moment to wait for a cordon, as long as the tasks need no more than half of the rest. */
+function hasMoment(pass: Pass): boolean {
+  const { allocations = [], policy } = pass;
+  const needed = allocations
+    .filter(isRunning)
+    .map((each) => each.stopSeconds(policy.maxKillTimeoutSeconds));
+  return (
+    secondsLeft(pass) > Math.max(3 * secondsSpent(pass), 2 * Math.max(LIFT_SECONDS, ...needed))
+  );
+}
+
+function secondsSpent({ record, now }: Pass): number {
+  return secondsBetween(record.progress.ineligibleAt ?? now, now);
+}
+
+function secondsLeft({ record, now }: Pass): number {
+  return secondsBetween(now, record.deadlineAt);
 }
 
 /** @returns what to wait for; undefined when the drain may begin. */
@@ -144,7 +173,8 @@ async function addCopy(pass: Pass, service: Service): Promise<string | undefined
       return WRITTEN_DOWN_FIRST;
     }
   }
-  const scaling = { group: group.name, count: 2, index: job.index, drainId: pass.record.drainId };
+  const { drainId, nodeId } = pass.record;
+  const scaling = { group: group.name, count: 2, index: job.index, drainId, nodeId };
   const done = await pass.act(`scaled group ${group.name} of ${name} from 1 to 2`, () =>
     pass.ports.nomad.scale(group, scaling),
   );

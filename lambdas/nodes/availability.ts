@@ -3,7 +3,8 @@ import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import type { Allocation } from "../engine/ports/cluster.ts";
 import type { Copy, Host, TaskGroup } from "../engine/ports/workloads.ts";
-import { SURGE_META_KEY } from "../engine/ports/workloads.ts";
+import { LEAVE_DATA_META_KEY, SURGE_META_KEY } from "../engine/ports/workloads.ts";
+import { ifUnreadable } from "../engine/stored.ts";
 import type { Neighbours } from "./budget.ts";
 import { isAccepted, isPlatformJob, jobName, shortId } from "./harm.ts";
 import { requestOf } from "./intents.ts";
@@ -18,14 +19,16 @@ const BLOCKED_BY_JOB = "blocked-by-job";
 
 /**
  * The rule for all work that Drover or an operator chooses: a node is drained only if each of its services is complete,
- * keeps a serving copy throughout, and has room elsewhere. docs/availability.md explains it.
+ * keeps a serving copy throughout, has room elsewhere, and leaves no data behind. docs/availability.md explains it.
  *
  * If nothing blocks, the record notes what was broken before, and the journal what Drover could not judge.
+ * @param isFailing the node has to go in the end, so the data of a replica does not keep it.
  * @returns what blocks the drain, with the names of the jobs.
  */
 export async function checkAvailability(
   pass: Pass,
   { leaving, poolSize }: Neighbours,
+  isFailing = false,
 ): Promise<Obstacle | undefined> {
   const { node, ports } = pass;
   if (!node || isSilent(node)) return void pass.progress({ checkedAt: pass.now });
@@ -43,6 +46,7 @@ export async function checkAvailability(
   const blocks = [
     ...outages.filter((why) => why !== undefined),
     ...describeUnplaced(room),
+    ...(isFailing ? [] : await dataLeftBehind(pass, pass.allocations)),
     ...(await disksAtRisk(pass, room)),
     ...mayRecover(pass, incomplete, leaving).map(
       ({ group }) => `${describe(group)} lacks healthy copies`,
@@ -64,16 +68,14 @@ export async function checkFailingNode(
   pass: Pass,
   neighbours: Neighbours,
 ): Promise<Obstacle | undefined> {
-  const obstacle = await checkAvailability(pass, neighbours);
+  const obstacle = await checkAvailability(pass, neighbours, true);
   if (!pass.node || isSilent(pass.node)) return undefined;
   // They were not read, since the token may not see all of them.
   if (!pass.allocations) return obstacle;
   const guarded = pass.allocations.filter(
     (each) => each.jobType === "service" && isGuarded(pass, each, neighbours.poolSize),
   );
-  const stateful = (await readServices(pass, guarded)).filter(
-    ({ group }) => group.disk !== "plain" || group.volumes.some(isLocalData),
-  );
+  const stateful = (await readServices(pass, guarded)).filter(({ group }) => hasData(group));
   // On a failing node even a copy that fails its checks may have the only data.
   const only = stateful.find(({ serving }) => serving.every(isHere(pass)));
   if (only)
@@ -95,9 +97,32 @@ function isGuarded(pass: Pass, allocation: Allocation, poolSize: number): boolea
   return isPlatformJob(allocation, "traefik") ? poolSize > 1 : jobType === "service";
 }
 
+/** Nomad starts the successor with an empty disk, or with whatever a volume of the same name holds on the other node. */
+async function dataLeftBehind(pass: Pass, allocations: readonly Allocation[]): Promise<string[]> {
+  // A copy that has failed still has its data here, until Nomad has replaced it.
+  const owners = allocations.filter(
+    (each) =>
+      each.jobType === "service" &&
+      each.desiredStatus === "run" &&
+      !each.nextId &&
+      each.outline?.localData.length !== 0 &&
+      !isAccepted(pass, each),
+  );
+  return (await readServices(pass, owners))
+    .filter(({ group }) => group.localData.length > 0)
+    .map(
+      ({ group }) =>
+        `${describe(group)} would leave its data behind in ${group.localData.join(" and ")}, and neither its meta has ${LEAVE_DATA_META_KEY} nor a request accepts that`,
+    );
+}
+
+function hasData({ disk, localData }: TaskGroup): boolean {
+  return disk === "migrate" || localData.length > 0;
+}
+
 /** The note that this work has made to raise the count of the allocation's task group. */
 export function surgeOf(
-  { record }: Pass,
+  { record }: Pick<Pass, "record">,
   { namespace, jobId, group }: Pick<Surge, "namespace" | "jobId" | "group">,
 ): Surge | undefined {
   return record.progress.surges?.find(
@@ -158,8 +183,8 @@ async function whyItGoesDown(
   const { group, copies, serving } = service;
   const here = mayServe(service).filter(isHere(pass));
   if (here.length === 0) return undefined;
-  if (await isRaised(pass, service))
-    return `${describe(group)} has a second copy for the drain of another node; if that is over, set its count with nomad job scale`;
+  if (await isRaised(pass, service, leaving))
+    return `${describe(group)} has a second copy for the drain of another node`;
   const elsewhere = serving.filter((copy) => !here.includes(copy));
   if (elsewhere.some(({ nodeId }) => !leaving.has(nodeId))) return undefined;
   // Nomad paces a drain by the copies that have a verdict, even canaries and unhealthy ones.
@@ -173,12 +198,22 @@ async function whyItGoesDown(
 }
 
 /** Whether the second copy is only there for another drain, which may take it away at any moment. */
-async function isRaised({ ports }: Pass, { job, group }: Service): Promise<boolean> {
+async function isRaised(
+  { ports }: Pass,
+  { job, group }: Service,
+  leaving: ReadonlySet<NomadNodeId>,
+): Promise<boolean> {
   if (!group.wantsSurge || group.count !== 2) return false;
   const scalings = await ports.nomad.scalings(group);
   const latest = scalings.find((each) => each.group === group.name);
   const isResubmitted = scalings.every(({ index }) => index < job.index);
-  return latest?.drainId !== undefined && latest.count === 2 && !isResubmitted;
+  if (!latest?.drainId || latest.count !== 2 || isResubmitted) return false;
+  if (!latest.nodeId) return leaving.size > 0;
+  // Once that drain has given up restoring the count, both copies stay.
+  const record = await ports.nodes.get(latest.nodeId).catch(ifUnreadable("unreadable"));
+  if (record === "unreadable") return true;
+  if (record?.drainId !== latest.drainId || record.finished) return false;
+  return surgeOf({ record }, { ...group, group: group.name }) !== undefined;
 }
 
 /** Why a task group with one copy can't have a second one while it moves. */
@@ -200,16 +235,11 @@ export async function whyNoSurge(
 /** The places that a service needs elsewhere. A copy that does not serve needs one only for its data. */
 export function demandsOf(service: Service): Demand[] {
   const { group, own } = service;
-  const hasData = group.disk === "migrate" || group.volumes.some(isLocalData);
   const moving = own.filter(
-    (each) => each.jobType === "service" && (hasData || serves(service, each)),
+    (each) => each.jobType === "service" && (hasData(group) || serves(service, each)),
   );
   const demands = moving.map(({ name }) => ({ name, group }));
   return group.count === 1 && group.wantsSurge ? [...demands, ...demands] : demands;
-}
-
-function isLocalData({ type, readOnly }: TaskGroup["volumes"][number]): boolean {
-  return type === "host" && !readOnly;
 }
 
 /** Each node costs a request, so they are read a few at a time until everything fits. */
@@ -291,14 +321,9 @@ async function disksAtRisk(pass: Pass, { unsure }: Room): Promise<string[]> {
 function noteDoubts(pass: Pass, services: readonly Service[], { unsure }: Room): void {
   const doubts = new Set([
     ...unsure.map(({ group, what }) => `${describe(group)} finds a place (${what})`),
-    ...services.flatMap(({ group, hasUnreadChecks }) => [
-      ...(hasUnreadChecks ? [`${describe(group)} still passes its checks`] : []),
-      ...group.volumes
-        .filter(isLocalData)
-        .map(
-          ({ source }) => `${describe(group)} needs the data that stays in host volume ${source}`,
-        ),
-    ]),
+    ...services
+      .filter(({ hasUnreadChecks }) => hasUnreadChecks)
+      .map(({ group }) => `${describe(group)} still passes its checks`),
   ]);
   if (doubts.size > 0)
     pass.saw(`Drover can't tell whether ${listed([...doubts], ", or whether ")}`);

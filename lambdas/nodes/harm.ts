@@ -11,7 +11,7 @@ const TEXTS: Readonly<Record<Harm["kind"], string>> = {
   "agent-silent": "the agent was silent, so tasks could not be stopped gracefully",
   unplaced: "an allocation found no new place",
   unhealthy: "a moved allocation did not become healthy",
-  "disk-lost": "a migrating disk was not copied",
+  "disk-lost": "a host volume or disk was not copied",
   downtime: "the only copy of a service was stopped before the next one started",
   "count-left": "a count that Drover had raised to 2 could not be restored",
 };

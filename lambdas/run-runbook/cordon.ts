@@ -1,5 +1,5 @@
 import { policiesOf } from "../contracts/config/groups.ts";
-import type { GroupName } from "../contracts/ids.ts";
+import type { GroupName, NodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { isLeased } from "../engine/engine.ts";
 import type { GroupMember } from "../engine/ports/aws.ts";
@@ -95,7 +95,7 @@ async function whyLift(
 }
 
 /**
- * An instance of the pool that ends although the roll is not replacing it. Waiting for a blocked evaluation would be too
+ * An instance of the pool whose work moves for another reason than the roll. Waiting for a blocked evaluation would be too
  * late: an allocation that is placed late gets no migrating disk.
  */
 async function findLeaving(pass: RunPass, group: GroupName): Promise<string | undefined> {
@@ -105,24 +105,29 @@ async function findLeaving(pass: RunPass, group: GroupName): Promise<string | un
   const groups = await Promise.all(
     ofPool.map(({ name }) => ports.autoScaling.group(name, "fresh")),
   );
-  const others = groups
-    .flatMap((each) => each?.members ?? [])
-    .filter(({ instanceId }) => {
-      const node = pass.node(instanceId);
-      return !node || node.isOver;
-    });
-  const ending = others.find(({ lifecycleState }) => /^Terminating(:Wait)?$/.test(lifecycleState));
-  if (ending) return ending.instanceId;
-  // Auto Scaling does not show a Spot warning.
-  const serving = others
-    .filter(({ lifecycleState }) => lifecycleState === "InService")
-    .slice(0, MAX_NODES);
-  const records = await Promise.all(
-    serving.map(({ instanceId }) => ports.nodes.get(instanceId).catch(ifUnreadable(undefined))),
+  const members = groups.flatMap((each) => each?.members ?? []).filter(isThere);
+  const isRolled = (id: NodeId): boolean =>
+    pass.nodes.some(({ nodeId, isOver }) => nodeId === id && !isOver);
+  const ending = members.find(
+    (each) => each.lifecycleState !== "InService" && !isRolled(each.instanceId),
   );
-  return records.find(
-    (record) => record?.flow === "drain-client" && !record.finished && !isOwnIdea({ record }),
-  )?.nodeId;
+  if (ending) return ending.instanceId;
+  // Auto Scaling shows neither a Spot warning nor a voluntary drain.
+  const records = await Promise.all(
+    members
+      .slice(0, MAX_NODES)
+      .map(({ instanceId }) => ports.nodes.get(instanceId).catch(ifUnreadable(undefined))),
+  );
+  return records.find((record) => {
+    if (record?.flow !== "drain-client" || record.finished || record.progress.emptyAt) return false;
+    const { checkedAt, drain } = record.progress;
+    // Only the roll's own drains have looked for room with the cordon in place.
+    return !isOwnIdea({ record }) || (!isRolled(record.nodeId) && (checkedAt ?? drain));
+  })?.nodeId;
+}
+
+function isThere({ lifecycleState }: GroupMember): boolean {
+  return /^(InService|Terminating(:Wait)?)$/.test(lifecycleState);
 }
 
 /**

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { judgeSweep } from "../../cli/doctor/deployment.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { DRAIN_META_KEY, METRICS } from "../../lambdas/contracts/names.ts";
 import { SWEEP_ITEM, SweepReport } from "../../lambdas/contracts/table.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { crashAtAnyCall, FEW_LOOKS } from "../helpers/crash.ts";
@@ -55,11 +55,44 @@ describe("a service with one copy that opts in", () => {
     await world.until(() => world.node().drain !== null);
     world.failNewCopies();
     expect((await world.ended(run)).why).toContain("could not be restored: shop");
-    const nodes = world.hostsOf("shop");
-    expect((await world.ended(world.askFor("Drain", { nodes, dryRun: true }))).why).toContain(
-      "nomad job scale",
-    );
     expect(fewest()).toBe(1);
+  });
+
+  it("keeps its second copy from another drain while the first drain needs it", async () => {
+    const budget = { pool: "100%", zone: "100%" };
+    const world = await Services.atWork({ policies: { budget } }, SHOP);
+    await world.startWork({ id: "report", type: "batch", onlyNodeId: world.node().id });
+    world.askFor("Drain");
+    await world.clock.advance(200);
+    const nodes = world.hostsOf("shop").slice(0, 1);
+    expect((await world.ended(world.askFor("Drain", { nodes, dryRun: true }))).why).toContain(
+      "shop (group g) has a second copy for the drain of another node",
+    );
+  });
+
+  it("moves like any pair once the count could not be restored", async () => {
+    const { world, fewest, run } = await raised();
+    await world.until(() => world.node().drain !== null);
+    const failing = [];
+    const end = world.nomad.onAllocationChange((copy) => {
+      if (copy.clientStatus !== "pending" || failing.includes(copy)) return;
+      failing.push(copy);
+      world.nomad.setFailing(copy);
+    });
+    expect((await world.ended(run)).why).toContain("could not be restored: shop");
+    end();
+    for (const copy of failing) world.nomad.setFailing(copy, false);
+    await world.ended(world.askFor("Release"));
+    const nodes = world.hostsOf("shop").slice(0, 1);
+    expect((await world.ended(world.askFor("Drain", { nodes }), 300)).outcome).toBe("done");
+    expect([fewest(), world.nomad.job("shop").count]).toEqual([1, 2]);
+  });
+
+  it("is not blocked by a count that an earlier release has left raised", async () => {
+    const world = await Services.atWork({}, SHOP);
+    world.nomad.scaleJob(world.nomad.job("shop"), 2, { [DRAIN_META_KEY]: "long over" });
+    await world.clock.advance(60);
+    expect((await world.ended(world.askFor("Drain"), 300)).outcome).toBe("done");
   });
 
   it.each([
@@ -74,21 +107,22 @@ describe("a service with one copy that opts in", () => {
   });
 
   it.each([
-    ["sticky disk", { disk: { sticky: true } }, {}],
+    ["sticky disk", { disk: { sticky: true } }, {}, "cut-short"],
     [
       "volume data",
       { hostVolume: "data" },
       { group: { client: ({ id }) => ({ instanceId: id, hostVolumes: ["data"] }) } },
+      "cut-short",
     ],
-    ["scaling block", { maxCount: 1 }, {}],
-    ["lacks scale-job", {}, { nomadToken: NO_SCALING }],
-  ])("is never scaled, and only a scale-in moves it: %s", async (why, job, options) => {
+    ["scaling block", { maxCount: 1 }, {}, "drained"],
+    ["lacks scale-job", {}, { nomadToken: NO_SCALING }, "drained"],
+  ])("is never scaled, and only a scale-in moves it: %s", async (why, job, options, outcome) => {
     const world = await Services.atWork(options, { ...SHOP, ...job });
     world.askFor("Drain");
     await world.clock.advance(60);
     expect((await world.record()).waiting.why).toContain(why);
     world.scaleIn();
-    expect(await world.finished()).toBe("drained");
+    expect(await world.finished()).toBe(outcome);
     expect(world.nomad.job("shop").version).toBe(0);
   });
 });

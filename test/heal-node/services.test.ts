@@ -37,3 +37,9 @@ it.each([{ hostVolume: "data" }, { disk: { sticky: true } }])(
     expect(world.hostsOf("shop")).toEqual([host]);
   },
 );
+
+it("the data of one replica does not keep a failing node", async () => {
+  const { world, host } = await failing({ count: 2, hostVolume: "data" });
+  await world.clock.advance(120);
+  expect(world.hostsOf("shop")).not.toContain(host);
+});

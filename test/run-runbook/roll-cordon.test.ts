@@ -93,6 +93,46 @@ it.each(["a scale-in", "a Spot warning"])(
   },
 );
 
+it.each([
+  ["a cordoned node", 2, 6],
+  ["the node whose turn has just come", 1, 0],
+])("a Spot warning for %s costs no migrating disk", async (_name, index, seconds) => {
+  let isLate = false;
+  const runPorts = (ports) => ({
+    ...ports,
+    nomad: () =>
+      isLate ? Promise.reject(new PortError("vault", "unavailable", "slow")) : ports.nomad(),
+  });
+  const { scenario, id } = await rolling({}, { runPorts });
+  const { nomad, aws } = scenario.cluster;
+  await scenario.until(() => scenario.run(id)?.nodes?.[0]?.successor?.state === "healthy", 1_200);
+  const warned = scenario.instances[index];
+  const successor = scenario.node(scenario.run(id).nodes[0].successor.id);
+  // It starts on that node, and may move to any other but the new one.
+  const others = [...nomad.state.nodes.values()].filter(
+    (each) => each.eligible && each !== scenario.node(warned),
+  );
+  for (const each of others) nomad.writes.setEligibility(each, false);
+  nomad.registerJob({
+    id: "files",
+    disk: { migrate: true, copySeconds: 20 },
+    constraints: [{ attribute: "node.unique.id", operator: "!=", value: successor.id }],
+  });
+  await scenario.clock.advance(0.1);
+  for (const each of others) nomad.writes.setEligibility(each, true);
+  await scenario.until(() => scenario.run(id)?.cordon?.isSet === true, 1_200);
+  await scenario.clock.advance(seconds);
+  expect(scenario.hostsOf("files")).toEqual([warned]);
+  isLate = true;
+  scenario.clock.in(10, () => {
+    isLate = false;
+  });
+  aws.ec2.interruptSpot(warned);
+  await scenario.clock.advance(130);
+  expect(scenario.hostsOf("files")).toEqual([expect.not.stringMatching(warned)]);
+  expect(nomad.disksLeftBehind()).toEqual([]);
+});
+
 it("a run does not end before they are eligible, even if Nomad is away for an hour", async () => {
   const { scenario, id, others, eligible } = await cordoned();
   scenario.cluster.nomad.faults.set("away");

@@ -1,6 +1,9 @@
 import fc from "fast-check";
+import { DRAIN_META_KEY } from "../../lambdas/contracts/names.ts";
 import type { JobInput, ModelJob } from "../../local/nomad/job.ts";
 import type { Happening } from "./operations.ts";
+import { RUNBOOK_OPERATIONS } from "./runbooks.ts";
+import { cordonedByRolls } from "./services.ts";
 import type { World } from "./world.ts";
 
 const SURGE = { count: 1, meta: { drover_surge: "true" } };
@@ -17,6 +20,9 @@ const KINDS: readonly Partial<JobInput>[] = [
   { ...SURGE, distinctHosts: true },
   { disk: { migrate: true, sticky: true, copySeconds: 20 } },
   { disk: { migrate: true, sticky: true, copySeconds: 150 }, distinctHosts: true },
+  { disk: { migrate: true, sticky: true, copySeconds: 20 }, memoryMb: 35_000, count: 2 },
+  { disk: { sticky: true } },
+  { disk: { sticky: true }, meta: { drover_leave_data: "true" } },
   { type: "system" },
   { type: "system" },
   { type: "batch", runsSeconds: 1_000 },
@@ -99,4 +105,48 @@ export const JOB_OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> =
     nomad.scaleJob(job, count);
     return `its owner scales ${job.id} to ${count}`;
   }),
+  "count left raised": toService(fc.nat({ max: 3 }), (world, job, nth) => {
+    const { nomad } = world.cluster;
+    const isSingle = job.meta.drover_surge && job.count === 1;
+    if (!isSingle || nomad.deploymentOf(job) === "running") return undefined;
+    world.changeJob(job.id);
+    world.counts.set(job.id, 2);
+    nomad.scaleJob(job, 2, { [DRAIN_META_KEY]: "given up", drover_node: world.instances[nth % 3] });
+    return `an earlier drain has left the count of ${job.id} at 2`;
+  }),
+  "host volumes": fc.integer({ min: 1, max: 2 }).map(
+    (count): Happening =>
+      (world) => {
+        const { nomad } = world.cluster;
+        if (world.counts.has("db")) return undefined;
+        for (const node of nomad.state.nodes.values()) Object.assign(node, { hostVolumes: ["db"] });
+        world.changeJob("db");
+        world.counts.set("db", nomad.registerJob({ id: "db", count, hostVolume: "db" }).count);
+        return `every node gets a host volume, and ${count} copies of db write to it`;
+      },
+  ),
+  "Spot warning in a cordon": fc.tuple(RUNBOOK_OPERATIONS.roll, fc.nat({ max: 10 })).map(
+    ([roll, seconds]): Happening =>
+      (world) => {
+        if (!world.setting.spot) return undefined;
+        const end = world.cluster.nomad.onChange((change) => {
+          if (change.kind !== "node" || change.node.eligible) return;
+          const hasDisk = world.cluster.nomad
+            .runningOn(change.node.id)
+            .some(({ job }) => job.disk.migrate);
+          if (!hasDisk || !cordonedByRolls(world).includes(change.node)) return;
+          end();
+          world.later(seconds, () => interrupt(world, world.instanceOf(change.node.id)));
+        });
+        return roll(world);
+      },
+  ),
 };
+
+function interrupt(world: World, id: string | undefined): void {
+  if (!id || !world.isServing(id)) return;
+  world.cluster.aws.ec2.interruptSpot(id);
+  world.endsWithin(id, 120);
+  world.giveReason(id, "Spot interruption");
+  world.tell(`EC2 takes ${id} back in two minutes, while a roll has cordoned it`);
+}

@@ -1,7 +1,9 @@
+import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
 import { RunEvent } from "../../lambdas/contracts/outcomes.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
-import { jobKey } from "../../local/nomad/job.ts";
-import { type ModelAllocation, terminal } from "../../local/nomad/state.ts";
+import { jobKey, type ModelJob } from "../../local/nomad/job.ts";
+import { misfit } from "../../local/nomad/placement.ts";
+import { type ModelAllocation, type ModelNode, terminal } from "../../local/nomad/state.ts";
 import type { Broken, Invariant, World } from "./world.ts";
 
 /** What Drover promises to the jobs on a node. These go by what tasks really do, not by what Nomad says of them. */
@@ -9,7 +11,10 @@ export const SERVICE_INVARIANTS: Readonly<Record<string, Invariant>> = {
   "chosen work takes no service down": { watch: serviceDown },
   "chosen work stops nothing that fits nowhere": { watch: leftUnplaced },
   "chosen work ends no batch job": { watch: batchEnded },
+  "chosen work leaves no data behind": { watch: dataLeft },
   "no disk is lost while there is time to copy it": { watch: diskLost },
+  "a roll's cordon costs no disk": { watch: diskLostToCordon },
+  "a second copy blocks others only while a drain needs it": { watch: blockedBySecondCopy },
   "a pause suspends chosen drains": { watch: drainedInPause },
   "an outcome names the jobs that were harmed": { watch: harmUntold },
   "a run is done only when its node is empty": { watch: doneTooEarly },
@@ -114,6 +119,61 @@ function batchEnded(world: World, broken: Broken): void {
   });
 }
 
+function hasLocalData({ type, disk, hostVolume, meta }: ModelJob): boolean {
+  const stays = hostVolume !== null || (disk.sticky && !disk.migrate);
+  return type === "service" && stays && !meta.drover_leave_data;
+}
+
+function dataLeft(world: World, broken: Broken): void {
+  onChosenEviction(world, ({ job, nodeId }, id) => {
+    const isNew = isRecentFor(world, nodeId)(world.jobChangedAt.get(job.id));
+    if (hasLocalData(job) && !isNew) broken(`${job.id} is moved away from its data on ${id}`);
+  });
+}
+
+/** The nodes that are in the cordon of a roll, and ineligible for no other reason. */
+export function cordonedByRolls(world: World): ModelNode[] {
+  return world
+    .unfinishedRuns()
+    .flatMap(({ cordon }) => cordon?.nodes ?? [])
+    .filter(({ nodeId }) => !world.isForced(nodeId) && !world.touched.has(nodeId))
+    .flatMap(({ nomadNodeId }) => world.cluster.nomad.node(nomadNodeId) ?? [])
+    .filter(({ status, eligible, drain }) => status === "ready" && !eligible && !drain);
+}
+
+function diskLostToCordon(world: World, broken: Broken): void {
+  const { nomad } = world.cluster;
+  onEviction(world, (allocation, id) => {
+    const { job } = allocation;
+    if (!job.disk.migrate || !world.isForced(id) || world.isHindered) return;
+    const free = cordonedByRolls(world).find((node) => !misfit(nomad.state, job, node));
+    if (!free) return;
+    world.clock.in(1, () => {
+      if (!allocation.nextId && nomad.disksLeftBehind().includes(allocation))
+        broken(`${job.id} from ${id} finds no place, while ${free.name} is cordoned`);
+    });
+  });
+}
+
+function blockedBySecondCopy(world: World, broken: Broken): void {
+  let neededAt = new Date(0);
+  world.between.add((carryOut, name, [stored]) => {
+    if (name !== "nodes.put") return carryOut();
+    const { nodeId, waiting, progress } = stored as NodeItem;
+    const isBlocked = waiting?.why.includes("has a second copy");
+    if (!isBlocked && !progress.surges) return carryOut();
+    const now = world.clock.now();
+    if (world.nodes.all().some((each) => !each.finished && each.progress.surges?.length))
+      neededAt = now;
+    if (isBlocked && secondsBetween(neededAt, now) > LOOK_AGAIN_SECONDS && !world.isHindered)
+      broken(`${nodeId}: ${waiting?.why}`);
+    return carryOut();
+  });
+}
+
+/** A blocked drain looks again within this time. */
+const LOOK_AGAIN_SECONDS = 120;
+
 function diskLost(world: World, broken: Broken): void {
   const { nomad, aws } = world.cluster;
   const chosen = new Set<ModelAllocation>();
@@ -150,7 +210,8 @@ function harmUntold(world: World, broken: Broken): void {
     if (flow !== "drain-client") return;
     const left = nomad.disksLeftBehind();
     for (const each of outcome === "drained" ? (evicted.get(nodeId) ?? []) : []) {
-      const isHarmed = each.job.type === "batch" || (left.includes(each) && !world.runs(nodeId));
+      const hasLostData = hasLocalData(each.job) || (left.includes(each) && !world.runs(nodeId));
+      const isHarmed = each.job.type === "batch" || hasLostData;
       if (isHarmed && !why.includes(each.job.id))
         broken(`${nodeId} is drained, without a word of ${each.job.id}: ${why}`);
     }

@@ -75,6 +75,39 @@ const SABOTAGE: Readonly<Record<keyof typeof INVARIANTS, Happening>> = {
     { disk: { migrate: true, copySeconds: 100 } },
     replaceBlindly,
   ),
+  "chosen work leaves no data behind": withJob({ count: 2, disk: { sticky: true } }, drain),
+  "a roll's cordon costs no disk": (world) => {
+    const { nomad, aws } = world.cluster;
+    // Drover takes every node for eligible.
+    world.between.add(async (carryOut, name) => {
+      const answer = await carryOut();
+      if (name !== "nomad.pool") return answer;
+      return (answer as object[]).map((each) => ({ ...each, eligible: true })) as never;
+    });
+    return withJob({ disk: { migrate: true } }, (_world, id) => {
+      const others = world.members().filter((each) => each !== id);
+      for (const each of others) cordon(world, each);
+      const nodes = others.map((nodeId) => ({ nodeId, nomadNodeId: world.findNode(nodeId)?.id }));
+      world.unfinishedRuns = () =>
+        nomad.serving("victim")[0]?.nodeName === id ? [{ cordon: { nodes } }] : [];
+      aws.autoScaling.terminateInstance(id, true);
+    })(world);
+  },
+  "a second copy blocks others only while a drain needs it": withJob(
+    { count: 2, meta: { drover_surge: "true" } },
+    (world, id) => {
+      const { nomad } = world.cluster;
+      nomad.scaleJob(nomad.job("victim"), 2, { drover: "over", drover_node: "gone" });
+      // Drover finds that drain at work.
+      const surges = [{ namespace: "default", jobId: "victim", group: "g" }];
+      world.between.add(async (carryOut, name, [nodeId]) =>
+        name === "nodes.get" && nodeId === "gone"
+          ? ({ drainId: "over", progress: { surges } } as never)
+          : carryOut(),
+      );
+      askFor(world, id, { runbook: "Replace Nodes" });
+    },
+  ),
   "a pause suspends chosen drains": withJob({}, (world, id) => {
     world.turn("pause");
     world.later(60, () => drain(world, id));

@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { NomadNodeId } from "../../contracts/ids.ts";
+import { NodeId, NomadNodeId } from "../../contracts/ids.ts";
 import { DRAIN_META_KEY } from "../../contracts/names.ts";
 import type { Copy, JobRef, Scaling, Workloads } from "../../engine/ports/workloads.ts";
 import type { ApiHttp } from "../http/api.ts";
@@ -10,6 +10,8 @@ import { entriesOf, JobBody, jobOf, listOf } from "./task-groups.ts";
 
 /** The servers pass a request for checks on to the client, which may be silent. */
 const CLIENT_SECONDS = 2;
+/** In a scaling event: the node for whose drain the count was changed. */
+const NODE_META_KEY = "drover_node";
 
 /** Reads and scales jobs. */
 export function createWorkloads(http: ApiHttp): Workloads {
@@ -37,13 +39,13 @@ export function createWorkloads(http: ApiHttp): Workloads {
     blockedGroups: async (job) => new Map(await read(job, "/evaluations", Blocked)),
     hosts: (ids) => readHosts(http, ids),
     mayScale: (namespace) => mayScale(http, namespace),
-    async scale({ jobId, namespace }, { group, count, index, drainId }) {
+    async scale({ jobId, namespace }, { group, count, index, drainId, nodeId }) {
       const body = {
         Count: count,
         Target: { Group: group },
         JobModifyIndex: index,
         Message: "Drover keeps a second copy while it moves the first to another node",
-        Meta: { [DRAIN_META_KEY]: drainId },
+        Meta: { [DRAIN_META_KEY]: drainId, [NODE_META_KEY]: nodeId },
       };
       const path = `${jobPath(jobId)}/scale`;
       return (await http.send({ method: "POST", path, query: { namespace }, body })) && "done";
@@ -115,7 +117,12 @@ const ScalingEvent = z.object({
   /** An event without a count is only a remark. */
   Count: z.number().nullish(),
   CreateIndex: z.number(),
-  Meta: z.object({ [DRAIN_META_KEY]: z.string().optional().catch(undefined) }).nullish(),
+  Meta: z
+    .object({
+      [DRAIN_META_KEY]: z.string().optional().catch(undefined),
+      [NODE_META_KEY]: NodeId.optional().catch(undefined),
+    })
+    .nullish(),
 });
 
 const Scalings = z
@@ -123,7 +130,9 @@ const Scalings = z
   .transform(({ TaskGroups }): Scaling[] =>
     TaskGroups.flatMap(([group, { Events }]) =>
       Events.flatMap(({ Count: count, CreateIndex: index, Meta }) =>
-        typeof count === "number" ? { group, count, index, drainId: Meta?.[DRAIN_META_KEY] } : [],
+        typeof count === "number"
+          ? { group, count, index, drainId: Meta?.[DRAIN_META_KEY], nodeId: Meta?.[NODE_META_KEY] }
+          : [],
       ),
     ).sort((a, b) => b.index - a.index),
   );

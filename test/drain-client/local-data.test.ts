@@ -1,0 +1,50 @@
+import { describe, expect, it } from "vitest";
+import { Services } from "../helpers/services.ts";
+
+const PAIR = { id: "shop", count: 2, check: true };
+/** Every node has a volume of the same name. */
+const VOLUMES = { group: { client: ({ id }) => ({ instanceId: id, hostVolumes: ["db"] }) } };
+
+describe.each([
+  ["a sticky disk without migrate", { ...PAIR, disk: { sticky: true } }],
+  ["host volume db", { ...PAIR, hostVolume: "db" }],
+])("data in %s", (where, job) => {
+  it.each(["Drain", "Replace"])("blocks %s Nodes", async (verb) => {
+    const world = await Services.atWork(VOLUMES, job);
+    world.askFor(verb);
+    await world.clock.advance(2_000);
+    expect((await world.record()).waiting.why).toContain(
+      `shop (group g) would leave its data behind in ${where}`,
+    );
+    expect(world.node()).toMatchObject({ eligible: true, lastDrain: null });
+  });
+
+  it("blocks although the copy has failed", async () => {
+    const world = await Services.atWork(VOLUMES, job);
+    world.running()[0].clientStatus = "failed";
+    const { why } = await world.ended(world.askFor("Replace", { dryRun: true }));
+    expect(why).toContain("would leave its data behind");
+  });
+
+  it("is left if the request accepts that, and the outcome says so", async () => {
+    const world = await Services.atWork(VOLUMES, job);
+    expect(await world.ended(world.askFor("Replace", { acceptDowntime: ["shop"] }))).toMatchObject({
+      outcome: "done",
+      why: expect.stringContaining("disk was not copied: shop (accepted)"),
+    });
+  });
+
+  it("is left if the job allows that, and the service stays up", async () => {
+    const world = await Services.atWork(VOLUMES, { ...job, meta: { drover_leave_data: "true" } });
+    const fewest = world.watch("shop");
+    const { outcome, why } = await world.ended(world.askFor("Replace"));
+    expect([outcome, why, fewest()]).toEqual(["done", "1 of 1 nodes", 1]);
+  });
+
+  it("is named after a scale-in", async () => {
+    const world = await Services.atWork(VOLUMES, job);
+    world.scaleIn();
+    expect(await world.finished()).toBe("cut-short");
+    expect((await world.record()).finished.why).toContain("disk was not copied: shop");
+  });
+});
