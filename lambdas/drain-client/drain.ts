@@ -154,7 +154,7 @@ export async function markIneligible(pass: Pass, id: NomadNodeId): Promise<StepR
 }
 
 /** Whether Auto Scaling ends this instance, ends no other of its group, and has no more than the group wants. */
-async function leavesAlone({ record, ports, isCrowded }: Pass): Promise<boolean> {
+export async function leavesAlone({ record, ports, isCrowded }: Pass): Promise<boolean> {
   if (isCrowded || !record.group || !record.intents.every(({ hook }) => hook)) return false;
   const isEnding = ({ lifecycleState }: GroupMember): boolean =>
     /^Terminating(:Wait)?$/.test(lifecycleState);

@@ -3,11 +3,12 @@ import { listed } from "../contracts/text.ts";
 import { addSeconds, CLOCKS_APART_SECONDS, secondsBetween } from "../contracts/time.ts";
 import { again, next } from "../engine/engine.ts";
 import type { Allocation, DrainStrategy, NomadNode } from "../engine/ports/cluster.ts";
+import { PortError } from "../engine/ports/index.ts";
 import { shortId } from "../nodes/harm.ts";
 import { isOwnIdea } from "../nodes/intents.ts";
 import { isSilent } from "../nodes/node.ts";
 import { giveUp, type Pass, type Step, type StepResult } from "../nodes/pass.ts";
-import { deadlineNanoseconds, isRunning, readAllocations } from "./drain.ts";
+import { deadlineNanoseconds, isRunning, leavesAlone, readAllocations } from "./drain.ts";
 
 const TOO_NARROW =
   'so an empty list of allocations proves nothing: its policies need namespace "*" { capabilities = ["read-job"] }, and no narrower rule for another namespace';
@@ -43,9 +44,52 @@ export const waitUntilEmpty: Step = {
       return waitOrGiveUp(pass, `the Nomad token lacks read-job in ${hidden}, ${TOO_NARROW}`);
     }
     const allocations = await readAllocations(pass, node.id);
-    return isOver ? checkLastSeen(pass, allocations) : checkAllocations(pass, allocations);
+    if (isOver) return checkLastSeen(pass, allocations);
+    const began = pass.now;
+    const result = await checkAllocations(pass, await watchLastTasks(pass, node, allocations));
+    const hasWatched = secondsBetween(began, pass.now) >= WATCH_SECONDS;
+    // The next pass goes on watching without a break.
+    return result.kind === "again" && result.afterSeconds === 1 && hasWatched
+      ? { ...result, afterSeconds: 0 }
+      : result;
   },
 };
+
+/** How long one pass watches. Other events about the node wait as long. */
+const WATCH_SECONDS = 3;
+
+/**
+ * A tick comes after a second at the earliest, so the last tasks of a scale-in are watched with blocking queries. These
+ * hold a function and a connection, which only an instance that leaves alone may do.
+ * @returns the allocations at the end.
+ */
+async function watchLastTasks(
+  pass: Pass,
+  node: NomadNode,
+  first: readonly Allocation[],
+): Promise<readonly Allocation[]> {
+  const indexOf = (all: readonly Allocation[]): number =>
+    Math.max(0, ...all.map(({ modifyIndex = 0 }) => modifyIndex));
+  const isWatchable = !isSilent(node) && !pass.pastDeadline && !pass.isRehearsal;
+  if (!isWatchable || indexOf(first) === 0 || !endsSoon(pass, first)) return first;
+  const end = addSeconds(pass.now, WATCH_SECONDS);
+  let allocations = first;
+  try {
+    if (!(await leavesAlone(pass))) return first;
+    while (pass.now < end && endsSoon(pass, allocations)) {
+      const index = indexOf(allocations);
+      await pass.ports.nomad.waitForChange(node.id, index, secondsBetween(pass.now, end));
+      pass.allocations = undefined;
+      allocations = await readAllocations(pass, node.id);
+      if (indexOf(allocations) === index) break;
+    }
+    pass.node = (await pass.ports.nomad.node(node.id)) ?? node;
+  } catch (error) {
+    // A proxy may not allow blocking queries. The ticks are enough.
+    if (!(error instanceof PortError)) throw error;
+  }
+  return allocations;
+}
 
 async function isOff({ instanceEnds, instanceId, ports }: Pass): Promise<boolean> {
   return instanceEnds || (await ports.compute.instance(instanceId))?.state !== "running";
@@ -61,7 +105,9 @@ async function checkAllocations(
   const isAway = pass.node !== undefined && isSilent(pass.node);
   // Nomad waits for no system allocation, and for none that it has given up.
   const isDrained = allocations.every((each) => each.jobType === "system" || !isRunning(each));
-  if (!isAway && pass.node?.drain && isDrained) {
+  // An instance that ends need not wait for Nomad to call the drain complete.
+  const mayEnd = remaining.length === 0 && pass.openHooks.length > 0;
+  if (!isAway && pass.node?.drain && isDrained && !mayEnd) {
     await endHangingDrain(pass, pass.node, pass.node.drain);
     return waitOrGiveUp(pass, STILL_DRAINING);
   }
@@ -70,7 +116,7 @@ async function checkAllocations(
   if (remaining.length > 0 || (wish && pass.node?.eligible)) {
     const why = isAway ? SILENT : (wish ?? "allocations have not stopped yet");
     const result = waitOrGiveUp(pass, why, describe(remaining));
-    return result.kind === "again" && endsSoon(pass, remaining)
+    return result.kind === "again" && endsSoon(pass, allocations)
       ? { ...result, afterSeconds: 1 }
       : result;
   }
@@ -84,11 +130,15 @@ async function checkAllocations(
 const SOON_SECONDS = 15;
 
 /** Whether a hook waits only for tasks that have just been told to stop. */
-function endsSoon({ openHooks, isCrowded, now }: Pass, remaining: readonly Allocation[]): boolean {
+function endsSoon(pass: Pass, allocations: readonly Allocation[]): boolean {
+  const { openHooks, isCrowded, now } = pass;
+  const remaining = allocations.filter((each) => isWaitedFor(each, pass));
   const isStopping = ({ desiredStatus, changedAt }: Allocation): boolean =>
     desiredStatus !== "run" && secondsBetween(changedAt, now) < SOON_SECONDS;
   const isLast = remaining.every((each) => each.jobType === "system" || isStopping(each));
-  return openHooks.length > 0 && !isCrowded && isLast && remaining.some(isStopping);
+  // Nomad tells system tasks to stop a moment after the last other one has ended.
+  const isNear = remaining.length > 0 && allocations.some(isStopping);
+  return openHooks.length > 0 && !isCrowded && isLast && isNear;
 }
 
 // The instance is off. What ran when Drover last looked and is not reported as stopped was killed.

@@ -65,6 +65,7 @@ const Listed = z.object({
   NextAllocation: z.string().nullish(),
   /** In nanoseconds. */
   ModifyTime: z.number(),
+  ModifyIndex: z.number().optional(),
 });
 const JobType = z.enum(["service", "batch", "system", "sysbatch"]);
 const Job = z.object({ Type: JobType, TaskGroups: z.array(TaskGroup).nullish() });
@@ -104,12 +105,13 @@ function allocationOf(
     nextId: body.NextAllocation || undefined,
     outline,
     changedAt: new Date(body.ModifyTime / 1e6),
+    modifyIndex: body.ModifyIndex,
     stopSeconds,
   };
 }
 
 /** The function handles ten nodes at a time. */
-const MOST_BYTES = 4_000_000;
+export const MOST_BYTES = 4_000_000;
 
 /**
  * Reads the allocations of a node. Nomad sends its complete job with each, which can be hundreds of megabytes.

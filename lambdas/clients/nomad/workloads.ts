@@ -4,7 +4,7 @@ import { DRAIN_META_KEY } from "../../contracts/names.ts";
 import type { Copy, JobRef, Scaling, Workloads } from "../../engine/ports/workloads.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { mayScale } from "./access.ts";
-import { jobPath } from "./allocations.ts";
+import { jobPath, MOST_BYTES } from "./allocations.ts";
 import { readHosts } from "./hosts.ts";
 import { entriesOf, JobBody, jobOf, listOf } from "./task-groups.ts";
 
@@ -37,6 +37,16 @@ export function createWorkloads(http: ApiHttp): Workloads {
       return checks.length > 0 ? checks.every(([, { Status }]) => Status === "success") : undefined;
     },
     blockedGroups: async (job) => new Map(await read(job, "/evaluations", Blocked)),
+    async waitForChange(id, index, seconds) {
+      await http.send({
+        method: "GET",
+        path: `/v1/node/${id}/allocations`,
+        query: { index: `${index}`, wait: `${Math.ceil(seconds * 1_000)}ms` },
+        mostBytes: MOST_BYTES,
+        // Nomad adds up to a sixteenth to the wait.
+        onceWithinSeconds: Math.ceil(seconds) + 1,
+      });
+    },
     hosts: (ids) => readHosts(http, ids),
     mayScale: (namespace) => mayScale(http, namespace),
     async scale({ jobId, namespace }, { group, count, index, drainId, nodeId }) {

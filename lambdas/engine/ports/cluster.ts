@@ -74,6 +74,8 @@ export interface Allocation {
   readonly outline: Pick<TaskGroup, "count" | "disk" | "localData" | "wantsSurge"> | undefined;
   /** When its servers changed it last. */
   readonly changedAt: Date;
+  /** The raft index of that change. */
+  readonly modifyIndex?: number | undefined;
   /**
    * How long its tasks may take to stop, with shutdown delays and kill timeouts.
    * @param maxKillSeconds the clients' `max_kill_timeout`. @default what the job asks for

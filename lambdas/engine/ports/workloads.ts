@@ -129,6 +129,8 @@ export interface Workloads {
   passesChecks(job: JobRef, allocationId: string): Promise<boolean | undefined>;
   /** The task groups for which the scheduler has found no place, each with its reasons. */
   blockedGroups(job: JobRef): Promise<ReadonlyMap<string, string>>;
+  /** A blocking query: returns when an allocation of the node changes after this raft index, or when the time is over. */
+  waitForChange(id: NomadNodeId, index: number, seconds: number): Promise<void>;
   /** Nodes that Nomad does not know are left out. */
   hosts(ids: readonly NomadNodeId[]): Promise<Host[]>;
   /** Whether the token has `scale-job` in the namespace. */
