@@ -8,7 +8,7 @@ import { isGentle } from "../nodes/intents.ts";
 import { isSilent } from "../nodes/node.ts";
 import type { Pass, Step, StepResult } from "../nodes/pass.ts";
 import { deadlineOf } from "../nodes/record.ts";
-import { type Move, readMoves } from "../nodes/services.ts";
+import { type Move, readMoves, readServices } from "../nodes/services.ts";
 import { forceDrain, isRunning, readAllocations } from "./drain.ts";
 import { callOff } from "./ending.ts";
 
@@ -102,6 +102,7 @@ export const waitForSuccessors: Step = {
         `successors ${what}: ${namesOf(some.map(({ from }) => from))}`,
       );
     }
+    if (!isGuarded) await noteFailedSurges(pass, allocations);
     noteStopped(pass, allocations);
     if (open.length > 0) return fail(pass, open, "the time ran out");
     noteMoves(
@@ -192,9 +193,17 @@ function noteStopped(pass: Pass, allocations: readonly Allocation[]): void {
       const wasBroken = pass.record.progress.brokenJobs?.includes(jobName(each));
       if (leavesData) noteHarm(pass, "disk-lost", each);
       if (jobType !== "service") noteHarm(pass, "batch-stopped", each);
-      else if (outline?.count === 1 && !wasBroken && !surgeOf(pass, each))
+      else if (outline?.count === 1 && !each.isCanary && !wasBroken && !surgeOf(pass, each))
         noteHarm(pass, "downtime", each);
     }
+  }
+}
+
+/** A forced drain goes on without a second copy that has not come up in time. */
+async function noteFailedSurges(pass: Pass, allocations: readonly Allocation[]): Promise<void> {
+  const surged = allocations.filter((each) => hasMoved(pass, each) && surgeOf(pass, each));
+  for (const { group, serving } of await readServices(pass, surged)) {
+    if (serving.length === 0) noteHarm(pass, "downtime", group);
   }
 }
 

@@ -299,6 +299,7 @@ describe("a scale-in", () => {
     const host = world.instances.find((id) => world.running(id).some(({ canary }) => canary));
     world.scaleIn(host);
     await world.finished(host);
+    expect((await world.record(host)).finished.why).not.toContain("shop");
     expect(world.nomad.disksLeftBehind()).toEqual([]);
   });
 

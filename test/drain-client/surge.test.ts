@@ -36,6 +36,14 @@ describe("a service with one copy that opts in", () => {
     expect([fewest(), world.nomad.job("shop").count]).toEqual([1, 1]);
   });
 
+  it("is named after a scale-in in which the second copy never worked", async () => {
+    const world = await Services.atWork({ drain: FEW_LOOKS }, SHOP);
+    world.failNewCopies();
+    world.scaleIn();
+    await world.finished();
+    expect((await world.record()).finished.why).toContain("before the next one started: shop");
+  });
+
   it("gets its count back when the node is released", async () => {
     const { world, fewest } = await raised();
     expect((await world.ended(world.askFor("Release"))).outcome).toBe("done");

@@ -62,6 +62,7 @@ const Listed = z.object({
   ClientStatus,
   DesiredStatus,
   DesiredTransition: z.object({ Migrate: z.boolean().nullish() }).nullish(),
+  DeploymentStatus: z.object({ Canary: z.boolean().nullish() }).nullish(),
   NextAllocation: z.string().nullish(),
   /** In nanoseconds. */
   ModifyTime: z.number(),
@@ -102,6 +103,7 @@ function allocationOf(
     clientStatus: body.ClientStatus,
     desiredStatus: body.DesiredStatus,
     isMigrating: body.DesiredTransition?.Migrate ?? false,
+    isCanary: body.DeploymentStatus?.Canary ?? false,
     nextId: body.NextAllocation || undefined,
     outline,
     changedAt: new Date(body.ModifyTime / 1e6),

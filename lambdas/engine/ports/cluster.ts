@@ -68,6 +68,8 @@ export interface Allocation {
   readonly desiredStatus: "run" | "stop" | "evict";
   /** A drain has chosen it to be stopped. */
   readonly isMigrating: boolean;
+  /** It is a canary that has not been promoted. */
+  readonly isCanary?: boolean | undefined;
   /** The allocation that Nomad has placed in its stead. */
   readonly nextId: string | undefined;
   /** Undefined if the jobs of the node are too large to be read with its allocations. */
