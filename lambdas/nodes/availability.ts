@@ -1,4 +1,5 @@
 import type { NomadNodeId } from "../contracts/ids.ts";
+import { CODES } from "../contracts/table.ts";
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import type { Allocation } from "../engine/ports/cluster.ts";
@@ -13,9 +14,6 @@ import type { Obstacle } from "./obstacles.ts";
 import type { Pass } from "./pass.ts";
 import { type Demand, findRoom, type Room } from "./room.ts";
 import { readServices, type Service } from "./services.ts";
-
-/** The code of a wait for one of the node's jobs. */
-const BLOCKED_BY_JOB = "blocked-by-job";
 
 /**
  * The rule for all work that Drover or an operator chooses: a node is drained only if each of its services is complete,
@@ -52,7 +50,7 @@ export async function checkAvailability(
       ({ group }) => `${describe(group)} lacks healthy copies`,
     ),
   ];
-  if (blocks.length > 0) return { why: listed(blocks, "; "), code: BLOCKED_BY_JOB };
+  if (blocks.length > 0) return { why: listed(blocks, "; "), code: CODES.blockedByJob };
   if (!pass.record.progress.checkedAt) noteDoubts(pass, services, room);
   const unwell = services.flatMap((each) => each.own.filter((own) => !serves(each, own)));
   pass.progress({
@@ -81,7 +79,7 @@ export async function checkFailingNode(
   if (only)
     return {
       why: `the only data of ${describe(only.group)} may be on this node`,
-      code: BLOCKED_BY_JOB,
+      code: CODES.blockedByJob,
     };
   if (!obstacle || stateful.length > 0) return obstacle;
   const { blockedAt = pass.now } = pass.healing;

@@ -201,7 +201,7 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
 
 function phaseOf({ progress, waiting }: NodeRecord): RunNode["phase"] {
   if (progress.emptyAt ?? progress.replacedAt) return "empty";
-  if (waiting?.code === "blocked-by-job" && !progress.drain) return "blocked";
+  if (waiting?.code === CODES.blockedByJob && !progress.drain) return "blocked";
   return progress.ineligibleAt ? "moving" : "waiting";
 }
 

@@ -1,6 +1,10 @@
 import * as z from "zod";
 import type { Constraint, Job, JobRef, TaskGroup } from "../../engine/ports/workloads.ts";
-import { KEEP_META_KEY, LEAVE_DATA_META_KEY, SURGE_META_KEY } from "../../engine/ports/workloads.ts";
+import {
+  KEEP_META_KEY,
+  LEAVE_DATA_META_KEY,
+  SURGE_META_KEY,
+} from "../../engine/ports/workloads.ts";
 import { Texts } from "./nodes.ts";
 
 /** Go writes an empty list as null. */

@@ -27,7 +27,8 @@ import { untilBy } from "../../contract-suites/shared.ts";
 import { program } from "../machinery/programs.ts";
 
 /** A node pool with an Auto Scaling group and a namespace of the same name. */
-export interface PoolInput extends Pick<LocalConfigInput["groups"][number], "drain" | "events"> {
+export interface PoolInput
+  extends Pick<LocalConfigInput["groups"][number], "drain" | "events" | "capacity"> {
   readonly nodes: number;
 }
 
