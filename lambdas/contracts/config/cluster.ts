@@ -3,6 +3,7 @@ import { caParameter } from "../certificates.ts";
 import { GroupName } from "../ids.ts";
 import { Backup } from "../snapshots.ts";
 import { LogDays } from "./fields.ts";
+import { Group } from "./groups.ts";
 import { Logins } from "./logins.ts";
 import { type Architecture, Gigabytes, ImageId, InstanceType, nodePoolOf, Pool } from "./pools.ts";
 import { Software } from "./software.ts";
@@ -49,6 +50,7 @@ const Servers = z.strictObject({
   instanceType: InstanceType.default("t4g.medium").describe("Their instance type."),
   volumeGigabytes: Gigabytes.default(40).describe("The size of their disk."),
   imageId: ImageId,
+  patching: Group.shape.patching,
 });
 
 const Images = z.strictObject({
@@ -189,6 +191,8 @@ export function expandCluster({ name, region, cluster }: ClusterDeployment) {
       events: pool.events,
       budget: pool.budget,
       heal: pool.heal,
+      capacity: pool.capacity,
+      patching: pool.patching,
     })),
   } as const;
 }
