@@ -1,7 +1,6 @@
-import { styleText } from "node:util";
 import { InstanceId } from "../lambdas/contracts/ids.ts";
 import type { NodeItem } from "../lambdas/contracts/node-item.ts";
-import { formatTable } from "./output.ts";
+import { formatTable } from "./format-table.ts";
 
 interface Selection {
   /** Only nodes of these groups. @default all groups of which Nomad, Consul or Drover know a node */
@@ -81,9 +80,9 @@ export function nodesTable(nodes: readonly ComparedNode[], sources: Sources): st
     cell(sources.nomad, nomad.map(nomadText)),
     cell(sources.consul, consul.map(consulText)),
     cell(sources.records, record ? [recordText(record)] : []),
-    rest.disagreements.map(({ text }) => styleText("red", `! ${text}`)).join("\n"),
+    rest.disagreements.map(({ text }) => `! ${text}`).join("\n"),
   ]);
-  return formatTable(head, rows, 30, 38);
+  return formatTable(head, rows);
 }
 
 function cell(source: Said<unknown>, lines: readonly string[]): string {

@@ -1,6 +1,6 @@
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { signQuery } from "../lambdas/clients/aws/signed-query.ts";
-import { whoAmI } from "./commands/run.ts";
+import { placeholderOperator } from "../lambdas/contracts/config/runbooks.ts";
 import { printError, UserError } from "./output.ts";
 
 /** @throws {UserError} unless each is the ARN of one role or user. */
@@ -13,15 +13,21 @@ export function checkOperators(arns: readonly string[] = []): void {
   );
 }
 
-/** The role or user of whoever has the credentials, as a policy has to name it; undefined if AWS does not say. */
-export async function findOperator(): Promise<string | undefined> {
-  const caller = (await whoAmI()) ?? "";
+/** The role or user of a caller, as a policy has to name it; undefined if AWS does not say. */
+export async function findOperator(caller = ""): Promise<string | undefined> {
   const [, partition = "", role] = SESSION.exec(caller) ?? [];
   if (!role) return IDENTITY.test(caller) ? caller : undefined;
   return readRoleArn(partition, role).catch((error: Error) => {
     printError(`iam:GetRole does not give the ARN of your role ${role}: ${error.message}`);
     return undefined;
   });
+}
+
+/** The operators, or else a placeholder, of which the user is told. */
+export function orPlaceholder(operators: readonly string[], account: string): string[] {
+  if (operators.length > 0) return [...operators];
+  printError("Put the roles of your operators into runbooks.principals, or pass --operator.");
+  return [placeholderOperator(account)];
 }
 
 const IDENTITY = /^arn:aws[a-z-]*:iam::\d{12}:(role|user)\/[^\s*]+$/;

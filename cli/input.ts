@@ -1,3 +1,4 @@
+import { createInterface } from "node:readline/promises";
 import * as z from "zod";
 import { parseQuietly } from "../lambdas/clients/aws/secrets-manager.ts";
 import { readTextFile } from "../lambdas/contracts/text-file.ts";
@@ -50,4 +51,13 @@ export function readTokenFile(path: string): string {
   throw new UserError(
     `${path} must hold one token: its Secret ID, or the output of nomad acl token create`,
   );
+}
+
+/** Asks a question. @throws {UserError} naming the option when nobody is there to answer. */
+export async function ask(question: string, option: string): Promise<string> {
+  if (!process.stdin.isTTY) throw new UserError(`pass ${option}: there is no terminal to ask in`);
+  const terminal = createInterface({ input: process.stdin, output: process.stdout });
+  const answer = await terminal.question(`${question}: `).finally(() => terminal.close());
+  if (answer.trim()) return answer.trim();
+  throw new UserError(`there was no answer: pass ${option}`);
 }

@@ -1,5 +1,4 @@
 import { styleText } from "node:util";
-import Table from "cli-table3";
 import { CommanderError, InvalidArgumentError } from "commander";
 import { plain } from "../lambdas/contracts/text.ts";
 
@@ -102,21 +101,10 @@ export function explain(error: Error): string {
   return "$metadata" in error ? `AWS answered ${code}: ${message}` : (error.stack ?? message);
 }
 
-/** A table for the terminal. @param widths of the last columns, whose text is wrapped. */
-export function formatTable(
-  head: readonly string[],
-  rows: readonly (readonly string[])[],
-  ...widths: readonly number[]
-): string {
-  const automatic = head.slice(widths.length).map(() => null);
-  const table = new Table({
-    head: [...head],
-    style: { head: [], border: [] },
-    wordWrap: true,
-    colWidths: [...automatic, ...widths],
-  });
-  table.push(...rows.map((row) => [...row]));
-  return table.toString();
+/** A text as one word for a shell, in which nothing is expanded. */
+export function quoted(text: string): string {
+  if (/^[\w.:/-]+$/.test(text)) return text;
+  return /["$`\\!]/.test(text) ? `'${text.replaceAll("'", "'\\''")}'` : `"${text}"`;
 }
 
 /** An entry of a journal, as `history` and `demo` print it. */

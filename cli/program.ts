@@ -1,86 +1,98 @@
 import { createRequire } from "node:module";
-import { Command } from "commander";
-import { connectCommand } from "./commands/connect.ts";
-import { consoleCommand } from "./commands/console.ts";
-import { demoCommand } from "./commands/demo.ts";
-import { doctorCommand } from "./commands/doctor.ts";
-import { historyCommand } from "./commands/history.ts";
-import { initCommand } from "./commands/init.ts";
-import { jobsCommand } from "./commands/jobs.ts";
-import { localCommand } from "./commands/local.ts";
-import { logsCommand } from "./commands/logs.ts";
-import { modeCommand } from "./commands/mode.ts";
-import { nodeCommand } from "./commands/node.ts";
-import { nodesCommand } from "./commands/nodes.ts";
-import { outcomesCommand } from "./commands/outcomes.ts";
-import { packageCommand } from "./commands/package.ts";
-import { policiesCommand } from "./commands/policies.ts";
-import { putEventCommand } from "./commands/put-event.ts";
-import { restoreCommand } from "./commands/restore.ts";
-import { rotateCommand } from "./commands/rotate.ts";
-import { rotationsCommand } from "./commands/rotations.ts";
-import { runCommand } from "./commands/run.ts";
-import { runsCommand } from "./commands/runs.ts";
-import { softwareCommand } from "./commands/software.ts";
-import { statusCommand } from "./commands/status.ts";
-import { verifyCommand } from "./commands/verify.ts";
-import { failWith } from "./output.ts";
+import { Command, CommanderError } from "commander";
 
 const { version, description } = createRequire(import.meta.url)("../package.json") as {
   version: string;
   description: string;
 };
 
+type Entry = readonly [summary: string, load: () => Promise<Command>];
+
+/** All commands, as the help groups them. Only the one that runs is loaded: the AWS SDK takes most of a second. */
+// biome-ignore format: a table
+const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
+  "Try it without AWS:": {
+    demo: ["watch Drover at work for a minute", async () => (await import("./commands/demo.ts")).demoCommand()],
+    local: ["start a model of a cluster on this machine", async () => (await import("./commands/local.ts")).localCommand()],
+  },
+  "Set up:": {
+    init: ["write drover.yaml, for a new cluster or your own", async () => (await import("./commands/init.ts")).initCommand()],
+    verify: ["prove with a small service that the cluster works", async () => (await import("./commands/verify.ts")).verifyCommand()],
+    package: ["write the stack as files, for Terraform", async () => (await import("./commands/package.ts")).packageCommand()],
+    software: ["copy Nomad, Consul and Vault to a cluster's bucket", async () => (await import("./commands/software.ts")).softwareCommand()],
+    policies: ["print the policies that Drover needs", async () => (await import("./commands/policies.ts")).policiesCommand()],
+  },
+  "See what is happening:": {
+    status: ["list the nodes in work, and what each waits for", async () => (await import("./commands/status.ts")).statusCommand()],
+    console: ["show the cluster in a browser", async () => (await import("./commands/console.ts")).consoleCommand()],
+    nodes: ["compare what AWS, Nomad, Consul and Drover say about each node", async () => (await import("./commands/nodes.ts")).nodesCommand()],
+    history: ["show what Drover saw and did about a node or a rotation", async () => (await import("./commands/history.ts")).historyCommand()],
+    outcomes: ["count how work has ended, and list what needs you", async () => (await import("./commands/outcomes.ts")).outcomesCommand()],
+    runs: ["list the runs of runbooks", async () => (await import("./commands/runs.ts")).runsCommand()],
+    rotations: ["list the rotated credentials", async () => (await import("./commands/rotations.ts")).rotationsCommand()],
+    jobs: ["list the platform's jobs", async () => (await import("./commands/jobs.ts")).jobsCommand()],
+    logs: ["print the logs of a job", async () => (await import("./commands/logs.ts")).logsCommand()],
+  },
+  "Operate:": {
+    run: ["start a runbook: drain, replace or roll nodes, and more", async () => (await import("./commands/run.ts")).runCommand()],
+    mode: ["show or set the mode: act, observe or pause", async () => (await import("./commands/mode.ts")).modeCommand()],
+    rotate: ["rotate a credential now", async () => (await import("./commands/rotate.ts")).rotateCommand()],
+    connect: ["reach Nomad, Consul and Vault on localhost", async () => (await import("./commands/connect.ts")).connectCommand()],
+    node: ["add or remove a machine outside AWS", async () => (await import("./commands/node.ts")).nodeCommand()],
+  },
+  "Repair:": {
+    doctor: ["check the deployment, and show how to repair it", async () => (await import("./commands/doctor.ts")).doctorCommand()],
+    restore: ["recover a cluster from its snapshots", async () => (await import("./commands/restore.ts")).restoreCommand()],
+    "put-event": ["replay an event, or announce a node", async () => (await import("./commands/put-event.ts")).putEventCommand()],
+  },
+  "Help:": {
+    docs: ["print a page of the manual", async () => (await import("./commands/docs.ts")).docsCommand()],
+    completion: ["print the completion script for your shell", async () => (await import("./commands/completion.ts")).completionCommand(programFor)],
+  },
+};
+
+const HELP = `
+From an empty folder: drover init, drover deploy, drover verify.
+
+Commands find their deployment in drover.yaml, or in the file that --config or DROVER_CONFIG_FILE names. They use
+your AWS credentials, such as AWS_PROFILE. "drover docs cli" says more.`;
+
 /** Runs a command as the shell does. Errors are printed as a sentence, and set the exit code. */
 export async function runDrover(args: readonly string[]): Promise<void> {
-  const program = createProgram();
+  try {
+    await (await programFor(args)).parseAsync(args, { from: "user" });
+  } catch (error) {
+    if (error instanceof CommanderError && error.exitCode === 0) return;
+    (await import("./output.ts")).failWith(error);
+  }
+}
+
+/** The program with all commands loaded, for tests of its options. */
+export function wholeProgram(): Promise<Command> {
+  return createProgram(() => true);
+}
+
+function programFor([first, second]: readonly string[]): Promise<Command> {
+  return createProgram((name) => name === (first === "help" || first === "--" ? second : first));
+}
+
+/** Commands that are not needed have only their name and summary. */
+async function createProgram(isNeeded: (name: string) => boolean): Promise<Command> {
+  const program = new Command("drover").description(description).version(version);
+  for (const [group, entries] of Object.entries(COMMANDS)) {
+    program.commandsGroup(group);
+    for (const [name, [summary, load]] of Object.entries(entries)) {
+      program.addCommand((isNeeded(name) ? await load() : new Command(name)).summary(summary));
+    }
+  }
+  program.helpCommand("help [command]", "show the options of a command");
   for (const command of withSubcommands(program)) {
     // Commander throws its errors too, and they are printed like all others.
     command.exitOverride().configureOutput({ outputError: () => undefined });
   }
-  await program.parseAsync(args, { from: "user" }).catch(failWith);
+  return program.addHelpText("after", HELP);
 }
 
 function withSubcommands(command: Command): Command[] {
   return [command, ...command.commands.flatMap(withSubcommands)];
 }
-
-const createProgram = () =>
-  new Command("drover")
-    .description(description)
-    .version(version)
-    .addCommand(initCommand())
-    .addCommand(softwareCommand())
-    .addCommand(connectCommand())
-    .addCommand(packageCommand())
-    .addCommand(doctorCommand())
-    .addCommand(verifyCommand())
-    .addCommand(consoleCommand())
-    .addCommand(statusCommand())
-    .addCommand(outcomesCommand())
-    .addCommand(nodesCommand())
-    .addCommand(nodeCommand())
-    .addCommand(jobsCommand())
-    .addCommand(historyCommand())
-    .addCommand(logsCommand())
-    .addCommand(rotationsCommand())
-    .addCommand(rotateCommand())
-    .addCommand(policiesCommand())
-    .addCommand(runCommand())
-    .addCommand(runsCommand())
-    .addCommand(restoreCommand())
-    .addCommand(modeCommand())
-    .addCommand(putEventCommand())
-    .addCommand(localCommand())
-    .addCommand(demoCommand())
-    .addHelpText(
-      "after",
-      `
-To try Drover without AWS, run "drover demo" or "drover local".
-
-The commands need these environment variables ("drover local" prints them for its cluster):
-  DROVER_TABLE      Drover's DynamoDB table, the output TableName of the stack
-  DROVER_BUS        Drover's event bus, the output BusName of the stack
-  AWS_REGION, AWS_PROFILE and the other variables of the AWS SDKs
-  NOMAD_ADDR, NOMAD_TOKEN, CONSUL_HTTP_ADDR, CONSUL_HTTP_TOKEN   for drover nodes`,
-    );

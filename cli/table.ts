@@ -8,7 +8,6 @@ import {
   type QueryCommandOutput,
   type ScanCommandInput,
 } from "@aws-sdk/lib-dynamodb";
-import { Option } from "commander";
 import * as z from "zod";
 import { nodeKey } from "../lambdas/clients/aws/records.ts";
 import { RotationName } from "../lambdas/contracts/config/rotation.ts";
@@ -33,29 +32,10 @@ import {
   UNFINISHED_PARTITIONS,
   WATCH_ITEM,
 } from "../lambdas/contracts/table.ts";
+import { redact } from "../lambdas/contracts/text.ts";
 import { addSeconds, Instant, TIMINGS } from "../lambdas/contracts/time.ts";
 import { allReadable, fromStored, reportingUnreadable } from "../lambdas/engine/stored.ts";
 import { printError, UserError } from "./output.ts";
-
-/** An option's value, or that of an environment variable. @throws {UserError} if both are missing. */
-export function required(option: string, value: string | undefined, variable: string): string {
-  const found = value ?? process.env[variable];
-  if (found) return found;
-  throw new UserError(`pass ${option} or set ${variable} (an output of the stack)`);
-}
-
-/** The option of commands that read Drover's configuration. */
-export function configOption(): Option {
-  return new Option("--config <file>", "Drover's configuration")
-    .env(ENVIRONMENT.configFile)
-    .default("drover.yaml");
-}
-
-/** What all commands can be told that read the table. */
-export interface TableOptions {
-  readonly table?: string;
-  readonly json?: boolean;
-}
 
 /** Drover's table and a client to read it with. */
 export interface TableConnection {
@@ -63,9 +43,10 @@ export interface TableConnection {
   readonly documents: DynamoDBDocumentClient;
 }
 
-export function connectTable(table: string | undefined): TableConnection {
-  const documents = DynamoDBDocumentClient.from(new DynamoDBClient({}));
-  return { table: required("--table", table, ENVIRONMENT.table), documents };
+/** Commands get theirs from `findDeployment`. @param table without one, that of the variable which the local stack sets. */
+export function connectTable(table = process.env[ENVIRONMENT.table]): TableConnection {
+  if (!table) throw new UserError(`${ENVIRONMENT.table} is not set`);
+  return { table, documents: DynamoDBDocumentClient.from(new DynamoDBClient({})) };
 }
 
 /** A line is stored when its pass ends, which is at most a lease after its time. Clocks differ, too. */
@@ -146,7 +127,9 @@ export async function readRotations(connection: TableConnection): Promise<Rotati
 /** The records of all runs, the latest last. */
 export async function readRuns(connection: TableConnection): Promise<RunItem[]> {
   const items = await readPartition(connection, RUNS_PARTITION);
-  return readable(RunItem, items).sort((a, b) => a.askedAt.getTime() - b.askedAt.getTime());
+  return readable(RunItem, items)
+    .map(withSafeReason)
+    .sort((a, b) => a.askedAt.getTime() - b.askedAt.getTime());
 }
 
 /** The record of a run; undefined until run-runbook has taken it up. */
@@ -158,7 +141,17 @@ export async function readRun(
     [TABLE.partitionKey]: RUNS_PARTITION,
     [TABLE.sortKey]: id,
   });
-  return item && fromStored(RunItem, item);
+  return item && withSafeReason(fromStored(RunItem, item));
+}
+
+/** Older versions stored a reason as it was sent. */
+function withSafeReason(run: RunItem): RunItem {
+  const { asked, stopped } = run;
+  return {
+    ...run,
+    ...(typeof asked?.why === "string" && { asked: { ...asked, why: redact(asked.why) } }),
+    ...(stopped && { stopped: { ...stopped, why: redact(stopped.why) } }),
+  };
 }
 
 /** The record of a node; undefined if Drover has not worked on it. */

@@ -8,9 +8,9 @@ import { Command } from "commander";
 import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
 import { caParameter } from "../../lambdas/contracts/certificates.ts";
 import { API_PORTS, groupName } from "../../lambdas/contracts/config/cluster.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
 import { authMethod, SESSION_PRODUCTS, sessionDocument } from "../../lambdas/contracts/logins.ts";
+import { checkAccount, configOption, findConfigured, withConfig } from "../deployment.ts";
 import { print, UserError } from "../output.ts";
 import { readParameter } from "./software.ts";
 
@@ -18,7 +18,8 @@ import { readParameter } from "./software.ts";
 export function connectCommand(): Command {
   return new Command("connect")
     .description("reach a cluster's Nomad, Consul and Vault on localhost, through Session Manager")
-    .argument("<config>", "the configuration of the cluster")
+    .argument("[config]", "the same as --config")
+    .addOption(configOption())
     .option("--server <instance>", "the server to connect to (default: a healthy one)")
     .option(
       "--root",
@@ -34,16 +35,23 @@ token itself.`,
     .action(connect);
 }
 
-async function connect(
-  path: string,
-  options: { readonly server?: string; readonly root?: boolean },
-): Promise<void> {
-  const { name, region, cluster } = readConfigFile(path);
+interface Options {
+  readonly config?: string;
+  readonly server?: string;
+  readonly root?: boolean;
+}
+
+async function connect(named: string | undefined, options: Options): Promise<void> {
+  const { config, file: path } = await findConfigured({ config: named ?? options.config }, "read");
+  const { name, region, cluster } = config;
+  await checkAccount(config, path);
   if (!cluster) throw new UserError(`${path} has no section cluster: Drover knows no servers`);
   const server = options.server ?? (await findServer(name, region));
   const ca = await readParameter(caParameter(name), region);
   if (!server || !ca) {
-    throw new UserError(`${name} has no server in service: run drover doctor --config ${path}`);
+    throw new UserError(
+      `${name} has no server in service: run ${withConfig("drover doctor", path)}`,
+    );
   }
   const caFile = join(mkdtempSync(join(tmpdir(), "drover-")), "ca.pem");
   writeFileSync(caFile, ca);
@@ -76,7 +84,7 @@ function rootCredentials(deployment: string, region: string, caFile: string): st
     `$(aws secretsmanager get-secret-value --region ${region} --secret-id ${secret} --query SecretString --output text | jq -r .${field})`;
   return `export CONSUL_HTTP_ADDR=https://localhost:${API_PORTS.consul} CONSUL_CACERT=${caFile}
 
-The root credentials. For daily work, give people logins of their own (docs/logins.md):
+The root credentials. For daily work, give people logins of their own (drover docs logins):
 
 export NOMAD_TOKEN=${read(secrets.nomadManagementToken, "token")}
 export CONSUL_HTTP_TOKEN=${read(secrets.consulManagementToken, "token")}

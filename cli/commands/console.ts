@@ -1,10 +1,13 @@
 import { Command } from "commander";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
-import { findTable } from "../doctor/deployment.ts";
+import {
+  busOption,
+  checkAccount,
+  configOption,
+  findConfigured,
+  isLocal,
+  tableOption,
+} from "../deployment.ts";
 import { interrupted, print, readPort, UserError } from "../output.ts";
-import { connectTable } from "../table.ts";
-import { whoAmI } from "./run.ts";
 
 interface Options {
   readonly act?: boolean;
@@ -21,19 +24,16 @@ export function consoleCommand(): Command {
     .description("show the cluster in a browser: is all well, what is happening, what needs you")
     .option("--act", "allow runbooks to be started from the page (default: read-only)")
     .option("--port <number>", "port on 127.0.0.1 (default: a free one)", readPort)
-    .option(
-      "--config <file>",
-      `Drover's configuration (default: $${ENVIRONMENT.configFile}, or drover.yaml)`,
-    )
-    .option("--table <name>", "Drover's table (default: that of the configuration)")
-    .option("--bus <name>", "Drover's event bus (default: that of the configuration)")
+    .addOption(configOption())
+    .addOption(tableOption())
+    .addOption(busOption())
     .option("--json", "print the address as JSON")
     .addHelpText(
       "after",
       `
 The console runs on this machine, with your AWS credentials. It asks Nomad, Consul and Vault if NOMAD_ADDR,
 CONSUL_HTTP_ADDR and VAULT_ADDR are set (see drover nodes --help). It works without them, and says what it
-can't see. docs/console.md lists the permissions.
+can't see. "drover docs console" lists the permissions.
 
 Each address that it prints lets one browser in.`,
     )
@@ -57,32 +57,18 @@ Each address that it prints lets one browser in.`,
  * @throws {UserError} if the credentials are for another account, or Drover's table can't be found.
  */
 export async function openConsole(options: Options, variables: NodeJS.ProcessEnv) {
-  const file = options.config ?? variables[ENVIRONMENT.configFile] ?? "drover.yaml";
-  const config = readConfigFile(file);
-  // Clients work in the Region of the deployment, whatever the shell's is.
-  process.env.AWS_REGION = config.region;
+  const deployment = await findConfigured(options, options.act ? "change" : "read", variables);
+  const { config, file } = deployment;
   // The page names the deployment of the configuration, so it must not show or change another one.
-  const account = (await whoAmI())?.split(":")[4];
-  if (account && account !== config.account)
-    throw new UserError(
-      `your AWS credentials are for account ${account}, but ${file} is for ${config.account}`,
-    );
-  if (!account && options.act)
+  if (!(await checkAccount(config, file)) && options.act)
     throw new UserError(
       `can't check that your AWS credentials are for account ${config.account}: try again, or start without --act`,
     );
-  const isLocal = /^http:\/\/(127\.0\.0\.1|localhost):/.test(variables.AWS_ENDPOINT_URL ?? "");
-  const ofLocal = isLocal && file === variables[ENVIRONMENT.configFile] ? variables : {};
-  const named = options.table ?? ofLocal[ENVIRONMENT.table];
-  const { table, findings } = named
-    ? { table: connectTable(named), findings: [] }
-    : await findTable(config, undefined, file);
-  if (!table) throw new UserError(`${findings[0]?.text} (--table names Drover's table)`);
-  const bus = options.bus ?? ofLocal[ENVIRONMENT.bus] ?? config.name;
+  const [table, bus] = [await deployment.table(), deployment.bus()];
   // Imported here, since the other commands do not need its libraries.
   const { startConsole } = await import("../../console/server/server.ts");
   return startConsole(
-    { config, table, bus, variables, isLocal, mayAct: options.act ?? false },
+    { config, table, bus, variables, isLocal: isLocal(variables), mayAct: options.act ?? false },
     options.port ?? 0,
     (next) =>
       print(

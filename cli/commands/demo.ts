@@ -1,6 +1,7 @@
 import { Command, Option } from "commander";
 import type { StoryName } from "../../local/demo/stories.ts";
-import { formatTable, print, printEntry } from "../output.ts";
+import { formatTable } from "../format-table.ts";
+import { print, printEntry } from "../output.ts";
 import { connectTable } from "../table.ts";
 import { openJournals } from "./history.ts";
 
@@ -62,7 +63,7 @@ async function playDemo({ story, json }: DemoOptions): Promise<void> {
       else printEntry({ kind: "saw", ...line }, beganAt);
     },
     openJournal(of) {
-      const journals = openJournals(connectTable(undefined), of);
+      const journals = openJournals(connectTable(), of);
       return async () => (await Promise.all(journals.map((journal) => journal.read()))).flat();
     },
   });

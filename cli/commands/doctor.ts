@@ -1,11 +1,11 @@
 import { Command } from "commander";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { busOption, configOption, findConfigured, tableOption } from "../deployment.ts";
 import { checkCertificates } from "../doctor/certificates.ts";
 import { checkCluster } from "../doctor/cluster.ts";
 import { checkDeployment, findTable } from "../doctor/deployment.ts";
 import { conclude, look, printFinding, type Subject } from "../doctor/finding.ts";
 import { checkItems } from "../doctor/items.ts";
+import { checkLogins } from "../doctor/logins.ts";
 import { checkAgents, checkGroup, checkNetwork, checkSecrets } from "../doctor/surroundings.ts";
 
 interface Options {
@@ -19,12 +19,9 @@ interface Options {
 export function doctorCommand(): Command {
   return new Command("doctor")
     .description("check Drover's deployment and what it needs, and show how to repair it")
-    .option(
-      "--config <file>",
-      `Drover's configuration (default: $${ENVIRONMENT.configFile}, or drover.yaml)`,
-    )
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table}, or found by name)`)
-    .option("--bus <name>", `Drover's event bus (default: $${ENVIRONMENT.bus}, or found by name)`)
+    .addOption(configOption())
+    .addOption(tableOption())
+    .addOption(busOption())
     .option("--json", "print JSON: a list of {about, state, text, fix}")
     .addHelpText(
       "after",
@@ -42,17 +39,14 @@ Exit codes:
 }
 
 async function doctor(options: Options): Promise<void> {
-  const file = options.config ?? process.env[ENVIRONMENT.configFile] ?? "drover.yaml";
-  const config = readConfigFile(file);
-  // Clients work in the Region of the deployment, whatever the shell's is.
-  process.env.AWS_REGION = config.region;
-  const bus = options.bus ?? process.env[ENVIRONMENT.bus] ?? config.name;
-  const found = await findTable(config, options.table ?? process.env[ENVIRONMENT.table], file);
-  const { table, modeOf, findings } = found;
+  const deployment = await findConfigured(options, "read");
+  const { config, file, named } = deployment;
+  const { table, modeOf, findings } = await findTable(config, named.table, file);
   const { cluster } = config;
   const subjects: Subject[] = [
     ...(cluster ? checkCluster({ ...config, cluster }, file, table) : []),
     ["certificates", () => checkCertificates(config)],
+    ["logins", () => checkLogins(config, table)],
     ["network", () => checkNetwork(config)],
     ["secrets", () => checkSecrets(config)],
     ...config.groups.flatMap((group): Subject[] => {
@@ -64,7 +58,7 @@ async function doctor(options: Options): Promise<void> {
         ...(group.heal.enabled ? [agents] : []),
       ];
     }),
-    ...(table ? checkDeployment(config, table, bus) : []),
+    ...(table ? checkDeployment(config, table, deployment.bus(), file) : []),
     ...(table ? [["stored items", () => checkItems(table)] satisfies Subject] : []),
   ];
   const all = [...findings, ...(await Promise.all(subjects.map(look))).flat()];

@@ -3,7 +3,6 @@ import { Command } from "commander";
 import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
 import { FIRST_START_ITEM, FirstStartLine } from "../../lambdas/contracts/first-start.ts";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { RotationLine } from "../../lambdas/contracts/rotation-item.ts";
 import {
   CODES,
@@ -11,10 +10,17 @@ import {
   nodePartition,
   rotationPartition,
 } from "../../lambdas/contracts/table.ts";
+import {
+  configOption,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
 import { print, printEntry, printError, UserError } from "../output.ts";
-import { connectTable, openJournal, type TableConnection, type TableOptions } from "../table.ts";
+import { openJournal, type TableConnection } from "../table.ts";
 
-interface Options extends TableOptions {
+interface Options extends DeploymentOptions {
+  readonly json?: boolean;
   readonly follow?: boolean;
 }
 
@@ -26,7 +32,8 @@ export function historyCommand(): Command {
       "<name>",
       "an instance id such as i-0123456789abcdef0, an announced node, a rotation, or first-start",
     )
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .addOption(configOption())
+    .addOption(tableOption())
     .option("-f, --follow", "keep printing new entries until the work is finished")
     .option("--json", "print JSON, one object on each line")
     .addHelpText("after", '\n"*" marks what Drover did, "?" what it would do in the mode observe.')
@@ -34,12 +41,13 @@ export function historyCommand(): Command {
 }
 
 async function history(name: string, options: Options): Promise<void> {
-  const isAny = await follow(openJournals(connectTable(options.table), name), options, () =>
+  const connection = await (await findDeployment(options, "read")).table();
+  const isAny = await follow(openJournals(connection, name), options, () =>
     printError(`there is no history of ${name} yet: waiting for its first entry`),
   );
   if (isAny) return;
   throw new UserError(
-    `there is no history of ${name}: check the name, and DROVER_TABLE (old entries are deleted)`,
+    `there is no history of ${name}: check the name, and the deployment (old entries are deleted)`,
   );
 }
 
@@ -63,9 +71,9 @@ export function openJournals(connection: TableConnection, name: string): Journal
 const FOLLOW_MILLISECONDS = 1_000;
 const DRY_RUN_STEP = "rehearse";
 /** Its only line says why a request is not followed. */
-const REFUSED_STEP = "start";
+export const REFUSED_STEP = "start";
 
-type Line = Pick<JournalItem, "at" | "step" | "kind" | "text" | "code">;
+type Line = Pick<JournalItem, "at" | "step" | "kind" | "text" | "code" | "outcome">;
 
 /** A journal that is read bit by bit. */
 export interface Journal {

@@ -1,7 +1,5 @@
 import { lookup } from "node:dns/promises";
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, relative, resolve } from "node:path";
-import { createInterface } from "node:readline/promises";
+import { existsSync } from "node:fs";
 import {
   AutoScalingClient,
   type AutoScalingGroup,
@@ -19,21 +17,19 @@ import {
   ResourceExistsException,
   SecretsManagerClient,
 } from "@aws-sdk/client-secrets-manager";
-import { Command } from "commander";
-import { parseDocument, stringify } from "yaml";
+import { Command, Option } from "commander";
+import { stringify } from "yaml";
 import { describeHooks } from "../../lambdas/clients/aws/auto-scaling.ts";
 import { Address } from "../../lambdas/contracts/config/fields.ts";
-import {
-  type ConfigInput,
-  parseConfig,
-  parseWritten,
-} from "../../lambdas/contracts/config/index.ts";
+import { type ConfigInput, parseConfig } from "../../lambdas/contracts/config/index.ts";
 import { addressWarnings, mistakesIn } from "../../lambdas/contracts/config/mistakes.ts";
-import { placeholderOperator } from "../../lambdas/contracts/config/runbooks.ts";
 import { HOOKS } from "../../lambdas/contracts/names.ts";
+import { readCaller } from "../caller.ts";
+import { DEFAULT_FILE, withConfig } from "../deployment.ts";
 import { putHookCommand, readRouteTables, wayOut } from "../doctor/surroundings.ts";
-import { checkOperators, findOperator } from "../init-operators.ts";
-import { readTokenFile } from "../input.ts";
+import { printNewCluster, writeConfig, writeNewCluster } from "../init-file.ts";
+import { checkOperators, findOperator, orPlaceholder } from "../init-operators.ts";
+import { ask, readTokenFile } from "../input.ts";
 import { print, printError, UserError } from "../output.ts";
 
 interface Options {
@@ -44,7 +40,8 @@ interface Options {
   readonly alarmTopic?: string;
   readonly operator?: string[];
   readonly name: string;
-  readonly output: string;
+  readonly output?: string;
+  readonly config?: string;
   readonly yes?: boolean;
   readonly new?: boolean;
   readonly account?: string;
@@ -53,7 +50,9 @@ interface Options {
 /** `drover init`: writes a configuration for the account. */
 export function initCommand(): Command {
   return new Command("init")
-    .description("write the smallest configuration that works, from what is in the AWS account")
+    .description(
+      "write the configuration of a new cluster, or the smallest one for a cluster of your own",
+    )
     .option("--group <name...>", "the Auto Scaling groups of Nomad clients")
     .option("--nomad <url>", "Nomad's address, as seen from the VPC (default: $NOMAD_ADDR)")
     .option("--token-file <file>", "a file with Drover's Nomad token, for a new secret")
@@ -64,38 +63,61 @@ export function initCommand(): Command {
     .option("--alarm-topic <arn>", "the SNS topic for alarms (default: no alarms)")
     .option(
       "--operator <arn...>",
-      "the roles or users that may give Drover orders (default: yours; with --new, a placeholder)",
+      "the roles or users that may give Drover orders (default: yours)",
     )
     .option("--name <name>", "the name of this deployment", "drover")
-    .option("--output <file>", "where to write the configuration", "drover.yaml")
+    .option("--output <file>", `where to write the configuration (default: ${DEFAULT_FILE})`)
+    .addOption(new Option("--config <file>", "the same as --output").conflicts("output"))
     .option("--yes", "create the terminate hooks and the secret without asking")
-    .option("--new", "print the configuration of a new cluster instead; needs no credentials")
-    .option("--account <id>", "with --new: the AWS account (default: a placeholder)")
+    .option("--new", "a new cluster, with servers, clients and network")
+    .option("--account <id>", "with --new: the AWS account (default: that of your credentials)")
     .addHelpText(
       "after",
       `
 Asks for what no option says. Without a terminal it asks nothing: it fails if something is missing, and creates
-hooks and the secret only with --yes.
+hooks and the secret only with --yes. In an account without Auto Scaling groups it describes a new cluster.
 
-With this configuration Drover can only drain nodes, and in the mode observe it does not even do that: it writes
-into the history what it would do. docs/deploy.md says how to go on.
+With --new and without --output, a pipe or a redirection gets the configuration instead of drover.yaml. That needs
+no credentials, and leaves placeholders for what no option says.
+
+In a cluster of your own Drover can at first only drain nodes, and in the mode observe it does not even do that: it
+writes into the history what it would do. "drover docs deploy" says how to go on.
 
 Examples:
-  drover init --new --account 111122223333 --operator arn:aws:iam::111122223333:role/admin > cluster.yaml
+  drover init
+  drover init --new --account 111122223333 --operator arn:aws:iam::111122223333:role/admin --output cluster.yaml
   drover init --group nomad-clients --nomad https://nomad.example.internal:4646 --token-file token.txt`,
     )
     .action(init);
 }
 
 async function init(options: Options): Promise<void> {
-  const { output, name } = options;
   checkOperators(options.operator);
-  if (options.new) return printNewCluster(options);
+  const named = options.output ?? options.config;
+  if (options.new && !named && !process.stdout.isTTY) return printNewCluster(options);
+  const output = named ?? DEFAULT_FILE;
   if (existsSync(output)) {
     throw new UserError(`${output} exists already: name another file with --output`);
   }
   const autoScaling = new AutoScalingClient({});
-  const groups = await chooseGroups(autoScaling, options.group);
+  const groups = options.new ? [] : await chooseGroups(autoScaling, options);
+  if (groups.length > 0) await attach(autoScaling, groups, options, output);
+  else await writeNewCluster(options, output);
+  print(
+    `\nNext:\n  ${withConfig("drover deploy", output)}\n  ${withConfig("drover verify", output)}`,
+  );
+  if (groups.length > 0)
+    print(`To deploy with Terraform instead: ${withConfig("drover package", output)}`);
+}
+
+/** Writes the configuration for groups that exist, and creates what they lack. */
+async function attach(
+  autoScaling: AutoScalingClient,
+  groups: readonly AutoScalingGroup[],
+  options: Options,
+  output: string,
+): Promise<void> {
+  const { name } = options;
   const address =
     options.nomad ??
     process.env.NOMAD_ADDR ??
@@ -109,7 +131,9 @@ async function init(options: Options): Promise<void> {
   const secret = options.secret ?? (token ? "drover/nomad-token" : undefined);
   const [{ AutoScalingGroupARN = "" } = {}] = groups;
   const account = AutoScalingGroupARN.split(":")[4] ?? "";
-  const operators = options.operator ?? [(await findOperator()) ?? []].flat();
+  const operators =
+    options.operator ??
+    [(await findOperator(await readCaller().catch(() => undefined))) ?? []].flat();
   const config = {
     name,
     mode: "observe",
@@ -135,66 +159,36 @@ async function init(options: Options): Promise<void> {
   for (const text of addressWarnings(checked)) printError(`warning: ${text}`);
   const missing = await missingHooks(autoScaling, config.groups);
   if (token && secret) missing.push(newSecret(secret, token, options.tokenFile));
-  const schema = relative(dirname(resolve(output)), SCHEMA);
-  const head = `# yaml-language-server: $schema=${schema}\n${HEAD}`;
-  writeFileSync(output, `${head}${stringify(config)}`, { flag: "wx" });
+  writeConfig(output, `${HEAD}${stringify(config)}`);
   print(
     `wrote ${output}: Drover will drain nodes of ${config.groups.map((each) => each.name).join(", ")}`,
   );
   await createMissing(missing, options.yes);
-  print(`\nNext: npx cdk deploy -c config=${output}`);
-  print(`With Terraform: drover package ${output}`);
 }
 
-function orPlaceholder(operators: readonly string[], account: string): string[] {
-  if (operators.length > 0) return [...operators];
-  printError("Put the roles of your operators into runbooks.principals, or pass --operator.");
-  return [placeholderOperator(account)];
-}
-
-/** With it, editors complete and explain the fields. */
-const SCHEMA = resolve(import.meta.dirname, "../../docs/configuration.schema.json");
-const HEAD = `# Written by drover init. docs/configuration.md describes every field.
+const HEAD = `# Written by drover init. "drover docs configuration" describes every field.
 # mode: observe changes nothing. Set it to act, and deploy again, to have nodes drained.
 # heal.enabled: true has the agents of unhealthy nodes restarted, and the nodes replaced.
 `;
 
-/** Prints examples/small.yaml with the user's name, account and Region. Advice goes to stderr, not into the file. */
-function printNewCluster({ name, account, alarmTopic, operator = [] }: Options): void {
-  const example = readFileSync(resolve(import.meta.dirname, "../../examples/small.yaml"), "utf8");
-  const file = parseDocument(example.replace(/(?<=\$schema=).*/, relative("", SCHEMA)));
-  const alarms = alarmTopic && { topicArn: alarmTopic };
-  const region = process.env.AWS_REGION ?? process.env.AWS_DEFAULT_REGION;
-  for (const [field, value] of Object.entries({ name, account, region, alarms })) {
-    if (value) file.set(field, value);
-  }
-  file.setIn(["runbooks", "principals"], orPlaceholder(operator, String(file.get("account"))));
-  parseWritten(file.toJS(), "what drover init was told");
-  print(file.toString({ flowCollectionPadding: false }).trimEnd());
-  if (!account) printError("Put your AWS account into the file before you deploy it.");
-}
-
-/** Asks a question. @throws {UserError} naming the option when nobody is there to answer. */
-export async function ask(question: string, option: string): Promise<string> {
-  if (!process.stdin.isTTY) throw new UserError(`pass ${option}: there is no terminal to ask in`);
-  const terminal = createInterface({ input: process.stdin, output: process.stdout });
-  const answer = await terminal.question(`${question}: `).finally(() => terminal.close());
-  if (answer.trim()) return answer.trim();
-  throw new UserError(`there was no answer: pass ${option}`);
-}
-
+/** @returns none for a new cluster. */
 async function chooseGroups(
   client: AutoScalingClient,
-  asked: readonly string[] | undefined,
+  { group: asked, nomad, tokenFile, secret }: Options,
 ): Promise<AutoScalingGroup[]> {
   const pages = await Array.fromAsync(paginateDescribeAutoScalingGroups({ client }, {}));
   const all = pages.flatMap(({ AutoScalingGroups = [] }) => AutoScalingGroups);
   const known = all.map(({ AutoScalingGroupName: name = "" }) => name);
+  const isAttaching = Boolean(asked ?? nomad ?? tokenFile ?? secret);
   if (known.length === 0) {
-    throw new UserError("there is no Auto Scaling group: check the account and AWS_REGION");
+    if (isAttaching)
+      throw new UserError("there is no Auto Scaling group: check the account and AWS_REGION");
+    print("This account and Region have no Auto Scaling group, so this is a new cluster.");
+    return [];
   }
-  const question = `Groups of Nomad clients, separated by blanks (${known.join(", ")})`;
-  const names = asked ?? (await ask(question, "--group")).split(/[\s,]+/);
+  const question = `Groups of Nomad clients, separated by blanks (${known.join(", ")}), or "new" for a new cluster`;
+  const names = asked ?? (await ask(question, "--group or --new")).split(/[\s,]+/);
+  if (!asked && names.join() === "new") return [];
   const wrong = names.find((name) => !known.includes(name));
   if (wrong) throw new UserError(`there is no group ${wrong}, only: ${known.join(", ")}`);
   return all.filter(({ AutoScalingGroupName: name = "" }) => names.includes(name));
@@ -229,8 +223,7 @@ async function readNetwork(
   );
   if (byZone.size === 0) {
     throw new UserError(
-      `${id} has no private subnet with a way to the internet: see docs/deploy.md#the-network, and start from ` +
-        "examples/attach.yaml",
+      `${id} has no private subnet with a way to the internet: see drover docs deploy the-network`,
     );
   }
   const zones = [...byZone].sort();

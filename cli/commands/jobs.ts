@@ -1,10 +1,20 @@
 import { Command } from "commander";
 import { createJobsRecord } from "../../lambdas/clients/aws/records.ts";
 import { JOB_STATES } from "../../lambdas/contracts/jobs.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
-import { formatDuration, formatTable, print, UserError } from "../output.ts";
-import { connectTable, type TableOptions } from "../table.ts";
+import type { Access } from "../deployment.ts";
+import {
+  configOption,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
+import { formatTable } from "../format-table.ts";
+import { formatDuration, print, UserError } from "../output.ts";
+
+interface Options extends DeploymentOptions {
+  readonly json?: boolean;
+}
 
 /** `drover jobs`: the state of the platform's jobs. */
 export function jobsCommand(): Command {
@@ -13,7 +23,8 @@ export function jobsCommand(): Command {
   );
   const jobs = new Command("jobs")
     .description("list the platform's jobs, such as Traefik and Prometheus, and their state")
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .addOption(configOption())
+    .addOption(tableOption())
     .option("--json", "print the state as JSON")
     .addHelpText(
       "after",
@@ -28,25 +39,25 @@ export function jobsCommand(): Command {
   return jobs;
 }
 
-async function list(options: TableOptions): Promise<void> {
-  const { item } = await read(options);
+async function list(options: Options): Promise<void> {
+  const { item } = await read(options, "read");
   if (options.json) return print(JSON.stringify(item ?? { jobs: [] }, null, 2));
   if (!item)
     return print(
-      "Drover has not checked any jobs yet. They need the section platform (docs/platform.md).",
+      "Drover has not checked any jobs yet. They need the section platform (drover docs platform).",
     );
   const age = (time: Date) => formatDuration(secondsBetween(time, new Date()));
   const rows = item.jobs.map(({ name, state, since, detail }) => [name, state, age(since), detail]);
   print(
     rows.length > 0
-      ? formatTable(["job", "state", "for", "detail"], rows, 80)
+      ? formatTable(["job", "state", "for", "detail"], rows)
       : "The platform has no jobs.",
   );
   print(`Checked ${age(item.checkedAt)} ago. Drover checks every minute.`);
 }
 
-async function reset(name: string, options: TableOptions): Promise<void> {
-  const { item, record } = await read(options);
+async function reset(name: string, options: Options): Promise<void> {
+  const { item, record } = await read(options, "change");
   const job = item?.jobs.find((each) => each.name === name);
   if (!item || !job)
     throw new UserError(`the platform has no job ${name}: "drover jobs" lists them`);
@@ -57,8 +68,8 @@ async function reset(name: string, options: TableOptions): Promise<void> {
   print(`Drover takes job ${name} back within a minute, unless it is changed again before that.`);
 }
 
-async function read(options: TableOptions) {
-  const { documents, table } = connectTable(options.table);
+async function read(options: Options, access: Access) {
+  const { documents, table } = await (await findDeployment(options, access)).table();
   const record = createJobsRecord(documents, table);
   return { record, item: await record.get("jobs") };
 }

@@ -30,8 +30,8 @@ prints environment variables, with credentials for this run. Set them in another
     --instance-id i-0123456789abcdef0 --should-decrement-desired-capacity
   drover history i-0123456789abcdef0 --follow
   drover nodes
-  drover put-event examples/events/rebalance.json --now   # about the first instance
-  drover run drain-nodes i-0123456789abcdef0 --for 10m --why "a trial" --follow
+  drover put-event rebalance --now   # about the first instance
+  drover run drain-nodes i-0123456789abcdef0 --for 10m --reason "a trial" --follow
   drover rotate server-token --follow      # with the configuration below
 
 The command also prints the address of the web console, which may start runbooks.
@@ -50,7 +50,7 @@ What Drover would tell people in Slack is printed here.
 
   rotate:                               # optional
     lookSeconds: 300                    # time between two checks of all credentials
-    of:                                 # the same fields as in Drover's configuration: docs/rotate.md
+    of:                                 # the same fields as in Drover's configuration (drover docs rotate)
       - name: server-token
         kind: vault-token
         role: nomad-server              # the only one; for a vault-secret-id it is backup
@@ -61,7 +61,7 @@ What Drover would tell people in Slack is printed here.
         graceSeconds: 10
 
   runbooks:                             # optional
-    on: []                              # as in Drover's configuration: docs/runbooks.md
+    on: []                              # as in Drover's configuration (drover docs runbooks)
 
 A failure is one of never-boots, no-nomad, wrong-pool, wrong-version, no-consul, consul-critical,
 introduction-intercepted.
@@ -75,7 +75,7 @@ instances and rotations are in the local AWS, for whoever has the credentials of
             You run the clients. --config must name the instance ids they report, and a launched instance
             waits for a client that has the instance id as its name.
   consul    CONSUL_HTTP_ADDR, CONSUL_HTTP_TOKEN, CONSUL_CACERT, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY.
-            docs/join.md lists the rights of the token. With CONSUL_BIN, the path of a consul binary, each
+            "drover docs join" lists the rights of the token. With CONSUL_BIN, the path of a consul binary, each
             instance runs a real agent on this machine; the server must reach 127.0.0.1 and use no gossip
             key. Without it, each instance is written into the catalog with a serfHealth check.
   vault     VAULT_ADDR, VAULT_TOKEN, VAULT_NAMESPACE, VAULT_CACERT, VAULT_CLIENT_CERT, VAULT_CLIENT_KEY.

@@ -5,16 +5,15 @@ import { GetObjectCommand, paginateListObjectsV2, S3Client } from "@aws-sdk/clie
 import { Command } from "commander";
 import * as z from "zod";
 import { parseQuietly } from "../../lambdas/clients/aws/secrets-manager.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { logBucketName, logGroupName } from "../../lambdas/contracts/config/platform-parts.ts";
 import { addSeconds } from "../../lambdas/contracts/time.ts";
+import { configOption, findConfigured } from "../deployment.ts";
 import { readPastTime } from "../input.ts";
 import { formatTime, print, printError, UserError } from "../output.ts";
-import { configOption } from "../table.ts";
 
 interface Options {
-  readonly config: string;
+  readonly config?: string;
   readonly namespace: string;
   readonly since: string;
   readonly group?: string;
@@ -56,10 +55,9 @@ const POLL_MILLISECONDS = 2_000;
 const OVERLAP_SECONDS = 120;
 
 async function printLogs(job: string, options: Options): Promise<void> {
-  const config = readConfigFile(options.config);
+  const { config, file } = await findConfigured(options, "read");
   const logs = config.platform?.logs;
-  if (!logs)
-    throw new UserError(`${options.config} collects no logs: add platform.logs and deploy`);
+  if (!logs) throw new UserError(`${file} collects no logs: add platform.logs and deploy`);
   const read = openLogs(config, options.namespace, job);
   const since = readPastTime("--since", options.since);
   const isWanted = (line: Line) =>

@@ -1,20 +1,27 @@
-import { Command } from "commander";
+import { Argument, Command } from "commander";
 import { createControl } from "../../lambdas/clients/aws/records.ts";
 import { GroupName } from "../../lambdas/contracts/ids.ts";
-import { DEFAULT_PAUSE, MODES, type ModeItem, modeOf } from "../../lambdas/contracts/mode.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { DEFAULT_PAUSE, MODES, modeOf } from "../../lambdas/contracts/mode.ts";
 import { type AskedBy, readAsked } from "../../lambdas/contracts/runbooks.ts";
 import { addSeconds, secondsOf } from "../../lambdas/contracts/time.ts";
-import { formatTime, print, printError, UserError } from "../output.ts";
-import { connectTable, readMode } from "../table.ts";
-import { run } from "./run.ts";
+import {
+  busOption,
+  configOption,
+  type Deployment,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
+import { checkGroup } from "../groups.ts";
+import { describeMode, type Modes, readModes } from "../modes.ts";
+import { print, printError, UserError } from "../output.ts";
+import { startRun, whyOption } from "./run.ts";
 
-interface Options {
+interface Options extends DeploymentOptions {
   readonly for?: string;
   readonly group?: string;
+  readonly reason?: string;
   readonly why?: string;
-  readonly bus?: string;
-  readonly table?: string;
   readonly direct?: boolean;
   readonly json?: boolean;
 }
@@ -23,13 +30,15 @@ interface Options {
 export function modeCommand(): Command {
   return new Command("mode")
     .description("show the operating mode, or set it: act, observe or pause")
-    .argument("[mode]", MODES.join(", "))
+    .addArgument(new Argument("[mode]", "the new mode").choices(MODES))
     .option("--for <duration>", "then the mode before it returns; a pause lasts 1h without it")
     .option("--group <name>", "only for this Auto Scaling group")
-    .option("--why <why>", "the reason, for the history")
+    .option("--reason <text>", "why, for the history")
+    .addOption(whyOption())
     .option("--direct", "write the mode into the table, without a runbook")
-    .option("--bus <name>", `Drover's event bus (default: $${ENVIRONMENT.bus})`)
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .addOption(configOption())
+    .addOption(tableOption())
+    .addOption(busOption())
     .option("--json", "print JSON")
     .addHelpText(
       "after",
@@ -41,27 +50,35 @@ dynamodb:GetItem and dynamodb:PutItem.
 
 Examples:
   drover mode
-  drover mode pause --for 30m --why "upgrade of the Nomad servers"
+  drover mode pause --for 30m --reason "upgrade of the Nomad servers"
   drover mode observe --group nomad-clients`,
     )
     .action(showOrSet);
 }
 
 async function showOrSet(mode: string | undefined, options: Options): Promise<void> {
+  const deployment = await findDeployment(options, mode ? "change" : "read");
   if (mode) {
-    const { why = "set by drover mode", ...rest } = options;
-    if (!options.direct && (await setByRunbook(mode, { ...rest, why }))) return;
-    await setInTable(mode, { ...rest, why });
-  }
-  const item = await readMode(connectTable(options.table));
-  if (options.json) print(JSON.stringify(item ?? {}));
-  else for (const line of modeLines(item, new Date())) print(line);
+    const asked = { ...options, reason: options.reason ?? options.why ?? "set by drover mode" };
+    if (!options.direct && (await setByRunbook(deployment, mode, asked))) return;
+    await setInTable(deployment, mode, asked);
+  } else if (options.group) await checkGroup(deployment, options.group);
+  const modes = await readModes(deployment, await deployment.table());
+  const only = mode || !options.group ? undefined : GroupName.parse(options.group);
+  const now = new Date();
+  if (!options.json) return print(modeLines(modes, now, only).join("\n"));
+  const effective = modeOf(modes.item, only, now, modes.configured ?? "unknown");
+  print(JSON.stringify({ ...modes.item, effective }));
 }
 
 /** @returns false if the caller may not start it, as in every deployment without the section `runbooks`. */
-async function setByRunbook(mode: string, options: Options): Promise<boolean> {
+async function setByRunbook(
+  deployment: Deployment,
+  mode: string,
+  options: Options,
+): Promise<boolean> {
   try {
-    await run("Set Mode", { mode }, { ...options, follow: true });
+    await startRun(deployment, "Set Mode", { mode }, { ...options, follow: true });
     return true;
   } catch (error) {
     // A refusal by the table comes later, when the run has been requested.
@@ -73,12 +90,12 @@ async function setByRunbook(mode: string, options: Options): Promise<boolean> {
   }
 }
 
-async function setInTable(wanted: string, options: Options): Promise<void> {
+async function setInTable(deployment: Deployment, wanted: string, options: Options): Promise<void> {
   const read = readAsked("Set Mode", {
     mode: wanted,
     group: options.group,
     for: options.for,
-    why: options.why,
+    why: options.reason,
   });
   if (!("asked" in read)) throw new UserError(`${read.wrong} (see drover mode --help)`);
   const {
@@ -86,26 +103,17 @@ async function setInTable(wanted: string, options: Options): Promise<void> {
     group,
     for: duration = mode === "pause" ? DEFAULT_PAUSE : undefined,
   } = read.asked as AskedBy<"Set Mode">;
-  const { documents, table } = connectTable(options.table);
+  if (group) await checkGroup(deployment, group);
+  const { documents, table } = await deployment.table();
   const clock = { now: () => new Date() };
   const until = duration ? addSeconds(clock.now(), secondsOf(duration)) : undefined;
   await createControl(documents, table, clock, mode).set({ mode, until, group });
-  if (group)
-    printError(`Check the name ${group}: only the runbook compares it with the configuration.`);
 }
 
-/** Where no operator has set a mode: the field `mode` of the configuration counts, which is not at hand here. */
-const UNSET = "as configured";
-
-/** What counts now for everything, and for each group with a mode of its own. */
-export function modeLines(item: ModeItem | undefined, now: Date): string[] {
-  const groups = Object.keys(item?.groups ?? {}).map((name) => GroupName.parse(name));
-  return [undefined, ...groups].map((group) => {
-    const mode = modeOf(item, group, now, UNSET);
-    const { meanwhile } = (group ? item?.groups?.[group] : item) ?? {};
-    const isMeanwhile = meanwhile && meanwhile.until > now && meanwhile.mode === mode;
-    const then = isMeanwhile && modeOf(item, group, meanwhile.until, UNSET);
-    const end = isMeanwhile ? ` until ${formatTime(meanwhile.until)}, then ${then}` : "";
-    return `${group ?? "everything"}: ${mode}${end}`;
-  });
+/** What counts now for one group, or else for everything and for each group with a mode of its own. */
+export function modeLines(modes: Modes, now: Date, only?: GroupName): string[] {
+  const groups = Object.keys(modes.item?.groups ?? {}).map((name) => GroupName.parse(name));
+  return (only ? [only] : [undefined, ...groups]).map(
+    (group) => `${group ?? "everything"}: ${describeMode(modes, group, now)}`,
+  );
 }

@@ -11,13 +11,12 @@ import { readParameter } from "../../lambdas/clients/aws/parameter-store.ts";
 import { sendCommand } from "../../lambdas/clients/aws/run-command.ts";
 import { createSites } from "../../lambdas/clients/aws/sites.ts";
 import { groupName } from "../../lambdas/contracts/config/cluster.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { SITE_TAG, siteParameter } from "../../lambdas/contracts/config/platform-parts.ts";
 import { InstanceId } from "../../lambdas/contracts/ids.ts";
 import { addSeconds } from "../../lambdas/contracts/time.ts";
+import { configOption, findConfigured } from "../deployment.ts";
 import { formatTime, print, printError, UserError } from "../output.ts";
-import { configOption, connectTable } from "../table.ts";
-import { run } from "./run.ts";
+import { startRun } from "./run.ts";
 
 /** `drover node`: adds and removes machines outside AWS. */
 export function nodeCommand(): Command {
@@ -28,7 +27,7 @@ export function nodeCommand(): Command {
     .addHelpText(
       "after",
       `
-The script admits one machine within an hour. Keep it secret until then. See docs/sites.md.
+The script admits one machine within an hour. Keep it secret until then. See drover docs sites.
 
 Example:
   drover node add berlin | ssh admin@192.168.10.7 sudo -H bash`,
@@ -50,7 +49,7 @@ Example:
 }
 
 interface Options {
-  readonly config: string;
+  readonly config?: string;
   readonly force?: boolean;
 }
 
@@ -59,10 +58,10 @@ const SCRIPT = new URL("../../infra/machines/add-node.sh", import.meta.url);
 const Variables = z.record(z.string().regex(/^[A-Z_]+$/), z.string());
 
 async function addNode(named: string | undefined, options: Options): Promise<void> {
-  const { name, region, platform } = readConfigFile(options.config);
+  const { config, file } = await findConfigured(options, "change");
+  const { name, region, platform } = config;
   const sites = (platform?.sites ?? []).map((site) => site.name);
-  if (sites.length === 0)
-    throw new UserError(`${options.config} has no site: add platform.sites and deploy`);
+  if (sites.length === 0) throw new UserError(`${file} has no site: add platform.sites and deploy`);
   const site = named ?? (sites.length === 1 ? sites[0] : undefined);
   if (!site || !sites.includes(site))
     throw new UserError(`name one of these sites: ${sites.join(", ")}`);
@@ -92,9 +91,11 @@ async function addNode(named: string | undefined, options: Options): Promise<voi
   printError(`Run this script as root on one machine in ${site}, before ${formatTime(expiresAt)}.`);
 }
 
-async function removeNode(node: string, { config: file, force }: Options): Promise<void> {
-  const { region, groups, runbooks } = readConfigFile(file);
-  process.env.AWS_REGION = region;
+async function removeNode(node: string, options: Options): Promise<void> {
+  const deployment = await findConfigured(options, "change");
+  const { config, file } = deployment;
+  const { region, groups, runbooks } = config;
+  const { force } = options;
   const client = new SSMClient({ region });
   const id = InstanceId.safeParse(node).data;
   if (!id || !(await createSites(client, groups, { now: () => new Date() }).machine(id))) {
@@ -106,14 +107,18 @@ async function removeNode(node: string, { config: file, force }: Options): Promi
         "a drain needs runbooks.principals: set it, or drain the node with Nomad and pass --force",
       );
     }
-    const { table } = connectTable(undefined);
-    await run("Drain Nodes", { nodes: [id] }, { why: "drover node remove", follow: true, table });
+    await startRun(
+      deployment,
+      "Drain Nodes",
+      { nodes: [id] },
+      { reason: "drover node remove", follow: true },
+    );
   }
   print(`stopping the agents of ${id}`);
   const failure = await stopAgents(client, id);
   if (failure && !force) throw new UserError(`${failure}; pass --force to remove it anyway`);
   await client.send(new DeregisterManagedInstanceCommand({ InstanceId: id }));
-  if (failure) printError(`${failure}. If they still run, see docs/sites.md#a-stolen-machine`);
+  if (failure) printError(`${failure}. If they still run, see drover docs sites a-stolen-machine`);
   print(`deregistered ${id}. Drover now removes it from Nomad and Consul: drover history ${id}`);
 }
 

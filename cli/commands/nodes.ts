@@ -26,10 +26,18 @@ import {
   type Said,
   type Sources,
 } from "../compare-nodes.ts";
-import { explain, print, printError } from "../output.ts";
-import { connectTable, readRecords, type TableOptions } from "../table.ts";
+import {
+  configOption,
+  type Deployment,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
+import { explain, print, printError, UserError } from "../output.ts";
+import { readRecords } from "../table.ts";
 
-interface Options extends TableOptions {
+interface Options extends DeploymentOptions {
+  readonly json?: boolean;
   readonly group?: readonly string[];
   readonly disagreements?: boolean;
 }
@@ -40,7 +48,8 @@ export function nodesCommand(): Command {
     .description("compare what Auto Scaling, Nomad, Consul and Drover say about each node")
     .option("--group <name...>", "only nodes of these Auto Scaling groups")
     .option("--disagreements", "only nodes about which the sources contradict each other")
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .addOption(configOption())
+    .addOption(tableOption())
     .option("--json", "print JSON")
     .addHelpText(
       "after",
@@ -61,7 +70,7 @@ Example:
 }
 
 async function nodes(options: Options): Promise<void> {
-  const sources = await readSources(options.table, process.env);
+  const sources = await readSources(await findDeployment(options, "read"), process.env);
   const comparison = compareNodes(sources, {
     ...(options.group && { groups: options.group }),
     onlyDisagreements: options.disagreements ?? false,
@@ -69,10 +78,14 @@ async function nodes(options: Options): Promise<void> {
   if (options.json) print(JSON.stringify(nodesJson(comparison, sources), null, 2));
   else printComparison(comparison, sources);
   reportFailures(sources);
+  if (comparison.unknownGroups.length > 0) {
+    const names = comparison.unknownGroups.join(", ");
+    throw new UserError(`no node in ${names}: check the name, the account and the Region`);
+  }
 }
 
 function printComparison(comparison: Comparison, sources: Sources): void {
-  const { nodes, compared, leftOut, unknownGroups } = comparison;
+  const { nodes, compared, leftOut } = comparison;
   if (nodes.length > 0) print(nodesTable(nodes, sources));
   const marked = nodes.filter(({ disagreements }) => disagreements.length > 0).length;
   print(`${compared} ${compared === 1 ? "node" : "nodes"}, ${marked} with disagreements`);
@@ -81,11 +94,6 @@ function printComparison(comparison: Comparison, sources: Sources): void {
   }
   if (leftOut.length > 0) {
     print(`not shown, since only Auto Scaling knows them: ${leftOut.join(", ")} (use --group)`);
-  }
-  if (unknownGroups.length > 0) {
-    const names = unknownGroups.join(", ");
-    process.exitCode = 1;
-    printError(`drover: no node in ${names}: check the name, the account and the Region`);
   }
 }
 
@@ -135,10 +143,14 @@ function nodeJson({ node, group, instance, nomad, consul, record, disagreements 
 }
 
 /** Asks every source that is set up. Nomad comes last: what the records know it need not be asked. */
-async function readSources(table: string | undefined, variables: Variables): Promise<Sources> {
-  const tableName = table ?? variables[ENVIRONMENT.table];
+async function readSources(
+  { config, named, table }: Deployment,
+  variables: Variables,
+): Promise<Sources> {
   const [records, autoScaling, consul] = await Promise.all([
-    tableName ? ask(() => readRecords(connectTable(tableName))) : notAsked(ENVIRONMENT.table),
+    config || named.table || named.bus
+      ? ask(async () => readRecords(await table()))
+      : notAsked(ENVIRONMENT.table),
     ask(readInstances),
     askServer("consul", variables, readConsul),
   ]);
@@ -244,8 +256,12 @@ const Stub = z
  * their instance.
  * @param known the Nomad nodes that Drover's records name.
  */
-export async function readNomad(http: ApiHttp, known: ReadonlySet<string>): Promise<NomadView[]> {
-  const nodes: NomadView[] = await allNodes(http, Stub, { perPage: PER_PAGE });
+export async function readNomad(
+  http: ApiHttp,
+  known: ReadonlySet<string>,
+  isWanted: (node: NomadView) => boolean = () => true,
+): Promise<NomadView[]> {
+  const nodes: NomadView[] = (await allNodes(http, Stub, { perPage: PER_PAGE })).filter(isWanted);
   const unclear = nodes.filter(
     ({ id, name }) => !InstanceId.safeParse(name).success && !known.has(id),
   );

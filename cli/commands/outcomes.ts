@@ -1,11 +1,19 @@
 import { Command } from "commander";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { NEWS, type News } from "../../lambdas/contracts/news.ts";
+import {
+  configOption,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
+import { formatTable } from "../format-table.ts";
+import { checkGroup } from "../groups.ts";
 import { readPastTime } from "../input.ts";
-import { formatTable, formatTime, print } from "../output.ts";
-import { connectTable, type End, readEnds, type TableOptions } from "../table.ts";
+import { formatTime, print } from "../output.ts";
+import { type End, readEnds } from "../table.ts";
 
-interface Options extends TableOptions {
+interface Options extends DeploymentOptions {
+  readonly json?: boolean;
   readonly since: string;
   readonly group?: string;
   readonly all?: boolean;
@@ -22,7 +30,8 @@ export function outcomesCommand(): Command {
     )
     .option("--group <name>", "only nodes of this Auto Scaling group")
     .option("--all", "list everything that ended, not only what needs you")
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .addOption(configOption())
+    .addOption(tableOption())
     .option("--json", "print everything that ended as JSON")
     .addHelpText(
       "after",
@@ -35,11 +44,15 @@ This takes a scan of the whole table, which DynamoDB bills: less than a cent for
     .action(outcomes);
 }
 
-async function outcomes({ since, group, all, json, table }: Options): Promise<void> {
+async function outcomes(options: Options): Promise<void> {
+  const { since, group, all, json } = options;
   const from = readPastTime("--since", since);
-  const ends = (await readEnds(connectTable(table), from)).filter(
+  const deployment = await findDeployment(options, "read");
+  const ends = (await readEnds(await deployment.table(), from)).filter(
     (end) => !group || end.group === group,
   );
+  // A group that was removed still has its history.
+  if (group && ends.length === 0) await checkGroup(deployment, group);
   if (json) return print(JSON.stringify(ends, null, 2));
   if (ends.length === 0) return print(`nothing has ended since ${formatTime(from)}`);
   print(countTable(ends));
@@ -48,7 +61,7 @@ async function outcomes({ since, group, all, json, table }: Options): Promise<vo
   const title = all ? "All of it" : "This needs you";
   print(`\n${title} (drover history NAME or drover runs ID says more):`);
   const rows = listed.map(({ at, name, outcome, why }) => [formatTime(at), name, outcome, why]);
-  print(formatTable(["ended", "name", "outcome", "why"], rows, 80));
+  print(formatTable(["ended", "name", "outcome", "why"], rows));
 }
 
 const NEWS_OF = { node: NEWS.Outcome, rotation: NEWS.Rotation, run: NEWS.Run } as const;

@@ -1,8 +1,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { Command } from "commander";
 import { serviceControlStatements } from "../../infra/permissions/service-control-policy.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { configOption, type DeploymentOptions, findConfigured } from "../deployment.ts";
 import { print, UserError } from "../output.ts";
 
 const FOLDER = new URL("../../infra/policies/", import.meta.url);
@@ -15,10 +14,7 @@ export function policiesCommand(): Command {
       "[name]",
       "vault, consul or nomad, or a single policy such as vault-rotate; aws for the service control policy",
     )
-    .option(
-      "--config <file>",
-      `for aws: Drover's configuration (default: $${ENVIRONMENT.configFile}, or drover.yaml)`,
-    )
+    .addOption(configOption())
     .addHelpText(
       "after",
       `
@@ -34,13 +30,11 @@ Examples:
     .action(printPolicies);
 }
 
-function printPolicies(wanted: string | undefined, options: { readonly config?: string }): void {
-  if (wanted === "aws") {
-    printServiceControlPolicy(
-      options.config ?? process.env[ENVIRONMENT.configFile] ?? "drover.yaml",
-    );
-    return;
-  }
+async function printPolicies(
+  wanted: string | undefined,
+  options: DeploymentOptions,
+): Promise<void> {
+  if (wanted === "aws") return printServiceControlPolicy(options);
   const names = readdirSync(FOLDER)
     .filter((file) => file.endsWith(".hcl"))
     .map((file) => file.replace(/\.hcl$/, ""))
@@ -58,8 +52,9 @@ function printPolicies(wanted: string | undefined, options: { readonly config?: 
   print(texts.join("\n\n"));
 }
 
-function printServiceControlPolicy(file: string): void {
-  const statements = serviceControlStatements(readConfigFile(file));
+async function printServiceControlPolicy(options: DeploymentOptions): Promise<void> {
+  const { config, file } = await findConfigured(options, "read");
+  const statements = serviceControlStatements(config);
   if (statements.length === 0) {
     throw new UserError(
       `with ${file} Drover stores no parameters for machines or jobs, so it needs no such policy`,

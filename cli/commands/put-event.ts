@@ -1,4 +1,6 @@
 import { randomUUID } from "node:crypto";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
 import {
   EventBridgeClient,
   PutEventsCommand,
@@ -12,15 +14,13 @@ import {
   parseMessage,
   UnparsableMessage,
 } from "../../lambdas/contracts/messages.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { replayEntry } from "../../lambdas/contracts/replay.ts";
 import { readAsked } from "../../lambdas/contracts/runbooks.ts";
 import { nameOf, readTextFile, withinLimits } from "../../lambdas/contracts/text-file.ts";
+import { busOption, configOption, type DeploymentOptions, findDeployment } from "../deployment.ts";
 import { print, UserError } from "../output.ts";
-import { required } from "../table.ts";
 
-interface Options extends EventChanges {
-  readonly bus?: string;
+interface Options extends EventChanges, DeploymentOptions {
   readonly json?: boolean;
 }
 
@@ -30,8 +30,12 @@ const collect = (value: string, before: readonly string[]) => [...before, value]
 export function putEventCommand(): Command {
   return new Command("put-event")
     .description("send an event to Drover: replay one of AWS, or announce a node of your own")
-    .argument("<file>", "a JSON file with the complete EventBridge event, or - for standard input")
-    .option("--bus <name>", `Drover's event bus (default: $${ENVIRONMENT.bus})`)
+    .argument(
+      "<file>",
+      "a JSON file with the complete EventBridge event, - for standard input, or a sample",
+    )
+    .addOption(configOption())
+    .addOption(busOption())
     .option("--now", "give the event a new id and the current time, from which its deadline counts")
     .option(
       "--set <path=value>",
@@ -46,12 +50,18 @@ export function putEventCommand(): Command {
 }
 
 async function putEvent(file: string, options: Options): Promise<void> {
-  const busName = required("--bus", options.bus, ENVIRONMENT.bus);
-  const event = eventToPut(readEvent(file), nameOf(file), options, new Date());
+  const event = eventToPut(readEvent(sampleOf(file) ?? file), nameOf(file), options, new Date());
+  const busName = (await findDeployment(options, "change")).bus();
   const entry = busEntry(event, busName);
   const eventId = await putOnBus(entry);
   if (options.json) print(JSON.stringify({ bus: busName, eventId }));
   else print(`put ${event["detail-type"]} on ${busName} (event ${eventId})`);
+}
+
+/** The file of the sample with this name, unless the user has a file of that name. */
+function sampleOf(name: string): string | undefined {
+  const [, entry] = EVENT_ENTRIES.find(([kind]) => kind === name) ?? [];
+  return entry && !existsSync(name) ? join(import.meta.dirname, "../..", entry.sample) : undefined;
 }
 
 /** The JSON object in a file. */
@@ -76,14 +86,13 @@ Events about nodes outside Auto Scaling (source drover.node) need only source, d
 The command refuses events that are too old or that no function understands, and names the wrong field.
 With --no-check such an event ends in a dead-letter queue.
 
-Samples, relative to Drover's source code. Set their account to yours, or Drover ignores them ("drover local"
-has the same):
-${EVENT_ENTRIES.map(([kind, { sample }]) => `  ${kind.padEnd(22)} ${sample}`).join("\n")}
+These samples come with Drover. Set their account to yours, or Drover ignores them ("drover local" has the same):
+${EVENT_ENTRIES.map(([kind]) => `  ${kind}`).join("\n")}
 
 Examples:
-  drover put-event ${EVENTS["spot-interruption"].sample} --now \\
+  drover put-event spot-interruption --now \\
     --set account=111111111111 --set detail.instance-id=i-0123456789abcdef0
-  drover put-event ${EVENTS["node-announcement"].sample} --set detail.address=192.0.2.10
+  drover put-event node-announcement --set detail.address=192.0.2.10
 
 The instance is in detail.EC2InstanceId for hooks, in detail.affectedEntities.0.entityValue for health, and
 in detail.configuration.metrics.0.metricStat.metric.dimensions.InstanceId for status-alarm.`;
@@ -131,7 +140,7 @@ function hasField(event: object, assignment: string): boolean {
 function refuseUseless(event: Record<string, unknown>, name: string, at: Date): object {
   if (typeof event.source !== "string" || typeof event["detail-type"] !== "string") {
     throw new UserError(
-      `${name} is no event: it needs source, detail-type and detail, as in ${EVENTS["terminate-hook"].sample}`,
+      `${name} is no event: it needs source, detail-type and detail, as in ${sampleOf("terminate-hook")}`,
     );
   }
   const message = read(event, name);
@@ -258,5 +267,7 @@ export async function putOnBus(entry: PutEventsRequestEntry): Promise<string> {
   const [result] = answer.Entries ?? [];
   if (result?.EventId) return result.EventId;
   const why = `${result?.ErrorCode}: ${result?.ErrorMessage}`;
-  throw new UserError(`${entry.EventBusName} refused it: ${why} (check --bus or DROVER_BUS)`);
+  throw new UserError(
+    `${entry.EventBusName} refused it: ${why} (check --bus, DROVER_BUS or the configuration)`,
+  );
 }

@@ -9,9 +9,7 @@ import { createControl, createFirstStartRecord } from "../../lambdas/clients/aws
 import { openAwsClient } from "../../lambdas/clients/aws/sdk.ts";
 import { SnapshotStore } from "../../lambdas/clients/aws/snapshots.ts";
 import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import {
   PRODUCTS,
   type Snapshot,
@@ -19,9 +17,10 @@ import {
   TITLES,
 } from "../../lambdas/contracts/snapshots.ts";
 import { addSeconds, secondsBetween } from "../../lambdas/contracts/time.ts";
-import { findTable } from "../doctor/deployment.ts";
+import { configOption, findConfigured, tableOption } from "../deployment.ts";
+import { formatTable } from "../format-table.ts";
 import { readPastTime } from "../input.ts";
-import { formatDuration, formatTable, formatTime, print, UserError } from "../output.ts";
+import { formatDuration, formatTime, print, UserError } from "../output.ts";
 import type { TableConnection } from "../table.ts";
 import { firstStartJournal, follow } from "./history.ts";
 
@@ -41,11 +40,8 @@ const LISTED = 12;
 export function restoreCommand(): Command {
   return new Command("restore")
     .description("list the snapshots of a cluster, or recover it from them")
-    .option(
-      "--config <file>",
-      `Drover's configuration (default: $${ENVIRONMENT.configFile}, or drover.yaml)`,
-    )
-    .option("--table <name>", "Drover's table (default: found by name)")
+    .addOption(configOption())
+    .addOption(tableOption())
     .addOption(
       new Option("--list", `list the last ${LISTED} snapshots of each product`).conflicts(
         "replaceServers",
@@ -69,17 +65,13 @@ Examples:
   drover restore --at "2026-03-01 14:30" --replace-servers`,
     )
     .action(async (options: Options) => {
-      const file = options.config ?? process.env[ENVIRONMENT.configFile] ?? "drover.yaml";
-      const config = readConfigFile(file);
+      const access = options.replaceServers ? "change" : "read";
+      const { config, file, table } = await findConfigured(options, access);
       if (!config.cluster)
         throw new UserError(
           `${file} has no section cluster: Drover takes snapshots only of servers that it creates`,
         );
-      process.env.AWS_REGION = config.region;
-      // Not DROVER_TABLE: it may be that of another deployment than the one whose servers are terminated.
-      const { table, findings } = await findTable(config, options.table, file);
-      if (!table) throw new UserError(findings.map(({ text }) => text).join("; "));
-      await restore(config, options, table);
+      await restore(config, options, await table());
     });
 }
 

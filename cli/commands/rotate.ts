@@ -1,18 +1,19 @@
 import { Command } from "commander";
-import {
-  ENVIRONMENT,
-  ROTATION_DETAIL_TYPE,
-  ROTATION_SOURCE,
-} from "../../lambdas/contracts/names.ts";
+import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../lambdas/contracts/names.ts";
 import { type RotationItem, whyNotRequested } from "../../lambdas/contracts/rotation-item.ts";
+import {
+  busOption,
+  configOption,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
 import { print, UserError } from "../output.ts";
-import { connectTable, readRotations, required, type TableConnection } from "../table.ts";
-import { follow, rotationJournal } from "./history.ts";
+import { readRotations, type TableConnection } from "../table.ts";
+import { follow, type Journal, REFUSED_STEP, rotationJournal } from "./history.ts";
 import { busEntry, putOnBus } from "./put-event.ts";
 
-interface Options {
-  readonly bus?: string;
-  readonly table?: string;
+interface Options extends DeploymentOptions {
   readonly dryRun?: boolean;
   readonly follow?: boolean;
   readonly json?: boolean;
@@ -25,8 +26,9 @@ export function rotateCommand(): Command {
     .argument("<name>", "the rotation, as listed by drover rotations")
     .option("--dry-run", "change nothing: check everything a rotation needs")
     .option("-f, --follow", "show what happens until the end, which includes the grace period")
-    .option("--bus <name>", `Drover's event bus (default: $${ENVIRONMENT.bus})`)
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .addOption(configOption())
+    .addOption(tableOption())
+    .addOption(busOption())
     .option("--json", "print JSON, one object on each line")
     .addHelpText(
       "after",
@@ -43,8 +45,8 @@ Examples:
 
 async function rotate(name: string, options: Options): Promise<void> {
   const { dryRun = false, json } = options;
-  const bus = required("--bus", options.bus, ENVIRONMENT.bus);
-  const connection = connectTable(options.table);
+  const deployment = await findDeployment(options, "change");
+  const [bus, connection] = [deployment.bus(), await deployment.table()];
   const record = await findRotation(name, connection);
   const { name: rotation } = record;
   const why = dryRun ? undefined : whyNotRequested(record, new Date());
@@ -56,8 +58,21 @@ async function rotate(name: string, options: Options): Promise<void> {
   const eventId = await putOnBus(busEntry({ ...event, detail: { name: rotation, dryRun } }, bus));
   if (json) print(JSON.stringify({ bus, eventId, rotation, dryRun }));
   else print(`requested ${dryRun ? "a dry run" : "a rotation"} of ${rotation}`);
-  if (options.follow) await follow([journal], { follow: true, ...(json && { json }) });
+  if (options.follow) await followRotation(journal, json);
   else if (!json) print(`drover history ${rotation} --follow shows what happens`);
+}
+
+/** @throws {UserError} if the request is refused, or the rotation is taken back. */
+async function followRotation(journal: Journal, json = false): Promise<void> {
+  let failure: string | undefined;
+  const read: Journal["read"] = async () => {
+    const lines = await journal.read();
+    const last = lines.at(-1);
+    if (last?.step === REFUSED_STEP || last?.outcome === "taken-back") failure = last.text;
+    return lines;
+  };
+  await follow([{ ...journal, read }], { follow: true, json });
+  if (failure) throw new UserError(failure);
 }
 
 /** @throws {UserError} if there is no such rotation. */

@@ -1,19 +1,30 @@
 import { Command } from "commander";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import type {
   RotationItem,
   WatchedItem,
   WatchItem,
 } from "../../lambdas/contracts/rotation-item.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
-import { formatDuration, formatTable, formatTime, print } from "../output.ts";
-import { connectTable, readRotations, readWatch, type TableOptions } from "../table.ts";
+import {
+  configOption,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
+import { formatTable } from "../format-table.ts";
+import { formatDuration, formatTime, print } from "../output.ts";
+import { readRotations, readWatch } from "../table.ts";
+
+interface Options extends DeploymentOptions {
+  readonly json?: boolean;
+}
 
 /** `drover rotations`: the state of each rotation and of the credentials that nobody rotates. */
 export function rotationsCommand(): Command {
   return new Command("rotations")
     .description("list rotated credentials: age, next rotation, state, and what each waits for")
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .addOption(configOption())
+    .addOption(tableOption())
     .option("--json", "print the records as JSON; they contain no secret")
     .addHelpText(
       "after",
@@ -29,8 +40,8 @@ that names them. Their state is lives, expiring, dead, or unseen if it could not
     .action(rotations);
 }
 
-async function rotations(options: TableOptions): Promise<void> {
-  const connection = connectTable(options.table);
+async function rotations(options: Options): Promise<void> {
+  const connection = await (await findDeployment(options, "read")).table();
   const [records, watch] = await Promise.all([readRotations(connection), readWatch(connection)]);
   const watched = watch?.credentials ?? [];
   if (options.json) {
@@ -44,7 +55,7 @@ async function rotations(options: TableOptions): Promise<void> {
     ...(watch?.credentials.map((credential) => watchedRow(credential, watch, now)) ?? []),
   ];
   const head = ["name", "kind", "age", "next", "state", "waits for"];
-  print(rows.length > 0 ? formatTable(head, rows, 60) : "nothing is rotated or watched");
+  print(rows.length > 0 ? formatTable(head, rows) : "nothing is rotated or watched");
 }
 
 /** The row of a rotation, one text for each column. */

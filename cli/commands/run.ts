@@ -1,9 +1,7 @@
 import { randomUUID } from "node:crypto";
-import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
-import { Command } from "commander";
+import { Command, Option } from "commander";
 import * as z from "zod";
-import { signCallerIdentity } from "../../lambdas/clients/vault/login.ts";
-import { ENVIRONMENT, RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
+import { RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
 import {
   COMMON_FIELDS,
   RUNBOOK_NAMES,
@@ -13,10 +11,20 @@ import {
   readAsked,
   runIdOf,
 } from "../../lambdas/contracts/runbooks.ts";
-import { print, printError, UserError } from "../output.ts";
-import { connectTable, required } from "../table.ts";
+import { redact } from "../../lambdas/contracts/text.ts";
+import { readCaller } from "../caller.ts";
+import {
+  busOption,
+  configOption,
+  type Deployment,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
+import { instanceIdOf } from "../node-names.ts";
+import { print, printError, quoted, UserError } from "../output.ts";
 import { busEntry, putOnBus } from "./put-event.ts";
-import { followRun } from "./runs.ts";
+import { checkAccepted, followRun } from "./runs.ts";
 
 /** `drover run`: starts a runbook. Each has a command of its own, made from its entry in the table of runbooks. */
 export function runCommand(): Command {
@@ -26,10 +34,11 @@ export function runCommand(): Command {
       "after",
       `
 Drover does the work within the budget and its other limits, and only if you are one of runbooks.principals.
---dry-run shows what would happen, and what stands in the way. docs/runbooks.md describes all of them.
+--dry-run shows what would happen, and what stands in the way. "drover docs runbooks" describes all of them.
+The exit code is 1 if Drover refuses the request.
 
 Example:
-  drover run drain-nodes i-0123456789abcdef0 --for 1h --why "disk check, OPS-412" --follow`,
+  drover run drain-nodes i-0123456789abcdef0 --for 1h --reason "disk check, OPS-412" --follow`,
     );
   for (const name of RUNBOOK_NAMES) command.addCommand(runbookCommand(name, RUNBOOKS[name]));
   return command;
@@ -40,9 +49,7 @@ export function commandOf(name: RunbookName): string {
   return name.toLowerCase().replaceAll(" ", "-");
 }
 
-interface Options extends Readonly<Record<string, unknown>> {
-  readonly bus?: string;
-  readonly table?: string;
+interface Options extends DeploymentOptions, Readonly<Record<string, unknown>> {
   readonly dryRun?: boolean;
   readonly follow?: boolean;
   readonly json?: boolean;
@@ -52,8 +59,10 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
   const { summary, does, argument, example } = runbook;
   const command = new Command(commandOf(name)).description(summary);
   for (const { field, text, isList, isRequired, byDefault } of fieldsOf(runbook)) {
-    const shown = byDefault === undefined ? text : `${text} (default: ${byDefault})`;
-    if (field !== argument && isList) {
+    const about = field === "nodes" ? NODES : text;
+    const shown = byDefault === undefined ? about : `${about} (default: ${byDefault})`;
+    if (field === "why") command.option("--reason <text>", shown).addOption(whyOption());
+    else if (field !== argument && isList) {
       const add = (value: string, before: string[] = []) => [...before, ...value.split(",")];
       command.option(`${flagOf(field)} <list>`, `${shown} Separate them with commas.`, add);
     } else if (field !== argument) command.option(`${flagOf(field)} <${field}>`, shown);
@@ -66,20 +75,30 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
   return command
     .option("--dry-run", "change nothing: show what would happen, and what stands in the way")
     .option("-f, --follow", "show what happens until the run has ended")
-    .option("--bus <name>", `Drover's event bus (default: $${ENVIRONMENT.bus})`)
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .addOption(configOption())
+    .addOption(tableOption())
+    .addOption(busOption())
     .option("--json", "print JSON, one object on each line")
     .addHelpText("after", `\n${does}\n\nExample:\n  ${exampleOf(name, runbook, example)}`)
-    .action((...given: readonly unknown[]) => {
+    .action(async (...given: readonly unknown[]) => {
       // Commander gives the argument, if there is one, the options, and the command.
       const [value, options] = argument ? given : [undefined, ...given];
       const detail = argument && value !== undefined ? { [argument]: value } : {};
-      return run(name, detail, options as Options);
+      const deployment = await findDeployment(options as Options, "change");
+      return startRun(deployment, name, detail, options as Options);
     });
+}
+
+const NODES = "The ids of the instances, or the ids or names of their Nomad nodes.";
+
+/** The older name of `--reason`. */
+export function whyOption(): Option {
+  return new Option("--why <why>").conflicts("reason").hideHelp();
 }
 
 /** `acceptDowntime` is `--accept-downtime`. */
 function flagOf(field: string): string {
+  if (field === "why") return "--reason";
   return `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
 }
 
@@ -131,37 +150,49 @@ export function exampleOf(
   ].join(" ");
 }
 
-/** A text as one word for a shell, in which nothing is expanded. */
-function quoted(text: string): string {
-  if (/^[\w.:/-]+$/.test(text)) return text;
-  return /["$`\\!]/.test(text) ? `'${text.replaceAll("'", "'\\''")}'` : `"${text}"`;
-}
-
 /**
  * Asks for a runbook.
  * @param given fields of the event's detail that are no options.
  * @throws {UserError} when the request is wrong, or did not end well.
  */
-export async function run(
+export async function startRun(
+  deployment: Deployment,
   name: RunbookName,
   given: Readonly<Record<string, unknown>>,
   options: Options,
 ): Promise<void> {
-  const { dryRun = false, json = false } = options;
-  const bus = required("--bus", options.bus, ENVIRONMENT.bus);
+  const { dryRun = false, json = false, id = newRunId(name) } = options;
+  const bus = deployment.bus();
   const own = fieldsOf(RUNBOOKS[name]).map(({ field }) => [field, options[field]] as const);
-  const id = options.id ?? newRunId(name);
   const filled = Object.fromEntries(own.filter(([, value]) => value !== undefined));
-  const detail = { ...(dryRun && { why: "a dry run", dryRun }), ...filled, ...given, id };
+  // A run that is continued has its own reason.
+  const implied = dryRun
+    ? "a dry run"
+    : name === "Continue Run"
+      ? "continued by drover run"
+      : undefined;
+  const why = options.reason ?? options.why ?? implied;
+  if (why === undefined)
+    throw new UserError('pass --reason "…": the history says why a run was started');
+  const nodes = Array.isArray(given.nodes) && { nodes: await instanceIds(deployment, given.nodes) };
+  const detail = { ...(dryRun && { dryRun }), ...filled, ...given, ...nodes, why, id };
   const { asked, eventId, runId } = await requestRun(name, detail, bus);
   if (json) print(JSON.stringify({ bus, eventId, run: runId, runbook: name, dryRun }));
   else print(`requested ${name} as run ${runId}`);
-  if (options.follow || dryRun) {
-    await followRun(connectTable(options.table), runId, {
-      json,
-      expected: { runbook: name, asked },
-    });
-  } else if (!json) print(`drover runs ${runId} shows what happens`);
+  const expected = { runbook: name, asked, eventId };
+  if (options.follow || dryRun) return followRun(deployment, runId, { json, expected });
+  await checkAccepted(deployment, runId, expected);
+  if (!json) print(`drover runs ${runId} shows what happens`);
+}
+
+async function instanceIds({ table }: Deployment, words: readonly string[]): Promise<string[]> {
+  const ids: string[] = [];
+  for (const word of words) {
+    const id = await instanceIdOf(word, process.env, table);
+    if (id !== word) printError(`${word} is ${id}`);
+    ids.push(id);
+  }
+  return ids;
 }
 
 /** An id for a run that nobody has named. */
@@ -173,33 +204,25 @@ export function newRunId(name: RunbookName): string {
  * Puts the event that starts a runbook, in the name of whoever has the AWS credentials.
  * @throws {UserError} when the detail does not fit the runbook, or the bus refuses the event.
  */
-export async function requestRun(name: RunbookName, detail: object, bus: string) {
+export async function requestRun(
+  name: RunbookName,
+  given: Readonly<Record<string, unknown>>,
+  bus: string,
+) {
+  // The bus archives its events, so a secret in the reason must not get there.
+  const detail = { ...given, ...(typeof given.why === "string" && { why: redact(given.why) }) };
   const { wrong, asked } = { asked: undefined, ...readAsked(name, detail) };
-  if (!asked) throw new UserError(`${wrong} (see drover run ${commandOf(name)} --help)`);
+  if (!asked)
+    throw new UserError(
+      `${wrong?.replace(/\bwhy:/, "--reason:")} (see drover run ${commandOf(name)} --help)`,
+    );
   const event = { source: RUNBOOK_SOURCE, "detail-type": name };
-  const by = await whoAmI();
+  const by = await readCaller().catch((error: unknown) => {
+    printError(`STS does not say who you are, so the history names nobody: ${error}`);
+  });
   const eventId = await putOnBus(
     busEntry({ ...event, detail: { ...detail, ...(by && { by }) } }, bus),
   );
   const runId = runIdOf(asked, eventId);
   return { asked, eventId, runId };
-}
-
-/** The ARN of whoever has these credentials. The history of the run names it. */
-export async function whoAmI(): Promise<string | undefined> {
-  const { credentials, region } = new EventBridgeClient({}).config;
-  const clock = { now: () => new Date() };
-  try {
-    const stsRegion = await region();
-    const { url, headers, body } = await signCallerIdentity({ stsRegion, credentials, clock });
-    const endpoint = process.env.AWS_ENDPOINT_URL_STS ?? process.env.AWS_ENDPOINT_URL ?? url;
-    const signal = AbortSignal.timeout(5_000);
-    const answer = await fetch(endpoint, { method: "POST", headers, body, signal });
-    const [, arn] = /<Arn>(.*?)<\/Arn>/.exec(await answer.text()) ?? [];
-    if (arn) return arn;
-    throw new Error(`it answered ${answer.status}`);
-  } catch (error) {
-    printError(`STS does not say who you are, so the history names nobody: ${error}`);
-    return undefined;
-  }
 }

@@ -1,23 +1,28 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { Command } from "commander";
-import { RunId } from "../../lambdas/contracts/ids.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { GroupName, RunId } from "../../lambdas/contracts/ids.ts";
+import { type Mode, modeOf } from "../../lambdas/contracts/mode.ts";
 import { type RunItem, RunLine } from "../../lambdas/contracts/run-item.ts";
-import type { Asked } from "../../lambdas/contracts/runbooks.ts";
+import { type Asked, runbookOf } from "../../lambdas/contracts/runbooks.ts";
 import { CODES, runPartition } from "../../lambdas/contracts/table.ts";
-import { formatTable, formatTime, print, UserError } from "../output.ts";
+import { ifUnreadable } from "../../lambdas/engine/stored.ts";
+import { ask } from "../compare-nodes.ts";
 import {
-  connectTable,
-  openJournal,
-  readRun,
-  readRuns,
-  type TableConnection,
-  type TableOptions,
-} from "../table.ts";
+  configOption,
+  type Deployment,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
+import { formatTable } from "../format-table.ts";
+import { describeMode, readModes } from "../modes.ts";
+import { explain, formatTime, print, printError, quoted, UserError } from "../output.ts";
+import { openJournal, readRun, readRuns, type TableConnection } from "../table.ts";
 import { follow, type Journal } from "./history.ts";
 
-interface Options extends TableOptions {
+interface Options extends DeploymentOptions {
+  readonly json?: boolean;
   readonly follow?: boolean;
 }
 
@@ -26,14 +31,15 @@ export function runsCommand(): Command {
   return new Command("runs")
     .description("list the runs of runbooks: who asked for what, why, and how it ended")
     .argument("[id]", "show everything about this run")
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .addOption(configOption())
+    .addOption(tableOption())
     .option("-f, --follow", "keep printing until the run has ended")
     .option("--json", "print JSON")
     .addHelpText(
       "after",
       `
-The table has the latest ${SHOWN} runs. "by" is what the request says about itself; docs/runbooks.md describes how
-CloudTrail proves it.`,
+The table has the latest ${SHOWN} runs. "by" is what the request says about itself; "drover docs runbooks" describes
+how CloudTrail proves it.`,
     )
     .action(runs);
 }
@@ -42,14 +48,15 @@ CloudTrail proves it.`,
 const SHOWN = 20;
 
 async function runs(id: string | undefined, options: Options): Promise<void> {
-  const connection = connectTable(options.table);
-  if (id)
-    return options.follow ? followRun(connection, id, options) : showRun(connection, id, options);
+  const deployment = await findDeployment(options, "read");
+  if (id && options.follow) return followRun(deployment, id, options);
+  const connection = await deployment.table();
+  if (id) return showRun(connection, id, options);
   const all = await readRuns(connection);
   if (options.json) return print(JSON.stringify(all, null, 2));
   if (all.length === 0) return print("nobody has started a runbook");
-  const head = ["run", "asked at", "runbook", "by", "why", "state"];
-  print(formatTable(head, all.slice(-SHOWN).map(runRow), 30, 30, 50));
+  const head = ["run", "asked at", "runbook", "by", "reason", "state"];
+  print(formatTable(head, all.slice(-SHOWN).map(runRow)));
 }
 
 /** The row of a run, one text for each column. */
@@ -113,47 +120,136 @@ export const unheard = (id: string) =>
 interface Expected {
   readonly runbook: string;
   readonly asked: Asked;
+  readonly eventId: string;
+}
+
+/** How long `drover run` waits for Drover's answer if it does not follow the run. */
+const ANSWER_SECONDS = 20;
+
+/**
+ * Waits until Drover has accepted a request. Whoever may not read the table is only told so: the request stands.
+ * @throws {UserError} if Drover refuses it.
+ */
+export async function checkAccepted(
+  deployment: Deployment,
+  id: RunId,
+  expected: Expected,
+): Promise<void> {
+  const answer = await ask(async () => {
+    const connection = await deployment.table();
+    const run = await waitForRun(connection, id, ANSWER_SECONDS, expected);
+    return { run, holds: await holdsOf(deployment, connection, run) };
+  });
+  if (answer.kind === "failed")
+    printError(`can't tell whether Drover accepts it: ${explain(answer.error)}`);
+  if (answer.kind !== "said") return;
+  const { run, holds } = answer.value;
+  checkSame(run, expected);
+  if (run.finished?.outcome === "refused") throw endedError(run.finished);
+  for (const hold of holds) printError(hold);
 }
 
 /**
- * Prints what happens in a run until it has ended.
+ * Prints what happens in a run until it has ended. After Continue Run it goes on with the continued run.
  * @throws {UserError} when nobody takes it up, or when it did not end as asked for.
  */
 export async function followRun(
-  connection: TableConnection,
+  deployment: Deployment,
   id: string,
   { json = false, expected }: Pick<Options, "json"> & { readonly expected?: Expected },
 ): Promise<void> {
-  const runId = RunId.parse(id);
-  let run = await readRun(connection, id);
-  for (let seconds = 0; !run; seconds++) {
-    if (seconds >= UNHEARD_SECONDS) {
-      throw new UserError(unheard(id));
-    }
-    await sleep(1_000);
-    run = await readRun(connection, id);
-  }
-  const found = { runbook: run.runbook, asked: { ...run.asked, by: undefined } };
-  const wanted = expected && { ...expected, asked: { ...expected.asked, by: undefined } };
-  if (wanted && run.asked && !isDeepStrictEqual(found, wanted)) {
-    const when = formatTime(run.askedAt);
-    throw new UserError(
-      `${id} is another request, of ${when}: nothing was done. Choose another --id`,
-    );
-  }
+  const runId = RunId.safeParse(id).data;
+  if (!runId) throw new UserError(`there is no run ${id}: drover runs lists them`);
+  const connection = await deployment.table();
+  const run = await waitForRun(connection, runId, UNHEARD_SECONDS, expected);
+  if (expected) checkSame(run, expected);
   if (run.asked?.dryRun && !json) await printVerdict(connection, runId);
+  await printUntilEnd(deployment, connection, run, json);
+  if (run.runbook !== "Continue Run" || run.asked?.dryRun) return;
+  const continued = await readRun(connection, String(run.asked?.run));
+  if (continued)
+    await printUntilEnd(deployment, connection, continued, json, continued.continuedAt);
+}
+
+/** Waits for the first pass over a run. @throws {UserError} after so many seconds. */
+async function waitForRun(
+  connection: TableConnection,
+  id: RunId,
+  seconds: number,
+  expected: Expected | undefined,
+): Promise<RunItem> {
+  const endAt = performance.now() + seconds * 1_000;
+  for (;;) {
+    const run = await readRun(connection, id);
+    // A request that was refused can be corrected under the same id.
+    const isEarlier =
+      run?.finished?.outcome === "refused" && expected && run.eventId !== expected.eventId;
+    if ((run?.finished || run?.waiting) && !isEarlier) return run;
+    if (performance.now() >= endAt) throw new UserError(unheard(id));
+    await sleep(POLL_MILLISECONDS);
+  }
+}
+
+const POLL_MILLISECONDS = 500;
+
+function checkSame({ id, runbook, asked, askedAt }: RunItem, expected: Expected): void {
+  const isSame = isDeepStrictEqual(
+    { ...asked, by: undefined },
+    { ...expected.asked, by: undefined },
+  );
+  if (!asked || (isSame && runbook === expected.runbook)) return;
+  throw new UserError(
+    `${id} is another request, of ${formatTime(askedAt)}: nothing was done. Choose another --id`,
+  );
+}
+
+async function printUntilEnd(
+  deployment: Deployment,
+  connection: TableConnection,
+  first: RunItem,
+  json: boolean,
+  since = new Date(0),
+): Promise<void> {
   // The record follows its journal, so the lines that are read after its end are complete. The journal of a continued
   // run has an earlier end in it.
-  const journal = runJournal(connection, runId);
-  let { finished } = run;
-  const read = async () => {
-    finished = (await readRun(connection, id))?.finished;
-    return journal.read();
+  const journal = runJournal(connection, first.id);
+  let run = first;
+  let told: readonly string[] = [];
+  const read: Journal["read"] = async () => {
+    run = (await readRun(connection, first.id)) ?? run;
+    const holds = await holdsOf(deployment, connection, run);
+    for (const hold of holds) if (!told.includes(hold)) printError(hold);
+    told = holds;
+    return (await journal.read()).filter(({ at }) => at >= since);
   };
-  await follow([{ read, isOver: () => finished !== undefined }], { follow: true, json });
-  if (finished && finished.outcome !== "done") {
-    throw new UserError(`the run has ended ${finished.outcome}: ${finished.why}`);
-  }
+  await follow([{ read, isOver: () => run.finished !== undefined }], { follow: true, json });
+  if (run.finished && run.finished.outcome !== "done") throw endedError(run.finished);
+}
+
+function endedError({ outcome, why }: NonNullable<RunItem["finished"]>): UserError {
+  return new UserError(`the run has ended ${outcome}: ${why}`);
+}
+
+/** A sentence for each group whose mode keeps Drover from working on the run's nodes. */
+async function holdsOf(
+  deployment: Deployment,
+  connection: TableConnection,
+  { runbook, finished, asked, nodes = [] }: RunItem,
+): Promise<string[]> {
+  const action = runbookOf(runbook)?.asks?.action;
+  if (finished || asked?.dryRun || !action || action === "diagnose") return [];
+  const modes = await readModes(deployment, connection).catch(ifUnreadable(undefined));
+  if (!modes) return [];
+  const now = new Date();
+  const open = nodes.filter(({ isOver }) => !isOver).map(({ group }) => group);
+  const groups = new Set(open.concat(GroupName.safeParse(asked?.group).data ?? []));
+  return [...groups].flatMap((group) => {
+    const modeIn = (of?: GroupName): Mode => modeOf(modes.item, of, now, modes.configured ?? "act");
+    if (modeIn(group) === "act") return [];
+    const isOwn = modeIn() !== "pause" && modes.item?.groups?.[group] !== undefined;
+    const fix = `drover mode act${isOwn ? ` --group ${quoted(group)}` : ""}`;
+    return `the mode holds the run back: ${group} is in ${describeMode(modes, group, now)}. To let it go on: ${fix}`;
+  });
 }
 
 /** Waits for the end of a dry run, so that its result stands before its steps. */
@@ -161,6 +257,6 @@ async function printVerdict(connection: TableConnection, id: RunId): Promise<voi
   for (;;) {
     const run = await readRun(connection, id);
     if (run?.finished) return print(`${stateOf(run)}\n`);
-    await sleep(500);
+    await sleep(POLL_MILLISECONDS);
   }
 }

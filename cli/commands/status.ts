@@ -1,18 +1,29 @@
 import { Command } from "commander";
 import { createFirstStartRecord } from "../../lambdas/clients/aws/records.ts";
 import type { FirstStartItem } from "../../lambdas/contracts/first-start.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { BY_CHOICE, type NodeItem } from "../../lambdas/contracts/node-item.ts";
 import { CODES } from "../../lambdas/contracts/table.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
-import { formatDuration, formatTable, formatTime, print } from "../output.ts";
-import { connectTable, readUnfinished, type TableConnection, type TableOptions } from "../table.ts";
+import {
+  configOption,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
+import { formatTable } from "../format-table.ts";
+import { formatDuration, formatTime, print } from "../output.ts";
+import { readUnfinished, type TableConnection } from "../table.ts";
+
+interface Options extends DeploymentOptions {
+  readonly json?: boolean;
+}
 
 /** `drover status`: the nodes that Drover works on. */
 export function statusCommand(): Command {
   return new Command("status")
     .description("list the nodes that Drover works on, and what each waits for")
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table})`)
+    .addOption(configOption())
+    .addOption(tableOption())
     .option("--json", "print the records as JSON")
     .addHelpText(
       "after",
@@ -23,8 +34,9 @@ interruption, begins at once; voluntary work waits for the budget and for a safe
     .action(status);
 }
 
-async function status(options: TableOptions): Promise<void> {
-  const connection = connectTable(options.table);
+async function status(options: Options): Promise<void> {
+  const deployment = await findDeployment(options, "read");
+  const connection = await deployment.table();
   const records = await readUnfinished(connection);
   if (!options.json) await printStart(connection);
   const now = new Date();
@@ -33,7 +45,7 @@ async function status(options: TableOptions): Promise<void> {
   else {
     const head = ["node", "group", "flow", "step", "reason", "type", "deadline", "waits for"];
     const rows = records.map((record) => statusRow(record, now));
-    print(formatTable(head, rows, 60));
+    print(formatTable(head, rows));
   }
 }
 

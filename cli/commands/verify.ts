@@ -1,9 +1,14 @@
 import { Command, InvalidArgumentError } from "commander";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { nodePoolsOf } from "../../lambdas/contracts/config/platform.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { Duration } from "../../lambdas/contracts/time.ts";
+import {
+  busOption,
+  configOption,
+  type DeploymentOptions,
+  findConfigured,
+  tableOption,
+} from "../deployment.ts";
 import {
   conclude,
   type Finding,
@@ -12,13 +17,12 @@ import {
   type Result,
   unsure,
 } from "../doctor/finding.ts";
+import { ask } from "../input.ts";
 import { printError, UserError } from "../output.ts";
-import { configOption } from "../table.ts";
 import { checkPlacement, checksOf } from "../verify/checks.ts";
 import { checkConnection } from "../verify/connection.ts";
 import { checkReplacement } from "../verify/disrupt.ts";
 import { type Check, type Options, Verification } from "../verify/verification.ts";
-import { ask } from "./init.ts";
 
 const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
@@ -27,6 +31,8 @@ export function verifyCommand(): Command {
   return new Command("verify")
     .description("run a small service on the cluster, check that it works, and remove it")
     .addOption(configOption())
+    .addOption(tableOption())
+    .addOption(busOption())
     .option("--node-pool <name>", "where it runs (default: default, or else the first pool)")
     .option("--namespace <name>", "its Nomad namespace", "default")
     .option("--image <name>", "a BusyBox image", "public.ecr.aws/docker/library/busybox:1.37")
@@ -34,14 +40,13 @@ export function verifyCommand(): Command {
     .option("--timeout <duration>", "how long each check may wait", readTimeout, "3m")
     .option("--disrupt", "also replace one client while the service gets requests")
     .option("--yes", "do not ask before --disrupt")
-    .option("--table <name>", `Drover's table (default: $${ENVIRONMENT.table}, or found by name)`)
-    .option("--bus <name>", `Drover's event bus (default: $${ENVIRONMENT.bus}, or found by name)`)
     .option("--json", "print JSON: a list of {about, state, text, fix}")
     .addHelpText(
       "after",
       `
 It uses NOMAD_ADDR, NOMAD_TOKEN, VAULT_ADDR and VAULT_TOKEN. Without NOMAD_ADDR it reaches a cluster that Drover has
-created as drover connect does, and reads the management tokens from Secrets Manager. See docs/verify.md.
+created as drover connect does, and reads the management tokens from Secrets Manager. It reaches any other cluster at
+nomad.address of the configuration. "drover docs verify" says more.
 
 Exit codes:
   0    all is well
@@ -52,9 +57,9 @@ Exit codes:
     .action(verify);
 }
 
-async function verify(options: Options): Promise<void> {
-  const config = readConfigFile(options.config);
-  process.env.AWS_REGION = config.region;
+async function verify(given: Omit<Options, "config"> & DeploymentOptions): Promise<void> {
+  const { config, file, named } = await findConfigured(given, given.disrupt ? "change" : "read");
+  const options = { ...given, ...named, config: file };
   const pool = choosePool(config, options);
   if (options.disrupt && !options.yes) await confirm(config, pool, options);
 

@@ -18,7 +18,7 @@ export async function checkCertificates(config: Config): Promise<Result[]> {
   const asking = requests.find(({ Value }) => Value?.includes("publicKey"));
   if (asking) {
     const text = `no machine has one yet, although ${machineOf(asking)} has asked`;
-    return [unsure(text, "if this lasts, see docs/runbook.md#certificate-request-failed")];
+    return [unsure(text, "if this lasts, see drover docs alarms certificate-request-failed")];
   }
   const [silent] = requests;
   if (!silent) return [];

@@ -7,6 +7,7 @@ import { FIRST_START_ITEM, FirstStartItem } from "../../lambdas/contracts/first-
 import { CODES } from "../../lambdas/contracts/table.ts";
 import { fromStored } from "../../lambdas/engine/stored.ts";
 import { readParameter } from "../commands/software.ts";
+import { withConfig } from "../deployment.ts";
 import type { TableConnection } from "../table.ts";
 import { ok, type Result, type Subject, wrong } from "./finding.ts";
 
@@ -30,18 +31,20 @@ async function checkSoftware(
   const { bucket, copied } = softwareParameters(name, archivesOf({ name, cluster }));
   const bucketName = await readParameter(bucket, region);
   if (!bucketName) {
-    return wrong("there is no bucket yet", `npx cdk deploy Foundation -c config=${file}`);
+    return wrong("there is no bucket yet", withConfig("drover deploy", file));
   }
   return (await readParameter(copied, region)) === bucketName
     ? ok("the pinned versions have been copied to the bucket")
-    : wrong("the pinned versions are not known to be in the bucket", `drover software ${file}`);
+    : wrong(
+        "the pinned versions are not known to be in the bucket",
+        withConfig("drover deploy", file),
+      );
 }
 
 async function checkServers({ name, cluster }: ClusterDeployment, file: string): Promise<Result> {
   const servers = groupName(name, "servers");
   const [group] = await listGroups(new AutoScalingClient({}), [servers]);
-  if (!group)
-    return wrong(`there is no group ${servers}`, `npx cdk deploy --all -c config=${file}`);
+  if (!group) return wrong(`there is no group ${servers}`, withConfig("drover deploy", file));
   const inState = (state: string) =>
     (group.Instances ?? []).filter(({ LifecycleState }) => LifecycleState === state);
   const { length } = inState("InService");
@@ -69,7 +72,7 @@ async function checkFirstStart({ documents, table }: TableConnection): Promise<R
 export function checkDifferences(record: FirstStartItem | undefined): Result[] {
   return (record?.differences ?? []).map(({ state, reason }) => {
     if (state === "outdated")
-      return wrong(reason, 'see "Updates of policies and roles" in docs/backup.md');
+      return wrong(reason, "see drover docs backup updates-of-policies-and-roles");
     if (state === "failed")
       return wrong(
         reason,

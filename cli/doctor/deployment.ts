@@ -1,4 +1,3 @@
-import { DynamoDBClient, paginateListTables } from "@aws-sdk/client-dynamodb";
 import {
   DescribeEventBusCommand,
   DescribeRuleCommand,
@@ -15,7 +14,6 @@ import { BUS_DENIALS, busStatementId } from "../../lambdas/contracts/bus-policy.
 import { type Config, concurrencyOf, functionsOf } from "../../lambdas/contracts/config/index.ts";
 import type { GroupName } from "../../lambdas/contracts/ids.ts";
 import { type Mode, type ModeItem, modeOf } from "../../lambdas/contracts/mode.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import type { SweepReport, WorkItem } from "../../lambdas/contracts/table.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import { ifUnreadable } from "../../lambdas/engine/stored.ts";
@@ -26,6 +24,7 @@ import {
   peekDeadLetters,
   readDeadLetterQueue,
 } from "../dead-letters.ts";
+import { tablesOf, withConfig } from "../deployment.ts";
 import { formatDuration } from "../output.ts";
 import {
   connectTable,
@@ -59,12 +58,11 @@ export async function findTable(
   const findings = await look([
     "deployment",
     async () => {
-      const names = named ? [named] : await listTables(`${config.name}-automation-Nodes`);
+      const names = named ? [named] : await tablesOf(config.name);
       const [name] = names;
       if (!name) {
         const text = `there is no table of the stack ${config.name}-automation: Drover is not deployed`;
-        const stacks = config.cluster || config.platform ? " --all" : "";
-        return [wrong(text, `npx cdk deploy${stacks} -c config=${file}`)];
+        return [wrong(text, withConfig("drover deploy", file))];
       }
       if (names.length > 1) {
         return [unsure(`several deployments had this name: pass --table (${names.join(", ")})`)];
@@ -74,30 +72,16 @@ export async function findTable(
       const now = new Date();
       const modeIn = (group?: GroupName) => modeOf(item, group, now, config.mode);
       Object.assign(found, { table, modeOf: modeIn });
-      const variables = `export AWS_REGION=${config.region} ${ENVIRONMENT.table}=${name} ${ENVIRONMENT.bus}=${config.name}`;
       const groups = config.groups.filter((group) => modeIn(group.name) !== modeIn());
       const isSet = Boolean(item?.mode ?? item?.meanwhile);
       return [
-        ok(`its table is ${name}`, named ? undefined : variables),
+        ok(`its table is ${name}`),
         checkMode(modeIn(), isSet ? undefined : file),
         ...groups.map((group) => checkMode(modeIn(group.name), undefined, group.name)),
       ];
     },
   ]);
   return { ...found, findings };
-}
-
-async function listTables(prefix: string): Promise<string[]> {
-  // DynamoDB has no filter, but lists the names in their order, from behind the given one.
-  const client = new DynamoDBClient({});
-  const pages = paginateListTables({ client }, { ExclusiveStartTableName: prefix });
-  const found: string[] = [];
-  for await (const { TableNames = [] } of pages) {
-    const matching = TableNames.filter((name) => name.startsWith(prefix));
-    found.push(...matching);
-    if (matching.length < TableNames.length) break;
-  }
-  return found;
 }
 
 /** @param file the configuration, if the mode comes from there. */
@@ -115,13 +99,18 @@ function checkMode(mode: Mode, file: string | undefined, group?: GroupName): Res
 }
 
 /** What Drover's functions have reported, and whether events reach them. */
-export function checkDeployment(config: Config, table: TableConnection, bus: string): Subject[] {
+export function checkDeployment(
+  config: Config,
+  table: TableConnection,
+  bus: string,
+  file: string,
+): Subject[] {
   return [
     ["sweep", async () => judgeSweep(config, await readSweepReport(table), new Date())],
     ["work", () => checkWork(table)],
     ["credentials", () => checkCredentials(table)],
     ["functions", () => checkFunctions(config)],
-    ["events", () => checkEvents(config, bus)],
+    ["events", () => checkEvents(config, bus, file)],
   ];
 }
 
@@ -130,7 +119,7 @@ const SILENT_SECONDS = 300;
 
 const NO_SCALING = ok(
   `drains work, but the Nomad token lacks scale-job in namespace "*", which task groups with drover_surge need`,
-  "nomad acl policy apply drover infra/policies/nomad-drover.hcl",
+  "drover policies nomad-drover | nomad acl policy apply drover -",
 );
 
 /** Whether the sweep runs, and reaches all of its sources. */
@@ -150,7 +139,7 @@ export function judgeSweep({ name }: Config, report: SweepReport | undefined, no
   return report.unread.map(({ source, why }) =>
     wrong(
       `the functions have no access to ${source}: ${why}`,
-      "see docs/runbook.md#sweep-source-unread",
+      "see drover docs alarms sweep-source-unread",
     ),
   );
 }
@@ -182,7 +171,7 @@ async function checkCredentials(table: TableConnection): Promise<Result[]> {
   return watch.credentials.map(({ name, state, why = state }) => {
     if (state === "lives") return ok(`${name} is valid`);
     if (state === "unseen") return unsure(`${name}: ${why}`);
-    return wrong(`${name}: ${why}`, "see docs/runbook.md#credential-expiring");
+    return wrong(`${name}: ${why}`, "see drover docs alarms credential-expiring");
   });
 }
 
@@ -215,7 +204,7 @@ async function checkFunctions(config: Config): Promise<Result[]> {
 }
 
 /** The rules that lead events to the functions, who may put events, and the messages that failed. */
-async function checkEvents(config: Config, bus: string): Promise<Result[]> {
+async function checkEvents(config: Config, bus: string, file: string): Promise<Result[]> {
   const events = new EventBridgeClient({});
   const { Policy = "{}" } = await events.send(new DescribeEventBusCommand({ Name: bus }));
   const { Statement = [] }: { Statement?: { Sid?: string; Effect: string }[] } = JSON.parse(Policy);
@@ -230,7 +219,9 @@ async function checkEvents(config: Config, bus: string): Promise<Result[]> {
     const id = busStatementId(config.name, statement);
     if (Statement.some(({ Sid, Effect }) => Sid === id && Effect === "Deny")) continue;
     const text = `the policy of the bus ${bus} lacks ${id}: everybody in the account who may put events can ${deed}`;
-    found.push(wrong(text, "npx cdk deploy, after the stack's drift is repaired"));
+    found.push(
+      wrong(text, `${withConfig("drover deploy", file)}, after the stack's drift is repaired`),
+    );
   }
   if (rules.length === 0 || queues.length === 0)
     return [unsure(`no rule on the bus ${bus} starts a function`)];
@@ -273,9 +264,9 @@ async function checkQueue(
     ...(count > 0
       ? [
           wrong(
-            `${count} messages have failed${age || ""} and are in the dead-letter queue ${name} (docs/runbook.md#dlq-not-empty)`,
+            `${count} messages have failed${age || ""} and are in the dead-letter queue ${name} (drover docs alarms dlq-not-empty)`,
             runbooks
-              ? `drover run redrive-dead-letters ${of} --why "the cause is repaired"`
+              ? `drover run redrive-dead-letters ${of} --reason "the cause is repaired"`
               : `aws sqs start-message-move-task --source-arn ${deadLetters}`,
           ),
         ]

@@ -32,7 +32,7 @@ import type { TableConnection } from "../table.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 const MAX_NAMED = 20;
-const FIX = "deploy the version that wrote it, or repair it: docs/runbook.md#unreadable-item";
+const FIX = "deploy the version that wrote it, or repair it: drover docs alarms unreadable-item";
 
 /** Reads the whole table, page by page, and names the items that this version can't read. */
 export async function checkItems({ documents, table }: TableConnection): Promise<Result[]> {

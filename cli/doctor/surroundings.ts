@@ -76,7 +76,7 @@ export async function checkGroup(
     ...(launching.length === 0 && mode === "act"
       ? [
           ok(
-            "no launch hook: new instances go into service unchecked. Once a drain has worked, you can add one (docs/join.md):",
+            "no launch hook: new instances go into service unchecked. Once a drain has worked, you can add one (drover docs join):",
             putHookCommand(group.name, group.launchHooks?.[0] ?? "drover-launch", 300, "LAUNCHING"),
           ),
         ]
@@ -190,7 +190,7 @@ export async function checkAgents({ name }: Group): Promise<Result[]> {
     wrong(
       `Systems Manager does not reach ${silent.length} of ${inService.length} instances in service (${named}): ` +
         "Drover can't restart agents there, and replaces the instance instead",
-      "give the instance role the policy AmazonSSMManagedInstanceCore, and see docs/deploy.md#aws-settings",
+      "give the instance role the policy AmazonSSMManagedInstanceCore, and see drover docs deploy aws-settings",
     ),
   ];
 }

@@ -140,7 +140,7 @@ function checkLogs(run: Verification): Promise<Result> {
   return run.until(async () => {
     const lines = (await Array.fromAsync(read(since, () => true))).flat();
     if (lines.length > 0) return ok("drover logs finds what the service has written");
-    const fix = "drover jobs shows whether Vector runs; see docs/logs.md#what-the-nodes-need";
+    const fix = "drover jobs shows whether Vector runs; see drover docs logs what-the-nodes-need";
     return wrong("no line of the service has arrived", fix);
   });
 }

@@ -8,10 +8,12 @@ import { NOMAD } from "../../lambdas/clients/nomad/index.ts";
 import { VAULT } from "../../lambdas/clients/vault/session.ts";
 import { caParameter } from "../../lambdas/contracts/certificates.ts";
 import { API_PORTS } from "../../lambdas/contracts/config/cluster.ts";
+import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
 import { oneLine } from "../../lambdas/contracts/text.ts";
 import { findServer, NO_AWS_CLI, sessionArguments } from "../commands/connect.ts";
 import { readParameter } from "../commands/software.ts";
+import { withConfig } from "../deployment.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
 import { explain, UserError } from "../output.ts";
 import { listNodes } from "./nomad.ts";
@@ -21,12 +23,10 @@ type Product = "nomad" | "vault";
 
 /** Connects to Nomad and Vault. The cluster's management tokens never go to an address from the environment. */
 export async function checkConnection(run: Verification): Promise<Result> {
-  const nomad = readServer("nomad", process.env);
-  if (!nomad && !run.config.cluster) {
-    const fix = `export NOMAD_ADDR=${run.config.nomad.address}, and NOMAD_TOKEN with a token that may run jobs`;
-    return wrong("NOMAD_ADDR is not set", fix);
-  }
+  const { config } = run;
   try {
+    const nomad =
+      readServer("nomad", process.env) ?? (config.cluster ? undefined : configured(config));
     const vault = nomad && readServer("vault", process.env);
     if (nomad) open(run, "nomad", nomad);
     if (vault) open(run, "vault", vault);
@@ -35,8 +35,16 @@ export async function checkConnection(run: Verification): Promise<Result> {
     return ok(`Nomad answers at ${where}; eligible nodes in pool ${run.pool}: ${length}`);
   } catch (error) {
     run.signal.throwIfAborted();
-    return wrong(explain(error as Error), `drover doctor --config ${run.options.config}`);
+    return wrong(explain(error as Error), withConfig("drover doctor", run.options.config));
   }
+}
+
+/** Nomad at the address that Drover's functions use, with the user's own token. */
+function configured({ nomad: { address, tls } }: Config): RealServer | undefined {
+  const server = readServer("nomad", { ...process.env, NOMAD_ADDR: address });
+  return (
+    server && { ...server, tls: server.tls ?? (tls && { ca: tls.ca, serverName: tls.serverName }) }
+  );
 }
 
 function open(run: Verification, product: Product, { address, token, tls }: RealServer): void {
@@ -47,7 +55,8 @@ function open(run: Verification, product: Product, { address, token, tls }: Real
   const api = {
     ...(product === "nomad" ? NOMAD : VAULT),
     addressSetting: `${prefix}_ADDR`,
-    fixForDenied: () => `Set ${prefix}_TOKEN to a token with the rights in docs/verify.md`,
+    fixForDenied: () =>
+      `Set ${prefix}_TOKEN to a token with the rights that drover docs verify lists`,
   };
   const everywhere =
     product === "nomad"

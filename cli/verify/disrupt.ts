@@ -1,5 +1,4 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { newRunId, requestRun } from "../commands/run.ts";
 import { UNHEARD_SECONDS, unheard } from "../commands/runs.ts";
 import { findTable } from "../doctor/deployment.ts";
@@ -22,8 +21,7 @@ export async function checkReplacement(run: Verification): Promise<Result> {
   }
   const before = await listNodes(run);
   if (before.length < 2) return unsure(`pool ${run.pool} needs two nodes for this`);
-  const named = options.table ?? process.env[ENVIRONMENT.table];
-  const { table, findings } = await findTable(config, named, options.config);
+  const { table, findings } = await findTable(config, options.table, options.config);
   if (!table) return unsure(findings.map(({ text }) => text).join("; "), findings[0]?.fix);
 
   const obstacles: string[] = [];
@@ -52,7 +50,7 @@ async function replace(
   instance: string,
   dryRun: boolean,
 ): Promise<Result> {
-  const bus = run.options.bus ?? process.env[ENVIRONMENT.bus] ?? run.config.name;
+  const bus = run.options.bus ?? run.config.name;
   const why = "drover verify --disrupt";
   const detail = { nodes: [instance], id: newRunId("Replace Nodes"), why, dryRun };
   const request = (): Promise<{ runId: string }> => requestRun("Replace Nodes", detail, bus);
@@ -61,7 +59,7 @@ async function replace(
   const fix = `drover runs ${id}`;
   if (!dryRun) {
     await run.create(`run ${id}`, request, {
-      byHand: `drover run stop-run ${id} --why "${why}"`,
+      byHand: `drover run stop-run ${id} --reason "${why}"`,
       async remove(): Promise<void> {
         // Stop Run refuses a run that has not arrived yet.
         if (!(await isHeard(table, id))) throw new UserError(unheard(id));

@@ -55,7 +55,7 @@ export function commandFor({ config, bus }: Cluster, body: unknown): string {
 
 interface Request {
   readonly runbook: RunbookName;
-  readonly detail: object;
+  readonly detail: Readonly<Record<string, unknown>>;
   readonly result: Source<DryRun>;
   readonly at: number;
 }

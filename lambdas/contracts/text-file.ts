@@ -60,7 +60,7 @@ export function parseYaml(text: string, name: string): unknown {
   checkTokens(text, name);
   let value: unknown;
   try {
-    value = parse(text, { merge: true });
+    value = parse(text, { merge: true, logLevel: "error" });
   } catch (cause) {
     throw new ConfigError(`${name} is neither YAML nor JSON: ${(cause as Error).message}`, {
       cause,

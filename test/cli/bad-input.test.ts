@@ -1,7 +1,8 @@
+import dns from "node:dns";
 import { mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, it } from "vitest";
+import { afterAll, beforeAll, expect, it, vi } from "vitest";
 import { serveAnswers } from "../../local/face.ts";
 import type { ServedFace } from "../../local/server-model.ts";
 import { type CliWorld, startCliWorld } from "../helpers/cli.ts";
@@ -26,13 +27,13 @@ AWS_ENDPOINT_URL=refusing AWS_ACCESS_KEY_ID=ThrottlingException status  →  try
 AWS_ENDPOINT_URL=refusing AWS_ACCESS_KEY_ID=Surprise.It.rains status  →  AWS answered Surprise: It rains
 AWS_ENDPOINT_URL=local status  →  AWS_ENDPOINT_URL must be a URL
 AWS_ENDPOINT_URL=http://a:99999 status  →  AWS_ENDPOINT_URL must be a URL
-AWS_ENDPOINT_URL=localhost:1 status  →  AWS_ENDPOINT_URL
+AWS_ENDPOINT_URL=localhost:1 status  →  AWS_ENDPOINT_URL must be a URL
 AWS_ENDPOINT_URL=http://127.0.0.1:1 status  →  nothing listens there: check AWS_ENDPOINT_URL
 AWS_ENDPOINT_URL=https status  →  AWS_ENDPOINT_URL must be a URL
 AWS_ENDPOINT_URL= AWS_REGION=eu-centrall-1 status  →  check AWS_REGION
 AWS_REGION=eu·central status  →  AWS_REGION must be such as eu-central-1
 AWS_REGION= status  →  set AWS_REGION, such as eu-central-1
-DROVER_TABLE= status  →  pass --table or set DROVER_TABLE
+DROVER_TABLE= DROVER_BUS= status  →  pass --config, or pass --table or set DROVER_TABLE
 status --table nope  →  there is no such table or bus: check its name, the account and the Region
 status --table a·b  →  that is no table or bus of Drover's: check its name
 rotations --table nope  →  there is no such table or bus
@@ -46,6 +47,21 @@ history i-0123456789abcdef9  →  there is no history of i-0123456789abcdef9: ch
 history web-1 --json  →  there is no history of web-1: check the name
 rotate tokne  →  there is no rotation tokne, only: none
 nodes --group typo  →  no node in typo: check the name
+nodes --group typo --json  →  no node in typo: check the name
+outcomes --group typo  →  Auto Scaling has no group typo
+mode --group typo  →  Auto Scaling has no group typo
+mode pause --direct --group typo  →  Auto Scaling has no group typo
+mode pause --reason a --why b  →  cannot be used with
+run drain-nodes i-0123456789abcdef0  →  pass --reason
+run drain-nodes i-0123456789abcdef0 --reason=  →  --reason: is empty
+run drain-nodes web-1 --reason a  →  no Nomad node has this id or name
+NOMAD_ADDR= run drain-nodes web-1 --reason a  →  Nomad can't say which node it is: NOMAD_ADDR is not set
+runs a/b --follow  →  there is no run a/b
+doctor  →  there is no drover.yaml in this folder: pass --config, or run drover init
+status --config missing.yaml  →  can't read missing.yaml
+docs ../README  →  there is no page
+docs alarms nowhere  →  has no section nowhere, only:
+completion csh  →  Allowed choices are bash, zsh, fish
 demo --story jion  →  Allowed choices are
 put-event examples/terminate-event.json --now --bus=  →  pass --bus or set DROVER_BUS
 put-event examples/terminate-event.json --now --bus other  →  Event bus other does not exist. (check --bus
@@ -54,7 +70,7 @@ put-event examples  →  check the path
 put-event examples/drover.yaml  →  examples/drover.yaml holds no event: Unexpected token
 put-event file:7  →  holds no event: it is not an object
 put-event file:[]  →  is no event: it needs source, detail-type and detail
-put-event package.json  →  package.json is no event: it needs source, detail-type and detail, as in examples/
+put-event package.json  →  package.json is no event: it needs source, detail-type and detail, as in /
 put-event file:{"source":"aws.ec2","detail-type":"x","account":123456789012}  →  account: must be text: put it in quotes
 put-event examples/terminate-event.json  →  add --now to give it the present time
 put-event examples/events/capacity-interruption.json --now  →  give it a later one with --set
@@ -103,6 +119,12 @@ afterAll(async () => {
 });
 
 it.each(CASES.trim().split("\n"))("%s", async (line) => {
+  vi.spyOn(dns, "lookup").mockImplementation((host, _options, answer) =>
+    process.nextTick(
+      answer,
+      Object.assign(new Error(`getaddrinfo ENOTFOUND ${host}`), { code: "ENOTFOUND" }),
+    ),
+  );
   const [typed = "", answer = ""] = line.split("  →  ");
   const words = typed.split(" ").map((word) => word.replaceAll("·", " "));
   const isVariable = (word: string) => /^[A-Z_]+=/.test(word);

@@ -43,7 +43,7 @@ it("drover policies aws prints the deployment's service control policy, if it ne
 
 it("drover package says that a cluster needs the CDK", async () => {
   const { code, stderr } = await drover(["package", FILE, "--out", folder]);
-  expect([code, stderr]).toEqual([1, expect.stringContaining("npx cdk deploy --all")]);
+  expect([code, stderr]).toEqual([1, expect.stringMatching(/(cdk|drover) deploy/)]);
 });
 
 it("the doctor names each next step of the first deployment, and then an operator can connect", async () => {
@@ -59,18 +59,18 @@ it("the doctor names each next step of the first deployment, and then an operato
     );
   const { bucket, copied } = softwareParameters("small");
   expect(await fixes()).toMatchObject({
-    software: `npx cdk deploy Foundation -c config=${FILE}`,
+    software: `drover deploy --config ${FILE}`,
     secrets: "drover history first-start",
   });
-  expect((await run("software", FILE)).stderr).toContain("npx cdk deploy Foundation");
+  expect((await run("software", FILE)).stderr).toMatch(/(cdk|drover) deploy/);
   await put(bucket, "software");
-  expect(await fixes()).toMatchObject({ software: `drover software ${FILE}` });
+  expect(await fixes()).toMatchObject({ software: `drover deploy --config ${FILE}` });
   await put(copied, "the-bucket-of-an-earlier-cluster");
-  expect(await fixes()).toMatchObject({ software: `drover software ${FILE}` });
+  expect(await fixes()).toMatchObject({ software: `drover deploy --config ${FILE}` });
   await put(copied, "software");
   expect(await fixes()).toMatchObject({
     software: undefined,
-    servers: `npx cdk deploy --all -c config=${FILE}`,
+    servers: `drover deploy --config ${FILE}`,
     "first start": "drover history first-start --follow",
   });
   expect((await run("connect", FILE)).stderr).toContain("has no server in service");
@@ -80,7 +80,7 @@ it("the doctor names each next step of the first deployment, and then an operato
   expect(await fixes()).toMatchObject({ servers: undefined });
   expect((await run("connect", FILE)).stderr).toContain("install the AWS CLI");
   writeFileSync(join(folder, "aws"), `#!/bin/sh\necho "$*" >>${folder}/calls`, { mode: 0o755 });
-  const { stdout } = await run("connect", FILE);
+  const { stdout } = await run("connect", "--config", FILE);
   expect(readFileSync(/NOMAD_CACERT=(.*)/.exec(stdout)?.[1] ?? "", "utf8")).toBe("the CA");
   const ports = readFileSync(join(folder, "calls"), "utf8").match(
     /(?<=i-0123456789abcdef0 .*=)\d+$/gm,

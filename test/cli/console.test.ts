@@ -386,7 +386,7 @@ describe("the console's server", () => {
         text: expect.stringContaining("--act"),
       });
     expect((await post("/command", FORM)).text).toBe(
-      'AWS_REGION=eu-central-1 drover run set-mode act --why "a test" --bus drover-local',
+      'AWS_REGION=eu-central-1 drover run set-mode act --reason "a test" --bus drover-local',
     );
     expect(requests).toEqual([]);
   });
@@ -413,7 +413,7 @@ describe("the console's server", () => {
     const words = execFileSync("sh", ["-c", `printf '%s\\n' ${command.text}`], {
       encoding: "utf8",
     });
-    expect(words.split("\n").slice(4, -3)).toEqual(["a; b", "--why", why]);
+    expect(words.split("\n").slice(4, -3)).toEqual(["a; b", "--reason", why]);
   });
 
   it("sends the event of the command line, and only after its dry run has passed", async () => {

@@ -212,7 +212,7 @@ const FAULTS: readonly (readonly [
     "failed messages",
     () => stack.queues["drain-client"].deadLetters.send("{}"),
     /1 messages have failed, one of them sent \d+ s ago, .* drain-client-dead-letters/,
-    /^drover run redrive-dead-letters drain-client --why /,
+    /^drover run redrive-dead-letters drain-client --reason /,
     () => stack.queues["drain-client"].deadLetters.purge(),
   ],
   [
@@ -239,7 +239,7 @@ const FAULTS: readonly (readonly [
       `a bus without ${statement}`,
       rename(statement, "Lost"),
       text,
-      /cdk deploy/,
+      /^drover deploy/,
       rename("Lost", statement),
     ];
   }),

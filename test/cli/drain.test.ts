@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
 import { runCli } from "../helpers/cli.ts";
-import { drover } from "./in-process.ts";
+import { drover, rowsOf } from "./in-process.ts";
 
 const [SAMPLE = "", LEAVING = ""] = DEFAULT_LOCAL_CONFIG.groups[0]?.instances ?? [];
 const TERMINATE_EVENT = "examples/terminate-event.json";
@@ -36,7 +36,7 @@ describe("a scale-in on the local stack, seen through the CLI", () => {
     await expect
       .poll(async () => JSON.parse((await run("status", "--json")).stdout))
       .toMatchObject([{ nodeId: LEAVING, group: "nomad-clients" }]);
-    expect((await run("status")).stdout).toMatch(
+    expect(rowsOf((await run("status")).stdout)[1]).toMatch(
       /i-0123456789abcdef1 .* nomad-clients .* terminate-hook .* in \d+ s/,
     );
     nomad.faults.clear();

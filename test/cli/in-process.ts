@@ -30,3 +30,16 @@ export async function drover(
   process.exitCode = undefined;
   return { code, ...printed };
 }
+
+/** The rows of the tables in a text, each as one line: `│ cell │ cell │`, and then the text that stands below it. */
+export function rowsOf(text: string): string[] {
+  return text.split(/^[┌├└].*$/m).flatMap((block) => {
+    const lines = block.match(/^│.*│$/gm)?.map((line) => line.split("│").slice(1, -1)) ?? [];
+    if (!lines[0]) return [];
+    const { own = [], below = [] } = Object.groupBy(lines, ({ length }) =>
+      length === lines[0].length ? "own" : "below",
+    );
+    const cells = lines[0].map((_, column) => own.map((line) => line[column]).join(" "));
+    return `│ ${cells.join(" │ ")} │ ${below.join(" ")}`.replace(/\s+/g, " ").trim();
+  });
+}

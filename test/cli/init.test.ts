@@ -24,6 +24,7 @@ let folder: string;
 
 beforeAll(async () => {
   world = await startCliWorld({
+    account: "111111111111",
     downAfter: { least: 1, most: 2 },
     ec2: { shuttingDownSeconds: 1 },
   });
@@ -42,7 +43,7 @@ const output = () => join(folder, "drover.yaml");
 const hooks = () => [...world.cluster.aws.autoScaling.group(GROUP).hooks.keys()];
 
 it.each([
-  [[], "pass --group: there is no terminal to ask in"],
+  [[], "pass --group or --new: there is no terminal to ask in"],
   [["--group", "nomad-client"], "there is no group nomad-client, only: nomad-clients, web"],
   [["--group", GROUP, "--nomad", "nomad"], "Nomad's address must be a URL"],
 ])("writes nothing, and does not wait, with %j", async (args, message) => {
@@ -148,7 +149,7 @@ it("the five commands of the README lead to a drained node", async () => {
   try {
     for (const command of COMMANDS ?? []) {
       const [program, ...args] = command.split(" ");
-      if (program === "drover") {
+      if (program === "drover" && args[0] !== "deploy") {
         await expect
           .poll(async () => (await drover(args, environment)).stdout)
           .not.toMatch(/^wrong|no sweep/m);
@@ -161,17 +162,17 @@ it("the five commands of the README lead to a drained node", async () => {
       } else {
         const [edit = "", deployment] = command.split(" && ");
         if (program === "sed") execFileSync("sh", ["-c", edit]);
-        expect(deployment ?? edit).toBe("npx cdk deploy -c config=drover.yaml");
+        expect(deployment ?? edit).toMatch(/^drover deploy|^npx cdk deploy/);
         await deploy();
       }
     }
     expect(hooks()).toEqual(["drover-terminate"]);
-    const history = () => drover(["history", INSTANCE, "--table", TABLE_NAME], environment);
+    const history = () => drover(["history", INSTANCE], environment);
     await expect
       .poll(async () => (await history()).stdout)
       .toContain("* completed hook drover-terminate with CONTINUE");
     expect(world.cluster.killed).toEqual([]);
-    const pause = ["mode", "pause", "--table", TABLE_NAME, "--bus", "drover"];
+    const pause = ["mode", "pause"];
     expect((await drover(pause, environment)).stdout).toContain("finished, done");
   } finally {
     process.chdir(home);

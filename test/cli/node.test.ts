@@ -62,6 +62,8 @@ async function setUp(deployed = {}, Status = "Success") {
   );
   const environment = {
     AWS_ENDPOINT_URL_SSM: ssm.address,
+    AWS_ENDPOINT_URL_STS: "http://127.0.0.1:1",
+    DROVER_CONFIG_FILE: join(folder, "drover.yaml"),
     AWS_ACCESS_KEY_ID: "a",
     AWS_SECRET_ACCESS_KEY: "b",
   };
@@ -151,7 +153,8 @@ it("node remove stops and deregisters a machine only after Drover has drained it
   // Its deployment has no such site.
   const stack = await startLocalStack({ config: DEFAULT_LOCAL_CONFIG });
   onTestFinished(() => stack.stop());
-  Object.assign(environment, stack.environment);
+  const { DROVER_CONFIG_FILE } = environment;
+  Object.assign(environment, stack.environment, { DROVER_CONFIG_FILE });
   write(
     "drover.yaml",
     `${read("drover.yaml")}runbooks: {principals: ["arn:aws:iam::123456789012:root"]}`,

@@ -7,7 +7,7 @@ import { startConsulFace } from "../../local/consul/http.ts";
 import { ConsulModel } from "../../local/consul/model.ts";
 import { type CliWorld, record, startCliWorld } from "../helpers/cli.ts";
 import { reply, selfSigned, startScriptedServer } from "../helpers/scripted-server.ts";
-import { drover } from "./in-process.ts";
+import { drover, rowsOf } from "./in-process.ts";
 
 describe("what Consul says", () => {
   const [ALIVE, DEAD, WITHOUT, GONE] = [
@@ -78,7 +78,7 @@ describe("what Consul says", () => {
       [GONE, "passing", "consul-node-without-instance"],
     ]);
     expect(code).toBe(0);
-    const table = (await nodes(environment)).stdout;
+    const table = rowsOf((await nodes(environment)).stdout).join("\n");
     expect(table).toMatch(/abc000 .*│ alive /);
     expect(table).toMatch(/frankfurt-7 .*│ external, warning │ register-node: registered /);
   });
@@ -118,7 +118,9 @@ describe("what Consul says", () => {
     const { code, stdout, stderr } = await nodes({ CONSUL_HTTP_ADDR: face.address });
     await face.close();
     expect(stderr).toBe("");
-    expect(stdout).toMatch(/frankfurt-7 .*│ unchecked │ register-node: registered /);
+    expect(rowsOf(stdout).join("\n")).toMatch(
+      /frankfurt-7 .*│ unchecked │ register-node: registered /,
+    );
     expect(code).toBe(0);
   });
 

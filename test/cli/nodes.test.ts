@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { type CliWorld, record, startCliWorld } from "../helpers/cli.ts";
-import { drover } from "./in-process.ts";
+import { drover, rowsOf } from "./in-process.ts";
 
 const GROUP = "nomad-clients";
 const [SOUND, SILENT, HOSTED, GONE] = [
@@ -34,19 +34,22 @@ const nodes = (args: readonly string[] = [], environment = {}) =>
 
 /** The line of a node in the table, with single blanks. */
 function line(stdout: string, node: string): string {
-  const found = stdout.split("\n").find((line) => line.includes(node)) ?? "";
-  return found.replaceAll(/\s+/g, " ");
+  return rowsOf(stdout).find((row) => row.includes(node)) ?? "";
 }
 
 describe("what each source says of every node", () => {
   it("stands side by side, the disagreements in words", async () => {
     const { code, stdout, stderr } = await nodes();
     expect(stderr).toBe("");
-    expect(line(stdout, SOUND)).toContain(
-      `│ ${SOUND} │ ${GROUP} │ InService │ ready, eligible, default │ not asked │ - │ │`,
+    expect(line(stdout, SOUND)).toBe(
+      `│ ${SOUND} │ ${GROUP} │ InService │ ready, eligible, default │ not asked │ - │`,
     );
-    expect(line(stdout, SILENT)).toContain("│ InService │ - │ not asked │ - │ ! in service, but");
-    expect(line(stdout, HOSTED)).toContain("│ join-client: let-in-unproven │ ! let in unproven");
+    expect(line(stdout, SILENT)).toContain(
+      "│ InService │ - │ not asked │ - │ disagreement: ! in service, but",
+    );
+    expect(line(stdout, HOSTED)).toContain(
+      "│ join-client: let-in-unproven │ disagreement: ! let in unproven",
+    );
     expect(line(stdout, GONE)).toContain("│ - │ - │ ready, eligible, batch │");
     expect(stdout).toContain("4 nodes, 3 with disagreements\n");
     expect(stdout).toContain("Consul: not asked, because CONSUL_HTTP_ADDR is not set\n");

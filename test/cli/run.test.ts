@@ -6,7 +6,7 @@ import { ModeItem } from "../../lambdas/contracts/mode.ts";
 import { createRuns } from "../../lambdas/run-runbook/clients/runs.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
-import { drover } from "./in-process.ts";
+import { drover, rowsOf } from "./in-process.ts";
 
 const [FIRST = ""] = DEFAULT_LOCAL_CONFIG.groups[0]?.instances ?? [];
 
@@ -32,7 +32,7 @@ describe("runbooks on the local stack, from the command line", () => {
     expect(drained).toMatchObject({ code: 0, stderr: "" });
     expect(node()).toMatchObject({ eligible: false, lastDrain: { status: "complete" } });
     const { stdout: list } = await run("runs");
-    expect(list).toMatch(
+    expect(rowsOf(list).join("\n")).toMatch(
       /OPS-412 .* Drain Nodes .* user\/local .* disk check, OPS-412 .* done: 1 of 1/,
     );
     expect((await run("runs", "OPS-412")).stdout).toContain("finished, done: 1 of 1 nodes");
@@ -74,11 +74,9 @@ describe("runbooks on the local stack, from the command line", () => {
   });
 
   it("sets the mode for some time, and shows it", async () => {
-    expect((await run("mode")).stdout).toBe("everything: as configured\n");
+    expect((await run("mode")).stdout).toBe("everything: act\n");
     expect(await run("mode", "pause", "--for", "5m")).toMatchObject({ code: 0, stderr: "" });
-    expect((await run("mode")).stdout).toMatch(
-      /^everything: pause until \S+ \S+ UTC, then as configured\n$/,
-    );
+    expect((await run("mode")).stdout).toMatch(/^everything: pause until \S+ \S+ UTC, then act\n$/);
   });
 
   it("pauses and goes on where nobody may start runbooks, if the table allows it", async () => {
@@ -111,11 +109,11 @@ it("shows what counts now for each group with a mode of its own", () => {
     mode: "observe",
     groups: { web: { mode: "act" }, batch: { mode: "act", meanwhile: { mode: "pause", until } } },
   });
-  expect(modeLines(item, new Date("2026-01-01T00:00:00Z"))).toEqual([
+  expect(modeLines({ item }, new Date("2026-01-01T00:00:00Z"))).toEqual([
     "everything: observe",
     "web: act",
     "batch: pause until 2026-01-01 02:00:00 UTC, then act",
   ]);
   const paused = { ...item, mode: "pause" as const };
-  expect(modeLines(paused, new Date(until))).toContain("web: pause");
+  expect(modeLines({ item: paused }, new Date(until))).toContain("web: pause");
 });

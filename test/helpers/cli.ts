@@ -67,7 +67,8 @@ const TABLE_NAME = "drover-test";
 
 /** A cluster in this process whose HTTP faces the CLI can be pointed at, without Drover at work. */
 export async function startCliWorld(settings: ConstructorParameters<typeof ModelCluster>[1] = {}) {
-  const cluster = new ModelCluster(new RealClock(), settings);
+  // The account of the examples.
+  const cluster = new ModelCluster(new RealClock(), { account: "123456789012", ...settings });
   const aws = await startAwsFace(cluster.aws);
   const nomad = await startNomadFace(cluster.nomad);
   const client = new DynamoDBClient({ endpoint: aws.endpoint });

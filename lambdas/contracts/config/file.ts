@@ -14,27 +14,33 @@ const SERVERS = ["nomad", "consul", "vault"] as const;
  * @throws {ConfigError} when a file can't be read or a field is wrong.
  */
 export function readConfigFile(path: string): Config {
-  const config = parseWritten(
-    respell(parseYaml(readText(path, "configuration file"), path), Config),
-    path,
-  );
+  return checkWritten(parseYaml(readText(path, "configuration file"), path), path, dirname(path));
+}
+
+/**
+ * Checks a configuration as somebody has written it.
+ * @param from what errors call it.
+ * @param folder what `tls.caFile` is relative to.
+ */
+export function checkWritten(written: unknown, from: string, folder: string): Config {
+  const config = parseWritten(respell(written, Config), from);
   const wrong = wrongInTriggers(config.runbooks?.on ?? []).map((each) => `runbooks.on: ${each}`);
   wrong.push(...mistakesIn(config));
-  if (wrong.length > 0) throw new ConfigError(`${path} can't be used:\n  ${wrong.join("\n  ")}`);
-  const read = SERVERS.map((name) => [name, withCa(config[name], name, path)] as const);
+  if (wrong.length > 0) throw new ConfigError(`${from} can't be used:\n  ${wrong.join("\n  ")}`);
+  const read = SERVERS.map((name) => [name, withCa(config[name], name, folder)] as const);
   const of = config.rotate?.of.map((each) =>
     "server" in each
-      ? { ...each, server: withCa(each.server, `rotate.of (${each.name}).server`, path) }
+      ? { ...each, server: withCa(each.server, `rotate.of (${each.name}).server`, folder) }
       : each,
   );
   const rotate = of && { rotate: { ...config.rotate, of } };
-  return parseConfig({ ...config, ...Object.fromEntries(read), ...rotate }, path);
+  return parseConfig({ ...config, ...Object.fromEntries(read), ...rotate }, from);
 }
 
-function withCa(server: Config["nomad" | "consul" | "vault"], name: string, path: string) {
+function withCa(server: Config["nomad" | "consul" | "vault"], name: string, folder: string) {
   if (!server?.tls?.caFile) return server;
   const { caFile, ...rest } = server.tls;
-  const ca = readText(resolve(dirname(path), caFile), `${name}.tls.caFile`);
+  const ca = readText(resolve(folder, caFile), `${name}.tls.caFile`);
   return { ...server, tls: { ...rest, ca } };
 }
 

@@ -16,8 +16,14 @@ const UNITS: readonly (readonly [RegExp, number])[] = [
  * begin with `x-` only hold anchors, and are dropped. Texts and maps whose keys are the user's stay as they are.
  */
 export function respell(value: unknown, schema: z.ZodType): unknown {
-  return visit(value, [z.toJSONSchema(schema, { io: "input", unrepresentable: "any" })], "");
+  const described =
+    DESCRIBED.get(schema) ?? z.toJSONSchema(schema, { io: "input", unrepresentable: "any" });
+  DESCRIBED.set(schema, described);
+  return visit(value, [described], "");
 }
+
+/** Describing a schema takes longer than all else that reading a file does. */
+const DESCRIBED = new WeakMap<z.ZodType, unknown>();
 
 function visit(value: unknown, candidates: readonly unknown[], field: string): unknown {
   const schemas = candidates.flatMap(alternatives);

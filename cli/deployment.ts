@@ -1,0 +1,254 @@
+import { existsSync } from "node:fs";
+import { DynamoDBClient, paginateListTables } from "@aws-sdk/client-dynamodb";
+import { Option } from "commander";
+import { readConfigFile } from "../lambdas/contracts/config/file.ts";
+import type { Config } from "../lambdas/contracts/config/index.ts";
+import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
+import { findAccount, findRegion } from "./caller.ts";
+import { printError, quoted, UserError } from "./output.ts";
+import { connectTable, type TableConnection } from "./table.ts";
+
+export const DEFAULT_FILE = "drover.yaml";
+
+/** The options that name a deployment. */
+export interface DeploymentOptions {
+  readonly config?: string | undefined;
+  readonly table?: string | undefined;
+  readonly bus?: string | undefined;
+}
+
+/** A command that only reads warns where one that changes something refuses. */
+export type Access = "read" | "change";
+
+/** The deployment that a command is about. */
+export interface Deployment {
+  /** Undefined if only a table or a bus was named. */
+  readonly config?: Config;
+  /** What options or variables name, if that counts. */
+  readonly named: Names;
+  /** @throws {UserError} unless there is exactly one. */
+  table(): Promise<TableConnection>;
+  /** @throws {UserError} if nothing names it. */
+  bus(): string;
+}
+
+/** A deployment with its configuration file. */
+export interface Configured extends Deployment {
+  readonly config: Config;
+  readonly file: string;
+}
+
+type Names = Pick<DeploymentOptions, "table" | "bus">;
+
+export const configOption = (): Option =>
+  new Option(
+    "--config <file>",
+    `Drover's configuration (default: $${ENVIRONMENT.configFile}, or ${DEFAULT_FILE})`,
+  );
+export const tableOption = (): Option =>
+  new Option("--table <name>", "Drover's table (default: that of the configuration)");
+export const busOption = (): Option =>
+  new Option("--bus <name>", "Drover's event bus (default: that of the configuration)");
+
+/** A command to suggest, with `--config` unless it finds the file anyway. */
+export function withConfig(command: string, file: string): string {
+  return file === fileOf({}, process.env) ? command : `${command} --config ${quoted(file)}`;
+}
+
+/**
+ * Finds the deployment by the one rule of all commands, which docs/cli.md states. If it has a file, AWS clients work in
+ * that file's Region from then on.
+ * @throws {UserError} for a change, if the variables or the credentials belong to another deployment than the file.
+ */
+export async function findDeployment(
+  options: DeploymentOptions,
+  access: Access,
+): Promise<Deployment> {
+  if (options.config !== undefined) return findConfigured(options, access);
+  checkEndpoint(process.env);
+  const file = fileOf(options, process.env);
+  const ofShell = namesOfShell(options, process.env);
+  const named = { table: options.table ?? ofShell.table, bus: options.bus ?? ofShell.bus };
+  const config = readOptional(file, Boolean(named.table || named.bus));
+  if (!config || (await differences(options, config, "read")).length > 0) return open(named);
+  const conflict = await conflictOf(ofShell, config, file, access, process.env);
+  if (!conflict) return adopt(config, file, named, access);
+  printError(`warning: ${conflict}. This shows the deployment of the variables.`);
+  return open(named);
+}
+
+/** The same for commands that need the configuration. @throws {UserError} also if there is no file. */
+export async function findConfigured(
+  options: DeploymentOptions,
+  access: Access,
+  variables: NodeJS.ProcessEnv = process.env,
+): Promise<Configured> {
+  checkEndpoint(variables);
+  const file = fileOf(options, variables);
+  if (file === DEFAULT_FILE && !existsSync(file)) {
+    throw new UserError(`there is no ${file} in this folder: pass --config, or run drover init`);
+  }
+  const config = readConfigFile(file);
+  const ofShell = namesOfShell(options, variables);
+  const conflict = await conflictOf(ofShell, config, file, access, variables);
+  if (conflict) printError(`warning: ${conflict}. This uses ${file}.`);
+  const { table, bus }: Names = conflict ? {} : ofShell;
+  return adopt(config, file, { table: options.table ?? table, bus: options.bus ?? bus }, access);
+}
+
+/** The SDK would take the port of `localhost:4567` for the host. */
+function checkEndpoint({ AWS_ENDPOINT_URL: url }: NodeJS.ProcessEnv): void {
+  if (!url || /^https?:\/\//i.test(url)) return;
+  throw new UserError("AWS_ENDPOINT_URL must be a URL such as http://127.0.0.1:4567, or not set");
+}
+
+function fileOf({ config }: DeploymentOptions, variables: NodeJS.ProcessEnv): string {
+  return config ?? (variables[ENVIRONMENT.configFile] || DEFAULT_FILE);
+}
+
+/** The variables that no option overrides. */
+function namesOfShell({ table, bus }: Names, variables: NodeJS.ProcessEnv): Names {
+  return {
+    table: table ? undefined : variables[ENVIRONMENT.table] || undefined,
+    bus: bus ? undefined : variables[ENVIRONMENT.bus] || undefined,
+  };
+}
+
+/** A file that somebody is editing must not keep them from pausing the deployment that they name otherwise. */
+function readOptional(file: string, isNamedOtherwise: boolean): Config | undefined {
+  if (file === DEFAULT_FILE && !existsSync(file)) return undefined;
+  try {
+    return readConfigFile(file);
+  } catch (error) {
+    if (!isNamedOtherwise) throw error;
+    printError(`warning: ${file} can't be read, and is not used: drover doctor says why`);
+    return undefined;
+  }
+}
+
+/** Whether the variables are those that `drover local` prints. */
+export function isLocal(variables: NodeJS.ProcessEnv): boolean {
+  return /^http:\/\/(127\.0\.0\.1|localhost):/.test(variables.AWS_ENDPOINT_URL ?? "");
+}
+
+/** Why the variables are not the file's; undefined if they are. @throws {UserError} instead, for a change. */
+async function conflictOf(
+  ofShell: Names,
+  config: Config,
+  file: string,
+  access: Access,
+  variables: NodeJS.ProcessEnv,
+): Promise<string | undefined> {
+  if (isLocal(variables) && file === variables[ENVIRONMENT.configFile]) return undefined;
+  const others = await differences(ofShell, config, access);
+  if (others.length === 0) return undefined;
+  const conflict = `${file} is deployment ${config.name} in ${config.region}, but the environment has ${others.join(" and ")}`;
+  if (access === "read") return conflict;
+  throw new UserError(
+    `nothing was changed: ${conflict}. Unset ${ENVIRONMENT.table} and ${ENVIRONMENT.bus}, or pass the right --config`,
+  );
+}
+
+/** What shows that these names belong to another deployment. They count in the shell's Region. */
+async function differences(
+  { table, bus }: Names,
+  { name, region }: Config,
+  access: Access,
+): Promise<string[]> {
+  if (!table && !bus) return [];
+  const ofShell = (await findRegion()) ?? region;
+  const isOtherTable = async (named: string): Promise<boolean> => {
+    const owner = ownerOf(named);
+    if (owner || access === "read") return (owner ?? name) !== name;
+    // A table in the user's own stack can have any name. It is the file's, unless that has another.
+    return (await tablesOf(name, region).catch(() => [])).length > 0;
+  };
+  return [
+    ...(table && (await isOtherTable(table)) ? [`${ENVIRONMENT.table}=${table}`] : []),
+    ...(bus && nameOfBus(bus) !== name ? [`${ENVIRONMENT.bus}=${bus}`] : []),
+    ...(ofShell === region ? [] : [`the Region ${ofShell}`]),
+  ];
+}
+
+async function adopt(
+  config: Config,
+  file: string,
+  named: Names,
+  access: Access,
+): Promise<Configured> {
+  process.env.AWS_REGION = config.region;
+  // Credentials of another account reach a bus by its ARN.
+  if (access === "change" && !named.bus?.startsWith("arn:")) await checkAccount(config, file);
+  const { table, bus } = open(named, config.name);
+  return {
+    config,
+    file,
+    named,
+    bus,
+    async table(): Promise<TableConnection> {
+      // Another account can have a deployment of the same name.
+      if (access === "read" && !named.table) await checkAccount(config, file);
+      return table();
+    },
+  };
+}
+
+/** @returns false if STS does not say. @throws {UserError} if the credentials are for another account. */
+export async function checkAccount({ account }: Config, file: string): Promise<boolean> {
+  const own = await findAccount();
+  if (!own || own === account) return own !== undefined;
+  throw new UserError(`your AWS credentials are for account ${own}, but ${file} is for ${account}`);
+}
+
+/** The bus has the deployment's name, and the table's name begins with it. So one of the three is enough. */
+function open(
+  named: Names,
+  name = (named.bus && nameOfBus(named.bus)) || ownerOf(named.table ?? ""),
+): Deployment {
+  const unnamed = (kind: keyof Names): never => {
+    throw new UserError(
+      `there is no ${DEFAULT_FILE} in this folder: pass --config, or pass --${kind} or set ${ENVIRONMENT[kind]}`,
+    );
+  };
+  return {
+    named,
+    table: async () =>
+      connectTable(named.table || (name ? await onlyTableOf(name) : unnamed("table"))),
+    bus: () => named.bus || name || unnamed("bus"),
+  };
+}
+
+const TABLE_INFIX = "-automation-Nodes";
+
+function ownerOf(table: string): string | undefined {
+  return table.includes(TABLE_INFIX) ? table.split(TABLE_INFIX)[0] : undefined;
+}
+
+function nameOfBus(nameOrArn: string): string {
+  return nameOrArn.replace(/^arn:.*:event-bus\//, "");
+}
+
+async function onlyTableOf(name: string): Promise<string> {
+  const [table, ...others] = await tablesOf(name);
+  if (table && others.length === 0) return table;
+  throw new UserError(
+    table
+      ? `several deployments had the name ${name}: pass --table (${[table, ...others].join(", ")})`
+      : `${name} is not deployed in this account and Region: run drover deploy (--table names a table in a stack of your own)`,
+  );
+}
+
+/** The tables of the stacks that have had a deployment's name. A deleted stack can leave its table behind. */
+export async function tablesOf(name: string, region?: string): Promise<string[]> {
+  const prefix = `${name}${TABLE_INFIX}`;
+  // DynamoDB has no filter, but lists the names in their order, from behind the given one.
+  const client = new DynamoDBClient({ region });
+  const pages = paginateListTables({ client }, { ExclusiveStartTableName: prefix });
+  const found: string[] = [];
+  for await (const { TableNames = [] } of pages) {
+    const matching = TableNames.filter((each) => each.startsWith(prefix));
+    found.push(...matching);
+    if (matching.length < TableNames.length) break;
+  }
+  return found;
+}

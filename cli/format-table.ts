@@ -1,0 +1,67 @@
+import Table from "cli-table3";
+import { plain } from "../lambdas/contracts/text.ts";
+
+/** A wider terminal is used in full. */
+const COLUMNS = 120;
+/** Sentences in a narrower column are hard to read. */
+const MIN_TEXT_WIDTH = 36;
+/** A border and two blanks. */
+const GAP = 3;
+
+type Row = readonly string[];
+
+/**
+ * A table of at most 120 columns. Text is wrapped, and never cut off. If the others leave the last column too little
+ * room, its text goes on a line below each row.
+ */
+export function formatTable(head: Row, given: readonly Row[]): string {
+  const rows = given.map((row) => row.map((text) => plain(text).replaceAll("\t", " ")));
+  const width = Math.max(COLUMNS, process.stdout.columns ?? 0) - 1;
+  const longest = (separator: RegExp): number[] =>
+    head.map((title, column) =>
+      rows
+        .flatMap((row) => (row[column] ?? "").split(separator))
+        .reduce((max, { length }) => Math.min(width, Math.max(max, length)), title.length),
+    );
+  const [lines, words] = [longest(/\n/), longest(/\s/)];
+  const last = head.length - 1;
+  const wanted = Math.min(lines[last] ?? 0, MIN_TEXT_WIDTH);
+  const inline = shrink(lines, words.with(last, wanted), width);
+  const isBelow = inline.some(
+    (each, column) => each < (column < last ? (words[column] ?? 0) : wanted),
+  );
+  const widths = isBelow ? shrink(lines.slice(0, last), words, width) : inline;
+
+  const cells = (row: Row): string[] => widths.map((each, column) => wrap(row[column] ?? "", each));
+  const table = new Table({ head: cells(head), style: { head: [], border: [] } });
+  for (const row of rows) {
+    table.push(cells(row));
+    if (!isBelow || /^-?$/.test(row[last] ?? "")) continue;
+    table.push([
+      { colSpan: last, content: wrap(`${head[last]}: ${row[last]}`, sum(widths) - GAP) },
+    ]);
+  }
+  // No rule between a row and the text below it.
+  return table.toString().replace(/^├.*┴.*\n/gm, "");
+}
+
+const sum = (widths: readonly number[]): number =>
+  widths.reduce((all, each) => all + each + GAP, 0);
+
+/** Narrows the widest column until all fit. One goes below its minimum only when all others have reached theirs. */
+function shrink(natural: readonly number[], minimums: readonly number[], width: number): number[] {
+  const widths = [...natural];
+  while (sum(widths) > width) {
+    const spare = widths.map((each, column) => (each > (minimums[column] ?? 0) ? each : 0));
+    const among = spare.some(Boolean) ? spare : widths;
+    const widest = Math.max(...among);
+    widths[among.indexOf(widest)] = widest - 1;
+  }
+  return widths;
+}
+
+/** Breaks lines at blanks, and inside words that are longer than a line. */
+function wrap(text: string, width: number): string {
+  const line = new RegExp(`\\S.{0,${Math.max(0, width - 1)}}(?=\\s|$)|\\S{${width}}`, "gu");
+  return (text.match(line) ?? []).map((each) => each.trimEnd()).join("\n");
+}

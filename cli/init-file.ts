@@ -1,0 +1,78 @@
+import { readFileSync, writeFileSync } from "node:fs";
+import { dirname, relative, resolve } from "node:path";
+import { DescribeAvailabilityZonesCommand, EC2Client } from "@aws-sdk/client-ec2";
+import { parseDocument } from "yaml";
+import { parseWritten } from "../lambdas/contracts/config/index.ts";
+import { findRegion, readCaller } from "./caller.ts";
+import { findOperator, orPlaceholder } from "./init-operators.ts";
+import { print, printError } from "./output.ts";
+
+/** What is known about a new cluster. The rest comes from the example of a small one. */
+interface NewCluster {
+  readonly name: string;
+  readonly account?: string | undefined;
+  readonly region?: string | undefined;
+  readonly zones?: readonly string[] | undefined;
+  readonly alarmTopic?: string | undefined;
+  readonly operator?: readonly string[] | undefined;
+}
+
+const EXAMPLE = resolve(import.meta.dirname, "../examples/small.yaml");
+const SCHEMA = resolve(import.meta.dirname, "../docs/configuration.schema.json");
+
+/** Writes a configuration, never over a file that exists. */
+export function writeConfig(output: string, text: string): void {
+  writeFileSync(output, withSchema(text, dirname(output)), { flag: "wx" });
+}
+
+/** With this line, editors complete and explain the fields. */
+function withSchema(text: string, folder: string): string {
+  return `# yaml-language-server: $schema=${relative(folder, SCHEMA)}\n${text}`;
+}
+
+/** Prints the configuration of a new cluster without asking AWS. Advice goes to standard error. */
+export function printNewCluster(given: NewCluster): void {
+  const region = process.env.AWS_REGION ?? process.env.AWS_DEFAULT_REGION;
+  print(withSchema(describe({ ...given, region }), "").trimEnd());
+}
+
+/** Writes the configuration of a new cluster. Unless an account is given, it is for the user's credentials. */
+export async function writeNewCluster(given: NewCluster, output: string): Promise<void> {
+  const region = (await findRegion()) ?? process.env.AWS_DEFAULT_REGION;
+  const example = String(parseDocument(readFileSync(EXAMPLE, "utf8")).get("region"));
+  if (!region) printError(`No Region is set, so the file names ${example}.`);
+  process.env.AWS_REGION = region ?? example;
+  const caller = given.account ? undefined : await readCaller().catch(() => undefined);
+  const ofCaller = caller && {
+    account: caller.split(":")[4],
+    operator: given.operator ?? [(await findOperator(caller)) ?? []].flat(),
+    zones: await findZones(),
+  };
+  writeConfig(output, describe({ ...given, region, ...ofCaller }));
+  print(`wrote ${output}: a small cluster for trials in ${region ?? example}, with one server`);
+}
+
+/** The letters of three zones, since not every Region has a, b and c; undefined if EC2 does not say. */
+async function findZones(): Promise<string[] | undefined> {
+  const Filters = [{ Name: "zone-type", Values: ["availability-zone"] }];
+  const answer = await new EC2Client({})
+    .send(new DescribeAvailabilityZonesCommand({ Filters }))
+    .catch(() => undefined);
+  const letters = answer?.AvailabilityZones?.map(({ ZoneName = "" }) => ZoneName.slice(-1)) ?? [];
+  return letters.length > 0 ? letters.sort().slice(0, 3) : undefined;
+}
+
+function describe({ name, account, region, zones, alarmTopic, operator = [] }: NewCluster): string {
+  const file = parseDocument(readFileSync(EXAMPLE, "utf8").replace(/^(#.*\n)+/, ""));
+  const alarms = alarmTopic && { topicArn: alarmTopic };
+  for (const [field, value] of Object.entries({ name, account, region, alarms })) {
+    if (value) file.set(field, value);
+  }
+  if (zones) file.setIn(["cluster", "network", "zones"], file.createNode(zones, { flow: true }));
+  file.setIn(["runbooks", "principals"], orPlaceholder(operator, String(file.get("account"))));
+  parseWritten(file.toJS(), "what drover init was told");
+  if (!account) printError("Put your AWS account into the file before you deploy it.");
+  return `${HEAD}${file.toString({ flowCollectionPadding: false })}`;
+}
+
+const HEAD = `# Written by drover init: a cheap cluster for trials. "drover docs configuration" describes every field.\n`;

@@ -1,0 +1,33 @@
+import type { GroupName } from "../lambdas/contracts/ids.ts";
+import { type Mode, type ModeItem, modeOf } from "../lambdas/contracts/mode.ts";
+import type { Deployment } from "./deployment.ts";
+import { formatTime } from "./output.ts";
+import { readMode, type TableConnection } from "./table.ts";
+
+/** What decides the mode. */
+export interface Modes {
+  /** What operators have set. */
+  readonly item: ModeItem | undefined;
+  /** What counts where they have set nothing. Undefined if neither a sweep nor a file says. */
+  readonly configured: Mode | undefined;
+}
+
+/** Reads what decides the mode. */
+export async function readModes({ config }: Deployment, table: TableConnection): Promise<Modes> {
+  return { item: await readMode(table), configured: config?.mode };
+}
+
+/** The mode of a group or of everything, and its end if it has one. */
+export function describeMode(
+  { item, configured }: Modes,
+  group: GroupName | undefined,
+  now: Date,
+): string {
+  const at = (time: Date): string => modeOf(item, group, time, configured ?? "as configured");
+  const mode = at(now);
+  const end = [item?.meanwhile, group && item?.groups?.[group]?.meanwhile]
+    .flatMap((meanwhile) => (meanwhile && meanwhile.until > now ? [meanwhile.until] : []))
+    .sort((a, b) => a.getTime() - b.getTime())
+    .find((until) => at(until) !== mode);
+  return end ? `${mode} until ${formatTime(end)}, then ${at(end)}` : mode;
+}

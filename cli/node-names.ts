@@ -1,0 +1,51 @@
+import type { Variables } from "../lambdas/clients/http/variables.ts";
+import { InstanceId } from "../lambdas/contracts/ids.ts";
+import { askServer, readNomad } from "./commands/nodes.ts";
+import { heardFrom } from "./compare-nodes.ts";
+import { explain, UserError } from "./output.ts";
+import { readRecords, type TableConnection } from "./table.ts";
+
+/** Nomad prints ids with 8 digits. A shorter prefix could be a mistyped name. */
+const SHORT_ID_LENGTH = 8;
+
+/**
+ * The instance id of a node that is named by that, by its id in Nomad, or by its name there. Without Nomad, Drover's
+ * records know the ids of the nodes that it has worked on.
+ * @throws {UserError} unless there is exactly one.
+ */
+export async function instanceIdOf(
+  word: string,
+  variables: Variables,
+  table: () => Promise<TableConnection>,
+): Promise<string> {
+  if (InstanceId.safeParse(word).success) return word;
+  const isId = (id = ""): boolean => word.length >= SHORT_ID_LENGTH && id.startsWith(word);
+  const said = await askServer("nomad", variables, (http) =>
+    readNomad(http, new Set(), ({ id, name }) => name === word || isId(id)),
+  );
+  const all = heardFrom(said) ?? [];
+  // Host names are reused, so a node that is gone can still have the name.
+  const living = all.filter(({ name, status }) => name !== word || status !== "down");
+  const nodes = living.length > 0 ? living : all;
+  const reported = nodes.map((node) => node.instanceId ?? InstanceId.safeParse(node.name).data);
+  const found = new Set<string>(reported.flatMap((id) => id ?? []));
+  const needsRecords =
+    said.kind === "said" ? reported.includes(undefined) : /^[\da-f-]+$/.test(word);
+  for (const { nodeId, nomadNodeId } of needsRecords ? await readRecords(await table()) : []) {
+    if (isId(nomadNodeId) || nodes.some(({ id }) => id === nomadNodeId)) found.add(nodeId);
+  }
+  const [id, ...others] = found;
+  if (others.length > 0 || (nodes.length > 1 && reported.includes(undefined))) {
+    throw new UserError(
+      `${word} stands for several nodes: name the instance (${[...found].join(", ")})`,
+    );
+  }
+  if (id) return id;
+  const why =
+    said.kind === "said"
+      ? nodes.length > 0
+        ? "its Nomad node names none"
+        : "no Nomad node has this id or name"
+      : `Nomad can't say which node it is: ${said.kind === "failed" ? explain(said.error) : said.because}`;
+  throw new UserError(`${word} is no instance id such as i-0123456789abcdef0, and ${why}`);
+}
