@@ -111,7 +111,7 @@ function restoreUnknown(encoded: unknown, content: unknown): unknown {
   return unknown && isRaw(item) ? { ...unknown, ...item } : item;
 }
 
-/** Maps the entries of a list or an object, each together with its counterpart in `other`. */
+/** Maps the entries of a list or an object, each together with its counterpart in `other`. It copies only what changes. */
 function mapWith(
   value: unknown,
   other: unknown,
@@ -119,10 +119,15 @@ function mapWith(
 ): unknown {
   if (typeof value !== "object") return value;
   if (Array.isArray(value) && Array.isArray(other)) {
-    return value.map((entry, index) => map(entry, other[index]));
+    const entries = value.map((entry, index) => map(entry, other[index]));
+    return entries.some((entry, index) => entry !== value[index]) ? entries : value;
   }
   if (!isRaw(value) || !isRaw(other)) return value;
-  const mapped = { ...value };
-  for (const name of Object.keys(value)) mapped[name] = map(value[name], other[name]);
+  let mapped = value;
+  for (const name of Object.keys(value)) {
+    if (typeof value[name] !== "object") continue;
+    const entry = map(value[name], other[name]);
+    if (entry !== value[name]) mapped = { ...mapped, [name]: entry };
+  }
   return mapped;
 }
