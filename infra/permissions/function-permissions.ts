@@ -4,6 +4,7 @@ import { jobsPath } from "../../lambdas/contracts/config/platform.ts";
 import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
 import type { FunctionName } from "../../lambdas/contracts/functions.ts";
 import { ROTATION_SOURCE, restartDocument } from "../../lambdas/contracts/names.ts";
+import { TABLE } from "../../lambdas/contracts/table.ts";
 import { rotateTokensPermissions } from "./rotate-tokens.ts";
 import { drainServerPermissions, joinServerPermissions } from "./servers.ts";
 import { restoreSnapshots, takeSnapshots } from "./snapshots.ts";
@@ -111,6 +112,20 @@ export const FUNCTION_PERMISSIONS: Readonly<
       may.surveyTable(table),
       may.tellOutcomes(bus),
       may.readTokenSecrets(scope, config),
+    ),
+  // It ends no instance: it asks drain-client to do that.
+  "scale-pools": (scope, { config, table }) =>
+    may.combine(
+      may.describe("autoscaling:DescribeAutoScalingGroups"),
+      may.onGroups(
+        scope,
+        { groups: config.groups.filter(({ capacity }) => capacity) },
+        "autoscaling:SetDesiredCapacity",
+      ),
+      // It reads which nodes the flows work on, and which groups are rolled.
+      may.useTable(table, "dynamodb:BatchGetItem", "dynamodb:Query"),
+      may.allow(["dynamodb:Query"], [`${table.tableArn}/index/${TABLE.overdueIndex}`]),
+      may.readSecrets(scope, config, config.nomad.tokenFromVault ? ["nomad", "vault"] : ["nomad"]),
     ),
   "first-start": (scope, { config, table }) => {
     const tokens = [config.nomad, config.consul].flatMap((server) => server?.tokenSecret ?? []);

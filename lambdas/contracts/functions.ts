@@ -67,6 +67,15 @@ export const FUNCTIONS = {
     isInVpc: true,
     files: [],
   },
+  /** Finds the jobs that wait for a place, and grows and shrinks the groups that have `capacity`. */
+  "scale-pools": {
+    section: "always",
+    everyMinutes: 1,
+    hintsTo: ["drain-client"],
+    load: "light",
+    isInVpc: true,
+    files: [],
+  },
   /** Rotates credentials. */
   "rotate-tokens": {
     section: "rotate",

@@ -37,6 +37,7 @@ export type Message =
   | { readonly kind: "rotation"; readonly message: RotationMessage }
   | { readonly kind: "run"; readonly message: RunMessage }
   | { readonly kind: "notification"; readonly message: NotificationMessage }
+  | { readonly kind: "capacity-check" }
   /** Auto Scaling sends it when a hook is made. It asks for nothing. */
   | { readonly kind: "test-notification" };
 
@@ -64,6 +65,10 @@ export function parseMessage(text: string, format?: string): Message {
     if ("tickId" in body) return { kind: "tick", tick: parse(Tick, body) };
     if ("hint" in body) return { kind: "hint", hint: parse(Hint, body) };
     if ("rotation" in body) return { kind: "rotation", message: parse(RotationMessage, body) };
+    if ("check" in body) {
+      parse(CapacityCheck, body);
+      return { kind: "capacity-check" };
+    }
     if ("Event" in body) {
       parse(TestNotification, body);
       return { kind: "test-notification" };
@@ -180,6 +185,8 @@ export const Hint = z.object({
     run: RunId.optional(),
     /** Change nothing, and write into the journal of the run what would be done. */
     dryRun: z.literal(true).optional(),
+    /** With the reason `asked`: scale-pools asks, not a run. Its record says whether it still does. */
+    scaleIn: z.literal(true).optional(),
   }),
 });
 export type Hint = z.output<typeof Hint>;
@@ -213,6 +220,10 @@ export type Tick = z.infer<typeof Tick>;
 /** "Look at this run again", which run-runbook sends to its own queue. */
 export const RunMessage = z.object({ run: RunId, tickId: TickId });
 export type RunMessage = z.output<typeof RunMessage>;
+
+/** "Look for jobs that wait", which scale-pools sends to its own queue. */
+const CapacityCheck = z.object({ check: z.literal("capacity") });
+export type CapacityCheck = z.output<typeof CapacityCheck>;
 
 /** "Look at this notification again", which notify sends to its own queue. */
 export const NotificationMessage = z.object({

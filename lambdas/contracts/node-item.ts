@@ -44,6 +44,8 @@ const IntentItem = z.object({
   confirmed: z.boolean().optional(),
   /** What an operator has asked for. */
   asked: Request.optional(),
+  /** With the reason `asked`: scale-pools asks to remove the node. A reason of its own would break a rollback. */
+  scaleIn: z.boolean().optional(),
   /** The jobs that the request allows to be harmed: `job`, `namespace/job` or `*`. */
   acceptDowntime: z.array(z.string()).readonly().optional(),
   /** The event was not delivered by AWS, but put on Drover's bus. */

@@ -22,6 +22,7 @@ import { endAsDecided, restoreCounts, withTrueEnding } from "./ending.ts";
 import { drainEnding, isLeaving, returnToPool } from "./is-leaving.ts";
 import { addSecondCopies, mayNeedPreparation, waitForRoom } from "./prepare.ts";
 import { renewRootVolume } from "./root-volume.ts";
+import { checkUnneeded, isScaleIn, keepForNewWork, removeInstance } from "./scale-in.ts";
 import { suspendDrain } from "./suspend.ts";
 
 /**
@@ -37,11 +38,13 @@ export const drainClient: Flow = {
     isLeaving,
     releaseNode,
     endAsDecided,
+    onlyIf(isScaleIn, checkUnneeded),
     onlyIf(isOwnIdea, reportLeftOver),
     cordonCrowd,
     findNode,
     onlyIf(isOwnIdea, waitForTurn),
     makeIneligible,
+    onlyIf(isScaleIn, keepForNewWork),
     onlyIf(isOwnIdea, cordonOnly),
     keepWithinHook,
     onlyIf(mayNeedPreparation, waitForRoom),
@@ -52,6 +55,7 @@ export const drainClient: Flow = {
     waitUntilEmpty,
     waitForSuccessors,
     restoreCounts,
+    onlyIf(isScaleIn, removeInstance),
     onlyIf(isOwnIdea, replaceInstance),
     completeHooks,
     renewRootVolume,

@@ -1,3 +1,4 @@
+import { createCapacityRecord } from "../clients/aws/capacity.ts";
 import { createBudget } from "../clients/aws/records.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
 import {
@@ -18,5 +19,6 @@ export async function connectDrainClient(wiring: Wiring): Promise<Connections> {
     ...connectInstances(wiring),
     ...(await connectServersAndIntroductions(wiring, connectSystemsManager(wiring))),
     budget: createBudget(wiring.documents, wiring.table, wiring.clock),
+    capacity: createCapacityRecord(wiring.documents, wiring.table),
   };
 }

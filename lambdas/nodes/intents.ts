@@ -104,8 +104,8 @@ export function asksOf(message: NodeMessage, config: Config, receivedAt: Date): 
   const isUnowned = hint.hint.reason !== "gone";
   const intent = (group: GroupName | undefined) => hintIntent(hint, group, context);
   const { nodeId } = hint;
-  const { reason, run, dryRun = false } = hint.hint;
-  const isAsked = reason === "asked" || reason === "asked-to-heal";
+  const { reason, run, scaleIn, dryRun = false } = hint.hint;
+  const isAsked = (reason === "asked" && !scaleIn) || reason === "asked-to-heal";
   const request = isAsked && { run, dryRun };
   return [{ nodeId, intent, ...(isUnowned && { isUnowned }), ...(request && { request }) }];
 }
@@ -333,7 +333,7 @@ function hintIntent(
   known: GroupName | undefined,
   { config, receivedAt }: Context,
 ): Intent {
-  const { key, reason, hook, why } = hint;
+  const { key, reason, hook, why, scaleIn } = hint;
   const group = known ?? hint.group;
   const occurredAt = new Date(Math.min(hint.occurredAt.getTime(), receivedAt.getTime()));
   const policies = policiesOf(config, group);
@@ -350,6 +350,7 @@ function hintIntent(
     receivedAt,
     deadlineAt: hintDeadline(hint, receivedAt, policies),
     ...(isOurs && { hook: { group, name: hook.name, since: receivedAt } }),
+    ...(scaleIn && reason === "asked" && { scaleIn }),
     found: why,
   };
 }

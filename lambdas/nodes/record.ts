@@ -297,8 +297,12 @@ export function takeUpAgain(
 export function hintsToContinue({ nodeId, intents: [intent] }: NodeRecord): Hint[] {
   const reason = HINT_REASONS.find((each) => each === intent?.reason);
   if (!intent || !reason) return [];
-  const { key, group, occurredAt, deadlineAt, found = reason, asked } = intent;
-  const known = { ...(group && { group }), ...(asked && { run: asked.run }) };
+  const { key, group, occurredAt, deadlineAt, found = reason, asked, scaleIn } = intent;
+  const known = {
+    ...(group && { group }),
+    ...(asked && { run: asked.run }),
+    ...(scaleIn && { scaleIn }),
+  };
   return [{ nodeId, hint: { key, reason, occurredAt, deadlineAt, why: found, ...known } }];
 }
 
@@ -370,6 +374,7 @@ function isRepetition(one: Intent, other: Intent): boolean {
   const isSame = !one.hook && one.reason === other.reason && one.account === other.account;
   // Announcements and requests can differ in their details: the latest one counts.
   if (other.announced || other.asked) return isSame;
+  if (other.scaleIn) return isSame && one.scaleIn === true;
   return isSame && one.found === other.found;
 }
 

@@ -24,7 +24,7 @@ const DIMENSIONS = ["memory", "cpu", "disk"] as const;
  * @param origin where they run now: a host that equals it in a property meets every constraint on that property.
  */
 export function findRoom(demands: readonly Demand[], hosts: readonly Host[], origin?: Host): Room {
-  const filled = hosts.map((host) => ({ ...host, tenants: [...host.tenants] }));
+  const filled = hosts.map(opened);
   const fitting = (demand: Demand): typeof filled =>
     filled.filter((host) => !whyNot(demand, host, origin));
   const queue = demands
@@ -41,7 +41,7 @@ export function findRoom(demands: readonly Demand[], hosts: readonly Host[], ori
     const { group } = demand;
     const [host] = fitting(demand).sort((a, b) => free(a, "memory") - free(b, "memory"));
     if (host) {
-      host.tenants.push({ ...group, group: group.name, ports: group.staticPorts });
+      host.tenants.push(tenantOf(group));
       unsure.push(...unjudged(group, host, origin).map((what) => ({ ...demand, what })));
     } else {
       const reasons = new Set(filled.map((each) => whyNot(demand, each, origin)));
@@ -52,7 +52,44 @@ export function findRoom(demands: readonly Demand[], hosts: readonly Host[], ori
   return { unplaced: unplaced.filter(isAsked), unsure: unsure.filter(isAsked) };
 }
 
-function whyNot(demand: Demand, host: Host, origin: Host | undefined): string | undefined {
+/** A host on which work is being planned. */
+export interface OpenHost extends Host {
+  readonly tenants: Tenant[];
+}
+
+export function opened(host: Host): OpenHost {
+  return { ...host, tenants: [...host.tenants] };
+}
+
+/**
+ * Plans up to `count` allocations of one kind, each on the first host that takes it. Unlike `findRoom` it looks at each
+ * host once, so it suits thousands of them.
+ * @returns the host of each allocation that has found one.
+ */
+export function place(
+  demand: Demand,
+  count: number,
+  hosts: Iterable<OpenHost>,
+  origin?: Host,
+): OpenHost[] {
+  const tenant = tenantOf(demand.group);
+  const places: OpenHost[] = [];
+  for (const host of hosts) {
+    if (places.length >= count) break;
+    while (places.length < count && !whyNot(demand, host, origin)) {
+      host.tenants.push(tenant);
+      places.push(host);
+    }
+  }
+  return places;
+}
+
+function tenantOf(group: TaskGroup): Tenant {
+  return { ...group, group: group.name, ports: group.staticPorts };
+}
+
+/** Why the host can't take the allocation; undefined if nothing is known against it. */
+export function whyNot(demand: Demand, host: Host, origin?: Host): string | undefined {
   const { group } = demand;
   return whyUnfit(group, host, origin) ?? missingVolume(demand, host) ?? whyFull(group, host);
 }
@@ -108,11 +145,13 @@ function whyFull(group: TaskGroup, host: Host): string | undefined {
   return short && `not enough ${short}`;
 }
 
-function free({ capacity, tenants }: Host, what: (typeof DIMENSIONS)[number]): number {
+/** What the tenants of a host leave of a resource. */
+export function free({ capacity, tenants }: Host, what: (typeof DIMENSIONS)[number]): number {
   return tenants.reduce((left, { resources }) => left - resources[what], capacity[what]);
 }
 
-function unjudged(group: TaskGroup, host: Host, origin: Host | undefined): string[] {
+/** What only Nomad can judge about the task group on this host. */
+export function unjudged(group: TaskGroup, host: Host, origin?: Host): string[] {
   return [
     ...group.constraints.filter((each) => meets(each, host, origin) === undefined).map(describe),
     ...group.volumes

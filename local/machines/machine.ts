@@ -247,7 +247,7 @@ class NomadClient {
   #input(given: IntroductionParameter): NodeInput {
     const { nodeName: name, nomadIntroductionToken: introductionToken } = given;
     const { id, zone, privateIpAddress: address } = this.#machine.instance;
-    const { client, datacenter, defaultIneligible = true } = this.#machine.image;
+    const { client, datacenter, resources, defaultIneligible = true } = this.#machine.image;
     const withoutDocker = this.#machine.failure?.kind === "no-docker";
     if (client) return client;
     return {
@@ -260,6 +260,7 @@ class NomadClient {
       readyAfterSeconds: this.#machine.image.readyAfterSeconds ?? 2,
       withoutDocker,
       ...(datacenter && { datacenter }),
+      ...(resources && { resources }),
       ...(introductionToken && { introductionToken }),
       ...this.#poolAndVersion(),
     };

@@ -108,6 +108,8 @@ export interface MachineImage {
   readonly defaultIneligible?: boolean;
   /** From the Nomad client's registration until it is ready. @default 2 */
   readonly readyAfterSeconds?: number;
+  /** What its Nomad client has for allocations. @default the model's own amounts */
+  readonly resources?: NodeInput["resources"];
   /** All that its Nomad client is started with. @default what its introduction and this image say */
   readonly client?: NodeInput;
   /** Whether it has a Consul agent. @default true */

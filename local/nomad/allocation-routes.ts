@@ -22,6 +22,7 @@ export function listAllocations(call: Call): Reply {
   const value = seen.map((each) => ({
     ...stubJson(each),
     JobType: each.job.type,
+    JobVersion: each.job.version,
     ...(query.get("resources") === "true" && { AllocatedResources: resourcesJson(each.job) }),
     ...(query.get("task_states") === "false" && { TaskStates: null }),
   }));

@@ -57,7 +57,7 @@ export function stopJob(call: Call): Reply {
 /** Only the blocked one, if there is one: the model keeps no others. */
 export function readEvaluations(call: Call): Reply {
   const job = call.model.state.jobs.get(jobKey(jobOf(call, "read-job")));
-  return { value: job ? blockedEvaluations(call, job) : [] };
+  return { value: job ? blockedEvaluations(call, job, call.model.blockedBy(job)) : [] };
 }
 
 /** What the token may not see is left out. */
@@ -71,11 +71,25 @@ export function listEvaluations(call: Call): Reply {
       ["*", job.namespace].includes(namespace) &&
       model.access.may(token, "read-job", job.namespace),
   );
-  return { value: seen.flatMap((job) => blockedEvaluations(call, job)) };
+  return {
+    value: seen.flatMap((job) =>
+      blockedEvaluations(call, job, model.backlogOf(job)?.evaluation.misfits),
+    ),
+  };
 }
 
-function blockedEvaluations({ model }: Call, job: ModelJob): object[] {
-  const misfits = model.blockedBy(job);
+export function readSummary(call: Call): Reply {
+  const job = existingJob(call, "read-job");
+  return {
+    value: { Summary: { [job.group]: { Queued: call.model.backlogOf(job)?.queued ?? 0 } } },
+  };
+}
+
+function blockedEvaluations(
+  { model }: Call,
+  job: ModelJob,
+  misfits: readonly Misfit[] | undefined,
+): object[] {
   if (!misfits) return [];
   const metrics: Record<Misfit["metric"], Record<string, number> | null> = {
     ConstraintFiltered: null,
@@ -87,11 +101,13 @@ function blockedEvaluations({ model }: Call, job: ModelJob): object[] {
   const FailedTGAllocs = { [job.group]: metrics };
   return [
     {
+      CreateTime: (model.backlogOf(job)?.evaluation.at.getTime() ?? 0) * 1e6,
       FailedTGAllocs,
       ID: `blocked-${job.modifyIndex}`,
       JobID: job.id,
       Namespace: job.namespace,
       Status: "blocked",
+      Type: job.type,
     },
   ];
 }

@@ -7,7 +7,7 @@ import { type DownAfter, Heartbeats } from "./heartbeats.ts";
 import { type JobInput, jobKey, type ModelJob, newJob } from "./job.ts";
 import type { Misfit } from "./placement.ts";
 import { type ClientIntroduction, Introductions, Registrations } from "./registrations.ts";
-import { Scheduler } from "./scheduler.ts";
+import { type Backlog, Scheduler } from "./scheduler.ts";
 import { RootKeys, Servers } from "./servers.ts";
 import { type ModelAllocation, type ModelNode, type NodeInput, State } from "./state.ts";
 
@@ -248,6 +248,11 @@ export class NomadModel {
   /** What was wrong with each candidate node; undefined unless the job has a blocked evaluation. */
   blockedBy(job: ModelJob): readonly Misfit[] | undefined {
     return this.#scheduler.blockedBy(jobKey(job));
+  }
+
+  /** Undefined unless allocations of the job wait for a place. */
+  backlogOf(job: ModelJob): Backlog | undefined {
+    return this.#scheduler.backlogOf(jobKey(job));
   }
 
   /** The status of the deployment of this version; undefined if it has none. */

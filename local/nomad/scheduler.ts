@@ -17,6 +17,17 @@ const RESCHEDULE_SECONDS = 30;
 /** An allocation that is still to be placed. */
 type Placement = Pick<ModelAllocation, "job" | "number" | "previous" | "canary">;
 
+/** A blocked evaluation, and the job's summary. */
+export interface Backlog {
+  /** Nomad does not update these while the job waits. */
+  readonly evaluation: {
+    readonly index: number;
+    readonly at: Date;
+    readonly misfits: readonly Misfit[];
+  };
+  readonly queued: number;
+}
+
 /** Decides what runs where: stops what must go, places what is missing. */
 export class Scheduler {
   readonly deployments: Deployments;
@@ -25,6 +36,7 @@ export class Scheduler {
   readonly #due = new Set<string>();
   /** Jobs with something that found no place, and what was wrong with each candidate. */
   readonly #blocked = new Map<string, readonly Misfit[]>();
+  readonly #backlogs = new Map<string, Backlog>();
   #cursor = 0;
 
   constructor(state: State) {
@@ -38,6 +50,10 @@ export class Scheduler {
   /** Undefined unless the job has a blocked evaluation. */
   blockedBy(key: string): readonly Misfit[] | undefined {
     return this.#blocked.get(key);
+  }
+
+  backlogOf(key: string): Backlog | undefined {
+    return this.#blocked.has(key) ? this.#backlogs.get(key) : undefined;
   }
 
   #unblock(): void {
@@ -126,7 +142,7 @@ export class Scheduler {
       else this.#stop(allocation);
       replaced.push(allocation);
     }
-    this.#blocked.delete(jobKey(job));
+    if (!this.#blocked.delete(jobKey(job))) this.#backlogs.delete(jobKey(job));
     if (job.stopped || job.parameterized) return;
     if (onEveryNode(job)) this.#fillNodes(job, allocations);
     else this.#fillCount(job, allocations, replaced);
@@ -176,13 +192,14 @@ export class Scheduler {
     const canaries = stable ? this.#missing(job, job.canaries, true, replaced) : [];
     // A deployment that has failed or has canaries only replaces what is moved or lost just now.
     const isHeld = status === "failed" || Boolean(stable);
-    for (const placement of [
+    const placements = [
       ...copies.filter(({ previous }) => previous || !isHeld),
       ...(status === "failed" ? [] : canaries),
-    ]) {
+    ];
+    for (const [placed, placement] of placements.entries()) {
       const node = this.#pick(placement.job, used);
       if (!node) {
-        this.#block(placement.job);
+        this.#block(placement.job, placements.length - placed);
         return;
       }
       used.add(node.id);
@@ -209,10 +226,14 @@ export class Scheduler {
     });
   }
 
-  #block(job: ModelJob): void {
+  #block(job: ModelJob, queued: number): void {
     const candidates = [...this.#state.nodes.values()].filter((node) => isCandidate(job, node));
     const misfits = candidates.flatMap((node) => misfit(this.#state, job, node) ?? []);
     this.#blocked.set(jobKey(job), misfits);
+    const first = this.#backlogs.get(jobKey(job))?.evaluation;
+    const { modifyIndex: index } = job;
+    const evaluation = first?.index === index ? first : { index, at: this.#state.now(), misfits };
+    this.#backlogs.set(jobKey(job), { evaluation, queued });
   }
 
   /** It has been unknown for long enough to run elsewhere too, until its node is back. */

@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { CapacityPolicy } from "../../lambdas/contracts/config/capacity.ts";
 import {
   BudgetPolicy,
   type Config,
@@ -31,31 +32,37 @@ export const MACHINE_FAILURES = [
   "introduction-intercepted",
 ] as const satisfies Failure["kind"][];
 
-const LocalGroup = z.strictObject({
-  name: GroupName,
-  /** Which instances the group has: the ids that the Nomad clients believe to run on. */
-  instances: z.array(InstanceId).min(1),
-  /** The availability zones over which they are spread. @default one */
-  zones: z.array(z.string()).min(1).optional(),
-  /** They are Spot instances, and those launched later, too. */
-  spot: z.boolean().default(false),
-  /** Of the group's launch hook and of its terminate hook, in seconds. */
-  heartbeatTimeoutSeconds: z.int().min(30).max(7_200).default(300),
-  drain: DrainPolicy.prefault({}),
-  join: JoinPolicy.prefault({}),
-  events: EventsPolicy.prefault({}),
-  budget: BudgetPolicy.prefault({}),
-  heal: HealPolicy.prefault({}),
-  /** What runs on the instances that are launched later. */
-  machines: z
-    .strictObject({
-      /** From EC2's `running` until the first program runs. */
-      bootSeconds: z.int().min(0).max(3_600).default(5),
-      /** @default they come up */
-      failure: z.enum(MACHINE_FAILURES).optional(),
-    })
-    .prefault({}),
-});
+const LocalGroup = z
+  .strictObject({
+    name: GroupName,
+    /** Which instances the group has: the ids that the Nomad clients believe to run on. */
+    instances: z.array(InstanceId),
+    /** The availability zones over which they are spread. @default one */
+    zones: z.array(z.string()).min(1).optional(),
+    /** They are Spot instances, and those launched later, too. */
+    spot: z.boolean().default(false),
+    /** Of the group's launch hook and of its terminate hook, in seconds. */
+    heartbeatTimeoutSeconds: z.int().min(30).max(7_200).default(300),
+    drain: DrainPolicy.prefault({}),
+    join: JoinPolicy.prefault({}),
+    events: EventsPolicy.prefault({}),
+    budget: BudgetPolicy.prefault({}),
+    heal: HealPolicy.prefault({}),
+    capacity: CapacityPolicy.optional(),
+    /** What runs on the instances that are launched later. */
+    machines: z
+      .strictObject({
+        /** From EC2's `running` until the first program runs. */
+        bootSeconds: z.int().min(0).max(3_600).default(5),
+        /** @default they come up */
+        failure: z.enum(MACHINE_FAILURES).optional(),
+      })
+      .prefault({}),
+  })
+  .refine(({ instances, capacity }) => instances.length > 0 || capacity, {
+    path: ["instances"],
+    error: "must name an instance, unless the group has capacity",
+  });
 
 /** What is rotated on the local stack: its secrets get a first value, and Vault the roles for them. */
 export const LocalRotate = z.strictObject({

@@ -28,6 +28,7 @@ import {
   type Surroundings,
 } from "../../lambdas/runtime/compose.ts";
 import { queueHandler } from "../../lambdas/runtime/handler.ts";
+import { composeScaler, scalePoolsHandler } from "../../lambdas/scale-pools/index.ts";
 import { composeSweep, sweepHandler } from "../../lambdas/sweep/index.ts";
 import type { AwsModel } from "../aws/model.ts";
 import type { SlackModel } from "../slack.ts";
@@ -81,7 +82,7 @@ export function startFunctions(
   aws: AwsModel,
   endpoint: string,
   environment: SharedEnvironment,
-  config: Pick<Config, "name" | "rotate" | "runbooks" | "notifications">,
+  config: Pick<Config, "name" | "rotate" | "runbooks" | "notifications" | "groups">,
   secrets: OwnSecrets,
   seconds: { readonly sweep: number; readonly rotations: number },
   slack: SlackModel,
@@ -91,12 +92,14 @@ export function startFunctions(
     start(aws, endpoint, environment, name, surroundings),
   );
   const queues = Object.fromEntries(started.map(({ name, queues }) => [name, queues])) as Queues;
-  const { "rotate-tokens": rotation, "run-runbook": runs } = queues;
+  const { "rotate-tokens": rotation, "run-runbook": runs, "scale-pools": pools } = queues;
+  const isScaled = config.groups.some(({ capacity }) => capacity);
   for (const trigger of config.runbooks?.on ?? []) if (runs) putTrigger(aws, trigger, runs);
   const { eventBridge } = aws;
   eventBridge.putPolicy(environment[ENVIRONMENT.bus], busPolicy(config.name));
   const ends = [
     eventBridge.schedule("sweep", seconds.sweep, queues.sweep.queue),
+    pools && eventBridge.schedule("pools", 60, pools.queue, isScaled ? 0 : 60),
     // The first look is due at once: before it, nobody knows what rotations there are.
     rotation && eventBridge.schedule("rotations", seconds.rotations, rotation.queue, 0),
     runs && eventBridge.schedule("runs", 60 * FUNCTIONS["run-runbook"].everyMinutes, runs.queue),
@@ -173,6 +176,10 @@ export function handlerOf(
   if (name === "sweep")
     return sweepHandler((observability) =>
       composeSweep(observability, readEnvironment(variables), surroundings),
+    );
+  if (name === "scale-pools")
+    return scalePoolsHandler((observability) =>
+      composeScaler(observability, readEnvironment(variables), surroundings),
     );
   if (name === "rotate-tokens")
     return rotateTokensHandler((observability) =>

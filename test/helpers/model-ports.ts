@@ -28,6 +28,8 @@ import type { Worker } from "../../lambdas/nodes/work.ts";
 import { composeRunner } from "../../lambdas/run-runbook/index.ts";
 import type { Runner } from "../../lambdas/run-runbook/run.ts";
 import { composeWorker, type FunctionEnvironment } from "../../lambdas/runtime/compose.ts";
+import { composeScaler } from "../../lambdas/scale-pools/index.ts";
+import type { Scaler } from "../../lambdas/scale-pools/ports.ts";
 import { composeSweep } from "../../lambdas/sweep/index.ts";
 import type { Sweeper } from "../../lambdas/sweep/sweeper.ts";
 import { MemoryTable } from "../../local/aws/table.ts";
@@ -112,6 +114,12 @@ export class ModelPorts {
     const observability = { metrics: countIn(this.counted) };
     const environment = environmentOf("run-runbook", this.#config);
     return composeRunner(observability, environment, this.#surroundings());
+  }
+
+  /** What scale-pools is made of when it starts. */
+  scaler(): Promise<Scaler> {
+    const environment = environmentOf("scale-pools", this.#config);
+    return composeScaler({ metrics: countIn(this.counted) }, environment, this.#surroundings());
   }
 
   #surroundings() {

@@ -95,9 +95,9 @@ export function createAutoScaling(
       doneOr(undefined, isInNoGroup, "autoscaling:SetInstanceHealth", () =>
         client.send(new SetInstanceHealthCommand({ InstanceId, HealthStatus: "Healthy" })),
       ),
-    terminate: (InstanceId) =>
+    terminate: (InstanceId, options) =>
       doneOr(undefined, isInNoGroup, "autoscaling:TerminateInstanceInAutoScalingGroup", () => {
-        const input = { InstanceId, ShouldDecrementDesiredCapacity: false };
+        const input = { InstanceId, ShouldDecrementDesiredCapacity: options?.decrement ?? false };
         return client.send(new TerminateInstanceInAutoScalingGroupCommand(input));
       }),
   };

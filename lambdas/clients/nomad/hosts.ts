@@ -12,7 +12,7 @@ export async function readHosts(http: ApiHttp, ids: readonly NomadNodeId[]): Pro
   const query = { namespace: "*", resources: "true", task_states: "false", filter };
   const [listed, nodes] = await Promise.all([
     http.read({ method: "GET", path: "/v1/allocations", query }, z.array(Placed)),
-    Promise.all(ids.map((id) => http.read({ method: "GET", path: `/v1/node/${id}` }, Node))),
+    Promise.all(ids.map((id) => http.read({ method: "GET", path: `/v1/node/${id}` }, HostBody))),
   ]);
   const placed = Map.groupBy(listed?.value ?? [], ({ NodeID }) => NodeID);
   return nodes.flatMap((node) => (node ? hostOf(node.value, placed.get(node.value.ID) ?? []) : []));
@@ -31,7 +31,8 @@ const Amounts = z
     disk: all?.Disk?.DiskMB,
   }));
 
-const Node = z.object({
+/** `GET /v1/node/:id` */
+export const HostBody = z.object({
   ID: z.string(),
   Name: z.string(),
   Datacenter: z.string(),
@@ -45,7 +46,8 @@ const Node = z.object({
   ReservedResources: Amounts,
 });
 
-const Placed = z.object({
+/** An entry of `GET /v1/allocations?resources=true`. */
+export const Placed = z.object({
   NodeID: z.string(),
   Namespace: z.string(),
   JobID: z.string(),
@@ -60,7 +62,7 @@ const Placed = z.object({
 });
 type Placed = z.infer<typeof Placed>;
 
-function hostOf(node: z.infer<typeof Node>, placed: readonly Placed[]): Host {
+export function hostOf(node: z.infer<typeof HostBody>, placed: readonly Placed[]): Host {
   const usable = (what: keyof Host["capacity"]): number =>
     (node.NodeResources[what] ?? Number.POSITIVE_INFINITY) - (node.ReservedResources[what] ?? 0);
   return {
@@ -80,7 +82,7 @@ function hostOf(node: z.infer<typeof Node>, placed: readonly Placed[]): Host {
   };
 }
 
-function tenantOf({ Namespace, JobID, TaskGroup, AllocatedResources: all }: Placed): Tenant {
+export function tenantOf({ Namespace, JobID, TaskGroup, AllocatedResources: all }: Placed): Tenant {
   const used = (what: "cpu" | "memory"): number =>
     peak((all?.Tasks ?? []).map(([name, task]) => [all?.TaskLifecycles?.[name], task[what] ?? 0]));
   return {

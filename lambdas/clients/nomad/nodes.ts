@@ -120,20 +120,31 @@ interface NodeListQuery {
 }
 
 /** Lists nodes page by page. @param stub what is read of each node of `GET /v1/nodes`. */
-export async function* nodePages<Stub extends z.ZodType>(
+export function nodePages<Stub extends z.ZodType>(
   http: ApiHttp,
   stub: Stub,
   { filter, perPage }: NodeListQuery,
 ): AsyncGenerator<readonly z.infer<Stub>[]> {
-  const Page = z.array(stub);
+  return listPages(http, "/v1/nodes", stub, perPage, filter ? { filter } : {});
+}
+
+/** Reads one of Nomad's lists page by page. */
+export async function* listPages<Item extends z.ZodType>(
+  http: ApiHttp,
+  path: string,
+  item: Item,
+  perPage: number,
+  parameters: Readonly<Record<string, string>>,
+): AsyncGenerator<readonly z.infer<Item>[]> {
+  const Page = z.array(item);
   let next: string | undefined;
   do {
     const query = {
-      ...(filter && { filter }),
+      ...parameters,
       per_page: `${perPage}`,
       ...(next && { next_token: next }),
     };
-    const page = await http.read({ method: "GET", path: "/v1/nodes", query }, Page);
+    const page = await http.read({ method: "GET", path, query }, Page);
     yield page?.value ?? [];
     // Only this header has the token of the next page.
     next = page?.answer.headers["x-nomad-nexttoken"];

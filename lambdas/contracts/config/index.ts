@@ -342,8 +342,9 @@ const CONNECTION_LIMITS = [
 
 /** All function instances together must stay below the connections that a server accepts from one address. */
 function checkConnections(config: z.output<typeof Fields>, context: z.RefinementCtx): void {
-  // register-node never calls Nomad, which leaves room for the rolls of run-runbook. notify only tells people.
-  const names = functionsOf({ rotate: config.rotate });
+  // register-node never calls Nomad, which leaves room for scale-pools and the rolls of run-runbook. notify only
+  // tells people.
+  const names = functionsOf({ rotate: config.rotate }).filter((name) => name !== "scale-pools");
   const { maxConcurrency } = config.functions;
   const instances = names.reduce((sum, name) => sum + concurrencyOf(name, maxConcurrency), 0);
   for (const [server, title, limit] of CONNECTION_LIMITS) {

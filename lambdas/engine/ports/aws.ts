@@ -76,8 +76,8 @@ export interface AutoScaling {
   ): Promise<"done" | undefined>;
   /** Takes that back, unless the group has begun to end the instance. */
   setHealthy(id: InstanceId): Promise<"done" | undefined>;
-  /** Terminates and replaces an instance. Undefined when it is in no group. */
-  terminate(id: InstanceId): Promise<"done" | undefined>;
+  /** Terminates an instance, and replaces it unless the group's size is decremented. Undefined when it is in no group. */
+  terminate(id: InstanceId, options?: { readonly decrement: boolean }): Promise<"done" | undefined>;
 }
 
 export type InstanceState =

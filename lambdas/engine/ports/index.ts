@@ -1,3 +1,4 @@
+import type { CapacityItem } from "../../contracts/capacity.ts";
 import type { GroupName, NodeId, NomadNodeId, RunId } from "../../contracts/ids.ts";
 import type { Hint, Request, Tick } from "../../contracts/messages.ts";
 import type { Mode, withMode } from "../../contracts/mode.ts";
@@ -34,6 +35,8 @@ export interface Ports {
   readonly commands: Commands;
   readonly breaker: Breaker;
   readonly budget: Budget;
+  /** The record of scale-pools. Only drain-client reads it. */
+  readonly capacity?: Pick<Records<"capacity", CapacityItem>, "get">;
   readonly hints: Hints;
   readonly outcomes: Outcomes;
   readonly metrics: Metrics;

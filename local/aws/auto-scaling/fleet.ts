@@ -6,6 +6,7 @@ import type { Ec2Model } from "../ec2/model.ts";
 import {
   capacity,
   does,
+  emptiestZone,
   GROUP_TAG,
   type Group,
   type Member,
@@ -47,7 +48,10 @@ export class Fleet {
   /** Starts or ends instances until the group has what it is to have, and then its warm pool. */
   reconcile(group: Group): void {
     const present = capacity(group).filter(({ healthy }) => healthy || !group.launchesFirst).length;
-    const [launches, terminates] = [does(group, "Launch"), does(group, "Terminate")];
+    const [launches, terminates] = [
+      does(group, "Launch") && !group.lacksCapacity,
+      does(group, "Terminate"),
+    ];
     for (let n = present; launches && n < group.desiredCapacity; n++) this.#addOne(group);
     for (let n = present; terminates && n > group.desiredCapacity; n--) {
       const member = nextToScaleIn(group);
@@ -60,7 +64,7 @@ export class Fleet {
 
   /** Launches an instance into the group, or into its warm pool; one that runs is in service. */
   launch(group: Group, launch: Launch, into: "group" | "pool" = "group"): void {
-    const zone = launch.zone ?? group.zones[group.members.size % group.zones.length];
+    const zone = launch.zone ?? emptiestZone(group);
     const id = launch.id ?? this.#context.ids.instanceId();
     const pending = into === "pool" ? "Warmed:Pending" : "Pending";
     const member: Member = {

@@ -52,6 +52,8 @@ export interface Group {
   maxSize: number;
   desiredCapacity: number;
   warmPool?: WarmPool;
+  /** EC2 has no instances for it, so its launches fail. */
+  lacksCapacity?: boolean;
   /** For so long after it was put into service a failing check does not count. */
   readonly healthCheckGraceSeconds: number;
   /** `TerminateHookAbandon=retain`: an instance whose terminate hook is abandoned is kept. */
@@ -73,6 +75,14 @@ export function counts(member: Member): boolean {
 /** The instances that count towards the desired capacity. */
 export function capacity(group: Group): Member[] {
   return [...group.members.values()].filter(counts);
+}
+
+/** The zone of the next launch: the one with the fewest instances. */
+export function emptiestZone(group: Group): string | undefined {
+  if (group.zones.length === 1) return group.zones[0];
+  const members = [...capacity(group), ...pooled(group)];
+  const size = (zone: string) => members.filter((member) => member.zone === zone).length;
+  return group.zones.toSorted((a, b) => size(a) - size(b))[0];
 }
 
 /** The instance a scale-in takes: the oldest one in service that is not protected. */

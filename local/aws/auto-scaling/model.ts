@@ -151,6 +151,13 @@ export class AutoScalingModel extends GroupRegistry {
     for (const member of found) member.protectedFromScaleIn = isProtected;
   }
 
+  /** EC2 has no instances for a group, or has some again. */
+  setLacksCapacity(groupName: string, lacksCapacity = true): void {
+    const group = this.group(groupName);
+    group.lacksCapacity = lacksCapacity;
+    this.#fleet.reconcile(group);
+  }
+
   /** Has a group not do what it does by itself: `Launch`, `ReplaceUnhealthy`, … @default all */
   suspendProcesses(groupName: string, names: readonly string[] = []): void {
     const { suspended } = this.group(groupName);

@@ -1,0 +1,165 @@
+import * as z from "zod";
+import { chunksOf } from "../../clients/aws/sdk.ts";
+import { type ApiHttp, openApi } from "../../clients/http/api.ts";
+import { createNamespaceCheck } from "../../clients/nomad/access.ts";
+import { createAllocations, jobPath } from "../../clients/nomad/allocations.ts";
+import { HostBody, hostOf, Placed, tenantOf } from "../../clients/nomad/hosts.ts";
+import { NOMAD, type NomadOptions } from "../../clients/nomad/index.ts";
+import { instanceIdOf, listPages, NodeStub } from "../../clients/nomad/nodes.ts";
+import { entriesOf } from "../../clients/nomad/task-groups.ts";
+import { createWorkloads } from "../../clients/nomad/workloads.ts";
+import { InstanceId } from "../../contracts/ids.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import type {
+  BlockedEvaluation,
+  Failure,
+  JobRevision,
+  Occupant,
+  PoolNode,
+  PoolsNomad,
+} from "../ports.ts";
+
+/** Reads waiting jobs, and nodes with what runs on them. Jobs and nodes are read again only when they change. */
+export function createPoolsNomad(options: NomadOptions): PoolsNomad {
+  const { region, now = () => performance.now() } = options;
+  const { http } = openApi(NOMAD, options, { ...(region && { query: { region } }) });
+  const jobKey = ({ namespace, jobId, revision }: JobRevision) =>
+    `${namespace} ${revision} ${jobId}`;
+  const readJobs = createReader(jobKey, createWorkloads(http).job);
+  return {
+    allocations: createAllocations(http),
+    hiddenNamespaces: createNamespaceCheck(http, options.token, now),
+    async blocked() {
+      const query = { namespace: "*", status: "blocked" };
+      const all = await listAll(http, "/v1/evaluations", query, Evaluation);
+      return all.sort((a, b) => a.createdAt.getTime() - b.createdAt.getTime());
+    },
+    async queued({ namespace, jobId }) {
+      const call = { path: `${jobPath(jobId)}/summary`, query: { namespace } };
+      return new Map((await http.read({ method: "GET", ...call }, Summary))?.value);
+    },
+    nodes: createNodeReader(http),
+    async jobs(refs) {
+      const jobs = await readJobs(refs);
+      return (ref) => jobs.get(jobKey(ref));
+    },
+  };
+}
+
+function createNodeReader(http: ApiHttp): PoolsNomad["nodes"] {
+  const keyOf = ({ id, revision }: z.infer<typeof Stub>) => `${id} ${revision}`;
+  const readHosts = createReader(keyOf, async ({ id }) => {
+    const body = (await http.read({ method: "GET", path: `/v1/node/${id}` }, HostBody))?.value;
+    if (!body) return undefined;
+    const [Attributes, Meta] = [Object.fromEntries(body.Attributes), Object.fromEntries(body.Meta)];
+    const instanceId = InstanceId.safeParse(body.Name).data ?? instanceIdOf({ Attributes, Meta });
+    return { ...hostOf(body, []), instanceId };
+  });
+
+  return async (pools, withTenants) => {
+    const listed = await listAll(http, "/v1/nodes", {}, Stub);
+    const stubs = listed.filter(({ nodePool }) => pools.has(nodePool) || pools.has("all"));
+    const hosts = await readHosts(stubs);
+    if (hosts.size < stubs.length) {
+      const text = `Drover has read ${hosts.size} of ${stubs.length} nodes so far`;
+      throw new PortError("nomad", "unavailable", text);
+    }
+    const running = withTenants ? await listAll(http, "/v1/allocations", RUNNING, Running) : [];
+    const byNode = Map.groupBy(running, ({ nodeId }) => nodeId);
+    return stubs.flatMap((stub): PoolNode | [] => {
+      const host = hosts.get(keyOf(stub));
+      const drivers = Object.keys(stub.drivers).filter((name) => stub.drivers[name]);
+      return host ? { ...host, ...stub, drivers, tenants: byNode.get(stub.id) ?? [] } : [];
+    });
+  };
+}
+
+/** A pass has 30 s, and each job or node costs a request. */
+const MAX_READS = 1_000;
+const READS_AT_ONCE = 25;
+
+/** Reads what the call before has not read, and forgets what is no longer asked for. */
+function createReader<Ref, Value>(keyOf: (ref: Ref) => string, read: (ref: Ref) => Promise<Value>) {
+  const cache = new Map<string, Value>();
+  return async (refs: readonly Ref[]): Promise<ReadonlyMap<string, Value>> => {
+    const asked = new Map(refs.map((ref) => [keyOf(ref), ref]));
+    for (const key of cache.keys()) if (!asked.has(key)) cache.delete(key);
+    const missing = [...asked].filter(([key]) => !cache.has(key)).slice(0, MAX_READS);
+    for (const some of chunksOf(missing, READS_AT_ONCE)) {
+      await Promise.all(some.map(async ([key, ref]) => cache.set(key, await read(ref))));
+    }
+    return cache;
+  };
+}
+
+async function listAll<Item extends z.ZodType>(
+  http: ApiHttp,
+  path: string,
+  query: Readonly<Record<string, string>>,
+  item: Item,
+): Promise<z.infer<Item>[]> {
+  return (await Array.fromAsync(listPages(http, path, item, 1_000, query))).flat();
+}
+
+const Stub = z.intersection(
+  NodeStub,
+  z
+    .object({ CreateIndex: z.number(), ModifyIndex: z.number().default(0) })
+    .transform((stub) => ({ index: stub.CreateIndex, revision: stub.ModifyIndex })),
+);
+
+const RUNNING = {
+  namespace: "*",
+  resources: "true",
+  task_states: "false",
+  filter: 'ClientStatus matches "^(pending|running)$"',
+};
+
+const Running = Placed.extend({
+  Name: z.string(),
+  JobType: z.enum(["service", "batch", "system", "sysbatch"]),
+  JobVersion: z.number(),
+}).transform((body): Occupant & { readonly nodeId: string } => ({
+  ...tenantOf(body),
+  nodeId: body.NodeID,
+  name: body.Name,
+  jobType: body.JobType,
+  revision: body.JobVersion,
+}));
+
+const Summary = z
+  .object({ Summary: entriesOf(z.object({ Queued: z.number() })) })
+  .transform((body) => body.Summary.map(([group, { Queued }]) => [group, Queued] as const));
+
+const Metrics = z
+  .object({ DimensionExhausted: entriesOf(z.number()), ConstraintFiltered: entriesOf(z.number()) })
+  .transform(({ DimensionExhausted, ConstraintFiltered }): Failure => {
+    const exhausted = DimensionExhausted.map(([what]) => `${what} exhausted`);
+    const filters = ConstraintFiltered.map(([what]) => what);
+    const reason = [...exhausted, ...filters].join(", ");
+    if (!reason) return { kind: "no-nodes", reason: "no eligible node" };
+    const isFull = exhausted.length > 0 || filters.includes("distinct_hosts");
+    return { kind: isFull ? "full" : "filtered", reason };
+  });
+
+const Evaluation = z
+  .object({
+    ID: z.string(),
+    Namespace: z.string(),
+    JobID: z.string(),
+    Type: z.string(),
+    /** In nanoseconds. */
+    CreateTime: z.number(),
+    FailedTGAllocs: entriesOf(Metrics),
+  })
+  .transform(
+    (body): BlockedEvaluation => ({
+      namespace: body.Namespace,
+      jobId: body.JobID,
+      // A new version of a job gets a new evaluation.
+      revision: body.ID,
+      isSystem: body.Type === "system" || body.Type === "sysbatch",
+      createdAt: new Date(body.CreateTime / 1e6),
+      failures: new Map(body.FailedTGAllocs),
+    }),
+  );

@@ -1,0 +1,64 @@
+import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
+import { SQSClient } from "@aws-sdk/client-sqs";
+import { createControl } from "../clients/aws/records.ts";
+import { createHints, sendDelayed } from "../clients/aws/sqs.ts";
+import { once } from "../clients/cache.ts";
+import type { CapacityCheck } from "../contracts/messages.ts";
+import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";
+import { nomadOptions, openVault } from "../runtime/connect.ts";
+import {
+  messageHandler,
+  type Observability,
+  observe,
+  type QueueHandler,
+} from "../runtime/handler.ts";
+import { createGroups, createTablePorts } from "./clients/aws.ts";
+import { createPoolsNomad } from "./clients/nomad.ts";
+import { scalePools } from "./flow.ts";
+import type { Scaler } from "./ports.ts";
+
+/** Runs every minute: finds the jobs that wait for a place, and grows and shrinks the groups that have `capacity`. */
+export const handler = scalePoolsHandler((observability) => composeScaler(observability));
+
+/**
+ * Makes the handler of the queue of scale-pools.
+ * @param compose is called with the first message, and again if it fails.
+ */
+export function scalePoolsHandler(
+  compose: (observability: Observability) => Scaler | Promise<Scaler>,
+): QueueHandler {
+  const observability = observe();
+  const scaler = once(() => compose(observability));
+  return messageHandler(observability, async ({ message }) => scalePools(message, await scaler()));
+}
+
+/**
+ * Reads the environment and creates the clients of scale-pools.
+ * @param surroundings what the clients reach. @default AWS and the network
+ * @throws naming the environment variable, configuration field or secret that is wrong.
+ */
+export async function composeScaler(
+  { metrics }: Pick<Observability, "metrics">,
+  environment = readEnvironment(process.env),
+  surroundings = DEPLOYED,
+): Promise<Scaler> {
+  const { config, table, queueUrl, hintQueues } = environment;
+  const wiring = wire(environment, surroundings);
+  const { clock, documents, openClient, newId } = wiring;
+  const queues = openClient(SQSClient);
+  const vault = config.nomad.tokenFromVault && (await openVault(wiring));
+  const { retentionDays } = config.journal;
+  const check: CapacityCheck = { check: "capacity" };
+  const ports = {
+    ...createTablePorts(documents, { table, retentionDays, writerId: newId().slice(0, 8) }),
+    nomad: createPoolsNomad(await nomadOptions(wiring, vault)),
+    groups: createGroups(openClient(AutoScalingClient)),
+    control: createControl(documents, table, clock, config.mode),
+    hints: createHints(queues, hintQueues),
+    checkIn: (seconds: number) => sendDelayed(queues, queueUrl, check, seconds),
+    metrics,
+    clock,
+    newId,
+  };
+  return { config, ports };
+}

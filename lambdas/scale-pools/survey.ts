@@ -1,0 +1,222 @@
+import type { CapacityItem, GroupMemory, NodeTemplate } from "../contracts/capacity.ts";
+import type { Group } from "../contracts/config/groups.ts";
+import type { NodeId } from "../contracts/ids.ts";
+import { secondsBetween } from "../contracts/time.ts";
+import type { Mode } from "../engine/ports/index.ts";
+import type { TaskGroup } from "../engine/ports/workloads.ts";
+import { isServing } from "../nodes/obstacles.ts";
+import type { NodeRecord } from "../nodes/record.ts";
+import { free } from "../nodes/room.ts";
+import type { BlockedEvaluation, Occupant, PoolNode, Scaler, SizedGroup } from "./ports.ts";
+
+/** All that a decision is made from. */
+export interface Survey {
+  readonly now: Date;
+  /** What the last pass has stored. */
+  readonly before: CapacityItem;
+  readonly queue: readonly Queued[];
+  /** How many jobs wait besides those in the queue. */
+  readonly moreJobs: number;
+  /** In the order of the configuration. */
+  readonly fleets: readonly Fleet[];
+  /** The nodes of their pools, also those of no group. */
+  readonly nodes: readonly PoolNode[];
+  /** The unfinished work on the instances of groups with `capacity`. */
+  readonly work: ReadonlyMap<string, NodeRecord>;
+  /** Undefined if its job has not been read. */
+  taskGroupOf(occupant: Occupant): TaskGroup | undefined;
+}
+
+/** The allocations of a task group that wait for a place. */
+export interface Queued {
+  readonly evaluation: BlockedEvaluation;
+  readonly group: TaskGroup;
+  readonly version: number;
+  readonly count: number;
+}
+
+/** An Auto Scaling group with its Nomad nodes. */
+export interface Fleet extends SizedGroup {
+  readonly config: Group;
+  readonly mode: Mode;
+  /** The nodes of its instances that do not leave, by instance id. */
+  readonly nodes: ReadonlyMap<string, PoolNode>;
+  readonly memory: GroupMemory;
+  /** How many nodes are on their way. */
+  readonly coming: number;
+  /** How many instances Auto Scaling has been unable to launch. */
+  readonly unlaunched: number;
+  /** Why more nodes are not to be expected of it. */
+  readonly stalled: string | undefined;
+}
+
+/** The record has to stay small, and each job costs two requests. */
+const MAX_JOBS = 200;
+
+/**
+ * Reads the groups, then the nodes, then how much waits. Work that is placed meanwhile is missing from the nodes and
+ * from the queue, so it never counts twice.
+ */
+export async function readSurvey(
+  { config, ports }: Scaler,
+  before: CapacityItem,
+  blocked: readonly BlockedEvaluation[],
+): Promise<Survey> {
+  const { nomad } = ports;
+  const now = ports.clock.now();
+  const families = [...Map.groupBy(blocked, familyOf).values()];
+  const looked = families.slice(0, MAX_JOBS);
+  const isManaged = config.groups.some(({ capacity }) => capacity);
+  const managedPools = config.groups.flatMap(({ capacity, join }) =>
+    capacity ? join.nodePool : [],
+  );
+  const configured = config.groups.filter(
+    ({ site, join }) => !site && (looked.length > 0 || managedPools.includes(join.nodePool)),
+  );
+  const groups = await ports.groups.read(configured.map(({ name }) => name));
+  const pools = new Set(configured.map(({ join }) => join.nodePool));
+  const nodes = pools.size > 0 ? await nomad.nodes(pools, isManaged) : [];
+  const serving = groups.flatMap(({ members }) => members.filter(isServing));
+  const ids = new Set<NodeId>(serving.map(({ instanceId }) => instanceId));
+  const records = isManaged ? await ports.workOn(ids) : [];
+  const work = new Map(records.map((each) => [each.nodeId, each]));
+
+  const services = nodes
+    .filter(({ nodePool }) => managedPools.includes(nodePool))
+    .flatMap(({ tenants }) => tenants.filter(({ jobType }) => jobType === "service"));
+  const jobOf = await nomad.jobs([...looked.flatMap(([first]) => first ?? []), ...services]);
+  const queue: Queued[] = [];
+  for (const family of looked) {
+    const [evaluation] = family;
+    const job = evaluation && jobOf(evaluation);
+    if (!job) continue;
+    const runs = new Set(family.map(({ jobId }) => jobId)).size;
+    const queued = await nomad.queued(evaluation);
+    for (const group of job.groups) {
+      // The other runs are taken to be like the oldest, which may have been placed just now.
+      const others = evaluation.failures.has(group.name) ? (runs - 1) * group.count : 0;
+      const count = (queued.get(group.name) ?? 0) + others;
+      const alike = runs > 1 ? { ...group, distinctHosts: undefined } : group;
+      if (count > 0) queue.push({ evaluation, group: alike, version: job.version, count });
+    }
+  }
+
+  const modeOf = await ports.control.modes();
+  const byInstance = Map.groupBy(nodes, ({ instanceId }) => instanceId);
+  const fleets = configured.flatMap((each) => {
+    const group = groups.find(({ name }) => name === each.name);
+    if (!group) return [];
+    return fleetOf({ ...group, config: each, mode: modeOf(each.name) }, byInstance, {
+      now,
+      before,
+      work,
+    });
+  });
+  return {
+    now,
+    before,
+    queue,
+    moreJobs: families.length - looked.length,
+    fleets,
+    nodes,
+    work,
+    taskGroupOf: (occupant) => jobOf(occupant)?.groups.find(({ name }) => name === occupant.group),
+  };
+}
+
+/** The job, or for a dispatched or periodic run its parent. */
+export function parentOf(jobId: string): string {
+  return jobId.replace(/\/(dispatch|periodic)-[^/]*$/, "");
+}
+
+export function familyOf({ namespace, jobId }: Pick<Occupant, "namespace" | "jobId">): string {
+  return `${namespace} ${parentOf(jobId)}`;
+}
+
+export function takesWork({ status, eligible }: PoolNode): boolean {
+  return status === "ready" && eligible;
+}
+
+/** Whether only system jobs run on it. */
+export function isEmpty({ tenants }: PoolNode): boolean {
+  return tenants.every(isSystem);
+}
+
+export function isSystem({ jobType }: Occupant): boolean {
+  return jobType === "system";
+}
+
+/** Auto Scaling launches within seconds if EC2 has capacity. */
+const LAUNCH_SECONDS = 120;
+
+function fleetOf(
+  group: SizedGroup & Pick<Fleet, "config" | "mode">,
+  byInstance: ReadonlyMap<string | null, readonly PoolNode[]>,
+  { now, before, work }: Pick<Survey, "now" | "before" | "work">,
+): Fleet {
+  const { name, launch, desiredCapacity, config } = group;
+  const staying = group.members.filter(
+    (each) => isServing(each) || each.lifecycleState.startsWith("Pending"),
+  );
+  const nodes = new Map<string, PoolNode>();
+  let arrived = 0;
+  for (const member of staying) {
+    const all = byInstance.get(member.instanceId) ?? [];
+    const node =
+      all.findLast(takesWork) ?? all.findLast(({ status }) => status === "ready") ?? all[0];
+    if (!node) continue;
+    nodes.set(member.instanceId, node);
+    const isJoining =
+      !isServing(member) ||
+      node.status === "initializing" ||
+      work.get(member.instanceId)?.flow === "join-client";
+    if (takesWork(node) || !isJoining) arrived += 1;
+  }
+
+  const known = before.groups.find((each) => each.name === name);
+  const count = Math.max(0, desiredCapacity - arrived);
+  const lacks = known?.lacks?.count === count ? known.lacks : { count, since: now };
+  const seconds = count > 0 ? secondsBetween(lacks.since, now) : 0;
+  const unlaunched = seconds >= LAUNCH_SECONDS ? Math.max(0, desiredCapacity - staying.length) : 0;
+  const isOverdue = seconds >= config.join.timeoutSeconds;
+  let stalled: string | undefined;
+  if (isOverdue) stalled = "its new instances do not join";
+  if (unlaunched > 0) stalled = "Auto Scaling gets no instances for it";
+  if (group.suspendedProcesses.includes("Launch")) stalled = "it has suspended Launch";
+
+  const isChanged = known !== undefined && known.launch !== launch;
+  const outdatedIndex = isChanged
+    ? [...nodes.values()].reduce((max, { index }) => Math.max(max, index), 0)
+    : (known?.outdatedIndex ?? 0);
+  const current = [...nodes.values()].filter(
+    (each) => takesWork(each) && each.index > outdatedIndex,
+  );
+  const template = templateOf(current) ?? (isChanged ? undefined : known?.template);
+  const memory = { ...known, name, launch, outdatedIndex, template, lacks };
+  const coming = isOverdue ? 0 : count - unlaunched;
+  return { ...group, nodes, memory, coming, unlaunched, stalled };
+}
+
+/** Clients choose their own metadata, and the record has to stay small. */
+const MAX_PROPERTIES = 200;
+const MAX_PROPERTY_LENGTH = 200;
+
+/** The largest node; among equals the one with the most system jobs, since they start one by one. */
+function templateOf(nodes: readonly PoolNode[]): NodeTemplate | undefined {
+  const [largest] = nodes
+    .map((node) => ({ ...node, tenants: node.tenants.filter(isSystem) }))
+    .sort((a, b) => b.capacity.memory - a.capacity.memory || b.tenants.length - a.tenants.length);
+  if (!largest) return undefined;
+  const left = (what: keyof NodeTemplate["capacity"]): number =>
+    Math.min(Number.MAX_SAFE_INTEGER, free(largest, what));
+  const properties = [...largest.properties].filter(
+    ([key, value]) => !key.includes(".unique.") && key.length + value.length <= MAX_PROPERTY_LENGTH,
+  );
+  return {
+    properties: properties.slice(0, MAX_PROPERTIES),
+    drivers: [...new Set(nodes.flatMap(({ drivers }) => drivers))],
+    volumes: [...largest.volumes],
+    capacity: { cpu: left("cpu"), memory: left("memory"), disk: left("disk") },
+    ports: largest.tenants.flatMap(({ ports }) => ports),
+  };
+}

@@ -1,0 +1,219 @@
+import { expect, it } from "vitest";
+import * as z from "zod";
+import { NodeId } from "../../lambdas/contracts/ids.ts";
+import { Hint } from "../../lambdas/contracts/messages.ts";
+import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
+import { ask, startRunbooks } from "../helpers/runbooks.ts";
+import { capacityOf, Scaling, type ScalingOptions } from "../helpers/scaling.ts";
+import { GROUP } from "../helpers/scenario.ts";
+
+/** Four nodes with one allocation of a service each. */
+async function halfEmpty(options: ScalingOptions = {}, job = {}): Promise<Scaling> {
+  const world = new Scaling({ instances: 4, ...options });
+  world.run({ id: "web", count: 4, ...job });
+  await world.clock.advance(30);
+  return world;
+}
+
+it("removes empty nodes after a while, within the budget and down to the minimum", async () => {
+  const world = new Scaling({ instances: 5, group: { minSize: 2 } });
+  world.run({ id: "agent", type: "system" });
+  await world.clock.advance(295);
+  expect(world.size()).toBe(5);
+  let mostAway = 0;
+  world.cluster.nomad.onChange(() => {
+    const nodes = [...world.cluster.nomad.state.nodes.values()];
+    mostAway = Math.max(mostAway, nodes.filter(({ eligible }) => !eligible).length);
+  });
+  await world.clock.advance(1_200);
+  expect(world.members()).toHaveLength(2);
+  expect(mostAway).toBe(1);
+  expect(world.launched).toBe(5);
+  expect(world.cluster.killed).toEqual([]);
+  expect(world.ports.told.map(({ outcome }) => outcome)).toEqual(Array(3).fill("drained"));
+  expect((await world.history())[0]).toMatch(/^asked: it has been empty since /);
+});
+
+it.each([
+  [0, 1],
+  [10, 2],
+  [60, 3],
+])(
+  "with a headroom of %i percent, a half-empty pool shrinks to %i",
+  async (headroomPercent, size) => {
+    const world = await halfEmpty({ capacity: { headroomPercent } });
+    let fewest = 4;
+    world.cluster.nomad.onChange(() => {
+      fewest = Math.min(fewest, world.cluster.nomad.serving("web").length);
+    });
+    await world.clock.advance(2_400);
+    expect(world.members()).toHaveLength(size);
+    expect(world.launched).toBe(4);
+    expect(fewest).toBe(3);
+    expect(world.count("web")).toBe(4);
+  },
+);
+
+it("removes the emptiest node first", async () => {
+  const world = new Scaling({ instances: 3, group: { minSize: 2 } });
+  world.run({ id: "web", count: 3 });
+  world.run({ id: "api", count: 2 });
+  await world.clock.advance(30);
+  const emptiest = world.instances.filter((id) => world.running(id).length === 1);
+  await world.until(() => world.members().length === 2);
+  expect(world.instances.filter((id) => !world.members().includes(id))).toEqual(emptiest);
+});
+
+it.each([
+  ["a job forbids it", {}, { meta: { drover_keep_node: "true" } }],
+  ["a batch job runs", {}, { type: "batch", runsSeconds: 5_000 }],
+  ["the allocations need distinct hosts", {}, { distinctHosts: true }],
+  ["they have sticky disks", {}, { disk: { sticky: true } }],
+  ["only empty nodes may go", { capacity: { shrink: "empty" } }, {}],
+] as const)("moves nothing if %s", async (_, options, job) => {
+  const world = await halfEmpty(options, job);
+  await world.clock.advance(900);
+  expect(world.size()).toBe(4);
+  expect(world.witness.ineligibleAt.size).toBe(0);
+});
+
+it("moves the only copy of a service just if it may have a second one meanwhile", async () => {
+  const world = new Scaling({ instances: 3 });
+  world.run({ id: "alone" });
+  world.run({ id: "also" });
+  world.run({ id: "willing", meta: { drover_surge: "true" } });
+  await world.clock.advance(30);
+  let fewest = 1;
+  world.cluster.nomad.onChange(() => {
+    fewest = Math.min(fewest, world.cluster.nomad.serving("willing").length);
+  });
+  const kept = [...world.hostsOf("alone"), ...world.hostsOf("also")];
+  await world.clock.advance(1_200);
+  expect(world.members()).toEqual(kept);
+  expect([fewest, world.count("willing")]).toEqual([1, 1]);
+});
+
+it.each([
+  ["shrink is never", { capacity: { shrink: "never" } }, () => {}],
+  ["Drover is paused", {}, (world: Scaling) => world.control.turn("pause")],
+  ["Nomad does not answer", {}, (world: Scaling) => world.cluster.nomad.faults.set("no-leader")],
+  [
+    "a namespace is hidden",
+    { nomadToken: { ...DROVER_NOMAD_TOKEN, namespaces: { default: ["read-job"] } } },
+    () => {},
+  ],
+  [
+    "the instances are protected",
+    {},
+    (world: Scaling) => world.cluster.aws.autoScaling.protectInstances(GROUP, world.instances),
+  ],
+] as const)("keeps empty nodes if %s", async (_, options, change) => {
+  const world = new Scaling({ instances: 2, ...options });
+  await world.clock.advance(200);
+  change(world);
+  await world.clock.advance(900);
+  expect(world.size()).toBe(2);
+  expect(world.witness.ineligibleAt.size).toBe(0);
+});
+
+it("says once what it would remove in the mode observe", async () => {
+  const world = new Scaling({ instances: 2 });
+  world.control.turn("observe");
+  await world.clock.advance(900);
+  expect(world.size()).toBe(2);
+  expect(world.decisions("would")).toEqual([
+    `would have asked drain-client to remove ${world.first} from group ${GROUP}: it is empty`,
+  ]);
+});
+
+it("keeps the zones balanced", async () => {
+  const zones = ["eu-central-1a", "eu-central-1b", "eu-central-1c"];
+  const world = new Scaling({ instances: 6, group: { zones } });
+  for (const id of [world.instances[0], world.instances[3]]) {
+    world.run({ id: `on-${id}`, onlyNodeId: world.cluster.nodeId(id ?? "") });
+  }
+  await world.clock.advance(1_800);
+  const left = world.staying().map(({ zone }) => zone.at(-1));
+  expect(left.sort()).toEqual(["a", "a", "b", "c"]);
+});
+
+it("keeps a node on which short batch jobs come and go between two passes", async () => {
+  const world = new Scaling({ instances: 1 });
+  await world.clock.advance(12);
+  for (let n = 0; n < 8; n++) {
+    world.run({ id: `cron-${n}`, type: "batch", runsSeconds: 5 });
+    await world.clock.advance(240);
+  }
+  expect(world.members()).toEqual(world.instances);
+  expect(world.witness.ineligibleAt.size).toBe(0);
+});
+
+it("keeps a node that gets a batch job just before it is made ineligible", async () => {
+  const world = new Scaling({ instances: 1 });
+  await world.until(() => capacityOf(world)?.unneeded[0]?.askedAt !== undefined);
+  world.run({ id: "late", type: "batch", runsSeconds: 100 });
+  expect(await world.finished()).toBe("cancelled");
+  expect((await world.history()).at(-1)).toContain("job late has come to the node");
+  expect(world.node()?.eligible).toBe(true);
+  await world.until(() => world.members().length === 0);
+  expect(world.count("late", "complete")).toBe(1);
+  expect(world.cluster.killed).toEqual([]);
+});
+
+it("gives a draining node work again when a job waits, instead of adding another", async () => {
+  const world = new Scaling({ instances: 2 });
+  world.run({ id: "web", count: 2, shutdownDelaySeconds: 200 });
+  await world.until(() => world.witness.drainsBegun.size > 0);
+  world.run({ id: "api", count: 4 });
+  await world.until(() => world.count("api") === 4, 30);
+  await world.clock.advance(900);
+  expect(world.members()).toEqual(world.instances);
+});
+
+it("removes nothing while its pool is rolled", async () => {
+  const runbooks = { principals: ["arn:aws:iam::111111111111:root"] };
+  const world = new Scaling({ instances: 2, config: { runbooks } });
+  startRunbooks(world);
+  await world.clock.advance(5);
+  ask(world, "Roll Group", { group: GROUP, instances: "all", settle: "20m" });
+  await world.clock.advance(1_000);
+  expect(world.size()).toBe(2);
+  await world.until(() => world.members().length === 0);
+});
+
+it("lowers the size only once if Auto Scaling is slow to show it", async () => {
+  let calls = 0;
+  const world = new Scaling({
+    instances: 2,
+    group: { minSize: 1 },
+    ports: (ports) => ({
+      ...ports,
+      autoScaling: {
+        ...ports.autoScaling,
+        async terminate(...request) {
+          calls += 1;
+          world.clock.in(20, () => ports.autoScaling.terminate(...request));
+          return "done";
+        },
+      },
+    }),
+  });
+  await world.until(() => world.members().length === 1);
+  expect(calls).toBe(1);
+});
+
+it("drain-client removes no node that scale-pools has not asked for", async () => {
+  const world = new Scaling({ instances: 1 });
+  const hint = {
+    key: "forged",
+    reason: "asked",
+    scaleIn: true,
+    occurredAt: world.clock.now(),
+    why: "x",
+  } as const;
+  world.queues.queue.send(
+    JSON.stringify(z.encode(Hint, { nodeId: NodeId.parse(world.first), hint })),
+  );
+  expect(await world.finished()).toBe("cancelled");
+  expect(world.witness.ineligibleAt.size).toBe(0);
+});
