@@ -1,7 +1,6 @@
 import {
   DescribeInstanceStatusCommand,
   DescribeInstancesCommand,
-  DescribeLaunchTemplatesCommand,
   DescribeSpotInstanceRequestsCommand,
   GetConsoleOutputCommand,
   TerminateInstancesCommand,
@@ -12,14 +11,17 @@ import type { AwsModel } from "../model.ts";
 import { type Api, operation, pageOf } from "../operations.ts";
 import { applyFilters, type Filters } from "./filters.ts";
 import type { Ec2Instance } from "./instances.ts";
+import { launchTemplateOperations } from "./launch-template-api.ts";
 import { networkOperations } from "./network.ts";
 
 /** EC2, as far as Drover and its operators use it. */
-export function ec2Api({ ec2, autoScaling, clock, account, region }: AwsModel): Api {
+export function ec2Api(model: AwsModel): Api {
+  const { ec2, clock, account, region } = model;
   return {
     name: "ec2",
     operations: [
       ...networkOperations({ account, region }),
+      ...launchTemplateOperations(model),
       // An id asked for by name and not there is an error; by filter it is just not there.
       operation(DescribeInstancesCommand, (input) => {
         const found = applyFilters(named(ec2, input.InstanceIds), input.Filters, INSTANCE_FILTERS);
@@ -58,22 +60,6 @@ export function ec2Api({ ec2, autoScaling, clock, account, region }: AwsModel): 
         const filters = { "status-code": (request: (typeof requests)[0]) => request.Status.Code };
         const SpotInstanceRequests = applyFilters(requests, input.Filters, filters);
         return { SpotInstanceRequests };
-      }),
-      // Those of the groups: there are no others.
-      operation(DescribeLaunchTemplatesCommand, ({ LaunchTemplateIds = [] }) => {
-        const all = autoScaling.groups().map(({ launchTemplate }) => launchTemplate);
-        const unknown = LaunchTemplateIds.find((id) => !all.some((each) => each.id === id));
-        if (unknown) {
-          const text = `The specified launch template, with template ID ${unknown}, does not exist.`;
-          throw new AwsError("InvalidLaunchTemplateId.NotFound", text);
-        }
-        const found = all.filter(({ id }) => LaunchTemplateIds.includes(id));
-        const LaunchTemplates = found.map(({ id, latest }) => ({
-          LaunchTemplateId: id,
-          DefaultVersionNumber: 1,
-          LatestVersionNumber: latest,
-        }));
-        return { LaunchTemplates };
       }),
       operation(GetConsoleOutputCommand, ({ InstanceId, Latest = false }) => {
         const text = ec2.consoles.read(ec2.get(InstanceId), Latest);
