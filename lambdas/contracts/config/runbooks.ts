@@ -1,7 +1,7 @@
 import * as z from "zod";
 import type { EventEnvelope } from "../event-schemas.ts";
 import { RUNBOOK_SOURCE } from "../names.ts";
-import { Arn, Text } from "./fields.ts";
+import { Arn, Text, withAliases } from "./fields.ts";
 
 /** What a value from the event begins with: it is the path of a field, such as `$.detail.instance-id`. */
 export const FROM_EVENT = "$.";
@@ -40,15 +40,14 @@ export function placeholderOperator(account: string): string {
   return `arn:aws:iam::${account}:role/YOUR-OPERATORS`;
 }
 
-/** Who may start runbooks, and how much they may ask for. */
-export const Runbooks = z.strictObject({
+const Fields = z.strictObject({
   principals: z
     .array(Arn("iam"))
     .min(1)
     .describe(
       "ARNs of the roles and users that [may start them](runbooks.md#who-may-start-one). `arn:aws:iam::…:root` stands for a whole account.",
     ),
-  mostNodes: z
+  maxNodes: z
     .number()
     .int()
     .min(1)
@@ -57,6 +56,9 @@ export const Runbooks = z.strictObject({
     .describe("The most nodes that one request may name."),
   on: Triggers,
 });
+
+/** Who may start runbooks, and how much they may ask for. */
+export const Runbooks = withAliases(Fields, { mostNodes: "maxNodes" });
 
 /**
  * The message that a trigger's rule puts into the queue of run-runbook.
