@@ -76,6 +76,23 @@ export const RunItem = WorkItem.extend({
       isSet: z.boolean().optional(),
     })
     .optional(),
+  /** Marks a roll that Drover has begun because of the group's maximum age. */
+  patch: z
+    .object({
+      /** What was launched or built earlier is too old. Without it, the run only takes a rejected image back. */
+      limit: Instant.optional(),
+      /** When its turn had come. */
+      beganAt: Instant.optional(),
+      /** The image that the group is to launch, if Drover may change it. */
+      image: z.string().optional(),
+      /** The image before, if `image` is new to the group. */
+      previous: z.string().optional(),
+      /** When the run changed the launch template. */
+      setAt: Instant.optional(),
+      /** How the trial of `image` has ended. */
+      verdict: z.enum(["passed", "rejected"]).optional(),
+    })
+    .optional(),
   /** Somebody has asked to stop it. */
   stopped: z.object({ why: z.string(), at: Instant }).optional(),
   /** How often it was continued after that. */

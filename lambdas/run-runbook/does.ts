@@ -8,11 +8,13 @@ import { again, finish } from "../engine/engine.ts";
 import { askFlow } from "./nodes.ts";
 import { rollGroup } from "./roll.ts";
 import type { RunPass, RunRecord, RunResult } from "./run.ts";
+import { patchGroup } from "./trial.ts";
 
 /** Does what a run was asked for, as far as it can be done now. It is called again until it says that this was all. */
 export async function doAsAsked(pass: RunPass): Promise<RunResult> {
   const { runbook } = pass.record;
   const asks = runbookOf(runbook)?.asks;
+  if (asks && pass.record.patch) return patchGroup(pass, asks);
   if (asks) return runbook === "Roll Group" ? rollGroup(pass, asks) : askFlow(pass, asks);
   if (pass.record.stopped) return finish("stopped", pass.record.stopped.why);
   const name = runbook as OwnRunbook;
@@ -84,7 +86,10 @@ async function continueRun(
       isOver ? { nodeId, group, isOver, ...node } : { nodeId, group },
     );
     const continued = (run.continued ?? 0) + 1;
-    return { ...run, ...(nodes && { nodes }), continued, continuedAt: pass.now };
+    // It chooses its image anew, too, and so gives a rejected one another trial.
+    const patch =
+      run.patch?.verdict === "passed" ? run.patch : run.patch && { limit: run.patch.limit };
+    return { ...run, ...(nodes && { nodes }), patch, continued, continuedAt: pass.now };
   });
 }
 

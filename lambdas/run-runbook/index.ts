@@ -24,6 +24,7 @@ import {
   observe,
   type QueueHandler,
 } from "../runtime/handler.ts";
+import { createImages } from "./clients/images.ts";
 import { createRollNomad } from "./clients/nomad.ts";
 import { createRuns } from "./clients/runs.ts";
 import { whyTooNew } from "./clients/versions.ts";
@@ -63,7 +64,8 @@ export async function composeRunner(
   const queues = openClient(SQSClient);
   const autoScaling = openClient(AutoScalingClient);
   const events = openClient(EventBridgeClient);
-  const sites = createSites(openClient(SSMClient), config.groups, clock);
+  const [ec2, ssm] = [openClient(EC2Client), openClient(SSMClient)];
+  const sites = createSites(ssm, config.groups, clock);
   const { retentionDays } = config.journal;
   const nomad = once(async () =>
     nomadOptions(wiring, config.nomad.tokenFromVault && (await openVault(wiring))),
@@ -75,7 +77,8 @@ export async function composeRunner(
     },
     nodes: createNodes(documents, table),
     autoScaling: groupsWithSites(createAutoScaling(autoScaling, clock, whenToSend), sites),
-    groups: createGroups(autoScaling, openClient(EC2Client)),
+    groups: createGroups(autoScaling, ec2),
+    images: createImages(autoScaling, ec2, ssm),
     nomad: once(async () => createRollNomad(await nomad())),
     whyTooNew: (group: string) =>
       whyTooNew(group, config, (product) =>

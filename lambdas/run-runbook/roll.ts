@@ -16,13 +16,19 @@ import { followSuccessors, isUnwell, provenSuccessors, restartWaits } from "./su
 /**
  * Replaces the outdated instances of a group in batches: first one, then more, up to the budget. A batch begins when
  * every replaced instance has a healthy successor. What is left to do is read from the group in each pass.
+ * @param read says which instances are outdated. @default those that the request names
  */
-export async function rollGroup(pass: RunPass, ofClients: Asks): Promise<RunResult> {
+export async function rollGroup(
+  pass: RunPass,
+  ofClients: Asks,
+  read: ReadGroup = () => readAsAsked(pass),
+): Promise<RunResult> {
   const { group } = pass.asked as AskedBy<"Roll Group">;
   const isServers = isServersGroup(pass.config, group);
   pass.record = { nodes: [], ...pass.record };
   await keepCordon(pass, group);
-  const result = await roll(pass, isServers ? { ...ofClients, flow: "drain-server" } : ofClients);
+  const asks: Asks = isServers ? { ...ofClients, flow: "drain-server" } : ofClients;
+  const result = await roll(pass, asks, read);
   if (result.kind === "finish") {
     await liftCordon(pass, "the run ends");
     return result;
@@ -33,17 +39,24 @@ export async function rollGroup(pass: RunPass, ofClients: Asks): Promise<RunResu
 
 const POLL_SECONDS = 60;
 
-async function roll(pass: RunPass, asks: Asks): Promise<RunResult> {
-  const { group: name, instances, within, dryRun } = pass.asked as AskedBy<"Roll Group">;
+type ReadGroup = () => Promise<GroupToRoll | undefined>;
+
+function readAsAsked({ asked, ports, record }: RunPass): ReturnType<ReadGroup> {
+  const { group, instances } = asked as AskedBy<"Roll Group">;
+  return ports.groups.toRoll(group, instances === "all" ? record.askedAt : undefined);
+}
+
+async function roll(pass: RunPass, asks: Asks, read: ReadGroup): Promise<RunResult> {
+  const { group: name, dryRun } = pass.asked as AskedBy<"Roll Group">;
   const { config, ports } = pass;
-  const { askedAt, continuedAt = askedAt, stopped } = pass.record;
+  const { stopped } = pass.record;
   const isServers = isServersGroup(config, name);
   if (stopped || (dryRun && pass.nodes.length > 0)) return askFlow(pass, asks);
   if (!isServers && !config.groups.some((group) => group.name === name)) {
     return finish("refused", `group ${name} is not in the configuration`);
   }
-  const end = addSeconds(continuedAt, secondsOf(within));
-  if (pass.now >= end) return pass.stop(`it was to end by ${end.toISOString()}`);
+  const late = isOnTrial(pass) ? undefined : stopIfLate(pass);
+  if (late) return late;
   const followed = await askFlow(pass, asks);
   const busy = followed.kind === "again" ? followed : undefined;
   // What has kept one server from being replaced would keep the next one, too.
@@ -57,17 +70,35 @@ async function roll(pass: RunPass, asks: Asks): Promise<RunResult> {
     restartWaits(pass);
     return again(POLL_SECONDS, `the mode of the group is ${mode}`);
   }
-  const group = await ports.groups.toRoll(name, instances === "all" ? askedAt : undefined);
+  const group = await read();
   if (!group) return finish("refused", `Auto Scaling has no group ${name}`);
   const left = leftIn(group, pass);
   if (left.length > 0 && withdrawBlocked(pass)) return again(1, WRITTEN_DOWN_FIRST);
   const wait = await followSuccessors(pass, group);
   if (wait) return wait;
+  const [proof] = provenSuccessors(pass, group);
+  if (proof && isOnTrial(pass)) {
+    pass.patch({ verdict: "passed" });
+    pass.saw(`image ${pass.record.patch?.image} has passed its trial on ${proof.id}`);
+  }
   const size = Math.min(left.length, batchSize(pass, group));
   if (size <= 0) return busy ?? conclude(pass, group);
-  return (
-    (await checkVersions(pass, group)) ?? beginBatch(pass, group, await choose(left, size, pass))
-  );
+  const refusal = stopIfLate(pass) ?? (await checkVersions(pass, group));
+  return refusal ?? beginBatch(pass, group, await choose(left, size, pass));
+}
+
+/** Stops a roll whose time is over. */
+export function stopIfLate(pass: RunPass): RunResult | undefined {
+  const { askedAt, continuedAt = askedAt } = pass.record;
+  const end = addSeconds(continuedAt, secondsOf((pass.asked as AskedBy<"Roll Group">).within));
+  return pass.now >= end ? pass.stop(`it was to end by ${end.toISOString()}`) : undefined;
+}
+
+/** The trial of an image that has begun goes on after the window. In a short one, no image could pass otherwise. */
+function isOnTrial({ record: { patch }, nodes }: RunPass): boolean {
+  const hasBegun = ({ successor, phase }: RunNode) =>
+    successor ? successor.state !== "not-needed" : phase === "moving" || phase === "empty";
+  return patch?.image !== undefined && !patch.verdict && nodes.some(hasBegun);
 }
 
 /** Before each batch, since a deployment can change the versions during a roll. */
@@ -112,7 +143,7 @@ function withdrawBlocked(pass: RunPass): boolean {
 /** A batch has no more nodes than there are successors to take their work. */
 function batchSize(pass: RunPass, group: GroupToRoll): number {
   const { config, asked, nodes, now } = pass;
-  if (asked.dryRun) return config.runbooks?.mostNodes ?? 1;
+  if (asked.dryRun) return config.runbooks?.maxNodes ?? 1;
   const open = nodes.filter(({ isOver }) => !isOver);
   if (open.some(({ attempt }) => secondsBetween(attempt?.at ?? now, now) < TURN_SECONDS)) return 0;
   if (isServersGroup(config, group.name)) return 1;

@@ -3,6 +3,7 @@ import type { FunctionName } from "../contracts/functions.ts";
 import type { GroupName, InstanceId, NodeId, RunId } from "../contracts/ids.ts";
 import type { RunMessage } from "../contracts/messages.ts";
 import type { RunDetail } from "../contracts/outcomes.ts";
+import type { PatchedGroup } from "../contracts/patching.ts";
 import type { RunItem, RunLine, RunNode } from "../contracts/run-item.ts";
 import type { Asked } from "../contracts/runbooks.ts";
 import { again, type Result, WorkPass } from "../engine/engine.ts";
@@ -17,16 +18,48 @@ export type RunResult = Exclude<Result<RunOutcome>, { kind: "next" }>;
 
 /** The records and the journal of runs. Errors are a `PortError` of system `dynamodb`. */
 export interface Runs extends Records<RunId, RunRecord> {
+  all(): Promise<RunRecord[]>;
   /** Those that are not finished. */
   unfinished(): Promise<RunRecord[]>;
   write(lines: readonly RunLine[]): Promise<void>;
   /** The journal of a run, in order. */
   journal(id: RunId): Promise<RunLine[]>;
+  /** Why a node was given up at its launch, by its own journal. */
+  whyAbandoned(id: NodeId): Promise<string | undefined>;
 }
 
 /** A group as it is now, and those of its instances that it would not launch like that any more. */
 export interface GroupToRoll extends ScalingGroup {
   readonly outdated: ReadonlySet<InstanceId>;
+}
+
+/** An instance of a group, or of its warm pool, as EC2 knows it. */
+export interface Machine {
+  readonly id: InstanceId;
+  readonly image: string;
+  readonly launchedAt: Date;
+  readonly isEnding: boolean;
+}
+
+/** A group with its images. */
+export interface Fleet extends ScalingGroup {
+  /** The youngest first. EC2 lists those that have ended for about an hour. */
+  readonly machines: readonly Machine[];
+  /** The image in its launch template and the one in its parameter, if Drover may change its image. */
+  readonly launched: string | undefined;
+  readonly newest: string | undefined;
+  /** When each of these images was built. One that can't be launched is missing. */
+  readonly createdAt: ReadonlyMap<string, Date>;
+}
+
+/** Errors are a `PortError`. */
+export interface Images {
+  /** Never from a cache. @returns undefined when there is no such group. */
+  fleet(group: PatchedGroup): Promise<Fleet | undefined>;
+  /** Has a group use a new version of its launch template that differs in the image only. */
+  launch(group: GroupName, image: string, description: string): Promise<void>;
+  /** Ends instances through EC2: Auto Scaling can't end those of a warm pool. */
+  terminate(ids: readonly InstanceId[]): Promise<void>;
 }
 
 /** Errors are as those of `Nomad`. */
@@ -50,6 +83,7 @@ export interface RunPorts {
      */
     toRoll(name: GroupName, launchedBefore?: Date): Promise<GroupToRoll | undefined>;
   };
+  readonly images: Images;
   /** Connects at the first call: only rolls need Nomad, and a pause has to work without it. */
   readonly nomad: () => Promise<RollNomad>;
   /** Why the group's new clients would be newer than a server. */
@@ -103,6 +137,11 @@ export class RunPass extends WorkPass<RunRecord> {
 
   node(id: NodeId): RunNode | undefined {
     return this.nodes.find(({ nodeId }) => nodeId === id);
+  }
+
+  /** Stores how far the patching of a group is. */
+  patch(change: NonNullable<RunRecord["patch"]>): void {
+    this.record = { ...this.record, patch: { ...this.record.patch, ...change } };
   }
 
   /** Stores first that the run stops: the nodes that wait for their turn are then let go. */

@@ -14,6 +14,8 @@ import type { GroupToRoll, RunPass, RunResult } from "./run.ts";
 type Successor = NonNullable<RunNode["successor"]>;
 
 const POLL_SECONDS = 15;
+/** What the reason begins with when a roll stops because of its successors. */
+export const NO_SUCCESSOR = "no healthy successor has come";
 
 /**
  * Names a successor for each instance that Auto Scaling replaces, and waits until all are healthy. If that takes too
@@ -36,7 +38,7 @@ export async function followSuccessors(
     ({ node, isIll }) =>
       (isIll && proven.length === 0) || age(node.successor) > timeoutSeconds + settleSeconds,
   );
-  if (failed) return pass.stop(`no healthy successor has come: ${failed.why}`);
+  if (failed) return pass.stop(`${NO_SUCCESSOR}: ${failed.why}`);
   if (awaited[0]) {
     const why = "the replaced instances need healthy successors";
     return waitFor(CODES.successors, POLL_SECONDS, why, awaited[0].why);

@@ -18,11 +18,12 @@ import {
 } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { doAsAsked } from "./does.ts";
+import { checkAges } from "./patching.ts";
 import { type Runner, type RunOutcome, RunPass, type RunRecord } from "./run.ts";
 
 /**
  * Handles one message of the queue of run-runbook: somebody asks for a runbook, a run goes on, or it is time to look
- * for runs whose next message was lost.
+ * for runs whose next message was lost and for machines that are too old.
  * @throws when something is broken; the message then comes back.
  */
 export async function workOnMessage(message: Message, runner: Runner): Promise<void> {
@@ -30,7 +31,10 @@ export async function workOnMessage(message: Message, runner: Runner): Promise<v
     case "test-notification":
       return;
     case "scheduled":
-      return resume(runner);
+      await resume(runner);
+      return checkAges(runner, (record) =>
+        workOn(record.id, (stored) => begin(record, stored, runner), runner),
+      );
     case "runbook": {
       const record = requested(message.event, runner);
       return workOn(record.id, (stored) => begin(record, stored, runner), runner);
@@ -61,13 +65,13 @@ function requested(event: RunbookEvent, { ports: { clock }, config }: Runner): R
   }
   const { asked } = read;
   const id = runIdOf(asked, eventId);
-  const most = config.runbooks?.mostNodes ?? 0;
+  const most = config.runbooks?.maxNodes ?? 0;
   const count = Array.isArray(asked.nodes) ? asked.nodes.length : 0;
   const wrong =
     secondsBetween(askedAt, now) > LATE_SECONDS
       ? `the request is of ${askedAt.toISOString()}, more than an hour ago: ask again`
       : count > most &&
-        `${count} nodes are more than one request may name (runbooks.mostNodes: ${most})`;
+        `${count} nodes are more than one request may name (runbooks.maxNodes: ${most})`;
   const action = runbookOf(runbook)?.asks?.action;
   const until = typeof asked.for === "string" && addSeconds(askedAt, secondsOf(asked.for));
   const request = action && { action, ...(until && { until }) };
@@ -152,11 +156,12 @@ function workOf(id: RunId, runner: Runner): Work<RunRecord, RunPass, RunOutcome>
       if (tick) await ticks.send({ run: id, tickId: tick.id }, secondsBetween(now, tick.at));
     },
     // Others only stop it.
-    merge: (stored, { nodes, known, cordon }) => ({
+    merge: (stored, { nodes, known, cordon, patch }) => ({
       ...stored,
       ...(nodes && { nodes }),
       known,
       cordon,
+      patch,
     }),
   };
 }

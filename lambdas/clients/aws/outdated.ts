@@ -6,6 +6,7 @@ import type {
 import {
   DescribeLaunchTemplatesCommand,
   type EC2Client,
+  type Instance,
   paginateDescribeInstances,
 } from "@aws-sdk/client-ec2";
 import { type GroupName, InstanceId } from "../../contracts/ids.ts";
@@ -29,15 +30,20 @@ export function createGroups(autoScaling: AutoScalingClient, ec2: EC2Client) {
 
 /** The instances of a group that were launched before a time. */
 export async function findOlder(client: EC2Client, group: GroupName, than: Date) {
+  const all = await listInstances(client, group);
+  const older = all.filter(({ LaunchTime }) => LaunchTime && LaunchTime < than);
+  return new Set(older.map((instance) => InstanceId.parse(instance.InstanceId)));
+}
+
+/** The instances of a group and of its warm pool, and those that have ended within the last hour or so. */
+export async function listInstances(client: EC2Client, group: GroupName): Promise<Instance[]> {
   const Filters = [{ Name: `tag:${GROUP_TAG}`, Values: [group] }];
   return sdkCall("ec2", "ec2:DescribeInstances", async () => {
-    const older = new Set<InstanceId>();
+    const all: Instance[] = [];
     for await (const { Reservations = [] } of paginateDescribeInstances({ client }, { Filters })) {
-      for (const { InstanceId: id, LaunchTime } of Reservations.flatMap((r) => r.Instances ?? [])) {
-        if (LaunchTime && LaunchTime < than) older.add(InstanceId.parse(id));
-      }
+      all.push(...Reservations.flatMap(({ Instances = [] }) => Instances));
     }
-    return older;
+    return all;
   });
 }
 

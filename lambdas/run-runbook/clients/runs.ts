@@ -7,6 +7,8 @@ import type { RunId } from "../../contracts/ids.ts";
 import { RunItem, RunLine } from "../../contracts/run-item.ts";
 import {
   JOURNAL_SORT_KEY_PREFIX,
+  LineItem,
+  nodePartition,
   RUNS_PARTITION,
   runPartition,
   TABLE,
@@ -14,9 +16,15 @@ import {
 import { allReadable } from "../../engine/stored.ts";
 import type { RunRecord, Runs } from "../run.ts";
 
-/** The records and the journal of runs in DynamoDB. A record expires with the last line of its journal. */
+/** The record of a run is all that remembers a rejected image. */
+const REJECTION_DAYS = 365;
+
+/** The records and the journal of runs in DynamoDB. A record expires with its journal, unless it has rejected an image. */
 export function createRuns(client: DynamoDBDocumentClient, options: JournalOptions): Runs {
   const { table, retentionDays } = options;
+  const daysOf = ({ patch }: RunRecord) =>
+    Math.max(retentionDays, patch?.verdict === "rejected" ? REJECTION_DAYS : 0);
+  const all = async () => allReadable(RunItem, await readPartition(RUNS_PARTITION));
   const records = createVersionedRecords<RunId, RunRecord>(client, table, {
     key,
     idOf: ({ id }) => id,
@@ -25,7 +33,7 @@ export function createRuns(client: DynamoDBDocumentClient, options: JournalOptio
       ...key(record.id),
       ...(record.finished && {
         [TABLE.expiresAt]:
-          Math.floor(record.finished.at.getTime() / 1_000) + retentionDays * 86_400,
+          Math.floor(record.finished.at.getTime() / 1_000) + daysOf(record) * 86_400,
       }),
     }),
     fromItem: (item) => RunItem.parse(item),
@@ -54,19 +62,20 @@ export function createRuns(client: DynamoDBDocumentClient, options: JournalOptio
     return items;
   }
 
+  async function readLines(partition: string): Promise<Record<string, unknown>[]> {
+    const items = await readPartition(partition);
+    return items.filter((item) => String(item[TABLE.sortKey]).startsWith(JOURNAL_SORT_KEY_PREFIX));
+  }
+
   return {
     ...records,
     write,
-    async unfinished() {
-      const all = await readPartition(RUNS_PARTITION);
-      return allReadable(RunItem, all).filter(({ finished }) => !finished);
-    },
-    async journal(id) {
-      const items = await readPartition(runPartition(id));
-      const lines = items.filter((item) =>
-        String(item[TABLE.sortKey]).startsWith(JOURNAL_SORT_KEY_PREFIX),
-      );
-      return allReadable(RunLine, lines);
+    all,
+    unfinished: async () => (await all()).filter(({ finished }) => !finished),
+    journal: async (id) => allReadable(RunLine, await readLines(runPartition(id))),
+    async whyAbandoned(id) {
+      const lines = allReadable(LineItem, await readLines(nodePartition(id)));
+      return lines.find(({ outcome }) => outcome === "abandoned")?.why;
     },
   };
 }

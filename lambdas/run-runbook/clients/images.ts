@@ -1,0 +1,121 @@
+import {
+  type AutoScalingClient,
+  type AutoScalingGroup,
+  UpdateAutoScalingGroupCommand,
+} from "@aws-sdk/client-auto-scaling";
+import {
+  CreateLaunchTemplateVersionCommand,
+  DescribeImagesCommand,
+  DescribeLaunchTemplateVersionsCommand,
+  type EC2Client,
+  TerminateInstancesCommand,
+} from "@aws-sdk/client-ec2";
+import { GetParametersCommand, type SSMClient } from "@aws-sdk/client-ssm";
+import { listGroups, readScalingGroup } from "../../clients/aws/auto-scaling.ts";
+import { listInstances } from "../../clients/aws/outdated.ts";
+import { sdkCall } from "../../clients/aws/sdk.ts";
+import { InstanceId } from "../../contracts/ids.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import type { Images } from "../run.ts";
+
+/** The images of groups, in their launch templates and on their instances. */
+export function createImages(
+  autoScaling: AutoScalingClient,
+  ec2: EC2Client,
+  ssm: SSMClient,
+): Images {
+  return {
+    async fleet({ name, parameter }) {
+      const [group] = await listGroups(autoScaling, [name]);
+      if (!group) return undefined;
+      const [instances, launched, newest] = await Promise.all([
+        listInstances(ec2, name),
+        parameter && readLaunched(ec2, group),
+        parameter && readParameter(ssm, parameter),
+      ]);
+      const machines = instances
+        .map(({ InstanceId: id, ImageId = "", LaunchTime = new Date(), State }) => ({
+          id: InstanceId.parse(id),
+          image: ImageId,
+          launchedAt: LaunchTime,
+          isEnding: /^(shutting-down|terminated)$/.test(State?.Name ?? ""),
+        }))
+        .sort((a, b) => b.launchedAt.getTime() - a.launchedAt.getTime());
+      const ids = [launched, newest, ...machines.map(({ image }) => image)];
+      const createdAt = await readDates(ec2, new Set(ids.flatMap((id) => id || [])));
+      return { ...readScalingGroup(group), machines, launched, newest, createdAt };
+    },
+
+    async launch(name, ImageId, VersionDescription) {
+      const [group] = await listGroups(autoScaling, [name]);
+      const { LaunchTemplateId, Version: SourceVersion } = templateOf(group);
+      const version = { LaunchTemplateId, SourceVersion, VersionDescription };
+      const made = await sdkCall("ec2", "ec2:CreateLaunchTemplateVersion", () =>
+        ec2.send(
+          new CreateLaunchTemplateVersionCommand({ ...version, LaunchTemplateData: { ImageId } }),
+        ),
+      );
+      const used = { LaunchTemplateId, Version: String(made.LaunchTemplateVersion?.VersionNumber) };
+      const mixed = group?.MixedInstancesPolicy;
+      const change = mixed
+        ? {
+            MixedInstancesPolicy: {
+              ...mixed,
+              LaunchTemplate: { ...mixed.LaunchTemplate, LaunchTemplateSpecification: used },
+            },
+          }
+        : { LaunchTemplate: used };
+      await sdkCall("auto-scaling", "autoscaling:UpdateAutoScalingGroup", () =>
+        autoScaling.send(
+          new UpdateAutoScalingGroupCommand({ AutoScalingGroupName: name, ...change }),
+        ),
+      );
+    },
+
+    async terminate(ids) {
+      await sdkCall("ec2", "ec2:TerminateInstances", () =>
+        ec2.send(new TerminateInstancesCommand({ InstanceIds: [...ids] })),
+      );
+    },
+  };
+}
+
+function templateOf(group: AutoScalingGroup | undefined) {
+  const { LaunchTemplateId, Version = "$Default" } =
+    group?.LaunchTemplate ??
+    group?.MixedInstancesPolicy?.LaunchTemplate?.LaunchTemplateSpecification ??
+    {};
+  if (LaunchTemplateId) return { LaunchTemplateId, Version };
+  throw new PortError("auto-scaling", "invalid", "the group has no launch template");
+}
+
+async function readLaunched(ec2: EC2Client, group: AutoScalingGroup): Promise<string | undefined> {
+  const { LaunchTemplateId, Version } = templateOf(group);
+  const found = await sdkCall("ec2", "ec2:DescribeLaunchTemplateVersions", () =>
+    ec2.send(new DescribeLaunchTemplateVersionsCommand({ LaunchTemplateId, Versions: [Version] })),
+  );
+  return found.LaunchTemplateVersions?.[0]?.LaunchTemplateData?.ImageId;
+}
+
+async function readParameter(ssm: SSMClient, name: string): Promise<string | undefined> {
+  const found = await sdkCall("ssm", "ssm:GetParameters", () =>
+    ssm.send(new GetParametersCommand({ Names: [name] })),
+  );
+  return found.Parameters?.[0]?.Value;
+}
+
+/** EC2 takes no more values in a filter. */
+const MAX_FILTER_VALUES = 200;
+
+/** Asked for by its id, one image that is no longer registered would fail the call for all. */
+async function readDates(ec2: EC2Client, ids: ReadonlySet<string>): Promise<Map<string, Date>> {
+  if (ids.size === 0) return new Map();
+  const Filters = [{ Name: "image-id", Values: [...ids].slice(0, MAX_FILTER_VALUES) }];
+  const { Images = [] } = await sdkCall("ec2", "ec2:DescribeImages", () =>
+    ec2.send(new DescribeImagesCommand({ Filters, IncludeDeprecated: true })),
+  );
+  const available = Images.filter(({ State }) => State === "available");
+  return new Map(
+    available.map(({ ImageId = "", CreationDate = "" }) => [ImageId, new Date(CreationDate)]),
+  );
+}

@@ -1,0 +1,189 @@
+import { createHash } from "node:crypto";
+import { isServersGroup } from "../contracts/config/cluster.ts";
+import { dayName } from "../contracts/config/groups.ts";
+import { METRICS } from "../contracts/names.ts";
+import { type PatchedGroup, patchedGroups } from "../contracts/patching.ts";
+import { readAsked, runIdOf } from "../contracts/runbooks.ts";
+import { addSeconds, secondsBetween } from "../contracts/time.ts";
+import { periodsOf } from "../contracts/windows.ts";
+import type { Fleet, Machine, Runner, RunRecord } from "./run.ts";
+
+const DAY_SECONDS = 86_400;
+
+/**
+ * Checks the age of every patched group's machines and images, for the alarms, and begins the runs that are due: one
+ * for each group and window, and one whenever a group could launch a rejected image.
+ * @param begin stores a run and takes its first step, unless one with its id exists.
+ * @throws {PortError} of the first group that can't be checked, after the others were.
+ */
+export async function checkAges(
+  runner: Runner,
+  begin: (run: RunRecord) => Promise<void>,
+): Promise<void> {
+  const groups = patchedGroups(runner.config);
+  const runs = groups.length > 0 ? await runner.ports.runs.all() : [];
+  const errors: unknown[] = [];
+  for (const group of groups) {
+    try {
+      const fleet = await runner.ports.images.fleet(group);
+      if (!fleet) continue;
+      const state = new PatchState(group, fleet, runs);
+      countProblems(state, runner);
+      const run = await dueRun(state, runner);
+      if (run) await begin(run);
+    } catch (error) {
+      if (isServersGroup(runner.config, group.name)) throw error;
+      errors.push(error);
+    }
+  }
+  if (errors.length > 0) throw errors[0];
+}
+
+/** What follows from a group's machines, and from the trials of images that runs have recorded. */
+export class PatchState {
+  readonly group: PatchedGroup;
+  readonly fleet: Fleet;
+  /** The machines in service, the youngest first. */
+  readonly serving: readonly Machine[];
+  /** The runs that Drover has begun for this group, without dry runs. */
+  readonly ownRuns: readonly RunRecord[];
+  readonly #runs: readonly RunRecord[];
+
+  constructor(group: PatchedGroup, fleet: Fleet, runs: readonly RunRecord[]) {
+    this.group = group;
+    this.fleet = fleet;
+    this.#runs = runs.filter(({ patch, asked }) => patch && !asked?.dryRun);
+    this.ownRuns = this.#runs.filter(({ asked }) => asked?.group === group.name);
+    const inService = fleet.members.filter(({ lifecycleState }) => lifecycleState === "InService");
+    const ids = new Set(inService.map(({ instanceId }) => instanceId));
+    this.serving = fleet.machines.filter(({ id }) => ids.has(id));
+  }
+
+  /** An image that one group has rejected is tried by no other. A group in which it worked before keeps it. */
+  isRejected(image: string | undefined): boolean {
+    const [run] = withVerdict(this.#runs, image, "rejected");
+    if (!run || !this.group.parameter) return false;
+    if (withVerdict(this.ownRuns, image, "rejected").length > 0) return true;
+    const hasServed = this.serving.some((it) => it.image === image && it.launchedAt < run.askedAt);
+    return !hasServed && !this.hasPassedHere(image);
+  }
+
+  hasPassedHere(image: string | undefined): boolean {
+    return withVerdict(this.ownRuns, image, "passed").length > 0;
+  }
+
+  /** The image that the group is to launch. Without a machine there is no trial, so another group's has to do. */
+  get wanted(): string | undefined {
+    const { newest, launched } = this.fleet;
+    const isTested =
+      this.serving.length > 0 || withVerdict(this.#runs, newest, "passed").length > 0;
+    if (isTested && this.#isUsable(newest)) return newest;
+    return this.isRejected(launched) ? this.fallback : launched;
+  }
+
+  /** What the group launches instead of a rejected image: what its machines run, or what it launched before. */
+  get fallback(): string | undefined {
+    const rejected = withVerdict(this.#runs, this.fleet.launched, "rejected");
+    const running = this.serving.map(({ image }) => image).find((each) => this.#isUsable(each));
+    const former = rejected.map(({ patch }) => patch?.previous);
+    return running ?? former.find((each) => each && !this.isRejected(each));
+  }
+
+  /** The instances in the warm pool that have a rejected image. A group does not list them among its members. */
+  get rejectedWarm(): Machine[] {
+    const members = new Set(this.fleet.members.map(({ instanceId }) => instanceId));
+    const warm = this.fleet.machines.filter(({ id, isEnding }) => !isEnding && !members.has(id));
+    return this.group.hasWarmPool ? warm.filter(({ image }) => this.isRejected(image)) : [];
+  }
+
+  /** Why the group has to be rolled, if it has to. @param limit what was launched or built earlier is too old. */
+  whyDue(limit: Date): string | undefined {
+    const { serving, wanted, fleet } = this;
+    const tooOld = `would be older than ${this.group.maxAgeDays} days at the next window`;
+    const oldest = serving.at(-1);
+    if (oldest && oldest.launchedAt < limit) return `${oldest.id} ${tooOld}`;
+    if (!wanted) return undefined;
+    const bad = serving.find(({ image }) => this.isRejected(image));
+    if (bad) return `${bad.id} has the rejected image ${bad.image}`;
+    const stale = this.imagesBuiltBefore(limit).find((image) => image !== wanted);
+    return stale && wanted === fleet.newest ? `image ${stale} ${tooOld}` : undefined;
+  }
+
+  /** Of the images that the group launches or runs. */
+  imagesBuiltBefore(limit: Date): string[] {
+    const { launched = [], createdAt } = this.fleet;
+    const images = [launched, this.serving.map(({ image }) => image)].flat();
+    return images.filter((image) => (createdAt.get(image) ?? limit) < limit);
+  }
+
+  #isUsable(image: string | undefined): boolean {
+    return image !== undefined && this.fleet.createdAt.has(image) && !this.isRejected(image);
+  }
+}
+
+function withVerdict(
+  runs: readonly RunRecord[],
+  image: string | undefined,
+  verdict: "passed" | "rejected",
+): RunRecord[] {
+  return runs.filter(({ patch }) => image && patch?.image === image && patch.verdict === verdict);
+}
+
+/** A roll may take its window, and a new Amazon Linux can take some weeks. */
+const GRACE_DAYS = { machine: 1, image: 30 };
+
+function countProblems(state: PatchState, { ports: { metrics, clock } }: Runner): void {
+  const { maxAgeDays, maxImageAgeDays = maxAgeDays + GRACE_DAYS.image } = state.group;
+  const ago = (days: number) => addSeconds(clock.now(), -days * DAY_SECONDS);
+  const isOverdue = ({ launchedAt }: Machine) => launchedAt < ago(maxAgeDays + GRACE_DAYS.machine);
+  if (state.serving.some(isOverdue)) metrics.count(METRICS.patchingOverdue);
+  if (state.imagesBuiltBefore(ago(maxImageAgeDays)).length > 0) metrics.count(METRICS.imageTooOld);
+  if (state.isRejected(state.fleet.newest)) metrics.count(METRICS.imageRejected);
+}
+
+/** The shortest time that Roll Group takes as `within`. */
+const MIN_MINUTES = 10;
+const EVERY_DAY = [{ days: [0, 1, 2, 3, 4, 5, 6].map(dayName), from: "00:00", to: "00:00" }];
+
+async function dueRun(state: PatchState, { ports }: Runner): Promise<RunRecord | undefined> {
+  const { name: group, windows, maxAgeDays } = state.group;
+  const now = ports.clock.now();
+  const open = state.ownRuns.filter(({ finished }) => !finished);
+  const isExposed = state.isRejected(state.fleet.launched) && state.fallback;
+  if (isExposed || state.rejectedWarm.length > 0) {
+    // A run that has begun takes its image back itself.
+    if (open.some(({ patch }) => patch?.beganAt || !patch?.limit)) return undefined;
+    const why = "the group could launch machines from a rejected image";
+    return runOf({ group, why, id: idOf("revert", group, now) }, {}, now);
+  }
+  const periods = periodsOf(windows.length > 0 ? windows : EVERY_DAY, now);
+  const [current] = periods;
+  const next = periods.find(({ from }) => from > now);
+  if (open.length > 0 || !current || !next || current === next) return undefined;
+  const minutes = Math.floor(secondsBetween(now, current.to) / 60);
+  // What this window launches is never too old in it.
+  const due = addSeconds(next.from, -maxAgeDays * DAY_SECONDS);
+  const limit = due < current.from ? due : current.from;
+  const why = state.whyDue(limit);
+  if (!why || minutes < MIN_MINUTES) return undefined;
+  const dryRun = (await ports.control.modes())(group) === "observe";
+  const id = idOf("patch", group, current.from);
+  return runOf({ group, why, id, dryRun, within: `${minutes}m` }, { limit }, now);
+}
+
+/** The name of a group can be longer than an id, and have other characters. */
+function idOf(kind: string, group: string, at: Date): string {
+  const name = /^[\w.-]{1,50}$/.test(group)
+    ? group
+    : createHash("sha256").update(group).digest("hex").slice(0, 12);
+  return `${kind}:${name}:${at.toISOString().slice(0, 16)}`;
+}
+
+function runOf(detail: object, patch: RunRecord["patch"], askedAt: Date): RunRecord {
+  const runbook = "Roll Group";
+  const read = readAsked(runbook, { ...detail, by: "patching" });
+  if (read.wrong !== undefined) throw new Error(`patching asks for a wrong run: ${read.wrong}`);
+  const id = runIdOf(read.asked, "");
+  const request = { action: "replace" } as const;
+  return { version: 0, id, runbook, eventId: id, askedAt, asked: read.asked, request, patch };
+}

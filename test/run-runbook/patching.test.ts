@@ -1,0 +1,287 @@
+import { describe, expect, it } from "vitest";
+import { METRICS } from "../../lambdas/contracts/names.ts";
+import { RUNS_PARTITION, TABLE } from "../../lambdas/contracts/table.ts";
+import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
+import { BAD, HOUR, NEW, OLD, PATCHING, Patched } from "../helpers/patching.ts";
+import { Runbooks } from "../helpers/runbooks.ts";
+import { GROUP } from "../helpers/scenario.ts";
+
+const WEB = { id: "web", count: 4, stopTakesSeconds: 3 };
+const between = (from: string, to: string) => ({ maxAgeDays: 21, windows: [{ from, to }] });
+const timeOf = (at?: Date) => at?.toISOString().slice(11, 16);
+
+it("replaces the servers and then the clients from the newest image, inside the window", async () => {
+  const world = new Patched({ servers: { patching: PATCHING } });
+  world.nomad.registerJob(WEB);
+  world.publish(NEW);
+  await world.clock.advance(HOUR - 60);
+  expect([world.launches("servers"), world.launches()]).toEqual([OLD, OLD]);
+
+  const servers = await world.ended("servers");
+  expect(servers).toMatchObject({
+    id: "patch:local-servers:2026-01-01T01:00",
+    asked: { by: "patching", why: `image ${OLD} would be older than 21 days at the next window` },
+    finished: { outcome: "done" },
+  });
+  expect(world.imagesOf("servers")).toEqual([NEW, NEW, NEW]);
+  expect(world.imagesOf()).toEqual([OLD, OLD, OLD]);
+
+  const clients = await world.ended();
+  expect(clients.finished?.why).toBe("3 instances were replaced, and none is outdated");
+  expect(world.said(clients.id)).toMatch(
+    new RegExp(
+      `run ${servers.id} goes first.*launch ${NEW} instead of ${OLD}.*passed its trial`,
+      "s",
+    ),
+  );
+  expect(world.imagesOf()).toEqual([NEW, NEW, NEW]);
+  expect(world.killed).toEqual([]);
+});
+
+describe("a bad image", () => {
+  it("costs one trial node, and no scale-out, healing, other pool or later window gets it", async () => {
+    const windows = ["01", "02", "03"].map((hour) => ({ from: `${hour}:00`, to: `${hour}:55` }));
+    const patching = { maxAgeDays: 21, windows };
+    const world = new Patched({ pools: { default: { patching }, other: { patching } } });
+    world.nomad.registerJob(WEB);
+    world.publish(BAD);
+    const run = await world.ended();
+    expect(run.finished?.outcome).toBe("stopped");
+    expect(run.finished?.why).toContain(`image ${BAD} is rejected, since i-`);
+    expect(world.said(run.id)).toContain(`launch ${OLD} again, since ${BAD} was rejected`);
+
+    const { autoScaling } = world.aws;
+    const healthy = [...world.groupOf("default").members.values()].find((each) => each.healthy);
+    autoScaling.setInstanceHealth(healthy?.instanceId ?? "", false, false);
+    autoScaling.setDesiredCapacity("local-default", 5);
+    await world.clock.advance(1.6 * HOUR);
+    expect(world.imagesOf()).toEqual([OLD, OLD, OLD, OLD, OLD]);
+    expect(world.groupOf("other").launchTemplate.latest).toBe(1);
+    expect(world.runsOf()).toHaveLength(1);
+    expect(world.counted).toContain(METRICS.imageRejected);
+    expect(world.killed).toEqual([]);
+    // The rejection outlives the history.
+    const item = world.table.get({ [TABLE.partitionKey]: RUNS_PARTITION, [TABLE.sortKey]: run.id });
+    expect(Number(item?.[TABLE.expiresAt]) * 1_000).toBeGreaterThan(Date.parse("2026-12-31"));
+
+    world.publish(NEW);
+    expect((await world.ended("default", 2)).finished?.outcome).toBe("done");
+    expect(new Set(world.imagesOf())).toEqual(new Set([NEW]));
+  });
+
+  it("leaves every server in place, and reaches no client", async () => {
+    const world = new Patched({ servers: { patching: PATCHING } });
+    world.publish(BAD);
+    await world.clock.advance(HOUR - 60);
+    const old = world.members();
+    expect((await world.ended("servers")).patch?.verdict).toBe("rejected");
+    expect(world.launches("servers")).toBe(OLD);
+    expect(world.said((await world.ended()).id)).toContain(
+      `the newest image, ${BAD}, was rejected`,
+    );
+    await world.settle();
+    expect(world.imagesOf("servers")).toEqual([OLD, OLD, OLD]);
+    expect(world.members().filter((id) => old.includes(id)).length).toBeGreaterThanOrEqual(2);
+    expect(world.groupOf("default").launchTemplate.latest).toBe(1);
+  });
+
+  it("is taken back when a deployment brings it again, after a pause", async () => {
+    const world = new Patched();
+    world.publish(BAD);
+    await world.ended();
+    world.turn("pause");
+    world.deploy("default", BAD);
+    await world.clock.advance(600);
+    expect(world.launches()).toBe(BAD);
+    world.turn("act");
+    const run = await world.ended("default", 2, 120);
+    expect(world.said(run.id)).toMatch(/mode of the group is pause.*launch ami-\w+ again/s);
+    expect(world.launches()).toBe(OLD);
+  });
+
+  it("is rejected although a deployment has put it into the launch template", async () => {
+    const world = new Patched();
+    world.publish(BAD);
+    world.deploy("default", BAD);
+    expect((await world.ended()).patch?.verdict).toBe("rejected");
+    expect(world.launches()).toBe(OLD);
+  });
+
+  it.each([
+    ["is rejected after its trial if later machines fail", "rejected", OLD],
+    ["is not blamed if EC2 launches no machine", "passed", NEW],
+  ])("%s", async (_what, verdict, launched) => {
+    const world = new Patched();
+    world.publish(NEW);
+    await world.clock.until(() => world.runsOf()[0]?.patch?.verdict === "passed", 2 * HOUR);
+    const { autoScaling } = world.aws;
+    const failure = { kind: "no-nomad" } as const;
+    world.machines.setImage("local-default", { failure });
+    if (verdict === "passed") {
+      const { members } = world.groupOf("default");
+      await world.clock.until(() => [...members.values()].some(({ healthy }) => !healthy));
+      autoScaling.suspendProcesses("local-default", ["Launch"]);
+    }
+    const run = await world.ended();
+    expect(run.finished?.why).toContain("no healthy successor has come");
+    expect([run.patch?.verdict, world.launches()]).toEqual([verdict, launched]);
+  });
+
+  it("does not stay in a warm pool", async () => {
+    const world = new Patched({ pools: { default: { warmPool: 1 } } });
+    world.publish(BAD);
+    const run = await world.ended();
+    expect(run.patch?.verdict).toBe("rejected");
+    expect(world.said(run.id)).toContain("in the warm pool, since their image was rejected");
+    await world.clock.advance(HOUR);
+    expect(world.imagesOf()).toEqual([OLD, OLD, OLD, OLD]);
+  });
+
+  it("gets another trial when an operator continues the run", async () => {
+    const world = new Patched();
+    world.publish(BAD);
+    const { id } = await world.ended();
+    await world.clock.advance(HOUR);
+    // The cause lay elsewhere.
+    const image = { introductionPath: "/drover/local/nodes", datacenter: world.aws.region };
+    world.machines.setImage("local-default", image);
+    world.ask("Continue Run", { run: id });
+    await world.clock.advance(60);
+    expect(await world.ended()).toMatchObject({ patch: { verdict: "passed" } });
+    expect(world.imagesOf()).toEqual([BAD, BAD, BAD]);
+  });
+});
+
+describe("at the end of the window", () => {
+  it("the trial is finished, and the other machines wait for the next window", async () => {
+    const world = new Patched({ pools: { default: { patching: between("01:00", "01:12") } } });
+    world.publish(NEW);
+    const run = await world.ended();
+    expect(run).toMatchObject({ patch: { verdict: "passed" }, finished: { outcome: "stopped" } });
+    await world.clock.advance(HOUR);
+    expect(world.imagesOf()).toEqual([OLD, OLD, NEW]);
+    expect(world.launches()).toBe(NEW);
+  });
+
+  it("an image that no node could try is taken back, and not rejected", async () => {
+    const pools = { default: { size: 1, patching: between("01:00", "01:30") } };
+    const world = new Patched({ pools });
+    world.nomad.registerJob({ id: "ledger" });
+    world.publish(NEW);
+    const run = await world.ended();
+    expect(timeOf(run.finished?.at)).toMatch(/^01:3/);
+    expect(world.said(run.id)).toContain(`${NEW} has not finished its trial`);
+    expect([world.launches(), ...world.imagesOf()]).toEqual([OLD, OLD]);
+    expect(world.counted).not.toContain(METRICS.imageRejected);
+  });
+});
+
+it("an empty pool gets an image only when it has passed in another group", async () => {
+  const world = new Patched({ pools: { batch: { size: 0 }, default: { size: 1 } } });
+  world.publish(NEW);
+  await world.clock.advance(HOUR + 600);
+  expect([world.launches(), world.launches("batch")]).toEqual([NEW, OLD]);
+  await world.ended("batch");
+  expect(world.launches("batch")).toBe(NEW);
+});
+
+it("a warm pool's old instances prove nothing, and are replaced, too", async () => {
+  const world = new Patched({ pools: { default: { size: 2, warmPool: 1 } } });
+  world.publish(NEW);
+  expect((await world.ended()).finished?.outcome).toBe("done");
+  expect(world.imagesOf()).toEqual([NEW, NEW, NEW]);
+});
+
+it("a run stops, and leaves the image alone, when a deployment sets another", async () => {
+  const world = new Patched();
+  world.publish(NEW);
+  await world.clock.advance(HOUR + 600);
+  world.age("ami-0123", 0);
+  world.deploy("default", "ami-0123");
+  expect((await world.ended()).finished?.why).toContain("somebody else has changed the image");
+  expect(world.launches()).toBe("ami-0123");
+});
+
+it.each([
+  ["observe", `would have had the group launch ${NEW}`],
+  ["pause", "the mode of the group is pause"],
+] as const)("in the mode %s nothing changes, and the history says so", async (mode, text) => {
+  const world = new Patched({ pools: { default: { patching: between("01:00", "01:30") } } });
+  await world.clock.advance(HOUR - 60);
+  world.turn(mode);
+  world.publish(NEW);
+  const members = [...world.groupOf("default").members.keys()];
+  expect(world.said((await world.ended()).id)).toContain(text);
+  await world.clock.advance(1_800);
+  expect(world.runsOf()).toHaveLength(1);
+  expect(world.groupOf("default").launchTemplate.latest).toBe(1);
+  expect([...world.groupOf("default").members.keys()]).toEqual(members);
+});
+
+it.each<[string, (world: Patched) => void]>([
+  ["nothing is published", () => {}],
+  ["the newest is the same", (world) => world.publish(OLD)],
+  [
+    "the newest can't be launched yet",
+    (world) => {
+      world.publish(NEW);
+      world.aws.ec2.images.set(NEW, { createdAt: world.clock.now(), state: "pending" });
+    },
+  ],
+])("an old image raises the alarm, and young machines stay, if %s", async (_what, prepare) => {
+  const world = new Patched();
+  prepare(world);
+  world.age(OLD, 50);
+  await world.clock.advance(HOUR + 300);
+  expect(world.counted).not.toContain(METRICS.imageTooOld);
+  const createdAt = new Date("2025-09-01");
+  world.aws.ec2.images.set(OLD, { createdAt, isDeprecated: true });
+  await world.clock.advance(300);
+  expect(world.counted).toContain(METRICS.imageTooOld);
+  expect(world.runsOf()).toEqual([]);
+});
+
+it("a pinned image stays", async () => {
+  const world = new Patched({ pools: { default: { imageId: OLD }, other: { size: 1 } } });
+  world.publish(NEW);
+  await world.ended("other");
+  expect(world.runsOf()).toEqual([]);
+});
+
+describe("an attached group", () => {
+  const group = { image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] };
+  const attached = (patching?: { maxAgeDays: number }) =>
+    Runbooks.atWork({ group, policies: { patching }, config: WHOLE_CLUSTER }, WEB);
+
+  it("has its machines replaced in the last window before their maximum age, from its own template", async () => {
+    const patching = { maxAgeDays: 10, windows: [{ days: ["sun"], from: "22:00", to: "02:00" }] };
+    const scenario = await attached(patching);
+    // Thursday the 1st and ten days is Sunday the 11th, before that day's window.
+    await scenario.clock.advance(12 * 24 * HOUR);
+    expect(scenario.runs()).toMatchObject([
+      { id: `patch:${GROUP}:2026-01-04T22:00`, finished: { outcome: "done" } },
+      { id: `patch:${GROUP}:2026-01-11T22:00`, finished: { outcome: "done" } },
+    ]);
+    expect(scenario.cluster.aws.autoScaling.group(GROUP).launchTemplate.latest).toBe(1);
+    expect(scenario.cluster.killed).toEqual([]);
+    expect(scenario.metric(METRICS.patchingOverdue)).toBe(0);
+  });
+
+  it("raises the alarm for a machine that can't be replaced", async () => {
+    const scenario = await attached({ maxAgeDays: 1 });
+    scenario.cluster.aws.autoScaling.protectInstances(GROUP, [scenario.first]);
+    await scenario.clock.advance(47 * HOUR);
+    expect(scenario.runs()[0]?.finished?.why).toContain("is protected from scale-in");
+    expect(scenario.metric(METRICS.patchingOverdue)).toBe(0);
+    await scenario.clock.advance(2 * HOUR);
+    expect(scenario.metric(METRICS.patchingOverdue)).toBeGreaterThan(1);
+  });
+
+  it("is left alone without the setting", async () => {
+    const scenario = await attached(undefined);
+    scenario.cluster.aws.ec2.images.set(OLD, { createdAt: new Date("2020-01-01") });
+    await scenario.clock.advance(49 * HOUR);
+    expect(scenario.runs()).toEqual([]);
+    expect(scenario.metric(METRICS.imageTooOld)).toBe(0);
+  });
+});
