@@ -221,6 +221,14 @@ groups:
         replacements: 5
         windowSeconds: 3600
       pollSeconds: 15
+    # Old machines are replaced from what the group launches then (docs/patching.md).
+    patching:
+      maxAgeDays: 21
+      maxImageAgeDays: 60
+      windows:
+        - days: [tue, thu]
+          from: "06:00"
+          to: "14:00"
   # Spot capacity has less time, and its nodes go in numbers.
   - name: nomad-clients-spot
     drain:
@@ -238,8 +246,8 @@ groups:
 #   alarms: { off: true, because: "This is a trial beside a test cluster." }
 alarms:
   topicArn: arn:aws:sns:eu-central-1:123456789012:operations
-  # The web page on which your people read docs/runbook.md: each alarm links to its heading there.
-  runbookUrl: https://git.example.internal/platform/drover/blob/main/docs/runbook.md
+  # The web page on which your people read docs/alarms.md: each alarm links to its heading there.
+  runbookUrl: https://git.example.internal/platform/drover/blob/main/docs/alarms.md
 
 # Where people hear of what needs them, and of the runs they asked for (docs/notifications.md). Any of the three
 # receivers, or several. Without this section nobody does.
@@ -264,7 +272,7 @@ runbooks:
   principals:
     - arn:aws:iam::123456789012:role/operator
     - arn:aws:iam::123456789012:role/on-call
-  mostNodes: 10
+  maxNodes: 10
   on:
     - name: disk-full
       pattern:

@@ -17,11 +17,13 @@ import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../lambdas/cont
 import {
   ALL_FLOWS,
   FLOW_NAMES,
+  failedBuildsRule,
   METRICS,
   METRICS_NAMESPACE,
   type MetricName,
   SERVER_FLOWS,
 } from "../../lambdas/contracts/names.ts";
+import { patchedGroups } from "../../lambdas/contracts/patching.ts";
 import { restoreTestName } from "../../lambdas/contracts/snapshots.ts";
 import { TIMINGS } from "../../lambdas/contracts/time.ts";
 import type { WorkQueue } from "./events.ts";
@@ -157,6 +159,13 @@ const ALL_ENDED = `${ENDED} --all`;
 const ROTATIONS = "drover rotations";
 const CHECKS = "drover doctor";
 
+const OF_PATCHING = {
+  of: ["run-runbook"],
+  isNeeded: (config: Config) => patchedGroups(config).length > 0,
+  withinMinutes: 2 * FUNCTIONS["run-runbook"].everyMinutes,
+  commands: ["drover runs"],
+} as const;
+
 /** Every alarm, named like its heading in docs/alarms.md. */
 export const ALARMS = {
   "dlq-not-empty": {
@@ -194,14 +203,14 @@ export const ALARMS = {
     commands: [IN_WORK],
   },
   "aws-refused": {
-    of: ALL_FLOWS,
+    of: [...ALL_FLOWS, "scale-pools"],
     metric: METRICS.awsRefused,
     means: "AWS refuses one of Drover's calls.",
     commands: [IN_WORK],
   },
   "unreadable-item": {
     // In the other functions the message fails, and ends as a dead letter.
-    of: [...ALL_FLOWS, "sweep", "rotate-tokens", "run-runbook"],
+    of: [...ALL_FLOWS, "sweep", "rotate-tokens", "run-runbook", "scale-pools"],
     metric: METRICS.unreadableItem,
     // It stays on between two overdue ticks.
     withinMinutes: 20,
@@ -471,6 +480,43 @@ export const ALARMS = {
     silentMinutes: 3 * LOOK,
     means: `Drover has not checked the rotations for ${3 * LOOK} minutes.`,
     commands: [ROTATIONS],
+  },
+  "job-waiting": {
+    of: ["scale-pools"],
+    metric: METRICS.jobWaitSeconds,
+    statistic: "Maximum",
+    atLeast: 900,
+    means: "A job has waited for a place for 15 minutes.",
+    commands: [IN_WORK],
+  },
+  "image-rejected": {
+    ...OF_PATCHING,
+    metric: METRICS.imageRejected,
+    means: "A machine from the newest image did not come up, so Drover does not use that image.",
+  },
+  "image-too-old": {
+    ...OF_PATCHING,
+    metric: METRICS.imageTooOld,
+    means: "A group launches or runs an image that is older than its limit.",
+  },
+  "patching-overdue": {
+    ...OF_PATCHING,
+    metric: METRICS.patchingOverdue,
+    means: "A machine has passed its maximum age, and Drover has not replaced it.",
+  },
+  "image-build-failed": {
+    of: ["run-runbook"],
+    isNeeded: ({ cluster }: Config) => cluster?.images !== undefined,
+    metric: ({ deployment }: FunctionAlarmsProps) =>
+      new Metric({
+        namespace: "AWS/Events",
+        metricName: "TriggeredRules",
+        dimensionsMap: { RuleName: failedBuildsRule(deployment) },
+        statistic: "Sum",
+        period: Duration.days(1),
+      }),
+    means: "EC2 Image Builder could not build a machine image.",
+    commands: ["aws imagebuilder list-image-pipelines"],
   },
   "start-held-up": {
     of: ["first-start"],

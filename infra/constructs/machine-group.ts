@@ -9,15 +9,15 @@ import {
   LaunchTemplate,
   MachineImage,
 } from "aws-cdk-lib/aws-ec2";
-import { ManagedPolicy } from "aws-cdk-lib/aws-iam";
+import { type IRole, ManagedPolicy } from "aws-cdk-lib/aws-iam";
 import { Construct } from "constructs";
 import {
   type ClusterDeployment,
-  imageParameter,
   introductionsPath,
 } from "../../lambdas/contracts/config/cluster.ts";
-import { architectureOf, type Pool, volumePath } from "../../lambdas/contracts/config/pools.ts";
+import { type Pool, volumePath } from "../../lambdas/contracts/config/pools.ts";
 import { HOOKS } from "../../lambdas/contracts/names.ts";
+import { newestImageParameter } from "../../lambdas/contracts/patching.ts";
 import { shipLogs } from "../machines/logs.ts";
 import { allow, combine, describe, NOTHING, type Permissions } from "../permissions/statements.ts";
 import type { PoolAttachments } from "../platform/platform.ts";
@@ -55,10 +55,14 @@ const HEARTBEAT_SECONDS = 300;
  * hooks are made with it, so that they hold the very first instance.
  */
 export class MachineGroup extends Construct {
+  /** That of its machines. */
+  readonly role: IRole;
+
   constructor(scope: Construct, id: string, props: MachineGroupProps) {
     super(scope, id);
     const { name, foundation, least, most, spotPercent = 0, warmPool, scaling, tags = {} } = props;
     const installer = this.#installer(props);
+    this.role = installer.role;
     const template = this.#launchTemplate(props, installer);
     const group = new CfnAutoScalingGroup(this, "Group", {
       autoScalingGroupName: name,
@@ -210,14 +214,10 @@ function deviceOf(index: number): string {
   return `/dev/sd${"fghijklmno"[index]}`;
 }
 
-/** Parameters are read during a deployment. A new image therefore reaches no machine until somebody deploys. */
+/** Parameters are read during a deployment. Between deployments only `patching` changes the image. */
 function imageOf(props: MachineGroupProps): IMachineImage {
-  const { name, region, cluster } = props.config;
-  const architecture = architectureOf(props);
-  if (props.imageId) return MachineImage.genericLinux({ [region]: props.imageId });
-  if (cluster.images?.use) return MachineImage.fromSsmParameter(imageParameter(name, architecture));
-  const amazonLinux = `al2023-ami-kernel-default-${architecture === "arm64" ? "arm64" : "x86_64"}`;
-  return MachineImage.fromSsmParameter(`/aws/service/ami-amazon-linux-latest/${amazonLinux}`);
+  if (props.imageId) return MachineImage.genericLinux({ [props.config.region]: props.imageId });
+  return MachineImage.fromSsmParameter(newestImageParameter(props.config, props));
 }
 
 /** Which instances a group launches. */

@@ -1,6 +1,8 @@
 import { createHash } from "node:crypto";
-import { CfnOutput, Stack, type StackProps } from "aws-cdk-lib";
+import { CfnOutput, Duration, Stack, type StackProps, Validations } from "aws-cdk-lib";
 import { SecurityGroup } from "aws-cdk-lib/aws-ec2";
+import { Match, Rule } from "aws-cdk-lib/aws-events";
+import { SqsQueue } from "aws-cdk-lib/aws-events-targets";
 import { InstanceProfile } from "aws-cdk-lib/aws-iam";
 import {
   CfnComponent,
@@ -9,9 +11,11 @@ import {
   CfnImageRecipe,
   CfnInfrastructureConfiguration,
 } from "aws-cdk-lib/aws-imagebuilder";
+import { Queue } from "aws-cdk-lib/aws-sqs";
 import { Construct } from "constructs";
 import { type ClusterDeployment, imageParameter } from "../../lambdas/contracts/config/cluster.ts";
 import { type Architecture, architectureOf } from "../../lambdas/contracts/config/pools.ts";
+import { failedBuildsRule } from "../../lambdas/contracts/names.ts";
 import { Installer } from "../constructs/installer.ts";
 import { onlyOwnParameters } from "../constructs/instance-access.ts";
 import type { FoundationStack } from "./foundation-stack.ts";
@@ -41,10 +45,36 @@ export class ImagesStack extends Stack {
       subnetId: vpc.selectSubnets().subnetIds[0],
     };
     const groups = [{ instanceTypes: [servers.instanceType] }, ...pools];
-    for (const architecture of new Set(groups.map(architectureOf))) {
-      new ImagePipeline(this, architecture, builder);
-    }
+    const architectures = [...new Set(groups.map(architectureOf))];
+    for (const architecture of architectures) new ImagePipeline(this, architecture, builder);
+    keepFailedBuilds(this, config.name, architectures);
   }
+}
+
+/** The alarm `image-build-failed` counts the matches of this rule. The queue keeps the events, which say why. */
+function keepFailedBuilds(stack: Stack, deployment: string, built: readonly Architecture[]): void {
+  const name = failedBuildsRule(deployment);
+  const queue = new Queue(stack, "FailedBuilds", {
+    queueName: name,
+    retentionPeriod: Duration.days(14),
+    enforceSSL: true,
+  });
+  Validations.of(queue).acknowledge({
+    id: "AwsSolutions::AwsSolutions-SQS3",
+    reason: "Only people read it, so no message can fail.",
+  });
+  // An image has the name of its recipe.
+  const images = `arn:${stack.partition}:imagebuilder:${stack.region}:${stack.account}:image`;
+  new Rule(stack, "FailedBuild", {
+    ruleName: name,
+    eventPattern: {
+      source: ["aws.imagebuilder"],
+      detailType: ["EC2 Image Builder Image State Change"],
+      resources: built.flatMap((each) => Match.prefix(`${images}/${deployment}-${each}-`)),
+      detail: { state: { status: ["FAILED"] } },
+    },
+    targets: [new SqsQueue(queue)],
+  });
 }
 
 /** Components and recipes can't be changed, so their names hold a hash of their content. */

@@ -1,7 +1,9 @@
 import { Stack, type StackProps } from "aws-cdk-lib";
+import { type IRole, ManagedPolicy, Role } from "aws-cdk-lib/aws-iam";
 import type { Construct } from "constructs";
 import { groupName } from "../../lambdas/contracts/config/cluster.ts";
 import { nodePoolOf } from "../../lambdas/contracts/config/pools.ts";
+import { patchedGroups } from "../../lambdas/contracts/patching.ts";
 import { SERVER_HOOK_SECONDS } from "../../lambdas/contracts/time.ts";
 import { MachineGroup } from "../constructs/machine-group.ts";
 import { clientAgents, type Deployment, SERVERS_TAG, serverAgents } from "../machines/agents.ts";
@@ -20,10 +22,11 @@ export class ServersStack extends Stack {
   constructor(scope: Construct, id: string, { config, foundation, ...props }: MachineStackProps) {
     super(scope, id, props);
     const { count, instanceType, volumeGigabytes, imageId } = config.cluster.servers;
-    new MachineGroup(this, "Servers", {
+    const name = groupName(config.name, "servers");
+    const { role } = new MachineGroup(this, "Servers", {
       config,
       foundation,
-      name: groupName(config.name, "servers"),
+      name,
       securityGroup: foundation.firewall.servers,
       instanceTypes: [instanceType],
       volumeGigabytes,
@@ -40,6 +43,7 @@ export class ServersStack extends Stack {
       ),
       tags: { [SERVERS_TAG]: config.name },
     });
+    allowPatching(this, config, new Map([[name, role]]));
   }
 }
 
@@ -47,18 +51,38 @@ export class ServersStack extends Stack {
 export class PoolsStack extends Stack {
   constructor(scope: Construct, id: string, { config, foundation, ...props }: MachineStackProps) {
     super(scope, id, props);
+    const roles = new Map<string, IRole>();
     for (const pool of config.cluster.pools) {
-      new MachineGroup(this, pool.name, {
+      const name = groupName(config.name, pool.name);
+      const { role } = new MachineGroup(this, pool.name, {
         ...pool,
         least: pool.minSize,
         most: pool.maxSize,
         ...props.platform?.attachmentsOf(nodePoolOf(pool)),
         config,
         foundation,
-        name: groupName(config.name, pool.name),
+        name,
         securityGroup: foundation.firewall.clients,
         agents: clientAgents(config, pool),
       });
+      roles.set(name, role);
     }
+    allowPatching(this, config, roles);
   }
+}
+
+/**
+ * Whoever gives a group another version of its launch template has to be allowed to pass its machines' role.
+ * @param roles by the names of the stack's groups.
+ */
+function allowPatching(stack: Stack, config: Deployment, roles: ReadonlyMap<string, IRole>): void {
+  const arns = patchedGroups(config).flatMap(({ name, parameter }) =>
+    parameter ? (roles.get(name)?.roleArn ?? []) : [],
+  );
+  if (arns.length === 0) return;
+  const conditions = { StringEquals: { "iam:PassedToService": "ec2.amazonaws.com" } };
+  new ManagedPolicy(stack, "Patching", {
+    roles: [Role.fromRoleName(stack, "Patcher", `${config.name}-run-runbook`)],
+    statements: [...allow(["iam:PassRole"], arns, { conditions }).statements],
+  });
 }
