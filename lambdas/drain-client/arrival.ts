@@ -161,8 +161,8 @@ function isAwaited(pass: Pass, { from, state }: Move): boolean {
   return !isAccepted(pass, from) || (state === "starting" && !pass.pastDeadline);
 }
 
-function isFetching({ needsDisk, from }: Move): boolean {
-  return needsDisk && from.nextId !== undefined;
+function isFetching({ needsDisk, from, state }: Move): boolean {
+  return needsDisk && from.nextId !== undefined && state !== "without-disk";
 }
 
 function fail(pass: Pass, moves: readonly Move[], why: string): StepResult {

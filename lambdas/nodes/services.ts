@@ -82,7 +82,7 @@ async function passesChecks(
 /** How far the successor of an allocation that was told to stop has come. */
 export interface Move {
   readonly from: Allocation;
-  /** `without-disk`: it was placed late, and Nomad copies no disk then. */
+  /** `without-disk`: it was placed late, or has ended before it came up. Nomad copies no disk to the next one then. */
   readonly state: "unplaced" | "without-disk" | "starting" | "unhealthy" | "arrived";
   /** Its disk migrates, and the successor does not have it yet. */
   readonly needsDisk: boolean;
@@ -91,7 +91,27 @@ export interface Move {
 /** Finds the successors of service allocations. */
 export async function readMoves(pass: Pass, stopped: readonly Allocation[]): Promise<Move[]> {
   const services = await readServices(pass, stopped);
-  return services.flatMap((service) => service.own.map((from) => moveOf(pass, service, from)));
+  const moves = services.flatMap((service) =>
+    service.own.map(
+      async (from): Promise<Move> =>
+        (await isCopyBrokenOff(pass, service, from))
+          ? { from, state: "without-disk", needsDisk: true }
+          : moveOf(pass, service, from),
+    ),
+  );
+  return Promise.all(moves);
+}
+
+/** An allocation fetches only the disk of the one before it, so the chain breaks at a successor that never came up. */
+async function isCopyBrokenOff(
+  { ports }: Pass,
+  { group, copies }: Service,
+  { nextId, name, outline }: Allocation,
+): Promise<boolean> {
+  if (!nextId || (outline ?? group).disk !== "migrate") return false;
+  if (copies.some(({ id }) => id === nextId)) return false;
+  const isScaledIn = copies.length >= group.count && !copies.some((copy) => copy.name === name);
+  return !isScaledIn && (await ports.nomad.endedUnjudged(group)).includes(nextId);
 }
 
 function moveOf(pass: Pass, service: Service, from: Allocation): Move {

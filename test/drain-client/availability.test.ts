@@ -291,6 +291,16 @@ describe("a scale-in", () => {
     expect((await world.record()).finished.why).toContain(why);
   });
 
+  it("names a disk whose successor was lost while it fetched it", async () => {
+    const world = await Services.atWork({}, { id: "shop", disk: DISK });
+    const [first] = world.running();
+    world.scaleIn();
+    await world.until(() => first.nextId !== null);
+    world.nomad.stopAgent(world.nomad.state.allocations.get(first.nextId).nodeId);
+    expect(await world.finished()).toBe("cut-short");
+    expect((await world.record()).finished.why).toContain("disk was not copied: shop");
+  });
+
   it("keeps the instance until the disk of a canary is copied", async () => {
     const job = { id: "shop", disk: DISK };
     const world = await Services.atWork({}, job);

@@ -30,6 +30,7 @@ export function createWorkloads(http: ApiHttp): Workloads {
       return body && !body.Stop ? jobOf(ref, body) : undefined;
     },
     copies: async (job) => (await read(job, "/allocations", Copies)) ?? [],
+    endedUnjudged: async (job) => (await read(job, "/allocations", EndedUnjudged)) ?? [],
     async passesChecks({ namespace }, id) {
       const path = `/v1/client/allocation/${id}/checks`;
       const call = { path, query: { namespace }, onceWithinSeconds: CLIENT_SECONDS };
@@ -64,7 +65,7 @@ export function createWorkloads(http: ApiHttp): Workloads {
   };
 }
 
-const Copies = listOf(
+const Stubs = listOf(
   z.object({
     ID: z.string(),
     Name: z.string(),
@@ -79,7 +80,16 @@ const Copies = listOf(
       .object({ Healthy: z.boolean().nullish(), Canary: z.boolean().nullish() })
       .nullish(),
   }),
-).transform((all): Copy[] =>
+);
+
+const EndedUnjudged = Stubs.transform((all) =>
+  all
+    .filter((each) => each.DesiredStatus !== "run" || each.ClientStatus === "lost")
+    .filter(({ DeploymentStatus }) => typeof DeploymentStatus?.Healthy !== "boolean")
+    .map(({ ID }) => ID),
+);
+
+const Copies = Stubs.transform((all): Copy[] =>
   all
     .filter(
       (each) => each.DesiredStatus === "run" && ["pending", "running"].includes(each.ClientStatus),

@@ -125,6 +125,8 @@ export interface Workloads {
   job(job: JobRef): Promise<Job | undefined>;
   /** Without `read-job` in the namespace this is `denied`, unlike a node's list. */
   copies(job: JobRef): Promise<Copy[]>;
+  /** The ids of its allocations that were lost or told to stop before Nomad had judged their health. */
+  endedUnjudged(job: JobRef): Promise<string[]>;
   /** Whether the checks that Nomad runs for an allocation pass now; undefined if there are no results. */
   passesChecks(job: JobRef, allocationId: string): Promise<boolean | undefined>;
   /** The task groups for which the scheduler has found no place, each with its reasons. */
