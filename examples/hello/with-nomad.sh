@@ -15,7 +15,7 @@ server=$(aws autoscaling describe-auto-scaling-groups --auto-scaling-group-names
 [[ $server == i-* ]] || { echo "$cluster has no server in service" >&2 && exit 1; }
 NOMAD_CACERT=$(mktemp)
 export NOMAD_CACERT NOMAD_ADDR=https://localhost:$port
-aws ssm get-parameter --name "/drover/$cluster/ca.pem" --query Parameter.Value --output text >"$NOMAD_CACERT"
+aws ssm get-parameters --names "/drover/$cluster/ca.pem" --query "Parameters[0].Value" --output text >"$NOMAD_CACERT"
 
 # In a process group of its own, so that the plugin ends with the AWS CLI. Its input has to stay open.
 set -m

@@ -8,7 +8,6 @@ import {
 } from "aws-cdk-lib/aws-iam";
 import { CfnDocument } from "aws-cdk-lib/aws-ssm";
 import { Construct } from "constructs";
-import { caParameter } from "../../lambdas/contracts/certificates.ts";
 import { API_PORTS, serversGroup } from "../../lambdas/contracts/config/cluster.ts";
 import { type Config, ConfigError } from "../../lambdas/contracts/config/index.ts";
 import { GITHUB_ISSUER, type Logins, providersOf } from "../../lambdas/contracts/config/logins.ts";
@@ -106,13 +105,9 @@ export class LoginAccess extends Construct {
   #connectTo(products: readonly SessionProduct[]): Permissions {
     const { name } = this.#config;
     const documents = products.map((each) => `document/${sessionDocument(name, each)}`);
-    const sessions = [this.#arn("ssm", "session/*")];
     return may.combine(
       may.describe("autoscaling:DescribeAutoScalingGroups"),
-      may.allow(
-        ["ssm:GetParameter", "ssm:GetParameters"],
-        [may.parameterArn(this, caParameter(name))],
-      ),
+      may.readAuthorities(this, this.#config),
       may.allow(
         ["ssm:StartSession"],
         documents.map((each) => this.#arn("ssm", each)),
@@ -125,14 +120,14 @@ export class LoginAccess extends Construct {
         },
         because: "Servers come and go. The condition names their group.",
       }),
-      may.allow(["ssm:ResumeSession", "ssm:TerminateSession"], sessions, {
+      may.allow(["ssm:ResumeSession", "ssm:TerminateSession"], [this.#arn("ssm", "session/*")], {
         conditions: {
           StringLike: { "ssm:resourceTag/aws:ssmmessages:session-id": "$" + "{aws:userid}*" },
         },
         because: "The condition limits it to the caller's own sessions.",
       }),
-      may.allow(["ssmmessages:OpenDataChannel"], sessions, {
-        because: "A channel also needs the token that only the session's caller has.",
+      may.allow(["ssmmessages:OpenDataChannel"], ["*"], {
+        because: "The action has no resource. It also needs the token of a session.",
       }),
     );
   }
