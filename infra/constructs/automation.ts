@@ -22,7 +22,7 @@ import { DroverBus, RunbookRule } from "./events.ts";
 import { type CodeOptions, FunctionCode } from "./function-code.ts";
 import { introductionPolicy } from "./instance-access.ts";
 import { Network } from "./network.ts";
-import { type Checked, checkSettings, type Settings } from "./settings.ts";
+import { type Checked, checkSettings, type Settings, wrongProps } from "./settings.ts";
 import { NodeTable } from "./table.ts";
 import { TokenRotation } from "./token-rotation.ts";
 import { withoutTokens } from "./tokens.ts";
@@ -219,9 +219,20 @@ const HOOK_KINDS = {
 function checkProps(scope: Construct, props: DroverAutomationProps): Checked {
   const { vpc, vpcSubnets: _subnets, serverSecurityGroups: _servers, ...settings } = props;
   const { account, region } = Stack.of(scope);
+  // For apps without a type check.
+  const wrong = [
+    ...(vpc ? [] : ["vpc: is missing"]),
+    ...(props.groups ?? [{}]).flatMap((group, n) =>
+      group.autoScalingGroup ? [] : `groups.${n}.autoScalingGroup: is missing`,
+    ),
+    ...["account", "region", "cluster", "platform"].flatMap((field) =>
+      field in props ? `${field}: is no prop of DroverAutomation` : [],
+    ),
+  ];
+  if (wrong.length > 0) throw wrongProps(scope, ...wrong);
   const groups = props.groups.map(({ autoScalingGroup, launchHook: _added, ...policies }) => ({
     ...policies,
-    name: autoScalingGroup?.autoScalingGroupName,
+    name: autoScalingGroup.autoScalingGroupName,
     // Other hooks of the group belong to other tools.
     terminateHooks: policies.terminateHooks ?? [HOOKS.terminate],
     launchHooks: policies.launchHooks ?? [HOOKS.launch],

@@ -10,7 +10,7 @@ import { ImagesStack } from "../stacks/images-stack.ts";
 import { PoolsStack, ServersStack } from "../stacks/machine-stacks.ts";
 import { NetworkStack } from "../stacks/network-stack.ts";
 import type { DroverAutomation, FromConfig } from "./automation.ts";
-import { type Checked, checkSettings, type Settings } from "./settings.ts";
+import { type Checked, checkSettings, type Settings, wrongProps } from "./settings.ts";
 
 type Derived = "nomad" | "consul" | "vault" | "nodeNames" | "introduction" | "groups";
 
@@ -97,7 +97,7 @@ function checkProps(scope: Construct, { vpc, ...settings }: DroverClusterProps):
   // They are part of the names of buckets and of the agents' files.
   for (const field of ["account", "region"] as const) {
     if (!Token.isUnresolved(settings[field])) continue;
-    throw new ConfigError(`${field}: has to be known at synthesis, but is a token of the CDK`);
+    throw wrongProps(scope, `${field}: has to be known at synthesis, but is a token of the CDK`);
   }
   return checkSettings(scope, settings, vpc);
 }

@@ -122,6 +122,7 @@ export class EventDrivenFunction extends Construct {
     }
     new FunctionAlarms(this, "Alarms", {
       name,
+      config,
       deployment: config.name,
       ...props.alarms,
       work: this.work,

@@ -12,6 +12,7 @@ import {
 } from "aws-cdk-lib/aws-events";
 import { LambdaFunction } from "aws-cdk-lib/aws-events-targets";
 import {
+  AccountPrincipal,
   AnyPrincipal,
   ArnPrincipal,
   Effect,
@@ -110,15 +111,22 @@ export class DroverBus extends EventBus {
    */
   grantRunbooks(grantee: IGrantable, runbooks: readonly RunbookName[]): Grant {
     const principal = grantee.grantPrincipal;
-    const [arn, ...others] = principal.policyFragment.principalJson.AWS ?? [];
-    if (!arn || arn === "*" || others.length > 0 || principal instanceof Group) {
+    const { principalJson, conditions } = principal.policyFragment;
+    const [named, ...others] = principalJson.AWS ?? [];
+    const isOne = others.length === 0 && Object.keys(conditions).length === 0;
+    if (!named || named === "*" || !isOne || principal instanceof Group) {
       throw new ConfigError(
         "grantRunbooks takes one role, user or account: the policy of the bus has to name its ARN",
       );
     }
+    // The ARN of an account is a token, which would hide that it stands for all of its roles.
+    const arn =
+      principal instanceof AccountPrincipal
+        ? `arn:${this.stack.partition}:iam::${principal.accountId}:root`
+        : named;
     this.#operators.set(arn, principal.principalAccount ?? arn.split(":")[4] ?? this.env.account);
     this.#admitOperators();
-    const named = runbooks.length > 0 && { "events:detail-type": [...runbooks] };
+    const only = runbooks.length > 0 && { "events:detail-type": [...runbooks] };
     return Grant.addToPrincipal({
       grantee,
       actions: ["events:PutEvents"],
@@ -130,7 +138,7 @@ export class DroverBus extends EventBus {
           resourceName: this.#deployment,
         }),
       ],
-      conditions: { StringEquals: { "events:source": RUNBOOK_SOURCE, ...named } },
+      conditions: { StringEquals: { "events:source": RUNBOOK_SOURCE, ...only } },
     });
   }
 

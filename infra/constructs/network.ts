@@ -10,6 +10,7 @@ import {
 } from "aws-cdk-lib/aws-ec2";
 import { Construct } from "constructs";
 import { type Config, ConfigError } from "../../lambdas/contracts/config/index.ts";
+import { providersOf } from "../../lambdas/contracts/config/logins.ts";
 import { agentPort } from "../../lambdas/contracts/config/rotation.ts";
 import { withoutTokens } from "./tokens.ts";
 
@@ -54,6 +55,11 @@ export class Network extends Construct {
       }
     }
     group.addEgressRule(Peer.anyIpv4(), Port.tcp(HTTPS_PORT), "AWS APIs");
+    const issuerPorts = providersOf(config.cluster?.logins).map(({ issuer }) => portOf(issuer));
+    for (const port of new Set(issuerPorts)) {
+      if (port !== HTTPS_PORT)
+        group.addEgressRule(Peer.anyIpv4(), Port.tcp(port), "Identity provider");
+    }
     this.securityGroup = group;
   }
 }

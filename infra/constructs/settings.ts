@@ -3,11 +3,11 @@ import type { IVpc } from "aws-cdk-lib/aws-ec2";
 import type { IKey } from "aws-cdk-lib/aws-kms";
 import type { ISecret } from "aws-cdk-lib/aws-secretsmanager";
 import { Construct } from "constructs";
+import { checkWritten } from "../../lambdas/contracts/config/file.ts";
 import {
   type Config,
   ConfigError,
   type ConfigInput,
-  parseWritten,
 } from "../../lambdas/contracts/config/index.ts";
 import { checkWithTokens, mapValues } from "./tokens.ts";
 
@@ -60,8 +60,7 @@ export function checkSettings(
   const written = mapValues(settings, (value, path) => {
     const field = path.join(".");
     if (!/(Secret|\.secret|\.kmsKeyId)$/.test(field)) return value;
-    const wrong = (reason: string) =>
-      new ConfigError(`${from} can't be used:\n  ${field}: ${reason}`);
+    const wrong = (reason: string) => wrongProps(scope, `${field}: ${reason}`);
     if (isReference(value))
       throw wrong("is a token, which could be a name or an ARN: pass the object itself");
     if (!Construct.isConstruct(value)) return value;
@@ -80,9 +79,14 @@ export function checkSettings(
   const principals = operators.length > 0 ? operators : [`arn:aws:iam::${account}:root`];
   const runbooks = { ...written.runbooks, principals };
   const check = (whole: ConfigInput) =>
-    checkWithTokens(whole, from, (plain) => parseWritten(plain, from));
+    checkWithTokens(whole, from, (plain) => checkWritten(plain, from, "."));
   const whole = { ...written, runbooks } as ConfigInput;
   return { config: vpc ? checkWithVpc(whole, vpc, check) : check(whole), operators, keys, vpc };
+}
+
+/** The error for wrong props. @param lines one for each field. */
+export function wrongProps(scope: Construct, ...lines: readonly string[]): ConfigError {
+  return new ConfigError(`the props of ${scope.node.path} can't be used:\n  ${lines.join("\n  ")}`);
 }
 
 function isReference(value: unknown): boolean {

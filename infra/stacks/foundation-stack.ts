@@ -1,4 +1,4 @@
-import { Duration, RemovalPolicy, Stack, type StackProps, Validations } from "aws-cdk-lib";
+import { Duration, RemovalPolicy, Stack, type StackProps, Token, Validations } from "aws-cdk-lib";
 import {
   type IPeer,
   type ISecurityGroup,
@@ -100,6 +100,13 @@ class Firewall extends Construct {
     const clients = new SecurityGroup(this, "Clients", { vpc, description: "Nomad clients" });
     const machines = [servers, clients];
     const everyone = [Peer.ipv4(network)];
+    if (Token.isUnresolved(network)) {
+      Validations.of(servers).acknowledge({
+        id: "AwsSolutions::AwsSolutions-EC23",
+        reason:
+          "The APIs are open to the range of the VPC, which the rule can't read from a reference.",
+      });
+    }
     open("Nomad API", [Port.tcp(API_PORTS.nomad)], everyone, [servers]);
     open("Consul API", [Port.tcp(API_PORTS.consul)], everyone, [servers]);
     open("Vault API", [Port.tcp(API_PORTS.vault)], everyone, [servers]);
