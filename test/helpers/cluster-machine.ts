@@ -36,7 +36,7 @@ export async function startClusterMachine(
 
   async function answer({ url, body }: Heard): Promise<string | undefined> {
     const name = url.pathname.split("/").at(-1) ?? "";
-    const [action = "", ...words] = body.split("\0").slice(0, -1);
+    const [action = "", ...words] = body.split("\x1f").slice(0, -1);
     const option = (key: string) => words[words.indexOf(key) + 1] ?? "";
     if (name === "systemctl") {
       for (const unit of words.filter((word) => word !== "--now")) await systemctl(action, unit);
@@ -63,7 +63,7 @@ export async function startClusterMachine(
     await mkdir(join(root, folder), { recursive: true });
   }
   for (const name of ["aws", "systemctl"]) {
-    const script = `#!/bin/bash\nprintf '%s\\0' "$@" | curl -sSf --data-binary @- ${server.address}/${name}\n`;
+    const script = forwardingScript(new URL(name, server.address));
     await writeFile(join(root, "bin", name), script, { mode: 0o755 });
   }
   for (const [name, file] of Object.entries(SCRIPTS)) {
@@ -75,6 +75,8 @@ export async function startClusterMachine(
     IMDS: server.address,
     LOCAL_ADDRESS: address,
     PARAMETER_PATH: PATHS.introductions,
+    // Otherwise each `openssl x509` reads all the CAs of this machine.
+    SSL_CERT_FILE: "/dev/null",
     PAUSE_SECONDS: "2",
     RETURN_SECONDS: "0",
   };
@@ -88,4 +90,18 @@ export async function startClusterMachine(
       return (await promisify(execFile)("bash", [join(root, "bin", script)], { env })).stdout;
     },
   };
+}
+
+/** A command that posts its arguments and prints the answer. It uses bash alone, since curl is slow to start. */
+function forwardingScript({ hostname, port, pathname }: URL): string {
+  return String.raw`#!/bin/bash
+    LC_ALL=C
+    printf -v body '%s\037' "$@"
+    exec 3<>/dev/tcp/${hostname}/${port} || exit
+    printf 'POST ${pathname} HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s' ${"$"}{#body} "$body" >&3
+    read -r _ status _ <&3
+    while read -r header <&3 && [ "$header" != $'\r' ]; do :; done
+    IFS= read -rd '' answer <&3
+    [ "$status" = 200 ] || { echo "$status $answer" >&2; exit 254; }
+    printf %s "$answer"`;
 }

@@ -17,6 +17,7 @@ import type { IntroductionParameter } from "../../lambdas/contracts/introduction
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { Certificates, otherCa, PATHS } from "../helpers/certificates.ts";
 import { startClusterMachine } from "../helpers/cluster-machine.ts";
+import { cachedJq } from "./user-data/jq.ts";
 import { missingTool } from "./user-data/machine.ts";
 
 const ADDRESS = `127.2.${process.pid % 256}.1`;
@@ -32,6 +33,7 @@ async function booted(cluster: IntroductionParameter["cluster"] = { consulGossip
     told.push(words.join(" ")),
   );
   onTestFinished(() => machine.close().then(() => rmSync(root, { recursive: true })));
+  writeFileSync(join(root, "bin/jq"), `#!/bin/bash\n${cachedJq()}`, { mode: 0o755 });
   await world.introductions.put(id, { nodeName: id, consulToken: "token", cluster });
   await machine.run("drover-join");
   await world.clock.advance(20 * 86_400);

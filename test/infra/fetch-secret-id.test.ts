@@ -11,12 +11,13 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
 import { vaultWrappings } from "../../lambdas/rotate-tokens/kinds/vault-secret-id.ts";
 import { startModelVault } from "../contract-suites/vault/model.ts";
 import { call, sessionOf, type VaultServer, vaultOf } from "../contract-suites/vault/server.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
+import { cachedJq } from "./user-data/jq.ts";
 import { INSTANCE, missingTool, startImds } from "./user-data/machine.ts";
 
 const SCRIPT = join(REPOSITORY, "infra/machines/fetch-secret-id.sh");
@@ -29,10 +30,11 @@ if (missing) {
 
 describe.skipIf(missing)("infra/machines/fetch-secret-id.sh", () => {
   let server: VaultServer;
-  beforeAll(async () => {
+  // A new model makes the same tokens again, so jq has less to do.
+  beforeEach(async () => {
     server = await startModelVault();
   });
-  afterAll(() => server.stop());
+  afterEach(() => server.stop());
 
   /** A machine, for which something lies in its parameter; the AWS CLI is played. */
   function machine() {
@@ -44,6 +46,7 @@ describe.skipIf(missing)("infra/machines/fetch-secret-id.sh", () => {
       `#!/bin/bash\necho "$*" >>${folder}/commands\n[ -e ${parameter} ] || { echo AccessDenied >&2; exit 254; }\ncat ${parameter}\n`,
     );
     chmodSync(join(folder, "aws"), 0o755);
+    writeFileSync(join(folder, "jq"), `#!/bin/bash\n${cachedJq()}`, { mode: 0o755 });
     const read = (name: string) =>
       existsSync(join(folder, name)) ? readFileSync(join(folder, name), "utf8").trim() : undefined;
     return {

@@ -1,5 +1,5 @@
-import { spawnSync } from "node:child_process";
-import { createHash } from "node:crypto";
+import { execFileSync, spawnSync } from "node:child_process";
+import { hash } from "node:crypto";
 import {
   cpSync,
   existsSync,
@@ -11,13 +11,28 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { expect, it, onTestFinished } from "vitest";
+import { afterAll, expect, it, onTestFinished } from "vitest";
 import { REPOSITORY } from "../helpers/samples.ts";
+import { cachedJq } from "./user-data/jq.ts";
 
 const MACHINES = join(REPOSITORY, "infra/machines");
 const LIST = readFileSync(join(MACHINES, "software.sha256"), "utf8");
 
-/** A machine's folder, whose bucket and AWS CLI are played, and which has each archive with other content. */
+/** The software bucket, which has each archive with other content, and their checksums. */
+const BUCKET = mkdtempSync(join(tmpdir(), "drover-bucket-"));
+afterAll(() => rmSync(BUCKET, { recursive: true }));
+const sums = LIST.trim()
+  .split("\n")
+  .map((line) => {
+    const [, archive = ""] = line.split("  ");
+    const [program = ""] = archive.split(/[_-]/);
+    const script = `#!/bin/sh\necho ${program}\n! grep -rh bad_key "$DESTDIR/etc/${program}.d"\n`;
+    writeFileSync(join(BUCKET, program), script, { mode: 0o755 });
+    execFileSync("tar", ["-czf", archive, program], { cwd: BUCKET });
+    return `${hash("sha256", readFileSync(join(BUCKET, archive)))}  ${archive}`;
+  });
+
+/** A machine's folder, whose AWS CLI and system tools are played. */
 function newMachine(files: readonly string[]) {
   const folder = mkdtempSync(join(tmpdir(), "drover-install-"));
   onTestFinished(() => rmSync(folder, { recursive: true }));
@@ -42,25 +57,9 @@ function newMachine(files: readonly string[]) {
     exec /usr/bin/install "\${args[@]}"`,
   );
   // aws s3 cp --only-show-errors s3://BUCKET/FILE FILE
-  play("aws", `cp ${path("bucket")}/"$(basename "$4")" "$5"`);
+  play("aws", `exec cp ${BUCKET}/"\${4##*/}" "$5"`);
+  write("bin/jq", `#!/bin/bash\n${cachedJq()}`);
   for (const file of files) write(`machine/${file}`, "{}");
-  const sums = LIST.trim()
-    .split("\n")
-    .map((line) => {
-      const [, archive = ""] = line.split("  ");
-      const [program = ""] = archive.split(/[_-]/);
-      mkdirSync(path("bucket"), { recursive: true });
-      write(
-        `made/${program}`,
-        `#!/bin/sh\necho ${program}\n! grep -rh bad_key "$DESTDIR/etc/${program}.d"\n`,
-      );
-      const args = ["-czf", path("bucket", archive), "-C", path("made"), program];
-      expect(spawnSync("tar", args).status).toBe(0);
-      const sum = createHash("sha256")
-        .update(readFileSync(path("bucket", archive)))
-        .digest("hex");
-      return `${sum}  ${archive}`;
-    });
   write("machine/software.sha256", `${sums.join("\n")}\n`);
   write("machine/volumes", "");
   write("machine/docker-auth.json", "{}");

@@ -8,7 +8,7 @@ if (missing) {
   it.skip(`NOT RUN: infra/machines/user-data.sh, for want of ${missing} (apt-get install curl jq)`);
 } else {
   // With a real OpenBao: test/e2e/contracts.test.ts.
-  userDataContract("the model of Vault", startModelVault);
+  userDataContract("the model of Vault", startModelVault, { eachTest: true });
 }
 
 describe.skipIf(missing)("the user data, without Vault", () => {

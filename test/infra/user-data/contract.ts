@@ -1,5 +1,5 @@
 import { statSync } from "node:fs";
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { call, unwrap, type VaultServer } from "../../contract-suites/vault/server.ts";
 import {
   INSTANCE,
@@ -10,15 +10,22 @@ import {
   worldOf,
 } from "./machine.ts";
 
-/** What infra/machines/user-data.sh does with a Vault or OpenBao, real or not. */
-export function userDataContract(name: string, setup: () => Promise<VaultServer>): void {
+/**
+ * What infra/machines/user-data.sh does with a Vault or OpenBao, real or not.
+ * @param options.eachTest starts a server for each test. A new model makes the same tokens again, so jq has less to do.
+ */
+export function userDataContract(
+  name: string,
+  setup: () => Promise<VaultServer>,
+  { eachTest = false } = {},
+): void {
   describe(`the user data, with ${name}`, () => {
     let server: VaultServer;
     let world: UserDataWorld;
-    beforeAll(async () => {
+    (eachTest ? beforeEach : beforeAll)(async () => {
       server = await setup();
     }, 60_000);
-    afterAll(() => server?.stop());
+    (eachTest ? afterEach : afterAll)(() => server?.stop());
     beforeEach(async () => {
       world = worldOf(server, await introductionBy(server));
     });

@@ -23,12 +23,13 @@ import { NODE_ROLE } from "../../../local/vault/set-up.ts";
 import { type VaultServer, vaultOf } from "../../contract-suites/vault/server.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
 import { type Heard, reply, startScriptedServer } from "../../helpers/scripted-server.ts";
+import { cachedJq } from "./jq.ts";
 
 const SCRIPT = join(REPOSITORY, "infra/machines/user-data.sh");
 export const INSTANCE = "i-0123456789abcdef0";
 
-/** What the script runs, beside the AWS CLI and systemctl, which are played here. */
-const TOOLS = "curl jq flock mkdir mv cp rm touch cmp grep tr sleep mktemp sha256sum".split(" ");
+/** What the script runs, beside jq, and the AWS CLI and systemctl, which are played here. */
+const TOOLS = "curl flock mkdir mv cp rm touch cmp grep tr sleep mktemp sha256sum".split(" ");
 const PATHS = new Map<string, string>();
 const STATE = "autoscaling/target-lifecycle-state";
 
@@ -71,6 +72,7 @@ export class Machine {
       esac`,
     );
     this.#command("systemctl", failing("systemctl"));
+    this.#command("jq", cachedJq());
     for (const tool of TOOLS) this.#command(tool, `exec ${pathOf(tool)} "$@"`);
   }
 
