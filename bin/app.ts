@@ -1,10 +1,9 @@
 import { App } from "aws-cdk-lib";
 import { failWith } from "../cli/output.ts";
-import { buildApp } from "../infra/build-app.ts";
 import { readConfigFile } from "../lambdas/contracts/config/file.ts";
 import { ConfigError } from "../lambdas/contracts/config/index.ts";
 
-function main(): void {
+async function main(): Promise<void> {
   const app = new App();
   const path: unknown = app.node.tryGetContext("config");
   if (typeof path !== "string" || path === "") {
@@ -13,12 +12,11 @@ function main(): void {
         "`npx cdk synth -c config=examples/drover.yaml`; examples/ has samples to start from",
     );
   }
-  buildApp(app, readConfigFile(path));
+  const config = readConfigFile(path);
+  // The CDK's modules take seconds to load, for which a wrong configuration need not wait.
+  const { buildApp } = await import("../infra/build-app.ts");
+  buildApp(app, config);
   app.synth();
 }
 
-try {
-  main();
-} catch (error) {
-  failWith(error);
-}
+await main().catch(failWith);

@@ -1,12 +1,12 @@
-import { mkdtempSync, readFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { runSimulation } from "@cloud-copilot/iam-simulate";
-import { App, Validations } from "aws-cdk-lib";
+import { Validations } from "aws-cdk-lib";
 import { AwsSolutionsChecks } from "cdk-nag";
 import { parse } from "yaml";
 import { PlatformStack } from "../../infra/stacks/platform-stack.ts";
 import { parseWritten } from "../../lambdas/contracts/config/index.ts";
+import { lightApp } from "./cdk.ts";
 import { REPOSITORY } from "./samples.ts";
 
 const read = (file: string) => parse(readFileSync(join(REPOSITORY, file), "utf8"));
@@ -33,8 +33,7 @@ export function withParts(change: object = {}) {
 /** Synthesizes only its platform stack, which cdk-nag checks. */
 export function synthesizeParts(change: object = {}) {
   const config = parseWritten(withParts(change), "the test");
-  const outdir = mkdtempSync(join(tmpdir(), "drover-parts-"));
-  const app = new App({ outdir, context: read("cdk.json").context });
+  const app = lightApp(read("cdk.json").context);
   const alarms = { off: true, because: "a test" } as const;
   const env = { account: ACCOUNT, region: config.region };
   new PlatformStack(app, "Platform", { config, env, alarms, submitterArn: SUBMITTER });

@@ -1,10 +1,11 @@
-// One file, since loading the CDK takes longer than all these checks together.
+// One file for all that look at templates, so that the CDK is loaded and each example is synthesized only once.
 import "./automation-stack/cluster.ts";
 import "./automation-stack/cluster-page.ts";
 import "./automation-stack/cluster-access.ts";
 import "./automation-stack/life-cycle.ts";
 import "./automation-stack/limits.ts";
 import "./automation-stack/roles.ts";
+import "./automation-stack/constructs.ts";
 import "./automation-stack/functions.ts";
 import "./automation-stack/ingress-and-metrics.ts";
 import "./automation-stack/older-settings.ts";
@@ -14,3 +15,7 @@ import "./automation-stack/rotation.ts";
 import "./automation-stack/software.ts";
 import "./automation-stack/triggers.ts";
 import "./automation-stack/platform-parts.ts";
+import "../security/policies.ts";
+import "../security/parameters-of-a-new-cluster.ts";
+import "../security/who-may-start-a-runbook.ts";
+import "../security/logins.ts";

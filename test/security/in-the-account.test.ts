@@ -8,7 +8,7 @@ import { sampleEvent, terminateEvent } from "../helpers/samples.ts";
 import { GROUP, Scenario } from "../helpers/scenario.ts";
 
 // The attacker has a role in the account, and has got a message into a queue or an event onto Drover's bus. What keeps
-// others from that is in policies.test.ts. Here is what Drover makes of the lies that get through.
+// others from that is in policies.ts. Here is what Drover makes of the lies that get through.
 
 interface Lie {
   readonly reason: HintReason;

@@ -7,7 +7,7 @@ import { call, type VaultServer, vaultOf } from "../contract-suites/vault/server
 import { introductionBy, missingTool, worldOf } from "../infra/user-data/machine.ts";
 
 // The attacker may write parameters below /drover/nodes, as root on another instance or with a role in the account. Who
-// may do that is in policies.test.ts. Here is what a new instance makes of an introduction that somebody has planted.
+// may do that is in policies.ts. Here is what a new instance makes of an introduction that somebody has planted.
 
 const missing = missingTool();
 if (missing) it.skip(`NOT RUN: infra/machines/user-data.sh, for want of ${missing}`);

@@ -1,11 +1,10 @@
-import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { globSync, readFileSync, rmSync } from "node:fs";
 import { basename, join } from "node:path";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-dynamodb";
-import { App } from "aws-cdk-lib";
 import { Command } from "commander";
 import * as z from "zod";
+import { lightApp, standInCode } from "../helpers/cdk.ts";
 import { startCliWorld } from "../helpers/cli.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
@@ -162,14 +161,13 @@ const STATEFUL = {
 export async function* deployedNames(root: string, example: string): AsyncIterable<Name> {
   const exported = exportsOf(root);
   const { context } = JSON.parse(readFileSync(join(root, "cdk.json"), "utf8"));
-  const outdir = mkdtempSync(join(tmpdir(), "drover-cdk-"));
-  const standIn = mkdtempSync(join(outdir, "stand-in-"));
-  const entry = join(standIn, "index.mjs");
-  writeFileSync(entry, "export const handler = async () => ({});\n");
-  const app = new App({ context, outdir });
+  const app = lightApp(context);
   const config = (await exported("readConfigFile"))(example);
   // Older releases bundle an `entry`.
-  await (await exported("buildApp"))(app, config, { entry: () => entry, code: () => standIn });
+  await (await exported("buildApp"))(app, config, {
+    entry: () => join(standInCode(), "index.mjs"),
+    code: standInCode,
+  });
   for (const { stackName, template } of app.synth().stacks) {
     const place = `${basename(example)} ${stackName}`;
     for (const output of Object.keys(template.Outputs ?? {})) {
@@ -185,7 +183,7 @@ export async function* deployedNames(root: string, example: string): AsyncIterab
       }
     }
   }
-  rmSync(outdir, { recursive: true });
+  rmSync(app.outdir, { recursive: true });
 }
 
 const textOf = (value: unknown) => (typeof value === "string" ? value : JSON.stringify(value));

@@ -16,6 +16,10 @@ export interface Resource {
 /** The resource part of an ARN by type, where `$` is the resource's name; and the property that sets that name. */
 const NAMING: Readonly<Record<string, readonly [arn: string, property?: string]>> = {
   "AWS::APS::Workspace": ["workspace/$"],
+  "AWS::AutoScaling::AutoScalingGroup": [
+    "autoScalingGroup:1:autoScalingGroupName/$",
+    "AutoScalingGroupName",
+  ],
   "AWS::CodeBuild::Project": ["project/$", "Name"],
   "AWS::DynamoDB::Table": ["table/$"],
   "AWS::ECR::Repository": ["repository/$", "RepositoryName"],
@@ -26,6 +30,7 @@ const NAMING: Readonly<Record<string, readonly [arn: string, property?: string]>
   "AWS::Lambda::Function": ["function:$", "FunctionName"],
   "AWS::Logs::LogGroup": ["log-group:$:*", "LogGroupName"],
   "AWS::S3::Bucket": ["$", "BucketName"],
+  "AWS::SecretsManager::Secret": ["secret:$-AbCdEf", "Name"],
   "AWS::ServiceDiscovery::Service": ["service/$"],
   "AWS::SSM::Parameter": ["parameter$", "Name"],
 };
@@ -47,7 +52,8 @@ async function synthesizeExample(file: string) {
   return withResources({ config, ...(await synthesize(config)) });
 }
 
-function withResources({
+/** Adds the resources of all stacks, as they would be in the account and Region of `config`. */
+export function withResources({
   config,
   app,
   assembly,
@@ -62,7 +68,7 @@ function withResources({
     const region = /^(s3|iam)$/.test(service) ? "" : config.region;
     const account = service === "s3" ? "" : config.account;
     const arn = `arn:aws:${service}:${region}:${account}:${pattern.replace("$", name)}`;
-    return { arn, ref: /::(ManagedPolicy|Topic)$/.test(Type) ? arn : name };
+    return { arn, ref: /::(ManagedPolicy|Secret|Topic)$/.test(Type) ? arn : name };
   }
 
   /** Evaluates references as CloudFormation would, also those to other stacks. */
@@ -74,6 +80,7 @@ function withResources({
       "Fn::GetAtt": attribute,
       "Fn::Join": joined,
       "Fn::GetStackOutput": output,
+      "Fn::ImportValue": imported,
     } = Object(value);
     if (Ref === "AWS::Partition") return "aws";
     if (Ref === "AWS::Region") return config.region;
@@ -84,6 +91,12 @@ function withResources({
     if (output) {
       const other = assembly.getStackByName(output.StackName);
       return resolve(other, other.template.Outputs[output.OutputName].Value);
+    }
+    for (const other of imported ? assembly.stacks : []) {
+      const found = Object.values(other.template.Outputs ?? {}).find(
+        ({ Export }) => Export?.Name === imported,
+      );
+      if (found) return resolve(other, found.Value);
     }
     return Object.fromEntries(
       Object.entries(value).map(([key, each]) => [key, resolve(stack, each)]),

@@ -221,7 +221,7 @@ const headings = [...runbook.matchAll(/^## (.+)$/gm)].map(([, heading]) => headi
 
 describe("alarms that are on", () => {
   it.each(CORE_FUNCTIONS)("are those of the table for %s", (name) => {
-    const expected = alarmsOf(name).map((alarm) => `drover-${name}-${alarm}`);
+    const expected = alarmsOf(name, config).map((alarm) => `drover-${name}-${alarm}`);
     expect(namesOf(name)).toEqual(expected.sort());
   });
 
@@ -243,7 +243,7 @@ describe("alarms that are on", () => {
       AlarmDescription.endsWith(` What to do: ${url}#${name}`),
     );
     expect(described).toHaveLength(
-      CORE_FUNCTIONS.filter((each) => alarmsOf(each).includes(name)).length,
+      CORE_FUNCTIONS.filter((each) => alarmsOf(each, config).includes(name)).length,
     );
     expect(headings).toContain(name);
   });

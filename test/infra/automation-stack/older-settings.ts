@@ -1,4 +1,4 @@
-import { Annotations, Match } from "aws-cdk-lib/assertions";
+import { Match } from "aws-cdk-lib/assertions";
 import { expect, it } from "vitest";
 import { parse } from "yaml";
 import { missingSettings } from "../../../infra/missing-settings.ts";
@@ -10,13 +10,18 @@ import { allowed, config, synthesize } from "./sample-stack.ts";
 const fixture = (name) => readConfigFile(`${REPOSITORY}/test/fixtures/${name}.yaml`);
 
 it("another Vault: rotate-tokens alone reads its login, and reaches its port", async () => {
-  const { template, stack } = await synthesize(fixture("ca-and-another-vault"));
+  const { template, assembly } = await synthesize(fixture("ca-and-another-vault"));
   expect(JSON.stringify(allowed(template, "rotate-tokens"))).toContain("edge/drover-rotate");
   expect(JSON.stringify(allowed(template, "drain-client"))).not.toContain("edge/");
   template.hasResourceProperties("AWS::EC2::SecurityGroup", {
     SecurityGroupEgress: Match.arrayWith([Match.objectLike({ FromPort: 8300 })]),
   });
-  Annotations.fromStack(stack).hasWarning("*", Match.stringLikeRegexp("replay.principals"));
+  expect(assembly.stacks[0].messages).toContainEqual(
+    expect.objectContaining({
+      level: "warning",
+      entry: expect.objectContaining({ data: expect.stringContaining("replay.principals") }),
+    }),
+  );
 });
 
 it("the warnings about missing settings end when their lines are added", () => {

@@ -99,7 +99,8 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
 /** The SDK calls in a function's bundle: each is named by its IAM action, for the error's text. */
 function callsOf(name: FunctionName): string[] {
   const source = readFileSync(join(functionFolder(name), "index.mjs"), "utf8");
-  const named = source.matchAll(/["`]([a-z0-9]+:[A-Z][a-z]\w+)["`]/g);
+  // A field's description can name an action too, after a space.
+  const named = source.matchAll(/(?<! )["`]([a-z0-9]+:[A-Z][a-z]\w+)["`]/g);
   return [...new Set([...named].map(([, call]) => call))];
 }
 

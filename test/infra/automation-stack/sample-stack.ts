@@ -1,11 +1,11 @@
-import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { App } from "aws-cdk-lib";
+import type { App } from "aws-cdk-lib";
 import { Template } from "aws-cdk-lib/assertions";
 import { buildApp } from "../../../infra/build-app.ts";
 import type { Config } from "../../../lambdas/contracts/config/index.ts";
 import type { FunctionName } from "../../../lambdas/contracts/functions.ts";
+import { lightApp, standInCode } from "../../helpers/cdk.ts";
 import { REPOSITORY, sampleConfig } from "../../helpers/samples.ts";
 
 /** The stack of examples/drover.yaml, synthesized once for all that look at it. */
@@ -86,7 +86,7 @@ export function arnOf(template: Template, type: string, word = "") {
 /** An app with the context of cdk.json, as the CDK CLI starts it, that writes to a fresh folder. */
 export function newApp(): App {
   const { context } = JSON.parse(readFileSync(join(REPOSITORY, "cdk.json"), "utf8"));
-  return new App({ context, outdir: mkdtempSync(join(tmpdir(), "drover-cdk-")) });
+  return lightApp(context);
 }
 
 /**
@@ -95,10 +95,9 @@ export function newApp(): App {
  */
 export async function synthesize(config: Config) {
   const app = newApp();
-  const standIn = mkdtempSync(join(app.outdir, "stand-in-"));
-  writeFileSync(join(standIn, "index.mjs"), "export const handler = async () => ({});\n");
-  const stack = buildApp(app, config, { code: () => standIn });
+  const stack = buildApp(app, config, { code: standInCode });
   const assembly = app.synth();
-  const template = Template.fromStack(stack);
+  // `Template.fromStack` would synthesize the app again.
+  const template = Template.fromJSON(assembly.getStackArtifact(stack.artifactId).template);
   return { app, assembly, stack, template };
 }
