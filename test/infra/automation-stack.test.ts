@@ -9,6 +9,7 @@ import "./automation-stack/constructs.ts";
 import "./automation-stack/functions.ts";
 import "./automation-stack/ingress-and-metrics.ts";
 import "./automation-stack/older-settings.ts";
+import "./automation-stack/patching.ts";
 import "./automation-stack/permissions.ts";
 import "./automation-stack/made-secrets.ts";
 import "./automation-stack/rotation.ts";

@@ -152,8 +152,8 @@ describe("each function", () => {
       const caller = functionNamed(name);
       const put = (source: string) => decide(caller, "events:PutEvents", BUS, from(source));
       expect([await put("drover.outcome"), await put("drover.replay")]).toEqual([
-        // It only tells people what the others have put there.
-        name === "notify" ? "denied" : "allowed",
+        // notify only tells people what the others have put there, and scale-pools has no outcomes.
+        ["notify", "scale-pools"].includes(name) ? "denied" : "allowed",
         "denied",
       ]);
     },

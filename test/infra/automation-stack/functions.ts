@@ -179,7 +179,9 @@ describe.each(CORE_FUNCTIONS)("the queue of %s", (name) => {
       BatchSize: name === "notify" ? 1_000 : TIMINGS.batchSize,
       FunctionResponseTypes: ["ReportBatchItemFailures"],
       ScalingConfig: {
-        MaximumConcurrency: /^(heal-node|sweep|rotate-tokens|run-runbook|notify)$/.test(name)
+        MaximumConcurrency: /^(heal-node|sweep|scale-pools|rotate-tokens|run-runbook|notify)$/.test(
+          name,
+        )
           ? 2
           : 9,
       },

@@ -84,6 +84,7 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
   "register-node": ["secretsmanager:GetSecretValue", CA_OF_SERVERS],
   "rotate-tokens": [CA_OF_SERVERS],
   sweep: [CA_OF_SERVERS],
+  "scale-pools": [CA_OF_SERVERS],
   "heal-node": [
     CA_OF_SERVERS,
     "autoscaling:CancelInstanceRefresh",

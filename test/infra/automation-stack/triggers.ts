@@ -88,13 +88,14 @@ describe("the rules", () => {
 
   it.each([
     ["Sweep", "rate(1 minute)", 60],
+    ["ScalePools", "rate(1 minute)", 60],
     ["RotateTokens", "rate(5 minutes)", 300],
     ["RunRunbook", "rate(5 minutes)", 300],
   ])("start %s at a %s, and drop what could not be delivered before the next", (id, rate, age) => {
     const byTime = allRules.filter(({ ScheduleExpression = "" }) =>
       /minute/.test(ScheduleExpression),
     );
-    expect(byTime).toHaveLength(3);
+    expect(byTime).toHaveLength(4);
     const Arn = arnOf(template, "AWS::SQS::Queue", `${id}WorkQueue`);
     const target = { Arn, Id: expect.any(String), RetryPolicy: { MaximumEventAgeInSeconds: age } };
     expect(byTime).toContainEqual(
@@ -304,7 +305,7 @@ describe("Drover's bus", () => {
     ["nobody start a runbook without a list", undefined, ofRunbooks],
     ["only those start one who are listed", [operator], { ...ofRunbooks, ArnNotEquals }],
   ])("lets %s", async (_who, principals, Condition) => {
-    const runbooks = principals && { principals, mostNodes: 10, on: [] };
+    const runbooks = principals && { principals, maxNodes: 10, on: [] };
     const { template: other } = await synthesize({ ...config, runbooks });
     const policies = Object.values(other.findResources("AWS::Events::EventBusPolicy"));
     const statements = policies.map(({ Properties }) => Properties.Statement);
