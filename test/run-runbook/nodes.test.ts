@@ -191,7 +191,7 @@ describe("a request is refused as a whole", () => {
     [
       "too many nodes",
       () => ({ nodes: Array.from({ length: 11 }, (_, n) => `i-0123456789abcde${10 + n}`) }),
-      "runbooks.mostNodes: 10",
+      "runbooks.maxNodes: 10",
     ],
   ])("with %s", async (_what, detail, why) => {
     const scenario = await Runbooks.atWork({}, WEB);
