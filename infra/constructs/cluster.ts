@@ -10,6 +10,7 @@ import { ImagesStack } from "../stacks/images-stack.ts";
 import { PoolsStack, ServersStack } from "../stacks/machine-stacks.ts";
 import { NetworkStack } from "../stacks/network-stack.ts";
 import type { DroverAutomation, FromConfig } from "./automation.ts";
+import { LoginAccess } from "./login-access.ts";
 import { type Checked, checkSettings, type Settings, wrongProps } from "./settings.ts";
 
 type Derived = "nomad" | "consul" | "vault" | "nodeNames" | "introduction" | "groups";
@@ -58,6 +59,7 @@ export class DroverCluster extends Construct {
       config,
       vpc,
     });
+    if (cluster.logins) new LoginAccess(foundation, config, cluster.logins);
     const { stack, services } = addAutomation(parent, { ...checked, foundation, vpc });
     const machines = { config: { ...config, cluster }, foundation };
     const backup = new BackupStack(parent, "Backup", {

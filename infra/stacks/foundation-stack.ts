@@ -15,7 +15,6 @@ import { Construct } from "constructs";
 import { caKeyAlias } from "../../lambdas/contracts/certificates.ts";
 import { API_PORTS, sealKeyAlias, zoneName } from "../../lambdas/contracts/config/cluster.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { LoginAccess } from "../constructs/login-access.ts";
 import { existingVpc, networkOf } from "../constructs/network.ts";
 import { MachineLogs } from "../machines/logs.ts";
 import { softwareParameters } from "../machines/software.ts";
@@ -73,7 +72,6 @@ export class FoundationStack extends Stack {
         "It holds programs that everybody can download. Machines check them before they run them.",
     });
     if (config.cluster) new MachineLogs(this, deployment, config.cluster.logRetentionDays);
-    if (config.cluster?.logins) new LoginAccess(this, config, config.cluster.logins);
     this.zone = new PrivateDnsNamespace(this, "Zone", {
       name: zoneName(deployment),
       vpc: this.vpc,

@@ -45,9 +45,8 @@ const ALL = ["shop", "blog", "person"];
 
 it.for([
   ["autoscaling:DescribeAutoScalingGroups", "*", ALL],
-  ["ssm:GetParameter", arn("ssm", "parameter/drover/small/ca.pem"), ALL],
   ["ssm:GetParameters", arn("ssm", "parameter/drover/small/ca.pem"), ALL],
-  ["ssm:GetParameter", arn("ssm", "parameter/drover/small/nodes/i-0a/introduction"), []],
+  ["ssm:GetParameters", arn("ssm", "parameter/drover/small/nodes/i-0a/introduction"), []],
   ["ssm:StartSession", SERVER, ALL, inGroup("small-servers")],
   ["ssm:StartSession", SERVER, [], inGroup("small-servers", "false")],
   ["ssm:StartSession", SERVER, [], inGroup("small-default")],
@@ -142,6 +141,24 @@ it.for([
 
 it("creates an IAM provider unless the account has it", () => {
   expect(ofType("IAM::OIDCProvider")).toMatchObject([{ Url: `https://${GITHUB}` }]);
+});
+
+it("changes no machine, so one deployment is enough", async () => {
+  const config = withImages(["hello", "other"]);
+  const before = await synthesize({ ...config, cluster: { ...config.cluster, logins: undefined } });
+  for (const stack of ["small-servers", "small-pools"]) {
+    const [is, was] = [assembly, before.assembly].map(
+      (each) => each.getStackByName(stack).template,
+    );
+    expect(is).toEqual(was);
+  }
+});
+
+it("lets first-start read the client secret, and not change it", () => {
+  const statements = ofType("IAM::Policy", "automation")
+    .flatMap(({ PolicyDocument }) => PolicyDocument.Statement)
+    .filter(({ Resource }) => JSON.stringify(Resource).includes(logins.oidc.clientSecretName));
+  expect(statements.map(({ Action }) => Action)).toEqual(["secretsmanager:GetSecretValue"]);
 });
 
 it("refuses an image that has no repository", async () => {
