@@ -1,22 +1,18 @@
 import { execFileSync } from "node:child_process";
-import { createHash } from "node:crypto";
+import { createHash, randomUUID } from "node:crypto";
 import {
   cpSync,
   existsSync,
   mkdirSync,
-  mkdtempSync,
   readdirSync,
   readFileSync,
   renameSync,
   rmSync,
   statSync,
   utimesSync,
-  writeFileSync,
 } from "node:fs";
 import { join, relative, resolve } from "node:path";
-import type { Config } from "../lambdas/contracts/config/index.ts";
 import { FUNCTIONS, type FunctionName } from "../lambdas/contracts/functions.ts";
-import { withSoftware } from "./machines/software.ts";
 
 /** The file a function reads its configuration from, beside its code. */
 export const CONFIG_FILE_NAME = "drover.json";
@@ -34,16 +30,20 @@ let cacheOfSources: string | undefined;
 /**
  * The folder with a function's code: `index.mjs`, its source map and the files that it reads. Other callers and
  * processes get the same folder, so nobody may write to it. The package has it prebuilt. A checkout builds it when
- * its sources have changed.
+ * its sources have changed. The same sources give the same bytes everywhere, so the asset's hash is stable.
+ * @throws with the bundler's message when a module can't be found or read.
  */
 export function functionFolder(name: FunctionName): string {
   if (IS_COMPILED) return join(ROOT, "functions", name);
   cacheOfSources ??= openCache();
   const folder = join(cacheOfSources, name);
   if (existsSync(folder)) return folder;
-  const draft = mkdtempSync(`${folder}-draft-`);
+  const draft = `${folder}-${randomUUID()}`;
   try {
-    bundle(`lambdas/${name}/index.ts`, draft, { files: FUNCTIONS[name].files });
+    mkdirSync(draft);
+    execFileSync(process.execPath, [BUNDLER, `lambdas/${name}/index.ts`, draft], { stdio: "pipe" });
+    for (const path of FUNCTIONS[name].files)
+      cpSync(join(ROOT, path), join(draft, path), { recursive: true });
     renameSync(draft, folder);
   } catch (error) {
     rmSync(draft, { recursive: true, force: true });
@@ -79,30 +79,4 @@ function hashOf(paths: readonly string[]): string {
   };
   for (const path of paths) add(resolve(ROOT, path));
   return hash.digest("hex").slice(0, 16);
-}
-
-/**
- * Bundles a module into an empty `outDir` as one minified ES module with a source map. The same input gives the same
- * bytes wherever the repository lies, so the asset's hash is stable. Works in a checkout only.
- * @param entry path of the module, absolute or relative to the repository.
- * @param options.config is written to `drover.json` beside the code. @default no configuration file
- * @param options.files of the repository, which are copied to the same path in `outDir`.
- * @throws with the bundler's message when a module can't be found or read.
- */
-export function bundle(
-  entry: string,
-  outDir: string,
-  options: { readonly config?: Config; readonly files?: readonly string[] } = {},
-): void {
-  rmSync(outDir, { recursive: true, force: true });
-  mkdirSync(outDir, { recursive: true });
-  execFileSync(process.execPath, [BUNDLER, entry, outDir], { stdio: "pipe" });
-  if (options.config) {
-    writeFileSync(
-      join(outDir, CONFIG_FILE_NAME),
-      `${JSON.stringify(withSoftware(options.config), null, 2)}\n`,
-    );
-  }
-  for (const path of options.files ?? [])
-    cpSync(join(ROOT, path), join(outDir, path), { recursive: true });
 }

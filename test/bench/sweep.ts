@@ -3,9 +3,7 @@ import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
-import { bundle } from "../../infra/bundle.ts";
 import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { FUNCTIONS } from "../../lambdas/contracts/functions.ts";
@@ -20,6 +18,7 @@ import { startConsulFace } from "../../local/consul/http.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { startNomadFace } from "../../local/nomad/http.ts";
 import { createFlowQueues, type FlowQueues } from "../../local/stack/queues.ts";
+import { copyFunction } from "../helpers/function-code.ts";
 import { testConfig } from "../helpers/samples.ts";
 import { round } from "./measure.ts";
 import { serveWide } from "./wide-face.ts";
@@ -258,8 +257,7 @@ async function sweepStage(nodes: number, nodeNames: Config["nodeNames"]): Promis
     groups: names.map((name) => ({ name })),
   });
   const folder = mkdtempSync(join(tmpdir(), "drover-bench-"));
-  const entry = fileURLToPath(new URL("../../lambdas/sweep/index.ts", import.meta.url));
-  await bundle(entry, join(folder, "sweep"), { config });
+  copyFunction("sweep", join(folder, "sweep"), config);
   const urlOf = (queue: string) => `${face.address}/${aws.account}/${queue}`;
   const queues = FUNCTIONS.sweep.hintsTo.map((flow) => createFlowQueues(aws, flow, BUS));
   return {

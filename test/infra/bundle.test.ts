@@ -13,7 +13,6 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { describe, expect, it, onTestFinished } from "vitest";
-import { bundle } from "../../infra/bundle.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 function newFolder(): string {
@@ -68,21 +67,13 @@ describe("the folder of a function", () => {
     const map = JSON.parse(readFileSync(join(folders[0], "index.mjs.map"), "utf8"));
     expect(map.sources).toEqual(["lambdas/submit-jobs/handler.ts"]);
   });
-});
 
-describe("a bundle", () => {
-  it("gives a CommonJS dependency the `require` it needs", async () => {
-    const [folder, outDir] = [newFolder(), newFolder()];
-    writeFileSync(join(folder, "dependency.cjs"), 'module.exports = require("node:os").EOL;');
-    const source = 'import eol from "./dependency.cjs"; export const handler = () => eol;';
-    writeFileSync(join(folder, "index.ts"), source);
-    bundle(join(folder, "index.ts"), outDir);
-    expect(await answerOf(outDir)).toBe("\n");
-  });
-
-  it("fails when a module is not there", () => {
-    const entry = join(newFolder(), "index.ts");
-    writeFileSync(entry, 'export { handler } from "not-installed";');
-    expect(() => bundle(entry, newFolder())).toThrow(/Could not resolve 'not-installed'/);
+  it("gives a CommonJS dependency the `require` it needs, and is not made without a module", async () => {
+    const { write, build } = newCheckout();
+    write("lambdas/submit-jobs/handler.ts", 'export { handler } from "not-installed";');
+    await expect(build()).rejects.toThrow("Could not resolve 'not-installed'");
+    write("lambdas/submit-jobs/old.cjs", 'exports.handler = () => require("node:os").EOL;');
+    write("lambdas/submit-jobs/handler.ts", 'export { handler } from "./old.cjs";');
+    expect(await answerOf(await build())).toBe("\n");
   });
 });

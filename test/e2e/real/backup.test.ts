@@ -10,7 +10,7 @@ import { CreateAliasCommand, CreateKeyCommand, KMSClient } from "@aws-sdk/client
 import { CreateBucketCommand, PutBucketVersioningCommand, S3Client } from "@aws-sdk/client-s3";
 import { CreateSecretCommand, SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { bundle, CONFIG_FILE_NAME } from "../../../infra/bundle.ts";
+import { CONFIG_FILE_NAME } from "../../../infra/bundle.ts";
 import { clientAgents, serverAgents } from "../../../infra/machines/agents.ts";
 import { SnapshotStore } from "../../../lambdas/clients/aws/snapshots.ts";
 import { createNodeTransport } from "../../../lambdas/clients/http/transport.ts";
@@ -27,6 +27,7 @@ import { PRODUCTS, type Product, snapshotBucket } from "../../../lambdas/contrac
 import { freePorts } from "../../../local/stack/consul-agents.ts";
 import { ask, dyingAfterEachChange } from "../../contract-suites/first-start.ts";
 import { FirstStart, type NewServers, SECRETS } from "../../helpers/first-start.ts";
+import { copyFunction } from "../../helpers/function-code.ts";
 import { sampleEvent } from "../../helpers/samples.ts";
 import {
   ADDRESSES,
@@ -243,7 +244,7 @@ beforeAll(async () => {
     new PutBucketVersioningCommand({ Bucket, VersioningConfiguration: { Status: "Enabled" } }),
   );
   await replaceServers(ADDRESSES.slice(0, 3));
-  await bundle("lambdas/snapshot-servers/index.ts", join(folder, "function"), start.wiring);
+  copyFunction("snapshot-servers", join(folder, "function"), start.wiring.config);
   await complete();
   await operate("vault", "auth/aws/config/client", { sts_endpoint: stsAddress });
   for (const Name of [SECRETS.consulSnapshotToken, SECRETS.nomadSnapshotToken]) {
