@@ -35,11 +35,11 @@ const CODE_FILE = /^[a-z-]+-[0-9a-f]{16}\.zip$/;
  * @param folder is created if it is missing. Code of an earlier package is removed from it.
  * @returns the size of each file in bytes, by its name.
  */
-export async function writePackage(
+export function writePackage(
   config: Config,
   folder: string,
   options?: BuildOptions,
-): Promise<ReadonlyMap<string, number>> {
+): ReadonlyMap<string, number> {
   const outdir = mkdtempSync(join(tmpdir(), "drover-package-"));
   try {
     const synthesizer = new PackageSynthesizer();
@@ -49,7 +49,7 @@ export async function writePackage(
       analyticsReporting: false,
       defaultStackSynthesizer: synthesizer,
     });
-    const { artifactId } = await buildApp(app, config, options);
+    const { artifactId } = buildApp(app, config, options);
     const { template } = app.synth().getStackArtifact(artifactId);
     const files = new Map<string, string | Uint8Array>([
       ["template.json", `${JSON.stringify(template, null, 1)}\n`],
@@ -106,5 +106,5 @@ function zip(folder: string): Uint8Array {
     .filter((name) => statSync(join(folder, name)).isFile())
     .sort();
   const contents = files.map((name) => [name, readFileSync(join(folder, name))] as const);
-  return zipSync(Object.fromEntries(contents), { level: 9, ...ATTRIBUTES });
+  return zipSync(Object.fromEntries(contents), { level: 6, ...ATTRIBUTES });
 }

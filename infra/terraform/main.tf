@@ -1,4 +1,4 @@
-# Deploys what `drover package` wrote: docs/deploy.md#with-terraform.
+# Deploys what `drover package` wrote. `drover docs deploy with-terraform` explains it.
 
 terraform {
   required_version = ">= 1.3"

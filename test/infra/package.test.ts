@@ -1,17 +1,22 @@
+import { hash } from "node:crypto";
 import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parse } from "@cdktf/hcl2json";
 import { unzipSync } from "fflate";
-import { expect, it } from "vitest";
-import { writePackage } from "../../infra/package.ts";
+import { expect, it, vi } from "vitest";
+import * as packages from "../../infra/package.ts";
 import { functionsOf, parseConfig } from "../../lambdas/contracts/config/index.ts";
 import { drover } from "../cli/in-process.ts";
 import { REPOSITORY, sampleConfig, testConfig } from "../helpers/samples.ts";
 
 const newFolder = () => mkdtempSync(join(tmpdir(), "drover-package-test-"));
 const read = (folder: string) =>
-  new Map(readdirSync(folder).map((name) => [name, readFileSync(join(folder, name))]));
+  new Map(
+    readdirSync(folder)
+      .filter((name) => name !== "terraform")
+      .map((name) => [name, readFileSync(join(folder, name))]),
+  );
 
 const folder = newFolder();
 const run = await drover(["package", join(REPOSITORY, "examples/drover.yaml"), "--out", folder]);
@@ -21,8 +26,8 @@ const template = JSON.parse(text);
 
 it("a package has everything that CloudFormation needs, and says how to deploy it", () => {
   expect(run.code, run.stderr).toBe(0);
-  expect(run.stdout).toMatch(
-    /^ {2}AWS_REGION=eu-central-1 terraform .* apply -var package=\.\.\//m,
+  expect(run.stdout).toContain(
+    `  AWS_REGION=eu-central-1 terraform -chdir=${folder}/terraform apply -var package=../\n`,
   );
   expect(Object.keys(template.Parameters)).toEqual(["AssetsBucket"]);
   // What only a bootstrapped account has.
@@ -46,16 +51,42 @@ it("a package has everything that CloudFormation needs, and says how to deploy i
   }
 });
 
-it("a second package is the same, and holds no code of an earlier one", async () => {
-  const [first, second] = [newFolder(), newFolder()];
-  const standIn = join(first, "index.ts");
-  writeFileSync(standIn, "export const handler = async () => ({});\n");
+it("a second package is the same, and holds no code of an earlier one", () => {
+  const [first, second, standIn] = [newFolder(), newFolder(), newFolder()];
+  writeFileSync(join(standIn, "index.mjs"), "export const handler = async () => ({});\n");
   writeFileSync(join(second, "sweep-0123456789abcdef.zip"), "");
-  writeFileSync(join(second, "index.ts"), readFileSync(standIn));
-  const entry = () => standIn;
-  await writePackage(testConfig(), first, { entry });
-  await writePackage(testConfig(), second, { entry });
+  for (const each of [first, second]) {
+    writeFileSync(join(each, "notes.txt"), "the user's");
+    packages.writePackage(testConfig(), each, { code: () => standIn });
+  }
   expect(read(second)).toEqual(read(first));
+  expect(read(first).has("notes.txt")).toBe(true);
+});
+
+it("packaging again updates the Terraform module, but keeps the state and what was edited", async () => {
+  const module = join(folder, "terraform");
+  const before = read(module);
+  const edited = `${before.get("main.tf")}# mine\n`;
+  writeFileSync(join(module, "main.tf"), edited);
+  writeFileSync(join(module, "terraform.tfstate"), "{}");
+  writeFileSync(
+    join(module, "outputs.tf"),
+    `# drover package updates this file unless you edit it. Checksum: ${hash("sha256", "# old\n").slice(0, 12)}\n# old\n`,
+  );
+  vi.spyOn(packages, "writePackage").mockReturnValue(new Map());
+  const again = await drover([
+    "package",
+    join(REPOSITORY, "examples/drover.yaml"),
+    "--out",
+    folder,
+  ]);
+  expect(again.stdout).toContain("main.tf was edited, and stays");
+  expect(Object.fromEntries(read(module))).toEqual({
+    ...Object.fromEntries(before),
+    "main.tf": Buffer.from(edited),
+    "main.tf.new": before.get("main.tf"),
+    "terraform.tfstate": Buffer.from("{}"),
+  });
 });
 
 it("infra/terraform passes what the template asks for, and names only what is there", async () => {
