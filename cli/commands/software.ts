@@ -4,6 +4,7 @@ import { GetParametersCommand, PutParameterCommand, SSMClient } from "@aws-sdk/c
 import { Command } from "commander";
 import { type Archive, archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import { configOption, type DeploymentOptions, findConfigured, withConfig } from "../deployment.ts";
 import { print, UserError } from "../output.ts";
 
 /** `drover software`: fills the bucket from which the machines of a cluster install their programs. */
@@ -12,17 +13,22 @@ export function softwareCommand(): Command {
     .description(
       "verify Nomad, Consul, Vault and the CNI plugins, and copy them to a cluster's bucket",
     )
-    .argument("<config>", "the configuration of the cluster")
+    .argument("[config]", "the same as --config")
+    .addOption(configOption())
     .addHelpText(
       "after",
       `
-Run it after "cdk deploy Foundation", and again after an upgrade or a change of cluster.software.
-It skips what the bucket has already.
+"drover deploy" does this itself. If you deploy otherwise, run it after the stack Foundation, and again after an
+upgrade or a change of cluster.software. It skips what the bucket has already.
 
 Each archive must have the checksum in cluster.software, or Drover's default. For Nomad, Consul and Vault, HashiCorp's
 release key must also have signed that checksum. The CNI plugins are checked by their checksum only.`,
     )
-    .action((path: string) => copySoftware(path));
+    .action(async (path: string | undefined, options: DeploymentOptions) => {
+      const { file } = await findConfigured({ config: path ?? options.config }, "change");
+      await copySoftware(file);
+      print(`\nNext: ${withConfig("drover deploy", file)}`);
+    });
 }
 
 /**
@@ -45,7 +51,7 @@ export async function copySoftware(
   const Bucket = await readParameter(parameters.bucket, region);
   if (!Bucket) {
     throw new UserError(
-      `${name} has no software bucket yet: run npx cdk deploy Foundation -c config=${path}`,
+      `${name} has no software bucket yet: run ${withConfig("drover deploy", path)}`,
     );
   }
   const s3 = new S3Client({ region });
@@ -74,8 +80,6 @@ export async function copySoftware(
       Overwrite: true,
     }),
   );
-  print(`\nNext: npx cdk deploy --all -c config=${path}`);
-  print("For a new cluster, add --no-rollback: a rollback deletes servers that are half set up.");
 }
 
 /** The value of a parameter, or undefined if it does not exist. */

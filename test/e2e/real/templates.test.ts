@@ -1,9 +1,7 @@
-import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { promisify } from "node:util";
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { afterAll, expect, it, vi } from "vitest";
 import { copySoftware } from "../../../cli/commands/software.ts";
@@ -24,37 +22,36 @@ afterAll(async () => {
   rmSync(folder, { recursive: true });
 });
 
-const CDK = join(REPOSITORY, "node_modules/.bin/cdk");
 const WITHOUT_CREDENTIALS = {
   ...harmless(process.env),
   HOME: folder,
   AWS_EC2_METADATA_DISABLED: "true",
 };
 
-const small = join(folder, "cluster.yaml");
+const small = join(folder, "drover.yaml");
 
-it("what drover init --new prints can be synthesized without credentials", async () => {
+/** Runs the CLI in the folder. @returns what it printed. */
+async function drover(env: NodeJS.ProcessEnv, ...args: string[]): Promise<string> {
+  const name = `drover ${args.join(" ")}`;
+  const command = [join(REPOSITORY, "bin/drover.ts"), ...args];
+  await processes.run({ name, command: process.execPath, args: command, env, cwd: folder });
+  return readFileSync(processes.logFile({ name }), "utf8");
+}
+
+it("what drover init --new writes can be synthesized without credentials", async () => {
   const init = [
-    join(REPOSITORY, "bin/drover.ts"),
     "init",
     "--new",
     "--name",
     "small",
     "--account",
     ACCOUNT,
+    "--output",
+    "drover.yaml",
   ];
-  const { stdout } = await promisify(execFile)(process.execPath, init, {
-    env: WITHOUT_CREDENTIALS,
-  });
-  writeFileSync(small, stdout);
-  const args = ["synth", "--quiet", "-c", `config=${small}`, "--output", join(folder, "small")];
-  await processes.run({
-    name: "cdk synth",
-    command: CDK,
-    args,
-    env: WITHOUT_CREDENTIALS,
-    cwd: REPOSITORY,
-  });
+  await drover(WITHOUT_CREDENTIALS, ...init);
+  const steps = await drover(WITHOUT_CREDENTIALS, "deploy", "--dry-run", "--out", "small");
+  expect(steps).toContain("Deploy Servers (small-servers)");
 });
 
 it("every template passes cdk-nag and cfn-lint", { timeout: 600_000 }, async () => {
@@ -91,7 +88,9 @@ it("every template passes cdk-nag and cfn-lint", { timeout: 600_000 }, async () 
   });
 });
 
-it("the small example is deployed to MiniStack, in the steps of docs/cluster.md", async () => {
+it("drover deploy creates the small example in MiniStack, and goes on after a failure", {
+  timeout: 900_000,
+}, async () => {
   const assembly = join(folder, "small");
   // What MiniStack lacks. It also boots no machine and holds none at a hook.
   expect(await leaveOutUnknownTypes(assembly)).toEqual([
@@ -113,22 +112,21 @@ it("the small example is deployed to MiniStack, in the steps of docs/cluster.md"
   const [port = 0] = await freePorts(1);
   const env = await startMiniStack(processes, { port, folder });
   for (const name of Object.keys({ ...process.env, ...env })) vi.stubEnv(name, env[name]);
-  const cdk = (...args: string[]) =>
-    processes.run({ name: `cdk ${args[0]}`, command: CDK, args, env, cwd: folder });
-  const deploy = (...stacks: string[]) =>
-    cdk(
-      "deploy",
-      ...stacks,
-      "--app",
-      assembly,
-      "--require-approval",
-      "never",
-      "--method",
-      "direct",
-    );
-  await cdk("bootstrap", `aws://${ACCOUNT}/${REGION}`);
-  await deploy("Foundation");
-  await expect(deploy("Servers", "--exclusively")).rejects.toThrow("run-drover-software-first");
+  const deploy = () =>
+    drover({ ...env, NODE_OPTIONS: `--import ${offline}` }, "deploy", "--app", "small", "--yes");
+  // HashiCorp's servers are out of reach.
+  const offline = join(folder, "offline.mjs");
+  writeFileSync(
+    offline,
+    `const { fetch } = globalThis;
+     globalThis.fetch = (url, ...rest) =>
+       String(url).startsWith("https:") ? Promise.reject(new Error("offline")) : fetch(url, ...rest);`,
+  );
+  await expect(deploy()).rejects.toThrow(/run the command again.*can't download/s);
+  const early = ["cdk", "deploy", "Servers", "--exclusively", "--require-approval", "never"];
+  await expect(drover(env, ...early, "--app", assembly)).rejects.toThrow(
+    "run-drover-software-first",
+  );
 
   const sha256 = createHash("sha256").update("plugins").digest("hex");
   const archives = [{ file: "cni-plugins-linux-arm64-v1.10.0.tgz", sha256 }];
@@ -137,7 +135,7 @@ it("the small example is deployed to MiniStack, in the steps of docs/cluster.md"
   await copySoftware(small, archives);
   expect(download).toHaveBeenCalledOnce();
 
-  await deploy("--all");
+  expect(await deploy()).toMatch(/It is bootstrapped.*Next: drover verify/s);
   expect(
     await listGroups(new AutoScalingClient({}), ["small-servers", "small-default"]),
   ).toMatchObject([

@@ -1,0 +1,38 @@
+import { resolve } from "node:path";
+import { Command } from "commander";
+import { configOption, type DeploymentOptions, findConfigured } from "../deployment.ts";
+import { withToolkit } from "../toolkit.ts";
+
+/** The toolkit's commands that change nothing in AWS. */
+const READING = ["diff", "list", "ls", "synth", "synthesize"];
+/** Its options that take a path. */
+const PATH_OPTION = /^(-o|-O|--output|--outputs-file|--template|--ca-bundle-path)$/;
+
+/** `drover cdk`: runs the CDK's toolkit on Drover's app, for what `drover deploy` does not do. */
+export function cdkCommand(): Command {
+  return new Command("cdk")
+    .description("run a command of the CDK's toolkit on Drover's stacks")
+    .argument("<arguments...>", "the toolkit's command, stacks and options")
+    .addOption(configOption())
+    .allowUnknownOption()
+    .addHelpText(
+      "after",
+      `
+Examples:
+  drover cdk diff
+  drover cdk deploy Servers --exclusively
+  drover cdk destroy --all`,
+    )
+    .action(async (args: string[], options: DeploymentOptions) => {
+      const access = READING.includes(args[0] ?? "") ? "read" : "change";
+      const { file } = await findConfigured(options, access);
+      process.exitCode = await withToolkit(file, ({ run }) => run(args.map(withAbsolutePath)));
+    });
+}
+
+/** The toolkit runs in another folder. */
+function withAbsolutePath(word: string, index: number, words: readonly string[]): string {
+  if (PATH_OPTION.test(words[index - 1] ?? "")) return resolve(word);
+  const [, option = "", path = ""] = /^([^=]*)=(.*)$/.exec(word) ?? [];
+  return PATH_OPTION.test(option) ? `${option}=${resolve(path)}` : word;
+}

@@ -1,0 +1,78 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { tmpdir } from "node:os";
+import { dirname, extname, join, resolve } from "node:path";
+import cdk from "../cdk.json" with { type: "json" };
+
+const APP = new URL(`../bin/app${extname(import.meta.filename)}`, import.meta.url);
+
+/** The CDK's own command line, set up for Drover's app. */
+export interface Toolkit {
+  /** Where it runs. It is removed afterwards. */
+  readonly folder: string;
+  /** Runs it on this terminal. @returns its exit code. */
+  run(args: readonly string[], variables?: NodeJS.ProcessEnv): Promise<number>;
+}
+
+/**
+ * Lets `work` run the toolkit for a configuration file. That happens in a folder of its own, since the cdk.json of
+ * the user's project is for another app, and its feature flags could replace Drover's resources.
+ */
+export async function withToolkit<Result>(
+  file: string,
+  work: (toolkit: Toolkit) => Promise<Result>,
+): Promise<Result> {
+  const folder = mkdtempSync(join(tmpdir(), "drover-cdk-"));
+  try {
+    // The toolkit gives its app to a shell, which would interpret characters in the app's path.
+    writeFileSync(join(folder, "app.mjs"), `import ${JSON.stringify(APP.href)};\n`);
+    const context = { ...cdk.context, config: resolve(file) };
+    const settings = { ...cdk, app: `"${process.execPath}" app.mjs`, context };
+    writeFileSync(join(folder, "cdk.json"), JSON.stringify(settings));
+    return await work({ folder, run: (args, variables) => run(folder, args, variables) });
+  } finally {
+    rmSync(folder, { recursive: true, force: true });
+  }
+}
+
+/** Variables with a path, which is relative to the folder that the user is in. */
+const PATH_VARIABLES = [
+  "AWS_CA_BUNDLE",
+  "AWS_CONFIG_FILE",
+  "AWS_SHARED_CREDENTIALS_FILE",
+  "AWS_WEB_IDENTITY_TOKEN_FILE",
+  "NODE_EXTRA_CA_CERTS",
+];
+
+async function run(
+  cwd: string,
+  args: readonly string[],
+  variables: NodeJS.ProcessEnv = {},
+): Promise<number> {
+  const env: NodeJS.ProcessEnv = {
+    CDK_DISABLE_CLI_TELEMETRY: "true",
+    ...process.env,
+    ...variables,
+  };
+  for (const name of PATH_VARIABLES) {
+    const path = env[name];
+    if (path && !path.startsWith("~")) env[name] = resolve(path);
+  }
+  const home = dirname(createRequire(import.meta.url).resolve("aws-cdk/package.json"));
+  const child = spawn(process.execPath, [join(home, "bin", "cdk"), ...args], {
+    cwd,
+    env,
+    stdio: "inherit",
+  });
+  // This process ends after the toolkit, so that none goes on deploying unseen.
+  const pass = (signal: NodeJS.Signals) => child.kill(signal);
+  process.on("SIGINT", pass).on("SIGTERM", pass);
+  try {
+    const [code] = await once(child, "close");
+    return code ?? 1;
+  } finally {
+    process.off("SIGINT", pass).off("SIGTERM", pass);
+  }
+}

@@ -1,0 +1,181 @@
+import { execFile } from "node:child_process";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { CloudFormationClient } from "@aws-sdk/client-cloudformation";
+import { afterAll, describe, expect, it, vi } from "vitest";
+import { copySoftware, readParameter } from "../../cli/commands/software.ts";
+import { withToolkit } from "../../cli/toolkit.ts";
+import { softwareParameters } from "../../infra/machines/software.ts";
+import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import { REPOSITORY } from "../helpers/samples.ts";
+import { drover } from "./in-process.ts";
+
+// What is decided before the toolkit runs. test/e2e/real/templates.test.ts deploys with the real one.
+vi.mock("../../cli/toolkit.ts", () => ({ withToolkit: vi.fn() }));
+vi.mock("../../cli/commands/software.ts", () => ({
+  copySoftware: vi.fn(),
+  readParameter: vi.fn(),
+}));
+vi.mock("../../cli/caller.ts", () => ({ findAccount: async () => {}, findRegion: async () => {} }));
+
+const FILE = join(REPOSITORY, "examples/small.yaml");
+const { name, account, region } = readConfigFile(FILE);
+const { bucket, copied } = softwareParameters(name);
+const COMPLETE = { "/bootstrap": "30", [bucket]: "software", [copied]: "software" };
+const DENIED = Object.assign(new Error("not authorized"), { name: "AccessDeniedException" });
+
+const folder = mkdtempSync(join(tmpdir(), "drover-deploy-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+
+function writeAssembly(to: string, deployment = name) {
+  const stack = (id: string, ...dependencies: string[]) => ({
+    [id]: {
+      type: "aws:cloudformation:stack",
+      environment: `aws://${account}/${region}`,
+      dependencies: [...dependencies, `${id}.assets`],
+      properties: {
+        stackName: `${deployment}-${id.toLowerCase()}`,
+        bootstrapStackVersionSsmParameter: "/bootstrap",
+      },
+    },
+  });
+  const artifacts = {
+    ...stack("Servers", "Automation"),
+    ...stack("Automation", "Foundation"),
+    ...stack("Foundation"),
+  };
+  mkdirSync(to, { recursive: true });
+  writeFileSync(join(to, "manifest.json"), JSON.stringify({ artifacts }));
+}
+
+/** @returns also what was done after the synthesis, in its order. */
+async function deploy(args, { parameters = {}, stacks = {}, failing = "", isDenied = false } = {}) {
+  const done: string[] = [];
+  const run = async ([command, ...rest]) => {
+    if (command === "synth") writeAssembly(rest.at(-1));
+    else done.push([command, ...rest.slice(0, -2)].join(" ").replace(" --exclusively", ""));
+    return rest.includes(failing) ? 1 : 0;
+  };
+  vi.mocked(withToolkit).mockImplementation((_file, work) => work({ folder, run }));
+  vi.mocked(copySoftware).mockImplementation(async () => void done.push("software"));
+  vi.mocked(readParameter).mockImplementation(async (parameter) => {
+    if (isDenied && parameter === "/bootstrap") throw DENIED;
+    return parameters[parameter];
+  });
+  vi.spyOn(CloudFormationClient.prototype, "send").mockImplementation(async ({ input }) => {
+    const StackStatus = stacks[input.StackName.slice(name.length + 1)];
+    if (StackStatus) return { Stacks: [{ StackStatus }] };
+    throw isDenied ? DENIED : new Error(`Stack with id ${input.StackName} does not exist`);
+  });
+  return { done, ...(await drover(["deploy", "--config", FILE, ...args])) };
+}
+
+describe("drover deploy", () => {
+  it("takes an empty account through all steps, and rolls no new stack back", async () => {
+    const { done, code, stdout } = await deploy(["--yes"]);
+    expect(done).toEqual([
+      `bootstrap aws://${account}/${region}`,
+      "deploy Foundation --no-rollback --require-approval never",
+      "software",
+      "deploy Automation --no-rollback --require-approval never",
+      "deploy Servers --no-rollback --require-approval never",
+    ]);
+    expect([code, stdout]).toEqual([0, expect.stringContaining("Next: drover verify --config")]);
+  });
+
+  it.each(["CREATE_FAILED", "UPDATE_FAILED"])(
+    "goes on with a stack in %s, and lets updates roll back and ask for approval",
+    async (servers) => {
+      const stacks = {
+        foundation: "CREATE_COMPLETE",
+        automation: "UPDATE_ROLLBACK_COMPLETE",
+        servers,
+      };
+      const { done } = await deploy([], { parameters: COMPLETE, stacks });
+      expect(done).toEqual([
+        "deploy Foundation",
+        "deploy Automation",
+        "deploy Servers --no-rollback",
+      ]);
+    },
+  );
+
+  it("copies the software again for the bucket of a new cluster with the same name", async () => {
+    const { done } = await deploy([], { parameters: { ...COMPLETE, [bucket]: "another" } });
+    expect(done).toContain("software");
+  });
+
+  it("stops at a stack that fails", async () => {
+    const { done, code, stderr } = await deploy([], {
+      parameters: COMPLETE,
+      failing: "Automation",
+    });
+    expect(done).toHaveLength(2);
+    expect([code, stderr]).toEqual([1, expect.stringContaining("you can run the command again")]);
+  });
+
+  it("does not bootstrap unasked", async () => {
+    expect(await deploy([])).toMatchObject({
+      done: [],
+      code: 1,
+      stderr: expect.stringContaining("--yes"),
+    });
+  });
+
+  it("works with credentials that may not look at the bootstrap or the stacks", async () => {
+    const { done, stderr } = await deploy([], { parameters: COMPLETE, isDenied: true });
+    expect(done).toEqual(["deploy Foundation", "deploy Automation", "deploy Servers"]);
+    expect(stderr).toContain("a failure rolls it back");
+  });
+
+  it("only lists the steps in a dry run", async () => {
+    const { done, code, stdout } = await deploy(["--dry-run", "--yes"]);
+    expect([done, code, stdout]).toEqual([[], 0, expect.stringContaining("5. Deploy Servers")]);
+  });
+
+  it.each([
+    ["other", "is for another deployment"],
+    ["empty", "has no stacks"],
+  ])("refuses the %s folder as --app", async (app, message) => {
+    writeAssembly(join(folder, "other"), `${name}-eu`);
+    const result = await deploy(["--yes", "--app", join(folder, app)]);
+    expect(result).toMatchObject({ done: [], code: 1, stderr: expect.stringContaining(message) });
+  });
+});
+
+it("drover cdk passes its arguments, with paths from this folder, and the exit code", async () => {
+  const run = vi.fn(async () => 3);
+  vi.mocked(withToolkit).mockImplementation((_file, work) => work({ folder, run }));
+  const args = ["deploy", "--all", "--config", FILE, "-O", "a.json", "--output=b"];
+  expect((await drover(["cdk", ...args])).code).toBe(3);
+  const here = (path: string) => join(process.cwd(), path);
+  expect(run).toHaveBeenCalledWith([
+    "deploy",
+    "--all",
+    "-O",
+    here("a.json"),
+    `--output=${here("b")}`,
+  ]);
+});
+
+describe("the entry point", () => {
+  const start = (...args: string[]) => promisify(execFile)(process.execPath, args);
+  const failure = (text: string) => ({ code: 1, stderr: expect.stringContaining(text) });
+  const bin = join(REPOSITORY, "bin/drover.js");
+
+  it("fails on an old Node", async () => {
+    const old =
+      'data:text/javascript,Object.defineProperty(process.versions,"node",{value:"22.9.0"})';
+    await expect(start("--import", old, bin)).rejects.toMatchObject(failure("Node 24 or newer"));
+  });
+
+  it("fails in a package that npm has not built", async () => {
+    mkdirSync(join(folder, "bin"));
+    writeFileSync(join(folder, "bin/drover.mjs"), readFileSync(bin));
+    await expect(start(join(folder, "bin/drover.mjs"))).rejects.toMatchObject(
+      failure("--ignore-scripts=false"),
+    );
+  });
+});
