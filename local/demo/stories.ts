@@ -7,6 +7,7 @@ import type { Moment } from "./narrator.ts";
 import { platform } from "./platform.ts";
 import { roll } from "./roll.ts";
 import { rotate } from "./rotate.ts";
+import { scale } from "./scale.ts";
 import { server } from "./server.ts";
 import { GROUP, instance, PACE, type Story } from "./stage.ts";
 import { watch } from "./watch.ts";
@@ -288,6 +289,7 @@ export const STORIES = {
   missed,
   platform,
   roll,
+  scale,
   server,
   rotate,
 } as const satisfies Record<string, Story>;

@@ -20,10 +20,12 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   tail: async () => (await import("./tail.ts")).tail(),
   drains: async () => (await import("./drains.ts")).drains(),
   availability: async () => (await import("./availability.ts")).availability(),
+  capacity: async () => (await import("./capacity.ts")).capacity(),
   sweep: async () => (await import("./sweep.ts")).sweep(),
   servers: async () => (await import("./servers.ts")).deadServer(),
   console: async () => (await import("./console.ts")).consoleLoad(),
   bundle: async () => (await import("./bundle.ts")).bundleSizes(),
+  help: async () => (await import("./help.ts")).helpTime(),
 };
 
 const { positionals } = parseArgs({ allowPositionals: true });

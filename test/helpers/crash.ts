@@ -74,11 +74,11 @@ export const directly: AroundCall = (carryOut) => carryOut();
 const INSIDE: ReadonlySet<string> = new Set(["metrics", "clock", "newId"]);
 
 /** The ports with something standing around every call that leaves the function. */
-export function aroundPortCalls(ports: Ports, around: AroundCall): Ports {
+export function aroundPortCalls<All extends object = Ports>(ports: All, around: AroundCall): All {
   const all = Object.entries(ports).map(([name, port]) => {
     return [name, port && !INSIDE.has(name) ? wrap(port, around, `${name}.`) : port];
   });
-  return Object.fromEntries(all);
+  return Object.fromEntries(all) as All;
 }
 
 /** A port with something standing around every call of it. @param prefix of the calls' names. */

@@ -1,12 +1,13 @@
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 import { isMainThread, parentPort, Worker, workerData } from "node:worker_threads";
-import type { Played } from "./simulate.ts";
+import type { Played, StoryKind } from "./simulate.ts";
 
 const HELP = `npm run simulate -- --seeds N [--from K]   plays N stories, from seed K on (1)
 npm run simulate -- --seed K               plays one again, and prints it with Drover's journal
 
---no-servers leaves out each seed's story about the servers, and --no-shorten the search for the shortest story.`;
+--no-servers leaves out each seed's story about the servers, and --no-shorten the search for the shortest story.
+Every tenth seed has a story about a pool that follows its jobs. --capacity plays only such stories, for every seed.`;
 
 // Set before anything reads them: the handlers' own logs and metrics are no part of a story.
 Object.assign(process.env, {
@@ -15,7 +16,7 @@ Object.assign(process.env, {
 });
 // Calls are repeated after random pauses, which could let concurrent passes overtake each other in one run only.
 Math.random = () => 0.5;
-const { simulate, shorten, tellStory } = await import("./simulate.ts");
+const { kindsOf, simulate, shorten, tellStory } = await import("./simulate.ts");
 const { simulateServers, SERVER_INVARIANTS } = await import("./servers.ts");
 
 /** What a worker found: which invariants a seed breaks. */
@@ -29,7 +30,11 @@ interface Seeds {
   readonly to: number;
   readonly step: number;
   readonly servers: boolean;
+  readonly capacity: boolean;
 }
+
+/** Marks an invariant that a story of this kind breaks. */
+const WITH_CAPACITY = " (with capacity)";
 
 if (isMainThread) process.exit((await main()) ? 0 : 1);
 else await work(workerData as Seeds);
@@ -38,31 +43,50 @@ else await work(workerData as Seeds);
 async function main(): Promise<boolean> {
   const number = { type: "string" } as const;
   const on = { type: "boolean", default: true } as const;
-  const options = { seeds: number, from: number, seed: number, servers: on, shorten: on };
+  const options = {
+    seeds: number,
+    from: number,
+    seed: number,
+    servers: on,
+    shorten: on,
+    capacity: { ...on, default: false },
+  };
   const { values } = parseArgs({ options, allowNegative: true });
   const [seeds, from, seed] = [values.seeds, values.from ?? "1", values.seed].map(Number) as [
     number,
     number,
     number,
   ];
-  if (seed)
-    return [tell(await simulate(seed), true), !values.servers || (await tellOfServers(seed))].every(
-      Boolean,
-    );
+  const { capacity } = values;
+  const servers = values.servers && !capacity;
+  if (seed) {
+    const results: boolean[] = [];
+    for (const kind of kindsToPlay(seed, capacity))
+      results.push(tell(await simulate(seed, kind), true));
+    return [...results, !servers || (await tellOfServers(seed))].every(Boolean);
+  }
   if (!seeds || !from) {
     console.error(HELP);
     return false;
   }
-  const broken = await playAll(from, from + seeds, values.servers);
+  const broken = await playAll({ from, to: from + seeds, servers, capacity });
   for (const [invariant, its] of broken) {
     console.log(`\n${invariant}: broken by ${its.length} of ${seeds} seeds: ${its.join(", ")}`);
     const [first = from] = its;
+    const kind = invariant.endsWith(WITH_CAPACITY) ? "capacity" : "nodes";
     if (Object.values<string>(SERVER_INVARIANTS).includes(invariant)) await tellOfServers(first);
-    else if (values.shorten) tell(await shorten(first, invariant), false);
-    console.log(`The whole story: npm run simulate -- --seed ${first}`);
+    else if (values.shorten)
+      tell(await shorten(first, invariant.replace(WITH_CAPACITY, ""), kind), false);
+    console.log(
+      `The whole story: npm run simulate -- --seed ${first}${capacity ? " --capacity" : ""}`,
+    );
   }
   console.log(`\n${seeds} seeds, ${broken.size} invariants broken`);
   return broken.size === 0;
+}
+
+function kindsToPlay(seed: number, isOnlyCapacity: boolean): readonly StoryKind[] {
+  return isOnlyCapacity ? ["capacity"] : kindsOf(seed);
 }
 
 function tell(played: Played, withJournal: boolean): boolean {
@@ -78,12 +102,12 @@ async function tellOfServers(seed: number): Promise<boolean> {
 }
 
 /** Plays the stories of all seeds, on every core. @returns the seeds that break an invariant, by invariant. */
-async function playAll(from: number, to: number, servers: boolean): Promise<Map<string, number[]>> {
+async function playAll(seeds: Omit<Seeds, "step">): Promise<Map<string, number[]>> {
   const broken = new Map<string, number[]>();
   const step = availableParallelism();
   const workers = Array.from({ length: step }, (_, n) => {
     const worker = new Worker(new URL(import.meta.url), {
-      workerData: { from: from + n, to, step, servers } satisfies Seeds,
+      workerData: { ...seeds, from: seeds.from + n, step } satisfies Seeds,
     });
     worker.on("message", ({ seed, invariants }: Found) => {
       console.log(`seed ${seed} breaks: ${invariants.join("; ")}`);
@@ -92,15 +116,19 @@ async function playAll(from: number, to: number, servers: boolean): Promise<Map<
     return new Promise((resolve, reject) => worker.on("error", reject).on("exit", resolve));
   });
   await Promise.all(workers);
-  for (const seeds of broken.values()) seeds.sort((a, b) => a - b);
+  for (const its of broken.values()) its.sort((a, b) => a - b);
   return broken;
 }
 
-async function work({ from, to, step, servers }: Seeds): Promise<void> {
+async function work({ from, to, step, servers, capacity }: Seeds): Promise<void> {
   for (let seed = from; seed < to; seed += step) {
-    const { breaches } = await simulate(seed);
+    const found = new Set<string>();
+    for (const kind of kindsToPlay(seed, capacity)) {
+      for (const { invariant } of (await simulate(seed, kind)).breaches)
+        found.add(kind === "capacity" ? invariant + WITH_CAPACITY : invariant);
+    }
     const broken = servers ? (await simulateServers(seed)).broken : [];
-    const invariants = [...new Set(breaches.map(({ invariant }) => invariant)), ...broken];
+    const invariants = [...found, ...broken];
     if (invariants.length > 0) parentPort?.postMessage({ seed, invariants } satisfies Found);
   }
 }

@@ -1,11 +1,13 @@
 import fc from "fast-check";
 import { plusSeconds } from "../../local/clock.ts";
+import { decisionsOf } from "../helpers/scaling.ts";
+import { CAPACITY_INVARIANTS, CAPACITY_OPERATIONS } from "./capacity.ts";
 import { FAULTS } from "./faults.ts";
 import { INVARIANTS } from "./invariants.ts";
 import { JOB_OPERATIONS, job } from "./jobs.ts";
 import { type Happening, OPERATIONS } from "./operations.ts";
 import { RUNBOOK_OPERATIONS } from "./runbooks.ts";
-import { type Setting, World } from "./world.ts";
+import { type Invariant, type Setting, World } from "./world.ts";
 
 /** A happening of a story, and when. */
 interface Scene {
@@ -79,6 +81,24 @@ const story: fc.Arbitrary<Story> = fc
     ],
   }));
 
+/** The same in a group that follows its jobs, which come and go. */
+const capacityStory: fc.Arbitrary<Story> = fc
+  .tuple(story, scenes(CAPACITY_OPERATIONS, 4), fc.nat({ max: 2 }), fc.integer({ min: 9, max: 12 }))
+  .map(([{ setting, scenes }, more, minSize, maxSize]) => ({
+    setting: { ...setting, capacity: { minSize, maxSize } },
+    // Half of the other happenings leave the pool time to settle.
+    scenes: [...more, ...scenes.filter((_, index) => index % 2 === 0)],
+  }));
+
+/** Every seed has a story of the first kind, and some have one of the second. */
+const STORIES = { nodes: story, capacity: capacityStory } as const;
+export type StoryKind = keyof typeof STORIES;
+
+/** A story with capacity takes about twice as long as the other. */
+export function kindsOf(seed: number): readonly StoryKind[] {
+  return seed % 10 === 0 ? ["nodes", "capacity"] : ["nodes"];
+}
+
 /** A story that was played. */
 export interface Played {
   readonly story: Story;
@@ -88,8 +108,8 @@ export interface Played {
 }
 
 /** Plays the story of a seed. */
-export async function simulate(seed: number): Promise<Played> {
-  const [first] = fc.sample(story, { seed, numRuns: 1 });
+export async function simulate(seed: number, kind: StoryKind = "nodes"): Promise<Played> {
+  const [first] = fc.sample(STORIES[kind], { seed, numRuns: 1 });
   if (!first) throw new Error(`seed ${seed} has no story`);
   return play(first);
 }
@@ -98,9 +118,9 @@ export async function simulate(seed: number): Promise<Played> {
 const SHORTEN_MILLISECONDS = 90_000;
 
 /** Finds the shortest story that breaks the same invariant as that of a seed. */
-export async function shorten(seed: number, invariant: string): Promise<Played> {
+export async function shorten(seed: number, invariant: string, kind: StoryKind): Promise<Played> {
   let shortest: Played | undefined;
-  const holds = fc.asyncProperty(story, async (each) => {
+  const holds = fc.asyncProperty(STORIES[kind], async (each) => {
     const played = await play(each);
     const isBroken = played.breaches.some((breach) => breach.invariant === invariant);
     if (isBroken) shortest = played;
@@ -119,6 +139,10 @@ export function tellStory({ story, world, breaches }: Played, withJournal: boole
     ...journal.map(({ at, nodeId, flow, text }) => ({
       at,
       text: `    ${flow} ${nodeId}: ${text}`,
+    })),
+    ...(withJournal ? decisionsOf(world) : []).map(({ at, text }) => ({
+      at,
+      text: `    scale-pools: ${text}`,
     })),
     ...breaches.map(({ at, invariant, how }) => ({ at, text: `BROKEN: ${invariant}: ${how}` })),
   ];
@@ -140,7 +164,7 @@ export async function play(story: Story, longestSeconds = LONGEST_SECONDS): Prom
     if (!isKnown) breaches.push({ invariant, how, at: clock.now() });
   };
   await world.begin();
-  for (const [name, { watch }] of Object.entries(INVARIANTS)) watch?.(world, broken(name));
+  for (const [name, { watch }] of invariantsOf(world)) watch?.(world, broken(name));
   for (const { at, happening, isFault = false } of story.scenes) {
     world.later(at, async () => {
       world.hasFault ||= isFault;
@@ -161,9 +185,13 @@ export async function play(story: Story, longestSeconds = LONGEST_SECONDS): Prom
 
 const LOOK_SECONDS = 60;
 
+function invariantsOf({ setting }: World): [string, Invariant][] {
+  return Object.entries({ ...INVARIANTS, ...(setting.capacity && CAPACITY_INVARIANTS) });
+}
+
 /** The invariants of the end that do not hold yet. */
 function unfinished(world: World): (readonly [invariant: string, how: string])[] {
-  return Object.entries(INVARIANTS).flatMap(([name, { atEnd }]) =>
+  return invariantsOf(world).flatMap(([name, { atEnd }]) =>
     (atEnd?.(world) ?? []).map((how) => [name, how] as const),
   );
 }

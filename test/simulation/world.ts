@@ -1,13 +1,16 @@
+import type { Hint } from "../../lambdas/contracts/messages.ts";
 import { RunItem } from "../../lambdas/contracts/run-item.ts";
 import { RUNS_PARTITION } from "../../lambdas/contracts/table.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import type { Mode } from "../../lambdas/engine/ports/index.ts";
+import type { ScalePorts } from "../../lambdas/scale-pools/ports.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import type { JobInput, ModelAllocation } from "../../local/nomad/state.ts";
 import { type AroundCall, aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Launches, startSweeping } from "../helpers/launches.ts";
 import { startRunbooks } from "../helpers/runbooks.ts";
+import { startScaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
 /** What a story's cluster is like. */
@@ -24,6 +27,8 @@ export interface Setting {
   readonly budget: number;
   /** How far the clock of Nomad's servers is ahead. */
   readonly nomadAheadSeconds: number;
+  /** The group follows its jobs, between these sizes. @default scale-pools does not run */
+  readonly capacity?: { readonly minSize: number; readonly maxSize: number };
 }
 
 /** Says how an invariant is broken. */
@@ -105,6 +110,7 @@ export class World extends Launches {
   skewSeconds = 0;
   /** When the last thing that has a duration is over. */
   busyUntil: Date;
+  readonly #around: AroundCall;
 
   constructor(setting: Setting) {
     const crashes = new Crashes();
@@ -124,6 +130,7 @@ export class World extends Launches {
         instances: setting.instances,
         template: { spot: setting.spot },
         launchesFirst: setting.launchesFirst,
+        ...setting.capacity,
       },
       // Drover looks less often than by default, since each look takes its time.
       drain: { timeoutSeconds: setting.drainTimeoutSeconds, pollSeconds: 5 },
@@ -137,6 +144,7 @@ export class World extends Launches {
         budget: { pool: setting.budget, zone: "100%" },
         // In so small a cluster two dead nodes would be an outage, which waits for an operator.
         heal: { breaker: { unhealthy: "100%" }, pollSeconds: 60 },
+        ...(setting.capacity && { capacity: {} }),
       },
       ports: (ports) => aroundPortCalls(ports, around),
       invoke: crashes.invoke,
@@ -145,6 +153,7 @@ export class World extends Launches {
     this.image = image;
     this.crashes = crashes;
     this.between = between;
+    this.#around = around;
     this.busyUntil = this.clock.now();
     this.mode = { is: "act", since: this.clock.now() };
     this.ports.clock = { now: () => plusSeconds(this.clock.now(), this.skewSeconds) };
@@ -168,9 +177,21 @@ export class World extends Launches {
   async begin(): Promise<void> {
     startSweeping(this);
     startRunbooks(this);
+    if (this.setting.capacity) this.#startScaling();
     for (const job of this.setting.jobs)
       this.counts.set(job.id, this.cluster.nomad.registerJob(job).count);
     await this.clock.advance(SETTLED_SECONDS);
+  }
+
+  #startScaling(): void {
+    this.between.add((carryOut, name, [, hints]) => {
+      for (const { nodeId, hint } of name === "hints.send" ? (hints as Hint[]) : []) {
+        if (hint.scaleIn) this.giveChoice(nodeId, "unneeded");
+      }
+      return carryOut();
+    });
+    const scalePorts = (ports: ScalePorts) => aroundPortCalls(ports, this.#around);
+    startScaling(this, { scalePorts, invoke: this.crashes.invoke });
   }
 
   isServing(id: string): boolean {

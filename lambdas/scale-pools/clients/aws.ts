@@ -83,7 +83,9 @@ export function createTablePorts(
     },
     async rolling() {
       const runs = allReadable(RunItem, await query(TABLE.partitionKey, RUNS_PARTITION));
-      const rolls = runs.filter(({ runbook, finished }) => runbook === "Roll Group" && !finished);
+      const rolls = runs.filter(
+        ({ runbook, finished, stopped }) => runbook === "Roll Group" && !finished && !stopped,
+      );
       return new Set(rolls.map(({ asked }) => asked?.group));
     },
   };

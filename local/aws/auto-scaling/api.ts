@@ -5,6 +5,8 @@ import {
   DescribeAutoScalingInstancesCommand,
   DescribeInstanceRefreshesCommand,
   DescribeLifecycleHooksCommand,
+  DescribePoliciesCommand,
+  DescribeScheduledActionsCommand,
   DescribeWarmPoolCommand,
   PutLifecycleHookCommand,
   RecordLifecycleActionHeartbeatCommand,
@@ -137,6 +139,12 @@ function groupOperations(model: AwsModel): readonly Operation[] {
       const { page, ...next } = pageOf(found, pageSize(input, GROUPS_AT_ONCE, 50), input.NextToken);
       return { AutoScalingGroups: page.map((group) => describeGroup(model, group)), ...next };
     }),
+    operation(DescribePoliciesCommand, ({ AutoScalingGroupName = "" }) => ({
+      ScalingPolicies: autoScaling.group(AutoScalingGroupName).policies,
+    })),
+    operation(DescribeScheduledActionsCommand, ({ AutoScalingGroupName = "" }) => ({
+      ScheduledUpdateGroupActions: autoScaling.group(AutoScalingGroupName).scheduledActions,
+    })),
     operation(DescribeWarmPoolCommand, ({ AutoScalingGroupName, ...input }) => {
       const group = autoScaling.group(AutoScalingGroupName);
       const { page, ...next } = pageOf(pooled(group), pageSize(input, 50), input.NextToken);

@@ -1,4 +1,5 @@
 import { hash } from "node:crypto";
+import type { ScalingPolicy, ScheduledUpdateGroupAction } from "@aws-sdk/client-auto-scaling";
 import { type Place, validationError } from "../context.ts";
 import type { Launch } from "../ec2/instances.ts";
 import { LaunchTemplate } from "../ec2/launch-template.ts";
@@ -61,6 +62,9 @@ export interface Group {
   /** Its maintenance policy keeps an unhealthy instance that runs until a successor is in service. */
   readonly launchesFirst: boolean;
   readonly suspended: Set<ScalingProcess>;
+  /** They are only listed: the model does not follow them. */
+  readonly policies: ScalingPolicy[];
+  readonly scheduledActions: ScheduledUpdateGroupAction[];
   readonly hooks: Map<string, Hook>;
   readonly members: Map<string, Member>;
   /** Former members that the API still lists. */
@@ -140,6 +144,8 @@ export function makeGroup({ region }: Place, input: GroupInput): Group {
     retainOnAbandon: input.retainOnAbandon ?? false,
     launchesFirst: input.launchesFirst ?? false,
     suspended: new Set(),
+    policies: [],
+    scheduledActions: [],
     hooks: new Map((input.hooks ?? []).map((hook) => [hook.name, makeHook(hook)])),
     members: new Map(),
     terminated: new Map(),

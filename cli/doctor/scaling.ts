@@ -1,0 +1,42 @@
+import {
+  AutoScalingClient,
+  paginateDescribePolicies,
+  paginateDescribeScheduledActions,
+} from "@aws-sdk/client-auto-scaling";
+import { sdkCall } from "../../lambdas/clients/aws/sdk.ts";
+import type { Group } from "../../lambdas/contracts/config/groups.ts";
+import { quoted } from "../output.ts";
+import { ok, type Result, wrong } from "./finding.ts";
+
+/** Whether something else sets the size of a group that has `capacity`. A schedule may set its minimum and maximum. */
+export async function checkScaling({ name, capacity }: Group): Promise<Result[]> {
+  if (!capacity) return [];
+  const config = { client: new AutoScalingClient({}) };
+  const input = { AutoScalingGroupName: name };
+  const policies = await sdkCall("auto-scaling", "autoscaling:DescribePolicies", () =>
+    Array.fromAsync(paginateDescribePolicies(config, input)),
+  );
+  const actions = await sdkCall("auto-scaling", "autoscaling:DescribeScheduledActions", () =>
+    Array.fromAsync(paginateDescribeScheduledActions(config, input)),
+  );
+  const conflict = (what: "policy" | "scheduled-action", id = ""): Result =>
+    wrong(
+      `its ${what.replace("-", " ")} ${id} sets the size, and so does capacity: each undoes what the other does`,
+      `aws autoscaling delete-${what} --auto-scaling-group-name ${quoted(name)} --${what}-name ${quoted(id)}`,
+    );
+  const results = [
+    ...policies
+      .flatMap(({ ScalingPolicies = [] }) => ScalingPolicies)
+      .filter(({ Enabled }) => Enabled !== false)
+      .filter(
+        ({ PredictiveScalingConfiguration: forecast }) =>
+          !forecast || forecast.Mode === "ForecastAndScale",
+      )
+      .map(({ PolicyName }) => conflict("policy", PolicyName)),
+    ...actions
+      .flatMap(({ ScheduledUpdateGroupActions = [] }) => ScheduledUpdateGroupActions)
+      .filter(({ DesiredCapacity }) => DesiredCapacity !== undefined)
+      .map(({ ScheduledActionName }) => conflict("scheduled-action", ScheduledActionName)),
+  ];
+  return results.length > 0 ? results : [ok("no scaling policy competes with capacity")];
+}

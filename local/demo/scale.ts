@@ -1,0 +1,75 @@
+import { CAPACITY_ITEM } from "../../lambdas/contracts/capacity.ts";
+import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { GROUP, type Story } from "./stage.ts";
+
+/** A node of the model has 60,000 MB. */
+const RENDER = {
+  id: "render",
+  type: "batch",
+  count: 10,
+  memoryMb: 15_000,
+  runsSeconds: 35,
+} as const;
+const OVERSIZED = { id: "oversized", type: "batch", memoryMb: 100_000 } as const;
+const NODES = 3;
+
+/** A pool grows from zero for a batch job, and returns to zero. */
+export const scale: Story = {
+  opening: `
+1  A pool has no nodes, and gets a batch job with ten allocations. Drover does not know yet how large a node
+   of the pool is, so it starts one. Then it adds as many as the rest needs.
+`,
+  stage: {
+    instances: 0,
+    // By default a node has to be unneeded for five minutes, and a tenth of the pool goes at a time.
+    group: { capacity: { shrinkAfterSeconds: 10 }, budget: { pool: "100%", zone: "100%" } },
+    jobs: [RENDER],
+  },
+
+  async play({ cluster }, narrator) {
+    const { aws, nomad } = cluster;
+    const group = aws.autoScaling.group(GROUP);
+    const count = (status: string) =>
+      [...nomad.state.allocations.values()].filter((each) => each.clientStatus === status).length;
+    const subject = narrator.follow({
+      id: CAPACITY_ITEM.pk,
+      expected: [],
+      troubles: () => [
+        ...cluster.killed.map(({ instanceId }) => `tasks were killed on ${instanceId}`),
+        ...(aws.ec2.list().length > NODES ? [`more than ${NODES} instances were launched`] : []),
+      ],
+    });
+    aws.ec2.onStateChange(({ id, state }) => subject.tell("EC2", `${id} is ${state}`));
+    const timed = async (what: string, isSo: () => boolean) => {
+      const from = aws.clock.now();
+      await narrator.until(what, isSo);
+      return { [`until ${what}`]: secondsBetween(from, aws.clock.now()) };
+    };
+    const asked = await timed("the pool grows", () => group.desiredCapacity > 0);
+    const placed = await timed(
+      "all is placed",
+      () => count("running") + count("complete") === RENDER.count,
+    );
+    subject.tell("Nomad", `all ${RENDER.count} allocations of ${RENDER.id} have a place`);
+
+    await narrator.next(
+      "\n2  Another job asks for more memory than a node has. Drover reports it, and adds nothing.\n",
+    );
+    nomad.registerJob(OVERSIZED);
+    await narrator.until("it is reported", () =>
+      subject.lines.some(({ text }) => text.includes(OVERSIZED.id)),
+    );
+
+    await narrator.next(
+      "\n3  The batch job finishes. Nodes that stay empty are drained and removed.\n",
+    );
+    await narrator.until("the job has finished", () => count("complete") === RENDER.count);
+    subject.tell("Nomad", `all allocations of ${RENDER.id} are complete`);
+    const removed = await timed("the pool is empty", () => group.members.size === 0);
+    return {
+      subjects: [subject],
+      measured: { scaled: { ...asked, ...placed, ...removed } },
+      moral: `The pool had no more than the ${NODES} nodes that the job needed, and no task was killed.`,
+    };
+  },
+};

@@ -1,0 +1,43 @@
+import { afterAll, beforeAll, expect, it, vi } from "vitest";
+import { checkScaling } from "../../cli/doctor/scaling.ts";
+import { Group } from "../../lambdas/contracts/config/groups.ts";
+import { startAwsFace } from "../../local/aws/http.ts";
+import { AwsModel } from "../../local/aws/model.ts";
+import { VirtualClock } from "../../local/clock.ts";
+
+const aws = new AwsModel({ clock: new VirtualClock() });
+let face: Awaited<ReturnType<typeof startAwsFace>>;
+
+beforeAll(async () => {
+  face = await startAwsFace(aws, { port: 0, accessKeyId: "test" });
+  vi.stubEnv("AWS_ENDPOINT_URL", face.endpoint);
+  vi.stubEnv("AWS_REGION", aws.region);
+  vi.stubEnv("AWS_ACCESS_KEY_ID", "test");
+  vi.stubEnv("AWS_SECRET_ACCESS_KEY", "test");
+});
+afterAll(async () => {
+  vi.unstubAllEnvs();
+  await face.close();
+});
+
+it("the doctor finds what else sets the size of a group with capacity", async () => {
+  const { policies, scheduledActions } = aws.autoScaling.createGroup({ name: "batch" });
+  const group = Group.parse({ name: "batch", capacity: {} });
+  policies.push(
+    { PolicyName: "off", Enabled: false },
+    {
+      PolicyName: "forecast",
+      PredictiveScalingConfiguration: { Mode: "ForecastOnly", MetricSpecifications: [] },
+    },
+  );
+  scheduledActions.push({ ScheduledActionName: "morning", MinSize: 5 });
+  expect(await checkScaling(group)).toMatchObject([{ state: "ok" }]);
+
+  policies.push({ PolicyName: "cpu at 70", Enabled: true });
+  scheduledActions.push({ ScheduledActionName: "night", DesiredCapacity: 0 });
+  expect(await checkScaling(group)).toMatchObject([
+    { state: "wrong", fix: expect.stringMatching(/delete-policy .* --policy-name 'cpu at 70'$/) },
+    { state: "wrong", fix: expect.stringMatching(/delete-scheduled-action .*-name night$/) },
+  ]);
+  expect(await checkScaling(Group.parse({ name: "batch" }))).toEqual([]);
+});

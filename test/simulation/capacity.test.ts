@@ -1,0 +1,82 @@
+import { expect, it } from "vitest";
+import type { CAPACITY_INVARIANTS } from "./capacity.ts";
+import type { Happening } from "./operations.ts";
+import { play, simulate, tellStory } from "./simulate.ts";
+import type { Setting, World } from "./world.ts";
+
+it.each([10, 20])(
+  "a pool that follows its jobs keeps the promises in the story of seed %i",
+  async (seed) => {
+    const played = await simulate(seed, "capacity");
+    expect(played.breaches, tellStory(played, true).join("\n")).toEqual([]);
+  },
+);
+
+const SETTING: Setting = {
+  seed: 1,
+  instances: 6,
+  spot: false,
+  jobs: [{ id: "web", count: 2, meta: { drover_keep_node: "true" } }],
+  drainTimeoutSeconds: 120,
+  rebalance: "ignore",
+  launchesFirst: false,
+  budget: 1,
+  nomadAheadSeconds: 0,
+  capacity: { minSize: 0, maxSize: 9 },
+};
+
+/** Changes the answers to a call of Drover's, or leaves the call out. */
+function tamper(world: World, call: RegExp, change?: (answer: never) => unknown): undefined {
+  world.between.add(async (carryOut, name) => {
+    if (!call.test(name)) return carryOut();
+    return change?.((await carryOut()) as never) as never;
+  });
+  return undefined;
+}
+
+const forgetMeta = (job?: { groups: object[] }) =>
+  job && { ...job, groups: job.groups.map((group) => ({ ...group, keepsNode: false })) };
+
+/** For each invariant what a Drover would do that breaks it. */
+const SABOTAGE: Readonly<Record<keyof typeof CAPACITY_INVARIANTS, Happening>> = {
+  "the pool does not oscillate": (world) => {
+    world.between.add(async (carryOut, name, [, decrement]) => {
+      const answer = await carryOut();
+      if (name !== "autoScaling.terminate" || !decrement) return answer;
+      const { jobs, index } = world.cluster.nomad.state;
+      const onEveryNode = {
+        id: `after-${index}`,
+        type: "batch",
+        count: 6,
+        distinctHosts: true,
+      } as const;
+      if (jobs.size === 1) world.cluster.nomad.registerJob(onEveryNode);
+      return answer;
+    });
+    return undefined;
+  },
+  "a job can keep its node": (world) => {
+    tamper(world, /^nomad.job$/, forgetMeta);
+    return tamper(
+      world,
+      /^nomad.jobs$/,
+      (jobOf: (ref: unknown) => never) => (ref: unknown) => forgetMeta(jobOf(ref)),
+    );
+  },
+  "in the end no job waits that a node would help": (world) => {
+    world.cluster.nomad.registerJob({ id: "many", type: "batch", count: 8, distinctHosts: true });
+    return tamper(world, /^groups.setSize$/);
+  },
+  "in the end only the headroom is empty": (world) => {
+    world.launch(2);
+    return tamper(world, /^hints.send$/);
+  },
+};
+
+it.each(Object.entries(SABOTAGE))(
+  "the simulation notices a breach of: %s",
+  async (invariant, happening) => {
+    const { breaches } = await play({ setting: SETTING, scenes: [{ at: 0, happening }] }, 900);
+    expect(breaches.map((each) => each.invariant)).toContain(invariant);
+  },
+);
