@@ -40,6 +40,8 @@ const STORIES: Readonly<Record<StoryName, string>> = {
   platform:
     "a service is deployed, called and measured, and its node is drained without a failed request",
   roll: "a group gets a new image: a broken one costs one instance, the repaired one replaces all (4 minutes)",
+  scale:
+    "a pool grows from zero for a batch job, reports a task that is too large, and returns to zero (2 minutes)",
   server: "a server is lost, its raft peers are removed, and its successor votes",
   rotate: "a Vault token is rotated while a consumer uses it every second",
 };
