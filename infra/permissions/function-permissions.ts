@@ -5,6 +5,7 @@ import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
 import type { FunctionName } from "../../lambdas/contracts/functions.ts";
 import { ROTATION_SOURCE, restartDocument } from "../../lambdas/contracts/names.ts";
 import { TABLE } from "../../lambdas/contracts/table.ts";
+import { patchGroups } from "./patching.ts";
 import { rotateTokensPermissions } from "./rotate-tokens.ts";
 import { drainServerPermissions, joinServerPermissions } from "./servers.ts";
 import { restoreSnapshots, takeSnapshots } from "./snapshots.ts";
@@ -166,6 +167,7 @@ export const FUNCTION_PERMISSIONS: Readonly<
         "ec2:DescribeLaunchTemplates",
       ),
       may.listSites(config),
+      patchGroups(scope, config),
       // It reads its own journal, and which runs are unfinished.
       may.useTable(table, "dynamodb:Query"),
       may.tellOutcomes(bus),

@@ -4,6 +4,7 @@ import {
   NoAnswer,
   type Transport,
 } from "../../lambdas/clients/http/transport.ts";
+import { isServersGroup } from "../../lambdas/contracts/config/cluster.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { PRODUCTS, type Product } from "../../lambdas/contracts/snapshots.ts";
 import type { RaftPeer } from "../../lambdas/engine/ports/servers.ts";
@@ -56,6 +57,8 @@ export class ServerMachines {
   }
 
   #boot(id: string): void {
+    const group = this.#aws.autoScaling.findMember(id)?.group;
+    if (group && !isServersGroup(this.#config, group)) return;
     const { ec2, clock, managedNodes } = this.#aws;
     if (ec2.find(id)?.state !== "running") return;
     managedNodes.startAgent(id);
