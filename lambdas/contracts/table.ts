@@ -2,6 +2,7 @@ import { hash } from "node:crypto";
 import * as z from "zod";
 import type { RotationName } from "./config/rotation.ts";
 import { GroupName, NodeId, RunId, TickId } from "./ids.ts";
+import { Mode } from "./mode.ts";
 import { ALL_FLOWS } from "./names.ts";
 import { Instant } from "./time.ts";
 
@@ -50,6 +51,8 @@ export const SweepReport = z.object({
   at: Instant,
   /** The sources that it could not read, and why. */
   unread: z.array(z.object({ source: z.string(), why: z.string() })).readonly(),
+  /** The mode of the deployed configuration. */
+  mode: Mode.optional(),
   /** Whether Drover's Nomad token has `scale-job` in every namespace. */
   mayScale: z.boolean().optional(),
   /** Nomad's servers, for a console that can't reach them. */

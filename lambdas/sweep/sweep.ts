@@ -67,7 +67,7 @@ async function sweep(sweeper: Sweeper): Promise<void> {
   const after = (seconds: number) => addSeconds(begunAt, seconds);
   const memory = await runs.begin(owner, after(TIMINGS.leaseSeconds));
   if (!memory) return log.info("another sweep is running");
-  const report = { at: begunAt, unread: [] };
+  const report = { at: begunAt, unread: [], mode: sweeper.config.mode };
   const look = looking(ports, after(READ_SECONDS), report.unread);
   const lookAtRecords = looking(ports, after(SEND_SECONDS));
   await allDone([
