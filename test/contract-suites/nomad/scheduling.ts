@@ -84,8 +84,19 @@ export function schedulingContract(cluster: () => Cluster): void {
       expect(await job.whyBlocked()).toContain(why);
       expect((await job.copies()).length).toBeLessThan(5);
       expect(await get("/v1/evaluations?namespace=*&status=blocked")).toContainEqual(
-        expect.objectContaining({ Namespace: "default", JobID: job.ref.jobId }),
+        expect.objectContaining({
+          Namespace: "default",
+          JobID: job.ref.jobId,
+          Type: "service",
+          CreateTime: expect.any(Number),
+        }),
       );
+      await until(async () => {
+        const { Summary } = (await get(`/v1/job/${job.ref.jobId}/summary`)) as {
+          Summary: Record<string, { Queued: number }>;
+        };
+        return Summary.g?.Queued === 5 - (await job.copies()).length;
+      });
     });
 
     test("a drain stops one copy although it fits nowhere; placed later, it inherits no disk", async () => {
