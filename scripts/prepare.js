@@ -1,7 +1,7 @@
 // npm runs this when it packs Drover, also to install it from a git URL. That npm may run on Node 20, so this is
 // plain JavaScript, and the build runs on the Node 24 among the development dependencies.
 import { execFileSync } from "node:child_process";
-import { existsSync, lstatSync, realpathSync } from "node:fs";
+import { existsSync, lstatSync, mkdirSync, realpathSync, unlinkSync } from "node:fs";
 import { join, relative } from "node:path";
 
 const { env } = process;
@@ -13,6 +13,7 @@ if (isPacking || startedIn.startsWith("..") || /^[a-z]:/i.test(startedIn)) build
 // Otherwise the dependencies of a checkout were installed, and a checkout needs no build.
 
 function build() {
+  if (isGlobal) removeLinkToClone();
   // A fresh clone has none, nor has the clone that npm makes for a global install.
   if (!existsSync("node_modules/rolldown")) {
     const local = ["--global=false", "--location=project", "--prefix=.", "--install-links=false"];
@@ -20,18 +21,21 @@ function build() {
   }
   // npm has put node_modules/.bin first on the PATH.
   execFileSync("node", ["scripts/build.ts"], { stdio: ["ignore", 2, 2] });
-  if (isGlobal && isLinkedTemporaryClone()) npm("install", "--global", "--install-links", ".");
 }
 
 /**
  * For `npm install --global GIT-URL`, npm links its temporary clone into the global folder, unpacks through that link
- * and deletes the clone. It reports success, and nothing is installed. A copy has to take the place of the link.
+ * and deletes the clone. It reports success, and nothing is installed. So a folder has to take the link's place.
+ * No dependency is unpacked there meanwhile, because npm unpacks a package with bundleDependencies before all others.
+ * That is the only reason why package.json has one.
  */
-function isLinkedTemporaryClone() {
+function removeLinkToClone() {
   const folder = process.platform === "win32" ? "node_modules" : "lib/node_modules";
   const installed = join(env.npm_config_global_prefix ?? "", folder, "drover");
   const isLink = lstatSync(installed, { throwIfNoEntry: false })?.isSymbolicLink();
-  return isLink && /[\\/]git-clone[^\\/]+$/.test(process.cwd());
+  if (!isLink || !/[\\/]git-clone[^\\/]+$/.test(process.cwd())) return;
+  unlinkSync(installed);
+  mkdirSync(installed);
 }
 
 /** Its output goes to standard error: scripts read the tarball's name from that of npm pack. */

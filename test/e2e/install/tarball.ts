@@ -1,5 +1,5 @@
 import { execFile } from "node:child_process";
-import { cpSync, existsSync, mkdirSync, symlinkSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { REPOSITORY } from "../machinery/processes.ts";
@@ -49,8 +49,7 @@ export async function copyRepository(folder: string): Promise<string> {
   return copy;
 }
 
-/** Runs `npm pack` in such a copy, with this checkout's dependencies. @returns the tarball's path. */
+/** Runs `npm pack` in such a copy. @returns the tarball's path. */
 export async function pack(copy: string): Promise<string> {
-  symlinkSync(join(REPOSITORY, "node_modules"), join(copy, "node_modules"));
   return join(copy, (await npm(copy, "pack", "--silent")).trim());
 }

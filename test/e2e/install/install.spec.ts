@@ -1,0 +1,181 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import {
+  cpSync,
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { createInterface } from "node:readline";
+import { pathToFileURL } from "node:url";
+import { afterAll, describe, expect, it } from "vitest";
+import { FUNCTION_NAMES } from "../../../lambdas/contracts/functions.ts";
+import { ACCOUNT, harmless, REGION, REPOSITORY } from "../machinery/processes.ts";
+import { copyRepository, npm, OF_NPM, pack, run } from "./tarball.ts";
+
+// With a space, as in many home folders.
+const root = mkdtempSync(join(tmpdir(), "drover install-"));
+afterAll(() => rmSync(root, { recursive: true }));
+
+const repository = await copyRepository(root);
+const packed = pack(repository);
+
+/** A user's shell with Node 24, without credentials. */
+const SHELL = {
+  ...harmless(process.env),
+  PATH: `${dirname(process.execPath)}:${OF_NPM.PATH}`,
+  HOME: root,
+  AWS_REGION: REGION,
+  AWS_EC2_METADATA_DISABLED: "true",
+  // CloudFormation's own rules take long, and the tests of the templates apply them.
+  CDK_VALIDATION: "false",
+};
+
+/** Installs into an empty folder. @returns the package's folder, and how to run its command in the empty one. */
+async function install(name: string, spec: string, isGlobal: boolean) {
+  const folder = join(root, name);
+  const prefix = join(root, `${name} prefix`);
+  mkdirSync(folder);
+  writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
+  await npm(folder, "install", spec, ...(isGlobal ? ["--global", "--prefix", prefix] : []));
+  const home = join(isGlobal ? join(prefix, "lib") : folder, "node_modules/drover");
+  const bin = join(isGlobal ? join(prefix, "bin") : join(folder, "node_modules/.bin"), "drover");
+  if (isGlobal) {
+    // An app can't import a global package unless it is linked.
+    mkdirSync(join(folder, "node_modules"));
+    symlinkSync(home, join(folder, "node_modules/drover"));
+    symlinkSync(join(home, "node_modules/aws-cdk-lib"), join(folder, "node_modules/aws-cdk-lib"));
+  }
+  return { folder, home, bin, drover: (...args: string[]) => run(folder, SHELL, bin, ...args) };
+}
+
+const url = `git+${pathToFileURL(repository)}`;
+const WAYS = [
+  ["the tarball in a project", packed, false],
+  ["the tarball globally", packed, true],
+  ["the git URL in a project", url, false],
+  ["the git URL globally", url, true],
+] as const;
+const installs = new Map();
+// All come first: the demos run in real time, and must not starve.
+await Promise.all(
+  WAYS.map(async ([name, spec, isGlobal]) =>
+    installs.set(name, await install(name, await spec, isGlobal)),
+  ),
+);
+
+it("every installation plays the demo", async () => {
+  const played = await Promise.all([...installs.values()].map(({ drover }) => drover("demo")));
+  for (const timeline of played) expect(timeline).toMatch(/join-client +\* /);
+});
+
+describe.concurrent.each(WAYS)("%s", (name) => {
+  const { folder, home, drover } = installs.get(name);
+
+  it("writes a new cluster's configuration, and synthesizes it", async () => {
+    await drover("init", "--new", "--account", ACCOUNT, "--output", "drover.yaml");
+    expect(await drover("deploy", "--dry-run", "--out", "out")).toMatch(
+      /Deploy Foundation .*\n.*Copy the software.*Deploy Servers/s,
+    );
+    expect(globSync("out/asset.*/infra/policies/nomad-drover.hcl", { cwd: folder })).toHaveLength(
+      1,
+    );
+  });
+
+  it("packages for Terraform", async () => {
+    await drover("package", join(home, "dist/examples/attach.yaml"));
+    const written = readdirSync(join(folder, "drover-package"), { recursive: true });
+    expect(written).toEqual(
+      expect.arrayContaining([
+        "template.json",
+        "terraform/main.tf",
+        expect.stringMatching(/^sweep-.*zip$/),
+      ]),
+    );
+  });
+
+  it("type-checks and synthesizes the example app", async () => {
+    cpSync(join(home, "dist/examples/cdk-app.ts"), join(folder, "app.ts"));
+    // Types that did not resolve would accept anything.
+    writeFileSync(
+      join(folder, "wrong.ts"),
+      `import type { ConfigInput } from "drover";
+       // @ts-expect-error
+       export const mode: ConfigInput["mode"] = "sleep";`,
+    );
+    const tsc = join(REPOSITORY, "node_modules/.bin/tsc");
+    const options = ["--noEmit", "--strict", "--skipLibCheck", "--module", "nodenext"];
+    await run(folder, SHELL, tsc, ...options, "app.ts", "wrong.ts");
+    await run(folder, { ...SHELL, CDK_OUTDIR: "app.out" }, "node", "app.ts");
+    const [template = ""] = globSync(join(folder, "app.out/*.template.json"));
+    expect(readFileSync(template, "utf8")).toContain("AWS::AutoScaling::LifecycleHook");
+  });
+});
+
+describe.concurrent("the package", () => {
+  const { folder, home, bin } = installs.get(WAYS[0][0]);
+  const filesOf = (cwd: string) => globSync("{bin,dist}/**/*.*", { cwd }).sort();
+
+  it("has no finding of publint's", async () => {
+    const publint = join(REPOSITORY, "node_modules/.bin/publint");
+    expect(await run(root, SHELL, publint, "--strict", await packed)).toContain("All good!");
+  });
+
+  it("is the same from each source, and has neither tests nor TypeScript to run", () => {
+    const files = filesOf(home);
+    const code = (cwd: string) => readFileSync(join(cwd, "dist/functions/sweep/index.mjs"));
+    for (const other of installs.values()) {
+      expect(filesOf(other.home)).toEqual(files);
+      expect(code(other.home).equals(code(home))).toBe(true);
+    }
+    expect(files.filter((file) => /(?<!\.d)\.ts$|\.test\./.test(file))).toEqual([
+      "dist/examples/cdk-app.ts",
+    ]);
+  });
+
+  it("leaves the project's Node alone", () => {
+    expect(readdirSync(join(folder, "node_modules/.bin"))).not.toContain("node");
+  });
+
+  it("has every function, and all that its modules import", async () => {
+    const modules = globSync("dist/{cli,console/server,infra,local}/**/*.js", { cwd: home });
+    const functions = FUNCTION_NAMES.map((name) => `dist/functions/${name}/index.mjs`);
+    const script = `
+      for (const path of ${JSON.stringify(modules)}) await import("./" + path);
+      for (const path of ${JSON.stringify(functions)}) console.log(typeof (await import("./" + path)).handler);`;
+    const printed = await run(home, SHELL, "node", "--input-type=module", "-e", script);
+    expect(printed).toBe("function\n".repeat(functions.length));
+    expect(filesOf(home)).toEqual(expect.arrayContaining(functions.map((path) => `${path}.map`)));
+  });
+
+  it("serves the console of a local cluster", async ({ onTestFinished }) => {
+    const child = spawn(bin, ["local"], {
+      cwd: root,
+      env: SHELL,
+      stdio: ["ignore", "pipe", "inherit"],
+    });
+    const ended = once(child, "exit");
+    onTestFinished(async () => void (child.kill("SIGINT") && (await ended)));
+    let origin = "";
+    for await (const line of createInterface(child.stdout)) {
+      origin = /(http:\S+)\/#token=/.exec(line)?.[1] ?? "";
+      if (origin) break;
+    }
+    const page = await (await fetch(origin)).text();
+    const paths = [...page.matchAll(/(?:href|src)="(\/[^"]+)"/g)].map(([, path]) => path);
+    expect(paths).toEqual(expect.arrayContaining(["/app.ts", "/parts.ts", "/lib/preact"]));
+    for (const path of paths) {
+      const answer = await fetch(`${origin}${path}`);
+      const imports = [...(await answer.text()).matchAll(/from "\.(\/[^"]+)"/g)];
+      expect(answer.status, path).toBe(200);
+      expect(paths).toEqual(expect.arrayContaining(imports.map(([, imported]) => imported)));
+    }
+  });
+});
