@@ -4,7 +4,7 @@ import { WorkItem } from "./table.ts";
 import { Instant } from "./time.ts";
 
 /** The key of the record of scale-pools. Its journal is in the same partition. */
-export const CAPACITY_ITEM = { pk: "capacity", sk: "record" } as const;
+export const CAPACITY_ITEM = { pk: "capacity", sk: "state" } as const;
 
 /** scale-pools writes its record every minute. One that is older than this says nothing about the present. */
 export const CAPACITY_VALID_SECONDS = 180;

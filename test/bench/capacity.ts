@@ -25,9 +25,9 @@ export async function capacity(): Promise<Record<string, unknown>[]> {
 /** In a process of its own, so that its memory is that of the decision. */
 async function decide(nodes: number): Promise<{ readonly seconds: number }> {
   const script = `${import.meta.dirname}/capacity-decision.ts`;
-  // Lambda limits the heap in this way.
-  const heap = `--max-old-space-size=${Math.round(nodes * 0.2)}`;
-  const { stdout } = await promisify(execFile)(process.execPath, [heap, script, `${nodes}`]);
+  // The heap of a function with 256 MB for each 1,000 nodes. Without a limit, Node collects garbage late.
+  const heap = [`--max-old-space-size=${nodes * 0.2}`, `--max-semi-space-size=${nodes * 0.012}`];
+  const { stdout } = await promisify(execFile)(process.execPath, [...heap, script, `${nodes}`]);
   return JSON.parse(stdout);
 }
 
