@@ -36,6 +36,7 @@ it("replaces the servers and then the clients from the newest image, inside the 
   );
   expect(world.imagesOf()).toEqual([NEW, NEW, NEW]);
   expect(world.killed).toEqual([]);
+  expect(world.isComplete).toBe(true);
 });
 
 describe("a bad image", () => {
