@@ -3,7 +3,7 @@ import { failedBuildsRule } from "../../../lambdas/contracts/names.ts";
 import { matches as matchesPattern } from "../../../local/aws/event-bridge.ts";
 import { decide } from "../../security/iam.ts";
 import { EXAMPLES, ISOLATED, rolesOf } from "./examples.ts";
-import { actionsOf } from "./sample-stack.ts";
+import { actionsOf, resourcesOf } from "./sample-stack.ts";
 
 const { production, small } = EXAMPLES;
 const patcherOf = (example) => rolesOf(example).find(({ role }) => role.endsWith("-run-runbook"));
@@ -45,10 +45,7 @@ describe("patching", () => {
 
   const parts = ["instance", "volume", "network-interface", "subnet", "security-group"];
   const image = ec2("image/ami-1", "");
-  const amazonLinux =
-    "arn:aws:ssm:eu-central-1::parameter/aws/service/ami-amazon-linux-latest/al2023-ami-kernel-default-arm64";
   it.each([
-    ["allowed", "ssm:GetParameters", amazonLinux, {}],
     ["allowed", "ec2:DescribeImages", "*", {}],
     ["allowed", "ec2:DescribeLaunchTemplateVersions", "*", {}],
     ...parts.map((part) => ["allowed", "ec2:RunInstances", ec2(`${part}/1`), fromTemplate]),
@@ -64,6 +61,16 @@ describe("patching", () => {
     ["denied", "autoscaling:UpdateAutoScalingGroup", group("other"), {}],
   ])("is %s %s on %s with %o", async (answer, action, resource, context) => {
     expect(await decide(patcher, action, resource, context)).toBe(answer);
+  });
+
+  // The evaluator knows no parameter without an account.
+  it("may read the public parameter from which the stacks take Amazon Linux", () => {
+    const { Parameters } = production.assembly.getStackArtifact("Servers").template;
+    const { Default } = Object.values(Parameters).find((each) => /^\/aws\//.test(each.Default));
+    const reading = patcher.allowing.filter((each) =>
+      actionsOf(each).includes("ssm:GetParameters"),
+    );
+    expect(reading.flatMap(resourcesOf)).toContain(`arn:aws:ssm:eu-central-1::parameter${Default}`);
   });
 
   it("may end instances only where there is a warm pool, and change no pinned group", async () => {
