@@ -75,7 +75,7 @@ export const waitForRoom: Step = {
   isOptional: true,
   async run(pass) {
     const { node, allocations = [] } = pass;
-    if (!node || isOwnIdea(pass)) return next;
+    if (!node || isGentle(pass)) return next;
     const fragile = allocations.filter(
       (each) => isService(each) && (each.outline?.count === 1 || each.outline?.disk === "migrate"),
     );

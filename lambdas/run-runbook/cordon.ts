@@ -120,9 +120,11 @@ async function findLeaving(pass: RunPass, group: GroupName): Promise<string | un
   );
   return records.find((record) => {
     if (record?.flow !== "drain-client" || record.finished || record.progress.emptyAt) return false;
-    const { checkedAt, drain } = record.progress;
+    if (!isOwnIdea({ record })) return true;
     // Only the roll's own drains have looked for room with the cordon in place.
-    return !isOwnIdea({ record }) || (!isRolled(record.nodeId) && (checkedAt ?? drain));
+    if (isRolled(record.nodeId) && record.intents.every(({ asked }) => asked)) return false;
+    const { keptUntil, checkedAt, ineligibleAt } = record.progress;
+    return !keptUntil && (checkedAt ?? ineligibleAt);
   })?.nodeId;
 }
 

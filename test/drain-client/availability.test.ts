@@ -150,6 +150,18 @@ describe("a voluntary drain", () => {
     expect(world.cluster.killed).toEqual([]);
   });
 
+  it("that is forced before a retirement waits for a cordoned node that has room for a disk", async () => {
+    const world = await Services.atWork({ group: { instances: 2 } }, { id: "shop", disk: DISK });
+    const other = world.node(world.instances[1]);
+    world.nomad.writes.setEligibility(other, false);
+    world.retireIn(800);
+    await world.until(() => !world.node().eligible);
+    await world.clock.advance(30);
+    world.nomad.writes.setEligibility(other, true);
+    expect(await world.finished()).toBe("drained");
+    expect(world.nomad.disksLeftBehind()).toEqual([]);
+  });
+
   it("lets a long batch job finish", async () => {
     const world = await Services.atWork({ drain: FEW_LOOKS }, LONG_BATCH);
     const [report] = world.running();
