@@ -69,6 +69,7 @@ function describe({ name, account, region, zones, alarmTopic, operator = [] }: N
     if (value) file.set(field, value);
   }
   if (zones) file.setIn(["cluster", "network", "zones"], file.createNode(zones, { flow: true }));
+  file.setIn(["cluster", "pools", 0, "capacity"], file.createNode({}, { flow: true }));
   file.setIn(["runbooks", "principals"], orPlaceholder(operator, String(file.get("account"))));
   parseWritten(file.toJS(), "what drover init was told");
   if (!account) printError("Put your AWS account into the file before you deploy it.");

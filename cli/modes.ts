@@ -1,8 +1,9 @@
 import type { GroupName } from "../lambdas/contracts/ids.ts";
 import { type Mode, type ModeItem, modeOf } from "../lambdas/contracts/mode.ts";
+import { ifUnreadable } from "../lambdas/engine/stored.ts";
 import type { Deployment } from "./deployment.ts";
 import { formatTime } from "./output.ts";
-import { readMode, type TableConnection } from "./table.ts";
+import { readMode, readSweepReport, type TableConnection } from "./table.ts";
 
 /** What decides the mode. */
 export interface Modes {
@@ -14,7 +15,12 @@ export interface Modes {
 
 /** Reads what decides the mode. */
 export async function readModes({ config }: Deployment, table: TableConnection): Promise<Modes> {
-  return { item: await readMode(table), configured: config?.mode };
+  const item = await readMode(table);
+  // The sweep knows the configuration that is deployed. The file may have been edited since.
+  const report = item?.mode
+    ? undefined
+    : await readSweepReport(table).catch(ifUnreadable(undefined));
+  return { item, configured: report?.mode ?? config?.mode };
 }
 
 /** The mode of a group or of everything, and its end if it has one. */

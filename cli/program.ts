@@ -17,8 +17,10 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
   },
   "Set up:": {
     init: ["write drover.yaml, for a new cluster or your own", async () => (await import("./commands/init.ts")).initCommand()],
+    deploy: ["create or update the deployment in AWS", async () => (await import("./commands/deploy.ts")).deployCommand()],
     verify: ["prove with a small service that the cluster works", async () => (await import("./commands/verify.ts")).verifyCommand()],
     package: ["write the stack as files, for Terraform", async () => (await import("./commands/package.ts")).packageCommand()],
+    cdk: ["run the CDK's toolkit on Drover's stacks: diff, destroy", async () => (await import("./commands/cdk.ts")).cdkCommand()],
     software: ["copy Nomad, Consul and Vault to a cluster's bucket", async () => (await import("./commands/software.ts")).softwareCommand()],
     policies: ["print the policies that Drover needs", async () => (await import("./commands/policies.ts")).policiesCommand()],
   },

@@ -6,6 +6,7 @@ import { checkDeployment, findTable } from "../doctor/deployment.ts";
 import { conclude, look, printFinding, type Subject } from "../doctor/finding.ts";
 import { checkItems } from "../doctor/items.ts";
 import { checkLogins } from "../doctor/logins.ts";
+import { checkScaling } from "../doctor/scaling.ts";
 import { checkAgents, checkGroup, checkNetwork, checkSecrets } from "../doctor/surroundings.ts";
 
 interface Options {
@@ -55,6 +56,7 @@ async function doctor(options: Options): Promise<void> {
       const agents: Subject = [about, () => checkAgents(group)];
       return [
         [about, () => checkGroup(group, config, modeOf?.(group.name))],
+        [about, () => checkScaling(group)],
         ...(group.heal.enabled ? [agents] : []),
       ];
     }),

@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Command } from "commander";
+import { CAPACITY_ITEM } from "../../lambdas/contracts/capacity.ts";
 import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
 import { FIRST_START_ITEM, FirstStartLine } from "../../lambdas/contracts/first-start.ts";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
@@ -7,6 +8,7 @@ import { RotationLine } from "../../lambdas/contracts/rotation-item.ts";
 import {
   CODES,
   JournalItem,
+  LineItem,
   nodePartition,
   rotationPartition,
 } from "../../lambdas/contracts/table.ts";
@@ -30,7 +32,7 @@ export function historyCommand(): Command {
     .description("show what Drover saw and did about a node or a rotation")
     .argument(
       "<name>",
-      "an instance id such as i-0123456789abcdef0, an announced node, a rotation, or first-start",
+      "an instance id such as i-0123456789abcdef0, an announced node, a rotation, capacity, or first-start",
     )
     .addOption(configOption())
     .addOption(tableOption())
@@ -65,6 +67,9 @@ export function openJournals(connection: TableConnection, name: string): Journal
     { read: openJournal(connection, nodePartition(nodeId.data), JournalItem), isOver },
     ...(rotation.success ? [rotationJournal(connection, rotation.data)] : []),
     ...(name === FIRST_START_ITEM.pk ? [firstStartJournal(connection)] : []),
+    ...(name === CAPACITY_ITEM.pk
+      ? [{ read: openJournal(connection, name, LineItem), isOver: () => false }]
+      : []),
   ];
 }
 

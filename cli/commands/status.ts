@@ -13,15 +13,20 @@ import {
 import { formatTable } from "../format-table.ts";
 import { formatDuration, formatTime, print } from "../output.ts";
 import { readUnfinished, type TableConnection } from "../table.ts";
+import { readCapacity, waitingWork } from "../waiting-work.ts";
 
 interface Options extends DeploymentOptions {
+  readonly jobs?: boolean;
   readonly json?: boolean;
 }
 
 /** `drover status`: the nodes that Drover works on. */
 export function statusCommand(): Command {
   return new Command("status")
-    .description("list the nodes that Drover works on, and what each waits for")
+    .description(
+      "list the nodes that Drover works on and what each waits for, and jobs that Nomad can't place",
+    )
+    .option("--jobs", "only the jobs that Nomad can't place")
     .addOption(configOption())
     .addOption(tableOption())
     .option("--json", "print the records as JSON")
@@ -35,8 +40,8 @@ interruption, begins at once; voluntary work waits for the budget and for a safe
 }
 
 async function status(options: Options): Promise<void> {
-  const deployment = await findDeployment(options, "read");
-  const connection = await deployment.table();
+  const connection = await (await findDeployment(options, "read")).table();
+  if (options.jobs) return printJobs(connection, options);
   const records = await readUnfinished(connection);
   if (!options.json) await printStart(connection);
   const now = new Date();
@@ -47,6 +52,21 @@ async function status(options: Options): Promise<void> {
     const rows = records.map((record) => statusRow(record, now));
     print(formatTable(head, rows));
   }
+  if (!options.json) await printJobs(connection, options);
+}
+
+async function printJobs(connection: TableConnection, { jobs, json }: Options): Promise<void> {
+  const item = await readCapacity(connection);
+  const { head, rows, isCurrent, note } = waitingWork(item, new Date());
+  if (json) {
+    const { checkedAt = null, moreJobs = 0, jobs: all = [] } = item ?? {};
+    const shown = all.map(({ version, fitsSince, tried, refusedBy, ...job }) => job);
+    return print(JSON.stringify({ checkedAt, isCurrent, jobs: shown, moreJobs }, null, 2));
+  }
+  if (rows.length > 0) print(`Nomad can't place these jobs:\n${formatTable(head, rows)}`);
+  else if (!jobs) return;
+  else if (isCurrent) print("Nomad has placed all jobs");
+  if (note) print(note);
 }
 
 /** Says what the first start or a restore of the cluster waits for, if anything. */
@@ -69,7 +89,9 @@ export function startTitle(start: FirstStartItem | undefined): string {
 export function statusRow(record: NodeItem, now: Date): string[] {
   const { nodeId, group = "-", flow, waiting, intents, deadlineAt } = record;
   const step = waiting?.step ?? "starting";
-  const reasons = [...new Set(intents.map(({ reason }) => reason))].join(", ");
+  const reasons = [
+    ...new Set(intents.map(({ reason, scaleIn }) => (scaleIn ? "scale-in" : reason))),
+  ].join(", ");
   const left = secondsBetween(now, deadlineAt);
   const due = left >= 0 ? `in ${formatDuration(left)}` : `${formatDuration(-left)} ago`;
   // A server is never released because time has passed.

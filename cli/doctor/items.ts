@@ -1,6 +1,7 @@
 import { paginateScan } from "@aws-sdk/lib-dynamodb";
 import type * as z from "zod";
 import { BreakerItem, BudgetItem } from "../../lambdas/clients/aws/records.ts";
+import { CAPACITY_ITEM, CapacityItem } from "../../lambdas/contracts/capacity.ts";
 import {
   FIRST_START_ITEM,
   FirstStartItem,
@@ -19,6 +20,7 @@ import {
   BUDGET_SORT_KEY,
   CONTROL_ITEM,
   JournalItem,
+  LineItem,
   NODE_RECORD_SORT_KEY,
   NOTIFICATIONS_PARTITION,
   ROTATIONS_PARTITION,
@@ -75,6 +77,8 @@ const KINDS: readonly (readonly [{ readonly pk: string; readonly sk?: string }, 
   [SWEEP_ITEM, SweepItem],
   [WATCH_ITEM, WatchItem],
   [JOBS_ITEM, JobsItem],
+  [CAPACITY_ITEM, CapacityItem],
+  [{ pk: CAPACITY_ITEM.pk, sk: "journal" }, LineItem],
 ];
 
 /** The schema of an item; undefined for a kind that this version never parses. */

@@ -33,6 +33,17 @@ export async function logIn(): Promise<void> {
   localStorage.setItem("key", await post("/login", {}, token).catch(key));
 }
 
+const MAX_DISMISSED = 50;
+const readDismissed = (): string => localStorage.getItem("dismissed") ?? "";
+
+/** Takes a need off this browser's list. */
+export function dismiss(need: string): void {
+  const all = [...readDismissed().split(" "), need];
+  localStorage.setItem("dismissed", all.slice(-MAX_DISMISSED).join(" "));
+  // The browser sends this event only to the other tabs.
+  dispatchEvent(new Event("storage"));
+}
+
 export interface Live {
   readonly connection: "connecting" | "live" | "lost" | "refused";
   readonly heardAt: number;
@@ -49,13 +60,14 @@ const SILENT_MILLISECONDS = 8_000;
 export function useLive(list: string, id: string, dryRun: string): Live {
   const [live, setLive] = useState<Live>({ connection: "connecting", heardAt: 0, nodes: [] });
   const isHidden = useBrowser("visibilitychange", () => document.hidden);
+  const dismissed = useBrowser("storage", readDismissed);
   useLayoutEffect(() => {
     const become = (connection: Live["connection"]) =>
       setLive((before) => ({ ...before, connection }));
     if (isHidden) return become("connecting");
-    const events = new EventSource(
-      `/events?${new URLSearchParams({ key: key(), list, id, dryRun })}`,
-    );
+    const query = new URLSearchParams({ key: key(), list, id, dryRun });
+    for (const need of dismissed.match(/\S+/g) ?? []) query.append("dismissed", need);
+    const events = new EventSource(`/events?${query}`);
     const byId = new Map<string, NodeView>();
     let nodes: NodeView[] = [];
     let silence = setTimeout(become, SILENT_MILLISECONDS, "lost");
@@ -87,7 +99,7 @@ export function useLive(list: string, id: string, dryRun: string): Live {
       clearTimeout(silence);
       events.close();
     };
-  }, [list, id, dryRun, isHidden]);
+  }, [list, id, dryRun, isHidden, dismissed]);
   return live;
 }
 

@@ -1,8 +1,10 @@
 import { html } from "htm/preact";
 import { useMemo } from "preact/hooks";
 import type { Need, NodeView, Pool, View, Work } from "../server/view.ts";
+import { dismiss } from "./live.ts";
 import {
   badge,
+  button,
   card,
   cell,
   duration,
@@ -24,7 +26,11 @@ interface Props {
 }
 
 /** Is all well, what needs a person, what is happening, and the pools. */
-export function Overview({ view: { status, pools, running, sources }, nodes, open }: Props) {
+export function Overview({
+  view: { status, pools, running, unplaced, sources },
+  nodes,
+  open,
+}: Props) {
   const inWork = nodes
     .flatMap((node) => (node.work ? [{ node, work: node.work }] : []))
     .sort(
@@ -53,17 +59,19 @@ export function Overview({ view: { status, pools, running, sources }, nodes, ope
     </div>
     ${needs[0] && card("Needs you", count(status.needs.length), html`<ul class="needs">${needs.map((each) => need(each, open))}</ul>${moreNeeds}`)}
     ${card("In work", rows[0] && count(inWork.length), rows[0] ? [table(["Node", ...WORK_HEAD], rows), moreWork] : note(isWorkKnown ? "Drover is not working on any node." : "Not known at the moment."))}
+    ${unplaced && section(unplaced, open)}
     <div class="pools">${squares}</div>
     ${running.rows[0] && section({ title: "Runs under way", table: running }, open)}`;
 }
 
 const count = (number: number) => html`<span class="count">${number}</span>`;
 
-function need({ tone, title, why, href, action }: Need, open: Open) {
+function need({ tone, title, why, href, action, key }: Need, open: Open) {
   return html`<li>
     ${mark(tone)}
     <div><strong>${title}</strong><p>${readable(why)}</p></div>
     ${action ? cell(action, open) : href && link(html`Open<span class="unseen">: ${title}</span>`, href, "button")}
+    ${key && button(html`Dismiss<span class="unseen">: ${title}</span>`, () => dismiss(key))}
   </li>`;
 }
 

@@ -2,6 +2,7 @@ import * as z from "zod";
 import { rotationJournal } from "../../cli/commands/history.ts";
 import { exampleOf, fieldsOf, newRunId, requestRun } from "../../cli/commands/run.ts";
 import { runJournal, UNHEARD_SECONDS, unheard } from "../../cli/commands/runs.ts";
+import { instanceIdOf } from "../../cli/node-names.ts";
 import { UserError } from "../../cli/output.ts";
 import { readRun } from "../../cli/table.ts";
 import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
@@ -44,7 +45,8 @@ function readForm(body: unknown) {
     const text = fields[field]?.trim();
     return text ? [[field, isList ? text.match(/[^\s,]+/g) : text] as const] : [];
   });
-  return { runbook, detail: Object.fromEntries(filled) };
+  const detail: Record<string, string | string[] | null> = Object.fromEntries(filled);
+  return { runbook, detail };
 }
 
 /** The command that asks for the same as a form, whatever deployment the shell is set to. It sends nothing. */
@@ -74,8 +76,12 @@ export class Actions {
 
   /** @returns the id of the dry run. @throws {UserError} when a field is wrong. */
   async dryRun(body: unknown): Promise<RunId> {
-    const { table, bus } = this.#cluster;
+    const { table, bus, variables } = this.#cluster;
     const { runbook, detail: fields } = readForm(body);
+    if (Array.isArray(fields.nodes)) {
+      const ids = fields.nodes.map((word) => instanceIdOf(word, variables, async () => table));
+      fields.nodes = await Promise.all(ids);
+    }
     // With its id, a request that is sent twice is one run.
     const detail = { ...fields, id: newRunId(runbook) };
     const { wrong } = readAsked(runbook, detail);

@@ -1,11 +1,14 @@
 import { openJournals } from "../../cli/commands/history.ts";
+import { askServer } from "../../cli/commands/nodes.ts";
 import { BETWEEN, consulText } from "../../cli/compare-nodes.ts";
+import { UserError } from "../../cli/output.ts";
 import { readRecord } from "../../cli/table.ts";
-import { InstanceId, NodeId } from "../../lambdas/contracts/ids.ts";
-import type { SeenNode } from "./nodes.ts";
+import { createAllocations } from "../../lambdas/clients/nomad/allocations.ts";
+import { InstanceId, NodeId, NomadNodeId } from "../../lambdas/contracts/ids.ts";
+import { type SeenNode, seeNodes } from "./nodes.ts";
 import { action, card, link, type OpenPage, time, timeline, timelineCard } from "./pages.ts";
-import { type Cluster, polled, type Source } from "./sources.ts";
-import type { Cell, Page } from "./view.ts";
+import { type Cluster, polled, Source } from "./sources.ts";
+import type { Cell, Page, Section } from "./view.ts";
 
 const NODE_ACTIONS = {
   Diagnose: "Diagnose Nodes",
@@ -30,6 +33,15 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
   const ec2 = polled("EC2", 10, async () => {
     const machine = instanceId && (await compute.instance(instanceId));
     return machine ? { ...machine, status: await compute.status(machine.id) } : null;
+  });
+  const allocations = new Source("Allocations", 5, async () => {
+    await sources.nomad.refresh();
+    const [newest] = seeNodes(cluster).find(({ node }) => node === id)?.nomad ?? [];
+    return askServer("nomad", variables, async (http) => {
+      if (newest) return createAllocations(http)(NomadNodeId.parse(newest.id));
+      if (sources.nomad.fresh) return [];
+      throw new UserError(sources.nomad.state.why);
+    });
   });
 
   function show(nodes: readonly SeenNode[]): Page {
@@ -130,8 +142,39 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
           },
         ]),
       ],
-      sections: [timelineCard(history)],
+      sections: [allocationsCard(allocations, nomadUi), timelineCard(history)],
     };
   }
-  return { sources: [ec2, stored, history], show };
+  return { sources: [ec2, stored, allocations, history], show };
+}
+
+type Allocations = Awaited<ReturnType<ReturnType<typeof createAllocations>>>;
+
+/** The allocations that have not stopped. */
+function allocationsCard(source: Source<Allocations>, nomadUi: string | undefined): Section {
+  const rows = (source.value ?? [])
+    .filter(({ clientStatus }) => clientStatus !== "complete" && clientStatus !== "failed")
+    .toSorted((a, b) => a.name.localeCompare(b.name))
+    .map(({ id, name, namespace, jobType, clientStatus, desiredStatus, changedAt }): Cell[] => {
+      const status =
+        clientStatus === "running" && desiredStatus !== "run" ? "stopping" : clientStatus;
+      return [
+        {
+          text: id.slice(0, 8),
+          href: nomadUi && `${nomadUi}/ui/allocations/${encodeURIComponent(id)}`,
+        },
+        {
+          text: status,
+          tone: status === "running" ? "ok" : status === "pending" ? "busy" : "warn",
+        },
+        name,
+        namespace,
+        jobType,
+        time(changedAt),
+      ];
+    });
+  const head = ["ID", "Status", "Name", "Namespace", "Type", "Changed"];
+  // Nomad leaves the others out without a word.
+  const none = "Nothing runs here in the namespaces where your token has read-job.";
+  return card(source, { title: "Allocations", table: { head, rows } }, none);
 }

@@ -83,8 +83,8 @@ function workOf(record: NodeItem): Work {
   const [phase = "waiting"] = phases[reached - 1] ?? [];
   const { remaining, emptyAt, goneAt, keptUntil } = record.progress;
   const left = remaining?.length;
-  const reasons = record.intents.map(({ reason, asked }) =>
-    asked ? `asked to ${asked.action}` : reason,
+  const reasons = record.intents.map(({ reason, asked, scaleIn }) =>
+    scaleIn ? "scale-in" : asked ? `asked to ${asked.action}` : reason,
   );
   return {
     phases: phases.map(([name]) => name),

@@ -3,6 +3,7 @@ import { rotationRow, watchedRow } from "../../cli/commands/rotations.ts";
 import { progressOf, runJournal, runRow } from "../../cli/commands/runs.ts";
 import { peekDeadLetters } from "../../cli/dead-letters.ts";
 import { readRun } from "../../cli/table.ts";
+import { waitingWork } from "../../cli/waiting-work.ts";
 import { NodeId, RunId } from "../../lambdas/contracts/ids.ts";
 import { parseMessage, UnparsableMessage } from "../../lambdas/contracts/messages.ts";
 import type { RunItem } from "../../lambdas/contracts/run-item.ts";
@@ -113,7 +114,15 @@ export function runsTable(runs: readonly RunItem[]): Table {
       progressOf(run),
     ];
   });
-  return { head: ["Run", "State", "Runbook", "Why", "By", "Asked", "Progress"], rows };
+  return { head: ["Run", "State", "Runbook", "Reason", "By", "Asked", "Progress"], rows };
+}
+
+/** The jobs that Nomad can't place; null if there are none. */
+export function unplacedCard({ sources: { control } }: Cluster, now: Date): Section | null {
+  const { head, rows, note } = waitingWork(control.value?.capacity, now);
+  if (rows.length === 0) return null;
+  const titles = head.map((title) => title.replace(/^./, (first) => first.toUpperCase()));
+  return card(control, { title: "Jobs without a place", note, table: { head: titles, rows } });
 }
 
 /** The latest runs. */

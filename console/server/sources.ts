@@ -21,6 +21,7 @@ import {
   readWatch,
   type TableConnection,
 } from "../../cli/table.ts";
+import { readCapacity } from "../../cli/waiting-work.ts";
 import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
 import { createCompute } from "../../lambdas/clients/aws/ec2.ts";
 import { findOlder, findOutdated } from "../../lambdas/clients/aws/outdated.ts";
@@ -245,6 +246,7 @@ export function watchCluster(deployment: Deployment) {
     control: polled("Drover's state", 5, async () => ({
       mode: await readMode(table),
       sweep: await readSweepReport(table),
+      capacity: await readCapacity(table),
       start:
         config.cluster &&
         (await createFirstStartRecord(table.documents, table.table).get("first-start")),

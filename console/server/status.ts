@@ -1,5 +1,6 @@
 import { rotationRow } from "../../cli/commands/rotations.ts";
 import { isStuck, judgeSweep } from "../../cli/doctor/deployment.ts";
+import { waitingWork } from "../../cli/waiting-work.ts";
 import { isServersGroup } from "../../lambdas/contracts/config/cluster.ts";
 import { modeOf } from "../../lambdas/contracts/mode.ts";
 import { NEWS, type News } from "../../lambdas/contracts/news.ts";
@@ -11,7 +12,12 @@ import type { Cluster } from "./sources.ts";
 import type { Need, Status } from "./view.ts";
 
 /** Whether all is well, and what needs a person. What could not be read is never taken for well. */
-export function statusOf(cluster: Cluster, nodes: readonly SeenNode[], now: Date): Status {
+export function statusOf(
+  cluster: Cluster,
+  nodes: readonly SeenNode[],
+  now: Date,
+  dismissed: readonly string[] = [],
+): Status {
   const { config, sources } = cluster;
   const needs = [
     ...serverNeeds(cluster),
@@ -20,7 +26,9 @@ export function statusOf(cluster: Cluster, nodes: readonly SeenNode[], now: Date
     ...rotationNeeds(cluster, now),
     ...runNeeds(cluster, now),
     ...nodes.flatMap((node) => nodeNeed(node, now) ?? []),
-  ].sort((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
+  ]
+    .filter(({ key }) => !key || !dismissed.includes(key))
+    .sort((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
   // First, since it explains most of the others.
   needs.unshift(...startNeeds(cluster));
   const control = sources.control.value;
@@ -45,13 +53,14 @@ export function statusOf(cluster: Cluster, nodes: readonly SeenNode[], now: Date
       sources.nomad.state.why &&
       "This machine can't see Nomad, but Drover's functions reached it in their last sweep",
   ].flatMap((sentence) => (sentence ? `${sentence}.` : []));
-  return { ...verdictOf(cluster, nodes, needs), detail: detail.join(" "), mode, needs };
+  return { ...verdictOf(cluster, nodes, needs, now), detail: detail.join(" "), mode, needs };
 }
 
 function verdictOf(
   cluster: Cluster,
   nodes: readonly SeenNode[],
   needs: readonly Need[],
+  now: Date,
 ): Pick<Status, "tone" | "sentence"> {
   const { sources, raft } = cluster;
   const [first] = needs;
@@ -72,6 +81,10 @@ function verdictOf(
     return { tone: "warn", sentence: `${counted(down, "node")} down. Nothing needs you yet.` };
   const [shortage] = shortages(cluster);
   if (shortage) return { tone: "warn", sentence: shortage };
+  const { rows: unplaced, isCurrent } = waitingWork(sources.control.value?.capacity, now);
+  const jobs = new Set(unplaced.map(([job]) => job)).size;
+  if (isCurrent && jobs > 0)
+    return { tone: "warn", sentence: `Nomad can't place ${counted(jobs, "job")}.` };
   const states = Object.values(sources).map(({ state }) => state.state);
   if (states.includes("failed") || raft.vault.isSilent)
     return { tone: "idle", sentence: "Nothing needs you, as far as the console can see." };
@@ -173,7 +186,7 @@ function* rotationNeeds({ sources }: Cluster, now: Date): Iterable<Need> {
   }
 }
 
-/** Nobody can acknowledge a bad outcome, so it is listed for this long. */
+/** A bad outcome is listed for this long, unless it is dismissed. */
 const LISTED_SECONDS = 3_600;
 const STUCK = 'Nobody has continued it for ten minutes. "drover doctor" checks the functions.';
 
@@ -186,7 +199,9 @@ function* runNeeds({ sources }: Cluster, now: Date): Iterable<Need> {
       yield { tone: "bad", title: `Run ${id} is stuck`, why: STUCK, href };
     if (!finished || secondsBetween(finished.at, now) > LISTED_SECONDS) continue;
     const { needsYou, says }: News = NEWS.Run[finished.outcome];
-    if (needsYou) yield { tone: "warn", title: `Run ${id}: ${says}`, why: finished.why, href };
+    // With the time, a run that ends badly again is listed again.
+    const key = `${id}@${finished.at.getTime()}`;
+    if (needsYou) yield { tone: "warn", title: `Run ${id}: ${says}`, why: finished.why, href, key };
   }
 }
 

@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
+import { plain } from "../../lambdas/contracts/text.ts";
 import { type Actions, FORMS, whyReadOnly } from "./actions.ts";
 import { nodePage } from "./node-page.ts";
 import { poolsOf, seeNodes } from "./nodes.ts";
@@ -9,6 +10,7 @@ import {
   runPage,
   runsPage,
   runsTable,
+  unplacedCard,
 } from "./pages.ts";
 import { serversPage } from "./servers.ts";
 import type { Cluster } from "./sources.ts";
@@ -21,7 +23,8 @@ const PAUSE_MILLISECONDS = { least: 100, most: 500 };
 /**
  * The server-sent events of one browser: everything first, then what has changed. Sources are read only from here, so
  * nothing is read while nobody looks.
- * @param query `list` and `id` name the page, `dryRun` the dry run that its dialog shows.
+ * @param query `list` and `id` name the page, `dryRun` the dry run that its dialog shows, and `dismissed` the
+ * keys of the needs that its user has dismissed.
  */
 export async function* streamUpdates(
   cluster: Cluster,
@@ -38,13 +41,14 @@ export async function* streamUpdates(
     const nodes = seeNodes(cluster);
     const view: View = {
       setup: setupOf(cluster),
-      status: statusOf(cluster, nodes, now),
+      status: statusOf(cluster, nodes, now, query.getAll("dismissed")),
       sources: sources.map(({ state }) => state),
       pools: poolsOf(cluster, nodes),
       running: runsTable(
         cluster.sources.runs.value?.filter(({ finished, asked }) => !finished && !asked?.dryRun) ??
           [],
       ),
+      unplaced: unplacedCard(cluster, now),
       page: page.show(nodes, now),
       dryRun: dryRun?.value ?? null,
     };
@@ -54,7 +58,8 @@ export async function* streamUpdates(
       nodes: changed.map(([, node]) => node),
       gone,
     };
-    yield `data: ${JSON.stringify(update)}\n\n`;
+    // Direction characters in a name or a reason would turn the text around it.
+    yield `data: ${JSON.stringify(update, (_key, value) => (typeof value === "string" ? plain(value) : value))}\n\n`;
     // The event leaves first: a hundred requests to AWS would hold it up.
     await sleep(PAUSE_MILLISECONDS.least);
     const reads = [...sources, ...Object.values(cluster.raft)].flatMap(

@@ -11,6 +11,8 @@ export interface View {
   readonly pools: readonly Pool[];
   /** Runs that have not ended. */
   readonly running: Table;
+  /** The jobs that Nomad can't place; null if there are none. */
+  readonly unplaced: Section | null;
   /** Null for the overview and the list of nodes, which the browser draws from the nodes. */
   readonly page: Page | null;
   readonly dryRun: DryRun | null;
@@ -58,6 +60,8 @@ export interface Need {
   readonly why: string;
   readonly href?: string;
   readonly action?: Action;
+  /** By this a browser can dismiss it. Only what has ended has one. */
+  readonly key?: string;
 }
 
 /** A button that opens the form of a runbook. */

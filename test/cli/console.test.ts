@@ -12,7 +12,7 @@ import { askServer, readConsul } from "../../cli/commands/nodes.ts";
 import { heardFrom } from "../../cli/compare-nodes.ts";
 import { connectTable, readRotations, readSweepReport } from "../../cli/table.ts";
 import { poolsOf, seeNodes } from "../../console/server/nodes.ts";
-import { runPage } from "../../console/server/pages.ts";
+import { runPage, unplacedCard } from "../../console/server/pages.ts";
 import { startConsole } from "../../console/server/server.ts";
 import { serversPage } from "../../console/server/servers.ts";
 import { type Cluster, type Deployment, watchCluster } from "../../console/server/sources.ts";
@@ -24,10 +24,14 @@ import { FIRST_START_ITEM, SET_UP } from "../../lambdas/contracts/first-start.ts
 import { RunId } from "../../lambdas/contracts/ids.ts";
 import { JOBS_ITEM } from "../../lambdas/contracts/jobs.ts";
 import { RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
-import { JOURNAL_SORT_KEY_PREFIX, runPartition } from "../../lambdas/contracts/table.ts";
+import {
+  JOURNAL_SORT_KEY_PREFIX,
+  RUNS_PARTITION,
+  runPartition,
+} from "../../lambdas/contracts/table.ts";
 import { DEFAULT_LOCAL_CONFIG, LocalRotate } from "../../local/stack/config.ts";
 import { LOCAL_BUS, type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
-import { ID, record } from "../helpers/cli.ts";
+import { ID, record, unplacedJob } from "../helpers/cli.ts";
 import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { drover } from "./in-process.ts";
 
@@ -210,6 +214,14 @@ describe("what the console shows", () => {
     expect(shown(cluster).tone).toBe("ok");
     for (const instance of group?.Instances ?? []) instance.LifecycleState = "Pending:Wait";
     expect(shown(cluster).sentence).toContain("0 of 6");
+  });
+
+  it("is not green while Nomad can't place a job", async () => {
+    const cluster = watch();
+    await look(cluster);
+    cluster.sources.control.value.capacity = unplacedJob(new Date());
+    expect(shown(cluster)).toMatchObject({ tone: "warn", sentence: "Nomad can't place 1 job." });
+    expect(unplacedCard(cluster, new Date()).table.rows[0]).toContain("shop/web");
   });
 
   it("is not green while a node outside AWS is down", async () => {
@@ -449,6 +461,53 @@ describe("the console's server", () => {
       fields: { name: "barrier", why: "a test" },
     });
     expect(lines).toContainEqual(expect.objectContaining({ kind: "would", step: "rehearse" }));
+  });
+
+  it("lists the allocations of a healthy node", async () => {
+    stack.cluster.nomad.registerJob({ id: "agent\u202e", type: "system" });
+    const { follow } = await signIn();
+    const rowOf = ({ view }) =>
+      view.page?.sections[0].table?.rows.find((row) => row[1].tone === "ok");
+    const row = rowOf((await follow(`list=nodes&id=${ID}`, rowOf)).at(-1));
+    expect(row.slice(1, 5)).toEqual([
+      { text: "running", tone: "ok" },
+      expect.stringMatching(/^agent\./),
+      "default",
+      "system",
+    ]);
+  });
+
+  it("shows a stored reason harmlessly, and lets a browser dismiss a refused request", async () => {
+    const at = new Date().toISOString();
+    const [asked, finished] = [
+      { why: "a\u202eb password=hunter2" },
+      { outcome: "refused", why: "no", at },
+    ];
+    const Item = {
+      pk: RUNS_PARTITION,
+      sk: "old",
+      id: "old",
+      version: 1,
+      runbook: "Set Mode",
+      eventId: "e",
+      askedAt: at,
+      asked,
+      finished,
+    };
+    await deployment.table.documents.send(
+      new PutCommand({ TableName: deployment.table.table, Item }),
+    );
+    const { follow } = await signIn();
+    const needOf = ({ view }) =>
+      view.status?.needs.find(({ title }) => title.startsWith("Run old"));
+    const updates = await follow("list=runs", needOf);
+    expect(JSON.stringify(updates)).toContain('"ab password=[redacted]"');
+    const [first] = await follow(`dismissed=${needOf(updates.at(-1)).key}`, () => true);
+    expect([needOf(first), first.view.status.sentence]).toEqual([
+      undefined,
+      expect.not.stringContaining("old"),
+    ]);
+    expect(needOf((await follow("dismissed=old@1", () => true))[0])).toBeDefined();
   });
 
   it("streams only changes after the first event, and no secret", async () => {

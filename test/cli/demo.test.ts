@@ -10,6 +10,7 @@ import { watch } from "../../local/demo/watch.ts";
 import type { LocalStack } from "../../local/stack/stack.ts";
 import { VaultModel } from "../../local/vault/model.ts";
 import { type CliRun, runCli } from "../helpers/cli.ts";
+import { drover } from "./in-process.ts";
 
 describe("drover demo", () => {
   let timeline: CliRun;
@@ -17,11 +18,11 @@ describe("drover demo", () => {
   let rotation: CliRun;
 
   beforeAll(async () => {
-    [timeline, json, rotation] = await Promise.all([
-      runCli(["demo"]),
-      runCli(["demo", "--json"]),
-      runCli(["demo", "--story", "rotate"]),
-    ]);
+    // Each demo sets the variables of its process.
+    const inItsOwn = runCli(["demo"]);
+    json = await drover(["demo", "--json"]);
+    rotation = await drover(["demo", "--story", "rotate"]);
+    timeline = await inItsOwn;
   });
 
   it("shows an instance's life from its launch to nothing left, in order", () => {

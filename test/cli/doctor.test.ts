@@ -1,8 +1,9 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { DeleteCommand, DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-dynamodb";
-import { afterAll, beforeAll, expect, it, vi } from "vitest";
+import { afterAll, beforeAll, expect, it } from "vitest";
 import type { Finding } from "../../cli/doctor/finding.ts";
+import { readSweepReport } from "../../cli/table.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { CONTROL_ITEM } from "../../lambdas/contracts/table.ts";
 import { ISOLATED_SUBNET, PUBLIC_SUBNET } from "../../local/aws/ec2/network.ts";
@@ -12,15 +13,12 @@ import { drover } from "./in-process.ts";
 
 const GROUP = "nomad-clients";
 
-// It only ends a poll that never succeeds.
-vi.setConfig({ testTimeout: 240_000 });
-
 let stack: LocalStack;
 let documents: DynamoDBDocumentClient;
 let configuration: string;
 
 beforeAll(async () => {
-  stack = await startLocalStack({ config: DEFAULT_LOCAL_CONFIG, sweepSeconds: 2 });
+  stack = await startLocalStack({ config: DEFAULT_LOCAL_CONFIG, sweepSeconds: 3_600 });
   documents = DynamoDBDocumentClient.from(new DynamoDBClient({}));
   configuration = readFileSync(configFile(), "utf8");
 });
@@ -28,8 +26,19 @@ afterAll(() => stack.stop());
 
 const configFile = () => stack.environment[ENVIRONMENT.configFile] ?? "";
 
-async function examine(): Promise<Finding[]> {
-  return JSON.parse((await drover(["doctor", "--json"], stack.environment)).stdout);
+async function examine(): Promise<{ code: number | null; findings: Finding[] }> {
+  const { code, stdout } = await drover(["doctor", "--json"], stack.environment);
+  return { code, findings: JSON.parse(stdout) };
+}
+
+/** Has one sweep run, and waits for its report. */
+async function sweep(): Promise<void> {
+  const table = { documents, table: stack.environment[ENVIRONMENT.table] };
+  const lastAt = async () => (await readSweepReport(table))?.at.getTime();
+  const before = await lastAt();
+  const end = aws().eventBridge.schedule("one-sweep", 3_600, stack.queues.sweep.queue, 0);
+  await expect.poll(lastAt, { interval: 200 }).not.toBe(before);
+  end();
 }
 
 /** Changes the configuration that the doctor reads; the functions have read theirs. */
@@ -60,21 +69,24 @@ const aws = () => stack.cluster.aws;
 const busName = () => stack.environment[ENVIRONMENT.bus] ?? "";
 
 /** Lets Drover's Nomad token only read nodes, or all that it needs again. */
-function narrowToken(isNarrow: boolean): void {
+function narrowToken(isNarrow: boolean): Promise<void> {
   const { tokens, policies } = stack.cluster.nomad.access;
   const secret = stack.secrets.get("drover/nomad-token");
   const token = [...tokens.values()].find(({ secretId }) => secretId === secret);
   for (const name of token?.policies ?? []) {
     policies.set(name, { ...policies.get(name), node: isNarrow ? "read" : "write" });
   }
+  return sweep();
 }
 const terminateHook = (heartbeatTimeoutSeconds: number, name = "drover-terminate") =>
   aws().autoScaling.putHook(GROUP, { name, transition: "terminating", heartbeatTimeoutSeconds });
 
 it("finds nothing wrong with a stack that works, and says what nobody watches", async () => {
-  await expect
-    .poll(async () => (await examine()).filter(({ state }) => state !== "ok"), { interval: 500 })
-    .toMatchObject([{ about: "credentials", state: "could not check" }]);
+  await sweep();
+  const { findings } = await examine();
+  expect(findings.filter(({ state }) => state !== "ok")).toMatchObject([
+    { about: "credentials", state: "could not check" },
+  ]);
   const { code, stdout } = await drover(["doctor"], stack.environment);
   expect(code).toBe(2);
   expect(stdout).toMatch(/^ok {15}deployment: its table is drover-local$/m);
@@ -86,7 +98,7 @@ it("never calls ok what it may not look at, and checks the rest", async () => {
   faults.deny("ssm:DescribeInstanceInformation");
   faults.deny("secretsmanager:DescribeSecret");
   try {
-    const findings = await examine();
+    const { findings } = await examine();
     const of = (what: string) => findings.filter(({ about }) => about === what);
     expect(of("secrets").map(({ state }) => state)).toEqual(Array(4).fill("could not check"));
     expect(of(`group ${GROUP}`).at(-1)).toEqual({
@@ -263,6 +275,7 @@ const FAULTS: readonly (readonly [
       const { tokens } = stack.cluster.nomad.access;
       const secret = stack.secrets.get("drover/nomad-token");
       for (const [id, { secretId }] of tokens) if (secretId === secret) tokens.delete(id);
+      return sweep();
     },
     /the functions have no access to Nomad's nodes: /,
     /sweep-source-unread/,
@@ -279,17 +292,14 @@ function disable(disabled: boolean): void {
 it.each(FAULTS)("finds %s, and names the fix", async (_name, plant, text, fix, repair) => {
   await plant();
   try {
-    await expect
-      .poll(async () => (await examine()).filter(({ state }) => state === "wrong"), {
-        interval: 500,
-      })
-      .toContainEqual({
-        about: expect.any(String),
-        state: "wrong",
-        text: expect.stringMatching(text),
-        fix: expect.stringMatching(fix),
-      });
-    expect((await drover(["doctor"], stack.environment)).code).toBe(1);
+    const { code, findings } = await examine();
+    expect(findings).toContainEqual({
+      about: expect.any(String),
+      state: "wrong",
+      text: expect.stringMatching(text),
+      fix: expect.stringMatching(fix),
+    });
+    expect(code).toBe(1);
   } finally {
     configure(() => undefined);
     await repair();

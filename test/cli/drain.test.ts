@@ -34,7 +34,7 @@ describe("a scale-in on the local stack, seen through the CLI", () => {
     nomad.faults.set("away");
     aws.autoScaling.terminateInstance(LEAVING, true);
     await expect
-      .poll(async () => JSON.parse((await run("status", "--json")).stdout))
+      .poll(async () => JSON.parse((await run("status", "--json")).stdout), { interval: 300 })
       .toMatchObject([{ nodeId: LEAVING, group: "nomad-clients" }]);
     expect(rowsOf((await run("status")).stdout)[1]).toMatch(
       /i-0123456789abcdef1 .* nomad-clients .* terminate-hook .* in \d+ s/,
@@ -71,7 +71,7 @@ describe("put-event", () => {
     expect(stdout).toContain("put EC2 Instance-terminate Lifecycle Action on drover-local");
     expect(code).toBe(0);
     await expect
-      .poll(async () => (await run("history", SAMPLE)).stdout)
+      .poll(async () => (await run("history", SAMPLE)).stdout, { interval: 300 })
       .toContain("the event says the instance leaves, but Auto Scaling says InService");
     const node = stack.cluster.nomad.node(stack.cluster.nodeId(SAMPLE));
     expect(node).toMatchObject({ eligible: true, drain: null });
@@ -89,7 +89,7 @@ describe("put-event", () => {
 
 it("says what to do when its port is taken", async () => {
   const { port } = new URL(stack.awsEndpoint);
-  const { code, stderr } = await runCli(["local", "--port", port], stack.environment);
+  const { code, stderr } = await drover(["local", "--port", port], stack.environment);
   expect(stderr).toMatch(
     /^drover: the port is taken: choose another one with --port \(.*EADDRINUSE.*\)\n$/,
   );

@@ -8,7 +8,7 @@ const output = new AsyncLocalStorage<{ stdout: string; stderr: string }>();
 
 /**
  * Runs a command of `drover` in this process, which takes a hundredth of the time of `runCli`.
- * Standard input, signals and the demo, which sets variables, need one of their own.
+ * Standard input and signals need one of their own.
  */
 export async function drover(
   args: readonly string[],

@@ -7,6 +7,7 @@ import { afterAll, beforeAll, beforeEach, expect, it, vi } from "vitest";
 import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";
+import { serveAnswers } from "../../local/face.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { SlackModel } from "../../local/slack.ts";
 import { type Functions, startFunctions } from "../../local/stack/functions.ts";
@@ -113,6 +114,48 @@ it.each([
   expect(operators()).toEqual([[arn], []]);
 });
 
+it("writes a new cluster for the credentials, in an account without groups", async () => {
+  const empty = await startCliWorld();
+  const home = process.cwd();
+  process.chdir(folder);
+  const { code, stdout, stderr } = await drover(["init"], empty.environment).finally(() => {
+    process.chdir(home);
+    return empty.stop();
+  });
+  expect([code, stderr]).toEqual([0, ""]);
+  expect(stdout).toMatch(/Next:\n {2}drover deploy\n {2}drover verify\n$/);
+  expect(readConfigFile(output())).toMatchObject({
+    account: "123456789012",
+    runbooks: { principals: ["arn:aws:iam::123456789012:user/local"] },
+    cluster: { pools: [{ capacity: {} }] },
+  });
+});
+
+it("--new --output writes its file with the Region's zones, and never over another", async () => {
+  const zones = ["d", "a", "c"].map(
+    (each) => `<item><zoneName>ap-northeast-1${each}</zoneName></item>`,
+  );
+  const ec2 = await serveAnswers(() => ({
+    status: 200,
+    headers: {},
+    body: `<Response><availabilityZoneInfo>${zones.join("")}</availabilityZoneInfo></Response>`,
+  }));
+  const variables = {
+    ...world.environment,
+    AWS_REGION: "ap-northeast-1",
+    AWS_ENDPOINT_URL_EC2: ec2.address,
+  };
+  const { stdout } = await drover(["init", "--new", "--output", output()], variables).finally(() =>
+    ec2.close(),
+  );
+  expect(stdout).toContain(`drover deploy --config ${output()}`);
+  expect((await run("init", "--new", "--output", output())).stderr).toContain("exists already");
+  expect(readConfigFile(output())).toMatchObject({
+    region: "ap-northeast-1",
+    cluster: { network: { zones: ["a", "c", "d"] } },
+  });
+});
+
 /** The commands of the README that lead from nothing to the first drained node. */
 const COMMANDS = /## Attach to an existing cluster[\s\S]*?```sh\n([\s\S]*?)```/
   .exec(readFileSync("README.md", "utf8"))?.[1]
@@ -139,7 +182,7 @@ it("the five commands of the README lead to a drained node", async () => {
       [ENVIRONMENT.table]: TABLE_NAME,
       [ENVIRONMENT.bus]: config.name,
     };
-    const seconds = { sweep: 1, rotations: 300 };
+    const seconds = { sweep: 2, rotations: 300 };
     const endpoint = world.environment.AWS_ENDPOINT_URL ?? "";
     const slack = new SlackModel(aws.clock);
     functions = startFunctions(aws, endpoint, variables, config, new Map(), seconds, slack);
@@ -151,7 +194,7 @@ it("the five commands of the README lead to a drained node", async () => {
       const [program, ...args] = command.split(" ");
       if (program === "drover" && args[0] !== "deploy") {
         await expect
-          .poll(async () => (await drover(args, environment)).stdout)
+          .poll(async () => (await drover(args, environment)).stdout, { interval: 1_000 })
           .not.toMatch(/^wrong|no sweep/m);
       } else if (program === "aws") {
         expect(args.slice(0, 2)).toEqual([
@@ -169,7 +212,7 @@ it("the five commands of the README lead to a drained node", async () => {
     expect(hooks()).toEqual(["drover-terminate"]);
     const history = () => drover(["history", INSTANCE], environment);
     await expect
-      .poll(async () => (await history()).stdout)
+      .poll(async () => (await history()).stdout, { interval: 500 })
       .toContain("* completed hook drover-terminate with CONTINUE");
     expect(world.cluster.killed).toEqual([]);
     const pause = ["mode", "pause"];

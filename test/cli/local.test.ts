@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, it } from "vitest";
 import { CORE_FUNCTIONS } from "../../lambdas/contracts/functions.ts";
 import { DEFAULT_LOCAL_CONFIG, LocalConfig } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
+import { NODE_COMPILE_CACHE } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
 
 const GROUP = "nomad-clients";
@@ -147,7 +148,7 @@ it("says what it writes to a real server before it does", async () => {
 function startLocal(args: readonly string[]) {
   const program = fileURLToPath(new URL("../../bin/drover.ts", import.meta.url));
   const child = spawn(process.execPath, [program, "local", ...args], {
-    env: { ...process.env, ...stack.environment },
+    env: { NODE_COMPILE_CACHE, ...process.env, ...stack.environment },
     stdio: ["ignore", "pipe", "inherit"],
   });
   return { process: child, lines: createInterface(child.stdout)[Symbol.asyncIterator]() };

@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { GroupName, NodeId, RunId } from "../../lambdas/contracts/ids.ts";
 import type { JournalItem } from "../../lambdas/contracts/table.ts";
-import { type CliWorld, ID, OTHER, startCliWorld } from "../helpers/cli.ts";
-import { drover } from "./in-process.ts";
+import { type CliWorld, ID, OTHER, record, startCliWorld, unplacedJob } from "../helpers/cli.ts";
+import { drover, rowsOf } from "./in-process.ts";
 
 const NOW = Date.now();
 const MINUTE = 60_000;
@@ -119,4 +119,30 @@ it("status says what the first start waits for", async () => {
   expect(stdout).toMatch(
     /^The first start waits at "wait for servers" since .*: Consul has no leader/,
   );
+});
+
+it("status names a scale-in and the jobs that Nomad can't place, within 120 columns", async () => {
+  const run = async (...args) => (await drover(["status", ...args], world.environment)).stdout;
+  expect(await run("--jobs")).toBe("Drover has not read Nomad's jobs.\n");
+  const at = new Date(NOW).toISOString();
+  const waiting = {
+    step: "wait for the successors",
+    why: "a long sentence ".repeat(20),
+    since: at,
+  };
+  const intents = [{ key: "k", reason: "asked", scaleIn: true, occurredAt: at, deadlineAt: at }];
+  await world.remember(record(undefined, { group: "production-default", intents, waiting }));
+  await world.capacity.put(unplacedJob(new Date()));
+  const text = await run();
+  expect(text).not.toMatch(/^.{121}/m);
+  expect(rowsOf(text)[1]).toMatch(/│ scale-in │.*waits for: (a long sentence ?){20}$/);
+  expect(rowsOf(text)[3]).toMatch(
+    /^│ shop.web │ app │ default │ 2 │.*not enough memory; adds a node/,
+  );
+  expect(JSON.parse(await run("--jobs", "--json"))).toMatchObject({
+    isCurrent: true,
+    jobs: [{ jobId: "web" }],
+  });
+  await world.capacity.put({ ...unplacedJob(new Date(NOW - 120 * MINUTE)), version: 1 });
+  expect(await run()).toMatch(/last read Nomad's jobs 1\d\d min ago/);
 });

@@ -127,7 +127,7 @@ describe("rotations in the table", () => {
       const following = run("rotate", TOKEN, "--follow");
       await expect.poll(() => onBus).toHaveLength(1);
       await write(TOKEN, "start", "saw", "not rotated again: the mode is pause");
-      expect(await following).toContain("the mode is pause");
+      expect(await following).toContain("drover: not rotated again: the mode is pause");
     });
 
     it("ends with the lines of a rehearsal", async () => {

@@ -8,7 +8,7 @@ import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
 import { drover, rowsOf } from "./in-process.ts";
 
-const [FIRST = ""] = DEFAULT_LOCAL_CONFIG.groups[0]?.instances ?? [];
+const [FIRST = "", SECOND = ""] = DEFAULT_LOCAL_CONFIG.groups[0]?.instances ?? [];
 
 describe("runbooks on the local stack, from the command line", () => {
   let stack: LocalStack;
@@ -71,6 +71,87 @@ describe("runbooks on the local stack, from the command line", () => {
       code: 1,
       stderr: expect.stringContaining("no configured group"),
     });
+  });
+
+  it("exits with 1 for a refused run that it does not follow, and takes the corrected one", async () => {
+    const request = (node) => run("run", "diagnose-nodes", node, "--reason", "a", "--id", "typo");
+    expect(await request("i-0fffffffffffffff0")).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining("refused: no configured group"),
+    });
+    expect(await request(FIRST)).toMatchObject({ code: 0, stderr: "" });
+  });
+
+  it("lets a request stand whose answer it may not read", async () => {
+    const { code, stderr } = await run(
+      "run",
+      "diagnose-nodes",
+      FIRST,
+      "--reason",
+      "a",
+      "--table",
+      "other",
+    );
+    expect([code, stderr]).toEqual([
+      0,
+      expect.stringContaining("can't tell whether Drover accepts it"),
+    ]);
+  });
+
+  it("takes a Nomad node's id or name, unless that stands for several", async () => {
+    const { nomad } = stack.cluster;
+    const diagnose = (word, variables = {}) =>
+      drover(["run", "diagnose-nodes", word, "--reason", "a"], {
+        ...stack.environment,
+        ...variables,
+      });
+    const id = stack.cluster.nodeId(FIRST);
+    expect(await diagnose(id.slice(0, 8))).toMatchObject({
+      code: 0,
+      stderr: `${id.slice(0, 8)} is ${FIRST}\n`,
+    });
+    // Drover has drained it before.
+    expect((await diagnose(id, { NOMAD_ADDR: undefined })).stderr).toBe(`${id} is ${FIRST}\n`);
+    expect((await diagnose(id.slice(0, 4))).code).toBe(1);
+    nomad.addNode({ instanceId: "i-0aaaaaaaaaaaaaaa0", name: "ip-10-0-0-9", nodePool: "other" });
+    expect((await diagnose("ip-10-0-0-9")).stderr).toContain("ip-10-0-0-9 is i-0aaaaaaaaaaaaaaa0");
+    nomad.addNode({ instanceId: "i-0aaaaaaaaaaaaaaa1", name: "ip-10-0-0-9", nodePool: "other" });
+    expect(await diagnose("ip-10-0-0-9")).toMatchObject({
+      code: 1,
+      stdout: "",
+      stderr: expect.stringContaining("several nodes"),
+    });
+  });
+
+  it("keeps secrets and direction characters of a reason off the bus", async () => {
+    const sent = [];
+    stack.cluster.aws.eventBridge.onEvent(({ detail }) => sent.push(detail.why));
+    await run("run", "diagnose-nodes", FIRST, "--reason", "leaked\u202e token=abc123");
+    expect(sent).toContain("leaked token=[redacted]");
+    expect(sent.join()).not.toContain("abc123");
+  });
+
+  it("says that the mode holds a run back, and follows it when it is continued", async () => {
+    const held = `the mode holds the run back: nomad-clients is in pause until`;
+    const until = (outcome) =>
+      expect
+        .poll(async () => (await run("runs", "held")).stdout, { interval: 500 })
+        .toContain(outcome);
+    await run("mode", "pause", "--direct");
+    const asked = await run("run", "restart-agents", SECOND, "--reason", "a", "--id", "held");
+    expect(asked).toMatchObject({ code: 0, stderr: expect.stringContaining(held) });
+    await run("run", "stop-run", "held", "--reason", "first stop");
+    await until("finished, stopped");
+    const continued = run("run", "continue-run", "held", "--follow");
+    await expect
+      .poll(() => console.error.mock.calls.filter(([text]) => text.includes(held)))
+      .toHaveLength(2);
+    await run("run", "stop-run", "held", "--reason", "second stop");
+    const { code, stdout, stderr } = await continued;
+    expect(stdout).toMatch(/continued run held.*finished, stopped: second stop/s);
+    expect(stdout).not.toContain("first stop");
+    expect([code, stderr.split(held).length]).toEqual([1, 2]);
+    await run("mode", "act", "--direct");
   });
 
   it("sets the mode for some time, and shows it", async () => {

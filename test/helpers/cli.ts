@@ -12,6 +12,7 @@ import {
   type Said,
   type Sources,
 } from "../../cli/compare-nodes.ts";
+import { createCapacityRecord } from "../../lambdas/clients/aws/capacity.ts";
 import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
 import { createJobsRecord, createJournal, toNodeItem } from "../../lambdas/clients/aws/records.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
@@ -29,7 +30,7 @@ import { ModelCluster } from "../../local/cluster.ts";
 import { startNomadFace } from "../../local/nomad/http.ts";
 
 /** Half of what a process of the CLI costs is compiling: what one has compiled serves the next. */
-const NODE_COMPILE_CACHE = join(tmpdir(), "drover-compiled");
+export const NODE_COMPILE_CACHE = join(tmpdir(), "drover-compiled");
 
 const DROVER = fileURLToPath(new URL("../../bin/drover.ts", import.meta.url));
 
@@ -94,6 +95,7 @@ export async function startCliWorld(settings: ConstructorParameters<typeof Model
     /** Where rotate-tokens keeps what it knows. */
     rotations: createRotations(documents, TABLE_NAME),
     watch: createWatchRecord(documents, TABLE_NAME),
+    capacity: createCapacityRecord(documents, TABLE_NAME),
     jobs: createJobsRecord(documents, TABLE_NAME),
     rotationJournal: createRotationJournal(documents, journals),
     firstStart: createRecord(documents, journals).record,
@@ -149,6 +151,14 @@ export function record(outcome?: Outcome, change: object = {}): NodeItem {
     ...(outcome && { finished: { outcome, why: "a reason", at } }),
     ...change,
   });
+}
+
+/** What scale-pools stores when one job does not fit. */
+export function unplacedJob(checkedAt: Date) {
+  const job = { namespace: "shop", jobId: "web", taskGroup: "app", nodePool: "default", count: 2 };
+  const why = { reason: "not enough memory", nodeHelps: "yes", detail: "adds a node" };
+  const jobs = [{ ...job, ...why, since: checkedAt, version: 0, tried: [], refusedBy: [] }];
+  return { version: 0, checkedAt, jobs, groups: [], unneeded: [], kept: [] };
 }
 
 const said = <Value>(value: Value): Said<Value> => ({ kind: "said", value });

@@ -1,0 +1,53 @@
+import { createCapacityRecord } from "../lambdas/clients/aws/capacity.ts";
+import { CAPACITY_VALID_SECONDS, type CapacityItem } from "../lambdas/contracts/capacity.ts";
+import { redact } from "../lambdas/contracts/text.ts";
+import { secondsBetween } from "../lambdas/contracts/time.ts";
+import { ifUnreadable } from "../lambdas/engine/stored.ts";
+import { formatDuration } from "./output.ts";
+import type { TableConnection } from "./table.ts";
+
+/** The jobs that Nomad can't place, as `drover status` and the console show them. */
+export interface WaitingWork {
+  readonly head: readonly string[];
+  readonly rows: readonly (readonly string[])[];
+  /** Whether the list says something about the present. */
+  readonly isCurrent: boolean;
+  /** Why the list is old or incomplete. */
+  readonly note: string | undefined;
+}
+
+/** What scale-pools found in its last pass; undefined before the first, or if a newer version wrote it. */
+export function readCapacity({
+  documents,
+  table,
+}: TableConnection): Promise<CapacityItem | undefined> {
+  return createCapacityRecord(documents, table).get("capacity").catch(ifUnreadable(undefined));
+}
+
+/** A row for each task group that waits. */
+export function waitingWork(item: CapacityItem | undefined, now: Date): WaitingWork {
+  const { jobs = [], moreJobs, checkedAt, waiting } = item ?? {};
+  const age = (time: Date): string => formatDuration(secondsBetween(time, now));
+  const isCurrent =
+    checkedAt !== undefined && secondsBetween(checkedAt, now) <= CAPACITY_VALID_SECONDS;
+  const asked = checkedAt
+    ? `last read Nomad's jobs ${age(checkedAt)} ago`
+    : "has not read Nomad's jobs";
+  const notes = [
+    !isCurrent && `Drover ${asked}${waiting ? `: ${waiting.why}` : ""}.`,
+    moreJobs && `${moreJobs} more jobs wait.`,
+  ];
+  return {
+    head: ["job", "group", "pool", "unplaced", "for", "why"],
+    rows: jobs.map(({ namespace, jobId, taskGroup, nodePool, count, since, reason, detail }) => [
+      `${namespace}/${jobId}`,
+      taskGroup,
+      nodePool,
+      String(count),
+      age(since),
+      redact(`${reason}; ${detail}`),
+    ]),
+    isCurrent,
+    note: notes.filter(Boolean).join(" ") || undefined,
+  };
+}

@@ -1,0 +1,158 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
+import { DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-dynamodb";
+import { afterAll, beforeEach, expect, it } from "vitest";
+import { wholeProgram } from "../../cli/program.ts";
+import { SWEEP_ITEM } from "../../lambdas/contracts/table.ts";
+import { createNodeTable } from "../../local/aws/dynamodb.ts";
+import { startCliWorld } from "../helpers/cli.ts";
+import { drover } from "./in-process.ts";
+
+const world = await startCliWorld();
+const { AWS_ENDPOINT_URL: endpoint } = world.environment;
+const tableOf = (name) => `${name}-automation-Nodes0A1B2C3D-EXAMPLE`;
+const OF_GREEN = { DROVER_TABLE: tableOf("green"), DROVER_BUS: "green" };
+const folder = mkdtempSync(join(tmpdir(), "drover-deployment-"));
+const example = readFileSync("examples/attach.yaml", "utf8").replace(/^(name|mode):.*\n/gm, "");
+const write = (file, name, mode, text = example) =>
+  writeFileSync(join(folder, file), `name: ${name}\nmode: ${mode}\n${text}`);
+const buses = [];
+for (const name of ["blue", "green"]) {
+  await createNodeTable(new DynamoDBClient({ endpoint }), tableOf(name));
+  world.cluster.aws.eventBridge.createBus(name);
+}
+world.cluster.aws.eventBridge.onEvent((_event, bus) => buses.push(bus));
+await drover(["mode", "pause", "--direct"], { ...world.environment, ...OF_GREEN });
+
+beforeEach(() => {
+  const home = process.cwd();
+  process.chdir(folder);
+  write("drover.yaml", "blue", "observe");
+  write("green.yaml", "green", "act");
+  buses.length = 0;
+  return () => process.chdir(home);
+});
+afterAll(async () => {
+  await world.stop();
+  rmSync(folder, { recursive: true });
+});
+
+const run = (line, variables = {}) =>
+  drover(line.split(" "), { ...world.environment, DROVER_TABLE: undefined, ...variables });
+const [BLUE, GREEN] = [/^everything: observe\n$/, /^everything: pause until/];
+const ANNOUNCE = "put-event node-announcement --now";
+
+it.each([
+  ["drover.yaml", "", {}, "blue"],
+  ["drover.yaml, in its Region", "", { AWS_REGION: undefined }, "blue"],
+  [
+    "drover.yaml and its own variables",
+    "",
+    { DROVER_TABLE: tableOf("blue"), DROVER_BUS: "blue" },
+    "blue",
+  ],
+  ["the variable's file", "", { DROVER_CONFIG_FILE: "green.yaml" }, "green"],
+  ["--config", " --config drover.yaml", { DROVER_CONFIG_FILE: "green.yaml" }, "blue"],
+  ["--bus", " --bus green", {}, "green"],
+])("reads and changes the deployment of %s", async (_, flags, variables, name) => {
+  const { stdout, stderr } = await run(`mode${flags}`, variables);
+  expect([stdout, stderr]).toEqual([expect.stringMatching(name === "blue" ? BLUE : GREEN), ""]);
+  expect(await run(`${ANNOUNCE}${flags}`, variables)).toMatchObject({ code: 0, stderr: "" });
+  expect(buses).toEqual([name]);
+});
+
+it.each(Object.entries(OF_GREEN))("without a file %s is enough", async (name, value) => {
+  rmSync("drover.yaml");
+  expect((await run("mode", { [name]: value })).stdout).toMatch(GREEN);
+  await run(ANNOUNCE, { [name]: value });
+  expect(buses).toEqual(["green"]);
+});
+
+const CHANGES = [
+  ANNOUNCE,
+  "mode act",
+  "mode act --direct",
+  "run drain-nodes i-0123456789abcdef0 --reason a",
+  "rotate token",
+  "jobs reset traefik",
+  "node add",
+  "node remove mi-0123456789abcdef0 --force",
+  "restore --replace-servers",
+  "verify --disrupt --yes",
+  "console --act",
+];
+
+it.each(CHANGES)("%s refuses the variables or credentials of another deployment", async (line) => {
+  expect(await run(line, OF_GREEN)).toEqual({
+    code: 1,
+    stdout: "",
+    stderr: expect.stringMatching(/nothing was changed: drover.yaml is .* blue .*DROVER_BUS=green/),
+  });
+  write("drover.yaml", "blue", "act", example.replace('"123456789012"', '"999999999999"'));
+  expect((await run(line)).stderr).toContain("credentials are for account 123456789012");
+  expect(buses).toEqual([]);
+});
+
+it.each([
+  [{ DROVER_BUS: "blue", AWS_REGION: "us-east-1" }, "the Region us-east-1"],
+  [{ DROVER_TABLE: "drover-test" }, "DROVER_TABLE=drover-test"],
+])("%j is another deployment, too", async (variables, text) => {
+  expect(await run(ANNOUNCE, variables)).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining(text),
+  });
+});
+
+it("a command that reads says which of the two it shows", async () => {
+  expect(await run("mode", OF_GREEN)).toMatchObject({
+    stdout: expect.stringMatching(GREEN),
+    stderr: expect.stringContaining("shows the deployment of the variables"),
+  });
+  expect(await run("mode --config drover.yaml", OF_GREEN)).toMatchObject({
+    stdout: expect.stringMatching(BLUE),
+    stderr: expect.stringContaining("This uses drover.yaml"),
+  });
+});
+
+it("a broken file stops only those who rely on it", async () => {
+  writeFileSync("drover.yaml", "name: [");
+  expect((await run("mode")).stderr).toContain("neither YAML nor JSON");
+  expect(await run(ANNOUNCE, OF_GREEN)).toMatchObject({
+    code: 0,
+    stderr: expect.stringContaining("warning"),
+  });
+});
+
+it.each(["outcomes", "mode", "mode pause --direct"])("%s knows the file's groups", async (line) => {
+  expect(await run(`${line} --group typo`)).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining("no group typo, only: nomad-clients"),
+  });
+});
+
+it("prints the mode in force as JSON, and that of one group", async () => {
+  expect(JSON.parse((await run("mode --json")).stdout)).toEqual({ effective: "observe" });
+  expect((await run("mode --group nomad-clients")).stdout).toBe("nomad-clients: observe\n");
+});
+
+it("the mode in force is that of the deployed configuration, whatever the file says now", async () => {
+  const report = { at: new Date().toISOString(), unread: [], mode: "act" };
+  const documents = DynamoDBDocumentClient.from(new DynamoDBClient({ endpoint }));
+  await documents.send(
+    new PutCommand({ TableName: tableOf("blue"), Item: { ...SWEEP_ITEM, report } }),
+  );
+  expect((await run("mode")).stdout).toBe("everything: act\n");
+});
+
+it("every command that has a deployment takes --config", async () => {
+  const leaves = (command) =>
+    ["run", "node", "drover"].includes(command.name())
+      ? command.commands.flatMap(leaves)
+      : [command];
+  const without = leaves(await wholeProgram()).filter(
+    ({ options }) => !options.some(({ long }) => long === "--config"),
+  );
+  expect(without.map((command) => command.name())).toEqual(["demo", "docs", "completion"]);
+});

@@ -1,0 +1,74 @@
+import { execFileSync } from "node:child_process";
+import fc from "fast-check";
+import { describe, expect, it } from "vitest";
+import { formatTable } from "../../cli/format-table.ts";
+import { wholeProgram } from "../../cli/program.ts";
+import { runCli } from "../helpers/cli.ts";
+import { drover, rowsOf } from "./in-process.ts";
+
+it("the help groups all commands by task, and loads no library but commander", async () => {
+  const hook = `import { registerHooks } from "node:module";
+    registerHooks({ load: (url, context, next) => (console.error(url), next(url, context)) });`;
+  const NODE_OPTIONS = `--import=data:text/javascript,${encodeURIComponent(hook)}`;
+  const { code, stdout, stderr } = await runCli(["--help"], { NODE_OPTIONS });
+  expect([code, new Set(stderr.match(/(?<=node_modules\/)[^/]+/g))]).toEqual([
+    0,
+    new Set(["commander"]),
+  ]);
+  expect(stdout).toMatch(/^Set up:\n {2}init .*^Operate:\n {2}run .*^Repair:\n {2}doctor /ms);
+  expect(stdout).not.toContain("Commands:");
+  for (const command of (await wholeProgram()).commands)
+    expect(stdout).toContain(`\n  ${command.name()} `);
+});
+
+describe("completion", () => {
+  it.each([
+    ["ru", "runs run"],
+    ["run dr", "drain-nodes"],
+    ["run drain-nodes i-1 --re", "--reason"],
+    ["run drain-nodes --w", ""],
+    ["mode ", "act observe pause"],
+    ["demo --story ro", "roll rotate"],
+    ["status --config ", ""],
+  ])("of %j is %j", async (typed, expected) => {
+    const { stdout } = await drover(["completion", "bash", "--", ...typed.split(" ")]);
+    expect(stdout.trim().replaceAll("\n", " ")).toBe(expected);
+  });
+
+  it("works in bash", async () => {
+    const script = `drover() { "${process.execPath}" bin/drover.ts "$@"; }
+      ${(await drover(["completion", "bash"])).stdout}
+      COMP_WORDS=(drover ro --json) COMP_CWORD=1 && _drover && echo "\${COMPREPLY[@]}"`;
+    expect(execFileSync("bash", ["-c", script], { encoding: "utf8" })).toBe("rotations rotate\n");
+  });
+});
+
+it("drover docs prints a section, also by its link", async () => {
+  const { stdout } = await drover(["docs", "cli", "exit-codes"]);
+  expect(stdout.match(/^#.*/gm)).toEqual(["## Exit codes"]);
+  expect((await drover(["docs", "docs/cli.md#exit-codes"])).stdout).toBe(stdout);
+  expect((await drover(["docs"])).stdout).toMatch(/^cli +The command line$/m);
+});
+
+it("a table fits 120 columns, and loses no character", () => {
+  const word = fc.oneof(fc.nat(12), fc.nat(150)).map((length) => "x".repeat(length + 1));
+  const cell = fc.array(word, { minLength: 1, maxLength: 4 }).map((words) => words.join(" "));
+  const rows = fc.integer({ min: 3, max: 8 }).chain((length) =>
+    fc.array(fc.array(cell, { minLength: length, maxLength: length }), {
+      minLength: 1,
+      maxLength: 3,
+    }),
+  );
+  const property = fc.property(rows, (all) => {
+    const table = formatTable(
+      all[0].map(() => "H"),
+      all,
+    );
+    expect(Math.max(...table.split("\n").map(({ length }) => length))).toBeLessThanOrEqual(120);
+    const shown = rowsOf(table)
+      .slice(1)
+      .map((row) => row.replace(/[ │]|H:/g, ""));
+    expect(shown).toEqual(all.map((row) => row.join("").replaceAll(" ", "")));
+  });
+  fc.assert(property, { seed: 1, numRuns: 50, endOnFailure: true });
+});
