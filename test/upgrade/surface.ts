@@ -28,6 +28,7 @@ const SCHEMAS = {
   mode: "ModeItem",
   jobs: "JobsItem",
   sweep: "SweepMemory",
+  capacity: "CapacityItem",
   notification: "NotificationItem",
   "first start": "FirstStartItem",
   hint: "Hint",

@@ -11,9 +11,12 @@ import { releases } from "./releases.ts";
 import { BEGIN_SECONDS, isOver, STORIES } from "./stories.ts";
 import { World } from "./world.ts";
 
-const ALARMING = Object.values(ALARMS).flatMap(({ metric, silentMinutes }) =>
-  silentMinutes ? [] : [metric],
-);
+/** Whether a measurement counts towards an alarm. Any count does, but a gauge only from its threshold on. */
+const isAlarming = ([name, _unit, value]) =>
+  Object.values(ALARMS).some(
+    ({ metric, silentMinutes, statistic, atLeast = 1 }) =>
+      metric === name && !silentMinutes && (statistic !== "Maximum" || value >= atLeast),
+  );
 
 describe.each(releases())("work that $name began", ({ read }) => {
   const stories = [];
@@ -49,7 +52,7 @@ describe.each(releases())("work that $name began", ({ read }) => {
 
       // Format 1 had finished with the decision not to drain this instance.
       if (moment.endsWith("not-a-termination")) killed.shift();
-      const alarms = metrics.mock.calls.filter(([metric]) => ALARMING.includes(metric));
+      const alarms = metrics.mock.calls.filter(isAlarming);
       const journal = world.table.items().flatMap(({ at, text }) => (text ? `${at} ${text}` : []));
       const found = { isOver: isOver(story, world), failed, alarms, killed: killed.length };
       expect(found, journal.join("\n")).toEqual({

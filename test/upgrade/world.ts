@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { CAPACITY_ITEM } from "../../lambdas/contracts/capacity.ts";
 import { functionsOf, parseConfig } from "../../lambdas/contracts/config/index.ts";
 import { SCHEDULES } from "../../lambdas/contracts/events.ts";
 import { ENVIRONMENT, FLOW_NAMES } from "../../lambdas/contracts/names.ts";
@@ -87,9 +88,9 @@ export class World {
     }
   }
 
-  /** The records of nodes, runs and rotations. */
+  /** The records of nodes, runs and rotations. That of scale-pools is no work that ends. */
   records() {
-    return this.table.items().filter((item) => "version" in item);
+    return this.table.items().filter((item) => "version" in item && item.pk !== CAPACITY_ITEM.pk);
   }
 
   members() {
