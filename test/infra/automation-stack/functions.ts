@@ -344,13 +344,17 @@ describe("the dashboard", () => {
     made.map(([id, each]) => [id, each.Properties.FunctionName]),
   );
   const { DashboardName, DashboardBody } = dashboard?.Properties ?? {};
-  const [status, ...graphs] = JSON.parse(resolved(DashboardBody, functionNames)).widgets;
+  const { widgets } = JSON.parse(resolved(DashboardBody, functionNames));
+  const lists = widgets.slice(0, Math.ceil(alarms.length / 100));
+  const graphs = widgets.slice(lists.length);
 
-  it("is called like the deployment, and begins with all alarms, as many as CloudWatch takes", () => {
+  it("is called like the deployment, and begins with all alarms, in lists as long as CloudWatch takes", () => {
     expect(DashboardName).toBe(config.name);
-    expect(status).toMatchObject({ type: "alarm", properties: { states: ["ALARM"] } });
-    expect(status.properties.alarms).toHaveLength(alarms.length);
-    expect(alarms.length).toBeLessThanOrEqual(100);
+    for (const list of lists) {
+      expect(list).toMatchObject({ type: "alarm", properties: { states: ["ALARM"] } });
+      expect(list.properties.alarms.length).toBeLessThanOrEqual(100);
+    }
+    expect(lists.flatMap(({ properties }) => properties.alarms)).toHaveLength(alarms.length);
   });
 
   it.each(Object.values(METRICS))("shows %s of this deployment's functions once", (metric) => {

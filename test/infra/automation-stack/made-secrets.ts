@@ -4,7 +4,14 @@ import type { Config } from "../../../lambdas/contracts/config/index.ts";
 import { Rotate } from "../../../lambdas/contracts/config/rotation.ts";
 import { CORE_FUNCTIONS } from "../../../lambdas/contracts/functions.ts";
 import { sampleConfig } from "../../helpers/samples.ts";
-import { allowedOn, arnOf, idOf, logicalId, type Statement, synthesize } from "./sample-stack.ts";
+import {
+  allowedOn,
+  arnOf,
+  idOf,
+  logicalId,
+  type Statement,
+  synthesizeQuiet,
+} from "./sample-stack.ts";
 
 const SECRET = "AWS::SecretsManager::Secret";
 const POLICY = "AWS::SecretsManager::ResourcePolicy";
@@ -39,7 +46,7 @@ function withOwnLogin(change: object = {}): Config {
   };
 }
 
-const { template } = await synthesize(withOwnLogin());
+const { template } = await synthesizeQuiet(withOwnLogin());
 const ROTATOR = role("RotateTokens");
 
 type Principals = "*" | { AWS: unknown };
@@ -173,7 +180,7 @@ it("its rotation schedule waits for it, and names it as it would name one that e
   const schedule = (of: Template) => Object.entries(of.findResources(SCHEDULE)).flat();
   const [id, made] = schedule(template) as [string, { Properties: object; DependsOn: string[] }];
   expect(made.DependsOn).toContain(logicalId(template, SECRET));
-  const { template: imported } = await synthesize(withOwnLogin({ make: undefined }));
+  const { template: imported } = await synthesizeQuiet(withOwnLogin({ make: undefined }));
   expect(schedule(imported)).toMatchObject([id, { Properties: made.Properties }]);
   for (const type of [SECRET, POLICY]) imported.resourceCountIs(type, 0);
   imported.resourceCountIs("AWS::KMS::Key", 0);

@@ -5,12 +5,12 @@ import { missingSettings } from "../../../infra/missing-settings.ts";
 import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
 import { parseConfig } from "../../../lambdas/contracts/config/index.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
-import { allowed, config, synthesize } from "./sample-stack.ts";
+import { allowed, config, synthesizeQuiet } from "./sample-stack.ts";
 
 const fixture = (name) => readConfigFile(`${REPOSITORY}/test/fixtures/${name}.yaml`);
 
 it("another Vault: rotate-tokens alone reads its login, and reaches its port", async () => {
-  const { template, assembly } = await synthesize(fixture("ca-and-another-vault"));
+  const { template, assembly } = await synthesizeQuiet(fixture("ca-and-another-vault"));
   expect(JSON.stringify(allowed(template, "rotate-tokens"))).toContain("edge/drover-rotate");
   expect(JSON.stringify(allowed(template, "drain-client"))).not.toContain("edge/");
   template.hasResourceProperties("AWS::EC2::SecurityGroup", {

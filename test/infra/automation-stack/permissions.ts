@@ -19,7 +19,7 @@ import {
   resourcesOf,
   roleStatements,
   type Statement,
-  synthesize,
+  synthesizeQuiet,
   template,
 } from "./sample-stack.ts";
 
@@ -79,6 +79,11 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
     "autoscaling:RecordLifecycleActionHeartbeat",
     "autoscaling:SetInstanceHealth",
     "autoscaling:TerminateInstanceInAutoScalingGroup",
+    // Only the groups of a cluster that Drover creates get another image: patching.ts checks these.
+    "autoscaling:UpdateAutoScalingGroup",
+    "ec2:CreateLaunchTemplateVersion",
+    "ec2:DescribeLaunchTemplateVersions",
+    "ec2:TerminateInstances",
   ],
   // It logs in to Consul through Vault. Only a token of Consul's own stands in a secret.
   "register-node": ["secretsmanager:GetSecretValue", CA_OF_SERVERS],
@@ -156,7 +161,7 @@ it("the policies of all functions and machines are those of permissions.txt", as
 
 it("a secret of another account may be decrypted with a key of that account", async () => {
   const tokenSecret = "arn:aws:secretsmanager:eu-central-1:999999999999:secret:nomad-AbCdEf";
-  const shared = await synthesize({ ...config, nomad: { ...config.nomad, tokenSecret } });
+  const shared = await synthesizeQuiet({ ...config, nomad: { ...config.nomad, tokenSecret } });
   expect(allowedWith(template, "sweep", "kms:")).toEqual([]);
   expect(allowedWith(shared.template, "sweep", "kms:")).toEqual([
     [["kms:Decrypt"], ["arn:aws:kms:eu-central-1:999999999999:key/*"]],
@@ -177,7 +182,7 @@ describe("the policy for the role of the instances", () => {
   it("needs no key where the account's own is used", async () => {
     const { kmsKeyId: _none, ...introduction } = { ...sampleConfig().introduction };
     const { rotate: _rotated, ...rest } = config;
-    const { template: other } = await synthesize({
+    const { template: other } = await synthesizeQuiet({
       ...rest,
       introduction: { ...introduction } as typeof config.introduction,
     });
@@ -186,7 +191,7 @@ describe("the policy for the role of the instances", () => {
 
   it("is not made where new instances are given nothing", async () => {
     const { introduction: _none, rotate: _rotated, ...rest } = config;
-    const { template: other } = await synthesize(rest);
+    const { template: other } = await synthesizeQuiet(rest);
     other.resourceCountIs("AWS::IAM::ManagedPolicy", 0);
     expect(JSON.stringify(other.toJSON())).not.toMatch(/ssm:\w+Parameter|IntroductionPolicyArn/);
   });
@@ -205,7 +210,7 @@ const names = (count: number) =>
   Array.from({ length: count }, (_, n) => `backups/service-${String(n).padStart(3, "0")}`);
 
 async function stackOf(of: readonly object[]): Promise<Template> {
-  const { template } = await synthesize({ ...sampleConfig(), rotate: Rotate.parse({ of }) });
+  const { template } = await synthesizeQuiet({ ...sampleConfig(), rotate: Rotate.parse({ of }) });
   return template;
 }
 

@@ -11,6 +11,7 @@ import {
   logicalId,
   managedStatements,
   synthesize,
+  synthesizeQuiet,
   template,
 } from "./sample-stack.ts";
 
@@ -21,7 +22,10 @@ const secret = (name: string) =>
 
 /** What is rotated, as a stack of its own. */
 async function stackOf(...of: object[]) {
-  const { template: made } = await synthesize({ ...sampleConfig(), rotate: Rotate.parse({ of }) });
+  const { template: made } = await synthesizeQuiet({
+    ...sampleConfig(),
+    rotate: Rotate.parse({ of }),
+  });
   return made;
 }
 /** What the others are let in with at Nomad: it is watched, whatever is rotated. */
@@ -162,7 +166,10 @@ it.each([
 ])(
   "rotation of %s is the function with its look and alarms, and reads what is watched and no more",
   async (_, of) => {
-    const made = await stackOf(...of);
+    const { template: made } = await synthesize({
+      ...sampleConfig(),
+      rotate: Rotate.parse({ of }),
+    });
     arnOf(made, "AWS::Lambda::Function", "RotateTokens");
     expect(allowedWith(made, "rotate-tokens", "secretsmanager:")).toEqual([
       [["secretsmanager:GetSecretValue"], WATCHED],

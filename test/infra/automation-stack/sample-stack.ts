@@ -101,3 +101,8 @@ export async function synthesize(config: Config) {
   const template = Template.fromJSON(assembly.getStackArtifact(stack.artifactId).template);
   return { app, assembly, stack, template };
 }
+
+/** The same without alarms, which are a third of the resources, for a test that looks at none. */
+export function synthesizeQuiet(config: Config) {
+  return synthesize({ ...config, alarms: { off: true, because: "The test looks at no alarm." } });
+}

@@ -11,7 +11,7 @@ import { readAsked } from "../../../lambdas/contracts/runbooks.ts";
 import { TABLE } from "../../../lambdas/contracts/table.ts";
 import { checkPattern, matches } from "../../../local/aws/event-bridge.ts";
 import { FIXTURE_EVENTS, fixtureNames, sampleEvent, TABLE_SAMPLES } from "../../helpers/samples.ts";
-import { arnOf, config, idOf, logicalId, synthesize, template } from "./sample-stack.ts";
+import { arnOf, config, idOf, logicalId, synthesizeQuiet, template } from "./sample-stack.ts";
 
 const allRules = Object.values(template.findResources("AWS::Events::Rule")).map(
   ({ Properties }) => Properties,
@@ -244,7 +244,7 @@ describe("Drover's bus", () => {
   it("lets the listed principals put what starts something, and nobody else but the functions anything", async () => {
     const roles = CORE_FUNCTIONS.map((name) => arnOf(template, "AWS::IAM::Role", idOf(name)));
     const principals = [operator, otherAccount];
-    const { template: changed } = await synthesize({ ...config, replay: { principals } });
+    const { template: changed } = await synthesizeQuiet({ ...config, replay: { principals } });
     const policies = Object.values(changed.findResources("AWS::Events::EventBusPolicy"));
     expect(policies.map(({ Properties }) => Properties.Statement)).toEqual([
       {
@@ -286,7 +286,7 @@ describe("Drover's bus", () => {
   });
 
   it("takes events from nobody but the functions without a list", async () => {
-    const { template: closed } = await synthesize({ ...config, replay: { principals: [] } });
+    const { template: closed } = await synthesizeQuiet({ ...config, replay: { principals: [] } });
     const policies = Object.values(closed.findResources("AWS::Events::EventBusPolicy"));
     const [policy, ...more] = policies.filter(
       ({ Properties }) => !/Runbooks|ForgedOutcomes/.test(Properties.StatementId),
@@ -306,7 +306,7 @@ describe("Drover's bus", () => {
     ["only those start one who are listed", [operator], { ...ofRunbooks, ArnNotEquals }],
   ])("lets %s", async (_who, principals, Condition) => {
     const runbooks = principals && { principals, maxNodes: 10, on: [] };
-    const { template: other } = await synthesize({ ...config, runbooks });
+    const { template: other } = await synthesizeQuiet({ ...config, runbooks });
     const policies = Object.values(other.findResources("AWS::Events::EventBusPolicy"));
     const statements = policies.map(({ Properties }) => Properties.Statement);
     const Effect = "Deny";
