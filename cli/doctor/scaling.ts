@@ -3,6 +3,7 @@ import {
   paginateDescribePolicies,
   paginateDescribeScheduledActions,
 } from "@aws-sdk/client-auto-scaling";
+import { hasWeights, listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
 import { sdkCall } from "../../lambdas/clients/aws/sdk.ts";
 import type { Group } from "../../lambdas/contracts/config/groups.ts";
 import { quoted } from "../output.ts";
@@ -12,6 +13,17 @@ import { ok, type Result, wrong } from "./finding.ts";
 export async function checkScaling({ name, capacity }: Group): Promise<Result[]> {
   if (!capacity) return [];
   const config = { client: new AutoScalingClient({}) };
+  const [group] = await listGroups(config.client, [name]);
+  if (!group) return [];
+  if (hasWeights(group)) {
+    const text = "its size is not a number of instances, so it neither grows nor shrinks";
+    return [
+      wrong(
+        text,
+        "remove its instance weights and its DesiredCapacityType, or the setting capacity",
+      ),
+    ];
+  }
   const input = { AutoScalingGroupName: name };
   const policies = await sdkCall("auto-scaling", "autoscaling:DescribePolicies", () =>
     Array.fromAsync(paginateDescribePolicies(config, input)),

@@ -2,6 +2,7 @@ import { hash } from "node:crypto";
 import type { CapacityItem, WaitingJob } from "../contracts/capacity.ts";
 import type { Hint, Message } from "../contracts/messages.ts";
 import { METRICS } from "../contracts/names.ts";
+import { CODES } from "../contracts/table.ts";
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import {
@@ -16,13 +17,14 @@ import {
 } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { jobName } from "../nodes/harm.ts";
+import type { NodeRecord } from "../nodes/record.ts";
 import { type Growth, type Order, planGrowth } from "./grow.ts";
 import type { BlockedEvaluation, Scaler } from "./ports.ts";
-import { type Candidate, dueAt, planShrinking } from "./shrink.ts";
+import { type Candidate, dueAt, planShrinking, type Shrinking } from "./shrink.ts";
 import { type Fleet, readSurvey, type Survey } from "./survey.ts";
 
 /** From one check for waiting jobs to the next, if a group has `capacity`. */
-export const CHECK_SECONDS = 10;
+const CHECK_SECONDS = 10;
 const PASS_SECONDS = 60;
 
 /**
@@ -131,7 +133,7 @@ async function run(
   pass.begin("grow");
   for (const order of growth.orders) await resize(pass, order, !doubt, scaler);
   pass.begin("shrink");
-  const { unneeded, kept } = await shrink(pass, doubt ? [] : growth.orders, survey, scaler);
+  const { unneeded, kept } = await shrink(pass, growth.orders, doubt, survey, scaler);
   pass.record = {
     ...pass.record,
     checkedAt: survey.now,
@@ -228,29 +230,47 @@ async function resize(
   }
 }
 
-async function shrink(pass: ScalePass, orders: readonly Order[], survey: Survey, scaler: Scaler) {
-  const fleets = orders.flatMap(({ fleet, isWanted }) => {
-    const { shrink = "never" } = fleet.config.capacity ?? {};
-    return shrink === "never" || isWanted || fleet.mode === "pause" ? [] : fleet;
-  });
+/** Why no node of the group is unneeded now, whatever runs on it. */
+function whyHeld({ fleet, isWanted }: Order): string | undefined {
+  const { shrink = "never" } = fleet.config.capacity ?? {};
+  if (shrink === "never" || fleet.hasWeights) return "its group does not shrink";
+  if (fleet.mode === "pause") return "Drover is paused";
+  return isWanted ? "a job or a drain waits, and may need it" : undefined;
+}
+
+/** @param doubt why Nomad's answer may be incomplete. */
+async function shrink(
+  pass: ScalePass,
+  orders: readonly Order[],
+  doubt: string | undefined,
+  survey: Survey,
+  scaler: Scaler,
+): Promise<Omit<Shrinking, "due">> {
+  const fleets = orders.flatMap((order) => (doubt || whyHeld(order) ? [] : order.fleet));
   const { unneeded, due, kept } = planShrinking(fleets, survey);
-  const changed = new Map<Candidate, Candidate>();
+  const still = new Set(unneeded.map(({ instanceId }) => instanceId));
+  for (const { instanceId, askedAt } of survey.before.unneeded) {
+    if (!askedAt || still.has(instanceId)) continue;
+    const order = orders.find(({ fleet }) => fleet.nodes.has(instanceId));
+    const why = order && (doubt ?? whyHeld(order) ?? whyNeeded(survey.work.get(instanceId)));
+    pass.saw(why ? `${instanceId} stays: ${why}` : `${instanceId} has left its group`);
+  }
   // A roll watches its new nodes, which may well be empty.
   const rolling = due.length > 0 ? await scaler.ports.rolling() : new Set();
   const rolled = survey.fleets.filter(({ name }) => rolling.has(name));
+  const changed = new Map<Candidate, Candidate>();
   for (const candidate of due) {
     const isRolled = rolled.some(({ config }) => config.join.nodePool === candidate.node.nodePool);
     const since = isRolled ? survey.now : await lastBatchAt(candidate, scaler);
     const checked = { ...candidate, since };
     changed.set(candidate, dueAt(checked) > survey.now ? checked : remove(pass, checked));
   }
-  const still = new Set(unneeded.map(({ instanceId }) => instanceId));
-  for (const { instanceId, askedAt } of survey.before.unneeded) {
-    if (!askedAt || still.has(instanceId)) continue;
-    const stays = survey.fleets.some(({ nodes }) => nodes.has(instanceId));
-    pass.saw(stays ? `${instanceId} stays after all` : `${instanceId} has left its group`);
-  }
   return { unneeded: unneeded.map((each) => changed.get(each) ?? each), kept };
+}
+
+function whyNeeded(record: NodeRecord | undefined): string {
+  if (record?.waiting?.code === CODES.blockedByJob) return record.waiting.why;
+  return "it is needed again, or its history names another reason";
 }
 
 /** Short batch jobs come and go between two passes. @returns when the last one ended, if the node was unneeded by then. */

@@ -1,6 +1,6 @@
 import type { NodeTemplate, WaitingJob } from "../contracts/capacity.ts";
 import { CODES } from "../contracts/table.ts";
-import { listed } from "../contracts/text.ts";
+import { listed, oneLine } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import type { Host, TaskGroup } from "../engine/ports/workloads.ts";
 import { jobName } from "../nodes/harm.ts";
@@ -46,6 +46,9 @@ export interface Growth {
   readonly jobs: WaitingJob[];
 }
 
+/** Texts quote the constraints of jobs, and the record has to stay small. */
+const MAX_TEXT_LENGTH = 300;
+
 /** Decides how many nodes each group has to add for the waiting jobs and the drains that lack room. */
 export function planGrowth(survey: Survey): Growth {
   const orders = survey.fleets.map((fleet): Order => {
@@ -65,7 +68,14 @@ export function planGrowth(survey: Survey): Growth {
     ({ group: { resources: a } }, { group: { resources: b } }) =>
       b.memory - a.memory || b.cpu - a.cpu,
   );
-  const jobs = largestFirst.map((queued) => planJob(queued, present, orders, survey));
+  const jobs = largestFirst.map((queued) => {
+    const job = planJob(queued, present, orders, survey);
+    return {
+      ...job,
+      reason: oneLine(job.reason, MAX_TEXT_LENGTH),
+      detail: oneLine(job.detail, MAX_TEXT_LENGTH),
+    };
+  });
   planDrains(orders, survey);
   return { orders, jobs: jobs.sort((a, b) => a.since.getTime() - b.since.getTime()) };
 }
@@ -148,7 +158,7 @@ function rememberedOf(
     nodePool: group.nodePool,
     count,
     since: known?.since ?? earlier(evaluation.createdAt, now),
-    reason: (failure?.reason ?? "Nomad gives no reason").slice(0, MAX_REASON_LENGTH),
+    reason: failure?.reason ?? "Nomad gives no reason",
     nodeHelps: "unknown",
     detail: "",
     version,
@@ -157,8 +167,6 @@ function rememberedOf(
     refusedBy: same?.refusedBy.filter(launchesTheSame) ?? [],
   };
 }
-
-const MAX_REASON_LENGTH = 300;
 
 function isInPool({ config }: Fleet, { nodePool }: Pick<TaskGroup, "nodePool">): boolean {
   return nodePool === "all" || nodePool === config.join.nodePool;
@@ -243,8 +251,8 @@ function provide(
       used.add(order.fleet);
     }
   }
-  const details = [...used].map(({ name, mode }) =>
-    mode === "act"
+  const details = [...used].map(({ name, mode, coming }) =>
+    mode === "act" || coming > 0
       ? `group ${name} adds nodes for it`
       : `group ${name} would grow, but the mode is ${mode}`,
   );

@@ -40,6 +40,8 @@ export interface SizedGroup extends ScalingGroup {
   readonly zones: readonly string[];
   /** A digest of its launch template and instance types. */
   readonly launch: string;
+  /** Its size counts vCPUs or other units, so Drover leaves it alone. */
+  readonly hasWeights: boolean;
 }
 
 /** What scale-pools reads of Nomad. Each list is complete, or there is a `PortError`. */

@@ -34,7 +34,7 @@ const KEPT_SECONDS = 3_600;
  * @param fleets those that may shrink now. The nodes of all others are needed, and their time starts again.
  */
 export function planShrinking(fleets: readonly Fleet[], survey: Survey): Shrinking {
-  const { before, now, work } = survey;
+  const { before, now } = survey;
   const kept = before.kept.filter(({ until }) => until > now);
   const unneeded: Candidate[] = [];
   const due: Candidate[] = [];
@@ -55,9 +55,8 @@ export function planShrinking(fleets: readonly Fleet[], survey: Survey): Shrinki
   }
   const still = new Set(unneeded.map(({ instanceId }) => instanceId));
   for (const { instanceId, askedAt, isEmpty } of before.unneeded) {
-    const isBlocked = work.get(instanceId)?.waiting?.code === CODES.blockedByJob;
     const stays = survey.fleets.some(({ nodes }) => nodes.has(instanceId));
-    if (askedAt && stays && !still.has(instanceId) && (isBlocked || !isEmpty)) {
+    if (askedAt && stays && !still.has(instanceId) && !isEmpty) {
       kept.push({ instanceId, until: addSeconds(now, KEPT_SECONDS) });
     }
   }

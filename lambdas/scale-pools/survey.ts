@@ -1,13 +1,20 @@
 import type { CapacityItem, GroupMemory, NodeTemplate } from "../contracts/capacity.ts";
-import type { Group } from "../contracts/config/groups.ts";
+import { type Group, nodesOf } from "../contracts/config/groups.ts";
 import type { NodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import type { Mode } from "../engine/ports/index.ts";
-import type { TaskGroup } from "../engine/ports/workloads.ts";
+import type { Job, TaskGroup } from "../engine/ports/workloads.ts";
 import { isServing } from "../nodes/obstacles.ts";
 import type { NodeRecord } from "../nodes/record.ts";
 import { free } from "../nodes/room.ts";
-import type { BlockedEvaluation, Occupant, PoolNode, Scaler, SizedGroup } from "./ports.ts";
+import type {
+  BlockedEvaluation,
+  Occupant,
+  PoolNode,
+  PoolsNomad,
+  Scaler,
+  SizedGroup,
+} from "./ports.ts";
 
 /** All that a decision is made from. */
 export interface Survey {
@@ -85,21 +92,8 @@ export async function readSurvey(
     .filter(({ nodePool }) => managedPools.includes(nodePool))
     .flatMap(({ tenants }) => tenants.filter(({ jobType }) => jobType === "service"));
   const jobOf = await nomad.jobs([...looked.flatMap(([first]) => first ?? []), ...services]);
-  const queue: Queued[] = [];
-  for (const family of looked) {
-    const [evaluation] = family;
-    const job = evaluation && jobOf(evaluation);
-    if (!job) continue;
-    const runs = new Set(family.map(({ jobId }) => jobId)).size;
-    const queued = await nomad.queued(evaluation);
-    for (const group of job.groups) {
-      // The other runs are taken to be like the oldest, which may have been placed just now.
-      const others = evaluation.failures.has(group.name) ? (runs - 1) * group.count : 0;
-      const count = (queued.get(group.name) ?? 0) + others;
-      const alike = runs > 1 ? { ...group, distinctHosts: undefined } : group;
-      if (count > 0) queue.push({ evaluation, group: alike, version: job.version, count });
-    }
-  }
+  const queue = (await Promise.all(looked.map((each) => readQueued(each, jobOf, nomad)))).flat();
+  const moreJobs = families.length - looked.length + queue.splice(MAX_JOBS).length;
 
   const modeOf = await ports.control.modes();
   const byInstance = Map.groupBy(nodes, ({ instanceId }) => instanceId);
@@ -116,12 +110,31 @@ export async function readSurvey(
     now,
     before,
     queue,
-    moreJobs: families.length - looked.length,
+    moreJobs,
     fleets,
     nodes,
     work,
     taskGroupOf: (occupant) => jobOf(occupant)?.groups.find(({ name }) => name === occupant.group),
   };
+}
+
+/** @param family the blocked evaluations of a job, or of all its runs. These are taken to be like the oldest. */
+async function readQueued(
+  family: readonly BlockedEvaluation[],
+  jobOf: (ref: BlockedEvaluation) => Job | undefined,
+  nomad: PoolsNomad,
+): Promise<Queued[]> {
+  const [evaluation] = family;
+  const job = evaluation && jobOf(evaluation);
+  if (!job) return [];
+  const runs = new Set(family.map(({ jobId }) => jobId)).size;
+  const queued = await nomad.queued(evaluation);
+  return job.groups.flatMap((group) => {
+    const others = evaluation.failures.has(group.name) ? (runs - 1) * group.count : 0;
+    const count = (queued.get(group.name) ?? 0) + others;
+    const alike = runs > 1 ? { ...group, distinctHosts: undefined } : group;
+    return count > 0 ? { evaluation, group: alike, version: job.version, count } : [];
+  });
 }
 
 /** The job, or for a dispatched or periodic run its parent. */
@@ -174,15 +187,19 @@ function fleetOf(
   }
 
   const known = before.groups.find((each) => each.name === name);
-  const count = Math.max(0, desiredCapacity - arrived);
+  const count = group.hasWeights ? 0 : Math.max(0, desiredCapacity - arrived);
   const lacks = known?.lacks?.count === count ? known.lacks : { count, since: now };
   const seconds = count > 0 ? secondsBetween(lacks.since, now) : 0;
   const unlaunched = seconds >= LAUNCH_SECONDS ? Math.max(0, desiredCapacity - staying.length) : 0;
   const isOverdue = seconds >= config.join.timeoutSeconds;
   let stalled: string | undefined;
-  if (isOverdue) stalled = "its new instances do not join";
+  // A few such instances are for healing to replace.
+  if (isOverdue && count >= nodesOf(config.heal.breaker.unhealthy, desiredCapacity)) {
+    stalled = "its new instances do not join";
+  }
   if (unlaunched > 0) stalled = "Auto Scaling gets no instances for it";
   if (group.suspendedProcesses.includes("Launch")) stalled = "it has suspended Launch";
+  if (group.hasWeights) stalled = "its size is not a number of instances";
 
   const isChanged = known !== undefined && known.launch !== launch;
   const outdatedIndex = isChanged

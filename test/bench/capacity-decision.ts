@@ -128,6 +128,7 @@ const groups = config.groups.map(({ name }, pool) => ({
   desiredCapacity: NODES / 2,
   zones: ZONES,
   launch: "",
+  hasWeights: false,
   suspendedProcesses: [],
   members: Array.from({ length: NODES / 2 }, (_, n) => ({
     instanceId: instanceId(2 * n + pool),

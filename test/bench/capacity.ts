@@ -4,7 +4,6 @@ import { CAPACITY_ITEM } from "../../lambdas/contracts/capacity.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import { capacity as countedIn } from "../../local/aws/auto-scaling/group.ts";
 import { clientTerminal, type ModelNode } from "../../local/nomad/state.ts";
-import { startSweeping } from "../helpers/launches.ts";
 import { Scaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import { percentile, round } from "./measure.ts";
@@ -60,7 +59,6 @@ async function playDay(by: "capacity" | "target tracking") {
     group: { zones: ZONES, minSize: 3, maxSize: 60 },
     image: { resources: NODE, bootSeconds: 60 },
   });
-  startSweeping(world);
   const { clock, cluster } = world;
   const { nomad, aws } = cluster;
   if (by === "target tracking") trackTarget(world);
@@ -94,6 +92,9 @@ async function playDay(by: "capacity" | "target tracking") {
     await clock.advance(SAMPLE_SECONDS);
     const billed = aws.ec2.list().filter(({ state }) => state !== "terminated").length;
     const jobs = [...nomad.state.jobs.values()];
+    if (at % (3 * HOUR) === 0 && at > 0) {
+      console.error(`${by}: ${at / HOUR} h, ${round(seconds.nodes / seconds.bound)} of the bound`);
+    }
     seconds.nodes += billed * SAMPLE_SECONDS;
     seconds.bound += nodesReserved(world) * SAMPLE_SECONDS;
     seconds.waiting +=

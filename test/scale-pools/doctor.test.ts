@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, expect, it, vi } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, it, vi } from "vitest";
 import { checkScaling } from "../../cli/doctor/scaling.ts";
 import { Group } from "../../lambdas/contracts/config/groups.ts";
 import { startAwsFace } from "../../local/aws/http.ts";
@@ -10,14 +10,15 @@ let face: Awaited<ReturnType<typeof startAwsFace>>;
 
 beforeAll(async () => {
   face = await startAwsFace(aws, { port: 0, accessKeyId: "test" });
+});
+afterAll(() => face.close());
+
+// Stubs are reset before each test.
+beforeEach(() => {
   vi.stubEnv("AWS_ENDPOINT_URL", face.endpoint);
   vi.stubEnv("AWS_REGION", aws.region);
   vi.stubEnv("AWS_ACCESS_KEY_ID", "test");
   vi.stubEnv("AWS_SECRET_ACCESS_KEY", "test");
-});
-afterAll(async () => {
-  vi.unstubAllEnvs();
-  await face.close();
 });
 
 it("the doctor finds what else sets the size of a group with capacity", async () => {
@@ -38,6 +39,10 @@ it("the doctor finds what else sets the size of a group with capacity", async ()
   expect(await checkScaling(group)).toMatchObject([
     { state: "wrong", fix: expect.stringMatching(/delete-policy .* --policy-name 'cpu at 70'$/) },
     { state: "wrong", fix: expect.stringMatching(/delete-scheduled-action .*-name night$/) },
+  ]);
+  aws.autoScaling.group("batch").desiredCapacityType = "vcpu";
+  expect(await checkScaling(group)).toMatchObject([
+    { text: expect.stringContaining("not a number") },
   ]);
   expect(await checkScaling(Group.parse({ name: "batch" }))).toEqual([]);
 });

@@ -90,6 +90,25 @@ it.each([
   }
 });
 
+it("adds no node for a system job that does not fit", async () => {
+  const world = new Scaling({
+    instances: 1,
+    // The model's scheduler blocks no system job.
+    scalePorts: (ports) => ({
+      ...ports,
+      nomad: {
+        ...ports.nomad,
+        blocked: async () =>
+          (await ports.nomad.blocked()).map((each) => ({ ...each, isSystem: true })),
+      },
+    }),
+  });
+  world.run({ id: "agent", count: 5 });
+  await world.clock.advance(120);
+  expect(world.size()).toBe(1);
+  expect(world.waiting).toMatchObject([{ jobId: "agent", nodeHelps: "no" }]);
+});
+
 it("tries one node again when the group launches something else", async () => {
   const world = new Scaling();
   world.run({ id: "large", type: "batch", memoryMb: 2 * NODE.memoryMb });

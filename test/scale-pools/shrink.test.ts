@@ -103,6 +103,12 @@ it.each([
     () => {},
   ],
   [
+    "the group's size counts vCPUs",
+    {},
+    (world: Scaling) =>
+      Object.assign(world.cluster.aws.autoScaling.group(GROUP), { desiredCapacityType: "vcpu" }),
+  ],
+  [
     "the instances are protected",
     {},
     (world: Scaling) => world.cluster.aws.autoScaling.protectInstances(GROUP, world.instances),
@@ -168,6 +174,7 @@ it("gives a draining node work again when a job waits, instead of adding another
   await world.until(() => world.count("api") === 4, 30);
   await world.clock.advance(900);
   expect(world.members()).toEqual(world.instances);
+  expect(world.decisions().join()).toContain("stays: a job or a drain waits");
 });
 
 it("removes nothing while its pool is rolled", async () => {

@@ -229,6 +229,18 @@ export function readScalingGroup(group: AutoScalingGroup): ScalingGroup {
   };
 }
 
+/** Whether an instance of the group can count as more than one unit of its size. */
+export function hasWeights({
+  DesiredCapacityType = "units",
+  MixedInstancesPolicy,
+}: AutoScalingGroup): boolean {
+  const overrides = MixedInstancesPolicy?.LaunchTemplate?.Overrides ?? [];
+  return (
+    DesiredCapacityType !== "units" ||
+    overrides.some(({ WeightedCapacity = "1" }) => WeightedCapacity !== "1")
+  );
+}
+
 /** The statuses of an unfinished refresh. */
 const UNDER_WAY: ReadonlySet<InstanceRefreshStatus | undefined> = new Set([
   "Pending",

@@ -6,7 +6,7 @@ import {
   type QueryCommandInput,
 } from "@aws-sdk/lib-dynamodb";
 import * as z from "zod";
-import { listGroups, readScalingGroup } from "../../clients/aws/auto-scaling.ts";
+import { hasWeights, listGroups, readScalingGroup } from "../../clients/aws/auto-scaling.ts";
 import { createCapacityRecord } from "../../clients/aws/capacity.ts";
 import { createLines, type JournalOptions, readNodeRecords } from "../../clients/aws/records.ts";
 import { sdkCall } from "../../clients/aws/sdk.ts";
@@ -30,6 +30,7 @@ export function createGroups(client: AutoScalingClient): Groups {
           maxSize: group.MaxSize ?? 0,
           zones: group.AvailabilityZones ?? [],
           launch: hash("sha1", JSON.stringify(launch)),
+          hasWeights: hasWeights(group),
         };
       }),
     async setSize(AutoScalingGroupName, DesiredCapacity) {

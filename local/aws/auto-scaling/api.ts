@@ -187,6 +187,7 @@ function describeGroup(place: Place, group: Group) {
     MinSize: group.minSize,
     MaxSize: group.maxSize,
     DesiredCapacity: group.desiredCapacity,
+    DesiredCapacityType: group.desiredCapacityType,
     DefaultCooldown: 300,
     AvailabilityZones: [...group.zones],
     HealthCheckType: "EC2",

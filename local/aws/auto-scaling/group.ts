@@ -53,6 +53,8 @@ export interface Group {
   maxSize: number;
   desiredCapacity: number;
   warmPool?: WarmPool;
+  /** It is only described: the model counts instances. */
+  desiredCapacityType?: string;
   /** EC2 has no instances for it, so its launches fail. */
   lacksCapacity?: boolean;
   /** For so long after it was put into service a failing check does not count. */
