@@ -37,7 +37,7 @@ it("the doctor finds what else sets the size of a group with capacity", async ()
   policies.push({ PolicyName: "cpu at 70", Enabled: true });
   scheduledActions.push({ ScheduledActionName: "night", DesiredCapacity: 0 });
   expect(await checkScaling(group)).toMatchObject([
-    { state: "wrong", fix: expect.stringMatching(/delete-policy .* --policy-name 'cpu at 70'$/) },
+    { state: "wrong", fix: expect.stringMatching(/delete-policy .* --policy-name "cpu at 70"$/) },
     { state: "wrong", fix: expect.stringMatching(/delete-scheduled-action .*-name night$/) },
   ]);
   aws.autoScaling.group("batch").desiredCapacityType = "vcpu";
