@@ -1,8 +1,9 @@
 import { defineConfig } from "vitest/config";
 
-/** They start programs, load the CDK or change how their process logs: each file in a process of its own. */
+/** They load the CDK, or change how their process logs: each file in a process of its own. */
 const IN_A_PROCESS = [
-  "test/{cli,infra}/**/*.test.ts",
+  "test/cli/deploy.test.ts",
+  "test/infra/{automation-stack,bundle,package}.test.ts",
   "test/runtime/secrets.test.ts",
   "test/security/on-the-laptop.test.ts",
   "test/rotate-tokens/secrets.test.ts",
@@ -51,7 +52,8 @@ export default defineConfig({
         test: {
           name: "memory",
           include: ["test/**/*.test.ts"],
-          exclude: [...IN_A_PROCESS, "test/e2e/*.test.ts", "test/e2e/real/**"],
+          exclude: [...IN_A_PROCESS, "test/e2e/*.test.ts", "test/e2e/{install,real}/**"],
+          setupFiles: ["test/cli/own-environment.ts"],
           // They keep nothing in modules: loading those anew for each file would take a third of the time.
           isolate: false,
         },

@@ -34,9 +34,7 @@ export function judgeLogins(
   );
   return [
     ...differences.map(({ state, reason }) =>
-      state === "edited"
-        ? ok(reason)
-        : wrong(reason, 'see "If it does not work" in docs/logins.md'),
+      state === "edited" ? ok(reason) : wrong(reason, "see drover docs logins if-it-does-not-work"),
     ),
     ...answering.map(({ issuer }) => ok(`${issuer} answers`)),
     ...pipelineGrants(logins).map((grant) =>
