@@ -136,6 +136,7 @@ export const OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
     return `the group is scaled in to ${group.desiredCapacity}`;
   }),
   "scale out": fc.constant((world) => {
+    if (world.group.desiredCapacity === world.group.maxSize) return undefined;
     world.launch();
     return `the group is scaled out to ${world.group.desiredCapacity}`;
   }),
