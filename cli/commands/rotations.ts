@@ -35,7 +35,7 @@ deployment at the latest. One that you removed from the configuration stays list
 "not rotated" marks credentials that Drover uses itself and nobody rotates, by the configuration field
 that names them. Their state is lives, expiring, dead, or unseen if it could not be checked.
 
-  drover history NAME      shows what was done for a rotation`,
+"drover history NAME" shows what was done for a rotation.`,
     )
     .action(rotations);
 }

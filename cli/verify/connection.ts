@@ -56,7 +56,7 @@ function open(run: Verification, product: Product, { address, token, tls }: Real
     ...(product === "nomad" ? NOMAD : VAULT),
     addressSetting: `${prefix}_ADDR`,
     fixForDenied: () =>
-      `Set ${prefix}_TOKEN to a token with the rights that drover docs verify lists`,
+      `Set ${prefix}_TOKEN to a token with the rights it needs (drover docs verify what-it-needs)`,
   };
   const everywhere =
     product === "nomad"

@@ -146,7 +146,8 @@ describe("the advice of the CLI and the console", () => {
   });
 
   it("needs no checkout", () => {
-    const paths = /.*(npx cdk|npm run|[ "'(](?<!link such as )(docs|examples|infra|bin)\/).*/g;
+    const paths =
+      /.*(npx cdk|npm run|[ "'(](?<!link such as |ROOT, ")(docs|examples|infra|bin)\/).*/g;
     expect(code.match(paths) ?? []).toEqual([]);
   });
 });

@@ -130,7 +130,18 @@ it("status names a scale-in and the jobs that Nomad can't place, within 120 colu
     why: "a long sentence ".repeat(20),
     since: at,
   };
-  const intents = [{ key: "k", reason: "asked", scaleIn: true, occurredAt: at, deadlineAt: at }];
+  const intents = [
+    {
+      eventId: "e",
+      account: "123456789012",
+      receivedAt: at,
+      key: "k",
+      reason: "asked",
+      scaleIn: true,
+      occurredAt: at,
+      deadlineAt: at,
+    },
+  ];
   await world.remember(record(undefined, { group: "production-default", intents, waiting }));
   await world.capacity.put(unplacedJob(new Date()));
   const text = await run();

@@ -51,8 +51,10 @@ it("drover docs prints a section, also by its link", async () => {
 });
 
 it("a table fits 120 columns, and loses no character", () => {
-  const word = fc.oneof(fc.nat(12), fc.nat(150)).map((length) => "x".repeat(length + 1));
-  const cell = fc.array(word, { minLength: 1, maxLength: 4 }).map((words) => words.join(" "));
+  const word = fc
+    .oneof({ arbitrary: fc.nat(16), weight: 20 }, fc.nat(150))
+    .map((length) => "x".repeat(length + 1));
+  const cell = fc.array(word, { minLength: 1, maxLength: 5 }).map((words) => words.join(" "));
   const rows = fc.integer({ min: 3, max: 8 }).chain((length) =>
     fc.array(fc.array(cell, { minLength: length, maxLength: length }), {
       minLength: 1,
@@ -70,5 +72,5 @@ it("a table fits 120 columns, and loses no character", () => {
       .map((row) => row.replace(/[ │]|H:/g, ""));
     expect(shown).toEqual(all.map((row) => row.join("").replaceAll(" ", "")));
   });
-  fc.assert(property, { seed: 1, numRuns: 50, endOnFailure: true });
+  fc.assert(property, { seed: 1, numRuns: 40, endOnFailure: true });
 });

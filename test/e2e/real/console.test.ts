@@ -4,6 +4,7 @@ import type { Browser, Locator, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from "vitest";
 import { LocalConfig } from "../../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../../local/stack/stack.ts";
+import { runCli } from "../../helpers/cli.ts";
 import { instanceIds, spawnConsole, ZONES } from "../../helpers/console.ts";
 import { launchChromium } from "../machinery/browser.ts";
 import { REPOSITORY } from "../machinery/processes.ts";
@@ -135,6 +136,23 @@ it("says that all is well, with a square for each node", async () => {
   expect(page.url()).not.toContain("token");
 });
 
+it("lists a healthy node's allocations, and dismisses a refused request", async () => {
+  const healthy = WEB.at(-1) ?? "";
+  occupy(healthy, "invoices", 2);
+  await square(healthy).click();
+  await sees(card("Allocations"), /running\s+invoices.*running\s+invoices/s);
+  await inspect("allocations");
+  stack.cluster.nomad.stopJob("invoices");
+  await page.keyboard.type("go");
+  await runCli(["run", "roll-group", "typo", "--reason", "a typo"], stack.environment);
+  await sees(card("Needs you"), "refused");
+  await inspect("refused");
+  await page.getByRole("button", { name: "Dismiss" }).click();
+  await sees(page.locator(".verdict"), "All well.");
+  await page.reload();
+  await sees(page.locator(".verdict"), "All well.");
+});
+
 it("starts a roll, which goes on during the next test", async () => {
   stack.cluster.releaseImage("batch-clients", { bootSeconds: 1, nodePool: "batch" });
   await card("Pool batch").getByRole("button", { name: "Roll" }).click();
@@ -162,7 +180,7 @@ it("drains a node after showing the dry run, and follows the drain live", async 
   await sees(page.getByRole("dialog"), /Dry run finished.*would have drained the node/s);
   await sees(
     page.locator(".command"),
-    `drover run drain-nodes ${DRAINED} --for 2h --why "disk check, OPS-412"`,
+    `drover run drain-nodes ${DRAINED} --for 2h --reason "disk check, OPS-412"`,
   );
   await inspect("dry-run");
   expect(nomadNode(DRAINED)).toMatchObject({ eligible: true, lastDrain: null });
