@@ -1,6 +1,6 @@
 import { isUtf8 } from "node:buffer";
 import { closeSync, openSync, readSync } from "node:fs";
-import { Lexer, parse } from "yaml";
+import { CST, isScalar, Lexer, LineCounter, parseDocument, visit } from "yaml";
 import { ConfigError } from "./config/index.ts";
 
 /** The limits of a file that somebody gives to Drover. docs/configuration.md states them. */
@@ -60,7 +60,7 @@ export function parseYaml(text: string, name: string): unknown {
   checkTokens(text, name);
   let value: unknown;
   try {
-    value = parse(text, { merge: true, logLevel: "error" });
+    value = parseQuickly(text);
   } catch (cause) {
     throw new ConfigError(`${name} is neither YAML nor JSON: ${(cause as Error).message}`, {
       cause,
@@ -69,7 +69,34 @@ export function parseYaml(text: string, name: string): unknown {
   return withinLimits(value, name);
 }
 
-/** The parser compares each key with all before it, and calls itself for each level. So the limits are estimated first. */
+/** The library's own excerpts of errors and its search for repeated keys take quadratic time: minutes for 256 KB. */
+function parseQuickly(text: string): unknown {
+  const lineCounter = new LineCounter();
+  const refuse = (message: string, offset = 0): never => {
+    const { line, col } = lineCounter.linePos(offset);
+    throw new Error(`${message} at line ${line}, column ${col}`);
+  };
+  const options = { merge: true, prettyErrors: false, uniqueKeys: false, lineCounter };
+  const document = parseDocument(text, options);
+  const [error] = document.errors;
+  if (error)
+    refuse(
+      error.code === "MULTIPLE_DOCS" ? "A second document begins" : error.message,
+      error.pos[0],
+    );
+  visit(document, {
+    Map(_key, { items }): void {
+      const seen = new Set<unknown>();
+      for (const { value, range } of items.map(({ key }) => key).filter(isScalar)) {
+        if (seen.has(value)) refuse("Map keys must be unique", range?.[0]);
+        seen.add(value);
+      }
+    },
+  });
+  return document.toJS();
+}
+
+/** The parser calls itself for each level, and builds an error for each stray word. So the limits are estimated first. */
 function checkTokens(text: string, name: string): void {
   const marks = new Map<string, number>();
   let brackets = 0;
@@ -77,22 +104,25 @@ function checkTokens(text: string, name: string): void {
   for (const token of new Lexer().lex(text)) {
     if (token === "[" || token === "{") brackets++;
     if (token === "]" || token === "}") brackets--;
-    if (token === "-") dashesInLine++;
+    if (token === "-" || token === "?") dashesInLine++;
     if (token.includes("\n")) dashesInLine = 0;
     if (/^[-:,?[\]{}]$/.test(token)) marks.set(token, (marks.get(token) ?? 0) + 1);
-    checkLimits(brackets + dashesInLine, marks.get(token) ?? 0, name);
+    // A value can have a key, and both can be plain, quoted, anchored or tagged.
+    const [kind] = token === CST.SCALAR ? [token] : (/^["'&!*]/.exec(token) ?? []);
+    if (kind) marks.set(kind, (marks.get(kind) ?? 0) + 0.5);
+    checkLimits(brackets + dashesInLine, marks.get(kind ?? token) ?? 0, name);
   }
 }
 
 /** @throws {ConfigError} if a parsed value is beyond `FILE_LIMITS`. An alias counts each time that it is used. */
 export function withinLimits(value: unknown, name: string): unknown {
   let values = 0;
-  const visit = (inner: unknown, depth: number): void => {
+  const count = (inner: unknown, depth: number): void => {
     checkLimits(depth, ++values, name);
     if (typeof inner !== "object" || inner === null) return;
-    for (const each of Object.values(inner)) visit(each, depth + 1);
+    for (const each of Object.values(inner)) count(each, depth + 1);
   };
-  visit(value, 0);
+  count(value, 0);
   return value;
 }
 

@@ -32,6 +32,18 @@ describe("a token file", () => {
   it("may hold what the secret holds", () => {
     expect(readTokenFile(saved(`{"token": "${TOKEN}"}`))).toBe(TOKEN);
   });
+  it("gives its token whatever stands around it", () => {
+    const forms = [
+      (t) => t,
+      (t) => `"${t}"`,
+      (t) => `export NOMAD_TOKEN='${t}'`,
+      (t) => `Name = a\nSecret ID    = ${t}`,
+    ];
+    const blank = fc.constantFrom("", " ", "\n", "\r\n\r\n", "\n# a comment\n");
+    holds(fc.uuid(), fc.constantFrom(...forms), blank, blank, (token, form, before, after) => {
+      expect(readTokenFile(saved(`${before}${form(token)}${after}`))).toBe(token);
+    });
+  });
   it("must not be empty", () => {
     expect(() => readTokenFile(sample("token-empty.txt"))).toThrow("is empty");
   });
@@ -128,6 +140,9 @@ describe("a text file", () => {
     ["size", "#".repeat(300_000), "larger than 256 KB"],
     ["brackets", "[".repeat(200_000), "more than 32 levels"],
     ["lists", "- ".repeat(15_000), "more than 32 levels"],
+    ["complex keys", "? ".repeat(9_000), "more than 32 levels"],
+    ["stray words", '"a" '.repeat(60_000), "more than 10000 values"],
+    ["anchors", "&a ".repeat(80_000), "more than 10000 values"],
     ["an alias in itself", "&a [*a]", "more than 32 levels"],
     [
       "keys",
@@ -137,6 +152,13 @@ describe("a text file", () => {
   ])("is refused beyond the limits: %s", (_, text, message) => {
     expect(() => parseYaml(readTextFile(saved(text)), "file")).toThrow(message);
   });
+});
+
+it.each([
+  ["a: 1\nb:\n  c: 1\n  c: 2", "must be unique at line 4, column 3"],
+  ["a: 1\n---\nb: 2", "second document begins at line 2"],
+])("YAML is refused with the place of its mistake: %j", (text, message) => {
+  expect(() => parseYaml(text, "file")).toThrow(message);
 });
 
 describe("a duration", () => {
