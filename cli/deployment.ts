@@ -70,7 +70,8 @@ export async function findDeployment(
   const ofShell = namesOfShell(options, process.env);
   const named = { table: options.table ?? ofShell.table, bus: options.bus ?? ofShell.bus };
   const config = readOptional(file, Boolean(named.table || named.bus));
-  if (!config || (await differences(options, config, "read")).length > 0) return open(named);
+  if (access === "change") checkAgree(named);
+  if (!config || (await differences(options, config, access)).length > 0) return open(named);
   const conflict = await conflictOf(ofShell, config, file, access, process.env);
   if (!conflict) return adopt(config, file, named, access);
   printError(`warning: ${conflict}. This shows the deployment of the variables.`);
@@ -93,7 +94,22 @@ export async function findConfigured(
   const conflict = await conflictOf(ofShell, config, file, access, variables);
   if (conflict) printError(`warning: ${conflict}. This uses ${file}.`);
   const { table, bus }: Names = conflict ? {} : ofShell;
+  const isOwn = access === "read" || isOfLocal(file, variables);
+  if (!isOwn && (await otherNames(options, config, access)).length > 0) {
+    throw new UserError(
+      `nothing was changed: --table or --bus names another deployment than ${file}`,
+    );
+  }
   return adopt(config, file, { table: options.table ?? table, bus: options.bus ?? bus }, access);
+}
+
+/** @throws {UserError} if a request would go to one deployment, and its records be in another. */
+function checkAgree({ table = "", bus }: Names): void {
+  const owner = ownerOf(table);
+  if (!owner || !bus || nameOfBus(bus) === owner) return;
+  throw new UserError(
+    `nothing was changed: the table ${table} and the bus ${bus} belong to different deployments`,
+  );
 }
 
 /** The SDK would take the port of `localhost:4567` for the host. */
@@ -131,6 +147,11 @@ export function isLocal(variables: NodeJS.ProcessEnv): boolean {
   return /^http:\/\/(127\.0\.0\.1|localhost):/.test(variables.AWS_ENDPOINT_URL ?? "");
 }
 
+/** The local cluster's bus and table are not named after its deployment. */
+function isOfLocal(file: string, variables: NodeJS.ProcessEnv): boolean {
+  return isLocal(variables) && file === variables[ENVIRONMENT.configFile];
+}
+
 /** Why the variables are not the file's; undefined if they are. @throws {UserError} instead, for a change. */
 async function conflictOf(
   ofShell: Names,
@@ -139,7 +160,7 @@ async function conflictOf(
   access: Access,
   variables: NodeJS.ProcessEnv,
 ): Promise<string | undefined> {
-  if (isLocal(variables) && file === variables[ENVIRONMENT.configFile]) return undefined;
+  if (isOfLocal(file, variables)) return undefined;
   const others = await differences(ofShell, config, access);
   if (others.length === 0) return undefined;
   const conflict = `${file} is deployment ${config.name} in ${config.region}, but the environment has ${others.join(" and ")}`;
@@ -150,13 +171,18 @@ async function conflictOf(
 }
 
 /** What shows that these names belong to another deployment. They count in the shell's Region. */
-async function differences(
+async function differences(names: Names, config: Config, access: Access): Promise<string[]> {
+  if (!names.table && !names.bus) return [];
+  const region = (await findRegion()) ?? config.region;
+  const others = await otherNames(names, config, access);
+  return region === config.region ? others : [...others, `the Region ${region}`];
+}
+
+async function otherNames(
   { table, bus }: Names,
   { name, region }: Config,
   access: Access,
 ): Promise<string[]> {
-  if (!table && !bus) return [];
-  const ofShell = (await findRegion()) ?? region;
   const isOtherTable = async (named: string): Promise<boolean> => {
     const owner = ownerOf(named);
     if (owner || access === "read") return (owner ?? name) !== name;
@@ -166,7 +192,6 @@ async function differences(
   return [
     ...(table && (await isOtherTable(table)) ? [`${ENVIRONMENT.table}=${table}`] : []),
     ...(bus && nameOfBus(bus) !== name ? [`${ENVIRONMENT.bus}=${bus}`] : []),
-    ...(ofShell === region ? [] : [`the Region ${ofShell}`]),
   ];
 }
 
@@ -207,7 +232,7 @@ function open(
 ): Deployment {
   const unnamed = (kind: keyof Names): never => {
     throw new UserError(
-      `there is no ${DEFAULT_FILE} in this folder: pass --config, or pass --${kind} or set ${ENVIRONMENT[kind]}`,
+      `no configuration names the ${kind}: run this beside ${DEFAULT_FILE} or pass --config, or pass --${kind} or set ${ENVIRONMENT[kind]}`,
     );
   };
   return {

@@ -61,7 +61,7 @@ function shrink(natural: readonly number[], minimums: readonly number[], width: 
 }
 
 /** Breaks lines at blanks, and inside words that are longer than a line. */
-function wrap(text: string, width: number): string {
+export function wrap(text: string, width: number): string {
   const line = new RegExp(`\\S.{0,${Math.max(0, width - 1)}}(?=\\s|$)|\\S{${width}}`, "gu");
   return (text.match(line) ?? []).map((each) => each.trimEnd()).join("\n");
 }

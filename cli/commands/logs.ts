@@ -8,7 +8,7 @@ import { parseQuietly } from "../../lambdas/clients/aws/secrets-manager.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { logBucketName, logGroupName } from "../../lambdas/contracts/config/platform-parts.ts";
 import { addSeconds } from "../../lambdas/contracts/time.ts";
-import { configOption, findConfigured } from "../deployment.ts";
+import { checkAccount, configOption, findConfigured } from "../deployment.ts";
 import { readPastTime } from "../input.ts";
 import { formatTime, print, printError, UserError } from "../output.ts";
 
@@ -58,6 +58,7 @@ async function printLogs(job: string, options: Options): Promise<void> {
   const { config, file } = await findConfigured(options, "read");
   const logs = config.platform?.logs;
   if (!logs) throw new UserError(`${file} collects no logs: add platform.logs and deploy`);
+  await checkAccount(config, file).catch(({ message }: Error) => printError(`warning: ${message}`));
   const read = openLogs(config, options.namespace, job);
   const since = readPastTime("--since", options.since);
   const isWanted = (line: Line) =>

@@ -5,6 +5,8 @@ import { configOption, type DeploymentOptions, findConfigured } from "../deploym
 import { print, UserError } from "../output.ts";
 
 const FOLDER = new URL("../../infra/policies/", import.meta.url);
+/** These are for people and pipelines. Piped into Drover's own policy, they would make it an administrator. */
+const OF_LOGINS = /-(administrator|reader|team|pipeline)$/;
 
 /** `drover policies`: the policies that Drover needs in Vault, Consul and Nomad. */
 export function policiesCommand(): Command {
@@ -40,7 +42,8 @@ async function printPolicies(
     .map((file) => file.replace(/\.hcl$/, ""))
     .sort();
   const chosen = names.filter(
-    (name) => !wanted || name === wanted || name.startsWith(`${wanted}-`),
+    (name) =>
+      name === wanted || (!OF_LOGINS.test(name) && (!wanted || name.startsWith(`${wanted}-`))),
   );
   if (chosen.length === 0) {
     throw new UserError(`there is no policy ${wanted}; choose one of: ${names.join(", ")}`);

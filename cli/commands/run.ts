@@ -21,6 +21,7 @@ import {
   findDeployment,
   tableOption,
 } from "../deployment.ts";
+import { wrap } from "../format-table.ts";
 import { instanceIdOf } from "../node-names.ts";
 import { print, printError, quoted, UserError } from "../output.ts";
 import { busEntry, putOnBus } from "./put-event.ts";
@@ -79,7 +80,10 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
     .addOption(tableOption())
     .addOption(busOption())
     .option("--json", "print JSON, one object on each line")
-    .addHelpText("after", `\n${does}\n\nExample:\n  ${exampleOf(name, runbook, example)}`)
+    .addHelpText(
+      "after",
+      `\n${wrap(does, 118)}\n\nExample:\n  ${exampleOf(name, runbook, example)}`,
+    )
     .action(async (...given: readonly unknown[]) => {
       // Commander gives the argument, if there is one, the options, and the command.
       const [value, options] = argument ? given : [undefined, ...given];

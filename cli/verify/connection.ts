@@ -13,7 +13,7 @@ import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
 import { oneLine } from "../../lambdas/contracts/text.ts";
 import { findServer, NO_AWS_CLI, sessionArguments } from "../commands/connect.ts";
 import { readParameter } from "../commands/software.ts";
-import { withConfig } from "../deployment.ts";
+import { checkAccount, withConfig } from "../deployment.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
 import { explain, UserError } from "../output.ts";
 import { listNodes } from "./nomad.ts";
@@ -71,6 +71,8 @@ function open(run: Verification, product: Product, { address, token, tls }: Real
 /** @returns the instance id of the server. */
 async function openThroughServer(run: Verification): Promise<string> {
   const { name, region } = run.config;
+  // Another account can have a cluster of the same name.
+  await checkAccount(run.config, run.options.config);
   const server = await findServer(name, region);
   const ca = await readParameter(caParameter(name), region);
   if (!server || !ca) throw new UserError(`${name} has no server in service`);

@@ -105,6 +105,33 @@ it.each([
   });
 });
 
+it.each([
+  [`mode pause --table ${tableOf("green")}`, { DROVER_BUS: "blue" }, "different deployments"],
+  ["mode pause --direct --bus green", { DROVER_TABLE: tableOf("blue") }, "different deployments"],
+  [
+    `restore --replace-servers --table ${tableOf("green")}`,
+    {},
+    "another deployment than drover.yaml",
+  ],
+  ["mode pause --config drover.yaml --bus green", {}, "another deployment than drover.yaml"],
+  ["mode pause --table drover-test", {}, "pass --bus"],
+])("%s does not mix two deployments", async (line, variables, text) => {
+  expect(await run(line, variables)).toEqual({
+    code: 1,
+    stdout: "",
+    stderr: expect.stringContaining(text),
+  });
+  expect(buses).toEqual([]);
+});
+
+it("verify does not reach for the cluster of another account", async () => {
+  const small = readFileSync(join(import.meta.dirname, "../../examples/small.yaml"), "utf8");
+  writeFileSync("drover.yaml", small.replaceAll("123456789012", "999999999999"));
+  expect((await run("verify", { NOMAD_ADDR: undefined })).stdout).toContain(
+    "credentials are for account 123456789012",
+  );
+});
+
 it("a command that reads says which of the two it shows", async () => {
   expect(await run("mode", OF_GREEN)).toMatchObject({
     stdout: expect.stringMatching(GREEN),

@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { instanceIdOf } from "../../cli/node-names.ts";
 import { type CliWorld, record, startCliWorld } from "../helpers/cli.ts";
 import { drover, rowsOf } from "./in-process.ts";
 
@@ -172,4 +173,11 @@ it("an instance in a warm pool is there: its Nomad node is no left-over", async 
   await warm.stop();
   expect(line(stdout, id)).toContain(`│ ${id} │ warm │ Warmed:Running │ ready, eligible,`);
   expect(stdout).toContain("1 node, 0 with disagreements\n");
+});
+
+it("a Nomad node's name stands for its instance, unless another node has it too", async () => {
+  const find = () => instanceIdOf("ip-10-0-0-2", world.environment, () => Promise.reject());
+  expect(await find()).toBe(HOSTED);
+  world.cluster.nomad.addNode({ instanceId: "i-0aaaaaaaaaaaaaaa1", name: "ip-10-0-0-2" });
+  await expect(find()).rejects.toThrow("stands for several nodes");
 });

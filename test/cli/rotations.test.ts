@@ -161,6 +161,12 @@ describe("rotations in the table", () => {
       );
     });
 
+    it("prints those of people only by their names", async () => {
+      expect(await run("policies")).not.toMatch(/path "\*"|TEAM/);
+      expect(await run("policies", "vault")).not.toContain('path "*"');
+      expect(await run("policies", "vault-administrator")).toContain('path "*"');
+    });
+
     it("prints a single one as it is, to be piped on", async () => {
       const text = await run("policies", "vault-rotate");
       expect(text).not.toContain("---");

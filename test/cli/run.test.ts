@@ -98,8 +98,7 @@ describe("runbooks on the local stack, from the command line", () => {
     ]);
   });
 
-  it("takes a Nomad node's id or name, unless that stands for several", async () => {
-    const { nomad } = stack.cluster;
+  it("takes a Nomad node's id", async () => {
     const diagnose = (word, variables = {}) =>
       drover(["run", "diagnose-nodes", word, "--reason", "a"], {
         ...stack.environment,
@@ -113,14 +112,6 @@ describe("runbooks on the local stack, from the command line", () => {
     // Drover has drained it before.
     expect((await diagnose(id, { NOMAD_ADDR: undefined })).stderr).toBe(`${id} is ${FIRST}\n`);
     expect((await diagnose(id.slice(0, 4))).code).toBe(1);
-    nomad.addNode({ instanceId: "i-0aaaaaaaaaaaaaaa0", name: "ip-10-0-0-9", nodePool: "other" });
-    expect((await diagnose("ip-10-0-0-9")).stderr).toContain("ip-10-0-0-9 is i-0aaaaaaaaaaaaaaa0");
-    nomad.addNode({ instanceId: "i-0aaaaaaaaaaaaaaa1", name: "ip-10-0-0-9", nodePool: "other" });
-    expect(await diagnose("ip-10-0-0-9")).toMatchObject({
-      code: 1,
-      stdout: "",
-      stderr: expect.stringContaining("several nodes"),
-    });
   });
 
   it("keeps secrets and direction characters of a reason off the bus", async () => {

@@ -104,6 +104,17 @@ it.each([
   expect(await verify(faults)).toEqual({ code, lines: expect.stringMatching(line), left: [] });
 });
 
+it("reaches a cluster of your own at the address of its configuration", async () => {
+  const { address, heard } = await startServers({ nodes: [403, "Permission denied"] });
+  const file = join(folder, "attach.yaml");
+  writeFileSync(
+    file,
+    readFileSync("examples/attach.yaml", "utf8").replace(/address: .*/, `address: ${address}`),
+  );
+  const { stdout } = await drover(["verify", "--config", file], { NOMAD_TOKEN: "mine" });
+  expect([stdout, heard[0].token]).toEqual([expect.stringContaining("Set NOMAD_TOKEN"), "mine"]);
+});
+
 it("removes the jobs and the secret after Ctrl-C", async () => {
   const interrupt = () => {
     process.listeners("SIGINT").at(-1)();
