@@ -59,6 +59,10 @@ export async function vaultLogins(http: ApiHttp, { policy, logins }: Options): P
   }
   if (found && !isOurs) return { parts: [TAKEN], obsolete };
   const config = { listing_visibility: "unauth" };
+  const provider = providerPart(http, oidc, logins);
+  const members = groups.map(({ name, group, policies }) =>
+    groupParts(http, name, group, policies),
+  );
   const parts = [
     ...grants.map(({ name, role, team }) =>
       stored(http, `${POLICIES}/${name}`, {
@@ -81,9 +85,11 @@ export async function vaultLogins(http: ApiHttp, { policy, logins }: Options): P
       token_ttl: maxTokenSeconds,
       token_max_ttl: maxTokenSeconds,
     }),
-    ...groups.flatMap(({ name, group, policies }) => groupParts(http, name, group, policies)),
-    // Last, since only this needs the provider.
-    providerPart(http, oidc, logins),
+    ...members.map(({ group }) => group),
+    // Late, since only this needs the provider.
+    provider,
+    // A mount that could not be updated still trusts the earlier provider.
+    ...members.map(({ alias }) => ({ ...alias, needs: provider })),
   ];
   return { parts, obsolete };
 }
@@ -103,7 +109,7 @@ function groupParts(
   name: string,
   alias: string,
   policies: readonly string[],
-): readonly Part[] {
+): { readonly group: Part; readonly alias: Part } {
   const group = stored(http, `${GROUPS}/${name}`, { type: "external", policies }, "patch");
   const accessor = async () => (await mounts(http, "auth"))[`${MOUNT}/`]?.accessor;
   const aliasPart: Part = {
@@ -120,7 +126,7 @@ function groupParts(
       await http.send({ method: "POST", path: "/v1/identity/group-alias", body });
     },
   };
-  return [group, aliasPart];
+  return { group, alias: aliasPart };
 }
 
 function providerPart(http: ApiHttp, oidc: Oidc, logins: LoginPorts): LoginPart {

@@ -138,14 +138,17 @@ async function logInByUi(name) {
   const nomad = await ask(servers, "nomad", "acl/oidc/complete-auth", {
     body: { ...request, ...back },
   });
+  return { nomad: nomad.body.SecretID, vault: await logInToVault(name) };
+}
+
+async function logInToVault(name) {
   const url = await ask(servers, "vault", "auth/oidc/oidc/auth_url", {
     body: { redirect_uri: REDIRECTS.vault },
   });
   const query = new URLSearchParams(
     await servers.authorize(url.body.data.auth_url, atProvider[name]),
   );
-  const vault = await ask(servers, "vault", `auth/oidc/oidc/callback?${query}`);
-  return { nomad: nomad.body.SecretID, vault: vault.body.auth?.client_token };
+  return (await ask(servers, "vault", `auth/oidc/oidc/callback?${query}`)).body.auth?.client_token;
 }
 
 const jwtOf = (provider, change = {}) =>
@@ -173,6 +176,7 @@ async function rightsOf(who, Namespace) {
     "see jobs": ["nomad", `jobs?namespace=${Namespace}`],
     "run jobs": ["nomad", "jobs", { Job }],
     "write variables": ["nomad", `var/probe?namespace=${Namespace}`, { Items: { a: "b" } }],
+    "read variables": ["nomad", `var/probe?namespace=${Namespace}`],
     "write secrets": ["vault", `secret/data/${Namespace}/probe`, { data: { a: "b" } }],
     "read secrets": ["vault", `secret/data/${Namespace}/probe`],
     "delete secrets": ["vault", `secret/metadata/${Namespace}/probe`, undefined, "DELETE"],
@@ -190,6 +194,7 @@ const ALL = [
   "see jobs",
   "run jobs",
   "write variables",
+  "read variables",
   "write secrets",
   "read secrets",
   "delete secrets",
@@ -383,6 +388,18 @@ test("a removed team loses its access at once, also while a provider is down; it
   ]);
   expect(await root("nomad", "job/web?namespace=shop")).toMatchObject({ Status: "running" });
   expect((await root("vault", "secret/data/shop/web/config")).data.data).toEqual({ key: "sesame" });
+});
+
+test("the earlier provider's people get nothing while Vault can't take the new one", async () => {
+  const oidc = { ...logins.oidc, issuer: servers.unused.address };
+  expect(await deploy({ ...logins, oidc })).toContainEqual(
+    expect.stringMatching(/in Vault: .*discovery URL/),
+  );
+  tokens.earlier = { vault: await logInToVault("bob") };
+  expect(await rightsOf("earlier", "blog")).toEqual([]);
+  await deploy(logins);
+  tokens.nick = await logInByUi("nick");
+  expect(await rightsOf("nick", "blog")).toEqual(ALL);
 });
 
 test("what was deleted by hand comes back, and an edit stays", async () => {
