@@ -1,4 +1,4 @@
-import { CfnOutput, Stack } from "aws-cdk-lib";
+import { CfnOutput, RemovalPolicy, Stack } from "aws-cdk-lib";
 import {
   CfnOIDCProvider,
   ManagedPolicy,
@@ -54,6 +54,8 @@ export class LoginAccess extends Construct {
           // IAM ignores this for certificates of public CAs. Without one it would ask the issuer now.
           thumbprintList: ["f".repeat(40)],
         });
+      // The account has only this one for the issuer, so roles that are not Drover's may rely on it.
+      if (made) made.applyRemovalPolicy(RemovalPolicy.RETAIN_ON_UPDATE_OR_DELETE);
       for (const grant of pipelineGrants(logins).filter((each) => each.provider === provider)) {
         const role = this.#addRole(grant, issuer);
         if (made) role.node.addDependency(made);

@@ -143,6 +143,14 @@ it("creates an IAM provider unless the account has it", () => {
   expect(ofType("IAM::OIDCProvider")).toMatchObject([{ Url: `https://${GITHUB}` }]);
 });
 
+it("keeps that provider without a pipeline, since the account's other roles may use it", () => {
+  const resources = Object.values(assembly.getStackByName("small-foundation").template.Resources);
+  expect(resources.find(({ Type }) => Type === "AWS::IAM::OIDCProvider")).toMatchObject({
+    DeletionPolicy: "RetainExceptOnCreate",
+    UpdateReplacePolicy: "Retain",
+  });
+});
+
 it("changes no machine, so one deployment is enough", async () => {
   const config = withImages(["hello", "other"]);
   const before = await synthesize({ ...config, cluster: { ...config.cluster, logins: undefined } });
