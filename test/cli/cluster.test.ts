@@ -43,7 +43,7 @@ it("drover policies aws prints the deployment's service control policy, if it ne
 
 it("drover package says that a cluster needs the CDK", async () => {
   const { code, stderr } = await drover(["package", FILE, "--out", folder]);
-  expect([code, stderr]).toEqual([1, expect.stringMatching(/(cdk|drover) deploy/)]);
+  expect([code, stderr]).toEqual([1, expect.stringContaining("drover deploy")]);
 });
 
 it("the doctor names each next step of the first deployment, and then an operator can connect", async () => {
@@ -62,7 +62,7 @@ it("the doctor names each next step of the first deployment, and then an operato
     software: `drover deploy --config ${FILE}`,
     secrets: "drover history first-start",
   });
-  expect((await run("software", FILE)).stderr).toMatch(/(cdk|drover) deploy/);
+  expect((await run("software", FILE)).stderr).toContain("drover deploy");
   await put(bucket, "software");
   expect(await fixes()).toMatchObject({ software: `drover deploy --config ${FILE}` });
   await put(copied, "the-bucket-of-an-earlier-cluster");

@@ -205,7 +205,7 @@ it("the five commands of the README lead to a drained node", async () => {
       } else {
         const [edit = "", deployment] = command.split(" && ");
         if (program === "sed") execFileSync("sh", ["-c", edit]);
-        expect(deployment ?? edit).toMatch(/^drover deploy|^npx cdk deploy/);
+        expect(deployment ?? edit).toMatch(/^drover deploy/);
         await deploy();
       }
     }
