@@ -1,4 +1,4 @@
-import { RemovalPolicy, Validations } from "aws-cdk-lib";
+import { Aws, RemovalPolicy, Validations } from "aws-cdk-lib";
 import {
   AnyPrincipal,
   CfnOIDCProvider,
@@ -77,7 +77,7 @@ export class JobRoles extends Construct {
     for (const [index, arn] of policyArns.entries()) {
       role.addManagedPolicy(ManagedPolicy.fromManagedPolicyArn(role, `Managed${index}`, arn));
       Validations.of(role).acknowledge({
-        id: `AwsSolutions::AwsSolutions-IAM4[Policy::${arn}]`,
+        id: `AwsSolutions::AwsSolutions-IAM4[Policy::${arn.replace(Aws.PARTITION, "<AWS::Partition>")}]`,
         reason: "The policy was chosen for this one job.",
       });
     }

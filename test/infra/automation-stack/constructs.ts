@@ -1,5 +1,5 @@
 // The constructs in somebody else's app, as docs/constructs.md describes them.
-import { readFileSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { Aspects, CfnParameter, Fn, Stack, Tags, Validations } from "aws-cdk-lib";
@@ -32,7 +32,7 @@ import { readEnvironment } from "../../../lambdas/runtime/compose.ts";
 import { lightApp, standInCode } from "../../helpers/cdk.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
 import { allow, decide } from "../../security/iam.ts";
-import { EXAMPLES, rolesOf, withResources } from "./examples.ts";
+import { EXAMPLES, ISOLATED, rolesOf, withResources } from "./examples.ts";
 
 const env = { account: "123456789012", region: "eu-central-1" };
 const RECOMMENDED = createRequire(import.meta.url)("aws-cdk-lib/recommended-feature-flags.json");
@@ -337,6 +337,17 @@ describe("DroverCluster", () => {
     expect(list(deploy(app))).toEqual(list(EXAMPLES.small));
     expect(Aspects.of(app).all).toEqual([]);
     expect(app.node.tryGetContext("@aws-cdk/aws-iam:minimizePolicies")).toBeUndefined();
+  });
+
+  it("makes a cluster with all its parts without any feature flag, under the id Default", () => {
+    const app = lightApp();
+    checkWithNag(app);
+    withStandIn(() => new DroverCluster(app, "Default", { config: ISOLATED.config }));
+    const deployed = deploy(app);
+    const names = ({ assembly }) => assembly.stacks.map(({ displayName }) => displayName).sort();
+    expect(names(deployed)).toEqual(names(ISOLATED));
+    const files = globSync(`${app.outdir}/{machines,bundles}/**/*.json`);
+    expect(files.map((file) => readFileSync(file, "utf8")).join()).toMatch(/^(?!.*Token\[).+/s);
   });
 
   it("takes the user's VPC, topic and role, in an app with the recommended flags", async () => {
