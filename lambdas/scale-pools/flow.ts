@@ -207,7 +207,9 @@ async function resize(
 ): Promise<void> {
   const { name, desiredCapacity: from, mode, config } = fleet;
   if (!config.capacity || mode === "pause") return;
-  const isTakenBack = mayShrink && !isNeeded && config.capacity.shrink !== "never";
+  const isSpare = fleet.unlaunched > 0 && !isNeeded && config.capacity.shrink !== "never";
+  // A roll would take the missing successor for one that is not needed, and end the next node.
+  const isTakenBack = mayShrink && isSpare && !(await scaler.ports.rolling()).has(name);
   const to = Math.max(fleet.minSize, from + added - (isTakenBack ? fleet.unlaunched : 0));
   if (to === from) return;
   const text =

@@ -1,7 +1,10 @@
+import { readFileSync } from "node:fs";
 import { expect, it } from "vitest";
 import * as z from "zod";
+import { parseWritten } from "../../lambdas/contracts/config/index.ts";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
 import { Hint } from "../../lambdas/contracts/messages.ts";
+import { parseYaml } from "../../lambdas/contracts/text-file.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";
 import { capacityOf, Scaling, type ScalingOptions } from "../helpers/scaling.ts";
@@ -186,6 +189,29 @@ it("removes nothing while its pool is rolled", async () => {
   await world.clock.advance(1_000);
   expect(world.size()).toBe(2);
   await world.until(() => world.members().length === 0);
+});
+
+it("a roll whose successor can't be launched costs one node", async () => {
+  const runbooks = { principals: ["arn:aws:iam::111111111111:root"] };
+  const world = new Scaling({
+    instances: 3,
+    group: { launchesFirst: false },
+    config: { runbooks },
+  });
+  startRunbooks(world);
+  await world.clock.advance(5);
+  world.cluster.aws.autoScaling.setLacksCapacity(GROUP);
+  ask(world, "Roll Group", { group: GROUP, instances: "all" });
+  await world.clock.advance(800);
+  expect([world.size(), world.members().length]).toEqual([3, 2]);
+});
+
+it("refuses a pool for ingress that could shrink to zero", () => {
+  const file = parseYaml(readFileSync("examples/production.yaml", "utf8"), "production.yaml");
+  const { cluster } = file as { cluster: { pools: { name: string }[] } };
+  const ingress = cluster.pools.find(({ name }) => name === "ingress") ?? expect.fail();
+  Object.assign(ingress, { minSize: 0, capacity: {}, scaling: undefined });
+  expect(() => parseWritten(file, "production.yaml")).toThrow("would shrink to zero");
 });
 
 it("lowers the size only once if Auto Scaling is slow to show it", async () => {

@@ -1,5 +1,6 @@
 import fc from "fast-check";
 import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import type { JobInput } from "../../local/nomad/job.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import type { Happening } from "./operations.ts";
@@ -83,13 +84,22 @@ export const CAPACITY_INVARIANTS = {
   },
 } as const satisfies Record<string, Invariant>;
 
+const NOTICE_SECONDS = 15;
+
 /** The pool grows, and nothing has happened since it shrank. */
 function oscillates(world: World, broken: Broken): void {
   const happened = () => `${world.story.length} ${[...world.jobChangedAt.values()]}`;
   let removed: { readonly id: string; readonly after: string } | undefined;
   world.between.add((carryOut, name, [first, second]) => {
-    if (name === "autoScaling.terminate" && second)
-      removed = { id: String(first), after: happened() };
+    if (name === "autoScaling.terminate" && second) {
+      // A job that has begun to wait since the last check is news to Drover.
+      const { nomad } = world.cluster;
+      const isNews = [...nomad.state.jobs.values()].some((job) => {
+        const since = nomad.backlogOf(job)?.evaluation.at;
+        return since && secondsBetween(since, nomad.state.now()) <= NOTICE_SECONDS;
+      });
+      removed = isNews ? undefined : { id: String(first), after: happened() };
+    }
     const isOtherWork =
       name === "nodes.put" && !(first as NodeItem).intents.some(({ scaleIn }) => scaleIn);
     if (isOtherWork) removed = undefined;

@@ -1,6 +1,7 @@
 import * as z from "zod";
 import { Arn, Text } from "./fields.ts";
 import type { Group } from "./groups.ts";
+import { nodePoolOf, type Pool } from "./pools.ts";
 
 /** A load balancer in front of Traefik. */
 export const Ingress = z
@@ -84,7 +85,10 @@ interface Checked {
   readonly groups: readonly Group[];
   readonly consul?: unknown;
   readonly vpc?: { readonly availabilityZones: readonly string[] };
-  readonly cluster?: { readonly network?: { readonly zones: readonly string[] } };
+  readonly cluster?: {
+    readonly network?: { readonly zones: readonly string[] };
+    readonly pools: readonly Pool[];
+  };
 }
 
 /** Checks ingress and metrics against the other sections. */
@@ -125,6 +129,13 @@ function checkIngress(
     );
   }
   const { killSeconds } = INGRESS_TIMINGS;
+  const own = cluster?.pools.filter((each) => nodePoolOf(each) === pool) ?? [];
+  const mayEmpty = own.every(
+    ({ minSize, capacity }) => minSize === 0 && capacity && capacity.shrink !== "never",
+  );
+  if (own.length > 0 && mayEmpty) {
+    refuse("ingress.pool", "would shrink to zero, since Traefik keeps no node: raise its minSize");
+  }
   for (const { name, drain } of groups.filter(({ join }) => join.nodePool === pool)) {
     if (drain.maxKillTimeoutSeconds >= killSeconds && !drain.ignoreSystemJobs) continue;
     const needs = `drain.maxKillTimeoutSeconds of ${killSeconds} or more, and no drain.ignoreSystemJobs`;
