@@ -85,6 +85,8 @@ export const RunItem = WorkItem.extend({
       beganAt: Instant.optional(),
       /** The image that the group is to launch, if Drover may change it. */
       image: z.string().optional(),
+      /** What the group launched when the run began. */
+      found: z.string().optional(),
       /** The image before, if `image` is new to the group. */
       previous: z.string().optional(),
       /** When the run changed the launch template. */

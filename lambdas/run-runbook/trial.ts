@@ -53,12 +53,20 @@ async function begin(pass: RunPass, state: PatchState, limit: Date): Promise<Run
   if (why) return stopIfLate(pass) ?? again(POLL_SECONDS, why);
   if (state.isRejected(fleet.newest)) pass.saw(`the newest image, ${fleet.newest}, was rejected`);
   if (!state.whyDue(limit)) return finish("done", "there is nothing to replace");
-  const other = serving.find((each) => each.image !== image)?.image;
-  const isNew = !state.hasPassedHere(image);
-  const previous = fleet.launched === image ? isNew && other : fleet.launched;
+  pass.patch({ beganAt: pass.now });
+  if (!image) return again(1, WRITTEN_DOWN_FIRST);
+  const { launched: found } = fleet;
+  const running = serving.map((each) => each.image);
+  const isNew = found !== image || !state.hasPassedHere(image);
+  // An image is on trial only if there is another to go back to.
+  const previous = [found, ...running, state.fallback].find(
+    (each) => each && each !== image && !state.isRejected(each),
+  );
   pass.patch({
-    beganAt: pass.now,
-    ...(image && { image, ...(previous && { previous }), ...(!other && { verdict: "passed" }) }),
+    image,
+    found,
+    ...(isNew && previous && { previous }),
+    ...(running.every((each) => each === image) && { verdict: "passed" }),
   });
   return again(1, WRITTEN_DOWN_FIRST);
 }
@@ -89,14 +97,16 @@ const STALE_SECONDS = 60;
 
 /** Has the group launch the run's image. The run stops if that is rejected, or somebody else sets another one. */
 async function keepImage(pass: RunPass, state: PatchState): Promise<RunResult | undefined> {
-  const { image, setAt } = pass.record.patch ?? {};
+  const { image, found, setAt } = pass.record.patch ?? {};
   const { name, launched } = state.fleet;
   if (!image) return undefined;
   const failure = await judge(pass, state);
   if (failure || state.isRejected(image)) return pass.stop(failure ?? `${image} was rejected`);
   if (launched === image || (setAt && pass.asked.dryRun)) return undefined;
   if (setAt && secondsBetween(setAt, pass.now) < STALE_SECONDS) return again(5, NOT_SHOWN);
-  if (setAt || !launched) return pass.stop("somebody else has changed the image of the group");
+  if (setAt || launched !== found) {
+    return pass.stop("somebody else has changed the image of the group");
+  }
   const held = await whyHeld(pass, name);
   if (held) return stopIfLate(pass) ?? again(POLL_SECONDS, held);
   await pass.act(`had the group launch ${image} instead of ${launched}`, () =>
@@ -155,10 +165,11 @@ async function whyFailed(
 /** Takes back an image that is rejected, or that this run has set and not proved. @returns a wait, if it may not now. */
 async function revert(pass: RunPass, state?: PatchState): Promise<RunResult | undefined> {
   if (!state || pass.asked.dryRun) return undefined;
-  const { image, previous, verdict, setAt } = pass.record.patch ?? {};
+  const { image, found, previous, verdict } = pass.record.patch ?? {};
   const { name, launched } = state.fleet;
   const isRejected = state.isRejected(launched);
-  const isUnproven = setAt && !verdict && launched === image && !state.isRejected(previous);
+  const isSet = launched === image && found !== image;
+  const isUnproven = isSet && !verdict && !state.isRejected(previous);
   const former = isRejected ? state.fallback : isUnproven && previous;
   const warm = state.rejectedWarm.map(({ id }) => id);
   if (!former && warm.length === 0) return undefined;

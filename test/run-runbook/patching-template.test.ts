@@ -32,6 +32,7 @@ it("a group with several instance types keeps them, and its share of Spot, when 
       SourceVersion: "3",
       VersionDescription: "why",
       LaunchTemplateData: { ImageId: "ami-2" },
+      ClientToken: expect.stringMatching(/^\w{64}$/),
     },
     {
       AutoScalingGroupName: "batch",

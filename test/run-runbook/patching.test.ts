@@ -128,6 +128,23 @@ describe("a bad image", () => {
     expect([run.patch?.verdict, world.launches()]).toEqual([verdict, launched]);
   });
 
+  it("does not get the former image rejected, too, if the cause lies elsewhere", async () => {
+    const windows = ["01", "02"].map((hour) => ({ from: `${hour}:00`, to: `${hour}:55` }));
+    const world = new Patched({ pools: { default: { patching: { maxAgeDays: 21, windows } } } });
+    const image = { introductionPath: "/drover/local/nodes", datacenter: world.aws.region };
+    const broken = { ...image, failure: { kind: "no-nomad" } } as const;
+    world.publish(NEW);
+    await world.clock.until(() => world.runsOf()[0]?.patch?.verdict === "passed", 2 * HOUR);
+    world.machines.setImage("local-default", broken);
+    expect((await world.ended()).patch?.verdict).toBe("rejected");
+    world.machines.setImage("local-default", image);
+    await world.clock.until(() => world.runsOf().length === 2, HOUR);
+    world.machines.setImage("local-default", broken);
+    const { patch, finished } = await world.ended("default", 2);
+    expect([patch?.image, patch?.verdict]).toEqual([OLD, undefined]);
+    expect(finished?.why).toContain("no healthy successor has come");
+  });
+
   it("does not stay in a warm pool", async () => {
     const world = new Patched({ pools: { default: { warmPool: 1 } } });
     world.publish(BAD);
@@ -201,6 +218,25 @@ it("a run stops, and leaves the image alone, when a deployment sets another", as
   world.deploy("default", "ami-0123");
   expect((await world.ended()).finished?.why).toContain("somebody else has changed the image");
   expect(world.launches()).toBe("ami-0123");
+});
+
+it("a run that had no image to set leaves that of a deployment alone, too", async () => {
+  const world = new Patched();
+  world.publish(NEW);
+  world.deploy("default", NEW);
+  await world.clock.advance(HOUR + 600);
+  world.age("ami-0123", 0);
+  world.deploy("default", "ami-0123");
+  expect((await world.ended()).finished?.why).toContain("somebody else has changed the image");
+  expect(world.launches()).toBe("ami-0123");
+});
+
+it("attempts that Auto Scaling refuses add only one version to the launch template", async () => {
+  const world = new Patched();
+  world.aws.faults.deny("autoscaling:UpdateAutoScalingGroup");
+  world.publish(NEW);
+  expect((await world.ended()).finished?.outcome).toBe("incomplete");
+  expect(world.groupOf("default").launchTemplate.latest).toBe(2);
 });
 
 it.each([

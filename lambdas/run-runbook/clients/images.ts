@@ -1,3 +1,4 @@
+import { hash } from "node:crypto";
 import {
   type AutoScalingClient,
   type AutoScalingGroup,
@@ -49,11 +50,12 @@ export function createImages(
     async launch(name, ImageId, VersionDescription) {
       const [group] = await listGroups(autoScaling, [name]);
       const { LaunchTemplateId, Version: SourceVersion } = templateOf(group);
-      const version = { LaunchTemplateId, SourceVersion, VersionDescription };
+      const LaunchTemplateData = { ImageId };
+      const version = { LaunchTemplateId, SourceVersion, VersionDescription, LaunchTemplateData };
+      // A template takes 10,000 versions, and the update below may be refused again and again.
+      const ClientToken = hash("sha256", JSON.stringify(version));
       const made = await sdkCall("ec2", "ec2:CreateLaunchTemplateVersion", () =>
-        ec2.send(
-          new CreateLaunchTemplateVersionCommand({ ...version, LaunchTemplateData: { ImageId } }),
-        ),
+        ec2.send(new CreateLaunchTemplateVersionCommand({ ...version, ClientToken })),
       );
       const used = { LaunchTemplateId, Version: String(made.LaunchTemplateVersion?.VersionNumber) };
       const mixed = group?.MixedInstancesPolicy;

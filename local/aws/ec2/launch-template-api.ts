@@ -47,9 +47,11 @@ export function launchTemplateOperations({ ec2, autoScaling }: AwsModel): readon
       const template = named(LaunchTemplateId);
       if (!input.SourceVersion) throw new Error("the new version would lack user data and role");
       const source = versionOf(template, input.SourceVersion);
-      const number = template.addVersion(
-        input.LaunchTemplateData.ImageId ?? template.imageOf(source),
-      );
+      const { ClientToken = "", LaunchTemplateData } = input;
+      const number =
+        template.tokens.get(ClientToken) ??
+        template.addVersion(LaunchTemplateData.ImageId ?? template.imageOf(source));
+      if (ClientToken) template.tokens.set(ClientToken, number);
       return { LaunchTemplateVersion: describe(template, number) };
     }),
     // An id asked for by name and not there is an error; by filter it is just not there.

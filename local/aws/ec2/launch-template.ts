@@ -7,6 +7,8 @@ export class LaunchTemplate {
   latest = 1;
   /** The version that the group names. A new version then changes nothing for it. @default `$Latest` */
   pinned: number | undefined;
+  /** The versions by the client tokens of the calls that made them. */
+  readonly tokens = new Map<string, number>();
   /** The images of the versions that have another one than the version before. */
   readonly #images = new Map<number, string>();
 
