@@ -79,7 +79,7 @@ export const RunItem = WorkItem.extend({
   /** Marks a roll that Drover has begun because of the group's maximum age. */
   patch: z
     .object({
-      /** What was launched or built earlier is too old. Without it, the run only takes a rejected image back. */
+      /** What was launched or built earlier is too old. Without it, the run only takes an image back. */
       limit: Instant.optional(),
       /** When its turn had come. */
       beganAt: Instant.optional(),
@@ -89,7 +89,7 @@ export const RunItem = WorkItem.extend({
       found: z.string().optional(),
       /** The image before, if `image` is new to the group. */
       previous: z.string().optional(),
-      /** When the run changed the launch template. */
+      /** When the run changed the launch template, until it takes that back. */
       setAt: Instant.optional(),
       /** How the trial of `image` has ended. */
       verdict: z.enum(["passed", "rejected"]).optional(),

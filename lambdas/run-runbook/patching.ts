@@ -12,7 +12,7 @@ const DAY_SECONDS = 86_400;
 
 /**
  * Checks the age of every patched group's machines and images, for the alarms, and begins the runs that are due: one
- * for each group and window, and one whenever a group could launch a rejected image.
+ * for each group and window, and one whenever a group could launch a rejected or unproven image.
  * @param begin stores a run and takes its first step, unless one with its id exists.
  * @throws {PortError} of the first group that can't be checked, after the others were.
  */
@@ -96,6 +96,13 @@ export class PatchState {
     return this.group.hasWarmPool ? warm.filter(({ image }) => this.isRejected(image)) : [];
   }
 
+  /** The image to go back to, if a run has set the one that the group launches and has no verdict on it. */
+  beforeTrial({ patch }: RunRecord): string | undefined {
+    const { image, found, previous, verdict } = patch ?? {};
+    const isSet = this.fleet.launched === image && found !== image;
+    return isSet && !verdict && !this.isRejected(previous) ? previous : undefined;
+  }
+
   /** Why the group has to be rolled, if it has to. @param limit what was launched or built earlier is too old. */
   whyDue(limit: Date): string | undefined {
     const { serving, wanted, fleet } = this;
@@ -155,6 +162,13 @@ async function dueRun(state: PatchState, { ports }: Runner): Promise<RunRecord |
     if (open.some(({ patch }) => patch?.beganAt || !patch?.limit)) return undefined;
     const why = "the group could launch machines from a rejected image";
     return runOf({ group, why, id: idOf("revert", group, now) }, {}, now);
+  }
+  // A run takes its image back itself, unless it has given up on a system that it needs.
+  const last = state.ownRuns.toSorted((a, b) => a.askedAt.getTime() - b.askedAt.getTime()).at(-1);
+  if (last?.patch?.setAt && last.finished?.outcome === "incomplete" && state.beforeTrial(last)) {
+    const { limit: _limit, ...trial } = last.patch;
+    const why = `run ${last.id} has ended during the trial of ${trial.image}`;
+    return runOf({ group, why, id: idOf("revert", group, now) }, trial, now);
   }
   const periods = periodsOf(windows.length > 0 ? windows : EVERY_DAY, now);
   const [current] = periods;

@@ -165,12 +165,9 @@ async function whyFailed(
 /** Takes back an image that is rejected, or that this run has set and not proved. @returns a wait, if it may not now. */
 async function revert(pass: RunPass, state?: PatchState): Promise<RunResult | undefined> {
   if (!state || pass.asked.dryRun) return undefined;
-  const { image, found, previous, verdict } = pass.record.patch ?? {};
   const { name, launched } = state.fleet;
   const isRejected = state.isRejected(launched);
-  const isSet = launched === image && found !== image;
-  const isUnproven = isSet && !verdict && !state.isRejected(previous);
-  const former = isRejected ? state.fallback : isUnproven && previous;
+  const former = isRejected ? state.fallback : state.beforeTrial(pass.record);
   const warm = state.rejectedWarm.map(({ id }) => id);
   if (!former && warm.length === 0) return undefined;
   const held = await whyHeld(pass, name);
@@ -181,6 +178,7 @@ async function revert(pass: RunPass, state?: PatchState): Promise<RunResult | un
     await pass.act(`had the group launch ${former} again, since ${launched} ${why}`, () =>
       images.launch(name, former, `Drover's run ${pass.record.id}`),
     );
+    pass.patch({ setAt: undefined });
   }
   if (warm.length > 0) {
     const deed = `terminated ${warm.join(", ")} in the warm pool, since their image was rejected`;

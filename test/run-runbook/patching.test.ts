@@ -194,6 +194,30 @@ describe("at the end of the window", () => {
   });
 });
 
+it("an image whose trial an outage has ended is taken back afterwards", async () => {
+  const world = new Patched({ pools: { default: { size: 1 } } });
+  world.publish(NEW);
+  await world.clock.until(() => world.launches() === NEW, 2 * HOUR);
+  world.aws.faults.breakDown("ec2:DescribeImages");
+  expect((await world.ended()).finished?.outcome).toBe("incomplete");
+  world.aws.faults.heal();
+  await world.clock.advance(900);
+  expect(world.launches()).toBe(OLD);
+  expect(world.runsOf()).toHaveLength(2);
+});
+
+it("an image that was taken back without a verdict stays when a deployment brings it", async () => {
+  const world = new Patched({ pools: { default: { size: 1 } } });
+  world.aws.autoScaling.protectInstances("local-default", [
+    ...world.groupOf("default").members.keys(),
+  ]);
+  world.publish(NEW);
+  expect([(await world.ended()).finished?.outcome, world.launches()]).toEqual(["incomplete", OLD]);
+  world.deploy("default", NEW);
+  await world.clock.advance(600);
+  expect(world.launches()).toBe(NEW);
+});
+
 it("an empty pool gets an image only when it has passed in another group", async () => {
   const world = new Patched({ pools: { batch: { size: 0 }, default: { size: 1 } } });
   world.publish(NEW);
