@@ -1,4 +1,4 @@
-import { execFileSync, spawnSync } from "node:child_process";
+import { spawnSync } from "node:child_process";
 import { cpSync, existsSync, mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -20,14 +20,17 @@ it("A package runs nothing when it is installed", () => {
   writeFileSync(join(folder, "hostile/package.json"), JSON.stringify(hostile));
   writeFileSync(join(folder, "package.json"), "{}");
   cpSync(join(REPOSITORY, ".npmrc"), join(folder, ".npmrc"));
-  execFileSync("npm", ["install", "--offline", "--no-audit", "./hostile"], { cwd: folder });
-  expect(existsSync(join(folder, "node_modules/hostile"))).toBe(true);
+  const { stderr } = spawnSync("npm", ["install", "--offline", "--no-audit", "./hostile"], {
+    cwd: folder,
+  });
+  expect(String(stderr)).toContain("ESTRICTALLOWSCRIPTS");
   expect(existsSync(ran)).toBe(false);
 });
 
 it("No command that Drover prints or documents asks a registry for the free name drover", () => {
   const files = ["README.md", "docs", "examples", "bin", "cli", "console", "infra", "lambdas"];
-  const found = spawnSync("grep", ["-rnE", "np(x|m exec)( -+[a-z]+)* drover", ...files], {
+  // With `--no`, npx runs only what is installed.
+  const found = spawnSync("grep", ["-rnP", "np(x|m exec)( (?!--no )-+[a-z]+)* drover", ...files], {
     cwd: REPOSITORY,
   });
   expect(found.stdout.toString()).toBe("");
