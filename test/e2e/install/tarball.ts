@@ -41,7 +41,7 @@ export async function copyRepository(folder: string): Promise<string> {
     "--exclude-standard",
   );
   for (const file of files.split("\0").filter((each) => each && existsSync(join(REPOSITORY, each))))
-    cpSync(join(REPOSITORY, file), join(copy, file), { verbatimSymlinks: true });
+    cpSync(join(REPOSITORY, file), join(copy, file), { recursive: true, verbatimSymlinks: true });
   await git(copy, "init");
   await git(copy, "add", "--all");
   const author = ["-c", "user.name=Test", "-c", "user.email=test@example.com"];
