@@ -17,6 +17,9 @@ const BOTH_WAYS = [
   "test/scenarios/{budget,roll-in-a-window,roll-unplaced-member}.test.ts",
 ];
 
+/** Node loads the modules itself, as in production. Vite's module runner costs a tenth more processor time. */
+const AS_NODE_DOES = { viteModuleRunner: false, nodeLoader: false };
+
 /** These only end what hangs: no test may fail because a machine is slow. */
 const HANGS_MILLISECONDS = 1_200_000;
 
@@ -56,6 +59,7 @@ export default defineConfig({
           setupFiles: ["test/cli/own-environment.ts"],
           // They keep nothing in modules: loading those anew for each file would take a third of the time.
           isolate: false,
+          experimental: AS_NODE_DOES,
         },
       },
       {
@@ -65,6 +69,7 @@ export default defineConfig({
           include: BOTH_WAYS,
           env: { TEST_LAUNCHES_FIRST: "true" },
           isolate: false,
+          experimental: AS_NODE_DOES,
         },
       },
     ],
