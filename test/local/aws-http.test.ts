@@ -1,6 +1,6 @@
 import {
   DescribeAutoScalingInstancesCommand,
-  DescribePoliciesCommand,
+  DescribeTrafficSourcesCommand,
   PutLifecycleHookCommand,
   SetDesiredCapacityCommand,
 } from "@aws-sdk/client-auto-scaling";
@@ -51,9 +51,11 @@ describe("Auto Scaling over HTTP", () => {
 
   it("names an action it does not have", async () => {
     const { autoScaling } = await startFaceWorld();
-    await expect(autoScaling.send(new DescribePoliciesCommand({}))).rejects.toMatchObject({
+    await expect(
+      autoScaling.send(new DescribeTrafficSourcesCommand({ AutoScalingGroupName: "any" })),
+    ).rejects.toMatchObject({
       name: "InvalidAction",
-      message: expect.stringContaining("autoscaling:DescribePolicies"),
+      message: expect.stringContaining("autoscaling:DescribeTrafficSources"),
     });
   });
 });
