@@ -95,7 +95,11 @@ describe("the section cluster", () => {
     ],
     [
       { scaling: {}, least: 0 },
-      "minSize: must be 1 or more with `scaling`: an empty pool has no metric, and never grows",
+      "minSize: must be 1 or more with `scaling`: an empty pool has no metric, and never grows. `capacity: {}` can start from 0",
+    ],
+    [
+      { capacity: {}, volumes: [{ name: "data", gigabytes: 10 }] },
+      "capacity: would delete volume data with a node whose job has stopped: set `shrink: never`, or `ephemeral: true` on the volume",
     ],
     [{ name: "servers" }, "name: must not be `servers` or `all`: these names are taken"],
     [{ join: { nodePool: "x" } }, 'join: there is no field "nodePool": check the spelling'],

@@ -37,6 +37,10 @@ const Attributes = z.strictObject({
 const Volume = z.strictObject({
   name: Name.describe("The name of the host volume in Nomad."),
   gigabytes: z.number().int().min(1).max(16_384).describe("Its size."),
+  ephemeral: z
+    .boolean()
+    .optional()
+    .describe("Whether `capacity` may delete its data with a node on which no job uses it now."),
 });
 
 const Docker = z.strictObject({
@@ -136,6 +140,13 @@ export const Pool = withAliases(Fields, ALIASES).superRefine((pool, context) => 
   }
   if (pool.warmPool > 0 && (pool.spotPercent > 0 || pool.instanceTypes?.length !== 1)) {
     refuse("warmPool", "needs a single instance type, and no Spot instances");
+  }
+  const lasting = pool.volumes.find(({ ephemeral }) => !ephemeral);
+  if (lasting && pool.capacity && pool.capacity.shrink !== "never") {
+    refuse(
+      "capacity",
+      `would delete volume ${lasting.name} with a node whose job has stopped: set \`shrink: never\`, or \`ephemeral: true\` on the volume`,
+    );
   }
   if (pool.scaling && pool.capacity) {
     refuse(
