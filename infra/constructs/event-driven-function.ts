@@ -1,4 +1,4 @@
-import { Duration, Size, Stack } from "aws-cdk-lib";
+import { Duration, Size, Stack, Validations } from "aws-cdk-lib";
 import { PolicyStatement } from "aws-cdk-lib/aws-iam";
 import type { IKey } from "aws-cdk-lib/aws-kms";
 import {
@@ -104,6 +104,11 @@ export class EventDrivenFunction extends Construct {
         ...props.variables,
         ...environment,
       },
+    });
+    // The rule's answer depends on the user's version of the CDK, which may know a newer Node.
+    Validations.of(this.function).acknowledge({
+      id: "AwsSolutions::AwsSolutions-L1",
+      reason: "The code is built for this version of Node, and tested on it.",
     });
     this.function.addEventSource(
       new SqsEventSource(this.work.queue, {
