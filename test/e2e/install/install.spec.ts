@@ -7,10 +7,10 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
-  rmSync,
   symlinkSync,
   writeFileSync,
 } from "node:fs";
+import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { createInterface } from "node:readline";
@@ -22,7 +22,7 @@ import { copyRepository, npm, OF_NPM, pack, run } from "./tarball.ts";
 
 // With a space, as in many home folders.
 const root = mkdtempSync(join(tmpdir(), "drover install-"));
-afterAll(() => rmSync(root, { recursive: true }));
+afterAll(() => rm(root, { recursive: true }));
 
 const repository = await copyRepository(root);
 const packed = pack(repository);
@@ -73,7 +73,7 @@ await Promise.all(
 
 it("every installation plays the demo", async () => {
   const played = await Promise.all([...installs.values()].map(({ drover }) => drover("demo")));
-  for (const timeline of played) expect(timeline).toMatch(/join-client +\* /);
+  for (const timeline of played) expect(timeline).toMatch(/Drover +\* .*No task was killed/s);
 });
 
 describe.concurrent.each(WAYS)("%s", (name) => {
