@@ -46,7 +46,7 @@ const environment = {
   NODE_EXTRA_CA_CERTS: join(FOLDER, "public-ca.pem"),
   REGISTRY: registryHost(config),
   [ENVIRONMENT.table]: resources("DynamoDB::Table")[0].id,
-  [ENVIRONMENT.bus]: resources("Events::EventBus")[0].id,
+  [ENVIRONMENT.bus]: resources("Events::EventBus")[0].Name,
 };
 Object.assign(process.env, environment);
 

@@ -5,10 +5,15 @@ import { ASSEMBLY } from "../settings.ts";
 /** The properties of the synthesized resources of one type, with their logical `id`. A reference becomes a name. */
 export function resources(type: string) {
   return globSync(join(ASSEMBLY, "*.template.json")).flatMap((file) => {
+    const text = readFileSync(file, "utf8");
+    const written = JSON.parse(text).Resources;
+    // The CLI compares the name of the bus with that of the deployment.
+    const nameOf = (id) =>
+      written[id]?.Type === "AWS::Events::EventBus" ? written[id].Properties.Name : id;
     const { Resources } = JSON.parse(
-      readFileSync(file, "utf8"),
+      text,
       (_key, value) =>
-        value?.Ref ??
+        nameOf(value?.Ref) ??
         value?.["Fn::Base64"] ??
         value?.["Fn::GetAtt"]?.join(".") ??
         value?.["Fn::GetStackOutput"]?.OutputName ??
