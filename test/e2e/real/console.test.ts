@@ -307,7 +307,7 @@ it("stays useful on a laptop without --act and without a route to Nomad", async 
     /NOMAD_ADDR.*CONSUL_HTTP_ADDR is not set.*asked to drain.*\d+ in service/s,
   );
   await inspect("laptop", other);
-  await other.getByRole("button", { name: "Roll" }).first().click();
+  await other.getByRole("button", { name: "Roll", exact: true }).first().click();
   await sees(other.getByRole("dialog"), /drover run roll-group web-clients.*read-only/s);
   expect(await other.getByRole("button", { name: "Dry run" }).isDisabled()).toBe(true);
   await other.close();
