@@ -257,6 +257,7 @@ function isKept({ reason }: Intent, working: FlowName): boolean {
 function keepForLater(record: NodeRecord, intent: Intent): NodeRecord {
   const { later = [] } = record;
   if (later.some(({ key }) => key === intent.key)) return record;
+  if (intent.reason === "asked" && isOver(record, intent)) return record;
   return { ...record, later: withIntent(later, intent) };
 }
 

@@ -358,7 +358,8 @@ function conclude(pass: Pass, { result }: PassEnd<Outcome>, free: NodeRecord): N
 
 function continueDrain(record: NodeRecord, { now, ports }: Pass): NodeRecord | undefined {
   const { nodeId } = record;
-  const isStillWanted = (intent: Intent) => !isOver(record, intent);
+  // A request that other work has interrupted counts as heard, although it is not fulfilled.
+  const isStillWanted = (intent: Intent) => intent.reason === "asked" || !isOver(record, intent);
   return takeUpAgain(record, isStillWanted, { nodeId, now, newId: ports.newId });
 }
 

@@ -166,7 +166,8 @@ type State = Omit<RunNode, "nodeId" | "group">;
 
 function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
   const { intents, later = [], flow, finished, progress } = record;
-  if (later.some((intent) => intent.key === key)) {
+  const goesOn = !finished || finished.outcome === "root-volume-replaced";
+  if (goesOn && later.some((intent) => intent.key === key)) {
     return { state: `waits for ${flow} to finish`, phase: "blocked" };
   }
   if (!intents.some((intent) => intent.key === key)) {

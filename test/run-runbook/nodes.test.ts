@@ -177,6 +177,19 @@ it("a drain waits until the agents are restarted, and then begins by itself", as
   expect(scenario.running()).toEqual([]);
 });
 
+it("a drain that healing interrupts before it has begun goes on afterwards", async () => {
+  const scenario = await Runbooks.atWork({}, WEB);
+  scenario.control.turn("pause");
+  const id = scenario.ask("Drain Nodes", { nodes: [scenario.first] });
+  await scenario.clock.advance(30);
+  scenario.ask("Restart Agents", { nodes: [scenario.first] });
+  await scenario.clock.advance(30);
+  scenario.control.turn("act");
+  expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
+  expect(scenario.said(id)).toContainEqual(expect.stringContaining("waits for heal-node"));
+  expect(scenario.running()).toEqual([]);
+});
+
 describe("a request is refused as a whole", () => {
   const unknown = "i-0fffffffffffffff0";
   it.each([
