@@ -97,12 +97,13 @@ function isGuarded(pass: Pass, allocation: Allocation, poolSize: number): boolea
 
 /** Nomad starts the successor with an empty disk, or with whatever a volume of the same name holds on the other node. */
 async function dataLeftBehind(pass: Pass, allocations: readonly Allocation[]): Promise<string[]> {
-  // A copy that has failed still has its data here, until Nomad has replaced it.
+  // A copy that has failed still has its data here, until Nomad has replaced it. One that was only disconnected
+  // can go on in place of its replacement.
   const owners = allocations.filter(
     (each) =>
       each.jobType === "service" &&
       each.desiredStatus === "run" &&
-      !each.nextId &&
+      (!each.nextId || ["running", "unknown"].includes(each.clientStatus)) &&
       each.outline?.localData.length !== 0 &&
       !isAccepted(pass, each),
   );

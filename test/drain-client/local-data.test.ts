@@ -26,6 +26,13 @@ describe.each([
     expect(why).toContain("would leave its data behind");
   });
 
+  it("blocks although the copy got a replacement while its node was disconnected", async () => {
+    const world = await Services.atWork(VOLUMES, job);
+    world.running()[0].nextId = "00000000-0000-4000-8000-00000000beef";
+    const { why } = await world.ended(world.askFor("Replace", { dryRun: true }));
+    expect(why).toContain("would leave its data behind");
+  });
+
   it("is left if the request accepts that, and the outcome says so", async () => {
     const world = await Services.atWork(VOLUMES, job);
     expect(await world.ended(world.askFor("Replace", { acceptDowntime: ["shop"] }))).toMatchObject({
