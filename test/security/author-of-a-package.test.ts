@@ -20,9 +20,9 @@ it("A package runs nothing when it is installed", () => {
   writeFileSync(join(folder, "hostile/package.json"), JSON.stringify(hostile));
   writeFileSync(join(folder, "package.json"), "{}");
   cpSync(join(REPOSITORY, ".npmrc"), join(folder, ".npmrc"));
-  const { stderr } = spawnSync("npm", ["install", "--offline", "--no-audit", "./hostile"], {
-    cwd: folder,
-  });
+  // It would inherit the log level of `npm run --silent`.
+  const args = ["install", "--offline", "--no-audit", "--loglevel=error", "./hostile"];
+  const { stderr } = spawnSync("npm", args, { cwd: folder });
   expect(String(stderr)).toContain("ESTRICTALLOWSCRIPTS");
   expect(existsSync(ran)).toBe(false);
 });
