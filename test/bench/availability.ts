@@ -20,9 +20,6 @@ const WORKLOADS = {
 } as const;
 type Name = keyof typeof WORKLOADS;
 
-/** Workloads that only wait run side by side. The pair has a target for its time, and a disk takes the processor. */
-const STAGES: readonly Name[][] = [["pair"], ["single-copy", "full-pool"], ["migrating-disk"]];
-
 /** Ways to take a node out. Each returns the seconds that it took. */
 const WAYS = { nomad: byNomad, drover: byDrover };
 type Way = keyof typeof WAYS;
@@ -50,14 +47,11 @@ export async function availability(): Promise<Record<string, unknown>[]> {
   ]);
   const pools = await Pools.start(Object.fromEntries(inputs));
   const results: Result[] = [];
-  const play = async (workload: Name) => {
-    for (const { name, way, pool } of turns.filter(({ name }) => name === workload)) {
+  try {
+    for (const { name, way, pool } of turns) {
       results.push(await pools.use(pool, () => measure(pools, pool, name, way)));
       console.error(JSON.stringify(results.at(-1)));
     }
-  };
-  try {
-    for (const stage of STAGES) await Promise.all(stage.map(play));
   } finally {
     await pools.stop();
   }

@@ -90,7 +90,7 @@ export class Workload {
       const running = await this.running();
       if (running.length !== TaskGroups[0].Count) return false;
       if (Type !== "service") return true;
-      const { Status } = await this.#get<{ Status: string }>(`/v1/job/${ID}/deployment`);
+      const { Status } = (await this.#get<{ Status: string }>(`/v1/job/${ID}/deployment`)) ?? {};
       return Status === "successful" && running.every((each) => each.DeploymentStatus?.Healthy);
     });
   }
