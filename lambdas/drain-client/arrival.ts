@@ -8,7 +8,7 @@ import { isGentle } from "../nodes/intents.ts";
 import { isSilent } from "../nodes/node.ts";
 import type { Pass, Step, StepResult } from "../nodes/pass.ts";
 import { deadlineOf } from "../nodes/record.ts";
-import { type Move, readMoves, readServices } from "../nodes/services.ts";
+import { type Move, readMoves, readServices, standInsOf } from "../nodes/services.ts";
 import { forceDrain, isRunning, readAllocations } from "./drain.ts";
 import { callOff } from "./ending.ts";
 
@@ -21,6 +21,8 @@ const BATCH_PAUSE_SECONDS = 15;
 export const watchServices: Step = {
   name: "watch the services",
   async run(pass) {
+    // The pass that starts a drain has read the allocations before it.
+    settle(pass, standInsOf(pass.allocations ?? []));
     const { drain, arrivedAt, gaveUp } = pass.record.progress;
     if (!isGentle(pass) || !drain || arrivedAt) return next;
     const { node } = pass;
@@ -128,8 +130,14 @@ async function readCurrent(pass: Pass, node: NomadNode): Promise<readonly Alloca
 
 /** The moves that are not complete. A forced drain needs no request for an allocation that is placed and has no disk. */
 async function follow(pass: Pass, allocations: readonly Allocation[]): Promise<Move[]> {
+  settle(pass, standInsOf(allocations));
   const { settled = [] } = pass.record.progress;
-  const followed = allocations.filter((each) => {
+  const linked = allocations.map((each) =>
+    each.nextId && settled.includes(shortId({ id: each.nextId }))
+      ? { ...each, nextId: undefined }
+      : each,
+  );
+  const followed = linked.filter((each) => {
     if (each.jobType !== "service" || !hasMoved(pass, each)) return false;
     if ((each.outline?.disk ?? "migrate") === "migrate") return true;
     return !settled.includes(shortId(each)) && (isGentle(pass) || !each.nextId);
@@ -137,11 +145,17 @@ async function follow(pass: Pass, allocations: readonly Allocation[]): Promise<M
   if (followed.length === 0) return [];
   const moves = await readMoves(pass, followed);
   const arrived = moves.filter(({ state }) => state === "arrived").map(({ from }) => shortId(from));
-  pass.progress({ settled: [...new Set([...settled, ...arrived])] });
+  settle(pass, arrived);
   return moves.filter(
     ({ from, state, needsDisk }) =>
       needsDisk || (state !== "arrived" && !settled.includes(shortId(from))),
   );
+}
+
+/** Remembers allocations that need no following: their successors have arrived, or they only stood in for a copy. */
+function settle(pass: Pass, shortIds: readonly string[]): void {
+  const { settled = [] } = pass.record.progress;
+  if (shortIds.length > 0) pass.progress({ settled: [...new Set([...settled, ...shortIds])] });
 }
 
 /** Whether this drain has told it to stop, or Nomad has given it up with its node. */

@@ -2,6 +2,7 @@ import { secondsBetween } from "../contracts/time.ts";
 import type { Allocation } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { Copy, Job, JobRef, TaskGroup } from "../engine/ports/workloads.ts";
+import { shortId } from "./harm.ts";
 import type { Pass } from "./pass.ts";
 
 /** A task group as it runs now. */
@@ -86,6 +87,19 @@ export interface Move {
   readonly state: "unplaced" | "without-disk" | "starting" | "unhealthy" | "arrived";
   /** Its disk migrates, and the successor does not have it yet. */
   readonly needsDisk: boolean;
+}
+
+/**
+ * The short ids of the replacements that copies got while they were disconnected. Nomad never clears `nextId`: a copy
+ * that was kept still names its replacement after a drain has stopped it and found no place for a successor.
+ * @param allocations only those that have not been told to stop yet can tell.
+ */
+export function standInsOf(allocations: readonly Allocation[]): string[] {
+  return allocations.flatMap(({ nextId, desiredStatus, clientStatus }) =>
+    nextId && desiredStatus === "run" && ["running", "unknown"].includes(clientStatus)
+      ? [shortId({ id: nextId })]
+      : [],
+  );
 }
 
 /** Finds the successors of service allocations. */

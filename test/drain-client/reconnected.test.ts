@@ -1,0 +1,62 @@
+// Nomad never clears `NextAllocation`. A copy that has reconnected and was kept still names its stopped replacement,
+// and goes on naming it if a drain finds no place for it.
+import { describe, expect, it } from "vitest";
+import { Services } from "../helpers/services.ts";
+
+const PAIR = { id: "shop", count: 2, check: true, disconnect: { lostAfterSeconds: 3_600 } };
+const WITH_DISK = { ...PAIR, disk: { migrate: true, sticky: true, copySeconds: 20 } };
+
+async function reconnected(job) {
+  const world = await Services.atWork({}, job);
+  const [copy] = world.running();
+  world.nomad.stopAgent(copy.nodeId);
+  await world.until(() => world.nomad.state.allocations.get(copy.nextId)?.health === true, 600);
+  world.nomad.startAgent(copy.nodeId);
+  await world.clock.advance(60);
+  expect(world.running()).toEqual([copy]);
+  return world;
+}
+
+/** Takes all room away after Drover has checked it. */
+async function stopWithoutPlace(world) {
+  await world.until(() => !world.node().eligible);
+  for (const id of world.instances) world.nomad.writes.setEligibility(world.node(id), false);
+  await world.until(() => world.running().length === 0);
+}
+
+describe("a copy that has reconnected", () => {
+  it("moves with its disk", async () => {
+    const world = await reconnected(WITH_DISK);
+    const [copy] = world.running();
+    const { outcome, why } = await world.ended(world.askFor("Replace"));
+    expect([outcome, why]).toEqual(["done", "1 of 1 nodes"]);
+    expect(world.nomad.disksLeftBehind()).not.toContain(copy);
+  });
+
+  it("keeps its instance when the successor was placed too late to get the disk", async () => {
+    const world = await reconnected(WITH_DISK);
+    const run = world.askFor("Replace");
+    await stopWithoutPlace(world);
+    world.nomad.addNode();
+    expect((await world.ended(run)).why).toMatch(/held-off.*disk was not copied: shop/);
+  });
+
+  it("cancels a voluntary drain that finds no place for it", async () => {
+    const world = await reconnected(PAIR);
+    const run = world.askFor("Replace");
+    await stopWithoutPlace(world);
+    expect((await world.ended(run)).why).toMatch(/held-off.*no place for shop/);
+  });
+
+  it.each([
+    ["found no new place: shop", PAIR],
+    ["disk was not copied: shop", WITH_DISK],
+  ])("is named after a scale-in without room: %s", async (harm, job) => {
+    const world = await reconnected(job);
+    for (const id of world.instances.slice(1))
+      world.nomad.writes.setEligibility(world.node(id), false);
+    world.scaleIn();
+    expect(await world.finished()).toBe("cut-short");
+    expect((await world.record()).finished.why).toContain(harm);
+  });
+});
