@@ -12,6 +12,8 @@ const PAGE = join(REPOSITORY, "docs/configuration.md");
 const SECTIONS = /(<!-- fields: [^\n]+ -->\n).*?(<!-- end of fields -->)/s;
 /** What has fewer fields gets no section of its own. */
 const SECTION_FIELDS = 4;
+/** A longer choice of values is listed only once. */
+const REPEATED_VALUES = 10;
 
 type Schema = z.core.JSONSchema.JSONSchema;
 interface Field {
@@ -28,8 +30,10 @@ const undescribed: string[] = [];
 const sections: string[] = [];
 /** The section that describes some fields. Several fields can hold the same. */
 const sectionOf = new Map<string, string>();
-/** A link to the first field that holds some fields, for those that are too few for a section. */
+/** A link to the first field that holds some fields, if they are too few for a section, or some values. */
 const firstWith = new Map<string, string>();
+/** The fields that each section describes itself. */
+const describedIn = new Map<string, readonly string[]>();
 // Pools share fields with `groups`, where other pages link to them: so `cluster` comes last.
 const { cluster = {}, ...others } = schema.properties ?? {};
 writeSection("", { ...schema, properties: { ...others, cluster } });
@@ -37,11 +41,12 @@ writeSection("", { ...schema, properties: { ...others, cluster } });
 /** Writes the table of a section, then the sections within it. */
 function writeSection(path: string, schema: Schema): void {
   const within: (readonly [string, Schema])[] = [];
-  const rowsOf = (schema: Schema, prefix: string): string[] =>
-    fieldsOf(schema).flatMap((field) => {
+  const rowsOf = (fields: readonly Field[], prefix: string): string[] =>
+    fields.flatMap((field) => {
       const name = `${prefix}${field.name}`;
       const list = field.schema.type === "array" ? "[]" : "";
       const full = `${path && `${path}.`}${name}${list}`;
+      const link = `[${code(full)}](#${anchorOf(path) || "configuration"})`;
       if (!field.schema.description) undescribed.push(full);
       const inner = fieldsOf(field.schema);
       const key = JSON.stringify(inner);
@@ -49,19 +54,44 @@ function writeSection(path: string, schema: Schema): void {
         const first = inner.length > 1 && firstWith.get(key);
         if (first) {
           const description = `${field.schema.description} Same fields as ${first}.`;
-          return [rowOf(name, { ...field, schema: { ...field.schema, description } })];
+          return [rowOf(name, describe(field, description), link)];
         }
-        firstWith.set(key, `[${code(full)}](#${anchorOf(path) || "configuration"})`);
-        return [rowOf(name, field), ...rowsOf(field.schema, `${name}${list}.`)];
+        firstWith.set(key, link);
+        return [rowOf(name, field, link), ...rowsOf(inner, `${name}${list}.`)];
       }
       if (!sectionOf.has(key)) within.push([full, field.schema]);
       const section = sectionOf.get(key) ?? full;
       sectionOf.set(key, section);
-      return [rowOf(name, field, section)];
+      return [rowOf(name, field, link, section)];
     });
-  const table = ["| field | value | default | |", "|---|---|---|---|", ...rowsOf(schema, "")];
+  const fields = fieldsOf(schema);
+  const { from, borrowed } = borrowedFields(fields);
+  const own = fields.filter((field) => !borrowed.includes(field));
+  describedIn.set(path, own.map(keyOf));
+  const table = ["| field | value | default | |", "|---|---|---|---|", ...rowsOf(own, "")];
   sections.push(...(path ? [`## ${path}`] : []), table.join("\n"));
+  if (borrowed.length > 0) {
+    const names = borrowed.map(({ name }) => code(name)).join(", ");
+    sections.push(`It also has these fields of [${code(from)}](#${anchorOf(from)}): ${names}.`);
+  }
   for (const section of within) writeSection(...section);
+}
+
+/** The fields that an earlier section has described already. A single one is shorter in the table. */
+function borrowedFields(fields: readonly Field[]): { from: string; borrowed: readonly Field[] } {
+  for (const [from, keys] of describedIn) {
+    const borrowed = fields.filter((field) => keys.includes(keyOf(field)));
+    if (new Set(borrowed.map(keyOf)).size > 1) return { from, borrowed };
+  }
+  return { from: "", borrowed: [] };
+}
+
+function keyOf(field: Field): string {
+  return JSON.stringify(field);
+}
+
+function describe(field: Field, description: string): Field {
+  return { ...field, schema: { ...field.schema, description } };
 }
 
 /**
@@ -71,17 +101,30 @@ function writeSection(path: string, schema: Schema): void {
 function fieldsOf(schema: Schema): readonly Field[] {
   const objects = objectsIn(schema);
   const fields = objects.flatMap(({ properties = {}, required = [] }) => {
-    const all = Object.entries(properties) as [string, Schema][];
+    const all = withoutAliases(Object.entries(properties) as [string, Schema][]).toSorted(
+      ([, a], [, b]) => Number(b.const !== undefined) - Number(a.const !== undefined),
+    );
     // Of several objects without such a field, none has to be there.
     const isNamed = objects.length === 1 || all.some(([, { const: only }]) => only !== undefined);
     return all.map(([name, schema]) => ({
       ...{ name, schema, isRequired: isNamed && required.includes(name) },
     }));
   });
-  const same = Map.groupBy(fields, (field) => JSON.stringify(field));
+  const same = Map.groupBy(fields, keyOf);
   const shared = [...same.values()].filter((each) => each.length > objects.length / 2);
   const others = fields.filter((field) => !shared.some((each) => each.includes(field)));
   return [...shared.flatMap(([field]) => field ?? []), ...others];
+}
+
+/** The other names of a field stand in its description. */
+function withoutAliases(all: readonly [string, Schema][]): [string, Schema][] {
+  return all
+    .filter(([, { aliasOf }]) => !aliasOf)
+    .map(([name, schema]) => {
+      const aliases = all.flatMap(([alias, { aliasOf }]) => (aliasOf === name ? code(alias) : []));
+      const description = `${schema.description} Also called ${aliases.join(" or ")}.`;
+      return [name, aliases.length > 0 ? { ...schema, description } : schema];
+    });
 }
 
 function objectsIn(schema: Schema): readonly Schema[] {
@@ -90,18 +133,32 @@ function objectsIn(schema: Schema): readonly Schema[] {
   return [anyOf, oneOf, items].flat().flatMap((each) => objectsIn(each as Schema));
 }
 
-function rowOf(name: string, { schema, isRequired }: Field, section?: string): string {
+/** @param link leads to this row. @param section has the fields within this one. */
+function rowOf(
+  name: string,
+  { schema, isRequired }: Field,
+  link: string,
+  section?: string,
+): string {
   const { const: only, default: byDefault, description = "" } = schema;
   if (only !== undefined) return `| **\`${name}: ${only}\`** | | | ${description} |`;
   const anchor = section && anchorOf(section);
   const hasDefault = byDefault !== undefined && JSON.stringify(byDefault) !== "{}";
   const cells = [
     anchor ? `[\`${name}\`](#${anchor})` : code(name),
-    allowedIn(schema),
+    listedOnce(schema, link) ?? allowedIn(schema),
     hasDefault ? code(byDefault) : isRequired ? "required" : "",
     description,
   ];
   return `| ${cells.join(" | ")} |`.replace("|  |  |", "| | |").replace("|  |", "| |");
+}
+
+/** A reference to the first field with the same long choice of values, unless this is that field. */
+function listedOnce({ enum: values = [] }: Schema, link: string): string | undefined {
+  if (values.length <= REPEATED_VALUES) return undefined;
+  const first = firstWith.get(values.join());
+  if (!first) firstWith.set(values.join(), link);
+  return first && `as ${first}`;
 }
 
 function anchorOf(section: string): string {
@@ -119,7 +176,7 @@ function allowedIn(schema: Schema): string {
       .join(" or ");
   }
   if (type === "array") return ["list", allowedIn(items as Schema)].filter(Boolean).join(": ");
-  if (type === "boolean") return "`true`, `false`";
+  if (type === "boolean") return "boolean";
   if (type === "string") return "text";
   if (type === "object") return schema.properties ? "" : "map";
   if (minimum === undefined || maximum === undefined) return "";

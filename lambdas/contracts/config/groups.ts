@@ -81,7 +81,7 @@ export const EventsPolicy = z.strictObject({
         .array(MaintenanceWindow)
         .default([])
         .describe(
-          "When that may start. If no window comes in time, it starts at the last moment. Without a list, it starts at once.",
+          "When that may start, unless the last moment comes first. Without a list, at once.",
         ),
     })
     .prefault({})
@@ -150,12 +150,12 @@ export const HealPolicy = z.strictObject({
         .min(1)
         .max(1_000)
         .default(5)
-        .describe("After so many replacements in the group, no more are made within the window."),
+        .describe("How many of the group's nodes may be replaced within the window."),
       windowSeconds: seconds(60, 86_400).default(3_600).describe("The length of that window."),
     })
     .prefault({})
-    .describe("When the cause must lie elsewhere, so that healing would do harm."),
-  pollSeconds: seconds(5, 300).default(15).describe("Between two looks at an unhealthy node."),
+    .describe("Stops healing during an outage."),
+  pollSeconds: seconds(5, 300).default(15).describe("How often an unhealthy node is checked."),
 });
 export type HealPolicy = z.infer<typeof HealPolicy>;
 
@@ -174,19 +174,19 @@ export const DrainPolicy = z.strictObject({
   maxKillTimeoutSeconds: seconds(1, 86_400)
     .default(30)
     .describe(
-      "`max_kill_timeout` of the group's Nomad clients, which Nomad does not tell. Drover reserves no more than that for a task.",
+      "The clients' `max_kill_timeout`, which Nomad does not report. Drover reserves no more for a task.",
     ),
   nomadOutage: z
     .enum(["complete", "hold"])
     .default("complete")
     .describe(
-      "If Nomad can't be used until the deadline, Drover completes the hooks one after the other, within once more `timeoutSeconds`. `hold`: it holds them as long as Auto Scaling allows, and drains when Nomad is back.",
+      "If Nomad is unavailable until the deadline, `complete` spreads the hooks' completion over another `timeoutSeconds`. `hold` keeps the instances as long as Auto Scaling allows, and drains them when Nomad is back.",
     ),
   ignoreSystemJobs: z
     .boolean()
     .default(false)
     .describe("`true`: system jobs run until the end, and Drover does not wait for them."),
-  pollSeconds: seconds(1, 60).default(2).describe("Between two looks at a draining node."),
+  pollSeconds: seconds(1, 60).default(2).describe("How often a draining node is checked."),
 });
 export type DrainPolicy = z.infer<typeof DrainPolicy>;
 
@@ -194,10 +194,8 @@ export type DrainPolicy = z.infer<typeof DrainPolicy>;
 export const JoinPolicy = z.strictObject({
   timeoutSeconds: seconds(30, 172_800)
     .default(900)
-    .describe(
-      "From the event until an instance that does not come up is given up. At most the lifetime of its `introduction`.",
-    ),
-  pollSeconds: seconds(1, 60).default(5).describe("Between two looks at a joining node."),
+    .describe("How long an instance has to join, at most the lifetime of its `introduction`."),
+  pollSeconds: seconds(1, 60).default(5).describe("How often a joining node is checked."),
   warmUpSeconds: seconds(0, 3_600)
     .default(0)
     .describe(
@@ -235,13 +233,11 @@ export const JoinPolicy = z.strictObject({
         .min(1)
         .max(100)
         .default(3)
-        .describe(
-          "After so many instances that did not come up, [no more are abandoned](alarms.md#join-breaker-open) within the window.",
-        ),
+        .describe("How many may be [abandoned](alarms.md#join-breaker-open) within the window."),
       windowSeconds: seconds(60, 86_400).default(3_600).describe("The length of that window."),
     })
     .prefault({})
-    .describe("When the cause must lie elsewhere, so that replacing instances would not help."),
+    .describe("Stops replacing instances when too many fail to join."),
 });
 export type JoinPolicy = z.infer<typeof JoinPolicy>;
 
@@ -267,19 +263,19 @@ export const Group = z.strictObject({
     .optional()
     .describe("The launch hooks that Drover completes. Without the list, all."),
   drain: DrainPolicy.prefault({}).describe("How nodes are drained."),
-  join: JoinPolicy.prefault({}).describe("What an instance has to be like to [join](join.md)."),
+  join: JoinPolicy.prefault({}).describe("What an instance needs to [join](join.md)."),
   events: EventsPolicy.prefault({}).describe(
     "What Drover does where it has a choice: `ignore`, `cordon` (no new work until you make the node eligible), `drain` (and keep the instance) or `replace`.",
   ),
   budget: BudgetPolicy.prefault({}).describe(
-    "How many nodes may be out of service through voluntary work: a number, or a share of at least one node. Forced drains start at once and count against it.",
+    "How many nodes voluntary work may take out of service: a number, or a percentage (at least one node). Forced drains count against it.",
   ),
   heal: HealPolicy.prefault({}).describe("How unhealthy nodes are [healed](heal.md)."),
   capacity: CapacityPolicy.optional().describe(
     "`capacity: {}` lets Drover [grow and shrink the group](capacity.md) with its jobs. Nothing else may set its size then.",
   ),
   patching: PatchingPolicy.optional().describe(
-    "Has Drover [replace machines](patching.md) that reach a maximum age. Without it, they stay until you roll the group.",
+    "Has Drover [replace machines](patching.md) that reach a maximum age.",
   ),
 });
 export type Group = z.infer<typeof Group>;

@@ -22,7 +22,7 @@ const RunbookUrl = z
   .max(500)
   .optional()
   .describe(
-    "The web page on which your people read [alarms.md](alarms.md). Each alarm links to its heading there. Without it, alarms only name the file.",
+    "The URL of your copy of [alarms.md](alarms.md), to which each alarm links. Without it, alarms only name the file.",
   );
 
 const Alarms = z.union(
@@ -57,7 +57,7 @@ const Fields = z.strictObject({
     .string()
     .regex(/^[a-z][a-z0-9-]{1,30}$/, "must be lower case letters, digits and hyphens, 2 to 31")
     .describe(
-      "Lower case letters, digits and hyphens. The names of the stack, the functions, the bus and the alarms begin with it. Each deployment needs its own, in another Region too, since IAM policies are shared by all Regions.",
+      "Lower case letters, digits and hyphens. The names of Drover's resources begin with it. It has to be unique in the account, since all Regions share IAM policies.",
     ),
   mode: z
     .enum(["act", "observe"])
@@ -71,9 +71,7 @@ const Fields = z.strictObject({
     .string()
     .regex(/^[a-z]{2}(-[a-z]+)+-\d$/, "must be an AWS region such as eu-central-1")
     .describe("The AWS Region, such as `eu-central-1`."),
-  cluster: Cluster.optional().describe(
-    "A cluster that Drover creates. Without this section it exists already, and the sections below describe it.",
-  ),
+  cluster: Cluster.optional().describe("A cluster that Drover creates."),
   vpc: z
     .strictObject({
       id: z.string().startsWith("vpc-").describe("The VPC, such as `vpc-0a1b2c3d4e5f60718`."),
@@ -96,12 +94,8 @@ const Fields = z.strictObject({
     .optional()
     .describe("[The network](deploy.md#the-network) in which the functions run."),
   nomad: NomadConfig.describe("How Drover connects to Nomad."),
-  consul: ConsulConfig.optional().describe(
-    "How Drover connects to Consul. Without this section it does not use it.",
-  ),
-  vault: VaultConfig.optional().describe(
-    "How Drover connects to Vault. Without this section it does not use it.",
-  ),
+  consul: ConsulConfig.optional().describe("How Drover connects to Consul, if it is to use it."),
+  vault: VaultConfig.optional().describe("How Drover connects to Vault, if it is to use it."),
   nodeNames: z
     .enum(["instance-id", "host-name"])
     .default("instance-id")
@@ -115,7 +109,7 @@ const Fields = z.strictObject({
     "What Consul's catalog holds of [nodes outside Auto Scaling](events.md#nodes-outside-auto-scaling).",
   ),
   rotate: Rotate.optional().describe(
-    "What is [rotated](rotate.md). `rotate: {}` rotates nothing, but [warns you](rotate.md#expiry-watch) before Drover's own credentials expire. Without this section nobody does.",
+    "What is [rotated](rotate.md). Even an empty section enables [warnings](rotate.md#expiry-watch) before Drover's own credentials expire.",
   ),
   groups: z
     .array(Group)
@@ -129,7 +123,7 @@ const Fields = z.strictObject({
   ),
   alarms: Alarms.describe("Where [alarms](alarms.md) go, or why there are none."),
   notifications: Notifications.optional().describe(
-    "Where people hear of [what needs them](notifications.md). Without it nobody does, and the function for it is not deployed.",
+    "Where people hear of [what needs them](notifications.md).",
   ),
   replay: z
     .strictObject({
@@ -137,13 +131,13 @@ const Fields = z.strictObject({
         .array(Arn("iam"))
         .default([])
         .describe(
-          "ARNs of the roles that may put events on Drover's bus (replays, announcements, rotation requests) and messages into its queues, besides its own functions. Name your operators, and the role of a hook that notifies a queue. `arn:aws:iam::…:root` stands for a whole account, on the bus only.",
+          "ARNs of the roles that may put events on Drover's bus (replays, announcements, rotation requests) and messages into its queues. Name your operators, and the role of a hook that notifies a queue. `arn:aws:iam::…:root` stands for a whole account, on the bus only.",
         ),
     })
     .prefault({})
     .describe("Who else may send events to Drover."),
   runbooks: Runbooks.optional().describe(
-    "Who may start [runbooks](runbooks.md). Without this section nobody can; with `cluster`, whoever IAM allows it in the account.",
+    "Who [may start runbooks](runbooks.md#who-may-start-one), and which events do.",
   ),
   journal: z
     .strictObject({
@@ -173,7 +167,7 @@ const Fields = z.strictObject({
         .max(1_000)
         .default(9)
         .describe(
-          "Parallel instances of drain-client, join-client and register-node. The other functions have two each.",
+          "Parallel instances each of drain-client, join-client and register-node. Other functions have two.",
         ),
       logRetentionDays: LogDays.default(30).describe("How long their logs are kept."),
       environment: z

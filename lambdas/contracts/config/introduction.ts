@@ -5,7 +5,7 @@ import type { Group } from "./groups.ts";
 /** The credentials that a new instance gets before its agents start. Only the instance can read them. */
 export const Introduction = z.strictObject({
   path: ParameterPath.default("/drover/nodes").describe(
-    "What the names of their parameters begin with, without a `/` at its end. Then follows the instance id.",
+    "The path of their parameters, without a trailing `/`.",
   ),
   expiresAfterSeconds: seconds(900, 86_400)
     .default(3_600)

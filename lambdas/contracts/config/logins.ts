@@ -18,7 +18,7 @@ const Ca = z
   .string()
   .startsWith("-----BEGIN CERTIFICATE-----", "must be a certificate in PEM")
   .optional()
-  .describe("The CA of the issuer's certificate in PEM, unless that is a public one.");
+  .describe("The issuer's CA in PEM, unless it is a public one.");
 
 const Claim = z.string().min(1);
 
@@ -26,7 +26,7 @@ const Oidc = z.strictObject({
   issuer: Issuer.describe("The provider's issuer URL, exactly as its tokens have it."),
   clientId: z.string().min(1).describe("The id of the application that you have registered there."),
   clientSecretName: SecretName.describe(
-    "Name or full ARN of the secret in Secrets Manager that holds its client secret, as text.",
+    "Name or full ARN of the secret with its client secret, as text.",
   ),
   scopes: z
     .array(z.string().min(1))
@@ -48,7 +48,7 @@ const ciProvider = (issuer: string) =>
       createIamProvider: z
         .boolean()
         .default(true)
-        .describe("Set it to false if IAM in this account knows the issuer already."),
+        .describe("`false` if the account's IAM knows the issuer already."),
     })
     .prefault({});
 

@@ -114,7 +114,9 @@ const Fields = z.strictObject({
   join: JoinPolicy.omit({ nodePool: true, datacenter: true })
     .extend({
       // As long as the credentials of a new instance can live.
-      timeoutSeconds: seconds(30, 86_400).default(900).describe("From the event to the deadline."),
+      timeoutSeconds: seconds(30, 86_400)
+        .default(900)
+        .describe("How long an instance has to join."),
       warmUpSeconds: seconds(0, 3_600)
         .default(300)
         .describe("How long an instance has for its installation before the warm pool stops it."),

@@ -108,9 +108,7 @@ const Published = Timed.extend({
 /** Machines that each get a value of their own, in a response wrapping that opens only once. */
 export const Wrapped = z.strictObject({
   groups: Groups.describe("The Auto Scaling groups of the machines."),
-  path: ParameterPath.describe(
-    "What the names of their parameters begin with; then follows the instance id.",
-  ),
+  path: ParameterPath.describe("The path of their parameters."),
   // Only within this time can Drover see whether it was opened, and Drover checks every five minutes.
   ttlSeconds: seconds(600, 86_400)
     .default(900)

@@ -26,7 +26,7 @@ const Tls = z.strictObject({
 /** How Drover connects to Nomad, Consul and Vault. */
 const Server = z.strictObject({
   address: Address.describe(
-    "Such as `https://nomad.example.internal:4646`, without user name and password. With `http`, tokens are sent unencrypted.",
+    "The server's URL, such as `https://nomad.example.internal:4646`, without credentials. With `http`, tokens are sent unencrypted.",
   ),
   tls: Tls.optional().describe("How Drover checks the server's certificate."),
   requestTimeoutSeconds: seconds(1, 25).default(5).describe("How long Drover waits for an answer."),
