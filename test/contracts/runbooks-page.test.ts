@@ -8,32 +8,50 @@ import { REPOSITORY } from "../helpers/samples.ts";
 const PAGE = join(REPOSITORY, "docs/runbooks.md");
 /** The runbooks stand between two comments. */
 const SECTIONS = /(<!-- runbooks: [^\n]+ -->\n).*?(<!-- end of runbooks -->)/s;
-/** These are the same for all: the page has them once. */
-const SHARED = ["why", "id"];
+/** These are the same for all. */
+const COMMON = ["why", "id"];
 
-const sections = RUNBOOK_NAMES.map((name) => {
+type Field = ReturnType<typeof fieldsOf>[number];
+
+function rowOf({ field, text, isRequired, byDefault }: Field): string {
+  const value = byDefault ? `\`${byDefault}\`` : isRequired ? "required" : "";
+  return `| \`${field}\` | ${value} | ${text} |`.replace("|  |", "| |");
+}
+
+const tableOf = (rows: readonly string[]) =>
+  ["| `detail` | default | |", "|---|---|---|", ...rows].join("\n");
+
+const all = RUNBOOK_NAMES.flatMap((name) => fieldsOf(RUNBOOKS[name]));
+/** The page describes a field once if several runbooks have it. */
+const shared = [...Map.groupBy(all, rowOf).values()].flatMap(([first, second]) =>
+  first && second ? [first] : [],
+);
+const isCommon = ({ field }: Field) => COMMON.includes(field);
+const isShared = (field: Field) => shared.map(rowOf).includes(rowOf(field));
+
+const sections = RUNBOOK_NAMES.flatMap((name) => {
   const runbook = RUNBOOKS[name];
-  const rows = fieldsOf(runbook)
-    .filter(({ field }) => !SHARED.includes(field))
-    .map(({ field, text, isRequired, byDefault }) => {
-      const value = byDefault ? `\`${byDefault}\`` : isRequired ? "required" : "";
-      return `| \`${field}\` | ${value} | ${text} |`.replace("|  |", "| |");
-    });
+  const fields = fieldsOf(runbook).filter((field) => !isCommon(field));
+  const own = fields.filter((field) => !isShared(field)).map(rowOf);
+  const named = fields.filter(isShared).map(({ field }) => `\`${field}\``);
+  const takes = `It ${own.length > 0 ? "also takes" : "takes"} ${new Intl.ListFormat("en-GB").format(named)}.`;
   return [
     `### ${name}`,
     `\`${exampleOf(name, runbook, runbook.example)}\``,
     runbook.does,
-    ["| `detail` | default | |", "|---|---|---|", ...rows].join("\n"),
-  ].join("\n\n");
+    ...(own.length > 0 ? [tableOf(own)] : []),
+    ...(named.length > 0 ? [takes] : []),
+  ];
 });
 
-const shared = fieldsOf(RUNBOOKS["Set Mode"])
-  .filter(({ field }) => SHARED.includes(field))
-  .map(({ field, text }) => `- \`${field}\`: ${text}`);
-
 const text = [
-  "Every request also has these fields:",
-  [...shared, "- `dryRun`: `true` changes nothing.", "- `by`: Who asks."].join("\n"),
+  "Every runbook takes the first four of these fields, and names the others that it takes.",
+  tableOf([
+    ...shared.filter(isCommon).map(rowOf),
+    "| `dryRun` | `false` | `true` changes nothing. |",
+    "| `by` | | Who asks. |",
+    ...shared.filter((field) => !isCommon(field)).map(rowOf),
+  ]),
   ...sections,
 ].join("\n\n");
 
