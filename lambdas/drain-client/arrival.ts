@@ -22,7 +22,7 @@ export const watchServices: Step = {
   name: "watch the services",
   async run(pass) {
     // The pass that starts a drain has read the allocations before it.
-    settle(pass, standInsOf(pass.allocations ?? []));
+    settle(pass, standInsOf(pass, pass.allocations ?? []));
     const { drain, arrivedAt, gaveUp } = pass.record.progress;
     if (!isGentle(pass) || !drain || arrivedAt) return next;
     const { node } = pass;
@@ -130,7 +130,7 @@ async function readCurrent(pass: Pass, node: NomadNode): Promise<readonly Alloca
 
 /** The moves that are not complete. A forced drain needs no request for an allocation that is placed and has no disk. */
 async function follow(pass: Pass, allocations: readonly Allocation[]): Promise<Move[]> {
-  settle(pass, standInsOf(allocations));
+  settle(pass, standInsOf(pass, allocations));
   const { settled = [] } = pass.record.progress;
   const linked = allocations.map((each) =>
     each.nextId && settled.includes(shortId({ id: each.nextId }))

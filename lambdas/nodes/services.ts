@@ -92,14 +92,15 @@ export interface Move {
 /**
  * The short ids of the replacements that copies got while they were disconnected. Nomad never clears `nextId`: a copy
  * that was kept still names its replacement after a drain has stopped it and found no place for a successor.
- * @param allocations only those that have not been told to stop yet can tell.
+ * Only a copy that has not been told to stop shows this, so callers keep the ids in `settled`.
  */
-export function standInsOf(allocations: readonly Allocation[]): string[] {
-  return allocations.flatMap(({ nextId, desiredStatus, clientStatus }) =>
-    nextId && desiredStatus === "run" && ["running", "unknown"].includes(clientStatus)
-      ? [shortId({ id: nextId })]
-      : [],
-  );
+export function standInsOf({ record }: Pass, allocations: readonly Allocation[]): string[] {
+  return allocations.flatMap(({ nextId, desiredStatus, clientStatus }) => {
+    if (!nextId) return [];
+    const id = shortId({ id: nextId });
+    const isKept = desiredStatus === "run" && ["running", "unknown"].includes(clientStatus);
+    return isKept || record.progress.settled?.includes(id) ? [id] : [];
+  });
 }
 
 /** Finds the successors of service allocations. */
