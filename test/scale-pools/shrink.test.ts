@@ -7,7 +7,7 @@ import { Hint } from "../../lambdas/contracts/messages.ts";
 import { parseYaml } from "../../lambdas/contracts/text-file.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";
-import { capacityOf, Scaling, type ScalingOptions } from "../helpers/scaling.ts";
+import { capacityOf, NODE, Scaling, type ScalingOptions } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
 /** Four nodes with one allocation of a service each. */
@@ -78,6 +78,22 @@ it.each([
   await world.clock.advance(900);
   expect(world.size()).toBe(4);
   expect(world.witness.ineligibleAt.size).toBe(0);
+});
+
+// drain-client has guards of its own, so the size of the group alone would prove nothing.
+it.each([
+  ["the only copy of a service", ["web", "api"], { count: 1 }],
+  ["a service with a writable host volume", ["web"], { count: 2, hostVolume: "db" }],
+])("never asks to remove a node with %s", async (_, ids, job) => {
+  const world = new Scaling({
+    instances: 2,
+    aws: { clientIntroduction: { enforcement: "none" } },
+    group: { client: ({ id }) => ({ instanceId: id, resources: NODE, hostVolumes: ["db"] }) },
+  });
+  for (const id of ids) world.run({ id, ...job });
+  await world.clock.advance(900);
+  expect(world.decisions("did")).toEqual([]);
+  expect(world.instances.map((id) => world.running(id).length)).toEqual([1, 1]);
 });
 
 it("moves the only copy of a service just if it may have a second one meanwhile", async () => {
