@@ -1,3 +1,4 @@
+import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import { Command } from "commander";
 import { configOption, type DeploymentOptions, findConfigured } from "../deployment.ts";
@@ -32,7 +33,12 @@ Examples:
 
 /** The toolkit runs in another folder. */
 function withAbsolutePath(word: string, index: number, words: readonly string[]): string {
-  if (PATH_OPTION.test(words[index - 1] ?? "")) return resolve(word);
+  if (isPath(words[index - 1] ?? "", word)) return resolve(word);
   const [, option = "", path = ""] = /^([^=]*)=(.*)$/.exec(word) ?? [];
-  return PATH_OPTION.test(option) ? `${option}=${resolve(path)}` : word;
+  return isPath(option, path) ? `${option}=${resolve(path)}` : word;
+}
+
+/** `--app` takes the folder of an assembly, or a command line. */
+function isPath(option: string, value: string): boolean {
+  return PATH_OPTION.test(option) || (["-a", "--app"].includes(option) && existsSync(value));
 }

@@ -160,6 +160,18 @@ it("drover cdk passes its arguments, with paths from this folder, and the exit c
   ]);
 });
 
+it.each([
+  ["--app examples", `--app ${join(process.cwd(), "examples")}`],
+  ["-a examples", `-a ${join(process.cwd(), "examples")}`],
+  ["--app=examples", `--app=${join(process.cwd(), "examples")}`],
+  ["--app my-command", "--app my-command"],
+])("drover cdk takes %s from this folder only if it is a path", async (typed, passed) => {
+  const run = vi.fn(async (_args: readonly string[]) => 0);
+  vi.mocked(withToolkit).mockImplementation((_file, work) => work({ folder, run }));
+  await drover(["cdk", "diff", "--config", FILE, ...typed.split(" ")]);
+  expect(run.mock.calls[0][0].join(" ")).toBe(`diff ${passed}`);
+});
+
 describe("the entry point", () => {
   const start = (...args: string[]) => promisify(execFile)(process.execPath, args);
   const failure = (text: string) => ({ code: 1, stderr: expect.stringContaining(text) });
