@@ -61,13 +61,14 @@ async function printLogs(job: string, options: Options): Promise<void> {
   await checkAccount(config, file).catch(({ message }: Error) => printError(`warning: ${message}`));
   const read = openLogs(config, options.namespace, job);
   const since = readPastTime("--since", options.since);
-  const isWanted = (line: Line) =>
+  const isOfJob = (line: Line): boolean =>
     (line.job === job || line.job.startsWith(`${job}/`)) &&
     line.namespace === options.namespace &&
-    line.time >= since &&
-    line.group === (options.group ?? line.group) &&
-    line.task === (options.task ?? line.task);
+    line.time >= since;
+  const isWanted = ({ group, task }: Line): boolean =>
+    group === (options.group ?? group) && task === (options.task ?? task);
 
+  const groups = new Set<string>();
   let seen = new Set<string>();
   const printNew = async (from: Date) => {
     const before = seen;
@@ -78,7 +79,9 @@ async function printLogs(job: string, options: Options): Promise<void> {
     };
     let count = 0;
     for await (const texts of read(from, isNew)) {
-      const lines = texts.flatMap(parseLine).filter(isWanted);
+      const ofJob = texts.flatMap(parseLine).filter(isOfJob);
+      for (const { group } of ofJob) groups.add(group);
+      const lines = ofJob.filter(isWanted);
       lines.sort((a, b) => a.time.getTime() - b.time.getTime());
       for (const line of lines) print(options.json ? JSON.stringify(line) : format(line));
       count += lines.length;
@@ -88,9 +91,14 @@ async function printLogs(job: string, options: Options): Promise<void> {
 
   let lookedAt = new Date();
   if ((await printNew(since)) === 0) {
-    printError(
-      `no lines of job ${job} in namespace ${options.namespace} since ${formatTime(since)}`,
-    );
+    const where = `job ${job} in namespace ${options.namespace} since ${formatTime(since)}`;
+    if (options.group !== undefined && !groups.has(options.group)) {
+      const only = groups.size > 0 ? `, only ${[...groups].sort().join(", ")}` : "";
+      const text = `there is no group ${options.group} in the logs of ${where}${only}: check the name, or go further back with --since`;
+      // The group of a job that is just starting may still write its first line.
+      if (!options.follow || groups.size > 0) throw new UserError(text);
+    }
+    printError(`no lines of ${where}`);
   }
   while (options.follow) {
     await sleep(POLL_MILLISECONDS);
