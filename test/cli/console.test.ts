@@ -507,7 +507,8 @@ describe("the console's server", () => {
       undefined,
       expect.not.stringContaining("old"),
     ]);
-    expect(needOf((await follow("dismissed=old@1", () => true))[0])).toBeDefined();
+    const [other] = await follow("dismissed=old@1", () => true);
+    expect(needOf(other)).toMatchObject({ tone: "warn", why: "no", key: `old@${Date.parse(at)}` });
   });
 
   it("streams only changes after the first event, and no secret", async () => {

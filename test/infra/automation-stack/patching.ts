@@ -123,9 +123,8 @@ it("a deployment leaves the size of a pool with capacity alone", () => {
       .ofType(type)
       .filter((each) => each.Properties.AutoScalingGroupName === "production-batch");
   const [{ id, Properties }] = ofBatch("AutoScaling::AutoScalingGroup");
-  expect(
-    production.config.groups.find(({ name }) => name === "production-batch").capacity,
-  ).toBeDefined();
+  const { capacity } = production.config.groups.find(({ name }) => name === "production-batch");
+  expect(capacity).toMatchObject({ shrink: "underused" });
   expect(Properties).toMatchObject({ MinSize: "0", MaxSize: "50" });
   expect(Properties).not.toHaveProperty("DesiredCapacity");
   // An update policy would replace instances, or the group with one of the minimum size.
