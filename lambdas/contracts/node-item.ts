@@ -244,7 +244,7 @@ const ProgressItem = z.object({
   checkedAt: Instant.optional(),
   /** Jobs that were broken then. */
   brokenJobs: z.array(z.string()).readonly().optional(),
-  /** Allocations whose successors need not be waited for: they are healthy, or the allocation was not. */
+  /** Allocations whose successors need not be waited for: they are healthy, or it was not or only stood in. */
   settled: z.array(z.string()).readonly().optional(),
   /** When the first drain of this work began, by Nomad's clock. */
   movingSince: Instant.optional(),

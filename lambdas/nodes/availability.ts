@@ -13,7 +13,7 @@ import { isSilent } from "./node.ts";
 import type { Obstacle } from "./obstacles.ts";
 import type { Pass } from "./pass.ts";
 import { type Demand, findRoom, type Room } from "./room.ts";
-import { readServices, type Service } from "./services.ts";
+import { readServices, type Service, standInsOf } from "./services.ts";
 
 /**
  * The rule for all work that Drover or an operator chooses: a node is drained only if each of its services is complete,
@@ -56,7 +56,7 @@ export async function checkAvailability(
   pass.progress({
     checkedAt: pass.now,
     brokenJobs: [...new Set([...unwell, ...incomplete.map(({ group }) => group)].map(jobName))],
-    settled: unwell.map(shortId),
+    settled: [...unwell.map(shortId), ...standInsOf(pass, pass.allocations)],
   });
   return undefined;
 }

@@ -1,13 +1,14 @@
 // Nomad never clears `NextAllocation`. A copy that has reconnected and was kept still names its stopped replacement,
 // and goes on naming it if a drain finds no place for it.
 import { describe, expect, it } from "vitest";
+import { aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Services } from "../helpers/services.ts";
 
 const PAIR = { id: "shop", count: 2, check: true, disconnect: { lostAfterSeconds: 3_600 } };
 const WITH_DISK = { ...PAIR, disk: { migrate: true, sticky: true, copySeconds: 20 } };
 
-async function reconnected(job) {
-  const world = await Services.atWork({}, job);
+async function reconnected(job, options = {}) {
+  const world = await Services.atWork(options, job);
   const [copy] = world.running();
   world.nomad.stopAgent(copy.nodeId);
   await world.until(() => world.nomad.state.allocations.get(copy.nextId)?.health === true, 600);
@@ -39,6 +40,22 @@ describe("a copy that has reconnected", () => {
     await stopWithoutPlace(world);
     world.nomad.addNode();
     expect((await world.ended(run)).why).toMatch(/held-off.*disk was not copied: shop/);
+  });
+
+  it("keeps that instance also when the function dies as it starts the drain", async () => {
+    const crashes = new Crashes();
+    const around = (carryOut, args, name) => {
+      if (name === "nomad.drain" && crashes.deaths === 0) crashes.dieIn(1);
+      return crashes.around(carryOut, args);
+    };
+    const ports = (all) => aroundPortCalls(all, around);
+    const world = await reconnected(WITH_DISK, { ports, invoke: crashes.invoke });
+    const run = world.askFor("Replace");
+    await stopWithoutPlace(world);
+    for (const id of world.instances.slice(1))
+      world.nomad.writes.setEligibility(world.node(id), true);
+    expect((await world.ended(run)).why).toMatch(/held-off.*disk was not copied: shop/);
+    expect(crashes.deaths).toBe(1);
   });
 
   it("cancels a voluntary drain that finds no place for it", async () => {
