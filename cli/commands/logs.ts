@@ -91,14 +91,11 @@ async function printLogs(job: string, options: Options): Promise<void> {
 
   let lookedAt = new Date();
   if ((await printNew(since)) === 0) {
-    const where = `job ${job} in namespace ${options.namespace} since ${formatTime(since)}`;
-    if (options.group !== undefined && !groups.has(options.group)) {
-      const only = groups.size > 0 ? `, only ${[...groups].sort().join(", ")}` : "";
-      const text = `there is no group ${options.group} in the logs of ${where}${only}: check the name, or go further back with --since`;
-      // The group of a job that is just starting may still write its first line.
-      if (!options.follow || groups.size > 0) throw new UserError(text);
-    }
-    printError(`no lines of ${where}`);
+    const none = `no lines of job ${job} in namespace ${options.namespace} since ${formatTime(since)}`;
+    // The logs can't tell a mistyped group from a quiet one, so this is no error.
+    const isOther = options.group !== undefined && groups.size > 0 && !groups.has(options.group);
+    const others = [...groups].sort().join(", ");
+    printError(isOther ? `${none} in group ${options.group}, only in ${others}` : none);
   }
   while (options.follow) {
     await sleep(POLL_MILLISECONDS);

@@ -22,18 +22,15 @@ it("prints only the lines of --group", async () => {
   expect([code, stdout]).toEqual([0, expect.stringMatching(/^.* web\/t {2}up\n$/)]);
 });
 
-it.each([
-  ["hello", /no group wbe in the logs of job hello .*, only web, worker: check the name/],
-  ["other", /no group wbe in the logs of job other .* UTC: check the name/],
-])("refuses a group that job %s does not have", async (job, message) => {
-  expect(await logs(job, "--group", "wbe")).toEqual({
-    code: 1,
+it("names the groups that have lines when --group has none", async () => {
+  expect(await logs("hello", "--group", "wbe")).toEqual({
+    code: 0,
     stdout: "",
-    stderr: expect.stringMatching(message),
+    stderr: expect.stringMatching(/no lines of job hello .* in group wbe, only in web, worker/),
   });
 });
 
 it("does not blame the group when --task leaves no line", async () => {
   const { code, stderr } = await logs("hello", "--group", "web", "--task", "quiet");
-  expect([code, stderr]).toEqual([0, expect.stringContaining("no lines of job hello")]);
+  expect([code, stderr]).toEqual([0, expect.stringMatching(/no lines of job hello .* UTC\n/)]);
 });
