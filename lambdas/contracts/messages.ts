@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { compiled } from "./codec.ts";
 import { RotationName } from "./config/rotation.ts";
 import { EventEnvelope } from "./event-schemas.ts";
 import {
@@ -75,8 +76,8 @@ export function parseMessage(text: string, format?: string): Message {
     }
     if ("LifecycleTransition" in body) body = parse(HookNotification, body);
   }
-  const replay = Replay.safeParse(body);
-  if (replay.success) body = replay.data.detail.event;
+  const replay = isRaw(body) && body.source === REPLAY_SOURCE ? Replay.safeParse(body) : undefined;
+  if (replay?.success) body = replay.data.detail.event;
   const envelope = parse(EventEnvelope, body);
   const type = typeOf(envelope.source, envelope["detail-type"]);
   if (type === SCHEDULED) return { kind: "scheduled", event: envelope };
@@ -91,7 +92,7 @@ export function parseMessage(text: string, format?: string): Message {
   }
   // TypeScript can't see that the schema belongs to the kind.
   const event = parse(EVENTS[kind].schema, body);
-  return { kind, event, isReplay: replay.success } as EventMessage;
+  return { kind, event, isReplay: replay?.success === true } as EventMessage;
 }
 
 const SCHEDULED = typeOf("aws.events", "Scheduled Event");
@@ -101,10 +102,7 @@ function typeOf(source: string, detailType: string): string {
 }
 
 /** An event that was put on Drover's bus with another one in it. */
-const Replay = z.object({
-  source: z.literal(REPLAY_SOURCE),
-  detail: z.object({ event: z.unknown() }),
-});
+const Replay = z.object({ detail: z.object({ event: z.unknown() }) });
 
 /**
  * What Auto Scaling sends to a queue that a hook names as its notification target: the detail of the event, among
@@ -130,7 +128,7 @@ function parseJson(text: string): unknown {
 }
 
 function parse<T extends z.ZodType>(schema: T, body: unknown): z.output<T> {
-  const result = schema.safeParse(body);
+  const result = compiled(schema).safeParse(body);
   if (result.success) return result.data;
   throw new UnparsableMessage(describeIssues(result.error), { cause: result.error });
 }

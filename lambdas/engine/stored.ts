@@ -1,25 +1,20 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import * as z from "zod";
+import { compiled } from "../contracts/codec.ts";
 import { FORMAT, isRaw, migrateItem, type Raw } from "../contracts/formats.ts";
 import { describeIssues } from "../contracts/issues.ts";
 import { TABLE } from "../contracts/table.ts";
 import { PortError } from "./ports/index.ts";
-
-/** Checks an item in today's format. */
-interface Schema<Content> {
-  /** @throws {z.ZodError} */
-  parse(item: unknown): Content;
-}
 
 /**
  * Reads an item of the table in any released format. Fields that the schema does not know stay attached to their
  * object, out of sight, and `toStored` writes them back.
  * @throws {UnreadableItem}
  */
-export function fromStored<Content>(schema: Schema<Content>, item: Raw): Content {
+export function fromStored<Content>(schema: z.ZodType<Content>, item: Raw): Content {
   const migrated = migrateItem(item);
   try {
-    return attachUnknown(schema.parse(migrated), migrated, OF_THE_TABLE) as Content;
+    return attachUnknown(compiled(schema).parse(migrated), migrated, OF_THE_TABLE) as Content;
   } catch (cause) {
     if (!(cause instanceof z.ZodError)) throw cause;
     const error = new UnreadableItem(item, cause);
@@ -29,7 +24,7 @@ export function fromStored<Content>(schema: Schema<Content>, item: Raw): Content
 }
 
 /** Reads several items, and leaves out those that can't be read. */
-export function allReadable<Content>(schema: Schema<Content>, items: readonly Raw[]): Content[] {
+export function allReadable<Content>(schema: z.ZodType<Content>, items: readonly Raw[]): Content[] {
   return items.flatMap((item) => {
     try {
       return [fromStored(schema, item)];

@@ -1,10 +1,10 @@
 import { SQSClient } from "@aws-sdk/client-sqs";
 import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
-import * as z from "zod";
 import { createVersionedRecords } from "../clients/aws/dynamodb.ts";
 import { sendDelayed } from "../clients/aws/sqs.ts";
 import { inBatches, once } from "../clients/cache.ts";
 import { createNodeTransport, type Transport } from "../clients/http/transport.ts";
+import { encode } from "../contracts/codec.ts";
 import { DroverEvent } from "../contracts/news.ts";
 import { NotificationItem } from "../contracts/notification-item.ts";
 import { NOTIFICATIONS_PARTITION, TABLE } from "../contracts/table.ts";
@@ -97,10 +97,10 @@ function createNotifications(client: DynamoDBDocumentClient, table: string) {
     key,
     idOf: ({ id }) => id,
     toItem: (record) => ({
-      ...z.encode(NotificationItem, record),
+      ...encode(NotificationItem, record),
       ...key(record.id),
       [TABLE.expiresAt]: Math.floor(record.latestAt.getTime() / 1_000) + KEPT_SECONDS,
     }),
-    fromItem: (item) => NotificationItem.parse(item),
+    schema: NotificationItem,
   });
 }

@@ -3,7 +3,6 @@ import { EC2Client } from "@aws-sdk/client-ec2";
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { SQSClient, StartMessageMoveTaskCommand } from "@aws-sdk/client-sqs";
 import { SSMClient } from "@aws-sdk/client-ssm";
-import * as z from "zod";
 import { createAutoScaling } from "../clients/aws/auto-scaling.ts";
 import { putEvent } from "../clients/aws/event-bridge.ts";
 import { createGroups } from "../clients/aws/outdated.ts";
@@ -12,6 +11,7 @@ import { sdkCall } from "../clients/aws/sdk.ts";
 import { createSites, groupsWithSites } from "../clients/aws/sites.ts";
 import { createHints, sendDelayed } from "../clients/aws/sqs.ts";
 import { once } from "../clients/cache.ts";
+import { encode } from "../contracts/codec.ts";
 import type { FunctionName } from "../contracts/functions.ts";
 import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE, RUN_DETAIL_TYPE } from "../contracts/names.ts";
 import { RunDetail } from "../contracts/outcomes.ts";
@@ -87,7 +87,7 @@ export async function composeRunner(
     hints: createHints(queues, hintQueues),
     news: {
       tell: (news: RunDetail) => {
-        const detail = z.encode(RunDetail, news);
+        const detail = encode(RunDetail, news);
         return putEvent(events, bus, { detailType: RUN_DETAIL_TYPE, detail, at: news.at });
       },
     },

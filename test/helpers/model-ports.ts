@@ -1,9 +1,11 @@
 import * as z from "zod";
-import { fromNodeItem, nodeKey } from "../../lambdas/clients/aws/records.ts";
+import { nodeKey } from "../../lambdas/clients/aws/records.ts";
+import { compiled } from "../../lambdas/contracts/codec.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
 import type { NodeId } from "../../lambdas/contracts/ids.ts";
 import type { FlowName, MetricName } from "../../lambdas/contracts/names.ts";
+import { NodeItem } from "../../lambdas/contracts/node-item.ts";
 import {
   type FindingDetail,
   FindingEvent,
@@ -79,6 +81,7 @@ export class ModelPorts {
     this.control = { turn: (mode) => table.put({ ...CONTROL_ITEM, mode }) };
     this.budget = { holders: (pool) => holdersOf(table, pool, aws.clock.now()) };
     aws.eventBridge.onEvent((event) => {
+      if (event.source.startsWith("aws.")) return;
       const outcome = OutcomeEvent.safeParse(event);
       if (outcome.success) this.told.push(outcome.data.detail);
       const finding = FindingEvent.safeParse(event);
@@ -193,7 +196,7 @@ class NodeRecords {
   }
 
   #recordOf(item: object): NodeRecord {
-    const record = this.#read.get(item) ?? fromNodeItem(item);
+    const record = this.#read.get(item) ?? compiled(NodeItem).parse(item);
     this.#read.set(item, record);
     return record;
   }
@@ -228,7 +231,7 @@ export function linesIn<Schema extends z.ZodType>(
     String(item[TABLE.sortKey]).startsWith(JOURNAL_SORT_KEY_PREFIX),
   );
   return lines.flatMap((line) => {
-    const parsed = schema.safeParse(line);
+    const parsed = compiled(schema).safeParse(line);
     return parsed.success ? [parsed.data] : [];
   });
 }

@@ -1,6 +1,8 @@
-import { fromNodeItem, nodeKey } from "../../lambdas/clients/aws/records.ts";
+import { nodeKey } from "../../lambdas/clients/aws/records.ts";
+import { compiled } from "../../lambdas/contracts/codec.ts";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
 import { RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
+import { NodeItem } from "../../lambdas/contracts/node-item.ts";
 import { type RunDetail, RunEvent } from "../../lambdas/contracts/outcomes.ts";
 import { CONTROL_ITEM, JournalItem } from "../../lambdas/contracts/table.ts";
 import type { Mode } from "../../lambdas/engine/ports/index.ts";
@@ -72,7 +74,7 @@ export class Servers extends ServerCluster {
 
   record(id: string) {
     const item = this.table.get(nodeKey(NodeId.parse(id)));
-    return item && fromNodeItem(item);
+    return item && compiled(NodeItem).parse(item);
   }
 
   get journal(): JournalItem[] {

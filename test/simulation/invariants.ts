@@ -1,5 +1,5 @@
-import { fromNodeItem } from "../../lambdas/clients/aws/records.ts";
-import { BY_CHOICE } from "../../lambdas/contracts/node-item.ts";
+import { compiled } from "../../lambdas/contracts/codec.ts";
+import { BY_CHOICE, NodeItem } from "../../lambdas/contracts/node-item.ts";
 import { NODE_RECORD_SORT_KEY, TABLE } from "../../lambdas/contracts/table.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import type { ModelNode } from "../../local/nomad/state.ts";
@@ -137,7 +137,7 @@ function deadlineExtended(world: World, broken: Broken): void {
     before.set(item.nodeId, item);
     // Most writes change no deadline, and to read an item takes its time.
     if (!lastItem || String(item.deadlineAt) <= String(lastItem.deadlineAt)) return;
-    const [last, record] = [fromNodeItem(lastItem), fromNodeItem(item)];
+    const [last, record] = [compiled(NodeItem).parse(lastItem), compiled(NodeItem).parse(item)];
     if (last.drainId !== record.drainId || last.flow !== record.flow || last.finished) return;
     // Nobody relies on the deadline of what Drover does by choice, nor on that of an event that AWS has not confirmed.
     const isForced = last.intents.some(({ reason }) => !BY_CHOICE.has(reason));

@@ -1,6 +1,6 @@
 import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
-import * as z from "zod";
 import { CAPACITY_ITEM, CapacityItem } from "../../contracts/capacity.ts";
+import { encode } from "../../contracts/codec.ts";
 import type { Records } from "../../engine/ports/index.ts";
 import { createVersionedRecords } from "./dynamodb.ts";
 
@@ -12,7 +12,7 @@ export function createCapacityRecord(
   return createVersionedRecords<"capacity", CapacityItem>(client, table, {
     key: () => CAPACITY_ITEM,
     idOf: () => "capacity",
-    toItem: (record) => ({ ...z.encode(CapacityItem, record), ...CAPACITY_ITEM }),
-    fromItem: (item) => CapacityItem.parse(item),
+    toItem: (record) => ({ ...encode(CapacityItem, record), ...CAPACITY_ITEM }),
+    schema: CapacityItem,
   });
 }

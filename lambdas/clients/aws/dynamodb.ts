@@ -8,6 +8,8 @@ import {
 } from "@aws-sdk/lib-dynamodb";
 import pRetry from "p-retry";
 import * as z from "zod";
+import { encode } from "../../contracts/codec.ts";
+import type { Raw } from "../../contracts/formats.ts";
 import { TABLE } from "../../contracts/table.ts";
 import { PortError, type Records } from "../../engine/ports/index.ts";
 import { fromStored, replacing, toStored } from "../../engine/stored.ts";
@@ -25,21 +27,20 @@ interface RecordShape<Id, Stored> {
   readonly idOf: (record: Stored) => Id;
   /** The record as an item, its key included. */
   readonly toItem: (record: Stored) => Record<string, unknown>;
-  /** @throws when the item is no record. */
-  readonly fromItem: (item: unknown) => Stored;
+  readonly schema: z.ZodType<Stored>;
 }
 
 /** Versioned records in DynamoDB, read consistently. */
 export function createVersionedRecords<Id, Stored extends { readonly version: number }>(
   client: DynamoDBDocumentClient,
   table: string,
-  { key, idOf, toItem, fromItem }: RecordShape<Id, Stored>,
+  { key, idOf, toItem, schema }: RecordShape<Id, Stored>,
 ): Records<Id, Stored> {
   async function get(id: Id): Promise<Stored | undefined> {
     const command = new GetCommand({ TableName: table, Key: key(id), ConsistentRead: true });
     return sdkCall(SYSTEM, "dynamodb:GetItem", async () => {
       const { Item } = await client.send(command);
-      return Item && fromStored({ parse: fromItem }, Item);
+      return Item && fromStored(schema, Item);
     });
   }
 
@@ -100,15 +101,15 @@ const Revised = z.object({
  * @param schema of what they hold beside their key, their revision and their end.
  * @param what to call one in an error.
  */
-export function createSharedItems<Schema extends z.ZodObject>(
+export function createSharedItems<Content extends object>(
   client: DynamoDBDocumentClient,
   table: string,
-  schema: Schema,
+  schema: z.ZodType<Content, Raw>,
   what: string,
-): ChangeItem<z.output<Schema>> {
-  async function write(key: ItemKey, { content, expiresAt }: Write<Schema>, revision?: string) {
+): ChangeItem<Content> {
+  async function write(key: ItemKey, { content, expiresAt }: Write<Content>, revision?: string) {
     const Item = {
-      ...toStored(z.encode(schema, content), content),
+      ...toStored(encode(schema, content), content),
       ...key,
       revision: randomUUID(),
       ...(expiresAt && { [TABLE.expiresAt]: Math.ceil(expiresAt.getTime() / 1_000) }),
@@ -147,7 +148,7 @@ export function createSharedItems<Schema extends z.ZodObject>(
     });
 }
 
-type Write<Schema extends z.ZodObject> = NonNullable<Change<z.output<Schema>, unknown>["write"]>;
+type Write<Content> = NonNullable<Change<Content, unknown>["write"]>;
 
 /**
  * The condition that an item still has the value that was read.

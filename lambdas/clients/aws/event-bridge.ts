@@ -1,5 +1,5 @@
 import { type EventBridgeClient, PutEventsCommand } from "@aws-sdk/client-eventbridge";
-import * as z from "zod";
+import { encode } from "../../contracts/codec.ts";
 import { FINDING_DETAIL_TYPE, OUTCOME_DETAIL_TYPE, OUTCOME_SOURCE } from "../../contracts/names.ts";
 import { FindingDetail, OutcomeDetail } from "../../contracts/outcomes.ts";
 import { redactIn } from "../../contracts/text.ts";
@@ -9,11 +9,11 @@ import { FailedEntry, sdkCall } from "./sdk.ts";
 export function createOutcomes(client: EventBridgeClient, bus: string): Outcomes {
   return {
     tell: (news) => {
-      const detail = z.encode(OutcomeDetail, { ...news, seen: [...news.seen] });
+      const detail = encode(OutcomeDetail, { ...news, seen: [...news.seen] });
       return putEvent(client, bus, { detailType: OUTCOME_DETAIL_TYPE, detail, at: news.at });
     },
     report: (finding) => {
-      const detail = z.encode(FindingDetail, finding);
+      const detail = encode(FindingDetail, finding);
       return putEvent(client, bus, { detailType: FINDING_DETAIL_TYPE, detail, at: finding.at });
     },
   };

@@ -7,6 +7,7 @@ import {
   GetCommand,
 } from "@aws-sdk/lib-dynamodb";
 import * as z from "zod";
+import { encode } from "../../contracts/codec.ts";
 import { FIRST_START_ITEM, FirstStartItem } from "../../contracts/first-start.ts";
 import type { Raw } from "../../contracts/formats.ts";
 import { type GroupName, NodeId, NomadNodeId } from "../../contracts/ids.ts";
@@ -55,7 +56,7 @@ export function createNodes(client: DynamoDBDocumentClient, table: string): Node
     key: nodeKey,
     idOf: ({ nodeId }) => nodeId,
     toItem: toNodeItem,
-    fromItem: fromNodeItem,
+    schema: NodeItem,
   });
 }
 
@@ -71,7 +72,7 @@ export function toNodeItem(record: NodeRecord): Record<string, unknown> {
   });
   return {
     ...nodeKey(record.nodeId),
-    ...z.encode(NodeItem, record),
+    ...encode(NodeItem, record),
     ...(finished
       ? { [TABLE.expiresAt]: Math.floor(finished.at.getTime() / 1_000) + FINISHED_KEPT_SECONDS }
       : unfinished()),
@@ -84,11 +85,6 @@ function nextTickAt({ tick, lease, createdAt }: NodeRecord): Date {
   return times.length > 0 ? new Date(Math.max(...times.map((at) => at.getTime()))) : createdAt;
 }
 
-/** @throws when the item is no record. */
-export function fromNodeItem(item: unknown): NodeRecord {
-  return NodeItem.parse(item);
-}
-
 export function nodeKey(id: NodeRecord["nodeId"]) {
   return { [TABLE.partitionKey]: nodePartition(id), [TABLE.sortKey]: NODE_RECORD_SORT_KEY };
 }
@@ -96,7 +92,7 @@ export function nodeKey(id: NodeRecord["nodeId"]) {
 export function createJournal(client: DynamoDBDocumentClient, options: JournalOptions): Journal {
   return createLines(client, options, (entry) => ({
     [TABLE.partitionKey]: entry.run ? runPartition(entry.run) : nodePartition(entry.nodeId),
-    ...z.encode(JournalItem, entry),
+    ...encode(JournalItem, entry),
   }));
 }
 
@@ -313,8 +309,8 @@ export function createJobsRecord(
   return createVersionedRecords<"jobs", JobsItem>(client, table, {
     key: () => JOBS_ITEM,
     idOf: () => "jobs",
-    toItem: (record) => ({ ...z.encode(JobsItem, record), ...JOBS_ITEM }),
-    fromItem: (item) => JobsItem.parse(item),
+    toItem: (record) => ({ ...encode(JobsItem, record), ...JOBS_ITEM }),
+    schema: JobsItem,
   });
 }
 
@@ -371,7 +367,7 @@ export function createFirstStartRecord(client: DynamoDBDocumentClient, table: st
   return createVersionedRecords<"first-start", FirstStartItem>(client, table, {
     key: () => FIRST_START_ITEM,
     idOf: () => "first-start",
-    toItem: (record) => ({ ...z.encode(FirstStartItem, record), ...FIRST_START_ITEM }),
-    fromItem: (item) => FirstStartItem.parse(item),
+    toItem: (record) => ({ ...encode(FirstStartItem, record), ...FIRST_START_ITEM }),
+    schema: FirstStartItem,
   });
 }

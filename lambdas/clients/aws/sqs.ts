@@ -4,7 +4,7 @@ import {
   SendMessageCommand,
   type SQSClient,
 } from "@aws-sdk/client-sqs";
-import * as z from "zod";
+import { encode } from "../../contracts/codec.ts";
 import { FORMAT } from "../../contracts/formats.ts";
 import { Hint } from "../../contracts/messages.ts";
 import { ENVIRONMENT, type FlowName } from "../../contracts/names.ts";
@@ -25,7 +25,7 @@ export function createHints(client: SQSClient, queues: HintQueues): Hints {
   return {
     async send(flow, hints) {
       const queueUrl = queueOf(flow, queues);
-      const bodies = hints.map((hint) => JSON.stringify(z.encode(Hint, hint)));
+      const bodies = hints.map((hint) => JSON.stringify(encode(Hint, hint)));
       await sendMessages(client, queueUrl, bodies);
     },
   };

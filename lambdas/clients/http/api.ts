@@ -1,5 +1,6 @@
 import pRetry from "p-retry";
 import * as z from "zod";
+import { compiled } from "../../contracts/codec.ts";
 import { oneLine } from "../../contracts/text.ts";
 import { PortError, type PortErrorKind } from "../../engine/ports/index.ts";
 import {
@@ -130,7 +131,7 @@ export class ApiHttp {
   ): Promise<{ value: z.infer<Schema>; answer: HttpAnswer } | undefined> {
     const answer = await this.send(call);
     if (!answer || answer.status === 204) return undefined;
-    const result = schema.safeParse(this.#parseJson(call, answer.body));
+    const result = compiled(schema).safeParse(this.#parseJson(call, answer.body));
     if (result.success) return { value: result.data, answer };
     const issue = result.error.issues[0];
     const field = issue?.path.join(".") || "the whole body";

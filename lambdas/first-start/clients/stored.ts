@@ -12,6 +12,7 @@ import {
 } from "../../clients/aws/records.ts";
 import { isNamed } from "../../clients/aws/sdk.ts";
 import { fetchText, parseQuietly, secretError } from "../../clients/aws/secrets-manager.ts";
+import { encode } from "../../contracts/codec.ts";
 import { FIRST_START_ITEM, FirstStartLine } from "../../contracts/first-start.ts";
 import { TABLE } from "../../contracts/table.ts";
 import { PortError } from "../../engine/ports/index.ts";
@@ -25,7 +26,7 @@ export function createRecord(
   return {
     record: createFirstStartRecord(client, options.table),
     journal: createLines<FirstStartLine>(client, options, (line) => ({
-      ...z.encode(FirstStartLine, line),
+      ...encode(FirstStartLine, line),
       [TABLE.partitionKey]: FIRST_START_ITEM.pk,
     })),
   };

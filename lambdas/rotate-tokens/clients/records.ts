@@ -1,12 +1,12 @@
 import type { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import type { SQSClient } from "@aws-sdk/client-sqs";
 import { type DynamoDBDocumentClient, PutCommand, paginateQuery } from "@aws-sdk/lib-dynamodb";
-import * as z from "zod";
 import { createVersionedRecords } from "../../clients/aws/dynamodb.ts";
 import { putEvent } from "../../clients/aws/event-bridge.ts";
 import { createLines, type JournalOptions } from "../../clients/aws/records.ts";
 import { sdkCall } from "../../clients/aws/sdk.ts";
 import { sendDelayed } from "../../clients/aws/sqs.ts";
+import { encode } from "../../contracts/codec.ts";
 import { RotationName } from "../../contracts/config/rotation.ts";
 import { ROTATION_NEWS_DETAIL_TYPE } from "../../contracts/names.ts";
 import { RotationDetail } from "../../contracts/outcomes.ts";
@@ -25,8 +25,8 @@ export function createRotations(client: DynamoDBDocumentClient, table: string): 
   const records = createVersionedRecords<RotationName, RotationRecord>(client, table, {
     key,
     idOf: ({ name }) => name,
-    toItem: (record) => ({ ...key(record.name), ...z.encode(RotationItem, record) }),
-    fromItem: (item) => RotationItem.parse(item),
+    toItem: (record) => ({ ...key(record.name), ...encode(RotationItem, record) }),
+    schema: RotationItem,
   });
   const query = {
     TableName: table,
@@ -55,7 +55,7 @@ export function createRotationJournal(
 ): RotationPorts["journal"] {
   return createLines(client, options, (line) => ({
     [TABLE.partitionKey]: rotationPartition(line.rotation),
-    ...z.encode(RotationLine, line),
+    ...encode(RotationLine, line),
   }));
 }
 
@@ -72,7 +72,7 @@ export function createRotationNews(client: EventBridgeClient, bus: string): Rota
   return {
     async tell(news) {
       const why = news.why.slice(0, WHY_CHARACTERS);
-      const detail = z.encode(RotationDetail, { ...news, why });
+      const detail = encode(RotationDetail, { ...news, why });
       await putEvent(client, bus, { detailType: ROTATION_NEWS_DETAIL_TYPE, detail, at: news.at });
     },
   };
@@ -85,7 +85,7 @@ export function createWatchRecord(
 ): RotationPorts["watch"] {
   return {
     async put(seen) {
-      const Item = { ...toStored(z.encode(WatchItem, seen)), ...WATCH_ITEM };
+      const Item = { ...toStored(encode(WatchItem, seen)), ...WATCH_ITEM };
       const command = new PutCommand({ TableName: table, Item });
       await sdkCall("dynamodb", "dynamodb:PutItem", () => client.send(command));
     },

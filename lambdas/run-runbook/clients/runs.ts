@@ -1,8 +1,8 @@
 import { type DynamoDBDocumentClient, QueryCommand } from "@aws-sdk/lib-dynamodb";
-import * as z from "zod";
 import { createVersionedRecords } from "../../clients/aws/dynamodb.ts";
 import { createLines, type JournalOptions } from "../../clients/aws/records.ts";
 import { sdkCall } from "../../clients/aws/sdk.ts";
+import { encode } from "../../contracts/codec.ts";
 import type { RunId } from "../../contracts/ids.ts";
 import { RunItem, RunLine } from "../../contracts/run-item.ts";
 import {
@@ -29,17 +29,17 @@ export function createRuns(client: DynamoDBDocumentClient, options: JournalOptio
     key,
     idOf: ({ id }) => id,
     toItem: (record) => ({
-      ...z.encode(RunItem, record),
+      ...encode(RunItem, record),
       ...key(record.id),
       ...(record.finished && {
         [TABLE.expiresAt]:
           Math.floor(record.finished.at.getTime() / 1_000) + daysOf(record) * 86_400,
       }),
     }),
-    fromItem: (item) => RunItem.parse(item),
+    schema: RunItem,
   });
   const { write } = createLines<RunLine>(client, options, (line) => ({
-    ...z.encode(RunLine, line),
+    ...encode(RunLine, line),
     [TABLE.partitionKey]: runPartition(line.run),
   }));
 

@@ -5,12 +5,12 @@ import {
   QueryCommand,
   type QueryCommandInput,
 } from "@aws-sdk/lib-dynamodb";
-import * as z from "zod";
 import { hasWeights, listGroups, readScalingGroup } from "../../clients/aws/auto-scaling.ts";
 import { createCapacityRecord } from "../../clients/aws/capacity.ts";
 import { createLines, type JournalOptions, readNodeRecords } from "../../clients/aws/records.ts";
 import { sdkCall } from "../../clients/aws/sdk.ts";
 import { CAPACITY_ITEM } from "../../contracts/capacity.ts";
+import { encode } from "../../contracts/codec.ts";
 import type { Raw } from "../../contracts/formats.ts";
 import { NodeItem } from "../../contracts/node-item.ts";
 import { RunItem } from "../../contracts/run-item.ts";
@@ -69,7 +69,7 @@ export function createTablePorts(
   return {
     record: createCapacityRecord(client, table),
     journal: createLines<LineItem>(client, options, (line) => ({
-      ...z.encode(LineItem, line),
+      ...encode(LineItem, line),
       [TABLE.partitionKey]: CAPACITY_ITEM.pk,
     })),
     async workOn(ids) {
