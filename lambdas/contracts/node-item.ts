@@ -274,7 +274,7 @@ const ProgressItem = z.object({
   remaining: z.array(z.string()).readonly().optional(),
   /** Other Nomad clients that may run on the instance: they are drained with its node. */
   otherNodes: z.array(NomadNodeId).readonly().optional(),
-  /** What observe mode has already written into the journal. */
+  /** What observe mode has held back and written into the journal, since Drover last acted. */
   would: z.array(z.string()).readonly().optional(),
 });
 

@@ -156,6 +156,7 @@ export class Pass extends WorkPass<NodeRecord> {
   async #do<T>(text: string, deed: () => Promise<"done" | T>): Promise<"done" | T> {
     const result = await deed();
     if (result === "done") this.note("did", text);
+    if (this.record.progress.would) this.progress({ would: undefined });
     return result;
   }
 

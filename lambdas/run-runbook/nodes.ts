@@ -190,9 +190,10 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
   if (finished) {
     const { outcome, why } = finished;
     const isUndone = outcome === "released" && action !== "release" && !keptUntil;
-    return isUndone
-      ? over(`not begun: ${why}`, true)
-      : over(`${outcome}: ${why}`, !FULFILLED.has(outcome));
+    if (isUndone) return over(`not begun: ${why}`, true);
+    if (progress.would?.length && FULFILLED.has(outcome))
+      return over("not done: the mode observe lets Drover change nothing", true);
+    return over(`${outcome}: ${why}`, !FULFILLED.has(outcome));
   }
   if (!keptUntil) return { state: record.waiting?.why ?? "begun", phase: phaseOf(record) };
   const until = `it gets no work until ${keptUntil.toISOString()}`;
