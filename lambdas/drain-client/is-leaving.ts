@@ -2,7 +2,7 @@ import type { Reason } from "../contracts/events.ts";
 import { DRAIN_META_KEY } from "../contracts/names.ts";
 import { BY_CHOICE } from "../contracts/node-item.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { again, type Finish, finish, next } from "../engine/engine.ts";
+import { again, type Finish, finish, next, waitFor } from "../engine/engine.ts";
 import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
 import { isWell, readConsul } from "../nodes/health.ts";
 import {
@@ -61,6 +61,7 @@ const HELD = again(30, "the mode is observe: Drover continues with this node whe
 
 /** How long Auto Scaling and EC2 may take to show what an event has already reported. */
 const SETTLE_SECONDS = 60;
+const UNCONFIRMED = "end-unconfirmed";
 /** An instance that EC2 does not know is looked up again after this time. */
 const SECOND_LOOK_SECONDS = 20;
 
@@ -149,7 +150,7 @@ async function instanceExists(
     : `no group has it and EC2 says ${instance.state}`;
   const why = confirmation ? `${confirmation}, and ${seen}` : seen;
   if (pass.secondsSinceMessage < SETTLE_SECONDS) {
-    return again(2, `the event says the instance leaves, but ${why}`);
+    return waitFor(UNCONFIRMED, 2, `the event says the instance leaves, but ${why}`);
   }
   return cancel(pass, "cancelled", `the instance does not leave: ${why}`);
 }
@@ -207,8 +208,16 @@ async function dropRefuted(pass: Pass, serving?: Instance): Promise<void> {
     kept.push({ ...first, deadlineAt, confirmed: true });
   }
   const isConfirmed = (each: Intent) => news.includes(each) && !(serving && isOfAutoScaling(each));
-  const intents = kept.map((each) => (isConfirmed(each) ? { ...each, confirmed: true } : each));
+  // The end has only just begun, so an event that said so earlier, and may be forged, takes none of its time.
+  const earlySeconds = serving ? 0 : pass.secondsWaitedFor(UNCONFIRMED);
+  const confirm = (each: Intent): Intent => {
+    const seconds = Math.min(earlySeconds, secondsBetween(each.receivedAt, now));
+    const deadlineAt = addSeconds(each.deadlineAt, isOfAutoScaling(each) ? seconds : 0);
+    return { ...each, deadlineAt, confirmed: true };
+  };
+  const intents = kept.map((each) => (isConfirmed(each) ? confirm(each) : each));
   pass.record = { ...record, intents };
+  if (earlySeconds > 0) keepIntents(pass, intents);
   if (refuted.length === 0) return;
   const reasons = refuted.map(({ reason }) => reason).join(", ");
   pass.saw(`no reason any more, since AWS does not confirm it: ${reasons}`);

@@ -130,6 +130,21 @@ describe("somebody who can send messages into the queues", async () => {
     },
   );
 
+  it.each(["retained", "terminate-hook"])(
+    "takes none either if Drover sees the end before its event arrives: %s",
+    async (reason) => {
+      const world = await Scenario.atWork({ drain: { timeoutSeconds: 300 } });
+      world.cluster.aws.eventBridge.delivery = () => [10];
+      const lie = { reason, ...(/hook/.test(reason) && { hook: "drover-terminate" }) };
+      forge(world, "drain-client", world.first, lie);
+      await world.clock.advance(50);
+      const endsAt = plusSeconds(world.clock.now(), 300);
+      world.scaleIn();
+      await world.until(() => world.node().drain !== null);
+      expect(+(await world.record()).deadlineAt).toBeGreaterThanOrEqual(+endsAt);
+    },
+  );
+
   it("takes none even if the real event is lost, by another group's policies or another tool's hook", async () => {
     const hasty = { name: "hasty", drain: { timeoutSeconds: 30 } };
     const hooks = ["drover-terminate", "another-tool"].map((name) => ({
