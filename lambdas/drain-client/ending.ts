@@ -80,12 +80,17 @@ export const restoreCounts: Step = {
 
 /** Longer than Nomad's default `progress_deadline`, until which a deployment that fails blocks all scaling. */
 const RESTORE_SECONDS = 1_800;
+/** Nomad's drainer writes its decisions in batches of a second, also after the drain was cancelled. */
+const LATE_STOP_SECONDS = 3;
 const RESTORING = "restoring-counts";
 
 async function restoreAll(pass: Pass): Promise<Again | undefined> {
+  const { surges = [], emptyAt } = pass.record.progress;
   const waited = pass.secondsWaitedFor(RESTORING);
+  if (surges.length > 0 && !emptyAt && waited < LATE_STOP_SECONDS)
+    return waitFor(RESTORING, LATE_STOP_SECONDS, "a cancelled drain may still stop a copy");
   let wait: Again | undefined;
-  for (const surge of pass.record.progress.surges ?? []) {
+  for (const surge of surges) {
     const why = await restore(pass, surge);
     if (why && waited < RESTORE_SECONDS) {
       const seconds = Math.max(pass.policy.pollSeconds, Math.min(30, Math.floor(waited / 4)));
