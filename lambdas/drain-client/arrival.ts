@@ -4,7 +4,7 @@ import { again, next, waitFor } from "../engine/engine.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import { mayBeForced, surgeOf } from "../nodes/availability.ts";
 import { isAccepted, jobName, noteHarm, shortId } from "../nodes/harm.ts";
-import { isGentle } from "../nodes/intents.ts";
+import { isGentle, isOwnIdea } from "../nodes/intents.ts";
 import { isSilent } from "../nodes/node.ts";
 import type { Pass, Step, StepResult } from "../nodes/pass.ts";
 import { deadlineOf } from "../nodes/record.ts";
@@ -96,6 +96,9 @@ export const waitForSuccessors: Step = {
     const isGuarded = isReachable && isGentle(pass);
     const fetching = moves.filter((move) => isReachable && isFetching(move));
     const open = moves.filter((move) => isGuarded && isAwaited(pass, move));
+    // Nothing runs on a failing node any more, and nobody else ends it: a disk may take as long as Drover has patience.
+    if (fetching.length > 0 && isOwnIdea(pass) && !isGentle(pass))
+      pass.record = { ...pass.record, deadlineAt: deadlineOf(pass.record.intents) };
     if (!pass.pastDeadline && fetching.length + open.length > 0) {
       const [what, some] =
         fetching.length > 0 ? ["still fetch their disks", fetching] : ["are not healthy yet", open];
@@ -142,8 +145,18 @@ async function follow(pass: Pass, allocations: readonly Allocation[]): Promise<M
     if ((each.outline?.disk ?? "migrate") === "migrate") return true;
     return !settled.includes(shortId(each)) && (isGentle(pass) || !each.nextId);
   });
-  if (followed.length === 0) return [];
-  const moves = await readMoves(pass, followed);
+  // An operator's drain or a new version of the job may have moved one before, and its disk is still being copied.
+  const earlier = linked.filter(
+    (each) =>
+      each.outline?.disk === "migrate" &&
+      each.nextId &&
+      each.desiredStatus !== "run" &&
+      !hasMoved(pass, each),
+  );
+  if (followed.length + earlier.length === 0) return [];
+  const moves = (await readMoves(pass, [...followed, ...earlier])).filter(
+    (move) => !earlier.includes(move.from) || isFetching(move),
+  );
   const arrived = moves.filter(({ state }) => state === "arrived").map(({ from }) => shortId(from));
   settle(pass, arrived);
   return moves.filter(

@@ -43,3 +43,10 @@ it("the data of one replica does not keep a failing node", async () => {
   await world.clock.advance(120);
   expect(world.hostsOf("shop")).not.toContain(host);
 });
+
+it("an empty node stays until its disk is copied, even if that takes longer than a drain", async () => {
+  const disk = { migrate: true, sticky: true, copySeconds: 600 };
+  const { world, host } = await failing({ count: 2, disk });
+  await world.until(() => world.cluster.aws.ec2.find(host).state !== "running", 7_200);
+  expect(world.cluster.nomad.disksLeftBehind()).toEqual([]);
+});

@@ -184,7 +184,8 @@ const LOOK_AGAIN_SECONDS = 120;
 function diskLost(world: World, broken: Broken): void {
   const { nomad, aws } = world.cluster;
   const chosen = new Set<ModelAllocation>();
-  onChosenEviction(world, (allocation) => chosen.add(allocation));
+  // Asked now and in the end: a later drain of the node makes what happened now look old.
+  onChosenEviction(world, (each) => wasHitMeanwhile(world, each) || chosen.add(each));
   aws.ec2.onStateChange(({ id, state }) => {
     if (state !== "shutting-down" && state !== "stopping") return;
     if (world.isDue(id) || world.wasSilent.has(id) || !world.isActing) return;

@@ -1,0 +1,49 @@
+// Things that happen within seconds of each other, or just before a deadline.
+import { expect, it } from "vitest";
+import { Services } from "../helpers/services.ts";
+
+const SINGLE = { id: "shop", count: 1, check: true, meta: { drover_surge: "true" } };
+
+it.each([0, 0.5, 1])(
+  "a release %d s after the drain began leaves a single copy up",
+  async (after) => {
+    const world = await Services.atWork({}, SINGLE);
+    const fewest = world.watch("shop");
+    world.askFor("Drain");
+    await world.until(() => world.node().drain !== null);
+    await world.clock.advance(after);
+    expect((await world.ended(world.askFor("Release"))).outcome).toBe("done");
+    await world.clock.advance(60);
+    expect([fewest(), world.nomad.job("shop").count]).toEqual([1, 1]);
+  },
+);
+
+it.each(["Cordon Nodes", "Drain Nodes", "Replace Nodes", "Restart Agents"])(
+  "%s is not done if the mode has let Drover change nothing",
+  async (runbook) => {
+    const world = new Services();
+    world.control.turn("observe");
+    await world.clock.advance(10);
+    const { outcome, why } = await world.ended(
+      world.ask(runbook, { nodes: [world.first] }),
+      86_400,
+    );
+    expect([outcome, why]).toEqual(["incomplete", expect.stringMatching(/not (begun|done)/)]);
+  },
+);
+
+it.each([
+  ["Replace Nodes", (world) => world.askFor("Replace")],
+  ["a scale-in", (world) => world.scaleIn()],
+])("%s waits for a disk that an operator's drain has begun to move", async (_how, end) => {
+  const disk = { migrate: true, sticky: true, copySeconds: 200 };
+  const world = await Services.atWork({}, { id: "shop", count: 2, disk });
+  const spec = { deadlineNanoseconds: 0, ignoreSystemJobs: false };
+  world.nomad.writes.drain(world.node(), spec, { markEligible: false, meta: null });
+  await world.until(() => world.running().length === 0 && world.node().drain === null);
+  world.nomad.writes.setEligibility(world.node(), true);
+  await world.clock.advance(5);
+  end(world);
+  await world.until(() => world.cluster.aws.ec2.find(world.first).state !== "running");
+  expect(world.nomad.disksLeftBehind()).toEqual([]);
+});
