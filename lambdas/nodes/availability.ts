@@ -180,10 +180,11 @@ async function whyItGoesDown(
   leaving: ReadonlySet<NomadNodeId>,
 ): Promise<string | undefined> {
   const { group, copies, serving } = service;
-  const here = mayServe(service).filter(isHere(pass));
-  if (here.length === 0) return undefined;
+  // Also for a copy that has failed: restoring the count makes Nomad judge it anew, and it may be the only one then.
   if (await isRaised(pass, service, leaving))
     return `${describe(group)} has a second copy for the drain of another node`;
+  const here = mayServe(service).filter(isHere(pass));
+  if (here.length === 0) return undefined;
   const elsewhere = serving.filter((copy) => !here.includes(copy));
   if (elsewhere.some(({ nodeId }) => !leaving.has(nodeId))) return undefined;
   // Nomad paces a drain by the copies that have a verdict, even canaries and unhealthy ones.

@@ -78,6 +78,20 @@ describe("a service with one copy that opts in", () => {
     );
   });
 
+  it("keeps a second copy that has failed, too: it may recover as the only one", async () => {
+    const budget = { pool: "100%", zone: "100%" };
+    const world = await Services.atWork({ policies: { budget } }, SHOP);
+    world.failNewCopies();
+    world.askFor("Drain");
+    const failed = () =>
+      [...world.nomad.state.allocations.values()].find((a) => a.health === false);
+    await world.until(failed);
+    const nodes = [failed().nodeName];
+    expect((await world.ended(world.askFor("Drain", { nodes, dryRun: true }))).why).toContain(
+      "has a second copy for the drain of another node",
+    );
+  });
+
   it("moves like any pair once the count could not be restored", async () => {
     const { world, fewest, run } = await raised();
     await world.until(() => world.node().drain !== null);
