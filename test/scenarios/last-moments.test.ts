@@ -47,3 +47,14 @@ it.each([
   await world.until(() => world.cluster.aws.ec2.find(world.first).state !== "running");
   expect(world.nomad.disksLeftBehind()).toEqual([]);
 });
+
+it("a disk gets the time of the hook if a scale-in follows a voluntary drain", async () => {
+  const disk = { migrate: true, sticky: true, copySeconds: 350 };
+  const options = { drain: { timeoutSeconds: 300 } };
+  const world = await Services.atWork(options, { id: "shop", count: 2, disk });
+  world.askFor("Drain");
+  await world.clock.advance(200);
+  world.scaleIn();
+  expect(await world.finished()).toBe("drained");
+  expect(world.nomad.disksLeftBehind()).toEqual([]);
+});
