@@ -1,15 +1,16 @@
+import { availableParallelism } from "node:os";
 import { defineConfig } from "vitest/config";
 
 /** They load the CDK, or change how their process logs: each file in a process of its own. */
 const IN_A_PROCESS = [
   "test/cli/deploy.test.ts",
-  "test/infra/{automation-stack,bundle,package}.test.ts",
+  "test/infra/automation-stack.test.ts",
   "test/runtime/secrets.test.ts",
   "test/security/on-the-laptop.test.ts",
   "test/rotate-tokens/secrets.test.ts",
 ];
 
-/** Drover replaces clients in them. They run a second time with groups that launch first, as Drover's own pools do. */
+/** Drover replaces clients in them. CI runs them a second time with groups that launch first, as Drover's own pools do. */
 const BOTH_WAYS = [
   "test/drain-client/{announced-ends,voluntary}.test.ts",
   "test/heal-node/{heal,limits}.test.ts",
@@ -28,8 +29,9 @@ export default defineConfig({
     testTimeout: HANGS_MILLISECONDS,
     hookTimeout: HANGS_MILLISECONDS,
     expect: { poll: { timeout: HANGS_MILLISECONDS } },
-    // Those of the CLI wait most of the time: on two cores two of them must not hold up the rest.
-    maxWorkers: 4,
+    // Each worker loads and optimizes all code anew. CI pays for that, since tests of the CLI wait most of the time.
+    maxWorkers: process.env.CI ? 4 : Math.min(4, availableParallelism()),
+    execArgv: ["--max-semi-space-size=64"],
     fsModuleCache: true,
     restoreMocks: true,
     unstubEnvs: true,
@@ -66,7 +68,7 @@ export default defineConfig({
         extends: true,
         test: {
           name: "launch-first",
-          include: BOTH_WAYS,
+          include: process.env.CI ? BOTH_WAYS : [],
           env: { TEST_LAUNCHES_FIRST: "true" },
           isolate: false,
           experimental: AS_NODE_DOES,

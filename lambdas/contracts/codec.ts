@@ -32,8 +32,8 @@ export function encode<Schema extends z.ZodType>(
 
 function withTimesAsText(value: unknown): unknown {
   if (typeof value !== "object") return value;
-  // An invalid time becomes null, so that the schema names its field.
-  if (value instanceof Date) return value.toJSON();
+  // An invalid time stays as it is, so that the schema names its field.
+  if (value instanceof Date) return Number.isNaN(value.getTime()) ? value : value.toISOString();
   if (Array.isArray(value)) return value.map(withTimesAsText);
   if (!isRaw(value)) return value;
   const copy = { ...value };

@@ -259,7 +259,7 @@ describe("an operator", () => {
   it("takes the instance out of service: others look after it", async () => {
     const world = new HealWorld({ restartHelps: false });
     const { autoScaling } = world.cluster.aws;
-    autoScaling.putWarmPool(GROUP);
+    autoScaling.putWarmPool(GROUP, { maxPreparedCapacity: world.instances.length });
     await world.fallIll(world.first, "nomad");
     await world.clock.advance(300);
     autoScaling.moveToWarmPool(world.first);

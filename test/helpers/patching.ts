@@ -2,11 +2,12 @@ import { expect } from "vitest";
 import { introductionsPath } from "../../lambdas/contracts/config/cluster.ts";
 import type { RunId } from "../../lambdas/contracts/ids.ts";
 import { patchedGroups } from "../../lambdas/contracts/patching.ts";
-import { RunItem, RunLine } from "../../lambdas/contracts/run-item.ts";
+import { type RunItem, RunLine } from "../../lambdas/contracts/run-item.ts";
 import { RUNS_PARTITION, runPartition } from "../../lambdas/contracts/table.ts";
 import { DEFAULT_IMAGE } from "../../local/aws/ec2/launch-template.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK } from "./launches.ts";
 import { linesIn } from "./model-ports.ts";
+import { runOf } from "./runbooks.ts";
 import { Servers } from "./servers.ts";
 
 export const OLD = DEFAULT_IMAGE;
@@ -93,7 +94,7 @@ export class Patched extends Servers {
   }
 
   runsOf(pool = "default"): RunItem[] {
-    const all = this.table.partition(RUNS_PARTITION).map((item) => RunItem.parse(item));
+    const all = this.table.partition(RUNS_PARTITION).map(runOf);
     const own = all.filter(({ asked }) => asked?.group === `local-${pool}`);
     return own.sort((a, b) => a.askedAt.getTime() - b.askedAt.getTime());
   }

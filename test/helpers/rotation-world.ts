@@ -1,5 +1,6 @@
 import type { Context, SQSBatchResponse } from "aws-lambda";
 import type * as z from "zod";
+import { compiled } from "../../lambdas/contracts/codec.ts";
 import type { RotationName } from "../../lambdas/contracts/config/rotation.ts";
 import { type RotationDetail, RotationEvent } from "../../lambdas/contracts/outcomes.ts";
 import { RotationItem, RotationLine, WatchItem } from "../../lambdas/contracts/rotation-item.ts";
@@ -94,7 +95,8 @@ export function createRotationWorld(settings: RotationWorldSettings): RotationWo
     deadLetters,
     rotations: {
       ...ports.rotations,
-      all: () => table.partition(ROTATIONS_PARTITION).map((item) => RotationItem.parse(item)),
+      all: () =>
+        table.partition(ROTATIONS_PARTITION).map((item) => compiled(RotationItem).parse(item)),
     },
     journal: {
       all: () => linesIn(table.items(), RotationLine),

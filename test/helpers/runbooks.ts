@@ -1,4 +1,5 @@
 import type { Context } from "aws-lambda";
+import { compiled } from "../../lambdas/contracts/codec.ts";
 import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
 import type { RunId } from "../../lambdas/contracts/ids.ts";
 import { RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
@@ -96,11 +97,11 @@ export class Runbooks extends Scenario {
       [TABLE.partitionKey]: RUNS_PARTITION,
       [TABLE.sortKey]: id,
     });
-    return item && RunItem.parse(item);
+    return item && runOf(item);
   }
 
   runs(): RunItem[] {
-    return this.ports.table.partition(RUNS_PARTITION).map((item) => RunItem.parse(item));
+    return this.ports.table.partition(RUNS_PARTITION).map(runOf);
   }
 
   /** Lets time pass until a run is finished. @returns how it ended. */
@@ -119,4 +120,13 @@ export class Runbooks extends Scenario {
   said(id: RunId): string[] {
     return linesIn(this.ports.table.partition(runPartition(id)), RunLine).map(({ text }) => text);
   }
+}
+
+/** The table makes another item with each write, and scenarios look very often. */
+const runsRead = new WeakMap<object, RunItem>();
+
+export function runOf(item: object): RunItem {
+  const run = runsRead.get(item) ?? compiled(RunItem).parse(item);
+  runsRead.set(item, run);
+  return run;
 }

@@ -1,5 +1,6 @@
 import type { Context } from "aws-lambda";
 import { CAPACITY_ITEM, CapacityItem } from "../../lambdas/contracts/capacity.ts";
+import { compiled } from "../../lambdas/contracts/codec.ts";
 import { LineItem } from "../../lambdas/contracts/table.ts";
 import { scalePoolsHandler } from "../../lambdas/scale-pools/index.ts";
 import type { ScalePorts } from "../../lambdas/scale-pools/ports.ts";
@@ -51,7 +52,7 @@ export function startScaling(
 /** The record of scale-pools. */
 export function capacityOf({ ports }: Scenario): CapacityItem | undefined {
   const item = ports.table.get(CAPACITY_ITEM);
-  return item && CapacityItem.parse(item);
+  return item && compiled(CapacityItem).parse(item);
 }
 
 /** The journal of scale-pools. */

@@ -16,6 +16,7 @@ import "./automation-stack/rotation.ts";
 import "./automation-stack/software.ts";
 import "./automation-stack/triggers.ts";
 import "./automation-stack/platform-parts.ts";
+import "./automation-stack/package.ts";
 import "../security/policies.ts";
 import "../security/parameters-of-a-new-cluster.ts";
 import "../security/who-may-start-a-runbook.ts";

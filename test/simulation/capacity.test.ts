@@ -1,10 +1,11 @@
 import { expect, it } from "vitest";
+import { rowsToTry } from "../helpers/crash.ts";
 import type { CAPACITY_INVARIANTS } from "./capacity.ts";
 import type { Happening } from "./operations.ts";
 import { play, simulate, tellStory } from "./simulate.ts";
 import type { Setting, World } from "./world.ts";
 
-it.each([10, 20])(
+it.each(rowsToTry([20, 10]))(
   "a pool that follows its jobs keeps the promises in the story of seed %i",
   async (seed) => {
     const played = await simulate(seed, "capacity");

@@ -2,6 +2,7 @@ import { expect, it } from "vitest";
 import { nodeKey } from "../../lambdas/clients/aws/records.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import type { JobInput } from "../../local/nomad/job.ts";
+import { rowsToTry } from "../helpers/crash.ts";
 import type { INVARIANTS } from "./invariants.ts";
 import type { Happening } from "./operations.ts";
 import { askFor } from "./runbooks.ts";
@@ -9,10 +10,13 @@ import { SERVER_INVARIANTS, simulateServers } from "./servers.ts";
 import { play, simulate, tellStory } from "./simulate.ts";
 import type { Between, World } from "./world.ts";
 
-it.each([1, 2, 3, 4, 5])("Drover keeps its promises in the story of seed %i", async (seed) => {
-  const played = await simulate(seed);
-  expect(played.breaches, tellStory(played, true).join("\n")).toEqual([]);
-});
+it.each(rowsToTry([1, 2, 3, 4, 5]))(
+  "Drover keeps its promises in the story of seed %i",
+  async (seed) => {
+    const played = await simulate(seed);
+    expect(played.breaches, tellStory(played, true).join("\n")).toEqual([]);
+  },
+);
 
 /** Has a call of Drover's not be carried out, and answered like this. */
 const answering = (call: string, answer: unknown): Happening =>
@@ -192,10 +196,13 @@ it("breaks nothing without sabotage", async () => {
   expect(breaches).toEqual([]);
 });
 
-it.each([1, 2, 3])("Drover keeps the quorum in the servers' story of seed %i", async (seed) => {
-  const { broken, lines } = await simulateServers(seed);
-  expect(broken, lines.join("\n")).toEqual([]);
-});
+it.each(rowsToTry([1, 2, 3]))(
+  "Drover keeps the quorum in the servers' story of seed %i",
+  async (seed) => {
+    const { broken, lines } = await simulateServers(seed);
+    expect(broken, lines.join("\n")).toEqual([]);
+  },
+);
 
 it("notices when all servers are told to leave at once, and no successor comes", async () => {
   const { broken } = await simulateServers(1, (world) => {

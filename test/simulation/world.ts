@@ -1,5 +1,5 @@
 import type { Hint } from "../../lambdas/contracts/messages.ts";
-import { RunItem } from "../../lambdas/contracts/run-item.ts";
+import type { RunItem } from "../../lambdas/contracts/run-item.ts";
 import { RUNS_PARTITION } from "../../lambdas/contracts/table.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import type { Mode } from "../../lambdas/engine/ports/index.ts";
@@ -9,7 +9,7 @@ import { plusSeconds } from "../../local/clock.ts";
 import type { JobInput, ModelAllocation } from "../../local/nomad/state.ts";
 import { type AroundCall, aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Launches, startSweeping } from "../helpers/launches.ts";
-import { startRunbooks } from "../helpers/runbooks.ts";
+import { runOf, startRunbooks } from "../helpers/runbooks.ts";
 import { startScaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
@@ -257,7 +257,7 @@ export class World extends Launches {
 
   unfinishedRuns(): RunItem[] {
     const items = this.ports.table.partition(RUNS_PARTITION);
-    return items.filter(({ finished }) => !finished).map((item) => RunItem.parse(item));
+    return items.filter(({ finished }) => !finished).map(runOf);
   }
 
   /** Whether EC2 runs the instance. */

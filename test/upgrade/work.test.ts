@@ -1,5 +1,6 @@
 // The upgrade comes at each recorded moment of each story. Up to then the release's calls are replayed on the models.
 // Then today's functions get its table and its queues.
+
 import { Metrics } from "@aws-lambda-powertools/metrics";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { ALARMS } from "../../infra/constructs/alarms.ts";
@@ -7,6 +8,7 @@ import { accessorOf } from "../../lambdas/clients/consul/index.ts";
 import { operationsOf } from "../../local/aws/clients.ts";
 import { modelSurroundings } from "../../local/in-process.ts";
 import { handlerOf } from "../../local/stack/functions.ts";
+import { rowsToTry } from "../helpers/crash.ts";
 import { releases } from "./releases.ts";
 import { BEGIN_SECONDS, isOver, STORIES } from "./stories.ts";
 import { World } from "./world.ts";
@@ -27,7 +29,7 @@ describe.each(releases())("work that $name began", ({ read }) => {
   for (const { story: name, ids, log } of stories) {
     const moments = log.flatMap(({ moment }, n) => (moment ? [[moment, log.slice(0, n + 1)]] : []));
 
-    it.each(moments)(`${name}, upgraded at %s`, async (moment, entries) => {
+    it.each(rowsToTry(moments))(`${name}, upgraded at %s`, async (moment, entries) => {
       const story = STORIES[name];
       const world = new World(story);
       onTestFinished(() => world.close());

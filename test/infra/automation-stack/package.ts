@@ -5,10 +5,10 @@ import { join } from "node:path";
 import { parse } from "@cdktf/hcl2json";
 import { unzipSync } from "fflate";
 import { expect, it, vi } from "vitest";
-import * as packages from "../../infra/package.ts";
-import { functionsOf, parseConfig } from "../../lambdas/contracts/config/index.ts";
-import { drover } from "../cli/in-process.ts";
-import { REPOSITORY, sampleConfig, testConfig } from "../helpers/samples.ts";
+import * as packages from "../../../infra/package.ts";
+import { functionsOf, parseConfig } from "../../../lambdas/contracts/config/index.ts";
+import { drover } from "../../cli/in-process.ts";
+import { REPOSITORY, sampleConfig, testConfig } from "../../helpers/samples.ts";
 
 const newFolder = () => mkdtempSync(join(tmpdir(), "drover-package-test-"));
 const read = (folder: string) =>
