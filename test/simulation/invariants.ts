@@ -193,7 +193,8 @@ function overBudget(world: World, broken: Broken): void {
     const isOut = node?.status === "ready" && (!node.eligible || node.drain);
     return isOut && !isForced && !world.touched.has(id) && world.lifecycleState(id) === "InService";
   };
-  onWorkTaken(world, () => {
+  onWorkTaken(world, (taken) => {
+    if (!isVoluntary(taken)) return;
     // A roll keeps new work from its other outdated nodes for a while. What runs there goes on.
     const kept = world.unfinishedRuns().flatMap(({ cordon }) => cordon?.nodes ?? []);
     const isKept = (id: string) =>

@@ -225,7 +225,7 @@ export class World extends Launches {
   }
 
   fallsSilent(id: string): void {
-    this.silentSince.set(id, this.clock.now());
+    if (!this.silentSince.has(id)) this.silentSince.set(id, this.clock.now());
     this.wasSilent.add(id);
   }
 
