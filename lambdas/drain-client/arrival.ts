@@ -9,13 +9,14 @@ import { isSilent } from "../nodes/node.ts";
 import type { Pass, Step, StepResult } from "../nodes/pass.ts";
 import { deadlineOf, earlier } from "../nodes/record.ts";
 import { type Move, readMoves, readServices, standInsOf } from "../nodes/services.ts";
-import { forceDrain, isRunning, readAllocations } from "./drain.ts";
+import { forceDrain, isRunning, readAllocations, readable } from "./drain.ts";
 import { callOff } from "./ending.ts";
 
 /** Room may be on its way: a roll makes nodes eligible again when it sees a blocked evaluation. */
 const UNPLACED_SECONDS = 20;
 const UNPLACED = "successor-unplaced";
 const BATCH_PAUSE_SECONDS = 15;
+const WITHOUT_DATA = "a successor has started without its data, which is still on this node";
 
 /** Calls a voluntary drain off when a successor finds no place or does not become healthy, or when time runs out. */
 export const watchServices: Step = {
@@ -24,10 +25,14 @@ export const watchServices: Step = {
     // The pass that starts a drain has read the allocations before it.
     settle(pass, standInsOf(pass, pass.allocations ?? []));
     const { drain, arrivedAt, gaveUp } = pass.record.progress;
+    if (drain && !arrivedAt) await noteDisksCutOff(pass);
     if (!isGentle(pass) || !drain || arrivedAt) return next;
     const { node } = pass;
     if (gaveUp && drain.noDeadline && (!node || node.drain)) return callOff(pass, gaveUp.why);
     if (!node || gaveUp) return next;
+    const { harm = [] } = pass.record.progress;
+    if (!isSilent(node) && harm.some(({ kind, accepted }) => kind === "disk-lost" && !accepted))
+      return callOff(pass, WITHOUT_DATA);
     const allocations = await readCurrent(pass, node);
     const open = (await follow(pass, allocations)).filter((move) => isAwaited(pass, move));
     const trouble = await checkSuccessors(pass, open);
@@ -38,14 +43,19 @@ export const watchServices: Step = {
   },
 };
 
+/** No disk is copied from a silent node. Once it is back, Nomad no longer shows that a successor has done without. */
+async function noteDisksCutOff(pass: Pass): Promise<void> {
+  if (!pass.node || !isSilent(pass.node)) return;
+  for (const each of await readable(pass, pass.node)) {
+    const { clientStatus, isMigrating, outline } = each;
+    const isCutOff = clientStatus === "lost" || (clientStatus === "unknown" && isMigrating);
+    if (isCutOff && outline?.disk === "migrate") noteHarm(pass, "disk-lost", each);
+  }
+}
+
 async function checkSuccessors(pass: Pass, open: readonly Move[]): Promise<StepResult | undefined> {
   const empty = open.filter(({ state }) => state === "without-disk");
-  if (empty.length > 0)
-    return fail(
-      pass,
-      empty,
-      "a successor has started without its data, which is still on this node",
-    );
+  if (empty.length > 0) return fail(pass, empty, WITHOUT_DATA);
   const unhealthy = open.filter(({ state }) => state === "unhealthy");
   if (unhealthy.length > 0)
     return fail(pass, unhealthy, "a successor does not pass its health checks");

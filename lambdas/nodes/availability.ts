@@ -2,7 +2,7 @@ import type { NomadNodeId } from "../contracts/ids.ts";
 import { CODES } from "../contracts/table.ts";
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import type { Allocation } from "../engine/ports/cluster.ts";
+import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import type { Copy, Host, TaskGroup } from "../engine/ports/workloads.ts";
 import { LEAVE_DATA_META_KEY, SURGE_META_KEY } from "../engine/ports/workloads.ts";
 import { ifUnreadable } from "../engine/stored.ts";
@@ -29,6 +29,9 @@ export async function checkAvailability(
   isFailing = false,
 ): Promise<Obstacle | undefined> {
   const { node, ports } = pass;
+  const atStake =
+    node?.status === "disconnected" && !isFailing && (await dataOutOfReach(pass, node));
+  if (atStake) return { why: atStake, code: CODES.blockedByJob };
   if (!node || isSilent(node)) return void pass.progress({ checkedAt: pass.now });
   const hidden = await ports.nomad.hiddenNamespaces();
   if (hidden)
@@ -113,6 +116,20 @@ async function dataLeftBehind(pass: Pass, allocations: readonly Allocation[]): P
       ({ group }) =>
         `${describe(group)} would leave its data behind in ${group.localData.join(" and ")}, and neither its meta has ${LEAVE_DATA_META_KEY} nor a request accepts that`,
     );
+}
+
+/** A disconnected copy may come back with its data, unless a drain has marked it. Nothing can be copied meanwhile. */
+async function dataOutOfReach(pass: Pass, node: NomadNode): Promise<string | undefined> {
+  pass.allocations ??= await pass.ports.nomad.allocations(node.id);
+  const waiting = pass.allocations.filter(
+    (each) =>
+      each.jobType === "service" && each.clientStatus === "unknown" && !isAccepted(pass, each),
+  );
+  const stateful = (await readServices(pass, waiting)).filter(({ group }) => hasData(group));
+  const names = listed(stateful.map(({ group }) => describe(group)));
+  return names
+    ? `the node is disconnected, and may come back with the data of ${names}`
+    : undefined;
 }
 
 function hasData({ disk, localData }: TaskGroup): boolean {

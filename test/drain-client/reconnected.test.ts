@@ -77,3 +77,31 @@ describe("a copy that has reconnected", () => {
     expect((await world.record()).finished.why).toContain(harm);
   });
 });
+
+describe("a node that is out of reach", () => {
+  it.each([{ disk: { migrate: true, sticky: true } }, { disk: { sticky: true } }])(
+    "is not drained by choice while a copy may come back with its data: %j",
+    async (job) => {
+      const world = await Services.atWork({}, { ...PAIR, ...job });
+      world.nomad.stopAgent(world.node().id);
+      await world.until(() => world.node().status === "disconnected");
+      const { why } = await world.ended(world.askFor("Replace", { dryRun: true }));
+      expect(why).toMatch(/would be blocked.*may come back with the data of shop/);
+    },
+  );
+
+  it.each([
+    ["Replace Nodes", (world) => world.askFor("Replace"), "held-off"],
+    ["a scale-in", (world) => world.scaleIn(), "cut-short"],
+  ])("for a moment of %s has its lost disk named", async (_how, begin, outcome) => {
+    const world = await Services.atWork({}, { ...WITH_DISK, stopTakesSeconds: 4 });
+    begin(world);
+    await world.until(() => world.running().some(({ desiredStatus }) => desiredStatus === "stop"));
+    world.nomad.stopAgent(world.node().id);
+    await world.until(() => world.node().status !== "ready");
+    await world.clock.advance(5);
+    world.nomad.startAgent(world.node().id);
+    expect(await world.finished()).toBe(outcome);
+    expect((await world.record()).finished.why).toContain("disk was not copied: shop");
+  });
+});
