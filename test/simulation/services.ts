@@ -213,10 +213,16 @@ function harmUntold(world: World, broken: Broken): void {
   const { nomad, aws } = world.cluster;
   const evicted = new Map<string, ModelAllocation[]>();
   onEviction(world, (allocation, id) => evicted.set(id, [...(evicted.get(id) ?? []), allocation]));
+  const missed = new Set<string | undefined>();
+  nomad.onChange((change) => {
+    if (change.kind === "node" && /down|disconnected/.test(change.node.status))
+      missed.add(world.instanceOf(change.node.id));
+  });
   aws.eventBridge.onEvent((event) => {
     const { nodeId, flow, outcome, why } = event.detail as Record<string, string>;
     if (flow !== "drain-client") return;
-    const left = nomad.disksLeftBehind();
+    // A copy that breaks off in a silence too short for Nomad to notice leaves no trace: docs/availability.md, "Limits".
+    const left = world.wasSilent.has(nodeId) && !missed.has(nodeId) ? [] : nomad.disksLeftBehind();
     for (const each of outcome === "drained" ? (evicted.get(nodeId) ?? []) : []) {
       const hasLostData = hasLocalData(each.job) || (left.includes(each) && !world.runs(nodeId));
       const isHarmed = each.job.type === "batch" || hasLostData;

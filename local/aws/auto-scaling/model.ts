@@ -110,6 +110,7 @@ export class AutoScalingModel extends GroupRegistry {
     const within = Math.min(group.maxSize, Math.max(group.minSize, group.desiredCapacity));
     setDesired(group, change.desired ?? within);
     this.#fleet.reconcile(group);
+    this.refreshes.goOn(group);
   }
 
   /**
