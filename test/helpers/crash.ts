@@ -123,11 +123,11 @@ export function aroundAll(ports: RotationPorts, around: AroundCall): RotationPor
 }
 
 /**
- * The calls of a story at which tests try a crash, an outage or a race: every one in CI, else four that are
+ * The calls of a story at which tests try a crash, an outage or a race: every one in CI, else eight that are
  * spread over the story, its first and last among them.
  */
 export function callsToTry(count: number): number[] {
-  const tries = process.env.CI ? count : Math.min(count, 4);
+  const tries = process.env.CI ? count : Math.min(count, 8);
   const stride = (count - 1) / Math.max(tries - 1, 1);
   return Array.from({ length: tries }, (_, n) => 1 + Math.round(n * stride));
 }

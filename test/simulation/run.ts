@@ -6,7 +6,7 @@ import type { Played, StoryKind } from "./simulate.ts";
 const HELP = `npm run simulate -- --seeds N [--from K]   plays N stories, from seed K on (1)
 npm run simulate -- --seed K               plays one again, and prints it with Drover's journal
 
---no-servers leaves out each seed's story about the servers, and --no-shorten the search for the shortest story.
+--no-servers and --no-clients leave out each seed's story about them, and --no-shorten the search for the shortest story.
 Every tenth seed has a story about a pool that follows its jobs. --capacity plays only such stories, for every seed.`;
 
 // Set before anything reads them: the handlers' own logs and metrics are no part of a story.
@@ -30,6 +30,7 @@ interface Seeds {
   readonly to: number;
   readonly step: number;
   readonly servers: boolean;
+  readonly clients: boolean;
   readonly capacity: boolean;
 }
 
@@ -48,6 +49,7 @@ async function main(): Promise<boolean> {
     from: number,
     seed: number,
     servers: on,
+    clients: on,
     shorten: on,
     capacity: { ...on, default: false },
   };
@@ -57,11 +59,11 @@ async function main(): Promise<boolean> {
     number,
     number,
   ];
-  const { capacity } = values;
+  const { capacity, clients } = values;
   const servers = values.servers && !capacity;
   if (seed) {
     const results: boolean[] = [];
-    for (const kind of kindsToPlay(seed, capacity))
+    for (const kind of kindsToPlay(seed, values))
       results.push(tell(await simulate(seed, kind), true));
     return [...results, !servers || (await tellOfServers(seed))].every(Boolean);
   }
@@ -69,7 +71,7 @@ async function main(): Promise<boolean> {
     console.error(HELP);
     return false;
   }
-  const broken = await playAll({ from, to: from + seeds, servers, capacity });
+  const broken = await playAll({ from, to: from + seeds, servers, clients, capacity });
   for (const [invariant, its] of broken) {
     console.log(`\n${invariant}: broken by ${its.length} of ${seeds} seeds: ${its.join(", ")}`);
     const [first = from] = its;
@@ -85,8 +87,12 @@ async function main(): Promise<boolean> {
   return broken.size === 0;
 }
 
-function kindsToPlay(seed: number, isOnlyCapacity: boolean): readonly StoryKind[] {
-  return isOnlyCapacity ? ["capacity"] : kindsOf(seed);
+function kindsToPlay(
+  seed: number,
+  which: Pick<Seeds, "clients" | "capacity">,
+): readonly StoryKind[] {
+  if (!which.clients) return [];
+  return which.capacity ? ["capacity"] : kindsOf(seed);
 }
 
 function tell(played: Played, withJournal: boolean): boolean {
@@ -120,10 +126,10 @@ async function playAll(seeds: Omit<Seeds, "step">): Promise<Map<string, number[]
   return broken;
 }
 
-async function work({ from, to, step, servers, capacity }: Seeds): Promise<void> {
+async function work({ from, to, step, servers, ...which }: Seeds): Promise<void> {
   for (let seed = from; seed < to; seed += step) {
     const found = new Set<string>();
-    for (const kind of kindsToPlay(seed, capacity)) {
+    for (const kind of kindsToPlay(seed, which)) {
       for (const { invariant } of (await simulate(seed, kind)).breaches)
         found.add(kind === "capacity" ? invariant + WITH_CAPACITY : invariant);
     }

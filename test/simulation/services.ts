@@ -213,10 +213,11 @@ function harmUntold(world: World, broken: Broken): void {
   const { nomad, aws } = world.cluster;
   const evicted = new Map<string, ModelAllocation[]>();
   onEviction(world, (allocation, id) => evicted.set(id, [...(evicted.get(id) ?? []), allocation]));
-  const missed = new Set<string | undefined>();
+  const missed = new Set<string>();
   nomad.onChange((change) => {
-    if (change.kind === "node" && /down|disconnected/.test(change.node.status))
-      missed.add(world.instanceOf(change.node.id));
+    if (change.kind !== "node" || !/down|disconnected/.test(change.node.status)) return;
+    const id = world.instanceOf(change.node.id);
+    if (id && world.runs(id)) missed.add(id);
   });
   aws.eventBridge.onEvent((event) => {
     const { nodeId, flow, outcome, why } = event.detail as Record<string, string>;
