@@ -60,12 +60,16 @@ function drain(world: World, id: string): void {
   world.later(60, () => writes.drain(node, null, by));
 }
 
-/** Hides from Drover that disks migrate, and has the instance replaced. */
+/** Hides from Drover that allocations and their disks are being moved, and has the instance replaced. */
 function replaceBlindly(world: World, id: string): void {
   world.between.add(async (carryOut, name) => {
     const answer = await carryOut();
     if (name !== "nomad.allocations") return answer;
-    return answer.map((each) => ({ ...each, outline: { ...each.outline, disk: "plain" } }));
+    return answer.map((each) => ({
+      ...each,
+      isMigrating: false,
+      outline: { ...each.outline, disk: "plain" },
+    }));
   });
   world.cluster.aws.autoScaling.terminateInstance(id, false);
 }
