@@ -209,6 +209,8 @@ const ProgressItem = z.object({
   ineligibleAt: Instant.optional(),
   /** Drover has made it ineligible, and undoes that if the reason lapses. */
   cordoned: z.boolean().optional(),
+  /** What the last pass before that has seen. */
+  wasEligible: z.boolean().optional(),
   /** An operator has asked to keep the node without work until then. */
   keptUntil: Instant.optional(),
   /** The node's slot in the budget of a pool. It is written down before it is taken, so that none is lost. */

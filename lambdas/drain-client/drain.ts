@@ -31,9 +31,17 @@ export const findNode: Step = {
     pass.node = !known || isSilent(known) ? ((await ownNodes(pass))[0] ?? known) : known;
     if (!pass.node) return nodeIsMissing(pass);
     rememberNode(pass, pass.node);
+    if (isOwnIdea(pass) && !pass.record.progress.ineligibleAt) recoverCordon(pass, pass.node);
     return next;
   },
 };
+
+/** A pass that died may have made the node ineligible. Taken for an operator's doing, that would never be undone. */
+function recoverCordon(pass: Pass, { eligible }: NomadNode): void {
+  const { lease, progress } = pass.record;
+  const isOwn = lease?.tookOver && progress.wasEligible && progress.slot && !eligible;
+  pass.progress({ wasEligible: eligible, ...(isOwn && { cordoned: true }) });
+}
 
 // What was done to another node, or to this one before it registered again, has to be repeated.
 export function rememberNode(
@@ -142,12 +150,14 @@ export const makeIneligible: Step = {
 
 /** Makes an eligible node ineligible, and lets others that leave with it do the same before it drains. */
 export async function markIneligible(pass: Pass, id: NomadNodeId): Promise<StepResult> {
+  // Noted first, since the answer may get lost.
+  if (pass.mode === "act") pass.progress({ cordoned: true });
   const done = await pass.act("marked the node ineligible", () =>
     pass.ports.nomad.setEligibility(id, false),
   );
   if (done === "held back") return next;
   if (!done) return again(1, "the node has just left Nomad");
-  pass.progress({ ineligibleAt: pass.now, cordoned: true });
+  pass.progress({ ineligibleAt: pass.now });
   pass.ports.metrics.seconds(METRICS.ineligibleAfterSeconds, pass.secondsSinceEvent);
   pass.node &&= { ...pass.node, eligible: false };
   return (await leavesAlone(pass)) ? next : again(pauseSeconds(pass, pass.now), OTHERS_FIRST);

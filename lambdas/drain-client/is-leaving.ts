@@ -31,20 +31,26 @@ import { deadlineOf, earlier, type Intent, keysOf, type Outcome } from "../nodes
 export const isLeaving: Step = {
   name: "check the instance",
   async run(pass) {
-    const { intents, group } = pass.record;
+    const { group } = pass.record;
     const foreign = foreignAccount(pass) ?? (group && foreignGroup(pass, group));
     if (foreign) return finish("not-ours", foreign);
-    if (isOnlyTo("ignore", pass) && !isLeftOver(pass)) {
-      return finish("ignored", `${intents[0]?.found}: the group's policy is to ignore that`);
-    }
+    const early = group && ignored(pass);
+    if (early) return early;
     if (waitsForResume(pass)) return PAUSED;
     const isHeld = pass.mode === "observe" && hasBegun(pass);
     if (isHeld && !pass.isRehearsal) return HELD;
     const result = await askAws(pass);
-    // The group, which may have a mode of its own, may be known only now.
-    return result.kind === "next" && waitsForResume(pass) ? PAUSED : result;
+    if (result.kind !== "next") return result;
+    // The group, which has policies and may have a mode of its own, may be known only now.
+    return (!group && ignored(pass)) || (waitsForResume(pass) ? PAUSED : next);
   },
 };
+
+function ignored(pass: Pass): StepResult | undefined {
+  if (!isOnlyTo("ignore", pass) || isLeftOver(pass)) return undefined;
+  const [intent] = pass.record.intents;
+  return finish("ignored", `${intent?.found}: the group's policy is to ignore that`);
+}
 
 // An operator can release a node during a pause.
 function waitsForResume(pass: Pass): boolean {
@@ -73,6 +79,7 @@ async function askAws(pass: Pass): Promise<StepResult> {
     const foreign = foreignGroup(pass, member.group);
     if (foreign) return finish("not-ours", foreign);
     if (pass.record.group !== member.group) pass.record = { ...pass.record, group: member.group };
+    usePatienceOfGroup(pass);
     // Terminating, Terminating:Wait, :Proceed, :Retained, the same with Warmed:, and Terminated.
     if (/^((Warmed:)?Terminat|ReplacingRootVolume)/.test(member.lifecycleState)) {
       rememberLifecycle(pass, member);
@@ -91,6 +98,19 @@ async function askAws(pass: Pass): Promise<StepResult> {
   }
   if (!instance || instance.state === "terminated") return instanceIsGone(pass, member);
   return instanceExists(pass, member, instance);
+}
+
+/** EC2's recommendation names no group. If Auto Scaling did not answer when it came, it has the default patience. */
+function usePatienceOfGroup(pass: Pass): void {
+  const { group, intents } = pass.record;
+  const lacksGroup = (each: Intent): boolean => each.reason === "rebalance" && !each.group;
+  if (!intents.some(lacksGroup)) return;
+  const { patienceSeconds } = pass.policies.events;
+  const withGroup = (each: Intent): Intent =>
+    lacksGroup(each)
+      ? { ...each, group, deadlineAt: addSeconds(each.occurredAt, patienceSeconds) }
+      : each;
+  keepIntents(pass, intents.map(withGroup));
 }
 
 function rememberLifecycle(pass: Pass, { lifecycleState: state }: GroupInstance): void {

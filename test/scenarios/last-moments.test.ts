@@ -1,7 +1,10 @@
 // Things that happen within seconds of each other, or just before a deadline.
 import { expect, it } from "vitest";
+import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Services } from "../helpers/services.ts";
 
+const LOST = new PortError("nomad", "unavailable", "no answer");
 const SINGLE = { id: "shop", count: 1, check: true, meta: { drover_surge: "true" } };
 
 it.each([0, 0.5, 1])(
@@ -57,4 +60,34 @@ it("a disk gets the time of the hook if a scale-in follows a voluntary drain", a
   world.scaleIn();
   expect(await world.finished()).toBe("drained");
   expect(world.nomad.disksLeftBehind()).toEqual([]);
+});
+
+it.each([
+  ["the function dies", (crashes, call) => crashes.dieIn(1) ?? call()],
+  ["the answer is lost", (_crashes, call) => call().then(() => Promise.reject(LOST))],
+])("a node gets work again after its cordon, even if %s as it begins", async (_what, mishap) => {
+  const crashes = new Crashes();
+  let mishaps = 0;
+  const around = (carryOut, args, name) => {
+    const call = () => crashes.around(carryOut, args);
+    return name === "nomad.setEligibility" && mishaps++ === 0 ? mishap(crashes, call) : call();
+  };
+  const ports = (all) => aroundPortCalls(all, around);
+  const world = await Services.atWork({ ports, invoke: crashes.invoke });
+  world.askFor("Cordon", { for: "10m" });
+  await world.until(() => !world.node().eligible);
+  await world.clock.advance(700);
+  expect(world.node().eligible).toBe(true);
+});
+
+it("a recommendation gets its group's patience, even if Auto Scaling does not answer at first", async () => {
+  const events = { rebalance: "replace", patienceSeconds: 1_800 };
+  const options = { group: { template: { spot: true } }, policies: { events } };
+  const world = await Services.atWork(options, { id: "single", count: 1 });
+  const { ec2, faults } = world.cluster.aws;
+  faults.throttle("autoscaling:DescribeAutoScalingInstances");
+  ec2.recommendRebalance(world.first);
+  await world.clock.advance(10);
+  faults.heal("autoscaling:DescribeAutoScalingInstances");
+  expect(await world.finished(world.first, 1_800)).toBe("held-off");
 });
