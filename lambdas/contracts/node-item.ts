@@ -209,7 +209,7 @@ const ProgressItem = z.object({
   ineligibleAt: Instant.optional(),
   /** Drover has made it ineligible, and undoes that if the reason lapses. */
   cordoned: z.boolean().optional(),
-  /** What the last pass before that has seen. */
+  /** The node was eligible when the last pass of voluntary work began. */
   wasEligible: z.boolean().optional(),
   /** An operator has asked to keep the node without work until then. */
   keptUntil: Instant.optional(),

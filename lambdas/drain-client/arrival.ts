@@ -30,10 +30,12 @@ export const watchServices: Step = {
     const { node } = pass;
     if (gaveUp && drain.noDeadline && (!node || node.drain)) return callOff(pass, gaveUp.why);
     if (!node || gaveUp) return next;
-    const { harm = [] } = pass.record.progress;
-    if (!isSilent(node) && harm.some(({ kind, accepted }) => kind === "disk-lost" && !accepted))
-      return callOff(pass, WITHOUT_DATA);
     const allocations = await readCurrent(pass, node);
+    if (
+      !isSilent(node) &&
+      (await readAllocations(pass, node.id)).some((each) => isDiskLeft(pass, each))
+    )
+      return callOff(pass, WITHOUT_DATA);
     const open = (await follow(pass, allocations)).filter((move) => isAwaited(pass, move));
     const trouble = await checkSuccessors(pass, open);
     if (trouble || !drain.noDeadline) return trouble ?? next;
@@ -51,6 +53,13 @@ async function noteDisksCutOff(pass: Pass): Promise<void> {
     const isCutOff = clientStatus === "lost" || (clientStatus === "unknown" && isMigrating);
     if (isCutOff && outline?.disk === "migrate") noteHarm(pass, "disk-lost", each);
   }
+}
+
+/** A later request may accept what an earlier drain has noted. */
+function isDiskLeft(pass: Pass, allocation: Allocation): boolean {
+  const { harm = [] } = pass.record.progress;
+  const isNoted = harm.some(({ kind, job }) => kind === "disk-lost" && job === jobName(allocation));
+  return isNoted && !isAccepted(pass, allocation);
 }
 
 async function checkSuccessors(pass: Pass, open: readonly Move[]): Promise<StepResult | undefined> {

@@ -31,17 +31,10 @@ export const findNode: Step = {
     pass.node = !known || isSilent(known) ? ((await ownNodes(pass))[0] ?? known) : known;
     if (!pass.node) return nodeIsMissing(pass);
     rememberNode(pass, pass.node);
-    if (isOwnIdea(pass) && !pass.record.progress.ineligibleAt) recoverCordon(pass, pass.node);
+    if (isOwnIdea(pass)) pass.progress({ wasEligible: pass.node.eligible });
     return next;
   },
 };
-
-/** A pass that died may have made the node ineligible. Taken for an operator's doing, that would never be undone. */
-function recoverCordon(pass: Pass, { eligible }: NomadNode): void {
-  const { lease, progress } = pass.record;
-  const isOwn = lease?.tookOver && progress.wasEligible && progress.slot && !eligible;
-  pass.progress({ wasEligible: eligible, ...(isOwn && { cordoned: true }) });
-}
 
 // What was done to another node, or to this one before it registered again, has to be repeated.
 export function rememberNode(

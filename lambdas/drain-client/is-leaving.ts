@@ -31,6 +31,7 @@ import { deadlineOf, earlier, type Intent, keysOf, type Outcome } from "../nodes
 export const isLeaving: Step = {
   name: "check the instance",
   async run(pass) {
+    recoverCordon(pass);
     const { group } = pass.record;
     const foreign = foreignAccount(pass) ?? (group && foreignGroup(pass, group));
     if (foreign) return finish("not-ours", foreign);
@@ -45,6 +46,12 @@ export const isLeaving: Step = {
     return (!group && ignored(pass)) || (waitsForResume(pass) ? PAUSED : next);
   },
 };
+
+/** A pass that died may have made the node ineligible. Taken for an operator's doing, that would never be undone. */
+function recoverCordon(pass: Pass): void {
+  const { lease, progress } = pass.record;
+  if (lease?.tookOver && progress.wasEligible && progress.slot) pass.progress({ cordoned: true });
+}
 
 function ignored(pass: Pass): StepResult | undefined {
   if (!isOnlyTo("ignore", pass) || isLeftOver(pass)) return undefined;

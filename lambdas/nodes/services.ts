@@ -154,8 +154,8 @@ function moveOf(pass: Pass, service: Service, from: Allocation): Move {
   if (hasDisk && !from.nextId) return { from, state: "without-disk", needsDisk: true };
   if (serving.includes(to)) return { from, state: "arrived", needsDisk: false };
   const state = to.healthy === false || isAboutToFail(pass, service, to) ? "unhealthy" : "starting";
-  // Its tasks start only when the disk is there.
-  return { from, state, needsDisk: hasDisk && to.isPending };
+  // Its tasks start only when the disk is there. A later successor fetches it from another node.
+  return { from, state, needsDisk: hasDisk && to.isPending && to.id === from.nextId };
 }
 
 /** Time to store the decision and cancel the drain, beside the pause between two looks. */

@@ -96,12 +96,26 @@ describe("a node that is out of reach", () => {
   ])("for a moment of %s has its lost disk named", async (_how, begin, outcome) => {
     const world = await Services.atWork({}, { ...WITH_DISK, stopTakesSeconds: 4 });
     begin(world);
-    await world.until(() => world.running().some(({ desiredStatus }) => desiredStatus === "stop"));
-    world.nomad.stopAgent(world.node().id);
-    await world.until(() => world.node().status !== "ready");
-    await world.clock.advance(5);
-    world.nomad.startAgent(world.node().id);
+    await beSilentDuringStop(world);
     expect(await world.finished()).toBe(outcome);
     expect((await world.record()).finished.why).toContain("disk was not copied: shop");
   });
+
+  it("is replaced when a later request accepts the lost disk", async () => {
+    const world = await Services.atWork({}, { ...WITH_DISK, stopTakesSeconds: 4 });
+    world.retireIn(5 * 86_400);
+    await beSilentDuringStop(world);
+    await world.clock.advance(300);
+    expect(world.cluster.aws.ec2.find(world.first).state).toBe("running");
+    await world.ended(world.askFor("Replace", { acceptDowntime: ["shop"] }), 900);
+    expect(world.cluster.aws.ec2.find(world.first).state).toBe("terminated");
+  });
 });
+
+async function beSilentDuringStop(world) {
+  await world.until(() => world.running().some(({ desiredStatus }) => desiredStatus === "stop"));
+  world.nomad.stopAgent(world.node().id);
+  await world.until(() => world.node().status !== "ready");
+  await world.clock.advance(5);
+  world.nomad.startAgent(world.node().id);
+}

@@ -41,8 +41,7 @@ it.each([
 ])("%s waits for a disk that an operator's drain has begun to move", async (_how, end) => {
   const disk = { migrate: true, sticky: true, copySeconds: 200 };
   const world = await Services.atWork({}, { id: "shop", count: 2, disk });
-  const spec = { deadlineNanoseconds: 0, ignoreSystemJobs: false };
-  world.nomad.writes.drain(world.node(), spec, { markEligible: false, meta: null });
+  drainByHand(world, world.first);
   await world.until(() => world.running().length === 0 && world.node().drain === null);
   world.nomad.writes.setEligibility(world.node(), true);
   await world.clock.advance(5);
@@ -91,3 +90,19 @@ it("a recommendation gets its group's patience, even if Auto Scaling does not an
   faults.heal("autoscaling:DescribeAutoScalingInstances");
   expect(await world.finished(world.first, 1_800)).toBe("held-off");
 });
+
+it("an instance does not wait for a disk that has left it and moves on", async () => {
+  const disk = { migrate: true, sticky: true, copySeconds: 400 };
+  const world = await Services.atWork({ drain: { timeoutSeconds: 120 } }, { id: "shop", disk });
+  drainByHand(world, world.first);
+  await world.clock.advance(500);
+  drainByHand(world, world.hostsOf("shop")[0]);
+  await world.clock.advance(20);
+  world.scaleIn();
+  expect(await world.finished()).toBe("drained");
+});
+
+function drainByHand(world, id) {
+  const spec = { deadlineNanoseconds: 0, ignoreSystemJobs: false };
+  world.nomad.writes.drain(world.node(id), spec, { markEligible: false, meta: null });
+}

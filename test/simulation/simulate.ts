@@ -175,9 +175,9 @@ export async function play(story: Story, longestSeconds = LONGEST_SECONDS): Prom
   // What happens can last, so that the story gets longer.
   while (clock.now() < world.busyUntil) await clock.advance(LOOK_SECONDS);
   const latest = plusSeconds(clock.now(), longestSeconds);
-  for (let quiet = 0; quiet < QUIET_SECONDS && clock.now() < latest; quiet += LOOK_SECONDS) {
-    if (unfinished(world).length > 0) quiet = 0;
+  for (let quiet = 0; quiet < QUIET_SECONDS && clock.now() < latest; ) {
     await clock.advance(LOOK_SECONDS);
+    quiet = unfinished(world).length > 0 ? 0 : quiet + LOOK_SECONDS;
   }
   for (const [name, how] of unfinished(world)) broken(name)(how);
   return { story, world, breaches };
