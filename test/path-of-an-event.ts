@@ -24,7 +24,7 @@ const DECLARATIONS = [
 ];
 /** To follow the event, nobody has to know how configuration is read, items are encoded or requests to servers are made. */
 const LEFT_OUT =
-  /^lambdas\/(clients\/|contracts\/config\/|engine\/ports\/|runtime\/(compose|connect)\.ts|contracts\/formats\.ts|engine\/stored\.ts)/;
+  /^lambdas\/(clients\/|contracts\/config\/|engine\/ports\/|runtime\/(compose|connect)\.ts|contracts\/(formats|codec)\.ts|engine\/stored\.ts)/;
 /** A file of which less ran only found that it has nothing to do for this event. */
 const LEAST_CHARACTERS = 600;
 
