@@ -4,10 +4,10 @@ import { again, next, waitFor } from "../engine/engine.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import { mayBeForced, surgeOf } from "../nodes/availability.ts";
 import { isAccepted, jobName, noteHarm, shortId } from "../nodes/harm.ts";
-import { isGentle } from "../nodes/intents.ts";
+import { isGentle, isOwnIdea } from "../nodes/intents.ts";
 import { isSilent } from "../nodes/node.ts";
 import type { Pass, Step, StepResult } from "../nodes/pass.ts";
-import { deadlineOf, earlier } from "../nodes/record.ts";
+import { deadlineOf } from "../nodes/record.ts";
 import { type Move, readMoves, readServices, standInsOf } from "../nodes/services.ts";
 import { forceDrain, isRunning, readAllocations, readable } from "./drain.ts";
 import { callOff } from "./ending.ts";
@@ -115,7 +115,9 @@ export const waitForSuccessors: Step = {
     const isGuarded = isReachable && isGentle(pass);
     const fetching = moves.filter((move) => isReachable && isFetching(move));
     const open = moves.filter((move) => isGuarded && isAwaited(pass, move));
-    if (fetching.length > 0 && !isGentle(pass)) useAllTime(pass);
+    // Nothing runs on a failing node any more, and nobody else ends it: a disk may take as long as Drover has patience.
+    if (fetching.length > 0 && isOwnIdea(pass) && !isGentle(pass))
+      pass.record = { ...pass.record, deadlineAt: deadlineOf(pass.record.intents) };
     if (!pass.pastDeadline && fetching.length + open.length > 0) {
       const [what, some] =
         fetching.length > 0 ? ["still fetch their disks", fetching] : ["are not healthy yet", open];
@@ -138,13 +140,6 @@ export const waitForSuccessors: Step = {
     return next;
   },
 };
-
-/** Drover's own limit for a drain does not count for a disk: the node is empty, and nothing presses before the end. */
-function useAllTime(pass: Pass): void {
-  const { intents, progress, deadlineAt } = pass.record;
-  const end = earlier(deadlineOf(intents), progress.hookEndsAt ?? deadlineOf(intents));
-  if (end > deadlineAt) pass.record = { ...pass.record, deadlineAt: end };
-}
 
 /** The node's allocations, without those that were lost in a silence from which it had recovered before the drain. */
 async function readCurrent(pass: Pass, node: NomadNode): Promise<readonly Allocation[]> {

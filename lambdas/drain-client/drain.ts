@@ -255,16 +255,20 @@ async function adopt(pass: Pass, node: NomadNode, drain: DrainStrategy): Promise
   }
   if (by === "operator") return stopInTime(pass, node);
   if (drain.deadlineNanoseconds === 0 && !isGentle(pass)) {
-    // The time that the voluntary drain had does not count for the forced one.
-    const { intents, progress } = pass.record;
-    const end = earlier(deadlineOf(intents), addSeconds(pass.now, pass.policy.timeoutSeconds));
-    pass.record = { ...pass.record, deadlineAt: earlier(end, progress.hookEndsAt ?? end) };
+    beginForcedTime(pass);
     return startDrain(pass, node, "gave the drain a deadline");
   }
   if (!drain.forceAt || isGentle(pass)) return next;
   const before = known?.forDeadlineAt ?? drain.forceAt;
   const isLate = secondsBetween(pass.record.deadlineAt, before) > EARLIER_BY_SECONDS;
   return isLate ? startDrain(pass, node, "moved the drain's deadline forward") : next;
+}
+
+/** The time that the voluntary drain had does not count for the forced one. */
+function beginForcedTime(pass: Pass): void {
+  const { intents, progress } = pass.record;
+  const end = earlier(deadlineOf(intents), addSeconds(pass.now, pass.policy.timeoutSeconds));
+  pass.record = { ...pass.record, deadlineAt: earlier(end, progress.hookEndsAt ?? end) };
 }
 
 /** Nomad keeps Drover's mark when an operator prolongs the drain without metadata of his own. */
@@ -302,8 +306,12 @@ async function drainIsOver(pass: Pass, node: NomadNode): Promise<StepResult> {
     if (!isOwnIdea(pass)) return stopInTime(pass, node);
     return finish("cancelled", "an operator cancelled the drain: its instance stays");
   }
-  if (!pass.record.progress.drain && node.lastDrain) {
-    rememberDrain(pass, "drover", node.lastDrain.startedAt);
+  const { drain, arrivedAt } = pass.record.progress;
+  if (!drain && node.lastDrain) rememberDrain(pass, "drover", node.lastDrain.startedAt);
+  // Disks may still be on their way.
+  if (drain?.noDeadline && !arrivedAt && !isOwnIdea(pass)) {
+    beginForcedTime(pass);
+    rememberDrain(pass, "drover", drain.startedAt);
   }
   return next;
 }
