@@ -7,10 +7,14 @@ import {
 import { isServersGroup } from "../../lambdas/contracts/config/cluster.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { PRODUCTS, type Product } from "../../lambdas/contracts/snapshots.ts";
+import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import type { RaftPeer } from "../../lambdas/engine/ports/servers.ts";
 import type { AwsModel } from "../aws/model.ts";
 import { introductionOf } from "./deployment.ts";
 import { RaftModel } from "./raft.ts";
+
+/** For so long infra/restart-agents/retire-server.sh stops no agent. */
+const JUST_BOOTED_SECONDS = 60;
 
 /** The servers' machines: each boots with its introduction, and runs an agent in each of three raft clusters. */
 export class ServerMachines {
@@ -25,6 +29,7 @@ export class ServerMachines {
   readonly lostByDrover: string[] = [];
   /** The agents that start when a machine boots. */
   readonly #agents = new Map<string, readonly Product[]>();
+  readonly #bootedAt = new Map<string, Date>();
   readonly #aws: AwsModel;
   readonly #config: Config;
   readonly #count: number;
@@ -36,17 +41,19 @@ export class ServerMachines {
     const raft = (product: Product) => new RaftModel(product, aws.clock, this.#count);
     this.rafts = { consul: raft("consul"), nomad: raft("nomad"), vault: raft("vault") };
     aws.ec2.onStateChange(({ id, state }) => {
-      if (state === "running") this.#boot(id);
+      if (state === "running") this.#powerOn(id);
       if (state === "stopping") this.#powerOff(id);
       if (state === "shutting-down") this.#end(id);
     });
     aws.ec2.onReboot(({ id }, { phase }) =>
-      phase === "down" ? this.#powerOff(id) : this.#boot(id),
+      phase === "down" ? this.#powerOff(id) : this.#powerOn(id),
     );
     aws.runCommand.execute = ({ instanceId: id, parameters: { Action, Units } }) => {
       const told = PRODUCTS.filter((product) => Units?.[0]?.includes(product));
       const others = this.#agents.get(id)?.filter((product) => !told.includes(product)) ?? [];
       const isStart = Action?.[0] === "start";
+      const upSeconds = secondsBetween(this.#bootedAt.get(id) ?? new Date(0), aws.clock.now());
+      if (!isStart && upSeconds < JUST_BOOTED_SECONDS) return { exitStatus: 1, output: "" };
       this.#agents.set(id, isStart ? [...others, ...told] : others);
       for (const product of told) {
         if (isStart) this.rafts[product].start(id, this.#count);
@@ -54,6 +61,11 @@ export class ServerMachines {
       }
       return { exitStatus: 0, output: "" };
     };
+  }
+
+  #powerOn(id: string): void {
+    this.#bootedAt.set(id, this.#aws.clock.now());
+    this.#boot(id);
   }
 
   #boot(id: string): void {
@@ -90,7 +102,13 @@ export class ServerMachines {
   }
 
   #byDrover(what: string, change: () => void): void {
-    const before = PRODUCTS.filter((product) => this.rafts[product].hasQuorum);
+    // A raft of servers that have never been in service is not the cluster yet.
+    const hasServed = (id: string): boolean =>
+      this.#aws.autoScaling.findMember(id)?.inServiceAt !== undefined;
+    const before = PRODUCTS.filter((product) => {
+      const { hasQuorum, voters } = this.rafts[product];
+      return hasQuorum && voters.some(hasServed);
+    });
     change();
     const lost = before.filter((product) => !this.rafts[product].hasQuorum);
     this.lostByDrover.push(...lost.map((product) => `${product}, when ${what}`));
