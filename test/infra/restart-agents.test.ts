@@ -9,7 +9,7 @@ import { reloadAgents, restartAgents } from "../../infra/restart-agents/document
 import { HealPolicy } from "../../lambdas/contracts/config/index.ts";
 import { isPublished, Rotate } from "../../lambdas/contracts/config/rotation.ts";
 import { RESTART_PREFIX, reloadDocument, restartDocument } from "../../lambdas/contracts/names.ts";
-import { sampleConfig } from "../helpers/samples.ts";
+import { REPOSITORY, sampleConfig } from "../helpers/samples.ts";
 
 const stack = new Stack(new App(), "Stack");
 restartAgents(stack, sampleConfig());
@@ -152,4 +152,21 @@ describe("the document of heal-node", () => {
       expect(HealPolicy.safeParse({ units: [text] }).success).toBe(false);
     }
   });
+});
+
+it.each([
+  ["stop", 59, 1, ""],
+  ["stop", 60, 0, "systemctl stop nomad"],
+  ["start", 5, 0, "systemctl start nomad"],
+])("a server told to %s %i s after its boot exits with %i", (action, seconds, status, call) => {
+  const script = readFileSync(join(REPOSITORY, "infra/restart-agents/retire-server.sh"), "utf8")
+    .replace("{{ Units }}", "nomad")
+    .replace("{{ Action }}", action)
+    .replace("/proc/uptime", "uptime")
+    .replace("/etc/systemd/system", "units");
+  put("uptime", `${seconds}.99 1234.56\n`);
+  put("calls", "");
+  const env = { PATH: `${folder}:${process.env.PATH}` };
+  expect(spawnSync("sh", ["-c", script], { cwd: folder, env }).status).toBe(status);
+  expect(readFileSync(join(folder, "calls"), "utf8").trim().split("\n").at(-1)).toBe(call);
 });

@@ -250,6 +250,20 @@ describe("a server that Auto Scaling ends", () => {
     },
   );
 
+  // The order comes before or after the election.
+  it.each([5, 6])("is not stopped by an old order after a reboot at %i s", async (seconds) => {
+    const world = await Servers.started({ count: 3 });
+    const [id, other] = world.members().filter((each) => each !== world.leader);
+    world.aws.managedNodes.stopAgent(id);
+    release(world, id);
+    await world.clock.until(() => world.record(id)?.progress.retiredAt !== undefined, 900);
+    world.aws.ec2.stop(other);
+    await world.clock.advance(seconds);
+    world.aws.ec2.reboot(id);
+    await world.settle();
+    expectUnharmed(world);
+  });
+
   it("is called back if it was the only one, and an agent stopped without leaving", async () => {
     const world = await Servers.started({ count: 1 });
     const id = world.leader;

@@ -211,7 +211,8 @@ it.each(rowsToTry([1, 2, 3]))(
 it("notices when all servers are told to leave at once, and no successor comes", async () => {
   const { broken } = await simulateServers(1, (world) => {
     const Parameters = { Action: ["stop"], Units: ["nomad consul"] };
-    world.aws.runCommand.send({ DocumentName: "retire", InstanceIds: world.members(), Parameters });
+    const command = { DocumentName: "retire", InstanceIds: world.members(), Parameters };
+    world.clock.in(10, () => world.aws.runCommand.send(command));
     world.group.suspended.add("Launch");
   });
   expect(broken.toSorted()).toEqual(Object.values(SERVER_INVARIANTS).toSorted());
