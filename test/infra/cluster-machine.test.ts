@@ -42,7 +42,10 @@ async function booted(cluster: IntroductionParameter["cluster"] = { consulGossip
   return { ...machine, world, root, told, read, own };
 }
 
-describe.skipIf(missingTool())("a machine of a cluster", () => {
+const missing = missingTool();
+if (missing) it.skip(`NOT RUN: the scripts of a cluster's machine, for want of ${missing}`);
+
+describe.skipIf(missing)("a machine of a cluster", () => {
   it("starts three agents if it is a server, and changes nothing after a reboot", async () => {
     const server = { nomadGossipKey: "nomad", bootstrapExpect: 3 };
     const { id, own, read, root, run, told } = await booted({ consulGossipKey: "consul", server });

@@ -35,6 +35,17 @@ it.each(["Cordon Nodes", "Drain Nodes", "Replace Nodes", "Restart Agents"])(
   },
 );
 
+it("a run that began in the mode observe is done if Drover may act before its end", async () => {
+  const world = await Services.atWork({}, { id: "shop", count: 2 });
+  world.control.turn("observe");
+  await world.clock.advance(10);
+  const run = world.askFor("Replace");
+  await world.until(async () => (await world.record())?.progress.would !== undefined);
+  world.control.turn("act");
+  expect((await world.ended(run)).outcome).toBe("done");
+  expect(world.cluster.aws.ec2.find(world.first).state).toBe("terminated");
+});
+
 it.each([
   ["Replace Nodes", (world) => world.askFor("Replace")],
   ["a scale-in", (world) => world.scaleIn()],
