@@ -299,7 +299,7 @@ export const NodeItem = WorkItem.extend({
   later: z.array(IntentItem.readonly()).readonly().optional(),
   /** The previous work on the node. */
   after: z.object({ flow: z.enum(ALL_FLOWS), outcome: OutcomeItem, at: Instant }).optional(),
-  /** The earliest deadline of the intents. It never moves later. */
+  /** When the work has to end. Once AWS has confirmed that the instance ends, no further event moves it later. */
   deadlineAt: Instant,
   /** Written into the drain's Meta, so that Drover recognizes its own drains. */
   drainId: z.string(),
