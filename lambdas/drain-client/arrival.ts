@@ -2,11 +2,12 @@ import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { again, next, waitFor } from "../engine/engine.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
+import { PortError } from "../engine/ports/index.ts";
 import { mayBeForced, surgeOf } from "../nodes/availability.ts";
 import { isAccepted, jobName, noteHarm, shortId } from "../nodes/harm.ts";
 import { isGentle, isOwnIdea } from "../nodes/intents.ts";
 import { isSilent } from "../nodes/node.ts";
-import type { Pass, Step, StepResult } from "../nodes/pass.ts";
+import { countFailure, type Pass, type Step, type StepResult } from "../nodes/pass.ts";
 import { deadlineOf } from "../nodes/record.ts";
 import { type Move, readMoves, readServices, standInsOf } from "../nodes/services.ts";
 import { forceDrain, isRunning, readAllocations, readable } from "./drain.ts";
@@ -25,16 +26,15 @@ export const watchServices: Step = {
     // The pass that starts a drain has read the allocations before it.
     settle(pass, standInsOf(pass, pass.allocations ?? []));
     const { drain, arrivedAt, gaveUp } = pass.record.progress;
-    if (drain && !arrivedAt) await noteDisksCutOff(pass);
+    if (drain && !arrivedAt) await watchDisks(pass);
     if (!isGentle(pass) || !drain || arrivedAt) return next;
     const { node } = pass;
     if (gaveUp && drain.noDeadline && (!node || node.drain)) return callOff(pass, gaveUp.why);
     if (!node || gaveUp) return next;
     const allocations = await readCurrent(pass, node);
-    if (
-      !isSilent(node) &&
-      (await readAllocations(pass, node.id)).some((each) => isDiskLeft(pass, each))
-    )
+    const left = (await readAllocations(pass, node.id)).filter((each) => isDiskLeft(pass, each));
+    // A node that Nomad has given up with its tasks has to be replaceable.
+    if (left.some(({ clientStatus }) => !isSilent(node) || clientStatus === "complete"))
       return callOff(pass, WITHOUT_DATA);
     const open = (await follow(pass, allocations)).filter((move) => isAwaited(pass, move));
     const trouble = await checkSuccessors(pass, open);
@@ -46,12 +46,47 @@ export const watchServices: Step = {
 };
 
 /** No disk is copied from a silent node. Once it is back, Nomad no longer shows that a successor has done without. */
-async function noteDisksCutOff(pass: Pass): Promise<void> {
-  if (!pass.node || !isSilent(pass.node)) return;
-  for (const each of await readable(pass, pass.node)) {
+async function watchDisks(pass: Pass): Promise<void> {
+  const { node } = pass;
+  if (!node) return;
+  const allocations = await readable(pass, node);
+  const underWay = allocations.filter((each) => isDiskUnderWay(pass, each));
+  if (!isSilent(node)) return confirmCopies(pass, node, underWay);
+  for (const each of allocations) {
     const { clientStatus, isMigrating, outline } = each;
-    const isCutOff = clientStatus === "lost" || (clientStatus === "unknown" && isMigrating);
-    if (isCutOff && outline?.disk === "migrate") noteHarm(pass, "disk-lost", each);
+    const isGivenUp = clientStatus === "lost" || (clientStatus === "unknown" && isMigrating);
+    if (underWay.includes(each) || (isGivenUp && outline?.disk === "migrate"))
+      noteHarm(pass, "disk-lost", each);
+  }
+}
+
+/** Whether this drain has moved an allocation whose disk is not known to have arrived. */
+function isDiskUnderWay(pass: Pass, allocation: Allocation): boolean {
+  const { outline, nextId } = allocation;
+  if (outline?.disk !== "migrate" || !nextId || !hasMoved(pass, allocation)) return false;
+  return !pass.record.progress.copied?.includes(shortId(allocation));
+}
+
+/**
+ * A successor also starts when its copy breaks off, and long before Nomad misses the agent. So a disk has arrived only if
+ * the agent still answers after that start.
+ */
+async function confirmCopies(
+  pass: Pass,
+  node: NomadNode,
+  underWay: readonly Allocation[],
+): Promise<void> {
+  if (underWay.length === 0) return;
+  try {
+    const open = (await readMoves(pass, underWay)).filter(({ needsDisk }) => needsDisk);
+    const started = underWay.filter((each) => !open.some(({ from }) => from === each));
+    if (started.length === 0 || !(await pass.ports.nomad.disk(node.id))) return;
+    const { copied = [] } = pass.record.progress;
+    pass.progress({ copied: [...copied, ...started.map(shortId)] });
+  } catch (error) {
+    // A forced drain has to go on. The next pass asks again.
+    if (!(error instanceof PortError)) throw error;
+    countFailure(error, pass);
   }
 }
 
@@ -173,9 +208,9 @@ async function follow(pass: Pass, allocations: readonly Allocation[]): Promise<M
       !hasMoved(pass, each),
   );
   if (followed.length + earlier.length === 0) return [];
-  const moves = (await readMoves(pass, [...followed, ...earlier])).filter(
-    (move) => !earlier.includes(move.from) || isFetching(move),
-  );
+  const moves = (await readMoves(pass, [...followed, ...earlier]))
+    .filter((move) => !earlier.includes(move.from) || isFetching(move))
+    .map((move) => (isDiskUnderWay(pass, move.from) ? { ...move, needsDisk: true } : move));
   const arrived = moves.filter(({ state }) => state === "arrived").map(({ from }) => shortId(from));
   settle(pass, arrived);
   return moves.filter(

@@ -203,6 +203,8 @@ export function lossContract(cluster: () => Cluster): void {
       await nomad.drain(node.id, ONE_MINUTE_DRAIN);
       await cluster().until(async () => (await statusesOf(other, STOPPING)).length > 0, 10);
       await killClient(1);
+      // Its stats show this long before its heartbeats do.
+      expect(await nomad.disk(node.id)).toBeUndefined();
       expect(await statusesOf(node, STOPPING)).toEqual(["stop running"]);
       expect(await statusesOf(other, STOPPING)).toEqual(["run pending"]);
       await cluster().until(async () => {

@@ -1,0 +1,61 @@
+import { describe, expect, it } from "vitest";
+import { Services } from "../helpers/services.ts";
+
+const SHOP = { id: "shop", count: 2, check: true };
+const DISK = { migrate: true, sticky: true, copySeconds: 60 };
+
+/** Lets time pass until the copy on the first instance has stopped, and so many seconds more. */
+async function afterItsStop(world, seconds) {
+  await world.until(() => !world.running().some(({ job }) => job.id === "shop"));
+  await world.clock.advance(seconds);
+}
+
+describe("an agent that dies while a successor copies its disk", () => {
+  it("is named in a scale-in, although the successor starts before Nomad misses the agent", async () => {
+    const world = await Services.atWork({}, { ...SHOP, disk: DISK });
+    world.scaleIn();
+    await afterItsStop(world, 20);
+    world.nomad.stopAgent(world.node().id);
+    expect(await world.finished()).toBe("cut-short");
+    expect(world.nomad.disksLeftBehind()).toHaveLength(1);
+    expect((await world.record()).finished.why).toContain("disk was not copied: shop");
+  });
+
+  it.each([
+    ["comes back", 5],
+    ["stays away", 3_000],
+  ])("and %s keeps its instance, which has the data, in a replacement", async (_how, seconds) => {
+    const world = await Services.atWork({}, { ...SHOP, disk: DISK });
+    const { id } = world.node();
+    world.askFor("Replace");
+    await afterItsStop(world, 20);
+    world.nomad.stopAgent(id);
+    await world.until(() => world.node().status !== "ready");
+    world.clock.in(seconds, () => world.nomad.startAgent(id));
+    expect(await world.finished()).toBe("held-off");
+    expect((await world.record()).finished.why).toContain("disk was not copied: shop");
+    expect(world.cluster.aws.ec2.find(world.first).state).toBe("running");
+  });
+});
+
+it("a node that was down before the request is replaced, and its disk is named", async () => {
+  const world = await Services.atWork({}, { ...SHOP, disk: DISK });
+  world.nomad.stopAgent(world.node().id);
+  await world.until(() => world.node().status === "down");
+  world.askFor("Replace");
+  expect(await world.finished()).toBe("cut-short");
+  expect(world.cluster.aws.ec2.find(world.first).state).toBe("terminated");
+  expect((await world.record()).finished.why).toContain("disk was not copied: shop");
+});
+
+it("an agent that dies after the copy is not blamed for the disk", async () => {
+  const slow = { id: "slow", count: 3, stopTakesSeconds: 100, killTimeoutSeconds: 120 };
+  const world = await Services.atWork({}, { ...SHOP, disk: { ...DISK, copySeconds: 5 } }, slow);
+  world.scaleIn();
+  await afterItsStop(world, 15);
+  expect(world.running().map(({ job }) => job.id)).toEqual(["slow"]);
+  world.nomad.stopAgent(world.node().id);
+  expect(await world.finished()).toBe("cut-short");
+  expect(world.nomad.disksLeftBehind()).toEqual([]);
+  expect((await world.record()).finished.why).not.toContain("disk was not copied");
+});
