@@ -59,6 +59,13 @@ From an empty folder: drover init, drover deploy, drover verify.
 Commands find their deployment in drover.yaml, or in the file that --config or DROVER_CONFIG_FILE names. They use
 your AWS credentials, such as AWS_PROFILE. "drover docs cli" says more.`;
 
+// A reader such as `head` may leave early, and a terminal may close. A restore or a clean-up has to go on.
+for (const stream of [process.stdout, process.stderr]) {
+  stream.on("error", (error: NodeJS.ErrnoException) => {
+    if (error.code !== (stream.isTTY ? "EIO" : "EPIPE")) throw error;
+  });
+}
+
 /** Runs a command as the shell does. Errors are printed as a sentence, and set the exit code. */
 export async function runDrover(args: readonly string[]): Promise<void> {
   try {

@@ -89,6 +89,8 @@ async function printLogs(job: string, options: Options): Promise<void> {
     return count;
   };
 
+  let isFollowing = options.follow;
+  if (isFollowing) process.stdout.once("error", () => (isFollowing = false));
   let lookedAt = new Date();
   if ((await printNew(since)) === 0) {
     const none = `no lines of job ${job} in namespace ${options.namespace} since ${formatTime(since)}`;
@@ -97,7 +99,7 @@ async function printLogs(job: string, options: Options): Promise<void> {
     const others = [...groups].sort().join(", ");
     printError(isOther ? `${none} in group ${options.group}, only in ${others}` : none);
   }
-  while (options.follow) {
+  while (isFollowing) {
     await sleep(POLL_MILLISECONDS);
     const from = addSeconds(lookedAt, -OVERLAP_SECONDS);
     lookedAt = new Date();
