@@ -7,6 +7,7 @@ import { FIRST_START_ITEM } from "../../lambdas/contracts/first-start.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { PRODUCTS } from "../../lambdas/contracts/snapshots.ts";
 import { CONTROL_ITEM } from "../../lambdas/contracts/table.ts";
+import { addSeconds } from "../../lambdas/contracts/time.ts";
 import { verifyArchive } from "../../lambdas/snapshot-servers/clients/archive.ts";
 import { takeSnapshots } from "../../lambdas/snapshot-servers/index.ts";
 import { NewModels, snapshotArchive } from "../../local/new-servers.ts";
@@ -314,7 +315,8 @@ describe("drover restore", () => {
     const { drover, start } = await withHistory();
     start.aws.faults.deny("ec2:TerminateInstances");
     await expect(drover({ at: "50m", replaceServers: true })).rejects.toThrow();
-    expect(start.record?.chosen).toBeDefined();
+    const askedAt = start.clock.now();
+    expect(start.record?.chosen).toEqual({ askedAt, notAfter: addSeconds(askedAt, -50 * 60) });
     await start.clock.advance(900);
     await start.look();
     expect(start.record?.chosen).toBeUndefined();

@@ -38,6 +38,13 @@ async function ask(id: string, more: object = {}, by?: string) {
   return issuedTo(id);
 }
 
+/** Expects that an instance has a certificate of the cluster's CA for this key. */
+function expectIssued(id: string, publicKey: string | Buffer): void {
+  const certificate = issuedTo(id);
+  expect(certificate?.publicKey.export({ type: "spki", format: "pem" })).toBe(publicKey);
+  expect(certificate?.verify(new X509Certificate(world.ca).publicKey)).toBe(true);
+}
+
 async function alarmsAfter(days: number) {
   await world.clock.advance(days * DAY);
   world.counted.clear();
@@ -136,7 +143,10 @@ describe("the writer of a request", () => {
     expect(await ask(id, {}, writer)).toBeUndefined();
     expect(world.logged.at(-1)).toContain(`written by ${writer}`);
     expect(world.counted.get(METRICS.certificateRequestFailed)).toBe(1);
-    expect(await ask(id, {}, session(`${SERVERS}/${id}`))).toBeDefined();
+    const publicKey = newKey();
+    const certificate = await ask(id, { publicKey }, session(`${SERVERS}/${id}`));
+    expect(certificate?.subjectAltName).toContain("DNS:server.global.nomad");
+    expectIssued(id, publicKey);
   });
 
   it("is not taken for the server that writes right after it", async () => {
@@ -150,7 +160,9 @@ describe("the writer of a request", () => {
   it("is found after years of renewals", async () => {
     const id = await world.launch("test-servers");
     for (let n = 0; n < 120; n++) write(id, {});
-    expect(await ask(id)).toBeDefined();
+    const publicKey = newKey();
+    await ask(id, { publicKey });
+    expectIssued(id, publicKey);
   });
 });
 
@@ -161,19 +173,21 @@ it.each(["find", "history", "put"])(
       await world.launch("test-general"),
       await world.launch("test-general"),
     ];
-    for (const id of [failing, other]) write(id, { publicKey: newKey() });
+    const [failingKey, otherKey] = [newKey(), newKey()];
+    write(failing, { publicKey: failingKey });
+    write(other, { publicKey: otherKey });
     const real = world.aws.parameters[call].bind(world.aws.parameters);
     const broken = vi.spyOn(world.aws.parameters, call).mockImplementation((input) => {
       if (JSON.stringify(input).includes(failing)) throw new AwsError("AccessDenied", "no");
       return real(input);
     });
     await world.check();
-    expect(issuedTo(other)).toBeDefined();
+    expectIssued(other, otherKey);
     expect(world.logged.join()).toContain(`the request of ${failing} failed`);
     expect(world.counted.has(METRICS.certificateRequestFailed)).toBe(true);
     broken.mockRestore();
     await world.check();
-    expect(issuedTo(failing)).toBeDefined();
+    expectIssued(failing, failingKey);
   },
 );
 
@@ -181,7 +195,9 @@ it("an answer that is no certificate is replaced", async () => {
   const id = await world.launch("test-general");
   const value = JSON.stringify({ certificate: "damaged", ca: "" });
   world.aws.parameters.put({ name: `${PATHS.issued}/${id}`, value, type: "String" });
-  expect(await ask(id)).toBeDefined();
+  const publicKey = newKey();
+  await ask(id, { publicKey });
+  expectIssued(id, publicKey);
 });
 
 describe("the alarm", () => {
