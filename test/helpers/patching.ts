@@ -19,19 +19,21 @@ export const HOUR = 3_600;
 /** The clock starts on a Thursday at midnight. */
 export const PATCHING = {
   maxAgeDays: 21,
-  windows: [{ days: ["thu"], from: "01:00", to: "05:00" }],
+  windows: [{ days: ["thu"], from: "00:10", to: "05:00" }],
 };
+/** Until that window opens. */
+export const OPENS_SECONDS = 600;
 
 interface Options {
-  /** What the configuration has for the servers. */
+  /** What the configuration has for the servers. @default a single one */
   readonly servers?: object;
-  /** The same for each pool, and how many instances it has. */
+  /** The same for each pool, and how many instances it has. @default two */
   readonly pools?: Readonly<Record<string, { size?: number; [field: string]: unknown }>>;
 }
 
 /** A cluster that Drover has created, whose machines run an image that is a month old. */
 export class Patched extends Servers {
-  constructor({ servers = {}, pools = { default: {} } }: Options = {}) {
+  constructor({ servers = { count: 1 }, pools = { default: {} } }: Options = {}) {
     const written = Object.entries(pools).map(([name, { size: _size, ...pool }]) => ({
       ...{ name, instanceTypes: ["m7g.large"], minSize: 0, maxSize: 9, patching: PATCHING },
       ...pool,
@@ -39,7 +41,7 @@ export class Patched extends Servers {
     super({ cluster: { servers, pools: written } });
     const { ec2, autoScaling } = this.aws;
     this.age(OLD, 30);
-    for (const [pool, { size = 3, warmPool }] of Object.entries(pools)) {
+    for (const [pool, { size = 2, warmPool }] of Object.entries(pools)) {
       const name = `local-${pool}`;
       const image = {
         introductionPath: introductionsPath("local"),

@@ -18,11 +18,11 @@ async function drainThrough(crashes: Crashes): Promise<void> {
     },
     { id: "web", count: 3, stopTakesSeconds: 3 },
   );
-  const id = scenario.ask("Drain Nodes", { nodes: [scenario.first], for: "2h" });
+  const id = scenario.ask("Drain Nodes", { nodes: [scenario.first], for: "20m" });
   expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
   expect(scenario.running()).toEqual([]);
   expect(scenario.witness.drainsBegun.get(scenario.cluster.nodeId(scenario.first))).toBe(1);
-  await scenario.clock.advance(7_500);
+  await scenario.clock.advance(1_500);
   expect(scenario.node()?.eligible).toBe(true);
 }
 

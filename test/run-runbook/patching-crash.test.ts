@@ -1,16 +1,17 @@
 import { describe, expect, it } from "vitest";
+import { rowsToTry } from "../helpers/crash.ts";
 import { BAD, NEW, OLD, Patched } from "../helpers/patching.ts";
 
 // After a new version come the group's update, the journal and the record.
-describe.each([1, 3])("run-runbook dies %i changes after it has made a version", (calls) => {
+const CALLS = rowsToTry([1, 3]);
+
+describe.each(CALLS)("run-runbook dies %i changes after it has made a version", (calls) => {
   it.each([
     ["of a good image", NEW, 2, NEW],
     ["of a bad image", BAD, 2, OLD],
     ["that takes a bad image back", BAD, 3, OLD],
   ])("%s", async (_what, image, version, kept) => {
-    const patching = { maxAgeDays: 21, windows: [{ from: "00:10", to: "03:00" }] };
-    const pool = { size: 1, patching, join: { timeoutSeconds: 120 } };
-    const world = new Patched({ servers: { count: 1 }, pools: { default: pool } });
+    const world = new Patched({ pools: { default: { size: 1, join: { timeoutSeconds: 120 } } } });
     const { launchTemplate } = world.groupOf("default");
     const addVersion = launchTemplate.addVersion.bind(launchTemplate);
     launchTemplate.addVersion = (imageId) => {

@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { RUNS_PARTITION, TABLE } from "../../lambdas/contracts/table.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
-import { BAD, HOUR, NEW, OLD, PATCHING, Patched } from "../helpers/patching.ts";
+import { BAD, HOUR, NEW, OLD, OPENS_SECONDS, PATCHING, Patched } from "../helpers/patching.ts";
 import { Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
@@ -14,36 +14,40 @@ it("replaces the servers and then the clients from the newest image, inside the 
   const world = new Patched({ servers: { patching: PATCHING } });
   world.nomad.registerJob(WEB);
   world.publish(NEW);
-  await world.clock.advance(HOUR - 60);
+  await world.clock.advance(OPENS_SECONDS - 60);
   expect([world.launches("servers"), world.launches()]).toEqual([OLD, OLD]);
 
   const servers = await world.ended("servers");
   expect(servers).toMatchObject({
-    id: "patch:local-servers:2026-01-01T01:00",
+    id: "patch:local-servers:2026-01-01T00:10",
     asked: { by: "patching", why: `image ${OLD} would be older than 21 days at the next window` },
     finished: { outcome: "done" },
   });
   expect(world.imagesOf("servers")).toEqual([NEW, NEW, NEW]);
-  expect(world.imagesOf()).toEqual([OLD, OLD, OLD]);
+  expect(world.imagesOf()).toEqual([OLD, OLD]);
 
   const clients = await world.ended();
-  expect(clients.finished?.why).toBe("3 instances were replaced, and none is outdated");
+  expect(clients.finished?.why).toBe("2 instances were replaced, and none is outdated");
   expect(world.said(clients.id)).toMatch(
     new RegExp(
       `run ${servers.id} goes first.*launch ${NEW} instead of ${OLD}.*passed its trial`,
       "s",
     ),
   );
-  expect(world.imagesOf()).toEqual([NEW, NEW, NEW]);
+  expect(world.imagesOf()).toEqual([NEW, NEW]);
   expect(world.killed).toEqual([]);
   expect(world.isComplete).toBe(true);
 });
 
 describe("a bad image", () => {
   it("costs one trial node, and no scale-out, healing, other pool or later window gets it", async () => {
-    const windows = ["01", "02", "03"].map((hour) => ({ from: `${hour}:00`, to: `${hour}:55` }));
+    const windows = [
+      { from: "00:10", to: "00:45" },
+      { from: "00:50", to: "01:05" },
+      { from: "01:10", to: "02:00" },
+    ];
     const patching = { maxAgeDays: 21, windows };
-    const world = new Patched({ pools: { default: { patching }, other: { patching } } });
+    const world = new Patched({ pools: { default: { patching }, other: { size: 1, patching } } });
     world.nomad.registerJob(WEB);
     world.publish(BAD);
     const run = await world.ended();
@@ -54,9 +58,9 @@ describe("a bad image", () => {
     const { autoScaling } = world.aws;
     const healthy = [...world.groupOf("default").members.values()].find((each) => each.healthy);
     autoScaling.setInstanceHealth(healthy?.instanceId ?? "", false, false);
-    autoScaling.setDesiredCapacity("local-default", 5);
-    await world.clock.advance(1.6 * HOUR);
-    expect(world.imagesOf()).toEqual([OLD, OLD, OLD, OLD, OLD]);
+    autoScaling.setDesiredCapacity("local-default", 3);
+    await world.clock.until(() => timeOf(world.clock.now()) === "01:06", HOUR);
+    expect(world.imagesOf()).toEqual([OLD, OLD, OLD]);
     expect(world.groupOf("other").launchTemplate.latest).toBe(1);
     expect(world.runsOf()).toHaveLength(1);
     expect(world.counted).toContain(METRICS.imageRejected);
@@ -73,7 +77,7 @@ describe("a bad image", () => {
   it("leaves every server in place, and reaches no client", async () => {
     const world = new Patched({ servers: { patching: PATCHING } });
     world.publish(BAD);
-    await world.clock.advance(HOUR - 60);
+    await world.clock.advance(OPENS_SECONDS - 60);
     const old = world.members();
     expect((await world.ended("servers")).patch?.verdict).toBe("rejected");
     expect(world.launches("servers")).toBe(OLD);
@@ -86,10 +90,13 @@ describe("a bad image", () => {
     expect(world.groupOf("default").launchTemplate.latest).toBe(1);
   });
 
-  it("is taken back when a deployment brings it again, after a pause", async () => {
+  it("is rejected although a deployment has set it, and taken back when one sets it again, after a pause", async () => {
     const world = new Patched();
     world.publish(BAD);
-    await world.ended();
+    world.deploy("default", BAD);
+    expect((await world.ended()).patch?.verdict).toBe("rejected");
+    expect(world.launches()).toBe(OLD);
+
     world.turn("pause");
     world.deploy("default", BAD);
     await world.clock.advance(600);
@@ -100,43 +107,34 @@ describe("a bad image", () => {
     expect(world.launches()).toBe(OLD);
   });
 
-  it("is rejected although a deployment has put it into the launch template", async () => {
-    const world = new Patched();
-    world.publish(BAD);
-    world.deploy("default", BAD);
-    expect((await world.ended()).patch?.verdict).toBe("rejected");
-    expect(world.launches()).toBe(OLD);
-  });
-
-  it.each([
-    ["is rejected after its trial if later machines fail", "rejected", OLD],
-    ["is not blamed if EC2 launches no machine", "passed", NEW],
-  ])("%s", async (_what, verdict, launched) => {
+  it("is not blamed if EC2 launches no machine", async () => {
     const world = new Patched();
     world.publish(NEW);
     await world.clock.until(() => world.runsOf()[0]?.patch?.verdict === "passed", 2 * HOUR);
-    const { autoScaling } = world.aws;
-    const failure = { kind: "no-nomad" } as const;
-    world.machines.setImage("local-default", { failure });
-    if (verdict === "passed") {
-      const { members } = world.groupOf("default");
-      await world.clock.until(() => [...members.values()].some(({ healthy }) => !healthy));
-      autoScaling.suspendProcesses("local-default", ["Launch"]);
-    }
+    world.machines.setImage("local-default", { failure: { kind: "no-nomad" } });
+    const { members } = world.groupOf("default");
+    await world.clock.until(() => [...members.values()].some(({ healthy }) => !healthy));
+    world.aws.autoScaling.suspendProcesses("local-default", ["Launch"]);
     const run = await world.ended();
     expect(run.finished?.why).toContain("no healthy successor has come");
-    expect([run.patch?.verdict, world.launches()]).toEqual([verdict, launched]);
+    expect([run.patch?.verdict, world.launches()]).toEqual(["passed", NEW]);
   });
 
-  it("does not get the former image rejected, too, if the cause lies elsewhere", async () => {
-    const windows = ["01", "02"].map((hour) => ({ from: `${hour}:00`, to: `${hour}:55` }));
+  it("is rejected after its trial if later machines fail, but the former one is not if they go on failing", async () => {
+    const windows = [
+      { from: "00:10", to: "01:05" },
+      { from: "01:10", to: "02:05" },
+    ];
     const world = new Patched({ pools: { default: { patching: { maxAgeDays: 21, windows } } } });
     const image = { introductionPath: "/drover/local/nodes", datacenter: world.aws.region };
     const broken = { ...image, failure: { kind: "no-nomad" } } as const;
     world.publish(NEW);
     await world.clock.until(() => world.runsOf()[0]?.patch?.verdict === "passed", 2 * HOUR);
     world.machines.setImage("local-default", broken);
-    expect((await world.ended()).patch?.verdict).toBe("rejected");
+    const run = await world.ended();
+    expect(run.finished?.why).toContain("no healthy successor has come");
+    expect([run.patch?.verdict, world.launches()]).toEqual(["rejected", OLD]);
+
     world.machines.setImage("local-default", image);
     await world.clock.until(() => world.runsOf().length === 2, HOUR);
     world.machines.setImage("local-default", broken);
@@ -146,48 +144,48 @@ describe("a bad image", () => {
   });
 
   it("does not stay in a warm pool", async () => {
-    const world = new Patched({ pools: { default: { warmPool: 1 } } });
+    const world = new Patched({ pools: { default: { size: 1, warmPool: 1 } } });
     world.publish(BAD);
     const run = await world.ended();
     expect(run.patch?.verdict).toBe("rejected");
     expect(world.said(run.id)).toContain("in the warm pool, since their image was rejected");
-    await world.clock.advance(HOUR);
-    expect(world.imagesOf()).toEqual([OLD, OLD, OLD, OLD]);
+    await world.clock.advance(HOUR / 2);
+    expect(world.imagesOf()).toEqual([OLD, OLD]);
   });
 
   it("gets another trial when an operator continues the run", async () => {
-    const world = new Patched();
+    const world = new Patched({ pools: { default: { size: 1 } } });
     world.publish(BAD);
     const { id } = await world.ended();
-    await world.clock.advance(HOUR);
+    await world.clock.advance(HOUR / 2);
     // The cause lay elsewhere.
     const image = { introductionPath: "/drover/local/nodes", datacenter: world.aws.region };
     world.machines.setImage("local-default", image);
     world.ask("Continue Run", { run: id });
     await world.clock.advance(60);
     expect(await world.ended()).toMatchObject({ patch: { verdict: "passed" } });
-    expect(world.imagesOf()).toEqual([BAD, BAD, BAD]);
+    expect(world.imagesOf()).toEqual([BAD]);
   });
 });
 
 describe("at the end of the window", () => {
   it("the trial is finished, and the other machines wait for the next window", async () => {
-    const world = new Patched({ pools: { default: { patching: between("01:00", "01:12") } } });
+    const world = new Patched({ pools: { default: { patching: between("00:10", "00:22") } } });
     world.publish(NEW);
     const run = await world.ended();
     expect(run).toMatchObject({ patch: { verdict: "passed" }, finished: { outcome: "stopped" } });
     await world.clock.advance(HOUR);
-    expect(world.imagesOf()).toEqual([OLD, OLD, NEW]);
+    expect(world.imagesOf()).toEqual([OLD, NEW]);
     expect(world.launches()).toBe(NEW);
   });
 
   it("an image that no node could try is taken back, and not rejected", async () => {
-    const pools = { default: { size: 1, patching: between("01:00", "01:30") } };
+    const pools = { default: { size: 1, patching: between("00:10", "00:40") } };
     const world = new Patched({ pools });
     world.nomad.registerJob({ id: "ledger" });
     world.publish(NEW);
     const run = await world.ended();
-    expect(timeOf(run.finished?.at)).toMatch(/^01:3/);
+    expect(timeOf(run.finished?.at)).toMatch(/^00:4/);
     expect(world.said(run.id)).toContain(`${NEW} has not finished its trial`);
     expect([world.launches(), ...world.imagesOf()]).toEqual([OLD, OLD]);
     expect(world.counted).not.toContain(METRICS.imageRejected);
@@ -221,7 +219,7 @@ it("an image that was taken back without a verdict stays when a deployment bring
 it("an empty pool gets an image only when it has passed in another group", async () => {
   const world = new Patched({ pools: { batch: { size: 0 }, default: { size: 1 } } });
   world.publish(NEW);
-  await world.clock.advance(HOUR + 600);
+  await world.clock.advance(OPENS_SECONDS + 600);
   expect([world.launches(), world.launches("batch")]).toEqual([NEW, OLD]);
   await world.ended("batch");
   expect(world.launches("batch")).toBe(NEW);
@@ -237,7 +235,7 @@ it("a warm pool's old instances prove nothing, and are replaced, too", async () 
 it("a run stops, and leaves the image alone, when a deployment sets another", async () => {
   const world = new Patched();
   world.publish(NEW);
-  await world.clock.advance(HOUR + 600);
+  await world.clock.advance(OPENS_SECONDS + 600);
   world.age("ami-0123", 0);
   world.deploy("default", "ami-0123");
   expect((await world.ended()).finished?.why).toContain("somebody else has changed the image");
@@ -248,7 +246,7 @@ it("a run that had no image to set leaves that of a deployment alone, too", asyn
   const world = new Patched();
   world.publish(NEW);
   world.deploy("default", NEW);
-  await world.clock.advance(HOUR + 600);
+  await world.clock.advance(OPENS_SECONDS + 600);
   world.age("ami-0123", 0);
   world.deploy("default", "ami-0123");
   expect((await world.ended()).finished?.why).toContain("somebody else has changed the image");
@@ -267,8 +265,8 @@ it.each([
   ["observe", `would have had the group launch ${NEW}`],
   ["pause", "the mode of the group is pause"],
 ] as const)("in the mode %s nothing changes, and the history says so", async (mode, text) => {
-  const world = new Patched({ pools: { default: { patching: between("01:00", "01:30") } } });
-  await world.clock.advance(HOUR - 60);
+  const world = new Patched({ pools: { default: { patching: between("00:10", "00:40") } } });
+  await world.clock.advance(OPENS_SECONDS - 60);
   world.turn(mode);
   world.publish(NEW);
   const members = [...world.groupOf("default").members.keys()];
@@ -293,7 +291,7 @@ it.each<[string, (world: Patched) => void]>([
   const world = new Patched();
   prepare(world);
   world.age(OLD, 50);
-  await world.clock.advance(HOUR + 300);
+  await world.clock.advance(OPENS_SECONDS + 300);
   expect(world.counted).not.toContain(METRICS.imageTooOld);
   const createdAt = new Date("2025-09-01");
   world.aws.ec2.images.set(OLD, { createdAt, isDeprecated: true });
@@ -310,18 +308,19 @@ it("a pinned image stays", async () => {
 });
 
 describe("an attached group", () => {
-  const group = { image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] };
-  const attached = (patching?: { maxAgeDays: number }) =>
+  const group = { instances: 2, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] };
+  const attached = (patching?: { maxAgeDays: number; windows?: object[] }) =>
     Runbooks.atWork({ group, policies: { patching }, config: WHOLE_CLUSTER }, WEB);
 
   it("has its machines replaced in the last window before their maximum age, from its own template", async () => {
-    const patching = { maxAgeDays: 10, windows: [{ days: ["sun"], from: "22:00", to: "02:00" }] };
-    const scenario = await attached(patching);
-    // Thursday the 1st and ten days is Sunday the 11th, before that day's window.
-    await scenario.clock.advance(12 * 24 * HOUR);
+    const windows = [{ from: "22:00", to: "02:00" }];
+    const scenario = await attached({ maxAgeDays: 2, windows });
+    // Launched on Thursday the 1st at midnight, they can wait for Friday's window. Their successors
+    // can wait for Sunday's.
+    await scenario.clock.advance(4 * 24 * HOUR);
     expect(scenario.runs()).toMatchObject([
+      { id: `patch:${GROUP}:2026-01-02T22:00`, finished: { outcome: "done" } },
       { id: `patch:${GROUP}:2026-01-04T22:00`, finished: { outcome: "done" } },
-      { id: `patch:${GROUP}:2026-01-11T22:00`, finished: { outcome: "done" } },
     ]);
     expect(scenario.cluster.aws.autoScaling.group(GROUP).launchTemplate.latest).toBe(1);
     expect(scenario.cluster.killed).toEqual([]);

@@ -4,15 +4,22 @@ import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.
 import { type RunbookOptions, Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
-/** Rolls six nodes with 30 allocations. */
-async function rolling(detail = {}, options: RunbookOptions = {}) {
+/** Enough to count how often allocations move: 30 on six nodes. */
+const BUSY = { instances: 6, jobs: 10 };
+
+/** Rolls so many nodes, on which each job has three allocations. */
+async function rolling(
+  detail = {},
+  options: RunbookOptions = {},
+  size = { instances: 4, jobs: 2 },
+) {
   const group = {
-    instances: 6,
+    instances: size.instances,
     template: { spot: true },
     image: {},
     hooks: [LAUNCH_HOOK, TERMINATE_HOOK],
   };
-  const jobs = Array.from({ length: 10 }, (_, n) => ({
+  const jobs = Array.from({ length: size.jobs }, (_, n) => ({
     id: `job-${n}`,
     count: 3,
     stopTakesSeconds: 20,
@@ -20,7 +27,7 @@ async function rolling(detail = {}, options: RunbookOptions = {}) {
   const scenario = await Runbooks.atWork({ group, config: WHOLE_CLUSTER, ...options }, ...jobs);
   scenario.cluster.releaseImage(GROUP, {});
   const id = scenario.ask("Roll Group", { group: GROUP, settle: "1m", ...detail });
-  const moves = () => scenario.cluster.nomad.state.allocations.size - 30;
+  const moves = () => scenario.cluster.nomad.state.allocations.size - 3 * size.jobs;
   return { scenario, id, moves };
 }
 
@@ -39,6 +46,7 @@ it.each([1, 2])("an allocation moves at most 1.2 times, with a budget of %i", as
   const { scenario, id, moves } = await rolling(
     {},
     { policies: { budget: { pool, zone: "100%" } } },
+    BUSY,
   );
   expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
   expect(moves()).toBeGreaterThanOrEqual(30);
@@ -46,7 +54,7 @@ it.each([1, 2])("an allocation moves at most 1.2 times, with a budget of %i", as
 });
 
 it("leaves outdated nodes eligible if asked to", async () => {
-  const { scenario, id, moves } = await rolling({ cordon: "none" });
+  const { scenario, id, moves } = await rolling({ cordon: "none" }, {}, BUSY);
   expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
   expect(moves()).toBeGreaterThan(36);
 });

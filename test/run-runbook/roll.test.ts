@@ -6,21 +6,24 @@ import { LAUNCH_HOOK, startSweeping, TERMINATE_HOOK, WHOLE_CLUSTER } from "../he
 import { type RunbookOptions, Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
-const WEB = { id: "web", count: 6, stopTakesSeconds: 3 };
 const BROKEN: MachineImage = { failure: { kind: "no-nomad" } };
 const DAY = 86_400;
+// With two instances and a broken image, the second stays even if a roll asks for both.
+const THREE = { group: { instances: 3 } };
+const FIVE = { group: { instances: 5 } };
 
-/** Five instances, whose group then gets another image. */
+/** Two instances, or as many as the options say, whose group then gets another image. */
 async function withNewImage(image: MachineImage, options: RunbookOptions = {}): Promise<Runbooks> {
   const { policies, ...others } = options;
+  const { instances = 2 } = options.group ?? {};
   const scenario = await Runbooks.atWork(
     {
       ...others,
-      group: { instances: 5, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK], ...options.group },
+      group: { instances, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK], ...options.group },
       policies: { budget: { pool: 2, zone: "100%" }, join: { timeoutSeconds: 300 }, ...policies },
       config: WHOLE_CLUSTER,
     },
-    WEB,
+    { id: "web", count: instances + 1, stopTakesSeconds: 3 },
   );
   scenario.cluster.releaseImage(GROUP, image);
   return scenario;
@@ -35,11 +38,13 @@ const isWhole = (scenario: Runbooks) =>
   members(scenario).every(({ lifecycleState }) => lifecycleState === "InService");
 
 it("replaces every outdated instance: first one, then as many at once as the budget allows", async () => {
-  const scenario = await withNewImage({});
+  const scenario = await withNewImage({}, FIVE);
   const id = scenario.ask("Roll Group", { group: GROUP });
   await scenario.until(() => left(scenario).length === 4, 1_200);
   await scenario.clock.advance(900);
   expect(left(scenario)).toHaveLength(4);
+  const expiresAt = () => scenario.ports.table.partition(RUNS_PARTITION)[0][TABLE.expiresAt];
+  expect(expiresAt(), "its record expires only after it has ended").toBeUndefined();
   let mostAway = 0;
   while (!scenario.run(id)?.finished) {
     await scenario.clock.advance(5);
@@ -51,6 +56,8 @@ it("replaces every outdated instance: first one, then as many at once as the bud
     outcome: "done",
     why: "5 instances were replaced, and none is outdated",
   });
+  const endedAt = Math.floor(scenario.run(id).finished.at / 1_000);
+  expect(expiresAt()).toBe(endedAt + scenario.config.journal.retentionDays * DAY);
   expect(mostAway).toBe(2);
   expect(left(scenario)).toEqual([]);
   expect(isWhole(scenario)).toBe(true);
@@ -72,19 +79,19 @@ it("replaces all that are older than the request, if asked to, and no other", as
 });
 
 it("loses one instance to an image that does not work, and goes on when it is repaired", async () => {
-  const scenario = await withNewImage(BROKEN);
+  const scenario = await withNewImage(BROKEN, THREE);
   const id = scenario.ask("Roll Group", { group: GROUP });
   expect(await scenario.ended(id, 7_200)).toMatchObject({
     outcome: "stopped",
     why: expect.stringContaining("no healthy successor has come"),
   });
   await scenario.clock.advance(7_200);
-  expect(left(scenario)).toHaveLength(4);
+  expect(left(scenario)).toHaveLength(2);
   expect(left(scenario).every((each) => scenario.node(each)?.eligible)).toBe(true);
   expect(scenario.cluster.killed).toEqual([]);
 
   // The time that a roll may take begins anew.
-  await scenario.clock.advance(3 * DAY);
+  await scenario.clock.advance(DAY);
   scenario.cluster.releaseImage(GROUP, {});
   await scenario.runToEnd("Continue Run", { run: id });
   expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
@@ -93,7 +100,7 @@ it("loses one instance to an image that does not work, and goes on when it is re
 });
 
 it("loses no more than the budget if the image breaks in the middle", async () => {
-  const scenario = await withNewImage({});
+  const scenario = await withNewImage({}, FIVE);
   const id = scenario.ask("Roll Group", { group: GROUP });
   await scenario.until(() => left(scenario).length === 3, 3_600);
   scenario.cluster.releaseImage(GROUP, BROKEN);
@@ -104,13 +111,13 @@ it("loses no more than the budget if the image breaks in the middle", async () =
 });
 
 it("finds out from the sweep when nothing checks new instances before they are in service", async () => {
-  const scenario = await withNewImage(BROKEN, { group: { hooks: [TERMINATE_HOOK] } });
+  const scenario = await withNewImage(BROKEN, { group: { instances: 3, hooks: [TERMINATE_HOOK] } });
   startSweeping(scenario);
   await scenario.clock.advance(900);
   const id = scenario.ask("Roll Group", { group: GROUP });
   await scenario.ended(id, DAY);
   expect(scenario.run(id)?.finished?.outcome).toBe("stopped");
-  expect(left(scenario)).toHaveLength(4);
+  expect(left(scenario)).toHaveLength(2);
 });
 
 describe("does not begin with more nodes", () => {
@@ -119,41 +126,41 @@ describe("does not begin with more nodes", () => {
     await scenario.runToEnd("Set Mode", { mode: "pause", group: GROUP, for: "2h" });
     const id = scenario.ask("Roll Group", { group: GROUP });
     await scenario.clock.advance(7_000);
-    expect(left(scenario)).toHaveLength(5);
+    expect(left(scenario)).toHaveLength(2);
     expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
   });
 
   it("when it was stopped", async () => {
     const scenario = await withNewImage({});
     const id = scenario.ask("Roll Group", { group: GROUP });
-    await scenario.until(() => left(scenario).length === 4, 1_200);
+    await scenario.until(() => left(scenario).length === 1, 1_200);
     await scenario.runToEnd("Stop Run", { run: id });
     expect(await scenario.ended(id)).toMatchObject({ outcome: "stopped" });
     await scenario.clock.advance(3_600);
-    expect(left(scenario)).toHaveLength(4);
+    expect(left(scenario)).toHaveLength(1);
   });
 
   it("after its time", async () => {
-    const scenario = await withNewImage({ bootSeconds: 120 });
+    const scenario = await withNewImage({ bootSeconds: 120 }, THREE);
     const id = scenario.ask("Roll Group", { group: GROUP, within: "10m", settle: "5m" });
     expect(await scenario.ended(id)).toMatchObject({
       outcome: "stopped",
       why: expect.stringContaining("it was to end by"),
     });
     await scenario.clock.advance(3_600);
-    expect(left(scenario)).toHaveLength(3);
+    expect(left(scenario)).toHaveLength(1);
   });
 });
 
 it("skips what it can't replace, and says why", async () => {
-  const scenario = await withNewImage({});
+  const scenario = await withNewImage({}, THREE);
   const { first } = scenario;
   scenario.cluster.aws.autoScaling.protectInstances(GROUP, [first]);
   const id = scenario.ask("Roll Group", { group: GROUP });
   const end = await scenario.ended(id, DAY);
   expect(end).toMatchObject({
     outcome: "incomplete",
-    why: `4 instances were replaced; skipped: ${first} is protected from scale-in`,
+    why: `2 instances were replaced; skipped: ${first} is protected from scale-in`,
   });
   expect(left(scenario)).toEqual([first]);
 });
@@ -163,11 +170,11 @@ it("a dry run says what is outdated and what would happen", async () => {
   const id = scenario.ask("Roll Group", { group: GROUP, dryRun: true });
   expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
   const said = scenario.said(id).join("\n");
-  expect(said).toContain("5 of 5 are outdated");
-  expect(scenario.run(id)?.finished?.why).toBe("5 of 5 nodes would go ahead");
+  expect(said).toContain("2 of 2 are outdated");
+  expect(scenario.run(id)?.finished?.why).toBe("2 of 2 nodes would go ahead");
   expect(said).toContain("would have");
   await scenario.clock.advance(600);
-  expect(left(scenario)).toHaveLength(5);
+  expect(left(scenario)).toHaveLength(2);
 });
 
 it.each([0, 30, 600])(
@@ -177,12 +184,12 @@ it.each([0, 30, 600])(
     const good = await withNewImage({}, options);
     const id = good.ask("Roll Group", { group: GROUP });
     await good.clock.advance(900);
-    expect(left(good)).toHaveLength(4);
+    expect(left(good)).toHaveLength(1);
     expect(good.said(id)).toContain(
       `${members(good).at(-1)?.instanceId} is the successor of ${good.first}`,
     );
 
-    const broken = await withNewImage(BROKEN, options);
+    const broken = await withNewImage(BROKEN, { ...options, ...THREE });
     expect(await broken.runToEnd("Roll Group", { group: GROUP })).toMatchObject({
       outcome: "stopped",
     });
@@ -191,8 +198,8 @@ it.each([0, 30, 600])(
 );
 
 describe("is not held up", () => {
-  async function settling() {
-    const scenario = await withNewImage({});
+  async function settling(options?: RunbookOptions) {
+    const scenario = await withNewImage({}, options);
     const id = scenario.ask("Roll Group", { group: GROUP });
     await scenario.until(() => scenario.run(id)?.waiting?.code === CODES.settling, 1_200);
     return { scenario, id, autoScaling: scenario.cluster.aws.autoScaling };
@@ -200,7 +207,7 @@ describe("is not held up", () => {
 
   it("by a group that grows every few minutes", async () => {
     const { scenario, id, autoScaling } = await settling();
-    for (let size = 6; size < 14; size++) {
+    for (let size = 3; size < 11; size++) {
       autoScaling.setDesiredCapacity(GROUP, size);
       await scenario.clock.advance(300);
     }
@@ -210,24 +217,24 @@ describe("is not held up", () => {
   it("by a new node that is no successor and has to be healed", async () => {
     const { scenario, id, autoScaling } = await settling();
     startSweeping(scenario);
-    autoScaling.setDesiredCapacity(GROUP, 6);
+    autoScaling.setDesiredCapacity(GROUP, 3);
     await scenario.clock.advance(300);
     await scenario.cluster.breakAgent(members(scenario).at(-1).instanceId, "nomad");
     expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
   });
 
   it("by a scale-in that takes the first successor, and tries the image with one node again", async () => {
-    const { scenario, id } = await settling();
+    const { scenario, id } = await settling({ group: { instances: 4 } });
     scenario.scaleIn(members(scenario).at(-1).instanceId);
     await scenario.clock.advance(900);
-    expect(left(scenario)).toHaveLength(3);
+    expect(left(scenario)).toHaveLength(2);
     expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
   });
 });
 
 describe("a node with the only copy of a service", () => {
   async function withLedger() {
-    const scenario = await withNewImage({});
+    const scenario = await withNewImage({}, THREE);
     await scenario.startWork({ id: "ledger" });
     return { scenario, host: scenario.hostsOf("ledger")[0] };
   }
@@ -235,9 +242,9 @@ describe("a node with the only copy of a service", () => {
   it("is named by a dry run, and at the end", async () => {
     const { scenario, host } = await withLedger();
     const dry = await scenario.runToEnd("Roll Group", { group: GROUP, dryRun: true });
-    expect(dry?.why).toMatch(new RegExp(`^1 of 5 nodes would be blocked: ${host} .*ledger`));
+    expect(dry?.why).toMatch(new RegExp(`^1 of 3 nodes would be blocked: ${host} .*ledger`));
     const end = await scenario.ended(scenario.ask("Roll Group", { group: GROUP }), DAY);
-    expect(end?.why).toMatch(new RegExp(`^4 instances were replaced; skipped: ${host} .*ledger`));
+    expect(end?.why).toMatch(new RegExp(`^2 instances were replaced; skipped: ${host} .*ledger`));
   });
 
   it("is replaced after the others, once the service has a second copy", async () => {
@@ -258,16 +265,6 @@ describe("a node with the only copy of a service", () => {
       why: expect.stringContaining("ledger (accepted)"),
     });
   });
-});
-
-it("its record expires only after it has ended", async () => {
-  const scenario = await withNewImage({});
-  const id = scenario.ask("Roll Group", { group: GROUP });
-  const expiresAt = () => scenario.ports.table.partition(RUNS_PARTITION)[0][TABLE.expiresAt];
-  await scenario.clock.advance(600);
-  expect(expiresAt()).toBeUndefined();
-  const { at } = await scenario.ended(id);
-  expect(expiresAt()).toBe(Math.floor(at / 1_000) + scenario.config.journal.retentionDays * DAY);
 });
 
 it("refuses clients that would be newer than the servers", async () => {

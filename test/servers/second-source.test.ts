@@ -59,7 +59,8 @@ it.each([1, 3])(
     const old = world.members();
     world.servers.broken = ["consul"];
     world.roll();
-    await world.clock.advance(3_600);
+    // Two successors are given up in that time, and the order of the roll runs out.
+    await world.clock.advance(2_100);
     expect(world.members("Terminating:Wait").filter((id) => old.includes(id))).toHaveLength(1);
     const rafts = Object.values(world.servers.rafts);
     for (const raft of rafts)

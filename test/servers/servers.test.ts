@@ -1,8 +1,11 @@
 import { describe, expect, it } from "vitest";
 import { statusRow } from "../../cli/commands/status.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
+import { SERVER_HOOK_SECONDS } from "../../lambdas/contracts/time.ts";
 import { callsToTry } from "../helpers/crash.ts";
 import { Servers } from "../helpers/servers.ts";
+
+const LONGER_THAN_A_HOOK = SERVER_HOOK_SECONDS + 60;
 
 const rafts = (world: Servers) => Object.values(world.servers.rafts);
 const inName = (world: Servers) => [...world.aws.cloudMap.records.keys()].sort();
@@ -21,7 +24,7 @@ describe("a new server", () => {
     const world = new Servers();
     world.servers.isSetUp = false;
     const first = world.members();
-    await world.clock.advance(4_000);
+    await world.clock.advance(LONGER_THAN_A_HOOK);
     expect(world.members("Pending:Wait")).toEqual(first);
     expect(inName(world)).toEqual(first);
     expect(world.counted).toContain(METRICS.serverHeldUp);
@@ -167,7 +170,7 @@ describe("a server that dies", () => {
     const [last = "", ...lost] = world.members();
     for (const id of lost) world.aws.ec2.terminate(id);
     release(world, last);
-    await world.clock.advance(4_000);
+    await world.clock.advance(LONGER_THAN_A_HOOK);
     expect(world.members("Terminating:Wait")).toEqual([last]);
     expect(inName(world)).toEqual([last]);
     expect(world.counted).toContain(METRICS.serversWithoutLeader);
@@ -292,7 +295,7 @@ describe("a server that Auto Scaling ends", () => {
     world.turn(mode);
     await world.clock.advance(10);
     release(world, world.leader);
-    await world.clock.advance(4_000);
+    await world.clock.advance(LONGER_THAN_A_HOOK);
     expect(world.members()).toHaveLength(4);
     expect([inName(world), world.servers.rafts.consul.voters]).toEqual([old, old]);
     world.turn("act");
