@@ -93,7 +93,7 @@ export class Rotating<Made extends Thing = RotatedThing> {
   }
 
   async record(): Promise<RotationRecord | undefined> {
-    return this.world.rotations.get(this.thing.rotation.name);
+    return this.world.rotations.all().find(({ name }) => name === this.thing.rotation.name);
   }
 
   /** Lets time pass until an attempt has ended, other than the one that this told of last. @returns how. */

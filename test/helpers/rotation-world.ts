@@ -95,8 +95,7 @@ export function createRotationWorld(settings: RotationWorldSettings): RotationWo
     deadLetters,
     rotations: {
       ...ports.rotations,
-      all: () =>
-        table.partition(ROTATIONS_PARTITION).map((item) => compiled(RotationItem).parse(item)),
+      all: () => table.partition(ROTATIONS_PARTITION).map(recordOf),
     },
     journal: {
       all: () => linesIn(table.items(), RotationLine),
@@ -107,6 +106,15 @@ export function createRotationWorld(settings: RotationWorldSettings): RotationWo
     counted,
     told: () => told,
   };
+}
+
+/** The table makes another item with each write, and scenarios look each second. */
+const recordsRead = new WeakMap<object, RotationRecord>();
+
+function recordOf(item: object): RotationRecord {
+  const record = recordsRead.get(item) ?? compiled(RotationItem).parse(item);
+  recordsRead.set(item, record);
+  return record;
 }
 
 const LOOK_SECONDS = 300;

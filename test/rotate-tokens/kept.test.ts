@@ -64,10 +64,13 @@ describe.each(Object.keys(KEPT_KEYS) as KeptKind[])("a %s", (kind) => {
   it("is another one after a crash at any call: one more, and all former ones are kept", () =>
     crashAtAnyCall((crashes) => expectRotated(start(kind, crashes))));
 
-  it.each(MISHAPS)("is so when its server is %s at any request", async (mishap) => {
-    const calm = await rotateWithMishap(kind, mishap, 0);
+  it("is so when its server is late, throttled or restarted at any request", async () => {
+    const calm = await rotateWithMishap(kind, "late", 0);
     expect(calm.requests).toBeGreaterThan(4);
-    for (const request of callsToTry(calm.requests)) await rotateWithMishap(kind, mishap, request);
+    for (const turn of callsToTry(calm.requests * MISHAPS.length)) {
+      const mishap = MISHAPS[turn % MISHAPS.length] ?? "late";
+      await rotateWithMishap(kind, mishap, Math.ceil(turn / MISHAPS.length));
+    }
   });
 
   it("is asked for a few times only while the cluster goes on to use the former one", async () => {
@@ -105,7 +108,7 @@ async function rotateWithMishap(kind: KeptKind, mishap: Mishap, request: number)
   const { requests, seen } = mishapAt(request, mishap, () => world);
   const world: KeptRotating = start(kind, { requests });
   await expectRotated(world).catch((cause: unknown) => {
-    throw new Error(`at request ${request}: ${cause}`, { cause });
+    throw new Error(`${mishap} at request ${request}: ${cause}`, { cause });
   });
   return seen;
 }

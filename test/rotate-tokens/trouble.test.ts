@@ -241,7 +241,8 @@ describe.each(["consul-token", "nomad-token"] as const)(
       await world.start();
       expect(await world.ended(3_600)).toBe("rotated");
       expect(world.thing.living()).toContain(late.value.token);
-      await world.clock.advance(3 * DAY);
+      // The second daily search ends what the first one has found.
+      await world.clock.advance(DAY + 3_600);
       expect(world.thing.living()).toEqual([world.current()]);
       expect(world.current()).not.toBe(first);
       expect(world.problems).toEqual([]);

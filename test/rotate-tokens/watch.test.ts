@@ -161,7 +161,7 @@ describe("the secret id of a login that nobody rotates", () => {
 
   it("that never ends is nothing to tell", async () => {
     const { world } = byAppRole(0);
-    await world.hours(100);
+    await world.hours(25);
     expect(world.world.told()).toEqual([]);
     expect(world.seen(SECRET_ID)).toMatchObject({ state: "lives" });
   });

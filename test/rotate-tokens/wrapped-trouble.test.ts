@@ -186,7 +186,8 @@ describe("a secret that holds nothing", () => {
     const world = new WrappedRotating(nothing);
     const [refused = ""] = world.machines();
     world.refused.add(refused);
-    await world.clock.advance(2 * HOUR);
+    // Longer than it has to verify, and than a step waits before it counts as stuck.
+    await world.clock.advance(0.75 * HOUR);
     expect((await world.record())?.last).toBeUndefined();
     expect((await world.record())?.waiting?.why).toContain(refused);
     expect(world.metric(METRICS.rotationHeldUp)).toBeGreaterThan(100);
