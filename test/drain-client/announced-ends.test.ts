@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { EventsPolicy } from "../../lambdas/contracts/config/groups.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import type { ScheduledEvent } from "../../lambdas/engine/ports/aws.ts";
 import { plusSeconds } from "../../local/clock.ts";
@@ -31,12 +32,14 @@ it("ends an instance that its group retains once it is empty, by policy", async 
 });
 
 const DAY = 86_400;
+/** Longer than voluntary work may be held off. */
+const AHEAD_SECONDS = EventsPolicy.parse({}).patienceSeconds + 1_800;
 
-/** The first instance is to be retired in a day, and no window opens before that. */
+/** The first instance is to be retired in some hours, and no window opens before that. */
 async function retiring() {
   const windows = [{ days: ["wed" as const], from: "02:00", to: "04:00" }];
   const scenario = await Scenario.atWork({ policies: { events: { health: { windows } } } });
-  const notBefore = plusSeconds(scenario.clock.now(), DAY);
+  const notBefore = plusSeconds(scenario.clock.now(), AHEAD_SECONDS);
   scenario.cluster.aws.ec2.schedule(scenario.first, { code: "instance-retirement", notBefore });
   return { scenario, notBefore };
 }
@@ -57,7 +60,7 @@ describe("a retirement that AWS Health announces", () => {
     await scenario.clock.advance(600);
     const later = plusSeconds(scenario.clock.now(), 3 * DAY);
     scenario.cluster.aws.ec2.scheduled.reschedule(scenario.first, later);
-    await scenario.clock.advance(2 * DAY);
+    await scenario.clock.advance(AHEAD_SECONDS);
     expect(scenario.node()?.eligible).toBe(true);
     expect((await scenario.record())?.deadlineAt).toEqual(later);
 
@@ -79,11 +82,8 @@ describe("a retirement that AWS Health announces", () => {
     ec2.scheduleAll(affected, { code: "instance-retirement", notBefore });
     const atOnce: number[] = [];
     const draining = () => affected.filter((id) => scenario.node(id)?.drain).length;
-    await scenario.until(async () => {
-      atOnce.push(draining());
-      const records = await Promise.all(affected.map((id) => scenario.record(id)));
-      return records.every((record) => record?.finished);
-    }, DAY);
+    scenario.cluster.nomad.onChange(() => atOnce.push(draining()));
+    for (const id of affected) await scenario.finished(id, DAY);
     expect(Math.max(...atOnce)).toBe(1);
     expect(scenario.cluster.killed).toEqual([]);
     expectQueuesEmpty(scenario);

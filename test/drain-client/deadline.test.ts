@@ -41,7 +41,7 @@ const quick = { type: "batch", count: 3 } as const;
 
 it.each([
   ["most of a short timeout", 60, 50, 48, undefined],
-  ["what the clients allow, not what the job asks for", 900, 86_400, 20, "gets 30 s"],
+  ["what the clients allow, not what the job asks for", 200, 86_400, 20, "gets 30 s"],
   ["what there is, and the history says so", 60, 55, 40, "asks for 55 s to stop and gets 5"],
 ])("reserves for slow tasks %s", async (_, timeoutSeconds, killTimeoutSeconds, stop, told) => {
   const maxKillTimeoutSeconds = timeoutSeconds === 60 ? 60 : 30;
@@ -60,7 +60,7 @@ it.each([
   else expect(history).not.toContain("may be killed");
   // The other tasks keep their time.
   const [end] = scenario.drainEnds();
-  if (timeoutSeconds === 900) {
+  if (timeoutSeconds === 200) {
     expect(secondsBetween(end, (await scenario.record())?.deadlineAt)).toBe(45);
   }
 });

@@ -52,12 +52,12 @@ it("holds an instance until its deadline if a node may be its own that nothing i
   const client = () => ({ name: "worker-1", address: "192.0.2.1", attributes: {} });
   const scenario = await Scenario.atWork({
     group: { instances: 1, client },
-    policies: { drain: { timeoutSeconds: 600 } },
+    policies: { drain: { timeoutSeconds: 360 } },
   });
   scenario.scaleIn();
   const leftAt = scenario.clock.now();
   expect(await scenario.finished()).toBe("gave-up");
-  expect(secondsBetween(leftAt, scenario.letGoAt())).toBeGreaterThan(590);
+  expect(secondsBetween(leftAt, scenario.letGoAt())).toBeGreaterThan(350);
 });
 
 it.each([true, false])(
@@ -110,7 +110,7 @@ const LONG = { id: "report", type: "batch", count: 3, runsSeconds: 7_200 } as co
 /** A node that is busy for hours, and the operator's `nomad node drain -enable` on it. */
 async function drainedByOperator(deadlineSeconds: number): Promise<Scenario> {
   const scenario = await Scenario.atWork(
-    { drain: { timeoutSeconds: 900, killMarginSeconds: 60 } },
+    { drain: { timeoutSeconds: 300, killMarginSeconds: 60 } },
     LONG,
   );
   operatorDrains(scenario, deadlineSeconds);
@@ -133,7 +133,7 @@ function operatorDrains(
 
 describe("a drain an operator has begun", () => {
   it("with an earlier deadline is waited for", async () => {
-    const scenario = await drainedByOperator(300);
+    const scenario = await drainedByOperator(120);
     const [end] = scenario.drainEnds();
     scenario.scaleIn();
     await expectBatchStopped(scenario);
@@ -152,11 +152,11 @@ describe("a drain an operator has begun", () => {
     const before = scenario.node()?.drain;
     scenario.scaleIn();
     const leftAt = scenario.clock.now();
-    await scenario.clock.advance(830);
+    await scenario.clock.advance(230);
     expect(scenario.node()?.drain).toEqual(before);
     await expectToldEnd(scenario, "an operator drains the node");
     await expectBatchStopped(scenario);
-    expect(secondsBetween(leftAt, scenario.lastStopAt())).toBeGreaterThan(840);
+    expect(secondsBetween(leftAt, scenario.lastStopAt())).toBeGreaterThan(240);
   });
 
   it("and that is over leaves nothing to wait for", async () => {
@@ -172,11 +172,11 @@ describe("a drain an operator has begun", () => {
 
   it("that takes over Drover's own with another deadline is respected", async () => {
     const scenario = await Scenario.atWork(
-      { drain: { timeoutSeconds: 900, killMarginSeconds: 60 } },
+      { drain: { timeoutSeconds: 300, killMarginSeconds: 60 } },
       LONG,
     );
     await scenario.scaleInAndBegin();
-    operatorDrains(scenario, 300);
+    operatorDrains(scenario, 120);
     await expectBatchStopped(scenario);
     expect(scenario.drainEnds()).toHaveLength(2);
   });
@@ -186,7 +186,7 @@ it.each([7_200, 0])(
   "an operator who prolongs Drover's own drain by %i s does not cost the tasks their time",
   async (seconds) => {
     const slow = { ...LONG, stopTakesSeconds: 25, killTimeoutSeconds: 30 };
-    const scenario = await Scenario.atWork({ drain: { timeoutSeconds: 600 } }, slow);
+    const scenario = await Scenario.atWork({ drain: { timeoutSeconds: 200 } }, slow);
     await scenario.scaleInAndBegin();
     operatorDrains(scenario, seconds, scenario.first, {});
     expect(await scenario.finished()).toBe("cut-short");
@@ -224,7 +224,7 @@ it("stops tasks in time that came after the drain, since an operator made the no
     client: ({ id }: { id: string }) => ({ instanceId: id, maxKillTimeoutSeconds: 120 }),
   };
   const agent = { id: "agent", type: "system", killTimeoutSeconds: 120, stopTakesSeconds: 100 };
-  const drain = { timeoutSeconds: 600, maxKillTimeoutSeconds: 120 };
+  const drain = { timeoutSeconds: 400, maxKillTimeoutSeconds: 120 };
   const scenario = await Scenario.atWork({ group, drain }, agent as JobInput);
   await scenario.scaleInAndBegin();
   // Nomad calls the drain complete while the system job still stops.
@@ -251,7 +251,7 @@ it("waits for a task that may still run on a client that is out of touch", async
   const scenario = new Scenario({ group: { instances: 1 } });
   const { nomad } = scenario.cluster;
   const disconnect = { lostAfterSeconds: 3_600 };
-  nomad.registerJob({ id: "report", type: "batch", runsSeconds: 400, disconnect });
+  nomad.registerJob({ id: "report", type: "batch", runsSeconds: 260, disconnect });
   // With a job of this type on the node, an open drain alone proves nothing.
   nomad.registerJob({ id: "tidy", type: "sysbatch", runsSeconds: 5 });
   await scenario.clock.advance(30);

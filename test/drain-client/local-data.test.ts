@@ -12,7 +12,7 @@ describe.each([
   it.each(["Drain", "Replace"])("blocks %s Nodes", async (verb) => {
     const world = await Services.atWork(VOLUMES, job);
     world.askFor(verb);
-    await world.clock.advance(2_000);
+    await world.clock.advance(world.config.groups[0].drain.timeoutSeconds + 120);
     expect((await world.record()).waiting.why).toContain(
       `shop (group g) would leave its data behind in ${where}`,
     );

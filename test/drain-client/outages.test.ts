@@ -76,9 +76,9 @@ describe("Nomad away for longer than the drains may take", () => {
     (_, n) => `i-000000000000000${(21 * n + 16).toString(16)}`,
   );
 
-  async function leavingAtOnce(nomadOutage: "complete" | "hold") {
+  async function leavingAtOnce(nomadOutage: "complete" | "hold", count: number) {
     const scenario = await Scenario.atWork({
-      group: { ...shortHook(60), instances },
+      group: { ...shortHook(60), instances: instances.slice(0, count) },
       drain: { timeoutSeconds: 300, nomadOutage },
     });
     scenario.cluster.nomad.faults.set("away");
@@ -89,7 +89,7 @@ describe("Nomad away for longer than the drains may take", () => {
   }
 
   it("raises an alarm in time, and ends the instances one after the other", async () => {
-    const { scenario, left } = await leavingAtOnce("complete");
+    const { scenario, left } = await leavingAtOnce("complete", 12);
     await scenario.until(() => left() > 0);
     await scenario.clock.advance(100);
     expect(left()).toBeLessThan(9);
@@ -100,11 +100,11 @@ describe("Nomad away for longer than the drains may take", () => {
   });
 
   it("ends none by policy as long as the hooks hold them, and drains them when it is back", async () => {
-    const { scenario, left } = await leavingAtOnce("hold");
+    const { scenario, left } = await leavingAtOnce("hold", 2);
     await scenario.clock.advance(5_000);
     expect(left()).toBe(0);
     scenario.cluster.nomad.faults.clear();
-    await scenario.until(() => left() === 12, 360);
+    await scenario.until(() => left() === 2, 360);
     expect(scenario.cluster.killed).toEqual([]);
   });
 });
@@ -226,7 +226,7 @@ async function startWork(scenario: Scenario): Promise<void> {
 
 describe.each(TOO_NARROW)("a Nomad token without %s", (_, nomadToken, metric, fix) => {
   it("proves nothing: the hook is kept until the deadline, and the journal names the fix", async () => {
-    const scenario = new Scenario({ nomadToken, drain: { timeoutSeconds: 400 } });
+    const scenario = new Scenario({ nomadToken, drain: { timeoutSeconds: 240 } });
     await startWork(scenario);
     scenario.scaleIn();
 

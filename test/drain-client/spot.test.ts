@@ -97,7 +97,7 @@ describe("a warning that nothing comes of", () => {
   it.each(["Spot", "Capacity Reservation"])(
     "(%s) does not shorten the drain of an instance that ends anyway, when it is replayed",
     async (kind) => {
-      const work = { id: "report", type: "batch", count: 3, runsSeconds: 400 } as const;
+      const work = { id: "report", type: "batch", count: 3, runsSeconds: 200 } as const;
       const scenario = await Scenario.atWork({ group: { template: { spot: true } } }, work);
       await scenario.scaleInAndBegin();
       const { clock, cluster, config } = scenario;

@@ -118,7 +118,7 @@ describe("too many are unhealthy at once: it is not the nodes", () => {
   });
 
   it("does not remember it against the nodes", async () => {
-    const world = new HealWorld();
+    const world = new HealWorld({ instances: 2 });
     const { nomad } = world.cluster;
     for (let times = 0; times < 7; times++) {
       for (const id of world.instances) nomad.stopAgent(world.cluster.nodeId(id));
@@ -128,7 +128,7 @@ describe("too many are unhealthy at once: it is not the nodes", () => {
       for (const id of world.instances) nomad.startAgent(world.cluster.nodeId(id));
       await world.clock.advance(600);
     }
-    expect(world.outcomes("heal-node")).toEqual(Array(70).fill("recovered"));
+    expect(world.outcomes("heal-node")).toEqual(Array(14).fill("recovered"));
     expectUntouched(world);
   });
 

@@ -4,7 +4,11 @@ import { GROUP } from "../helpers/scenario.ts";
 
 /** The only copy of a service runs on a living node that does not heal. */
 async function failing(job) {
-  const world = new HealWorld({ restartHelps: false, drain: { timeoutSeconds: 300 } });
+  const world = new HealWorld({
+    instances: 3,
+    restartHelps: false,
+    drain: { timeoutSeconds: 300 },
+  });
   const { nomad, aws } = world.cluster;
   for (const id of world.instances)
     nomad.state.updateNode(world.node(id), { hostVolumes: ["data"] });
@@ -12,7 +16,7 @@ async function failing(job) {
   const [host] = world.hostsOf("shop");
   aws.autoScaling.suspendProcesses(GROUP, ["Launch"]);
   startSweeping(world);
-  world.stop(host, "consul");
+  aws.ec2.impair(host, "attachedEbs");
   await world.until(async () => (await world.record(host))?.waiting?.step === "replace", 7_200);
   await world.clock.advance(400);
   aws.autoScaling.resumeProcesses(GROUP, ["Launch"]);
@@ -45,7 +49,7 @@ it("the data of one replica does not keep a failing node", async () => {
 });
 
 it("an empty node stays until its disk is copied, even if that takes longer than a drain", async () => {
-  const disk = { migrate: true, sticky: true, copySeconds: 600 };
+  const disk = { migrate: true, sticky: true, copySeconds: 400 };
   const { world, host } = await failing({ count: 2, disk });
   await world.until(() => world.cluster.aws.ec2.find(host).state !== "running", 7_200);
   expect(world.cluster.nomad.disksLeftBehind()).toEqual([]);

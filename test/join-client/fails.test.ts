@@ -270,14 +270,15 @@ it("abandons three instances that never join, and lets no refresh go on with suc
   const working = () => scenario.instances.filter((id) => scenario.running(id).length > 0);
   faults.deny("autoscaling:CancelInstanceRefresh");
   autoScaling.refreshes.start(GROUP);
-  await scenario.clock.advance(7_200);
+  // Longer than the breaker's window.
+  await scenario.clock.advance(4_200);
   expect(working()).toHaveLength(18);
   const held = scenario.members().filter((id) => scenario.lifecycleState(id) === "Pending:Wait");
   expect(held).toHaveLength(2);
   expect((await scenario.record(held[0]))?.waiting?.why).toContain("can't be cancelled");
 
   faults.heal();
-  await scenario.clock.advance(7_200);
+  await scenario.clock.advance(4_200);
   expect(autoScaling.refreshes.of(GROUP)[0]?.status).toBe("Cancelled");
   expect(working()).toHaveLength(18);
   for (const id of held) expect(scenario.lifecycleState(id)).toBe("InService");

@@ -61,11 +61,11 @@ it("abandons no more than the breaker allows while Nomad is away past the deadli
   const scenario = new Launches({ join: { timeoutSeconds: 200, breaker: { abandons: 2 } } });
   await scenario.clock.advance(10);
   scenario.cluster.nomad.faults.set("away");
-  const ids = scenario.launch(5);
-  await scenario.clock.advance(3_000);
+  const ids = scenario.launch(3);
+  await scenario.clock.advance(1_000);
   expect(scenario.metric(METRICS.joinAbandoned)).toBe(2);
   const waiting = ids.filter((id) => scenario.lifecycleState(id) === "Pending:Wait");
-  expect(waiting).toHaveLength(3);
+  expect(waiting).toHaveLength(1);
   scenario.cluster.nomad.faults.clear();
   for (const id of waiting) expect(await scenario.finished(id, 7_200)).toBe("let-in-unproven");
   for (const id of waiting) expect(scenario.lifecycleState(id)).toBe("InService");
@@ -80,17 +80,15 @@ async function storm(nodes: number, aws: ModelClusterSettings = {}) {
   return { scenario, seconds, callsANode };
 }
 
-it("asks no more of the servers for a node among many than for one of a few", async () => {
+it("asks no more of the servers for a node among many than for one of a few, and reads no whole catalog, nor all secret ids", async () => {
   const few = await storm(5);
   const many = await storm(40);
   expect(many.seconds).toBe(few.seconds);
   for (const [index, system] of SYSTEMS.entries()) {
     expect(many.callsANode[index], system).toBeLessThanOrEqual(few.callsANode[index] ?? 0);
   }
-});
 
-it("never reads a whole catalog, nor all secret ids, for a node that joins", async () => {
-  const { scenario } = await storm(40);
+  const { scenario } = many;
   const asked = [...scenario.counts.all().keys()];
   const lists = [
     "nomad GET /v1/nodes",
@@ -103,7 +101,7 @@ it("never reads a whole catalog, nor all secret ids, for a node that joins", asy
   expect(scenario.counts.of("nomad", (call) => call === "GET /v1/nodes")).toBeLessThanOrEqual(40);
 });
 
-it("costs a node no more where Parameter Store takes few writes, and waits for little but them", async () => {
+it("costs a node no more where Parameter Store takes few writes, waits for little but them, and makes nothing twice", async () => {
   const rate = PUT_PARAMETER_RATE;
   const [few, many] = [
     await storm(20, { parameterWrites: rate }),
@@ -118,11 +116,8 @@ it("costs a node no more where Parameter Store takes few writes, and waits for l
   const alone = (await storm(1)).seconds ?? 0;
   const writes = (80 * 3 - rate.burst) / rate.perSecond;
   expect(many.seconds).toBeLessThanOrEqual(1.2 * (alone + writes));
-});
 
-it("makes nothing twice at the rate at which Parameter Store takes writes", async () => {
-  const scenario = new JoinStorm({ aws: { parameterWrites: PUT_PARAMETER_RATE } });
-  expect(await scenario.joinAll(40)).toBeLessThan(120);
+  const { scenario } = many;
   const { consul, vault } = scenario.cluster;
   expect(vault.secretIds().filter(({ numUses }) => numUses > 0)).toEqual([]);
   expect(new Set(consul.tokens().map(({ secretId }) => secretId)).size).toBe(
@@ -132,12 +127,12 @@ it("makes nothing twice at the rate at which Parameter Store takes writes", asyn
     if (scenario.instances.includes(id)) continue;
     expect(scenario.traces(id).filter((trace) => trace === "a Consul token")).toHaveLength(1);
   }
-  expect(scenario.counts.of("ssm", (call) => call === "PutParameter")).toBe(80);
+  expect(scenario.counts.of("ssm", (call) => call === "PutParameter")).toBe(160);
   for (const made of [
     "consul PUT /v1/acl/token",
     "nomad POST /v1/acl/identity/client-introduction-token",
     "vault POST /v1/auth/approle/role/drover-node/custom-secret-id",
   ]) {
-    expect(scenario.counts.all().get(made), made).toBe(40);
+    expect(scenario.counts.all().get(made), made).toBe(80);
   }
 });

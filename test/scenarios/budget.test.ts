@@ -38,21 +38,21 @@ describe("the budget of a pool", () => {
         group: { instances: 10, template: { spot: true } },
         policies: { events: { rebalance }, budget: { pool: 2, zone: "100%" } },
       });
-      for (const id of scenario.instances) scenario.cluster.aws.ec2.recommendRebalance(id);
       let fewest = 10;
-      await scenario.until(async () => {
+      scenario.cluster.nomad.onChange(() => {
         const eligible = scenario.instances.filter((id) => scenario.node(id)?.eligible);
         fewest = Math.min(fewest, eligible.length);
-        const records = await Promise.all(scenario.instances.map((id) => scenario.record(id)));
-        return records.every((record) => record?.finished);
-      }, 12 * HOUR);
+      });
+      const recommended = scenario.instances.slice(0, 3);
+      for (const id of recommended) scenario.cluster.aws.ec2.recommendRebalance(id);
+      for (const id of recommended) await scenario.finished(id, 12 * HOUR);
       expect(fewest).toBe(8);
     },
   );
 
   it("counts a successor that does not serve yet beside a node that still drains", async () => {
     const scenario = await Launches.atWork({
-      image: { bootSeconds: 600 },
+      image: { bootSeconds: 300 },
       group: { launchesFirst: false, instances: 10, template: { spot: true } },
       policies: {
         events: { rebalance: "replace" },
@@ -103,7 +103,7 @@ describe("the budget of a pool", () => {
 
   it("has a successor count in the zone it comes to", async () => {
     const scenario = await Launches.atWork({
-      image: { bootSeconds: 600 },
+      image: { bootSeconds: 300 },
       group: {
         launchesFirst: false,
         instances: 9,

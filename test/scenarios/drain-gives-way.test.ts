@@ -6,7 +6,7 @@ import { GROUP } from "../helpers/scenario.ts";
 
 const DAY = 86_400;
 // The scenario begins on a Thursday, at midnight.
-const windows = [{ days: ["thu" as const], from: "04:00", to: "06:00" }];
+const windows = [{ days: ["thu" as const], from: "03:00", to: "06:00" }];
 
 describe("an instance that joins", () => {
   it("is replaced afterwards though nobody reminds drain-client: the sweep finds it overdue", async () => {
@@ -40,7 +40,7 @@ describe("an instance that joins", () => {
     await scenario.clock.advance(3_600);
     expect(scenario.lifecycleState(id)).toBe("InService");
     await scenario.until(() => !scenario.members().includes(id), DAY);
-    expect(scenario.clock.now().toISOString()).toMatch(/^2026-01-01T04:/);
+    expect(scenario.clock.now().toISOString()).toMatch(/^2026-01-01T03:/);
   });
 
   it("goes on joining where it was, when a drain was called off", async () => {
@@ -66,7 +66,10 @@ describe("an instance that joins", () => {
 
 describe("a node that waits for its maintenance window", () => {
   const waiting = async () => {
-    const world = await HealWorld.atWork({ policies: { events: { health: { windows } } } });
+    const world = await HealWorld.atWork({
+      instances: 3,
+      policies: { events: { health: { windows } } },
+    });
     startSweeping(world);
     const notBefore = plusSeconds(world.clock.now(), 10 * DAY);
     world.cluster.aws.ec2.schedule(world.first, { code: "system-reboot", notBefore });
@@ -88,7 +91,7 @@ describe("a node that waits for its maintenance window", () => {
     }
     expect(world.outcomes("heal-node")).toEqual(["recovered", "recovered"]);
     await world.until(() => !world.members().includes(world.first), DAY);
-    expect(world.clock.now().toISOString()).toMatch(/^2026-01-01T04:/);
+    expect(world.clock.now().toISOString()).toMatch(/^2026-01-01T03:/);
     expect(world.cluster.killed).toEqual([]);
   });
 
@@ -117,17 +120,17 @@ describe("a node that waits for its maintenance window", () => {
 
 describe("healing", () => {
   it("ends when what is scheduled for the node has come to its last moment", async () => {
-    const world = new HealWorld({ restartHelps: false });
+    const world = new HealWorld({ instances: 3, restartHelps: false });
     const { aws } = world.cluster;
     aws.autoScaling.suspendProcesses(GROUP, ["Launch"]);
-    world.cluster.nomad.registerJob({ id: "web", count: 10, stopTakesSeconds: 3 });
+    world.cluster.nomad.registerJob({ id: "web", count: 3, stopTakesSeconds: 3 });
     await world.clock.advance(60);
     aws.ec2.impair(world.first, "attachedEbs");
     world.hint(world.first);
     await world.clock.advance(600);
-    const notBefore = plusSeconds(world.clock.now(), 2 * 3_600);
+    const notBefore = plusSeconds(world.clock.now(), 2_400);
     aws.ec2.schedule(world.first, { code: "instance-stop", notBefore });
-    await world.clock.advance(3_600);
+    await world.clock.advance(1_200);
     expect(await world.record()).toMatchObject({ flow: "heal-node" });
     expect(world.running().length).toBeGreaterThan(0);
     await world.until(() => world.running().length === 0, 3_600);

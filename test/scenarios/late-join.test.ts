@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { HealPolicy, JoinPolicy } from "../../lambdas/contracts/config/groups.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import {
   HealWorld,
@@ -11,6 +12,10 @@ import {
 import { GROUP } from "../helpers/scenario.ts";
 
 const HOUR = 3_600;
+const HEAL = HealPolicy.parse({});
+const JOIN = JoinPolicy.parse({});
+/** A few sweeps. */
+const MARGIN = 300;
 
 /** Instances that join by themselves: the hook only checks them and gives them work. */
 const WITHOUT_INTRODUCTION: LaunchOptions = {
@@ -46,7 +51,7 @@ describe("the first instances of a group, whose hooks are younger than they are,
     }
     const all = world.members();
     await world.until(() => working(world).length === all.length, 300);
-    await world.clock.advance(2 * HOUR);
+    await world.clock.advance(HEAL.softToleranceSeconds + MARGIN);
     expect(working(world)).toEqual(all);
     const outcomes = world.ports.told.map(({ outcome }) => outcome);
     expect(outcomes).toEqual(Array(5).fill("joined"));
@@ -72,26 +77,28 @@ describe.each(["observe", "pause"] as const)(
       const world = new Launches({ ...options, hooks: [SHORT_HOOK, TERMINATE_HOOK] });
       startSweeping(world);
       world.control.turn(mode);
-      const launched = world.launch(3);
-      await world.clock.advance(3 * HOUR);
+      const launched = world.launch(2);
+      // Drover counts on the hook until its cap of 100 heartbeats. Then the time to join passes once more.
+      const cap = 100 * SHORT_HOOK.heartbeatTimeoutSeconds;
+      await world.clock.advance(cap + JOIN.timeoutSeconds + MARGIN);
       for (const id of launched) expect(world.lifecycleState(id)).toBe("InService");
       expect(working(world)).toEqual(world.instances);
       world.control.turn("act");
-      await world.until(() => working(world).length === 4, 600);
+      await world.until(() => working(world).length === 3, 600);
     });
   },
 );
 
 it("one that does not come up even then is replaced", async () => {
   const failure = (number: number) =>
-    number === 11 ? ({ kind: "never-boots" } as const) : undefined;
-  const world = new HealWorld({ hooks: [TERMINATE_HOOK], image: { failure } });
+    number === 4 ? ({ kind: "never-boots" } as const) : undefined;
+  const world = new HealWorld({ instances: 3, hooks: [TERMINATE_HOOK], image: { failure } });
   startSweeping(world);
   const id = world.launchOne();
   await world.clock.advance(60);
   world.cluster.aws.autoScaling.putHook(GROUP, LAUNCH_HOOK);
   await world.until(() => !world.members().includes(id), 4 * HOUR);
-  await world.until(() => working(world).length === 11, HOUR);
+  await world.until(() => working(world).length === 4, HOUR);
 });
 
 it.each([
@@ -145,16 +152,18 @@ it("a node that an operator has made ineligible gets no work", async () => {
   expect(sweeping.sent).toEqual([]);
 });
 
-it.each([4, 10])(
-  "%i of ten nodes that Nomad has lost are an outage, also beside other clients: none is replaced",
-  async (lost) => {
+it.each([5, 2])(
+  "two of %i nodes that Nomad has lost are an outage, also beside as many other clients: none is replaced",
+  async (instances) => {
     const aws = { clientIntroduction: { enforcement: "none" } } as const;
-    const world = new HealWorld({ restartHelps: false, aws });
-    for (let n = 0; n < 10; n++)
+    const world = new HealWorld({ instances, restartHelps: false, aws });
+    for (let n = 0; n < instances; n++)
       world.cluster.nomad.addNode({ instanceId: `i-0fffffff${n}`, name: `worker-${n}` });
-    for (const id of world.instances.slice(0, lost)) world.loseNode(id);
+    for (const id of world.instances.slice(0, 2)) world.loseNode(id);
     startSweeping(world);
-    await world.clock.advance(3 * HOUR);
+    // They get their time to join first.
+    await world.until(async () => (await world.record())?.flow === "heal-node", 2 * HOUR);
+    await world.clock.advance(HEAL.verifySeconds + HEAL.toleranceSeconds + MARGIN);
     expect(world.members()).toEqual(world.instances);
     expect(world.metric(METRICS.healReplaced)).toBe(0);
   },

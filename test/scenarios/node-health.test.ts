@@ -6,15 +6,17 @@ const HOUR = 3_600;
 /** Nomad calls a silent client that runs it `disconnected` (hashicorp/nomad#12470). */
 const MAY_RETURN: JobInput = {
   id: "cache",
-  count: 10,
+  count: 3,
   disconnect: { lostAfterSeconds: 8 * HOUR, replace: false },
 };
 
 async function startWatched(...jobs: readonly JobInput[]): Promise<HealWorld> {
-  const world = await HealWorld.atWork({ restartHelps: false }, ...jobs);
+  const world = await HealWorld.atWork({ instances: 3, restartHelps: false }, ...jobs);
   await startSettledSweeping(world);
   return world;
 }
+
+const isGone = (world: HealWorld) => !world.members().includes(world.first);
 
 it("replaces a node that stays disconnected, when its tasks have had their time to come back", async () => {
   const world = await startWatched(MAY_RETURN);
@@ -22,9 +24,7 @@ it("replaces a node that stays disconnected, when its tasks have had their time 
   await world.clock.advance(1_200);
   expect(world.node()?.status).toBe("disconnected");
   expect(world.members()).toContain(world.first);
-  await world.clock.advance(HOUR);
-  expect(world.members()).not.toContain(world.first);
-  expect(world.traces(world.first)).toEqual([]);
+  await world.until(() => isGone(world) && world.traces(world.first).length === 0, HOUR);
 });
 
 it("replaces a node that stays in initializing", async () => {
@@ -32,20 +32,18 @@ it("replaces a node that stays in initializing", async () => {
   const node = world.node();
   if (!node) throw new Error("there is no node");
   world.cluster.nomad.state.updateNode(node, { status: "initializing" });
-  await world.clock.advance(2 * HOUR);
-  expect(world.members()).not.toContain(world.first);
+  await world.until(() => isGone(world), 2 * HOUR);
 });
 
 it("leaves no node of an instance that ended undrained while its tasks might come back", async () => {
-  const world = await HealWorld.atWork({ hooks: [] }, MAY_RETURN);
+  const world = await HealWorld.atWork({ instances: 3, hooks: [] }, MAY_RETURN);
   await startSettledSweeping(world);
   const id = world.node()?.id ?? "";
   world.stop(world.first, "nomad");
   await world.until(() => world.node()?.status === "disconnected", 60);
   world.loseEvents();
   world.cluster.aws.ec2.terminate(world.first);
-  await world.clock.advance(HOUR);
-  expect(world.cluster.nomad.state.nodes.get(id)).toBeUndefined();
+  await world.until(() => !world.cluster.nomad.state.nodes.has(id), HOUR);
 });
 
 it("replaces a node whose Docker daemon stays dead, also if its agent forgets that there was one", async () => {
@@ -56,8 +54,7 @@ it("replaces a node whose Docker daemon stays dead, also if its agent forgets th
   world.start(world.first, "nomad");
   await world.clock.advance(2);
   expect(world.node()?.drivers.docker?.detected).toBe(false);
-  await world.clock.advance(2 * HOUR);
-  expect(world.members()).not.toContain(world.first);
+  await world.until(() => isGone(world), 2 * HOUR);
 });
 
 it("restarts a dead Docker, and keeps the node", async () => {
@@ -117,7 +114,10 @@ describe("an instance goes into service only with a Docker daemon that runs", ()
 });
 
 it("does not call a node recovered for ever that loses its work every ten minutes", async () => {
-  const world = await HealWorld.atWork({}, { id: "web", count: 30, stopTakesSeconds: 3 });
+  const world = await HealWorld.atWork(
+    { instances: 3 },
+    { id: "web", count: 9, stopTakesSeconds: 3 },
+  );
   await startSettledSweeping(world);
   for (let times = 0; times < 36 && world.members().includes(world.first); times++) {
     world.stop(world.first, "nomad");
@@ -134,7 +134,8 @@ it("reports a full disk in service, and lets an instance in whose check only war
   const { consul } = world.cluster;
   consul.setCheck(ill, { id: "disk", status: "critical", output: "97 % of / is used" });
   consul.setCheck(warned, { id: "disk", status: "warning", output: "81 % of / is used" });
-  await world.clock.advance(HOUR);
+  await world.finished(ill, HOUR);
+  await world.clock.advance(300);
   expect(world.outcomes("heal-node")).toEqual(["reported"]);
   expect((await world.record(ill))?.finished?.why).toMatch(/consul-critical since .*: disk$/);
   expect(world.members()).toContain(ill);

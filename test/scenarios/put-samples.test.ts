@@ -140,7 +140,7 @@ describe("a sample about an instance of which AWS says otherwise changes nothing
     "%s leaves the instance's real termination all of its time, before it and while it lasts",
     async (file) => {
       const world = await SampleWorld.start();
-      world.cluster.nomad.registerJob({ id: "long", type: "batch", count: 6, runsSeconds: 400 });
+      world.cluster.nomad.registerJob({ id: "long", type: "batch", count: 6, runsSeconds: 200 });
       await world.clock.advance(10);
       await world.put(file);
       const leftAt = world.clock.now();

@@ -1,6 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { HINT_REASONS, HINTS_FOR, type HintReason } from "../../lambdas/contracts/messages.ts";
 import { FLOW_NAMES, type FlowName } from "../../lambdas/contracts/names.ts";
+import { SPOT_SECONDS } from "../../lambdas/nodes/intents.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { Launches } from "../helpers/launches.ts";
 import { Runbooks } from "../helpers/runbooks.ts";
@@ -16,6 +17,9 @@ interface Lie {
   readonly hook?: string;
   readonly run?: string;
 }
+
+/** It outlasts the shortest time that a lie could leave, counted from a scale-in after 50 s. */
+const LONG = { id: "long", type: "batch", runsSeconds: 50 + SPOT_SECONDS + 20 } as const;
 
 let lies = 0;
 
@@ -117,15 +121,17 @@ describe("somebody who can send messages into the queues", async () => {
   it.each(HINTS_FOR["drain-client"])(
     "takes no time from an instance that ends, before it or while it lasts: %s",
     async (reason) => {
-      const world = await Scenario.atWork({}, { id: "long", type: "batch", runsSeconds: 400 });
+      const world = await Scenario.atWork({}, LONG);
       const [id = ""] = world.hostsOf("long");
       const lie = { reason, ...(/hook/.test(reason) && { hook: "drover-terminate" }) };
       forge(world, "drain-client", id, lie);
       await world.clock.advance(20);
       world.scaleIn(id);
+      const soonest = plusSeconds(world.clock.now(), 800);
       await world.clock.advance(1);
       forge(world, "drain-client", id, lie);
       expect(await world.finished(id)).toBe("drained");
+      expect(world.drainEnds(id).filter((end) => end < soonest)).toEqual([]);
       expect(world.cluster.killed).toEqual([]);
     },
   );
@@ -156,7 +162,7 @@ describe("somebody who can send messages into the queues", async () => {
         group: { hooks },
         config: { groups: [{ name: GROUP, terminateHooks: ["drover-terminate"] }, hasty] },
       },
-      { id: "long", type: "batch", runsSeconds: 400 },
+      LONG,
     );
     const [id = ""] = world.hostsOf("long");
     world.loseEvents();

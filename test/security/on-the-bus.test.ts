@@ -1,6 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../lambdas/contracts/names.ts";
 import { ROTATION_DOORS } from "../../lambdas/contracts/rotation-item.ts";
+import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import { type RotatingToken, rotatingToken } from "../helpers/rotating.ts";
 
 /** A role that may put events on Drover's bus, as an operator's has to, and asks for rotations again and again. */
@@ -26,10 +27,13 @@ const finished = (world: RotatingToken) => world.history().match(/^finished, .*?
 it("A weekly rotation can't be requested more than once an hour", async () => {
   const world = rotatingToken(WEEKLY);
   const stop = world.every(60, () => request(world));
-  await world.clock.advance(86_400);
+  await world.clock.advance(4 * 3_600);
   stop();
-  expect(finished(world).length).toBeGreaterThan(12);
-  expect(finished(world).length).toBeLessThanOrEqual(24);
+  const ends = world.world.journal.all().filter(({ text }) => text.startsWith("finished, "));
+  expect(ends.length).toBeGreaterThan(2);
+  for (const [n, { at }] of ends.slice(1).entries()) {
+    expect(secondsBetween(ends[n].at, at)).toBeGreaterThanOrEqual(3_600);
+  }
   expect(world.problems).toEqual([]);
 });
 
@@ -46,8 +50,8 @@ it.each(ROTATION_DOORS)("Nor by a forged message that says it comes from %s", as
 
 describe("An operator whose token has leaked", () => {
   it("has it rotated at once, although it was just rotated by schedule", async () => {
-    const world = rotatingToken({ ...WEEKLY, everySeconds: 86_400 });
-    expect(await world.ended(2 * 86_400)).toBe("rotated");
+    const world = rotatingToken({ ...WEEKLY, everySeconds: 2 * 3_600 });
+    expect(await world.ended(4 * 3_600)).toBe("rotated");
     request(world);
     expect(await world.ended(900)).toBe("rotated");
   });

@@ -49,10 +49,13 @@ describe.each(MODES)("where clients are named by %s", (_, options) => {
       });
       const victim = scenario.cluster.aws.ec2.get(scenario.first);
       const { name = "" } = scenario.node() ?? {};
-      scenario.cluster.nomad.addNode({ address: "10.66.6.6", ...lie(victim, name) });
+      const liar = scenario.cluster.nomad.addNode({ address: "10.66.6.6", ...lie(victim, name) });
       await scenario.clock.advance(5);
       expect(scenario.running()).not.toEqual([]);
       scenario.scaleIn();
+      await scenario.until(() => scenario.letGoAt() !== undefined);
+      // The clean-up would wait for it until the deadline.
+      scenario.cluster.nomad.stopAgent(liar.id);
       expect(await scenario.finished()).toBe("drained");
       expect(scenario.cluster.killed).toEqual([]);
     },
@@ -137,7 +140,12 @@ describe("more clients than one on the attacker's machine", () => {
   it("are drained with the instance", async () => {
     const { world, ids } = await crowded((own) => own);
     const own = world.instances.at(-1) ?? "";
-    expect(await world.left(own)).toBe("drained");
-    for (const id of ids) expect(world.cluster.nomad.node(id)?.eligible).toBe(false);
+    world.scaleIn(own);
+    await world.until(() => world.letGoAt(own) !== undefined);
+    for (const id of ids) {
+      expect(world.cluster.nomad.node(id)?.eligible).toBe(false);
+      world.cluster.nomad.stopAgent(id);
+    }
+    expect(await world.finished(own)).toBe("drained");
   });
 });

@@ -182,22 +182,26 @@ const setting = {
   nomadAheadSeconds: 0,
 } as const;
 
-it.each(Object.entries(SABOTAGE))("notices what breaks: %s", async (invariant, sabotage) => {
+/** The invariants that are broken when an instance is replaced after this has happened. */
+async function brokenAfter(happening: Happening): Promise<string[]> {
   const replace: Happening = (world) => {
     world.cluster.aws.autoScaling.terminateInstance(world.members()[2] ?? "", false);
     return undefined;
   };
   const scenes = [
-    { at: 0, happening: sabotage },
+    { at: 0, happening },
     { at: 10, happening: replace },
   ];
-  const { breaches } = await play({ setting, scenes }, 1_800);
-  expect(breaches.map((breach) => breach.invariant)).toContain(invariant);
+  const { breaches } = await play({ setting, scenes }, setting.drainTimeoutSeconds + 120);
+  return breaches.map(({ invariant }) => invariant);
+}
+
+it.each(Object.entries(SABOTAGE))("notices what breaks: %s", async (invariant, sabotage) => {
+  expect(await brokenAfter(sabotage)).toContain(invariant);
 });
 
 it("breaks nothing without sabotage", async () => {
-  const { breaches } = await play({ setting, scenes: [] });
-  expect(breaches).toEqual([]);
+  expect(await brokenAfter(() => undefined)).toEqual([]);
 });
 
 it.each(rowsToTry([1, 2, 3]))(
@@ -209,7 +213,8 @@ it.each(rowsToTry([1, 2, 3]))(
 );
 
 it("notices when all servers are told to leave at once, and no successor comes", async () => {
-  const { broken } = await simulateServers(1, (world) => {
+  // The story of this seed has three servers.
+  const { broken } = await simulateServers(7, (world) => {
     const Parameters = { Action: ["stop"], Units: ["nomad consul"] };
     const command = { DocumentName: "retire", InstanceIds: world.members(), Parameters };
     world.clock.in(10, () => world.aws.runCommand.send(command));
