@@ -19,10 +19,13 @@ describe("drover demo", () => {
 
   beforeAll(async () => {
     // Each demo sets the variables of its process.
-    const inItsOwn = runCli(["demo"]);
+    const inItsOwn = runCli(["demo", "--story", "rotate"]);
+    const play = vi.spyOn(join, "play");
+    timeline = await drover(["demo"]);
+    // The same ending is printed the other way.
+    play.mockReturnValue(play.mock.results[0].value);
     json = await drover(["demo", "--json"]);
-    rotation = await drover(["demo", "--story", "rotate"]);
-    timeline = await inItsOwn;
+    rotation = await inItsOwn;
   });
 
   it("shows an instance's life from its launch to nothing left, in order", () => {

@@ -7,6 +7,7 @@ import { afterAll, beforeAll, beforeEach, expect, it, vi } from "vitest";
 import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";
+import { PACE } from "../../local/demo/stage.ts";
 import { serveAnswers } from "../../local/face.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { SlackModel } from "../../local/slack.ts";
@@ -166,7 +167,7 @@ const COMMANDS = /## Attach to an existing cluster[\s\S]*?```sh\n([\s\S]*?)```/
 it("the five commands of the README lead to a drained node", async () => {
   expect(COMMANDS).toHaveLength(5);
   const { aws, nomad } = world.cluster;
-  nomad.registerJob({ id: "web", count: 2, stopTakesSeconds: 1 });
+  nomad.registerJob({ id: "web", count: 2, stopTakesSeconds: 1, ...PACE });
   writeFileSync(join(folder, "token.txt"), nomad.createToken(DROVER_NOMAD_TOKEN));
   await createNodeTable(new DynamoDBClient({}), TABLE_NAME);
   const environment = { ...world.environment, [ENVIRONMENT.table]: undefined };

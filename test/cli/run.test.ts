@@ -4,6 +4,7 @@ import { runJournal } from "../../cli/commands/runs.ts";
 import { connectTable } from "../../cli/table.ts";
 import { ModeItem } from "../../lambdas/contracts/mode.ts";
 import { createRuns } from "../../lambdas/run-runbook/clients/runs.ts";
+import { PACE } from "../../local/demo/stage.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
 import { drover, rowsOf } from "./in-process.ts";
@@ -14,7 +15,7 @@ describe("runbooks on the local stack, from the command line", () => {
   let stack: LocalStack;
   beforeAll(async () => {
     stack = await startLocalStack({ config: DEFAULT_LOCAL_CONFIG });
-    stack.cluster.nomad.registerJob({ id: "web", count: 3, stopTakesSeconds: 1 });
+    stack.cluster.nomad.registerJob({ id: "web", count: 3, stopTakesSeconds: 1, ...PACE });
   });
   afterAll(() => stack.stop());
   const run = (...command: Parameters<typeof drover>[0]) => drover(command, stack.environment);
