@@ -1,14 +1,8 @@
 import { availableParallelism } from "node:os";
 import { defineConfig } from "vitest/config";
 
-/** They load the CDK, or change how their process logs: each file in a process of its own. */
-const IN_A_PROCESS = [
-  "test/cli/deploy.test.ts",
-  "test/infra/automation-stack.test.ts",
-  "test/runtime/secrets.test.ts",
-  "test/security/on-the-laptop.test.ts",
-  "test/rotate-tokens/secrets.test.ts",
-];
+/** They replace modules, which takes Vite's module runner: each file in a process of its own. */
+const IN_A_PROCESS = ["test/cli/deploy.test.ts", "test/infra/automation-stack.test.ts"];
 
 /** Drover replaces clients in them. CI runs them a second time with groups that launch first, as Drover's own pools do. */
 const BOTH_WAYS = [
@@ -41,6 +35,8 @@ export default defineConfig({
       AWS_SECRET_ACCESS_KEY: "test",
       POWERTOOLS_LOG_LEVEL: "SILENT",
       POWERTOOLS_METRICS_DISABLED: "true",
+      // Or the bundler's allocator returns memory to the system and takes it again, which adds a third to its time.
+      MIMALLOC_PURGE_DELAY: "-1",
       // CloudFormation's own rules take ten times as long as all else that the CDK does.
       ...(!process.env.CI && { CDK_VALIDATION: "false" }),
     },

@@ -12,6 +12,7 @@ import "./automation-stack/older-settings.ts";
 import "./automation-stack/patching.ts";
 import "./automation-stack/permissions.ts";
 import "./automation-stack/made-secrets.ts";
+import "./automation-stack/released.ts";
 import "./automation-stack/rotation.ts";
 import "./automation-stack/software.ts";
 import "./automation-stack/triggers.ts";

@@ -14,11 +14,10 @@ import { text } from "node:stream/consumers";
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
 import { vaultWrappings } from "../../lambdas/rotate-tokens/kinds/vault-secret-id.ts";
-import { startModelVault } from "../contract-suites/vault/model.ts";
 import { call, sessionOf, type VaultServer, vaultOf } from "../contract-suites/vault/server.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 import { cachedJq } from "./user-data/jq.ts";
-import { INSTANCE, missingTool, startImds } from "./user-data/machine.ts";
+import { INSTANCE, missingTool, startImds, startSameVault } from "./user-data/machine.ts";
 
 const SCRIPT = join(REPOSITORY, "infra/machines/fetch-secret-id.sh");
 const missing = missingTool();
@@ -30,9 +29,8 @@ if (missing) {
 
 describe.skipIf(missing)("infra/machines/fetch-secret-id.sh", () => {
   let server: VaultServer;
-  // A new model makes the same tokens again, so jq has less to do.
   beforeEach(async () => {
-    server = await startModelVault();
+    server = await startSameVault();
   });
   afterEach(() => server.stop());
 

@@ -1,14 +1,13 @@
 import { describe, expect, it } from "vitest";
-import { startModelVault } from "../contract-suites/vault/model.ts";
 import { userDataContract } from "./user-data/contract.ts";
-import { INSTANCE, Machine, missingTool } from "./user-data/machine.ts";
+import { INSTANCE, Machine, missingTool, startSameVault } from "./user-data/machine.ts";
 
 const missing = missingTool();
 if (missing) {
   it.skip(`NOT RUN: infra/machines/user-data.sh, for want of ${missing} (apt-get install curl jq)`);
 } else {
   // With a real OpenBao: test/e2e/contracts.test.ts.
-  userDataContract("the model of Vault", startModelVault, { eachTest: true });
+  userDataContract("the model of Vault", startSameVault, { eachTest: true });
 }
 
 describe.skipIf(missing)("the user data, without Vault", () => {
@@ -25,6 +24,7 @@ describe.skipIf(missing)("the user data, without Vault", () => {
 
   it("waits in the warm pool, and asks for nothing meanwhile", async () => {
     const machine = new Machine({ nodeName: INSTANCE });
+    machine.noteTools();
     const states = ["Warmed:Stopped", "Warmed:Stopped"];
     const { status, printed } = await machine.boot({ states });
     expect(status).toBe(0);

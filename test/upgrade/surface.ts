@@ -4,17 +4,38 @@ import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-dynamodb";
 import { Command } from "commander";
 import * as z from "zod";
-import { lightApp, standInCode } from "../helpers/cdk.ts";
-import { startCliWorld } from "../helpers/cli.ts";
-import { GROUP } from "../helpers/scenario.ts";
 
 /**
  * The names that users and stored data rely on. The same code reads them from a release and from today's source. It
- * finds exports by their names, so files may move.
+ * finds exports by their names, so files may move. The CDK and the models are slow to load, so each is imported where
+ * it is needed.
  */
 
 /** A name, and where it is valid: `["drover status", "--json"]`. */
 export type Name = readonly [place: string, name: string];
+
+/** Names that today's schemas need not have, each with its reason. */
+const RETIRED = new Set([
+  // A migration renames it.
+  "rotation message.ask.kind: =tidy",
+  // No release has ever queued it: Secrets Manager calls the function directly.
+  "rotation message.ask.by: =secrets-manager",
+  // The table of events checks these instead of the schema, and deployed.jsonl has them.
+  "rotation request.source: =drover.rotation",
+  "rotation request.detail-type: =Rotation Requested",
+]);
+
+/** What was required may have become optional, but not the other way round. */
+export async function missing(
+  released: string[][],
+  ...sources: AsyncIterable<Name>[]
+): Promise<string[]> {
+  const todays = new Set(RETIRED);
+  for (const source of sources) for await (const name of source) todays.add(name.join(": "));
+  return released
+    .flatMap(([place, ...names]) => names.map((name) => `${place}: ${name}`))
+    .filter((name) => !todays.has(name) && !todays.has(`${name}?`));
+}
 
 /** Schemas, by their place in the fixtures. If an export is renamed, add its new name to the pattern. */
 const SCHEMAS = {
@@ -161,6 +182,7 @@ const STATEFUL = {
 /** Synthesizes a configuration. @returns its stateful resources, outputs, alarms, and the events that its rules match. */
 export async function* deployedNames(root: string, example: string): AsyncIterable<Name> {
   const exported = exportsOf(root);
+  const { lightApp, standInCode } = await import("../helpers/cdk.ts");
   const { context } = JSON.parse(readFileSync(join(root, "cdk.json"), "utf8"));
   const app = lightApp(context);
   const config = (await exported("readConfigFile"))(example);
@@ -194,6 +216,8 @@ const textOf = (value: unknown) => (typeof value === "string" ? value : JSON.str
  * @param run gets arguments and environment, and returns what was printed.
  */
 export async function* printedNames(folder: string, items, run): AsyncIterable<Name> {
+  const { startCliWorld } = await import("../helpers/cli.ts");
+  const { GROUP } = await import("../helpers/scenario.ts");
   const world = await startCliWorld();
   const environment = { ...world.environment, DROVER_BUS: "drover" };
   world.cluster.addGroup({ name: GROUP, instances: 2 });

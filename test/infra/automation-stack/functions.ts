@@ -31,6 +31,7 @@ import { observe } from "../../../lambdas/runtime/handler.ts";
 import { drover } from "../../cli/in-process.ts";
 import { startCliWorld } from "../../helpers/cli.ts";
 import { REPOSITORY, sampleConfig } from "../../helpers/samples.ts";
+import { EXAMPLES } from "./examples.ts";
 import {
   allowedWith,
   app,
@@ -41,6 +42,7 @@ import {
   logicalId,
   newApp,
   synthesize,
+  synthesizeQuiet,
   template,
 } from "./sample-stack.ts";
 
@@ -138,7 +140,7 @@ describe("the functions", () => {
 
   it("need one rule for servers that share a port", async () => {
     const consul = { ...config.consul, address: "https://consul.example.internal:4646" };
-    const { template: shared } = await synthesize({ ...config, consul } as typeof config);
+    const { template: shared } = await synthesizeQuiet({ ...config, consul } as typeof config);
     const [group] = Object.values(shared.findResources("AWS::EC2::SecurityGroup"));
     const egress: Record<string, unknown>[] = group?.Properties.SecurityGroupEgress;
     expect(egress.map(({ FromPort, Description }) => [FromPort, Description])).toContainEqual([
@@ -404,10 +406,9 @@ it("alarms are off only for a reason, which stands in the template", async () =>
 });
 
 describe("cdk-nag", () => {
-  it("finds nothing in either sample", async () => {
+  it("finds nothing in either sample", () => {
     expect(assembly.stacks.map(({ stackName }) => stackName)).toEqual(["drover-automation"]);
-    const minimal = await synthesize(sampleConfig("attach"));
-    expect(minimal.assembly.stacks).toHaveLength(1);
+    expect(EXAMPLES.attach.assembly.stacks).toHaveLength(1);
   });
 
   it("finds nothing whatever the groups are called, and each may be changed by its name", async () => {

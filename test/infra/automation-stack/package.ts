@@ -8,7 +8,8 @@ import { expect, it, vi } from "vitest";
 import * as packages from "../../../infra/package.ts";
 import { functionsOf, parseConfig } from "../../../lambdas/contracts/config/index.ts";
 import { drover } from "../../cli/in-process.ts";
-import { REPOSITORY, sampleConfig, testConfig } from "../../helpers/samples.ts";
+import { REPOSITORY, testConfig } from "../../helpers/samples.ts";
+import { config as sample } from "./sample-stack.ts";
 
 const newFolder = () => mkdtempSync(join(tmpdir(), "drover-package-test-"));
 const read = (folder: string) =>
@@ -38,7 +39,7 @@ it("a package has everything that CloudFormation needs, and says how to deploy i
   const functions = Object.values<{ Type: string; Properties: { Code: object } }>(
     template.Resources,
   ).filter(({ Type }) => Type === "AWS::Lambda::Function");
-  expect(functions).toHaveLength(functionsOf(sampleConfig()).length);
+  expect(functions).toHaveLength(functionsOf(sample).length);
   for (const { Properties } of functions) {
     const key = expect.toSatisfy((name) => files.has(name));
     expect(Properties.Code).toEqual({ S3Bucket: { Ref: "AssetsBucket" }, S3Key: key });
@@ -47,7 +48,7 @@ it("a package has everything that CloudFormation needs, and says how to deploy i
     if (!name.endsWith(".zip")) continue;
     const { "drover.json": config = Buffer.of(), ...code } = unzipSync(zip);
     expect(Object.keys(code)).toEqual(["index.mjs", "index.mjs.map"]);
-    expect(parseConfig(JSON.parse(Buffer.from(config).toString()), name)).toEqual(sampleConfig());
+    expect(parseConfig(JSON.parse(Buffer.from(config).toString()), name)).toEqual(sample);
   }
 });
 

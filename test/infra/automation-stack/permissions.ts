@@ -3,11 +3,9 @@ import { join } from "node:path";
 import { Match, type Template } from "aws-cdk-lib/assertions";
 import { describe, expect, it } from "vitest";
 import { functionFolder } from "../../../infra/bundle.ts";
-import { Rotate } from "../../../lambdas/contracts/config/rotation.ts";
 import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/functions.ts";
 import { InstanceId } from "../../../lambdas/contracts/ids.ts";
 import { introductionNames } from "../../../lambdas/contracts/introduction.ts";
-import { sampleConfig } from "../../helpers/samples.ts";
 import {
   actionsOf,
   allowed,
@@ -19,6 +17,7 @@ import {
   resourcesOf,
   roleStatements,
   type Statement,
+  stackRotating,
   synthesizeQuiet,
   template,
 } from "./sample-stack.ts";
@@ -180,7 +179,7 @@ describe("the policy for the role of the instances", () => {
   });
 
   it("needs no key where the account's own is used", async () => {
-    const { kmsKeyId: _none, ...introduction } = { ...sampleConfig().introduction };
+    const { kmsKeyId: _none, ...introduction } = { ...config.introduction };
     const { rotate: _rotated, ...rest } = config;
     const { template: other } = await synthesizeQuiet({
       ...rest,
@@ -208,11 +207,6 @@ const REFERENCE = "x".repeat(130);
 
 const names = (count: number) =>
   Array.from({ length: count }, (_, n) => `backups/service-${String(n).padStart(3, "0")}`);
-
-async function stackOf(of: readonly object[]): Promise<Template> {
-  const { template } = await synthesizeQuiet({ ...sampleConfig(), rotate: Rotate.parse({ of }) });
-  return template;
-}
 
 function rotationOf(name: string, more: object = {}): object {
   const named = { name: name.replaceAll("/", "-"), kind: "consul-token", secret: name };
@@ -256,7 +250,9 @@ function contextsOf(template: Template, key: string): string[] {
 
 describe("the role of rotate-tokens with 200 rotations, each with a parameter", async () => {
   const all = names(200);
-  const template = await stackOf(all.map((name) => rotationOf(name, { parameter: `/${name}` })));
+  const template = await stackRotating(
+    all.map((name) => rotationOf(name, { parameter: `/${name}` })),
+  );
   const secrets = all.map((name) => secretOf(name));
   const parameters = all.map((name) => parameterOf(name));
 
@@ -309,7 +305,7 @@ describe("the role of rotate-tokens", () => {
       `arn:aws:iam::123456789012:role/${role}`,
     ]);
     const make = { readers, operators };
-    const template = await stackOf(names(120).map((name) => rotationOf(name, { make })));
+    const template = await stackRotating(names(120).map((name) => rotationOf(name, { make })));
     expectToFit(template);
     const [key] = Object.values(template.findResources("AWS::KMS::Key"));
     expect(charactersOf(key?.Properties.KeyPolicy)).toBeLessThanOrEqual(KEY_POLICY);
@@ -317,19 +313,21 @@ describe("the role of rotate-tokens", () => {
 
   it("fits with a group to each rotation", async () => {
     const reload = (name: string) => ({ groups: [name], units: ["backup"] });
-    const template = await stackOf(
+    const template = await stackRotating(
       names(100).map((name) => rotationOf(name, { reload: reload(name) })),
     );
     expectToFit(template);
   });
 
   it("has no more policies than before, as long as one is enough", async () => {
-    expect(lengthsOf(await stackOf(names(20).map((name) => rotationOf(name)))).managed).toEqual([]);
+    expect(
+      lengthsOf(await stackRotating(names(20).map((name) => rotationOf(name)))).managed,
+    ).toEqual([]);
   });
 
   it("is said to be too small before it is deployed", async () => {
     const many = names(500).map((name) => rotationOf(name));
-    await expect(stackOf(many)).rejects.toThrow(
+    await expect(stackRotating(many)).rejects.toThrow(
       /^what drover-rotate-tokens may do takes 1\d policies of 6144 characters, and a role can have 11/,
     );
   });
@@ -344,7 +342,7 @@ function wrapped(count: number): object[] {
 
 describe("the policy of machines that wrapped values are for", () => {
   it("has room for ten paths, each of which is in every statement of it", async () => {
-    const template = await stackOf(wrapped(10));
+    const template = await stackRotating(wrapped(10));
     const statements = managedStatements(template, "drover-wrapped");
     const document = { Version: "2012-10-17", Statement: statements };
     expect(charactersOf(document)).toBeLessThanOrEqual(MANAGED);
@@ -357,7 +355,7 @@ describe("the policy of machines that wrapped values are for", () => {
   });
 
   it("is said to be too small before it is deployed", async () => {
-    await expect(stackOf(wrapped(30))).rejects.toThrow(
+    await expect(stackRotating(wrapped(30))).rejects.toThrow(
       /^rotate\.of: the 30 paths of `wrapped` are \d+ characters more than the policy drover-wrapped takes/,
     );
   });

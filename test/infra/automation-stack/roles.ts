@@ -45,16 +45,28 @@ describe.each([...ROLES, ...OTHER_ROLES].map((role) => [role.title, role] as con
     it("names only actions that exist, with resources and conditions that IAM knows for them", async () => {
       for (const statement of role.allowing) {
         for (const action of actionsOf(statement).filter((each) => !each.includes("*"))) {
-          const problems = await Promise.all(
-            resourcesOf(statement).map((each) => problemOf(statement, action, String(each))),
-          );
-          // The CDK merges statements, so an action need not fit all of their resources.
-          expect.soft(problems, `${action}: ${problems}`).toContain(undefined);
+          expect.soft(await problemsOf(statement, action), action).toEqual([]);
         }
       }
     });
   },
 );
+
+/** The evaluator is slow, and the roles have much in common. */
+const PROBLEMS = new Map<string, string | undefined>();
+
+/** None if the action fits one resource. The CDK merges statements, so it need not fit all. */
+async function problemsOf(statement: Statement, action: string) {
+  const problems: string[] = [];
+  for (const pattern of resourcesOf(statement).map(String)) {
+    const key = JSON.stringify([action, pattern, statement.Condition]);
+    if (!PROBLEMS.has(key)) PROBLEMS.set(key, await problemOf(statement, action, pattern));
+    const problem = PROBLEMS.get(key);
+    if (problem === undefined) return [];
+    problems.push(problem);
+  }
+  return problems.length > 0 ? problems : ["no resource"];
+}
 
 /** Why a statement can never allow an action on a resource. IAM itself accepts such a policy without a word. */
 async function problemOf({ Condition = {} }: Statement, action: string, pattern: string) {

@@ -1,7 +1,5 @@
 import { describe, expect, it } from "vitest";
 import { functionsOf } from "../../../lambdas/contracts/config/index.ts";
-import { Rotate } from "../../../lambdas/contracts/config/rotation.ts";
-import { sampleConfig } from "../../helpers/samples.ts";
 import {
   actionsOf,
   allowed,
@@ -10,8 +8,8 @@ import {
   config,
   logicalId,
   managedStatements,
+  stackRotating,
   synthesize,
-  synthesizeQuiet,
   template,
 } from "./sample-stack.ts";
 
@@ -21,13 +19,7 @@ const secret = (name: string) =>
   `arn:aws:secretsmanager:eu-central-1:123456789012:secret:${name}-??????`;
 
 /** What is rotated, as a stack of its own. */
-async function stackOf(...of: object[]) {
-  const { template: made } = await synthesizeQuiet({
-    ...sampleConfig(),
-    rotate: Rotate.parse({ of }),
-  });
-  return made;
-}
+const stackOf = (...of: object[]) => stackRotating(of);
 /** What the others are let in with at Nomad: it is watched, whatever is rotated. */
 const WATCHED = [secret("drover/nomad-client-certificate"), secret("drover/nomad-token")];
 const TOKEN = { name: "one", kind: "consul-token", secret: "one", startedBy: "schedule" };
@@ -76,15 +68,18 @@ describe("rotation", () => {
     }
   });
 
-  it.each([
-    [4 * 3_600, "rate(4 hours)"],
-    [86_400, "rate(1 day)"],
-  ])("every %i s is %s", async (everySeconds, expression) => {
-    const made = await stackOf({
-      ...{ ...TOKEN, startedBy: "secrets-manager", everySeconds },
+  it("is every so many hours or days", async () => {
+    const every = (name: string, everySeconds: number) => ({
+      ...{ ...TOKEN, name, secret: name, startedBy: "secrets-manager", everySeconds },
       ...{ verifySeconds: 60, graceSeconds: 60 },
     });
-    made.hasResourceProperties(SCHEDULE, { RotationRules: { ScheduleExpression: expression } });
+    const made = await stackOf(every("hours", 4 * 3_600), every("day", 86_400));
+    for (const [SecretId, ScheduleExpression] of [
+      ["hours", "rate(4 hours)"],
+      ["day", "rate(1 day)"],
+    ]) {
+      made.hasResourceProperties(SCHEDULE, { SecretId, RotationRules: { ScheduleExpression } });
+    }
   });
 
   it.each([3_600, 5 * 86_400 + 3_600])(
@@ -166,10 +161,7 @@ it.each([
 ])(
   "rotation of %s is the function with its look and alarms, and reads what is watched and no more",
   async (_, of) => {
-    const { template: made } = await synthesize({
-      ...sampleConfig(),
-      rotate: Rotate.parse({ of }),
-    });
+    const made = await stackRotating(of, synthesize);
     arnOf(made, "AWS::Lambda::Function", "RotateTokens");
     expect(allowedWith(made, "rotate-tokens", "secretsmanager:")).toEqual([
       [["secretsmanager:GetSecretValue"], WATCHED],

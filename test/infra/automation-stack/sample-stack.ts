@@ -4,6 +4,7 @@ import type { App } from "aws-cdk-lib";
 import { Template } from "aws-cdk-lib/assertions";
 import { buildApp } from "../../../infra/build-app.ts";
 import type { Config } from "../../../lambdas/contracts/config/index.ts";
+import { Rotate } from "../../../lambdas/contracts/config/rotation.ts";
 import type { FunctionName } from "../../../lambdas/contracts/functions.ts";
 import { lightApp, standInCode } from "../../helpers/cdk.ts";
 import { REPOSITORY, sampleConfig } from "../../helpers/samples.ts";
@@ -105,4 +106,10 @@ export async function synthesize(config: Config) {
 /** The same without alarms, which are a third of the resources, for a test that looks at none. */
 export function synthesizeQuiet(config: Config) {
   return synthesize({ ...config, alarms: { off: true, because: "The test looks at no alarm." } });
+}
+
+/** The sample with other rotations, and without the functions that have no part in them. */
+export async function stackRotating(of: readonly object[], synthesizeWith = synthesizeQuiet) {
+  const { notifications: _notify, runbooks: _runRunbook, ...rest } = config;
+  return (await synthesizeWith({ ...rest, rotate: Rotate.parse({ of }) })).template;
 }

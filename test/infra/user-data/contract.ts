@@ -10,6 +10,8 @@ import {
   worldOf,
 } from "./machine.ts";
 
+const IN_EC2 = { isInEc2: true };
+
 /**
  * What infra/machines/user-data.sh does with a Vault or OpenBao, real or not.
  * @param options.eachTest starts a server for each test. A new model makes the same tokens again, so jq has less to do.
@@ -27,12 +29,13 @@ export function userDataContract(
     }, 60_000);
     (eachTest ? afterEach : afterAll)(() => server?.stop());
     beforeEach(async () => {
-      world = worldOf(server, await introductionBy(server));
+      world = worldOf(server, await introductionBy(server), { isInEc2: false });
     });
 
     it("unwraps, logs in, reports, configures both agents, starts them, and shows no secret", async () => {
       const { machine, wire, boot } = await world.machine();
-      const { status, printed } = await boot();
+      machine.noteTools();
+      const { status, printed } = await boot(600, IN_EC2);
       expect([status, printed]).toEqual([0, expect.stringContaining(INSTANCE)]);
       const token = machine.read("state/vault-token")?.trim() ?? "";
       const { body } = await call(server, "GET", "auth/token/lookup-self", { token });
@@ -97,9 +100,9 @@ function userDataAgain(world: () => UserDataWorld): void {
     it("it does nothing with the same introduction, or with none", async () => {
       const { machine, boot, calls, told, token } = await joined();
       const first = token();
-      expect(await boot()).toEqual(AGAIN);
+      expect(await boot(600, IN_EC2)).toEqual(AGAIN);
       machine.withdraw();
-      expect(await boot()).toEqual(AGAIN);
+      expect(await boot(600, IN_EC2)).toEqual(AGAIN);
       expect([calls(), told()]).toEqual([[], []]);
       // A secret id logs in once, so the token of that login has to be there still.
       expect(token()).toBe(first);
@@ -110,7 +113,7 @@ function userDataAgain(world: () => UserDataWorld): void {
       const { machine, boot, told, token } = await joined();
       const first = token();
       machine.introduce({ ...(await introductionBy(world().server)), consulToken: "another" });
-      expect(await boot()).toMatchObject({ status: 0 });
+      expect(await boot(600, IN_EC2)).toMatchObject({ status: 0 });
       const { body } = await lookUp(token());
       expect(token()).not.toBe(first);
       expect(machine.report).toEqual({ vaultTokenAccessor: body.data.accessor });
@@ -150,10 +153,10 @@ function userDataAgain(world: () => UserDataWorld): void {
       const { machine, boot } = await joined();
       machine.withdraw();
       const states = ["Warmed:Running"];
-      const impatient = await boot(0, { states });
+      const impatient = await boot(0, { ...IN_EC2, states });
       expect(impatient).toMatchObject({ status: 1 });
       expect(impatient.printed).toContain("there is no introduction");
-      const booted = boot(600, { states });
+      const booted = boot(600, { ...IN_EC2, states });
       await expect.poll(() => machine.commands.match(/get-parameter/g)?.length).toBeGreaterThan(4);
       machine.introduce(await introductionBy(world().server));
       expect((await booted).printed).toContain(`${INSTANCE} is introduced as`);
@@ -174,7 +177,7 @@ function userDataAgain(world: () => UserDataWorld): void {
     const copied = machine.read("state/introduced")?.replace(INSTANCE, "i-0fedcba9876543210") ?? "";
     machine.write("state/introduced", copied);
     machine.introduce(await introductionBy(world().server));
-    expect((await boot()).printed).toContain(`${INSTANCE} is introduced as`);
+    expect((await boot(600, IN_EC2)).printed).toContain(`${INSTANCE} is introduced as`);
   });
 }
 

@@ -13,13 +13,14 @@ import type { ServerResponse } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
-import { onTestFinished } from "vitest";
+import { onTestFinished, vi } from "vitest";
 import { NodeId } from "../../../lambdas/contracts/ids.ts";
 import {
   type IntroductionParameter,
   IntroductionReport,
 } from "../../../lambdas/contracts/introduction.ts";
 import { NODE_ROLE } from "../../../local/vault/set-up.ts";
+import { startModelVault } from "../../contract-suites/vault/model.ts";
 import { type VaultServer, vaultOf } from "../../contract-suites/vault/server.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
 import { type Heard, reply, startScriptedServer } from "../../helpers/scripted-server.ts";
@@ -44,6 +45,8 @@ interface BootOptions {
   readonly returnSeconds?: number;
   /** What the metadata say at each look, then InService. @default [] */
   readonly states?: readonly string[];
+  /** Outside EC2 it is told who it is, which spares it six runs of curl. @default true */
+  readonly isInEc2?: boolean;
 }
 
 /** An instance that can be booted again and again. */
@@ -73,6 +76,10 @@ export class Machine {
     );
     this.#command("systemctl", failing("systemctl"));
     this.#command("jq", cachedJq());
+  }
+
+  /** From now on `commands` and `environments` have all tools too, at the price of a shell for each. */
+  noteTools(): void {
     for (const tool of TOOLS) this.#command(tool, `exec ${pathOf(tool)} "$@"`);
   }
 
@@ -156,6 +163,7 @@ export class Machine {
       env: {
         PATH: `${this.file("bin")}:${process.env.PATH}`,
         IMDS: imds.address,
+        ...(options.isInEc2 === false && { NODE_ID: INSTANCE, AWS_REGION: "eu-central-1" }),
         VAULT_ADDR: vaultAddress,
         VAULT_CREATION_PATH: `auth/approle/role/${NODE_ROLE}/custom-secret-id`,
         PAUSE_SECONDS: "0",
@@ -285,6 +293,14 @@ function forward(address: string, { url, method, headers, body }: Heard): Promis
   });
 }
 
+const LOADED_AT = new Date();
+
+/** A new model that gives the same answers as the last one, times included, so that jq has less to do. */
+export function startSameVault(): Promise<VaultServer> {
+  vi.setSystemTime(LOADED_AT);
+  return startModelVault().finally(() => vi.useRealTimers());
+}
+
 /** An introduction with all there can be in it. */
 type Vaulted = Required<Omit<IntroductionParameter, "cluster">>;
 
@@ -309,7 +325,7 @@ export function secretIdIn(heard: readonly Heard[]): string {
 export type UserDataWorld = ReturnType<typeof worldOf>;
 
 /** A Vault, and machines with a wire to it, which have this introduction or another. */
-export function worldOf(server: VaultServer, introduction: Vaulted) {
+export function worldOf(server: VaultServer, introduction: Vaulted, usual: BootOptions = {}) {
   return {
     server,
     introduction,
@@ -318,7 +334,7 @@ export function worldOf(server: VaultServer, introduction: Vaulted) {
       const wire = await startWire(server.address, mishaps);
       const machine = new Machine(given, fails);
       const boot = (patienceSeconds = 600, more: BootOptions = {}) =>
-        machine.boot({ vaultAddress: wire.address, patienceSeconds, ...more });
+        machine.boot({ vaultAddress: wire.address, patienceSeconds, ...usual, ...more });
       return { wire, machine, boot };
     },
   };
