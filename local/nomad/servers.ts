@@ -207,7 +207,7 @@ export class RootKeys {
 
   rotate(): void {
     for (const key of this.all) key.state = "inactive";
-    const pair = onlyOnce(() => generateKeyPairSync("rsa", { modulusLength: 2_048 }));
+    const pair = onlyOnce(nextPair);
     const id = this.#source.newId();
     this.all.push({ id, createdAt: this.#source.now(), state: "active", pair });
   }
@@ -227,6 +227,17 @@ export class RootKeys {
     const text = `${encode({ alg: "RS256", typ: "JWT", kid: key.id })}.${encode(claims)}`;
     return `${text}.${sign("sha256", Buffer.from(text), key.pair().privateKey).toString("base64url")}`;
   }
+}
+
+/** Making an RSA key takes as long as a whole test. Models use these in turn, so that no story sees one twice. */
+const PAIRS: KeyPairKeyObjectResult[] = [];
+const MAX_PAIRS = 8;
+
+function nextPair(): KeyPairKeyObjectResult {
+  const oldest = PAIRS.length === MAX_PAIRS ? PAIRS.shift() : undefined;
+  const pair = oldest ?? generateKeyPairSync("rsa", { modulusLength: 2_048 });
+  PAIRS.push(pair);
+  return pair;
 }
 
 function onlyOnce<Value>(make: () => Value): () => Value {
