@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, expect, it } from "vitest";
+import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import {
   type Cluster,
   type OwnCluster,
@@ -6,9 +6,10 @@ import {
   startOwnCluster,
 } from "../contract-suites/nomad/clusters.ts";
 import { jobBody, runOn } from "../contract-suites/nomad/jobs.ts";
+import { program } from "./machinery/programs.ts";
 import { drover, history, historyUntil, wholeHistory } from "./world/cli.ts";
 import { HEALING_GROUP, TOLERANCE_SECONDS } from "./world/names.ts";
-import { type RealNomadAgents, realNomadAgents, withRealNomad } from "./world/real-nomad.ts";
+import { type RealNomadAgents, realNomadAgents } from "./world/real-nomad.ts";
 import { expectAllDone } from "./world/traces.ts";
 import { startWorld, type World } from "./world/world.ts";
 
@@ -24,7 +25,7 @@ const PACK = "pack";
 const FOUND_WITHIN_SECONDS = 500;
 const SAYS = "nomad.service: Main process exited, code=exited, status=1/FAILURE";
 
-withRealNomad("the agent of a real Nomad client dies", (bin) => {
+describe("the agent of a real Nomad client dies", () => {
   let nomad: OwnCluster;
   let world: World;
   let agents: RealNomadAgents;
@@ -32,7 +33,7 @@ withRealNomad("the agent of a real Nomad client dies", (bin) => {
 
   beforeAll(async () => {
     const places = INSTANCES.map((instanceId) => ({ instanceId, zone: "eu-central-1a" }));
-    nomad = await startOwnCluster(bin, places);
+    nomad = await startOwnCluster(program("nomad"), places);
     world = await startWorld({
       instances: INSTANCES,
       group: HEALING_GROUP,
@@ -134,13 +135,13 @@ interface Allocation {
   readonly TaskStates: Record<string, { readonly FinishedAt: string }>;
 }
 
-withRealNomad("a real Nomad client", (bin) => {
+describe("a real Nomad client", () => {
   let nomad: Cluster;
   let world: World;
   const letGoAt = new Map<string, number>();
 
   beforeAll(async () => {
-    nomad = await startOwnCluster(bin);
+    nomad = await startOwnCluster(program("nomad"));
     const instances = nomad.nodes.map(({ instanceId }) => instanceId);
     const nomadToken = await nomad.createToken("drover");
     world = await startWorld({ instances, nomadToken, nomadAddress: nomad.address });

@@ -20,11 +20,26 @@ async function main(): Promise<void> {
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
     process.on(signal, () => interruption.abort(new Interrupted(`interrupted by ${signal}`)));
   }
-  await mkdir(LOGS, { recursive: true });
+  const inSandbox = (name: string, run: Run): Promise<void> =>
+    sandbox(join(LOGS, name), interruption.signal, run);
+  await inSandbox("install", (processes) =>
+    timed("the real programs are installed", () => installPrograms(processes)),
+  );
+  const parts = Object.entries(partsFor(process.argv.slice(2)));
+  for (const end of await Promise.allSettled(parts.map(([name, run]) => inSandbox(name, run)))) {
+    if (end.status === "rejected") throw end.reason;
+  }
+}
+
+type Run = (processes: Processes, folder: string) => Promise<void>;
+
+/** Gives a part its own processes, logs and folder. */
+async function sandbox(logs: string, interrupted: AbortSignal, run: Run): Promise<void> {
+  await mkdir(logs, { recursive: true });
   const folder = await mkdtemp(join(tmpdir(), "drover-e2e-"));
-  const processes = new Processes(LOGS, interruption.signal);
+  const processes = new Processes(logs, interrupted);
   try {
-    await test(processes, folder);
+    await run(processes, folder);
   } finally {
     await processes.stopAll();
     // What left its process group is known by the folder; /proc is Linux's.
@@ -33,47 +48,43 @@ async function main(): Promise<void> {
   }
 }
 
+/** It waits for more than ten minutes, so it gets a deployment of its own. */
+const ON_REAL_NOMAD = "test/e2e/real-nomad.test.ts";
+
 /**
- * Runs the tests of the deployed app, and beside them those of `real/`. The arguments are vitest's. If they name files,
- * only those tests of the deployed app run.
+ * The parts that run side by side, by their names.
+ * @param args are vitest's. If they name files, only those tests of the deployed app run.
  */
-async function test(processes: Processes, folder: string): Promise<void> {
-  await timed("the real programs are installed", () => installPrograms(processes));
-  const args = process.argv.slice(2);
-  const runs = [testDeployed(processes, folder, args)];
-  if (args.every((arg) => arg.startsWith("--"))) {
-    const withOwnResults = args.map((arg) => arg.replace(/\.json$/, "-real.json"));
-    runs.push(
-      vitest(processes, "test/e2e/real", withOwnResults, { ...process.env, TMPDIR: folder }),
-    );
-  }
-  for (const end of await Promise.allSettled(runs)) {
-    if (end.status === "rejected") throw end.reason;
-  }
+function partsFor(args: readonly string[]): Record<string, Run> {
+  if (!args.every((arg) => arg.startsWith("--"))) return { deployed: onDeployedApp(args) };
+  const withOwnResults = (name: string): string[] =>
+    args.map((arg) => arg.replace(/\.json$/, `-${name}.json`));
+  return {
+    deployed: onDeployedApp([...args, `--exclude=${ON_REAL_NOMAD}`]),
+    "real-nomad": onDeployedApp([...withOwnResults("real-nomad"), ON_REAL_NOMAD], 14_500),
+    real: (processes, TMPDIR) =>
+      vitest(processes, "test/e2e/real", withOwnResults("real"), { ...process.env, TMPDIR }),
+  };
 }
 
-async function testDeployed(
-  processes: Processes,
-  folder: string,
-  args: readonly string[],
-): Promise<void> {
-  // These stay unused for minutes, so they lie below the ports that Nomad and the kernel give to other tests.
-  const ports = await freePorts(4, randomInt(10_000, 19_000));
-  const [port = 0, autoScalingPort = 0, systemsManagerPort = 0, nomadPort = 0] = ports;
-  const env = await timed("MiniStack runs", () => startMiniStack(processes, { port, folder }));
-  const { servers, stop } = await timed("Consul and OpenBao run", startServers);
-  try {
-    const cluster = { ...servers, autoScalingPort, systemsManagerPort, nomadPort };
-    const deployment = await timed("the app is deployed", () =>
-      deploy(processes, env, { folder, ...cluster }),
-    );
-    if (!process.env.NOMAD_BIN)
-      console.log("NOMAD_BIN is not set: the deployed functions work on a model of Nomad");
-    const settings = settingsVariable({ ...deployment, ...servers });
-    await vitest(processes, "test/e2e", args, { ...env, ...settings });
-  } finally {
-    await stop();
-  }
+/** @param lowestPort its ports stay unused for minutes, so they lie below those that Nomad and the kernel give to others. */
+function onDeployedApp(args: readonly string[], lowestPort = 10_000): Run {
+  return async (processes, folder) => {
+    const ports = await freePorts(4, lowestPort + randomInt(4_000));
+    const [port = 0, autoScalingPort = 0, systemsManagerPort = 0, nomadPort = 0] = ports;
+    const env = await timed("MiniStack runs", () => startMiniStack(processes, { port, folder }));
+    const { servers, stop } = await timed("Consul and OpenBao run", () => startServers(processes));
+    try {
+      const cluster = { ...servers, autoScalingPort, systemsManagerPort, nomadPort };
+      const deployment = await timed("the app is deployed", () =>
+        deploy(processes, env, { folder, ...cluster }),
+      );
+      const settings = settingsVariable({ ...deployment, ...servers });
+      await vitest(processes, "test/e2e", args, { ...env, ...settings });
+    } finally {
+      await stop();
+    }
+  };
 }
 
 function vitest(

@@ -1,5 +1,4 @@
 import { writeFile } from "node:fs/promises";
-import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { setUpRotationOverHttp } from "../../../local/vault/set-up.ts";
 import {
@@ -9,14 +8,7 @@ import {
 } from "../../contract-suites/consul/real-consul.ts";
 import { asOperator, setUpOpenBao, startRealOpenBao } from "../../contract-suites/vault/openbao.ts";
 import type { Servers } from "../settings.ts";
-import {
-  ACCOUNT,
-  emulatorEnvironment,
-  harmless,
-  LOGS,
-  type Processes,
-  REGION,
-} from "./processes.ts";
+import { ACCOUNT, emulatorEnvironment, harmless, type Processes, REGION } from "./processes.ts";
 import { program } from "./programs.ts";
 
 interface Running {
@@ -33,11 +25,11 @@ interface Stoppable {
  * Starts a real Consul and a real OpenBao and sets them up for Drover as docs/ tells operators
  * to.
  */
-export async function startServers(): Promise<Running> {
+export async function startServers(processes: Processes): Promise<Running> {
   const started: (Stoppable & { readonly name: string })[] = [];
   async function stop(): Promise<void> {
     for (const { name, log, stop } of started) {
-      await writeFile(join(LOGS, `${name}.log`), log());
+      await writeFile(processes.logFile({ name }), log());
       await stop();
     }
   }
