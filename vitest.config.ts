@@ -25,7 +25,14 @@ export default defineConfig({
     expect: { poll: { timeout: HANGS_MILLISECONDS } },
     // Each worker loads and optimizes all code anew. CI pays for that, since tests of the CLI wait most of the time.
     maxWorkers: process.env.CI ? 4 : Math.min(4, availableParallelism()),
-    execArgv: ["--max-semi-space-size=64"],
+    // The workers keep the cores busy, so V8's own threads would only add their overhead.
+    execArgv: [
+      "--max-semi-space-size=64",
+      "--min-semi-space-size=64",
+      "--initial-old-space-size=512",
+      "--single-threaded-gc",
+      "--v8-pool-size=1",
+    ],
     fsModuleCache: true,
     restoreMocks: true,
     unstubEnvs: true,
