@@ -213,7 +213,7 @@ function unlessMissing(error: unknown): undefined {
 }
 
 /** MiniStack's own, in which all functions write. */
-export const FUNCTIONS_LOG = join(REPOSITORY, ".drover/e2e-logs/ministack.log");
+export const FUNCTIONS_LOG = join(REPOSITORY, ".drover/e2e-logs/deployed/ministack.log");
 
 /** Has rotate-tokens look at all rotations, as the rule does that comes each five minutes. */
 export async function lookAtRotations(): Promise<void> {
