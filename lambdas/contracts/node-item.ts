@@ -248,8 +248,12 @@ const ProgressItem = z.object({
   brokenJobs: z.array(z.string()).readonly().optional(),
   /** Allocations whose successors need not be waited for: they are healthy, or it was not or only stood in. */
   settled: z.array(z.string()).readonly().optional(),
+  /** Allocations that something else has moved, and whose disks were still being copied. */
+  copying: z.array(z.string()).readonly().optional(),
   /** Allocations whose migrating disks have arrived. */
   copied: z.array(z.string()).readonly().optional(),
+  /** Since when the agent has not answered, after a successor with one of its disks had started. */
+  unansweredSince: Instant.optional(),
   /** When the first drain of this work began, by Nomad's clock. */
   movingSince: Instant.optional(),
   /** The task groups whose count has to be restored. */

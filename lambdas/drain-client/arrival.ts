@@ -34,8 +34,9 @@ export const watchServices: Step = {
     const allocations = await readCurrent(pass, node);
     const left = (await readAllocations(pass, node.id)).filter((each) => isDiskLeft(pass, each));
     // A node that Nomad has given up with its tasks has to be replaceable.
-    if (left.some(({ clientStatus }) => !isSilent(node) || clientStatus === "complete"))
-      return callOff(pass, WITHOUT_DATA);
+    const isCutOff = (each: Allocation): boolean =>
+      each.clientStatus === "complete" && isDiskUnderWay(pass, each);
+    if (left.some((each) => !isSilent(node) || isCutOff(each))) return callOff(pass, WITHOUT_DATA);
     const open = (await follow(pass, allocations)).filter((move) => isAwaited(pass, move));
     const trouble = await checkSuccessors(pass, open);
     if (trouble || !drain.noDeadline) return trouble ?? next;
@@ -60,16 +61,21 @@ async function watchDisks(pass: Pass): Promise<void> {
   }
 }
 
-/** Whether this drain has moved an allocation whose disk is not known to have arrived. */
+/** Whether its disk has been on its way during this drain, and is not known to have arrived. */
 function isDiskUnderWay(pass: Pass, allocation: Allocation): boolean {
   const { outline, nextId } = allocation;
-  if (outline?.disk !== "migrate" || !nextId || !hasMoved(pass, allocation)) return false;
-  return !pass.record.progress.copied?.includes(shortId(allocation));
+  const { copying, copied } = pass.record.progress;
+  const id = shortId(allocation);
+  if (outline?.disk !== "migrate" || !nextId || copied?.includes(id)) return false;
+  return hasMoved(pass, allocation) || Boolean(copying?.includes(id));
 }
+
+/** Nomad misses an agent within this time, in clusters of up to 2,500 nodes whose leader stays. */
+const MISSED_WITHIN_SECONDS = 120;
 
 /**
  * A successor also starts when its copy breaks off, and long before Nomad misses the agent. So a disk has arrived only if
- * the agent still answers after that start.
+ * the agent still answers after that start, or goes on sending heartbeats.
  */
 async function confirmCopies(
   pass: Pass,
@@ -80,9 +86,13 @@ async function confirmCopies(
   try {
     const open = (await readMoves(pass, underWay)).filter(({ needsDisk }) => needsDisk);
     const started = underWay.filter((each) => !open.some(({ from }) => from === each));
-    if (started.length === 0 || !(await pass.ports.nomad.disk(node.id))) return;
-    const { copied = [] } = pass.record.progress;
-    pass.progress({ copied: [...copied, ...started.map(shortId)] });
+    if (started.length === 0) return;
+    const { copied = [], unansweredSince = pass.now } = pass.record.progress;
+    const isAlive =
+      secondsBetween(unansweredSince, pass.now) >= MISSED_WITHIN_SECONDS ||
+      (await pass.ports.nomad.disk(node.id)) !== undefined;
+    if (!isAlive) return pass.progress({ unansweredSince });
+    pass.progress({ copied: [...copied, ...started.map(shortId)], unansweredSince: undefined });
   } catch (error) {
     // A forced drain has to go on. The next pass asks again.
     if (!(error instanceof PortError)) throw error;
@@ -209,8 +219,11 @@ async function follow(pass: Pass, allocations: readonly Allocation[]): Promise<M
   );
   if (followed.length + earlier.length === 0) return [];
   const moves = (await readMoves(pass, [...followed, ...earlier]))
-    .filter((move) => !earlier.includes(move.from) || isFetching(move))
-    .map((move) => (isDiskUnderWay(pass, move.from) ? { ...move, needsDisk: true } : move));
+    .map((move) => (isDiskUnderWay(pass, move.from) ? { ...move, needsDisk: true } : move))
+    .filter((move) => !earlier.includes(move.from) || isFetching(move));
+  const { copying = [] } = pass.record.progress;
+  const found = moves.filter(({ from }) => earlier.includes(from)).map(({ from }) => shortId(from));
+  if (found.length > 0) pass.progress({ copying: [...new Set([...copying, ...found])] });
   const arrived = moves.filter(({ state }) => state === "arrived").map(({ from }) => shortId(from));
   settle(pass, arrived);
   return moves.filter(

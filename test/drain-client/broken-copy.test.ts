@@ -22,6 +22,22 @@ describe("an agent that dies while a successor copies its disk", () => {
   });
 
   it.each([
+    ["a scale-in", (world) => world.scaleIn(), "cut-short"],
+    ["a replacement", (world) => world.askFor("Replace"), "held-off"],
+  ])("is named in %s if an operator's drain has begun the copy", async (_how, begin, outcome) => {
+    const world = await Services.atWork({}, { ...SHOP, disk: DISK });
+    const spec = { deadlineNanoseconds: 0, ignoreSystemJobs: false };
+    world.nomad.writes.drain(world.node(), spec, { markEligible: false, meta: null });
+    await afterItsStop(world, 5);
+    world.nomad.writes.setEligibility(world.node(), true);
+    begin(world);
+    await world.clock.advance(30);
+    world.nomad.stopAgent(world.node().id);
+    expect(await world.finished()).toBe(outcome);
+    expect((await world.record()).finished.why).toContain("disk was not copied: shop");
+  });
+
+  it.each([
     ["comes back", 5],
     ["stays away", 3_000],
   ])("and %s keeps its instance, which has the data, in a replacement", async (_how, seconds) => {
@@ -38,14 +54,31 @@ describe("an agent that dies while a successor copies its disk", () => {
   });
 });
 
-it("a node that was down before the request is replaced, and its disk is named", async () => {
-  const world = await Services.atWork({}, { ...SHOP, disk: DISK });
-  world.nomad.stopAgent(world.node().id);
-  await world.until(() => world.node().status === "down");
+it("a node that dies before its tasks have stopped is replaced, whatever ran on it before", async () => {
+  const disk = { ...DISK, copySeconds: 5 };
+  const job = { ...SHOP, stopTakesSeconds: 30, killTimeoutSeconds: 40, disk };
+  const world = await Services.atWork({}, job);
+  world.nomad.registerJob({ ...job, image: "2" });
+  await world.clock.advance(200);
+  const before = world.nomad.allocationsOn(world.node().id);
+  expect(before.map(({ clientStatus }) => clientStatus)).toEqual(["complete", "running"]);
   world.askFor("Replace");
+  await world.until(() => world.node().drain);
+  await world.clock.advance(3);
+  world.nomad.stopAgent(world.node().id);
   expect(await world.finished()).toBe("cut-short");
   expect(world.cluster.aws.ec2.find(world.first).state).toBe("terminated");
   expect((await world.record()).finished.why).toContain("disk was not copied: shop");
+});
+
+it("an agent that lives but tells no stats delays the end by two minutes", async () => {
+  const ports = (all) => ({ ...all, nomad: { ...all.nomad, disk: async () => undefined } });
+  const world = await Services.atWork({ ports }, { ...SHOP, disk: DISK });
+  world.scaleIn();
+  expect(await world.finished()).toBe("drained");
+  const heldSeconds = (world.letGoAt() - world.lastStopAt()) / 1_000;
+  expect(heldSeconds - DISK.copySeconds).toBeGreaterThanOrEqual(120);
+  expect(heldSeconds - DISK.copySeconds).toBeLessThan(130);
 });
 
 it("an agent that dies after the copy is not blamed for the disk", async () => {
