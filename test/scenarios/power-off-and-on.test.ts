@@ -23,7 +23,7 @@ it("gives a node work again whose instance was stopped and runs again", async ()
   expect(await scenario.history()).toContainEqual(
     expect.stringContaining("stopped, and runs again"),
   );
-  expect((await scenario.record())?.finished).toBeDefined();
+  expect((await scenario.record())?.finished?.outcome).toBe("cancelled");
 });
 
 it("keeps it without work for as long as an operator has asked", async () => {

@@ -35,7 +35,8 @@ it("stores no field that it has neither read nor declared", async () => {
   const world = await Scenario.atWork();
   await world.scaleInAndBegin();
   const { nodes } = (await world.ports.worker("drain-client")).ports;
-  expect(await nodes.put({ ...(await nodes.get(world.first)), token: "s3cr3t" })).toBeDefined();
+  const written = await nodes.put({ ...(await nodes.get(world.first)), token: "s3cr3t" });
+  expect(written).toMatchObject({ version: (await world.record())?.version });
   expect(JSON.stringify(world.ports.table.items())).not.toContain("s3cr3t");
 });
 
