@@ -194,8 +194,13 @@ export class Narrator {
       this.printSettled(new Date());
       if (isSo()) return;
       if (Date.now() > this.#endsAt) this.#fail(`this did not happen in time: ${what}`);
-      await sleep(LOOK_MILLISECONDS);
+      await this.pause(LOOK_MILLISECONDS);
     }
+  }
+
+  /** Lets time pass. A story waits nowhere else. */
+  pause(milliseconds: number): Promise<void> {
+    return sleep(milliseconds);
   }
 
   /**

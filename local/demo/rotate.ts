@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import * as z from "zod";
 import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
@@ -154,23 +153,25 @@ function startConsumer({ cluster, addresses }: LocalStack, tell: (text: string) 
     refusals.push(why);
     tell(`WAS REFUSED: ${why}`);
   };
-  const run = async () => {
-    let held = heldIn(cluster.aws);
-    let known: string | undefined;
-    for (let second = 0; !isStopped; second++) {
-      if (second % REREAD_SECONDS === 0) {
-        held = heldIn(cluster.aws);
-        await use("POST", "auth/token/renew-self", held.token);
-        if (held.accessor !== known)
-          tell(`reads a token in the secret, accessor ${held.accessor}, and renews it`);
-        known = held.accessor;
-      }
-      calls += 1;
-      await use("GET", READABLE_PATH, held.token);
-      await sleep(1_000);
+  let held = heldIn(cluster.aws);
+  let known: string | undefined;
+  const run = async (): Promise<void> => {
+    if (isStopped) return;
+    if (calls % REREAD_SECONDS === 0) {
+      held = heldIn(cluster.aws);
+      await use("POST", "auth/token/renew-self", held.token);
+      if (held.accessor !== known)
+        tell(`reads a token in the secret, accessor ${held.accessor}, and renews it`);
+      known = held.accessor;
     }
+    calls += 1;
+    await use("GET", READABLE_PATH, held.token);
+    cluster.aws.clock.in(1, () => {
+      running = run();
+      return running;
+    });
   };
-  const running = run();
+  let running = run();
   return {
     refusals,
     call,

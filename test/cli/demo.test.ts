@@ -9,8 +9,8 @@ import { JOIN_MOMENTS, join, launch } from "../../local/demo/stories.ts";
 import { watch } from "../../local/demo/watch.ts";
 import type { LocalStack } from "../../local/stack/stack.ts";
 import { VaultModel } from "../../local/vault/model.ts";
-import { type CliRun, runCli } from "../helpers/cli.ts";
-import { drover } from "./in-process.ts";
+import type { CliRun } from "../helpers/cli.ts";
+import { fastDemo } from "./fast-demo.ts";
 
 describe("drover demo", () => {
   let timeline: CliRun;
@@ -18,14 +18,13 @@ describe("drover demo", () => {
   let rotation: CliRun;
 
   beforeAll(async () => {
-    // Each demo sets the variables of its process.
-    const inItsOwn = runCli(["demo", "--story", "rotate"]);
     const play = vi.spyOn(join, "play");
-    timeline = await drover(["demo"]);
+    timeline = await fastDemo();
     // The same ending is printed the other way.
     play.mockReturnValue(play.mock.results[0].value);
-    json = await drover(["demo", "--json"]);
-    rotation = await inItsOwn;
+    json = await fastDemo("--json");
+    play.mockRestore();
+    rotation = await fastDemo("--story", "rotate");
   });
 
   it("shows an instance's life from its launch to nothing left, in order", () => {
