@@ -7,6 +7,7 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
+  statSync,
   symlinkSync,
   writeFileSync,
 } from "node:fs";
@@ -65,19 +66,26 @@ const WAYS = [
   ["the git URL globally", url, true],
 ] as const;
 const installs = new Map();
-// All come first: the demos run in real time, and must not starve.
+// All come first: the demo runs in real time, and must not starve.
 await Promise.all(
   WAYS.map(async ([name, spec, isGlobal]) =>
     installs.set(name, await install(name, await spec, isGlobal)),
   ),
 );
 
-it("every installation plays the demo", async () => {
-  const played = await Promise.all([...installs.values()].map(({ drover }) => drover("demo")));
-  for (const timeline of played) expect(timeline).toMatch(/Drover +\* .*No task was killed/s);
+it("plays the demo in real time", async () => {
+  const { drover } = installs.get(WAYS[0][0]);
+  expect(await drover("demo")).toMatch(/Drover +\* .*No task was killed/s);
 });
 
-describe.concurrent.each(WAYS)("%s", (name) => {
+// This story loads all that the demo needs, and waits for nothing.
+it.each(WAYS.slice(1))("%s starts the local stack", async (name) => {
+  const timeline = await installs.get(name).drover("demo", "--story", "first-start");
+  expect(timeline).toMatch(/Drover +\* .*set up and restored/s);
+});
+
+// Both sources give the same files (see below), but npm puts a global package's dependencies elsewhere.
+describe.concurrent.each([WAYS[0], WAYS[3]])("%s", (name) => {
   const { folder, home, drover } = installs.get(name);
 
   it("writes a new cluster's configuration, and synthesizes it", async () => {
@@ -131,10 +139,14 @@ describe.concurrent("the package", () => {
 
   it("is the same from each source, and has neither tests nor TypeScript to run", () => {
     const files = filesOf(home);
-    const code = (cwd: string) => readFileSync(join(cwd, "dist/functions/sweep/index.mjs"));
+    const used = files.filter(
+      (file) => !/\.(map|d\.ts)$/.test(file) && statSync(join(home, file)).isFile(),
+    );
     for (const other of installs.values()) {
       expect(filesOf(other.home)).toEqual(files);
-      expect(code(other.home).equals(code(home))).toBe(true);
+      const differs = (file: string) =>
+        !readFileSync(join(other.home, file)).equals(readFileSync(join(home, file)));
+      expect(used.filter(differs)).toEqual([]);
     }
     expect(files.filter((file) => /(?<!\.d)\.ts$|\.test\./.test(file))).toEqual([
       "dist/examples/cdk-app.ts",
