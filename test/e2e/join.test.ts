@@ -4,7 +4,7 @@ import { NodeId } from "../../lambdas/contracts/ids.ts";
 import { introductionNames } from "../../lambdas/contracts/introduction.ts";
 import { vaultOperator } from "../contract-suites/vault/openbao.ts";
 import { readSettings } from "./settings.ts";
-import { drover, historyUntil } from "./world/cli.ts";
+import { drover, historyUntilOutcome } from "./world/cli.ts";
 import { HASTY_GROUP, HASTY_JOIN_SECONDS } from "./world/names.ts";
 import {
   consul,
@@ -67,7 +67,7 @@ describe("an instance that never becomes healthy", () => {
     await expect
       .poll(() => world.lifecycleState(replacement ?? ""), { timeout: 60_000 })
       .toBe("InService");
-    const told = await historyUntil(sick, /^finished, abandoned/);
+    const told = await historyUntilOutcome(sick, "abandoned");
     expect(told.filter((text) => text.endsWith("ABANDON"))).toHaveLength(1);
     expect(told).toContainEqual(expect.stringMatching(/checks of the Consul node .*disk critical/));
 
@@ -137,7 +137,7 @@ describe("instances that a group launches", () => {
         nomad: { status: "ready", eligible: true },
         consul: [{ CheckID: "serfHealth", Status: "passing" }],
       });
-      const told = await historyUntil(id, /^finished, joined/);
+      const told = await historyUntilOutcome(id, "joined");
       expect(told.filter((text) => !text.startsWith("waits"))).toEqual([
         expect.stringMatching(
           /^its credentials are .*Nomad .*, a Consul token, .*Vault secret id$/,
@@ -181,7 +181,7 @@ describe("instances that a group launches", () => {
     const { consul: ofConsul, openBao } = readSettings();
     const log = await readFile(FUNCTIONS_LOG, "utf8");
     expect(log).toContain("drover-e2e-join-client");
-    const written = [log, ...(await historyUntil(leaving, /^finished, joined/))].join("\n");
+    const written = [log, ...(await historyUntilOutcome(leaving, "joined"))].join("\n");
     const { nomadIntroductionToken, consulToken, vault } = await introductionOf(leaving);
     const secrets = {
       nomadIntroductionToken,
@@ -202,7 +202,7 @@ describe("instances that a group launches", () => {
     await expect.poll(() => world.cluster.running(leaving), { timeout: 30_000 }).toHaveLength(1);
 
     await world.terminate(leaving);
-    const told = await historyUntil(leaving, /^finished, drained/);
+    const told = await historyUntilOutcome(leaving, "drained");
     expect(told).toEqual(
       expect.arrayContaining([
         expect.stringMatching(/^drained the node/),
@@ -227,7 +227,7 @@ describe("instances that a group launches", () => {
   it("makes no credentials for an instance that has gone, when its launch event comes late", async () => {
     const event = JSON.stringify(launchEvents.get(leaving));
     expect(await drover(["put-event", "-", "--now"], event)).toMatchObject({ code: 0 });
-    await historyUntil(leaving, /^finished, instance-gone/);
+    await historyUntilOutcome(leaving, "instance-gone");
     expect(await tracesOf(leaving)).toEqual(NOTHING);
   });
 

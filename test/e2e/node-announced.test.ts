@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { consulOperator } from "../contract-suites/consul/cluster.ts";
 import { readSettings } from "./settings.ts";
-import { drover, historyUntil } from "./world/cli.ts";
+import { drover, historyUntilOutcome } from "./world/cli.ts";
 import { consul, expectAllDone } from "./world/traces.ts";
 import { startWorld, type World } from "./world/world.ts";
 
@@ -27,7 +27,7 @@ it("makes an announced node part of Consul's catalog, with its check and its ser
     code: 0,
     stdout: expect.stringMatching(/^put Node Announced on drover-e2e/),
   });
-  await historyUntil(ANNOUNCED.nodeId, /^finished, registered/);
+  await historyUntilOutcome(ANNOUNCED.nodeId, "registered");
   expect(await consul(`/v1/catalog/node/${ANNOUNCED.name}`)).toMatchObject({
     Node: {
       Node: ANNOUNCED.name,
@@ -58,7 +58,7 @@ it("takes it out when it is withdrawn, and leaves other entries alone", async ()
     detail: { nodeId: ANNOUNCED.nodeId },
   };
   expect(await drover(["put-event", "-"], JSON.stringify(withdrawal))).toMatchObject({ code: 0 });
-  await historyUntil(ANNOUNCED.nodeId, /^finished, deregistered/);
+  await historyUntilOutcome(ANNOUNCED.nodeId, "deregistered");
   expect(await consul(`/v1/catalog/node/${ANNOUNCED.name}`)).toBeNull();
   expect(await consul("/v1/catalog/node/printer")).toMatchObject({ Node: { Node: "printer" } });
   await expectAllDone("register-node");

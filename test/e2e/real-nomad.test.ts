@@ -7,9 +7,10 @@ import {
 } from "../contract-suites/nomad/clusters.ts";
 import { jobBody, runOn } from "../contract-suites/nomad/jobs.ts";
 import { program } from "./machinery/programs.ts";
-import { drover, history, historyUntil, wholeHistory } from "./world/cli.ts";
+import { drover, history, historyUntil, historyUntilOutcome, wholeHistory } from "./world/cli.ts";
 import { HEALING_GROUP, TOLERANCE_SECONDS } from "./world/names.ts";
 import { type RealNomadAgents, realNomadAgents } from "./world/real-nomad.ts";
+import { backdateLeaders } from "./world/sweep.ts";
 import { expectAllDone } from "./world/traces.ts";
 import { startWorld, type World } from "./world/world.ts";
 
@@ -21,14 +22,15 @@ const BRIEF = "i-00000000000d0d002";
 const LEAVING = "i-00000000000d0d003";
 const INSTANCES = [SICK, BRIEF, LEAVING];
 const PACK = "pack";
-/** The sweep believes a leader that it has known for six minutes; then there is its schedule. */
-const FOUND_WITHIN_SECONDS = 500;
+/** The sweep runs once a minute. */
+const FOUND_WITHIN_SECONDS = 200;
 const SAYS = "nomad.service: Main process exited, code=exited, status=1/FAILURE";
 
 describe("the agent of a real Nomad client dies", () => {
   let nomad: OwnCluster;
   let world: World;
   let agents: RealNomadAgents;
+  const startedAt = new Date();
   const failures: unknown[] = [];
 
   beforeAll(async () => {
@@ -56,6 +58,9 @@ describe("the agent of a real Nomad client dies", () => {
     await runOn(nomad, leaving, [{ id: PACK, type: "batch" }]);
     agents.break(SICK, SAYS);
     await Promise.all([agents.kill(SICK), agents.kill(BRIEF)]);
+    // The breaker opens only if Nomad has missed both agents when the sweep reports the first.
+    await expect.poll(readyNodes, { timeout: 120_000, interval: 1_000 }).toEqual([LEAVING]);
+    await backdateLeaders(startedAt);
     const verdict = /^nomad-down: .*so its agents can be restarted.*Nomad +down since/s;
     await historyUntil(SICK, verdict, FOUND_WITHIN_SECONDS);
     await world.terminate(LEAVING);
@@ -64,7 +69,7 @@ describe("the agent of a real Nomad client dies", () => {
     expect(aws.runCommand.list()).toEqual([]);
 
     await agents.start(BRIEF);
-    await historyUntil(BRIEF, /^finished, recovered/);
+    await historyUntilOutcome(BRIEF, "recovered");
     await historyUntil(SICK, /^the restart of its agents failed.*status=1\/FAILURE/s);
     await historyUntil(SICK, /^waits: nomad-down since .*: it has until .* to recover/);
     await historyUntil(SICK, /^waits: the disruption budget of pool default is used up/);

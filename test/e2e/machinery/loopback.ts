@@ -121,6 +121,8 @@ export const NOMAD: Agent = {
         ...client,
         default_ineligible: undefined,
         reserved: undefined,
+        // Nomad would take the interface of the default route, which a suite's namespace lacks.
+        network_interface: "lo",
         options: { "fingerprint.denylist": "env_aws,env_gce,env_azure,env_digitalocean" },
         meta: { ...client.meta, address: "127.0.0.1" },
       },

@@ -32,7 +32,7 @@ function readPeers(group: ServerGroup) {
 /** Waits until the server that Auto Scaling ends is gone, and checks that the others have everything. */
 async function expectHandover(group: ServerGroup, id: string, { expect }: TestContext) {
   const deeds = () => group.journal.flatMap((line) => (line.nodeId === id ? [line.text] : []));
-  await group.until("turn", async () => deeds().some((text) => text.includes("clients get time")));
+  await group.until("turn", async () => group.hasTurnToLeave(id));
   // On a busy machine there may have been an election meanwhile.
   await group.until("leadership", async () => {
     const [, nomad] = await readPeers(group);
@@ -52,7 +52,7 @@ async function expectHandover(group: ServerGroup, id: string, { expect }: TestCo
   expect(await group.until("values", () => readValues(group))).toEqual(["kept", "kept", "kept"]);
 }
 
-test.concurrent("of three real servers one is killed and replaced, and Nomad's leader is released", async (context) => {
+test("of three real servers one is killed and replaced, and Nomad's leader is released", async (context) => {
   const group = await start(3, context);
   const [, nomad = []] = await group.until("peers", () => readPeers(group));
   const leader = nomad.find(({ leads }) => leads)?.id ?? "";
@@ -70,7 +70,7 @@ test.concurrent("of three real servers one is killed and replaced, and Nomad's l
   context.expect(group.inService).toHaveLength(3);
 });
 
-test.concurrent("a single real server is replaced with its data, though its agents first stop as voters", async (context) => {
+test("a single real server is replaced with its data, though its agents first stop as voters", async (context) => {
   const group = await start(1, context);
   const [id = ""] = group.inService;
   group.failsToLeave.add("nomad").add("consul");

@@ -5,8 +5,8 @@ export default defineConfig({
   test: {
     include: ["test/e2e/real/*.test.ts"],
     globalSetup: "test/e2e/machinery/programs.ts",
-    // They wait for elections most of the time, but servers that get too little processor time lose them.
-    maxWorkers: 2,
+    // One cluster at a time: servers that get too little processor time lose their elections.
+    fileParallelism: false,
     testTimeout: 300_000,
     hookTimeout: 300_000,
     // Of functions that run in the tests themselves.

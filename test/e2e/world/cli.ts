@@ -5,7 +5,7 @@ import { text } from "node:stream/consumers";
 import { promisify } from "node:util";
 import { expect } from "vitest";
 import { ENVIRONMENT } from "../../../lambdas/contracts/names.ts";
-import { JournalItem } from "../../../lambdas/contracts/table.ts";
+import { CODES, JournalItem } from "../../../lambdas/contracts/table.ts";
 import { REPOSITORY } from "../machinery/processes.ts";
 import { program } from "../machinery/programs.ts";
 import { readSettings } from "../settings.ts";
@@ -46,7 +46,15 @@ export async function wholeHistory(instanceId: string): Promise<string[]> {
   return (await history(instanceId, "--follow")).map(({ text }) => text);
 }
 
-/** The texts of a node's journal once it has such a line; waits for that. */
+/** The texts of a node's journal once work has ended with this outcome; waits for that. */
+export async function historyUntilOutcome(id: string, outcome: string): Promise<string[]> {
+  await expect
+    .poll(() => history(id), { timeout: 120_000, interval: 1_000 })
+    .toContainEqual(expect.objectContaining({ code: CODES.finished, outcome }));
+  return (await history(id)).map(({ text }) => text);
+}
+
+/** The same for a line that has no code. */
 export async function historyUntil(
   id: string,
   line: RegExp,

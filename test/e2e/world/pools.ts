@@ -8,6 +8,7 @@ import { RUNBOOK_SOURCE } from "../../../lambdas/contracts/names.ts";
 import { RunItem } from "../../../lambdas/contracts/run-item.ts";
 import { runIdOf } from "../../../lambdas/contracts/runbooks.ts";
 import {
+  CODES,
   nodePartition,
   RUNS_PARTITION,
   runPartition,
@@ -243,9 +244,14 @@ export class Pools {
     return this.#journal(nodePartition(NodeId.parse(instanceId)));
   }
 
-  /** Waits until the history of an instance has such a line. */
-  async says(instanceId: string, line: RegExp): Promise<void> {
-    await until(async () => line.test(await this.history(instanceId)));
+  /** Waits until work on an instance has ended with this outcome. @returns the reasons given for it. */
+  async finished(instanceId: string, outcome: string): Promise<string> {
+    const read = async () => {
+      const items = await this.#items(nodePartition(NodeId.parse(instanceId)));
+      return items.filter((item) => item.code === CODES.finished && item.outcome === outcome);
+    };
+    await until(async () => (await read()).length > 0);
+    return (await read()).map(({ why }) => why).join("\n");
   }
 
   async #journal(partition: string): Promise<string> {

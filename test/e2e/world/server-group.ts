@@ -3,6 +3,7 @@ import { createNodeTransport } from "../../../lambdas/clients/http/transport.ts"
 import { caParameter } from "../../../lambdas/contracts/certificates.ts";
 import { Cluster, serversName } from "../../../lambdas/contracts/config/cluster.ts";
 import { clusterSecrets } from "../../../lambdas/contracts/first-start.ts";
+import { NodeItem } from "../../../lambdas/contracts/node-item.ts";
 import { PRODUCTS, type Product } from "../../../lambdas/contracts/snapshots.ts";
 import { JournalItem } from "../../../lambdas/contracts/table.ts";
 import { lookAtCluster } from "../../../lambdas/first-start/flow.ts";
@@ -59,7 +60,7 @@ export class ServerGroup {
 
   constructor(count: number) {
     this.#config = clusterConfig(this.aws, count);
-    // Clusters of different sizes run side by side.
+    // Clusters of different sizes share no address.
     this.#addresses = ADDRESSES.map((address) => address.replace("127.1.", `127.${10 + count}.`));
   }
 
@@ -96,7 +97,7 @@ export class ServerGroup {
     createServersGroup(aws, this.#config, { template });
     await this.#firstStart();
     await this.until("servers in service", async () => {
-      const joined = this.journal.filter(({ text }) => text.startsWith("finished, joined"));
+      const joined = this.journal.filter(({ outcome }) => outcome === "joined");
       return joined.length === deployment.cluster.servers.count;
     });
   }
@@ -139,6 +140,14 @@ export class ServerGroup {
   get journal(): JournalItem[] {
     const lines = linesIn(this.#table.items(), JournalItem);
     return lines.sort((a, b) => a.at.getTime() - b.at.getTime());
+  }
+
+  /** Whether a server has the slot that lets one server leave at a time. */
+  hasTurnToLeave(id: string): boolean {
+    return this.#table.items().some((item) => {
+      const { data } = NodeItem.safeParse(item);
+      return data?.nodeId === id && data.progress.slot !== undefined;
+    });
   }
 
   /** Waits for a value. A failure shows Drover's journal. */

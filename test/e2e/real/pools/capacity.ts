@@ -2,13 +2,14 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
-import { afterAll, beforeAll, expect, it } from "vitest";
-import { createCapacityRecord } from "../../../lambdas/clients/aws/capacity.ts";
-import { createDocumentClient } from "../../../lambdas/clients/aws/dynamodb.ts";
-import { LOCAL_TABLE } from "../../../local/stack/stack.ts";
-import { operator } from "../../contract-suites/nomad/clusters.ts";
-import { Pools, until } from "../world/pools.ts";
-import { Workload } from "../world/workload.ts";
+import { afterAll, expect, it } from "vitest";
+import { createCapacityRecord } from "../../../../lambdas/clients/aws/capacity.ts";
+import { createDocumentClient } from "../../../../lambdas/clients/aws/dynamodb.ts";
+import { LOCAL_TABLE } from "../../../../local/stack/stack.ts";
+import { operator } from "../../../contract-suites/nomad/clusters.ts";
+import { until } from "../../world/pools.ts";
+import { Workload } from "../../world/workload.ts";
+import { declarePools, pools } from "./cluster.ts";
 
 /** The shortest time that may be configured; five minutes by default. */
 const capacity = { shrinkAfterSeconds: 10 };
@@ -19,20 +20,14 @@ const POOLS = {
   half: { nodes: 3, capacity },
 };
 
-let pools: Pools;
-
-beforeAll(async () => {
-  pools = await Pools.start(POOLS);
-});
-
-afterAll(() => pools?.stop());
+declarePools(POOLS);
 
 function inPool(
   pool: keyof typeof POOLS,
   title: string,
   test: (instances: string[]) => Promise<void>,
 ) {
-  it.concurrent(title, () => pools.use(pool, test), 600_000);
+  it.concurrent(`capacity: ${title}`, () => pools.use(pool, test), 600_000);
 }
 
 const groupOf = (pool: string) => pools.stack.cluster.aws.autoScaling.group(pool);
@@ -99,7 +94,7 @@ inPool("oversized", "an oversized task adds one node, and is reported", async ()
   expect(launchedIn("oversized")).toHaveLength(1);
 });
 
-it.concurrent("a half-empty pool shrinks without a failed request", async () => {
+it.concurrent("capacity: a half-empty pool shrinks without a failed request", async () => {
   const setMode = (detail: object) =>
     pools.ended(pools.ask("Set Mode", { group: "half", ...detail }));
   // Its nodes are empty until the job runs.

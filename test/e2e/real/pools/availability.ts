@@ -1,9 +1,10 @@
-import { afterAll, beforeAll, expect, it } from "vitest";
-import { operator } from "../../contract-suites/nomad/clusters.ts";
-import { jobBody } from "../../contract-suites/nomad/jobs.ts";
-import { gcLimits } from "../../contract-suites/nomad/real-nomad.ts";
-import { Pools, until } from "../world/pools.ts";
-import { Workload } from "../world/workload.ts";
+import { expect, it } from "vitest";
+import { operator } from "../../../contract-suites/nomad/clusters.ts";
+import { jobBody } from "../../../contract-suites/nomad/jobs.ts";
+import { gcLimits } from "../../../contract-suites/nomad/real-nomad.ts";
+import { until } from "../../world/pools.ts";
+import { Workload } from "../../world/workload.ts";
+import { declarePools, pools } from "./cluster.ts";
 
 /** Blocked work gives up within two minutes, and not after six hours. */
 const IMPATIENT = { events: { patienceSeconds: 90 }, drain: { timeoutSeconds: 60 } };
@@ -22,13 +23,7 @@ const POOLS = {
   collected: { nodes: 2, ...IMPATIENT },
 };
 
-let pools: Pools;
-
-beforeAll(async () => {
-  pools = await Pools.start(POOLS);
-});
-
-afterAll(() => pools?.stop());
+declarePools(POOLS);
 
 type Run = (file: string, variables?: string) => Promise<Workload>;
 
@@ -41,7 +36,7 @@ function inPool(
 ) {
   const run: Run = (file, variables) => Workload.run(pools.nomad, pool, file, variables);
   const use = (instances: string[]) => test(run, instances);
-  it.concurrent(title, () => pools.use(pool, use, () => client), 600_000);
+  it.concurrent(`availability: ${title}`, () => pools.use(pool, use, () => client), 600_000);
 }
 
 async function expectHeldOff(instance: string, why: RegExp): Promise<void> {
@@ -73,7 +68,7 @@ inPool(
     expect(await job.hosts()).toEqual([host]);
 
     await pools.scaleIn(host);
-    await pools.says(host, /finished, cut-short.*long-batch/);
+    expect(await pools.finished(host, "cut-short")).toMatch(/long-batch/);
   },
 );
 
@@ -89,7 +84,7 @@ inPool(
       await job.settled();
       // EC2 would take it after two minutes.
       ec2.terminate(first);
-      await pools.says(first, /finished, drained/);
+      await pools.finished(first, "drained");
 
       const replace = pools.ask("Replace Nodes", { nodes: [second] });
       expect(await pools.ended(replace)).toMatchObject({ outcome: "done" });
@@ -144,7 +139,7 @@ inPool(
     });
     expect(seconds).toBe(0);
     expect(pools.poweredOff.get(host)?.killed).toEqual([]);
-    await pools.says(host, /finished, drained/);
+    await pools.finished(host, "drained");
   },
 );
 
@@ -185,7 +180,7 @@ inPool(
     await pools.scaleIn(host);
     await job.settled();
     expect(await job.filesLost()).toBe(100);
-    await pools.says(host, /finished, cut-short.*collected\/disk/);
+    expect(await pools.finished(host, "cut-short")).toMatch(/collected\/disk/);
   },
   gcLimits({ gc_max_allocs: 1 }),
 );

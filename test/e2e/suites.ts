@@ -1,0 +1,59 @@
+/** One run of vitest, with at most one cluster at a time. */
+export interface Suite {
+  readonly name: string;
+  /** Whether its files are in `test/e2e` and need the deployed app, or in `test/e2e/real`. */
+  readonly isDeployed: boolean;
+  /** For vitest. */
+  readonly args: readonly string[];
+}
+
+const REAL_NOMAD = "test/e2e/real-nomad.test.ts";
+const real = (...names: string[]): string[] => names.map((name) => `test/e2e/real/${name}.test.ts`);
+const without = (files: string[]): string[] => files.map((file) => `--exclude=${file}`);
+
+const POOLS = real("pools");
+const SERVERS = real("servers");
+const BACKUP = real("backup");
+const BOOTED = real("cluster", "platform");
+const TOOLS = real("console", "destroy", "templates");
+
+/** Each file is in exactly one suite. A new file belongs to `deployed` or `agents`. */
+const SUITES: readonly Suite[] = [
+  { name: "deployed", isDeployed: true, args: without([REAL_NOMAD]) },
+  { name: "real-nomad", isDeployed: true, args: [REAL_NOMAD] },
+  // The three long tests of hands-off, and five others beside them.
+  { name: "pools", isDeployed: false, args: [...POOLS, "--maxConcurrency=8"] },
+  { name: "servers", isDeployed: false, args: SERVERS },
+  { name: "backup", isDeployed: false, args: BACKUP },
+  { name: "booted", isDeployed: false, args: BOOTED },
+  { name: "tools", isDeployed: false, args: TOOLS },
+  {
+    name: "agents",
+    isDeployed: false,
+    args: without([POOLS, SERVERS, BACKUP, BOOTED, TOOLS].flat()),
+  },
+];
+
+/** The files in `real/pools`. The titles of their tests begin with these names. */
+const TOPICS = ["availability", "capacity", "hands-off"];
+
+/**
+ * What a command line asks for: a suite, `real` and files of that folder, or files of the deployed app. Without a name,
+ * all suites. Flags are passed to vitest.
+ */
+export function suitesFor(args: readonly string[]): Suite[] {
+  const [name, ...rest] = args;
+  const named = SUITES.find((suite) => suite.name === name);
+  if (named) return [{ ...named, args: [...named.args, ...rest] }];
+  if (name === "real") {
+    const [topic = "", ...flags] = rest;
+    const own = TOPICS.includes(topic) ? [...POOLS, "-t", `${topic}: `, ...flags] : rest;
+    return [{ name, isDeployed: false, args: own }];
+  }
+  if (!args.every((arg) => arg.startsWith("--")))
+    return [{ name: "deployed", isDeployed: true, args }];
+  return SUITES.map((suite) => {
+    const withOwnResults = args.map((arg) => arg.replace(/\.json$/, `-${suite.name}.json`));
+    return { ...suite, args: [...suite.args, ...withOwnResults] };
+  });
+}
