@@ -133,7 +133,8 @@ job "traefik" {
           "--providers.consulcatalog.endpoint.address=${var.consul_address}",
           "--providers.consulcatalog.exposedbydefault=false",
           "--providers.consulcatalog.defaultrule=Host(`{{ normalize .Name }}.${var.domain}`)",
-          "--providers.consulcatalog.watch=true",
+          # A watch backs off for up to three minutes in an outage of Consul, and the routes stay stale that long after it.
+          "--providers.consulcatalog.refreshinterval=2s",
           # A leader that has just started would list the services of the past.
           "--providers.consulcatalog.requireconsistent=true",
           "--metrics.prometheus.entrypoint=admin",
