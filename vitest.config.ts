@@ -1,10 +1,33 @@
 import { availableParallelism } from "node:os";
 import { defineConfig } from "vitest/config";
 
+/** `npm run test:full` runs these, and `npm test` all others. */
+const LONG = [
+  // A story for each port call, moment or seed.
+  "test/*/{crash,*-crash,port-faults}.test.ts",
+  "test/engine/delivery.test.ts",
+  "test/simulation/*.test.ts",
+  "test/upgrade/{names,work}.test.ts",
+  // Long stories, and large clusters.
+  "test/scenarios/*.test.ts",
+  "test/drain-client/{availability,deadline,hooks,outages,policy,surge}.test.ts",
+  "test/drain-client/{allocations-unread-at-the-start,cancelled-maintenance,outage-at-the-deadline}.test.ts",
+  "test/heal-node/limits.test.ts",
+  "test/rotate-tokens/{first-value,trouble,wrapped-trouble}.test.ts",
+  "test/run-runbook/{patching,roll-cordon,roll-surge}.test.ts",
+  "test/scale-pools/shrink.test.ts",
+  "test/servers/servers.test.ts",
+  "test/clients/aws/survey.test.ts",
+  // A local stack, a boot or a bundle for each case.
+  "test/cli/{demo-stories,doctor}.test.ts",
+  "test/infra/{bundle,install,user-data}.test.ts",
+];
+
 /** They replace modules, which takes Vite's module runner: each file in a process of its own. */
 const IN_A_PROCESS = ["test/cli/deploy.test.ts", "test/infra/automation-stack.test.ts"];
+const LONG_IN_A_PROCESS = ["test/infra/synthesis.test.ts"];
 
-/** Drover replaces clients in them. CI runs them a second time with groups that launch first, as Drover's own pools do. */
+/** Drover replaces clients in them. `test:full` runs them a second time with groups that launch first, as Drover's own pools do. */
 const BOTH_WAYS = [
   "test/drain-client/{announced-ends,voluntary}.test.ts",
   "test/heal-node/{heal,limits}.test.ts",
@@ -12,19 +35,26 @@ const BOTH_WAYS = [
   "test/scenarios/{budget,roll-in-a-window,roll-unplaced-member}.test.ts",
 ];
 
-/** Node loads the modules itself, as in production. Vite's module runner costs a tenth more processor time. */
-const AS_NODE_DOES = { viteModuleRunner: false, nodeLoader: false };
+const IN_MEMORY = {
+  setupFiles: ["test/cli/own-environment.ts"],
+  // The tests keep nothing in modules: loading those anew for each file would take a third of the time.
+  isolate: false,
+  // Node loads the modules itself, as in production. Vite's module runner costs a tenth more processor time.
+  experimental: { viteModuleRunner: false, nodeLoader: false },
+};
 
 /** These only end what hangs: no test may fail because a machine is slow. */
 const HANGS_MILLISECONDS = 1_200_000;
 
 export default defineConfig({
   test: {
+    reporters: "minimal",
+    silent: "passed-only",
     testTimeout: HANGS_MILLISECONDS,
     hookTimeout: HANGS_MILLISECONDS,
     expect: { poll: { timeout: HANGS_MILLISECONDS } },
-    // Each worker loads and optimizes all code anew. CI pays for that, since tests of the CLI wait most of the time.
-    maxWorkers: process.env.CI ? 4 : Math.min(4, availableParallelism()),
+    // Each worker loads and optimizes all code anew.
+    maxWorkers: Math.min(4, availableParallelism()),
     // The workers keep the cores busy, so V8's own threads would only add their overhead.
     execArgv: [
       "--max-semi-space-size=64",
@@ -50,35 +80,27 @@ export default defineConfig({
       ...(!process.env.CI && { CDK_VALIDATION: "false" }),
     },
     projects: [
+      { name: "quick-process", include: IN_A_PROCESS },
       {
-        extends: true,
-        test: {
-          name: "process",
-          include: IN_A_PROCESS,
-        },
+        ...IN_MEMORY,
+        name: "quick",
+        include: ["test/**/*.test.ts"],
+        exclude: [
+          ...LONG,
+          ...IN_A_PROCESS,
+          ...LONG_IN_A_PROCESS,
+          "test/e2e/*.test.ts",
+          "test/e2e/{install,real}/**",
+        ],
       },
+      { name: "full-process", include: LONG_IN_A_PROCESS },
+      { ...IN_MEMORY, name: "full", include: LONG },
       {
-        extends: true,
-        test: {
-          name: "memory",
-          include: ["test/**/*.test.ts"],
-          exclude: [...IN_A_PROCESS, "test/e2e/*.test.ts", "test/e2e/{install,real}/**"],
-          setupFiles: ["test/cli/own-environment.ts"],
-          // They keep nothing in modules: loading those anew for each file would take a third of the time.
-          isolate: false,
-          experimental: AS_NODE_DOES,
-        },
+        ...IN_MEMORY,
+        name: "full-launch-first",
+        include: process.env.CI ? BOTH_WAYS : [],
+        env: { TEST_LAUNCHES_FIRST: "true" },
       },
-      {
-        extends: true,
-        test: {
-          name: "launch-first",
-          include: process.env.CI ? BOTH_WAYS : [],
-          env: { TEST_LAUNCHES_FIRST: "true" },
-          isolate: false,
-          experimental: AS_NODE_DOES,
-        },
-      },
-    ],
+    ].map((test) => ({ extends: true, test })),
   },
 });

@@ -1,24 +1,19 @@
-// One file for all that look at templates, so that the CDK is loaded and each example is synthesized only once.
+// One file for the templates of the examples, so that the CDK is loaded and each example is synthesized only once.
 import "./automation-stack/cluster.ts";
 import "./automation-stack/cluster-page.ts";
 import "./automation-stack/cluster-access.ts";
 import "./automation-stack/deploy-summary.ts";
 import "./automation-stack/life-cycle.ts";
-import "./automation-stack/limits.ts";
 import "./automation-stack/roles.ts";
-import "./automation-stack/constructs.ts";
 import "./automation-stack/functions.ts";
 import "./automation-stack/ingress-and-metrics.ts";
-import "./automation-stack/older-settings.ts";
 import "./automation-stack/patching.ts";
 import "./automation-stack/permissions.ts";
 import "./automation-stack/made-secrets.ts";
-import "./automation-stack/released.ts";
 import "./automation-stack/rotation.ts";
 import "./automation-stack/software.ts";
 import "./automation-stack/triggers.ts";
 import "./automation-stack/platform-parts.ts";
-import "./automation-stack/package.ts";
 import "../security/policies.ts";
 import "../security/parameters-of-a-new-cluster.ts";
 import "../security/who-may-start-a-runbook.ts";
