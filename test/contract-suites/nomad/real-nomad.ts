@@ -1,14 +1,13 @@
 import { execFile, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { mkdir, mkdtemp, readdir, readFile, readlink, rm, writeFile } from "node:fs/promises";
-import { createServer as createHttpServer, type Server } from "node:http";
-import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 import { INSTANCE_ID_ATTRIBUTE } from "../../../lambdas/clients/nomad/nodes.ts";
 import { freePorts, watchProcess } from "../../../local/stack/consul-agents.ts";
+import { startFakeImds } from "./imds.ts";
 
 export interface RealNomad {
   readonly address: string;
@@ -40,11 +39,11 @@ export async function startRealNomad(options: {
 }): Promise<RealNomad> {
   const directory = await mkdtemp(join(tmpdir(), "drover-nomad-"));
   const agents: Agent[] = [];
-  const closers: (() => void)[] = [];
+  const imds = startFakeImds();
 
   async function stop(): Promise<void> {
     await removeAgents(directory, agents);
-    for (const close of closers) close();
+    await imds.close();
   }
 
   try {
@@ -84,9 +83,7 @@ export async function startRealNomad(options: {
     let added = 0;
     const addClient = async (identity: Identity) => {
       const index = added++;
-      const imds = await startFakeImds(identity);
-      closers.push(imds.close);
-      return startUntilReady(index, identity, imds.address);
+      return startUntilReady(index, identity, await imds.add(identity.instanceId, identity.zone));
     };
     for (const identity of options.clients) nodeIds.push(await addClient(identity));
     return {
@@ -334,37 +331,4 @@ interface Identity {
   readonly name?: string;
   /** More for the `client` block of its agent. */
   readonly client?: { readonly meta?: object; readonly [setting: string]: unknown };
-}
-
-/** The instance metadata service (IMDSv2) of one instance, as far as Nomad's fingerprint asks. */
-async function startFakeImds({ instanceId, zone = "eu-central-1a" }: Identity) {
-  const data: Record<string, string> = {
-    // Without an AMI id the fingerprint gives up.
-    "ami-id": "ami-0123456789abcdef0",
-    hostname: "ip-10-0-0-12.eu-central-1.compute.internal",
-    "local-hostname": "ip-10-0-0-12.eu-central-1.compute.internal",
-    "instance-id": instanceId,
-    "instance-life-cycle": "on-demand",
-    "instance-type": "t3.medium",
-    "local-ipv4": "127.0.0.1",
-    mac: "02:00:00:00:00:01",
-    "placement/availability-zone": zone,
-  };
-  const server = createHttpServer((request, response) => {
-    const path = request.url ?? "";
-    if (request.method === "PUT" && path === "/latest/api/token") {
-      response.setHeader("X-aws-ec2-metadata-token-ttl-seconds", "21600");
-      response.end("token");
-      return;
-    }
-    const value = data[path.replace(/^\/latest\/meta-data\//, "")];
-    response.statusCode = value === undefined ? 404 : 200;
-    response.end(value ?? "");
-  });
-  return { address: await listen(server), close: () => void server.close() };
-}
-
-async function listen(server: Server): Promise<string> {
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
