@@ -5,7 +5,7 @@ region: eu-central-1
 cluster:
   network: {cidr: 10.77.0.0/16}
   nomadDatacenter: dc1
-  servers: {count: 1}
+  servers: {count: 3}
   # A roll refuses clients that are newer than the servers. The hosts get the checksums of the packed archives.
   software:
     nomad:

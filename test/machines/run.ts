@@ -16,8 +16,7 @@ const USAGE = `npm run test:machines -- [COMMAND]
   run COMMAND...       runs nomad, consul, vault, drover, curl or a shell as its operator
   on ID COMMAND...     runs a command on one of its machines
   deploy               synthesizes again: machines that are launched later get the new files
-
-npm run test:outages has the same commands, for a cluster with three servers.`;
+  disk                 only builds the hosts' disk`;
 
 const OPERATOR = join(import.meta.dirname, "operator.ts");
 const HUB_PID = join(FOLDER, "pid");
@@ -33,7 +32,6 @@ const ENVIRONMENT = {
   TERM: process.env.TERM,
   NO_COLOR: process.stdout.isTTY ? undefined : "1",
   MACHINES_FOLDER: process.env.MACHINES_FOLDER,
-  MACHINES_STORY: process.env.MACHINES_STORY,
   OUTAGE_MINUTES: process.env.OUTAGE_MINUTES,
   AWS_EC2_METADATA_DISABLED: "true",
   CHECKPOINT_DISABLE: "1",
@@ -45,8 +43,9 @@ const processes = new Processes(MACHINE_LOGS, interruption.signal);
 async function main(args: string[]): Promise<unknown> {
   const [command, ...rest] = args;
   if (command === "--help") return console.log(USAGE);
-  checkThisMachine();
   mkdirSync(MACHINE_LOGS, { recursive: true });
+  if (command === "disk") return buildDisk(processes);
+  checkThisMachine();
   switch (command) {
     case "deploy":
       return synthesize();
@@ -76,7 +75,7 @@ function checkThisMachine(): void {
   if (lacks("unshare", "--net", "--pid", "--fork", "--mount-proc", "true")) {
     throw new CommandFailed("test hosts need root on Linux, and in a container --privileged");
   }
-  const missing = ["ip", "jq", "openssl", "perl", "pgrep", "python3"].filter((name) =>
+  const missing = ["ip", "jq", "mkfs.ext4", "openssl", "perl", "pgrep", "python3"].filter((name) =>
     lacks("which", name),
   );
   if (missing.length > 0) throw new CommandFailed(`please install ${missing.join(", ")}`);

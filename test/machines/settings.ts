@@ -1,19 +1,15 @@
 import { join, resolve } from "node:path";
 import { LOGS, REPOSITORY } from "../e2e/machinery/processes.ts";
 
-/** `story` has one server, and `outages` has three. Each has a cluster of its own, so both can run at once. */
-export const STORY = process.env.MACHINES_STORY ?? "story";
-const SUFFIX = STORY === "story" ? "" : `-${STORY}`;
-
 /** Holds everything of one running cluster. It must not lie on an overlay, such as the root of a container. */
 export const FOLDER = resolve(
   REPOSITORY,
   process.env.MACHINES_FOLDER ?? ".drover",
-  `test-machines${SUFFIX}`,
+  "test-machines",
 );
 export const ASSEMBLY = join(FOLDER, "cdk.out");
-export const MACHINE_LOGS = join(LOGS, `machines${SUFFIX}`);
-export const CONFIG_FILE = join(import.meta.dirname, `cluster${SUFFIX}.yaml`);
+export const MACHINE_LOGS = join(LOGS, "machines");
+export const CONFIG_FILE = join(import.meta.dirname, "cluster.yaml");
 export const HOST_SCRIPT = join(import.meta.dirname, "hosts/host.sh");
 
 /** The address of the bridge. Everything that is no machine runs there: AWS, DNS, the functions and the tests. */

@@ -1,12 +1,15 @@
 import { beforeAll, describe } from "vitest";
 import { awaitCluster } from "./story/cluster.ts";
 import { configuration } from "./story/configuration.ts";
+import { faults } from "./story/faults.ts";
 import { jobFromElsewhere } from "./story/job-from-elsewhere.ts";
-import { faults, replacements } from "./story/replacements.ts";
+import { lostServers, partition, stoppedServers } from "./story/outages.ts";
+import { replacements } from "./story/replacements.ts";
 import { reboots, restarts } from "./story/restarts.ts";
 import { services } from "./story/services.ts";
 
-// One story. Once the services run, each test leaves a working cluster with two clients, and can be repeated on it.
+// One story. Once the services run, each part leaves a working cluster with three servers and two clients, and can be
+// repeated on it.
 beforeAll(awaitCluster);
 
 describe("configuration", configuration);
@@ -16,4 +19,7 @@ describe("restarts", restarts);
 describe("replacements", replacements);
 // Drover heals nothing until Nomad has had the same leader for six minutes.
 describe("faults", faults);
+describe("a partition", partition);
+describe("lost servers", lostServers);
+describe("stopped servers", stoppedServers);
 describe("reboots", reboots);

@@ -1,10 +1,9 @@
 import { defineConfig } from "vitest/config";
-import { STORY } from "./settings.ts";
 
 /** run.ts starts it in the hub of a cluster. */
 export default defineConfig({
   test: {
-    include: [`test/machines/${STORY}.ts`],
+    include: ["test/machines/story.ts"],
     reporters: "verbose",
     // After a failure, each later step would only wait for its own time limit.
     bail: 1,

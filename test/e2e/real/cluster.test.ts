@@ -1,12 +1,10 @@
-import { expect, onTestFinished, test } from "vitest";
-import { createConsul } from "../../../lambdas/clients/consul/index.ts";
-import { MACHINES_POLICY } from "../../../lambdas/contracts/introduction.ts";
+import { expect, test } from "vitest";
 import { METRICS } from "../../../lambdas/contracts/names.ts";
 import { whyTooNew } from "../../../lambdas/run-runbook/clients/versions.ts";
 import { ask, firstStartContract } from "../../contract-suites/first-start.ts";
 import { SECRETS } from "../../helpers/first-start.ts";
 import { eventually } from "../machinery/loopback.ts";
-import { keysIn, startBootedCluster } from "../world/booted-cluster.ts";
+import { startBootedCluster } from "../world/booted-cluster.ts";
 
 const NAMESPACES = ["default", "prod"];
 
@@ -31,18 +29,6 @@ firstStartContract("machines with real Consul, Nomad and OpenBao", startBootedCl
     };
     return eventually(what, isSo, world.servers.log);
   };
-
-  /** The clients of Drover's functions, with their tokens. */
-  function drover() {
-    const token = async () => world.start.secret("test/consul-token").token;
-    const consul = createConsul({
-      ...world.servers.at("consul"),
-      token,
-      nodePolicy: MACHINES_POLICY,
-    });
-    onTestFinished(() => consul.close());
-    return { consul, keys: keysIn(world.start.aws) };
-  }
 
   /** The machines on which Consul knows a healthy instance of a service. */
   async function providers(service: string) {
@@ -149,16 +135,6 @@ firstStartContract("machines with real Consul, Nomad and OpenBao", startBootedCl
   test("the service of a stopped job leaves Consul", async () => {
     await api("nomad", "jobs", { Job: { ...webJob("prod"), Stop: true } });
     await until("empty service", () => api("consul", "catalog/service/web-prod"), []);
-  });
-
-  test("a server that boots after the first start takes the place of a dead one", async () => {
-    const { consul, keys } = drover();
-    const { id } = await world.servers.boot("servers", keys.serverIntroduction);
-    await consul.issueNodeToken(id, id, await keys.serverToken(id));
-    await world.servers.machines[1]?.kill();
-    const living = [ids()[0], ids()[2], id];
-    await until("successor that votes", voters, expect.arrayContaining(living));
-    await until("successor in Consul", () => providers("nomad"), living);
   });
 });
 

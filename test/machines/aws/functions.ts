@@ -17,13 +17,13 @@ export function startFunctions(aws: AwsModel, deployment: string): void {
   const functions = resources("Lambda::Function")
     .filter(({ Environment }) => Environment?.Variables[ENVIRONMENT.queueUrl])
     .map((each) => ({ ...each, name: each.FunctionName.slice(deployment.length + 1) }));
-  for (const { name, FunctionName, Code, Environment } of functions) {
+  for (const { name, FunctionName, Code, Environment, Timeout } of functions) {
     let variables = JSON.stringify(Environment.Variables);
     for (const each of functions) {
       const url = `${process.env.AWS_ENDPOINT_URL}/${aws.account}/${each.name}`;
       variables = variables.replaceAll(each.Environment.Variables[ENVIRONMENT.queueUrl], url);
     }
-    const handler = inProcess(name, {
+    const handler = inProcess(name, Timeout, {
       ...process.env,
       ...JSON.parse(variables),
       LAMBDA_TASK_ROOT: assetFolder(Code.S3Key),
@@ -39,12 +39,12 @@ export function startFunctions(aws: AwsModel, deployment: string): void {
   }
 }
 
-const RUNTIME = `process.on("message", ({ id, event }) =>
+const RUNTIME = `process.on("message", ({ id, event, endsAt }) =>
   import("./index.mjs")
-    .then(({ handler }) => handler(event, {}))
+    .then(({ handler }) => handler(event, { getRemainingTimeInMillis: () => endsAt - Date.now() }))
     .then((answer) => process.send({ id, answer }), (error) => process.send({ id, error: error.stack })))`;
 
-function inProcess(name: string, env: NodeJS.ProcessEnv): QueueHandler {
+function inProcess(name: string, timeoutSeconds: number, env: NodeJS.ProcessEnv): QueueHandler {
   const log = openSync(join(MACHINE_LOGS, `${name}.log`), "w");
   const cwd = env.LAMBDA_TASK_ROOT;
   const child = spawn("node", ["--eval", RUNTIME], {
@@ -56,7 +56,7 @@ function inProcess(name: string, env: NodeJS.ProcessEnv): QueueHandler {
   child.on("message", (message: { id: string }) => answers.emit(message.id, message));
   return async (event) => {
     const id = crypto.randomUUID();
-    child.send({ id, event });
+    child.send({ id, event, endsAt: Date.now() + timeoutSeconds * 1_000 });
     const [{ answer, error }] = await once(answers, id);
     if (error) throw new Error(`${name}: ${error}`);
     return answer;

@@ -12,7 +12,8 @@ import type { Answer } from "./services.ts";
 export function startLoadBalancer(aws: AwsModel): (request: IncomingMessage) => Promise<Answer> {
   const [group] = resources("ElasticLoadBalancingV2::TargetGroup");
   const targets = new Map<string, TargetHealth>();
-  let turn = 0;
+  // With one counter for all, two services that are asked in turn would each always meet the same target.
+  const turns = new Map<string | undefined, number>();
 
   async function check(address: string, health: TargetHealth) {
     const url = `http://${address}:${group.HealthCheckPort}${group.HealthCheckPath}`;
@@ -34,7 +35,9 @@ export function startLoadBalancer(aws: AwsModel): (request: IncomingMessage) => 
 
   return async ({ url: path, headers }) => {
     const healthy = [...targets.keys()].filter((address) => targets.get(address)?.isHealthy);
-    const host = healthy[turn++ % healthy.length];
+    const turn = turns.get(headers.host) ?? 0;
+    turns.set(headers.host, turn + 1);
+    const host = healthy[turn % healthy.length];
     if (!host) return { status: 503, body: "no healthy target" };
     const request = get({
       host,

@@ -12,7 +12,7 @@ name=${home##*/} cgroups=${home%/*}/cgroups
 
 # The file is sparse, and the mount ends with the hub.
 format() {
-  truncate --size 12G "$home.img"
+  truncate --size 30G "$home.img"
   mkfs.ext4 -q -m 0 -O ^has_journal -E nodiscard,lazy_itable_init=1 "$home.img"
   mkdir -p "$home"
   mount -o loop,noinit_itable,nobarrier "$home.img" "$home"
@@ -59,8 +59,8 @@ join_cgroups() {
         cp "$group"/../cpuset.{cpus,mems} "$group"
       fi
     done
-    # Otherwise all hosts together get as much processor time as one other process.
-    if [ -e "$all/cpu.shares" ]; then echo 12288 >"$all/cpu.shares"; fi
+    # Otherwise all hosts together get as much processor time as one other process. More would starve a second cluster.
+    if [ -e "$all/cpu.shares" ]; then echo 2048 >"$all/cpu.shares"; fi
     echo $$ >"$all/$name/cgroup.procs"
   done <"$cgroups"
 }

@@ -2,11 +2,10 @@ import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { appendFileSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { GROUP_TAG } from "../../../local/aws/auto-scaling/group.ts";
 import type { Ec2Instance } from "../../../local/aws/ec2/instances.ts";
 import type { AwsModel } from "../../../local/aws/model.ts";
 import { addedFiles } from "../differences.ts";
-import { FOLDER, HOST_SCRIPT, HUB, MACHINE_LOGS, STORY } from "../settings.ts";
+import { FOLDER, HOST_SCRIPT, HUB, MACHINE_LOGS } from "../settings.ts";
 import { DISK } from "./disk.ts";
 
 /** How systemd-nspawn ends after `reboot`. */
@@ -33,9 +32,8 @@ function control(id: string, ...args: string[]) {
 /** Boots a host for an instance, and again whenever it reboots. Once it is off, its status check fails. */
 export async function runHost(aws: AwsModel, instance: Ec2Instance, userData: string) {
   const { id, privateIpAddress } = instance;
-  if (STORY === "outages" && instance.tags[GROUP_TAG] === "test-servers") {
-    await control(id, "format");
-  }
+  const { exitStatus, output } = await control(id, "format");
+  if (exitStatus !== 0) throw new Error(`test hosts need loop devices for their disks: ${output}`);
   writeImage(instance, userData);
   let status = REBOOT;
   while (status === REBOOT && aws.ec2.get(id).state === "running") {

@@ -1,5 +1,6 @@
 import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
+import { setTimeout as pause } from "node:timers/promises";
 import { getCACertificates, setDefaultCACertificates } from "node:tls";
 import { AutoScaling } from "@aws-sdk/client-auto-scaling";
 import { EC2 } from "@aws-sdk/client-ec2";
@@ -14,6 +15,15 @@ export const autoScaling = new AutoScaling();
 /** Waits until the assertions hold. The limit only ends what hangs. */
 export function until<Value>(check: () => Promise<Value>, seconds = 300): Promise<Value> {
   return vi.waitFor(check, { timeout: seconds * 1_000, interval: 1_000 });
+}
+
+/** Waits until a command of Drover prints something. Each look starts a process, so there are few. */
+export function untilPrinted(text: RegExp, ...args: string[]) {
+  return until(async () => {
+    const printed = await run("drover", ...args).catch(String);
+    if (!text.test(printed)) await pause(5_000);
+    expect(printed).toMatch(text);
+  });
 }
 
 /** Waits until Drover has let the servers and two clients in, and becomes their operator. */
@@ -53,6 +63,14 @@ export async function addressOf(id: string): Promise<string> {
   return Reservations[0].Instances[0].PrivateIpAddress;
 }
 
+/** The server whose Vault is active. */
+export async function activeVault(): Promise<string> {
+  const { leader_address } = await api("vault", "sys/leader");
+  const servers = await inService("servers");
+  const addresses = await Promise.all(servers.map(addressOf));
+  return servers[addresses.indexOf(new URL(leader_address).hostname)];
+}
+
 /** Runs a script on a machine. @throws unless it succeeds. */
 export async function on(id: string, script: string): Promise<string> {
   const { exitStatus, output } = await runOn(id, `set -e; ${script}`);
@@ -69,11 +87,12 @@ export function run(command: string, ...args: string[]): Promise<string> {
   });
 }
 
-/** Reads from the server's API, with the management token. */
-export async function api(product: "nomad" | "consul" | "vault", path: string) {
+/** Reads from the servers' API or puts a body, with the management token. */
+export async function api(product: "nomad" | "consul" | "vault", path: string, put?: object) {
   const prefix = product === "consul" ? "CONSUL_HTTP" : product.toUpperCase();
   const answer = await fetch(`${process.env[`${prefix}_ADDR`]}/v1/${path}`, {
     headers: { Authorization: `Bearer ${process.env[`${prefix}_TOKEN`]}` },
+    ...(put && { method: "PUT", body: JSON.stringify(put) }),
     signal: AbortSignal.timeout(20_000),
   });
   if (!answer.ok) throw new Error(`${product} ${path}: ${answer.status} ${await answer.text()}`);

@@ -4,7 +4,7 @@ import { describe, expect, test } from "vitest";
 import { assetFiles, userDataOf } from "../aws/assembly.ts";
 import { addedFiles, differencesFor, isOlder } from "../differences.ts";
 import { FOLDER } from "../settings.ts";
-import { addressOf, inService, on, until } from "./cluster.ts";
+import { activeVault, addressOf, inService, on, until } from "./cluster.ts";
 
 /** What the machines have installed, and what their agents have made of it. */
 export function configuration() {
@@ -64,8 +64,8 @@ export function configuration() {
     expect((await understood("servers")).nomad).toMatchObject({
       Consuls: [{ ServiceIdentity: forConsul, TaskIdentity: forConsul }],
       Vaults: [{ Enabled: true, DefaultIdentity: forVault }],
-      Server: { BootstrapExpect: 1, ClientIntroduction: { Enforcement: "strict" } },
-      Autopilot: { MinQuorum: 1, LastContactThreshold: 1e9 },
+      Server: { BootstrapExpect: 3, ClientIntroduction: { Enforcement: "strict" } },
+      Autopilot: { MinQuorum: 3, LastContactThreshold: 1e9 },
       KEKProviders: [{ Provider: "awskms", Active: true }],
     });
   });
@@ -108,7 +108,7 @@ export function configuration() {
   );
 
   test("the files that the CloudWatch agent would follow have the journals and the audit log", async () => {
-    const [id] = await inService("servers");
+    const id = await activeVault();
     const files = "$(jq -r '.. | .file_path? // empty' /etc/drover/cloudwatch-agent.json)";
     const where = (text: string) => until(() => on(id, `grep -lF '${text}' ${files}`));
     expect(await where("Nomad agent started")).toMatch(/^\S+agents\S+$/);

@@ -1,6 +1,5 @@
-import { hash } from "node:crypto";
-import { setTimeout as pause } from "node:timers/promises";
 import { expect, test } from "vitest";
+import { isOlder } from "../differences.ts";
 import { CONFIG_FILE, HUB } from "../settings.ts";
 import {
   addressOf,
@@ -12,18 +11,18 @@ import {
   runningAllocations,
   until,
 } from "./cluster.ts";
-
-const KEY = 'a "key"';
-const GREETING = new RegExp(`^200 .*Hello from .* ${hash("sha256", KEY).slice(0, 8)}\\.`);
+import { API_KEY, GREETING, request, step } from "./requests.ts";
 
 /** The two services of docs/getting-started/first-service.md, on the platform's jobs. */
 export function services() {
   test("hello and relay start as the guide says, and answer through Traefik", async () => {
-    await startServices();
+    await run("vault", "kv", "put", "-mount=secret", "default/hello/config", `api_key=${API_KEY}`);
+    for (const job of ["hello", "relay"]) await submit(job);
+    await awaitServices();
     expect((await request("prometheus")).text).toMatch(/^404/);
   });
 
-  test("relay calls hello by its name, on its own node and on the other", async () => {
+  step("relay calls hello by its name, on its own node and on the other", async () => {
     const ways = new Set();
     await until(async () => {
       for (const { text } of await requests("relay")) {
@@ -34,7 +33,7 @@ export function services() {
     });
   });
 
-  test("tasks and services have logged in to Consul with their own identities", async () => {
+  step("tasks and services have logged in to Consul with their own identities", async () => {
     const tokens = await api("consul", "acl/tokens?authmethod=nomad-workloads");
     const names = tokens
       .flatMap(({ Roles, ServiceIdentities }) => Roles ?? ServiceIdentities)
@@ -44,12 +43,15 @@ export function services() {
     );
   });
 
-  test("containers resolve names in all three networks, and a task reaches its own address", async () => {
-    const { NodeName } = await allocationOf("relay");
-    await until(() => expectNetworks(NodeName), 60);
-  });
+  step(
+    "containers resolve names in all three networks, and a task reaches its own address",
+    async () => {
+      const { NodeName } = await allocationOf("relay");
+      await until(() => expectNetworks(NodeName), 60);
+    },
+  );
 
-  test("Prometheus scrapes the agents, Traefik and hello", async () => {
+  step("Prometheus scrapes the agents, Traefik and hello", async () => {
     await until(async () => {
       const [address] = await providers("prometheus");
       const answer = await fetch(`http://${address}/api/v1/query?query=sum by (job) (up)`);
@@ -57,16 +59,10 @@ export function services() {
         metric.job,
         +value[1],
       ]);
-      const agents = { consul: 1, nomad: 1, vault: 1, "nomad-client": 2 };
+      const agents = { consul: 3, nomad: 3, vault: 3, "nomad-client": 2 };
       expect(Object.fromEntries(up)).toMatchObject({ ...agents, traefik: 2, hello: 2 });
     });
   });
-}
-
-export async function startServices() {
-  await run("vault", "kv", "put", "-mount=secret", "default/hello/config", `api_key=${KEY}`);
-  for (const job of ["hello", "relay"]) await submit(job);
-  await awaitServices();
 }
 
 export function submit(job: string, tag = 1) {
@@ -76,38 +72,68 @@ export function submit(job: string, tag = 1) {
 
 /** Waits until all jobs are healthy, and both services answer through the Traefik of each client. */
 export function awaitServices() {
+  return until(expectServices);
+}
+
+async function expectServices() {
+  const counts = { hello: 2, relay: 2, traefik: 2, prometheus: 1 };
+  const allocations = await runningAllocations();
+  for (const [job, count] of Object.entries(counts)) {
+    expect(
+      allocations.filter(({ JobID }) => JobID === job),
+      job,
+    ).toHaveLength(count);
+    expect(await providers(job), `${job} in Consul`).toHaveLength(count);
+  }
+  const clients = await Promise.all((await inService()).map(addressOf));
+  for (const service of ["hello", "relay"]) {
+    const answers = await requests(service);
+    for (const { text } of answers) expect(text, service).toMatch(GREETING);
+    expect(new Set(answers.map(({ target }) => target))).toEqual(new Set(clients));
+  }
+  const hellos = await providers("hello");
+  for (const { text } of await requests("relay", "/template")) {
+    expect(text.match(/\S+:\d+/g).sort(), "relay's template").toEqual(hellos);
+  }
+}
+
+/** Waits for the services after a client was down, and has come back. */
+export function awaitReturn(id: string) {
   return until(async () => {
-    const counts = { hello: 2, relay: 2, traefik: 2, prometheus: 1 };
-    const allocations = await runningAllocations();
-    for (const [job, count] of Object.entries(counts)) {
-      expect(
-        allocations.filter(({ JobID }) => JobID === job),
-        job,
-      ).toHaveLength(count);
-      expect(await providers(job), `${job} in Consul`).toHaveLength(count);
-    }
-    const clients = await Promise.all((await inService()).map(addressOf));
-    for (const service of ["hello", "relay"]) {
-      const answers = await requests(service);
-      for (const { text } of answers) expect(text, service).toMatch(GREETING);
-      expect(new Set(answers.map(({ target }) => target))).toEqual(new Set(clients));
-    }
-    const hellos = await providers("hello");
-    for (const { text } of await requests("relay", "/template")) {
-      expect(text.match(/\S+:\d+/g).sort(), "relay's template").toEqual(hellos);
-    }
+    if (isOlder("consul", "1.15.0")) await deregisterEndedServices(id);
+    await expectServices();
   });
 }
 
-/** Sends five requests a second to each service while something happens. @returns those that failed. */
-export async function underRequests(happen: () => Promise<unknown>) {
-  const sent = [];
-  const timer = setInterval(() => sent.push(request("hello"), request("relay")), 200);
-  await happen()
-    .then(() => pause(1_000))
-    .finally(() => clearInterval(timer));
-  expect(sent).not.toHaveLength(0);
-  return (await Promise.all(sent)).filter(({ text }) => !GREETING.test(text));
+/**
+ * An old Consul agent deregisters a service with the service's token, which a restarted Nomad may have revoked by then.
+ * The service then stays in the catalog. Newer agents use their own token (hashicorp/consul#16097).
+ */
+async function deregisterEndedServices(Node: string) {
+  const { Services } = await api("consul", `catalog/node/${Node}`);
+  for (const { ID, ClientStatus } of await api("nomad", "allocations?namespace=*")) {
+    if (!["complete", "failed"].includes(ClientStatus)) continue;
+    for (const ServiceID of Object.keys(Services).filter((each) => each.includes(ID))) {
+      await api("consul", "catalog/deregister", { Node, ServiceID });
+    }
+  }
+}
+
+/** Gives each client a replica of both services. Nomad moves none to a node that is new or has returned. */
+export async function spreadReplicas() {
+  await awaitServices();
+  const jobs = ["hello", "relay"];
+  for (const job of jobs) {
+    const [first, second] = (await runningAllocations()).filter(({ JobID }) => JobID === job);
+    if (first.NodeID === second.NodeID) await run("nomad", "alloc", "stop", "-detach", first.ID);
+  }
+  await until(async () => {
+    for (const job of jobs) {
+      const addresses = (await providers(job)).map((each) => each.split(":")[0]);
+      expect(new Set(addresses).size, job).toBe(2);
+    }
+  });
+  await awaitServices();
 }
 
 /** Looks names up from the tasks of a node: hello is on Docker's bridge, relay on Nomad's, Traefik on the host's network. */
@@ -150,7 +176,7 @@ export async function verify(...flags: string[]): Promise<string[]> {
   return findings.map(({ about }) => about);
 }
 
-async function providers(service: string): Promise<string[]> {
+export async function providers(service: string): Promise<string[]> {
   const found = await api("consul", `health/service/${service}?passing`);
   return found.map(({ Service }) => `${Service.Address}:${Service.Port}`).sort();
 }
@@ -158,16 +184,4 @@ async function providers(service: string): Promise<string[]> {
 /** Enough to take each way: through two Traefiks to two allocations. */
 function requests(service: string, path?: string) {
   return Promise.all(Array.from({ length: 6 }, () => request(service, path)));
-}
-
-export async function request(service: string, path = "/") {
-  const sent = { service, at: new Date() };
-  try {
-    const signal = AbortSignal.timeout(30_000);
-    const answer = await fetch(`https://${service}.apps.example.com${path}`, { signal });
-    const text = `${answer.status} ${await answer.text()}`;
-    return { ...sent, target: answer.headers.get("x-target"), text };
-  } catch (error) {
-    return { ...sent, text: `${error} ${error.cause ?? ""}` };
-  }
 }
