@@ -8,19 +8,24 @@ const LONG = [
   "test/engine/delivery.test.ts",
   "test/simulation/*.test.ts",
   "test/upgrade/{names,work}.test.ts",
+  "test/first-start/restore.test.ts",
+  "test/notify/grouping.test.ts",
   // Long stories, and large clusters.
   "test/scenarios/*.test.ts",
-  "test/drain-client/{availability,deadline,hooks,outages,policy,surge}.test.ts",
-  "test/drain-client/{allocations-unread-at-the-start,cancelled-maintenance,outage-at-the-deadline}.test.ts",
-  "test/heal-node/limits.test.ts",
-  "test/rotate-tokens/{first-value,trouble,wrapped-trouble}.test.ts",
-  "test/run-runbook/{patching,roll-cordon,roll-surge}.test.ts",
-  "test/scale-pools/shrink.test.ts",
-  "test/servers/servers.test.ts",
-  "test/clients/aws/survey.test.ts",
-  // A local stack, a boot or a bundle for each case.
-  "test/cli/{demo-stories,doctor}.test.ts",
-  "test/infra/{bundle,install,user-data}.test.ts",
+  "test/drain-client/!(drain|last-task|local-data|spot|verify|windows).test.ts",
+  "test/heal-node/{limits,services}.test.ts",
+  "test/join-client/{fails,outages}.test.ts",
+  "test/rotate-tokens/{clocks,first-value,trouble,watch,wrapped-trouble}.test.ts",
+  "test/run-runbook/{patching,roll,roll-cordon,roll-surge,sequence}.test.ts",
+  "test/scale-pools/{grow-with-many-jobs,shrink}.test.ts",
+  "test/servers/{second-source,servers}.test.ts",
+  "test/sweep/hooks.test.ts",
+  "test/clients/aws/{limits,survey}.test.ts",
+  "test/security/in-the-account.test.ts",
+  // Servers, a local stack, a boot or a bundle for each case.
+  "test/clients/contract.test.ts",
+  "test/cli/{demo-stories,doctor,drain,input}.test.ts",
+  "test/infra/{bundle,cluster-machine,configuration,install,user-data}.test.ts",
 ];
 
 /** They replace modules, which takes Vite's module runner: each file in a process of its own. */

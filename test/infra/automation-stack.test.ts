@@ -8,7 +8,6 @@ import "./automation-stack/roles.ts";
 import "./automation-stack/functions.ts";
 import "./automation-stack/ingress-and-metrics.ts";
 import "./automation-stack/patching.ts";
-import "./automation-stack/permissions.ts";
 import "./automation-stack/made-secrets.ts";
 import "./automation-stack/rotation.ts";
 import "./automation-stack/software.ts";
