@@ -12,6 +12,7 @@ const real = (...names: string[]): string[] => names.map((name) => `test/e2e/rea
 const without = (files: string[]): string[] => files.map((file) => `--exclude=${file}`);
 
 const POOLS = real("pools");
+const HANDS_OFF = real("hands-off");
 const SERVERS = real("servers");
 const BACKUP = real("backup");
 const BOOTED = real("cluster", "platform");
@@ -21,8 +22,9 @@ const TOOLS = real("console", "destroy", "templates");
 const SUITES: readonly Suite[] = [
   { name: "deployed", isDeployed: true, args: without([REAL_NOMAD]) },
   { name: "real-nomad", isDeployed: true, args: [REAL_NOMAD] },
-  // The three long tests of hands-off, and five others beside them.
-  { name: "pools", isDeployed: false, args: [...POOLS, "--maxConcurrency=8"] },
+  { name: "pools", isDeployed: false, args: POOLS },
+  // Its clients and those of `pools` together are too many for two busy cores.
+  { name: "hands-off", isDeployed: false, args: HANDS_OFF },
   { name: "servers", isDeployed: false, args: SERVERS },
   { name: "backup", isDeployed: false, args: BACKUP },
   { name: "booted", isDeployed: false, args: BOOTED },
@@ -30,12 +32,12 @@ const SUITES: readonly Suite[] = [
   {
     name: "agents",
     isDeployed: false,
-    args: without([POOLS, SERVERS, BACKUP, BOOTED, TOOLS].flat()),
+    args: without([POOLS, HANDS_OFF, SERVERS, BACKUP, BOOTED, TOOLS].flat()),
   },
 ];
 
 /** The files in `real/pools`. The titles of their tests begin with these names. */
-const TOPICS = ["availability", "capacity", "hands-off"];
+const TOPICS = ["availability", "capacity"];
 
 /**
  * What a command line asks for: a suite, `real` and files of that folder, or files of the deployed app. Without a name,

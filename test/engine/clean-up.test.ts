@@ -1,4 +1,4 @@
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, vi } from "vitest";
 import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { taskToken } from "../contract-suites/consul/cluster.ts";
@@ -119,6 +119,7 @@ describe("a node that is gone", () => {
 
 it("revokes the token an instance joined with, whatever it reports afterwards", async () => {
   const { scenario, id } = await joined();
+  vi.spyOn(process, "emitWarning").mockReturnValue();
   scenario.cluster.aws.roleOf(id).overwrite(`/drover/nodes/${id}/report`, "rubbish");
   expect(await scenario.left(id)).toBe("drained");
   expect(scenario.traces(id)).toEqual([]);

@@ -60,7 +60,7 @@ join_cgroups() {
       fi
     done
     # Otherwise all hosts together get as much processor time as one other process. More would starve a second cluster.
-    if [ -e "$all/cpu.shares" ]; then echo 2048 >"$all/cpu.shares"; fi
+    if [ -e "$all/cpu.shares" ]; then echo 4096 >"$all/cpu.shares"; fi
     echo $$ >"$all/$name/cgroup.procs"
   done <"$cgroups"
 }

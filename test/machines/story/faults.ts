@@ -18,21 +18,11 @@ import { awaitReturn, providers, spreadReplicas } from "./services.ts";
 
 /** Repairs wait most of the time, so several are in progress at once. These steps can only be repeated together. */
 export function faults() {
-  let misconfigured: string;
   let powerless: string;
 
   step(
-    "Drover starts a dead Docker again, and keeps the node",
-    async () => {
-      misconfigured = await launchMisconfiguredClient();
-      const before = await inService();
-      const id = before[1];
-      await on(id, "systemctl stop docker.socket docker");
-      await until(() => on(id, "systemctl is-active docker"), 600);
-      await awaitHistory(id, /finished, recovered/);
-      await awaitReturn(id);
-      expect(await inService()).toEqual(before);
-    },
+    "Drover starts a dead Docker again and keeps the node, and says why another installation has failed",
+    () => Promise.all([stopDocker(), launchMisconfiguredClient()]),
     { failingSeconds: 20 },
   );
 
@@ -50,15 +40,6 @@ export function faults() {
       });
     },
     { failingSeconds: 90, traefiks: 1 },
-  );
-
-  step(
-    "drover history says why an installation has failed",
-    async () => {
-      await awaitHistory(misconfigured, /nomad refuses its configuration.*misspelt/);
-      await resize("broken", 0);
-    },
-    { traefiks: 1 },
   );
 
   step(
@@ -81,11 +62,22 @@ export function faults() {
   );
 }
 
+async function stopDocker() {
+  const before = await inService();
+  const id = before[1];
+  await on(id, "systemctl stop docker.socket docker");
+  await until(() => on(id, "systemctl is-active docker"), 600);
+  await awaitHistory(id, /finished, recovered/);
+  await awaitReturn(id);
+  expect(await inService()).toEqual(before);
+}
+
 async function launchMisconfiguredClient() {
   await resize("broken", 1);
   const id = await until(async () => (await members("broken"))[0].InstanceId);
   await until(() =>
     on(id, `systemctl is-active drover-install; echo '{"misspelt": 1}' >/etc/nomad.d/50-own.json`),
   );
-  return id;
+  await awaitHistory(id, /nomad refuses its configuration.*misspelt/);
+  await resize("broken", 0);
 }

@@ -1,24 +1,23 @@
 import { spawn } from "node:child_process";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { expect, it, vi } from "vitest";
-import type { ServiceRow } from "../../../../lambdas/contracts/services.ts";
-import { operator } from "../../../contract-suites/nomad/clusters.ts";
-import { jobBody } from "../../../contract-suites/nomad/jobs.ts";
-import { runCli } from "../../../helpers/cli.ts";
-import { REPOSITORY } from "../../machinery/processes.ts";
-import { poolOfInit } from "../../world/hands-off.ts";
-import { until } from "../../world/pools.ts";
-import { Sample } from "../../world/sample.ts";
-import { FILES } from "../../world/shapes.ts";
-import { declarePools, pools } from "./cluster.ts";
+import { afterAll, expect, it, vi } from "vitest";
+import type { ServiceRow } from "../../../lambdas/contracts/services.ts";
+import { operator } from "../../contract-suites/nomad/clusters.ts";
+import { jobBody } from "../../contract-suites/nomad/jobs.ts";
+import { runCli } from "../../helpers/cli.ts";
+import { REPOSITORY } from "../machinery/processes.ts";
+import { poolOfInit } from "../world/hands-off.ts";
+import { Pools, until } from "../world/pools.ts";
+import { Sample } from "../world/sample.ts";
+import { FILES } from "../world/shapes.ts";
 
 const LIMIT_SECONDS = 1_200;
 const WITH_LOCAL_DATA = ["lone-bind-mount.main", "lone-host-volume.main"];
 const NEVER_DOWN = ["web-pair", "lone-canary"];
 
 const init = await poolOfInit();
-declarePools({
+const pools = await Pools.start({
   // A blocked node is given up after two minutes, and not after six hours.
   patched: { ...init, nodes: 3, events: { ...init.events, patienceSeconds: 120 } },
   allowed: {
@@ -28,6 +27,7 @@ declarePools({
   },
   peak: { ...init, nodes: 2, capacity: { ...init.capacity, shrinkAfterSeconds: 10 } },
 });
+afterAll(() => pools.stop());
 
 const setMode = (group: string, detail: object) =>
   pools.ended(pools.ask("Set Mode", { group, ...detail }));
@@ -38,7 +38,7 @@ function inPool(pool: string, title: string, test: (sample: Sample) => Promise<v
     await setMode(pool, { mode: "pause", for: "1h" });
     await Sample.in(pools, pool, test);
   };
-  it.concurrent(`hands-off: ${title}`, run, (LIMIT_SECONDS + 300) * 1_000);
+  it.concurrent(title, run, (LIMIT_SECONDS + 300) * 1_000);
 }
 
 /** Spreads the twelve shapes over three nodes. The last has all local data. */
