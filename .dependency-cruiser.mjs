@@ -2,7 +2,8 @@
 const NOT_CONTRACTS = "^lambdas/(?!contracts/)";
 const OUTSIDE = "^(infra|local|bin|cli|console|test)/";
 /** A function's own folder; its name is the first group. */
-const ROOM = "^lambdas/(?!contracts/|engine/|nodes/|servers/|clients/|runtime/)([^/]+)/";
+const ROOM =
+  "^lambdas/(?!contracts/|engine/|cluster/|disruption/|nodes/|servers/|clients/|runtime/)([^/]+)/";
 /** What of it is connected to the world. */
 const CONNECTED = "^lambdas/[^/]+/(index[.]ts|connect[.]ts|clients/|kinds/)";
 const IMPURE =
@@ -39,20 +40,20 @@ export default {
     ),
     layer(
       "rules-see-engine",
-      "^lambdas/(nodes|servers)/",
-      `^lambdas/(?!nodes/|servers/|engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
+      "^lambdas/(cluster|disruption|nodes|servers)/",
+      `^lambdas/(?!cluster/|disruption/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
       "Rules that functions share use the engine's ports, like steps.",
     ),
     layer(
       "clients-see-engine",
       "^lambdas/clients/",
-      `^lambdas/(?!clients/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
+      `^lambdas/(?!clients/|cluster/|disruption/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
       "Clients implement the engine's ports.",
     ),
     layer(
       "runtime-sees-clients",
       "^lambdas/runtime/",
-      `^lambdas/(?!runtime/|clients/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
+      `^lambdas/(?!runtime/|clients/|cluster/|disruption/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
       "The runtime has what the handlers share, and knows no function.",
     ),
     layer(

@@ -217,7 +217,7 @@ const BlockerItem = z.object({
   namespace: z.string(),
   jobId: z.string(),
   group: z.string(),
-  /** A `Blocker` of nodes/moves.ts. It is text here, so that a later release can add one. */
+  /** A `Blocker` of disruption/moves.ts. It is text here, so that a later release can add one. */
   blocker: z.string(),
   why: z.string(),
 });

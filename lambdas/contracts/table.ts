@@ -205,7 +205,7 @@ const PlannedMove = z.object({
   /** `namespace/job`, or `job` in the default namespace. */
   job: z.string(),
   group: z.string(),
-  /** As in `Move` of nodes/moves.ts, or `accepted` for downtime that the request accepts, or `finish` for a batch job. */
+  /** As in `Move` of disruption/moves.ts, or `accepted` for downtime that the request accepts, or `finish` for a batch job. */
   how: z.string(),
   blocker: z.string().optional(),
   cause: z.string().optional(),

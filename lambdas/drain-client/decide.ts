@@ -1,3 +1,4 @@
+import { isWell, readConsul } from "../cluster/health.ts";
 import { CAPACITY_VALID_SECONDS, type UnneededNode } from "../contracts/capacity.ts";
 import { type Lifecycle, lifecycleOf } from "../contracts/lifecycle.ts";
 import { DRAIN_META_KEY } from "../contracts/names.ts";
@@ -6,7 +7,6 @@ import { addSeconds, formatTime, secondsBetween } from "../contracts/time.ts";
 import { again, finish, next, waitFor } from "../engine/engine.ts";
 import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { isWell, readConsul } from "../nodes/health.ts";
 import {
   bestNode,
   foreignAccount,

@@ -1,7 +1,9 @@
+import { isLive, isRunning } from "../cluster/services.ts";
 import type { DrainPolicy } from "../contracts/config/index.ts";
 import { DRAIN_META_KEY, KEEP_META_KEY } from "../contracts/names.ts";
 import { listed } from "../contracts/text.ts";
 import { addSeconds, earlier, formatTime, secondsBetween } from "../contracts/time.ts";
+import { beginsLate, canWait } from "../disruption/plan.ts";
 import { again, finish, next } from "../engine/engine.ts";
 import type {
   Allocation,
@@ -11,8 +13,6 @@ import type {
 } from "../engine/ports/cluster.ts";
 import { hasJoinCordon, isOwnDrain, isSilent, ownNodes, readAllocations } from "../nodes/node.ts";
 import { orUnread, type Pass, type StepResult } from "../nodes/pass.ts";
-import { beginsLate, canWait } from "../nodes/plan.ts";
-import { isLive, isRunning } from "../nodes/services.ts";
 import { readmit } from "./admit.ts";
 import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";
 

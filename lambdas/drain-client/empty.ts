@@ -1,13 +1,13 @@
+import { isRunning, isStoppedLast } from "../cluster/services.ts";
 import { METRICS } from "../contracts/names.ts";
 import { listed } from "../contracts/text.ts";
 import { addSeconds, CLOCKS_APART_SECONDS, formatTime, secondsBetween } from "../contracts/time.ts";
+import { shortId } from "../disruption/harm.ts";
 import { again, next } from "../engine/engine.ts";
 import type { Allocation, DrainStrategy, NomadNode } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { shortId } from "../nodes/harm.ts";
 import { isSilent, readAllocations } from "../nodes/node.ts";
 import { giveUp, type Pass, type StepResult } from "../nodes/pass.ts";
-import { isRunning, isStoppedLast } from "../nodes/services.ts";
 import { leavesAlone } from "./cordon.ts";
 import { deadlineNanoseconds } from "./drain.ts";
 import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";

@@ -1,11 +1,11 @@
+import { readServices, type Service, standInsOf } from "../cluster/services.ts";
 import { addSeconds, earlier, secondsBetween } from "../contracts/time.ts";
+import { isListed, jobName, noteHarm, remember } from "../disruption/harm.ts";
+import { localDataOf, rulesFor } from "../disruption/strategy.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import type { GroupOutline, Replica } from "../engine/ports/workloads.ts";
-import { isListed, jobName, noteHarm, remember } from "../nodes/harm.ts";
 import { isSilent, readAllocations } from "../nodes/node.ts";
 import { FAILED_CALL, orUnread, type Pass } from "../nodes/pass.ts";
-import { readServices, type Service, standInsOf } from "../nodes/services.ts";
-import { localDataOf, rulesFor } from "../nodes/strategy.ts";
 import { type DrainPass, isIn } from "./state.ts";
 import { surgeOf } from "./surge.ts";
 

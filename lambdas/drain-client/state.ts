@@ -1,5 +1,5 @@
+import { deadlineOf, type Plan, planOf } from "../disruption/plan.ts";
 import type { Pass, Step } from "../nodes/pass.ts";
-import { deadlineOf, type Plan, planOf } from "../nodes/plan.ts";
 import { keysOf, type Progress } from "../nodes/record.ts";
 import { isEnding as endsInstance } from "./verify.ts";
 

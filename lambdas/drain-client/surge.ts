@@ -1,14 +1,3 @@
-import { listed } from "../contracts/text.ts";
-import { type Again, waitFor } from "../engine/engine.ts";
-import type { NomadNode } from "../engine/ports/cluster.ts";
-import type { JobRef, Replica } from "../engine/ports/workloads.ts";
-import { readPlacement } from "../nodes/availability.ts";
-import { isAccepted, jobName, noteHarm } from "../nodes/harm.ts";
-import { demandsOf } from "../nodes/moves.ts";
-import { readAllocations } from "../nodes/node.ts";
-import { type Pass, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
-import { canWait } from "../nodes/plan.ts";
-import type { Progress } from "../nodes/record.ts";
 import {
   confirmed,
   type GroupRef,
@@ -19,8 +8,19 @@ import {
   refOf,
   type Service,
   whyNotScalable,
-} from "../nodes/services.ts";
-import { rulesFor, singleReplicaStrategy } from "../nodes/strategy.ts";
+} from "../cluster/services.ts";
+import { listed } from "../contracts/text.ts";
+import { isAccepted, jobName, noteHarm } from "../disruption/harm.ts";
+import { demandsOf } from "../disruption/moves.ts";
+import { canWait } from "../disruption/plan.ts";
+import { rulesFor, singleReplicaStrategy } from "../disruption/strategy.ts";
+import { type Again, waitFor } from "../engine/engine.ts";
+import type { NomadNode } from "../engine/ports/cluster.ts";
+import type { JobRef, Replica } from "../engine/ports/workloads.ts";
+import { readPlacement } from "../nodes/availability.ts";
+import { readAllocations } from "../nodes/node.ts";
+import { type Pass, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import type { Progress } from "../nodes/record.ts";
 import type { DrainPass } from "./state.ts";
 
 type Surge = NonNullable<Progress["surges"]>[number];

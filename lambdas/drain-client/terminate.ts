@@ -1,9 +1,9 @@
 import { isInService } from "../contracts/lifecycle.ts";
 import { KEEP_META_KEY, METRICS } from "../contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../contracts/time.ts";
+import { type Obstacle, obstacleInGroup } from "../disruption/obstacles.ts";
 import { again, finish, next } from "../engine/engine.ts";
 import { bestNode, uncordon } from "../nodes/node.ts";
-import { type Obstacle, obstacleInGroup } from "../nodes/obstacles.ts";
 import { type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import type { Outcome } from "../nodes/record.ts";
 import { abort, cancel, conclude } from "./rollback.ts";

@@ -2,10 +2,10 @@ import type { Policies } from "../contracts/config/groups.ts";
 import type { Lifecycle } from "../contracts/lifecycle.ts";
 import { BY_CHOICE } from "../contracts/node-item.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
+import { hasForcedReason, isIgnored, isLastMoment } from "../disruption/plan.ts";
 import type { Instance } from "../engine/ports/aws.ts";
 import { changeDeadline, SPOT_SECONDS } from "../nodes/intents.ts";
 import { SETTLE_SECONDS } from "../nodes/node.ts";
-import { hasForcedReason, isIgnored, isLastMoment } from "../nodes/plan.ts";
 import type { Intent, Progress } from "../nodes/record.ts";
 
 /** What the sources of the intents say. What is undefined was not read, and refutes nothing. */

@@ -1,13 +1,26 @@
+import {
+  confirmed,
+  contradiction,
+  isLive,
+  isSameGroup,
+  readServices,
+  refOf,
+  type Service,
+  standInsOf,
+} from "../cluster/services.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { CODES } from "../contracts/table.ts";
 import { listed, redact } from "../contracts/text.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
-import type { Host } from "../engine/ports/hosts.ts";
-import type { TaskGroup } from "../engine/ports/workloads.ts";
-import { ifUnreadable } from "../engine/stored.ts";
-import type { Neighbours } from "./budget.ts";
-import { groupName, isAccepted, isPlatformJob, jobName, remember, shortId } from "./harm.ts";
+import type { Neighbours } from "../disruption/budget.ts";
+import {
+  groupName,
+  isAccepted,
+  isPlatformJob,
+  jobName,
+  remember,
+  shortId,
+} from "../disruption/harm.ts";
 import {
   demandsOf,
   describeBlocker,
@@ -18,22 +31,21 @@ import {
   plannedMove,
   type Snapshot,
   serves,
-} from "./moves.ts";
-import { isSilent, readAllocations } from "./node.ts";
-import type { Obstacle } from "./obstacles.ts";
-import { FAILED_CALL, orUnread, type Pass } from "./pass.ts";
-import { type Demand, type Placement, simulatePlacement, whyInfeasible } from "./placement.ts";
+} from "../disruption/moves.ts";
+import type { Obstacle } from "../disruption/obstacles.ts";
 import {
-  confirmed,
-  contradiction,
-  isLive,
-  isSameGroup,
-  readServices,
-  refOf,
-  type Service,
-  standInsOf,
-} from "./services.ts";
-import { singleReplicaStrategy } from "./strategy.ts";
+  type Demand,
+  type Placement,
+  simulatePlacement,
+  whyInfeasible,
+} from "../disruption/placement.ts";
+import { singleReplicaStrategy } from "../disruption/strategy.ts";
+import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
+import type { Host } from "../engine/ports/hosts.ts";
+import type { TaskGroup } from "../engine/ports/workloads.ts";
+import { ifUnreadable } from "../engine/stored.ts";
+import { isSilent, readAllocations } from "./node.ts";
+import { FAILED_CALL, orUnread, type Pass } from "./pass.ts";
 
 interface Options {
   /** Healing has given the node up. */

@@ -1,6 +1,11 @@
+import { healthOf, isLive } from "../cluster/services.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { Group } from "../contracts/config/groups.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
+import { mayPause } from "../disruption/harm.ts";
+import { demandsOf, describeBlocker, movesOf, type ServiceSnapshot } from "../disruption/moves.ts";
+import { type Demand, free, type Placement, simulatePlacement } from "../disruption/placement.ts";
+import type { Blocker } from "../disruption/strategy.ts";
 import type {
   Inventory,
   InventoryAllocation,
@@ -9,11 +14,6 @@ import type {
 } from "../engine/ports/inventory.ts";
 import type { TaskGroup } from "../engine/ports/workloads.ts";
 import { isGuarded, MAX_HOSTS, needsAllHosts, poolsOf, TOO_MANY_HOSTS } from "./availability.ts";
-import { mayPause } from "./harm.ts";
-import { demandsOf, describeBlocker, movesOf, type ServiceSnapshot } from "./moves.ts";
-import { type Demand, free, type Placement, simulatePlacement } from "./placement.ts";
-import { healthOf, isLive } from "./services.ts";
-import type { Blocker } from "./strategy.ts";
 
 /** The most disruptive last. */
 const MOVES = ["stop", "migrate", "surge", "restart", "blocked"] as const;

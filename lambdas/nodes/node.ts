@@ -1,3 +1,4 @@
+import { confirmed } from "../cluster/services.ts";
 import { isOurHook } from "../contracts/config/groups.ts";
 import type { GroupName, NomadNodeId } from "../contracts/ids.ts";
 import { type Lifecycle, lifecycleOf } from "../contracts/lifecycle.ts";
@@ -15,7 +16,6 @@ import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { orUnread, type Pass, retrySeconds, type Step, type StepResult } from "./pass.ts";
 import type { HookIntent } from "./record.ts";
-import { confirmed } from "./services.ts";
 
 /** How long Auto Scaling and EC2 may take to show what an event has already reported. */
 export const SETTLE_SECONDS = 60;

@@ -1,7 +1,9 @@
+import { isLive } from "../cluster/services.ts";
 import type { Group } from "../contracts/config/groups.ts";
 import { PROBLEMS, type ServiceList, type ServiceRow } from "../contracts/services.ts";
 import { oneLine } from "../contracts/text.ts";
 import { addSeconds } from "../contracts/time.ts";
+import { isPlatformJob } from "../disruption/harm.ts";
 import type {
   Inventory,
   InventoryAllocation,
@@ -9,8 +11,6 @@ import type {
   InventoryNode,
 } from "../engine/ports/inventory.ts";
 import { type DrainForecast, forecastDrains } from "./forecast.ts";
-import { isPlatformJob } from "./harm.ts";
-import { isLive } from "./services.ts";
 
 /** Restarts and out-of-memory kills are counted for this long. */
 const COUNTED_SECONDS = 3_600;

@@ -7,6 +7,7 @@ import { lifecycleOf } from "../contracts/lifecycle.ts";
 import { HINTS_FOR, type Message, type NodeMessage, type Tick } from "../contracts/messages.ts";
 import { isServerFlow, METRICS } from "../contracts/names.ts";
 import { secondsBetween } from "../contracts/time.ts";
+import { isDue, isIgnored } from "../disruption/plan.ts";
 import {
   type Again,
   again,
@@ -25,7 +26,6 @@ import { ifUnreadable, UnreadableItem } from "../engine/stored.ts";
 import { playDryRun } from "./dry-run.ts";
 import { type Ask, asksOf, healthHints } from "./intents.ts";
 import { attempt, type Flow, Pass, retrySeconds, runFlow, upkeep } from "./pass.ts";
-import { isDue, isIgnored } from "./plan.ts";
 import {
   addIntent,
   hintsToContinue,

@@ -2,11 +2,11 @@ import { policiesOf } from "../contracts/config/groups.ts";
 import type { GroupName, NodeId } from "../contracts/ids.ts";
 import { isHeldForDrain, isInService } from "../contracts/lifecycle.ts";
 import { secondsBetween } from "../contracts/time.ts";
+import { hasForcedReason } from "../disruption/plan.ts";
 import { isLeased } from "../engine/engine.ts";
 import type { GroupMember } from "../engine/ports/aws.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
-import { hasForcedReason } from "../nodes/plan.ts";
 import type { NodeRecord } from "../nodes/record.ts";
 import type { RunPass, RunRecord } from "./run.ts";
 

@@ -1,8 +1,8 @@
 import type { CapacityPolicy } from "../contracts/config/capacity.ts";
+import { jobName } from "../disruption/harm.ts";
+import { type Demand, free, type Placement, simulatePlacement } from "../disruption/placement.ts";
 import type { Host } from "../engine/ports/hosts.ts";
 import type { JobRef } from "../engine/ports/workloads.ts";
-import { jobName } from "../nodes/harm.ts";
-import { type Demand, free, type Placement, simulatePlacement } from "../nodes/placement.ts";
 import { demandsOn } from "./grow.ts";
 import type { PoolNode } from "./ports.ts";
 import { isEmpty, isSchedulable, isSystem, type NodeGroup, type Survey } from "./survey.ts";

@@ -4,6 +4,7 @@ import type { Message } from "../contracts/messages.ts";
 import { METRICS } from "../contracts/names.ts";
 import { counted } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
+import { jobName } from "../disruption/harm.ts";
 import {
   again,
   type Decision,
@@ -14,7 +15,6 @@ import {
   type Work,
 } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { jobName } from "../nodes/harm.ts";
 import { type Growth, planGrowth } from "./grow.ts";
 import { asPortError, ScalePass } from "./pass.ts";
 import type { BlockedEvaluation, Scaler } from "./ports.ts";

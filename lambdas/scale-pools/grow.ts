@@ -3,11 +3,11 @@ import { isLasting } from "../contracts/run-item.ts";
 import { CODES } from "../contracts/table.ts";
 import { listed, oneLine } from "../contracts/text.ts";
 import { earlier, secondsBetween } from "../contracts/time.ts";
+import { jobName, parentOf } from "../disruption/harm.ts";
+import { type Demand, simulatePlacement, unverifiable } from "../disruption/placement.ts";
+import { strategyOf } from "../disruption/strategy.ts";
 import type { Host } from "../engine/ports/hosts.ts";
 import type { TaskGroup } from "../engine/ports/workloads.ts";
-import { jobName, parentOf } from "../nodes/harm.ts";
-import { type Demand, simulatePlacement, unverifiable } from "../nodes/placement.ts";
-import { strategyOf } from "../nodes/strategy.ts";
 import { describeAlternatives } from "./alternatives.ts";
 import type { Failure, PoolNode } from "./ports.ts";
 import {

@@ -4,11 +4,11 @@ import { type Group, nodesOf } from "../contracts/config/groups.ts";
 import type { NodeId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import { secondsBetween } from "../contracts/time.ts";
+import { parentOf } from "../disruption/harm.ts";
+import { free } from "../disruption/placement.ts";
 import type { Mode } from "../engine/ports/index.ts";
 import type { Job, TaskGroup } from "../engine/ports/workloads.ts";
 import { countsTowardsSize, type SizedGroup } from "../nodes/group-size.ts";
-import { parentOf } from "../nodes/harm.ts";
-import { free } from "../nodes/placement.ts";
 import type { NodeRecord } from "../nodes/record.ts";
 import type { BlockedEvaluation, PoolAllocation, PoolNode, PoolsNomad, Scaler } from "./ports.ts";
 

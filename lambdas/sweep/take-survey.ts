@@ -1,3 +1,4 @@
+import { leadOf } from "../cluster/health.ts";
 import type { Config } from "../contracts/config/index.ts";
 import { GroupName, InstanceId, isHybrid, type NomadNodeId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
@@ -7,7 +8,6 @@ import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import type { GroupInstance, Instance, LifecycleHook } from "../engine/ports/aws.ts";
 import type { NodePlace } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { leadOf } from "../nodes/health.ts";
 import { hostNamesOf, isSilent, withoutDomain } from "../nodes/node.ts";
 import { findFullDisks } from "./disks.ts";
 import type {

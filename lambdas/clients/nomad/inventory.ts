@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { isLive } from "../../cluster/services.ts";
 import type { Group } from "../../contracts/config/groups.ts";
 import { NodeId, NomadNodeId } from "../../contracts/ids.ts";
 import type { ServiceList } from "../../contracts/services.ts";
@@ -11,7 +12,6 @@ import type {
 } from "../../engine/ports/inventory.ts";
 import type { Job, JobRef } from "../../engine/ports/workloads.ts";
 import { overviewOf } from "../../nodes/overview.ts";
-import { isLive } from "../../nodes/services.ts";
 import { chunksOf } from "../aws/sdk.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { findHiddenNamespaces } from "./access.ts";

@@ -1,6 +1,6 @@
 import * as z from "zod";
+import { isRunning } from "../../cluster/services.ts";
 import type { JobRef } from "../../engine/ports/workloads.ts";
-import { isRunning } from "../../nodes/services.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { jobPath } from "./allocations.ts";
 import { ifUnanswered } from "./inventory.ts";

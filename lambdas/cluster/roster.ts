@@ -2,8 +2,8 @@ import { InstanceId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import type { GroupMember, ScalingGroup } from "../engine/ports/aws.ts";
 import type { PooledNode } from "../engine/ports/cluster.ts";
-import { hostNamesOf, withoutDomain } from "./node.ts";
-import type { Pass } from "./pass.ts";
+import { hostNamesOf, withoutDomain } from "../nodes/node.ts";
+import type { Pass } from "../nodes/pass.ts";
 
 /** The nodes and instances of a pool, or of the pool's part in one zone. */
 export interface Roster {

@@ -1,7 +1,7 @@
 import type { Allocation } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { Job, JobRef, Replica, TaskGroup } from "../engine/ports/workloads.ts";
-import type { Pass } from "./pass.ts";
+import type { Pass } from "../nodes/pass.ts";
 
 /** A task group as it runs now. */
 export interface Service {

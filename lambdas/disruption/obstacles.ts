@@ -1,10 +1,10 @@
+import { brokenDrivers } from "../cluster/health.ts";
+import { agentNames, type Roster, readRoster } from "../cluster/roster.ts";
 import { nodesOf } from "../contracts/config/groups.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import type { ScalingGroup } from "../engine/ports/aws.ts";
-import { brokenDrivers } from "./health.ts";
-import { withoutDomain } from "./node.ts";
-import { orUnread, type Pass } from "./pass.ts";
-import { agentNames, type Roster, readRoster } from "./roster.ts";
+import { withoutDomain } from "../nodes/node.ts";
+import { orUnread, type Pass } from "../nodes/pass.ts";
 
 /** If one of these is suspended, Auto Scaling does not replace an instance completely. */
 const NEEDED_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { DisruptionPolicy } from "../../lambdas/contracts/config/disruption.ts";
-import { demandsOf, describeBlocker, movesOf } from "../../lambdas/nodes/moves.ts";
-import { rulesFor, ruleThatAllows, strategyOf } from "../../lambdas/nodes/strategy.ts";
+import { demandsOf, describeBlocker, movesOf } from "../../lambdas/disruption/moves.ts";
+import { rulesFor, ruleThatAllows, strategyOf } from "../../lambdas/disruption/strategy.ts";
 
 const GROUP = {
   namespace: "default",

@@ -1,3 +1,4 @@
+import { isIn, type Roster, readRoster } from "../cluster/roster.ts";
 import { nodesOf, type Share } from "../contracts/config/groups.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { isInService, isLaunching, lifecycleOf } from "../contracts/lifecycle.ts";
@@ -7,10 +8,9 @@ import type { ScalingGroup } from "../engine/ports/aws.ts";
 import type { PooledNode } from "../engine/ports/cluster.ts";
 import { PortError, type SlotHolder } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
+import type { Pass, Step } from "../nodes/pass.ts";
 import type { Obstacle } from "./obstacles.ts";
-import type { Pass, Step } from "./pass.ts";
 import { hasForcedReason } from "./plan.ts";
-import { isIn, type Roster, readRoster } from "./roster.ts";
 
 /** A slot that is never released becomes free this long after the drain should have ended. */
 const AFTER_DEADLINE_SECONDS = 3_600;

@@ -1,7 +1,7 @@
 import { PLATFORM_NAMESPACE } from "../contracts/config/platform.ts";
 import type { JobRef, TaskGroup } from "../engine/ports/workloads.ts";
-import type { Pass } from "./pass.ts";
-import type { Progress } from "./record.ts";
+import type { Pass } from "../nodes/pass.ts";
+import type { Progress } from "../nodes/record.ts";
 
 /** What a drain has done to a job. */
 export type Harm = NonNullable<Progress["harm"]>[number];

@@ -1,3 +1,4 @@
+import { isLive, isStoppedLast, type Service, whyNotScalable } from "../cluster/services.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import type { PlannedMove } from "../contracts/table.ts";
@@ -6,7 +7,6 @@ import type { Allocation } from "../engine/ports/cluster.ts";
 import type { Replica, TaskGroup } from "../engine/ports/workloads.ts";
 import { groupName, jobName } from "./harm.ts";
 import type { Demand, Placement } from "./placement.ts";
-import { isLive, isStoppedLast, type Service, whyNotScalable } from "./services.ts";
 import {
   type Blocked,
   type Blocker,

@@ -2,7 +2,7 @@ import type { NodeAction, Policies } from "../contracts/config/groups.ts";
 import { BY_CHOICE } from "../contracts/node-item.ts";
 import { addSeconds, earlier, later } from "../contracts/time.ts";
 import { beginsAt } from "../contracts/windows.ts";
-import { earliestDeadline, type Intent, type NodeRecord, type Progress } from "./record.ts";
+import { earliestDeadline, type Intent, type NodeRecord, type Progress } from "../nodes/record.ts";
 
 /** What Drover does with a node. docs/reference/architecture.md has the diagram. */
 export interface Plan {
