@@ -183,6 +183,7 @@ export function modelSurroundings(
     clock: aws.clock,
     // Its time stands still while somebody waits for an answer.
     within: (work) => work,
+    retry: { retries: 0 },
     newId: () => `${(++ids).toString(16).padStart(8, "0")}-0000-4000-8000-000000000000`,
     openClient: inProcessClients(aws, onCall),
     openTable: table.open,

@@ -18,6 +18,7 @@ import {
 import { type OpenClient, openAwsClient } from "../clients/aws/sdk.ts";
 import { createHints, createTicks } from "../clients/aws/sqs.ts";
 import { gatherCalls, type WhenToSend } from "../clients/cache.ts";
+import type { RetryOptions } from "../clients/http/api.ts";
 import type { Transport } from "../clients/http/transport.ts";
 import type { ServerKind } from "../clients/http/variables.ts";
 import { parseDeployed } from "../contracts/config/deployed.ts";
@@ -158,6 +159,8 @@ export interface Surroundings {
   readonly whenToSend: WhenToSend;
   /** How a server is reached. @default over the network */
   readonly transportTo?: (server: ServerKind | "consul-agent", address: string) => Transport;
+  /** How calls through `transportTo` are repeated. @default never, since the pauses would pass in real time */
+  readonly retry?: Partial<RetryOptions>;
 }
 
 /** AWS, the network and real time. */

@@ -172,11 +172,10 @@ export function serverAt<Server extends ServerConfig>(server: Server, hostname: 
   return { ...server, tls, address: Object.assign(url, { hostname }).origin };
 }
 
-/** A transport of its own makes no second tries: they would wait in real time. */
-function reach(server: ServerKind, address: string, { transportTo, clock }: Wiring) {
+function reach(server: ServerKind, address: string, { transportTo, clock, retry }: Wiring) {
   if (!transportTo) return {};
   const transport = transportTo(server, address);
-  return { transport, retry: { retries: 0 }, now: () => clock.now().getTime() };
+  return { transport, retry: retry ?? { retries: 0 }, now: () => clock.now().getTime() };
 }
 
 /** Issues the secret ids of new instances, if `introduction.vault` is configured. */

@@ -10,6 +10,15 @@ Object.assign(process.env, {
   POWERTOOLS_METRICS_DISABLED: "true",
 });
 
+const { positionals, values: flags } = parseArgs({
+  allowPositionals: true,
+  options: {
+    nodes: { type: "string" },
+    "nomad-ms": { type: "string" },
+    routes: { type: "boolean" },
+  },
+});
+
 /** The cases; each measures and returns what its lines of JSON hold. */
 const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   storm: async () => (await import("./storm.ts")).storm(),
@@ -22,6 +31,8 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   availability: async () => (await import("./availability.ts")).availability(),
   capacity: async () => (await import("./capacity.ts")).capacity(),
   "hands-off": async () => (await import("./hands-off.ts")).handsOff(),
+  roll: async () => (await import("./roll.ts")).roll(flags),
+  idle: async () => (await import("./roll.ts")).idle(flags),
   sweep: async () => (await import("./sweep.ts")).sweep(),
   servers: async () => (await import("./servers.ts")).deadServer(),
   services: async () => (await import("./services.ts")).services(),
@@ -30,7 +41,6 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   help: async () => (await import("./help.ts")).helpTime(),
 };
 
-const { positionals } = parseArgs({ allowPositionals: true });
 const unknown = positionals.filter((name) => !(name in CASES));
 if (unknown.length > 0) {
   console.error(`no such case: ${unknown.join(", ")}; there are ${Object.keys(CASES).join(", ")}`);

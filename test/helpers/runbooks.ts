@@ -56,7 +56,7 @@ export function startRunbooks(
 
 /** Puts the event of a runbook on Drover's bus. @returns the id of the run. */
 export function ask(
-  { cluster }: Scenario,
+  { cluster }: Pick<Scenario, "cluster">,
   runbook: string,
   detail: Readonly<Record<string, unknown>>,
 ): RunId {

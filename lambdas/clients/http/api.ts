@@ -32,7 +32,7 @@ export interface ApiClientOptions {
   readonly transport?: Transport;
 }
 
-interface RetryOptions {
+export interface RetryOptions {
   /** Attempts after the first one. */
   readonly retries: number;
   /** Pause before the second attempt; each further one is twice as long, plus up to as much jitter. */

@@ -1,0 +1,77 @@
+import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { RealLimits } from "../helpers/real-limits.ts";
+import { round } from "./measure.ts";
+import { Traffic, templates } from "./traffic.ts";
+
+/** The command line's `--nodes`, `--nomad-ms` and `--routes`. */
+export interface Flags {
+  readonly nodes?: string;
+  readonly "nomad-ms"?: string;
+  readonly routes?: boolean;
+}
+
+type Line = Record<string, unknown>;
+
+/** The default budget allows ten waves. In each, a node joins (90 s), and replicas start (30 s) and stop (3 s). */
+const BOUND_SECONDS = 10 * 123;
+const TRIAL_SECONDS = 900;
+
+/** Rolls pools of three sizes in virtual time, with latency, the queue for connections and Lambda's timeout. */
+export async function roll(flags: Flags): Promise<Line[]> {
+  const lines: Line[] = [];
+  for (const nodes of flags.nodes ? [Number(flags.nodes)] : [10, 50, 200]) {
+    const world = new RealLimits({ nodes });
+    const traffic = await start(world, flags);
+    const beganAt = world.clock.now();
+    world.roll();
+    await world.wait(() => world.run?.finished, 8 * 3_600);
+    const seconds = secondsBetween(beganAt, world.clock.now());
+    lines.push({
+      nodes,
+      outcome: world.run?.finished?.outcome ?? "unfinished",
+      replaced: nodes - world.oldInstances.length,
+      minutes: round(seconds / 60),
+      ratio: round((seconds - TRIAL_SECONDS) / BOUND_SECONDS),
+      requestsPerNode: Math.round(world.requests / nodes),
+      bytesPerNode: Math.round(traffic.bytes / nodes),
+      wireBytesPerNode: Math.round(traffic.wireBytes / nodes),
+      restarts: mostRestarts(world),
+      killed: world.killed,
+      timeouts: world.timeouts,
+      ...(flags.routes && { routes: traffic.routes }),
+    });
+  }
+  return lines;
+}
+
+const HOURS_PER_MONTH = 720;
+
+/** What a cluster in which nothing happens asks of Nomad: an hour with warm functions, scaled to a month. */
+export async function idle(flags: Flags): Promise<Line[]> {
+  const nodes = Number(flags.nodes ?? 50);
+  const world = new RealLimits({ nodes, scalePools: true });
+  const traffic = await start(world, flags);
+  await world.clock.advance(3_600);
+  const line = {
+    nodes,
+    requestsPerMonth: world.requests * HOURS_PER_MONTH,
+    gigabytesPerMonth: round((traffic.bytes * HOURS_PER_MONTH) / 1e9),
+    wireGigabytesPerMonth: round((traffic.wireBytes * HOURS_PER_MONTH) / 1e9),
+    timeouts: world.timeouts,
+    ...(flags.routes && { routes: traffic.routes }),
+  };
+  return [line];
+}
+
+async function start(world: RealLimits, flags: Flags): Promise<Traffic> {
+  await world.startServices(15, templates);
+  world.milliseconds.nomad = Number(flags["nomad-ms"] ?? world.milliseconds.nomad);
+  return new Traffic(world);
+}
+
+/** How often the unluckiest service with a single replica was moved by a drain. */
+function mostRestarts({ cluster: { nomad } }: RealLimits): number {
+  const singles = [...nomad.state.jobs].filter(([, { count }]) => count === 1);
+  const moves = singles.map(([key]) => nomad.state.ofJob(key).filter(({ migrate }) => migrate));
+  return Math.max(...moves.map(({ length }) => length));
+}
