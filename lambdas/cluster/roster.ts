@@ -1,9 +1,9 @@
-import { InstanceId } from "../contracts/ids.ts";
+import type { InstanceId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import type { GroupMember, ScalingGroup } from "../engine/ports/aws.ts";
 import type { PooledNode } from "../engine/ports/cluster.ts";
-import { hostNamesOf, withoutDomain } from "../nodes/node.ts";
 import type { Pass } from "../nodes/pass.ts";
+import { type HostIndex, indexHosts, instanceOf, withoutDomain } from "./identity.ts";
 
 /** The nodes and instances of a pool, or of the pool's part in one zone. */
 export interface Roster {
@@ -71,30 +71,33 @@ export async function readRoster(
 
 /**
  * Matches the nodes of a pool with the instances of its groups.
- * @param names the instance of each node name, without its domain.
  */
 export function rosterOf(
   listed: readonly PooledNode[],
   groups: readonly ScalingGroup[],
-  names: ReadonlyMap<string, InstanceId>,
+  hosts: HostIndex,
   zone?: string,
 ): Roster {
   const members = groups.flatMap((group) => group.members).filter(isIn(zone));
   const serving = new Set<string>(members.filter(isInService).map(({ instanceId }) => instanceId));
-  const instanceOf = ({ name }: PooledNode): InstanceId | undefined =>
-    names.get(withoutDomain(name));
-  const isPassing = (node: PooledNode): boolean => {
-    const id = instanceOf(node);
-    return id ? !serving.has(id) : InstanceId.safeParse(withoutDomain(node.name)).success;
+  const ids = new Map<string | undefined, InstanceId>(
+    members.map(({ instanceId: id }) => [id, id]),
+  );
+  // By name alone: the budget also counts nodes that are down, whose address may have been reused.
+  const memberOf = ({ name }: PooledNode): InstanceId | undefined =>
+    ids.get(instanceOf({ name }, hosts));
+  const isPassing = ({ name }: PooledNode): boolean => {
+    const id = instanceOf({ name }, hosts);
+    return id !== undefined && !serving.has(id);
   };
-  const named = listed.filter(instanceOf);
+  const named = listed.filter(memberOf);
   const nodes = onePerName(named.length > 0 ? named : listed);
   const there = nodes.filter((node) => !isPassing(node)).length;
   return {
     zone,
     nodes,
     listed,
-    instanceOf,
+    instanceOf: memberOf,
     groups,
     serving,
     others: new Set(members.map(({ instanceId }) => instanceId).filter((id) => !serving.has(id))),
@@ -123,16 +126,14 @@ export async function agentNames(
   { config, ports }: Pass,
   ids: readonly InstanceId[],
   listed: readonly PooledNode[] = [],
-): Promise<Map<string, InstanceId>> {
-  const names = new Map<string, InstanceId>(ids.map((id) => [id, id]));
+): Promise<HostIndex> {
+  const known = new Set<string>(ids);
   const found = new Set(listed.map(({ name }) => name));
-  const hasOthers = listed.some(({ name }) => !names.has(name));
+  const hasOthers = listed.some(({ name }) => !known.has(name));
   const isByHost = config.nodeNames === "host-name";
   const open = isByHost ? ids : hasOthers ? ids.filter((id) => !found.has(id)) : [];
-  for (const instance of await Promise.all(open.map((id) => ports.compute.instance(id)))) {
-    for (const name of hostNamesOf(instance)) if (instance) names.set(name, instance.id);
-  }
-  return names;
+  const instances = await Promise.all(open.map((id) => ports.compute.instance(id)));
+  return indexHosts([...ids.map((id) => ({ id })), ...instances.flatMap((each) => each ?? [])]);
 }
 
 /** Makes a filter for a zone, or for all zones. */

@@ -1,9 +1,9 @@
 import { brokenDrivers } from "../cluster/health.ts";
+import { withoutDomain } from "../cluster/identity.ts";
 import { agentNames, type Roster, readRoster } from "../cluster/roster.ts";
 import { nodesOf } from "../contracts/config/groups.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import type { ScalingGroup } from "../engine/ports/aws.ts";
-import { withoutDomain } from "../nodes/node.ts";
 import { orUnread, type Pass } from "../nodes/pass.ts";
 
 /** If one of these is suspended, Auto Scaling does not replace an instance completely. */

@@ -1,4 +1,5 @@
 import { isWell, readConsul } from "../cluster/health.ts";
+import { isSilent } from "../cluster/identity.ts";
 import { CAPACITY_VALID_SECONDS, type UnneededNode } from "../contracts/capacity.ts";
 import { type Lifecycle, lifecycleOf } from "../contracts/lifecycle.ts";
 import { DRAIN_META_KEY } from "../contracts/names.ts";
@@ -11,7 +12,6 @@ import {
   bestNode,
   foreignAccount,
   foreignGroup,
-  isSilent,
   noteGroup,
   ownNodes,
   rememberState,

@@ -1,3 +1,4 @@
+import { isSilent } from "../cluster/identity.ts";
 import { isLive, isRunning } from "../cluster/services.ts";
 import type { DrainPolicy } from "../contracts/config/index.ts";
 import { DRAIN_META_KEY, KEEP_META_KEY } from "../contracts/names.ts";
@@ -11,7 +12,7 @@ import type {
   DrainStrategy,
   NomadNode,
 } from "../engine/ports/cluster.ts";
-import { hasJoinCordon, isOwnDrain, isSilent, ownNodes, readAllocations } from "../nodes/node.ts";
+import { hasJoinCordon, isOwnDrain, ownNodes, readAllocations } from "../nodes/node.ts";
 import { orUnread, type Pass, type StepResult } from "../nodes/pass.ts";
 import { readmit } from "./admit.ts";
 import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";

@@ -1,3 +1,4 @@
+import { isSilent } from "../cluster/identity.ts";
 import { isRunning, isStoppedLast } from "../cluster/services.ts";
 import { METRICS } from "../contracts/names.ts";
 import { listed } from "../contracts/text.ts";
@@ -6,7 +7,7 @@ import { shortId } from "../disruption/harm.ts";
 import { again, next } from "../engine/engine.ts";
 import type { Allocation, DrainStrategy, NomadNode } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { isSilent, readAllocations } from "../nodes/node.ts";
+import { readAllocations } from "../nodes/node.ts";
 import { giveUp, type Pass, type StepResult } from "../nodes/pass.ts";
 import { leavesAlone } from "./cordon.ts";
 import { deadlineNanoseconds } from "./drain.ts";

@@ -1,3 +1,4 @@
+import { isSilent } from "../cluster/identity.ts";
 import { isRunning, isStoppedLast, readServices } from "../cluster/services.ts";
 import { METRICS } from "../contracts/names.ts";
 import { listed } from "../contracts/text.ts";
@@ -6,7 +7,7 @@ import { isAccepted, isListed, jobName, noteHarm } from "../disruption/harm.ts";
 import { mayServe } from "../disruption/moves.ts";
 import { again, next, waitFor } from "../engine/engine.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
-import { isSilent, readAllocations } from "../nodes/node.ts";
+import { readAllocations } from "../nodes/node.ts";
 import { giveUp, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import { forceDrain } from "./drain.ts";
 import {

@@ -1,9 +1,9 @@
+import { isSilent } from "../cluster/identity.ts";
 import { METRICS } from "../contracts/names.ts";
 import { BY_CHOICE } from "../contracts/node-item.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import { again, type Finish, finish, next } from "../engine/engine.ts";
 import { nodesOf } from "../nodes/clean-up.ts";
-import { isSilent } from "../nodes/node.ts";
 import type { Pass, Step, StepResult } from "../nodes/pass.ts";
 import type { Outcome } from "../nodes/record.ts";
 import { isIn } from "./state.ts";

@@ -1,3 +1,4 @@
+import { isSilent } from "../cluster/identity.ts";
 import { readRoster } from "../cluster/roster.ts";
 import { isRunning, readServices } from "../cluster/services.ts";
 import { listed } from "../contracts/text.ts";
@@ -7,7 +8,7 @@ import { demandsOf } from "../disruption/moves.ts";
 import { next, OUT_OF_TIME, waitFor } from "../engine/engine.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import { readPlacement } from "../nodes/availability.ts";
-import { isSilent, readAllocations } from "../nodes/node.ts";
+import { readAllocations } from "../nodes/node.ts";
 import { retrySeconds } from "../nodes/pass.ts";
 import { drain } from "./drain.ts";
 import { abort } from "./rollback.ts";

@@ -1,10 +1,11 @@
+import { isSilent } from "../cluster/identity.ts";
 import { readServices, type Service, standInsOf } from "../cluster/services.ts";
 import { addSeconds, earlier, secondsBetween } from "../contracts/time.ts";
 import { isListed, jobName, noteHarm, remember } from "../disruption/harm.ts";
 import { localDataOf, rulesFor } from "../disruption/strategy.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import type { GroupOutline, Replica } from "../engine/ports/workloads.ts";
-import { isSilent, readAllocations } from "../nodes/node.ts";
+import { readAllocations } from "../nodes/node.ts";
 import { FAILED_CALL, orUnread, type Pass } from "../nodes/pass.ts";
 import { type DrainPass, isIn } from "./state.ts";
 import { surgeOf } from "./surge.ts";

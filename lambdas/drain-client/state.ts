@@ -1,3 +1,4 @@
+import { type DrainState, stateOf } from "../cluster/phase.ts";
 import { deadlineOf, type Plan, planOf } from "../disruption/plan.ts";
 import type { Pass, Step } from "../nodes/pass.ts";
 import { keysOf, type Progress } from "../nodes/record.ts";
@@ -13,31 +14,6 @@ export interface DrainPass extends Pass {
 export type DrainStep = Step<DrainPass>;
 
 type Drain = NonNullable<Progress["drain"]>;
-
-/** How far a drain has come: a view of the stored evidence, and no pointer to a step. */
-export type DrainState =
-  | { readonly phase: "pending" | "cordoned" | "draining" | "empty" | "terminating" }
-  | Evacuated
-  | { readonly phase: "failed"; readonly why: string };
-
-/** Nothing runs on the node, its disks are copied, and after a voluntary drain the replacements are healthy. */
-export interface Evacuated {
-  readonly phase: "evacuated";
-  readonly [PROOF]: true;
-}
-
-/** Not exported, so that only `stateOf` can make the proof. */
-const PROOF: unique symbol = Symbol("evacuated");
-
-export function stateOf(progress: Progress): DrainState {
-  const { replacedAt, arrivedAt, emptyAt, drain, ineligibleAt } = progress;
-  const failure = progress.gaveUp ?? progress.cutShort;
-  if (failure) return { phase: "failed", why: failure.why };
-  if (arrivedAt) return replacedAt ? { phase: "terminating" } : EVACUATED;
-  return { phase: emptyAt ? "empty" : drain ? "draining" : ineligibleAt ? "cordoned" : "pending" };
-}
-
-const EVACUATED: Evacuated = { phase: "evacuated", [PROOF]: true };
 
 /** What a step has established, in the stored fields. */
 type Evidence =

@@ -1,3 +1,4 @@
+import { type Evacuated, stateOf } from "../cluster/phase.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import { KEEP_META_KEY, METRICS } from "../contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../contracts/time.ts";
@@ -7,7 +8,7 @@ import { bestNode, uncordon } from "../nodes/node.ts";
 import { type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import type { Outcome } from "../nodes/record.ts";
 import { abort, cancel, conclude } from "./rollback.ts";
-import { advance, type DrainPass, type DrainStep, type Evacuated, isIn, stateOf } from "./state.ts";
+import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";
 import { restoreCounts } from "./surge.ts";
 
 /** Does with the instance of a drained node what the plan asks for. */

@@ -1,3 +1,4 @@
+import { isSilent } from "../cluster/identity.ts";
 import {
   confirmed,
   contradiction,
@@ -44,7 +45,7 @@ import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import type { Host } from "../engine/ports/hosts.ts";
 import type { TaskGroup } from "../engine/ports/workloads.ts";
 import { ifUnreadable } from "../engine/stored.ts";
-import { isSilent, readAllocations } from "./node.ts";
+import { readAllocations } from "./node.ts";
 import { FAILED_CALL, orUnread, type Pass } from "./pass.ts";
 
 interface Options {

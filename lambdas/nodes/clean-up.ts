@@ -1,3 +1,4 @@
+import { isSilent } from "../cluster/identity.ts";
 import { METRICS } from "../contracts/names.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { type Again, again, type Finish, finish, next } from "../engine/engine.ts";
@@ -7,7 +8,7 @@ import {
   type NomadNode,
   SERF_HEALTH,
 } from "../engine/ports/cluster.ts";
-import { isSilent, nodeName, ownNodes } from "./node.ts";
+import { nodeName, ownNodes } from "./node.ts";
 import { attempt, type Pass, type Step, type StepResult } from "./pass.ts";
 import type { Outcome } from "./record.ts";
 

@@ -1,3 +1,4 @@
+import { type Host, hostNamesOf, isSilent, withoutDomain } from "../cluster/identity.ts";
 import { confirmed } from "../cluster/services.ts";
 import { isOurHook } from "../contracts/config/groups.ts";
 import type { GroupName, NomadNodeId } from "../contracts/ids.ts";
@@ -11,7 +12,7 @@ import {
 } from "../contracts/names.ts";
 import { addSeconds, earlier, secondsBetween } from "../contracts/time.ts";
 import { again, next } from "../engine/engine.ts";
-import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
+import type { GroupInstance } from "../engine/ports/aws.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { orUnread, type Pass, retrySeconds, type Step, type StepResult } from "./pass.ts";
@@ -136,11 +137,6 @@ export async function readAllocations(pass: Pass, id: NomadNodeId): Promise<read
   return pass.allocations;
 }
 
-/** Whether Nomad gets no heartbeats from the client. Its tasks may still run, above all if it is `disconnected`. */
-export function isSilent({ status }: Pick<NomadNode, "status">): boolean {
-  return status === "down" || status === "disconnected";
-}
-
 /** Whether this work has started the node's latest drain. */
 export function isOwnDrain({ record }: Pass, { lastDrain }: NomadNode): boolean {
   return lastDrain?.meta[DRAIN_META_KEY] === record.drainId;
@@ -155,19 +151,6 @@ export function hasJoinCordon({ record }: Pass, { eligibilitySince }: NomadNode)
 export function hasOwnName({ config, record }: Pass, { name }: NomadNode): boolean {
   return config.nodeNames !== "instance-id" || name === record.nodeId;
 }
-
-/** What identifies an instance's host: the name of it without a domain, and its private address. */
-export function hostNamesOf(host: Partial<Host> | undefined): string[] {
-  const { privateDnsName: name, privateIpAddress: address } = host ?? {};
-  return [...(name ? [withoutDomain(name)] : []), ...(address ? [address] : [])];
-}
-
-/** The name of a host without its domain: EC2's differs from that of a VPC's DHCP options. */
-export function withoutDomain(name: string): string {
-  return name.split(".")[0] ?? name;
-}
-
-type Host = Pick<Instance, "privateDnsName" | "privateIpAddress">;
 
 /**
  * The name under which the node's agents join: the one in Consul, the node's id, or the host name.

@@ -1,3 +1,4 @@
+import { hasReached } from "../cluster/phase.ts";
 import { type NodeId, TickId } from "../contracts/ids.ts";
 import { HINT_REASONS, type Hint } from "../contracts/messages.ts";
 import type { FlowName } from "../contracts/names.ts";
@@ -276,9 +277,9 @@ function keepForLater(record: NodeRecord, intent: Intent): NodeRecord {
 
 /** Whether a flow interrupts the drain of this record: a voluntary one that has not begun, and may not for days. */
 export function goesFirst(flow: FlowName, record: NodeRecord): boolean {
-  const { ineligibleAt, cordoned, drain, emptyAt, surges } = record.progress;
+  const { cordoned, surges } = record.progress;
   if (record.flow !== "drain-client" || record.finished || surges?.length) return false;
-  if (!GOES_FIRST.has(flow) || (ineligibleAt ?? cordoned ?? drain ?? emptyAt)) return false;
+  if (!GOES_FIRST.has(flow) || cordoned || hasReached(record.progress, "cordoned")) return false;
   // heal-node does not interrupt a replacement that it has ordered itself.
   const isPutOff = flow === "join-client" ? BY_CHOICE : GIVES_WAY;
   return record.intents.every(({ reason }) => isPutOff.has(reason));

@@ -1,3 +1,4 @@
+import { hasReached } from "../cluster/phase.ts";
 import { InstanceId, isHybrid } from "../contracts/ids.ts";
 import { isReplaced, type RunNode, requestKey } from "../contracts/run-item.ts";
 import { runProgress } from "../contracts/run-progress.ts";
@@ -220,7 +221,7 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
       return over("not done: the mode observe lets Drover change nothing", true);
     return over(`${outcome}: ${why}`, !FULFILLED.has(outcome));
   }
-  if (!keptUntil) return { state: record.waiting?.why ?? "begun", phase: phaseOf(record) };
+  if (!keptUntil) return { state: record.waiting?.why ?? "begun", phase: runPhaseOf(record) };
   const until = `cordoned until ${formatTime(keptUntil)}`;
   const state = gaveUp ? `${until}, but tasks may still run: ${gaveUp.why}` : until;
   return over(harm ? `${state}; ${harm}` : state, gaveUp !== undefined);
@@ -248,10 +249,11 @@ function movesOf(record: NodeRecord, key: string, { action }: Asks): State {
   };
 }
 
-function phaseOf({ progress, waiting }: NodeRecord): RunNode["phase"] {
-  if (progress.emptyAt ?? progress.replacedAt) return "empty";
-  if (waiting?.code === CODES.blockedByJob && !progress.drain) return "blocked";
-  return progress.ineligibleAt ? "moving" : "waiting";
+/** The drain's phase in the words that a run stores. An ordered termination can't be withdrawn, whatever the phase. */
+function runPhaseOf({ progress, waiting }: NodeRecord): RunNode["phase"] {
+  if (hasReached(progress, "empty") || progress.replacedAt) return "empty";
+  if (waiting?.code === CODES.blockedByJob && !hasReached(progress, "draining")) return "blocked";
+  return hasReached(progress, "cordoned") ? "moving" : "waiting";
 }
 
 function conclude(nodes: readonly RunNode[], hasVerdict: boolean): RunResult {

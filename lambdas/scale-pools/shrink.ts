@@ -1,3 +1,4 @@
+import { withoutDomain } from "../cluster/identity.ts";
 import { rosterOf } from "../cluster/roster.ts";
 import { isSameGroup, refOf } from "../cluster/services.ts";
 import type { CapacityItem, Service, UnneededNode } from "../contracts/capacity.ts";
@@ -13,7 +14,6 @@ import { free } from "../disruption/placement.ts";
 import { rulesFor, strategyOf } from "../disruption/strategy.ts";
 import type { GroupMember } from "../engine/ports/aws.ts";
 import { countsTowardsSize } from "../nodes/group-size.ts";
-import { withoutDomain } from "../nodes/node.ts";
 import { Consolidation } from "./consolidation.ts";
 import type { PoolNode } from "./ports.ts";
 import { isEmpty, isSystem, type NodeGroup, type Survey } from "./survey.ts";

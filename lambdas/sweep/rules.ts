@@ -1,4 +1,5 @@
 import { brokenDrivers } from "../cluster/health.ts";
+import { isSilent } from "../cluster/identity.ts";
 import { isOurHook, policiesOf } from "../contracts/config/groups.ts";
 import type { GroupName, InstanceId } from "../contracts/ids.ts";
 import { lifecycleOf } from "../contracts/lifecycle.ts";
@@ -7,7 +8,6 @@ import type { FlowName } from "../contracts/names.ts";
 import { addSeconds, formatTime } from "../contracts/time.ts";
 import type { GroupInstance, InstanceState, LifecycleHook } from "../engine/ports/aws.ts";
 import { SPOT_SECONDS } from "../nodes/intents.ts";
-import { isSilent } from "../nodes/node.ts";
 import {
   describedGroup,
   droverDrain,

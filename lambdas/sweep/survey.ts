@@ -1,3 +1,4 @@
+import { isSilent } from "../cluster/identity.ts";
 import type { Config } from "../contracts/config/index.ts";
 import type { GroupName, InstanceId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
@@ -9,7 +10,6 @@ import type {
   InstanceStatus,
   LifecycleHook,
 } from "../engine/ports/aws.ts";
-import { isSilent } from "../nodes/node.ts";
 import type { MarkedInstance, SurveyedNode } from "./ports.ts";
 
 /** A Nomad node and the instance it is on. */

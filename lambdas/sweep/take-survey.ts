@@ -1,4 +1,13 @@
 import { leadOf } from "../cluster/health.ts";
+import {
+  type HostIndex,
+  hostNamesOf,
+  indexHosts,
+  instanceNamed,
+  instanceOf,
+  isSilent,
+  nodesByInstance,
+} from "../cluster/identity.ts";
 import type { Config } from "../contracts/config/index.ts";
 import { GroupName, InstanceId, isHybrid, type NomadNodeId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
@@ -8,7 +17,6 @@ import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import type { GroupInstance, Instance, LifecycleHook } from "../engine/ports/aws.ts";
 import type { NodePlace } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { hostNamesOf, isSilent, withoutDomain } from "../nodes/node.ts";
 import { findFullDisks } from "./disks.ts";
 import type {
   NomadSurvey,
@@ -42,7 +50,7 @@ export async function takeSurvey(
   const isByHost = config.nodeNames === "host-name";
   const ids = isByHost ? inside?.map(({ instanceId }) => instanceId) : undefined;
   const hosts = ids && (await known.of(ids, ports, look));
-  const byHost = findByHost(new Map([...listed, ...(hosts ?? [])]).values());
+  const byHost = indexHosts(new Map([...listed, ...(hosts ?? [])]).values());
   const isKnown = (id: InstanceId) => members?.has(id) === true || listed.has(id);
   const placing = { config, byHost, isKnown, now };
   const nodes = seen.nodes && (await placeNodes(seen.nodes, placing, ports, look));
@@ -156,7 +164,7 @@ const PLACING_SECONDS = 4;
 /** What tells which instance a node is on. */
 interface Placing {
   readonly config: Config;
-  readonly byHost: FindByHost;
+  readonly byHost: HostIndex;
   /** Whether Auto Scaling or EC2 has an instance of that id. */
   readonly isKnown: (id: InstanceId) => boolean;
   readonly now: Date;
@@ -188,20 +196,25 @@ export async function placeNodes(
     }
     if (!read) break;
   }
-  const located = new Map(nodes.map((node) => [node.id, instanceOf(node, placing)]));
-  const isLocated = new Set(located.values());
-  const placed = new Map<InstanceId, PlacedNode[]>();
-  for (const node of nodes) {
+  const identities = nodes.flatMap((node) => {
+    const { name } = node;
     const place = places.get(node.id);
-    const said = saidInstance(node, place, placing);
-    const instanceId = located.get(node.id) ?? (isLocated.has(said) ? undefined : said);
-    if (!instanceId) continue;
-    const mayBeOurs = place !== undefined && isInPlaceOfOurs(node, place, placing.config);
-    const isOnlyDrained = place?.isOnlyDrained === true;
-    const isUndecided = isUnmarked(node) && place?.isAsRegistered === true;
-    const known = placed.get(instanceId) ?? [];
-    const more = { instanceId, mayBeOurs, isOnlyDrained, isUndecided };
-    placed.set(instanceId, [...known, { ...node, ...more }]);
+    const listed = { name, address: isSilent(node) ? undefined : node.address, node, place };
+    // Details are read in turns, so a node that the list identifies must not change its instance with them.
+    if (isSilent(node) ? instanceNamed(name) : instanceOf(listed, placing.byHost)) return listed;
+    return place ? { ...listed, instanceId: place.instanceId } : [];
+  });
+  const placed = new Map<InstanceId, PlacedNode[]>();
+  for (const [id, own] of nodesByInstance(identities, placing.byHost)) {
+    const instanceId = InstanceId.parse(id);
+    const described = own.map(({ node, place }) => ({
+      ...node,
+      instanceId,
+      mayBeOurs: place !== undefined && isInPlaceOfOurs(node, place, placing.config),
+      isOnlyDrained: place?.isOnlyDrained === true,
+      isUndecided: isUnmarked(node) && place?.isAsRegistered === true,
+    }));
+    placed.set(instanceId, described);
   }
   return placed;
 }
@@ -209,29 +222,13 @@ export async function placeNodes(
 // Whether the node's details are needed.
 function isUnclear(node: SurveyedNode, { isKnown }: Placing): boolean {
   if (!isSilent(node)) return isUnmarked(node) || droverDrain(node) !== undefined;
-  const named = InstanceId.safeParse(node.name);
-  return !named.success || !isKnown(named.data);
+  const named = instanceNamed(node.name);
+  return !named || !isKnown(named);
 }
 
 /** Whether the node is up and ineligible without ever having been drained. */
 function isUnmarked({ status, eligible, lastDrain }: SurveyedNode): boolean {
   return status === "ready" && !eligible && !lastDrain;
-}
-
-function instanceOf(node: SurveyedNode, { byHost }: Placing) {
-  const named = InstanceId.safeParse(node.name);
-  if (named.success) return named.data;
-  // The name and address of a silent host may belong to another host by now.
-  return isSilent(node) ? undefined : byHost(node.name, node.address);
-}
-
-// Clients can say that they are on any instance, so this only counts for one that has no other node.
-function saidInstance(
-  node: SurveyedNode,
-  place: NodePlace | undefined,
-  { byHost }: Placing,
-): InstanceId | undefined {
-  return place?.instanceId ?? (place && isSilent(node) ? byHost(node.name) : undefined);
 }
 
 function isInPlaceOfOurs({ nodePool }: SurveyedNode, { zone }: NodePlace, config: Config): boolean {
@@ -250,12 +247,12 @@ function placeEntries(
     readonly failed: ReadonlySet<string>;
     readonly critical?: ReadonlySet<string> | undefined;
   },
-  byHost: FindByHost,
+  byHost: HostIndex,
 ): PlacedEntry[] {
   return entries.flatMap(({ name, hasAgent, meta }) => {
     if (meta["external-node"] === "true") return [];
-    const told = InstanceId.safeParse(meta.instance_id ?? name);
-    const instanceId = told.success ? told.data : byHost(name);
+    const claimed = InstanceId.safeParse(meta.instance_id).data;
+    const instanceId = InstanceId.safeParse(instanceOf({ name, instanceId: claimed }, byHost)).data;
     if (!instanceId) return [];
     const group = GroupName.safeParse(meta.group).data;
     const critical = names.critical?.has(name) === true;
@@ -355,20 +352,6 @@ async function lookUp(
   for (const id of ids) byId.set(id, null);
   for (const instance of found) byId.set(instance.id, instance);
   return byId;
-}
-
-/** Finds an instance by the name or address of its host. */
-type FindByHost = (name: string, address?: string) => InstanceId | undefined;
-
-/** A name or address that two instances share identifies neither: networks can overlap. */
-function findByHost(instances: Iterable<Host>): FindByHost {
-  const byName = new Map<string, InstanceId | undefined>();
-  for (const instance of instances) {
-    for (const name of hostNamesOf(instance)) {
-      byName.set(name, byName.has(name) ? undefined : instance.id);
-    }
-  }
-  return (name, address = "") => byName.get(withoutDomain(name)) ?? byName.get(address);
 }
 
 /**

@@ -88,7 +88,7 @@ it("a Nomad that answers slowly does not use up the time of the others", async (
   };
   const placing = {
     config: testConfig(),
-    byHost: () => undefined,
+    byHost: new Map(),
     isKnown: () => false,
     now: clock.now(),
   };

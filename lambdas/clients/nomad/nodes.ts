@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { isSilent, nodesByInstance, withoutDomain } from "../../cluster/identity.ts";
 import { InstanceId, type NodeId, NomadNodeId } from "../../contracts/ids.ts";
 import type {
   ListedNode,
@@ -7,7 +8,6 @@ import type {
   NomadNode,
   TaskDrivers,
 } from "../../engine/ports/cluster.ts";
-import { isSilent, withoutDomain } from "../../nodes/node.ts";
 import { inBatches } from "../cache.ts";
 import { type ApiHttp, Time } from "../http/api.ts";
 
@@ -101,20 +101,14 @@ function alternation(values: readonly string[]): string {
   return `(${[...new Set(values)].filter((value) => PLAIN_NAME.test(value)).join("|")})`;
 }
 
-/**
- * The nodes with a name or host of this instance, unless they name another one; or else those that only say they are on
- * it. Best first: on its host before elsewhere, heard before silent, newer before older.
- */
+/** The instance's nodes, best first: on its host before elsewhere, up before down, newer before older. */
 function rankNodes(
   { instanceId, hostNames }: NodeQuery,
   candidates: readonly NomadNode[],
 ): NomadNode[] {
   const isOnHost = ({ hosts }: NomadNode) => hosts.some((host) => hostNames.includes(host));
-  const isNamed = ({ name }: NomadNode) => [instanceId, ...hostNames].includes(withoutDomain(name));
-  const isSaid = (node: NomadNode) => node.instanceId === instanceId;
-  const own = candidates.filter((node) => node.instanceId === null || isSaid(node));
-  const confirmed = own.filter((node) => isOnHost(node) || isNamed(node));
-  const found = confirmed.length > 0 ? confirmed : own.filter(isSaid);
+  const index = new Map([instanceId, ...hostNames].map((name) => [name, instanceId]));
+  const found = nodesByInstance(candidates, index).get(instanceId) ?? [];
   const rank = (node: NomadNode) => (isOnHost(node) ? 2 : 0) + (isSilent(node) ? 0 : 1);
   return found.toSorted((a, b) => rank(b) - rank(a) || b.createIndex - a.createIndex);
 }

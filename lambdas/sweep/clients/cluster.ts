@@ -18,7 +18,7 @@ import {
   readNode,
   readPlace,
 } from "../../clients/nomad/nodes.ts";
-import { isSilent } from "../../nodes/node.ts";
+import { isSilent } from "../../cluster/identity.ts";
 import type { ConsulSurvey, NomadSurvey } from "../ports.ts";
 
 const NODES_A_PAGE = 1_000;
