@@ -7,7 +7,9 @@ import { isReady, type Survey } from "./survey.ts";
 import { inTurn, type Look } from "./sweeper.ts";
 
 /** Nomad's list of nodes says nothing about disks, so each client has to be asked. Larger clusters take turns. */
-const MAX_ASKED = 25;
+const ASKED = { min: 10, max: 25 };
+/** Within those limits, every client is asked once in this many sweeps. */
+const SWEEPS_PER_ROUND = 10;
 const AT_ONCE = 5;
 /** Slow clients must not delay what else the sweep has found. */
 const MAX_SECONDS = 2;
@@ -21,7 +23,8 @@ export async function findFullDisks(
   const serving = [...(nodes ?? [])].flatMap(([id, all]) =>
     lifecycleOf(members?.get(id)?.lifecycleState).stage === "in-service" ? all.filter(isReady) : [],
   );
-  const turn = [...inTurn(serving, MAX_ASKED, clock.now())];
+  const share = Math.max(ASKED.min, Math.ceil(serving.length / SWEEPS_PER_ROUND));
+  const turn = [...inTurn(serving, Math.min(share, ASKED.max), clock.now())];
   const until = addSeconds(clock.now(), MAX_SECONDS);
   const full: InstanceId[] = [];
   async function askInTurn(): Promise<void> {
