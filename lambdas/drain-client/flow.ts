@@ -4,7 +4,7 @@ import { addSeconds, earlier, formatTime, secondsBetween } from "../contracts/ti
 import { releaseSlot } from "../disruption/budget.ts";
 import { describeHarm } from "../disruption/harm.ts";
 import { canWait } from "../disruption/plan.ts";
-import { finish, next } from "../engine/engine.ts";
+import { type Finish, finish, next } from "../engine/engine.ts";
 import type { PortError } from "../engine/ports/index.ts";
 import { cleanUp, waitUntilTerminated } from "../nodes/clean-up.ts";
 import { completeHooks, heartbeatHooks, keepWithinHook } from "../nodes/node.ts";
@@ -12,17 +12,19 @@ import {
   FAILED_CALL,
   type Flow,
   giveUp,
+  type Pass,
   type Step,
   type StepResult,
   spread,
 } from "../nodes/pass.ts";
+import type { Outcome } from "../nodes/record.ts";
 import { admit } from "./admit.ts";
 import { cordon, cordonCrowd, findNode } from "./cordon.ts";
 import { decide } from "./decide.ts";
 import { drain } from "./drain.ts";
 import { awaitEmpty } from "./empty.ts";
 import { awaitDisks, awaitReplacements, supervise, watchDisks } from "./evacuate.ts";
-import { followInstance, forcedEnding } from "./instance.ts";
+import { followInstance, IN_THE_POOL } from "./instance.ts";
 import { prepare, surge } from "./prepare.ts";
 import { takeLastLook } from "./replacements.ts";
 import { abort, cancelOwnDrain, conclude, reconcile, release, suspend } from "./rollback.ts";
@@ -210,4 +212,22 @@ function holdLonger(pass: DrainPass): boolean {
   if (pass.pastDeadline) return false;
   pass.saw(`Nomad can't be used: the instance is held until ${formatTime(extendedUntil)}`);
   return true;
+}
+
+/** The outcome of a forced drain. An instance that join-client had given up is reported as abandoned. */
+function forcedEnding(pass: Pass): Finish<Outcome> {
+  const { record, lifecycle, joining, mode } = pass;
+  const { verdict } = joining;
+  const { gaveUp, cutShort, neverJoined, ineligibleAt, emptyAt } = record.progress;
+  if (gaveUp) return finish("gave-up", `Drover completed the hook at the deadline: ${gaveUp.why}`);
+  if (cutShort) return finish("cut-short", `the instance ended too early: ${cutShort.why}`);
+  if (lifecycle?.stage === "stopped") return finish("warmed", IN_THE_POOL);
+  if (verdict?.abandon) return finish("abandoned", verdict.why);
+  const hasActed = ineligibleAt || record.intents.some(({ hook }) => hook?.over?.by === "drover");
+  if (hasActed && !emptyAt && !neverJoined) {
+    return finish("cut-short", "the instance ended before its node was known to be empty");
+  }
+  const outcome = neverJoined ? "never-joined" : hasActed ? "drained" : "instance-gone";
+  const how = mode === "observe" ? "nothing was changed" : "nothing is left of it";
+  return finish(outcome, `the instance is gone, and ${how}`);
 }

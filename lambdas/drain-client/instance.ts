@@ -2,14 +2,13 @@ import { isSilent } from "../cluster/identity.ts";
 import { METRICS } from "../contracts/names.ts";
 import { BY_CHOICE } from "../contracts/node-item.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { again, type Finish, finish, next } from "../engine/engine.ts";
+import { again, finish, next } from "../engine/engine.ts";
 import { nodesOf } from "../nodes/clean-up.ts";
 import type { Pass, Step, StepResult } from "../nodes/pass.ts";
-import type { Outcome } from "../nodes/record.ts";
 import { isIn } from "./state.ts";
 import { REPLACEMENT_SECONDS } from "./terminate.ts";
 
-const IN_THE_POOL = "the instance is in the warm pool, and joins when it returns to service";
+export const IN_THE_POOL = "the instance is in the warm pool, and joins when it returns to service";
 
 /** Not every instance is terminated after its hooks: it may get a new root volume, be retained, or go into the warm pool. */
 export const followInstance: Step = {
@@ -28,24 +27,6 @@ export const followInstance: Step = {
     return pass.hookCompleted && isBack ? finish("warmed", IN_THE_POOL) : next;
   },
 };
-
-/** The outcome of a forced drain. An instance that join-client had given up is reported as abandoned. */
-export function forcedEnding(pass: Pass): Finish<Outcome> {
-  const { record, lifecycle, joining, mode } = pass;
-  const { verdict } = joining;
-  const { gaveUp, cutShort, neverJoined, ineligibleAt, emptyAt } = record.progress;
-  if (gaveUp) return finish("gave-up", `Drover completed the hook at the deadline: ${gaveUp.why}`);
-  if (cutShort) return finish("cut-short", `the instance ended too early: ${cutShort.why}`);
-  if (lifecycle?.stage === "stopped") return finish("warmed", IN_THE_POOL);
-  if (verdict?.abandon) return finish("abandoned", verdict.why);
-  const hasActed = ineligibleAt || record.intents.some(({ hook }) => hook?.over?.by === "drover");
-  if (hasActed && !emptyAt && !neverJoined) {
-    return finish("cut-short", "the instance ended before its node was known to be empty");
-  }
-  const outcome = neverJoined ? "never-joined" : hasActed ? "drained" : "instance-gone";
-  const how = mode === "observe" ? "nothing was changed" : "nothing is left of it";
-  return finish(outcome, `the instance is gone, and ${how}`);
-}
 
 /** A retained instance costs money and runs nothing until somebody terminates it. */
 async function endRetained(pass: Pass): Promise<StepResult> {
