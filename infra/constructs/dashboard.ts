@@ -60,6 +60,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   vaultUnavailable: "waits",
   unreadableItem: "waits",
   awsRefused: "waits",
+  checksUnread: "waits",
   nomadTokenTooNarrow: "waits",
   sweepBlind: "waits",
   joinBreakerOpen: "waits",

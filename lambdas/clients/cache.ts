@@ -63,6 +63,43 @@ export class Remembered<T> {
   }
 }
 
+/** An entry that nobody has asked for during this time is dropped. */
+const UNUSED_MILLISECONDS = 900_000;
+
+/** Objects by their key and raft index. An object at one index never changes, so no entry is ever stale. */
+export class IndexedCache<Value> {
+  readonly #entries = new Map<string, { index: number; value: Value; usedAt: number }>();
+  readonly #now: () => number;
+  #prunedAt = 0;
+
+  /** @param now milliseconds on a clock that does not jump. */
+  constructor(now: () => number) {
+    this.#now = now;
+  }
+
+  /** Whether the object is cached at any index. */
+  has(key: string): boolean {
+    return this.#entries.has(key);
+  }
+
+  get(key: string, index: number): Value | undefined {
+    const entry = this.#entries.get(key);
+    if (entry?.index !== index) return undefined;
+    entry.usedAt = this.#now();
+    return entry.value;
+  }
+
+  set(key: string, index: number, value: Value): void {
+    const now = this.#now();
+    this.#entries.set(key, { index, value, usedAt: now });
+    if (now - this.#prunedAt < UNUSED_MILLISECONDS) return;
+    this.#prunedAt = now;
+    for (const [name, { usedAt }] of this.#entries) {
+      if (now - usedAt > UNUSED_MILLISECONDS) this.#entries.delete(name);
+    }
+  }
+}
+
 /**
  * Creates a value at the first call. Simultaneous calls share one attempt; after a failure the next call
  * tries again.

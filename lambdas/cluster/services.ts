@@ -1,7 +1,7 @@
+import { METRICS } from "../contracts/names.ts";
 import type { Allocation } from "../engine/ports/cluster.ts";
-import { PortError } from "../engine/ports/index.ts";
+import { PortError, type Ports } from "../engine/ports/index.ts";
 import type { Job, JobRef, Replica, TaskGroup } from "../engine/ports/workloads.ts";
-import type { Pass } from "../nodes/pass.ts";
 
 /** A task group as it runs now. */
 export interface Service {
@@ -16,6 +16,8 @@ export interface Service {
   readonly healthy: readonly Replica[];
   /** `failed`: a request for checks has failed, and its replica does not count. `missing`: Nomad's verdict had to do. */
   readonly checks: "read" | "missing" | "failed";
+  /** The error of the first request for checks that has failed. */
+  readonly checksError?: string | undefined;
   /** The allocations for which it was read. */
   readonly own: readonly Allocation[];
 }
@@ -28,6 +30,10 @@ export function isSameGroup(one: GroupRef, other: GroupRef): boolean {
   return one.namespace === namespace && one.jobId === jobId && one.group === group;
 }
 
+export function jobKey({ namespace, jobId }: JobRef): string {
+  return `${namespace} ${jobId}`;
+}
+
 export function refOf({ namespace, jobId, name }: TaskGroup): GroupRef {
   return { namespace, jobId, group: name };
 }
@@ -38,7 +44,7 @@ export function isLive({ desiredStatus, clientStatus }: Allocation): boolean {
 }
 
 /** What is pending or unknown may run, too. */
-export function isRunning({ clientStatus }: Allocation): boolean {
+export function isRunning({ clientStatus }: Pick<Allocation, "clientStatus">): boolean {
   return !["complete", "failed", "lost"].includes(clientStatus);
 }
 
@@ -68,16 +74,24 @@ export function standInsOf(allocations: readonly Allocation[]): { readonly id: s
   );
 }
 
+interface Reader {
+  readonly ports: Pick<Ports, "nomad" | "consul" | "metrics">;
+}
+
+/** Whether a replica's checks can change the caller's decision. Each costs a request. The others count by Nomad's verdict. */
+export type NeedsChecks = (replica: Replica, service: Pick<Service, "group" | "own">) => boolean;
+
 /** Reads the task groups of these allocations. Those of stopped jobs are left out. */
 export async function readServices(
-  pass: Pass,
+  reader: Reader,
   allocations: readonly Allocation[],
+  needsChecks?: NeedsChecks,
 ): Promise<Service[]> {
   const groups = Map.groupBy(allocations, ({ namespace, jobId, group }) =>
     JSON.stringify([namespace, jobId, group]),
   );
   const read = await Promise.all(
-    [...groups.values()].map((own) => own[0] && readService(pass, own[0], own)),
+    [...groups.values()].map((own) => own[0] && readService(reader, own[0], own, needsChecks)),
   );
   return read.filter((service) => service !== undefined);
 }
@@ -90,11 +104,12 @@ const MAX_CHECKED = 20;
  * @throws {PortError} also if Nomad does not know a job whose allocations it wants to run.
  */
 export async function readService(
-  pass: Pass,
+  reader: Reader,
   ref: GroupRef,
   own: readonly Allocation[] = [],
+  needsChecks: NeedsChecks = () => true,
 ): Promise<Service | undefined> {
-  const { nomad } = pass.ports;
+  const { nomad } = reader.ports;
   const [job, all] = await Promise.all([nomad.job(ref), confirmed(() => nomad.copies(ref))]);
   const group = job?.groups.find(({ name }) => name === ref.group);
   const replicas = all.filter((replica) => replica.group === ref.group);
@@ -107,11 +122,24 @@ export async function readService(
     .filter(({ isPending, isCanary }) => !isPending && !isCanary)
     .sort((a, b) => isOwn(b) - isOwn(a));
   const sample = group.checkedBy ? started.slice(0, MAX_CHECKED) : [];
-  const results = await Promise.all(sample.map((replica) => readChecks(pass, group, replica)));
+  let checksError: string | undefined;
+  const failed = (error: unknown): CheckResult => {
+    if (!(error instanceof PortError)) throw error;
+    reader.ports.metrics.count(METRICS.checksUnread);
+    checksError ??= error.message;
+    return "failed";
+  };
+  const results = await Promise.all(
+    sample.map((replica) =>
+      needsChecks(replica, { group, own })
+        ? readChecks(reader, group, replica).catch(failed)
+        : undefined,
+    ),
+  );
   const health = healthOf(started, results, own[0]?.jobType === "system");
   // During a deployment, an allocation of an earlier version may have data that the latest one no longer has.
   const localData = new Set(
-    [group, ...own.map(({ outline }) => outline)].flatMap((each) => each?.localData ?? []),
+    [group, ...own.map(({ outline }) => outline)].flatMap((each) => each.localData),
   );
   const siblings = all.filter((replica) => replica.group !== ref.group);
   return {
@@ -120,6 +148,7 @@ export async function readService(
     replicas,
     siblings,
     ...health,
+    checksError,
     own,
   };
 }
@@ -129,7 +158,7 @@ type CheckResult = "passing" | "critical" | "missing" | "failed";
 /** @param results of the checks of the first replicas that have started. The others count by Nomad's verdict. */
 export function healthOf(
   started: readonly Replica[],
-  results: readonly CheckResult[],
+  results: readonly (CheckResult | undefined)[],
   isSystem: boolean,
 ): Pick<Service, "responding" | "healthy" | "checks"> {
   const responding = started.filter((replica, index) => {
@@ -155,22 +184,17 @@ export function contradiction(what: string): PortError {
 }
 
 async function readChecks(
-  { ports }: Pass,
+  { ports }: Reader,
   group: TaskGroup,
   { id, nodeName }: Replica,
 ): Promise<CheckResult> {
-  try {
-    if (group.checkedBy === "nomad") {
-      const passes = await ports.nomad.passesChecks(group, id);
-      return passes === undefined ? "missing" : passes ? "passing" : "critical";
-    }
-    const checks = (await ports.consul?.checks(nodeName)) ?? [];
-    // Nomad puts the allocation's id into the ids of its services. A failing check of the node hides them all.
-    const own = checks.filter(({ serviceId }) => !serviceId || serviceId.includes(id));
-    if (own.some(({ status }) => status !== "passing" && status !== "warning")) return "critical";
-    return own.some(({ serviceId }) => serviceId) ? "passing" : "missing";
-  } catch (error) {
-    if (error instanceof PortError) return "failed";
-    throw error;
+  if (group.checkedBy === "nomad") {
+    const passes = await ports.nomad.passesChecks(group, id);
+    return passes === undefined ? "missing" : passes ? "passing" : "critical";
   }
+  const checks = (await ports.consul?.checks(nodeName)) ?? [];
+  // Nomad puts the allocation's id into the ids of its services. A failing check of the node hides them all.
+  const own = checks.filter(({ serviceId }) => !serviceId || serviceId.includes(id));
+  if (own.some(({ status }) => status !== "passing" && status !== "warning")) return "critical";
+  return own.some(({ serviceId }) => serviceId) ? "passing" : "missing";
 }

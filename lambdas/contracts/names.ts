@@ -70,6 +70,7 @@ export const METRICS = {
   nomadUnavailable: "NomadUnavailable",
   consulUnavailable: "ConsulUnavailable",
   vaultUnavailable: "VaultUnavailable",
+  checksUnread: "HealthChecksUnread",
   awsRefused: "AwsRefused",
   nomadTokenTooNarrow: "NomadTokenTooNarrow",
   leftBehind: "NodesLeftBehind",

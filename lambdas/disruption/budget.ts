@@ -44,29 +44,60 @@ type Condition = (neighbours: Neighbours) => Promise<Obstacle | undefined>;
 
 /**
  * Takes a slot in the disruption budget of the node's pool. A node that has one is judged again, and may lose it.
- * @param condition is asked last. Slots are given one at a time, so two nodes never rely on each other.
+ * @param condition is asked last, and knows every node that got its slot earlier. So two nodes never rely on each other.
  * @returns what stands in the way, or undefined when the node has a slot.
  */
 export async function takeSlot(pass: Pass, condition?: Condition): Promise<Obstacle | undefined> {
-  const { ports, record, node, now } = pass;
+  const { ports, record, node } = pass;
   const { pool = poolOf(pass), takenAt } = record.progress.slot ?? {};
   const holder = { nodeId: record.nodeId, nomadNodeId: node?.id };
-  if (pass.isDryRun)
-    return whyNoSlot(pass, pool, await ports.budget.holders(pool, holder.nodeId), false, condition);
-  // Many nodes may wait, so a refusal can rest on cached data. A slot is only given on current data.
-  const whyNot = async (others: readonly SlotHolder[]): Promise<Obstacle | undefined> =>
-    (takenAt ? undefined : await whyNoSlot(pass, pool, others, true)) ??
-    whyNoSlot(pass, pool, others, false, condition);
-  const until = addSeconds(now, pass.policy.timeoutSeconds + AFTER_DEADLINE_SECONDS);
+  if (pass.isDryRun) {
+    const held = await ports.budget.holders(pool, holder.nodeId);
+    const usage = await readUsage(pass, pool, false);
+    const unmet = await condition?.(await usage.neighbours(held));
+    return usage.whyFull(held) ?? unmet;
+  }
   const answer = await pass.act(
     `reserved a slot in the disruption budget of pool ${pool}`,
     async () => {
-      const obstacle = await ports.budget.take(pool, holder, until, whyNot);
+      const obstacle = await reserve(pass, pool, holder, condition);
+      if (obstacle) await ports.budget.release(pool, holder.nodeId);
       pass.progress({ slot: { pool, ...(!obstacle && { takenAt: takenAt ?? pass.now }) } });
       return obstacle ?? (takenAt ? "kept" : "done");
     },
   );
   return typeof answer === "object" ? answer : undefined;
+}
+
+/**
+ * The condition costs many requests, so the budget's compare-and-swap only counts. If other nodes have taken slots in the
+ * meantime, the condition is asked once more, with the slot held.
+ */
+async function reserve(
+  pass: Pass,
+  pool: string,
+  holder: SlotHolder,
+  condition?: Condition,
+): Promise<Obstacle | undefined> {
+  const { budget } = pass.ports;
+  const before = await budget.holders(pool, holder.nodeId);
+  // Many nodes may wait, so a refusal can rest on cached data. A slot is only given on current data.
+  const isWaiting = !pass.record.progress.slot?.takenAt;
+  const full = isWaiting && (await readUsage(pass, pool, true)).whyFull(before);
+  if (full) return full;
+  const usage = await readUsage(pass, pool, false);
+  const obstacle = usage.whyFull(before) ?? (await condition?.(await usage.neighbours(before)));
+  if (obstacle) return obstacle;
+  const until = addSeconds(pass.now, pass.policy.timeoutSeconds + AFTER_DEADLINE_SECONDS);
+  let held = before;
+  const refusal = await budget.take(pool, holder, until, async (others) => {
+    // A holder that has finished meanwhile still counts: the roster is too old to show what became of its node.
+    held = [...new Map([...before, ...others].map((each) => [each.nodeId, each])).values()];
+    return usage.whyFull(held);
+  });
+  // Newcomers have seen the slot that this node already had.
+  if (refusal || !isWaiting || held.length === before.length) return refusal;
+  return condition?.(await usage.neighbours(held));
 }
 
 /** The pause before the next request for a slot. */
@@ -92,13 +123,13 @@ function poolOf({ joinPolicy, node }: Pass): string {
   return node?.nodePool ?? joinPolicy.nodePool;
 }
 
-async function whyNoSlot(
-  pass: Pass,
-  pool: string,
-  held: readonly SlotHolder[],
-  isRecentEnough: boolean,
-  condition?: Condition,
-): Promise<Obstacle | undefined> {
+/** A pool at one moment, to be judged with the other holders of its slots. */
+interface Usage {
+  whyFull(held: readonly SlotHolder[]): Obstacle | undefined;
+  neighbours(held: readonly SlotHolder[]): Promise<Neighbours>;
+}
+
+async function readUsage(pass: Pass, pool: string, isRecentEnough: boolean): Promise<Usage> {
   const { record, policies } = pass;
   const run = pass.request?.run;
   const cordoned = run ? await pass.ports.requests.cordonedBy(run) : [];
@@ -112,23 +143,23 @@ async function whyNoSlot(
   if (!own || !roster.groups.some(({ name }) => name === own.name))
     throw new PortError("auto-scaling", "unavailable", "the node's group can't be read");
   const self = { ...record, isReady: pass.node?.status === "ready" };
-  const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined =>
-    whyFull(where, countUnavailable(part, held, self), part.size, share);
-  const full =
-    whyFullIn(`pool ${pool}`, roster, policies.budget.pool) ??
-    (there && whyFullIn(`zone ${zone}`, there, policies.budget.zone));
-  if (!condition || (full && !pass.isDryRun)) return full;
-  const [leaving, draining] = await Promise.all([
-    findLeaving(pass, roster, held),
-    findDraining(pass, roster, held),
-  ]);
-  const unmet = await condition({
-    leaving,
-    draining,
-    poolSize: roster.size,
-    isRolling: cordoned.length > 0,
-  });
-  return full ?? unmet;
+  return {
+    whyFull(held) {
+      const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined =>
+        whyFull(where, countUnavailable(part, held, self), part.size, share);
+      return (
+        whyFullIn(`pool ${pool}`, roster, policies.budget.pool) ??
+        (there && whyFullIn(`zone ${zone}`, there, policies.budget.zone))
+      );
+    },
+    async neighbours(held) {
+      const [leaving, draining] = await Promise.all([
+        findLeaving(pass, roster, held),
+        findDraining(pass, roster, held),
+      ]);
+      return { leaving, draining, poolSize: roster.size, isRolling: cordoned.length > 0 };
+    },
+  };
 }
 
 /** An admitted drain counts, since its last check may just be over. Other holders of a slot are only cordoned. */

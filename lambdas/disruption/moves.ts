@@ -1,4 +1,10 @@
-import { isLive, isStoppedLast, type Service, whyNotScalable } from "../cluster/services.ts";
+import {
+  isLive,
+  isStoppedLast,
+  type NeedsChecks,
+  type Service,
+  whyNotScalable,
+} from "../cluster/services.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import type { PlannedMove } from "../contracts/table.ts";
@@ -63,7 +69,7 @@ export function movesOf(snapshot: Snapshot, policy: DisruptionPolicy): Move[] {
       service.own.some(isMigrated) ? migrationBlocker(group) : undefined,
       missingCapacity(snapshot, service),
       failingDependency(snapshot, service),
-      degraded(snapshot, service),
+      degraded(snapshot, service, strategy),
     ].filter((each) => each !== undefined);
     return blockers.length > 0
       ? blockers.map((each) => ({ group, ...each }))
@@ -92,7 +98,7 @@ function strategyOn(
     return blocked("last-replica", "its second replica is there for the drain of another node");
   }
   if (survives(snapshot, service)) return { how: "migrate" };
-  if (service.checks === "failed") return blocked("unknown", "its health checks can't be read");
+  if (service.checks === "failed") return unreadChecks(service);
   if (group.count !== 1 || service.own[0]?.jobType !== "service") return blocked("last-replica");
   const strategy = singleReplicaStrategy(group, policy);
   if (strategy.how !== "surge") return strategy;
@@ -169,8 +175,25 @@ function failingDependency({ failing }: Snapshot, { group, own }: Service): Bloc
   return blocked("dependency", server === "consul" ? "Consul" : "Vault");
 }
 
-function degraded({ nodeId }: Snapshot, service: ServiceSnapshot): Blocked | undefined {
-  return isDegraded(nodeId, service) && !service.isBroken ? blocked("degraded") : undefined;
+/** A service whose checks can't be read is not known to be degraded, and never counts as broken. */
+function degraded(
+  { nodeId, isFailing }: Snapshot,
+  service: ServiceSnapshot,
+  strategy: Strategy,
+): Blocked | undefined {
+  if (!isDegraded(nodeId, service)) return undefined;
+  // A failing node is itself the likely cause, and has to go in the end.
+  if (service.checks !== "failed" || isFailing)
+    return service.isBroken ? undefined : blocked("degraded");
+  const isNamed = strategy.how === "blocked" && strategy.blocker === "unknown";
+  return isNamed ? undefined : unreadChecks(service);
+}
+
+function unreadChecks({ checksError }: Service): Blocked {
+  return blocked(
+    "unknown",
+    `its health checks can't be read${checksError ? ` (${checksError})` : ""}`,
+  );
 }
 
 /** Whether it lacks healthy replicas and has one to lose on the node. A service loses nothing by one that has failed. */
@@ -195,6 +218,10 @@ export function demandsOf(service: Service, policy: DisruptionPolicy): Demand[] 
     .filter((each) => hasData(group, policy) || serves(service, each))
     .map(({ name }) => ({ name, group, count }));
 }
+
+/** To reserve capacity, a replica counts as serving unless both Nomad's verdict and its checks say otherwise. */
+export const checksForDemands: NeedsChecks = ({ id, healthy }, { own }) =>
+  healthy === false && own.some((each) => each.id === id);
 
 const BLOCKERS: Readonly<Record<Blocker, (group: string, cause: string | undefined) => string>> = {
   "local-data": (group, cause) => `${group} would leave its data behind in ${cause}`,

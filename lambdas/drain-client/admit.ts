@@ -121,13 +121,11 @@ async function whyNeeded(pass: DrainPass): Promise<string | undefined> {
   if (!node) return "the instance has no Nomad node";
   const { isEmpty = true } = (await readUnneeded(pass)) ?? {};
   for (const allocation of (await readAllocations(pass, node.id)).filter(isRunning)) {
-    const { jobType, group } = allocation;
+    const { jobType, outline } = allocation;
     if (jobType === "system") continue;
     const name = jobName(allocation);
     if (isEmpty || jobType !== "service") return `job ${name} has come to the node`;
-    const groups = allocation.outline ? [] : (await pass.ports.nomad.job(allocation))?.groups;
-    const outline = allocation.outline ?? groups?.find((each) => each.name === group);
-    if (outline && rulesFor({ ...allocation, ...outline }, policies.disruption).keepNode) {
+    if (rulesFor({ ...allocation, ...outline }, policies.disruption).keepNode) {
       return `job ${name} keeps its node, by ${KEEP_META_KEY} or a rule`;
     }
   }

@@ -191,7 +191,7 @@ async function noteDiskCollection(
   node: NomadNode,
   allocations: readonly Allocation[],
 ): Promise<void> {
-  const hasDisk = allocations.some((each) => isLive(each) && each.outline?.disk === "migrate");
+  const hasDisk = allocations.some((each) => isLive(each) && each.outline.disk === "migrate");
   // Work that can wait has just been checked for it.
   if (!hasDisk || canWait(pass.plan)) return;
   const diskCollection = await orUnread(pass, pass.ports.nomad.diskCollection(node.id));

@@ -78,7 +78,7 @@ export const watchDisks: DrainStep = {
     const allocations = await readCurrent(pass, node);
     const watched = allocations.filter(
       ({ outline }) =>
-        outline?.disk === "migrate" || (outline?.count === 1 && pass.plan.class !== "forced"),
+        outline.disk === "migrate" || (outline.count === 1 && pass.plan.class !== "forced"),
     );
     if (watched.length === 0) return next;
     await noteLostData(pass, node, watched);
@@ -129,7 +129,7 @@ export const awaitDisks: DrainStep = {
     // Healing has made sure that local data is only that of one replica among others.
     const atStake = allocations.filter(
       (each) =>
-        isDataLeft(pass, each) && (plan.class !== "repair" || each.outline?.disk === "migrate"),
+        isDataLeft(pass, each) && (plan.class !== "repair" || each.outline.disk === "migrate"),
     );
     // It has also given a node that is down its time. One that is only due for maintenance may be back in a moment.
     const mayHaveData = isReachable || plan.class === "maintenance";
@@ -260,18 +260,26 @@ function waitForReplacements(pass: Pass, open: readonly Replacement[]): StepResu
     fetching.length > 0 ? ["still fetch their disks", fetching] : ["are not healthy yet", open];
   return again(
     pass.policy.pollSeconds,
-    `replacements ${what}: ${namesOf(some.map(({ from }) => from))}`,
+    whyUnread(some) ?? `replacements ${what}: ${namesOf(some.map(({ from }) => from))}`,
   );
 }
 
 function giveUpOn(pass: Pass, replacements: readonly Replacement[], why: string): StepResult {
-  for (const each of replacements) {
+  for (const each of replacements.filter(({ checksError }) => !checksError)) {
     // The instance stays, so a disk that is on its way still arrives.
     if (isFetching(each) || (each.state === "starting" && !each.needsDisk))
       noteHarm(pass, "unhealthy", each.from);
     else noteUnfinished(pass, [each]);
   }
-  return abort(pass, why);
+  const unread = whyUnread(replacements);
+  return abort(pass, unread ? `${why}: ${unread}` : why);
+}
+
+function whyUnread(replacements: readonly Replacement[]): string | undefined {
+  const unread = replacements.find(({ checksError }) => checksError);
+  return (
+    unread && `the health checks of ${jobName(unread.from)} can't be read (${unread.checksError})`
+  );
 }
 
 /** Notes the harm by replacements that Drover no longer waits for. One that is only starting may still come up. */

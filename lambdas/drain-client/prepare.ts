@@ -4,7 +4,7 @@ import { isRunning, readServices } from "../cluster/services.ts";
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { groupName } from "../disruption/harm.ts";
-import { demandsOf } from "../disruption/moves.ts";
+import { checksForDemands, demandsOf } from "../disruption/moves.ts";
 import { next, OUT_OF_TIME, waitFor } from "../engine/engine.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import { readPlacement } from "../nodes/availability.ts";
@@ -79,8 +79,8 @@ async function awaitCapacity(
     (each) => each.jobType === "service" && isRunning(each),
   );
   const isFragile = ({ outline }: Allocation): boolean =>
-    outline?.count === 1 || outline?.disk === "migrate";
-  const hasDisk = services.some(({ outline }) => outline?.disk === "migrate");
+    outline.count === 1 || outline.disk === "migrate";
+  const hasDisk = services.some(({ outline }) => outline.disk === "migrate");
   const mayWaitLong = hasTime(pass);
   if (!services.some(isFragile) || !(mayWaitLong || (hasDisk && hasMoment(pass)))) return undefined;
   const { groups, serving, absent, nodes, isPassing } = await readRoster(
@@ -104,7 +104,7 @@ async function awaitCapacity(
   }
   if (!hasCordoned && (joined >= desired || !mayWaitLong)) return undefined;
   // Nomad moves all jobs at once, so the others may take the capacity first.
-  const demands = (await readServices(pass, services)).flatMap((service) =>
+  const demands = (await readServices(pass, services, checksForDemands)).flatMap((service) =>
     demandsOf(service, pass.policies.disruption).map((demand) => ({
       ...demand,
       isReserved: !service.own.some(isFragile),

@@ -1,10 +1,10 @@
 import { isSilent } from "../cluster/identity.ts";
-import { readServices, type Service, standInsOf } from "../cluster/services.ts";
+import { type NeedsChecks, readServices, type Service, standInsOf } from "../cluster/services.ts";
 import { addSeconds, earlier, secondsBetween } from "../contracts/time.ts";
 import { isListed, jobName, noteHarm, remember } from "../disruption/harm.ts";
 import { localDataOf, rulesFor } from "../disruption/strategy.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
-import type { GroupOutline, Replica } from "../engine/ports/workloads.ts";
+import type { Replica } from "../engine/ports/workloads.ts";
 import { readAllocations } from "../nodes/node.ts";
 import { FAILED_CALL, orUnread, type Pass } from "../nodes/pass.ts";
 import { type DrainPass, isIn } from "./state.ts";
@@ -17,6 +17,8 @@ export interface Replacement {
   readonly state: "unplaced" | "without-disk" | "starting" | "unhealthy" | "healthy";
   /** Its disk migrates, and the replacement does not have it yet. */
   readonly needsDisk: boolean;
+  /** Why its checks could not be read, although Nomad has called it healthy. */
+  readonly checksError?: string | undefined;
 }
 
 export function isFetching({ needsDisk, from, state }: Replacement): boolean {
@@ -59,7 +61,7 @@ export async function follow(
   const moved = allocations.filter((each) => each.jobType === "service" && hasMoved(pass, each));
   noteRestarts(pass, moved);
   const followed = moved.filter((each) => {
-    if ((each.outline?.disk ?? "migrate") === "migrate") return true;
+    if (each.outline.disk === "migrate") return true;
     const isOfInterest =
       pass.plan.class === "voluntary" || (pass.plan.class !== "forced" && isRestarting(pass, each));
     return !isListed(pass, "settled", each) && (isOfInterest || !each.nextId);
@@ -67,12 +69,12 @@ export async function follow(
   // An operator's drain or a new version of the job may have moved one before, and its disk is still being copied.
   const before = allocations.filter(
     (each) =>
-      each.outline?.disk === "migrate" &&
+      each.outline.disk === "migrate" &&
       each.nextId &&
       each.desiredStatus !== "run" &&
       !hasMoved(pass, each),
   );
-  const services = await readServices(pass, [...followed, ...before]);
+  const services = await readServices(pass, [...followed, ...before], checksToFollow(pass));
   const found = await Promise.all(
     services.flatMap((service) => service.own.map((from) => readReplacement(pass, service, from))),
   );
@@ -98,13 +100,25 @@ export async function follow(
   );
 }
 
+/** A replacement is not healthy before Nomad's verdict, so until then only the measuring of a gap needs checks. */
+function checksToFollow(pass: Pass): NeedsChecks {
+  return ({ id, name, nodeId, healthy }, { own }) =>
+    nodeId === pass.node?.id ||
+    own.some((from) => {
+      const isReplacement = id === from.nextId || name === from.name;
+      return (
+        (isReplacement && healthy !== undefined) || isRestarting(pass, from) || surgeOf(pass, from)
+      );
+    });
+}
+
 async function readReplacement(
   pass: Pass,
   service: Service,
   from: Allocation,
 ): Promise<Replacement> {
-  const { group, healthy } = service;
-  const hasDisk = (from.outline ?? group).disk === "migrate";
+  const { group, healthy, checksError } = service;
+  const hasDisk = from.outline.disk === "migrate";
   if (hasDisk && (await isChainBroken(pass, service, from))) {
     return { from, state: "without-disk", needsDisk: true };
   }
@@ -127,6 +141,7 @@ async function readReplacement(
   }
   if (hasDisk && !from.nextId) return { from, state: "without-disk", needsDisk: true };
   if (healthy.includes(to)) return { from, state: "healthy", needsDisk: false };
+  if (to.healthy && checksError) return { from, state: "starting", needsDisk: false, checksError };
   const state = to.healthy === false || isAboutToFail(pass, service, to) ? "unhealthy" : "starting";
   // Its tasks start only when the disk is there. A later replacement fetches it from another node.
   return { from, state, needsDisk: hasDisk && to.isPending && to.id === from.nextId };
@@ -161,7 +176,7 @@ function isAboutToFail(
 /** Whether its disk has been on its way during this drain, and is not known to have arrived. */
 export function isDiskUnderWay(pass: Pass, allocation: Allocation): boolean {
   const { outline, nextId } = allocation;
-  if (outline?.disk !== "migrate" || !nextId || isListed(pass, "copied", allocation)) return false;
+  if (outline.disk !== "migrate" || !nextId || isListed(pass, "copied", allocation)) return false;
   return hasMoved(pass, allocation) || isListed(pass, "copying", allocation);
 }
 
@@ -207,7 +222,7 @@ export async function noteLostData(
   const failed: Allocation[] = [];
   for (const each of allocations) {
     const { clientStatus, desiredStatus, isMigrating, nextId, outline, jobType } = each;
-    if (!outline || jobType !== "service") continue;
+    if (jobType !== "service") continue;
     const hasDisk = outline.disk === "migrate";
     const hasLocalData = localDataOf({ ...each, ...outline }, pass.policies.disruption).length > 0;
     if (!hasDisk && !hasLocalData) continue;
@@ -260,8 +275,7 @@ export async function takeLastLook(pass: DrainPass): Promise<void> {
 /** Notes the single replicas among these allocations that the drain has stopped. It reads nothing. */
 function noteRestarts(pass: Pass, allocations: readonly Allocation[]): void {
   for (const each of allocations) {
-    if (each.outline && each.jobType === "service" && hasMoved(pass, each))
-      noteRestart(pass, each, each.outline);
+    if (each.jobType === "service" && hasMoved(pass, each)) noteRestart(pass, each);
   }
 }
 
@@ -269,7 +283,8 @@ function noteRestarts(pass: Pass, allocations: readonly Allocation[]): void {
 const MAX_RESTARTS = 100;
 
 /** Notes that a service has lost its only replica. Unless the policy allows that, it is harm. */
-function noteRestart(pass: Pass, from: Allocation, outline: GroupOutline, isDown = false): void {
+function noteRestart(pass: Pass, from: Allocation, isDown = false): void {
+  const { outline } = from;
   const { restarts = [] } = pass.record.progress;
   const isOnly = outline.count === 1 && !surgeOf(pass, from);
   // One that did not serve before the drain is settled from the start.
@@ -291,12 +306,12 @@ function noteRestart(pass: Pass, from: Allocation, outline: GroupOutline, isDown
 
 /** Also finds the gap of a surge whose second replica is gone, for example because the job was submitted again. */
 function measureGap(pass: Pass, service: Service, followed: readonly Allocation[]): void {
-  const { group, replicas, responding, checks, own } = service;
+  const { replicas, responding, checks, own } = service;
   const from = own.findLast((each) => followed.includes(each));
   if (!from) return;
   const mayRespond = checks !== "read" && replicas.some(({ isPending }) => !isPending);
   const isDown = surgeOf(pass, from) !== undefined && responding.length === 0 && !mayRespond;
-  noteRestart(pass, from, from.outline ?? group, isDown);
+  noteRestart(pass, from, isDown);
   const restart = restartOf(pass, from);
   if (!restart || restart.gapSeconds !== undefined || responding.length === 0) return;
   // Nomad creates the replacement when it tells the old allocation to stop, whose own time changes with its tasks.

@@ -3,6 +3,7 @@ import {
   type GroupRef,
   isRunning,
   isSameGroup,
+  type NeedsChecks,
   readService,
   readServices,
   refOf,
@@ -39,14 +40,17 @@ export async function raiseCounts(pass: DrainPass, node: NomadNode): Promise<str
   const single = (await readAllocations(pass, node.id)).filter((each) => {
     const { jobType, outline } = each;
     if (jobType !== "service" || !isRunning(each)) return false;
-    if (!outline || surgeOf(pass, each)) return true;
+    if (surgeOf(pass, each)) return true;
     const { singleReplica } = rulesFor({ ...each, ...outline }, pass.policies.disruption);
     // An allocation shows a new count later than its job does. Only a drain with a deadline saves that request.
     const mayBeSingle = outline.count === 1 || pass.plan.class === "voluntary";
     return mayBeSingle && (singleReplica === "surge" || singleReplica === "auto");
   });
   const waits = new Set<string>();
-  for (const service of await readServices(pass, single)) {
+  const needsChecks: NeedsChecks = (_replica, { group }) =>
+    surgeOf(pass, refOf(group)) !== undefined ||
+    singleReplicaStrategy(group, pass.policies.disruption).how === "surge";
+  for (const service of await readServices(pass, single, needsChecks)) {
     const why = await raise(pass, node, service);
     if (why) waits.add(why);
   }
@@ -68,8 +72,9 @@ async function raise(
   }
   if (singleReplicaStrategy(group, pass.policies.disruption).how !== "surge") return undefined;
   if (planned?.index !== job.index) {
-    if (replicas.some(isUnjudged) || service.checks === "failed")
-      return `${name} is not known to be healthy yet`;
+    if (service.checksError)
+      return `the health checks of ${name} can't be read (${service.checksError})`;
+    if (replicas.some(isUnjudged)) return `${name} is not known to be healthy yet`;
     if (healthy.length === 0) return undefined;
     const deploying = whyNotScalable(service);
     // The deployment may end in time, so a drain with a deadline waits for it, too.

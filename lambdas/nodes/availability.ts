@@ -23,6 +23,7 @@ import {
   shortId,
 } from "../disruption/harm.ts";
 import {
+  checksForDemands,
   demandsOf,
   describeBlocker,
   hasData,
@@ -162,7 +163,7 @@ async function dataOutOfReach(pass: Pass, node: NomadNode): Promise<Obstacle | u
     (each) =>
       each.jobType === "service" && each.clientStatus === "unknown" && !isAccepted(pass, each),
   );
-  const names = (await readServices(pass, waiting))
+  const names = (await readServices(pass, waiting, () => false))
     .filter(({ group }) => hasData(group, pass.policies.disruption))
     .map(({ group }) => groupName(group));
   const why = `the node is disconnected, and may come back with the data of ${listed(names)}`;
@@ -182,7 +183,8 @@ async function takeSnapshot(
     (each) => !isAccepted(pass, each) && isGuarded(each, poolSize),
   );
   const found = await readServices(pass, guarded);
-  const broken = findBroken(pass, node.id, found, leaving);
+  const judged = found.filter(({ checks }) => isFailing || checks !== "failed");
+  const broken = findBroken(pass, node.id, judged, leaving);
   const surges = ({ group }: Service) => singleReplicaStrategy(group, policy).how === "surge";
   const demands = found.flatMap((service) => demandsOf(service, policy));
   const accepted = allocations.filter((each) => isAccepted(pass, each));
@@ -212,7 +214,7 @@ export function isGuarded(allocation: Allocation, poolSize: number): boolean {
   if (isPlatformJob(allocation, "traefik")) return poolSize > 1 && isLive(allocation);
   // A replica that has failed still has its data here, until Nomad has replaced it. One that was only disconnected
   // can go on in place of its replacement.
-  const mayHaveData = outline?.localData.length !== 0 || outline.disk === "migrate";
+  const mayHaveData = outline.localData.length !== 0 || outline.disk === "migrate";
   const ownsData = (!nextId || clientStatus === "unknown") && mayHaveData;
   return jobType === "service" && (isLive(allocation) || ownsData);
 }
@@ -352,7 +354,7 @@ async function readDemands(
   const waiting = [...allocations, ...more].filter(
     (each) => each.jobType === "service" && isLive(each),
   );
-  const services = await readServices(pass, waiting);
+  const services = await readServices(pass, waiting, checksForDemands);
   return services.flatMap((service) => demandsOf(service, pass.policies.disruption));
 }
 

@@ -6,6 +6,7 @@ import { allocationName, clientTerminal, type ModelAllocation } from "./state.ts
 
 const FIELDS: Fields<ModelAllocation> = {
   ClientStatus: ({ clientStatus }) => clientStatus,
+  JobID: ({ job }) => job.id,
   NodeID: ({ nodeId }) => nodeId,
   "Job.Type": ({ job }) => job.type,
 };

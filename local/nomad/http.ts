@@ -13,6 +13,7 @@ import type { ServedFace } from "../server-model.ts";
 import * as allocations from "./allocation-routes.ts";
 import type { Call, Reply } from "./call.ts";
 import * as jobs from "./job-routes.ts";
+import { listJobStatuses, readAllocation } from "./lookup-routes.ts";
 import type { FaultKind, NomadModel } from "./model.ts";
 import * as nodes from "./node-routes.ts";
 import * as servers from "./server-routes.ts";
@@ -95,6 +96,8 @@ const ROUTES: readonly Route[] = [
   { path: /^\/v1\/client\/fs\/logs\/(.*)$/, methods: { GET: allocations.readLogs } },
   { path: /^\/v1\/deployments$/, methods: { GET: jobs.listDeployments } },
   { path: /^\/v1\/evaluations$/, methods: { GET: jobs.listEvaluations } },
+  { path: /^\/v1\/allocation\/(.*)$/, methods: { GET: readAllocation } },
+  { path: /^\/v1\/jobs\/statuses$/, methods: { GET: listJobStatuses } },
   { path: /^\/v1\/jobs$/, methods: write(jobs.registerJob) },
   { path: /^\/v1\/job\/(.*)\/allocations$/, methods: { GET: jobs.readJobAllocations } },
   { path: /^\/v1\/job\/(.*)\/evaluations$/, methods: { GET: jobs.readEvaluations } },

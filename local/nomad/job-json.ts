@@ -164,6 +164,7 @@ export function jobJson(job: ModelJob): object {
     ID: job.id,
     JobModifyIndex: job.modifyIndex,
     Meta: metaOf(job),
+    ModifyIndex: job.modifyIndex,
     Namespace: job.namespace,
     NodePool: job.nodePool,
     ParameterizedJob: job.parameterized ? { Payload: "optional" } : null,

@@ -185,6 +185,7 @@ function common(node: ModelNode): object {
 const FIELDS: Fields<ModelNode> = {
   Attributes: ({ attributes }, key) => attributes[key],
   HTTPAddr: ({ address }) => `${address}:4646`,
+  ID: ({ id }) => id,
   Meta: ({ meta }, key) => meta[key],
   Name: ({ name }) => name,
   NodePool: ({ nodePool }) => nodePool,

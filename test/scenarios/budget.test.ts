@@ -146,7 +146,7 @@ it("a slot is left to others while something stands in the way, also by a pass t
         },
       },
       budget: {
-        take: (...args) => ports.budget.take(...args),
+        ...ports.budget,
         release: async (...args) => {
           await ports.budget.release(...args);
           if (deaths-- > 0) throw new Crash();

@@ -2,8 +2,10 @@ import * as z from "zod";
 import type { NomadNodeId } from "../../contracts/ids.ts";
 import type { Allocation, Nomad, SmokeJob } from "../../engine/ports/cluster.ts";
 import { PortError } from "../../engine/ports/index.ts";
+import { IndexedCache } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { TooLong } from "../http/transport.ts";
+import { lateAfter, readEach } from "./lists.ts";
 import { Texts } from "./nodes.ts";
 import { listOf, OutlineBody, outlineOf, TaskOutline } from "./task-groups.ts";
 
@@ -31,8 +33,7 @@ const DEFAULT_KILL_NANOSECONDS = 5e9;
  * stops the leader, then the other tasks, then the sidecars (`allocRunner.killTasks`). Poststop tasks may run
  * on as long as they like. A client's `max_kill_timeout` is not visible in the API.
  */
-function stopSeconds(group: z.infer<typeof TaskGroup> | undefined, maxKillSeconds: number): number {
-  if (!group) return DEFAULT_KILL_NANOSECONDS / 1e9;
+function stopSeconds(group: z.infer<typeof TaskGroup>, maxKillSeconds: number): number {
   const slowest = (some: readonly Task[]) =>
     Math.max(0, ...some.map((task) => stopNanoseconds(task, maxKillSeconds * 1e9)));
   const tasks = group.Tasks.filter((task) => task.Lifecycle?.Hook !== "poststop");
@@ -73,29 +74,48 @@ export const Listed = z.object({
 export const JobType = z.enum(["service", "batch", "system", "sysbatch"]);
 const Job = z.object({ Type: JobType, Meta: Texts, TaskGroups: z.array(TaskGroup).nullish() });
 
-/** `GET /v1/node/:id/allocations` */
-const WithJobs = z.array(
-  Listed.extend({ Job }).transform(({ Job, ...body }) => {
-    const group = Job.TaskGroups?.find(({ Name }) => Name === body.TaskGroup);
-    const ofGroup = (most = Number.POSITIVE_INFINITY) => stopSeconds(group, most);
-    const isPlugin = Job.TaskGroups?.some(({ Tasks }) => Tasks.some((it) => it.CSIPluginConfig));
-    const outline = group && outlineOf(group, Job.Meta);
-    return { ...allocationOf(body, Job.Type, ofGroup, outline), isPlugin };
-  }),
-);
+/** What an allocation's own version of its job says about it. */
+type Specification = Pick<Allocation, "outline" | "isPlugin" | "stopSeconds">;
 
-/** `GET /v1/allocations`: what the job asks for is unknown, so it may be as much as the clients allow. */
-const WithoutJobs = z.array(
-  Listed.extend({ JobType }).transform((body) =>
-    allocationOf(body, body.JobType, (most = DEFAULT_KILL_NANOSECONDS / 1e9) => most),
-  ),
-);
+/** For an allocation of which a drain has nothing to stop or to move. */
+const FINISHED: Specification = {
+  outline: { count: 0, disk: "plain", localData: [], overrides: {} },
+  isPlugin: false,
+  stopSeconds: () => 0,
+};
+
+/** A node can have thousands of ended batch runs. Only a run with a replacement may still hand over its disk. */
+function isFinishedRun(body: z.infer<typeof Listed>, jobType: Allocation["jobType"]): boolean {
+  const hasEnded = body.ClientStatus === "complete" || body.ClientStatus === "failed";
+  return jobType.endsWith("batch") && hasEnded && !body.NextAllocation;
+}
+
+/** `GET /v1/allocation/:id`, and an entry of `GET /v1/node/:id/allocations` */
+const WithJob = Listed.extend({ Job });
+const WithJobs = z.array(WithJob);
+
+/** `GET /v1/allocations` */
+const WithoutJobs = z.array(Listed.extend({ JobType, JobVersion: z.number() }));
+type WithoutJob = z.infer<typeof WithoutJobs>[number];
+
+function specificationOf({ Job: job, ...body }: z.infer<typeof WithJob>): Specification {
+  const group = job.TaskGroups?.find(({ Name }) => Name === body.TaskGroup);
+  if (!group) {
+    // A version that removes a task group stops its allocations.
+    const localData = body.DesiredStatus === "run" ? ["a task group that Drover can't read"] : [];
+    return { outline: { ...FINISHED.outline, localData }, stopSeconds: (max = 0) => max };
+  }
+  return {
+    outline: outlineOf(group, job.Meta),
+    isPlugin: job.TaskGroups?.some(({ Tasks }) => Tasks.some((task) => task.CSIPluginConfig)),
+    stopSeconds: (max = Number.POSITIVE_INFINITY) => stopSeconds(group, max),
+  };
+}
 
 function allocationOf(
   body: z.infer<typeof Listed>,
   jobType: Allocation["jobType"],
-  stopSeconds: Allocation["stopSeconds"],
-  outline?: Allocation["outline"],
+  { outline, isPlugin, stopSeconds }: Specification,
 ): Allocation {
   return {
     id: body.ID,
@@ -110,6 +130,7 @@ function allocationOf(
     isCanary: body.DeploymentStatus?.Canary ?? false,
     nextId: body.NextAllocation || undefined,
     outline,
+    isPlugin,
     changedAt: new Date(body.ModifyTime / 1e6),
     modifyIndex: body.ModifyIndex,
     stopSeconds,
@@ -119,30 +140,70 @@ function allocationOf(
 /** The function handles ten nodes at a time. */
 export const MOST_BYTES = 4_000_000;
 
-/**
- * Reads the allocations of a node. Nomad sends its complete job with each, which can be hundreds of megabytes.
- * If that is too much, Nomad is asked for a list without jobs, for which it has to look at all of its
- * allocations.
- */
-export function createAllocations(http: ApiHttp): Nomad["allocations"] {
-  const large = new Set<NomadNodeId>();
+/** A forced drain does not wait longer for the jobs of a large node. The next call reads the rest. */
+const JOBS_SECONDS = 4;
 
-  async function withoutJobs(id: NomadNodeId): Promise<Allocation[]> {
+/**
+ * Reads the allocations of a node, each with its specification, or fails. Nomad sends the complete job with each, which
+ * can be hundreds of megabytes. A node with that much is read from the list without jobs, for which Nomad has to look at
+ * all of its allocations, and then one allocation is read for each version of a task group.
+ */
+export function createAllocations(
+  http: ApiHttp,
+  now: () => number = () => performance.now(),
+): Nomad["allocations"] {
+  const large = new Set<NomadNodeId>();
+  // By allocation, since the versions of a purged job start again.
+  const specifications = new IndexedCache<Specification>(now);
+  const known = (body: WithoutJob): Specification | undefined =>
+    isFinishedRun(body, body.JobType) ? FINISHED : specifications.get(body.ID, body.JobVersion);
+
+  async function readSpecification(alike: readonly WithoutJob[]): Promise<void> {
+    const { ID, Namespace: namespace } = alike[0] as WithoutJob;
+    const path = `/v1/allocation/${ID}`;
+    const found = await http.read({ method: "GET", path, query: { namespace } }, WithJob);
+    if (!found) return;
+    const specification = specificationOf(found.value);
+    for (const each of alike) specifications.set(each.ID, each.JobVersion, specification);
+  }
+
+  async function readLarge(id: NomadNodeId): Promise<Allocation[]> {
     const query = { namespace: "*", filter: `NodeID == "${id}"`, task_states: "false" };
     const found = await http.read({ method: "GET", path: "/v1/allocations", query }, WithoutJobs);
-    large.add(id);
-    return found?.value ?? [];
+    const listed = found?.value ?? [];
+    // A stopped allocation may belong to a purged job with the same name and version.
+    const unread = Map.groupBy(
+      listed.filter((body) => !known(body)),
+      (body) =>
+        body.DesiredStatus === "run" && body.ClientStatus === "running"
+          ? `${body.Namespace} ${body.JobID} ${body.JobVersion} ${body.TaskGroup}`
+          : body.ID,
+    );
+    await readEach([...unread.values()], readSpecification, lateAfter(JOBS_SECONDS, now));
+    return listed.map((body) => {
+      const specification = known(body);
+      if (specification) return allocationOf(body, body.JobType, specification);
+      throw new PortError("nomad", "unavailable", `job ${body.JobID} has not been read yet`);
+    });
   }
 
   return async (id) => {
-    if (large.has(id)) return withoutJobs(id);
+    if (large.has(id)) return readLarge(id);
     const path = `/v1/node/${id}/allocations`;
     try {
       const found = await http.read({ method: "GET", path, mostBytes: MOST_BYTES }, WithJobs);
-      return found?.value ?? [];
+      return (found?.value ?? []).map((body) => {
+        const { Type } = body.Job;
+        return allocationOf(
+          body,
+          Type,
+          isFinishedRun(body, Type) ? FINISHED : specificationOf(body),
+        );
+      });
     } catch (error) {
       if (!(error instanceof PortError && error.cause instanceof TooLong)) throw error;
-      return withoutJobs(id);
+      large.add(id);
+      return readLarge(id);
     }
   };
 }

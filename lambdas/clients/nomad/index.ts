@@ -38,7 +38,7 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
 
   const node = (id: NomadNodeId) => readNode(http, id);
   const { pool, anonymous } = createPool(http);
-  const allocations = createAllocations(http);
+  const allocations = createAllocations(http, now);
   const servers = () => readServers(http);
 
   async function write(id: NomadNodeId, what: string, body: unknown, repeatable = false) {
@@ -71,7 +71,7 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
     pool,
     recentPool: cachedFor(RECENT_SECONDS, now, pool),
     anonymous,
-    ...createWorkloads(http),
+    ...createWorkloads(http, now),
     servers,
     recentServers: cachedFor(RECENT_SECONDS, now, servers),
     close,
@@ -187,10 +187,12 @@ const MEANINGS: readonly MeaningRow[] = [
   { status: 500, text: /was not found in the Raft configuration/, means: "absent" },
   // Drain, eligibility and purge say it with 500.
   { status: [404, 500], text: /node not found$/, means: "absent" },
-  { status: 404, text: /(job|ACL token|ACL policy) not found$/, means: "absent" },
+  { status: 404, text: /(job|alloc|ACL token|ACL policy) not found$/, means: "absent" },
   { status: 400, text: /ACL support disabled$/, means: "absent" },
   // Nomad before 1.11 has no such path and answers with an empty 404.
   { path: INTRODUCTION_PATH, status: 404, text: /^$/, means: "absent" },
+  // Nor has Nomad before 1.8 this one, so each job is read.
+  { path: "/v1/jobs/statuses", status: 404, means: "absent" },
   // Some servers are older than 1.11.
   {
     path: INTRODUCTION_PATH,

@@ -74,7 +74,7 @@ export function createServicesReader(): (
 /** What the lists say about a job. */
 interface Seen extends JobRef {
   type: z.infer<typeof JobType>;
-  readonly allocations: InventoryAllocation[];
+  readonly allocations: Omit<InventoryAllocation, "outline">[];
   evaluation?: z.infer<typeof Evaluation>;
   deployment?: z.infer<typeof Deployment>;
 }

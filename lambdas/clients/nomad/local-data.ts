@@ -1,8 +1,10 @@
 import * as z from "zod";
 
-/** A driver's configuration has no schema in Nomad's API, so a value of another shape counts as absent. */
-function lenientList<Item extends z.ZodType>(item: Item): z.ZodType<z.output<Item>[]> {
-  return z.array(item).catch([]);
+/** A driver's configuration has no schema in Nomad's API, so a value can have any shape. An entry that can't be read is null. */
+function lenientList<Item extends z.ZodType>(item: Item): z.ZodType<(z.output<Item> | null)[]> {
+  return z
+    .preprocess((value) => [value ?? []].flat(), z.array(item.nullable().catch(null)))
+    .default([]);
 }
 
 const Mount = z.object({
@@ -27,6 +29,7 @@ export function writableMounts(driver: string, config: z.infer<typeof MountConfi
   // Without `volume_driver`, Docker's driver takes a bare name for a path in the task's directory.
   const hasNames = driver === "podman" || config.volume_driver !== "";
   const volumes = config.volumes.map((volume) => {
+    if (volume === null) return null;
     const [source = "", , options = ""] = volume.split(":");
     const isNamed = hasNames && !source.includes("/") && !TASK_DIRECTORIES.includes(source);
     return {
@@ -35,7 +38,9 @@ export function writableMounts(driver: string, config: z.infer<typeof MountConfi
       readonly: options.split(",").includes("ro"),
     };
   });
-  return [...volumes, ...config.mount, ...config.mounts].flatMap(({ type, source, readonly }) => {
+  return [...volumes, ...config.mount, ...config.mounts].flatMap((mount) => {
+    if (!mount) return "a mount that Drover can't read";
+    const { type, source, readonly } = mount;
     if (readonly === true || readonly === "true" || !source) return [];
     if (type === "volume") return `${driver === "docker" ? "Docker" : "Podman"} volume ${source}`;
     return type === "bind" && mayHoldData(source) ? `host path ${source}` : [];

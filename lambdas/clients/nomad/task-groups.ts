@@ -137,6 +137,8 @@ export const JobBody = z.object({
   Stable: z.boolean().default(true),
   Version: Amount,
   JobModifyIndex: Amount,
+  /** It also changes with `Stable`, which `JobModifyIndex` does not. */
+  ModifyIndex: Amount,
   NodePool: Text,
   Meta: Texts,
   Datacenters: listOf(z.string()),

@@ -47,7 +47,7 @@ export function timeOf(nanoseconds: number): Date {
 const UNKNOWN_STOP = (): number => 0;
 
 /** Keeps of the task events only the restarts and the failures. */
-export function summarize(body: WithTasks): InventoryAllocation {
+export function summarize(body: WithTasks): Omit<InventoryAllocation, "outline"> {
   const createdAt = timeOf(body.CreateTime);
   const restarts: Date[] = [];
   const exits: Exit[] = [];
@@ -71,7 +71,6 @@ export function summarize(body: WithTasks): InventoryAllocation {
     desiredStatus: body.DesiredStatus,
     isMigrating: body.DesiredTransition?.Migrate ?? false,
     nextId: body.NextAllocation || undefined,
-    outline: undefined,
     changedAt: timeOf(body.ModifyTime),
     stopSeconds: UNKNOWN_STOP,
     nodeId: body.NodeID,

@@ -1,20 +1,32 @@
 import * as z from "zod";
+import { jobKey } from "../../cluster/services.ts";
 import { NodeId, NomadNodeId } from "../../contracts/ids.ts";
 import { DRAIN_META_KEY } from "../../contracts/names.ts";
-import type { JobRef, Replica, Scaling, Workloads } from "../../engine/ports/workloads.ts";
+import type { Job, JobRef, Replica, Scaling, Workloads } from "../../engine/ports/workloads.ts";
+import { inBatches } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { mayScale } from "./access.ts";
 import { jobPath, MOST_BYTES } from "./allocations.ts";
 import { readHosts } from "./hosts.ts";
-import { entriesOf, JobBody, jobOf, listOf } from "./task-groups.ts";
+import { createJobReader } from "./jobs.ts";
+import { filtersFor } from "./lists.ts";
+import { entriesOf, listOf } from "./task-groups.ts";
 
 /** The servers pass a request for checks on to the client, which may be silent. */
 const CLIENT_SECONDS = 2;
 /** In a scaling event: the node for whose drain the count was changed. */
 const NODE_META_KEY = "drover_node";
 
+/** For a filtered list Nomad looks at all allocations of a namespace, which does not pay for a few jobs. */
+const LISTED_JOBS = { min: 3, max: 100 };
+
 /** Reads and scales jobs. */
-export function createWorkloads(http: ApiHttp): Workloads {
+export function createWorkloads(
+  http: ApiHttp,
+  now: () => number = () => performance.now(),
+): Workloads {
+  const readJobs = createJobReader(http, now);
+
   async function read<T>(
     { jobId, namespace }: JobRef,
     part: string,
@@ -24,12 +36,41 @@ export function createWorkloads(http: ApiHttp): Workloads {
     return (await http.read({ method: "GET", path, query: { namespace } }, schema))?.value;
   }
 
+  async function readStubs(namespace: string, refs: readonly JobRef[]): Promise<Stub[]> {
+    const ids = refs.map(({ jobId }) => jobId);
+    const list = async (ofJobs: string): Promise<Stub[] | undefined> => {
+      const filter = `${ofJobs} and ClientStatus matches "^(pending|running)$"`;
+      const query = { namespace, filter, task_states: "false" };
+      return (await http.read({ method: "GET", path: "/v1/allocations", query }, Stubs))?.value;
+    };
+    const lists = filtersFor("JobID", ids).map(list);
+    const stubs = (await Promise.all(lists)).flatMap((some) => some ?? []);
+    // Two filters can match the same job.
+    return [...new Map(stubs.map((stub) => [stub.ID, stub])).values()];
+  }
+
+  async function readReplicas(refs: readonly JobRef[]): Promise<Replica[][]> {
+    if (refs.length < LISTED_JOBS.min) {
+      return Promise.all(
+        refs.map(async (ref) => replicasOf((await read(ref, "/allocations", Stubs)) ?? [])),
+      );
+    }
+    const namespaces = [...Map.groupBy(refs, ({ namespace }) => namespace)];
+    const stubs = await Promise.all(namespaces.map((each) => readStubs(...each)));
+    const byJob = Map.groupBy(stubs.flat(), (each) =>
+      jobKey({ namespace: each.Namespace, jobId: each.JobID }),
+    );
+    return refs.map((ref) => replicasOf(byJob.get(jobKey(ref)) ?? []));
+  }
+
+  async function readRunningJobs(refs: readonly JobRef[]): Promise<(Job | undefined)[]> {
+    // Without a time limit no job stays unread.
+    return refs.map(await readJobs(refs)).map((job) => (typeof job === "object" ? job : undefined));
+  }
+
   return {
-    async job(ref) {
-      const body = await read(ref, "", JobBody);
-      return body && !body.Stop ? jobOf(ref, body) : undefined;
-    },
-    copies: async (job) => (await read(job, "/allocations", Replicas)) ?? [],
+    job: inBatches(Number.POSITIVE_INFINITY, readRunningJobs, process.nextTick),
+    copies: inBatches(LISTED_JOBS.max, readReplicas, process.nextTick),
     endedUnjudged: async (job) => (await read(job, "/allocations", EndedUnjudged)) ?? [],
     async passesChecks({ namespace }, id) {
       const path = `/v1/client/allocation/${id}/checks`;
@@ -69,6 +110,8 @@ const Stubs = listOf(
   z.object({
     ID: z.string(),
     Name: z.string(),
+    Namespace: z.string(),
+    JobID: z.string(),
     NodeID: NomadNodeId,
     NodeName: z.string().default(""),
     TaskGroup: z.string(),
@@ -83,6 +126,8 @@ const Stubs = listOf(
   }),
 );
 
+type Stub = z.infer<typeof Stubs>[number];
+
 const EndedUnjudged = Stubs.transform((all) =>
   all
     .filter((each) => each.DesiredStatus !== "run" || each.ClientStatus === "lost")
@@ -90,8 +135,8 @@ const EndedUnjudged = Stubs.transform((all) =>
     .map(({ ID }) => ID),
 );
 
-const Replicas = Stubs.transform((all): Replica[] =>
-  all
+function replicasOf(all: readonly Stub[]): Replica[] {
+  return all
     .filter(
       (each) => each.DesiredStatus === "run" && ["pending", "running"].includes(each.ClientStatus),
     )
@@ -106,8 +151,8 @@ const Replicas = Stubs.transform((all): Replica[] =>
       isPending: each.ClientStatus === "pending",
       isCanary: each.DeploymentStatus?.Canary ?? false,
       healthy: each.DeploymentStatus?.Healthy ?? undefined,
-    })),
-);
+    }));
+}
 
 const Checks = entriesOf(z.object({ Status: z.string() }));
 

@@ -69,7 +69,7 @@ export interface Allocation {
   /** The job's task group. */
   readonly group: string;
   readonly jobType: "service" | "batch" | "system" | "sysbatch";
-  /** Its job has a CSI plugin. Undefined if the job was not read. */
+  /** Its job has a CSI plugin. */
   readonly isPlugin?: boolean | undefined;
   readonly clientStatus: AllocationStatus;
   readonly desiredStatus: "run" | "stop" | "evict";
@@ -79,8 +79,8 @@ export interface Allocation {
   readonly isCanary?: boolean | undefined;
   /** The allocation that Nomad has placed in its stead. */
   readonly nextId: string | undefined;
-  /** Undefined if the jobs of the node are too large to be read with its allocations. */
-  readonly outline: GroupOutline | undefined;
+  /** From its own version of the job. An ended batch run has no data. */
+  readonly outline: GroupOutline;
   /** When its servers changed it last. */
   readonly changedAt: Date;
   /** The raft index of that change. */
@@ -172,7 +172,10 @@ export interface Nomad extends Workloads {
   endDrain(id: NomadNodeId): Promise<"done" | undefined>;
   /** The same, but the node stays ineligible. */
   cancelDrain(id: NomadNodeId): Promise<"done" | undefined>;
-  /** The node's allocations, as far as the token may see them: check `hiddenNamespaces` first. */
+  /**
+   * The node's allocations, as far as the token may see them: check `hiddenNamespaces` first.
+   * @throws {PortError} also if the job of one of them could not be read.
+   */
   allocations(id: NomadNodeId): Promise<Allocation[]>;
   /**
    * Where the token lacks `read-job`, in words for a message: lists of allocations silently leave those

@@ -78,6 +78,9 @@ export interface Job {
   readonly groups: readonly TaskGroup[];
 }
 
+/** `stopped` is also a job that does not exist. `unread`: the time was over before its turn. */
+export type JobLookup = (job: JobRef) => Job | "stopped" | "unread";
+
 /** An allocation that is pending or runs, and has not been told to stop. */
 export interface Replica {
   readonly id: string;
@@ -108,7 +111,7 @@ export interface Scaling {
   readonly nodeId?: NodeId | undefined;
 }
 
-/** Nomad's jobs, and the capacity that there is for them. */
+/** Nomad's jobs, and the capacity that there is for them. Calls of `job` or `copies` in the same tick share requests. */
 export interface Workloads {
   /** Undefined when it does not exist or is stopped. */
   job(job: JobRef): Promise<Job | undefined>;

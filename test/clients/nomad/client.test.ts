@@ -153,22 +153,33 @@ describe("answers", () => {
       Namespace: "default",
       JobID: "web",
       JobType: "service",
+      JobVersion: 0,
       TaskGroup: "g",
       ClientStatus: "running",
       DesiredStatus: "run",
       ModifyTime: 1_795_366_495e9,
     };
+    const Job = { Type: "service", TaskGroups: [{ Name: "g", EphemeralDisk: { Migrate: true } }] };
+    const whole = `/v1/allocation/${stub.ID}`;
+    let misses = 1;
     const { nomad, server } = await scriptedNomad(({ url }, response) => {
+      if (url.pathname === whole)
+        return misses-- > 0
+          ? reply(response, 404, "alloc not found")
+          : reply(response, 200, { ...stub, Job });
       if (url.pathname === "/v1/allocations") return reply(response, 200, [stub]);
       response.writeHead(200);
       const send = () => void response.write(" ".repeat(1_000_000), (error) => error || send());
       send();
     });
-    expect(await nomad.allocations(NODE_ID)).toMatchObject([{ name: "web.g[0]" }]);
+    await expect(nomad.allocations(NODE_ID)).rejects.toThrow("job web has not been read");
+    expect(await nomad.allocations(NODE_ID)).toMatchObject([
+      { name: "web.g[0]", outline: { disk: "migrate" } },
+    ]);
     expect(await nomad.allocations(NODE_ID)).toHaveLength(1);
     const paths = server.heard.map(({ url }) => url.pathname);
     const short = "/v1/allocations";
-    expect(paths).toEqual([`/v1/node/${NODE_ID}/allocations`, short, short]);
+    expect(paths).toEqual([`/v1/node/${NODE_ID}/allocations`, short, whole, short, whole, short]);
   });
 
   test("fields nobody reads may be anything", async () => {

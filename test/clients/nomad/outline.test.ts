@@ -31,6 +31,8 @@ it.each([
     { volumes: ["/srv:/srv", "db:/db", "local:/l"] },
     ["host path /srv", "Podman volume db"],
   ],
+  ["docker", { mount: { source: "db" } }, ["Docker volume db"]],
+  ["docker", { volumes: [{}, "/a:/a"] }, ["a mount that Drover can't read", "host path /a"]],
   ["exec", { volumes: ["/srv:/srv"] }, []],
   ["other", { volumes: { of: "another shape" } }, []],
 ])("the local data of a %s task with %j", (Driver, Config, localData) => {

@@ -344,17 +344,18 @@ export function accessContract(cluster: () => Cluster): void {
     });
 
     test("with read-job get the same allocations from the list without jobs", async () => {
-      const nomad = clientOf(cluster(), await cluster().createToken("everywhere"));
-      const { address, managementToken } = cluster();
+      const secret = await cluster().createToken("everywhere");
+      const nomad = clientOf(cluster(), secret);
+      const { address } = cluster();
       const transport = createNodeTransport({ address, requestTimeoutSeconds: 5, maxSockets: 1 });
       const send: Transport["send"] = (request) =>
         transport.send(request.mostBytes ? { ...request, mostBytes: 10 } : request);
-      const token = async () => managementToken;
+      const token = async () => secret;
       const short = createNomad({ address, token, transport: { ...transport, send } });
       const [{ id }] = cluster().nodes;
       const seen = (all: readonly Allocation[]) =>
         all
-          .map(({ stopSeconds, outline, isPlugin, ...notFromTheJob }) => notFromTheJob)
+          .map((each) => ({ ...each, stopSeconds: each.stopSeconds() }))
           .sort((a, b) => (a.id < b.id ? -1 : 1));
       expect(seen(await short.allocations(id))).toEqual(seen(await nomad.allocations(id)));
       short.close();

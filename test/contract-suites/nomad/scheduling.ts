@@ -57,6 +57,26 @@ export function schedulingContract(cluster: () => Cluster): void {
       ]);
     });
 
+    test("jobs that are read together are the same as alone, and are read again only after a change", async () => {
+      const jobs = ["contract-a.b", "contract-a+b", "contract-c"].map((id) => jobOf({ id }));
+      const drover = clientOf(cluster(), await cluster().createToken("everywhere"));
+      const together = () => Promise.all(jobs.map(({ ref }) => drover.job(ref)));
+      for (const job of jobs) await job.register();
+      await together();
+      for (const job of jobs) await job.deployed(0);
+      const before = await together();
+      expect(before).toMatchObject(Array(3).fill({ version: 0, isStable: true }));
+      const replicas = await Promise.all(jobs.map(({ ref }) => drover.copies(ref)));
+      expect(replicas.flat()).toHaveLength(3);
+      for (const [n, job] of jobs.entries()) expect(replicas[n]).toEqual(await job.copies());
+
+      await jobs[1].register({ count: 2 });
+      await operator(cluster(), "DELETE", "/v1/job/contract-c");
+      const [same, changed, stopped] = await together();
+      expect(same).toBe(before[0]);
+      expect([changed?.groups[0]?.count, stopped]).toEqual([2, undefined]);
+    });
+
     test("a job says which data stays on its node", async () => {
       const group = {
         EphemeralDisk: { SizeMB: 120, Sticky: true },

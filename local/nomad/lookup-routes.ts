@@ -1,0 +1,40 @@
+import { permissionDenied, Refusal } from "../face.ts";
+import { allocationJson } from "./allocation-routes.ts";
+import { type Call, type Fields, filterOf, type Reply } from "./call.ts";
+import { jobKey, type ModelJob } from "./job.ts";
+
+/** An allocation that the token may not see does not exist. */
+export function readAllocation({ model, params: [id = ""], token }: Call): Reply {
+  const allocation = model.state.allocations.get(id);
+  if (!allocation || !model.access.may(token, "read-job", allocation.job.namespace))
+    throw new Refusal(404, "alloc not found");
+  return { value: allocationJson(allocation) };
+}
+
+const FIELDS: Fields<ModelJob> = { ID: ({ id }) => id, Type: ({ type }) => type };
+
+/** What the token may not see is left out. */
+export function listJobStatuses(call: Call): Reply {
+  const { model, query, token } = call;
+  const asked = query.get("namespace") ?? "default";
+  if (!model.access.may(token, "read-job", asked)) throw permissionDenied();
+  const value = [...model.state.jobs.values()]
+    .filter(filterOf(call, FIELDS))
+    .filter(
+      ({ namespace }) =>
+        ["*", namespace].includes(asked) && model.access.may(token, "read-job", namespace),
+    )
+    .map((job) => ({
+      Allocs: model.state.ofJob(jobKey(job)).map((each) => ({
+        ClientStatus: each.clientStatus,
+        ID: each.id,
+        JobVersion: each.job.version,
+        NodeID: each.nodeId,
+      })),
+      ID: job.id,
+      ModifyIndex: job.modifyIndex,
+      Namespace: job.namespace,
+      Type: job.type,
+    }));
+  return { value };
+}
