@@ -1,5 +1,6 @@
 import * as z from "zod";
 import type { Product } from "../contracts/snapshots.ts";
+import { OutOfTime } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { AgentState, RaftPeer, ServerAgent } from "../engine/ports/servers.ts";
 import type { ApiHttp } from "./http/api.ts";
@@ -81,7 +82,8 @@ async function readState(product: Product, http: ApiHttp): Promise<AgentState> {
     const leader = { ...call, path: "/v1/status/leader", query: { stale: "" } };
     return (await http.read(leader, HasLeader))?.value ? "works" : "waits";
   } catch (error) {
-    if (!(error instanceof PortError)) throw error;
+    // Drover's own lack of time says nothing about the agent.
+    if (!(error instanceof PortError) || error instanceof OutOfTime) throw error;
     if (error.cause instanceof NoAnswer) return "silent";
     // Only a Vault that serves requests applies its policies and quotas.
     const isRefused = error.kind === "denied" || error.kind === "throttled";

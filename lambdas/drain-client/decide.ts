@@ -7,6 +7,7 @@ import { BY_CHOICE } from "../contracts/node-item.ts";
 import { addSeconds, formatTime, secondsBetween } from "../contracts/time.ts";
 import { again, finish, next, waitFor } from "../engine/engine.ts";
 import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
+import { limitedTo } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
 import {
   bestNode,
@@ -18,11 +19,18 @@ import {
   SETTLE_SECONDS,
   uncordon,
 } from "../nodes/node.ts";
-import { type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import { countFailure, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import type { Intent } from "../nodes/record.ts";
 import { cancel, waitForMode } from "./rollback.ts";
 import { type DrainPass, type DrainStep, isIn, replan } from "./state.ts";
-import { isEnding, isOfAutoScaling, type Observation, type Verdict, verify } from "./verify.ts";
+import {
+  isCurrentSpotWarning,
+  isEnding,
+  isOfAutoScaling,
+  type Observation,
+  type Verdict,
+  verify,
+} from "./verify.ts";
 
 /** Asks the source of each intent whether it still holds, and makes the plan from those that do. */
 export const decide: DrainStep = {
@@ -33,7 +41,8 @@ export const decide: DrainStep = {
     if (foreign) return finish("not-ours", foreign);
     const early = (group && ignored(pass)) || waitForMode(pass);
     if (early) return early;
-    const seen = await observe(pass);
+    const isWarned = pass.record.intents.some((each) => isCurrentSpotWarning(each, pass.now));
+    const seen = await (isWarned ? observeWarned(pass) : observe(pass));
     replan(pass);
     const result = "kind" in seen ? seen : await apply(pass, seen);
     if (result.kind !== "next") return result;
@@ -46,6 +55,31 @@ function ignored(pass: DrainPass): Promise<StepResult> | undefined {
   const { action, intents } = pass.plan;
   if (action !== "ignore" || intents.some(({ reason }) => reason === "left-over")) return undefined;
   return cancel(pass, "ignored", `${intents[0]?.found}: the group's policy is to ignore that`);
+}
+
+/** How long a pass waits for Auto Scaling and EC2 to confirm a Spot warning together. */
+const BOTH_SOURCES_SECONDS = 5;
+
+/**
+ * A Spot warning can't wait for an outage to end, so one source is enough if it shows the instance in one of Drover's
+ * groups. Each pass asks both sources again, and the other source can still refute the warning.
+ */
+async function observeWarned(pass: DrainPass): Promise<Observation | StepResult> {
+  const { clock, compute } = pass.ports;
+  try {
+    return await limitedTo(BOTH_SOURCES_SECONDS, clock, () => observe(pass));
+  } catch (error) {
+    if (!(error instanceof PortError)) throw error;
+    // The pass has a lifecycle state only if Auto Scaling has named one of Drover's groups.
+    if (!pass.lifecycle) {
+      const { group, lifeCycle, state } = (await compute.instance(pass.instanceId)) ?? {};
+      if (!group || foreignGroup(pass, group) || lifeCycle !== "spot" || state !== "running")
+        throw error;
+      noteGroup(pass, { group });
+    }
+    countFailure(error, pass);
+    return next;
+  }
 }
 
 /** @returns the result of the step if there is nothing to compare. */

@@ -59,6 +59,13 @@ export function isOfAutoScaling({ reason }: Intent): boolean {
   return reason === "terminate-hook" || reason === "root-volume-hook" || reason === "retained";
 }
 
+/** Whether the intent is a Spot warning whose two minutes are running. */
+export function isCurrentSpotWarning({ reason, occurredAt, replayed }: Intent, now: Date): boolean {
+  return (
+    reason === "spot-interruption" && !replayed && secondsBetween(occurredAt, now) < SPOT_SECONDS
+  );
+}
+
 /** @returns what speaks against the intent. */
 function objectionTo(
   intent: Intent,

@@ -3,6 +3,7 @@ import { InstanceId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import type { HintReason } from "../contracts/messages.ts";
 import { type FlowName, HOOKS, METRICS } from "../contracts/names.ts";
+import { limitedTo, reserving } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import type { Worker } from "../nodes/work.ts";
@@ -17,6 +18,10 @@ import {
 import { diagnose, type Fault, healthOf } from "./diagnose.ts";
 
 type Checker = Omit<Worker, "flow">;
+
+/** If the APIs of AWS hang, the agents still have to be asked, and the servers' health has to be stored. */
+const INVENTORY_SECONDS = 5;
+const REPORT_SECONDS = 3;
 
 /**
  * Runs every minute. Starts the work that no event has started, keeps the servers' name up to date, and writes the
@@ -52,6 +57,8 @@ export async function checkServers(checker: Checker): Promise<void> {
  * @param failures gets the errors.
  */
 function inventoryOf({ ports, config }: Checker, failures: PortError[]): Inventory {
+  const briefly = <Value>(read: () => Value): Value =>
+    limitedTo(INVENTORY_SECONDS, ports.clock, read);
   const readRecords = (error: unknown) => {
     if (!(error instanceof PortError)) throw error;
     failures.push(error);
@@ -59,7 +66,7 @@ function inventoryOf({ ports, config }: Checker, failures: PortError[]): Invento
   };
   return {
     group: () =>
-      ports.servers.group().catch(async (error: unknown) => {
+      briefly(() => ports.servers.group()).catch(async (error: unknown) => {
         const members = [...(await readRecords(error)).keys()].map((id) => ({
           instanceId: InstanceId.parse(id),
           lifecycleState: "InService",
@@ -70,7 +77,7 @@ function inventoryOf({ ports, config }: Checker, failures: PortError[]): Invento
         return { members, desiredCapacity: config.cluster?.servers.count ?? members.length };
       }),
     instance: (id) =>
-      ports.compute.instance(id).catch(async (error: unknown) => ({
+      briefly(() => ports.compute.instance(id)).catch(async (error: unknown) => ({
         state: "running",
         privateIpAddress: (await readRecords(error)).get(id) ?? null,
       })),
@@ -93,7 +100,7 @@ async function examine(quorum: Quorum, checker: Checker): Promise<Finding[]> {
   await Promise.all(
     quorum.servers.map(async (server) => {
       if (!server.address || !isInService(server)) return;
-      const { fault } = await diagnose(server, quorum, ports);
+      const { fault } = await reserving(REPORT_SECONDS, () => diagnose(server, quorum, ports));
       if (fault) faults.set(server.instanceId, fault);
     }),
   );

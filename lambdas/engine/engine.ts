@@ -8,6 +8,7 @@ import {
 } from "../contracts/table.ts";
 import { redact } from "../contracts/text.ts";
 import { addSeconds, secondsBetween, TIMINGS } from "../contracts/time.ts";
+import { isUrgent, reserving, secondsLeft, withDeadline } from "./ports/deadline.ts";
 import { type Clock, PortError } from "./ports/index.ts";
 
 /**
@@ -153,9 +154,15 @@ function codeSince({ waiting }: WorkRecord, code: string): Date | undefined {
   return waiting?.code === code ? (waiting.codeSince ?? waiting.since) : undefined;
 }
 
-/** A pass that has taken so long ends before its next step: the function has 30 s. */
-const BUDGET_SECONDS = 10;
-/** The code of the wait after such a pass. */
+/** The end of an invocation is kept for the journal, the record and the tick. */
+const STORE_SECONDS = 2;
+/** The time before that is kept for what follows the steps: heartbeats, and the report of the outcome. */
+const UPKEEP_SECONDS = 2;
+/** No step begins with less time than a request and its retries can take, or it could not recognize an outage. */
+const STEP_SECONDS = 7;
+/** A pass that is not urgent begins no step after this time: a forced reason may be waiting for its record. */
+const YIELD_SECONDS = 10;
+/** The code of the wait after a pass that has run out of time. */
 export const OUT_OF_TIME = "out-of-time";
 const STUCK_SECONDS = 60;
 
@@ -173,14 +180,15 @@ export async function runSteps<
   pass: Pass,
   attempt: (step: Step) => Promise<Result<Outcome>>,
 ): Promise<PassEnd<Outcome>> {
-  const end = pass.now.getTime() + BUDGET_SECONDS * 1_000;
+  const yieldAt = addSeconds(pass.now, YIELD_SECONDS);
   for (const step of steps) {
     const { name } = step;
-    if (pass.now.getTime() > end) {
+    const isLate = secondsLeft() < UPKEEP_SECONDS + STEP_SECONDS;
+    if (isLate || (pass.now > yieldAt && !isUrgent())) {
       return { step: name, result: waitFor(OUT_OF_TIME, 1, "the servers answer slowly") };
     }
     pass.begin(name);
-    const result = await attempt(step);
+    const result = await reserving(UPKEEP_SECONDS, () => attempt(step));
     if (result.kind !== "next") return { step: name, result };
   }
   throw new Error(`step ${pass.step} is the last one, and neither waited nor finished`);
@@ -305,7 +313,9 @@ export async function runPass<
   let record = taken;
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const pass = await work.open(record);
-    const end = await work.run(pass).catch((error: unknown) => fail(error, pass, work));
+    const end = await inTime(pass, () => work.run(pass)).catch((error: unknown) =>
+      fail(error, pass, work),
+    );
     if (!end) return undefined;
     pass.noteEnd(end);
     await work.writeJournal(pass);
@@ -319,6 +329,18 @@ export async function runPass<
     record = work.merge(stored, pass.record);
   }
   throw contended(work.subject);
+}
+
+/** Ends the requests of a pass while its progress can still be stored. Outside Lambda, the lease sets the deadline. */
+function inTime<Value>(pass: WorkPass<WorkRecord>, run: () => Value): Value {
+  const work = (): Value => reserving(STORE_SECONDS, run);
+  return Number.isFinite(secondsLeft()) ? work() : withDeadline(() => leasedSeconds(pass), work);
+}
+
+/** How long a pass may still send requests: they have to arrive before another function can take the lease. */
+function leasedSeconds({ now, record }: WorkPass<WorkRecord>): number {
+  const margin = TIMINGS.leaseSeconds - TIMINGS.functionTimeoutSeconds;
+  return secondsBetween(now, record.lease?.until ?? now) - margin;
 }
 
 function freed<Stored extends WorkRecord, Outcome extends string>(

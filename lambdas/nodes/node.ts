@@ -14,6 +14,7 @@ import { addSeconds, earlier, secondsBetween } from "../contracts/time.ts";
 import { again, next } from "../engine/engine.ts";
 import type { GroupInstance } from "../engine/ports/aws.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
+import { limitedTo } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { orUnread, type Pass, retrySeconds, type Step, type StepResult } from "./pass.ts";
 import type { HookIntent } from "./record.ts";
@@ -62,7 +63,7 @@ function isOvertaken({ record }: Pass, at: Date): boolean {
 }
 
 /** Notes the group that Auto Scaling names for the instance. Only its hooks can hold it, whatever group an event named. */
-export function noteGroup(pass: Pass, { group }: GroupInstance): void {
+export function noteGroup(pass: Pass, { group }: Pick<GroupInstance, "group">): void {
   const configured = pass.config.groups.find(({ name }) => name === group);
   const intents = pass.record.intents.map(({ hook, ...intent }) => {
     const transition = intent.reason === "launch-hook" ? "launching" : "terminating";
@@ -93,11 +94,15 @@ function rememberName(pass: Pass, { privateDnsName }: Partial<Host>): void {
   pass.record = { ...pass.record, nodeName: withoutDomain(privateDnsName) };
 }
 
+const HOST_SECONDS = 5;
+
 // Without an answer of EC2, or for an instance that is gone, there is the name that was noted when it joined.
 async function hostOf(pass: Pass): Promise<Partial<Host>> {
   const noted = { privateDnsName: pass.record.nodeName ?? null };
   if (pass.instanceGone) return noted;
-  const instance = await orUnread(pass, pass.ports.compute.instance(pass.instanceId));
+  const { clock, compute } = pass.ports;
+  const reading = limitedTo(HOST_SECONDS, clock, () => compute.instance(pass.instanceId));
+  const instance = await orUnread(pass, reading);
   return instance?.privateIpAddress ? instance : noted;
 }
 

@@ -7,7 +7,7 @@ import { lifecycleOf } from "../contracts/lifecycle.ts";
 import { HINTS_FOR, type Message, type NodeMessage, type Tick } from "../contracts/messages.ts";
 import { isServerFlow, METRICS } from "../contracts/names.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { isDue, isIgnored } from "../disruption/plan.ts";
+import { hasForcedReason, isDue, isIgnored } from "../disruption/plan.ts";
 import {
   type Again,
   again,
@@ -21,6 +21,7 @@ import {
   type Work,
 } from "../engine/engine.ts";
 import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
+import { limitedTo, urgently } from "../engine/ports/deadline.ts";
 import { PortError, type Ports } from "../engine/ports/index.ts";
 import { ifUnreadable, UnreadableItem } from "../engine/stored.ts";
 import { playDryRun } from "./dry-run.ts";
@@ -165,7 +166,8 @@ function workOf(
       return pass;
     },
     async run(pass) {
-      const end = await runFlow(flow, pass);
+      const run = (): Promise<PassEnd<Outcome>> => runFlow(flow, pass);
+      const end = await (isForcedDrain(pass.record) ? urgently(run) : run());
       if (end.result.kind !== "finish") return end;
       const wait = await reportOutcome(pass, end.result);
       if (wait) return { step: REPORT, result: wait };
@@ -231,7 +233,17 @@ async function decide(
   }
   if (!isLeased(merged, clock.now())) return { kind: "take", record: merged };
   if (merged === stored) return { kind: "drop", why: "another pass is in progress" };
-  return { kind: "leave", record: merged };
+  const { nodeId, tick } = merged;
+  if (!isForcedDrain(merged) || !tick || !until) return { kind: "leave", record: merged };
+  // The running pass takes up the new reason when it stores the record. If its function has died, its message is
+  // delivered again too late for a Spot warning.
+  const seconds = Math.ceil(secondsBetween(clock.now(), until));
+  const afterwards = () => worker.ports.ticks.send({ nodeId, tickId: tick.id }, seconds);
+  return { kind: "leave", record: merged, afterwards };
+}
+
+function isForcedDrain(record: NodeRecord): boolean {
+  return record.flow === "drain-client" && hasForcedReason(record);
 }
 
 // A pass of heal-node does nothing that would be wrong a moment later.
@@ -286,6 +298,9 @@ async function isBack(
   return seen !== "unknown" && lifecycleOf(seen.member?.lifecycleState).stage === "launching";
 }
 
+/** An API that hangs must leave time for the pass. */
+const OWNER_SECONDS = 5;
+
 /** What Auto Scaling and EC2 know about an instance. */
 interface Seen {
   readonly member: GroupInstance | undefined;
@@ -303,7 +318,7 @@ async function checkOwner(
   { flow, ports, config }: Worker,
 ): Promise<Intent | undefined> {
   const { reason } = intent(undefined);
-  const seen = await readOwner(nodeId, reason, ports);
+  const seen = await limitedTo(OWNER_SECONDS, ports.clock, () => readOwner(nodeId, reason, ports));
   const isForServers = isServerFlow(flow.name);
   // Without an answer a client's work begins, and its flow checks the instance again. drain-server must not take a
   // client's record, and finds its servers within a minute.

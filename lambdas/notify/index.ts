@@ -15,7 +15,7 @@ import {
   observe,
   type QueueHandler,
 } from "../runtime/handler.ts";
-import { createReceivers } from "./clients/receivers.ts";
+import { createReceivers, REQUEST_SECONDS } from "./clients/receivers.ts";
 import { type NotificationRecord, type Telling, tellingOf } from "./notification.ts";
 import { goOn, hear, type Notifier } from "./work.ts";
 
@@ -82,7 +82,7 @@ export async function composeNotifier(
 }
 
 function reach(address: string): Transport {
-  return createNodeTransport({ address, requestTimeoutSeconds: 5, maxSockets: 1 });
+  return createNodeTransport({ address, requestTimeoutSeconds: REQUEST_SECONDS, maxSockets: 1 });
 }
 
 /** How long a record is kept after its latest event: longer than it can wait for its receiver. */

@@ -1,10 +1,7 @@
-import { injectLambdaContext } from "@aws-lambda-powertools/logger/middleware";
-import { logMetrics } from "@aws-lambda-powertools/metrics/middleware";
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { SQSClient } from "@aws-sdk/client-sqs";
-import middy from "@middy/core";
 import type { Context, SQSBatchResponse, SQSEvent } from "aws-lambda";
 import { createControl } from "../clients/aws/records.ts";
 import { fetchText } from "../clients/aws/secrets-manager.ts";
@@ -25,7 +22,7 @@ import {
   wire,
 } from "../runtime/compose.ts";
 import { connectSystemsManager } from "../runtime/connect.ts";
-import { messageHandler, type Observability, observe } from "../runtime/handler.ts";
+import { lambdaHandler, messageHandler, type Observability, observe } from "../runtime/handler.ts";
 import { createConsumersOf, createReloads } from "./clients/consumers.ts";
 import {
   createMachineParameters,
@@ -75,9 +72,10 @@ export function rotateTokensHandler(
 }
 
 function stepHandler(
-  { logger, metrics, powertoolsMetrics }: Observability,
+  observability: Observability,
   work: (step: SecretsManagerStep) => Promise<void>,
 ) {
+  const { logger, metrics } = observability;
   const handler = async (event: unknown): Promise<undefined> => {
     metrics.count(METRICS.message);
     const parsed = SecretsManagerStep.safeParse(event);
@@ -97,10 +95,7 @@ function stepHandler(
       throw error;
     }
   };
-  return middy<unknown, undefined>()
-    .use(injectLambdaContext(logger))
-    .use(logMetrics(powertoolsMetrics))
-    .handler(handler) as (event: unknown, context: Context) => Promise<undefined>;
+  return lambdaHandler(observability, handler);
 }
 
 function isBatch(event: unknown): event is SQSEvent {

@@ -15,7 +15,7 @@ import {
   createNodes,
   createRequests,
 } from "../clients/aws/records.ts";
-import { type OpenClient, openAwsClient } from "../clients/aws/sdk.ts";
+import { type OpenClient, obeyingDeadline, openAwsClient } from "../clients/aws/sdk.ts";
 import { createHints, createTicks } from "../clients/aws/sqs.ts";
 import { gatherCalls, type WhenToSend } from "../clients/cache.ts";
 import type { RetryOptions } from "../clients/http/api.ts";
@@ -188,7 +188,8 @@ export function wire(
   { config, table }: Pick<FunctionEnvironment, "config" | "table">,
   surroundings: Surroundings,
 ): Wiring {
-  const { openClient, openTable } = surroundings;
+  const openClient: OpenClient = (Client) => obeyingDeadline(surroundings.openClient(Client));
+  const documents = obeyingDeadline(surroundings.openTable());
   const secrets = openClient(SecretsManagerClient);
-  return { ...surroundings, config, table, secrets, documents: openTable() };
+  return { ...surroundings, config, table, openClient, secrets, documents };
 }

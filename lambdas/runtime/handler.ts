@@ -11,6 +11,7 @@ import { type Message, parseMessage, UnparsableMessage } from "../contracts/mess
 import { METRICS, METRICS_NAMESPACE } from "../contracts/names.ts";
 import { redactIn } from "../contracts/text.ts";
 import { TIMINGS } from "../contracts/time.ts";
+import { asInvocation } from "../engine/ports/deadline.ts";
 import { type Metrics, PortError, type Within } from "../engine/ports/index.ts";
 import { reportingUnreadable, type UnreadableItem } from "../engine/stored.ts";
 import { type Worker, work } from "../nodes/work.ts";
@@ -61,10 +62,30 @@ export function messageHandler(
       { context, throwOnFullBatchFailure: false },
     );
   };
-  return middy<SQSEvent, SQSBatchResponse>()
-    .use(injectLambdaContext(observability.logger))
-    .use(logMetrics(observability.powertoolsMetrics))
-    .handler(handler) as QueueHandler;
+  return lambdaHandler(observability, handler);
+}
+
+/** To write the metrics and to answer Lambda. */
+const ANSWER_SECONDS = 1;
+
+/** Adds what every handler has: the logger's context, the metrics, and the deadline for its requests. */
+export function lambdaHandler<Event, Answer>(
+  { logger, powertoolsMetrics }: Observability,
+  handler: (event: Event, context: Context) => Promise<Answer>,
+): (event: Event, context: Context) => Promise<Answer> {
+  const invoke = (event: Event, context: Context): Promise<Answer> => {
+    // Outside Lambda, nothing ends an invocation.
+    const remaining = (): number =>
+      context.getRemainingTimeInMillis?.() ?? Number.POSITIVE_INFINITY;
+    return asInvocation(
+      () => remaining() / 1_000 - ANSWER_SECONDS,
+      () => handler(event, context),
+    );
+  };
+  return middy<Event, Answer>()
+    .use(injectLambdaContext(logger))
+    .use(logMetrics(powertoolsMetrics))
+    .handler(invoke) as typeof invoke;
 }
 
 async function handleRecord(

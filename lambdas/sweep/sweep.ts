@@ -7,6 +7,7 @@ import type { SweepMemory } from "../contracts/sweep-item.ts";
 import type { SweepReport } from "../contracts/table.ts";
 import { addSeconds, secondsBetween, TIMINGS } from "../contracts/time.ts";
 import type { NomadServer } from "../engine/ports/cluster.ts";
+import { secondsLeft } from "../engine/ports/deadline.ts";
 import { sendHints } from "./hints.ts";
 import type { OverdueTick, RecordSurvey, SweepPorts } from "./ports.ts";
 import { RULES } from "./rules.ts";
@@ -51,9 +52,9 @@ export async function startSweep(
   }
 }
 
-/** The time limits of a sweep, which has 30 s: for reading the sources, and for reading the node records. */
-const READ_SECONDS = 16;
-const SEND_SECONDS = 24;
+/** How long before its deadline a sweep stops reading the sources, and the node records. */
+const AFTER_SOURCES_SECONDS = 14;
+const AFTER_RECORDS_SECONDS = 6;
 
 /**
  * Reads every source once and sends the flows hints about problems that no event has reported. It changes no
@@ -66,11 +67,12 @@ async function sweep(sweeper: Sweeper): Promise<void> {
   const owner = ports.newId();
   const begunAt = clock.now();
   const after = (seconds: number) => addSeconds(begunAt, seconds);
+  const seconds = Math.min(secondsLeft(), TIMINGS.functionTimeoutSeconds);
   const memory = await runs.begin(owner, after(TIMINGS.leaseSeconds));
   if (!memory) return log.info("another sweep is running");
   const report = { at: begunAt, unread: [], mode: sweeper.config.mode, release: RELEASE };
-  const look = looking(ports, after(READ_SECONDS), report.unread);
-  const lookAtRecords = looking(ports, after(SEND_SECONDS));
+  const look = looking(ports, after(seconds - AFTER_SOURCES_SECONDS), report.unread);
+  const lookAtRecords = looking(ports, after(seconds - AFTER_RECORDS_SECONDS));
   await allDone([
     resendTicks(ports, lookAtRecords),
     findProblems(sweeper, memory, { look, lookAtRecords }, (then, seen) =>

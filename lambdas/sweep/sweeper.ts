@@ -6,6 +6,7 @@ import type { SweepReport } from "../contracts/table.ts";
 import { redact } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import type { Instance } from "../engine/ports/aws.ts";
+import { limitedTo } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { SweepPorts } from "./ports.ts";
 
@@ -99,7 +100,8 @@ export function looking(
     try {
       const left = secondsBetween(clock.now(), until);
       if (left <= 0) throw new PortError("sweep", "unavailable", "no time was left for it");
-      return await within(read(), Math.min(left, SOURCE_SECONDS));
+      const seconds = Math.min(left, SOURCE_SECONDS);
+      return await within(limitedTo(seconds, clock, read), seconds);
     } catch (error) {
       if (!(error instanceof PortError)) throw error;
       metrics.count(METRICS.sweepBlind);

@@ -1,4 +1,3 @@
-import type { Context } from "aws-lambda";
 import { introductionsPath, serversGroup } from "../../lambdas/contracts/config/cluster.ts";
 import { type Config, parseWritten } from "../../lambdas/contracts/config/index.ts";
 import { InstanceId } from "../../lambdas/contracts/ids.ts";
@@ -11,6 +10,7 @@ import { composeWorker, type Surroundings } from "../../lambdas/runtime/compose.
 import { queueHandler } from "../../lambdas/runtime/handler.ts";
 import type { Group, GroupInput } from "../aws/auto-scaling/group.ts";
 import type { AwsModel } from "../aws/model.ts";
+import { contextOf } from "../lambda.ts";
 import { FLOWS } from "../stack/functions.ts";
 import { createFlowQueues, type QueueHandler, QueuePoller } from "../stack/queues.ts";
 import { LOCAL_BUS, LOCAL_TABLE } from "../stack/stack.ts";
@@ -100,7 +100,11 @@ export function startServerFunctions(aws: AwsModel, config: Config, hosting: Hos
             ),
           );
     const settings = { region: aws.region, ...(onError && { onError }) };
-    return new QueuePoller(queue, (event) => invoke(() => handler(event, {} as Context)), settings);
+    return new QueuePoller(
+      queue,
+      (event) => invoke(() => handler(event, contextOf(name, aws.clock))),
+      settings,
+    );
   });
   return () => Promise.all(pollers.map((poller) => poller.stop()));
 }

@@ -1,5 +1,4 @@
 import { type GetSecretValueRequest, SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
-import type { Context } from "aws-lambda";
 import { type OpenClient, openAwsClient } from "../../lambdas/clients/aws/sdk.ts";
 import { BUS_DENIALS, busStatementId } from "../../lambdas/contracts/bus-policy.ts";
 import { type Config, functionsOf } from "../../lambdas/contracts/config/index.ts";
@@ -31,6 +30,7 @@ import { queueHandler } from "../../lambdas/runtime/handler.ts";
 import { composeScaler, scalePoolsHandler } from "../../lambdas/scale-pools/index.ts";
 import { composeSweep, sweepHandler } from "../../lambdas/sweep/index.ts";
 import type { AwsModel } from "../aws/model.ts";
+import { contextOf } from "../lambda.ts";
 import type { SlackModel } from "../slack.ts";
 import {
   createFlowQueues,
@@ -158,9 +158,13 @@ function start(
     ),
   };
   const handler = handlerOf(name, variables, surroundings);
-  const poller = new QueuePoller(queues.queue, (event) => handler(event, {} as Context), {
-    region: aws.region,
-  });
+  const poller = new QueuePoller(
+    queues.queue,
+    (event) => handler(event, contextOf(name, aws.clock)),
+    {
+      region: aws.region,
+    },
+  );
   return { name, queues, poller };
 }
 

@@ -1,5 +1,6 @@
 import { isServerError, isThrottlingError, isTransientError } from "@smithy/core/retry";
 import pRetry from "p-retry";
+import { OutOfTime, onDeadline, secondsLeft } from "../../engine/ports/deadline.ts";
 import { PortError, type PortErrorKind } from "../../engine/ports/index.ts";
 
 const DENIED = new Set([
@@ -38,6 +39,7 @@ const BROKEN_WITHIN = new Set(["InternalException", "InternalFailure"]);
  * @param action the IAM action, such as `autoscaling:CompleteLifecycleAction`.
  */
 export function toPortError(system: string, action: string, cause: unknown): PortError {
+  if (cause instanceof OutOfTime) return new OutOfTime(system, action);
   if (cause instanceof PortError) return cause;
   const error = cause instanceof Error ? cause : new Error(String(cause), { cause });
   const kind = kindOf(error);
@@ -122,6 +124,33 @@ export type OpenClient = <Client>(
 
 /** Makes one that calls AWS. */
 export const openAwsClient: OpenClient = (Client) => new Client(AWS_CLIENT_OPTIONS);
+
+interface Sender {
+  send(command: object, options?: { readonly abortSignal?: AbortSignal }): Promise<unknown>;
+}
+
+/** The client, with calls that end at the deadline, also during the SDK's pauses between attempts. */
+export function obeyingDeadline<Client>(client: Client): Client {
+  const sender = client as Sender;
+  const send: Sender["send"] = (command, options) =>
+    new Promise((resolve, reject) => {
+      const giveUp = (): void => reject(new OutOfTime("AWS", "a call"));
+      if (secondsLeft() <= 0) return giveUp();
+      const abort = new AbortController();
+      const own = options?.abortSignal;
+      const abortSignal = own ? AbortSignal.any([own, abort.signal]) : abort.signal;
+      const cancel = onDeadline(() => {
+        giveUp();
+        abort.abort();
+      });
+      sender
+        .send(command, { ...options, abortSignal })
+        .then(resolve, reject)
+        .finally(cancel);
+    });
+  // Paginators check the class of a client.
+  return Object.create(sender, { send: { value: send, writable: true, configurable: true } });
+}
 
 /** Auto Scaling uses one error for nearly all refusals: only its text tells them apart. */
 export function isValidationError(error: unknown, message: RegExp): boolean {

@@ -2,7 +2,9 @@ import pRetry from "p-retry";
 import * as z from "zod";
 import { compiled } from "../../contracts/codec.ts";
 import { oneLine } from "../../contracts/text.ts";
+import { OutOfTime, secondsLeft } from "../../engine/ports/deadline.ts";
 import { PortError, type PortErrorKind } from "../../engine/ports/index.ts";
+import { Connections } from "./connections.ts";
 import {
   createNodeTransport,
   type HttpAnswer,
@@ -22,7 +24,7 @@ export interface ApiClientOptions {
   /** Called once after a 403: fetches the token again, since it may have been rotated. */
   readonly refreshToken?: () => Promise<string | undefined>;
   readonly tls?: TlsOptions;
-  /** For each attempt, including the time to read the answer. @default 5 */
+  /** For each attempt, from getting a connection to the end of the answer. @default 5 */
   readonly requestTimeoutSeconds?: number;
   /** Connections at the same time. @default 5 */
   readonly maxSockets?: number;
@@ -30,6 +32,8 @@ export interface ApiClientOptions {
   readonly retry?: Partial<RetryOptions>;
   /** Carries the requests instead of HTTP connections to `address`. */
   readonly transport?: Transport;
+  /** Milliseconds on a clock that does not jump. @default performance.now */
+  readonly now?: () => number;
 }
 
 export interface RetryOptions {
@@ -86,13 +90,21 @@ export interface ApiCall
  */
 export class ApiHttp {
   readonly #api: Api;
-  readonly #transport: Transport;
+  readonly #connections: Connections;
+  readonly #now: () => number;
   readonly #options: ApiClientOptions;
   readonly #everywhere: Everywhere;
 
   constructor(api: Api, transport: Transport, options: ApiClientOptions, everywhere: Everywhere) {
     this.#api = api;
-    this.#transport = transport;
+    const { maxSockets = 5, requestTimeoutSeconds = 5, now = () => performance.now() } = options;
+    this.#connections = Connections.of(transport, {
+      system: api.system,
+      maxSockets,
+      requestTimeoutSeconds,
+      now,
+    });
+    this.#now = now;
     this.#options = options;
     this.#everywhere = everywhere;
   }
@@ -108,9 +120,9 @@ export class ApiHttp {
     // What can't be repeated gets all the time there is for its answer.
     if (call.method !== "GET" && !call.repeatable) return this.#sendWithToken(call, milliseconds);
     const limits = { ...RETRY, ...retry };
-    const end = performance.now() + limits.totalMilliseconds;
+    const end = this.#now() + limits.totalMilliseconds;
     const attempt = () => {
-      const left = Math.max(1, Math.ceil(end - performance.now()));
+      const left = Math.max(1, Math.ceil(end - this.#now()));
       return this.#sendWithToken(call, Math.min(milliseconds, left));
     };
     return pRetry(attempt, {
@@ -118,9 +130,12 @@ export class ApiHttp {
       minTimeout: limits.firstDelayMilliseconds,
       factor: 2,
       randomize: true,
-      maxRetryTime: limits.totalMilliseconds,
-      shouldRetry: ({ error }) =>
-        error instanceof PortError && (error.kind === "unavailable" || error.kind === "throttled"),
+      shouldRetry: ({ error, attemptNumber }) => {
+        const longestPause = limits.firstDelayMilliseconds * 2 ** attemptNumber;
+        return (
+          isTransient(error) && longestPause < Math.min(end - this.#now(), secondsLeft() * 1_000)
+        );
+      },
     });
   }
 
@@ -159,7 +174,8 @@ export class ApiHttp {
     const { system, title, addressSetting, fixForDenied, meaningOf } = this.#api;
     const secrets = [token ?? "", ...(call.secrets ?? [])].filter((secret) => secret !== "");
     const request = this.#request(call, token);
-    const answer = await this.#transport.send(request, timeout).catch((cause: unknown) => {
+    const sent = this.#connections.send(request, timeout, nameOf(call));
+    const answer = await sent.catch((cause: unknown) => {
       if (cause instanceof TooLong) {
         throw new PortError(system, "invalid", `${nameOf(call)}: ${cause.message}`, { cause });
       }
@@ -187,6 +203,8 @@ export class ApiHttp {
       ...(call.answerFile && { answerFile: call.answerFile }),
       ...(call.onText && { onText: call.onText }),
       headers: {
+        // A snapshot is compressed already, and a server would hold back the lines of a log to compress them.
+        ...(!call.answerFile && !call.onText && { "Accept-Encoding": "gzip" }),
         ...(token && { [this.#api.tokenHeader]: token }),
         ...this.#everywhere.headers,
         ...call.headers,
@@ -211,6 +229,11 @@ export class ApiHttp {
     const text = `${nameOf(call)}: can't read ${title}'s answer: ${problem}`;
     return new PortError(system, "invalid", text, cause === undefined ? {} : { cause });
   }
+}
+
+function isTransient(error: Error): boolean {
+  if (!(error instanceof PortError) || error instanceof OutOfTime) return false;
+  return error.kind === "unavailable" || error.kind === "throttled";
 }
 
 /** A call as messages name it. */

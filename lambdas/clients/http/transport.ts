@@ -2,7 +2,8 @@ import { createReadStream } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { Agent as HttpAgent } from "node:http";
 import { Agent as HttpsAgent } from "node:https";
-import type { Readable } from "node:stream";
+import { pipeline, type Readable } from "node:stream";
+import { createGunzip } from "node:zlib";
 import { HttpRequest as SmithyRequest } from "@smithy/core/protocols";
 import { NodeHttpHandler } from "@smithy/node-http-handler";
 
@@ -19,7 +20,7 @@ export interface HttpRequest {
   readonly answerFile?: string;
   /** Gets the body of an answer with status 200 instead, part by part as it arrives. */
   readonly onText?: (text: string) => void;
-  /** A longer answer is given up, so that it does not use up the function's memory. @default 32 MB */
+  /** An answer that is longer, uncompressed, is given up, so that it does not use up the function's memory. @default 32 MB */
   readonly mostBytes?: number;
 }
 
@@ -116,7 +117,12 @@ export function createNodeTransport(options: NodeTransportOptions): Transport {
           request.onText(text);
         return { status: 200, headers: response.headers, body: "" };
       }
-      const body = await readText(response.body as Readable, request.mostBytes);
+      // The pipeline passes an error on to its last stream, where `readText` meets it.
+      const content: Readable =
+        response.headers["content-encoding"] === "gzip"
+          ? pipeline(response.body, createGunzip(), () => {})
+          : response.body;
+      const body = await readText(content, request.mostBytes);
       return { status: response.statusCode, headers: response.headers, body };
     } catch (cause) {
       if (cause instanceof TooLong) throw cause;

@@ -11,6 +11,7 @@ import {
 } from "../../clients/http/transport.ts";
 import type { Notifications } from "../../contracts/config/notifications.ts";
 import { oneLine } from "../../contracts/text.ts";
+import { secondsLeft } from "../../engine/ports/deadline.ts";
 import { type Clock, PortError } from "../../engine/ports/index.ts";
 import type { Message } from "../notification.ts";
 import { type Receiver, TooMany } from "../work.ts";
@@ -203,6 +204,7 @@ interface Request {
 }
 
 const MOST_BYTES = 1_000_000;
+export const REQUEST_SECONDS = 5;
 const WAIT_SECONDS = 60;
 
 /**
@@ -221,7 +223,8 @@ async function post(
   try {
     const path = pathname + search;
     const request = { method: "POST", path, headers, body, mostBytes: MOST_BYTES } as const;
-    const answer = await transport.send(request);
+    const seconds = Math.max(0, Math.min(REQUEST_SECONDS, secondsLeft()));
+    const answer = await transport.send(request, Math.ceil(seconds * 1_000));
     const { status } = answer;
     if (status >= 200 && status < 300) return answer;
     const said = system === "webhook" ? "" : ` (${oneLine(answer.body, 200)})`;

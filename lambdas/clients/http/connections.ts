@@ -1,0 +1,88 @@
+import { isUrgent, OutOfTime, onDeadline, secondsLeft } from "../../engine/ports/deadline.ts";
+import { type HttpAnswer, type HttpRequest, NoAnswer, type Transport } from "./transport.ts";
+
+interface Options {
+  readonly system: string;
+  readonly maxSockets: number;
+  readonly requestTimeoutSeconds: number;
+  /** In milliseconds. */
+  readonly now: () => number;
+}
+
+/**
+ * The queue for the connections to one server. A request's timeout begins when it has a connection, so a long queue
+ * does not look like an outage. The wait ends at the deadline, or when the server has stopped answering.
+ */
+export class Connections {
+  static readonly #all = new WeakMap<Transport, Connections>();
+  readonly #transport: Transport;
+  readonly #options: Options;
+  readonly #urgent = new Set<() => void>();
+  readonly #others = new Set<() => void>();
+  #busy = 0;
+  #answeredAt = Number.NEGATIVE_INFINITY;
+
+  /** Clients that share a transport share its queue, with the options of the first client. */
+  static of(transport: Transport, options: Options): Connections {
+    const connections = Connections.#all.get(transport) ?? new Connections(transport, options);
+    Connections.#all.set(transport, connections);
+    return connections;
+  }
+
+  private constructor(transport: Transport, options: Options) {
+    this.#transport = transport;
+    this.#options = options;
+  }
+
+  /** Like `Transport.send`. @param name of the call, for errors. @throws {OutOfTime} at the deadline. */
+  async send(request: HttpRequest, timeoutMilliseconds: number, name: string): Promise<HttpAnswer> {
+    const { maxSockets, requestTimeoutSeconds, now } = this.#options;
+    const queuedAt = now();
+    if (this.#busy < maxSockets) this.#busy++;
+    else await this.#waitForConnection(name);
+    try {
+      if (now() - Math.max(queuedAt, this.#answeredAt) >= requestTimeoutSeconds * 1_000) {
+        const why = `no whole answer within ${requestTimeoutSeconds} s on any connection`;
+        throw new NoAnswer(`${this.#transport.address}: ${why}`);
+      }
+      return await this.#exchange(request, timeoutMilliseconds, name);
+    } finally {
+      const [next] = this.#urgent.size > 0 ? this.#urgent : this.#others;
+      if (next) next();
+      else this.#busy--;
+    }
+  }
+
+  #waitForConnection(name: string): Promise<void> {
+    const queue = isUrgent() ? this.#urgent : this.#others;
+    return new Promise((resolve, reject) => {
+      const cancel = onDeadline(() => {
+        queue.delete(take);
+        reject(new OutOfTime(this.#options.system, name));
+      });
+      const take = (): void => {
+        queue.delete(take);
+        cancel();
+        resolve();
+      };
+      queue.add(take);
+    });
+  }
+
+  async #exchange(request: HttpRequest, timeout: number, name: string): Promise<HttpAnswer> {
+    const { system, now } = this.#options;
+    if (secondsLeft() < TIMER_SLACK_SECONDS) throw new OutOfTime(system, name);
+    try {
+      const limit = Math.min(timeout, Math.ceil(secondsLeft() * 1_000));
+      const answer = await this.#transport.send(request, limit);
+      this.#answeredAt = now();
+      return answer;
+    } catch (error) {
+      const isCutOff = error instanceof NoAnswer && secondsLeft() < TIMER_SLACK_SECONDS;
+      throw isCutOff ? new OutOfTime(system, name) : error;
+    }
+  }
+}
+
+/** A timer can fire a little early. */
+const TIMER_SLACK_SECONDS = 0.01;
