@@ -1,6 +1,7 @@
-// Imports go one way: functions → runtime → clients → nodes, servers → engine → contracts.
+// Imports go one way: functions → runtime → clients → nodes, servers, disruption, cluster → engine → contracts.
+// On the user's machine: cli, console → views → clients, cluster.
 const NOT_CONTRACTS = "^lambdas/(?!contracts/)";
-const OUTSIDE = "^(infra|local|bin|cli|console|test)/";
+const OUTSIDE = "^(infra|local|bin|cli|console|views|test)/";
 /** A function's own folder; its name is the first group. */
 const ROOM =
   "^lambdas/(?!contracts/|engine/|cluster/|disruption/|nodes/|servers/|clients/|runtime/)([^/]+)/";
@@ -80,19 +81,31 @@ export default {
     layer(
       "infra-sees-contracts",
       "^infra/",
-      `${NOT_CONTRACTS}|^(local|test)/`,
+      `${NOT_CONTRACTS}|^(local|views|test)/`,
       "Infrastructure shares only the contracts with the code it deploys.",
     ),
     layer(
       "cli-sees-contracts-and-clients",
-      "^(bin|cli|console)/",
-      "^lambdas/(?!contracts/|clients/|engine/stored[.]ts)|^test/",
+      "^(bin|cli|console|views)/",
+      "^lambdas/(?!cluster/|contracts/|clients/|engine/stored[.]ts)|^test/",
       "The CLI asks servers, and reads stored items, as the functions do.",
+    ),
+    layer(
+      "views-do-not-render",
+      "^views/",
+      "^(bin|cli|console|infra)/|node_modules/commander/",
+      "Views are data, which the CLI and the console render.",
+    ),
+    layer(
+      "console-imports-no-commands",
+      "^console/",
+      "^cli/(?!(output|runbooks)[.]ts)",
+      "The console reads through views. Of the CLI it only uses the terminal and the request for a run.",
     ),
     layer(
       "page-sees-the-view",
       "^console/page/",
-      "^(?!console/(page/|server/view[.]ts)|node_modules/(preact|htm)/)",
+      "^(?!console/(page/|server/view[.]ts)|views/types[.]ts|node_modules/(preact|htm)/)",
       "The browser loads only its own files, preact and htm.",
     ),
     {

@@ -1,13 +1,15 @@
 import { existsSync } from "node:fs";
 import { DynamoDBClient, paginateListTables } from "@aws-sdk/client-dynamodb";
+import { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
 import { Option } from "commander";
 import { readConfigFile } from "../lambdas/contracts/config/file.ts";
 import type { Config } from "../lambdas/contracts/config/index.ts";
 import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
+import { UserError } from "../views/errors.ts";
+import type { TableConnection } from "../views/sources/table.ts";
 import { regionOption } from "./aws-options.ts";
 import { findAccount, findRegion } from "./caller.ts";
-import { printError, quoted, UserError } from "./output.ts";
-import { connectTable, type TableConnection } from "./table.ts";
+import { printError, quoted } from "./output.ts";
 
 export const DEFAULT_FILE = "drover.yaml";
 
@@ -283,4 +285,14 @@ export async function tablesOf(name: string, region?: string): Promise<string[]>
     if (matching.length < TableNames.length) break;
   }
   return found;
+}
+
+/** Commands get theirs from `findDeployment`. @param table without one, that of the variable which the local stack sets. */
+export function connectTable(table = process.env[ENVIRONMENT.table]): TableConnection {
+  if (!table) throw new UserError(`${ENVIRONMENT.table} is not set`);
+  return {
+    table,
+    documents: DynamoDBDocumentClient.from(new DynamoDBClient({})),
+    warn: printError,
+  };
 }

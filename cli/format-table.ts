@@ -1,5 +1,6 @@
 import Table from "cli-table3";
 import { plain } from "../lambdas/contracts/text.ts";
+import { type Columns, tabulate } from "../views/format.ts";
 
 /** A wider terminal is used in full. */
 const COLUMNS = 120;
@@ -88,4 +89,10 @@ function shrink(natural: readonly number[], minimums: readonly number[], width: 
 export function wrap(text: string, width: number): string {
   const line = new RegExp(`\\S.{0,${Math.max(0, width - 1)}}(?=\\s|$)|\\S{${width}}`, "gu");
   return (text.match(line) ?? []).map((each) => each.trimEnd()).join("\n");
+}
+
+/** A table with these fields of each row. */
+export function formatRows<Row>(columns: Columns<NoInfer<Row>>, items: readonly Row[]): string {
+  const { head, rows } = tabulate(columns, items);
+  return formatTable(head, rows);
 }

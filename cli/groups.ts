@@ -1,8 +1,8 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { listGroups } from "../lambdas/clients/aws/auto-scaling.ts";
 import { serversGroup } from "../lambdas/contracts/config/cluster.ts";
+import { UserError } from "../views/errors.ts";
 import type { Deployment } from "./deployment.ts";
-import { UserError } from "./output.ts";
 
 /** @throws {UserError} if the configuration has no such group, or without one, if Auto Scaling has none. */
 export async function checkGroup({ config }: Deployment, group: string): Promise<void> {

@@ -1,7 +1,8 @@
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { signQuery } from "../lambdas/clients/aws/signed-query.ts";
 import { placeholderOperator } from "../lambdas/contracts/config/runbooks.ts";
-import { printError, UserError } from "./output.ts";
+import { UserError } from "../views/errors.ts";
+import { printError } from "./output.ts";
 
 /** @throws {UserError} unless each is the ARN of one role or user. */
 export function checkOperators(arns: readonly string[] = []): void {

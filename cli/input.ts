@@ -2,8 +2,8 @@ import { createInterface } from "node:readline/promises";
 import * as z from "zod";
 import { parseQuietly } from "../lambdas/clients/aws/secrets-manager.ts";
 import { readTextFile } from "../lambdas/contracts/text-file.ts";
-import { addSeconds, secondsOf } from "../lambdas/contracts/time.ts";
-import { formatTime, UserError } from "./output.ts";
+import { addSeconds, formatTime, secondsOf } from "../lambdas/contracts/time.ts";
+import { UserError } from "../views/errors.ts";
 
 const TIME =
   /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)? ?(?:Z|UTC|([+-]\d\d):?(\d\d))?$/i;

@@ -1,9 +1,9 @@
 import type { GroupName } from "../lambdas/contracts/ids.ts";
 import { type Mode, type ModeItem, modeOf } from "../lambdas/contracts/mode.ts";
+import { formatTime } from "../lambdas/contracts/time.ts";
 import { ifUnreadable } from "../lambdas/engine/stored.ts";
+import { readMode, readSweepReport, type TableConnection } from "../views/sources/table.ts";
 import type { Deployment } from "./deployment.ts";
-import { formatTime } from "./output.ts";
-import { readMode, readSweepReport, type TableConnection } from "./table.ts";
 
 /** What decides the mode. */
 export interface Modes {

@@ -9,10 +9,11 @@ import { TITLES } from "../lambdas/contracts/snapshots.ts";
 import type { SweepReport } from "../lambdas/contracts/table.ts";
 import { counted, listed } from "../lambdas/contracts/text.ts";
 import { secondsBetween } from "../lambdas/contracts/time.ts";
+import { formatDuration } from "../views/format.ts";
+import { serverProblems, whyStale } from "../views/servers.ts";
+import { faultsOf, jobNameOf, type Services, summaryOf } from "../views/services.ts";
+import { whyOverdue } from "../views/sweep.ts";
 import { describeMode, type Modes } from "./modes.ts";
-import { formatDuration } from "./output.ts";
-import { serverProblems, whyStale } from "./server-health.ts";
-import { jobNameOf, type Services, summaryOf } from "./services.ts";
 
 /* The sentences of `drover status` about the mode, the servers, the nodes and the services. */
 
@@ -49,18 +50,15 @@ export function serverLines(health: ServerHealth, now: Date): string[] {
   return [...serverProblems(health, now), ...(isKnown ? [summary] : [])];
 }
 
-/** The sweep runs every minute. */
-const SWEEP_VALID_SECONDS = 300;
-
 /** What the last sweep could not reach, and what it saw of Nomad's servers. */
 export function sweepLines(sweep: SweepReport | undefined, now: Date): string[] {
   if (!sweep) return ["Not known: no sweep has finished yet."];
-  const age = secondsBetween(sweep.at, now);
+  const overdue = whyOverdue(sweep, now);
   const voters = sweep.servers?.filter(({ voter }) => voter);
   const healthy = voters?.filter((each) => each.healthy).length;
   const leader = voters?.find((each) => each.leader)?.name;
   return [
-    age > SWEEP_VALID_SECONDS && `Out of date: no sweep has finished for ${formatDuration(age)}.`,
+    overdue && `Out of date: ${overdue}.`,
     ...sweep.unread.map(({ source, why }) => `Drover can't read ${source}: ${why}`),
     voters &&
       `Nomad: ${healthy} of ${counted(voters.length, "voter")} healthy, ${leader ? `leader ${leader}` : "NO LEADER"}`,
@@ -127,9 +125,8 @@ export function serviceLines(
   const remark = remarks.length > 0 ? ` (${remarks.join("; ")})` : "";
   return [
     `${isCurrent ? "" : "Out of date. "}${summaryOf(services)}${remark}`,
-    ...services.filter(hasFault).map((row) => {
-      const texts = row.problems.flatMap(({ code, text }) => (code === "blocked" ? [] : text));
-      return `${jobNameOf(row)}, group ${row.group}: ${texts.join("; ")}`;
-    }),
+    ...services
+      .filter(hasFault)
+      .map((row) => `${jobNameOf(row)}, group ${row.group}: ${faultsOf(row)}`),
   ];
 }

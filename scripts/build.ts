@@ -8,7 +8,7 @@ import { functionFolder } from "../infra/bundle.ts";
 import { FUNCTION_NAMES } from "../lambdas/contracts/functions.ts";
 
 /** Their TypeScript is compiled, and their other files are copied. */
-const SOURCES = ["cli", "console", "infra", "lambdas", "local"];
+const SOURCES = ["cli", "console", "infra", "lambdas", "local", "views"];
 const COPIED = ["cdk.json", "CHANGELOG.md", "docs", "examples", "jobs"];
 /** What Terraform leaves in a checkout from which it was run. The state has to stay out of a package. */
 const OF_TERRAFORM = /^\.terraform|\.tfstate|\.tfvars/;

@@ -14,7 +14,9 @@ import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
 import { lifecycleOf } from "../../lambdas/contracts/lifecycle.ts";
 import { authMethod, SESSION_PRODUCTS, sessionDocument } from "../../lambdas/contracts/logins.ts";
-import { ask, heardFrom } from "../compare-nodes.ts";
+import { UserError } from "../../views/errors.ts";
+import { readStoredServices } from "../../views/services.ts";
+import { answered, ask, whyUnanswered } from "../../views/sources/answer.ts";
 import {
   type Configured,
   checkAccount,
@@ -22,8 +24,7 @@ import {
   findConfigured,
   withConfig,
 } from "../deployment.ts";
-import { print, printError, UserError } from "../output.ts";
-import { readStoredServices, whyUnanswered } from "../services.ts";
+import { print, printError } from "../output.ts";
 import { readParameter } from "./software.ts";
 
 /** `drover connect`: makes the APIs and web UIs of a cluster available on localhost. */
@@ -101,7 +102,7 @@ async function findGrafana({ config, table }: Configured): Promise<NodeId | unde
   const { grafana = "off" } = config.platform?.metrics ?? {};
   if (grafana === "off" || grafana === "managed") return undefined;
   const said = await ask(async () => readStoredServices(await table()));
-  const instance = NodeId.safeParse(heardFrom(said)?.list?.grafana).data;
+  const instance = NodeId.safeParse(answered(said)?.list?.grafana).data;
   const why =
     said.kind === "said"
       ? "Drover has not seen it run: see drover jobs."

@@ -1,4 +1,5 @@
 import { Command } from "commander";
+import { UserError } from "../../views/errors.ts";
 import {
   busOption,
   checkAccount,
@@ -7,7 +8,7 @@ import {
   isLocal,
   tableOption,
 } from "../deployment.ts";
-import { interrupted, print, readPort, UserError } from "../output.ts";
+import { interrupted, print, readPort } from "../output.ts";
 
 interface Options {
   readonly act?: boolean;

@@ -1,9 +1,9 @@
 import { Command, Option } from "commander";
 import type { StoryName } from "../../local/demo/stories.ts";
+import { openJournals } from "../../views/sources/journals.ts";
+import { connectTable } from "../deployment.ts";
 import { formatTable } from "../format-table.ts";
 import { print, printEntry } from "../output.ts";
-import { connectTable } from "../table.ts";
-import { openJournals } from "./history.ts";
 
 /** `drover demo`: plays a story in a cluster in this process. */
 export function demoCommand(): Command {

@@ -3,11 +3,12 @@ import { CloudFormationClient, DescribeStacksCommand } from "@aws-sdk/client-clo
 import { Command, Option } from "commander";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { UserError } from "../../views/errors.ts";
 import { isEmpty, readStacks, readWarnings, type Stack } from "../deploy/assembly.ts";
 import { summarize } from "../deploy/summary.ts";
 import { configOption, findConfigured, withConfig } from "../deployment.ts";
 import { ask } from "../input.ts";
-import { print, printError, UserError } from "../output.ts";
+import { print, printError } from "../output.ts";
 import { printSteps, runSteps, type Step } from "../steps.ts";
 import { type Toolkit, withToolkit } from "../toolkit.ts";
 import { copySoftware, readParameter } from "./software.ts";

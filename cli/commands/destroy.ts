@@ -1,5 +1,6 @@
 import { Command } from "commander";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { UserError } from "../../views/errors.ts";
 import { checkAccount, configOption, findConfigured, withConfig } from "../deployment.ts";
 import {
   countData,
@@ -13,7 +14,7 @@ import { planHooks } from "../destroy/hooks.ts";
 import { clearObstacles, silenceAlarms } from "../destroy/obstacles.ts";
 import { deleteStack, findStacks } from "../destroy/stacks.ts";
 import { ask } from "../input.ts";
-import { print, UserError } from "../output.ts";
+import { print } from "../output.ts";
 import { printSteps, runSteps, type Step } from "../steps.ts";
 
 interface Options {

@@ -1,7 +1,8 @@
 import { globSync, readFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { Command } from "commander";
-import { print, UserError } from "../output.ts";
+import { UserError } from "../../views/errors.ts";
+import { print } from "../output.ts";
 
 const FOLDER = join(import.meta.dirname, "../../docs");
 /** The groups of the README. Deployed alarms link to alarms.md, so it lies outside their folders. */

@@ -1,25 +1,14 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Command } from "commander";
-import { CAPACITY_ITEM } from "../../lambdas/contracts/capacity.ts";
-import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
-import { FIRST_START_ITEM, FirstStartLine } from "../../lambdas/contracts/first-start.ts";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { RotationLine } from "../../lambdas/contracts/rotation-item.ts";
-import {
-  CODES,
-  JournalItem,
-  LineItem,
-  nodePartition,
-  rotationPartition,
-} from "../../lambdas/contracts/table.ts";
+import { UserError } from "../../views/errors.ts";
+import { type Journal, openJournals } from "../../views/sources/journals.ts";
 import {
   configOption,
   type DeploymentOptions,
   findDeployment,
   tableOption,
 } from "../deployment.ts";
-import { print, printEntry, printError, showStatusLine, UserError } from "../output.ts";
-import { openJournal, type TableConnection } from "../table.ts";
+import { print, printEntry, printError, showStatusLine } from "../output.ts";
 
 interface Options extends DeploymentOptions {
   readonly json?: boolean;
@@ -53,66 +42,7 @@ async function history(name: string, options: Options): Promise<void> {
   );
 }
 
-/**
- * The journals of a name: an announced node and a rotation can have the same one.
- * @throws {UserError} if it can be the name of neither.
- */
-export function openJournals(connection: TableConnection, name: string): Journal[] {
-  const nodeId = NodeId.safeParse(name);
-  if (!nodeId.success) {
-    throw new UserError(`${name} is not a node id: it ${nodeId.error.issues[0]?.message}`);
-  }
-  const rotation = RotationName.safeParse(name);
-  return [
-    { read: openJournal(connection, nodePartition(nodeId.data), JournalItem), isOver },
-    ...(rotation.success ? [rotationJournal(connection, rotation.data)] : []),
-    ...(name === FIRST_START_ITEM.pk ? [firstStartJournal(connection)] : []),
-    ...(name === CAPACITY_ITEM.pk
-      ? [{ read: openJournal(connection, name, LineItem), isOver: () => false }]
-      : []),
-  ];
-}
-
 const FOLLOW_MILLISECONDS = 1_000;
-const DRY_RUN_STEP = "rehearse";
-/** Its only line says why a request is not followed. */
-export const REFUSED_STEP = "start";
-
-type Line = Pick<JournalItem, "at" | "step" | "kind" | "text" | "code" | "outcome">;
-
-/** A journal that is read bit by bit. */
-export interface Journal {
-  /** The entries since the last call. */
-  read(): Promise<readonly Line[]>;
-  /** Whether the work is finished after these entries. */
-  isOver(lines: readonly Line[]): boolean;
-}
-
-/** A rotation's journal. @param until what it is followed to the end of. */
-export function rotationJournal(
-  connection: TableConnection,
-  name: RotationName,
-  until: "attempt" | "dry-run" = "attempt",
-): Journal {
-  const wasRefused: Journal["isOver"] = (lines) => lines.at(-1)?.step === REFUSED_STEP;
-  const wasRehearsed: Journal["isOver"] = (lines) =>
-    lines.some(({ step }) => step === DRY_RUN_STEP);
-  return {
-    read: openJournal(connection, rotationPartition(name), RotationLine),
-    isOver: until === "attempt" ? (lines) => isOver(lines) || wasRefused(lines) : wasRehearsed,
-  };
-}
-
-/** The journal of a cluster's first start and restores. */
-export function firstStartJournal(connection: TableConnection): Journal {
-  const read = openJournal(connection, FIRST_START_ITEM.pk, FirstStartLine);
-  return { read, isOver: (lines) => lines.at(-1)?.code === CODES.setUp };
-}
-
-/** Whether the work on a node is finished: it may begin anew, so only the last entry counts. */
-export function isOver(lines: readonly Pick<Line, "code">[]): boolean {
-  return lines.at(-1)?.code === CODES.finished;
-}
 
 /**
  * Prints journals as one timeline.

@@ -28,13 +28,14 @@ import {
   tokensAsNames,
 } from "../../lambdas/contracts/config/mistakes.ts";
 import { HOOKS } from "../../lambdas/contracts/names.ts";
+import { UserError } from "../../views/errors.ts";
 import { readCaller } from "../caller.ts";
 import { DEFAULT_FILE, withConfig } from "../deployment.ts";
 import { putHookCommand, readRouteTables, wayOut } from "../doctor/surroundings.ts";
 import { addDisruption, printNewCluster, writeConfig, writeNewCluster } from "../init-file.ts";
 import { checkOperators, findOperator, orPlaceholder } from "../init-operators.ts";
 import { ask, readTokenFile } from "../input.ts";
-import { print, printError, UserError } from "../output.ts";
+import { print, printError } from "../output.ts";
 
 interface Options {
   readonly group?: readonly string[];

@@ -2,6 +2,8 @@ import { Command } from "commander";
 import { createJobsRecord } from "../../lambdas/clients/aws/records.ts";
 import { JOB_STATES } from "../../lambdas/contracts/jobs.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { UserError } from "../../views/errors.ts";
+import { formatDuration } from "../../views/format.ts";
 import type { Access } from "../deployment.ts";
 import {
   configOption,
@@ -10,7 +12,7 @@ import {
   tableOption,
 } from "../deployment.ts";
 import { formatTable } from "../format-table.ts";
-import { formatDuration, print, UserError } from "../output.ts";
+import { print } from "../output.ts";
 
 interface Options extends DeploymentOptions {
   readonly json?: boolean;

@@ -9,10 +9,9 @@ import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
 import { type JobAllocation, readLog } from "../../lambdas/clients/nomad/job-details.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { logBucketName, logGroupName } from "../../lambdas/contracts/config/platform-parts.ts";
-import { addSeconds } from "../../lambdas/contracts/time.ts";
-import { ask } from "../compare-nodes.ts";
-import { checkAccount, configOption, findConfigured } from "../deployment.ts";
-import { readPastTime } from "../input.ts";
+import { addSeconds, formatTime } from "../../lambdas/contracts/time.ts";
+import { explain, UserError } from "../../views/errors.ts";
+import { ask } from "../../views/sources/answer.ts";
 import {
   askLogs,
   findLogs,
@@ -21,8 +20,10 @@ import {
   type TaskLog,
   tailOf,
   titleOf,
-} from "../nomad-logs.ts";
-import { explain, formatTime, print, printError, UserError } from "../output.ts";
+} from "../../views/sources/logs.ts";
+import { checkAccount, configOption, findConfigured } from "../deployment.ts";
+import { readPastTime } from "../input.ts";
+import { print, printError } from "../output.ts";
 
 interface Options {
   readonly config?: string;

@@ -4,6 +4,7 @@ import { GroupName } from "../../lambdas/contracts/ids.ts";
 import { DEFAULT_PAUSE, MODES, modeOf } from "../../lambdas/contracts/mode.ts";
 import { type AskedBy, readAsked } from "../../lambdas/contracts/runbooks.ts";
 import { addSeconds, secondsOf } from "../../lambdas/contracts/time.ts";
+import { UserError } from "../../views/errors.ts";
 import {
   busOption,
   configOption,
@@ -14,7 +15,7 @@ import {
 } from "../deployment.ts";
 import { checkGroup } from "../groups.ts";
 import { describeMode, type Modes, readModes } from "../modes.ts";
-import { print, printError, UserError } from "../output.ts";
+import { print, printError } from "../output.ts";
 import { startRun, whyOption } from "./run.ts";
 
 interface Options extends DeploymentOptions {

@@ -13,9 +13,10 @@ import { createSites } from "../../lambdas/clients/aws/sites.ts";
 import { groupName } from "../../lambdas/contracts/config/cluster.ts";
 import { SITE_TAG, siteParameter } from "../../lambdas/contracts/config/platform-parts.ts";
 import { InstanceId } from "../../lambdas/contracts/ids.ts";
-import { addSeconds } from "../../lambdas/contracts/time.ts";
+import { addSeconds, formatTime } from "../../lambdas/contracts/time.ts";
+import { UserError } from "../../views/errors.ts";
 import { configOption, findConfigured } from "../deployment.ts";
-import { formatTime, print, printError, UserError } from "../output.ts";
+import { print, printError } from "../output.ts";
 import { startRun } from "./run.ts";
 
 /** `drover node`: adds and removes machines outside AWS. */

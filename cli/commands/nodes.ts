@@ -1,31 +1,18 @@
-import {
-  AutoScalingClient,
-  paginateDescribeAutoScalingInstances,
-} from "@aws-sdk/client-auto-scaling";
 import { Command } from "commander";
-import * as z from "zod";
-import { CONSUL } from "../../lambdas/clients/consul/api.ts";
-import { assertNoneHidden, listCatalogNodes } from "../../lambdas/clients/consul/catalog.ts";
-import { type ApiHttp, openApi } from "../../lambdas/clients/http/api.ts";
-import { readServer, VARIABLES, type Variables } from "../../lambdas/clients/http/variables.ts";
-import { NOMAD } from "../../lambdas/clients/nomad/index.ts";
-import { allNodes, readPlace } from "../../lambdas/clients/nomad/nodes.ts";
-import { VAULT } from "../../lambdas/clients/vault/session.ts";
-import { InstanceId, NomadNodeId } from "../../lambdas/contracts/ids.ts";
+import type { Variables } from "../../lambdas/clients/http/variables.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import { explain, UserError } from "../../views/errors.ts";
+import { type ComparedNode, type Comparison, compareNodes, consulText } from "../../views/nodes.ts";
+import { type Answer, answered, ask, notAsked } from "../../views/sources/answer.ts";
 import {
-  ask,
-  type ComparedNode,
-  type Comparison,
-  type ConsulView,
-  compareNodes,
-  type GroupInstance,
-  heardFrom,
   type NomadView,
-  nodesTable,
-  type Said,
+  readConsul,
+  readInstances,
+  readNomad,
   type Sources,
-} from "../compare-nodes.ts";
+} from "../../views/sources/nodes.ts";
+import { askServer } from "../../views/sources/servers.ts";
+import { readRecords } from "../../views/sources/table.ts";
 import {
   configOption,
   type Deployment,
@@ -33,8 +20,8 @@ import {
   findDeployment,
   tableOption,
 } from "../deployment.ts";
-import { explain, print, printError, UserError } from "../output.ts";
-import { readRecords } from "../table.ts";
+import { formatTable } from "../format-table.ts";
+import { print, printError } from "../output.ts";
 
 interface Options extends DeploymentOptions {
   readonly json?: boolean;
@@ -105,7 +92,7 @@ function reportFailures(sources: Sources): void {
   }
 }
 
-function titled(sources: Sources): [string, Said<unknown>][] {
+function titled(sources: Sources): [string, Answer<unknown>][] {
   return [
     ["Auto Scaling", sources.autoScaling],
     ["Nomad", sources.nomad],
@@ -155,170 +142,46 @@ async function readSources(
     askServer("consul", variables, readConsul),
   ]);
   const known = new Set<string>(
-    heardFrom(records)?.flatMap(({ nomadNodeId }) => (nomadNodeId ? [nomadNodeId] : [])),
+    answered(records)?.flatMap(({ nomadNodeId }) => (nomadNodeId ? [nomadNodeId] : [])),
   );
   const nomad = await askServer("nomad", variables, (http) => readNomad(http, known));
   return { autoScaling, nomad, consul, records };
 }
 
-/** The servers, and the rights that a token needs to read their nodes, raft members and configuration. */
-const SERVERS = {
-  nomad: {
-    api: NOMAD,
-    nodes: 'node { policy = "read" }',
-    raft: 'operator { policy = "read" }',
-    agent: 'agent { policy = "read" }',
-  },
-  consul: {
-    api: CONSUL,
-    nodes: 'node_prefix "" { policy = "read" }',
-    raft: 'operator = "read"',
-    agent: undefined,
-  },
-  vault: {
-    api: VAULT,
-    nodes: undefined,
-    raft: "read on sys/storage/raft/autopilot/state",
-    agent: undefined,
-  },
-};
-
-/** Asks the server that the variables of its own command line name. */
-export async function askServer<Value>(
-  kind: keyof typeof SERVERS,
-  variables: Variables,
-  read: (http: ApiHttp) => Promise<Value>,
-  about:
-    | "nodes"
-    | "raft"
-    | "agent"
-    | { readonly rights: string; readonly sockets: number } = "nodes",
-): Promise<Said<Value>> {
-  const { api } = SERVERS[kind];
-  const { rights, sockets } =
-    typeof about === "string" ? { rights: SERVERS[kind][about], sockets: 5 } : about;
-  const { address: addressVariable, token: tokenVariable } = VARIABLES[kind];
-  const server = await ask(async () => readServer(kind, variables));
-  if (server.kind !== "said") return server;
-  if (!server.value) return notAsked(addressVariable);
-  const { address, token, tls } = server.value;
-  const connection = openApi(
-    {
-      ...api,
-      // Messages name the variables instead of Drover's configuration.
-      addressSetting: addressVariable,
-      fixForDenied: (_call, hasToken) =>
-        hasToken
-          ? `The token in ${tokenVariable} is unknown, expired or lacks ${rights}`
-          : `Set ${tokenVariable} to a token with ${rights}`,
-    },
-    {
-      address,
-      token: async () => token,
-      ...(tls && { tls }),
-      requestTimeoutSeconds: 10,
-      maxSockets: sockets,
-      retry: { retries: 0 },
-    },
-    { query: kind === "nomad" && variables.NOMAD_REGION ? { region: variables.NOMAD_REGION } : {} },
-  );
-  return ask(() => read(connection.http)).finally(() => connection.close());
+/** The nodes as a table, a row each. */
+function nodesTable(nodes: readonly ComparedNode[], sources: Sources): string {
+  const head = ["node", "group", "Auto Scaling", "Nomad", "Consul", "Drover", "disagreement"];
+  const rows = nodes.map(({ node, group = "-", instance, nomad, consul, record, ...rest }) => [
+    node,
+    group,
+    cell(sources.autoScaling, instance ? [instanceText(instance)] : []),
+    cell(sources.nomad, nomad.map(nomadText)),
+    cell(sources.consul, consul.map(consulText)),
+    cell(sources.records, record ? [recordText(record)] : []),
+    rest.disagreements.map(({ text }) => `! ${text}`).join("\n"),
+  ]);
+  return formatTable(head, rows);
 }
 
-function notAsked(variable: string): Said<never> {
-  return { kind: "not-asked", because: `${variable} is not set` };
+function cell(source: Answer<unknown>, lines: readonly string[]): string {
+  if (source.kind === "not-asked") return "not asked";
+  if (source.kind === "failed") return "no answer";
+  return lines.join("\n") || "-";
 }
 
-/** The maximum of DescribeAutoScalingInstances. */
-const PAGE_SIZE = 50;
-
-/** The instances of every group, including warm pools, which the description of a group leaves out. */
-async function readInstances(): Promise<GroupInstance[]> {
-  const client = new AutoScalingClient({});
-  const pages = paginateDescribeAutoScalingInstances({ client, pageSize: PAGE_SIZE }, {});
-  const instances = (await Array.fromAsync(pages)).flatMap(
-    (page) => page.AutoScalingInstances ?? [],
-  );
-  return instances.map((instance) => ({
-    instanceId: instance.InstanceId ?? "",
-    group: instance.AutoScalingGroupName ?? "",
-    lifecycleState: instance.LifecycleState ?? "",
-    // This call answers `HEALTHY`, others `Healthy`.
-    isHealthy: instance.HealthStatus?.toLowerCase() === "healthy",
-  }));
+function instanceText({
+  lifecycleState,
+  isHealthy,
+}: NonNullable<ComparedNode["instance"]>): string {
+  return isHealthy ? lifecycleState : `${lifecycleState}, unhealthy`;
 }
 
-const PER_PAGE = 500;
-/** Parallel requests. Nomad accepts 100 connections from one address. */
-const AT_ONCE = 8;
-
-/** A node as `GET /v1/nodes` lists it, which leaves out its attributes and so its instance id. */
-const Stub = z
-  .object({
-    ID: NomadNodeId,
-    Name: z.string(),
-    Status: z.string(),
-    SchedulingEligibility: z.string(),
-    Drain: z.boolean(),
-    NodePool: z.string().default("default"),
-    CreateIndex: z.number(),
-  })
-  .transform((stub) => ({
-    id: stub.ID,
-    name: stub.Name,
-    status: stub.Status,
-    isEligible: stub.SchedulingEligibility === "eligible",
-    isDraining: stub.Drain,
-    nodePool: stub.NodePool,
-    createIndex: stub.CreateIndex,
-  }));
-
-/**
- * Every node. Those that are neither named after their instance nor known are read one by one to find
- * their instance.
- * @param known the Nomad nodes that Drover's records name.
- */
-export async function readNomad(
-  http: ApiHttp,
-  known: ReadonlySet<string>,
-  isWanted: (node: NomadView) => boolean = () => true,
-): Promise<NomadView[]> {
-  const nodes: NomadView[] = (await allNodes(http, Stub, { perPage: PER_PAGE })).filter(isWanted);
-  const unclear = nodes.filter(
-    ({ id, name }) => !InstanceId.safeParse(name).success && !known.has(id),
-  );
-  while (unclear.length > 0) {
-    const reads = unclear.splice(0, AT_ONCE).map(async (node) => {
-      const place = await readPlace(http, NomadNodeId.parse(node.id));
-      if (place?.instanceId) node.instanceId = place.instanceId;
-    });
-    await Promise.all(reads);
-  }
-  return nodes;
+function nomadText({ status, isEligible, isDraining, nodePool }: NomadView): string {
+  const eligibility = isEligible ? "eligible" : "ineligible";
+  return [status, isDraining ? "draining" : eligibility, nodePool].join(", ");
 }
 
-const Checks = z.array(z.object({ Node: z.string(), Status: z.string() }));
-const WORST_FIRST = ["critical", "warning", "passing"] as const;
-
-/**
- * Every node of the catalog.
- * @throws {PortError} `denied` also if Consul hides nodes from the token.
- */
-export async function readConsul(http: ApiHttp): Promise<ConsulView[]> {
-  const nodes = await listCatalogNodes(http);
-  // Only the checks of nodes, for which the token needs no service:read.
-  const query = { filter: 'ServiceID == ""' };
-  const call = { method: "GET", path: "/v1/health/state/any", query } as const;
-  const checks = await http.read(call, Checks);
-  await assertNoneHidden(http, call, checks?.answer);
-  const statuses = new Map<string, Set<string>>();
-  for (const { Node, Status } of checks?.value ?? []) {
-    statuses.set(Node, (statuses.get(Node) ?? new Set()).add(Status));
-  }
-  return nodes.map(({ name, meta }) => ({
-    name,
-    meta,
-    health: WORST_FIRST.find((status) => statuses.get(name)?.has(status)) ?? "unchecked",
-    isExternal: meta["external-node"] === "true",
-  }));
+function recordText({ flow, finished, waiting }: NonNullable<ComparedNode["record"]>): string {
+  if (finished) return `${flow}: ${finished.outcome}`;
+  return `${flow}: ${waiting ? `waits, ${waiting.why}` : "running"}`;
 }

@@ -1,5 +1,7 @@
 import { Command } from "commander";
 import { NEWS, type News } from "../../lambdas/contracts/news.ts";
+import { formatTime } from "../../lambdas/contracts/time.ts";
+import { type End, readEnds } from "../../views/sources/table.ts";
 import {
   configOption,
   type DeploymentOptions,
@@ -9,8 +11,7 @@ import {
 import { formatTable } from "../format-table.ts";
 import { checkGroup } from "../groups.ts";
 import { readPastTime } from "../input.ts";
-import { formatTime, print } from "../output.ts";
-import { type End, readEnds } from "../table.ts";
+import { print } from "../output.ts";
 
 interface Options extends DeploymentOptions {
   readonly json?: boolean;

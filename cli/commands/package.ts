@@ -4,8 +4,9 @@ import { join, resolve } from "node:path";
 import { Command } from "commander";
 import { configWarnings } from "../../infra/config-warnings.ts";
 import { missingSettings } from "../../infra/missing-settings.ts";
+import { UserError } from "../../views/errors.ts";
 import { configOption, findConfigured, withConfig } from "../deployment.ts";
-import { print, quoted, UserError } from "../output.ts";
+import { print, quoted } from "../output.ts";
 
 const ROOT = resolve(import.meta.dirname, "../..");
 const MODULE = join(ROOT, "infra/terraform");

@@ -1,8 +1,9 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { Command } from "commander";
 import { serviceControlStatements } from "../../infra/permissions/service-control-policy.ts";
+import { UserError } from "../../views/errors.ts";
 import { configOption, type DeploymentOptions, findConfigured } from "../deployment.ts";
-import { print, UserError } from "../output.ts";
+import { print } from "../output.ts";
 
 const FOLDER = new URL("../../infra/policies/", import.meta.url);
 /** These are for people and pipelines. Piped into Drover's own policy, they would make it an administrator. */

@@ -1,24 +1,20 @@
 import { randomUUID } from "node:crypto";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import {
-  EventBridgeClient,
-  PutEventsCommand,
-  type PutEventsRequestEntry,
-} from "@aws-sdk/client-eventbridge";
 import { Command } from "commander";
-import { EVENT_ENTRIES, EVENTS, type EventEntry, kindOf } from "../../lambdas/contracts/events.ts";
+import { EVENT_ENTRIES, EVENTS, type EventEntry } from "../../lambdas/contracts/events.ts";
 import {
   type EventMessage,
   type Message,
   parseMessage,
   UnparsableMessage,
 } from "../../lambdas/contracts/messages.ts";
-import { replayEntry } from "../../lambdas/contracts/replay.ts";
 import { readAsked } from "../../lambdas/contracts/runbooks.ts";
 import { nameOf, readTextFile, withinLimits } from "../../lambdas/contracts/text-file.ts";
+import { UserError } from "../../views/errors.ts";
+import { busEntry, type EventObject, putOnBus } from "../bus.ts";
 import { busOption, configOption, type DeploymentOptions, findDeployment } from "../deployment.ts";
-import { print, UserError } from "../output.ts";
+import { print } from "../output.ts";
 
 interface Options extends EventChanges, DeploymentOptions {
   readonly json?: boolean;
@@ -231,25 +227,6 @@ export function whyTooLate(message: EventMessage, now: Date): string | undefined
   );
 }
 
-type EventObject = Readonly<Record<string, unknown>>;
-
-/**
- * The `PutEvents` entry of an event: as it is if Drover's bus is where such events are put anyway,
- * else wrapped for replay.
- */
-export function busEntry(event: EventObject, busName: string): PutEventsRequestEntry {
-  if (!isOwn(event)) return replayEntry(event, busName);
-  const { source, "detail-type": detailType, detail, resources, time } = event;
-  return {
-    EventBusName: busName,
-    Source: String(source),
-    DetailType: String(detailType),
-    Detail: JSON.stringify(detail ?? {}),
-    ...(Array.isArray(resources) && { Resources: resources.map(String) }),
-    ...(typeof time === "string" && !Number.isNaN(Date.parse(time)) && { Time: new Date(time) }),
-  };
-}
-
 /** The event as a function will see it: EventBridge gives one that is put as it is these fields. */
 function asDelivered(event: EventObject): EventObject {
   if (!EVENT_ENTRIES.some(([, { bus, source }]) => bus && source === event.source)) return event;
@@ -260,21 +237,4 @@ function asDelivered(event: EventObject): EventObject {
     account: "000000000000",
     region: "of EventBridge",
   };
-}
-
-// An unknown type of such a source is wrapped like any other event: no rule would match it as it is.
-function isOwn(event: EventObject): boolean {
-  const kind = kindOf(event);
-  return kind !== undefined && "bus" in EVENTS[kind];
-}
-
-/** Puts an event on its bus. @returns its id. @throws {UserError} when the bus refuses it. */
-export async function putOnBus(entry: PutEventsRequestEntry): Promise<string> {
-  const answer = await new EventBridgeClient({}).send(new PutEventsCommand({ Entries: [entry] }));
-  const [result] = answer.Entries ?? [];
-  if (result?.EventId) return result.EventId;
-  const why = `${result?.ErrorCode}: ${result?.ErrorMessage}`;
-  throw new UserError(
-    `${entry.EventBusName} refused it: ${why} (check --bus, DROVER_BUS or the configuration)`,
-  );
 }

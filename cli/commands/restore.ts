@@ -17,13 +17,16 @@ import {
   TITLES,
   whyAgesDiffer,
 } from "../../lambdas/contracts/snapshots.ts";
-import { addSeconds, secondsBetween } from "../../lambdas/contracts/time.ts";
+import { addSeconds, formatTime, secondsBetween } from "../../lambdas/contracts/time.ts";
+import { UserError } from "../../views/errors.ts";
+import { formatDuration } from "../../views/format.ts";
+import { firstStartJournal } from "../../views/sources/journals.ts";
+import type { TableConnection } from "../../views/sources/table.ts";
 import { configOption, findConfigured, tableOption } from "../deployment.ts";
 import { formatTable } from "../format-table.ts";
 import { readPastTime } from "../input.ts";
-import { formatDuration, formatTime, print, UserError } from "../output.ts";
-import type { TableConnection } from "../table.ts";
-import { firstStartJournal, follow } from "./history.ts";
+import { print } from "../output.ts";
+import { follow } from "./history.ts";
 
 interface Options {
   readonly config?: string;

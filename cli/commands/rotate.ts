@@ -1,6 +1,10 @@
 import { Command } from "commander";
 import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../lambdas/contracts/names.ts";
 import { type RotationItem, whyNotRequested } from "../../lambdas/contracts/rotation-item.ts";
+import { UserError } from "../../views/errors.ts";
+import { type Journal, REFUSED_STEP, rotationJournal } from "../../views/sources/journals.ts";
+import { readRotations, type TableConnection } from "../../views/sources/table.ts";
+import { busEntry, putOnBus } from "../bus.ts";
 import {
   busOption,
   configOption,
@@ -8,10 +12,8 @@ import {
   findDeployment,
   tableOption,
 } from "../deployment.ts";
-import { print, UserError } from "../output.ts";
-import { readRotations, type TableConnection } from "../table.ts";
-import { follow, type Journal, REFUSED_STEP, rotationJournal } from "./history.ts";
-import { busEntry, putOnBus } from "./put-event.ts";
+import { print } from "../output.ts";
+import { follow } from "./history.ts";
 
 interface Options extends DeploymentOptions {
   readonly dryRun?: boolean;

@@ -1,19 +1,14 @@
 import { Command } from "commander";
-import type {
-  RotationItem,
-  WatchedItem,
-  WatchItem,
-} from "../../lambdas/contracts/rotation-item.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { rotationRow, watchedRow } from "../../views/rotations.ts";
+import { readRotations, readWatch } from "../../views/sources/table.ts";
 import {
   configOption,
   type DeploymentOptions,
   findDeployment,
   tableOption,
 } from "../deployment.ts";
-import { formatTable } from "../format-table.ts";
-import { formatDuration, formatTime, print } from "../output.ts";
-import { readRotations, readWatch } from "../table.ts";
+import { formatRows } from "../format-table.ts";
+import { print } from "../output.ts";
 
 interface Options extends DeploymentOptions {
   readonly json?: boolean;
@@ -54,68 +49,13 @@ async function rotations(options: Options): Promise<void> {
     ...records.map((record) => rotationRow(record, now)),
     ...(watch?.credentials.map((credential) => watchedRow(credential, watch, now)) ?? []),
   ];
-  const head = ["name", "kind", "age", "next", "state", "waits for"];
-  print(rows.length > 0 ? formatTable(head, rows) : "nothing is rotated or watched");
-}
-
-/** The row of a rotation, one text for each column. */
-export function rotationRow(record: RotationItem, now: Date): string[] {
-  const { name, kind } = record;
-  const since = currentSince(record);
-  const age = since ? formatDuration(secondsBetween(since, now)) : "-";
-  return [name, kind, age, next(record, now), stateOf(record, now), waitsFor(record)];
-}
-
-function next(record: RotationItem, now: Date): string {
-  const { plan, attempt, nothingSince } = record;
-  if (attempt) return "under way";
-  // Drover creates the first value itself, whoever starts the later ones.
-  if (nothingSince) return "due";
-  if (!plan) return "-";
-  const since = currentSince(record);
-  // Credentials of unknown age are due at once.
-  const left = since ? plan.everySeconds - secondsBetween(since, now) : 0;
-  const when = left > 0 ? `in ${formatDuration(left)}` : "due";
-  return plan.startedBy === "schedule" ? when : `${when}, by Secrets Manager`;
-}
-
-function stateOf(record: RotationItem, now: Date): string {
-  const { attempt, waiting, last, current, nothingSince } = record;
-  const step = waiting?.step ?? "starting";
-  if (attempt) return attempt.takenBack ? `taken back: ${step}` : step;
-  if (nothingSince) return "empty";
-  if (current?.expiresAt && current.expiresAt <= now) return "expired";
-  return last?.outcome ?? (current ? "never rotated" : "unknown");
-}
-
-function waitsFor({ attempt, waiting, last, current, nothingSince }: RotationItem): string {
-  if (attempt) return attempt.takenBack?.why ?? waiting?.why ?? "-";
-  if (last?.outcome === "taken-back") return last.why;
-  if (nothingSince) return "its first value";
-  return current?.expiresAt ? `expires ${formatTime(current.expiresAt)}` : "-";
-}
-
-/** Since when the current credential is in use, if that is known. */
-function currentSince({ rotatedAt, current }: RotationItem): Date | undefined {
-  return rotatedAt ?? current?.createdAt;
-}
-
-/** If the last check is older, two in a row are missing. */
-const CHECK_IS_FRESH_SECONDS = 900;
-
-/** The row of a credential that nobody rotates, in the same columns. */
-export function watchedRow(credential: WatchedItem, { lookedAt }: WatchItem, now: Date): string[] {
-  const { name, kind, state, createdAt, expiresAt, why } = credential;
-  const age = createdAt ? formatDuration(secondsBetween(createdAt, now)) : "-";
-  const checked = secondsBetween(lookedAt, now);
-  const isFresh = checked <= CHECK_IS_FRESH_SECONDS;
-  const end = expiresAt ? `expires ${formatTime(expiresAt)}` : "-";
-  return [
-    name,
-    kind,
-    age,
-    "not rotated",
-    isFresh ? state : `${state}, ${formatDuration(checked)} ago`,
-    why ?? end,
-  ];
+  const columns = {
+    name: "name",
+    kind: "kind",
+    age: "age",
+    next: "next",
+    state: "state",
+    waitsFor: "waits for",
+  };
+  print(rows.length > 0 ? formatRows(columns, rows) : "nothing is rotated or watched");
 }

@@ -1,18 +1,12 @@
-import { randomUUID } from "node:crypto";
 import { Command, Option } from "commander";
-import * as z from "zod";
-import { RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
 import {
-  COMMON_FIELDS,
   RUNBOOK_NAMES,
   RUNBOOKS,
   type Runbook,
   type RunbookName,
-  readAsked,
-  runIdOf,
 } from "../../lambdas/contracts/runbooks.ts";
-import { redact } from "../../lambdas/contracts/text.ts";
-import { readCaller } from "../caller.ts";
+import { UserError } from "../../views/errors.ts";
+import { instanceIdOf } from "../../views/node-names.ts";
 import {
   busOption,
   configOption,
@@ -22,9 +16,8 @@ import {
   tableOption,
 } from "../deployment.ts";
 import { wrap } from "../format-table.ts";
-import { instanceIdOf } from "../node-names.ts";
-import { print, printError, quoted, UserError } from "../output.ts";
-import { busEntry, putOnBus } from "./put-event.ts";
+import { print, printError } from "../output.ts";
+import { commandOf, exampleOf, fieldsOf, flagOf, newRunId, requestRun } from "../runbooks.ts";
 import { checkAccepted, followRun, journalOption } from "./runs.ts";
 
 /** `drover run`: starts a runbook. Each has a command of its own, made from its entry in the table of runbooks. */
@@ -43,11 +36,6 @@ Example:
     );
   for (const name of RUNBOOK_NAMES) command.addCommand(runbookCommand(name, RUNBOOKS[name]));
   return command;
-}
-
-/** `Drain Nodes` is `drover run drain-nodes`. */
-export function commandOf(name: RunbookName): string {
-  return name.toLowerCase().replaceAll(" ", "-");
 }
 
 interface Options extends DeploymentOptions, Readonly<Record<string, unknown>> {
@@ -105,60 +93,6 @@ export function whyOption(): Option {
   return new Option("--why <why>").conflicts("reason").hideHelp();
 }
 
-/** `acceptDowntime` is `--accept-downtime`. */
-function flagOf(field: string): string {
-  if (field === "why") return "--reason";
-  return `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
-}
-
-/** A field of a runbook that people fill in. */
-export interface Field {
-  readonly field: string;
-  readonly text: string;
-  readonly isList: boolean;
-  readonly isRequired: boolean;
-  readonly byDefault: string | undefined;
-  /** Its values, if it has only a few. */
-  readonly choices: readonly string[] | undefined;
-}
-
-/** The fields of a runbook, without those that the command line fills in by itself. */
-export function fieldsOf({ fields }: Runbook): readonly Field[] {
-  const { why, id } = COMMON_FIELDS;
-  return Object.entries({ ...fields, why, id }).map(([field, schema]) => {
-    const type = schema as z.ZodType;
-    const empty = type.safeParse(undefined);
-    const inner =
-      type instanceof z.ZodDefault || type instanceof z.ZodOptional ? type.unwrap() : type;
-    return {
-      field,
-      text: type.description ?? "",
-      isList: inner instanceof z.ZodArray,
-      choices: inner instanceof z.ZodEnum ? inner.options.map(String) : undefined,
-      isRequired: !empty.success,
-      byDefault: empty.success && empty.data !== undefined ? String(empty.data) : undefined,
-    };
-  });
-}
-
-/** The command that asks for the same as an event. */
-export function exampleOf(
-  name: RunbookName,
-  { argument = "" }: Runbook,
-  detail: Readonly<Record<string, unknown>>,
-): string {
-  const { [argument]: value, ...options } = detail;
-  const words = Object.entries(options).map(
-    ([field, each]) => `${flagOf(field)} ${quoted(String(each))}`,
-  );
-  return [
-    "drover run",
-    commandOf(name),
-    ...[value ?? []].flat().map(String).map(quoted),
-    ...words,
-  ].join(" ");
-}
-
 /**
  * Asks for a runbook.
  * @param given fields of the event's detail that are no options.
@@ -202,36 +136,4 @@ async function instanceIds({ table }: Deployment, words: readonly string[]): Pro
     ids.push(id);
   }
   return ids;
-}
-
-/** An id for a run that nobody has named. */
-export function newRunId(name: RunbookName): string {
-  return `${commandOf(name)}-${randomUUID().slice(0, 8)}`;
-}
-
-/**
- * Puts the event that starts a runbook, in the name of whoever has the AWS credentials.
- * @throws {UserError} when the detail does not fit the runbook, or the bus refuses the event.
- */
-export async function requestRun(
-  name: RunbookName,
-  given: Readonly<Record<string, unknown>>,
-  bus: string,
-) {
-  // The bus archives its events, so a secret in the reason must not get there.
-  const detail = { ...given, ...(typeof given.why === "string" && { why: redact(given.why) }) };
-  const { wrong, asked } = { asked: undefined, ...readAsked(name, detail) };
-  if (!asked)
-    throw new UserError(
-      `${wrong?.replace(/\bwhy:/, "--reason:")} (see drover run ${commandOf(name)} --help)`,
-    );
-  const event = { source: RUNBOOK_SOURCE, "detail-type": name };
-  const by = await readCaller().catch((error: unknown) => {
-    printError(`STS does not say who you are, so the history names nobody: ${error}`);
-  });
-  const eventId = await putOnBus(
-    busEntry({ ...event, detail: { ...detail, ...(by && { by }) } }, bus),
-  );
-  const runId = runIdOf(asked, eventId);
-  return { asked, eventId, runId };
 }

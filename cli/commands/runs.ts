@@ -3,12 +3,17 @@ import { isDeepStrictEqual } from "node:util";
 import { Command, Option } from "commander";
 import { GroupName, RunId } from "../../lambdas/contracts/ids.ts";
 import { type Mode, modeOf } from "../../lambdas/contracts/mode.ts";
-import { type RunItem, RunLine } from "../../lambdas/contracts/run-item.ts";
+import type { RunItem } from "../../lambdas/contracts/run-item.ts";
 import { runProgress } from "../../lambdas/contracts/run-progress.ts";
 import { type Asked, runbookOf } from "../../lambdas/contracts/runbooks.ts";
-import { CODES, runPartition, WRITTEN_DOWN_FIRST } from "../../lambdas/contracts/table.ts";
+import { formatTime } from "../../lambdas/contracts/time.ts";
 import { ifUnreadable } from "../../lambdas/engine/stored.ts";
-import { ask } from "../compare-nodes.ts";
+import type { DryRunPlan } from "../../views/dry-run-plan.ts";
+import { explain, UserError } from "../../views/errors.ts";
+import { readPlan, runRow, runStateOf, UNHEARD_SECONDS, unheard } from "../../views/runs.ts";
+import { ask } from "../../views/sources/answer.ts";
+import { type Journal, runJournal } from "../../views/sources/journals.ts";
+import { readRun, readRuns, type TableConnection } from "../../views/sources/table.ts";
 import {
   configOption,
   type Deployment,
@@ -16,20 +21,10 @@ import {
   findDeployment,
   tableOption,
 } from "../deployment.ts";
-import { type DryRunPlan, planOf } from "../dry-run-plan.ts";
-import { formatColumns, formatTable } from "../format-table.ts";
+import { formatColumns, formatRows } from "../format-table.ts";
 import { describeMode, readModes } from "../modes.ts";
-import {
-  explain,
-  formatTime,
-  print,
-  printError,
-  quoted,
-  showStatusLine,
-  UserError,
-} from "../output.ts";
-import { openJournal, readRun, readRuns, type TableConnection } from "../table.ts";
-import { follow, type Journal } from "./history.ts";
+import { print, printError, quoted, showStatusLine } from "../output.ts";
+import { follow } from "./history.ts";
 
 interface Options extends DeploymentOptions {
   readonly json?: boolean;
@@ -71,32 +66,15 @@ async function runs(id: string | undefined, options: Options): Promise<void> {
   const all = await readRuns(connection);
   if (options.json) return print(JSON.stringify(all, null, 2));
   if (all.length === 0) return print("nobody has started a runbook");
-  const head = ["run", "asked at", "runbook", "by", "reason", "state"];
-  print(formatTable(head, all.slice(-SHOWN).map(runRow)));
-}
-
-/** The row of a run, one text for each column. */
-export function runRow(run: RunItem): string[] {
-  const { id, runbook, asked, askedAt } = run;
-  // Of an ARN, its end says who it is.
-  const by = String(asked?.by ?? "-").replace(/^arn:.*:/, "");
-  return [id, formatTime(askedAt), runbook, by, String(asked?.why ?? "-"), stateOf(run)];
-}
-
-function stateOf(run: RunItem): string {
-  const { finished, asked } = run;
-  const state = finished ? `${finished.outcome}: ${finished.why}` : progressOf(run);
-  if (!asked?.dryRun) return state;
-  return finished?.outcome === "done" ? `dry run: ${finished.why}` : `dry run, ${state}`;
-}
-
-/** How a run has ended, or what it waits for. */
-export function progressOf(run: RunItem): string {
-  const { finished, waiting } = run;
-  if (finished) return finished.why;
-  const isOnlyProgress = waiting?.code === CODES.progress || waiting?.why === WRITTEN_DOWN_FIRST;
-  const parts = [runProgress(run)?.text, !isOnlyProgress && waiting?.why].filter(Boolean);
-  return `${parts.join("; ") || "begins"}${waiting?.detail ? `: ${waiting.detail}` : ""}`;
+  const columns = {
+    id: "run",
+    askedAt: "asked at",
+    runbook: "runbook",
+    by: "by",
+    reason: "reason",
+    state: "state",
+  };
+  print(formatRows(columns, all.slice(-SHOWN).map(runRow)));
 }
 
 const BAR_COLUMNS = 20;
@@ -106,15 +84,6 @@ function progressBar(run: RunItem): string | undefined {
   if (!progress) return undefined;
   const filled = "█".repeat(Math.floor((BAR_COLUMNS * progress.done) / progress.total));
   return `${filled.padEnd(BAR_COLUMNS, "░")} ${progress.text}`;
-}
-
-/** @returns undefined unless the run is a finished dry run on nodes. */
-export async function readPlan(
-  connection: TableConnection,
-  run: RunItem,
-): Promise<DryRunPlan | undefined> {
-  if (!run.asked?.dryRun || !run.finished) return undefined;
-  return planOf(run, await openJournal(connection, runPartition(run.id), RunLine)());
 }
 
 /** The verdict, one table, and the repairs. */
@@ -139,30 +108,10 @@ async function showRun(
     if (plan && !journal) return print(formatPlan(plan));
     const nodes = plan ? [] : (run.nodes ?? []);
     for (const { nodeId, state = "asked" } of nodes) print(`  ${nodeId}  ${state}`);
-    print(`${plan ? formatPlan(plan) : stateOf(run)}\n`);
+    print(`${plan ? formatPlan(plan) : runStateOf(run)}\n`);
   }
   await follow([runJournal(connection, run.id)], { json });
 }
-
-/** A run's journal. The lines of a dry run have their node as the step. */
-export function runJournal(connection: TableConnection, id: RunId): Journal {
-  const read = openJournal(connection, runPartition(id), RunLine);
-  let isOver = false;
-  return {
-    async read() {
-      const lines = await read();
-      isOver ||= lines.some(({ nodeId, code }) => !nodeId && code === CODES.finished);
-      return lines.map(({ nodeId, ...line }) => ({ ...line, step: nodeId ?? line.step }));
-    },
-    isOver: () => isOver,
-  };
-}
-
-/** run-runbook takes a request up within seconds. */
-export const UNHEARD_SECONDS = 60;
-/** What the user is told after that time. */
-export const unheard = (id: string) =>
-  `nobody has taken up run ${id}: is the function run-runbook deployed (runbooks.principals), and does it work?`;
 
 /** What a run is about, unless its id was taken before. */
 interface Expected {
@@ -219,7 +168,7 @@ export async function followRun(
     const ended = await waitForEnd(connection, runId);
     const plan = await readPlan(connection, ended);
     if (plan && !journal) return print(formatPlan(plan));
-    print(`${plan ? formatPlan(plan) : stateOf(ended)}\n`);
+    print(`${plan ? formatPlan(plan) : runStateOf(ended)}\n`);
   }
   await printUntilEnd(deployment, connection, run, json);
   if (run.runbook !== "Continue Run" || run.asked?.dryRun) return;

@@ -1,16 +1,8 @@
 import { Command } from "commander";
 import type { ServiceRow } from "../../lambdas/contracts/services.ts";
 import { listed, plain } from "../../lambdas/contracts/text.ts";
-import { ask, heardFrom } from "../compare-nodes.ts";
-import {
-  configOption,
-  type Deployment,
-  type DeploymentOptions,
-  findDeployment,
-  tableOption,
-} from "../deployment.ts";
-import { formatTable, wrap } from "../format-table.ts";
-import { formatTime, print, printError, quoted, UserError } from "../output.ts";
+import { formatTime } from "../../lambdas/contracts/time.ts";
+import { UserError } from "../../views/errors.ts";
 import {
   checksOf,
   type JobAction,
@@ -20,7 +12,7 @@ import {
   readActions,
   readJobDetails,
   usageOf,
-} from "../service-details.ts";
+} from "../../views/service-details.ts";
 import {
   askJobs,
   jobNameOf,
@@ -29,8 +21,17 @@ import {
   type Services,
   summaryOf,
   survivalOf,
-  whyUnanswered,
-} from "../services.ts";
+} from "../../views/services.ts";
+import { answered, ask, whyUnanswered } from "../../views/sources/answer.ts";
+import {
+  configOption,
+  type Deployment,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
+import { formatTable, wrap } from "../format-table.ts";
+import { print, printError, quoted } from "../output.ts";
 
 interface Options extends DeploymentOptions {
   readonly namespace?: string;
@@ -120,12 +121,12 @@ interface More {
 async function readMore({ table }: Deployment, job: JobRef): Promise<More> {
   const details = await askJobs(process.env, (http) => readJobDetails(http, job));
   const actions = await ask(async () =>
-    readActions(await table(), job, heardFrom(details)?.all ?? []),
+    readActions(await table(), job, answered(details)?.all ?? []),
   );
   if (details.kind !== "said")
     printError(`No allocations are shown. ${whyUnanswered("Nomad", details)}`);
   if (actions.kind !== "said") printError(whyUnanswered("Drover's table", actions));
-  return { details: heardFrom(details), actions: heardFrom(actions) };
+  return { details: answered(details), actions: answered(actions) };
 }
 
 function jsonOf(all: Services, rows: readonly ServiceRow[], more: More | undefined): object {

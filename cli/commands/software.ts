@@ -4,8 +4,9 @@ import { GetParametersCommand, PutParameterCommand, SSMClient } from "@aws-sdk/c
 import { Command } from "commander";
 import { type Archive, archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import { UserError } from "../../views/errors.ts";
 import { configOption, type DeploymentOptions, findConfigured, withConfig } from "../deployment.ts";
-import { print, UserError } from "../output.ts";
+import { print } from "../output.ts";
 
 /** `drover software`: fills the bucket from which the machines of a cluster install their programs. */
 export function softwareCommand(): Command {

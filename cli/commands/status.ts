@@ -1,9 +1,21 @@
 import { Command } from "commander";
 import { createFirstStartRecord } from "../../lambdas/clients/aws/records.ts";
-import type { FirstStartItem } from "../../lambdas/contracts/first-start.ts";
-import { BY_CHOICE, type NodeItem } from "../../lambdas/contracts/node-item.ts";
+import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
 import { CODES } from "../../lambdas/contracts/table.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { formatTime } from "../../lambdas/contracts/time.ts";
+import { explain } from "../../views/errors.ts";
+import type { Columns } from "../../views/format.ts";
+import { progressOf } from "../../views/runs.ts";
+import { readServerHealth, startTitle } from "../../views/servers.ts";
+import { openServices } from "../../views/services.ts";
+import {
+  readRuns,
+  readSweepReport,
+  readUnfinished,
+  type TableConnection,
+} from "../../views/sources/table.ts";
+import { readCapacity, UNPLACED_COLUMNS, unplacedJobs } from "../../views/unplaced.ts";
+import { type StatusRow, statusRow, typeOf } from "../../views/work.ts";
 import {
   configOption,
   type Deployment,
@@ -11,16 +23,11 @@ import {
   findDeployment,
   tableOption,
 } from "../deployment.ts";
-import { formatTable } from "../format-table.ts";
+import { formatRows } from "../format-table.ts";
 import { readModes } from "../modes.ts";
-import { explain, formatDuration, formatTime, print } from "../output.ts";
+import { print } from "../output.ts";
 import { type Block, formatScreen } from "../screen.ts";
-import { readServerHealth } from "../server-health.ts";
-import { openServices } from "../services.ts";
 import { modeLines, poolLines, serverLines, serviceLines, sweepLines } from "../summary.ts";
-import { readRuns, readSweepReport, readUnfinished, type TableConnection } from "../table.ts";
-import { readCapacity, waitingWork } from "../waiting-work.ts";
-import { progressOf } from "./runs.ts";
 
 interface Options extends DeploymentOptions {
   readonly all?: boolean;
@@ -56,12 +63,21 @@ async function status(options: Options): Promise<void> {
   if (!options.all) return print(formatScreen(await readBlocks(deployment, connection)));
   const records = await readUnfinished(connection);
   for (const line of await startLines(connection)) print(line);
-  const head = ["node", "group", "flow", "step", "reason", "type", "deadline", "waits for"];
   const rows = records.map((record) => statusRow(record, new Date()));
-  print(rows.length > 0 ? formatTable(head, rows) : NO_NODES);
+  print(rows.length > 0 ? formatRows(COLUMNS, rows) : NO_NODES);
   await printJobs(connection, options);
 }
 
+const COLUMNS: Columns<StatusRow> = {
+  node: "node",
+  group: "group",
+  flow: "flow",
+  step: "step",
+  reasons: "reason",
+  type: "type",
+  deadline: "deadline",
+  waitsFor: "waits for",
+};
 const NO_NODES = "No node is in progress.";
 
 /** A part that can't be read says so, and hides no other. Without the records there is no answer at all. */
@@ -100,9 +116,9 @@ async function readBlocks({ config }: Deployment, connection: TableConnection): 
     }),
     block("Services", "drover services", async () => serviceLines(await services, now)),
     block("Unplaced", "drover status --jobs", async () => {
-      const { rows, note } = waitingWork(await readCapacity(connection), now);
+      const { rows, note } = unplacedJobs(await readCapacity(connection), now);
       const lines = rows.map(
-        ([job, group, pool, count, age, why]) =>
+        ({ job, group, pool, count, age, why }) =>
           `${job}, group ${group}: ${count} in pool ${pool} for ${age}: ${why}`,
       );
       return note && lines.length > 0 ? [note, ...lines] : lines;
@@ -131,8 +147,8 @@ function isForced(record: NodeItem): number {
 }
 
 function progressLine(record: NodeItem, now: Date): string {
-  const [node, group, flow, , reasons, type, deadline, waits] = statusRow(record, now);
-  const what = `${ACTIVITIES[flow ?? ""] ?? flow} (${reasons}; ${type}; deadline ${deadline})`;
+  const { node, group, flow, reasons, type, deadline, waitsFor: waits } = statusRow(record, now);
+  const what = `${ACTIVITIES[flow] ?? flow} (${reasons}; ${type}; deadline ${deadline})`;
   return `${node} of ${group}: ${what}${waits === "-" ? "" : `: ${waits}`}`;
 }
 
@@ -147,13 +163,14 @@ const ACTIVITIES: Readonly<Record<string, string>> = {
 
 async function printJobs(connection: TableConnection, { jobs, json }: Options): Promise<void> {
   const item = await readCapacity(connection);
-  const { head, rows, isCurrent, note } = waitingWork(item, new Date());
+  const { rows, isCurrent, note } = unplacedJobs(item, new Date());
   if (json) {
     const { checkedAt = null, moreJobs = 0, jobs: all = [] } = item ?? {};
     const shown = all.map(({ version, fitsSince, tried, refusedBy, ...job }) => job);
     return print(JSON.stringify({ checkedAt, isCurrent, jobs: shown, moreJobs }, null, 2));
   }
-  if (rows.length > 0) print(`Nomad can't place these jobs:\n${formatTable(head, rows)}`);
+  if (rows.length > 0)
+    print(`Nomad can't place these jobs:\n${formatRows(UNPLACED_COLUMNS, rows)}`);
   else if (!jobs) return;
   else if (isCurrent) print("Nomad has placed all jobs");
   if (note) print(note);
@@ -168,39 +185,4 @@ async function startLines({ documents, table }: TableConnection): Promise<string
     `${startTitle(start)} waits at "${waiting.step}" since ${formatTime(waiting.since)}: ${waiting.why}`,
     "Its steps so far: drover history first-start",
   ];
-}
-
-/** What the function first-start is working on. */
-export function startTitle(start: FirstStartItem | undefined): string {
-  if (start?.restoring) return "The restore";
-  return start?.completedAt ? "The check of the servers" : "The first start";
-}
-
-/** The row of a node, one text for each column. */
-export function statusRow(record: NodeItem, now: Date): string[] {
-  const { nodeId, group = "-", flow, waiting, intents, deadlineAt } = record;
-  const step = waiting?.step ?? "starting";
-  const reasons = [
-    ...new Set(intents.map(({ reason, scaleIn }) => (scaleIn ? "scale-in" : reason))),
-  ].join(", ");
-  const left = secondsBetween(now, deadlineAt);
-  const due = left >= 0 ? `in ${formatDuration(left)}` : `${formatDuration(-left)} ago`;
-  // A server is never released because time has passed.
-  const deadline = flow === "drain-server" ? "none" : due;
-  return [nodeId, group, flow, step, reasons, typeOf(record), deadline, waitsFor(record)];
-}
-
-/** Whether the work is forced or voluntary. */
-export function typeOf({ intents }: NodeItem): string {
-  if (!intents.every(({ reason }) => BY_CHOICE.has(reason))) return "forced";
-  const isScheduled = intents.some(({ reason }) => reason === "health");
-  return isScheduled ? "voluntary, forced at the last moment" : "voluntary";
-}
-
-/** What the work waits for, or `-`. */
-export function waitsFor({ waiting, progress }: NodeItem): string {
-  const condition = progress.heal?.condition;
-  const verdict = condition && `${condition.verdict}, since ${formatTime(condition.since)}`;
-  const why = [waiting?.why, waiting?.detail].filter(Boolean).join(": ");
-  return [why, verdict].filter(Boolean).join("; ") || "-";
 }

@@ -2,6 +2,7 @@ import { Command, InvalidArgumentError } from "commander";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { nodePoolsOf } from "../../lambdas/contracts/config/platform.ts";
 import { Duration } from "../../lambdas/contracts/time.ts";
+import { UserError } from "../../views/errors.ts";
 import {
   busOption,
   configOption,
@@ -18,7 +19,7 @@ import {
   unsure,
 } from "../doctor/finding.ts";
 import { ask } from "../input.ts";
-import { printError, UserError } from "../output.ts";
+import { printError } from "../output.ts";
 import { checkPlacement, checksOf } from "../verify/checks.ts";
 import { checkConnection } from "../verify/connection.ts";
 import { checkReplacement } from "../verify/disrupt.ts";

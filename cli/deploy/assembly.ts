@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { UserError } from "../output.ts";
+import { UserError } from "../../views/errors.ts";
 
 const StackArtifact = z.object({
   type: z.literal("aws:cloudformation:stack"),

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { UserError } from "../output.ts";
+import { UserError } from "../../views/errors.ts";
 
 /** For every client of the removal: it makes many calls in a row, and AWS throttles some of them. */
 export const PATIENT = { maxAttempts: 10 } as const;

@@ -9,7 +9,8 @@ import {
   S3Client,
 } from "@aws-sdk/client-s3";
 import { counted } from "../../lambdas/contracts/text.ts";
-import { formatTime, UserError } from "../output.ts";
+import { formatTime } from "../../lambdas/contracts/time.ts";
+import { UserError } from "../../views/errors.ts";
 import { PATIENT, unlessGone } from "./aws.ts";
 
 /** Names a bucket in every call. */

@@ -63,7 +63,7 @@ export interface Kind {
   readonly cost: string;
   /** Snapshots can't be restored without it, and an existing cluster may use it. */
   readonly isCredential?: true;
-  /** Said after its deletion. */
+  /** Answer after its deletion. */
   readonly note?: string;
   /** Only those that provably belong to the deployment: a name that begins like its name proves nothing. */
   find(scope: Scope): Promise<Found[]>;

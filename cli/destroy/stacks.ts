@@ -16,7 +16,7 @@ import {
 import { parseQuietly } from "../../lambdas/clients/aws/secrets-manager.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { STACKS } from "../../lambdas/contracts/names.ts";
-import { UserError } from "../output.ts";
+import { UserError } from "../../views/errors.ts";
 import { allOf, PATIENT, unlessGone, waitUntil } from "./aws.ts";
 
 /** A stack of Drover's that exists. */

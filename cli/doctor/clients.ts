@@ -1,6 +1,6 @@
 import * as z from "zod";
 import type { Variables } from "../../lambdas/clients/http/variables.ts";
-import { askServer } from "../commands/nodes.ts";
+import { askServer } from "../../views/sources/servers.ts";
 import { ok, type Result, unsure, wrong } from "./finding.ts";
 
 const Retry = z.object({ Attempts: z.number().nullish() }).nullish();

@@ -8,10 +8,10 @@ import { isInService, isLaunching, lifecycleOf } from "../../lambdas/contracts/l
 import { TITLES } from "../../lambdas/contracts/snapshots.ts";
 import { CODES } from "../../lambdas/contracts/table.ts";
 import { fromStored } from "../../lambdas/engine/stored.ts";
+import { problemsOf, readServerHealth, whyStale } from "../../views/servers.ts";
+import type { TableConnection } from "../../views/sources/table.ts";
 import { readParameter } from "../commands/software.ts";
 import { withConfig } from "../deployment.ts";
-import { problemsOf, readServerHealth, whyStale } from "../server-health.ts";
-import type { TableConnection } from "../table.ts";
 import { errorsOf, ok, type Result, type Subject, unsure, wrong } from "./finding.ts";
 import { checkRestoreTest } from "./restore-test.ts";
 

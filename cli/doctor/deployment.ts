@@ -15,26 +15,27 @@ import { type Config, concurrencyOf, functionsOf } from "../../lambdas/contracts
 import { RELEASE } from "../../lambdas/contracts/formats.ts";
 import type { GroupName } from "../../lambdas/contracts/ids.ts";
 import { type Mode, type ModeItem, modeOf } from "../../lambdas/contracts/mode.ts";
-import type { SweepReport, WorkItem } from "../../lambdas/contracts/table.ts";
+import type { SweepReport } from "../../lambdas/contracts/table.ts";
 import { secondsBetween } from "../../lambdas/contracts/time.ts";
 import { ifUnreadable } from "../../lambdas/engine/stored.ts";
+import { formatDuration } from "../../views/format.ts";
 import {
   type FunctionQueue,
   findQueues,
   openSqs,
   peekDeadLetters,
   readDeadLetterQueue,
-} from "../dead-letters.ts";
-import { tablesOf, withConfig } from "../deployment.ts";
-import { formatDuration } from "../output.ts";
+} from "../../views/sources/dead-letters.ts";
 import {
-  connectTable,
   readMode,
   readSweepReport,
   readUnfinished,
   readWatch,
   type TableConnection,
-} from "../table.ts";
+} from "../../views/sources/table.ts";
+import { sweepProblems, whyOverdue } from "../../views/sweep.ts";
+import { isStuck, STUCK_SECONDS } from "../../views/work.ts";
+import { connectTable, tablesOf, withConfig } from "../deployment.ts";
 import {
   errorsOf,
   type Finding,
@@ -125,9 +126,6 @@ export function checkDeployment(
   ];
 }
 
-/** A sweep begins every minute. */
-const SILENT_SECONDS = 300;
-
 const NO_SCALING = ok(
   `drains work, but the Nomad token lacks scale-job in namespace "*", which task groups with drover_surge need`,
   "drover policies nomad-drover | nomad acl policy apply drover -",
@@ -137,22 +135,13 @@ const NO_SCALING = ok(
 export function judgeSweep({ name }: Config, report: SweepReport | undefined, now: Date): Result[] {
   const logs = errorsOf(`${name}-sweep`);
   if (!report) return [unsure("no sweep has finished yet: the first takes two minutes", logs)];
-  const silentFor = secondsBetween(report.at, now);
-  if (silentFor > SILENT_SECONDS) {
-    return [wrong(`no sweep has finished for ${formatDuration(silentFor)}`, logs)];
-  }
-  if (report.unread.length === 0) {
-    return [
-      ok("the functions reach AWS, Nomad and Consul"),
-      ...(report.mayScale === false ? [NO_SCALING] : []),
-    ];
-  }
-  return report.unread.map(({ source, why }) =>
-    wrong(
-      `the functions have no access to ${source}: ${why}`,
-      "see drover docs alarms sweep-source-unread",
-    ),
-  );
+  const problems = sweepProblems(report, now);
+  const fix = whyOverdue(report, now) ? logs : "see drover docs alarms sweep-source-unread";
+  if (problems.length > 0) return problems.map((text) => wrong(text, fix));
+  return [
+    ok("the functions reach AWS, Nomad and Consul"),
+    ...(report.mayScale === false ? [NO_SCALING] : []),
+  ];
 }
 
 /** Another release than this command's is no fault: the doctor is run before an upgrade, too. */
@@ -162,14 +151,6 @@ export function judgeRelease(report: SweepReport | undefined, file: string): Res
   const deployed = report.release ?? "0.3.0 or older";
   const fix = `to deploy ${RELEASE}, read drover docs upgrading, and run ${withConfig("drover deploy", file)}`;
   return [ok(`the functions are ${deployed}, and this command is ${RELEASE}`, fix)];
-}
-
-/** The longest delay of a tick is four minutes, and the sweep sends lost ones again after a minute. */
-const STUCK_SECONDS = 600;
-
-/** Whether nobody continues a piece of work. */
-export function isStuck({ tick }: WorkItem, now: Date): boolean {
-  return tick !== undefined && secondsBetween(tick.at, now) > STUCK_SECONDS;
 }
 
 async function checkWork(table: TableConnection): Promise<Result[]> {

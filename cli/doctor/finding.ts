@@ -1,4 +1,5 @@
-import { explain, print } from "../output.ts";
+import { explain } from "../../views/errors.ts";
+import { print } from "../output.ts";
 
 /** The state of what could not be checked. It is never taken for "ok". */
 export const unknown = "could not check";

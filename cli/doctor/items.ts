@@ -32,7 +32,7 @@ import {
   WATCH_ITEM,
 } from "../../lambdas/contracts/table.ts";
 import { fromStored, UnreadableItem } from "../../lambdas/engine/stored.ts";
-import type { TableConnection } from "../table.ts";
+import type { TableConnection } from "../../views/sources/table.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 const MAX_NAMED = 20;

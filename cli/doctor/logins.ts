@@ -3,7 +3,7 @@ import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { providersOf } from "../../lambdas/contracts/config/logins.ts";
 import type { FirstStartItem } from "../../lambdas/contracts/first-start.ts";
 import { loginsVersion, pipelineGrants, pipelineRole } from "../../lambdas/contracts/logins.ts";
-import type { TableConnection } from "../table.ts";
+import type { TableConnection } from "../../views/sources/table.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 /** Whether the cluster has the configured logins and reaches their providers, as first-start has last seen it. */

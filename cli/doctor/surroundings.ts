@@ -20,7 +20,8 @@ import { type Config, endpointsOf } from "../../lambdas/contracts/config/index.t
 import { watchedIn } from "../../lambdas/contracts/config/watched.ts";
 import { lifecycleOf } from "../../lambdas/contracts/lifecycle.ts";
 import { HOOKS } from "../../lambdas/contracts/names.ts";
-import { explain, formatDuration } from "../output.ts";
+import { explain } from "../../views/errors.ts";
+import { formatDuration } from "../../views/format.ts";
 import { ok, type Result, unsure, wrong } from "./finding.ts";
 
 type Group = Config["groups"][number];

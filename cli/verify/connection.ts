@@ -11,11 +11,11 @@ import { API_PORTS } from "../../lambdas/contracts/config/cluster.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
 import { oneLine } from "../../lambdas/contracts/text.ts";
+import { explain, UserError } from "../../views/errors.ts";
 import { findServer, NO_AWS_CLI, sessionArguments } from "../commands/connect.ts";
 import { readParameter } from "../commands/software.ts";
 import { checkAccount, withConfig } from "../deployment.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
-import { explain, UserError } from "../output.ts";
 import { listNodes } from "./nomad.ts";
 import type { Verification } from "./verification.ts";
 

@@ -1,10 +1,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { newRunId, requestRun } from "../commands/run.ts";
-import { UNHEARD_SECONDS, unheard } from "../commands/runs.ts";
+import { UserError } from "../../views/errors.ts";
+import { UNHEARD_SECONDS, unheard } from "../../views/runs.ts";
+import { readRun, type TableConnection } from "../../views/sources/table.ts";
 import { findTable } from "../doctor/deployment.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
-import { printError, UserError } from "../output.ts";
-import { readRun, type TableConnection } from "../table.ts";
+import { printError } from "../output.ts";
+import { newRunId, requestRun } from "../runbooks.ts";
 import { readPlacement, requestIngress } from "./checks.ts";
 import { callerJob, PASSED } from "./jobs.ts";
 import { instanceOf, isHealthy, listAllocations, listNodes, readOutput, submit } from "./nomad.ts";

@@ -3,8 +3,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { secondsOf } from "../../lambdas/contracts/time.ts";
+import { explain, UserError } from "../../views/errors.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
-import { explain, UserError } from "../output.ts";
 
 /** The options of `drover verify`. */
 export interface Options {

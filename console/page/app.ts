@@ -1,7 +1,8 @@
 import { html } from "htm/preact";
 import { h, render } from "preact";
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
-import type { Action, SourceState, View } from "../server/view.ts";
+import type { SourceState } from "../../views/types.ts";
+import type { Action, View } from "../server/view.ts";
 import { applyTheme, keysDialog, listenToKeys, PAGES, switchTheme } from "./keys.ts";
 import { type Live, logIn, useBrowser, useLive } from "./live.ts";
 import { Overview } from "./overview.ts";

@@ -1,5 +1,6 @@
 import { useLayoutEffect, useState } from "preact/hooks";
-import type { NodeView, Update, View } from "../server/view.ts";
+import type { NodeView } from "../../views/types.ts";
+import type { Update, View } from "../server/view.ts";
 
 /** The browser keeps it for this origin, port included, so other tabs have it and other servers do not. */
 const key = () => localStorage.getItem("key") ?? "";

@@ -1,6 +1,7 @@
 import { html } from "htm/preact";
 import { useMemo } from "preact/hooks";
-import type { Need, NodeView, Pool, View, Work } from "../server/view.ts";
+import type { NodeView, Pool, Work } from "../../views/types.ts";
+import type { Need, View } from "../server/view.ts";
 import { dismiss } from "./live.ts";
 import {
   badge,

@@ -1,6 +1,7 @@
 import { html } from "htm/preact";
 import { useState } from "preact/hooks";
-import type { NodeView, Page } from "../server/view.ts";
+import type { NodeView } from "../../views/types.ts";
+import type { Page } from "../server/view.ts";
 import { WORK_HEAD, workCells } from "./overview.ts";
 import {
   badge,

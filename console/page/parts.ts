@@ -2,16 +2,8 @@
 import { html } from "htm/preact";
 import { type ComponentChildren, h } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import type {
-  Action,
-  Cell,
-  Line,
-  NodeState,
-  NodeView,
-  Section,
-  Table,
-  Tone,
-} from "../server/view.ts";
+import type { NodeState, NodeView } from "../../views/types.ts";
+import type { Action, Cell, Line, Section, Table, Tone } from "../server/view.ts";
 
 /** Opens the form of a runbook. */
 export type Open = (action: Action) => void;

@@ -1,10 +1,5 @@
 import * as z from "zod";
-import { rotationJournal } from "../../cli/commands/history.ts";
-import { exampleOf, fieldsOf, newRunId, requestRun } from "../../cli/commands/run.ts";
-import { readPlan, runJournal, UNHEARD_SECONDS, unheard } from "../../cli/commands/runs.ts";
-import { instanceIdOf } from "../../cli/node-names.ts";
-import { UserError } from "../../cli/output.ts";
-import { readRun } from "../../cli/table.ts";
+import { exampleOf, fieldsOf, newRunId, requestRun } from "../../cli/runbooks.ts";
 import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
 import type { RunId } from "../../lambdas/contracts/ids.ts";
 import {
@@ -13,8 +8,14 @@ import {
   type RunbookName,
   readAsked,
 } from "../../lambdas/contracts/runbooks.ts";
+import { UserError } from "../../views/errors.ts";
+import { instanceIdOf } from "../../views/node-names.ts";
+import { readPlan, UNHEARD_SECONDS, unheard } from "../../views/runs.ts";
+import { rotationJournal, runJournal } from "../../views/sources/journals.ts";
+import { polled, type Source } from "../../views/sources/source.ts";
+import { readRun } from "../../views/sources/table.ts";
+import type { Cluster } from "../../views/sources/watch.ts";
 import { type Entry, lineOf, planTables } from "./pages.ts";
-import { type Cluster, polled, type Source } from "./sources.ts";
 import type { DryRun, Setup } from "./view.ts";
 
 /** The forms of all runbooks, with the fields that `drover run` has. The console names the runs itself. */

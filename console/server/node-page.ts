@@ -1,14 +1,15 @@
-import { openJournals } from "../../cli/commands/history.ts";
-import { askServer } from "../../cli/commands/nodes.ts";
-import { BETWEEN, consulText } from "../../cli/compare-nodes.ts";
-import { UserError } from "../../cli/output.ts";
-import { readRecord } from "../../cli/table.ts";
 import { createAllocations } from "../../lambdas/clients/nomad/allocations.ts";
 import { InstanceId, NodeId, NomadNodeId } from "../../lambdas/contracts/ids.ts";
 import { isInService } from "../../lambdas/contracts/lifecycle.ts";
-import { type SeenNode, seeNodes } from "./nodes.ts";
+import { UserError } from "../../views/errors.ts";
+import { type DescribedNode, describeNodes } from "../../views/node-states.ts";
+import { BETWEEN, consulText } from "../../views/nodes.ts";
+import { openJournals } from "../../views/sources/journals.ts";
+import { askServer } from "../../views/sources/servers.ts";
+import { polled, Source } from "../../views/sources/source.ts";
+import { readRecord } from "../../views/sources/table.ts";
+import type { Cluster } from "../../views/sources/watch.ts";
 import { action, card, link, type OpenPage, time, timeline, timelineCard } from "./pages.ts";
-import { type Cluster, polled, Source } from "./sources.ts";
 import type { Cell, Page, Section } from "./view.ts";
 
 const NODE_ACTIONS = {
@@ -37,7 +38,7 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
   });
   const allocations = new Source("Allocations", 5, async () => {
     await sources.nomad.refresh();
-    const [newest] = seeNodes(cluster).find(({ node }) => node === id)?.nomad ?? [];
+    const [newest] = describeNodes(cluster).find(({ node }) => node === id)?.nomad ?? [];
     return askServer("nomad", variables, async (http) => {
       if (newest) return createAllocations(http)(NomadNodeId.parse(newest.id));
       if (sources.nomad.fresh) return [];
@@ -45,7 +46,7 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
     });
   });
 
-  function show(nodes: readonly SeenNode[]): Page {
+  function show(nodes: readonly DescribedNode[]): Page {
     const {
       view,
       instance,

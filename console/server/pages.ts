@@ -1,30 +1,31 @@
-import { type Journal, openJournals } from "../../cli/commands/history.ts";
-import { rotationRow, watchedRow } from "../../cli/commands/rotations.ts";
-import { progressOf, readPlan, runJournal, runRow } from "../../cli/commands/runs.ts";
-import { peekDeadLetters } from "../../cli/dead-letters.ts";
-import type { DryRunPlan } from "../../cli/dry-run-plan.ts";
-import { readRun } from "../../cli/table.ts";
-import { waitingWork } from "../../cli/waiting-work.ts";
 import { NodeId, RunId } from "../../lambdas/contracts/ids.ts";
 import { parseMessage, UnparsableMessage } from "../../lambdas/contracts/messages.ts";
 import type { RunItem } from "../../lambdas/contracts/run-item.ts";
 import { runProgress } from "../../lambdas/contracts/run-progress.ts";
 import type { RunbookName } from "../../lambdas/contracts/runbooks.ts";
 import { counted, oneLine } from "../../lambdas/contracts/text.ts";
-import type { SeenNode } from "./nodes.ts";
-import { type Cluster, polled, type Source } from "./sources.ts";
+import type { DryRunPlan } from "../../views/dry-run-plan.ts";
+import { tabulate } from "../../views/format.ts";
+import type { DescribedNode } from "../../views/node-states.ts";
+import { rotationRow, watchedRow } from "../../views/rotations.ts";
+import { progressOf, readPlan, runRow } from "../../views/runs.ts";
+import { peekDeadLetters } from "../../views/sources/dead-letters.ts";
+import { type Journal, openJournals, runJournal } from "../../views/sources/journals.ts";
+import { polled, type Source } from "../../views/sources/source.ts";
+import { readRun } from "../../views/sources/table.ts";
+import type { Cluster } from "../../views/sources/watch.ts";
+import { UNPLACED_COLUMNS, unplacedJobs } from "../../views/unplaced.ts";
 import type { Action, Cell, Line, Page, Section, Table, Text, Tone } from "./view.ts";
 
 /** A page that a browser has open. */
 export interface OpenPage {
   /** What is read for this page alone. */
   readonly sources: readonly Source<unknown>[];
-  show(nodes: readonly SeenNode[], now: Date): Page | null;
+  show(nodes: readonly DescribedNode[], now: Date): Page | null;
 }
 
 /** The address of a page in the browser. */
 export const pathOf = (list: string, id: string) => `#/${list}/${encodeURIComponent(id)}`;
-export { counted };
 
 /** A button for a runbook, with the fields that are filled in already. */
 export const action = (label: string, runbook: RunbookName, fields: Action["fields"]): Action => ({
@@ -104,12 +105,12 @@ export function timelineCard(source: Source<Line[]>): Section {
 /** Runs as a table, the latest first. */
 export function runsTable(runs: readonly RunItem[]): Table {
   const rows = runs.toReversed().map((run) => {
-    const [, , runbook = "", by = "", why = ""] = runRow(run);
+    const { runbook, by, reason } = runRow(run);
     return [
       link("runs", run.id),
       badge(run.finished?.outcome ?? "running"),
       runbook,
-      why,
+      reason,
       by,
       time(run.askedAt),
       progressCell(run),
@@ -120,7 +121,8 @@ export function runsTable(runs: readonly RunItem[]): Table {
 
 /** The jobs that Nomad can't place; null if there are none. */
 export function unplacedCard({ sources: { control } }: Cluster, now: Date): Section | null {
-  const { head, rows, note } = waitingWork(control.value?.capacity, now);
+  const { rows: jobs, note } = unplacedJobs(control.value?.capacity, now);
+  const { head, rows } = tabulate(UNPLACED_COLUMNS, jobs);
   if (rows.length === 0) return null;
   const titles = head.map((title) => title.replace(/^./, (first) => first.toUpperCase()));
   return card(control, {
@@ -252,28 +254,19 @@ export function rotationsPage({ table, sources: { rotations } }: Cluster, only: 
     const rows = rotated
       .filter(({ name }) => !only || name === only)
       .map((record) => {
-        const [name = "", kind = "", age = "", next = "", state = "", detail = ""] = rotationRow(
-          record,
-          now,
-        );
+        const { name, kind, age, next, state, waitsFor } = rotationRow(record, now);
         return [
           link("rotations", name),
           badge(state),
           kind,
           age,
           next,
-          detail,
+          waitsFor,
           action("Rotate", "Rotate", { name }),
         ];
       });
     const watched = (watch?.credentials.map((each) => watchedRow(each, watch, now)) ?? []).map(
-      ([name = "", kind = "", age = "", , state = "", detail = ""]) => [
-        name,
-        badge(state),
-        kind,
-        age,
-        detail,
-      ],
+      ({ name, kind, age, state, waitsFor }) => [name, badge(state), kind, age, waitsFor],
     );
     return {
       title: only || "Rotations",

@@ -8,9 +8,11 @@ import { json } from "node:stream/consumers";
 import { pipeline } from "node:stream/promises";
 import { constants, createGzip, gzipSync } from "node:zlib";
 import * as z from "zod";
-import { explain, printError, UserError } from "../../cli/output.ts";
+import { printError } from "../../cli/output.ts";
+import { explain, UserError } from "../../views/errors.ts";
+import { describe } from "../../views/sources/source.ts";
+import { type Deployment, watchCluster } from "../../views/sources/watch.ts";
 import { Actions, commandFor, whyReadOnly } from "./actions.ts";
-import { type Deployment, describe, watchCluster } from "./sources.ts";
 import { streamUpdates } from "./stream.ts";
 
 export interface ServedConsole {

@@ -1,22 +1,21 @@
-import { firstStartJournal } from "../../cli/commands/history.ts";
-import { startTitle } from "../../cli/commands/status.ts";
-import { readServerHealth, whyStale } from "../../cli/server-health.ts";
 import type { ServerKind } from "../../lambdas/clients/http/variables.ts";
 import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
 import { InstanceId } from "../../lambdas/contracts/ids.ts";
 import type { ServerHealth } from "../../lambdas/contracts/server-health.ts";
 import { TITLES } from "../../lambdas/contracts/snapshots.ts";
-import type { SweepReport } from "../../lambdas/contracts/table.ts";
-import { CODES } from "../../lambdas/contracts/table.ts";
-import { action, card, counted, type OpenPage, pathOf, timeline, timelineCard } from "./pages.ts";
-import { type Cluster, polled, type Source } from "./sources.ts";
-import type { Cell, Need, Section, Text } from "./view.ts";
-
-type Peers = NonNullable<SweepReport["servers"]>;
-
-const KINDS = ["nomad", "consul", "vault"] as const satisfies ServerKind[];
-/** What servers answer that are reached, but have no leader. */
-const NO_LEADER = /no cluster leader|active cluster node not found/i;
+import {
+  KINDS,
+  NO_LEADER,
+  type Peers,
+  quorumOf,
+  readServerHealth,
+  whyStale,
+} from "../../views/servers.ts";
+import { firstStartJournal } from "../../views/sources/journals.ts";
+import { polled, type Source } from "../../views/sources/source.ts";
+import { type Cluster, sweepInstead } from "../../views/sources/watch.ts";
+import { action, card, type OpenPage, pathOf, timeline, timelineCard } from "./pages.ts";
+import type { Cell, Section } from "./view.ts";
 
 /** The raft members of Nomad, Consul and Vault, and how many of them may still fail. */
 export function serversPage(cluster: Cluster): OpenPage {
@@ -81,11 +80,6 @@ function serversCard(cluster: Cluster, kind: ServerKind): Section {
   };
 }
 
-/** The sweep runs inside the VPC, and sees Nomad's servers where a laptop does not. */
-function sweepInstead({ raft, sources }: Cluster, kind: ServerKind): SweepReport | undefined {
-  return kind === "nomad" && raft.nomad.state.why ? sources.control.value?.sweep : undefined;
-}
-
 function membersOf(peers: Peers): Pick<Section, "badge" | "table"> {
   const rows = peers
     .toSorted((a, b) => a.name.localeCompare(b.name))
@@ -96,42 +90,4 @@ function membersOf(peers: Peers): Pick<Section, "badge" | "table"> {
       address,
     ]);
   return { badge: quorumOf(peers), table: { head: ["Server", "Health", "Role", "Address"], rows } };
-}
-
-function quorumOf(peers: Peers): Text & { readonly tone: "ok" | Need["tone"] } {
-  const voters = peers.filter(({ voter }) => voter);
-  const healthy = voters.filter((peer) => peer.healthy).length;
-  const spare = healthy - (Math.floor(voters.length / 2) + 1);
-  const count = `${healthy} of ${counted(voters.length, "voter")} healthy`;
-  if (spare < 0) return { text: `${count}: no quorum`, tone: "bad" };
-  return {
-    text: `${count}, ${spare || "none"} may fail`,
-    tone: healthy < voters.length ? "warn" : "ok",
-  };
-}
-
-/** A first start or a restore that has not finished. */
-export function* startNeeds({ config, sources: { control } }: Cluster): Iterable<Need> {
-  if (!config.cluster || !control.value) return;
-  const { start } = control.value;
-  const why = start?.waiting?.why ?? "It has not begun.";
-  if (start?.waiting?.code === CODES.setUp) return;
-  const tone = start?.completedAt ? "bad" : "warn";
-  yield { tone, title: `${startTitle(start)} has not finished`, why, href: "#/servers" };
-}
-
-/** Servers without a leader, or with unhealthy voters. */
-export function* serverNeeds(cluster: Cluster): Iterable<Need> {
-  const href = "#/servers";
-  for (const kind of KINDS) {
-    const { state, fresh } = cluster.raft[kind];
-    const { title, why = "" } = state;
-    const peers = fresh ?? sweepInstead(cluster, kind)?.servers;
-    const quorum = peers && quorumOf(peers);
-    if (NO_LEADER.test(why)) yield { tone: "bad", title: `${title} has no leader`, why, href };
-    else if (why.includes("is sealed"))
-      yield { tone: "bad", title: `${title} is sealed`, why, href };
-    else if (quorum && quorum.tone !== "ok")
-      yield { tone: quorum.tone, title: `${title} has unhealthy servers`, why: quorum.text, href };
-  }
 }

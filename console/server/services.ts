@@ -1,4 +1,6 @@
-import { askLogs, findLogs, isDenied, tailOf, titleOf } from "../../cli/nomad-logs.ts";
+import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
+import { NodeId } from "../../lambdas/contracts/ids.ts";
+import { hasFault, type ServiceRow } from "../../lambdas/contracts/services.ts";
 import {
   checksOf,
   type JobDetails,
@@ -7,34 +9,23 @@ import {
   readActions,
   readJobDetails,
   usageOf,
-} from "../../cli/service-details.ts";
-import { askJobs, jobNameOf, restartsOf, summaryOf, survivalOf } from "../../cli/services.ts";
-import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { hasFault, type ServiceRow } from "../../lambdas/contracts/services.ts";
+} from "../../views/service-details.ts";
+import {
+  askJobs,
+  jobNameOf,
+  restartsOf,
+  summaryOf,
+  survivalOf,
+  URGENT,
+} from "../../views/services.ts";
+import { askLogs, findLogs, isDenied, tailOf, titleOf } from "../../views/sources/logs.ts";
+import { describe, polled, Source } from "../../views/sources/source.ts";
+import type { Cluster } from "../../views/sources/watch.ts";
 import { card, link, type OpenPage, pathOf, time } from "./pages.ts";
-import { type Cluster, describe, polled, Source } from "./sources.ts";
-import type { Cell, Need, Page, Section, Table, Text, Tone } from "./view.ts";
+import type { Cell, Page, Section, Table, Text, Tone } from "./view.ts";
 
 const hrefOf = ({ namespace, jobId }: JobRef): string =>
   pathOf("services", `${namespace}/${jobId}`);
-
-/** These faults need a person. The others may pass with the next deployment or the next node. */
-const URGENT: Readonly<Record<string, string>> = {
-  down: "is down",
-  "crash-loop": "is in a crash loop",
-};
-
-/** The task groups that are down or in a crash loop. */
-export function* serviceNeeds({ sources }: Cluster): Iterable<Need> {
-  for (const row of sources.services.value?.services ?? []) {
-    const says = row.problems.map(({ code }) => URGENT[code]).find(Boolean);
-    if (!says) continue;
-    const why = row.problems.flatMap(({ code, text }) => (code === "blocked" ? [] : text));
-    const title = `Service ${jobNameOf(row)} ${says}`;
-    yield { tone: "bad", title, why: `Group ${row.group}: ${why.join("; ")}.`, href: hrefOf(row) };
-  }
-}
 
 /** All task groups, those with problems first. */
 export function servicesPage({ sources: { services } }: Cluster): OpenPage {

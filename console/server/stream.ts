@@ -1,8 +1,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { plain } from "../../lambdas/contracts/text.ts";
+import { describeNodes, poolsOf } from "../../views/node-states.ts";
+import type { Cluster } from "../../views/sources/watch.ts";
 import { type Actions, FORMS, whyReadOnly } from "./actions.ts";
 import { nodePage } from "./node-page.ts";
-import { poolsOf, seeNodes } from "./nodes.ts";
 import {
   deadLettersPage,
   type OpenPage,
@@ -14,7 +15,6 @@ import {
 } from "./pages.ts";
 import { serversPage } from "./servers.ts";
 import { servicePage, servicesPage } from "./services.ts";
-import type { Cluster } from "./sources.ts";
 import { statusOf } from "./status.ts";
 import type { Setup, Update, View } from "./view.ts";
 
@@ -39,7 +39,7 @@ export async function* streamUpdates(
   yield "retry: 1000\n\n";
   for (;;) {
     const now = new Date();
-    const nodes = seeNodes(cluster);
+    const nodes = describeNodes(cluster);
     const view: View = {
       setup: setupOf(cluster),
       status: statusOf(cluster, nodes, now, query.getAll("dismissed")),

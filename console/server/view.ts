@@ -1,3 +1,5 @@
+import type { NodeView, Pool, SourceState } from "../../views/types.ts";
+
 /** What the console's server sends to its page. Times are milliseconds since 1970. */
 
 /** A status colour. `idle` also stands for what is not known. */
@@ -69,58 +71,6 @@ export interface Action {
   readonly label: string;
   readonly runbook: string;
   readonly fields: Readonly<Record<string, string>>;
-}
-
-export interface SourceState {
-  readonly title: string;
-  readonly state: "live" | "reading" | "failed" | "not-asked";
-  readonly why?: string;
-  /** The time of its last answer, unless it is live. */
-  readonly asOf?: number;
-}
-
-/** Nomad's words where it has one. `in service` is what Auto Scaling says, when Nomad says nothing. */
-export type NodeState =
-  | "ready"
-  | "in service"
-  | "initializing"
-  | "ineligible"
-  | "draining"
-  | "leaving"
-  | "down"
-  | "other";
-
-export interface NodeView {
-  readonly id: string;
-  /** Shortened as Nomad does. */
-  readonly nomadId?: string;
-  readonly group?: string;
-  readonly zone?: string;
-  readonly state: NodeState;
-  readonly consul?: string;
-  readonly isOutdated: boolean;
-  readonly contradictions: readonly string[];
-  readonly work?: Work;
-}
-
-export interface Work {
-  readonly phases: readonly string[];
-  /** How many of the phases it has reached. */
-  readonly reached: number;
-  readonly phase: string;
-  readonly reason: string;
-  readonly isForced: boolean;
-  readonly waitsFor: string;
-  /** Missing when only the clean-up is left. */
-  readonly deadlineAt?: number;
-}
-
-export interface Pool {
-  readonly name: string;
-  readonly groups: readonly string[];
-  readonly size: number;
-  readonly away: number;
-  readonly mayBeAway: number;
 }
 
 export interface Text {

@@ -1,9 +1,10 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Browser } from "playwright-core";
-import { connectTable, readUnfinished } from "../../cli/table.ts";
+import { connectTable } from "../../cli/deployment.ts";
 import { LocalConfig } from "../../local/stack/config.ts";
 import { startLocalStack } from "../../local/stack/stack.ts";
+import { readUnfinished } from "../../views/sources/table.ts";
 import { launchChromium } from "../e2e/machinery/browser.ts";
 import { REPOSITORY } from "../e2e/machinery/processes.ts";
 import { instanceIds, spawnConsole, ZONES } from "../helpers/console.ts";

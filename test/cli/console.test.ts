@@ -8,15 +8,10 @@ import { createGunzip } from "node:zlib";
 import { PutCommand } from "@aws-sdk/lib-dynamodb";
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { openConsole } from "../../cli/commands/console.ts";
-import { askServer, readConsul } from "../../cli/commands/nodes.ts";
-import { heardFrom } from "../../cli/compare-nodes.ts";
-import { readStoredServices } from "../../cli/services.ts";
-import { connectTable, readRotations, readSweepReport } from "../../cli/table.ts";
-import { poolsOf, seeNodes } from "../../console/server/nodes.ts";
+import { connectTable } from "../../cli/deployment.ts";
 import { runPage, unplacedCard } from "../../console/server/pages.ts";
 import { startConsole } from "../../console/server/server.ts";
 import { serversPage } from "../../console/server/servers.ts";
-import { type Cluster, type Deployment, watchCluster } from "../../console/server/sources.ts";
 import { statusOf } from "../../console/server/status.ts";
 import type { Update } from "../../console/server/view.ts";
 import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
@@ -33,6 +28,13 @@ import {
 } from "../../lambdas/contracts/table.ts";
 import { DEFAULT_LOCAL_CONFIG, LocalRotate } from "../../local/stack/config.ts";
 import { LOCAL_BUS, type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
+import { describeNodes, poolsOf } from "../../views/node-states.ts";
+import { readStoredServices } from "../../views/services.ts";
+import { answered } from "../../views/sources/answer.ts";
+import { readConsul } from "../../views/sources/nodes.ts";
+import { askServer } from "../../views/sources/servers.ts";
+import { readRotations, readSweepReport } from "../../views/sources/table.ts";
+import { type Cluster, type Deployment, watchCluster } from "../../views/sources/watch.ts";
 import { ID, record, unplacedJob } from "../helpers/cli.ts";
 import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { drover } from "./in-process.ts";
@@ -69,7 +71,7 @@ beforeAll(async () => {
   endSweeps();
   // The agents of the model join Consul one by one.
   const agents = async () =>
-    heardFrom(await askServer("consul", variables, readConsul))?.filter(
+    answered(await askServer("consul", variables, readConsul))?.filter(
       ({ health }) => health === "passing",
     );
   await vi.waitUntil(async () => (await agents())?.length === 3, 600_000);
@@ -85,7 +87,7 @@ afterEach(() => {
 describe("what the console shows", () => {
   const watch = (change: Partial<Deployment> = {}) => watchCluster({ ...deployment, ...change });
   function shown(cluster: Cluster) {
-    const nodes = seeNodes(cluster);
+    const nodes = describeNodes(cluster);
     return {
       ...statusOf(cluster, nodes, new Date()),
       nodes: nodes.map(({ view }) => view),

@@ -1,5 +1,4 @@
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
-import { isOver } from "../../cli/commands/history.ts";
 import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { assertAllWell, Narrator, type Subject } from "../../local/demo/narrator.ts";
@@ -9,6 +8,7 @@ import { JOIN_MOMENTS, join, launch } from "../../local/demo/stories.ts";
 import { watch } from "../../local/demo/watch.ts";
 import type { LocalStack } from "../../local/stack/stack.ts";
 import { VaultModel } from "../../local/vault/model.ts";
+import { isOver } from "../../views/sources/journals.ts";
 import { type CliRun, runCli } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
 

@@ -4,12 +4,12 @@ import { DeleteCommand, DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { judgeRelease } from "../../cli/doctor/deployment.ts";
 import type { Finding } from "../../cli/doctor/finding.ts";
-import { readSweepReport } from "../../cli/table.ts";
 import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
 import { CONTROL_ITEM } from "../../lambdas/contracts/table.ts";
 import { ISOLATED_SUBNET, PUBLIC_SUBNET } from "../../local/aws/ec2/network.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
+import { readSweepReport } from "../../views/sources/table.ts";
 import { runCli } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
 

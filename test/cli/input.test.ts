@@ -7,11 +7,10 @@ import { afterAll, describe, expect, it } from "vitest";
 import { stringify } from "yaml";
 import { eventToPut, readEvent } from "../../cli/commands/put-event.ts";
 import { readPastTime, readTokenFile } from "../../cli/input.ts";
-import { formatTime } from "../../cli/output.ts";
 import { configWarnings } from "../../infra/config-warnings.ts";
 import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { decodeText, parseYaml, readTextFile } from "../../lambdas/contracts/text-file.ts";
-import { secondsOf } from "../../lambdas/contracts/time.ts";
+import { formatTime, secondsOf } from "../../lambdas/contracts/time.ts";
 
 const TOKEN = "00000000-1111-4222-8333-444444444444";
 const sample = (name) => join(import.meta.dirname, "../fixtures/input", name);

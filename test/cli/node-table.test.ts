@@ -1,7 +1,8 @@
 import { describe, expect, it } from "vitest";
-import { statusRow } from "../../cli/commands/status.ts";
-import { compareNodes, type Said, sideBySide } from "../../cli/compare-nodes.ts";
 import type { Reason } from "../../lambdas/contracts/events.ts";
+import { compareNodes, sideBySide } from "../../views/nodes.ts";
+import type { Answer } from "../../views/sources/answer.ts";
+import { statusRow } from "../../views/work.ts";
 import {
   consulNode,
   type Heard,
@@ -87,6 +88,14 @@ describe("what is said of the same node stands in one row", () => {
   });
 });
 
+it("a Consul node belongs to the instance in its metadata, as it does for the sweep", () => {
+  const consul = [consulNode(ID, { meta: { instance_id: OTHER } })];
+  expect(together({ instances: [instance()], consul })).toEqual({
+    [ID]: [],
+    [OTHER]: [`consul ${ID}`],
+  });
+});
+
 it("a host name that is used again belongs to the younger record", () => {
   const seen = { consulNode: { name: HOST, id: null } };
   const records = [
@@ -149,8 +158,8 @@ const neighbour = {
   consul: [consulNode(OTHER)],
 };
 
-const NOT_ASKED: Said<never> = { kind: "not-asked", because: "it is not set" };
-const FAILED: Said<never> = { kind: "failed", error: new Error("no answer") };
+const NOT_ASKED: Answer<never> = { kind: "not-asked", because: "it is not set" };
+const FAILED: Answer<never> = { kind: "failed", error: new Error("no answer") };
 
 /** What is marked about one node beside its sound neighbour. */
 function marked({ instances = [], nomad = [], consul = [], ...heard }: Heard): string[] {
@@ -246,7 +255,7 @@ describe("a disagreement is marked", () => {
 });
 
 describe("a source that gave no answer disagrees with nobody", () => {
-  it.each<[string, Said<never>]>([
+  it.each<[string, Answer<never>]>([
     ["not asked", NOT_ASKED],
     ["failed", FAILED],
   ])("%s", (_, silent) => {
@@ -278,7 +287,7 @@ const NOW = new Date("2025-12-31T23:58:00Z");
 function row(reasons: readonly Reason[], change: object = {}) {
   const intents = reasons.map((reason) => intentOf(reason));
   const cells = statusRow(record(undefined, { intents, ...change }), NOW);
-  const [node, group, flow, phase, reason, how, deadline, waitsFor] = cells;
+  const { node, group, flow, step: phase, reasons: reason, type: how, deadline, waitsFor } = cells;
   return { node, group, flow, phase, reason, how, deadline, waitsFor };
 }
 

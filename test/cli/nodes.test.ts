@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { instanceIdOf } from "../../cli/node-names.ts";
+import { instanceIdOf } from "../../views/node-names.ts";
 import { type CliWorld, record, startCliWorld } from "../helpers/cli.ts";
 import { drover, rowsOf } from "./in-process.ts";
 

@@ -1,6 +1,4 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { rotationRow } from "../../cli/commands/rotations.ts";
-import { formatTime } from "../../cli/output.ts";
 import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
 import { parseMessage } from "../../lambdas/contracts/messages.ts";
 import {
@@ -8,7 +6,9 @@ import {
   type RotationLine,
   type WatchItem,
 } from "../../lambdas/contracts/rotation-item.ts";
+import { formatTime } from "../../lambdas/contracts/time.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
+import { rotationRow } from "../../views/rotations.ts";
 import { type CliWorld, startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
 
@@ -266,7 +266,7 @@ const DAY = 86_400;
 function row(change: object) {
   const name = "nomad-token";
   const record = RotationItem.parse({ name, kind: "vault-token", version: 1, ...change });
-  const [, kind, age, next, state, waitsFor] = rotationRow(record, NOW);
+  const { kind, age, next, state, waitsFor } = rotationRow(record, NOW);
   return { kind, age, next, state, waitsFor };
 }
 

@@ -1,9 +1,10 @@
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { follow } from "../../cli/commands/history.ts";
-import { formatPlan, progressOf } from "../../cli/commands/runs.ts";
-import { planOf } from "../../cli/dry-run-plan.ts";
+import { formatPlan } from "../../cli/commands/runs.ts";
 import { runProgress } from "../../lambdas/contracts/run-progress.ts";
 import { CODES } from "../../lambdas/contracts/table.ts";
+import { planOf } from "../../views/dry-run-plan.ts";
+import { progressOf } from "../../views/runs.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";

@@ -1,12 +1,12 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { modeLines } from "../../cli/commands/mode.ts";
-import { runJournal } from "../../cli/commands/runs.ts";
-import { connectTable } from "../../cli/table.ts";
+import { connectTable } from "../../cli/deployment.ts";
 import { ModeItem } from "../../lambdas/contracts/mode.ts";
 import { createRuns } from "../../lambdas/run-runbook/clients/runs.ts";
 import { PACE } from "../../local/demo/stage.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
+import { runJournal } from "../../views/sources/journals.ts";
 import { drover, rowsOf } from "./in-process.ts";
 
 const [FIRST = "", SECOND = ""] = DEFAULT_LOCAL_CONFIG.groups[0]?.instances ?? [];

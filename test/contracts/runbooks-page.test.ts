@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
-import { exampleOf, fieldsOf } from "../../cli/commands/run.ts";
+import { exampleOf, fieldsOf } from "../../cli/runbooks.ts";
 import { RUNBOOK_NAMES, RUNBOOKS } from "../../lambdas/contracts/runbooks.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 

@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { exampleOf, fieldsOf } from "../../cli/commands/run.ts";
+import { exampleOf, fieldsOf } from "../../cli/runbooks.ts";
 import { parseMessage } from "../../lambdas/contracts/messages.ts";
 import { RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
 import {

@@ -4,14 +4,6 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { PutCommand } from "@aws-sdk/lib-dynamodb";
-import {
-  type ConsulView,
-  compareNodes,
-  type GroupInstance,
-  type NomadView,
-  type Said,
-  type Sources,
-} from "../../cli/compare-nodes.ts";
 import { createCapacityRecord } from "../../lambdas/clients/aws/capacity.ts";
 import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
 import { createJobsRecord, createJournal, toNodeItem } from "../../lambdas/clients/aws/records.ts";
@@ -31,6 +23,9 @@ import { startAwsFace } from "../../local/aws/http.ts";
 import { RealClock } from "../../local/clock.ts";
 import { ModelCluster } from "../../local/cluster.ts";
 import { startNomadFace } from "../../local/nomad/http.ts";
+import { compareNodes } from "../../views/nodes.ts";
+import type { Answer } from "../../views/sources/answer.ts";
+import type { ConsulView, GroupInstance, NomadView, Sources } from "../../views/sources/nodes.ts";
 
 /** Half of what a process of the CLI costs is compiling: what one has compiled serves the next. */
 export const NODE_COMPILE_CACHE = join(tmpdir(), "drover-compiled");
@@ -166,7 +161,7 @@ export function unplacedJob(checkedAt: Date) {
   return { version: 0, checkedAt, jobs, groups: [], unneeded: [], kept: [] };
 }
 
-const said = <Value>(value: Value): Said<Value> => ({ kind: "said", value });
+const said = <Value>(value: Value): Answer<Value> => ({ kind: "said", value });
 
 /** What was heard; a source that is left out was asked and knows nothing. */
 export interface Heard {

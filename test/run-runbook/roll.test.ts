@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { progressOf } from "../../cli/commands/runs.ts";
 import { CODES, RUNS_PARTITION, TABLE } from "../../lambdas/contracts/table.ts";
 import type { MachineImage } from "../../local/machines/world.ts";
+import { progressOf } from "../../views/runs.ts";
 import { LAUNCH_HOOK, startSweeping, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { type RunbookOptions, Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";

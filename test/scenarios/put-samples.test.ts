@@ -1,11 +1,12 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { describe, expect, it } from "vitest";
-import { busEntry, eventToPut } from "../../cli/commands/put-event.ts";
-import { UserError } from "../../cli/output.ts";
+import { busEntry } from "../../cli/bus.ts";
+import { eventToPut } from "../../cli/commands/put-event.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { TIMINGS } from "../../lambdas/contracts/time.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import type { ModelCluster } from "../../local/cluster.ts";
+import { UserError } from "../../views/errors.ts";
 import { type HealOptions, HealWorld, type Sweeping, startSweeping } from "../helpers/launches.ts";
 import { GROUP } from "../helpers/scenario.ts";
 

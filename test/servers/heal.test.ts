@@ -1,10 +1,10 @@
 import { describe, expect, it } from "vitest";
 import { checkServerHealth } from "../../cli/doctor/cluster.ts";
-import { readServerHealth, serverProblems } from "../../cli/server-health.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { PRODUCTS } from "../../lambdas/contracts/snapshots.ts";
 import { addSeconds } from "../../lambdas/contracts/time.ts";
 import { LOCAL_TABLE } from "../../local/stack/stack.ts";
+import { readServerHealth, serverProblems } from "../../views/servers.ts";
 import { callsToTry } from "../helpers/crash.ts";
 import { Servers } from "../helpers/servers.ts";
 

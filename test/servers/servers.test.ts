@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
-import { statusRow } from "../../cli/commands/status.ts";
 import { parseMessage } from "../../lambdas/contracts/messages.ts";
 import { METRICS } from "../../lambdas/contracts/names.ts";
 import { SERVER_HOOK_SECONDS } from "../../lambdas/contracts/time.ts";
+import { statusRow } from "../../views/work.ts";
 import { callsToTry } from "../helpers/crash.ts";
 import { Servers } from "../helpers/servers.ts";
 
@@ -244,7 +244,7 @@ describe("a server that Auto Scaling ends", () => {
     world.servers.rafts.nomad.stop(other);
     await world.clock.advance(300);
     const record = world.record(id);
-    expect(record && statusRow(record, world.clock.now()).join(" | ")).toMatch(
+    expect(record && Object.values(statusRow(record, world.clock.now())).join(" | ")).toMatch(
       /local-servers \| drain-server .* none \| it needs 3 other healthy servers, and there are 2/,
     );
     release(world, other);

@@ -1,6 +1,5 @@
 import { QueryCommand } from "@aws-sdk/lib-dynamodb";
 import { describe, expect, it } from "vitest";
-import { openJournal } from "../../../cli/table.ts";
 import { RotationName } from "../../../lambdas/contracts/config/rotation.ts";
 import { TickId } from "../../../lambdas/contracts/ids.ts";
 import { AttemptId, RotationLine } from "../../../lambdas/contracts/rotation-item.ts";
@@ -10,6 +9,7 @@ import {
   createRotations,
 } from "../../../lambdas/rotate-tokens/clients/records.ts";
 import { newRecord, type RotationRecord } from "../../../lambdas/rotate-tokens/ports.ts";
+import { openJournal } from "../../../views/sources/table.ts";
 import { at, TABLES } from "../../helpers/aws.ts";
 
 const NAME = RotationName.parse("vault-token");

@@ -1,5 +1,4 @@
 import { beforeAll, describe, expect, test } from "vitest";
-import { askServer } from "../../../cli/commands/nodes.ts";
 import { readRaft } from "../../../lambdas/clients/raft.ts";
 import type { ConsulAgents } from "../../../lambdas/contracts/config/rotation.ts";
 import { NodeId } from "../../../lambdas/contracts/ids.ts";
@@ -8,6 +7,7 @@ import {
   type AgentTokens,
   createAgentTokens,
 } from "../../../lambdas/rotate-tokens/kinds/consul-agent-tokens.ts";
+import { askServer } from "../../../views/sources/servers.ts";
 import { UNKNOWN } from "../shared.ts";
 import { type ConsulCluster, consulOf, consulOperator, serfHealth } from "./cluster.ts";
 

@@ -1,14 +1,14 @@
-import type { ApiHttp } from "../lambdas/clients/http/api.ts";
-import type { Variables } from "../lambdas/clients/http/variables.ts";
+import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
+import type { Variables } from "../../lambdas/clients/http/variables.ts";
 import {
   type JobAllocation,
   type LogRef,
   readJobAllocations,
   readLog,
-} from "../lambdas/clients/nomad/job-details.ts";
-import { askServer } from "./commands/nodes.ts";
-import type { Said } from "./compare-nodes.ts";
-import type { JobRef } from "./service-details.ts";
+} from "../../lambdas/clients/nomad/job-details.ts";
+import type { JobRef } from "../service-details.ts";
+import type { Answer } from "./answer.ts";
+import { askServer } from "./servers.ts";
 
 /** One log of one task of a job. */
 export interface TaskLog extends LogRef {
@@ -24,7 +24,7 @@ export const MAX_LOGS = 40;
 export function askLogs<Value>(
   variables: Variables,
   read: (http: ApiHttp) => Promise<Value>,
-): Promise<Said<Value>> {
+): Promise<Answer<Value>> {
   const access = { rights: "read-job and read-logs", sockets: MAX_LOGS + 1 };
   return askServer("nomad", variables, read, access);
 }

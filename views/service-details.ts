@@ -13,7 +13,7 @@ import type { NodeItem } from "../lambdas/contracts/node-item.ts";
 import type { ServiceRow } from "../lambdas/contracts/services.ts";
 import { oneLine } from "../lambdas/contracts/text.ts";
 import { jobNameOf } from "./services.ts";
-import { readRuns, readUnfinished, type TableConnection } from "./table.ts";
+import { readRuns, readUnfinished, type TableConnection } from "./sources/table.ts";
 
 export type JobRef = Pick<ServiceRow, "namespace" | "jobId">;
 

@@ -1,9 +1,11 @@
 import type { Variables } from "../lambdas/clients/http/variables.ts";
+import { instanceOf } from "../lambdas/cluster/identity.ts";
 import { InstanceId } from "../lambdas/contracts/ids.ts";
-import { askServer, readNomad } from "./commands/nodes.ts";
-import { heardFrom } from "./compare-nodes.ts";
-import { explain, UserError } from "./output.ts";
-import { readRecords, type TableConnection } from "./table.ts";
+import { explain, UserError } from "./errors.ts";
+import { answered } from "./sources/answer.ts";
+import { readNomad } from "./sources/nodes.ts";
+import { askServer } from "./sources/servers.ts";
+import { readRecords, type TableConnection } from "./sources/table.ts";
 
 /** Nomad prints ids with 8 digits. A shorter prefix could be a mistyped name. */
 const SHORT_ID_LENGTH = 8;
@@ -23,11 +25,11 @@ export async function instanceIdOf(
   const said = await askServer("nomad", variables, (http) =>
     readNomad(http, new Set(), ({ id, name }) => name === word || isId(id)),
   );
-  const all = heardFrom(said) ?? [];
+  const all = answered(said) ?? [];
   // Host names are reused, so a node that is gone can still have the name.
   const living = all.filter(({ name, status }) => name !== word || status !== "down");
   const nodes = living.length > 0 ? living : all;
-  const reported = nodes.map((node) => node.instanceId ?? InstanceId.safeParse(node.name).data);
+  const reported = nodes.map((node) => instanceOf(node));
   const found = new Set<string>(reported.flatMap((id) => id ?? []));
   const needsRecords =
     said.kind === "said" ? reported.includes(undefined) : /^[\da-f-]+$/.test(word);

@@ -1,19 +1,20 @@
-import { typeOf, waitsFor } from "../../cli/commands/status.ts";
-import { type ComparedNode, compareNodes, consulText, type Said } from "../../cli/compare-nodes.ts";
-import { readScalingGroup } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { nodesOf } from "../../lambdas/contracts/config/groups.ts";
-import { isInService, isTerminating, lifecycleOf } from "../../lambdas/contracts/lifecycle.ts";
-import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
-import type { Cluster } from "./sources.ts";
-import type { NodeState, NodeView, Pool, Work } from "./view.ts";
+import { readScalingGroup } from "../lambdas/clients/aws/auto-scaling.ts";
+import { hasReached } from "../lambdas/cluster/phase.ts";
+import { nodesOf } from "../lambdas/contracts/config/groups.ts";
+import { isInService, isTerminating, lifecycleOf } from "../lambdas/contracts/lifecycle.ts";
+import { type ComparedNode, compareNodes, consulText } from "./nodes.ts";
+import type { Answer } from "./sources/answer.ts";
+import type { Cluster } from "./sources/watch.ts";
+import type { NodeState, NodeView, Pool } from "./types.ts";
+import { workOf } from "./work.ts";
 
 /** What the sources say about a node, and what the browser gets of it. */
-export interface SeenNode extends ComparedNode {
+export interface DescribedNode extends ComparedNode {
   readonly view: NodeView;
 }
 
 /** Every node as `drover nodes` compares them. A stale answer is still shown, but contradicts nobody. */
-export function seeNodes(cluster: Cluster): SeenNode[] {
+export function describeNodes(cluster: Cluster): DescribedNode[] {
   const { groups, nomad, consul, outdated, work } = cluster.sources;
   const members = (groups.value ?? [])
     .map(readScalingGroup)
@@ -58,18 +59,20 @@ export function seeNodes(cluster: Cluster): SeenNode[] {
   });
 }
 
-function said<Value>(value: Value | undefined): Said<Value> {
+function said<Value>(value: Value | undefined): Answer<Value> {
   return value ? { kind: "said", value } : { kind: "not-asked", because: "it has not answered" };
 }
 
 /** Records are read more often than Nomad, and also where Nomad is out of reach. Only Nomad makes a node `ready`. */
 function stateOf({ instance, nomad, record }: ComparedNode, isNomadLive: boolean): NodeState {
   const node = isNomadLive ? nomad[0] : undefined;
-  const { drain, emptyAt, ineligibleAt, replacedAt, goneAt, heal } =
-    record && !record.finished ? record.progress : {};
+  const progress = record && !record.finished ? record.progress : {};
+  const { ineligibleAt, replacedAt, goneAt, heal } = progress;
+  const isEmpty = hasReached(progress, "empty");
   const { stage } = lifecycleOf(instance?.lifecycleState);
-  if (!emptyAt && !goneAt && (drain || node?.isDraining)) return "draining";
-  if (stage === "terminating" || replacedAt || goneAt || (emptyAt && !instance)) return "leaving";
+  if (!isEmpty && !goneAt && (hasReached(progress, "draining") || node?.isDraining))
+    return "draining";
+  if (stage === "terminating" || replacedAt || goneAt || (isEmpty && !instance)) return "leaving";
   if (stage === "launching" || node?.status === "initializing") return "initializing";
   if (node ? node.status !== "ready" : heal?.condition?.confirmedAt) return "down";
   if (ineligibleAt || node?.isEligible === false) return "ineligible";
@@ -77,62 +80,8 @@ function stateOf({ instance, nomad, record }: ComparedNode, isNomadLive: boolean
   return stage === "in-service" ? "in service" : "other";
 }
 
-function workOf(record: NodeItem): Work {
-  const phases = Object.entries(phasesOf(record));
-  const reached = phases.findLastIndex(([, proof]) => proof) + 1;
-  const [phase = "waiting"] = phases[reached - 1] ?? [];
-  const { remaining, emptyAt, goneAt, keptUntil } = record.progress;
-  const left = remaining?.length;
-  const reasons = record.intents.map(({ reason, asked, scaleIn }) =>
-    scaleIn ? "scale-in" : asked ? `asked to ${asked.action}` : reason,
-  );
-  return {
-    phases: phases.map(([name]) => name),
-    reached,
-    phase: phase === "draining" && left ? `draining, ${left} left` : phase,
-    reason: [...new Set(reasons)].join(", "),
-    isForced: typeOf(record) === "forced",
-    waitsFor: waitsFor(record),
-    deadlineAt: (emptyAt || goneAt) && !keptUntil ? undefined : record.deadlineAt.getTime(),
-  };
-}
-
-/** The phases of the work in their order, each with what proves that it is reached. */
-function phasesOf({ flow, progress, intents, waiting }: NodeItem): Record<string, unknown> {
-  const { join, heal } = progress;
-  const isHookOver = intents.some(({ hook }) => hook?.over);
-  switch (flow) {
-    case "drain-client": {
-      const cordon = { cordoned: progress.ineligibleAt };
-      const drain = { ...cordon, draining: progress.drain, empty: progress.emptyAt };
-      const isOnly = (action: string) => intents.every(({ asked }) => asked?.action === action);
-      if (isOnly("cordon")) return cordon;
-      if (isOnly("drain")) return drain;
-      return { ...drain, terminating: isHookOver || progress.replacedAt, gone: progress.goneAt };
-    }
-    case "join-client":
-      return {
-        launched: true,
-        introduced: join?.introduced,
-        "in Nomad": join?.nomadReadyAt,
-        "in Consul": join?.consulAliveAt,
-        decided: isHookOver,
-      };
-    case "heal-node":
-      return {
-        diagnosing: true,
-        unhealthy: heal?.condition?.confirmedAt,
-        restarting: heal?.restart,
-        restarted: heal?.restart?.endedAt,
-        replacing: heal?.handedOverAt,
-      };
-    default:
-      return { [waiting?.step ?? "starting"]: true };
-  }
-}
-
 /** The pools, with how many nodes each lacks. The functions decide by a count of their own, from current answers. */
-export function poolsOf({ config, sources }: Cluster, nodes: readonly SeenNode[]): Pool[] {
+export function poolsOf({ config, sources }: Cluster, nodes: readonly DescribedNode[]): Pool[] {
   const found = sources.groups.value?.map(readScalingGroup);
   if (!found) return [];
   const serving: NodeState = sources.nomad.fresh ? "ready" : "in service";

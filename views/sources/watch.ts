@@ -1,18 +1,31 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { CloudWatchClient, paginateDescribeAlarms } from "@aws-sdk/client-cloudwatch";
 import { EC2Client } from "@aws-sdk/client-ec2";
-import { askServer, readConsul, readNomad } from "../../cli/commands/nodes.ts";
-import { ask, heardFrom, type NomadView, type Said } from "../../cli/compare-nodes.ts";
+import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
+import { createCompute } from "../../lambdas/clients/aws/ec2.ts";
+import { findOlder, findOutdated } from "../../lambdas/clients/aws/outdated.ts";
 import {
-  type FunctionQueue,
-  findQueues,
-  openSqs,
-  readDeadLetterQueue,
-} from "../../cli/dead-letters.ts";
-import { explain, UserError } from "../../cli/output.ts";
-import { readServerHealth } from "../../cli/server-health.ts";
-import { openServices } from "../../cli/services.ts";
+  createFirstStartRecord,
+  createJobsRecord,
+  readNodeRecords,
+} from "../../lambdas/clients/aws/records.ts";
+import type { ServerKind, Variables } from "../../lambdas/clients/http/variables.ts";
+import { readRaft } from "../../lambdas/clients/raft.ts";
+import { instanceOf } from "../../lambdas/cluster/identity.ts";
+import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
+import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { isAlarmOf } from "../../lambdas/contracts/functions.ts";
+import { GroupName, NodeId } from "../../lambdas/contracts/ids.ts";
+import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import type { SweepReport } from "../../lambdas/contracts/table.ts";
+import { UserError } from "../errors.ts";
+import { readServerHealth } from "../servers.ts";
+import { openServices } from "../services.ts";
+import { readCapacity } from "../unplaced.ts";
+import { type FunctionQueue, findQueues, openSqs, readDeadLetterQueue } from "./dead-letters.ts";
+import { type NomadView, readConsul, readNomad } from "./nodes.ts";
+import { askServer } from "./servers.ts";
+import { polled, Source } from "./source.ts";
 import {
   readMode,
   readRecord,
@@ -22,26 +35,7 @@ import {
   readUnfinished,
   readWatch,
   type TableConnection,
-} from "../../cli/table.ts";
-import { readCapacity } from "../../cli/waiting-work.ts";
-import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { createCompute } from "../../lambdas/clients/aws/ec2.ts";
-import { findOlder, findOutdated } from "../../lambdas/clients/aws/outdated.ts";
-import {
-  createFirstStartRecord,
-  createJobsRecord,
-  readNodeRecords,
-} from "../../lambdas/clients/aws/records.ts";
-import { NoAnswer } from "../../lambdas/clients/http/transport.ts";
-import type { ServerKind, Variables } from "../../lambdas/clients/http/variables.ts";
-import { readRaft } from "../../lambdas/clients/raft.ts";
-import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { isAlarmOf } from "../../lambdas/contracts/functions.ts";
-import { GroupName, NodeId } from "../../lambdas/contracts/ids.ts";
-import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
-import { oneLine } from "../../lambdas/contracts/text.ts";
-import type { SourceState } from "./view.ts";
+} from "./table.ts";
 
 /** The deployment that a console shows. */
 export interface Deployment {
@@ -54,90 +48,10 @@ export interface Deployment {
   readonly mayAct: boolean;
 }
 
-/** The AWS SDK would wait for ever on a connection that a sleeping laptop has lost. */
-const TIMEOUT_SECONDS = 30;
-/** An answer is stale when the next one is so much overdue. */
-const LATE_SECONDS = 10;
-
-/** Something that is read again and again while a browser looks, and keeps its last answer when it fails. */
-export class Source<Value> {
-  /** The last answer, however old. */
-  value: Value | undefined;
-  readonly #title: string;
-  readonly #everySeconds: number;
-  readonly #read: () => Promise<Said<Value>>;
-  #said: Said<Value> | undefined;
-  #answeredAt: number | undefined;
-  #dueAt = 0;
-  #reading: Promise<void> | undefined;
-
-  constructor(title: string, everySeconds: number, read: () => Promise<Said<Value>>) {
-    this.#title = title;
-    this.#everySeconds = everySeconds;
-    this.#read = read;
-  }
-
-  /** Reads if that is due. @returns the read that is under way, which never fails. */
-  refresh(): Promise<void> | undefined {
-    if (Date.now() >= this.#dueAt) this.#reading ??= this.#ask();
-    return this.#reading;
-  }
-
-  /** Makes the next read due now. */
-  expire(): void {
-    if (this.#said?.kind === "said") this.#dueAt = 0;
-  }
-
-  /** The last answer, unless it is stale. */
-  get fresh(): Value | undefined {
-    const seconds = (Date.now() - (this.#answeredAt ?? 0)) / 1_000;
-    return this.#said && seconds <= this.#everySeconds + LATE_SECONDS
-      ? heardFrom(this.#said)
-      : undefined;
-  }
-
-  /** Whether the server has not answered at all, not even with a refusal. */
-  get isSilent(): boolean {
-    return this.#said?.kind === "failed" && this.#said.error.cause instanceof NoAnswer;
-  }
-
-  get state(): SourceState {
-    const [title, said, asOf] = [this.#title, this.#said, this.#answeredAt];
-    if (said?.kind === "not-asked") return { title, state: "not-asked", why: said.because };
-    if (said?.kind === "failed") return { title, state: "failed", why: describe(said.error), asOf };
-    return this.fresh === undefined ? { title, state: "reading", asOf } : { title, state: "live" };
-  }
-
-  async #ask(): Promise<void> {
-    const error = new UserError(`no answer within ${TIMEOUT_SECONDS} s`);
-    const timeout = sleep(TIMEOUT_SECONDS * 1_000, { kind: "failed", error } as const, {
-      ref: false,
-    });
-    const said = await Promise.race([this.#read(), timeout]);
-    if (said.kind === "said") [this.value, this.#answeredAt] = [said.value, Date.now()];
-    this.#said = said;
-    this.#dueAt = Date.now() + (said.kind === "failed" ? LATE_SECONDS : this.#everySeconds) * 1_000;
-    this.#reading = undefined;
-  }
-}
-
-/** A source from a reader that throws. */
-export function polled<Value>(title: string, everySeconds: number, read: () => Promise<Value>) {
-  return new Source(title, everySeconds, () => ask(read));
-}
-
-/** An error as a sentence. Those of AWS are about the user's credentials here, not about a function's role. */
-export function describe(error: Error): string {
-  const { cause } = error;
-  const isOfAws =
-    cause instanceof Error && ("$metadata" in cause || cause.name === "CredentialsProviderError");
-  return oneLine(explain(isOfAws ? cause : error), 500);
-}
-
 /** A deployment with all that is known about it. All browsers share it. */
 export type Cluster = ReturnType<typeof watchCluster>;
 
-/** Connects the CLI's readers. Each source fails by itself, since a user may lack one permission or one route. */
+/** Polls the readers that the commands use. Each source fails by itself, since a user may lack one permission or one route. */
 export function watchCluster(deployment: Deployment) {
   const { config, table, variables } = deployment;
   const [autoScaling, ec2, cloudWatch, sqs] = [
@@ -199,7 +113,7 @@ export function watchCluster(deployment: Deployment) {
     const agents = [...(nomad.value ?? []), ...(consul.value ?? [])];
     const all = new Set([
       ...members.map((each) => each.InstanceId),
-      ...agents.map(({ name }) => name),
+      ...agents.map(({ name }) => instanceOf({ name }) ?? name),
     ]);
     const ids = [...all].flatMap((id) => NodeId.safeParse(id).data ?? []);
     const found = new Map<NodeId, NodeItem>();
@@ -285,4 +199,12 @@ export function watchCluster(deployment: Deployment) {
     sqs,
     compute: createCompute(ec2, { now: () => new Date() }),
   };
+}
+
+/** The sweep runs inside the VPC, and sees Nomad's servers where a laptop does not. */
+export function sweepInstead(
+  { raft, sources }: Cluster,
+  kind: ServerKind,
+): SweepReport | undefined {
+  return kind === "nomad" && raft.nomad.state.why ? sources.control.value?.sweep : undefined;
 }

@@ -1,6 +1,5 @@
-import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import {
-  DynamoDBDocumentClient,
+  type DynamoDBDocumentClient,
   GetCommand,
   paginateQuery,
   paginateScan,
@@ -9,15 +8,14 @@ import {
   type ScanCommandInput,
 } from "@aws-sdk/lib-dynamodb";
 import * as z from "zod";
-import { nodeKey } from "../lambdas/clients/aws/records.ts";
-import { RotationName } from "../lambdas/contracts/config/rotation.ts";
-import { FINISHED_WITHOUT_CODE, type Raw } from "../lambdas/contracts/formats.ts";
-import { GroupName, NodeId, RunId } from "../lambdas/contracts/ids.ts";
-import { ModeItem } from "../lambdas/contracts/mode.ts";
-import { ENVIRONMENT } from "../lambdas/contracts/names.ts";
-import { NodeItem } from "../lambdas/contracts/node-item.ts";
-import { RotationItem, WatchItem } from "../lambdas/contracts/rotation-item.ts";
-import { RunItem } from "../lambdas/contracts/run-item.ts";
+import { nodeKey } from "../../lambdas/clients/aws/records.ts";
+import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
+import { FINISHED_WITHOUT_CODE, type Raw } from "../../lambdas/contracts/formats.ts";
+import { GroupName, NodeId, RunId } from "../../lambdas/contracts/ids.ts";
+import { ModeItem } from "../../lambdas/contracts/mode.ts";
+import { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import { RotationItem, WatchItem } from "../../lambdas/contracts/rotation-item.ts";
+import { RunItem } from "../../lambdas/contracts/run-item.ts";
 import {
   CODES,
   CONTROL_ITEM,
@@ -32,22 +30,17 @@ import {
   TABLE,
   UNFINISHED_PARTITIONS,
   WATCH_ITEM,
-} from "../lambdas/contracts/table.ts";
-import { redact } from "../lambdas/contracts/text.ts";
-import { addSeconds, Instant, TIMINGS } from "../lambdas/contracts/time.ts";
-import { allReadable, fromStored, reportingUnreadable } from "../lambdas/engine/stored.ts";
-import { printError, UserError } from "./output.ts";
+} from "../../lambdas/contracts/table.ts";
+import { redact } from "../../lambdas/contracts/text.ts";
+import { addSeconds, Instant, TIMINGS } from "../../lambdas/contracts/time.ts";
+import { allReadable, fromStored, reportingUnreadable } from "../../lambdas/engine/stored.ts";
 
 /** Drover's table and a client to read it with. */
 export interface TableConnection {
   readonly table: string;
   readonly documents: DynamoDBDocumentClient;
-}
-
-/** Commands get theirs from `findDeployment`. @param table without one, that of the variable which the local stack sets. */
-export function connectTable(table = process.env[ENVIRONMENT.table]): TableConnection {
-  if (!table) throw new UserError(`${ENVIRONMENT.table} is not set`);
-  return { table, documents: DynamoDBDocumentClient.from(new DynamoDBClient({})) };
+  /** Tells the user about an unreadable item or a slow scan. */
+  readonly warn?: (text: string) => void;
 }
 
 /** A line is stored when its pass ends, which is at most a lease after its time. Clocks differ, too. */
@@ -79,7 +72,7 @@ export function openJournal<Line>(
     }
     const news = items.filter((item) => !seen.has(item[TABLE.sortKey]));
     for (const item of news) seen.add(item[TABLE.sortKey]);
-    return readable(schema, news);
+    return readable(connection, schema, news);
   };
 }
 
@@ -107,6 +100,7 @@ export async function readUnfinished(connection: TableConnection): Promise<NodeI
       ),
   );
   return readable(
+    connection,
     NodeItem,
     items.filter((item) => item !== undefined),
   )
@@ -122,13 +116,13 @@ async function readItem({ documents, table }: TableConnection, key: Record<strin
 /** The records of all rotations, by name. */
 export async function readRotations(connection: TableConnection): Promise<RotationItem[]> {
   const items = await readPartition(connection, ROTATIONS_PARTITION);
-  return readable(RotationItem, items);
+  return readable(connection, RotationItem, items);
 }
 
 /** The records of all runs, the latest last. */
 export async function readRuns(connection: TableConnection): Promise<RunItem[]> {
   const items = await readPartition(connection, RUNS_PARTITION);
-  return readable(RunItem, items)
+  return readable(connection, RunItem, items)
     .map(withSafeReason)
     .sort((a, b) => a.askedAt.getTime() - b.askedAt.getTime());
 }
@@ -200,7 +194,7 @@ export async function readRecords(connection: TableConnection): Promise<NodeItem
     ExpressionAttributeNames: { "#pk": TABLE.partitionKey, "#sk": TABLE.sortKey },
     ExpressionAttributeValues: { ":record": NODE_RECORD_SORT_KEY, ":node": NODE_PARTITION_PREFIX },
   });
-  return readable(NodeItem, items);
+  return readable(connection, NodeItem, items);
 }
 
 /** The last line of any journal. Those of dry runs name a run and a node. */
@@ -240,7 +234,7 @@ export async function readEnds(connection: TableConnection, since: Date): Promis
       ":text": FINISHED_WITHOUT_CODE,
     },
   });
-  return readable(LastLine, items)
+  return readable(connection, LastLine, items)
     .flatMap(endOf)
     .sort((a, b) => a.at.getTime() - b.at.getTime());
 }
@@ -265,10 +259,10 @@ const PATIENCE_MILLISECONDS = 3_000;
 
 /** Reads page after page: several at once could take the capacity that Drover's functions need. */
 async function scan(
-  { documents, table }: TableConnection,
+  { documents, table, warn }: TableConnection,
   input: Omit<ScanCommandInput, "TableName">,
 ) {
-  const notice = setTimeout(printError, PATIENCE_MILLISECONDS, `reading all of table ${table} …`);
+  const notice = setTimeout(() => warn?.(`reading all of table ${table} …`), PATIENCE_MILLISECONDS);
   try {
     return await itemsOf(paginateScan({ client: documents }, { TableName: table, ...input }));
   } finally {
@@ -287,10 +281,14 @@ async function itemsOf(pages: AsyncIterable<Pick<QueryCommandOutput, "Items">>) 
 /** Each is reported once, however often a command polls. */
 const reported = new Set<string>();
 
-/** Reads a list of items. Those that can't be read are named on standard error, and left out. */
-function readable<Content>(schema: z.ZodType<Content>, items: readonly Raw[]): Content[] {
+/** Reads a list of items. Those that can't be read are named in a warning, and left out. */
+function readable<Content>(
+  { warn }: TableConnection,
+  schema: z.ZodType<Content>,
+  items: readonly Raw[],
+): Content[] {
   const report = ({ message }: Error) => {
-    if (!reported.has(message)) printError(`left out: ${message}`);
+    if (!reported.has(message)) warn?.(`left out: ${message}`);
     reported.add(message);
   };
   return reportingUnreadable(report, () => allReadable(schema, items));

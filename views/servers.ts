@@ -1,10 +1,14 @@
 import { GetCommand } from "@aws-sdk/lib-dynamodb";
+import type { ServerKind } from "../lambdas/clients/http/variables.ts";
+import type { FirstStartItem } from "../lambdas/contracts/first-start.ts";
 import { isInService } from "../lambdas/contracts/lifecycle.ts";
 import { SERVER_HEALTH_ITEM, ServerHealth } from "../lambdas/contracts/server-health.ts";
 import { PRODUCTS } from "../lambdas/contracts/snapshots.ts";
+import type { SweepReport } from "../lambdas/contracts/table.ts";
+import { counted } from "../lambdas/contracts/text.ts";
 import { formatTime, secondsBetween } from "../lambdas/contracts/time.ts";
 import { fromStored } from "../lambdas/engine/stored.ts";
-import type { TableConnection } from "./table.ts";
+import type { TableConnection } from "./sources/table.ts";
 
 /**
  * Each server's health in each product, as drain-server last saw it. It needs no route to the servers.
@@ -44,4 +48,32 @@ export function serverProblems(health: ServerHealth, now: Date): string[] {
     return problems.length > 0 ? [`server ${server.instanceId}: ${problems.join(", ")}`] : [];
   });
   return [...health.products.flatMap(({ why }) => why ?? []), ...ofServers];
+}
+
+/** What the function first-start is working on. */
+export function startTitle(start: FirstStartItem | undefined): string {
+  if (start?.restoring) return "The restore";
+  return start?.completedAt ? "The check of the servers" : "The first start";
+}
+
+export type Peers = NonNullable<SweepReport["servers"]>;
+
+export const KINDS = ["nomad", "consul", "vault"] as const satisfies ServerKind[];
+
+/** What servers answer that are reached, but have no leader. */
+export const NO_LEADER = /no cluster leader|active cluster node not found/i;
+
+export function quorumOf(peers: Peers): {
+  readonly text: string;
+  readonly tone: "ok" | "warn" | "bad";
+} {
+  const voters = peers.filter(({ voter }) => voter);
+  const healthy = voters.filter((peer) => peer.healthy).length;
+  const spare = healthy - (Math.floor(voters.length / 2) + 1);
+  const count = `${healthy} of ${counted(voters.length, "voter")} healthy`;
+  if (spare < 0) return { text: `${count}: no quorum`, tone: "bad" };
+  return {
+    text: `${count}, ${spare || "none"} may fail`,
+    tone: healthy < voters.length ? "warn" : "ok",
+  };
 }

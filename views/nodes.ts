@@ -1,7 +1,9 @@
+import { instanceOf } from "../lambdas/cluster/identity.ts";
 import { InstanceId } from "../lambdas/contracts/ids.ts";
 import { isInService, isTerminating } from "../lambdas/contracts/lifecycle.ts";
 import type { NodeItem } from "../lambdas/contracts/node-item.ts";
-import { formatTable } from "./format-table.ts";
+import { answered } from "./sources/answer.ts";
+import type { ConsulView, GroupInstance, NomadView, Sources } from "./sources/nodes.ts";
 
 interface Selection {
   /** Only nodes of these groups. @default all groups of which Nomad, Consul or Drover know a node */
@@ -71,45 +73,10 @@ export interface ComparedNode extends NodeRow {
   readonly disagreements: readonly Disagreement[];
 }
 
-/** The nodes as a table, a row each. */
-export function nodesTable(nodes: readonly ComparedNode[], sources: Sources): string {
-  const head = ["node", "group", "Auto Scaling", "Nomad", "Consul", "Drover", "disagreement"];
-  const rows = nodes.map(({ node, group = "-", instance, nomad, consul, record, ...rest }) => [
-    node,
-    group,
-    cell(sources.autoScaling, instance ? [instanceText(instance)] : []),
-    cell(sources.nomad, nomad.map(nomadText)),
-    cell(sources.consul, consul.map(consulText)),
-    cell(sources.records, record ? [recordText(record)] : []),
-    rest.disagreements.map(({ text }) => `! ${text}`).join("\n"),
-  ]);
-  return formatTable(head, rows);
-}
-
-function cell(source: Said<unknown>, lines: readonly string[]): string {
-  if (source.kind === "not-asked") return "not asked";
-  if (source.kind === "failed") return "no answer";
-  return lines.join("\n") || "-";
-}
-
-function instanceText({ lifecycleState, isHealthy }: NonNullable<NodeRow["instance"]>): string {
-  return isHealthy ? lifecycleState : `${lifecycleState}, unhealthy`;
-}
-
-function nomadText({ status, isEligible, isDraining, nodePool }: NomadView): string {
-  const eligibility = isEligible ? "eligible" : "ineligible";
-  return [status, isDraining ? "draining" : eligibility, nodePool].join(", ");
-}
-
 /** A Consul node's health in Consul's words. */
 export function consulText({ health, isExternal }: ConsulView): string {
   if (isExternal) return `external, ${health}`;
   return health === "passing" ? "alive" : health;
-}
-
-function recordText({ flow, finished, waiting }: NonNullable<NodeRow["record"]>): string {
-  if (finished) return `${flow}: ${finished.outcome}`;
-  return `${flow}: ${waiting ? `waits, ${waiting.why}` : "running"}`;
 }
 
 /** Two sources that contradict each other, or something that is left over. */
@@ -135,7 +102,7 @@ const ENDED: readonly Outcome[] = ["drained", "gave-up", "cut-short", "abandoned
 
 const RULES = {
   "in-service-without-nomad-node": (row, { sources, nomadGroups }) =>
-    heardFrom(sources.nomad) &&
+    answered(sources.nomad) &&
     inService(row) &&
     row.nomad.length === 0 &&
     (nomadGroups.has(row.group ?? "") || row.record?.nomadNodeId !== undefined) &&
@@ -150,7 +117,7 @@ const RULES = {
   "nomad-node-without-instance": (row, { sources }) =>
     row.nomad[0] && isLeftOver(row, sources) && `Nomad says ${row.nomad[0].status}, ${NO_INSTANCE}`,
   "in-service-without-consul-node": (row, { sources, consulGroups }) =>
-    heardFrom(sources.consul) &&
+    answered(sources.consul) &&
     inService(row) &&
     row.consul.length === 0 &&
     (consulGroups.has(row.group ?? "") || row.record?.consulNode !== undefined) &&
@@ -187,7 +154,7 @@ const RULES = {
     inService(row) &&
     `${record.finished.outcome}, but Auto Scaling says InService`,
   "registered-but-not-in-consul": ({ consul, record }, { sources }) =>
-    heardFrom(sources.consul) &&
+    answered(sources.consul) &&
     record?.finished?.outcome === "registered" &&
     consul.length === 0 &&
     "registered, but Consul has no such node",
@@ -249,19 +216,17 @@ function named({ id, status }: NomadView): string {
 const NODE_ID_META = "instance_id";
 
 /**
- * Joins what the sources say about the same node. A Nomad node belongs to the instance that it reports
- * or is named after, else to the record with its id. A Consul node belongs to the node with its name or
- * metadata, else to the Nomad node with its name, else to the record with its name. All others get a
- * row of their own.
+ * Joins what the sources say about the same node. Where `instanceOf` finds no instance, a Nomad node belongs to the
+ * record with its id, and a Consul node to the Nomad node or record with its name. All others get a row of their own.
  */
 export function sideBySide(sources: Sources): NodeRow[] {
-  const instances = heardFrom(sources.autoScaling) ?? [];
-  const newestFirst = [...(heardFrom(sources.nomad) ?? [])].sort(
+  const instances = answered(sources.autoScaling) ?? [];
+  const newestFirst = [...(answered(sources.nomad) ?? [])].sort(
     (a, b) => b.createIndex - a.createIndex,
   );
-  const consul = heardFrom(sources.consul) ?? [];
+  const consul = answered(sources.consul) ?? [];
   // Host names are reused: in the maps below, the youngest record overrides the others.
-  const records = [...(heardFrom(sources.records) ?? [])].sort(
+  const records = [...(answered(sources.records) ?? [])].sort(
     (a, b) => a.createdAt.getTime() - b.createdAt.getTime(),
   );
   const rows = new Map<string, NodeRow>();
@@ -279,8 +244,7 @@ export function sideBySide(sources: Sources): NodeRow[] {
   const byNomadId = new Map(records.map((r) => [r.nomadNodeId as string, r.nodeId as string]));
   const byNomadName = new Map<string, string>();
   for (const view of newestFirst) {
-    const named = view.instanceId ?? InstanceId.safeParse(view.name).data;
-    const node = named ?? byNomadId.get(view.id) ?? view.name;
+    const node = instanceOf(view) ?? byNomadId.get(view.id) ?? view.name;
     row(node).nomad.push(view);
     if (!byNomadName.has(view.name)) byNomadName.set(view.name, node);
   }
@@ -288,8 +252,8 @@ export function sideBySide(sources: Sources): NodeRow[] {
   const byConsulName = new Map(records.flatMap(consulNames));
   for (const view of consul) {
     const node =
+      instanceOf({ name: view.name, instanceId: view.meta[NODE_ID_META] }) ??
       (rows.has(view.name) ? view.name : undefined) ??
-      view.meta[NODE_ID_META] ??
       byNomadName.get(view.name) ??
       byConsulName.get(view.name) ??
       view.name;
@@ -310,48 +274,6 @@ function byGroupAndNode(a: NodeRow, b: NodeRow): number {
   return (a.group ?? "").localeCompare(b.group ?? "") || a.node.localeCompare(b.node);
 }
 
-/** An instance in Auto Scaling. */
-export interface GroupInstance {
-  readonly instanceId: string;
-  readonly group: string;
-  /** As Auto Scaling spells it: `InService`, `Terminating:Wait`, … */
-  readonly lifecycleState: string;
-  readonly isHealthy: boolean;
-}
-
-/** A node in Nomad. */
-export interface NomadView {
-  readonly id: string;
-  readonly name: string;
-  /** `initializing`, `ready`, `down`, `disconnected`, or one of a newer Nomad. */
-  readonly status: string;
-  readonly isEligible: boolean;
-  readonly isDraining: boolean;
-  readonly nodePool: string;
-  /** The Raft index of its registration, higher for newer nodes. */
-  readonly createIndex: number;
-  /** The EC2 instance that it reports, if its name is not the instance id. */
-  instanceId?: string;
-}
-
-/** A node in Consul. */
-export interface ConsulView {
-  readonly name: string;
-  readonly meta: Readonly<Record<string, string>>;
-  /** The worst check of the node itself, without those of its services. */
-  readonly health: "passing" | "warning" | "critical" | "unchecked";
-  /** It has no Consul agent. */
-  readonly isExternal: boolean;
-}
-
-/** The answers of all sources. */
-export interface Sources {
-  readonly autoScaling: Said<readonly GroupInstance[]>;
-  readonly nomad: Said<readonly NomadView[]>;
-  readonly consul: Said<readonly ConsulView[]>;
-  readonly records: Said<readonly NodeItem[]>;
-}
-
 /** What all sources say about one node. */
 interface NodeRow {
   /** Its node id, or if that is unknown its name in Nomad or Consul. */
@@ -362,25 +284,4 @@ interface NodeRow {
   readonly nomad: NomadView[];
   readonly consul: ConsulView[];
   readonly record: NodeItem | undefined;
-}
-
-/** The answer of a source, or why there is none. */
-export type Said<Value> =
-  | { readonly kind: "said"; readonly value: Value }
-  | { readonly kind: "not-asked"; readonly because: string }
-  | { readonly kind: "failed"; readonly error: Error };
-
-/** The answer of a source; undefined if there is none. */
-export function heardFrom<Value>(said: Said<Value>): Value | undefined {
-  return said.kind === "said" ? said.value : undefined;
-}
-
-/** Asks a source. A failure is returned, so that the other sources are still shown. */
-export async function ask<Value>(read: () => Promise<Value>): Promise<Said<Value>> {
-  try {
-    return { kind: "said", value: await read() };
-  } catch (error) {
-    if (!(error instanceof Error)) throw error;
-    return { kind: "failed", error };
-  }
 }

@@ -3,6 +3,7 @@ import { createServicesRecord } from "../lambdas/clients/aws/services.ts";
 import type { ApiHttp } from "../lambdas/clients/http/api.ts";
 import type { Variables } from "../lambdas/clients/http/variables.ts";
 import { createServicesReader } from "../lambdas/clients/nomad/inventory.ts";
+import type { Config } from "../lambdas/contracts/config/index.ts";
 import {
   hasFault,
   SERVICES_VALID_SECONDS,
@@ -12,11 +13,11 @@ import {
 } from "../lambdas/contracts/services.ts";
 import { counted } from "../lambdas/contracts/text.ts";
 import { secondsBetween } from "../lambdas/contracts/time.ts";
-import { askServer } from "./commands/nodes.ts";
-import { ask, heardFrom, type Said } from "./compare-nodes.ts";
-import type { Deployment } from "./deployment.ts";
-import { explain, formatDuration, UserError } from "./output.ts";
-import type { TableConnection } from "./table.ts";
+import { UserError } from "./errors.ts";
+import { formatDuration } from "./format.ts";
+import { type Answer, answered, ask, whyUnanswered } from "./sources/answer.ts";
+import { askServer } from "./sources/servers.ts";
+import type { TableConnection } from "./sources/table.ts";
 
 /** The services as `drover services`, `drover status` and the console show them. */
 export interface Services extends ServiceList {
@@ -33,16 +34,16 @@ export interface Services extends ServiceList {
  * @returns a reader, which throws a `UserError` if neither can be read.
  */
 export function openServices(
-  { config, table }: Pick<Deployment, "config" | "table">,
+  { config, table }: { readonly config?: Config; table(): Promise<TableConnection> },
   variables: Variables,
 ): () => Promise<Services> {
   const read = createServicesReader();
 
-  async function askNomad(): Promise<Said<ServiceList>> {
+  async function askNomad(): Promise<Answer<ServiceList>> {
     if (!config)
       return { kind: "not-asked", because: "no configuration has the disruption policy" };
     return askJobs(variables, async (http) => {
-      const consulChecks = heardFrom(await askServer("consul", variables, readConsulChecks));
+      const consulChecks = answered(await askServer("consul", variables, readConsulChecks));
       return read(http, { groups: config.groups, now: new Date(), consulChecks });
     });
   }
@@ -53,7 +54,7 @@ export function openServices(
       return { ...live.value, source: "nomad", isCurrent: true, notes: gapsOf(live.value) };
     }
     const stored = await ask(async () => readStoredServices(await table()));
-    const { list, failure } = heardFrom(stored) ?? {};
+    const { list, failure } = answered(stored) ?? {};
     const notLive = whyUnanswered("Nomad", live);
     const notLater = failure ? [`Drover's functions can't read them: ${failure}.`] : [];
     if (!list) {
@@ -74,18 +75,8 @@ export function openServices(
 export function askJobs<Value>(
   variables: Variables,
   read: (http: ApiHttp) => Promise<Value>,
-): Promise<Said<Value>> {
+): Promise<Answer<Value>> {
   return askServer("nomad", variables, read, { rights: "read-job and node:read", sockets: 25 });
-}
-
-/** Why a source has said nothing, as a sentence. */
-export function whyUnanswered(
-  title: string,
-  said: Exclude<Said<unknown>, { kind: "said" }>,
-): string {
-  return said.kind === "failed"
-    ? `${title} can't be read: ${explain(said.error)}.`
-    : `${title} was not asked, because ${said.because}.`;
 }
 
 /** What scale-pools has stored; undefined before its first pass. */
@@ -158,3 +149,14 @@ export function summaryOf(rows: readonly ServiceRow[]): string {
   const some = counts.flatMap(([count, what]) => (count > 0 ? `${count} ${what}` : []));
   return `${counted(rows.length, "task group")}: ${some.join(", ") || "no problems"}`;
 }
+
+/** What is wrong with a task group, apart from blocking a drain. */
+export function faultsOf({ problems }: ServiceRow): string {
+  return problems.flatMap(({ code, text }) => (code === "blocked" ? [] : text)).join("; ");
+}
+
+/** These faults need a person. The others may pass with the next deployment or the next node. */
+export const URGENT: Readonly<Record<string, string>> = {
+  down: "is down",
+  "crash-loop": "is in a crash loop",
+};

@@ -3,18 +3,30 @@ import { CAPACITY_VALID_SECONDS, type CapacityItem } from "../lambdas/contracts/
 import { redact } from "../lambdas/contracts/text.ts";
 import { secondsBetween } from "../lambdas/contracts/time.ts";
 import { ifUnreadable } from "../lambdas/engine/stored.ts";
-import { formatDuration } from "./output.ts";
-import type { TableConnection } from "./table.ts";
+import { type Columns, formatDuration } from "./format.ts";
+import type { TableConnection } from "./sources/table.ts";
 
 /** The jobs that Nomad can't place, as `drover status` and the console show them. */
-export interface WaitingWork {
-  readonly head: readonly string[];
-  readonly rows: readonly (readonly string[])[];
+export interface UnplacedJobs {
+  readonly rows: readonly UnplacedRow[];
   /** Whether the list says something about the present. */
   readonly isCurrent: boolean;
   /** Why the list is old or incomplete. */
   readonly note: string | undefined;
 }
+
+export type UnplacedRow = Readonly<
+  Record<"job" | "group" | "pool" | "count" | "age" | "why", string>
+>;
+
+export const UNPLACED_COLUMNS: Columns<UnplacedRow> = {
+  job: "job",
+  group: "group",
+  pool: "pool",
+  count: "unplaced",
+  age: "for",
+  why: "why",
+};
 
 /** What scale-pools found in its last pass; undefined before the first, or if a newer version wrote it. */
 export function readCapacity({
@@ -25,7 +37,7 @@ export function readCapacity({
 }
 
 /** A row for each task group that waits. */
-export function waitingWork(item: CapacityItem | undefined, now: Date): WaitingWork {
+export function unplacedJobs(item: CapacityItem | undefined, now: Date): UnplacedJobs {
   const { jobs = [], moreJobs, checkedAt, waiting } = item ?? {};
   const age = (time: Date): string => formatDuration(secondsBetween(time, now));
   const isCurrent =
@@ -38,15 +50,14 @@ export function waitingWork(item: CapacityItem | undefined, now: Date): WaitingW
     moreJobs && `${moreJobs} more jobs wait.`,
   ];
   return {
-    head: ["job", "group", "pool", "unplaced", "for", "why"],
-    rows: jobs.map(({ namespace, jobId, taskGroup, nodePool, count, since, reason, detail }) => [
-      `${namespace}/${jobId}`,
-      taskGroup,
-      nodePool,
-      String(count),
-      age(since),
-      redact(`${reason}; ${detail}`),
-    ]),
+    rows: jobs.map(({ namespace, jobId, taskGroup, nodePool, count, since, reason, detail }) => ({
+      job: `${namespace}/${jobId}`,
+      group: taskGroup,
+      pool: nodePool,
+      count: String(count),
+      age: age(since),
+      why: redact(`${reason}; ${detail}`),
+    })),
     isCurrent,
     note: notes.filter(Boolean).join(" ") || undefined,
   };

@@ -1,0 +1,106 @@
+import { randomUUID } from "node:crypto";
+import * as z from "zod";
+import { RUNBOOK_SOURCE } from "../lambdas/contracts/names.ts";
+import {
+  COMMON_FIELDS,
+  type Runbook,
+  type RunbookName,
+  readAsked,
+  runIdOf,
+} from "../lambdas/contracts/runbooks.ts";
+import { redact } from "../lambdas/contracts/text.ts";
+import { UserError } from "../views/errors.ts";
+import { busEntry, putOnBus } from "./bus.ts";
+import { readCaller } from "./caller.ts";
+import { printError, quoted } from "./output.ts";
+
+/**
+ * Puts the event that starts a runbook, in the name of whoever has the AWS credentials.
+ * @throws {UserError} when the detail does not fit the runbook, or the bus refuses the event.
+ */
+export async function requestRun(
+  name: RunbookName,
+  given: Readonly<Record<string, unknown>>,
+  bus: string,
+) {
+  // The bus archives its events, so a secret in the reason must not get there.
+  const detail = { ...given, ...(typeof given.why === "string" && { why: redact(given.why) }) };
+  const { wrong, asked } = { asked: undefined, ...readAsked(name, detail) };
+  if (!asked)
+    throw new UserError(
+      `${wrong?.replace(/\bwhy:/, "--reason:")} (see drover run ${commandOf(name)} --help)`,
+    );
+  const event = { source: RUNBOOK_SOURCE, "detail-type": name };
+  const by = await readCaller().catch((error: unknown) => {
+    printError(`STS does not say who you are, so the history names nobody: ${error}`);
+  });
+  const eventId = await putOnBus(
+    busEntry({ ...event, detail: { ...detail, ...(by && { by }) } }, bus),
+  );
+  const runId = runIdOf(asked, eventId);
+  return { asked, eventId, runId };
+}
+
+/** An id for a run that nobody has named. */
+export function newRunId(name: RunbookName): string {
+  return `${commandOf(name)}-${randomUUID().slice(0, 8)}`;
+}
+
+/** A field of a runbook that people fill in. */
+export interface Field {
+  readonly field: string;
+  readonly text: string;
+  readonly isList: boolean;
+  readonly isRequired: boolean;
+  readonly byDefault: string | undefined;
+  /** Its values, if it has only a few. */
+  readonly choices: readonly string[] | undefined;
+}
+
+/** The fields of a runbook, without those that the command line fills in by itself. */
+export function fieldsOf({ fields }: Runbook): readonly Field[] {
+  const { why, id } = COMMON_FIELDS;
+  return Object.entries({ ...fields, why, id }).map(([field, schema]) => {
+    const type = schema as z.ZodType;
+    const empty = type.safeParse(undefined);
+    const inner =
+      type instanceof z.ZodDefault || type instanceof z.ZodOptional ? type.unwrap() : type;
+    return {
+      field,
+      text: type.description ?? "",
+      isList: inner instanceof z.ZodArray,
+      choices: inner instanceof z.ZodEnum ? inner.options.map(String) : undefined,
+      isRequired: !empty.success,
+      byDefault: empty.success && empty.data !== undefined ? String(empty.data) : undefined,
+    };
+  });
+}
+
+/** The command that asks for the same as an event. */
+export function exampleOf(
+  name: RunbookName,
+  { argument = "" }: Runbook,
+  detail: Readonly<Record<string, unknown>>,
+): string {
+  const { [argument]: value, ...options } = detail;
+  const words = Object.entries(options).map(
+    ([field, each]) => `${flagOf(field)} ${quoted(String(each))}`,
+  );
+  return [
+    "drover run",
+    commandOf(name),
+    ...[value ?? []].flat().map(String).map(quoted),
+    ...words,
+  ].join(" ");
+}
+
+/** `Drain Nodes` is `drover run drain-nodes`. */
+export function commandOf(name: RunbookName): string {
+  return name.toLowerCase().replaceAll(" ", "-");
+}
+
+/** `acceptDowntime` is `--accept-downtime`. */
+export function flagOf(field: string): string {
+  if (field === "why") return "--reason";
+  return `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
+}

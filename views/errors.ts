@@ -1,0 +1,77 @@
+/** A mistake that the user can correct. It is printed as one line, without a stack trace. */
+export class UserError extends Error {
+  override readonly name = "UserError";
+}
+
+/** What to do about errors of Node and the AWS SDK. The first pattern that is in an error's code, name or text counts. */
+const FIXES: readonly (readonly [pattern: RegExp, fix: string | (() => string)])[] = [
+  [
+    /CredentialsProviderError/,
+    () =>
+      process.env.AWS_PROFILE
+        ? `there are no valid credentials for AWS_PROFILE=${process.env.AWS_PROFILE}: check the name, or log in again`
+        : "no AWS credentials: set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+  ],
+  [
+    /RequestExpired|RequestInTheFuture|RequestTimeTooSkewed|Signature (expired|not yet current)/,
+    "AWS and this machine disagree about the time: set the clock",
+  ],
+  [/Expired/, "the AWS credentials have expired: log in again"],
+  [
+    /InvalidSignature|SignatureDoesNotMatch/,
+    "AWS_SECRET_ACCESS_KEY does not belong to AWS_ACCESS_KEY_ID: copy both again",
+  ],
+  [
+    /UnrecognizedClient|InvalidClientTokenId|InvalidAccessKeyId|AuthFailure|MissingAuthenticationToken|IncompleteSignature/,
+    "AWS does not know these credentials: check AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SESSION_TOKEN",
+  ],
+  [
+    /AccessDenied.*PutEvents/,
+    "only the roles in replay.principals of Drover's configuration may put events on its bus, and those in runbooks.principals start runbooks",
+  ],
+  [/AccessDenied|UnauthorizedOperation|NotAuthorized/, "the AWS credentials do not allow this"],
+  [
+    /Throttl|TooManyRequests|ThroughputExceeded|RequestLimit/,
+    "AWS limits the calls: try again later",
+  ],
+  [/ResourceNotFound/, "there is no such table or bus: check its name, the account and the Region"],
+  [
+    /ValidationException/,
+    "that is no table or bus of Drover's: check its name, an output of the stack",
+  ],
+  [/Region is missing/, "no Region: set AWS_REGION, such as eu-central-1"],
+  [/Region not accepted/, "AWS_REGION must be such as eu-central-1"],
+  [
+    /ENOTFOUND|EAI_AGAIN/,
+    "there is no such host: check AWS_REGION, AWS_ENDPOINT_URL and the network",
+  ],
+  [/ECONNREFUSED/, "nothing listens there: check AWS_ENDPOINT_URL"],
+  [
+    /ETIMEDOUT|EHOSTUNREACH|ENETUNREACH|ECONNRESET|TimeoutError|hang up/,
+    "no answer: check the network, VPN and proxy",
+  ],
+  [
+    /CERT|certificate/,
+    "the certificate is not trusted: name the CA of the server or proxy in NODE_EXTRA_CA_CERTS",
+  ],
+  [
+    /^Unknown |Invalid URL|EPROTO|Deserialization/,
+    "that is no answer of AWS: AWS_ENDPOINT_URL must be a URL such as http://127.0.0.1:4567, or not set",
+  ],
+  [/EADDRINUSE/, "the port is taken: choose another one with --port"],
+  [/EACCES/, "this may not be read: check its permissions"],
+  [/ENOENT|EISDIR/, "there is no such file: check the path"],
+];
+
+/** Errors whose message is enough. */
+const PLAIN = ["UserError", "StoryError", "ConfigError", "NoAnswer", "OperatorError", "PortError"];
+
+/** An error as a sentence that says what to do. Only those that nobody expects have their stack. */
+export function explain(error: Error): string {
+  if (PLAIN.includes(error.name)) return error.message;
+  const code = "code" in error ? String(error.code) : error.name;
+  const message = /^(UnknownError)?$/.test(error.message) ? code : error.message.trim();
+  const [, fix] = FIXES.find(([pattern]) => pattern.test(`${code} ${error.name} ${message}`)) ?? [];
+  if (fix) return `${typeof fix === "string" ? fix : fix()} (${message})`;
+  return "$metadata" in error ? `AWS answered ${code}: ${message}` : (error.stack ?? message);
+}

@@ -1,0 +1,80 @@
+import type { RotationItem, WatchedItem, WatchItem } from "../lambdas/contracts/rotation-item.ts";
+import { formatTime, secondsBetween } from "../lambdas/contracts/time.ts";
+import { formatDuration } from "./format.ts";
+
+export type CredentialRow = Readonly<
+  Record<"name" | "kind" | "age" | "next" | "state" | "waitsFor", string>
+>;
+
+/** A rotation in words. */
+export function rotationRow(record: RotationItem, now: Date): CredentialRow {
+  const { name, kind } = record;
+  const since = currentSince(record);
+  const age = since ? formatDuration(secondsBetween(since, now)) : "-";
+  return {
+    name,
+    kind,
+    age,
+    next: next(record, now),
+    state: stateOf(record, now),
+    waitsFor: waitsFor(record),
+  };
+}
+
+function next(record: RotationItem, now: Date): string {
+  const { plan, attempt, nothingSince } = record;
+  if (attempt) return "under way";
+  // Drover creates the first value itself, whoever starts the later ones.
+  if (nothingSince) return "due";
+  if (!plan) return "-";
+  const since = currentSince(record);
+  // Credentials of unknown age are due at once.
+  const left = since ? plan.everySeconds - secondsBetween(since, now) : 0;
+  const when = left > 0 ? `in ${formatDuration(left)}` : "due";
+  return plan.startedBy === "schedule" ? when : `${when}, by Secrets Manager`;
+}
+
+function stateOf(record: RotationItem, now: Date): string {
+  const { attempt, waiting, last, current, nothingSince } = record;
+  const step = waiting?.step ?? "starting";
+  if (attempt) return attempt.takenBack ? `taken back: ${step}` : step;
+  if (nothingSince) return "empty";
+  if (current?.expiresAt && current.expiresAt <= now) return "expired";
+  return last?.outcome ?? (current ? "never rotated" : "unknown");
+}
+
+function waitsFor({ attempt, waiting, last, current, nothingSince }: RotationItem): string {
+  if (attempt) return attempt.takenBack?.why ?? waiting?.why ?? "-";
+  if (last?.outcome === "taken-back") return last.why;
+  if (nothingSince) return "its first value";
+  return current?.expiresAt ? `expires ${formatTime(current.expiresAt)}` : "-";
+}
+
+/** Since when the current credential is in use, if that is known. */
+function currentSince({ rotatedAt, current }: RotationItem): Date | undefined {
+  return rotatedAt ?? current?.createdAt;
+}
+
+/** If the last check is older, two in a row are missing. */
+const CHECK_IS_FRESH_SECONDS = 900;
+
+/** The row of a credential that nobody rotates, in the same columns. */
+export function watchedRow(
+  credential: WatchedItem,
+  { lookedAt }: WatchItem,
+  now: Date,
+): CredentialRow {
+  const { name, kind, state, createdAt, expiresAt, why } = credential;
+  const age = createdAt ? formatDuration(secondsBetween(createdAt, now)) : "-";
+  const checked = secondsBetween(lookedAt, now);
+  const isFresh = checked <= CHECK_IS_FRESH_SECONDS;
+  const end = expiresAt ? `expires ${formatTime(expiresAt)}` : "-";
+  return {
+    name,
+    kind,
+    age,
+    next: "not rotated",
+    state: isFresh ? state : `${state}, ${formatDuration(checked)} ago`,
+    waitsFor: why ?? end,
+  };
+}

@@ -1,0 +1,57 @@
+import { type RunItem, RunLine } from "../lambdas/contracts/run-item.ts";
+import { runProgress } from "../lambdas/contracts/run-progress.ts";
+import { CODES, runPartition, WRITTEN_DOWN_FIRST } from "../lambdas/contracts/table.ts";
+import { formatTime } from "../lambdas/contracts/time.ts";
+import { type DryRunPlan, planOf } from "./dry-run-plan.ts";
+import { openJournal, type TableConnection } from "./sources/table.ts";
+
+export type RunRow = Readonly<
+  Record<"id" | "askedAt" | "runbook" | "by" | "reason" | "state", string>
+>;
+
+/** A run in words. */
+export function runRow(run: RunItem): RunRow {
+  const { id, runbook, asked, askedAt } = run;
+  // The end of an ARN names the caller.
+  const by = String(asked?.by ?? "-").replace(/^arn:.*:/, "");
+  return {
+    id,
+    askedAt: formatTime(askedAt),
+    runbook,
+    by,
+    reason: String(asked?.why ?? "-"),
+    state: runStateOf(run),
+  };
+}
+
+export function runStateOf(run: RunItem): string {
+  const { finished, asked } = run;
+  const state = finished ? `${finished.outcome}: ${finished.why}` : progressOf(run);
+  if (!asked?.dryRun) return state;
+  return finished?.outcome === "done" ? `dry run: ${finished.why}` : `dry run, ${state}`;
+}
+
+/** How a run has ended, or what it waits for. */
+export function progressOf(run: RunItem): string {
+  const { finished, waiting } = run;
+  if (finished) return finished.why;
+  const isOnlyProgress = waiting?.code === CODES.progress || waiting?.why === WRITTEN_DOWN_FIRST;
+  const parts = [runProgress(run)?.text, !isOnlyProgress && waiting?.why].filter(Boolean);
+  return `${parts.join("; ") || "begins"}${waiting?.detail ? `: ${waiting.detail}` : ""}`;
+}
+
+/** @returns undefined unless the run is a finished dry run on nodes. */
+export async function readPlan(
+  connection: TableConnection,
+  run: RunItem,
+): Promise<DryRunPlan | undefined> {
+  if (!run.asked?.dryRun || !run.finished) return undefined;
+  return planOf(run, await openJournal(connection, runPartition(run.id), RunLine)());
+}
+
+/** run-runbook takes a request up within seconds. */
+export const UNHEARD_SECONDS = 60;
+
+/** What the user is told after that time. */
+export const unheard = (id: string) =>
+  `nobody has taken up run ${id}: is the function run-runbook deployed (runbooks.principals), and does it work?`;

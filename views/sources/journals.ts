@@ -1,0 +1,91 @@
+import { CAPACITY_ITEM } from "../../lambdas/contracts/capacity.ts";
+import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
+import { FIRST_START_ITEM, FirstStartLine } from "../../lambdas/contracts/first-start.ts";
+import { NodeId, type RunId } from "../../lambdas/contracts/ids.ts";
+import { RotationLine } from "../../lambdas/contracts/rotation-item.ts";
+import { RunLine } from "../../lambdas/contracts/run-item.ts";
+import {
+  CODES,
+  JournalItem,
+  LineItem,
+  nodePartition,
+  rotationPartition,
+  runPartition,
+} from "../../lambdas/contracts/table.ts";
+import { UserError } from "../errors.ts";
+import { openJournal, type TableConnection } from "./table.ts";
+
+type Line = Pick<JournalItem, "at" | "step" | "kind" | "text" | "code" | "outcome">;
+
+/** A journal that is read bit by bit. */
+export interface Journal {
+  /** The entries since the last call. */
+  read(): Promise<readonly Line[]>;
+  /** Whether the work is finished after these entries. */
+  isOver(lines: readonly Line[]): boolean;
+}
+
+/**
+ * The journals of a name: an announced node and a rotation can have the same one.
+ * @throws {UserError} if it can be the name of neither.
+ */
+export function openJournals(connection: TableConnection, name: string): Journal[] {
+  const nodeId = NodeId.safeParse(name);
+  if (!nodeId.success) {
+    throw new UserError(`${name} is not a node id: it ${nodeId.error.issues[0]?.message}`);
+  }
+  const rotation = RotationName.safeParse(name);
+  return [
+    { read: openJournal(connection, nodePartition(nodeId.data), JournalItem), isOver },
+    ...(rotation.success ? [rotationJournal(connection, rotation.data)] : []),
+    ...(name === FIRST_START_ITEM.pk ? [firstStartJournal(connection)] : []),
+    ...(name === CAPACITY_ITEM.pk
+      ? [{ read: openJournal(connection, name, LineItem), isOver: () => false }]
+      : []),
+  ];
+}
+
+const DRY_RUN_STEP = "rehearse";
+
+/** Its only line says why a request is not followed. */
+export const REFUSED_STEP = "start";
+
+/** A rotation's journal. @param until what it is followed to the end of. */
+export function rotationJournal(
+  connection: TableConnection,
+  name: RotationName,
+  until: "attempt" | "dry-run" = "attempt",
+): Journal {
+  const wasRefused: Journal["isOver"] = (lines) => lines.at(-1)?.step === REFUSED_STEP;
+  const wasRehearsed: Journal["isOver"] = (lines) =>
+    lines.some(({ step }) => step === DRY_RUN_STEP);
+  return {
+    read: openJournal(connection, rotationPartition(name), RotationLine),
+    isOver: until === "attempt" ? (lines) => isOver(lines) || wasRefused(lines) : wasRehearsed,
+  };
+}
+
+/** The journal of a cluster's first start and restores. */
+export function firstStartJournal(connection: TableConnection): Journal {
+  const read = openJournal(connection, FIRST_START_ITEM.pk, FirstStartLine);
+  return { read, isOver: (lines) => lines.at(-1)?.code === CODES.setUp };
+}
+
+/** Whether the work on a node is finished: it may begin anew, so only the last entry counts. */
+export function isOver(lines: readonly Pick<Line, "code">[]): boolean {
+  return lines.at(-1)?.code === CODES.finished;
+}
+
+/** A run's journal. The lines of a dry run have their node as the step. */
+export function runJournal(connection: TableConnection, id: RunId): Journal {
+  const read = openJournal(connection, runPartition(id), RunLine);
+  let isOver = false;
+  return {
+    async read() {
+      const lines = await read();
+      isOver ||= lines.some(({ nodeId, code }) => !nodeId && code === CODES.finished);
+      return lines.map(({ nodeId, ...line }) => ({ ...line, step: nodeId ?? line.step }));
+    },
+    isOver: () => isOver,
+  };
+}

@@ -1,0 +1,149 @@
+import {
+  AutoScalingClient,
+  paginateDescribeAutoScalingInstances,
+} from "@aws-sdk/client-auto-scaling";
+import * as z from "zod";
+import { assertNoneHidden, listCatalogNodes } from "../../lambdas/clients/consul/catalog.ts";
+import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
+import { allNodes, readPlace } from "../../lambdas/clients/nomad/nodes.ts";
+import { InstanceId, NomadNodeId } from "../../lambdas/contracts/ids.ts";
+import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import type { Answer } from "./answer.ts";
+
+/** The answers of all sources. */
+export interface Sources {
+  readonly autoScaling: Answer<readonly GroupInstance[]>;
+  readonly nomad: Answer<readonly NomadView[]>;
+  readonly consul: Answer<readonly ConsulView[]>;
+  readonly records: Answer<readonly NodeItem[]>;
+}
+
+/** An instance in Auto Scaling. */
+export interface GroupInstance {
+  readonly instanceId: string;
+  readonly group: string;
+  /** As Auto Scaling spells it: `InService`, `Terminating:Wait`, … */
+  readonly lifecycleState: string;
+  readonly isHealthy: boolean;
+}
+
+/** A node in Nomad. */
+export interface NomadView {
+  readonly id: string;
+  readonly name: string;
+  /** `initializing`, `ready`, `down`, `disconnected`, or one of a newer Nomad. */
+  readonly status: string;
+  readonly isEligible: boolean;
+  readonly isDraining: boolean;
+  readonly nodePool: string;
+  /** The Raft index of its registration, higher for newer nodes. */
+  readonly createIndex: number;
+  /** The EC2 instance that it reports, if its name is not the instance id. */
+  instanceId?: string;
+}
+
+/** A node in Consul. */
+export interface ConsulView {
+  readonly name: string;
+  readonly meta: Readonly<Record<string, string>>;
+  /** The worst check of the node itself, without those of its services. */
+  readonly health: "passing" | "warning" | "critical" | "unchecked";
+  /** It has no Consul agent. */
+  readonly isExternal: boolean;
+}
+
+/** The maximum of DescribeAutoScalingInstances. */
+const PAGE_SIZE = 50;
+
+/** The instances of every group, including warm pools, which the description of a group leaves out. */
+export async function readInstances(): Promise<GroupInstance[]> {
+  const client = new AutoScalingClient({});
+  const pages = paginateDescribeAutoScalingInstances({ client, pageSize: PAGE_SIZE }, {});
+  const instances = (await Array.fromAsync(pages)).flatMap(
+    (page) => page.AutoScalingInstances ?? [],
+  );
+  return instances.map((instance) => ({
+    instanceId: instance.InstanceId ?? "",
+    group: instance.AutoScalingGroupName ?? "",
+    lifecycleState: instance.LifecycleState ?? "",
+    // This call answers `HEALTHY`, others `Healthy`.
+    isHealthy: instance.HealthStatus?.toLowerCase() === "healthy",
+  }));
+}
+
+const PER_PAGE = 500;
+
+/** Parallel requests. Nomad accepts 100 connections from one address. */
+const AT_ONCE = 8;
+
+/** A node as `GET /v1/nodes` lists it, which leaves out its attributes and so its instance id. */
+const Stub = z
+  .object({
+    ID: NomadNodeId,
+    Name: z.string(),
+    Status: z.string(),
+    SchedulingEligibility: z.string(),
+    Drain: z.boolean(),
+    NodePool: z.string().default("default"),
+    CreateIndex: z.number(),
+  })
+  .transform((stub) => ({
+    id: stub.ID,
+    name: stub.Name,
+    status: stub.Status,
+    isEligible: stub.SchedulingEligibility === "eligible",
+    isDraining: stub.Drain,
+    nodePool: stub.NodePool,
+    createIndex: stub.CreateIndex,
+  }));
+
+/**
+ * Every node. Those that are neither named after their instance nor known are read one by one to find
+ * their instance.
+ * @param known the Nomad nodes that Drover's records name.
+ */
+export async function readNomad(
+  http: ApiHttp,
+  known: ReadonlySet<string>,
+  isWanted: (node: NomadView) => boolean = () => true,
+): Promise<NomadView[]> {
+  const nodes: NomadView[] = (await allNodes(http, Stub, { perPage: PER_PAGE })).filter(isWanted);
+  const unclear = nodes.filter(
+    ({ id, name }) => !InstanceId.safeParse(name).success && !known.has(id),
+  );
+  while (unclear.length > 0) {
+    const reads = unclear.splice(0, AT_ONCE).map(async (node) => {
+      const place = await readPlace(http, NomadNodeId.parse(node.id));
+      if (place?.instanceId) node.instanceId = place.instanceId;
+    });
+    await Promise.all(reads);
+  }
+  return nodes;
+}
+
+const Checks = z.array(z.object({ Node: z.string(), Status: z.string() }));
+
+const WORST_FIRST = ["critical", "warning", "passing"] as const;
+
+/**
+ * Every node of the catalog.
+ * @throws {PortError} `denied` also if Consul hides nodes from the token.
+ */
+export async function readConsul(http: ApiHttp): Promise<ConsulView[]> {
+  const nodes = await listCatalogNodes(http);
+  // Only the checks of nodes, for which the token needs no service:read.
+  const query = { filter: 'ServiceID == ""' };
+  const call = { method: "GET", path: "/v1/health/state/any", query } as const;
+  const checks = await http.read(call, Checks);
+  await assertNoneHidden(http, call, checks?.answer);
+  const statuses = new Map<string, Set<string>>();
+  for (const { Node, Status } of checks?.value ?? []) {
+    statuses.set(Node, (statuses.get(Node) ?? new Set()).add(Status));
+  }
+  return nodes.map(({ name, meta }) => ({
+    name,
+    meta,
+    health: WORST_FIRST.find((status) => statuses.get(name)?.has(status)) ?? "unchecked",
+    isExternal: meta["external-node"] === "true",
+  }));
+}

@@ -1,0 +1,70 @@
+import { CONSUL } from "../../lambdas/clients/consul/api.ts";
+import { type ApiHttp, openApi } from "../../lambdas/clients/http/api.ts";
+import { readServer, VARIABLES, type Variables } from "../../lambdas/clients/http/variables.ts";
+import { NOMAD } from "../../lambdas/clients/nomad/index.ts";
+import { VAULT } from "../../lambdas/clients/vault/session.ts";
+import { type Answer, ask, notAsked } from "./answer.ts";
+
+/** The servers, and the rights that a token needs to read their nodes, raft members and configuration. */
+const SERVERS = {
+  nomad: {
+    api: NOMAD,
+    nodes: 'node { policy = "read" }',
+    raft: 'operator { policy = "read" }',
+    agent: 'agent { policy = "read" }',
+  },
+  consul: {
+    api: CONSUL,
+    nodes: 'node_prefix "" { policy = "read" }',
+    raft: 'operator = "read"',
+    agent: undefined,
+  },
+  vault: {
+    api: VAULT,
+    nodes: undefined,
+    raft: "read on sys/storage/raft/autopilot/state",
+    agent: undefined,
+  },
+};
+
+/** Asks the server that the variables of its own command line name. */
+export async function askServer<Value>(
+  kind: keyof typeof SERVERS,
+  variables: Variables,
+  read: (http: ApiHttp) => Promise<Value>,
+  about:
+    | "nodes"
+    | "raft"
+    | "agent"
+    | { readonly rights: string; readonly sockets: number } = "nodes",
+): Promise<Answer<Value>> {
+  const { api } = SERVERS[kind];
+  const { rights, sockets } =
+    typeof about === "string" ? { rights: SERVERS[kind][about], sockets: 5 } : about;
+  const { address: addressVariable, token: tokenVariable } = VARIABLES[kind];
+  const server = await ask(async () => readServer(kind, variables));
+  if (server.kind !== "said") return server;
+  if (!server.value) return notAsked(addressVariable);
+  const { address, token, tls } = server.value;
+  const connection = openApi(
+    {
+      ...api,
+      // Messages name the variables instead of Drover's configuration.
+      addressSetting: addressVariable,
+      fixForDenied: (_call, hasToken) =>
+        hasToken
+          ? `The token in ${tokenVariable} is unknown, expired or lacks ${rights}`
+          : `Set ${tokenVariable} to a token with ${rights}`,
+    },
+    {
+      address,
+      token: async () => token,
+      ...(tls && { tls }),
+      requestTimeoutSeconds: 10,
+      maxSockets: sockets,
+      retry: { retries: 0 },
+    },
+    { query: kind === "nomad" && variables.NOMAD_REGION ? { region: variables.NOMAD_REGION } : {} },
+  );
+  return ask(() => read(connection.http)).finally(() => connection.close());
+}

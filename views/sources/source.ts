@@ -1,0 +1,87 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { NoAnswer } from "../../lambdas/clients/http/transport.ts";
+import { oneLine } from "../../lambdas/contracts/text.ts";
+import { explain, UserError } from "../errors.ts";
+import type { SourceState } from "../types.ts";
+import { type Answer, answered, ask } from "./answer.ts";
+
+/** The AWS SDK would wait for ever on a connection that a sleeping laptop has lost. */
+const TIMEOUT_SECONDS = 30;
+
+/** An answer is stale when the next one is so much overdue. */
+const LATE_SECONDS = 10;
+
+/** Something that is read again and again while a browser looks, and keeps its last answer when it fails. */
+export class Source<Value> {
+  /** The last answer, however old. */
+  value: Value | undefined;
+  readonly #title: string;
+  readonly #everySeconds: number;
+  readonly #read: () => Promise<Answer<Value>>;
+  #said: Answer<Value> | undefined;
+  #answeredAt: number | undefined;
+  #dueAt = 0;
+  #reading: Promise<void> | undefined;
+
+  constructor(title: string, everySeconds: number, read: () => Promise<Answer<Value>>) {
+    this.#title = title;
+    this.#everySeconds = everySeconds;
+    this.#read = read;
+  }
+
+  /** Reads if that is due. @returns the read that is under way, which never fails. */
+  refresh(): Promise<void> | undefined {
+    if (Date.now() >= this.#dueAt) this.#reading ??= this.#ask();
+    return this.#reading;
+  }
+
+  /** Makes the next read due now. */
+  expire(): void {
+    if (this.#said?.kind === "said") this.#dueAt = 0;
+  }
+
+  /** The last answer, unless it is stale. */
+  get fresh(): Value | undefined {
+    const seconds = (Date.now() - (this.#answeredAt ?? 0)) / 1_000;
+    return this.#said && seconds <= this.#everySeconds + LATE_SECONDS
+      ? answered(this.#said)
+      : undefined;
+  }
+
+  /** Whether the server has not answered at all, not even with a refusal. */
+  get isSilent(): boolean {
+    return this.#said?.kind === "failed" && this.#said.error.cause instanceof NoAnswer;
+  }
+
+  get state(): SourceState {
+    const [title, said, asOf] = [this.#title, this.#said, this.#answeredAt];
+    if (said?.kind === "not-asked") return { title, state: "not-asked", why: said.because };
+    if (said?.kind === "failed") return { title, state: "failed", why: describe(said.error), asOf };
+    return this.fresh === undefined ? { title, state: "reading", asOf } : { title, state: "live" };
+  }
+
+  async #ask(): Promise<void> {
+    const error = new UserError(`no answer within ${TIMEOUT_SECONDS} s`);
+    const timeout = sleep(TIMEOUT_SECONDS * 1_000, { kind: "failed", error } as const, {
+      ref: false,
+    });
+    const said = await Promise.race([this.#read(), timeout]);
+    if (said.kind === "said") [this.value, this.#answeredAt] = [said.value, Date.now()];
+    this.#said = said;
+    this.#dueAt = Date.now() + (said.kind === "failed" ? LATE_SECONDS : this.#everySeconds) * 1_000;
+    this.#reading = undefined;
+  }
+}
+
+/** A source from a reader that throws. */
+export function polled<Value>(title: string, everySeconds: number, read: () => Promise<Value>) {
+  return new Source(title, everySeconds, () => ask(read));
+}
+
+/** An error as a sentence. Those of AWS are about the user's credentials here, not about a function's role. */
+export function describe(error: Error): string {
+  const { cause } = error;
+  const isOfAws =
+    cause instanceof Error && ("$metadata" in cause || cause.name === "CredentialsProviderError");
+  return oneLine(explain(isOfAws ? cause : error), 500);
+}

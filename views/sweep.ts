@@ -1,0 +1,21 @@
+import type { SweepReport } from "../lambdas/contracts/table.ts";
+import { secondsBetween } from "../lambdas/contracts/time.ts";
+import { formatDuration } from "./format.ts";
+
+/** A sweep begins every minute. */
+const OVERDUE_SECONDS = 300;
+
+/** Says so if the last sweep is too old to describe the present. */
+export function whyOverdue({ at }: SweepReport, now: Date): string | undefined {
+  const age = secondsBetween(at, now);
+  return age > OVERDUE_SECONDS ? `no sweep has finished for ${formatDuration(age)}` : undefined;
+}
+
+/** Why Drover can't check the whole cluster: the sweep is overdue, or could not read some sources. */
+export function sweepProblems(report: SweepReport, now: Date): string[] {
+  const overdue = whyOverdue(report, now);
+  if (overdue) return [overdue];
+  return report.unread.map(
+    ({ source, why }) => `the functions have no access to ${source}: ${why}`,
+  );
+}
