@@ -138,7 +138,7 @@ describe("the manual and the messages use the field's terms", () => {
       readFileSync(file, "utf8"),
     ),
     // Only the strings that are sentences: stored names such as `successors` stay as they were released.
-    ...globSync("{cli,console,local/demo,lambdas}/**/*.ts").flatMap((file) => {
+    ...globSync("{cli,console,views,local/demo,lambdas}/**/*.ts").flatMap((file) => {
       const code = readFileSync(file, "utf8").replaceAll(/^\s*(\/\/|\/?\*).*/gm, "");
       const strings = code.match(/"[^"\n]*"|`[^`]*`/g) ?? [];
       return file.endsWith("formats.ts") ? [] : strings.filter((each) => each.includes(" "));
@@ -164,7 +164,7 @@ describe("the manual and the messages use the field's terms", () => {
 });
 
 describe("the advice of the CLI and the console", () => {
-  const code = globSync("{cli,console}/**/*.ts")
+  const code = globSync("{cli,console,views}/**/*.ts")
     .map((file) => readFileSync(file, "utf8").replaceAll(/^\s*(\/\/|\/?\*|import ).*/gm, ""))
     .join("\n");
 

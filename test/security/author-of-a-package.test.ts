@@ -28,7 +28,17 @@ it("A package runs nothing when it is installed", () => {
 });
 
 it("No command that Drover prints or documents asks a registry for the free name drover", () => {
-  const files = ["README.md", "docs", "examples", "bin", "cli", "console", "infra", "lambdas"];
+  const files = [
+    "README.md",
+    "docs",
+    "examples",
+    "bin",
+    "cli",
+    "console",
+    "infra",
+    "lambdas",
+    "views",
+  ];
   // With `--no`, npx runs only what is installed.
   const found = spawnSync("grep", ["-rnP", "np(x|m exec)( (?!--no )-+[a-z]+)* drover", ...files], {
     cwd: REPOSITORY,

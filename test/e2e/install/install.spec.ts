@@ -146,7 +146,7 @@ describe.concurrent("the package", () => {
   });
 
   it("has every function, and all that its modules import", async () => {
-    const modules = globSync("dist/{cli,console/server,infra,local}/**/*.js", { cwd: home });
+    const modules = globSync("dist/{cli,console/server,infra,local,views}/**/*.js", { cwd: home });
     const functions = FUNCTION_NAMES.map((name) => `dist/functions/${name}/index.mjs`);
     const script = `
       for (const path of ${JSON.stringify(modules)}) await import("./" + path);
