@@ -1,4 +1,4 @@
-// Imports go one way: functions → runtime → clients → nodes, servers, disruption, cluster → engine → contracts.
+// Imports go one way: functions → runtime → clients → nodes, servers → disruption → cluster → engine → contracts.
 // On the user's machine: cli, console → views → clients, cluster.
 const NOT_CONTRACTS = "^lambdas/(?!contracts/)";
 const OUTSIDE = "^(infra|local|bin|cli|console|views|test)/";
@@ -44,6 +44,18 @@ export default {
       "^lambdas/(cluster|disruption|nodes|servers)/",
       `^lambdas/(?!cluster/|disruption/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
       "Rules that functions share use the engine's ports, like steps.",
+    ),
+    layer(
+      "cluster-sees-engine",
+      "^lambdas/cluster/",
+      "^lambdas/(disruption|nodes|servers)/",
+      "The picture of the cluster serves every function and the views, so it knows no pass and no decision.",
+    ),
+    layer(
+      "disruption-sees-cluster",
+      "^lambdas/disruption/",
+      "^lambdas/(nodes|servers)/",
+      "Disruption rules decide from data. What reads or writes through a pass belongs into nodes.",
     ),
     layer(
       "clients-see-engine",

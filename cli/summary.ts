@@ -1,5 +1,6 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { listGroups, readScalingGroup } from "../lambdas/clients/aws/auto-scaling.ts";
+import { jobName } from "../lambdas/cluster/job-names.ts";
 import type { Config } from "../lambdas/contracts/config/index.ts";
 import { GroupName } from "../lambdas/contracts/ids.ts";
 import { isInService, lifecycleOf } from "../lambdas/contracts/lifecycle.ts";
@@ -11,7 +12,7 @@ import { counted, listed } from "../lambdas/contracts/text.ts";
 import { secondsBetween } from "../lambdas/contracts/time.ts";
 import { formatDuration } from "../views/format.ts";
 import { serverProblems, whyStale } from "../views/servers.ts";
-import { faultsOf, jobNameOf, type Services, summaryOf } from "../views/services.ts";
+import { faultsOf, type Services, summaryOf } from "../views/services.ts";
 import { whyOverdue } from "../views/sweep.ts";
 import { describeMode, type Modes } from "./modes.ts";
 
@@ -127,6 +128,6 @@ export function serviceLines(
     `${isCurrent ? "" : "Out of date. "}${summaryOf(services)}${remark}`,
     ...services
       .filter(hasFault)
-      .map((row) => `${jobNameOf(row)}, group ${row.group}: ${faultsOf(row)}`),
+      .map((row) => `${jobName(row)}, group ${row.group}: ${faultsOf(row)}`),
   ];
 }

@@ -1,3 +1,4 @@
+import { jobName } from "../lambdas/cluster/job-names.ts";
 import { isServersGroup } from "../lambdas/contracts/config/cluster.ts";
 import { type Lifecycle, lifecycleOf } from "../lambdas/contracts/lifecycle.ts";
 import { modeOf } from "../lambdas/contracts/mode.ts";
@@ -8,7 +9,7 @@ import { secondsBetween } from "../lambdas/contracts/time.ts";
 import type { DescribedNode } from "./node-states.ts";
 import { rotationRow } from "./rotations.ts";
 import { KINDS, NO_LEADER, quorumOf, serverProblems, startTitle } from "./servers.ts";
-import { faultsOf, jobNameOf, URGENT } from "./services.ts";
+import { faultsOf, URGENT } from "./services.ts";
 import { type Cluster, sweepInstead } from "./sources/watch.ts";
 import { sweepProblems } from "./sweep.ts";
 import { isStuck } from "./work.ts";
@@ -91,7 +92,7 @@ function* serviceProblems({ sources }: Cluster): Iterable<Problem> {
   for (const row of sources.services.value?.services ?? []) {
     const says = row.problems.map(({ code }) => URGENT[code]).find(Boolean);
     if (!says) continue;
-    const title = `Service ${jobNameOf(row)} ${says}`;
+    const title = `Service ${jobName(row)} ${says}`;
     yield {
       tone: "bad",
       title,

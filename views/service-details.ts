@@ -8,11 +8,11 @@ import {
   readVitals,
   type Vitals,
 } from "../lambdas/clients/nomad/job-details.ts";
+import { jobName } from "../lambdas/cluster/job-names.ts";
 import { NodeId } from "../lambdas/contracts/ids.ts";
 import type { NodeItem } from "../lambdas/contracts/node-item.ts";
 import type { ServiceRow } from "../lambdas/contracts/services.ts";
 import { oneLine } from "../lambdas/contracts/text.ts";
-import { jobNameOf } from "./services.ts";
 import { readRuns, readUnfinished, type TableConnection } from "./sources/table.ts";
 
 export type JobRef = Pick<ServiceRow, "namespace" | "jobId">;
@@ -102,7 +102,7 @@ export async function readActions(
   const restarted = runs
     .toReversed()
     .flatMap(({ nodes = [] }) => nodes)
-    .filter(({ restarts }) => restarts?.some((each) => each.job === jobNameOf(job)));
+    .filter(({ restarts }) => restarts?.some((each) => each.job === jobName(job)));
   const names = [
     ...allocations.filter(({ isMigrated }) => isMigrated).map(({ nodeName }) => nodeName),
     ...restarted.map(({ nodeId }) => nodeId),
@@ -126,7 +126,7 @@ function* actionsIn(
   const { drain, surges = [], restarts = [], harm = [], blockers = [] } = progress;
   const isOwn = ({ namespace, jobId }: JobRef): boolean =>
     namespace === job.namespace && jobId === job.jobId;
-  const isNamed = (each: { job: string }): boolean => each.job === jobNameOf(job);
+  const isNamed = (each: { job: string }): boolean => each.job === jobName(job);
   const at = drain?.startedAt ?? createdAt;
   for (const { group } of surges.filter(isOwn)) {
     yield { at, node, text: `Added a second replica of group ${group} for the drain.` };

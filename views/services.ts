@@ -118,11 +118,6 @@ async function readConsulChecks(http: ApiHttp): Promise<Map<string, boolean>> {
   return passes;
 }
 
-/** The job as requests and messages name it. */
-export function jobNameOf({ namespace, jobId }: Pick<ServiceRow, "namespace" | "jobId">): string {
-  return namespace === "default" ? jobId : `${namespace}/${jobId}`;
-}
-
 /** The restarts of the last hour, with the out-of-memory kills among them. */
 export function restartsOf({ restarts, oomKills }: ServiceRow): string {
   return oomKills > 0 ? `${restarts} (${oomKills} OOM)` : String(restarts);

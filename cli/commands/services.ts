@@ -1,4 +1,5 @@
 import { Command } from "commander";
+import { jobName } from "../../lambdas/cluster/job-names.ts";
 import type { ServiceRow } from "../../lambdas/contracts/services.ts";
 import { listed, plain } from "../../lambdas/contracts/text.ts";
 import { formatTime } from "../../lambdas/contracts/time.ts";
@@ -15,7 +16,6 @@ import {
 } from "../../views/service-details.ts";
 import {
   askJobs,
-  jobNameOf,
   openServices,
   restartsOf,
   type Services,
@@ -100,7 +100,7 @@ function select(
 /** A job's id may have a slash, too. A bare id means the default namespace, or else the only one with such a job. */
 function findJob(rows: readonly ServiceRow[], name: string): readonly ServiceRow[] {
   const exact = rows.filter((row) =>
-    [jobNameOf(row), `${row.namespace}/${row.jobId}`].includes(name),
+    [jobName(row), `${row.namespace}/${row.jobId}`].includes(name),
   );
   const found = exact.length > 0 ? exact : rows.filter(({ jobId }) => jobId === name);
   const namespaces = [...new Set(found.map(({ namespace }) => namespace))];
@@ -149,7 +149,7 @@ function printRows(rows: readonly ServiceRow[]): void {
     "problems",
   ];
   const cells = rows.map((row) => [
-    jobNameOf(row),
+    jobName(row),
     row.group,
     `${row.healthy}/${row.desired}`,
     restartsOf(row),
@@ -159,7 +159,7 @@ function printRows(rows: readonly ServiceRow[]): void {
   ]);
   print(formatTable(head, cells, { isCompact: true }));
   for (const row of rows.filter(({ problems }) => problems.length > 0)) {
-    print(wrap(plain(`${jobNameOf(row)}, group ${row.group}:`).replace(/\s/g, " "), 120));
+    print(wrap(plain(`${jobName(row)}, group ${row.group}:`).replace(/\s/g, " "), 120));
     for (const { text } of row.problems) {
       const lines = text.split(/ (?=\(to allow it)/).map((part) => wrap(part, 116));
       print(`  - ${lines.join("\n").replaceAll("\n", "\n    ")}`);

@@ -1,4 +1,5 @@
 import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
+import { jobName } from "../../lambdas/cluster/job-names.ts";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
 import { hasFault, type ServiceRow } from "../../lambdas/contracts/services.ts";
 import {
@@ -10,14 +11,7 @@ import {
   readJobDetails,
   usageOf,
 } from "../../views/service-details.ts";
-import {
-  askJobs,
-  jobNameOf,
-  restartsOf,
-  summaryOf,
-  survivalOf,
-  URGENT,
-} from "../../views/services.ts";
+import { askJobs, restartsOf, summaryOf, survivalOf, URGENT } from "../../views/services.ts";
 import { askLogs, findLogs, isDenied, tailOf, titleOf } from "../../views/sources/logs.ts";
 import { describe, polled, Source } from "../../views/sources/source.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
@@ -63,7 +57,7 @@ function rowsTable(rows: readonly ServiceRow[]): Table {
       "Problems",
     ],
     rows: rows.map((row) => [
-      { text: jobNameOf(row), href: hrefOf(row) },
+      { text: jobName(row), href: hrefOf(row) },
       { text: row.group },
       { text: row.nodePool },
       { text: `${row.healthy} / ${row.desired}`, tone: toneOf(row) },

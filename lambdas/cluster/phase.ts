@@ -1,6 +1,4 @@
-import type { NodeItem } from "../contracts/node-item.ts";
-
-type Progress = NodeItem["progress"];
+import type { Progress } from "../contracts/node-item.ts";
 
 const PHASES = ["pending", "cordoned", "draining", "empty", "evacuated", "terminating"] as const;
 export type Phase = (typeof PHASES)[number];

@@ -358,6 +358,9 @@ export const NodeItem = WorkItem.extend({
   createdAt: Instant,
 });
 export type NodeItem = z.output<typeof NodeItem>;
+/** A reason to work on a node. */
+export type Intent = NodeItem["intents"][number];
+export type Progress = NodeItem["progress"];
 
 /** Reasons that can wait: such work keeps to the budget, and is given up rather than forced. All others are forced. */
 export const BY_CHOICE: ReadonlySet<Reason> = new Set(

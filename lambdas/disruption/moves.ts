@@ -1,3 +1,4 @@
+import { groupName, jobName } from "../cluster/job-names.ts";
 import {
   isLive,
   isStoppedLast,
@@ -11,7 +12,6 @@ import type { PlannedMove } from "../contracts/table.ts";
 import { redact } from "../contracts/text.ts";
 import type { Allocation } from "../engine/ports/cluster.ts";
 import type { Replica, TaskGroup } from "../engine/ports/workloads.ts";
-import { groupName, jobName } from "./harm.ts";
 import type { Demand, Placement } from "./placement.ts";
 import {
   type Blocked,

@@ -1,8 +1,7 @@
 import type { NodeAction, Policies } from "../contracts/config/groups.ts";
-import { BY_CHOICE } from "../contracts/node-item.ts";
+import { BY_CHOICE, type Intent, type NodeItem, type Progress } from "../contracts/node-item.ts";
 import { addSeconds, earlier, later } from "../contracts/time.ts";
 import { beginsAt } from "../contracts/windows.ts";
-import { earliestDeadline, type Intent, type NodeRecord, type Progress } from "../nodes/record.ts";
 
 /** What Drover does with a node. docs/reference/architecture.md has the diagram. */
 export interface Plan {
@@ -116,7 +115,7 @@ export function isIgnored(intent: Intent, policies: Policies): boolean {
 }
 
 /** Whether somebody else than Drover has a reason to end the instance. */
-export function hasForcedReason({ intents }: Pick<NodeRecord, "intents">): boolean {
+export function hasForcedReason({ intents }: Pick<NodeItem, "intents">): boolean {
   return intents.some(({ reason }) => !BY_CHOICE.has(reason));
 }
 
@@ -183,4 +182,16 @@ function deadlineOfDrain(
 /** Whether a drain has lost most of its time before it begins. It may then outlast the plan's deadline. */
 export function beginsLate(at: Date, { deadlineAt }: Plan, timeoutSeconds: number): boolean {
   return at > addSeconds(deadlineAt, -timeoutSeconds / 2);
+}
+
+/** The earliest deadline of the intents. */
+export function earliestDeadline(intents: readonly Intent[]): Date {
+  const ends = intents.filter((intent) => !isPatience(intent));
+  return (ends.length > 0 ? ends : intents).map(({ deadlineAt }) => deadlineAt).reduce(earlier);
+}
+
+/** Whether the deadline is only Drover's patience: it does not count when somebody else ends the instance. */
+export function isPatience({ reason }: Intent): boolean {
+  const isLeft = reason === "gone" || reason === "retained";
+  return isLeft || (BY_CHOICE.has(reason) && reason !== "health");
 }

@@ -1,23 +1,23 @@
+import { jobName } from "../cluster/job-names.ts";
 import { isRunning, isSameGroup, refOf } from "../cluster/services.ts";
 import { METRICS } from "../contracts/names.ts";
 import { formatTime, secondsBetween } from "../contracts/time.ts";
-import {
-  type Neighbours,
-  planSlot,
-  releaseSlot,
-  slotPauseSeconds,
-  takeSlot,
-} from "../disruption/budget.ts";
-import { jobName } from "../disruption/harm.ts";
 import type { Move } from "../disruption/moves.ts";
-import { type Obstacle, obstacleTo } from "../disruption/obstacles.ts";
 import { canWait, drains, isLastMoment } from "../disruption/plan.ts";
 import { rulesFor } from "../disruption/strategy.ts";
 import { again, next } from "../engine/engine.ts";
 import { KEEP_META_KEY } from "../engine/ports/workloads.ts";
 import { checkAvailability, checkFailingNode, checkRunningDrains } from "../nodes/availability.ts";
 import { readAllocations } from "../nodes/node.ts";
+import { type Obstacle, obstacleTo } from "../nodes/obstacles.ts";
 import { type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import {
+  type Neighbours,
+  planSlot,
+  releaseSlot,
+  slotPauseSeconds,
+  takeSlot,
+} from "../nodes/slots.ts";
 import { readUnneeded } from "./decide.ts";
 import { cancel, conclude, undoCordon } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn, reset } from "./state.ts";

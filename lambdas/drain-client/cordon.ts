@@ -1,4 +1,3 @@
-import { mayHaveUnknownNode } from "../cluster/roster.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { isHeldForDrain, isInService } from "../contracts/lifecycle.ts";
 import { METRICS } from "../contracts/names.ts";
@@ -7,6 +6,7 @@ import { again, finish, next, waitFor } from "../engine/engine.ts";
 import type { NomadNode } from "../engine/ports/cluster.ts";
 import { bestNode } from "../nodes/node.ts";
 import { giveUp, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import { mayHaveUnknownNode } from "../nodes/roster.ts";
 import { advance, type DrainPass, type DrainStep, isIn, reset } from "./state.ts";
 
 /** Finds the Nomad node of the instance. */

@@ -1,4 +1,3 @@
-import { isWell, readConsul } from "../cluster/health.ts";
 import { isSilent } from "../cluster/identity.ts";
 import { CAPACITY_VALID_SECONDS, type UnneededNode } from "../contracts/capacity.ts";
 import { type Lifecycle, lifecycleOf } from "../contracts/lifecycle.ts";
@@ -9,6 +8,7 @@ import { again, finish, next, waitFor } from "../engine/engine.ts";
 import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
 import { limitedTo } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { isWell, readConsul } from "../nodes/health.ts";
 import {
   bestNode,
   foreignAccount,

@@ -1,12 +1,13 @@
 import { isSilent } from "../cluster/identity.ts";
+import { jobName } from "../cluster/job-names.ts";
 import { isRunning, isStoppedLast, readServices } from "../cluster/services.ts";
 import { METRICS } from "../contracts/names.ts";
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { isAccepted, isListed, jobName, noteHarm } from "../disruption/harm.ts";
 import { mayServe } from "../disruption/moves.ts";
 import { again, next, waitFor } from "../engine/engine.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
+import { isAccepted, isListed, noteHarm } from "../nodes/harm.ts";
 import { readAllocations } from "../nodes/node.ts";
 import { giveUp, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import { forceDrain } from "./drain.ts";

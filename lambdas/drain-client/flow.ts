@@ -1,12 +1,11 @@
 import { eventsOf } from "../contracts/events.ts";
 import { METRICS } from "../contracts/names.ts";
 import { addSeconds, earlier, formatTime, secondsBetween } from "../contracts/time.ts";
-import { releaseSlot } from "../disruption/budget.ts";
-import { describeHarm } from "../disruption/harm.ts";
 import { canWait } from "../disruption/plan.ts";
 import { type Finish, finish, next } from "../engine/engine.ts";
 import type { PortError } from "../engine/ports/index.ts";
 import { cleanUp, waitUntilTerminated } from "../nodes/clean-up.ts";
+import { describeHarm } from "../nodes/harm.ts";
 import { completeHooks, heartbeatHooks, keepWithinHook } from "../nodes/node.ts";
 import {
   FAILED_CALL,
@@ -18,6 +17,7 @@ import {
   spread,
 } from "../nodes/pass.ts";
 import type { Outcome } from "../nodes/record.ts";
+import { releaseSlot } from "../nodes/slots.ts";
 import { admit } from "./admit.ts";
 import { cordon, cordonCrowd, findNode } from "./cordon.ts";
 import { decide } from "./decide.ts";

@@ -1,15 +1,15 @@
 import { isSilent } from "../cluster/identity.ts";
-import { readRoster } from "../cluster/roster.ts";
+import { groupName } from "../cluster/job-names.ts";
 import { isRunning, readServices } from "../cluster/services.ts";
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { groupName } from "../disruption/harm.ts";
 import { checksForDemands, demandsOf } from "../disruption/moves.ts";
 import { next, OUT_OF_TIME, waitFor } from "../engine/engine.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import { readPlacement } from "../nodes/availability.ts";
 import { readAllocations } from "../nodes/node.ts";
 import { retrySeconds } from "../nodes/pass.ts";
+import { readRoster } from "../nodes/roster.ts";
 import { drain } from "./drain.ts";
 import { abort } from "./rollback.ts";
 import { type DrainPass, type DrainStep, isIn } from "./state.ts";

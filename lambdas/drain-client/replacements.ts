@@ -1,10 +1,11 @@
 import { isSilent } from "../cluster/identity.ts";
+import { jobName } from "../cluster/job-names.ts";
 import { type NeedsChecks, readServices, type Service, standInsOf } from "../cluster/services.ts";
 import { addSeconds, earlier, secondsBetween } from "../contracts/time.ts";
-import { isListed, jobName, noteHarm, remember } from "../disruption/harm.ts";
 import { localDataOf, rulesFor } from "../disruption/strategy.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import type { Replica } from "../engine/ports/workloads.ts";
+import { isListed, noteHarm, remember } from "../nodes/harm.ts";
 import { readAllocations } from "../nodes/node.ts";
 import { FAILED_CALL, orUnread, type Pass } from "../nodes/pass.ts";
 import { type DrainPass, isIn } from "./state.ts";

@@ -1,12 +1,12 @@
 import { METRICS } from "../contracts/names.ts";
 import { isWithdrawal } from "../contracts/run-item.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { releaseSlot } from "../disruption/budget.ts";
 import { canWait, drains, isIgnored } from "../disruption/plan.ts";
 import { again, finish, next } from "../engine/engine.ts";
 import { bestNode, isOwnDrain, PAUSED, uncordon } from "../nodes/node.ts";
 import { FAILED_CALL, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import type { Intent, Outcome } from "../nodes/record.ts";
+import { releaseSlot } from "../nodes/slots.ts";
 import { mayBeCordoned } from "./cordon.ts";
 import { takeLastLook } from "./replacements.ts";
 import { type DrainPass, type DrainStep, isIn, replan, reset } from "./state.ts";

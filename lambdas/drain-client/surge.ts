@@ -1,3 +1,4 @@
+import { jobName } from "../cluster/job-names.ts";
 import {
   confirmed,
   type GroupRef,
@@ -11,7 +12,6 @@ import {
   whyNotScalable,
 } from "../cluster/services.ts";
 import { listed } from "../contracts/text.ts";
-import { isAccepted, jobName, noteHarm } from "../disruption/harm.ts";
 import { demandsOf } from "../disruption/moves.ts";
 import { canWait } from "../disruption/plan.ts";
 import { rulesFor, singleReplicaStrategy } from "../disruption/strategy.ts";
@@ -19,6 +19,7 @@ import { type Again, waitFor } from "../engine/engine.ts";
 import type { NomadNode } from "../engine/ports/cluster.ts";
 import type { JobRef, Replica } from "../engine/ports/workloads.ts";
 import { readPlacement } from "../nodes/availability.ts";
+import { isAccepted, noteHarm } from "../nodes/harm.ts";
 import { readAllocations } from "../nodes/node.ts";
 import { type Pass, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import type { Progress } from "../nodes/record.ts";

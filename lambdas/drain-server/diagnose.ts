@@ -1,9 +1,9 @@
-import { isFull } from "../cluster/health.ts";
 import type { ServerHealth } from "../contracts/server-health.ts";
 import { PRODUCTS, type Product } from "../contracts/snapshots.ts";
 import { formatTime } from "../contracts/time.ts";
 import type { InstanceStatus } from "../engine/ports/aws.ts";
 import { PortError, type Ports } from "../engine/ports/index.ts";
+import { isFull } from "../nodes/health.ts";
 import {
   mayRestart,
   peerOf,

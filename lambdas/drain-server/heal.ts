@@ -1,10 +1,10 @@
-import { recentRecoveries, recoversTooOften } from "../cluster/health.ts";
 import { serversGroup } from "../contracts/config/cluster.ts";
 import { isLaunching } from "../contracts/lifecycle.ts";
 import { METRICS } from "../contracts/names.ts";
 import type { Product } from "../contracts/snapshots.ts";
 import { addSeconds, formatTime, secondsBetween } from "../contracts/time.ts";
 import { again, finish } from "../engine/engine.ts";
+import { recentRecoveries, recoversTooOften } from "../nodes/health.ts";
 import { type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import type { Server } from "../servers/quorum.ts";
 import { quorumOf, tryTo } from "../servers/steps.ts";

@@ -1,3 +1,9 @@
+import { isHybrid } from "../contracts/ids.ts";
+import { formatTime, secondsBetween } from "../contracts/time.ts";
+import { next } from "../engine/engine.ts";
+import type { SsmAgent } from "../engine/ports/aws.ts";
+import type { NomadNode } from "../engine/ports/cluster.ts";
+import { PortError } from "../engine/ports/index.ts";
 import {
   driversToHeal,
   leadOf,
@@ -9,16 +15,10 @@ import {
   readSource,
   recoversTooOften,
   type Signs,
-} from "../cluster/health.ts";
-import { mayHaveUnknownNode } from "../cluster/roster.ts";
-import { isHybrid } from "../contracts/ids.ts";
-import { formatTime, secondsBetween } from "../contracts/time.ts";
-import { next } from "../engine/engine.ts";
-import type { SsmAgent } from "../engine/ports/aws.ts";
-import type { NomadNode } from "../engine/ports/cluster.ts";
-import { PortError } from "../engine/ports/index.ts";
+} from "../nodes/health.ts";
 import { bestNode } from "../nodes/node.ts";
 import type { Pass, Step } from "../nodes/pass.ts";
+import { mayHaveUnknownNode } from "../nodes/roster.ts";
 
 /** The verdict of each pass. */
 const verdicts = new WeakMap<Pass, Verdict>();

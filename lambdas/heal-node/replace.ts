@@ -1,12 +1,12 @@
-import { recentRecoveries } from "../cluster/health.ts";
 import { METRICS } from "../contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../contracts/time.ts";
-import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../disruption/budget.ts";
-import { type Obstacle, obstacleTo, outage } from "../disruption/obstacles.ts";
 import { again, finish, next } from "../engine/engine.ts";
 import { checkFailingNode } from "../nodes/availability.ts";
+import { recentRecoveries } from "../nodes/health.ts";
 import { uncordon } from "../nodes/node.ts";
+import { type Obstacle, obstacleTo, outage } from "../nodes/obstacles.ts";
 import { type Pass, type Step, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../nodes/slots.ts";
 import {
   findings,
   type Verdict,

@@ -1,10 +1,10 @@
 import { METRICS } from "../contracts/names.ts";
 import { quote } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { outage } from "../disruption/obstacles.ts";
 import { again, finish, next } from "../engine/engine.ts";
 import type { CommandResult } from "../engine/ports/aws.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { outage } from "../nodes/obstacles.ts";
 import {
   countFailure,
   type Pass,

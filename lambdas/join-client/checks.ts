@@ -1,4 +1,3 @@
-import { brokenDrivers } from "../cluster/health.ts";
 import { isHybrid } from "../contracts/ids.ts";
 import { isLaunching, lifecycleOf } from "../contracts/lifecycle.ts";
 import { addSeconds } from "../contracts/time.ts";
@@ -11,6 +10,7 @@ import {
   type SmokeJob,
 } from "../engine/ports/cluster.ts";
 import { endSmokeRun } from "../nodes/clean-up.ts";
+import { brokenDrivers } from "../nodes/health.ts";
 import {
   bestNode,
   foreignAccount,

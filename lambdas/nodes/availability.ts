@@ -1,4 +1,5 @@
 import { isSilent } from "../cluster/identity.ts";
+import { groupName, isPlatformJob, jobName } from "../cluster/job-names.ts";
 import {
   confirmed,
   contradiction,
@@ -13,15 +14,6 @@ import type { NomadNodeId } from "../contracts/ids.ts";
 import { CODES } from "../contracts/table.ts";
 import { listed, redact } from "../contracts/text.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import type { Neighbours } from "../disruption/budget.ts";
-import {
-  groupName,
-  isAccepted,
-  isPlatformJob,
-  jobName,
-  remember,
-  shortId,
-} from "../disruption/harm.ts";
 import {
   checksForDemands,
   demandsOf,
@@ -34,7 +26,6 @@ import {
   type Snapshot,
   serves,
 } from "../disruption/moves.ts";
-import type { Obstacle } from "../disruption/obstacles.ts";
 import {
   type Demand,
   type Placement,
@@ -46,8 +37,11 @@ import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import type { Host } from "../engine/ports/hosts.ts";
 import type { TaskGroup } from "../engine/ports/workloads.ts";
 import { ifUnreadable } from "../engine/stored.ts";
+import { isAccepted, remember, shortId } from "./harm.ts";
 import { readAllocations } from "./node.ts";
+import type { Obstacle } from "./obstacles.ts";
 import { FAILED_CALL, orUnread, type Pass } from "./pass.ts";
+import type { Neighbours } from "./slots.ts";
 
 interface Options {
   /** Healing has given the node up. */

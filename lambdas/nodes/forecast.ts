@@ -1,8 +1,8 @@
+import { mayPause } from "../cluster/job-names.ts";
 import { healthOf, isLive } from "../cluster/services.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { Group } from "../contracts/config/groups.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
-import { mayPause } from "../disruption/harm.ts";
 import { demandsOf, describeBlocker, movesOf, type ServiceSnapshot } from "../disruption/moves.ts";
 import { type Demand, free, type Placement, simulatePlacement } from "../disruption/placement.ts";
 import type { Blocker } from "../disruption/strategy.ts";

@@ -1,9 +1,9 @@
+import { isPlatformJob } from "../cluster/job-names.ts";
 import { isLive } from "../cluster/services.ts";
 import type { Group } from "../contracts/config/groups.ts";
 import { PROBLEMS, type ServiceList, type ServiceRow } from "../contracts/services.ts";
 import { oneLine } from "../contracts/text.ts";
 import { addSeconds } from "../contracts/time.ts";
-import { isPlatformJob } from "../disruption/harm.ts";
 import type {
   Inventory,
   InventoryAllocation,

@@ -2,16 +2,22 @@ import { hasReached } from "../cluster/phase.ts";
 import { type NodeId, TickId } from "../contracts/ids.ts";
 import { HINT_REASONS, type Hint } from "../contracts/messages.ts";
 import type { FlowName } from "../contracts/names.ts";
-import { BY_CHOICE, GIVES_WAY, isRetained, type NodeItem } from "../contracts/node-item.ts";
+import {
+  BY_CHOICE,
+  GIVES_WAY,
+  type Intent,
+  isRetained,
+  type NodeItem,
+  type Progress,
+} from "../contracts/node-item.ts";
 import { addSeconds, earlier } from "../contracts/time.ts";
+import { earliestDeadline, isPatience } from "../disruption/plan.ts";
 
 /** What Drover stores about a node it works on. `NodeItem` explains the fields. */
 export type NodeRecord = Readonly<NodeItem>;
-/** A reason to work on a node. */
-export type Intent = NodeRecord["intents"][number];
 /** The lifecycle hook at which the instance waits. */
 export type HookIntent = Readonly<NonNullable<Intent["hook"]>>;
-export type Progress = NodeRecord["progress"];
+export type { Intent, Progress };
 /** The progress of join-client. */
 export type JoinProgress = Readonly<NonNullable<Progress["join"]>>;
 /** The progress of heal-node. */
@@ -327,18 +333,6 @@ export function hintsToContinue({ nodeId, intents: [intent] }: NodeRecord): Hint
 const MAX_INTENTS = 40;
 /** The most keys of earlier intents that a record keeps. */
 const MAX_SEEN_KEYS = 20;
-
-/** Whether the deadline is only Drover's patience: it does not count when somebody else ends the instance. */
-function isPatience({ reason }: Intent): boolean {
-  const isLeft = reason === "gone" || reason === "retained";
-  return isLeft || (BY_CHOICE.has(reason) && reason !== "health");
-}
-
-/** The earliest deadline of the intents. */
-export function earliestDeadline(intents: readonly Intent[]): Date {
-  const ends = intents.filter((intent) => !isPatience(intent));
-  return (ends.length > 0 ? ends : intents).map(({ deadlineAt }) => deadlineAt).reduce(earlier);
-}
 
 /** Adds an intent to unfinished work. It replaces one that says the same. */
 export function addIntent(record: NodeRecord, intent: Intent): NodeRecord {

@@ -1,3 +1,4 @@
+import { jobName } from "../cluster/job-names.ts";
 import { hasReached } from "../cluster/phase.ts";
 import { InstanceId, isHybrid } from "../contracts/ids.ts";
 import { isReplaced, type RunNode, requestKey } from "../contracts/run-item.ts";
@@ -5,9 +6,9 @@ import { runProgress } from "../contracts/run-progress.ts";
 import type { Runbook } from "../contracts/runbooks.ts";
 import { CODES, WRITTEN_DOWN_FIRST } from "../contracts/table.ts";
 import { formatTime, secondsBetween } from "../contracts/time.ts";
-import { describeHarm, hasUnacceptedHarm, jobName } from "../disruption/harm.ts";
 import { finish, waitFor } from "../engine/engine.ts";
 import { ifUnreadable } from "../engine/stored.ts";
+import { describeHarm, hasUnacceptedHarm } from "../nodes/harm.ts";
 import { hasSeen, type NodeRecord, type Outcome } from "../nodes/record.ts";
 import { effectsOf, named } from "./outcome.ts";
 import type { RunPass, RunResult } from "./run.ts";

@@ -1,5 +1,5 @@
+import { jobName } from "../cluster/job-names.ts";
 import type { CapacityPolicy } from "../contracts/config/capacity.ts";
-import { jobName } from "../disruption/harm.ts";
 import { type Demand, free, type Placement, simulatePlacement } from "../disruption/placement.ts";
 import type { Host } from "../engine/ports/hosts.ts";
 import type { JobRef } from "../engine/ports/workloads.ts";

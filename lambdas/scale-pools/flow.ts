@@ -1,10 +1,10 @@
 import { hash } from "node:crypto";
+import { jobName } from "../cluster/job-names.ts";
 import type { CapacityItem, WaitingJob } from "../contracts/capacity.ts";
 import type { Message } from "../contracts/messages.ts";
 import { METRICS } from "../contracts/names.ts";
 import { counted } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { jobName } from "../disruption/harm.ts";
 import {
   again,
   type Decision,

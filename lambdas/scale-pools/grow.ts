@@ -1,9 +1,9 @@
+import { jobName, parentOf } from "../cluster/job-names.ts";
 import type { NodeTemplate, WaitingJob } from "../contracts/capacity.ts";
 import { isLasting } from "../contracts/run-item.ts";
 import { CODES } from "../contracts/table.ts";
 import { listed, oneLine } from "../contracts/text.ts";
 import { earlier, secondsBetween } from "../contracts/time.ts";
-import { jobName, parentOf } from "../disruption/harm.ts";
 import { type Demand, simulatePlacement, unverifiable } from "../disruption/placement.ts";
 import { strategyOf } from "../disruption/strategy.ts";
 import type { Host } from "../engine/ports/hosts.ts";

@@ -1,7 +1,7 @@
+import { jobName } from "../cluster/job-names.ts";
 import type { CapacityItem } from "../contracts/capacity.ts";
 import { listed, oneLine } from "../contracts/text.ts";
 import { formatTime, secondsBetween } from "../contracts/time.ts";
-import { jobName } from "../disruption/harm.ts";
 import type { ScaleUp } from "./grow.ts";
 import type { ScalePass } from "./pass.ts";
 import { type Candidate, dueAt, planShrinking, recentRestarts, type Shrinking } from "./shrink.ts";

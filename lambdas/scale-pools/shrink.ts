@@ -1,4 +1,5 @@
 import { withoutDomain } from "../cluster/identity.ts";
+import { jobName } from "../cluster/job-names.ts";
 import { rosterOf } from "../cluster/roster.ts";
 import { isSameGroup, refOf } from "../cluster/services.ts";
 import type { CapacityItem, Service, UnneededNode } from "../contracts/capacity.ts";
@@ -8,7 +9,6 @@ import { isInService } from "../contracts/lifecycle.ts";
 import { CODES } from "../contracts/table.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import { countUnavailable } from "../disruption/budget.ts";
-import { jobName } from "../disruption/harm.ts";
 import { describeBlocker } from "../disruption/moves.ts";
 import { free } from "../disruption/placement.ts";
 import { rulesFor, strategyOf } from "../disruption/strategy.ts";

@@ -1,10 +1,10 @@
 import { hash } from "node:crypto";
+import { parentOf } from "../cluster/job-names.ts";
 import type { CapacityItem, GroupMemory, NodeTemplate } from "../contracts/capacity.ts";
 import { type Group, nodesOf } from "../contracts/config/groups.ts";
 import type { NodeId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { parentOf } from "../disruption/harm.ts";
 import { free } from "../disruption/placement.ts";
 import type { Mode } from "../engine/ports/index.ts";
 import type { Job, TaskGroup } from "../engine/ports/workloads.ts";

@@ -1,7 +1,7 @@
-import { isFull } from "../cluster/health.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { lifecycleOf } from "../contracts/lifecycle.ts";
 import { addSeconds } from "../contracts/time.ts";
+import { isFull } from "../nodes/health.ts";
 import type { SweepPorts } from "./ports.ts";
 import { isReady, type Survey } from "./survey.ts";
 import { inTurn, type Look } from "./sweeper.ts";

@@ -1,4 +1,3 @@
-import { brokenDrivers } from "../cluster/health.ts";
 import { isSilent } from "../cluster/identity.ts";
 import { isOurHook, policiesOf } from "../contracts/config/groups.ts";
 import type { GroupName, InstanceId } from "../contracts/ids.ts";
@@ -7,6 +6,7 @@ import type { HintReason } from "../contracts/messages.ts";
 import type { FlowName } from "../contracts/names.ts";
 import { addSeconds, formatTime } from "../contracts/time.ts";
 import type { GroupInstance, InstanceState, LifecycleHook } from "../engine/ports/aws.ts";
+import { brokenDrivers } from "../nodes/health.ts";
 import { SPOT_SECONDS } from "../nodes/intents.ts";
 import {
   describedGroup,

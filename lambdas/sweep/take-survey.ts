@@ -1,4 +1,3 @@
-import { leadOf } from "../cluster/health.ts";
 import {
   type HostIndex,
   hostNamesOf,
@@ -17,6 +16,7 @@ import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import type { GroupInstance, Instance, LifecycleHook } from "../engine/ports/aws.ts";
 import type { NodePlace } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { leadOf } from "../nodes/health.ts";
 import { findFullDisks } from "./disks.ts";
 import type {
   NomadSurvey,

@@ -1,7 +1,7 @@
-import { PLATFORM_NAMESPACE } from "../contracts/config/platform.ts";
-import type { JobRef, TaskGroup } from "../engine/ports/workloads.ts";
-import type { Pass } from "../nodes/pass.ts";
-import type { Progress } from "../nodes/record.ts";
+import { jobName, mayPause, parentOf } from "../cluster/job-names.ts";
+import type { JobRef } from "../engine/ports/workloads.ts";
+import type { Pass } from "./pass.ts";
+import type { Progress } from "./record.ts";
 
 /** What a drain has done to a job. */
 export type Harm = NonNullable<Progress["harm"]>[number];
@@ -49,11 +49,6 @@ export function noteHarm(pass: Pass, kind: Harm["kind"], ref: JobRef): void {
   pass.saw(`${TEXTS[kind]}: ${job}`);
 }
 
-/** These jobs of the platform can have all allocations on one node. Waiting would block every roll of their pool. */
-export function mayPause(job: JobRef): boolean {
-  return isPlatformJob(job, "prometheus", "grafana", "ebs-controller");
-}
-
 /** Whether the job may be harmed. A periodic or parameterized job stands for the jobs that it launches. */
 export function isAccepted(pass: Pass, job: JobRef): boolean {
   const names = [job.jobId, parentOf(job.jobId)].flatMap((jobId) => [
@@ -62,25 +57,6 @@ export function isAccepted(pass: Pass, job: JobRef): boolean {
   ]);
   const accepted = pass.record.intents.flatMap(({ acceptDowntime = [] }) => acceptDowntime);
   return mayPause(job) || accepted.some((name) => name === "*" || names.includes(name));
-}
-
-/** The job, or for a dispatched or periodic run its parent. */
-export function parentOf(jobId: string): string {
-  return jobId.replace(/\/(dispatch|periodic)-[^/]+$/, "");
-}
-
-export function isPlatformJob({ namespace, jobId }: JobRef, ...ids: readonly string[]): boolean {
-  return namespace === PLATFORM_NAMESPACE && ids.includes(jobId);
-}
-
-/** The job as messages and requests name it. */
-export function jobName({ namespace, jobId }: JobRef): string {
-  return namespace === "default" ? jobId : `${namespace}/${jobId}`;
-}
-
-/** The task group as messages name it. */
-export function groupName(group: TaskGroup): string {
-  return `${jobName(group)} (group ${group.name})`;
 }
 
 /** Short, since the record is written in every pass and a node can hold hundreds of allocations. */

@@ -1,10 +1,11 @@
-import { brokenDrivers } from "../cluster/health.ts";
 import { withoutDomain } from "../cluster/identity.ts";
-import { agentNames, type Roster, readRoster } from "../cluster/roster.ts";
+import type { Roster } from "../cluster/roster.ts";
 import { nodesOf } from "../contracts/config/groups.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import type { ScalingGroup } from "../engine/ports/aws.ts";
-import { orUnread, type Pass } from "../nodes/pass.ts";
+import { brokenDrivers } from "./health.ts";
+import { orUnread, type Pass } from "./pass.ts";
+import { agentNames, readRoster } from "./roster.ts";
 
 /** If one of these is suspended, Auto Scaling does not replace an instance completely. */
 const NEEDED_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];

@@ -8,8 +8,8 @@ import {
   SERF_HEALTH,
 } from "../engine/ports/cluster.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { bestNode, nodeName } from "../nodes/node.ts";
-import { countFailure, type Pass } from "../nodes/pass.ts";
+import { bestNode, nodeName } from "./node.ts";
+import { countFailure, type Pass } from "./pass.ts";
 
 /**
  * Whether the node is healthy again, so that it need not be replaced. Without an answer from a source it is
