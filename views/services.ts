@@ -2,7 +2,7 @@ import * as z from "zod";
 import { createServicesRecord } from "../lambdas/clients/aws/services.ts";
 import type { ApiHttp } from "../lambdas/clients/http/api.ts";
 import type { Variables } from "../lambdas/clients/http/variables.ts";
-import { createServicesReader } from "../lambdas/clients/nomad/inventory.ts";
+import { createServicesReader } from "../lambdas/clients/nomad/services.ts";
 import type { Config } from "../lambdas/contracts/config/index.ts";
 import {
   hasFault,

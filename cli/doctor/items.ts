@@ -15,7 +15,12 @@ import { NotificationItem } from "../../lambdas/contracts/notification-item.ts";
 import { RotationItem, RotationLine, WatchItem } from "../../lambdas/contracts/rotation-item.ts";
 import { RunItem, RunLine } from "../../lambdas/contracts/run-item.ts";
 import { SERVER_HEALTH_ITEM, ServerHealth } from "../../lambdas/contracts/server-health.ts";
-import { SERVICES_ITEM, ServicesItem } from "../../lambdas/contracts/services.ts";
+import {
+  SERVICES_ITEM,
+  SERVICES_SEEN_ITEM,
+  ServicesItem,
+  ServicesSeenItem,
+} from "../../lambdas/contracts/services.ts";
 import { SweepItem } from "../../lambdas/contracts/sweep-item.ts";
 import {
   BREAKER_SORT_KEYS,
@@ -81,6 +86,7 @@ const KINDS: readonly (readonly [{ readonly pk: string; readonly sk?: string }, 
   [WATCH_ITEM, WatchItem],
   [JOBS_ITEM, JobsItem],
   [SERVICES_ITEM, ServicesItem],
+  [SERVICES_SEEN_ITEM, ServicesSeenItem],
   [CAPACITY_ITEM, CapacityItem],
   [{ pk: CAPACITY_ITEM.pk, sk: "journal" }, LineItem],
 ];

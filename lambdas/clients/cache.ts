@@ -77,9 +77,9 @@ export class IndexedCache<Value> {
     this.#now = now;
   }
 
-  /** Whether the object is cached at any index. */
-  has(key: string): boolean {
-    return this.#entries.has(key);
+  /** The object at whichever index it was last read. */
+  latest(key: string): Value | undefined {
+    return this.#entries.get(key)?.value;
   }
 
   get(key: string, index: number): Value | undefined {

@@ -1,8 +1,19 @@
 import * as z from "zod";
 import { Instant } from "./time.ts";
 
-/** The key of the list of services that scale-pools stores every minute, for users without a route to Nomad. */
+/** The key of the list of services that scale-pools stores when it changes, for users without a route to Nomad. */
 export const SERVICES_ITEM = { pk: "control", sk: "services" } as const;
+
+/** The key of the small item that says every minute that the list is still true. DynamoDB bills a write by its size. */
+export const SERVICES_SEEN_ITEM = { pk: "control", sk: "services-seen" } as const;
+
+export const ServicesSeenItem = z.object({
+  version: z.number(),
+  /** The version of the list's item that was true at this time. */
+  listVersion: z.number(),
+  at: Instant,
+});
+export type ServicesSeenItem = z.output<typeof ServicesSeenItem>;
 
 /** An older list says nothing about the present. */
 export const SERVICES_VALID_SECONDS = 180;
@@ -70,7 +81,10 @@ export type ServiceList = z.output<typeof ServiceList>;
 export const ServicesItem = z.object({
   version: z.number(),
   /** The latest list that could be read. */
-  list: ServiceList.optional(),
+  list: ServiceList.extend({
+    /** Rows that `omitted` counts, as JSON with gzip and base64. Release 0.4 shows the list without them. */
+    packed: z.string().optional(),
+  }).optional(),
   /** Why there is no later one. */
   failure: z.string().optional(),
 });

@@ -1,11 +1,5 @@
-import { groupName, jobName } from "../cluster/job-names.ts";
-import {
-  isLive,
-  isStoppedLast,
-  type NeedsChecks,
-  type Service,
-  whyNotScalable,
-} from "../cluster/services.ts";
+import { groupName, isPlatformJob, jobName } from "../cluster/job-names.ts";
+import { isLive, isStoppedLast, type Service, whyNotScalable } from "../cluster/services.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import type { PlannedMove } from "../contracts/table.ts";
@@ -75,6 +69,19 @@ export function movesOf(snapshot: Snapshot, policy: DisruptionPolicy): Move[] {
       ? blockers.map((each) => ({ group, ...each }))
       : [{ group, ...strategy }];
   });
+}
+
+/** Whether the disruption check is about this allocation, unless its job may be harmed. */
+export function isGuarded(allocation: Allocation, poolSize: number): boolean {
+  const { jobType, clientStatus, desiredStatus, nextId, outline } = allocation;
+  if (desiredStatus !== "run") return false;
+  // A new node joins even if Traefik can't start on it, so a roll could end all ingress.
+  if (isPlatformJob(allocation, "traefik")) return poolSize > 1 && isLive(allocation);
+  // A replica that has failed still has its data here, until Nomad has replaced it. One that was only disconnected
+  // can go on in place of its replacement.
+  const mayHaveData = outline.localData.length !== 0 || outline.disk === "migrate";
+  const ownsData = (!nextId || clientStatus === "unknown") && mayHaveData;
+  return jobType === "service" && (isLive(allocation) || ownsData);
 }
 
 /** Whether a drain moves it by its `migrate` block. */
@@ -212,16 +219,16 @@ export function hasData(group: TaskGroup, policy: DisruptionPolicy): boolean {
 /** The placements that a service needs elsewhere. A replica that does not serve needs one only for its data. */
 export function demandsOf(service: Service, policy: DisruptionPolicy): Demand[] {
   const { group, own } = service;
-  const count = singleReplicaStrategy(group, policy).how === "surge" ? 2 : 1;
   return own
     .filter((each) => each.jobType === "service" && isLive(each))
     .filter((each) => hasData(group, policy) || serves(service, each))
-    .map(({ name }) => ({ name, group, count }));
+    .map(({ name }) => demandOf(name, group, policy));
 }
 
-/** To reserve capacity, a replica counts as serving unless both Nomad's verdict and its checks say otherwise. */
-export const checksForDemands: NeedsChecks = ({ id, healthy }, { own }) =>
-  healthy === false && own.some((each) => each.id === id);
+/** The placement that an allocation needs elsewhere. A surge replica needs one, too. */
+export function demandOf(name: string, group: TaskGroup, policy: DisruptionPolicy): Demand {
+  return { name, group, count: singleReplicaStrategy(group, policy).how === "surge" ? 2 : 1 };
+}
 
 const BLOCKERS: Readonly<Record<Blocker, (group: string, cause: string | undefined) => string>> = {
   "local-data": (group, cause) => `${group} would leave its data behind in ${cause}`,

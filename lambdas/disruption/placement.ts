@@ -59,6 +59,21 @@ export function simulatePlacement(
   return packed;
 }
 
+/** With more nodes to try, the placement is left to Nomad. */
+export const MAX_HOSTS = 200;
+export const TOO_MANY_HOSTS = `there are more than ${MAX_HOSTS} nodes`;
+
+/** The node pools in which Nomad may place these. */
+export function poolsOf(demands: readonly Demand[]): string[] {
+  const pools = new Set(demands.map(({ group }) => group.nodePool));
+  return pools.has("all") ? ["all"] : [...pools];
+}
+
+/** Nomad may choose any node, and one of another pool can't fetch a disk. */
+export function needsAllHosts(demands: readonly Demand[]): boolean {
+  return demands.some(({ group }) => group.nodePool === "all" && group.disk === "migrate");
+}
+
 type Order = "packed" | "to-fullest" | "to-emptiest";
 
 function fill(

@@ -70,18 +70,6 @@ export function localDataOf(
   return rulesFor(group, policy).leaveData ? [] : group.localData;
 }
 
-/**
- * The part of the disruption check that needs only a task group's specification. Shrinking chooses its candidates by it,
- * and leaves health and the nodes' state to the whole check, which precedes each drain.
- */
-export function strategyOf(group: TaskGroup, policy: DisruptionPolicy): Strategy {
-  return (
-    localDataBlocker(group, policy) ??
-    migrationBlocker(group) ??
-    singleReplicaStrategy(group, policy)
-  );
-}
-
 /** Nomad accepts `migrate { max_parallel = 0 }`, and then stops the allocations only at a drain's deadline. */
 export function migrationBlocker({ maxParallel }: TaskGroup): Blocked | undefined {
   return maxParallel === 0 ? { how: "blocked", blocker: "no-migration" } : undefined;

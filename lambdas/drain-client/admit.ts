@@ -125,7 +125,7 @@ async function whyNeeded(pass: DrainPass): Promise<string | undefined> {
     if (jobType === "system") continue;
     const name = jobName(allocation);
     if (isEmpty || jobType !== "service") return `job ${name} has come to the node`;
-    if (rulesFor({ ...allocation, ...outline }, policies.disruption).keepNode) {
+    if (rulesFor(outline, policies.disruption).keepNode) {
       return `job ${name} keeps its node, by ${KEEP_META_KEY} or a rule`;
     }
   }

@@ -3,7 +3,7 @@ import { groupName } from "../cluster/job-names.ts";
 import { isRunning, readServices } from "../cluster/services.ts";
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
-import { checksForDemands, demandsOf } from "../disruption/moves.ts";
+import { demandsOf } from "../disruption/moves.ts";
 import { next, OUT_OF_TIME, waitFor } from "../engine/engine.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import { readPlacement } from "../nodes/availability.ts";
@@ -104,11 +104,12 @@ async function awaitCapacity(
   }
   if (!hasCordoned && (joined >= desired || !mayWaitLong)) return undefined;
   // Nomad moves all jobs at once, so the others may take the capacity first.
-  const demands = (await readServices(pass, services, checksForDemands)).flatMap((service) =>
-    demandsOf(service, pass.policies.disruption).map((demand) => ({
-      ...demand,
-      isReserved: !service.own.some(isFragile),
-    })),
+  const demands = (await readServices(pass, services, ({ healthy }) => healthy === false)).flatMap(
+    (service) =>
+      demandsOf(service, pass.policies.disruption).map((demand) => ({
+        ...demand,
+        isReserved: !service.own.some(isFragile),
+      })),
   );
   const { unplaced } = await readPlacement(pass, node, demands);
   if (unplaced.length === 0) return undefined;

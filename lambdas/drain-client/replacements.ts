@@ -225,7 +225,7 @@ export async function noteLostData(
     const { clientStatus, desiredStatus, isMigrating, nextId, outline, jobType } = each;
     if (jobType !== "service") continue;
     const hasDisk = outline.disk === "migrate";
-    const hasLocalData = localDataOf({ ...each, ...outline }, pass.policies.disruption).length > 0;
+    const hasLocalData = localDataOf(outline, pass.policies.disruption).length > 0;
     if (!hasDisk && !hasLocalData) continue;
     const isGivenUp = clientStatus === "lost" || (clientStatus === "unknown" && isMigrating);
     // No disk is copied from a node that is down. Once it is back, Nomad no longer shows that a replacement did without.
@@ -294,7 +294,7 @@ function noteRestart(pass: Pass, from: Allocation, isDown = false): void {
   const isExcused =
     isScaledIn || from.isCanary || from.clientStatus === "lost" || isListed(pass, "settled", from);
   if (!(isOnly || isDown) || isExcused || restartOf(pass, from)) return;
-  const { singleReplica } = rulesFor({ ...from, ...outline }, pass.policies.disruption);
+  const { singleReplica } = rulesFor(outline, pass.policies.disruption);
   const isAllowed = isOnly && (singleReplica === "restart" || singleReplica === "auto");
   if (!isAllowed) noteHarm(pass, "downtime", from);
   const restart = {

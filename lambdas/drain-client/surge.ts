@@ -42,7 +42,7 @@ export async function raiseCounts(pass: DrainPass, node: NomadNode): Promise<str
     const { jobType, outline } = each;
     if (jobType !== "service" || !isRunning(each)) return false;
     if (surgeOf(pass, each)) return true;
-    const { singleReplica } = rulesFor({ ...each, ...outline }, pass.policies.disruption);
+    const { singleReplica } = rulesFor(outline, pass.policies.disruption);
     // An allocation shows a new count later than its job does. Only a drain with a deadline saves that request.
     const mayBeSingle = outline.count === 1 || pass.plan.class === "voluntary";
     return mayBeSingle && (singleReplica === "surge" || singleReplica === "auto");

@@ -9,9 +9,9 @@ import { ifUnreadable } from "../engine/stored.ts";
 import type { Worker } from "../nodes/work.ts";
 import {
   healthyServers,
-  type Inventory,
   isGone,
   nameChanges,
+  type Picture,
   type Quorum,
   readQuorum,
 } from "../servers/quorum.ts";
@@ -56,7 +56,7 @@ export async function checkServers(checker: Checker): Promise<void> {
  * is enough to ask the agents, and never shows an instance as gone.
  * @param failures gets the errors.
  */
-function inventoryOf({ ports, config }: Checker, failures: PortError[]): Inventory {
+function inventoryOf({ ports, config }: Checker, failures: PortError[]): Picture {
   const briefly = <Value>(read: () => Value): Value =>
     limitedTo(INVENTORY_SECONDS, ports.clock, read);
   const readRecords = (error: unknown) => {

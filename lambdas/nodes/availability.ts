@@ -1,5 +1,5 @@
 import { isSilent } from "../cluster/identity.ts";
-import { groupName, isPlatformJob, jobName } from "../cluster/job-names.ts";
+import { groupName, jobName } from "../cluster/job-names.ts";
 import {
   confirmed,
   contradiction,
@@ -15,11 +15,12 @@ import { CODES } from "../contracts/table.ts";
 import { listed, redact } from "../contracts/text.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import {
-  checksForDemands,
+  demandOf,
   demandsOf,
   describeBlocker,
   hasData,
   isDegraded,
+  isGuarded,
   type Move,
   movesOf,
   plannedMove,
@@ -28,8 +29,12 @@ import {
 } from "../disruption/moves.ts";
 import {
   type Demand,
+  MAX_HOSTS,
+  needsAllHosts,
   type Placement,
+  poolsOf,
   simulatePlacement,
+  TOO_MANY_HOSTS,
   whyInfeasible,
 } from "../disruption/placement.ts";
 import { singleReplicaStrategy } from "../disruption/strategy.ts";
@@ -200,19 +205,6 @@ async function takeSnapshot(
   return { nodeId, isFailing, services, leaving, placement, isRolling, failing, diskCollection };
 }
 
-/** Whether the disruption check is about this allocation, unless its job may be harmed. */
-export function isGuarded(allocation: Allocation, poolSize: number): boolean {
-  const { jobType, clientStatus, desiredStatus, nextId, outline } = allocation;
-  if (desiredStatus !== "run") return false;
-  // A new node joins even if Traefik can't start on it, so a roll could end all ingress.
-  if (isPlatformJob(allocation, "traefik")) return poolSize > 1 && isLive(allocation);
-  // A replica that has failed still has its data here, until Nomad has replaced it. One that was only disconnected
-  // can go on in place of its replacement.
-  const mayHaveData = outline.localData.length !== 0 || outline.disk === "migrate";
-  const ownsData = (!nextId || clientStatus === "unknown") && mayHaveData;
-  return jobType === "service" && (isLive(allocation) || ownsData);
-}
-
 /** Keeps the time since when each service has been degraded. @returns those for which that is longer than a drain. */
 function findBroken(
   pass: Pass,
@@ -276,19 +268,6 @@ async function findFailing(
 
 /** Each node costs a request, so they are read a few at a time until everything fits. */
 const HOSTS_AT_ONCE = 25;
-export const MAX_HOSTS = 200;
-export const TOO_MANY_HOSTS = `there are more than ${MAX_HOSTS} nodes`;
-
-/** The node pools in which Nomad may place these. */
-export function poolsOf(demands: readonly Demand[]): string[] {
-  const pools = new Set(demands.map(({ group }) => group.nodePool));
-  return pools.has("all") ? ["all"] : [...pools];
-}
-
-/** Nomad may choose any node, and one of another pool can't fetch a disk. */
-export function needsAllHosts(demands: readonly Demand[]): boolean {
-  return demands.some(({ group }) => group.nodePool === "all" && group.disk === "migrate");
-}
 
 /**
  * Predicts the placement of a node's allocations on the other eligible nodes.
@@ -338,7 +317,7 @@ async function readHosts({ ports }: Pass, ids: readonly NomadNodeId[]): Promise<
   return hosts;
 }
 
-/** The capacity that the services of other leaving nodes, and some more, are going to take. */
+/** The capacity that the services of other leaving nodes, and some more, are going to take. Their allocations tell that, so no job is read. */
 async function readDemands(
   pass: Pass,
   ids: readonly NomadNodeId[],
@@ -348,8 +327,7 @@ async function readDemands(
   const waiting = [...allocations, ...more].filter(
     (each) => each.jobType === "service" && isLive(each),
   );
-  const services = await readServices(pass, waiting, checksForDemands);
-  return services.flatMap((service) => demandsOf(service, pass.policies.disruption));
+  return waiting.map(({ name, outline }) => demandOf(name, outline, pass.policies.disruption));
 }
 
 /** Writes what was broken before the drain into the record, and what can't be foreseen into the journal. */

@@ -1,3 +1,4 @@
+import { hasReached } from "../cluster/phase.ts";
 import { policiesOf } from "../contracts/config/groups.ts";
 import type { GroupName, NodeId } from "../contracts/ids.ts";
 import { isHeldForDrain, isInService } from "../contracts/lifecycle.ts";
@@ -122,7 +123,8 @@ async function findLeaving(pass: RunPass, group: GroupName): Promise<string | un
       .map(({ instanceId }) => ports.nodes.get(instanceId).catch(ifUnreadable(undefined))),
   );
   return records.find((record) => {
-    if (record?.flow !== "drain-client" || record.finished || record.progress.emptyAt) return false;
+    if (record?.flow !== "drain-client" || record.finished || hasReached(record.progress, "empty"))
+      return false;
     if (hasForcedReason(record)) return true;
     // Only the roll's own drains have looked for capacity with the cordon in place.
     if (isRolled(record.nodeId) && record.intents.every(({ asked }) => asked)) return false;

@@ -1,11 +1,12 @@
 import { jobName } from "../cluster/job-names.ts";
+import type { ClusterNode } from "../cluster/picture.ts";
+import { isSchedulable } from "../cluster/picture.ts";
 import type { CapacityPolicy } from "../contracts/config/capacity.ts";
 import { type Demand, free, type Placement, simulatePlacement } from "../disruption/placement.ts";
 import type { Host } from "../engine/ports/hosts.ts";
 import type { JobRef } from "../engine/ports/workloads.ts";
 import { demandsOn } from "./grow.ts";
-import type { PoolNode } from "./ports.ts";
-import { isEmpty, isSchedulable, isSystem, type NodeGroup, type Survey } from "./survey.ts";
+import { isEmpty, isSystem, type NodeGroup, type Survey } from "./survey.ts";
 
 const DIMENSIONS = ["cpu", "memory"] as const;
 /** Each attempt to empty a node looks at all other nodes. */
@@ -15,14 +16,16 @@ const MAX_ATTEMPTS = 30;
 export class Consolidation {
   readonly #survey: Survey;
   /** The schedulable nodes that stay, with the allocations that are planned for them. */
-  readonly #hosts = new Map<PoolNode, Host>();
-  readonly #removed = new Set<PoolNode>();
+  readonly #hosts = new Map<ClusterNode, Host>();
+  readonly #removed = new Set<ClusterNode>();
   /** Where each service runs or is planned. */
-  readonly #nodesOf = new Map<string, Set<PoolNode>>();
+  readonly #nodesOf = new Map<string, Set<ClusterNode>>();
   /** Without what system jobs take. */
   readonly #total = { cpu: 0, memory: 0 };
   readonly #used = { cpu: 0, memory: 0 };
   #attempts = 0;
+  /** A job on a leaving node that was not read, and may need any of the capacity. */
+  #unread: JobRef | undefined;
 
   constructor(survey: Survey, nodePool: string) {
     this.#survey = survey;
@@ -41,9 +44,10 @@ export class Consolidation {
    * stays free.
    * @returns why the node is needed; undefined if it was taken out.
    */
-  remove(node: PoolNode, nodeGroup: NodeGroup): string | undefined {
+  remove(node: ClusterNode, nodeGroup: NodeGroup): string | undefined {
     const { headroomPercent } = nodeGroup.config.capacity as CapacityPolicy;
     if (this.#hosts.get(node) !== node) return "needed for the services of a node that is drained";
+    if (this.#unread) return `Drover has not read job ${jobName(this.#unread)} yet`;
     const short = DIMENSIONS.find(
       (what) =>
         this.#used[what] * 100 >
@@ -62,14 +66,17 @@ export class Consolidation {
   }
 
   /** Keeps the capacity that the services of these nodes are going to need: drains wait for them, or have begun. */
-  reserve(leaving: readonly { readonly node: PoolNode; readonly nodeGroup: NodeGroup }[]): void {
+  reserve(leaving: readonly { readonly node: ClusterNode; readonly nodeGroup: NodeGroup }[]): void {
+    this.#unread = leaving
+      .flatMap(({ node }) => node.allocations)
+      .find((each) => each.jobType === "service" && this.#survey.taskGroupOf(each) === "unread");
     for (const { node } of leaving) this.#hosts.delete(node);
     for (const { node, nodeGroup } of leaving.slice(0, MAX_ATTEMPTS))
       this.#evacuate(node, nodeGroup);
   }
 
   /** Plans all services of the node on the others, or none. @returns why not. */
-  #evacuate(node: PoolNode, nodeGroup: NodeGroup): string | undefined {
+  #evacuate(node: ClusterNode, nodeGroup: NodeGroup): string | undefined {
     const demands = demandsOn(node, nodeGroup, this.#survey).map(withoutSharedVolumes);
     const targets = [...this.#hosts].filter(([each]) => each !== node);
     const hosts = targets.map(([, host]) => host);
@@ -90,7 +97,7 @@ export class Consolidation {
     return undefined;
   }
 
-  #plan(node: PoolNode, host: Host): void {
+  #plan(node: ClusterNode, host: Host): void {
     this.#hosts.set(node, host);
     for (const each of host.allocations) {
       const service = serviceOf(each, each.group);
@@ -99,7 +106,7 @@ export class Consolidation {
   }
 
   /** Where a service's other replicas are all on one node, one of those that move has to go to another. */
-  #keptApart(demands: readonly Demand[], origin: PoolNode): Demand[] {
+  #keptApart(demands: readonly Demand[], origin: ClusterNode): Demand[] {
     const services = Map.groupBy(demands, ({ group }) => serviceOf(group, group.name));
     return [...services].flatMap(([service, all]) => {
       const nodes = [...(this.#nodesOf.get(service) ?? [])];
@@ -113,7 +120,7 @@ export class Consolidation {
   }
 }
 
-function allocatable(node: PoolNode, what: (typeof DIMENSIONS)[number]): number {
+function allocatable(node: ClusterNode, what: (typeof DIMENSIONS)[number]): number {
   return free({ ...node, allocations: node.allocations.filter(isSystem) }, what);
 }
 

@@ -1,5 +1,6 @@
 import { hash } from "node:crypto";
 import { jobName } from "../cluster/job-names.ts";
+import type { BlockedEvaluation } from "../cluster/picture.ts";
 import type { CapacityItem, WaitingJob } from "../contracts/capacity.ts";
 import type { Message } from "../contracts/messages.ts";
 import { METRICS } from "../contracts/names.ts";
@@ -14,18 +15,21 @@ import {
   takeLease,
   type Work,
 } from "../engine/engine.ts";
+import { reserving } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { type Growth, planGrowth } from "./grow.ts";
 import { asPortError, ScalePass } from "./pass.ts";
-import type { BlockedEvaluation, Scaler } from "./ports.ts";
+import type { Scaler } from "./ports.ts";
 import { resize } from "./resize.ts";
 import { scaleIn } from "./scale-in.ts";
 import { type Candidate, dueAt } from "./shrink.ts";
-import { readSurvey, type Survey } from "./survey.ts";
+import { readSurvey, type Survey, withServices } from "./survey.ts";
 
 /** From one check for waiting jobs to the next, if a group has `capacity`. */
 const CHECK_SECONDS = 10;
 const PASS_SECONDS = 60;
+/** What shrinking needs after its jobs are read. */
+const SHRINK_SECONDS = 2;
 
 /**
  * Runs a pass for each message of the schedule. The checks in between cost one request to Nomad, and run a pass only
@@ -107,7 +111,13 @@ async function run(
   const scaleUps = growth.scaleUps.filter(({ nodeGroup }) => nodeGroup.config.capacity);
   for (const scaleUp of scaleUps) await resize(pass, scaleUp, !doubt);
   pass.begin("shrink");
-  const { unneeded, kept, restarted } = await scaleIn(pass, scaleUps, doubt, survey);
+  // The record has to keep what has grown, whatever becomes of these reads.
+  const whole = await reserving(SHRINK_SECONDS, () =>
+    withServices(survey, scaler.ports.nomad),
+  ).catch(asPortError);
+  const shrinking =
+    whole instanceof PortError ? undefined : await scaleIn(pass, scaleUps, doubt, whole);
+  const { unneeded, kept, restarted } = shrinking ?? pass.record;
   pass.record = {
     ...pass.record,
     checkedAt: survey.now,
@@ -126,10 +136,14 @@ async function run(
     kept,
     restarted,
   };
-  const why = doubt
-    ? `no pool shrinks: ${doubt}`
+  const cause = whole instanceof PortError ? whole.message : doubt;
+  const why = cause
+    ? `no pool shrinks: ${cause}`
     : "Drover watches for jobs that Nomad can't place";
-  return { step: "watch", result: again(pauseSeconds(growth, unneeded, survey.now), why) };
+  return {
+    step: "watch",
+    result: again(pauseSeconds(growth, shrinking?.unneeded ?? [], survey.now), why),
+  };
 }
 
 async function whyIncomplete({ moreJobs }: Survey, { ports }: Scaler): Promise<string | undefined> {

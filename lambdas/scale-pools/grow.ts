@@ -1,23 +1,17 @@
 import { jobName, parentOf } from "../cluster/job-names.ts";
+import type { ClusterNode, Failure } from "../cluster/picture.ts";
+import { isSchedulable } from "../cluster/picture.ts";
 import type { NodeTemplate, WaitingJob } from "../contracts/capacity.ts";
 import { isLasting } from "../contracts/run-item.ts";
 import { CODES } from "../contracts/table.ts";
 import { listed, oneLine } from "../contracts/text.ts";
 import { earlier, secondsBetween } from "../contracts/time.ts";
+import { describeAlternatives } from "../disruption/alternatives.ts";
+import { demandOf } from "../disruption/moves.ts";
 import { type Demand, simulatePlacement, unverifiable } from "../disruption/placement.ts";
-import { strategyOf } from "../disruption/strategy.ts";
 import type { Host } from "../engine/ports/hosts.ts";
 import type { TaskGroup } from "../engine/ports/workloads.ts";
-import { describeAlternatives } from "./alternatives.ts";
-import type { Failure, PoolNode } from "./ports.ts";
-import {
-  familyOf,
-  isEmpty,
-  isSchedulable,
-  type NodeGroup,
-  type Queued,
-  type Survey,
-} from "./survey.ts";
+import { familyOf, isEmpty, type NodeGroup, type Queued, type Survey } from "./survey.ts";
 
 /** What waiting allocations ask of a group. */
 export interface ScaleUp {
@@ -212,7 +206,7 @@ function whyNot(demand: Demand, host: Host, { nodes }: Survey): string | undefin
   return simulatePlacement([demand], [host], { otherNodes }).unplaced[0]?.why;
 }
 
-function runsOn({ allocations }: PoolNode, { group }: Demand): boolean {
+function runsOn({ allocations }: ClusterNode, { group }: Demand): boolean {
   const family = familyOf(group);
   return allocations.some((each) => each.group === group.name && familyOf(each) === family);
 }
@@ -364,17 +358,17 @@ function isBlockedDrain(instanceId: string, { work }: Survey): boolean {
   );
 }
 
-/** The placements that the services of a node need elsewhere. A surge replica needs one, too. */
+/** The placements that the services of a node need elsewhere, one by one. */
 export function demandsOn(
-  { allocations }: PoolNode,
+  { allocations }: ClusterNode,
   { config }: NodeGroup,
   { taskGroupOf }: Survey,
 ): Demand[] {
   return allocations.flatMap((allocation) => {
     const group = allocation.jobType === "service" && taskGroupOf(allocation);
-    if (!group) return [];
-    const demand = { name: allocation.name, group };
-    return strategyOf(group, config.disruption).how === "surge" ? [demand, demand] : demand;
+    if (typeof group !== "object") return [];
+    const { count, ...demand } = demandOf(allocation.name, group, config.disruption);
+    return Array<Demand>(count ?? 1).fill(demand);
   });
 }
 

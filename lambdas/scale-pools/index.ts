@@ -15,7 +15,7 @@ import {
   type QueueHandler,
 } from "../runtime/handler.ts";
 import { createTablePorts } from "./clients/aws.ts";
-import { createPoolsNomad, createServices } from "./clients/nomad.ts";
+import { createPoolsNomad } from "./clients/nomad.ts";
 import { scalePools } from "./flow.ts";
 import type { Scaler } from "./ports.ts";
 import { storeServices } from "./services.ts";
@@ -35,14 +35,12 @@ export function scalePoolsHandler(
   return messageHandler(observability, async ({ message }) => {
     const composed = await scaler();
     const { services } = composed;
-    // The list is only for people: whatever happens to it, the pass counts.
-    const stored =
-      services &&
-      message.kind === "scheduled" &&
-      storeServices(services).catch((error: Error) =>
-        observability.logger.error(`the list of services was not stored: ${error.message}`),
-      );
-    await scalePools(message, composed).finally(() => stored);
+    await scalePools(message, composed);
+    if (!services || message.kind !== "scheduled") return;
+    // The list is only for people: it gets the time that the pass has left, and can't fail the message.
+    await storeServices(services).catch((error: Error) =>
+      observability.logger.error(`the list of services was not stored: ${error.message}`),
+    );
   });
 }
 
@@ -63,10 +61,10 @@ export async function composeScaler(
   const vault = config.nomad.tokenFromVault && (await openVault(wiring));
   const { retentionDays } = config.journal;
   const check: CapacityCheck = { check: "capacity" };
-  const nomad = await nomadOptions(wiring, vault);
+  const nomad = createPoolsNomad(await nomadOptions(wiring, vault));
   const ports = {
     ...createTablePorts(documents, { table, retentionDays, writerId: newId().slice(0, 8) }),
-    nomad: createPoolsNomad(nomad),
+    nomad,
     groups: createGroupSizes(openClient(AutoScalingClient)),
     control: createControl(documents, table, clock, config.mode),
     hints: createHints(queues, hintQueues),
@@ -76,7 +74,7 @@ export async function composeScaler(
     newId,
   };
   const services = {
-    read: createServices(nomad, config, clock),
+    read: () => nomad.services({ groups: config.groups, now: clock.now() }),
     record: createServicesRecord(documents, table),
   };
   return { config, ports, services };

@@ -1,5 +1,6 @@
 import { withoutDomain } from "../cluster/identity.ts";
 import { jobName } from "../cluster/job-names.ts";
+import type { ClusterNode } from "../cluster/picture.ts";
 import { rosterOf } from "../cluster/roster.ts";
 import { isSameGroup, refOf } from "../cluster/services.ts";
 import type { CapacityItem, Service, UnneededNode } from "../contracts/capacity.ts";
@@ -9,19 +10,19 @@ import { isInService } from "../contracts/lifecycle.ts";
 import { CODES } from "../contracts/table.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import { countUnavailable } from "../disruption/budget.ts";
+import { forecastMove } from "../disruption/forecast.ts";
 import { describeBlocker } from "../disruption/moves.ts";
 import { free } from "../disruption/placement.ts";
-import { rulesFor, strategyOf } from "../disruption/strategy.ts";
+import { rulesFor } from "../disruption/strategy.ts";
 import type { GroupMember } from "../engine/ports/aws.ts";
 import { countsTowardsSize } from "../nodes/group-size.ts";
 import { Consolidation } from "./consolidation.ts";
-import type { PoolNode } from "./ports.ts";
 import { isEmpty, isSystem, type NodeGroup, type Survey } from "./survey.ts";
 
 /** A node that its group may be able to do without. */
 export interface Candidate extends UnneededNode {
   readonly nodeGroup: NodeGroup;
-  readonly node: PoolNode;
+  readonly node: ClusterNode;
   readonly zone: string;
   /** The share of its CPU or memory that jobs have reserved, whichever is higher. */
   readonly load: number;
@@ -156,23 +157,25 @@ function byTurn(a: Candidate, b: Candidate): number {
   );
 }
 
-function loadOf(node: PoolNode): number {
+function loadOf(node: ClusterNode): number {
   const shares = (["cpu", "memory"] as const).map((what) => free(node, what) / node.capacity[what]);
   return 1 - Math.min(...shares);
 }
 
 /** @returns the services that the node's removal would restart, or why one of its jobs keeps it. */
-function restartsOn(node: PoolNode, { config }: NodeGroup, survey: Survey): Service[] | string {
+function restartsOn(node: ClusterNode, { config }: NodeGroup, survey: Survey): Service[] | string {
   const restarts: Service[] = [];
   for (const allocation of node.allocations.filter((each) => !isSystem(each))) {
     const job = `job ${jobName(allocation)}`;
     if (allocation.jobType !== "service") return `batch ${job} runs`;
     const group = survey.taskGroupOf(allocation);
-    if (!group) return `Drover has not read ${job} yet`;
+    if (group === "stopped") return `${job} is stopping`;
+    if (group === "unread") return `Drover has not read ${job} yet`;
     if (rulesFor(group, config.disruption).keepNode) return `${job} has keepNode`;
-    const strategy = strategyOf(group, config.disruption);
-    if (strategy.how === "blocked") return describeBlocker({ group, ...strategy });
-    if (strategy.how !== "restart") continue;
+    const replicas = node.allocations.filter((each) => isSameGroup(each, allocation));
+    const move = forecastMove(group, replicas.length, config.disruption);
+    if (move.how === "blocked") return describeBlocker(move);
+    if (move.how !== "restart") continue;
     if (config.capacity?.restarts === "never")
       return `${job} would restart, and capacity.restarts is never`;
     const isRecent = recentRestarts(survey).some((each) => isSameGroup(each, allocation));

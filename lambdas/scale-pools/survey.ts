@@ -1,5 +1,8 @@
 import { hash } from "node:crypto";
+import { nodesByInstance } from "../cluster/identity.ts";
 import { parentOf } from "../cluster/job-names.ts";
+import type { BlockedEvaluation, ClusterNode, RunningAllocation } from "../cluster/picture.ts";
+import { isSchedulable } from "../cluster/picture.ts";
 import type { CapacityItem, GroupMemory, NodeTemplate } from "../contracts/capacity.ts";
 import { type Group, nodesOf } from "../contracts/config/groups.ts";
 import type { NodeId } from "../contracts/ids.ts";
@@ -7,10 +10,10 @@ import { isInService } from "../contracts/lifecycle.ts";
 import { secondsBetween } from "../contracts/time.ts";
 import { free } from "../disruption/placement.ts";
 import type { Mode } from "../engine/ports/index.ts";
-import type { Job, TaskGroup } from "../engine/ports/workloads.ts";
+import type { JobLookup, TaskGroup } from "../engine/ports/workloads.ts";
 import { countsTowardsSize, type SizedGroup } from "../nodes/group-size.ts";
 import type { NodeRecord } from "../nodes/record.ts";
-import type { BlockedEvaluation, PoolAllocation, PoolNode, PoolsNomad, Scaler } from "./ports.ts";
+import type { PoolsNomad, Scaler } from "./ports.ts";
 
 /** All that a decision is made from. */
 export interface Survey {
@@ -23,11 +26,11 @@ export interface Survey {
   /** In the order of the configuration. */
   readonly nodeGroups: readonly NodeGroup[];
   /** The nodes of their pools, also those of no group. */
-  readonly nodes: readonly PoolNode[];
+  readonly nodes: readonly ClusterNode[];
   /** The unfinished work on the instances of groups with `capacity`. */
   readonly work: ReadonlyMap<string, NodeRecord>;
-  /** Undefined if its job has not been read. */
-  taskGroupOf(allocation: PoolAllocation): TaskGroup | undefined;
+  /** `stopped` is also a task group that its job no longer has. */
+  taskGroupOf(allocation: RunningAllocation): TaskGroup | "stopped" | "unread";
 }
 
 /** The allocations of a task group that wait for a placement. */
@@ -43,7 +46,7 @@ export interface NodeGroup extends SizedGroup {
   readonly config: Group;
   readonly mode: Mode;
   /** The nodes of its instances that do not leave, by instance id. */
-  readonly nodes: ReadonlyMap<string, PoolNode>;
+  readonly nodes: ReadonlyMap<string, ClusterNode>;
   readonly memory: GroupMemory;
   /** How many nodes are on their way. */
   readonly coming: number;
@@ -60,7 +63,7 @@ const MAX_JOBS = 200;
 
 /**
  * Reads the groups, then the nodes, then how much waits. What is placed meanwhile is missing from the nodes and
- * from the queue, so it never counts twice.
+ * from the queue, so it never counts twice. Of the jobs it reads only those that growing needs.
  */
 export async function readSurvey(
   { config, ports }: Scaler,
@@ -86,15 +89,17 @@ export async function readSurvey(
   const records = isManaged ? await ports.workOn(ids) : [];
   const work = new Map(records.map((each) => [each.nodeId, each]));
 
-  const services = nodes
-    .filter(({ nodePool }) => managedPools.includes(nodePool))
-    .flatMap(({ allocations }) => allocations.filter(({ jobType }) => jobType === "service"));
-  const jobOf = await nomad.jobs([...looked.flatMap(([first]) => first ?? []), ...services]);
+  const byInstance = nodesByInstance(nodes);
+  const leaving = records.flatMap(
+    ({ nodeId, flow }) => (flow === "drain-client" && byInstance.get(nodeId)) || [],
+  );
+  const waiting = looked.flatMap(([first]) => first ?? []);
+  const jobOf = await nomad.jobs([...waiting, ...servicesOn(leaving)]);
+  const unread = waiting.filter((each) => jobOf(each) === "unread").length;
   const queue = (await Promise.all(looked.map((each) => readQueued(each, jobOf, nomad)))).flat();
-  const moreJobs = families.length - looked.length + queue.splice(MAX_JOBS).length;
+  const moreJobs = families.length - looked.length + unread + queue.splice(MAX_JOBS).length;
 
   const modeOf = await ports.control.modes();
-  const byInstance = Map.groupBy(nodes, ({ instanceId }) => instanceId);
   const nodeGroups = configured.flatMap((each) => {
     const group = groups.find(({ name }) => name === each.name);
     if (!group) return [];
@@ -112,20 +117,42 @@ export async function readSurvey(
     nodeGroups,
     nodes,
     work,
-    taskGroupOf: (allocation) =>
-      jobOf(allocation)?.groups.find(({ name }) => name === allocation.group),
+    taskGroupOf: taskGroupsIn(jobOf),
+  };
+}
+
+/** Adds the jobs of all services in the pools that may shrink. A new function instance may need several passes for them. */
+export async function withServices(survey: Survey, nomad: PoolsNomad): Promise<Survey> {
+  const pools = survey.nodeGroups.flatMap(({ config }) =>
+    config.capacity ? config.join.nodePool : [],
+  );
+  const nodes = survey.nodes.filter(({ nodePool }) => pools.includes(nodePool));
+  return { ...survey, taskGroupOf: taskGroupsIn(await nomad.jobs(servicesOn(nodes))) };
+}
+
+function servicesOn(nodes: readonly ClusterNode[]): RunningAllocation[] {
+  return nodes.flatMap(({ allocations }) =>
+    allocations.filter(({ jobType }) => jobType === "service"),
+  );
+}
+
+function taskGroupsIn(jobOf: JobLookup): Survey["taskGroupOf"] {
+  return (allocation) => {
+    const job = jobOf(allocation);
+    if (typeof job === "string") return job;
+    return job.groups.find(({ name }) => name === allocation.group) ?? "stopped";
   };
 }
 
 /** @param family the blocked evaluations of a job, or of all its runs. These are taken to be like the oldest. */
 async function readQueued(
   family: readonly BlockedEvaluation[],
-  jobOf: (ref: BlockedEvaluation) => Job | undefined,
+  jobOf: JobLookup,
   nomad: PoolsNomad,
 ): Promise<Queued[]> {
   const [evaluation] = family;
   const job = evaluation && jobOf(evaluation);
-  if (!job) return [];
+  if (!evaluation || typeof job !== "object") return [];
   const runs = new Set(family.map(({ jobId }) => jobId)).size;
   const queued = await nomad.queued(evaluation);
   return job.groups.flatMap((group) => {
@@ -150,20 +177,16 @@ function withUniqueAsDistinctHosts(group: TaskGroup): TaskGroup {
 export function familyOf({
   namespace,
   jobId,
-}: Pick<PoolAllocation, "namespace" | "jobId">): string {
+}: Pick<RunningAllocation, "namespace" | "jobId">): string {
   return `${namespace} ${parentOf(jobId)}`;
 }
 
-export function isSchedulable({ status, eligible }: PoolNode): boolean {
-  return status === "ready" && eligible;
-}
-
 /** Whether only system jobs run on it. */
-export function isEmpty({ allocations }: PoolNode): boolean {
+export function isEmpty({ allocations }: ClusterNode): boolean {
   return allocations.every(isSystem);
 }
 
-export function isSystem({ jobType }: PoolAllocation): boolean {
+export function isSystem({ jobType }: RunningAllocation): boolean {
   return jobType === "system";
 }
 
@@ -173,12 +196,12 @@ const BACKOFF_SECONDS = 1_800;
 
 function nodeGroupOf(
   group: SizedGroup & Pick<NodeGroup, "config" | "mode">,
-  byInstance: ReadonlyMap<string | null, readonly PoolNode[]>,
+  byInstance: ReadonlyMap<string, readonly ClusterNode[]>,
   { now, before, work }: Pick<Survey, "now" | "before" | "work">,
 ): NodeGroup {
   const { name, launch, desiredCapacity, config } = group;
   const staying = group.members.filter(countsTowardsSize);
-  const nodes = new Map<string, PoolNode>();
+  const nodes = new Map<string, ClusterNode>();
   let arrived = 0;
   for (const member of staying) {
     const all = byInstance.get(member.instanceId) ?? [];
@@ -252,7 +275,7 @@ const MAX_PROPERTIES = 200;
 const MAX_PROPERTY_LENGTH = 200;
 
 /** The largest node; among equals the one with the most system jobs, since they start one by one. */
-function templateOf(nodes: readonly PoolNode[]): NodeTemplate | undefined {
+function templateOf(nodes: readonly ClusterNode[]): NodeTemplate | undefined {
   const [largest] = nodes
     .map((node) => ({ ...node, allocations: node.allocations.filter(isSystem) }))
     .sort(

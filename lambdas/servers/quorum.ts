@@ -39,7 +39,7 @@ export interface Quorum {
 }
 
 /** Tells which servers there are, and where. */
-export interface Inventory {
+export interface Picture {
   group(): Promise<Pick<ScalingGroup, "members" | "desiredCapacity"> | undefined>;
   instance(id: InstanceId): Promise<Pick<Instance, "state" | "privateIpAddress"> | undefined>;
 }
@@ -48,7 +48,7 @@ export interface Inventory {
 export async function readQuorum(
   ports: Ports,
   config: Config,
-  inventory: Inventory = { group: ports.servers.group, instance: ports.compute.instance },
+  inventory: Picture = { group: ports.servers.group, instance: ports.compute.instance },
 ): Promise<Quorum> {
   const { members = [], desiredCapacity = 0 } = (await inventory.group()) ?? {};
   const found = await Promise.all(members.map((each) => readServer(each, inventory, ports)));
@@ -68,7 +68,7 @@ export async function readQuorum(
 
 async function readServer(
   member: GroupMember,
-  inventory: Inventory,
+  inventory: Picture,
   ports: Ports,
 ): Promise<Server[]> {
   const { instanceId } = member;

@@ -96,6 +96,12 @@ function answer({ pathname, searchParams }: URL): { value: unknown; next?: numbe
     return { value, ...(to < size && { next: to }) };
   }
   if (kind === "node") return { value: part ? [] : node(Number.parseInt(id, 10)) };
+  if (kind === "jobs") {
+    const ids = /\((.*)\)/.exec(searchParams.get("filter") ?? "")?.[1]?.split("|") ?? [];
+    // A real entry has about 200 bytes for each allocation.
+    const Unread = "x".repeat(2_500);
+    return { value: ids.map((ID) => ({ ID, Namespace: "default", ModifyIndex: 0, Unread })) };
+  }
   if (kind === "acl") return { value: { Type: "management" } };
   return { value: part ? { Summary: { g: { Queued: NODES / WAITING } } } : job(id) };
 }
@@ -177,7 +183,7 @@ async function pass(): Promise<number> {
   return secondsSince(began) - answering;
 }
 
-// A new instance of the function reads 1,000 nodes and 1,000 jobs in a pass.
+// A new instance of the function may need several passes to read all nodes and jobs.
 const firstPassSeconds = await pass();
 for (let read = 1_000; read < NODES + SERVICES; read += 1_000) await pass();
 const seconds = percentile([await pass(), await pass(), await pass()], 0.5);

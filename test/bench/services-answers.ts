@@ -31,6 +31,7 @@ const stub = (n: number) => ({
   SchedulingEligibility: "eligible",
   Drain: false,
   Drivers: { docker: driver, exec: driver, java: driver, qemu: driver, raw_exec: driver },
+  CreateIndex: n,
   ModifyIndex: n,
 });
 
@@ -95,6 +96,7 @@ export function answersOf(nodes: number): Map<string, { body: Buffer; next?: str
     }
   };
   put("/v1/evaluations ", []);
+  put("/v1/jobs/statuses ", []);
   put("/v1/acl/token/self ", { Type: "management" });
   putList("/v1/nodes", nodes, 1_000, stub);
   putList("/v1/deployments", nodes, 1_000, deployment);

@@ -14,7 +14,7 @@ import { REPOSITORY } from "../helpers/samples.ts";
 import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { drover } from "./in-process.ts";
 
-// test/nodes/overview.test.ts has the rules of the list, and test/e2e/real/hands-off.test.ts a real Nomad.
+// test/disruption/overview.test.ts has the rules of the list, and test/e2e/real/hands-off.test.ts a real Nomad.
 
 const CODES = "\u001b[2J\u001b]0;title\u0007\u202e";
 const HOSTILE = /[^\P{C}\n\t]/u;

@@ -1,7 +1,8 @@
 import { describe, expect, it } from "vitest";
 import { DisruptionPolicy } from "../../lambdas/contracts/config/disruption.ts";
+import { forecastMove } from "../../lambdas/disruption/forecast.ts";
 import { demandsOf, describeBlocker, movesOf } from "../../lambdas/disruption/moves.ts";
-import { rulesFor, ruleThatAllows, strategyOf } from "../../lambdas/disruption/strategy.ts";
+import { rulesFor, ruleThatAllows } from "../../lambdas/disruption/strategy.ts";
 
 const GROUP = {
   namespace: "default",
@@ -118,7 +119,9 @@ describe("a service with one replica", () => {
     const service = serviceOf(["here"], spec);
     expect(inWords(policies.flatMap((policy) => check(service, policy)))).toBe(moves);
     expect(
-      inWords(policies.map((policy) => strategyOf(service.group, DisruptionPolicy.parse(policy)))),
+      inWords(
+        policies.map((policy) => forecastMove(service.group, 1, DisruptionPolicy.parse(policy))),
+      ),
     ).toBe(moves);
   });
 });
@@ -441,7 +444,7 @@ it.each([
 });
 
 it("shrinking sees local data before the number of replicas", () => {
-  expect(strategyOf({ ...GROUP, ...DATA, count: 2 }, DisruptionPolicy.parse({})).blocker).toBe(
+  expect(forecastMove({ ...GROUP, ...DATA, count: 2 }, 1, DisruptionPolicy.parse({})).blocker).toBe(
     "local-data",
   );
 });
@@ -486,5 +489,13 @@ describe("rules", () => {
 
 it("shrinking leaves a task group that may not migrate where it is", () => {
   const group = { ...GROUP, count: 2, maxParallel: 0 };
-  expect(strategyOf(group, DisruptionPolicy.parse({}))).toMatchObject({ blocker: "no-migration" });
+  expect(forecastMove(group, 1, DisruptionPolicy.parse({}))).toMatchObject({
+    blocker: "no-migration",
+  });
+});
+
+it("shrinking leaves a pair where it is if Nomad would stop both replicas at once", () => {
+  const move = (replicas) =>
+    forecastMove({ ...GROUP, count: 2, maxParallel: 2 }, replicas, DisruptionPolicy.parse({}));
+  expect([move(1), move(2)]).toMatchObject([{ how: "migrate" }, { blocker: "last-replica" }]);
 });

@@ -96,7 +96,7 @@ export async function onePass(cluster) {
         const groups = known.filter(
           (each) => each.jobId === ref.jobId && each.namespace === ref.namespace,
         );
-        return groups[0] && { version: 0, groups: [...new Set(groups)] };
+        return groups[0] ? { version: 0, groups: [...new Set(groups)] } : "unread";
       },
       allocations: async () => [],
       hiddenNamespaces: async () => undefined,

@@ -6,25 +6,9 @@ import { IndexedCache } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { TooLong } from "../http/transport.ts";
 import { lateAfter, readEach } from "./lists.ts";
-import { Texts } from "./nodes.ts";
-import { listOf, OutlineBody, outlineOf, TaskOutline } from "./task-groups.ts";
+import { Group, groupOf, JobBody } from "./task-groups.ts";
 
-const Nanoseconds = z.number().nullish();
-
-const Task = TaskOutline.extend({
-  KillTimeout: Nanoseconds,
-  ShutdownDelay: Nanoseconds,
-  CSIPluginConfig: z.object({}).nullish(),
-  Leader: z.boolean().nullish(),
-  Lifecycle: z.object({ Hook: z.string().nullish(), Sidecar: z.boolean().nullish() }).nullish(),
-});
-type Task = z.infer<typeof Task>;
-
-/** The fields that decide how long a task group takes to stop. */
-const TaskGroup = OutlineBody.extend({
-  ShutdownDelay: Nanoseconds,
-  Tasks: listOf(Task),
-});
+type Task = z.infer<typeof Group>["Tasks"][number];
 
 const DEFAULT_KILL_NANOSECONDS = 5e9;
 
@@ -33,7 +17,7 @@ const DEFAULT_KILL_NANOSECONDS = 5e9;
  * stops the leader, then the other tasks, then the sidecars (`allocRunner.killTasks`). Poststop tasks may run
  * on as long as they like. A client's `max_kill_timeout` is not visible in the API.
  */
-function stopSeconds(group: z.infer<typeof TaskGroup>, maxKillSeconds: number): number {
+function stopSeconds(group: z.infer<typeof Group>, maxKillSeconds: number): number {
   const slowest = (some: readonly Task[]) =>
     Math.max(0, ...some.map((task) => stopNanoseconds(task, maxKillSeconds * 1e9)));
   const tasks = group.Tasks.filter((task) => task.Lifecycle?.Hook !== "poststop");
@@ -72,14 +56,14 @@ export const Listed = z.object({
   ModifyIndex: z.number().optional(),
 });
 export const JobType = z.enum(["service", "batch", "system", "sysbatch"]);
-const Job = z.object({ Type: JobType, Meta: Texts, TaskGroups: z.array(TaskGroup).nullish() });
+const Job = JobBody.extend({ Type: JobType });
 
 /** What an allocation's own version of its job says about it. */
 type Specification = Pick<Allocation, "outline" | "isPlugin" | "stopSeconds">;
 
 /** For an allocation of which a drain has nothing to stop or to move. */
 const FINISHED: Specification = {
-  outline: { count: 0, disk: "plain", localData: [], overrides: {} },
+  outline: groupOf({ namespace: "", jobId: "" }, JobBody.parse({}), Group.parse({ Name: "" })),
   isPlugin: false,
   stopSeconds: () => 0,
 };
@@ -99,15 +83,19 @@ const WithoutJobs = z.array(Listed.extend({ JobType, JobVersion: z.number() }));
 type WithoutJob = z.infer<typeof WithoutJobs>[number];
 
 function specificationOf({ Job: job, ...body }: z.infer<typeof WithJob>): Specification {
-  const group = job.TaskGroups?.find(({ Name }) => Name === body.TaskGroup);
+  const ref = { namespace: body.Namespace, jobId: body.JobID };
+  const group = job.TaskGroups.find(({ Name }) => Name === body.TaskGroup);
   if (!group) {
     // A version that removes a task group stops its allocations.
     const localData = body.DesiredStatus === "run" ? ["a task group that Drover can't read"] : [];
-    return { outline: { ...FINISHED.outline, localData }, stopSeconds: (max = 0) => max };
+    return {
+      outline: { ...FINISHED.outline, ...ref, name: body.TaskGroup, localData },
+      stopSeconds: (max = 0) => max,
+    };
   }
   return {
-    outline: outlineOf(group, job.Meta),
-    isPlugin: job.TaskGroups?.some(({ Tasks }) => Tasks.some((task) => task.CSIPluginConfig)),
+    outline: groupOf(ref, job, group),
+    isPlugin: job.TaskGroups.some(({ Tasks }) => Tasks.some((task) => task.CSIPluginConfig)),
     stopSeconds: (max = Number.POSITIVE_INFINITY) => stopSeconds(group, max),
   };
 }
@@ -271,7 +259,7 @@ const NOT_COPIED = [
  * A batch job that does the same as the smoke job, once and only on this node. Unlike sysbatch it waits until
  * the node is eligible. A failed run is not rescheduled, since the failure is the result.
  */
-function smokeRunOf(jobId: string, job: JobBody, node: NomadNodeId) {
+function smokeRunOf(jobId: string, job: SmokeJobBody, node: NomadNodeId) {
   const id = `${jobId}/drover-${node}`;
   const onNode = { LTarget: `\${node.unique.id}`, RTarget: node, Operand: "=" };
   return {
@@ -296,4 +284,4 @@ const JobReading = z.looseObject({
   Constraints: z.array(z.unknown()).nullish(),
   TaskGroups: z.array(z.looseObject({})).nullish(),
 });
-type JobBody = z.infer<typeof JobReading>;
+type SmokeJobBody = z.infer<typeof JobReading>;

@@ -1,23 +1,9 @@
 import * as z from "zod";
+import type { RunningAllocation } from "../../cluster/picture.ts";
 import { isRaw } from "../../contracts/formats.ts";
-import type { NomadNodeId } from "../../contracts/ids.ts";
-import type { Host, PlacedAllocation } from "../../engine/ports/hosts.ts";
-import type { ApiHttp } from "../http/api.ts";
+import type { Host } from "../../engine/ports/hosts.ts";
+import { JobType } from "./allocations.ts";
 import { entriesOf, Lifecycle, listOf, peak } from "./task-groups.ts";
-
-/** Reads nodes with what runs on them. The allocations come from one list, which leaves their jobs out. */
-export async function readHosts(http: ApiHttp, ids: readonly NomadNodeId[]): Promise<Host[]> {
-  if (ids.length === 0) return [];
-  const prefixes = ids.map((id) => id.slice(0, 8)).join("|");
-  const filter = `NodeID matches "^(${prefixes})" and ClientStatus matches "^(pending|running)$"`;
-  const query = { namespace: "*", resources: "true", task_states: "false", filter };
-  const [listed, nodes] = await Promise.all([
-    http.read({ method: "GET", path: "/v1/allocations", query }, z.array(Placed)),
-    Promise.all(ids.map((id) => http.read({ method: "GET", path: `/v1/node/${id}` }, HostBody))),
-  ]);
-  const placed = Map.groupBy(listed?.value ?? [], ({ NodeID }) => NodeID);
-  return nodes.flatMap((node) => (node ? hostOf(node.value, placed.get(node.value.ID) ?? []) : []));
-}
 
 const Amounts = z
   .object({
@@ -60,6 +46,8 @@ export const HostBody = z.object({
 /** An entry of `GET /v1/allocations?resources=true`. */
 export const Placed = z.object({
   NodeID: z.string(),
+  Name: z.string(),
+  JobType,
   Namespace: z.string(),
   JobID: z.string(),
   TaskGroup: z.string(),
@@ -73,7 +61,7 @@ export const Placed = z.object({
 });
 type Placed = z.infer<typeof Placed>;
 
-export function hostOf(node: z.infer<typeof HostBody>, placed: readonly Placed[]): Host {
+export function hostOf(node: z.infer<typeof HostBody>): Host {
   // `NodeResources.Cpu` is deprecated. The attribute has the same number.
   const compute = node.Attributes.find(([name]) => name === "cpu.totalcompute")?.[1];
   const total = { ...node.NodeResources, cpu: node.NodeResources.cpu || Number(compute) };
@@ -97,19 +85,23 @@ export function hostOf(node: z.infer<typeof HostBody>, placed: readonly Placed[]
       ...(ID && { isDynamic: true }),
     })),
     capacity: { cpu: usable("cpu"), memory: usable("memory"), disk: usable("disk") },
-    allocations: placed.map(allocationOf),
+    allocations: [],
   };
 }
 
 export function allocationOf({
+  Name,
+  JobType: jobType,
   Namespace,
   JobID,
   TaskGroup,
   AllocatedResources: all,
-}: Placed): PlacedAllocation {
+}: Placed): RunningAllocation {
   const used = (what: "cpu" | "memory"): number =>
     peak((all?.Tasks ?? []).map(([name, task]) => [all?.TaskLifecycles?.[name], task[what] ?? 0]));
   return {
+    name: Name,
+    jobType,
     namespace: Namespace,
     jobId: JobID,
     group: TaskGroup,

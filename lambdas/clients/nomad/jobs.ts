@@ -1,7 +1,7 @@
 import * as z from "zod";
 import { jobKey } from "../../cluster/services.ts";
 import type { Job, JobLookup, JobRef } from "../../engine/ports/workloads.ts";
-import { IndexedCache } from "../cache.ts";
+import type { IndexedCache } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { jobPath } from "./allocations.ts";
 import { filtersFor, type IsLate, readEach } from "./lists.ts";
@@ -10,9 +10,7 @@ import { JobBody, jobOf, listOf } from "./task-groups.ts";
 type JobReader = (refs: readonly JobRef[], isLate?: IsLate) => Promise<JobLookup>;
 
 /** Reads jobs as they are now. One request tells which of the cached jobs have changed, and only those are read again. */
-export function createJobReader(http: ApiHttp, now: () => number): JobReader {
-  const cache = new IndexedCache<Job | "stopped">(now);
-
+export function createJobReader(http: ApiHttp, cache: IndexedCache<Job | "stopped">): JobReader {
   async function readJob(ref: JobRef): Promise<Job | "stopped"> {
     const call = { path: jobPath(ref.jobId), query: { namespace: ref.namespace } };
     const body = (await http.read({ method: "GET", ...call }, JobBody))?.value;
@@ -24,7 +22,7 @@ export function createJobReader(http: ApiHttp, now: () => number): JobReader {
 
   return async (refs, isLate) => {
     const asked = [...new Map(refs.map((ref) => [jobKey(ref), ref]))];
-    const cached = asked.flatMap(([key, { jobId }]) => (cache.has(key) ? jobId : []));
+    const cached = asked.flatMap(([key, { jobId }]) => (cache.latest(key) ? jobId : []));
     const jobs = new Map<string, Job | "stopped">();
     for (const filter of filtersFor("ID", cached)) {
       for (const listed of await listJobs(http, filter)) {

@@ -58,25 +58,3 @@ export function filtersFor(field: string, values: readonly string[]): string[] {
   }
   return parts.map((patterns) => `${field} matches "^(${patterns.join("|")})$"`);
 }
-
-type Reader<Ref, Value> = (
-  refs: readonly Ref[],
-  read: (ref: Ref) => Promise<Value>,
-) => Promise<ReadonlyMap<string, Value>>;
-
-/** Reads what the call before has not read, up to a limit, and forgets what is no longer asked for. */
-export function createReader<Ref, Value>(
-  keyOf: (ref: Ref) => string,
-  maxReads = Number.POSITIVE_INFINITY,
-): Reader<Ref, Value> {
-  const cache = new Map<string, Value>();
-  return async (refs, read) => {
-    const asked = new Map(refs.map((ref) => [keyOf(ref), ref]));
-    for (const key of cache.keys()) if (!asked.has(key)) cache.delete(key);
-    const missing = [...asked].filter(([key]) => !cache.has(key)).slice(0, maxReads);
-    for (const some of chunksOf(missing, READS_AT_ONCE)) {
-      await Promise.all(some.map(async ([key, ref]) => cache.set(key, await read(ref))));
-    }
-    return new Map(cache);
-  };
-}

@@ -271,9 +271,7 @@ export async function readNode(http: ApiHttp, id: NomadNodeId): Promise<NomadNod
 }
 
 /** The instance of a node, from its fingerprint or else its metadata. */
-export function instanceIdOf(
-  node: Pick<z.infer<typeof Node>, "Attributes" | "Meta">,
-): string | null {
+function instanceIdOf(node: Pick<z.infer<typeof Node>, "Attributes" | "Meta">): string | null {
   return node.Attributes?.[INSTANCE_ID_ATTRIBUTE] || node.Meta?.[INSTANCE_ID_META] || null;
 }
 

@@ -44,10 +44,15 @@ const Constraints = listOf(
 );
 const Services = listOf(z.object({ Provider: Text, Checks: listOf(z.unknown()) }));
 
-/** The fields of a task that say where it writes. */
-export const TaskOutline = z.object({ Driver: Text, Config: MountConfig });
+const Nanoseconds = z.number().nullish();
 
-const Task = TaskOutline.extend({
+const Task = z.object({
+  Driver: Text,
+  Config: MountConfig,
+  KillTimeout: Nanoseconds,
+  ShutdownDelay: Nanoseconds,
+  CSIPluginConfig: z.object({}).nullish(),
+  Leader: z.boolean().nullish(),
   Constraints,
   Services,
   Vault: z.object({}).nullish(),
@@ -66,11 +71,11 @@ const Task = TaskOutline.extend({
 });
 
 /** The fields of a task group that say what a drain has to take care of. */
-export const OutlineBody = z.object({
+const OutlineBody = z.object({
   Name: z.string(),
   Count: Amount,
   Meta: Texts,
-  Tasks: listOf(TaskOutline),
+  Tasks: listOf(Task),
   EphemeralDisk: z.object({ Migrate: Flag, Sticky: Flag, SizeMB: Amount }).nullish(),
   Volumes: entriesOf(
     z.object({
@@ -84,7 +89,7 @@ export const OutlineBody = z.object({
   ),
 });
 
-export function outlineOf(
+function outlineOf(
   { Count, Meta, Tasks, EphemeralDisk: disk, Volumes }: z.infer<typeof OutlineBody>,
   jobMeta: z.infer<typeof Texts>,
 ): GroupOutline {
@@ -119,7 +124,7 @@ function flagOf(value: string | undefined): boolean | undefined {
   return value === undefined ? undefined : value === "true" || value === "1";
 }
 
-const Group = OutlineBody.extend({
+export const Group = OutlineBody.extend({
   Constraints,
   Services,
   Migrate: z.object({ MaxParallel: z.number(), HealthyDeadline: Amount }).nullish(),
@@ -128,7 +133,7 @@ const Group = OutlineBody.extend({
   Networks: listOf(
     z.object({ ReservedPorts: listOf(z.object({ Value: z.number(), IgnoreCollision: Flag })) }),
   ),
-  Tasks: listOf(Task),
+  ShutdownDelay: Nanoseconds,
 });
 
 /** `GET /v1/job/:id` */
@@ -156,7 +161,7 @@ const DEFAULT_HEALTHY_NANOSECONDS = 300e9;
 const DISTINCT_HOSTS = "distinct_hosts";
 const DISTINCT_PROPERTY = "distinct_property";
 
-function groupOf(
+export function groupOf(
   { namespace, jobId }: JobRef,
   job: JobBody,
   group: z.infer<typeof Group>,

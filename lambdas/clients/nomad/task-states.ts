@@ -1,6 +1,6 @@
 import * as z from "zod";
+import type { AllocationStatus, Exit } from "../../cluster/picture.ts";
 import { NomadNodeId } from "../../contracts/ids.ts";
-import type { Exit, InventoryAllocation } from "../../engine/ports/inventory.ts";
 import { JobType, Listed } from "./allocations.ts";
 import { Placed } from "./hosts.ts";
 
@@ -47,7 +47,7 @@ export function timeOf(nanoseconds: number): Date {
 const UNKNOWN_STOP = (): number => 0;
 
 /** Keeps of the task events only the restarts and the failures. */
-export function summarize(body: WithTasks): Omit<InventoryAllocation, "outline"> {
+export function summarize(body: WithTasks): Omit<AllocationStatus, "outline"> {
   const createdAt = timeOf(body.CreateTime);
   const restarts: Date[] = [];
   const exits: Exit[] = [];

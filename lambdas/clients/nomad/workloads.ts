@@ -7,8 +7,7 @@ import { inBatches } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { mayScale } from "./access.ts";
 import { jobPath, MOST_BYTES } from "./allocations.ts";
-import { readHosts } from "./hosts.ts";
-import { createJobReader } from "./jobs.ts";
+import { createClusterCache, createClusterReader, FailureBody } from "./cluster.ts";
 import { filtersFor } from "./lists.ts";
 import { entriesOf, listOf } from "./task-groups.ts";
 
@@ -21,11 +20,8 @@ const NODE_META_KEY = "drover_node";
 const LISTED_JOBS = { min: 3, max: 100 };
 
 /** Reads and scales jobs. */
-export function createWorkloads(
-  http: ApiHttp,
-  now: () => number = () => performance.now(),
-): Workloads {
-  const readJobs = createJobReader(http, now);
+export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
+  const { jobs: readJobs, hosts } = createClusterReader(http, createClusterCache(now));
 
   async function read<T>(
     { jobId, namespace }: JobRef,
@@ -89,7 +85,7 @@ export function createWorkloads(
         onceWithinSeconds: Math.ceil(seconds) + 1,
       });
     },
-    hosts: (ids) => readHosts(http, ids),
+    hosts,
     mayScale: (namespace) => mayScale(http, namespace),
     async scale({ jobId, namespace }, { group, count, index, drainId, nodeId }) {
       const body = {
@@ -156,23 +152,13 @@ function replicasOf(all: readonly Stub[]): Replica[] {
 
 const Checks = entriesOf(z.object({ Status: z.string() }));
 
-/** Why the scheduler could not place a task group. */
-export const Failure = z
-  .object({ DimensionExhausted: entriesOf(z.number()), ConstraintFiltered: entriesOf(z.number()) })
-  .transform(({ DimensionExhausted, ConstraintFiltered }) => {
-    const exhausted = DimensionExhausted.map(([what]) => `${what} exhausted`);
-    return (
-      [...exhausted, ...ConstraintFiltered.map(([what]) => what)].join(", ") || "no eligible node"
-    );
-  });
-
 // A blocked evaluation has no failures of its own until it is tried again: the one that made it has them.
 const Blocked = listOf(
   z.object({
     ID: z.string(),
     Status: z.string(),
     BlockedEval: z.string().nullish(),
-    FailedTGAllocs: entriesOf(Failure),
+    FailedTGAllocs: entriesOf(FailureBody.transform(({ reason }) => reason)),
   }),
 ).transform((all) => {
   const blocked = new Set(all.filter(({ Status }) => Status === "blocked").map(({ ID }) => ID));

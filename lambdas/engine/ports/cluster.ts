@@ -1,5 +1,5 @@
 import type { InstanceId, NodeId, NomadNodeId } from "../../contracts/ids.ts";
-import type { GroupOutline, Workloads } from "./workloads.ts";
+import type { TaskGroup, Workloads } from "./workloads.ts";
 
 /** `unknown`: a status that Drover does not know. docs/tasks/heal.md says what follows from each. */
 export type NomadNodeStatus = "initializing" | "ready" | "down" | "disconnected" | "unknown";
@@ -80,7 +80,7 @@ export interface Allocation {
   /** The allocation that Nomad has placed in its stead. */
   readonly nextId: string | undefined;
   /** From its own version of the job. An ended batch run has no data. */
-  readonly outline: GroupOutline;
+  readonly outline: TaskGroup;
   /** When its servers changed it last. */
   readonly changedAt: Date;
   /** The raft index of that change. */

@@ -25,7 +25,7 @@ interface Volume {
   readonly isExclusive: boolean;
 }
 
-/** The part of a task group that each of its allocations brings along. */
+/** The part of a task group that the disruption policy is about. */
 export interface GroupOutline {
   readonly count: number;
   readonly disk: "plain" | "sticky" | "migrate";

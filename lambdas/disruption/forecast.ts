@@ -1,19 +1,32 @@
+import { isSilent } from "../cluster/identity.ts";
 import { mayPause } from "../cluster/job-names.ts";
+import type { AllocationStatus, ClusterNode, Picture, ServiceStatus } from "../cluster/picture.ts";
+import { isSchedulable } from "../cluster/picture.ts";
 import { healthOf, isLive } from "../cluster/services.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { Group } from "../contracts/config/groups.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
-import { demandsOf, describeBlocker, movesOf, type ServiceSnapshot } from "../disruption/moves.ts";
-import { type Demand, free, type Placement, simulatePlacement } from "../disruption/placement.ts";
-import type { Blocker } from "../disruption/strategy.ts";
-import type {
-  Inventory,
-  InventoryAllocation,
-  InventoryGroup,
-  InventoryNode,
-} from "../engine/ports/inventory.ts";
-import type { TaskGroup } from "../engine/ports/workloads.ts";
-import { isGuarded, MAX_HOSTS, needsAllHosts, poolsOf, TOO_MANY_HOSTS } from "./availability.ts";
+import type { Allocation } from "../engine/ports/cluster.ts";
+import type { Replica, TaskGroup } from "../engine/ports/workloads.ts";
+import {
+  demandsOf,
+  describeBlocker,
+  isGuarded,
+  type Move,
+  movesOf,
+  type ServiceSnapshot,
+} from "./moves.ts";
+import {
+  type Demand,
+  free,
+  MAX_HOSTS,
+  needsAllHosts,
+  type Placement,
+  poolsOf,
+  simulatePlacement,
+  TOO_MANY_HOSTS,
+} from "./placement.ts";
+import type { Blocker } from "./strategy.ts";
 
 /** The most disruptive last. */
 const MOVES = ["stop", "migrate", "surge", "restart", "blocked"] as const;
@@ -31,7 +44,7 @@ export interface DrainForecast {
  * job's other task groups.
  */
 export function forecastDrains(
-  { nodes, groups }: Inventory,
+  { nodes, groups }: Picture,
   configured: readonly Group[],
 ): Map<TaskGroup, DrainForecast> {
   const forecasts = new Map<TaskGroup, DrainForecast & { readonly kinds: string[] }>();
@@ -63,7 +76,7 @@ export function forecastDrains(
   const hosts = emptiestFirst(nodes);
   for (const [pool, members] of pools) {
     for (const policy of policiesOf(pool, configured)) {
-      for (const node of members.filter(({ state }) => !SILENT.includes(state))) {
+      for (const node of members.filter((each) => !isSilent(each))) {
         const services = onNode.get(node.id) ?? [];
         const demands = services.flatMap((service) => demandsOf(service, policy));
         const placement = place(demands, node, hosts);
@@ -81,15 +94,47 @@ export function forecastDrains(
   return forecasts;
 }
 
+/**
+ * Asks the disruption check how a service with so many replicas on a node would leave it, if all its replicas were healthy
+ * and had capacity. Shrinking chooses its candidates by that, and the drain checks again with their health.
+ */
+export function forecastMove(
+  group: TaskGroup,
+  replicasOnNode: number,
+  policy: DisruptionPolicy,
+): Move {
+  const replicas: Replica[] = Array(replicasOnNode).fill(LOCAL_REPLICA);
+  if (group.count > replicasOnNode) replicas.push(REMOTE_REPLICA);
+  const service: ServiceSnapshot = {
+    ...UNHINDERED,
+    job: { version: 0, index: 0, isStable: true, groups: [group] },
+    group,
+    replicas,
+    responding: replicas,
+    healthy: replicas,
+    checks: "read",
+    own: [RUNNING],
+  };
+  const placement = { unplaced: [], unverified: [] };
+  return movesOf(
+    { ...ALONE, nodeId: LOCAL_REPLICA.nodeId, services: [service], placement },
+    policy,
+  )[0] as Move;
+}
+
+const RUNNING = { jobType: "service", desiredStatus: "run", clientStatus: "running" } as Allocation;
+const LOCAL_REPLICA = { nodeId: "local", version: 0, healthy: true } as Replica;
+const REMOTE_REPLICA = { ...LOCAL_REPLICA, nodeId: "remote" } as Replica;
+
+/** A drain waits for a degraded service, but only for a while. */
+const UNHINDERED = { siblings: [], isSurgedByOther: false, mayScale: true, isBroken: true };
+
 /** For blockers that no rule of the policy lifts. */
 const REPAIRS: Readonly<Partial<Record<Blocker, string>>> = {
   "no-capacity": "add a node on which it fits, or free capacity",
   "no-migration": "set migrate.max_parallel to 1",
   "last-replica": "run a healthy replica on another node",
 };
-
-/** The check lets such a node go. */
-const SILENT = ["down", "disconnected"];
 
 const ALONE = {
   isFailing: false,
@@ -115,7 +160,7 @@ function serviceOf({
   job,
   type,
   allocations,
-}: InventoryGroup): (nodeId: NomadNodeId, own: readonly InventoryAllocation[]) => ServiceSnapshot {
+}: ServiceStatus): (nodeId: NomadNodeId, own: readonly AllocationStatus[]) => ServiceSnapshot {
   const replicas = allocations.filter(isLive);
   const started = replicas.filter(({ isPending, isCanary }) => !isPending && !isCanary);
   const results = (group.checkedBy ? started : []).map(({ passesChecks }) => {
@@ -133,25 +178,21 @@ function serviceOf({
       job: ofJob,
       group,
       replicas: some,
-      siblings: [],
       responding: healthy,
       healthy,
       checks: health.checks,
       own,
-      isSurgedByOther: false,
-      mayScale: true,
-      // A drain waits for a degraded service, but only for a while.
-      isBroken: true,
+      ...UNHINDERED,
     };
   };
 }
 
-type Hosts = ReadonlyMap<string, readonly InventoryNode[]>;
+type Hosts = ReadonlyMap<string, readonly ClusterNode[]>;
 
 /** The nodes that take allocations, by node pool. */
-function emptiestFirst(nodes: readonly InventoryNode[]): Hosts {
+function emptiestFirst(nodes: readonly ClusterNode[]): Hosts {
   const all = nodes
-    .filter(({ state }) => state === "ready")
+    .filter(isSchedulable)
     .map((node) => ({ node, memory: free(node, "memory") }))
     .sort((a, b) => b.memory - a.memory)
     .map(({ node }) => node);
@@ -164,11 +205,11 @@ const FIRST_TRIES = [3, 25];
 /** Like a drain, this leaves the placement to Nomad where there are too many hosts to try. */
 function place(
   demands: readonly Demand[],
-  origin: InventoryNode,
+  origin: ClusterNode,
   byPool: Hosts,
 ): Pick<Placement, "unplaced" | "unverified"> {
   const lists = poolsOf(demands).map((pool) => byPool.get(pool) ?? []);
-  const first = (count: number): InventoryNode[] =>
+  const first = (count: number): ClusterNode[] =>
     lists.flatMap((list) => list.slice(0, count)).filter((host) => host !== origin);
   for (const count of needsAllHosts(demands) ? [] : FIRST_TRIES) {
     const placement = simulatePlacement(demands, first(count), { origin });

@@ -1,7 +1,7 @@
 import { listed } from "../contracts/text.ts";
-import { whyInfeasible } from "../disruption/placement.ts";
 import type { Host } from "../engine/ports/hosts.ts";
 import type { TaskGroup } from "../engine/ports/workloads.ts";
+import { whyInfeasible } from "./placement.ts";
 
 /**
  * Names the first thing that a task group asks for and no node of its pool has, with what these nodes have instead.

@@ -1,30 +1,41 @@
+import { instanceOf } from "../cluster/identity.ts";
 import { isPlatformJob } from "../cluster/job-names.ts";
+import type { AllocationStatus, ClusterNode, Picture, ServiceStatus } from "../cluster/picture.ts";
+import { isSchedulable } from "../cluster/picture.ts";
 import { isLive } from "../cluster/services.ts";
 import type { Group } from "../contracts/config/groups.ts";
+import { InstanceId } from "../contracts/ids.ts";
 import { PROBLEMS, type ServiceList, type ServiceRow } from "../contracts/services.ts";
 import { oneLine } from "../contracts/text.ts";
 import { addSeconds } from "../contracts/time.ts";
-import type {
-  Inventory,
-  InventoryAllocation,
-  InventoryGroup,
-  InventoryNode,
-} from "../engine/ports/inventory.ts";
+import { describeAlternatives } from "./alternatives.ts";
 import { type DrainForecast, forecastDrains } from "./forecast.ts";
+import { whyInfeasible } from "./placement.ts";
 
 /** Restarts and out-of-memory kills are counted for this long. */
 const COUNTED_SECONDS = 3_600;
 /** They are a problem for this long. */
 const ACUTE_MINUTES = 10;
 
-type Nodes = ReadonlyMap<string, InventoryNode>;
+type Nodes = ReadonlyMap<string, ClusterNode>;
 
 /** A row for each task group, those with the worst problems first. */
-export function overviewOf(inventory: Inventory, policies: readonly Group[]): ServiceList {
-  const { at, groups } = inventory;
-  const nodes: Nodes = new Map(inventory.nodes.map((node) => [node.id, node]));
-  const drains = forecastDrains(inventory, policies);
+export function overviewOf(picture: Picture, policies: readonly Group[]): ServiceList {
+  const { at, groups } = picture;
+  const nodes: Nodes = new Map(picture.nodes.map((node) => [node.id, node]));
+  const drains = forecastDrains(picture, policies);
+  // A system job may have a task group for each kind of node, of which a cluster has only some.
+  const running = new Set(
+    groups.flatMap(({ job, allocations }) => (allocations.some(isLive) ? job : [])),
+  );
   const services = groups
+    .map((each) =>
+      each.type === "system" &&
+      !running.has(each.job) &&
+      nodesWanting(each.allocations, nodes) === 0
+        ? { ...each, unplaced: each.unplaced ?? whyNoNode(each, picture.nodes) }
+        : each,
+    )
     .map((each) => rowOf(each, nodes, drains.get(each.group), at))
     .map((row) => ({ row, key: sortKey(row) }))
     .sort((a, b) => (a.key < b.key ? -1 : 1))
@@ -32,15 +43,36 @@ export function overviewOf(inventory: Inventory, policies: readonly Group[]): Se
   const grafana = groups
     .find(({ group }) => isPlatformJob(group, "grafana"))
     ?.allocations.find((each) => isLive(each) && !each.isPending);
-  const alike = Map.groupBy(inventory.nodes, ({ nodePool, state }) => `${state} ${nodePool}`);
+  const alike = Map.groupBy(picture.nodes, (node) => `${stateOf(node)} ${node.nodePool}`);
+  const grafanaNode = grafana && nodes.get(grafana.nodeId);
   return {
     at,
     services,
     nodes: [...alike.values()].flatMap(([first, ...others]) =>
-      first ? { nodePool: first.nodePool, state: first.state, count: others.length + 1 } : [],
+      first ? { nodePool: first.nodePool, state: stateOf(first), count: others.length + 1 } : [],
     ),
-    grafana: grafana && nodes.get(grafana.nodeId)?.instanceId,
+    grafana: grafanaNode && InstanceId.safeParse(instanceOf(grafanaNode)).data,
   };
+}
+
+/** `ready` only if the node takes allocations. */
+function stateOf({ status, eligible, draining }: ClusterNode): string {
+  if (status !== "ready" || eligible) return status;
+  return draining ? "draining" : "ineligible";
+}
+
+/** Nomad keeps no reason for a system job that no node takes. Undefined if the job is scaled to zero. */
+function whyNoNode({ group }: ServiceStatus, nodes: readonly ClusterNode[]): string | undefined {
+  if (group.count === 0) return undefined;
+  const hosts = nodes.filter(
+    (node) => isSchedulable(node) && ["all", node.nodePool].includes(group.nodePool),
+  );
+  if (!hosts[0]) return `node pool ${group.nodePool} has no eligible node`;
+  return (
+    describeAlternatives(group, hosts) ??
+    whyInfeasible({ name: "[0]", group }, hosts[0]) ??
+    "no node has taken it"
+  );
 }
 
 function sortKey({ problems, namespace, jobId, group }: ServiceRow): string {
@@ -49,7 +81,7 @@ function sortKey({ problems, namespace, jobId, group }: ServiceRow): string {
 }
 
 function rowOf(
-  service: InventoryGroup,
+  service: ServiceStatus,
   nodes: Nodes,
   drain: DrainForecast | undefined,
   now: Date,
@@ -108,20 +140,21 @@ function sum<Item>(items: readonly Item[], count: (item: Item) => number): numbe
 }
 
 /** A system job has no count. It should run on each node that is up, and on which Nomad has not stopped it. */
-function nodesWanting(allocations: readonly InventoryAllocation[], nodes: Nodes): number {
+function nodesWanting(allocations: readonly AllocationStatus[], nodes: Nodes): number {
+  const isReady = (node?: ClusterNode): boolean => node !== undefined && isSchedulable(node);
   const wanted = allocations.filter(
     (each) =>
       isLive(each) ||
       (each.desiredStatus === "run" &&
         each.clientStatus === "failed" &&
-        nodes.get(each.nodeId)?.state === "ready"),
+        isReady(nodes.get(each.nodeId))),
   );
   return new Set(wanted.map(({ nodeId }) => nodeId)).size;
 }
 
 /** A loop is one replica that fails again, in place or after Nomad has rescheduled it. Replaced versions do not count. */
 function crashesOf(
-  { allocations, job, type }: InventoryGroup,
+  { allocations, job, type }: ServiceStatus,
   now: Date,
 ): { "crash-loop"?: string | false; "out-of-memory"?: string | false } {
   const since = addSeconds(now, -60 * ACUTE_MINUTES);

@@ -1,11 +1,14 @@
+import { hash } from "node:crypto";
 import { describe, expect, it } from "vitest";
+import { createServicesRecord } from "../../lambdas/clients/aws/services.ts";
 import { openApi } from "../../lambdas/clients/http/api.ts";
 import { NOMAD } from "../../lambdas/clients/nomad/index.ts";
-import { createServicesReader } from "../../lambdas/clients/nomad/inventory.ts";
+import { createServicesReader } from "../../lambdas/clients/nomad/services.ts";
 import { summarize, WithTasks } from "../../lambdas/clients/nomad/task-states.ts";
 import { SERVICES_ITEM, ServicesItem } from "../../lambdas/contracts/services.ts";
 import { storeServices } from "../../lambdas/scale-pools/services.ts";
 import { VirtualClock } from "../../local/clock.ts";
+import { modelSurroundings } from "../../local/in-process.ts";
 import { answerNomad } from "../../local/nomad/http.ts";
 import { NomadModel } from "../../local/nomad/model.ts";
 import { testConfig } from "../helpers/samples.ts";
@@ -34,9 +37,9 @@ function clusterIn(zones, groups = [{ name: "clients" }]) {
     transport: { send },
   });
   const read = createServicesReader();
-  const list = async (seconds = 60, signal = undefined) => {
+  const list = async (seconds = 60) => {
     await clock.advance(seconds);
-    return read(http, { groups: testConfig({ groups }).groups, now: clock.now(), signal });
+    return read(http, { groups: testConfig({ groups }).groups, now: clock.now() });
   };
   const row = async (seconds) => {
     const [first] = (await list(seconds)).services;
@@ -186,16 +189,28 @@ it("a restart on request is no crash, and one without events still counts", () =
   expect(summarize(body)).toMatchObject({ exits: [{ code: undefined }], restarts: { length: 4 } });
 });
 
-it("reads jobs and nodes once, names Grafana's instance, and ends on its signal", async () => {
+it("reads jobs and nodes once, and names Grafana's instance", async () => {
   const { nomad, paths, list } = clusterIn(["a"]);
   nomad.registerJob({ id: "grafana", namespace: "platform" });
-  await expect(list(60, AbortSignal.abort("too late"))).rejects.toBe("too late");
   expect(await list()).toMatchObject({
     grafana: "i-00000000",
     nodes: [{ state: "ready", count: 1 }],
   });
   await list();
   expect(paths.filter((path) => /^\/v1\/(node\/|job\/grafana)/.test(path))).toHaveLength(2);
+});
+
+it.each([
+  [{ datacenters: ["edge"] }, "it asks for datacenter edge, and the nodes have dc1"],
+  [{ nodePool: "gpu" }, "node pool gpu has no eligible node"],
+])("lists a system job with %j that no node takes", async (job, why) => {
+  const { nomad, row } = clusterIn(["a"]);
+  nomad.registerJob({ id: "router", type: "system", ...job });
+  expect((await row()).problems).toEqual([
+    { code: "unplaced", text: `Nomad can't place it: ${why}` },
+  ]);
+  nomad.stopJob("router");
+  expect(await row()).toBeUndefined();
 });
 
 describe("scale-pools", () => {
@@ -214,13 +229,41 @@ describe("scale-pools", () => {
     expect(stored().failure).toBeUndefined();
   });
 
-  it("stores the beginning of a long list", async () => {
-    const services = Array.from({ length: 1_000 }, (_, n) => ({ jobId: `${n}`.padEnd(500) }));
-    const puts = [];
-    const record = { get: async () => undefined, put: async (item) => puts.push(item) };
-    await storeServices({ read: async () => ({ services }), record });
-    const [{ list }] = puts;
-    expect(JSON.stringify(list).length).toBeLessThan(100_000);
-    expect(list.services).toEqual(services.slice(0, 1_000 - list.omitted));
+  async function storedList(job) {
+    const world = new Scaling({ instances: 2, capacity: false, storesServices: true });
+    const record = createServicesRecord(
+      modelSurroundings(world.cluster, world.ports.table).openTable(),
+      "drover",
+    );
+    world.run({ id: "web", count: 2, ...job });
+    await world.clock.advance(130);
+    return { world, record, before: await record.get("services") };
+  }
+
+  it("writes only the time of a list that has not changed", async () => {
+    const { world, record, before } = await storedList({ check: true });
+    await world.clock.advance(300);
+    const at = new Date(before.list.at.getTime() + 300_000);
+    expect(await record.get("services")).toEqual({ ...before, list: { ...before.list, at } });
+    world.cluster.nomad.stopJob("web");
+    await world.clock.advance(60);
+    expect((await record.get("services")).list.services).toEqual([]);
+  });
+
+  it.each([
+    [2_000, true],
+    [12_000, false],
+  ])("stores a list of %i blocked jobs whole: %s", async (length, isWhole) => {
+    const { world, record, before } = await storedList();
+    const services = Array.from({ length }, (_, n) => {
+      const jobId = hash("sha1", `${n}`);
+      const text = `${jobId} would leave its data behind (to allow it, add ${jobId} to the rules)`;
+      return { ...before.list.services[0], jobId, problems: [{ code: "blocked", text }] };
+    });
+    await storeServices({ read: async () => ({ ...before.list, services }), record });
+    const { list } = await record.get("services");
+    expect(JSON.stringify(world.ports.table.get(SERVICES_ITEM)).length).toBeLessThan(400_000);
+    expect(list.omitted === 0).toBe(isWhole);
+    expect(list.services).toEqual(services.slice(0, length - list.omitted));
   });
 });
