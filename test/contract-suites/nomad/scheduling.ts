@@ -1,6 +1,9 @@
 import { afterEach, describe, expect, test } from "vitest";
+import { openApi } from "../../../lambdas/clients/http/api.ts";
+import { NOMAD } from "../../../lambdas/clients/nomad/index.ts";
+import { createServicesReader } from "../../../lambdas/clients/nomad/services.ts";
 import { type Cluster, operator } from "./clusters.ts";
-import { clientOf, jobsIn, MIGRATING, NO_DEADLINE } from "./jobs.ts";
+import { clientOf, jobBody, jobsIn, MIGRATING, NO_DEADLINE } from "./jobs.ts";
 
 const STATIC_PORT = { Networks: [{ ReservedPorts: [{ Label: "http", Value: 19_999 }] }] };
 /** Nothing listens on its port. */
@@ -75,6 +78,29 @@ export function schedulingContract(cluster: () => Cluster): void {
       const [same, changed, stopped] = await together();
       expect(same).toBe(before[0]);
       expect([changed?.groups[0]?.count, stopped]).toEqual([2, undefined]);
+    });
+
+    test("read-job is enough to list a system job that no node takes", async () => {
+      const job = { id: "contract-elsewhere", type: "system" };
+      const { ref } = jobOf(job);
+      await operator(cluster(), "POST", "/v1/jobs", {
+        Job: { ...jobBody(job).Job, Datacenters: ["edge"] },
+      });
+      const token = await cluster().createToken("everywhere");
+      const { http, close } = openApi(NOMAD, {
+        address: cluster().address,
+        token: async () => token,
+      });
+      const { services } = await createServicesReader()(http, {
+        groups: [],
+        now: new Date(),
+      }).finally(close);
+      expect(services.find(({ jobId }) => jobId === ref.jobId)?.problems).toEqual([
+        {
+          code: "unplaced",
+          text: expect.stringContaining("datacenter edge, and the nodes have dc1"),
+        },
+      ]);
     });
 
     test("a job says which data stays on its node", async () => {

@@ -1,0 +1,41 @@
+import { expect, it } from "vitest";
+import { METRICS } from "../../lambdas/contracts/names.ts";
+import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { Services } from "../helpers/services.ts";
+
+/** A healthy pair, of which some checks can't be read. */
+async function pair(isUnread) {
+  const counted = [];
+  const ports = (all) => {
+    const passesChecks = async (job, id) => {
+      if (isUnread(id, world)) throw new PortError("nomad", "unavailable", "no path to the client");
+      return all.nomad.passesChecks(job, id);
+    };
+    const metrics = { ...all.metrics, count: (name) => counted.push(name) };
+    return { ...all, metrics, nomad: { ...all.nomad, passesChecks } };
+  };
+  const world = await Services.atWork(
+    { ports, drain: { timeoutSeconds: 120 } },
+    { id: "shop", count: 2, check: true },
+  );
+  return { world, counted };
+}
+
+it("a check that can't be read blocks a drain for longer than a degraded service, and is named", async () => {
+  const { world, counted } = await pair((id, world) => id === world.running()[0]?.id);
+  world.askFor("Replace");
+  await world.clock.advance(300);
+  expect((await world.record()).progress.blockers).toMatchObject([
+    { blocker: "unknown", why: expect.stringContaining("no path to the client") },
+  ]);
+  expect(counted).toContain(METRICS.checksUnread);
+});
+
+it("a replacement whose checks can't be read keeps the instance, and is not called unhealthy", async () => {
+  const { world } = await pair((_id, world) => world.running().length === 0);
+  world.askFor("Replace");
+  expect(await world.finished()).toBe("held-off");
+  const { finished, progress } = await world.record();
+  expect(finished.why).toContain("no path to the client");
+  expect(progress.harm).toBeUndefined();
+});
