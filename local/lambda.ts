@@ -1,4 +1,4 @@
-import { AsyncLocalStorage } from "node:async_hooks";
+import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import type { Context } from "aws-lambda";
 import type { FunctionName } from "../lambdas/contracts/functions.ts";
 import { timingsOf } from "../lambdas/contracts/time.ts";
@@ -84,9 +84,9 @@ class VirtualTimer {
   readonly cancel: Cancel;
 
   constructor(instance: FunctionInstance, action: () => void, milliseconds: number) {
-    const inContext = AsyncLocalStorage.bind(action);
+    const context = new AsyncResource("VirtualTimer");
     this.cancel = instance.delays.after(milliseconds / 1_000, () => {
-      if (!instance.isDead) inContext();
+      if (!instance.isDead) context.runInAsyncScope(action);
     });
   }
 

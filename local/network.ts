@@ -58,7 +58,7 @@ export class NetworkModel {
       ...models,
       within,
       retry: {},
-      whenToSend: gatherCalls,
+      whenToSend: (send) => (this.milliseconds.aws > 0 ? gatherCalls : models.whenToSend)(send),
       openTable: () => this.#client("dynamodb", models.openTable()),
       openClient: (Client) =>
         this.#client(Client.name.replace(/Client$/, "").toLowerCase(), models.openClient(Client)),

@@ -1,4 +1,3 @@
-import type { Context } from "aws-lambda";
 import * as z from "zod";
 import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
 import { GroupName, NodeId } from "../../lambdas/contracts/ids.ts";
@@ -275,7 +274,7 @@ export function startSweeping(
   const write: SweepLog["info"] = (text, details) => {
     log.push(`${text} ${JSON.stringify(details)}`);
   };
-  const handler = sweepHandler(async ({ logger }) => {
+  const coldStart = () => sweepHandler(async ({ logger }) => {
     const sweeper = await scenario.ports.sweeper({ logger, metrics: countIn(counted) });
     const { hints, ticks } = sweeper.ports;
     const ports = {
@@ -296,7 +295,7 @@ export function startSweeping(
     };
     return { ...sweeper, ports: change(ports) };
   });
-  const call = (event: Parameters<typeof handler>[0]) => handler(event, {} as Context);
+  const call = scenario.ports.deploy("sweep", coldStart);
   const onError = (error: unknown) => {
     throw error;
   };

@@ -1,4 +1,8 @@
 import * as z from "zod";
+import type { Context } from "aws-lambda";
+import type { QueueHandler } from "../../lambdas/runtime/handler.ts";
+import type { LambdaModel } from "../../local/lambda.ts";
+import type { NetworkModel } from "../../local/network.ts";
 import { nodeKey } from "../../lambdas/clients/aws/records.ts";
 import { compiled } from "../../lambdas/contracts/codec.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
@@ -29,7 +33,7 @@ import type { NodeRecord } from "../../lambdas/nodes/record.ts";
 import type { Worker } from "../../lambdas/nodes/work.ts";
 import { composeRunner } from "../../lambdas/run-runbook/index.ts";
 import type { Runner } from "../../lambdas/run-runbook/run.ts";
-import { composeWorker, type FunctionEnvironment } from "../../lambdas/runtime/compose.ts";
+import { composeWorker, type FunctionEnvironment, type Surroundings } from "../../lambdas/runtime/compose.ts";
 import { composeScaler } from "../../lambdas/scale-pools/index.ts";
 import type { Scaler } from "../../lambdas/scale-pools/ports.ts";
 import { composeSweep } from "../../lambdas/sweep/index.ts";
@@ -66,6 +70,7 @@ export class ModelPorts {
   readonly #config: Config;
   readonly #witness: Witness;
   readonly #onCall: OnCall | undefined;
+  #limits: { readonly lambda: LambdaModel; readonly surroundings: Surroundings } | undefined;
 
   constructor(cluster: ModelCluster, config: Config, witness: Witness, onCall?: OnCall) {
     this.#cluster = cluster;
@@ -88,6 +93,21 @@ export class ModelPorts {
       if (finding.success) this.findings.push(finding.data.detail);
     });
     putCredentials(cluster, config);
+  }
+
+  /** Gives the functions latency and timeouts. Call it before the first invocation. */
+  limitBy(lambda: LambdaModel, network: NetworkModel): void {
+    const models = modelSurroundings(this.#cluster, this.table, this.#onCall);
+    this.#limits = { lambda, surroundings: network.before(models) };
+  }
+
+  /** @returns what invokes a function. Without limits it has one instance, which nothing ends. */
+  deploy(name: FunctionName, coldStart: () => QueueHandler): ReturnType<LambdaModel["deploy"]> {
+    let handler: QueueHandler | undefined;
+    return (event) => {
+      handler ??= this.#limits?.lambda.deploy(name, coldStart) ?? coldStart();
+      return handler(event, {} as Context);
+    };
   }
 
   /** The worker of a flow, as its function makes it when it starts. */
@@ -127,6 +147,7 @@ export class ModelPorts {
 
   #surroundings() {
     const { clock } = this;
+    if (this.#limits) return { ...this.#limits.surroundings, clock };
     return { ...modelSurroundings(this.#cluster, this.table, this.#onCall), clock };
   }
 }

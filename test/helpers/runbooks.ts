@@ -1,4 +1,3 @@
-import type { Context } from "aws-lambda";
 import { compiled } from "../../lambdas/contracts/codec.ts";
 import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
 import type { RunId } from "../../lambdas/contracts/ids.ts";
@@ -40,15 +39,15 @@ export function startRunbooks(
 ): FlowQueues {
   const { aws } = scenario.cluster;
   const queues = createFlowQueues(aws, "run-runbook", BUS);
-  const handler = runRunbookHandler(async () => {
+  const handler = scenario.ports.deploy("run-runbook", () => runRunbookHandler(async () => {
     const runner = await scenario.ports.runner();
     return { ...runner, ports: runPorts(runner.ports) };
-  });
+  }));
   const onError = (error: unknown) => {
     if (!(error instanceof Crash)) throw error;
   };
   const call = (event: Parameters<typeof handler>[0]) =>
-    invoke(() => handler(event, {} as Context));
+    invoke(() => handler(event));
   new QueuePoller(queues.queue, call, { region: aws.region, onError });
   aws.eventBridge.schedule("runs", RESUME_SECONDS, queues.queue);
   return queues;

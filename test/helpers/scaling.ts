@@ -1,4 +1,3 @@
-import type { Context } from "aws-lambda";
 import { CAPACITY_ITEM, CapacityItem } from "../../lambdas/contracts/capacity.ts";
 import { compiled } from "../../lambdas/contracts/codec.ts";
 import { LineItem } from "../../lambdas/contracts/table.ts";
@@ -42,16 +41,16 @@ export function startScaling(
   const { aws } = scenario.cluster;
   const queues = createFlowQueues(aws, "scale-pools", BUS);
   scenario.queuesOf.set("scale-pools", queues);
-  const handler = scalePoolsHandler(async () => {
+  const handler = scenario.ports.deploy("scale-pools", () => scalePoolsHandler(async () => {
     const scaler = await scenario.ports.scaler();
     const services = storesServices ? scaler.services : undefined;
     return { ...scaler, services, ports: scalePorts(scaler.ports) };
-  });
+  }));
   const onError = (error: unknown) => {
     if (!(error instanceof Crash)) throw error;
   };
   const call = (event: Parameters<typeof handler>[0]) =>
-    invoke(() => handler(event, {} as Context));
+    invoke(() => handler(event));
   new QueuePoller(queues.queue, call, { region: aws.region, onError });
   aws.eventBridge.schedule("scale-pools", 60, queues.queue, 0);
 }

@@ -1,4 +1,4 @@
-import type { Context, SQSBatchResponse } from "aws-lambda";
+import type { SQSBatchResponse } from "aws-lambda";
 import type { Config, ConfigInput, DrainPolicy } from "../../lambdas/contracts/config/index.ts";
 import type { FunctionName } from "../../lambdas/contracts/functions.ts";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
@@ -101,11 +101,11 @@ export class Scenario {
     if (options.nomadToken) this.useNomadToken(options.nomadToken);
     const newInstance = (name: FlowName): PollersHandler => {
       this.functionInstances += 1;
-      const handler = queueHandler(async () => {
+      const handler = this.ports.deploy(name, () => queueHandler(async () => {
         const worker = await this.ports.worker(name);
         return { ...worker, ports: options.ports?.(worker.ports) ?? worker.ports };
-      });
-      return (event) => invoke(() => handler(event, {} as Context));
+      }));
+      return (event) => invoke(() => handler(event));
     };
     for (const name of FLOW_NAMES) {
       const queues = createFlowQueues(this.cluster.aws, name, BUS);

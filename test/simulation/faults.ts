@@ -1,10 +1,8 @@
 import fc from "fast-check";
 import { FLOW_NAMES } from "../../lambdas/contracts/names.ts";
-import { secondsBetween, TIMINGS } from "../../lambdas/contracts/time.ts";
 import { PortError } from "../../lambdas/engine/ports/index.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
-import { Crash } from "../helpers/crash.ts";
 import { type Happening, toAny } from "./operations.ts";
 import type { Between, World } from "./world.ts";
 
@@ -43,24 +41,6 @@ export function failReads(world: World, pattern: string): () => void {
     if (!failing.test(name)) return carryOut();
     throw new PortError("nomad", "unavailable", `${name}: no whole answer within 5 s`);
   });
-}
-
-/** Lambda ends an invocation at its time limit. */
-function slowNomad(world: World, seconds: number): Between {
-  const beganAt = new WeakMap<object, Date>();
-  return async (carryOut, name) => {
-    const invocation = world.crashes.current;
-    if (!invocation || !name.startsWith("nomad.")) return carryOut();
-    const since = beganAt.get(invocation) ?? world.clock.now();
-    beganAt.set(invocation, since);
-    const before = world.requests.toNomad;
-    const answer = await carryOut();
-    // What is cached takes no time.
-    if (world.requests.toNomad > before) await world.delays.sleep(seconds);
-    invocation.dead ||= secondsBetween(since, world.clock.now()) > TIMINGS.functionTimeoutSeconds;
-    if (invocation.dead) throw new Crash();
-    return answer;
-  };
 }
 
 const READS =
@@ -143,13 +123,15 @@ export const FAULTS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
     .map(([takes, lasts]) => (world) => {
       if (world.isSlow) return undefined;
       world.isSlow = true;
-      const end = between(world, slowNomad(world, takes));
+      const { milliseconds } = world.network;
+      const usual = milliseconds.nomad;
+      milliseconds.nomad = 1_000 * takes;
       if (lasts)
         world.later(lasts, () => {
-          end();
+          milliseconds.nomad = usual;
           world.isSlow = false;
         });
-      return `each call of Nomad takes ${takes} s, ${lasts ? `for ${lasts} s` : "from now on"}`;
+      return `each request to Nomad takes ${takes} s, ${lasts ? `for ${lasts} s` : "from now on"}`;
     }),
   "Consul fails": kinds(
     ["away", "throttled", "no-leader", "overloaded", "answer-lost"],

@@ -64,6 +64,10 @@ export const INVARIANTS: Readonly<Record<string, Invariant>> = {
         .unfinishedRuns()
         .flatMap(({ id, stopped, waiting }) => (stopped ? [] : `${id} waits: ${waiting?.why}`)),
   },
+  "no invocation runs into its timeout": {
+    atEnd: ({ lambda }) =>
+      lambda.invocations.filter(({ timedOut }) => timedOut).map(({ name }) => name),
+  },
   "no message is given up": {
     atEnd: (world) =>
       [...world.queuesOf].flatMap(([flow, { deadLetters }]) =>

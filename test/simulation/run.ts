@@ -16,15 +16,6 @@ Object.assign(process.env, {
 });
 // Calls are repeated after random pauses, which could let concurrent passes overtake each other in one run only.
 Math.random = () => 0.5;
-// Such a pause is in real time, while virtual time goes on if Nomad is slow. So it only lasts a turn of the event loop.
-const LONGEST_RETRY_MILLISECONDS = 2_000;
-const realTimeout = setTimeout;
-Object.assign(globalThis, {
-  setTimeout: (action: () => void, milliseconds = 0) =>
-    milliseconds < LONGEST_RETRY_MILLISECONDS
-      ? setImmediate(action)
-      : realTimeout(action, milliseconds),
-});
 const { kindsOf, simulate, shorten, tellStory } = await import("./simulate.ts");
 const { simulateServers, SERVER_INVARIANTS } = await import("./servers.ts");
 

@@ -30,6 +30,9 @@ export interface Setting {
   readonly budget: number;
   /** How far the clock of Nomad's servers is ahead. */
   readonly nomadAheadSeconds: number;
+  /** Every call takes its usual time, which makes a story slower to play. @default only a slow Nomad takes time */
+  readonly latency?: boolean;
+  readonly binPacking?: boolean;
   /** The group follows its jobs, between these sizes. @default scale-pools does not run */
   readonly capacity?: { readonly minSize: number; readonly maxSize: number };
 }
@@ -113,6 +116,8 @@ export const setting: fc.Arbitrary<Setting> = fc.record({
   launchesFirst: fc.boolean(),
   budget: fc.integer({ min: 1, max: 3 }),
   nomadAheadSeconds: fc.constantFrom(0, 0, -100, 100),
+  latency: fc.constantFrom(false, false, false, true),
+  binPacking: fc.constantFrom(false, false, true),
 });
 
 /** What the configuration has for the group. */

@@ -224,6 +224,9 @@ const SABOTAGE: Readonly<Record<keyof typeof INVARIANTS, Happening>> = {
       );
     },
   ),
+  "no invocation runs into its timeout": between((carryOut, name) =>
+    name === "nomad.drain" ? new Promise(() => {}) : carryOut(),
+  ),
   "no message is given up": (world) => {
     world.queues.queue.send("no message of anybody's");
     return undefined;

@@ -8,6 +8,8 @@ import type { Mode } from "../../lambdas/engine/ports/index.ts";
 import type { ScalePorts } from "../../lambdas/scale-pools/ports.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
 import { plusSeconds } from "../../local/clock.ts";
+import { LambdaModel } from "../../local/lambda.ts";
+import { NetworkModel } from "../../local/network.ts";
 import type { ModelAllocation } from "../../local/nomad/state.ts";
 import { type AroundCall, aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Delays } from "../helpers/delays.ts";
@@ -44,6 +46,7 @@ const SETTLED_SECONDS = 480;
 const RECOVERY_SECONDS = 900;
 /** Events have whole seconds, and Auto Scaling needs a moment. */
 const TOLERANCE_SECONDS = 5;
+const NO_LATENCY = { nomad: 0, consul: 0, vault: 0, dynamodb: 0, sqs: 0, aws: 0 };
 /** The faults of Consul and Vault that tasks meet, too. */
 const OUTAGES: ReadonlySet<string> = new Set(["away", "no-leader", "sealed", "no-active"]);
 
@@ -58,8 +61,6 @@ export class World extends Launches {
   readonly crashes: Crashes;
   /** What instances boot from. */
   readonly image: { isBroken: boolean };
-  /** How many requests have left the functions. */
-  readonly requests: { readonly toNomad: number };
   /** Whether Nomad is slow now. */
   isSlow = false;
   /** Drover has been in the mode `observe`, in which it only reports a retained instance. */
@@ -75,6 +76,8 @@ export class World extends Launches {
   /** How long Drover may need after the mode's last change. */
   #restSeconds = 0;
   readonly delays = new Delays(this.clock);
+  readonly lambda = new LambdaModel(this.clock, this.delays);
+  readonly network = new NetworkModel(this.clock, this.config);
   readonly maintenance = new Maintenance(this);
   /** The strongest action that what really happened to an instance allows, without its maintenance. */
   readonly #allowed = new Map<string, NodeAction>();
@@ -127,7 +130,6 @@ export class World extends Launches {
       return crashes.around(all as typeof carryOut, args);
     };
     const image = { isBroken: false };
-    const requests = { toNomad: 0 };
     super({
       seed: setting.seed,
       image: { failure: () => (image.isBroken ? { kind: "no-nomad" } : undefined) },
@@ -138,17 +140,15 @@ export class World extends Launches {
         retainOnAbandon: setting.retained !== undefined,
         ...setting.capacity,
       },
-      aws: { nomadAheadSeconds: setting.nomadAheadSeconds },
+      aws: { nomadAheadSeconds: setting.nomadAheadSeconds, binPacking: setting.binPacking },
       policies: policiesFor(setting),
       ports: (ports) => aroundPortCalls(ports, around),
       invoke: crashes.invoke,
-      onCall(system) {
-        if (system === "nomad") requests.toNomad += 1;
-      },
     });
     this.setting = setting;
     this.image = image;
-    this.requests = requests;
+    this.ports.limitBy(this.lambda, this.network);
+    if (!setting.latency) Object.assign(this.network.milliseconds, NO_LATENCY);
     this.crashes = crashes;
     this.between = between;
     this.#around = around;
