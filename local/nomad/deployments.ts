@@ -1,8 +1,8 @@
 import type { Cancel } from "../clock.ts";
-import { jobKey, type ModelJob } from "./job.ts";
+import { groupKey, groupsOf, jobKey, type ModelJob } from "./job.ts";
 import { type ModelAllocation, type State, terminal } from "./state.ts";
 
-/** The roll-out of one version of a service. */
+/** The roll-out of one version of a service's task group. */
 interface Deployment {
   readonly job: ModelJob;
   status: "running" | "successful" | "failed";
@@ -23,15 +23,21 @@ export class Deployments {
     this.#evaluate = evaluate;
     state.onChange((change) => {
       if (change.kind !== "allocation" || change.allocation.health === null) return;
-      const key = jobKey(change.allocation.job);
-      if (this.#latest.get(key)?.status === "running") evaluate(key);
+      const { job } = change.allocation;
+      if (this.#latest.get(groupKey(job))?.status === "running") evaluate(jobKey(job));
     });
   }
 
   /** That of this version of the job, once the scheduler has seen the version. */
   of(job: ModelJob): Readonly<Deployment> | undefined {
-    const deployment = this.#latest.get(jobKey(job));
+    const deployment = this.#latest.get(groupKey(job));
     return deployment?.job === job ? deployment : undefined;
+  }
+
+  /** A job's deployment is successful when that of each task group is. */
+  statusOf(job: ModelJob): Deployment["status"] | undefined {
+    const all = groupsOf(job).map((group) => this.of(group)?.status);
+    return all.find((status) => status !== "successful") ?? all[0];
   }
 
   /** Begins the version's deployment, or takes it further. @returns the allocations that it stops now. */
@@ -68,7 +74,7 @@ export class Deployments {
   }
 
   #live(job: ModelJob): ModelAllocation[] {
-    return this.#state.ofJob(jobKey(job)).filter((each) => !terminal(each));
+    return this.#state.ofGroup(job).filter((each) => !terminal(each));
   }
 
   /** An allocation whose tasks stay the same is updated in place, and has to prove its health again. */
@@ -77,7 +83,7 @@ export class Deployments {
     const other = staying.find((each) => each.job.image !== job.image);
     const stable = job.canaries > 0 && other ? other.job : null;
     const deployment: Deployment = { job, status: "running", stable, healthy: 0 };
-    this.#latest.set(jobKey(job), deployment);
+    this.#latest.set(groupKey(job), deployment);
     this.#awaitProgress(deployment);
     for (const each of staying) {
       if (each.job.image !== job.image) continue;
@@ -91,7 +97,10 @@ export class Deployments {
     deployment.cancelDeadline?.();
     deployment.cancelDeadline = this.#state.clock.in(job.progressDeadlineSeconds, () => {
       if (deployment.status !== "running" || awaitsPromotion(deployment)) return;
-      deployment.status = "failed";
+      for (const group of groupsOf(job)) {
+        const part: Deployment | undefined = this.of(group);
+        if (part) part.status = "failed";
+      }
       this.#evaluate(jobKey(job));
     });
   }

@@ -1,5 +1,5 @@
 import { type Cancel, plusSeconds } from "../clock.ts";
-import { jobKey, type ModelJob } from "./job.ts";
+import { groupsOf, jobKey, type ModelJob } from "./job.ts";
 import type { Scheduler } from "./scheduler.ts";
 import {
   clientTerminal,
@@ -180,7 +180,10 @@ export class Drainer {
     const remaining = allocations.some((a) => isDraining(a.nodeId) && !clientTerminal(a));
     // Without a migrate block nothing is followed: only the deadline ends a sysbatch allocation.
     if (!job || !remaining || job.type === "sysbatch") this.#jobs.delete(key);
-    return job?.type === "service" ? drainable(job, allocations, isDraining) : [];
+    if (job?.type !== "service") return [];
+    return groupsOf(job).flatMap((group) =>
+      drainable(group, this.#state.ofGroup(group), isDraining),
+    );
   }
 
   #finish(nodeIds: readonly string[]): void {

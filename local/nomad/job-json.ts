@@ -1,5 +1,5 @@
 import * as z from "zod";
-import type { JobInput, ModelJob } from "./job.ts";
+import { groupsOf, type JobInput, type ModelJob } from "./job.ts";
 
 const Seconds = z
   .number()
@@ -76,7 +76,7 @@ const TaskGroup = z.object({
 });
 
 /** Nomad's JSON for a job, of which the model keeps what it knows. */
-export const Job = z
+const JobSpec = z
   .object({
     ID: z.string().min(1),
     Namespace: z.string().optional(),
@@ -86,65 +86,78 @@ export const Job = z
     Meta: z.record(z.string(), z.string()).default({}),
     Constraints,
     ParameterizedJob: z.object({}).optional(),
-    TaskGroups: z.tuple([TaskGroup], "the model knows jobs with one task group"),
+    TaskGroups: z.tuple([TaskGroup], TaskGroup),
   })
-  .refine(({ Type, TaskGroups: [group] }) => !Type?.startsWith("sys") || !group.ReschedulePolicy, {
-    error: "System or sysbatch jobs should not have a reschedule policy",
-  })
-  .transform(({ TaskGroups: [group], Meta: meta, ...job }): JobInput => {
-    const { Migrate, Update, RestartPolicy, EphemeralDisk } = group;
-    const constraints = [...job.Constraints, ...group.Constraints];
-    const fails = meta[MODEL_META.fails];
-    const runsSeconds = meta[MODEL_META.run];
-    return defined({
-      id: job.ID,
-      namespace: job.Namespace,
-      type: job.Type,
-      datacenters: job.Datacenters,
-      nodePool: job.NodePool,
-      group: group.Name,
-      count: group.Count,
-      groupShutdownDelaySeconds: group.ShutdownDelay,
-      isPlugin: group.Tasks.some(({ CSIPluginConfig }) => CSIPluginConfig),
-      migrate: defined({
-        maxParallel: Migrate.MaxParallel,
-        minHealthySeconds: Migrate.MinHealthyTime,
-      }),
-      disconnect: group.Disconnect,
-      neverHealthy: meta[MODEL_META.neverHealthy] === "true",
-      healthyDeadlineSeconds: Update.HealthyDeadline,
-      updateMinHealthySeconds: Update.MinHealthyTime,
-      tasks: group.Tasks.map(({ KillTimeout = 5, ShutdownDelay = 0 }) => ({
-        killTimeoutSeconds: KillTimeout,
-        shutdownDelaySeconds: ShutdownDelay,
-      })),
-      stopTakesSeconds: Number(meta[MODEL_META.stop] ?? 0),
-      fails: fails === "true" || fails?.split(","),
-      restarts: defined({ attempts: RestartPolicy.Attempts, delaySeconds: RestartPolicy.Delay }),
-      constraints: constraints.flatMap(({ LTarget, Operand: operator, RTarget: value }) =>
-        operator === "distinct_hosts" ? [] : { attribute: LTarget.slice(2, -1), operator, value },
-      ),
-      distinctHosts: constraints.some(({ Operand }) => Operand === "distinct_hosts"),
-      cpu: group.Tasks.reduce((sum, { Resources }) => sum + Resources.CPU, 0),
-      memoryMb: group.Tasks.reduce((sum, { Resources }) => sum + Resources.MemoryMB, 0),
-      disk: defined({
-        sizeMb: EphemeralDisk.SizeMB,
-        sticky: EphemeralDisk.Sticky,
-        migrate: EphemeralDisk.Migrate,
-      }),
-      hostVolume: Object.values(group.Volumes)[0]?.Source,
-      staticPort: group.Networks[0]?.ReservedPorts[0]?.Value,
-      meta: group.Meta,
-      maxCount: group.Scaling?.Max,
-      image: meta[MODEL_META.image],
-      canaries: Update.Canary,
-      progressDeadlineSeconds: Update.ProgressDeadline,
-      check: group.Services.some(({ Checks }) => Checks.length > 0),
-      warmUpSeconds: Number(meta[MODEL_META.warmUp] ?? 0),
-      parameterized: job.ParameterizedJob !== undefined,
-      runsSeconds: runsSeconds === undefined ? null : Number(runsSeconds),
-    });
+  .refine(
+    ({ Type, TaskGroups }) =>
+      !Type?.startsWith("sys") || !TaskGroups.some((group) => group.ReschedulePolicy),
+    {
+      error: "System or sysbatch jobs should not have a reschedule policy",
+    },
+  );
+
+export const Job = JobSpec.transform((job): JobInput => {
+  const [first, ...others] = job.TaskGroups;
+  return { ...inputOf(job, first), moreGroups: others.map((group) => inputOf(job, group)) };
+});
+
+function inputOf(
+  { Meta: meta, ...job }: z.output<typeof JobSpec>,
+  group: z.output<typeof TaskGroup>,
+): JobInput {
+  const { Migrate, Update, RestartPolicy, EphemeralDisk } = group;
+  const constraints = [...job.Constraints, ...group.Constraints];
+  const fails = meta[MODEL_META.fails];
+  const runsSeconds = meta[MODEL_META.run];
+  return defined({
+    id: job.ID,
+    namespace: job.Namespace,
+    type: job.Type,
+    datacenters: job.Datacenters,
+    nodePool: job.NodePool,
+    group: group.Name,
+    count: group.Count,
+    groupShutdownDelaySeconds: group.ShutdownDelay,
+    isPlugin: group.Tasks.some(({ CSIPluginConfig }) => CSIPluginConfig),
+    migrate: defined({
+      maxParallel: Migrate.MaxParallel,
+      minHealthySeconds: Migrate.MinHealthyTime,
+    }),
+    disconnect: group.Disconnect,
+    neverHealthy: meta[MODEL_META.neverHealthy] === "true",
+    healthyDeadlineSeconds: Update.HealthyDeadline,
+    updateMinHealthySeconds: Update.MinHealthyTime,
+    tasks: group.Tasks.map(({ KillTimeout = 5, ShutdownDelay = 0 }) => ({
+      killTimeoutSeconds: KillTimeout,
+      shutdownDelaySeconds: ShutdownDelay,
+    })),
+    stopTakesSeconds: Number(meta[MODEL_META.stop] ?? 0),
+    fails: fails === "true" || fails?.split(","),
+    restarts: defined({ attempts: RestartPolicy.Attempts, delaySeconds: RestartPolicy.Delay }),
+    constraints: constraints.flatMap(({ LTarget, Operand: operator, RTarget: value }) =>
+      operator === "distinct_hosts" ? [] : { attribute: LTarget.slice(2, -1), operator, value },
+    ),
+    distinctHosts: constraints.some(({ Operand }) => Operand === "distinct_hosts"),
+    cpu: group.Tasks.reduce((sum, { Resources }) => sum + Resources.CPU, 0),
+    memoryMb: group.Tasks.reduce((sum, { Resources }) => sum + Resources.MemoryMB, 0),
+    disk: defined({
+      sizeMb: EphemeralDisk.SizeMB,
+      sticky: EphemeralDisk.Sticky,
+      migrate: EphemeralDisk.Migrate,
+    }),
+    hostVolume: Object.values(group.Volumes)[0]?.Source,
+    staticPort: group.Networks[0]?.ReservedPorts[0]?.Value,
+    meta: group.Meta,
+    maxCount: group.Scaling?.Max,
+    image: meta[MODEL_META.image],
+    canaries: Update.Canary,
+    progressDeadlineSeconds: Update.ProgressDeadline,
+    check: group.Services.some(({ Checks }) => Checks.length > 0),
+    warmUpSeconds: Number(meta[MODEL_META.warmUp] ?? 0),
+    parameterized: job.ParameterizedJob !== undefined,
+    runsSeconds: runsSeconds === undefined ? null : Number(runsSeconds),
   });
+}
 
 /** The object without its undefined fields, so that defaults apply. */
 function defined<T extends object>(value: T): T {
@@ -153,29 +166,38 @@ function defined<T extends object>(value: T): T {
 
 /** Of a job what Drover reads, and what a copy of it needs to do the same. */
 export function jobJson(job: ModelJob): object {
-  const constraints = job.constraints.map(({ attribute, operator, value }) => ({
-    LTarget: `\${${attribute}}`,
-    Operand: operator,
-    RTarget: value,
-  }));
+  const groups = groupsOf(job);
+  // The constraints of a job's only task group are shown as the job's.
+  const isSingle = groups.length === 1;
   return {
-    Constraints: constraints.length > 0 ? constraints : null,
+    Constraints: isSingle && job.constraints.length > 0 ? constraintsJson(job) : null,
     Datacenters: job.datacenters,
     ID: job.id,
     JobModifyIndex: job.modifyIndex,
-    Meta: metaOf(job),
+    Meta: metaOf(groups[0]),
     ModifyIndex: job.modifyIndex,
     Namespace: job.namespace,
     NodePool: job.nodePool,
     ParameterizedJob: job.parameterized ? { Payload: "optional" } : null,
     Stop: job.stopped,
-    TaskGroups: [groupJson(job)],
+    TaskGroups: groups.map((group) => groupJson(group, isSingle ? [] : constraintsJson(group))),
     Type: job.type,
     Version: job.version,
   };
 }
 
-function groupJson(job: ModelJob): object {
+function constraintsJson({ constraints }: ModelJob): object[] {
+  return constraints.map(({ attribute, operator, value }) => ({
+    LTarget: `\${${attribute}}`,
+    Operand: operator,
+    RTarget: value,
+  }));
+}
+
+const DISTINCT_HOSTS = { LTarget: "", Operand: "distinct_hosts", RTarget: "true" };
+
+function groupJson(job: ModelJob, own: readonly object[]): object {
+  const constraints = job.distinctHosts ? [...own, DISTINCT_HOSTS] : own;
   const { disk, hostVolume, staticPort, restarts } = job;
   const HealthyDeadline = job.healthyDeadlineSeconds * 1e9;
   const migrate = {
@@ -194,9 +216,7 @@ function groupJson(job: ModelJob): object {
     ...(job.needs.includes("consul") ? [{ Checks: null, Provider: "consul" }] : []),
   ];
   return {
-    Constraints: job.distinctHosts
-      ? [{ LTarget: "", Operand: "distinct_hosts", RTarget: "true" }]
-      : null,
+    Constraints: constraints.length > 0 ? constraints : null,
     Count: job.count,
     EphemeralDisk: { Migrate: disk.migrate, SizeMB: disk.sizeMb, Sticky: disk.sticky },
     Meta: Object.keys(job.meta).length > 0 ? job.meta : null,

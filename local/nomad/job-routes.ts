@@ -2,7 +2,7 @@ import * as z from "zod";
 import { permissionDenied, Refusal } from "../face.ts";
 import { stubJson } from "./allocation-routes.ts";
 import { bodyOf, type Call, type Reply } from "./call.ts";
-import { jobKey, type ModelJob } from "./job.ts";
+import { groupsOf, jobKey, type ModelJob } from "./job.ts";
 import { Job, jobJson } from "./job-json.ts";
 import type { Misfit } from "./placement.ts";
 
@@ -57,7 +57,9 @@ export function stopJob(call: Call): Reply {
 /** Only the blocked one, if there is one: the model keeps no others. */
 export function readEvaluations(call: Call): Reply {
   const job = call.model.state.jobs.get(jobKey(jobOf(call, "read-job")));
-  return { value: job ? blockedEvaluations(call, job, call.model.blockedBy(job)) : [] };
+  return {
+    value: job ? blockedEvaluations(call, job, (group) => call.model.blockedBy(group)) : [],
+  };
 }
 
 /** What the token may not see is left out. */
@@ -68,7 +70,7 @@ export function listEvaluations(call: Call): Reply {
     throw new Refusal(400, "the model keeps only blocked evaluations");
   return {
     value: seen.flatMap((job) =>
-      blockedEvaluations(call, job, model.backlogOf(job)?.evaluation.misfits),
+      blockedEvaluations(call, job, (group) => model.backlogOf(group)?.evaluation.misfits),
     ),
   };
 }
@@ -76,16 +78,19 @@ export function listEvaluations(call: Call): Reply {
 export function readSummary(call: Call): Reply {
   const job = existingJob(call, "read-job");
   return {
-    value: { Summary: { [job.group]: { Queued: call.model.backlogOf(job)?.queued ?? 0 } } },
+    value: {
+      Summary: byGroup(groupsOf(job), (group) => ({
+        Queued: call.model.backlogOf(group)?.queued ?? 0,
+      })),
+    },
   };
 }
 
-function blockedEvaluations(
-  { model }: Call,
-  job: ModelJob,
-  misfits: readonly Misfit[] | undefined,
-): object[] {
-  if (!misfits) return [];
+function byGroup(groups: readonly ModelJob[], json: (group: ModelJob) => object): object {
+  return Object.fromEntries(groups.map((each) => [each.group, json(each)]));
+}
+
+function metricsJson(job: ModelJob, misfits: readonly Misfit[] = []): object {
   const metrics: Record<Misfit["metric"], Record<string, number> | null> = {
     ConstraintFiltered: null,
     DimensionExhausted: null,
@@ -93,10 +98,20 @@ function blockedEvaluations(
   for (const { metric, reason } of misfits) {
     metrics[metric] = { ...metrics[metric], [reason]: (metrics[metric]?.[reason] ?? 0) + 1 };
   }
-  const FailedTGAllocs = { [job.group]: { ...metrics, NodePool: job.nodePool } };
+  return { ...metrics, NodePool: job.nodePool };
+}
+
+function blockedEvaluations(
+  { model }: Call,
+  job: ModelJob,
+  misfitsOf: (group: ModelJob) => readonly Misfit[] | undefined,
+): object[] {
+  const blocked = groupsOf(job).filter(misfitsOf);
+  if (!blocked[0]) return [];
+  const FailedTGAllocs = byGroup(blocked, (group) => metricsJson(group, misfitsOf(group)));
   return [
     {
-      CreateTime: (model.backlogOf(job)?.evaluation.at.getTime() ?? 0) * 1e6,
+      CreateTime: (model.backlogOf(blocked[0])?.evaluation.at.getTime() ?? 0) * 1e6,
       FailedTGAllocs,
       ID: `blocked-${job.modifyIndex}`,
       JobID: job.id,
@@ -113,12 +128,14 @@ export function listDeployments(call: Call): Reply {
   const value = visibleJobs(call).flatMap((job) => {
     const Status = model.deploymentOf(job);
     if (!Status) return [];
-    const own = model.state.ofJob(jobKey(job)).filter((each) => each.job === job);
-    const state = {
-      DesiredCanaries: own.filter(({ canary }) => canary).length,
-      HealthyAllocs: own.filter(({ health }) => health === true).length,
-      UnhealthyAllocs: own.filter(({ health }) => health === false).length,
-    };
+    const TaskGroups = byGroup(groupsOf(job), (group) => {
+      const own = model.state.ofGroup(group).filter((each) => each.job === group);
+      return {
+        DesiredCanaries: own.filter(({ canary }) => canary).length,
+        HealthyAllocs: own.filter(({ health }) => health === true).length,
+        UnhealthyAllocs: own.filter(({ health }) => health === false).length,
+      };
+    });
     return {
       CreateIndex: job.modifyIndex,
       JobID: job.id,
@@ -127,7 +144,7 @@ export function listDeployments(call: Call): Reply {
       Namespace: job.namespace,
       Status,
       StatusDescription: Status === "failed" ? "Failed due to progress deadline" : "",
-      TaskGroups: { [job.group]: state },
+      TaskGroups,
     };
   });
   return { value };
@@ -151,13 +168,19 @@ export function readDeployment(call: Call): Reply {
 
 export function readScaling(call: Call): Reply {
   const job = existingJob(call, "read-job", "read-job-scaling");
-  const events = call.model.state.scalingEvents.get(jobKey(job))?.map((event) => ({
-    Count: event.count,
-    CreateIndex: event.createIndex,
-    Meta: event.meta,
-    PreviousCount: event.previousCount,
-  }));
-  return { value: { TaskGroups: { [job.group]: { Desired: job.count, Events: events ?? null } } } };
+  const all = call.model.state.scalingEvents.get(jobKey(job)) ?? [];
+  const TaskGroups = byGroup(groupsOf(job), ({ group, count }) => {
+    const events = all
+      .filter((event) => event.group === group)
+      .map((event) => ({
+        Count: event.count,
+        CreateIndex: event.createIndex,
+        Meta: event.meta,
+        PreviousCount: event.previousCount,
+      }));
+    return { Desired: count, Events: events.length > 0 ? events : null };
+  });
+  return { value: { TaskGroups } };
 }
 
 const Scaling = z.object({
@@ -175,16 +198,17 @@ export function scaleJob(call: Call): Reply {
   if (!job) throw new Refusal(404, `job "${named.id}" not found`);
   if (!data) throw new Refusal(400, z.prettifyError(error));
   const { count, target, jobmodifyindex: index, meta } = data;
-  if (target.Group !== job.group) {
+  const group = groupsOf(job).find((each) => each.group === target.Group);
+  if (!group) {
     throw new Refusal(
       400,
       `task group "${target.Group}" specified for scaling does not exist in job`,
     );
   }
-  if (job.maxCount !== null && count > job.maxCount) {
+  if (group.maxCount !== null && count > group.maxCount) {
     throw new Refusal(
       400,
-      `group count was greater than scaling policy maximum: ${count} > ${job.maxCount}`,
+      `group count was greater than scaling policy maximum: ${count} > ${group.maxCount}`,
     );
   }
   if (call.model.deploymentOf(job) === "running") {
@@ -196,5 +220,5 @@ export function scaleJob(call: Call): Reply {
       `Enforcing job modify index ${index}: job exists with conflicting job modify index: ${job.modifyIndex}`,
     );
   }
-  return { value: { JobModifyIndex: call.model.scaleJob(job, count, meta).modifyIndex } };
+  return { value: { JobModifyIndex: call.model.scaleJob(group, count, meta).modifyIndex } };
 }

@@ -30,7 +30,7 @@ interface Disk {
   readonly copySeconds: number;
 }
 
-/** A job with one task group, which is all the model knows. */
+/** A version of a job, with the settings of one task group. `groupsOf` has those of all its groups. */
 export interface ModelJob {
   readonly id: string;
   readonly namespace: string;
@@ -98,8 +98,14 @@ export interface ModelJob {
 
 type Nested = "migrate" | "restarts" | "disconnect" | "disk";
 
-/** A job as it is registered; what is left out has Nomad's default. */
-export type JobInput = Pick<ModelJob, "id"> &
+type OfWholeJob = "id" | "namespace" | "type" | "datacenters" | "nodePool" | "parameterized";
+
+/** A job as it is registered, with its first task group; what is left out has Nomad's default. */
+export type JobInput = GroupInput & {
+  readonly moreGroups?: readonly Omit<GroupInput, OfWholeJob>[];
+};
+
+type GroupInput = Pick<ModelJob, "id"> &
   Partial<Omit<ModelJob, Nested | "stopped" | "version" | "modifyIndex">> & {
     readonly disk?: Partial<Disk>;
     /** Short for a constraint on `node.unique.id`. */
@@ -150,7 +156,36 @@ const DEFAULTS = {
   modifyIndex: 0,
 } as const;
 
-export function newJob(input: JobInput): ModelJob {
+export function newJob({ moreGroups = [], ...input }: JobInput): ModelJob {
+  const first = newGroup(input);
+  const { id, namespace, type, datacenters, nodePool, parameterized } = first;
+  const shared = { id, namespace, type, datacenters, nodePool, parameterized };
+  return link([first, ...moreGroups.map((group) => newGroup({ ...group, ...shared }))]);
+}
+
+type Groups = readonly [ModelJob, ...ModelJob[]];
+
+/** Kept outside the jobs, which would otherwise contain each other. */
+const versions = new WeakMap<ModelJob, Groups>();
+
+function link(groups: Groups): ModelJob {
+  for (const group of groups) versions.set(group, groups);
+  return groups[0];
+}
+
+/** All task groups of this version of the job. */
+export function groupsOf(job: ModelJob): Groups {
+  return versions.get(job) ?? [job];
+}
+
+/** A copy of the job, with a change to each task group. */
+export function changeJob(job: ModelJob, change: (group: ModelJob) => Partial<ModelJob>): ModelJob {
+  const [first, ...others] = groupsOf(job);
+  const changed = (group: ModelJob): ModelJob => ({ ...group, ...change(group) });
+  return link([changed(first), ...others.map(changed)]);
+}
+
+function newGroup(input: GroupInput): ModelJob {
   const { killTimeoutSeconds = 5, shutdownDelaySeconds = 0, onlyNodeId, ...job } = input;
   const constraints = [...(job.constraints ?? [])];
   if (onlyNodeId)
@@ -171,6 +206,10 @@ export function newJob(input: JobInput): ModelJob {
 
 export function jobKey(job: { readonly namespace: string; readonly id: string }): string {
   return `${job.namespace}/${job.id}`;
+}
+
+export function groupKey(job: ModelJob): string {
+  return `${jobKey(job)}/${job.group}`;
 }
 
 /** Whether the job has an allocation on each node instead of a number of them anywhere. */

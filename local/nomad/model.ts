@@ -4,7 +4,7 @@ import { Access, type TokenInput } from "./access.ts";
 import { Clients } from "./clients.ts";
 import { Drainer } from "./drainer.ts";
 import { type DownAfter, Heartbeats } from "./heartbeats.ts";
-import { type JobInput, jobKey, type ModelJob, newJob } from "./job.ts";
+import { changeJob, type JobInput, jobKey, type ModelJob, newJob } from "./job.ts";
 import type { Misfit } from "./placement.ts";
 import { type ClientIntroduction, Introductions, Registrations } from "./registrations.ts";
 import { type Backlog, Scheduler } from "./scheduler.ts";
@@ -50,7 +50,7 @@ export class NomadModel {
     this.access = new Access(acl, state);
     this.managementToken = options.isNew ? "" : this.bootstrap();
     this.rootKeys = new RootKeys(clock);
-    this.#scheduler = new Scheduler(state);
+    this.#scheduler = new Scheduler(state, options.binPacking ?? false);
     this.#clients = new Clients(state);
     this.writes = new Drainer(state, this.#scheduler);
     const missed = (nodeId: string) => this.#registrations.missed(nodeId);
@@ -91,10 +91,18 @@ export class NomadModel {
     return this.#putVersion(newJob(input));
   }
 
-  /** Makes a version with another count, and a scaling event. Nomad keeps the last 20. */
+  /** Makes a version with another count of this task group, and a scaling event. Nomad keeps the last 20. */
   scaleJob(job: ModelJob, count: number, meta: Record<string, unknown> | null = null): ModelJob {
-    const scaled = this.#putVersion({ ...job, count });
-    const event = { count, previousCount: job.count, meta, createIndex: ++this.state.index };
+    const scaled = this.#putVersion(
+      changeJob(job, ({ group }) => (group === job.group ? { count } : {})),
+    );
+    const event = {
+      group: job.group,
+      count,
+      previousCount: job.count,
+      meta,
+      createIndex: ++this.state.index,
+    };
     const before = this.state.scalingEvents.get(jobKey(job)) ?? [];
     this.state.scalingEvents.set(jobKey(job), [event, ...before].slice(0, 20));
     return scaled;
@@ -108,12 +116,13 @@ export class NomadModel {
   /** Stops a job and all its allocations. */
   stopJob(id: string, namespace = "default"): void {
     const job = this.state.jobs.get(jobKey({ id, namespace }));
-    if (job) this.#putVersion({ ...job, stopped: true });
+    if (job) this.#putVersion(changeJob(job, () => ({ stopped: true })));
   }
 
   #putVersion(input: ModelJob): ModelJob {
     const version = (this.state.jobs.get(jobKey(input))?.version ?? -1) + 1;
-    const job = { ...input, version, modifyIndex: ++this.state.index };
+    const modifyIndex = ++this.state.index;
+    const job = changeJob(input, () => ({ version, modifyIndex }));
     this.state.jobs.set(jobKey(job), job);
     this.#scheduler.evaluate(jobKey(job));
     return job;
@@ -252,19 +261,19 @@ export class NomadModel {
     });
   }
 
-  /** What was wrong with each candidate node; undefined unless the job has a blocked evaluation. */
+  /** What was wrong with each candidate node; undefined unless the task group has a blocked evaluation. */
   blockedBy(job: ModelJob): readonly Misfit[] | undefined {
-    return this.#scheduler.blockedBy(jobKey(job));
+    return this.#scheduler.blockedBy(job);
   }
 
-  /** Undefined unless allocations of the job wait for a place. */
+  /** Undefined unless allocations of the task group wait for a place. */
   backlogOf(job: ModelJob): Backlog | undefined {
-    return this.#scheduler.backlogOf(jobKey(job));
+    return this.#scheduler.backlogOf(job);
   }
 
   /** The status of the deployment of this version; undefined if it has none. */
   deploymentOf(job: ModelJob): string | undefined {
-    return this.#scheduler.deployments.of(job)?.status;
+    return this.#scheduler.deployments.statusOf(job);
   }
 
   /** Whether the servers can pass a request on to a client. */
@@ -290,6 +299,8 @@ export interface NomadModelOptions {
   readonly seed?: Seed;
   /** How many servers there are, all of them voters. @default 1 */
   readonly servers?: number;
+  /** Places by Nomad's scores. @default false: the nodes take turns, so that a test knows what runs where */
+  readonly binPacking?: boolean | undefined;
   /** Whether tokens are asked for. @default true */
   readonly acl?: boolean;
   /** Whether nobody has made the first token yet. @default false */

@@ -1,4 +1,4 @@
-import { type Constraint, jobKey, type ModelJob } from "./job.ts";
+import { type Constraint, groupKey, type ModelJob } from "./job.ts";
 import { clientTerminal, type ModelNode, type State } from "./state.ts";
 
 /** Why a node can't take an allocation, in the words of Nomad's placement metrics. */
@@ -23,6 +23,35 @@ export function misfit(state: State, job: ModelJob, node: ModelNode): Misfit | u
   return exhausted ? { metric: "DimensionExhausted", reason: exhausted } : undefined;
 }
 
+/**
+ * Nomad's default choice among the nodes that fit: the best score of a random sample, whose size is the logarithm of the
+ * number of candidates. Up to three nodes without a positive score do not count towards that size.
+ */
+export function binPack(state: State, job: ModelJob): ModelNode | undefined {
+  const candidates = [...state.nodes.values()].filter((node) => isCandidate(job, node));
+  let wanted = job.type === "batch" ? 2 : Math.max(2, Math.ceil(Math.log2(candidates.length)));
+  let skips = 3;
+  let best: { readonly node: ModelNode; readonly score: number } | undefined;
+  while (wanted > 0 && candidates.length > 0) {
+    const [node] = candidates.splice(Math.floor(state.chance() * candidates.length), 1);
+    if (!node || misfit(state, job, node)) continue;
+    const score = scoreOf(state, job, node);
+    if (score > 0 || skips-- <= 0) wanted--;
+    if (!best || score > best.score) best = { node, score };
+  }
+  return best?.node;
+}
+
+/** A full node scores 1 and an empty node 0. Replicas of the same task group count against a node. */
+function scoreOf(state: State, job: ModelJob, node: ModelNode): number {
+  const present = state.onNode(node.id).flatMap((each) => (clientTerminal(each) ? [] : each.job));
+  const freeShare = (of: "cpu" | "memoryMb"): number =>
+    1 - present.reduce((sum, each) => sum + each[of], job[of]) / node.resources[of];
+  const fit = (20 - 10 ** freeShare("cpu") - 10 ** freeShare("memoryMb")) / 18;
+  const replicas = present.filter((each) => groupKey(each) === groupKey(job)).length;
+  return replicas > 0 ? (fit - (replicas + 1) / job.count) / 2 : fit;
+}
+
 function filteredBy(
   job: ModelJob,
   node: ModelNode,
@@ -34,7 +63,7 @@ function filteredBy(
   if (job.hostVolume && !node.hostVolumes.includes(job.hostVolume)) {
     return "missing compatible host volumes";
   }
-  const collides = job.distinctHosts && present.some((each) => jobKey(each) === jobKey(job));
+  const collides = job.distinctHosts && present.some((each) => groupKey(each) === groupKey(job));
   return collides ? "distinct_hosts" : undefined;
 }
 
@@ -44,7 +73,7 @@ function usedUpProperty(state: State, job: ModelJob, node: ModelNode): string | 
     if (operator !== "distinct_property") continue;
     const own = propertyOf(attribute, node);
     if (own === undefined) return `missing property "\${${attribute}}"`;
-    const used = state.ofJob(jobKey(job)).filter((each) => {
+    const used = state.ofGroup(job).filter((each) => {
       const other = state.nodes.get(each.nodeId);
       const isLive = each.desiredStatus === "run" && !clientTerminal(each);
       return isLive && other && propertyOf(attribute, other) === own;

@@ -1,7 +1,7 @@
 import { plusSeconds } from "../clock.ts";
 import { Deployments } from "./deployments.ts";
-import { jobKey, type ModelJob, onEveryNode } from "./job.ts";
-import { isCandidate, type Misfit, misfit } from "./placement.ts";
+import { groupKey, groupsOf, jobKey, type ModelJob, onEveryNode } from "./job.ts";
+import { binPack, isCandidate, type Misfit, misfit } from "./placement.ts";
 import {
   clientTerminal,
   type ModelAllocation,
@@ -34,12 +34,14 @@ export class Scheduler {
   readonly #state: State;
   /** Jobs to look at, in one go and a moment after what made it necessary. */
   readonly #due = new Set<string>();
-  /** Jobs with something that found no place, and what was wrong with each candidate. */
-  readonly #blocked = new Map<string, readonly Misfit[]>();
+  /** Jobs with something that found no place, and what was wrong with each candidate, by task group. */
+  readonly #blocked = new Map<string, Map<string, readonly Misfit[]>>();
   readonly #backlogs = new Map<string, Backlog>();
+  readonly #binPacking: boolean;
   #cursor = 0;
 
-  constructor(state: State) {
+  constructor(state: State, binPacking: boolean) {
+    this.#binPacking = binPacking;
     this.#state = state;
     this.deployments = new Deployments(state, (key) => this.evaluate(key));
     state.onChange((change) => {
@@ -47,13 +49,13 @@ export class Scheduler {
     });
   }
 
-  /** Undefined unless the job has a blocked evaluation. */
-  blockedBy(key: string): readonly Misfit[] | undefined {
-    return this.#blocked.get(key);
+  /** Undefined unless the task group has a blocked evaluation. */
+  blockedBy(job: ModelJob): readonly Misfit[] | undefined {
+    return this.#blocked.get(jobKey(job))?.get(job.group);
   }
 
-  backlogOf(key: string): Backlog | undefined {
-    return this.#blocked.has(key) ? this.#backlogs.get(key) : undefined;
+  backlogOf(job: ModelJob): Backlog | undefined {
+    return this.blockedBy(job) && this.#backlogs.get(groupKey(job));
   }
 
   #unblock(): void {
@@ -121,8 +123,19 @@ export class Scheduler {
     this.#due.clear();
     for (const key of keys) {
       const job = this.#state.jobs.get(key);
-      if (job) this.#reconcile(job, this.#state.ofJob(key));
+      if (job) this.#reconcileJob(job);
     }
+  }
+
+  #reconcileJob(job: ModelJob): void {
+    const groups = groupsOf(job);
+    for (const group of groups) if (!this.blockedBy(group)) this.#backlogs.delete(groupKey(group));
+    for (const allocation of this.#state.ofJob(jobKey(job))) {
+      const isRemoved = !groups.some(({ group }) => group === allocation.job.group);
+      if (isRemoved && !terminal(allocation)) this.#stop(allocation);
+    }
+    this.#blocked.delete(jobKey(job));
+    for (const group of groups) this.#reconcile(group, this.#state.ofGroup(group));
   }
 
   #reconcile(job: ModelJob, allocations: readonly ModelAllocation[]): void {
@@ -142,7 +155,6 @@ export class Scheduler {
       else this.#stop(allocation);
       replaced.push(allocation);
     }
-    if (!this.#blocked.delete(jobKey(job))) this.#backlogs.delete(jobKey(job));
     if (job.stopped || job.parameterized) return;
     if (onEveryNode(job)) this.#fillNodes(job, allocations);
     else this.#fillCount(job, allocations, replaced);
@@ -197,7 +209,9 @@ export class Scheduler {
       ...(status === "failed" ? [] : canaries),
     ];
     for (const [placed, placement] of placements.entries()) {
-      const node = this.#pick(placement.job, used);
+      const node = this.#binPacking
+        ? binPack(this.#state, placement.job)
+        : this.#pick(placement.job, used);
       if (!node) {
         this.#block(placement.job, placements.length - placed);
         return;
@@ -214,7 +228,7 @@ export class Scheduler {
     canary: boolean,
     replaced: readonly ModelAllocation[],
   ): Placement[] {
-    const alike = this.#state.ofJob(jobKey(job)).filter((each) => each.canary === canary);
+    const alike = this.#state.ofGroup(job).filter((each) => each.canary === canary);
     const kept = alike.filter((each) => holdsPlace(each) && !this.#isReplaceable(each));
     const taken = new Set(kept.map(({ number }) => number));
     const free = [...Array(count).keys()].filter((number) => !taken.has(number));
@@ -229,11 +243,11 @@ export class Scheduler {
   #block(job: ModelJob, queued: number): void {
     const candidates = [...this.#state.nodes.values()].filter((node) => isCandidate(job, node));
     const misfits = candidates.flatMap((node) => misfit(this.#state, job, node) ?? []);
-    this.#blocked.set(jobKey(job), misfits);
-    const first = this.#backlogs.get(jobKey(job))?.evaluation;
+    this.#blocked.set(jobKey(job), new Map(this.#blocked.get(jobKey(job))).set(job.group, misfits));
+    const first = this.#backlogs.get(groupKey(job))?.evaluation;
     const { modifyIndex: index } = job;
     const evaluation = first?.index === index ? first : { index, at: this.#state.now(), misfits };
-    this.#backlogs.set(jobKey(job), { evaluation, queued });
+    this.#backlogs.set(groupKey(job), { evaluation, queued });
   }
 
   /** It has been unknown for long enough to run elsewhere too, until its node is back. */

@@ -37,6 +37,10 @@ export class State extends TimeAndChance {
     return this.#byJob.get(key) ?? [];
   }
 
+  ofGroup(job: ModelJob): readonly ModelAllocation[] {
+    return this.ofJob(jobKey(job)).filter((each) => each.job.group === job.group);
+  }
+
   add(input: Omit<ModelAllocation, "createdAt" | "modifiedAt" | "starts" | "events">): void {
     const at = this.now();
     const allocation = { ...input, createdAt: at, modifiedAt: at, starts: 0, events: [] };
@@ -96,6 +100,7 @@ function drop(map: ByKey, key: string, value: ModelAllocation): void {
 }
 
 interface ScalingEvent {
+  readonly group: string;
   readonly count: number;
   readonly previousCount: number;
   readonly meta: Readonly<Record<string, unknown>> | null;

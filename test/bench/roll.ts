@@ -3,10 +3,11 @@ import { RealLimits } from "../helpers/real-limits.ts";
 import { round } from "./measure.ts";
 import { Traffic, templates } from "./traffic.ts";
 
-/** The command line's `--nodes`, `--nomad-ms` and `--routes`. */
+/** The command line's flags. */
 export interface Flags {
   readonly nodes?: string;
   readonly "nomad-ms"?: string;
+  readonly binpack?: boolean;
   readonly routes?: boolean;
 }
 
@@ -20,7 +21,7 @@ const TRIAL_SECONDS = 900;
 export async function roll(flags: Flags): Promise<Line[]> {
   const lines: Line[] = [];
   for (const nodes of flags.nodes ? [Number(flags.nodes)] : [10, 50, 200]) {
-    const world = new RealLimits({ nodes });
+    const world = new RealLimits({ nodes, binPacking: flags.binpack });
     const traffic = await start(world, flags);
     const beganAt = world.clock.now();
     world.roll();

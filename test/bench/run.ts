@@ -15,6 +15,7 @@ const { positionals, values: flags } = parseArgs({
   options: {
     nodes: { type: "string" },
     "nomad-ms": { type: "string" },
+    binpack: { type: "boolean" },
     routes: { type: "boolean" },
   },
 });

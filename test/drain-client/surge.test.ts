@@ -26,7 +26,7 @@ async function raised() {
   return { world, fewest, run };
 }
 
-/** The model has one task group in a job. This adds a replica of another one, beside the first. */
+/** Adds a replica of another task group beside the first, with a state that the test sets. */
 async function withWorker() {
   const worker: Record<string, unknown> = { id: "w", group: "worker", healthy: true };
   const ports = (all) => {

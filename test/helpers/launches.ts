@@ -274,27 +274,28 @@ export function startSweeping(
   const write: SweepLog["info"] = (text, details) => {
     log.push(`${text} ${JSON.stringify(details)}`);
   };
-  const coldStart = () => sweepHandler(async ({ logger }) => {
-    const sweeper = await scenario.ports.sweeper({ logger, metrics: countIn(counted) });
-    const { hints, ticks } = sweeper.ports;
-    const ports = {
-      ...sweeper.ports,
-      log: { info: write, warn: write },
-      ticks: {
-        async resend(flow: FlowName, all: readonly Tick[]) {
-          await ticks.resend(flow, all);
-          sent.push(...all.map((body) => ({ flow, body })));
+  const coldStart = () =>
+    sweepHandler(async ({ logger }) => {
+      const sweeper = await scenario.ports.sweeper({ logger, metrics: countIn(counted) });
+      const { hints, ticks } = sweeper.ports;
+      const ports = {
+        ...sweeper.ports,
+        log: { info: write, warn: write },
+        ticks: {
+          async resend(flow: FlowName, all: readonly Tick[]) {
+            await ticks.resend(flow, all);
+            sent.push(...all.map((body) => ({ flow, body })));
+          },
         },
-      },
-      hints: {
-        async send(flow: FlowName, all: readonly Hint[]) {
-          await hints.send(flow, all);
-          sent.push(...all.map((body) => ({ flow, body })));
+        hints: {
+          async send(flow: FlowName, all: readonly Hint[]) {
+            await hints.send(flow, all);
+            sent.push(...all.map((body) => ({ flow, body })));
+          },
         },
-      },
-    };
-    return { ...sweeper, ports: change(ports) };
-  });
+      };
+      return { ...sweeper, ports: change(ports) };
+    });
   const call = scenario.ports.deploy("sweep", coldStart);
   const onError = (error: unknown) => {
     throw error;

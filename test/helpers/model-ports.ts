@@ -1,8 +1,5 @@
-import * as z from "zod";
 import type { Context } from "aws-lambda";
-import type { QueueHandler } from "../../lambdas/runtime/handler.ts";
-import type { LambdaModel } from "../../local/lambda.ts";
-import type { NetworkModel } from "../../local/network.ts";
+import * as z from "zod";
 import { nodeKey } from "../../lambdas/clients/aws/records.ts";
 import { compiled } from "../../lambdas/contracts/codec.ts";
 import type { Config } from "../../lambdas/contracts/config/index.ts";
@@ -33,7 +30,12 @@ import type { NodeRecord } from "../../lambdas/nodes/record.ts";
 import type { Worker } from "../../lambdas/nodes/work.ts";
 import { composeRunner } from "../../lambdas/run-runbook/index.ts";
 import type { Runner } from "../../lambdas/run-runbook/run.ts";
-import { composeWorker, type FunctionEnvironment, type Surroundings } from "../../lambdas/runtime/compose.ts";
+import {
+  composeWorker,
+  type FunctionEnvironment,
+  type Surroundings,
+} from "../../lambdas/runtime/compose.ts";
+import type { QueueHandler } from "../../lambdas/runtime/handler.ts";
 import { composeScaler } from "../../lambdas/scale-pools/index.ts";
 import type { Scaler } from "../../lambdas/scale-pools/ports.ts";
 import { composeSweep } from "../../lambdas/sweep/index.ts";
@@ -42,6 +44,8 @@ import { MemoryTable } from "../../local/aws/table.ts";
 import type { ModelCluster } from "../../local/cluster.ts";
 import { DROVER_TOKEN } from "../../local/consul/access.ts";
 import { modelSurroundings, type OnCall } from "../../local/in-process.ts";
+import type { LambdaModel } from "../../local/lambda.ts";
+import type { NetworkModel } from "../../local/network.ts";
 import { DROVER_NOMAD_TOKEN, type TokenInput } from "../../local/nomad/access.ts";
 import { clientTerminal } from "../../local/nomad/state.ts";
 import { FLOWS } from "../../local/stack/functions.ts";

@@ -39,15 +39,16 @@ export function startRunbooks(
 ): FlowQueues {
   const { aws } = scenario.cluster;
   const queues = createFlowQueues(aws, "run-runbook", BUS);
-  const handler = scenario.ports.deploy("run-runbook", () => runRunbookHandler(async () => {
-    const runner = await scenario.ports.runner();
-    return { ...runner, ports: runPorts(runner.ports) };
-  }));
+  const handler = scenario.ports.deploy("run-runbook", () =>
+    runRunbookHandler(async () => {
+      const runner = await scenario.ports.runner();
+      return { ...runner, ports: runPorts(runner.ports) };
+    }),
+  );
   const onError = (error: unknown) => {
     if (!(error instanceof Crash)) throw error;
   };
-  const call = (event: Parameters<typeof handler>[0]) =>
-    invoke(() => handler(event));
+  const call = (event: Parameters<typeof handler>[0]) => invoke(() => handler(event));
   new QueuePoller(queues.queue, call, { region: aws.region, onError });
   aws.eventBridge.schedule("runs", RESUME_SECONDS, queues.queue);
   return queues;

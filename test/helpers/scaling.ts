@@ -41,16 +41,17 @@ export function startScaling(
   const { aws } = scenario.cluster;
   const queues = createFlowQueues(aws, "scale-pools", BUS);
   scenario.queuesOf.set("scale-pools", queues);
-  const handler = scenario.ports.deploy("scale-pools", () => scalePoolsHandler(async () => {
-    const scaler = await scenario.ports.scaler();
-    const services = storesServices ? scaler.services : undefined;
-    return { ...scaler, services, ports: scalePorts(scaler.ports) };
-  }));
+  const handler = scenario.ports.deploy("scale-pools", () =>
+    scalePoolsHandler(async () => {
+      const scaler = await scenario.ports.scaler();
+      const services = storesServices ? scaler.services : undefined;
+      return { ...scaler, services, ports: scalePorts(scaler.ports) };
+    }),
+  );
   const onError = (error: unknown) => {
     if (!(error instanceof Crash)) throw error;
   };
-  const call = (event: Parameters<typeof handler>[0]) =>
-    invoke(() => handler(event));
+  const call = (event: Parameters<typeof handler>[0]) => invoke(() => handler(event));
   new QueuePoller(queues.queue, call, { region: aws.region, onError });
   aws.eventBridge.schedule("scale-pools", 60, queues.queue, 0);
 }

@@ -101,10 +101,12 @@ export class Scenario {
     if (options.nomadToken) this.useNomadToken(options.nomadToken);
     const newInstance = (name: FlowName): PollersHandler => {
       this.functionInstances += 1;
-      const handler = this.ports.deploy(name, () => queueHandler(async () => {
-        const worker = await this.ports.worker(name);
-        return { ...worker, ports: options.ports?.(worker.ports) ?? worker.ports };
-      }));
+      const handler = this.ports.deploy(name, () =>
+        queueHandler(async () => {
+          const worker = await this.ports.worker(name);
+          return { ...worker, ports: options.ports?.(worker.ports) ?? worker.ports };
+        }),
+      );
       return (event) => invoke(() => handler(event));
     };
     for (const name of FLOW_NAMES) {

@@ -87,7 +87,7 @@ const TOKENS: Record<TokenKind, TokenInput> = {
 /** The model behind its HTTP face, in virtual time. */
 export async function startModelCluster(): Promise<Cluster> {
   const clock = new VirtualClock();
-  const model = new NomadModel(clock, { gossipKey: FIRST_GOSSIP_KEY });
+  const model = new NomadModel(clock, { gossipKey: FIRST_GOSSIP_KEY, binPacking: true });
   const face = await startNomadFace(model);
   const node = (instanceId: string, zone: string, gc = {}) => {
     const attributes = { [ZONE_ATTRIBUTE]: zone };

@@ -2,6 +2,7 @@ import { afterAll, beforeAll, describe } from "vitest";
 import type { Cluster } from "./clusters.ts";
 import { collectionContract } from "./collection.ts";
 import { drainContract, lossContract } from "./drain.ts";
+import { groupsContract } from "./groups.ts";
 import { introductionContract, smokeContract } from "./joining.ts";
 import { accessContract, nodeContract, surveyContract } from "./nodes.ts";
 import { rollingContract } from "./rolling.ts";
@@ -21,7 +22,7 @@ const PARTS = {
     smokeContract,
     collectionContract,
   ],
-  jobs: [schedulingContract],
+  jobs: [groupsContract, schedulingContract],
   drains: [drainContract],
   losses: [rollingContract, lossContract],
 };
