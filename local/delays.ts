@@ -39,11 +39,13 @@ export class Delays {
     if (!(work instanceof Promise)) return work;
     const { promise, resolve, reject } = Promise.withResolvers();
     let isAwaited = true;
-    this.#stopWaiting = () =>
+    this.#stopWaiting = () => {
+      this.#stopWaiting = () => {};
       void othersHaveRun().then(() => {
         isAwaited = false;
         resolve(undefined);
       });
+    };
     if (this.#sleepers.size > 0) this.#stopWaiting();
     work.then(resolve, (error) => {
       if (!isAwaited) throw error;
