@@ -141,12 +141,12 @@ export function checkFailingNode(
 /** A cordon takes the node's free capacity from the drains that run. @returns an obstacle if one of them needs it. */
 export async function checkRunningDrains(
   pass: Pass,
-  { draining }: Neighbours,
+  { draining, known }: Neighbours,
 ): Promise<Obstacle | undefined> {
   const { node } = pass;
   if (!node?.eligible || isSilent(node) || draining.length === 0) return undefined;
   const [demands, hosts] = await Promise.all([
-    readDemands(pass, draining),
+    readDemands(pass, draining, known),
     readHosts(pass, [node.id]),
   ]);
   const { unplaced } = await readPlacement(pass, node, demands);
@@ -172,7 +172,7 @@ async function dataOutOfReach(pass: Pass, node: NomadNode): Promise<Obstacle | u
 async function takeSnapshot(
   pass: Pass,
   node: NomadNode,
-  { leaving, poolSize, isRolling }: Neighbours,
+  { leaving, poolSize, isRolling, known }: Neighbours,
   isFailing: boolean,
 ): Promise<Snapshot> {
   const { nomad } = pass.ports;
@@ -181,7 +181,8 @@ async function takeSnapshot(
   const guarded = allocations.filter(
     (each) => !isAccepted(pass, each) && isGuarded(each, poolSize),
   );
-  const found = await readServices(pass, guarded);
+  known.services ??= await readGuarded(pass, node.id, guarded, isFailing);
+  const found = known.services;
   const judged = found.filter(({ checks }) => isFailing || checks !== "failed");
   const broken = findBroken(pass, node.id, judged, leaving);
   const surges = ({ group }: Service) => singleReplicaStrategy(group, policy).how === "surge";
@@ -197,13 +198,38 @@ async function takeSnapshot(
         mayScale: surges(service) && (await nomad.mayScale(service.group.namespace)),
       })),
     ),
-    readPlacement(pass, node, demands, leaving, accepted),
+    readPlacement(pass, node, demands, leaving, accepted, known),
     findFailing(pass, node, new Set(found.flatMap(({ group }) => group.needs))),
     hasDisk ? nomad.diskCollection(node.id) : undefined,
   ]);
   const nodeId = node.id;
   return { nodeId, isFailing, services, leaving, placement, isRolling, failing, diskCollection };
 }
+
+/**
+ * A service that lacks replicas by Nomad's verdicts blocks the drain whatever the checks of the others say, so those are
+ * not read. During a roll that is the usual reason to wait.
+ */
+async function readGuarded(
+  pass: Pass,
+  nodeId: NomadNodeId,
+  guarded: readonly Allocation[],
+  isFailing: boolean,
+): Promise<Service[]> {
+  const { incomplete = [] } = pass.record.progress;
+  const mayBeBroken = incomplete.some(
+    ({ since }) => secondsBetween(since, pass.now) >= pass.policy.timeoutSeconds / 2,
+  );
+  const checked = guarded.filter(({ outline }) => outline.checkedBy);
+  if (checked.length >= MANY_CHECKED && !mayBeBroken && !isFailing && !pass.isDryRun) {
+    const services = await readServices(pass, guarded, ({ healthy }) => healthy === false);
+    if (services.some((service) => isDegraded(nodeId, service))) return services;
+  }
+  return readServices(pass, guarded);
+}
+
+/** With fewer allocations, reading the services twice costs more than their checks. */
+const MANY_CHECKED = 5;
 
 /** Keeps the time since when each service has been degraded. @returns those for which that is longer than a drain. */
 function findBroken(
@@ -214,10 +240,10 @@ function findBroken(
 ): Service[] {
   const { incomplete = [] } = pass.record.progress;
   const sinceOf = ({ group, replicas }: Service): Date => {
-    const known = incomplete.find(({ job }) => job === jobName(group));
+    const noted = incomplete.find(({ job }) => job === jobName(group));
     // What another drain is moving is not broken.
-    if (!known || replicas.some((replica) => leaving.has(replica.nodeId))) return pass.now;
-    return addSeconds(known.since, pass.secondsWaitedFor(FAILED_CALL));
+    if (!noted || replicas.some((replica) => leaving.has(replica.nodeId))) return pass.now;
+    return addSeconds(noted.since, pass.secondsWaitedFor(FAILED_CALL));
   };
   const degraded = services
     .filter((service) => isDegraded(nodeId, service))
@@ -279,6 +305,7 @@ export async function readPlacement(
   demands: readonly Demand[],
   leaving: ReadonlySet<NomadNodeId> = new Set(),
   accepted: readonly Allocation[] = [],
+  known: Neighbours["known"] = { allocations: new Map() },
 ): Promise<Placement> {
   const { nomad } = pass.ports;
   let placement = simulatePlacement(demands, []);
@@ -292,7 +319,7 @@ export async function readPlacement(
   const readPage = (from: number): Promise<Host[]> =>
     readHosts(pass, ids.slice(from, from + HOSTS_AT_ONCE));
   const [promised, [origin], firstPage] = await Promise.all([
-    readDemands(pass, draining, accepted),
+    readDemands(pass, draining, known, accepted),
     readHosts(pass, [node.id]),
     readPage(0),
   ]);
@@ -321,9 +348,15 @@ async function readHosts({ ports }: Pass, ids: readonly NomadNodeId[]): Promise<
 async function readDemands(
   pass: Pass,
   ids: readonly NomadNodeId[],
+  known: Neighbours["known"],
   more: readonly Allocation[] = [],
 ): Promise<Demand[]> {
-  const allocations = (await Promise.all(ids.map((id) => pass.ports.nomad.allocations(id)))).flat();
+  const lists = ids.map((id) => {
+    const list = known.allocations.get(id) ?? pass.ports.nomad.allocations(id);
+    known.allocations.set(id, list);
+    return list;
+  });
+  const allocations = (await Promise.all(lists)).flat();
   const waiting = [...allocations, ...more].filter(
     (each) => each.jobType === "service" && isLive(each),
   );

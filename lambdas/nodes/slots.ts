@@ -1,11 +1,12 @@
 import type { Roster } from "../cluster/roster.ts";
+import type { Service } from "../cluster/services.ts";
 import { nodesOf, type Share } from "../contracts/config/groups.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { addSeconds, secondsBetween } from "../contracts/time.ts";
 import { countUnavailable, isNodeOf, isTaken } from "../disruption/budget.ts";
 import { hasForcedReason } from "../disruption/plan.ts";
 import { next } from "../engine/engine.ts";
-import type { PooledNode } from "../engine/ports/cluster.ts";
+import type { Allocation, PooledNode } from "../engine/ports/cluster.ts";
 import { PortError, type SlotHolder } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import type { Obstacle } from "./obstacles.ts";
@@ -38,6 +39,11 @@ export interface Neighbours {
   readonly poolSize: number;
   /** The roll that asks keeps some of them cordoned. */
   readonly isRolling: boolean;
+  /** What the condition has read for this request, and need not read again when it is asked about more neighbours. */
+  readonly known: {
+    services?: Service[];
+    readonly allocations: Map<NomadNodeId, Promise<Allocation[]>>;
+  };
 }
 
 type Condition = (neighbours: Neighbours) => Promise<Obstacle | undefined>;
@@ -143,6 +149,7 @@ async function readUsage(pass: Pass, pool: string, isRecentEnough: boolean): Pro
   if (!own || !roster.groups.some(({ name }) => name === own.name))
     throw new PortError("auto-scaling", "unavailable", "the node's group can't be read");
   const self = { ...record, isReady: pass.node?.status === "ready" };
+  const known = { allocations: new Map() };
   return {
     whyFull(held) {
       const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined =>
@@ -157,7 +164,7 @@ async function readUsage(pass: Pass, pool: string, isRecentEnough: boolean): Pro
         findLeaving(pass, roster, held),
         findDraining(pass, roster, held),
       ]);
-      return { leaving, draining, poolSize: roster.size, isRolling: cordoned.length > 0 };
+      return { leaving, draining, poolSize: roster.size, isRolling: cordoned.length > 0, known };
     },
   };
 }

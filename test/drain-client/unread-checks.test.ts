@@ -39,3 +39,20 @@ it("a replacement whose checks can't be read keeps the instance, and is not call
   expect(finished.why).toContain("no path to the client");
   expect(progress.harm).toBeUndefined();
 });
+
+it("no check is read while a starting replica blocks the drain anyway, and all are before it begins", async () => {
+  const read = new Set();
+  const { world } = await pair((id) => void read.add(id));
+  await world.startWork(...["a", "b", "c", "d"].map((id) => ({ id, count: 3, check: true })));
+  world.nomad.registerJob({ id: "slow", count: 3, check: true, warmUpSeconds: 30 });
+  await world.clock.advance(3);
+  const own = world.running().map(({ id }) => id);
+  world.askFor("Replace");
+  await world.clock.advance(25);
+  expect([(await world.record()).waiting.why, read.size]).toEqual([
+    expect.stringContaining("slow"),
+    0,
+  ]);
+  await world.until(() => world.node().drain !== null);
+  expect([...read]).toEqual(expect.arrayContaining(own));
+});
