@@ -1,5 +1,11 @@
 import { createCapacityRecord } from "../lambdas/clients/aws/capacity.ts";
-import { CAPACITY_VALID_SECONDS, type CapacityItem } from "../lambdas/contracts/capacity.ts";
+import { createServicesRecord } from "../lambdas/clients/aws/services.ts";
+import {
+  CAPACITY_VALID_SECONDS,
+  type CapacityItem,
+  type WaitingJob,
+} from "../lambdas/contracts/capacity.ts";
+import { SERVICES_VALID_SECONDS } from "../lambdas/contracts/services.ts";
 import { redact } from "../lambdas/contracts/text.ts";
 import { secondsBetween } from "../lambdas/contracts/time.ts";
 import { ifUnreadable } from "../lambdas/engine/stored.ts";
@@ -61,4 +67,50 @@ export function unplacedJobs(item: CapacityItem | undefined, now: Date): Unplace
     isCurrent,
     note: notes.filter(Boolean).join(" ") || undefined,
   };
+}
+
+/**
+ * The system jobs that no node takes. Nomad has no blocked evaluation for them, so only the list of services knows them,
+ * and not since when they wait: `since` is the time of that list.
+ */
+async function readUnplacedSystemJobs(
+  { documents, table }: TableConnection,
+  now: Date,
+): Promise<WaitingJob[]> {
+  const { list } =
+    (await createServicesRecord(documents, table).get("services").catch(ifUnreadable(undefined))) ??
+    {};
+  if (!list || secondsBetween(list.at, now) > SERVICES_VALID_SECONDS) return [];
+  return list.services.flatMap(({ namespace, jobId, group, nodePool, type, desired, problems }) => {
+    const unplaced = problems.find(({ code }) => code === "unplaced");
+    if (type !== "system" || desired > 0 || !unplaced) return [];
+    return {
+      namespace,
+      jobId,
+      taskGroup: group,
+      nodePool,
+      count: 1,
+      since: list.at,
+      reason: unplaced.text,
+      nodeHelps: "unknown",
+      detail: "Drover adds no node for a system job",
+      version: 0,
+      tried: [],
+      refusedBy: [],
+    };
+  });
+}
+
+/** The record of scale-pools, with those system jobs among its waiting jobs. */
+export async function readAllUnplaced(
+  connection: TableConnection,
+  now: Date,
+): Promise<CapacityItem | undefined> {
+  const [item, system] = await Promise.all([
+    readCapacity(connection),
+    readUnplacedSystemJobs(connection, now),
+  ]);
+  const isNew = ({ namespace, jobId }: WaitingJob): boolean =>
+    !item?.jobs.some((job) => job.namespace === namespace && job.jobId === jobId);
+  return item && { ...item, jobs: [...item.jobs, ...system.filter(isNew)] };
 }

@@ -14,7 +14,12 @@ import {
   readUnfinished,
   type TableConnection,
 } from "../../views/sources/table.ts";
-import { readCapacity, UNPLACED_COLUMNS, unplacedJobs } from "../../views/unplaced.ts";
+import {
+  readAllUnplaced,
+  readCapacity,
+  UNPLACED_COLUMNS,
+  unplacedJobs,
+} from "../../views/unplaced.ts";
 import { type StatusRow, statusRow, typeOf } from "../../views/work.ts";
 import {
   configOption,
@@ -162,7 +167,7 @@ const ACTIVITIES: Readonly<Record<string, string>> = {
 };
 
 async function printJobs(connection: TableConnection, { jobs, json }: Options): Promise<void> {
-  const item = await readCapacity(connection);
+  const item = await readAllUnplaced(connection, new Date());
   const { rows, isCurrent, note } = unplacedJobs(item, new Date());
   if (json) {
     const { checkedAt = null, moreJobs = 0, jobs: all = [] } = item ?? {};

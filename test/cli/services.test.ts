@@ -303,3 +303,12 @@ it("drover connect forwards Grafana from the instance in the stored list", async
     expect.stringContaining(`--target ${OTHER}`),
   ]);
 });
+
+it("drover status --jobs lists a system job that no node takes", async () => {
+  nomad.registerJob({ id: "router", type: "system", datacenters: ["edge"] });
+  await store({ services: (await json(["services"])).services });
+  await world.capacity.put({ version: 0, jobs: [], groups: [], unneeded: [], kept: [] });
+  expect((await json(["status", "--jobs"])).jobs).toMatchObject([
+    { jobId: "router", reason: expect.stringContaining("it asks for datacenter edge") },
+  ]);
+});
