@@ -1,10 +1,5 @@
 import { gatherCalls } from "../lambdas/clients/cache.ts";
-import {
-  type HttpAnswer,
-  type HttpRequest,
-  NoAnswer,
-  type Transport,
-} from "../lambdas/clients/http/transport.ts";
+import { type HttpAnswer, NoAnswer, type Transport } from "../lambdas/clients/http/transport.ts";
 import type { ServerKind } from "../lambdas/clients/http/variables.ts";
 import type { Config } from "../lambdas/contracts/config/index.ts";
 import type { FunctionName } from "../lambdas/contracts/functions.ts";
@@ -22,7 +17,6 @@ export interface Call {
   /** An operation of AWS, or a method with path and query. */
   readonly what: string;
   readonly input?: unknown;
-  readonly request?: HttpRequest;
   readonly answer?: HttpAnswer;
 }
 
@@ -105,7 +99,7 @@ export class NetworkModel {
       }
       const answer = await model.send(request);
       const what = `${request.method} ${request.path}`;
-      await this.onCall({ by: runningFunction(), system, what, request, answer });
+      await this.onCall({ by: runningFunction(), system, what, answer });
       return answer;
     };
     return { ...model, send };

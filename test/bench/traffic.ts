@@ -13,19 +13,19 @@ export function templates(job: number): Partial<JobInput> {
 export class Traffic {
   /** Of the bodies, uncompressed. */
   bytes = 0;
-  /** Of the bodies, with gzip where the request asks for it. */
+  /** Of the bodies, estimated with gzip for all but small ones. */
   wireBytes = 0;
   readonly #byRoute = new Map<string, number>();
 
   constructor(world: RealLimits) {
     world.requests = 0;
-    world.onCall = ({ by, system, what, request, answer }) => {
+    world.onCall = ({ by, system, what, answer }) => {
       if (system !== "nomad" || !answer) return;
       const path = what.replace(/\?.*/, "").replace(/\/(job|node|allocation)\/[^/]+/, "/$1/:id");
       const route = `${by} ${path}`;
       this.#byRoute.set(route, (this.#byRoute.get(route) ?? 0) + 1);
       const { body } = answer;
-      const isCompressed = request?.headers?.["Accept-Encoding"] === "gzip" && body.length > 1_400;
+      const isCompressed = body.length > 1_400;
       this.bytes += body.length;
       this.wireBytes += isCompressed ? gzipSync(body, { level: 1 }).length : body.length;
     };

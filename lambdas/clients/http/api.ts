@@ -203,8 +203,6 @@ export class ApiHttp {
       ...(call.answerFile && { answerFile: call.answerFile }),
       ...(call.onText && { onText: call.onText }),
       headers: {
-        // A snapshot is compressed already, and a server would hold back the lines of a log to compress them.
-        ...(!call.answerFile && !call.onText && { "Accept-Encoding": "gzip" }),
         ...(token && { [this.#api.tokenHeader]: token }),
         ...this.#everywhere.headers,
         ...call.headers,

@@ -103,7 +103,7 @@ export function createNodeTransport(options: NodeTransportOptions): Transport {
           ...(url.port && { port: Number(url.port) }),
           method: request.method,
           path: prefix + request.path,
-          headers: withLength(request),
+          headers: headersOf(request),
           body: file ?? request.body,
         }),
         { abortSignal: abort.signal },
@@ -169,8 +169,10 @@ function createHandler(options: NodeTransportOptions): NodeHttpHandler {
   });
 }
 
-function withLength(request: HttpRequest): Record<string, string> {
+function headersOf(request: HttpRequest): Record<string, string> {
   const headers = { ...request.headers };
+  // A snapshot is compressed already, and a server would hold back the lines of a log to compress them.
+  if (!request.answerFile && !request.onText) headers["accept-encoding"] = "gzip";
   if (request.body !== undefined) headers["content-length"] = `${Buffer.byteLength(request.body)}`;
   return headers;
 }
