@@ -1,8 +1,10 @@
-// Imports go one way: functions → runtime → clients → nodes, servers → engine → contracts.
+// Imports go one way: functions → runtime → clients → nodes, servers → disruption → cluster → engine → contracts.
+// On the user's machine: cli, console → views → clients, cluster.
 const NOT_CONTRACTS = "^lambdas/(?!contracts/)";
-const OUTSIDE = "^(infra|local|bin|cli|console|test)/";
+const OUTSIDE = "^(infra|local|bin|cli|console|views|test)/";
 /** A function's own folder; its name is the first group. */
-const ROOM = "^lambdas/(?!contracts/|engine/|nodes/|servers/|clients/|runtime/)([^/]+)/";
+const ROOM =
+  "^lambdas/(?!contracts/|engine/|cluster/|disruption/|nodes/|servers/|clients/|runtime/)([^/]+)/";
 /** What of it is connected to the world. */
 const CONNECTED = "^lambdas/[^/]+/(index[.]ts|connect[.]ts|clients/|kinds/)";
 const IMPURE =
@@ -39,20 +41,32 @@ export default {
     ),
     layer(
       "rules-see-engine",
-      "^lambdas/(nodes|servers)/",
-      `^lambdas/(?!nodes/|servers/|engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
+      "^lambdas/(cluster|disruption|nodes|servers)/",
+      `^lambdas/(?!cluster/|disruption/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
       "Rules that functions share use the engine's ports, like steps.",
+    ),
+    layer(
+      "cluster-sees-engine",
+      "^lambdas/cluster/",
+      "^lambdas/(disruption|nodes|servers)/",
+      "The picture of the cluster serves every function and the views, so it knows no pass and no decision.",
+    ),
+    layer(
+      "disruption-sees-cluster",
+      "^lambdas/disruption/",
+      "^lambdas/(nodes|servers)/",
+      "Disruption rules decide from data. What reads or writes through a pass belongs into nodes.",
     ),
     layer(
       "clients-see-engine",
       "^lambdas/clients/",
-      `^lambdas/(?!clients/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
+      `^lambdas/(?!clients/|cluster/|disruption/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
       "Clients implement the engine's ports.",
     ),
     layer(
       "runtime-sees-clients",
       "^lambdas/runtime/",
-      `^lambdas/(?!runtime/|clients/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
+      `^lambdas/(?!runtime/|clients/|cluster/|disruption/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
       "The runtime has what the handlers share, and knows no function.",
     ),
     layer(
@@ -79,19 +93,31 @@ export default {
     layer(
       "infra-sees-contracts",
       "^infra/",
-      `${NOT_CONTRACTS}|^(local|test)/`,
+      `${NOT_CONTRACTS}|^(local|views|test)/`,
       "Infrastructure shares only the contracts with the code it deploys.",
     ),
     layer(
       "cli-sees-contracts-and-clients",
-      "^(bin|cli|console)/",
-      "^lambdas/(?!contracts/|clients/|engine/stored[.]ts)|^test/",
+      "^(bin|cli|console|views)/",
+      "^lambdas/(?!cluster/|contracts/|clients/|engine/stored[.]ts)|^test/",
       "The CLI asks servers, and reads stored items, as the functions do.",
+    ),
+    layer(
+      "views-do-not-render",
+      "^views/",
+      "^(bin|cli|console|infra)/|node_modules/commander/",
+      "Views are data, which the CLI and the console render.",
+    ),
+    layer(
+      "console-imports-no-commands",
+      "^console/",
+      "^cli/(?!(output|runbooks)[.]ts)",
+      "The console reads through views. Of the CLI it only uses the terminal and the request for a run.",
     ),
     layer(
       "page-sees-the-view",
       "^console/page/",
-      "^(?!console/(page/|server/view[.]ts)|node_modules/(preact|htm)/)",
+      "^(?!console/(page/|server/view[.]ts)|views/types[.]ts|node_modules/(preact|htm)/)",
       "The browser loads only its own files, preact and htm.",
     ),
     {

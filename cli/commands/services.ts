@@ -1,16 +1,9 @@
 import { Command } from "commander";
+import { jobName } from "../../lambdas/cluster/job-names.ts";
 import type { ServiceRow } from "../../lambdas/contracts/services.ts";
 import { listed, plain } from "../../lambdas/contracts/text.ts";
-import { ask, heardFrom } from "../compare-nodes.ts";
-import {
-  configOption,
-  type Deployment,
-  type DeploymentOptions,
-  findDeployment,
-  tableOption,
-} from "../deployment.ts";
-import { formatTable, wrap } from "../format-table.ts";
-import { formatTime, print, printError, quoted, UserError } from "../output.ts";
+import { formatTime } from "../../lambdas/contracts/time.ts";
+import { UserError } from "../../views/errors.ts";
 import {
   checksOf,
   type JobAction,
@@ -20,17 +13,25 @@ import {
   readActions,
   readJobDetails,
   usageOf,
-} from "../service-details.ts";
+} from "../../views/service-details.ts";
 import {
   askJobs,
-  jobNameOf,
   openServices,
   restartsOf,
   type Services,
   summaryOf,
   survivalOf,
-  whyUnanswered,
-} from "../services.ts";
+} from "../../views/services.ts";
+import { answered, ask, whyUnanswered } from "../../views/sources/answer.ts";
+import {
+  configOption,
+  type Deployment,
+  type DeploymentOptions,
+  findDeployment,
+  tableOption,
+} from "../deployment.ts";
+import { formatTable, wrap } from "../format-table.ts";
+import { print, printError, quoted } from "../output.ts";
 
 interface Options extends DeploymentOptions {
   readonly namespace?: string;
@@ -99,7 +100,7 @@ function select(
 /** A job's id may have a slash, too. A bare id means the default namespace, or else the only one with such a job. */
 function findJob(rows: readonly ServiceRow[], name: string): readonly ServiceRow[] {
   const exact = rows.filter((row) =>
-    [jobNameOf(row), `${row.namespace}/${row.jobId}`].includes(name),
+    [jobName(row), `${row.namespace}/${row.jobId}`].includes(name),
   );
   const found = exact.length > 0 ? exact : rows.filter(({ jobId }) => jobId === name);
   const namespaces = [...new Set(found.map(({ namespace }) => namespace))];
@@ -120,12 +121,12 @@ interface More {
 async function readMore({ table }: Deployment, job: JobRef): Promise<More> {
   const details = await askJobs(process.env, (http) => readJobDetails(http, job));
   const actions = await ask(async () =>
-    readActions(await table(), job, heardFrom(details)?.all ?? []),
+    readActions(await table(), job, answered(details)?.all ?? []),
   );
   if (details.kind !== "said")
     printError(`No allocations are shown. ${whyUnanswered("Nomad", details)}`);
   if (actions.kind !== "said") printError(whyUnanswered("Drover's table", actions));
-  return { details: heardFrom(details), actions: heardFrom(actions) };
+  return { details: answered(details), actions: answered(actions) };
 }
 
 function jsonOf(all: Services, rows: readonly ServiceRow[], more: More | undefined): object {
@@ -148,7 +149,7 @@ function printRows(rows: readonly ServiceRow[]): void {
     "problems",
   ];
   const cells = rows.map((row) => [
-    jobNameOf(row),
+    jobName(row),
     row.group,
     `${row.healthy}/${row.desired}`,
     restartsOf(row),
@@ -158,7 +159,7 @@ function printRows(rows: readonly ServiceRow[]): void {
   ]);
   print(formatTable(head, cells, { isCompact: true }));
   for (const row of rows.filter(({ problems }) => problems.length > 0)) {
-    print(wrap(plain(`${jobNameOf(row)}, group ${row.group}:`).replace(/\s/g, " "), 120));
+    print(wrap(plain(`${jobName(row)}, group ${row.group}:`).replace(/\s/g, " "), 120));
     for (const { text } of row.problems) {
       const lines = text.split(/ (?=\(to allow it)/).map((part) => wrap(part, 116));
       print(`  - ${lines.join("\n").replaceAll("\n", "\n    ")}`);

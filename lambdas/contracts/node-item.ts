@@ -217,7 +217,7 @@ const BlockerItem = z.object({
   namespace: z.string(),
   jobId: z.string(),
   group: z.string(),
-  /** A `Blocker` of nodes/moves.ts. It is text here, so that a later release can add one. */
+  /** A `Blocker` of disruption/moves.ts. It is text here, so that a later release can add one. */
   blocker: z.string(),
   why: z.string(),
 });
@@ -358,6 +358,9 @@ export const NodeItem = WorkItem.extend({
   createdAt: Instant,
 });
 export type NodeItem = z.output<typeof NodeItem>;
+/** A reason to work on a node. */
+export type Intent = NodeItem["intents"][number];
+export type Progress = NodeItem["progress"];
 
 /** Reasons that can wait: such work keeps to the budget, and is given up rather than forced. All others are forced. */
 export const BY_CHOICE: ReadonlySet<Reason> = new Set(

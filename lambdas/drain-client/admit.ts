@@ -1,23 +1,23 @@
+import { jobName } from "../cluster/job-names.ts";
+import { isRunning, isSameGroup, refOf } from "../cluster/services.ts";
 import { METRICS } from "../contracts/names.ts";
 import { formatTime, secondsBetween } from "../contracts/time.ts";
+import type { Move } from "../disruption/moves.ts";
+import { canWait, drains, isLastMoment } from "../disruption/plan.ts";
+import { rulesFor } from "../disruption/strategy.ts";
 import { again, next } from "../engine/engine.ts";
 import { KEEP_META_KEY } from "../engine/ports/workloads.ts";
 import { checkAvailability, checkFailingNode, checkRunningDrains } from "../nodes/availability.ts";
+import { readAllocations } from "../nodes/node.ts";
+import { type Obstacle, obstacleTo } from "../nodes/obstacles.ts";
+import { type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
 import {
   type Neighbours,
   planSlot,
   releaseSlot,
   slotPauseSeconds,
   takeSlot,
-} from "../nodes/budget.ts";
-import { jobName } from "../nodes/harm.ts";
-import type { Move } from "../nodes/moves.ts";
-import { readAllocations } from "../nodes/node.ts";
-import { type Obstacle, obstacleTo } from "../nodes/obstacles.ts";
-import { type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
-import { canWait, drains, isLastMoment } from "../nodes/plan.ts";
-import { isRunning, isSameGroup, refOf } from "../nodes/services.ts";
-import { rulesFor } from "../nodes/strategy.ts";
+} from "../nodes/slots.ts";
 import { readUnneeded } from "./decide.ts";
 import { cancel, conclude, undoCordon } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn, reset } from "./state.ts";
@@ -121,13 +121,11 @@ async function whyNeeded(pass: DrainPass): Promise<string | undefined> {
   if (!node) return "the instance has no Nomad node";
   const { isEmpty = true } = (await readUnneeded(pass)) ?? {};
   for (const allocation of (await readAllocations(pass, node.id)).filter(isRunning)) {
-    const { jobType, group } = allocation;
+    const { jobType, outline } = allocation;
     if (jobType === "system") continue;
     const name = jobName(allocation);
     if (isEmpty || jobType !== "service") return `job ${name} has come to the node`;
-    const groups = allocation.outline ? [] : (await pass.ports.nomad.job(allocation))?.groups;
-    const outline = allocation.outline ?? groups?.find((each) => each.name === group);
-    if (outline && rulesFor({ ...allocation, ...outline }, policies.disruption).keepNode) {
+    if (rulesFor(outline, policies.disruption).keepNode) {
       return `job ${name} keeps its node, by ${KEEP_META_KEY} or a rule`;
     }
   }

@@ -1,7 +1,10 @@
+import { isSilent } from "../cluster/identity.ts";
+import { isLive, isRunning } from "../cluster/services.ts";
 import type { DrainPolicy } from "../contracts/config/index.ts";
 import { DRAIN_META_KEY, KEEP_META_KEY } from "../contracts/names.ts";
 import { listed } from "../contracts/text.ts";
 import { addSeconds, earlier, formatTime, secondsBetween } from "../contracts/time.ts";
+import { beginsLate, canWait } from "../disruption/plan.ts";
 import { again, finish, next } from "../engine/engine.ts";
 import type {
   Allocation,
@@ -9,10 +12,8 @@ import type {
   DrainStrategy,
   NomadNode,
 } from "../engine/ports/cluster.ts";
-import { hasJoinCordon, isOwnDrain, isSilent, ownNodes, readAllocations } from "../nodes/node.ts";
+import { hasJoinCordon, isOwnDrain, ownNodes, readAllocations } from "../nodes/node.ts";
 import { orUnread, type Pass, type StepResult } from "../nodes/pass.ts";
-import { beginsLate, canWait } from "../nodes/plan.ts";
-import { isLive, isRunning } from "../nodes/services.ts";
 import { readmit } from "./admit.ts";
 import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";
 
@@ -190,7 +191,7 @@ async function noteDiskCollection(
   node: NomadNode,
   allocations: readonly Allocation[],
 ): Promise<void> {
-  const hasDisk = allocations.some((each) => isLive(each) && each.outline?.disk === "migrate");
+  const hasDisk = allocations.some((each) => isLive(each) && each.outline.disk === "migrate");
   // Work that can wait has just been checked for it.
   if (!hasDisk || canWait(pass.plan)) return;
   const diskCollection = await orUnread(pass, pass.ports.nomad.diskCollection(node.id));

@@ -1,14 +1,15 @@
+import { isSilent } from "../cluster/identity.ts";
+import { groupName } from "../cluster/job-names.ts";
+import { isRunning, readServices } from "../cluster/services.ts";
 import { listed } from "../contracts/text.ts";
 import { secondsBetween } from "../contracts/time.ts";
+import { demandsOf } from "../disruption/moves.ts";
 import { next, OUT_OF_TIME, waitFor } from "../engine/engine.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
 import { readPlacement } from "../nodes/availability.ts";
-import { groupName } from "../nodes/harm.ts";
-import { demandsOf } from "../nodes/moves.ts";
-import { isSilent, readAllocations } from "../nodes/node.ts";
+import { readAllocations } from "../nodes/node.ts";
 import { retrySeconds } from "../nodes/pass.ts";
 import { readRoster } from "../nodes/roster.ts";
-import { isRunning, readServices } from "../nodes/services.ts";
 import { drain } from "./drain.ts";
 import { abort } from "./rollback.ts";
 import { type DrainPass, type DrainStep, isIn } from "./state.ts";
@@ -78,8 +79,8 @@ async function awaitCapacity(
     (each) => each.jobType === "service" && isRunning(each),
   );
   const isFragile = ({ outline }: Allocation): boolean =>
-    outline?.count === 1 || outline?.disk === "migrate";
-  const hasDisk = services.some(({ outline }) => outline?.disk === "migrate");
+    outline.count === 1 || outline.disk === "migrate";
+  const hasDisk = services.some(({ outline }) => outline.disk === "migrate");
   const mayWaitLong = hasTime(pass);
   if (!services.some(isFragile) || !(mayWaitLong || (hasDisk && hasMoment(pass)))) return undefined;
   const { groups, serving, absent, nodes, isPassing } = await readRoster(
@@ -103,11 +104,12 @@ async function awaitCapacity(
   }
   if (!hasCordoned && (joined >= desired || !mayWaitLong)) return undefined;
   // Nomad moves all jobs at once, so the others may take the capacity first.
-  const demands = (await readServices(pass, services)).flatMap((service) =>
-    demandsOf(service, pass.policies.disruption).map((demand) => ({
-      ...demand,
-      isReserved: !service.own.some(isFragile),
-    })),
+  const demands = (await readServices(pass, services, ({ healthy }) => healthy === false)).flatMap(
+    (service) =>
+      demandsOf(service, pass.policies.disruption).map((demand) => ({
+        ...demand,
+        isReserved: !service.own.some(isFragile),
+      })),
   );
   const { unplaced } = await readPlacement(pass, node, demands);
   if (unplaced.length === 0) return undefined;

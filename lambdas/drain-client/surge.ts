@@ -1,26 +1,28 @@
-import { listed } from "../contracts/text.ts";
-import { type Again, waitFor } from "../engine/engine.ts";
-import type { NomadNode } from "../engine/ports/cluster.ts";
-import type { JobRef, Replica } from "../engine/ports/workloads.ts";
-import { readPlacement } from "../nodes/availability.ts";
-import { isAccepted, jobName, noteHarm } from "../nodes/harm.ts";
-import { demandsOf } from "../nodes/moves.ts";
-import { readAllocations } from "../nodes/node.ts";
-import { type Pass, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
-import { canWait } from "../nodes/plan.ts";
-import type { Progress } from "../nodes/record.ts";
+import { jobName } from "../cluster/job-names.ts";
 import {
   confirmed,
   type GroupRef,
   isRunning,
   isSameGroup,
+  type NeedsChecks,
   readService,
   readServices,
   refOf,
   type Service,
   whyNotScalable,
-} from "../nodes/services.ts";
-import { rulesFor, singleReplicaStrategy } from "../nodes/strategy.ts";
+} from "../cluster/services.ts";
+import { listed } from "../contracts/text.ts";
+import { demandsOf } from "../disruption/moves.ts";
+import { canWait } from "../disruption/plan.ts";
+import { rulesFor, singleReplicaStrategy } from "../disruption/strategy.ts";
+import { type Again, waitFor } from "../engine/engine.ts";
+import type { NomadNode } from "../engine/ports/cluster.ts";
+import type { JobRef, Replica } from "../engine/ports/workloads.ts";
+import { readPlacement } from "../nodes/availability.ts";
+import { isAccepted, noteHarm } from "../nodes/harm.ts";
+import { readAllocations } from "../nodes/node.ts";
+import { type Pass, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import type { Progress } from "../nodes/record.ts";
 import type { DrainPass } from "./state.ts";
 
 type Surge = NonNullable<Progress["surges"]>[number];
@@ -39,14 +41,17 @@ export async function raiseCounts(pass: DrainPass, node: NomadNode): Promise<str
   const single = (await readAllocations(pass, node.id)).filter((each) => {
     const { jobType, outline } = each;
     if (jobType !== "service" || !isRunning(each)) return false;
-    if (!outline || surgeOf(pass, each)) return true;
-    const { singleReplica } = rulesFor({ ...each, ...outline }, pass.policies.disruption);
+    if (surgeOf(pass, each)) return true;
+    const { singleReplica } = rulesFor(outline, pass.policies.disruption);
     // An allocation shows a new count later than its job does. Only a drain with a deadline saves that request.
     const mayBeSingle = outline.count === 1 || pass.plan.class === "voluntary";
     return mayBeSingle && (singleReplica === "surge" || singleReplica === "auto");
   });
   const waits = new Set<string>();
-  for (const service of await readServices(pass, single)) {
+  const needsChecks: NeedsChecks = (_replica, { group }) =>
+    surgeOf(pass, refOf(group)) !== undefined ||
+    singleReplicaStrategy(group, pass.policies.disruption).how === "surge";
+  for (const service of await readServices(pass, single, needsChecks)) {
     const why = await raise(pass, node, service);
     if (why) waits.add(why);
   }
@@ -68,8 +73,9 @@ async function raise(
   }
   if (singleReplicaStrategy(group, pass.policies.disruption).how !== "surge") return undefined;
   if (planned?.index !== job.index) {
-    if (replicas.some(isUnjudged) || service.checks === "failed")
-      return `${name} is not known to be healthy yet`;
+    if (service.checksError)
+      return `the health checks of ${name} can't be read (${service.checksError})`;
+    if (replicas.some(isUnjudged)) return `${name} is not known to be healthy yet`;
     if (healthy.length === 0) return undefined;
     const deploying = whyNotScalable(service);
     // The deployment may end in time, so a drain with a deadline waits for it, too.

@@ -1,28 +1,5 @@
-import type { NomadNodeId } from "../contracts/ids.ts";
-import { CODES } from "../contracts/table.ts";
-import { listed, redact } from "../contracts/text.ts";
-import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
-import type { Host } from "../engine/ports/hosts.ts";
-import type { TaskGroup } from "../engine/ports/workloads.ts";
-import { ifUnreadable } from "../engine/stored.ts";
-import type { Neighbours } from "./budget.ts";
-import { groupName, isAccepted, isPlatformJob, jobName, remember, shortId } from "./harm.ts";
-import {
-  demandsOf,
-  describeBlocker,
-  hasData,
-  isDegraded,
-  type Move,
-  movesOf,
-  plannedMove,
-  type Snapshot,
-  serves,
-} from "./moves.ts";
-import { isSilent, readAllocations } from "./node.ts";
-import type { Obstacle } from "./obstacles.ts";
-import { FAILED_CALL, orUnread, type Pass } from "./pass.ts";
-import { type Demand, type Placement, simulatePlacement, whyInfeasible } from "./placement.ts";
+import { isSilent } from "../cluster/identity.ts";
+import { groupName, jobName } from "../cluster/job-names.ts";
 import {
   confirmed,
   contradiction,
@@ -32,8 +9,44 @@ import {
   refOf,
   type Service,
   standInsOf,
-} from "./services.ts";
-import { singleReplicaStrategy } from "./strategy.ts";
+} from "../cluster/services.ts";
+import type { NomadNodeId } from "../contracts/ids.ts";
+import { CODES } from "../contracts/table.ts";
+import { listed, redact } from "../contracts/text.ts";
+import { addSeconds, secondsBetween } from "../contracts/time.ts";
+import {
+  demandOf,
+  demandsOf,
+  describeBlocker,
+  hasData,
+  isDegraded,
+  isGuarded,
+  type Move,
+  movesOf,
+  plannedMove,
+  type Snapshot,
+  serves,
+} from "../disruption/moves.ts";
+import {
+  type Demand,
+  MAX_HOSTS,
+  needsAllHosts,
+  type Placement,
+  poolsOf,
+  simulatePlacement,
+  TOO_MANY_HOSTS,
+  whyInfeasible,
+} from "../disruption/placement.ts";
+import { singleReplicaStrategy } from "../disruption/strategy.ts";
+import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
+import type { Host } from "../engine/ports/hosts.ts";
+import type { TaskGroup } from "../engine/ports/workloads.ts";
+import { ifUnreadable } from "../engine/stored.ts";
+import { isAccepted, remember, shortId } from "./harm.ts";
+import { readAllocations } from "./node.ts";
+import type { Obstacle } from "./obstacles.ts";
+import { FAILED_CALL, orUnread, type Pass } from "./pass.ts";
+import type { Neighbours } from "./slots.ts";
 
 interface Options {
   /** Healing has given the node up. */
@@ -128,12 +141,12 @@ export function checkFailingNode(
 /** A cordon takes the node's free capacity from the drains that run. @returns an obstacle if one of them needs it. */
 export async function checkRunningDrains(
   pass: Pass,
-  { draining }: Neighbours,
+  { draining, known }: Neighbours,
 ): Promise<Obstacle | undefined> {
   const { node } = pass;
   if (!node?.eligible || isSilent(node) || draining.length === 0) return undefined;
   const [demands, hosts] = await Promise.all([
-    readDemands(pass, draining),
+    readDemands(pass, draining, known),
     readHosts(pass, [node.id]),
   ]);
   const { unplaced } = await readPlacement(pass, node, demands);
@@ -149,7 +162,7 @@ async function dataOutOfReach(pass: Pass, node: NomadNode): Promise<Obstacle | u
     (each) =>
       each.jobType === "service" && each.clientStatus === "unknown" && !isAccepted(pass, each),
   );
-  const names = (await readServices(pass, waiting))
+  const names = (await readServices(pass, waiting, () => false))
     .filter(({ group }) => hasData(group, pass.policies.disruption))
     .map(({ group }) => groupName(group));
   const why = `the node is disconnected, and may come back with the data of ${listed(names)}`;
@@ -159,7 +172,7 @@ async function dataOutOfReach(pass: Pass, node: NomadNode): Promise<Obstacle | u
 async function takeSnapshot(
   pass: Pass,
   node: NomadNode,
-  { leaving, poolSize, isRolling }: Neighbours,
+  { leaving, poolSize, isRolling, known }: Neighbours,
   isFailing: boolean,
 ): Promise<Snapshot> {
   const { nomad } = pass.ports;
@@ -168,8 +181,10 @@ async function takeSnapshot(
   const guarded = allocations.filter(
     (each) => !isAccepted(pass, each) && isGuarded(each, poolSize),
   );
-  const found = await readServices(pass, guarded);
-  const broken = findBroken(pass, node.id, found, leaving);
+  known.services ??= await readGuarded(pass, node.id, guarded, isFailing);
+  const found = known.services;
+  const judged = found.filter(({ checks }) => isFailing || checks !== "failed");
+  const broken = findBroken(pass, node.id, judged, leaving);
   const surges = ({ group }: Service) => singleReplicaStrategy(group, policy).how === "surge";
   const demands = found.flatMap((service) => demandsOf(service, policy));
   const accepted = allocations.filter((each) => isAccepted(pass, each));
@@ -183,7 +198,7 @@ async function takeSnapshot(
         mayScale: surges(service) && (await nomad.mayScale(service.group.namespace)),
       })),
     ),
-    readPlacement(pass, node, demands, leaving, accepted),
+    readPlacement(pass, node, demands, leaving, accepted, known),
     findFailing(pass, node, new Set(found.flatMap(({ group }) => group.needs))),
     hasDisk ? nomad.diskCollection(node.id) : undefined,
   ]);
@@ -191,18 +206,30 @@ async function takeSnapshot(
   return { nodeId, isFailing, services, leaving, placement, isRolling, failing, diskCollection };
 }
 
-/** Whether the disruption check is about this allocation, unless its job may be harmed. */
-export function isGuarded(allocation: Allocation, poolSize: number): boolean {
-  const { jobType, clientStatus, desiredStatus, nextId, outline } = allocation;
-  if (desiredStatus !== "run") return false;
-  // A new node joins even if Traefik can't start on it, so a roll could end all ingress.
-  if (isPlatformJob(allocation, "traefik")) return poolSize > 1 && isLive(allocation);
-  // A replica that has failed still has its data here, until Nomad has replaced it. One that was only disconnected
-  // can go on in place of its replacement.
-  const mayHaveData = outline?.localData.length !== 0 || outline.disk === "migrate";
-  const ownsData = (!nextId || clientStatus === "unknown") && mayHaveData;
-  return jobType === "service" && (isLive(allocation) || ownsData);
+/**
+ * A service that lacks replicas by Nomad's verdicts blocks the drain whatever the checks of the others say, so those are
+ * not read. During a roll that is the usual reason to wait.
+ */
+async function readGuarded(
+  pass: Pass,
+  nodeId: NomadNodeId,
+  guarded: readonly Allocation[],
+  isFailing: boolean,
+): Promise<Service[]> {
+  const { incomplete = [] } = pass.record.progress;
+  const mayBeBroken = incomplete.some(
+    ({ since }) => secondsBetween(since, pass.now) >= pass.policy.timeoutSeconds / 2,
+  );
+  const checked = guarded.filter(({ outline }) => outline.checkedBy);
+  if (checked.length >= MANY_CHECKED && !mayBeBroken && !isFailing && !pass.isDryRun) {
+    const services = await readServices(pass, guarded, ({ healthy }) => healthy === false);
+    if (services.some((service) => isDegraded(nodeId, service))) return services;
+  }
+  return readServices(pass, guarded);
 }
+
+/** With fewer allocations, reading the services twice costs more than their checks. */
+const MANY_CHECKED = 5;
 
 /** Keeps the time since when each service has been degraded. @returns those for which that is longer than a drain. */
 function findBroken(
@@ -213,10 +240,10 @@ function findBroken(
 ): Service[] {
   const { incomplete = [] } = pass.record.progress;
   const sinceOf = ({ group, replicas }: Service): Date => {
-    const known = incomplete.find(({ job }) => job === jobName(group));
+    const noted = incomplete.find(({ job }) => job === jobName(group));
     // What another drain is moving is not broken.
-    if (!known || replicas.some((replica) => leaving.has(replica.nodeId))) return pass.now;
-    return addSeconds(known.since, pass.secondsWaitedFor(FAILED_CALL));
+    if (!noted || replicas.some((replica) => leaving.has(replica.nodeId))) return pass.now;
+    return addSeconds(noted.since, pass.secondsWaitedFor(FAILED_CALL));
   };
   const degraded = services
     .filter((service) => isDegraded(nodeId, service))
@@ -267,19 +294,6 @@ async function findFailing(
 
 /** Each node costs a request, so they are read a few at a time until everything fits. */
 const HOSTS_AT_ONCE = 25;
-export const MAX_HOSTS = 200;
-export const TOO_MANY_HOSTS = `there are more than ${MAX_HOSTS} nodes`;
-
-/** The node pools in which Nomad may place these. */
-export function poolsOf(demands: readonly Demand[]): string[] {
-  const pools = new Set(demands.map(({ group }) => group.nodePool));
-  return pools.has("all") ? ["all"] : [...pools];
-}
-
-/** Nomad may choose any node, and one of another pool can't fetch a disk. */
-export function needsAllHosts(demands: readonly Demand[]): boolean {
-  return demands.some(({ group }) => group.nodePool === "all" && group.disk === "migrate");
-}
 
 /**
  * Predicts the placement of a node's allocations on the other eligible nodes.
@@ -291,6 +305,7 @@ export async function readPlacement(
   demands: readonly Demand[],
   leaving: ReadonlySet<NomadNodeId> = new Set(),
   accepted: readonly Allocation[] = [],
+  known: Neighbours["known"] = { allocations: new Map() },
 ): Promise<Placement> {
   const { nomad } = pass.ports;
   let placement = simulatePlacement(demands, []);
@@ -304,7 +319,7 @@ export async function readPlacement(
   const readPage = (from: number): Promise<Host[]> =>
     readHosts(pass, ids.slice(from, from + HOSTS_AT_ONCE));
   const [promised, [origin], firstPage] = await Promise.all([
-    readDemands(pass, draining, accepted),
+    readDemands(pass, draining, known, accepted),
     readHosts(pass, [node.id]),
     readPage(0),
   ]);
@@ -329,18 +344,23 @@ async function readHosts({ ports }: Pass, ids: readonly NomadNodeId[]): Promise<
   return hosts;
 }
 
-/** The capacity that the services of other leaving nodes, and some more, are going to take. */
+/** The capacity that the services of other leaving nodes, and some more, are going to take. Their allocations tell that, so no job is read. */
 async function readDemands(
   pass: Pass,
   ids: readonly NomadNodeId[],
+  known: Neighbours["known"],
   more: readonly Allocation[] = [],
 ): Promise<Demand[]> {
-  const allocations = (await Promise.all(ids.map((id) => pass.ports.nomad.allocations(id)))).flat();
+  const lists = ids.map((id) => {
+    const list = known.allocations.get(id) ?? pass.ports.nomad.allocations(id);
+    known.allocations.set(id, list);
+    return list;
+  });
+  const allocations = (await Promise.all(lists)).flat();
   const waiting = [...allocations, ...more].filter(
     (each) => each.jobType === "service" && isLive(each),
   );
-  const services = await readServices(pass, waiting);
-  return services.flatMap((service) => demandsOf(service, pass.policies.disruption));
+  return waiting.map(({ name, outline }) => demandOf(name, outline, pass.policies.disruption));
 }
 
 /** Writes what was broken before the drain into the record, and what can't be foreseen into the journal. */

@@ -1,3 +1,5 @@
+import { type Host, hostNamesOf, isSilent, withoutDomain } from "../cluster/identity.ts";
+import { confirmed } from "../cluster/services.ts";
 import { isOurHook } from "../contracts/config/groups.ts";
 import type { GroupName, NomadNodeId } from "../contracts/ids.ts";
 import { type Lifecycle, lifecycleOf } from "../contracts/lifecycle.ts";
@@ -10,12 +12,12 @@ import {
 } from "../contracts/names.ts";
 import { addSeconds, earlier, secondsBetween } from "../contracts/time.ts";
 import { again, next } from "../engine/engine.ts";
-import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
+import type { GroupInstance } from "../engine/ports/aws.ts";
 import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
+import { limitedTo } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { orUnread, type Pass, retrySeconds, type Step, type StepResult } from "./pass.ts";
 import type { HookIntent } from "./record.ts";
-import { confirmed } from "./services.ts";
 
 /** How long Auto Scaling and EC2 may take to show what an event has already reported. */
 export const SETTLE_SECONDS = 60;
@@ -61,7 +63,7 @@ function isOvertaken({ record }: Pass, at: Date): boolean {
 }
 
 /** Notes the group that Auto Scaling names for the instance. Only its hooks can hold it, whatever group an event named. */
-export function noteGroup(pass: Pass, { group }: GroupInstance): void {
+export function noteGroup(pass: Pass, { group }: Pick<GroupInstance, "group">): void {
   const configured = pass.config.groups.find(({ name }) => name === group);
   const intents = pass.record.intents.map(({ hook, ...intent }) => {
     const transition = intent.reason === "launch-hook" ? "launching" : "terminating";
@@ -92,11 +94,15 @@ function rememberName(pass: Pass, { privateDnsName }: Partial<Host>): void {
   pass.record = { ...pass.record, nodeName: withoutDomain(privateDnsName) };
 }
 
+const HOST_SECONDS = 5;
+
 // Without an answer of EC2, or for an instance that is gone, there is the name that was noted when it joined.
 async function hostOf(pass: Pass): Promise<Partial<Host>> {
   const noted = { privateDnsName: pass.record.nodeName ?? null };
   if (pass.instanceGone) return noted;
-  const instance = await orUnread(pass, pass.ports.compute.instance(pass.instanceId));
+  const { clock, compute } = pass.ports;
+  const reading = limitedTo(HOST_SECONDS, clock, () => compute.instance(pass.instanceId));
+  const instance = await orUnread(pass, reading);
   return instance?.privateIpAddress ? instance : noted;
 }
 
@@ -136,11 +142,6 @@ export async function readAllocations(pass: Pass, id: NomadNodeId): Promise<read
   return pass.allocations;
 }
 
-/** Whether Nomad gets no heartbeats from the client. Its tasks may still run, above all if it is `disconnected`. */
-export function isSilent({ status }: Pick<NomadNode, "status">): boolean {
-  return status === "down" || status === "disconnected";
-}
-
 /** Whether this work has started the node's latest drain. */
 export function isOwnDrain({ record }: Pass, { lastDrain }: NomadNode): boolean {
   return lastDrain?.meta[DRAIN_META_KEY] === record.drainId;
@@ -155,19 +156,6 @@ export function hasJoinCordon({ record }: Pass, { eligibilitySince }: NomadNode)
 export function hasOwnName({ config, record }: Pass, { name }: NomadNode): boolean {
   return config.nodeNames !== "instance-id" || name === record.nodeId;
 }
-
-/** What identifies an instance's host: the name of it without a domain, and its private address. */
-export function hostNamesOf(host: Partial<Host> | undefined): string[] {
-  const { privateDnsName: name, privateIpAddress: address } = host ?? {};
-  return [...(name ? [withoutDomain(name)] : []), ...(address ? [address] : [])];
-}
-
-/** The name of a host without its domain: EC2's differs from that of a VPC's DHCP options. */
-export function withoutDomain(name: string): string {
-  return name.split(".")[0] ?? name;
-}
-
-type Host = Pick<Instance, "privateDnsName" | "privateIpAddress">;
 
 /**
  * The name under which the node's agents join: the one in Consul, the node's id, or the host name.

@@ -1,16 +1,23 @@
+import { hasReached } from "../cluster/phase.ts";
 import { type NodeId, TickId } from "../contracts/ids.ts";
 import { HINT_REASONS, type Hint } from "../contracts/messages.ts";
 import type { FlowName } from "../contracts/names.ts";
-import { BY_CHOICE, GIVES_WAY, isRetained, type NodeItem } from "../contracts/node-item.ts";
+import {
+  BY_CHOICE,
+  GIVES_WAY,
+  type Intent,
+  isRetained,
+  type NodeItem,
+  type Progress,
+} from "../contracts/node-item.ts";
 import { addSeconds, earlier } from "../contracts/time.ts";
+import { earliestDeadline, isPatience } from "../disruption/plan.ts";
 
 /** What Drover stores about a node it works on. `NodeItem` explains the fields. */
 export type NodeRecord = Readonly<NodeItem>;
-/** A reason to work on a node. */
-export type Intent = NodeRecord["intents"][number];
 /** The lifecycle hook at which the instance waits. */
 export type HookIntent = Readonly<NonNullable<Intent["hook"]>>;
-export type Progress = NodeRecord["progress"];
+export type { Intent, Progress };
 /** The progress of join-client. */
 export type JoinProgress = Readonly<NonNullable<Progress["join"]>>;
 /** The progress of heal-node. */
@@ -276,9 +283,9 @@ function keepForLater(record: NodeRecord, intent: Intent): NodeRecord {
 
 /** Whether a flow interrupts the drain of this record: a voluntary one that has not begun, and may not for days. */
 export function goesFirst(flow: FlowName, record: NodeRecord): boolean {
-  const { ineligibleAt, cordoned, drain, emptyAt, surges } = record.progress;
+  const { cordoned, surges } = record.progress;
   if (record.flow !== "drain-client" || record.finished || surges?.length) return false;
-  if (!GOES_FIRST.has(flow) || (ineligibleAt ?? cordoned ?? drain ?? emptyAt)) return false;
+  if (!GOES_FIRST.has(flow) || cordoned || hasReached(record.progress, "cordoned")) return false;
   // heal-node does not interrupt a replacement that it has ordered itself.
   const isPutOff = flow === "join-client" ? BY_CHOICE : GIVES_WAY;
   return record.intents.every(({ reason }) => isPutOff.has(reason));
@@ -326,18 +333,6 @@ export function hintsToContinue({ nodeId, intents: [intent] }: NodeRecord): Hint
 const MAX_INTENTS = 40;
 /** The most keys of earlier intents that a record keeps. */
 const MAX_SEEN_KEYS = 20;
-
-/** Whether the deadline is only Drover's patience: it does not count when somebody else ends the instance. */
-function isPatience({ reason }: Intent): boolean {
-  const isLeft = reason === "gone" || reason === "retained";
-  return isLeft || (BY_CHOICE.has(reason) && reason !== "health");
-}
-
-/** The earliest deadline of the intents. */
-export function earliestDeadline(intents: readonly Intent[]): Date {
-  const ends = intents.filter((intent) => !isPatience(intent));
-  return (ends.length > 0 ? ends : intents).map(({ deadlineAt }) => deadlineAt).reduce(earlier);
-}
 
 /** Adds an intent to unfinished work. It replaces one that says the same. */
 export function addIntent(record: NodeRecord, intent: Intent): NodeRecord {

@@ -1,12 +1,13 @@
+import { hasReached } from "../cluster/phase.ts";
 import { policiesOf } from "../contracts/config/groups.ts";
 import type { GroupName, NodeId } from "../contracts/ids.ts";
 import { isHeldForDrain, isInService } from "../contracts/lifecycle.ts";
 import { secondsBetween } from "../contracts/time.ts";
+import { hasForcedReason } from "../disruption/plan.ts";
 import { isLeased } from "../engine/engine.ts";
 import type { GroupMember } from "../engine/ports/aws.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
-import { hasForcedReason } from "../nodes/plan.ts";
 import type { NodeRecord } from "../nodes/record.ts";
 import type { RunPass, RunRecord } from "./run.ts";
 
@@ -122,7 +123,8 @@ async function findLeaving(pass: RunPass, group: GroupName): Promise<string | un
       .map(({ instanceId }) => ports.nodes.get(instanceId).catch(ifUnreadable(undefined))),
   );
   return records.find((record) => {
-    if (record?.flow !== "drain-client" || record.finished || record.progress.emptyAt) return false;
+    if (record?.flow !== "drain-client" || record.finished || hasReached(record.progress, "empty"))
+      return false;
     if (hasForcedReason(record)) return true;
     // Only the roll's own drains have looked for capacity with the cordon in place.
     if (isRolled(record.nodeId) && record.intents.every(({ asked }) => asked)) return false;

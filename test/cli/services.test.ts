@@ -14,7 +14,7 @@ import { REPOSITORY } from "../helpers/samples.ts";
 import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { drover } from "./in-process.ts";
 
-// test/nodes/overview.test.ts has the rules of the list, and test/e2e/real/hands-off.test.ts a real Nomad.
+// test/disruption/overview.test.ts has the rules of the list, and test/e2e/real/hands-off.test.ts a real Nomad.
 
 const CODES = "\u001b[2J\u001b]0;title\u0007\u202e";
 const HOSTILE = /[^\P{C}\n\t]/u;
@@ -301,5 +301,14 @@ it("drover connect forwards Grafana from the instance in the stored list", async
   expect((await run(["connect"], { PATH: folder })).stdout).toContain("http://localhost:3000");
   expect(readFileSync(join(folder, "calls"), "utf8").match(/^.*3000$/gm)).toEqual([
     expect.stringContaining(`--target ${OTHER}`),
+  ]);
+});
+
+it("drover status --jobs lists a system job that no node takes", async () => {
+  nomad.registerJob({ id: "router", type: "system", datacenters: ["edge"] });
+  await store({ services: (await json(["services"])).services });
+  await world.capacity.put({ version: 0, jobs: [], groups: [], unneeded: [], kept: [] });
+  expect((await json(["status", "--jobs"])).jobs).toMatchObject([
+    { jobId: "router", reason: expect.stringContaining("it asks for datacenter edge") },
   ]);
 });

@@ -1,4 +1,3 @@
-import type { Context } from "aws-lambda";
 import { compiled } from "../../lambdas/contracts/codec.ts";
 import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
 import type { RunId } from "../../lambdas/contracts/ids.ts";
@@ -40,15 +39,16 @@ export function startRunbooks(
 ): FlowQueues {
   const { aws } = scenario.cluster;
   const queues = createFlowQueues(aws, "run-runbook", BUS);
-  const handler = runRunbookHandler(async () => {
-    const runner = await scenario.ports.runner();
-    return { ...runner, ports: runPorts(runner.ports) };
-  });
+  const handler = scenario.ports.deploy("run-runbook", () =>
+    runRunbookHandler(async () => {
+      const runner = await scenario.ports.runner();
+      return { ...runner, ports: runPorts(runner.ports) };
+    }),
+  );
   const onError = (error: unknown) => {
     if (!(error instanceof Crash)) throw error;
   };
-  const call = (event: Parameters<typeof handler>[0]) =>
-    invoke(() => handler(event, {} as Context));
+  const call = (event: Parameters<typeof handler>[0]) => invoke(() => handler(event));
   new QueuePoller(queues.queue, call, { region: aws.region, onError });
   aws.eventBridge.schedule("runs", RESUME_SECONDS, queues.queue);
   return queues;
@@ -56,7 +56,7 @@ export function startRunbooks(
 
 /** Puts the event of a runbook on Drover's bus. @returns the id of the run. */
 export function ask(
-  { cluster }: Scenario,
+  { cluster }: Pick<Scenario, "cluster">,
   runbook: string,
   detail: Readonly<Record<string, unknown>>,
 ): RunId {

@@ -2,7 +2,8 @@ import { createReadStream } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { Agent as HttpAgent } from "node:http";
 import { Agent as HttpsAgent } from "node:https";
-import type { Readable } from "node:stream";
+import { pipeline, type Readable } from "node:stream";
+import { createGunzip } from "node:zlib";
 import { HttpRequest as SmithyRequest } from "@smithy/core/protocols";
 import { NodeHttpHandler } from "@smithy/node-http-handler";
 
@@ -19,7 +20,7 @@ export interface HttpRequest {
   readonly answerFile?: string;
   /** Gets the body of an answer with status 200 instead, part by part as it arrives. */
   readonly onText?: (text: string) => void;
-  /** A longer answer is given up, so that it does not use up the function's memory. @default 32 MB */
+  /** An answer that is longer, uncompressed, is given up, so that it does not use up the function's memory. @default 32 MB */
   readonly mostBytes?: number;
 }
 
@@ -102,7 +103,7 @@ export function createNodeTransport(options: NodeTransportOptions): Transport {
           ...(url.port && { port: Number(url.port) }),
           method: request.method,
           path: prefix + request.path,
-          headers: withLength(request),
+          headers: headersOf(request),
           body: file ?? request.body,
         }),
         { abortSignal: abort.signal },
@@ -116,7 +117,12 @@ export function createNodeTransport(options: NodeTransportOptions): Transport {
           request.onText(text);
         return { status: 200, headers: response.headers, body: "" };
       }
-      const body = await readText(response.body as Readable, request.mostBytes);
+      // The pipeline passes an error on to its last stream, where `readText` meets it.
+      const content: Readable =
+        response.headers["content-encoding"] === "gzip"
+          ? pipeline(response.body, createGunzip(), () => {})
+          : response.body;
+      const body = await readText(content, request.mostBytes);
       return { status: response.statusCode, headers: response.headers, body };
     } catch (cause) {
       if (cause instanceof TooLong) throw cause;
@@ -163,8 +169,10 @@ function createHandler(options: NodeTransportOptions): NodeHttpHandler {
   });
 }
 
-function withLength(request: HttpRequest): Record<string, string> {
+function headersOf(request: HttpRequest): Record<string, string> {
   const headers = { ...request.headers };
+  // A snapshot is compressed already, and a server would hold back the lines of a log to compress them.
+  if (!request.answerFile && !request.onText) headers["accept-encoding"] = "gzip";
   if (request.body !== undefined) headers["content-length"] = `${Buffer.byteLength(request.body)}`;
   return headers;
 }

@@ -1,6 +1,9 @@
 import { afterEach, describe, expect, test } from "vitest";
+import { openApi } from "../../../lambdas/clients/http/api.ts";
+import { NOMAD } from "../../../lambdas/clients/nomad/index.ts";
+import { createServicesReader } from "../../../lambdas/clients/nomad/services.ts";
 import { type Cluster, operator } from "./clusters.ts";
-import { clientOf, jobsIn, MIGRATING, NO_DEADLINE } from "./jobs.ts";
+import { clientOf, jobBody, jobsIn, MIGRATING, NO_DEADLINE } from "./jobs.ts";
 
 const STATIC_PORT = { Networks: [{ ReservedPorts: [{ Label: "http", Value: 19_999 }] }] };
 /** Nothing listens on its port. */
@@ -54,6 +57,49 @@ export function schedulingContract(cluster: () => Cluster): void {
       expect(await nomad().hosts(cluster().nodes.map(({ id }) => id))).toMatchObject([
         { allocations: [{ ...job.ref, resources, ports: [19_999] }] },
         { allocations: [] },
+      ]);
+    });
+
+    test("jobs that are read together are the same as alone, and are read again only after a change", async () => {
+      const jobs = ["contract-a.b", "contract-a+b", "contract-c"].map((id) => jobOf({ id }));
+      const drover = clientOf(cluster(), await cluster().createToken("everywhere"));
+      const together = () => Promise.all(jobs.map(({ ref }) => drover.job(ref)));
+      for (const job of jobs) await job.register();
+      await together();
+      for (const job of jobs) await job.deployed(0);
+      const before = await together();
+      expect(before).toMatchObject(Array(3).fill({ version: 0, isStable: true }));
+      const replicas = await Promise.all(jobs.map(({ ref }) => drover.copies(ref)));
+      expect(replicas.flat()).toHaveLength(3);
+      for (const [n, job] of jobs.entries()) expect(replicas[n]).toEqual(await job.copies());
+
+      await jobs[1].register({ count: 2 });
+      await operator(cluster(), "DELETE", "/v1/job/contract-c");
+      const [same, changed, stopped] = await together();
+      expect(same).toBe(before[0]);
+      expect([changed?.groups[0]?.count, stopped]).toEqual([2, undefined]);
+    });
+
+    test("read-job is enough to list a system job that no node takes", async () => {
+      const job = { id: "contract-elsewhere", type: "system" };
+      const { ref } = jobOf(job);
+      await operator(cluster(), "POST", "/v1/jobs", {
+        Job: { ...jobBody(job).Job, Datacenters: ["edge"] },
+      });
+      const token = await cluster().createToken("everywhere");
+      const { http, close } = openApi(NOMAD, {
+        address: cluster().address,
+        token: async () => token,
+      });
+      const { services } = await createServicesReader()(http, {
+        groups: [],
+        now: new Date(),
+      }).finally(close);
+      expect(services.find(({ jobId }) => jobId === ref.jobId)?.problems).toEqual([
+        {
+          code: "unplaced",
+          text: expect.stringContaining("datacenter edge, and the nodes have dc1"),
+        },
       ]);
     });
 

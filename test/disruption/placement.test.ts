@@ -1,0 +1,258 @@
+import { expect, test } from "vitest";
+import { HostBody, hostOf } from "../../lambdas/clients/nomad/hosts.ts";
+import { JobBody, jobOf } from "../../lambdas/clients/nomad/task-groups.ts";
+import { free, simulatePlacement } from "../../lambdas/disruption/placement.ts";
+
+const task = (MemoryMB, more = {}) => ({
+  Driver: "docker",
+  Resources: { CPU: 100, MemoryMB },
+  ...more,
+});
+const where = (name, Operand, RTarget = "") => ({
+  Constraints: [{ LTarget: `\${${name}}`, Operand, RTarget }],
+});
+const sidecar = { Lifecycle: { Hook: "prestart", Sidecar: true } };
+const volume = (Source, more = {}) => ({ Volumes: { v: { Type: "host", Source, ...more } } });
+
+function demand(group = {}, job = {}) {
+  const TaskGroups = [{ Name: "g", Tasks: [task(100)], ...group }];
+  const body = JobBody.parse({ Datacenters: ["eu-*"], TaskGroups, ...job });
+  return {
+    name: "shop.g[1]",
+    group: jobOf({ namespace: "default", jobId: "shop" }, body).groups[0],
+  };
+}
+
+const host = (rack = "a,b") => ({
+  properties: new Map([
+    ["node.pool", "default"],
+    ["node.datacenter", "eu-1"],
+    ["meta.rack", rack],
+  ]),
+  drivers: ["docker"],
+  volumes: [
+    { name: "data[1]", readOnly: false },
+    { name: "certs", readOnly: true },
+  ],
+  capacity: { cpu: 1_000, memory: 1_000, disk: 1_000 },
+  allocations: [],
+});
+
+test.each([
+  ["not in pool gpu", {}, { NodePool: "gpu" }],
+  ["not in datacenter us-*", {}, { Datacenters: ["us-*"] }],
+  ["no healthy driver java", { Tasks: [task(1, { Driver: "java" })] }, {}],
+  ["not enough memory", { Tasks: [task(600), task(401)] }, {}],
+  ["not enough memory", { Tasks: [task(1, { Resources: { MemoryMB: 999, SecretsMB: 2 } })] }, {}],
+  ["not enough memory", { Tasks: [task(600), task(401, sidecar)] }, {}],
+  ["not enough disk", { EphemeralDisk: { SizeMB: 1_001 } }, {}],
+  ["no host volume data", volume("data"), {}],
+  ["no host volume certs", volume("certs"), {}],
+  ["sticky host volume", volume("data[1]", { Sticky: true }), {}],
+  ["= c", {}, where("meta.rack", "=", "c")],
+  ["set_contains a,c", { Tasks: [task(1, where("meta.rack", "set_contains", "a,c"))] }, {}],
+  ["version >= 1", where("attr.vault.version", "version", ">= 1"), {}],
+])("an allocation fits nowhere: %s", (why, group, job) => {
+  expect(simulatePlacement([demand(group, job)], [host()]).unplaced[0].why).toContain(why);
+});
+
+test.each([
+  [{ Tasks: [task(1_000), task(900, { Lifecycle: { Hook: "prestart" } })] }],
+  [{ Tasks: [task(400), task(600, sidecar), task(900, { Lifecycle: { Hook: "poststop" } })] }],
+  [volume("data", { PerAlloc: true })],
+  [volume("certs", { ReadOnly: true })],
+  [where("meta.missing", "!=", "a")],
+  [where("meta.rack", "set_contains_any", "b, c")],
+])("an allocation fits: %j", (group) => {
+  expect(simulatePlacement([demand(group)], [host()])).toMatchObject({
+    unplaced: [],
+    unverified: [],
+  });
+});
+
+test("allocations take capacity from each other, the choosiest first, and the hosts stay as they were", () => {
+  const large = { Tasks: [task(600)] };
+  const demands = [demand(large), demand(large), demand(large, where("meta.rack", "=", "a"))];
+  const hosts = [host("a"), host("b")];
+  expect(simulatePlacement(demands, hosts).unplaced).toEqual([
+    { ...demands[1], count: 1, why: "not enough memory" },
+  ]);
+  expect(hosts).toEqual([host("a"), host("b")]);
+});
+
+test("what only Nomad can judge is said, unless the present node is alike", () => {
+  const picky = [demand(where("meta.rack", "regexp", "^(a+)+$"))];
+  expect(
+    simulatePlacement(picky, [host("a")], { origin: host("aa") }).unverified[0].what,
+  ).toContain("regexp");
+  expect(simulatePlacement(picky, [host("a")], { origin: host("a") }).unverified).toEqual([]);
+  expect(
+    simulatePlacement([demand(volume("ebs", { Type: "csi" }))], [host()]).unverified[0].what,
+  ).toBe("CSI volume ebs");
+});
+
+const inPool = (pool, each = host()) => ({
+  ...each,
+  properties: new Map(each.properties).set("node.pool", pool),
+});
+
+test.each([
+  ["a migrating disk", { Migrate: true }, [host(), inPool("gpu")], 1],
+  ["a migrating disk within its pool", { Migrate: true }, [host()], 0],
+  [
+    "a migrating disk beside a full node",
+    { Migrate: true },
+    [host(), { ...inPool("gpu"), drivers: [] }],
+    0,
+  ],
+  ["a plain disk", {}, [host(), inPool("gpu")], 0],
+])(
+  "Nomad may send a job of all node pools where its disk does not follow: %s",
+  (_, EphemeralDisk, hosts, doubts) => {
+    const demands = [demand({ EphemeralDisk }, { NodePool: "all" })];
+    expect(simulatePlacement(demands, hosts, { origin: host() }).unverified).toHaveLength(doubts);
+    expect(simulatePlacement(demands, hosts).unverified).toEqual([]);
+  },
+);
+
+const readNode = (more) =>
+  hostOf(HostBody.parse({ ID: "n", Name: "n", Datacenter: "eu-1", ...more }), []);
+
+test("a dynamic host volume may belong to another namespace", () => {
+  const { volumes } = readNode({ HostVolumes: { db: { ID: "0af2" }, logs: { ID: "" } } });
+  const doubts = (source) =>
+    simulatePlacement([demand(volume(source))], [{ ...host(), volumes }]).unverified;
+  expect(doubts("db")).toMatchObject([{ what: "dynamic host volume db" }]);
+  expect(doubts("logs")).toEqual([]);
+});
+
+test.each([
+  [{ NodeResources: { Cpu: { CpuShares: 4_000 } } }, 3_900],
+  [{ NodeResources: {}, Attributes: { "cpu.totalcompute": "2000" } }, 1_900],
+  [{ NodeResources: {} }, -100],
+])("a node's CPU is never unlimited: %j", (node, cpu) => {
+  const ReservedResources = { Cpu: { CpuShares: 100 } };
+  expect(readNode({ ...node, ReservedResources }).capacity.cpu).toBe(cpu);
+});
+
+const running = (more = {}, rack = "a") => ({
+  ...host(rack),
+  allocations: [
+    {
+      namespace: "default",
+      jobId: "shop",
+      group: "g",
+      ports: [80],
+      resources: { cpu: 0, memory: 100, disk: 0 },
+      ...more,
+    },
+  ],
+});
+const distinct = { Constraints: [{ Operand: "distinct_hosts" }] };
+const perRack = (limit = "") => where("meta.rack", "distinct_property", limit);
+const port = (Value) => ({ Networks: [{ ReservedPorts: [{ Value }] }] });
+
+test.each([
+  ["distinct_hosts", distinct, {}, {}],
+  [undefined, distinct, {}, { group: "other" }],
+  ["distinct_hosts", {}, distinct, { group: "other" }],
+  [undefined, {}, distinct, { jobId: "other" }],
+  [undefined, {}, distinct, { namespace: "other" }],
+  [
+    "distinct_hosts with host volume certs",
+    { ...distinct, ...volume("certs", { ReadOnly: true }) },
+    {},
+    {},
+  ],
+  ["distinct_hosts", { ...distinct, ...volume("efs", { Type: "csi" }) }, {}, {}],
+  ["port 80 is taken", port(80), {}, {}],
+  [undefined, port(81), {}, {}],
+  [expect.stringMatching(/^distinct_property/), perRack(), {}, {}],
+  [undefined, perRack("2"), {}, {}],
+  [undefined, perRack(), {}, { group: "other" }],
+  [expect.stringMatching(/^distinct_property/), {}, perRack(), { group: "other" }],
+  [expect.stringContaining("meta.row"), where("meta.row", "distinct_property"), {}, { jobId: "x" }],
+])("beside another allocation: %s for %j %j %j", (why, group, job, other) => {
+  expect(simulatePlacement([demand(group, job)], [running(other)]).unplaced[0]?.why).toEqual(why);
+});
+
+test("distinct_property counts what is placed and what runs elsewhere, and is sure only of all nodes", () => {
+  const three = [{ ...demand(perRack()), count: 3 }];
+  const hosts = [host("a"), host("b"), host("b")];
+  const judged = simulatePlacement(three, hosts, { otherNodes: [running()] });
+  expect(judged).toMatchObject({ unplaced: [{ count: 2 }], unverified: [] });
+  expect(simulatePlacement(three, hosts).unverified).toHaveLength(1);
+  expect(simulatePlacement(three, [host("a")], { origin: host("a") }).unverified).toEqual([]);
+});
+
+test.each([
+  ["=", "meta.rack", "a,b", true],
+  ["==", "meta.rack", "a,b", true],
+  ["is", "meta.rack", "a", false],
+  ["!=", "meta.rack", "a,b", false],
+  ["not", "meta.rack", "a,b", false],
+  ["is_set", "meta.rack", "", true],
+  ["is_set", "meta.row", "", false],
+  ["is_not_set", "meta.rack", "", false],
+  ["is_not_set", "meta.row", "", true],
+  ["set_contains_all", "meta.rack", "b,a", true],
+  ["set_contains_any", "meta.rack", "c", false],
+  ["regexp", "meta.rack", `\${${"meta.row"}}`, false],
+])("the constraint %s on %s with %s holds: %s", (operator, name, value, holds) => {
+  const { unplaced, unverified } = simulatePlacement(
+    [demand(where(name, operator, value))],
+    [host()],
+  );
+  expect([unplaced.length === 0, unverified]).toEqual([holds, []]);
+});
+
+test("a constraint is unverified if either of its sides differs from the origin", () => {
+  const demands = [demand(where("node.pool", ">", `\${${"meta.rack"}}`))];
+  expect(simulatePlacement(demands, [host("a")], { origin: host("b") }).unverified).toHaveLength(1);
+});
+
+test.each([
+  [["eu-1"], true],
+  [["eu"], false],
+  [["us-1", "*"], true],
+])("a job for the datacenters %j fits: %s", (Datacenters, fits) => {
+  expect(simulatePlacement([demand({}, { Datacenters })], [host()]).unplaced.length === 0).toBe(
+    fits,
+  );
+});
+
+test("devices are for Nomad to judge, and without a host nothing fits", () => {
+  const demands = [demand({ Tasks: [task(1, { Resources: { Devices: [{}] } })] })];
+  expect(simulatePlacement(demands, [host()]).unverified).toMatchObject([
+    { what: "devices or cores" },
+  ]);
+  expect(simulatePlacement(demands, []).unplaced).toMatchObject([{ why: "no eligible node" }]);
+});
+
+test("the largest goes first, each to the fullest host, and the others stay the same objects", () => {
+  const hosts = [host(), host(), running()];
+  const demands = [300, 900].map((memory) => demand({ Tasks: [task(memory)] }));
+  const placed = simulatePlacement(demands, hosts).hosts;
+  expect(placed.map((each) => free(each, "memory"))).toEqual([700, 1_000, 0]);
+  expect(placed[1]).toBe(hosts[1]);
+});
+
+test("reserved capacity is taken first, and never reported", () => {
+  const reserved = {
+    ...demand({ Tasks: [task(600)], ...volume("efs", { Type: "csi" }) }),
+    isReserved: true,
+  };
+  const own = demand({ Tasks: [task(700)] });
+  const { unplaced, unverified } = simulatePlacement([own, reserved, reserved], [host()]);
+  expect([unplaced, unverified]).toEqual([[{ ...own, count: 1, why: "not enough memory" }], []]);
+});
+
+test("what leaves a node has to fit wherever Nomad puts the small allocations", () => {
+  const large = demand({ Tasks: [task(500)] });
+  const small = demand({ Name: "small", Tasks: [task(100)] });
+  const [withSibling] = simulatePlacement([{ ...small, count: 8 }], [host()]).hosts;
+  const unplaced = (hosts) =>
+    simulatePlacement([large, large, small], hosts, { origin: host() }).unplaced;
+  expect(unplaced([withSibling, host()])).toMatchObject([{ group: large.group, count: 1 }]);
+  expect(unplaced([withSibling, host(), host()])).toEqual([]);
+});

@@ -1,0 +1,113 @@
+import { readScalingGroup } from "../lambdas/clients/aws/auto-scaling.ts";
+import { hasReached } from "../lambdas/cluster/phase.ts";
+import { nodesOf } from "../lambdas/contracts/config/groups.ts";
+import { isInService, isTerminating, lifecycleOf } from "../lambdas/contracts/lifecycle.ts";
+import { type ComparedNode, compareNodes, consulText } from "./nodes.ts";
+import type { Answer } from "./sources/answer.ts";
+import type { Cluster } from "./sources/watch.ts";
+import type { NodeState, NodeView, Pool } from "./types.ts";
+import { workOf } from "./work.ts";
+
+/** What the sources say about a node, and what the browser gets of it. */
+export interface DescribedNode extends ComparedNode {
+  readonly view: NodeView;
+}
+
+/** Every node as `drover nodes` compares them. A stale answer is still shown, but contradicts nobody. */
+export function describeNodes(cluster: Cluster): DescribedNode[] {
+  const { groups, nomad, consul, outdated, work } = cluster.sources;
+  const members = (groups.value ?? [])
+    .map(readScalingGroup)
+    .flatMap(({ name, members }) =>
+      members.map((member) => ({ ...member, group: name, isHealthy: member.healthy })),
+    );
+  const zones = new Map<string, string>(members.map(({ instanceId, zone }) => [instanceId, zone]));
+  const names: string[] = (groups.value ?? []).flatMap((group) => group.AutoScalingGroupName ?? []);
+  const compare = (age: "value" | "fresh") => {
+    const sources = {
+      autoScaling: said(groups[age] && members),
+      nomad: said(nomad[age]),
+      consul: said(consul[age]),
+      records: said(work[age] && [...cluster.records.values()]),
+    };
+    return compareNodes(sources, { isAllOurs: true }).nodes;
+  };
+  const all = compare("value");
+  const isStale = [groups, nomad, consul, work].some(({ value, fresh }) => value !== fresh);
+  const proven = new Map(
+    (isStale ? compare("fresh") : all).map((row) => [row.node, row.disagreements]),
+  );
+  return all.map((row) => {
+    const { node: id, group, record } = row;
+    // Other groups and warm pools are not read, so it means nothing that their instances are not found.
+    const isListed = names.includes(group ?? "") && record?.finished?.outcome !== "warmed";
+    const disagreements = (proven.get(id) ?? []).filter(
+      ({ kind }) => isListed || !kind.endsWith("-without-instance"),
+    );
+    const view = {
+      id,
+      nomadId: row.nomad[0]?.id.slice(0, 8),
+      group,
+      zone: zones.get(id),
+      state: stateOf(row, nomad.fresh !== undefined),
+      consul: consul.fresh && row.consul.map(consulText).join(", "),
+      isOutdated: outdated.value?.has(id) ?? false,
+      contradictions: disagreements.map(({ text }) => text),
+      work: record && !record.finished ? workOf(record) : undefined,
+    };
+    return { ...row, disagreements, view };
+  });
+}
+
+function said<Value>(value: Value | undefined): Answer<Value> {
+  return value ? { kind: "said", value } : { kind: "not-asked", because: "it has not answered" };
+}
+
+/** Records are read more often than Nomad, and also where Nomad is out of reach. Only Nomad makes a node `ready`. */
+function stateOf({ instance, nomad, record }: ComparedNode, isNomadLive: boolean): NodeState {
+  const node = isNomadLive ? nomad[0] : undefined;
+  const progress = record && !record.finished ? record.progress : {};
+  const { ineligibleAt, replacedAt, goneAt, heal } = progress;
+  const isEmpty = hasReached(progress, "empty");
+  const { stage } = lifecycleOf(instance?.lifecycleState);
+  if (!isEmpty && !goneAt && (hasReached(progress, "draining") || node?.isDraining))
+    return "draining";
+  if (stage === "terminating" || replacedAt || goneAt || (isEmpty && !instance)) return "leaving";
+  if (stage === "launching" || node?.status === "initializing") return "initializing";
+  if (node ? node.status !== "ready" : heal?.condition?.confirmedAt) return "down";
+  if (ineligibleAt || node?.isEligible === false) return "ineligible";
+  if (node) return "ready";
+  return stage === "in-service" ? "in service" : "other";
+}
+
+/** The pools, with how many nodes each lacks. The functions decide by a count of their own, from current answers. */
+export function poolsOf({ config, sources }: Cluster, nodes: readonly DescribedNode[]): Pool[] {
+  const found = sources.groups.value?.map(readScalingGroup);
+  if (!found) return [];
+  const serving: NodeState = sources.nomad.fresh ? "ready" : "in service";
+  const inAws = config.groups.filter(({ site }) => !site);
+  return [...Map.groupBy(inAws, ({ join }) => join.nodePool)].map(([name, configured]) => {
+    const groups: string[] = configured.map((group) => group.name);
+    const size = found
+      .filter((group) => groups.includes(group.name))
+      .reduce((sum, group) => sum + group.desiredCapacity, 0);
+    const own = nodes.filter(({ group = "", instance }) => instance && groups.includes(group));
+    const inService = own.filter(({ instance }) => instance && isInService(instance));
+    const off = inService.filter(
+      ({ view, record }) => view.state !== serving || record?.progress.slot?.takenAt,
+    );
+    const leaving = own.filter(({ instance }) => instance && isTerminating(instance));
+    // A leaving node and its replacement are one missing node, not two.
+    const away = off.length + Math.max(leaving.length, size - inService.length);
+    const mayBeAway = Math.min(
+      ...configured.map(({ budget }) => nodesOf(budget.pool, inService.length + leaving.length)),
+    );
+    return {
+      name,
+      groups,
+      size,
+      away,
+      mayBeAway,
+    };
+  });
+}

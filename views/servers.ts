@@ -1,0 +1,79 @@
+import { GetCommand } from "@aws-sdk/lib-dynamodb";
+import type { ServerKind } from "../lambdas/clients/http/variables.ts";
+import type { FirstStartItem } from "../lambdas/contracts/first-start.ts";
+import { isInService } from "../lambdas/contracts/lifecycle.ts";
+import { SERVER_HEALTH_ITEM, ServerHealth } from "../lambdas/contracts/server-health.ts";
+import { PRODUCTS } from "../lambdas/contracts/snapshots.ts";
+import type { SweepReport } from "../lambdas/contracts/table.ts";
+import { counted } from "../lambdas/contracts/text.ts";
+import { formatTime, secondsBetween } from "../lambdas/contracts/time.ts";
+import { fromStored } from "../lambdas/engine/stored.ts";
+import type { TableConnection } from "./sources/table.ts";
+
+/**
+ * Each server's health in each product, as drain-server last saw it. It needs no route to the servers.
+ * @returns undefined for an attached cluster, and before the first check.
+ */
+export async function readServerHealth({
+  documents,
+  table,
+}: TableConnection): Promise<ServerHealth | undefined> {
+  const { Item } = await documents.send(
+    new GetCommand({ TableName: table, Key: SERVER_HEALTH_ITEM }),
+  );
+  return Item && fromStored(ServerHealth, Item);
+}
+
+/** Three checks are missing then. */
+const STALE_SECONDS = 210;
+
+/** Says so if the last check is too old to tell how the servers are now. */
+export function whyStale({ at }: ServerHealth, now: Date): string | undefined {
+  if (secondsBetween(at, now) <= STALE_SECONDS) return undefined;
+  return `drain-server has not checked the servers since ${formatTime(at)}`;
+}
+
+/** All that is wrong with a server: first with its machine, then with its agents. */
+export function problemsOf({ problem, agents }: ServerHealth["servers"][number]): string[] {
+  const all = [problem, ...PRODUCTS.map((product) => agents[product].problem)];
+  return [...new Set(all.filter((each) => each !== undefined))];
+}
+
+/** A sentence for each product without a leader, and for each server in service that has a problem. */
+export function serverProblems(health: ServerHealth, now: Date): string[] {
+  const stale = whyStale(health, now);
+  if (stale) return [stale];
+  const ofServers = health.servers.filter(isInService).flatMap((server) => {
+    const problems = problemsOf(server);
+    return problems.length > 0 ? [`server ${server.instanceId}: ${problems.join(", ")}`] : [];
+  });
+  return [...health.products.flatMap(({ why }) => why ?? []), ...ofServers];
+}
+
+/** What the function first-start is working on. */
+export function startTitle(start: FirstStartItem | undefined): string {
+  if (start?.restoring) return "The restore";
+  return start?.completedAt ? "The check of the servers" : "The first start";
+}
+
+export type Peers = NonNullable<SweepReport["servers"]>;
+
+export const KINDS = ["nomad", "consul", "vault"] as const satisfies ServerKind[];
+
+/** What servers answer that are reached, but have no leader. */
+export const NO_LEADER = /no cluster leader|active cluster node not found/i;
+
+export function quorumOf(peers: Peers): {
+  readonly text: string;
+  readonly tone: "ok" | "warn" | "bad";
+} {
+  const voters = peers.filter(({ voter }) => voter);
+  const healthy = voters.filter((peer) => peer.healthy).length;
+  const spare = healthy - (Math.floor(voters.length / 2) + 1);
+  const count = `${healthy} of ${counted(voters.length, "voter")} healthy`;
+  if (spare < 0) return { text: `${count}: no quorum`, tone: "bad" };
+  return {
+    text: `${count}, ${spare || "none"} may fail`,
+    tone: healthy < voters.length ? "warn" : "ok",
+  };
+}

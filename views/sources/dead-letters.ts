@@ -1,0 +1,73 @@
+import { LambdaClient, ListEventSourceMappingsCommand } from "@aws-sdk/client-lambda";
+import {
+  GetQueueAttributesCommand,
+  GetQueueUrlCommand,
+  ReceiveMessageCommand,
+  SQSClient,
+} from "@aws-sdk/client-sqs";
+import { type Config, functionsOf } from "../../lambdas/contracts/config/index.ts";
+import type { FunctionName } from "../../lambdas/contracts/functions.ts";
+
+/** A client that keeps to `AWS_ENDPOINT_URL`, whatever the URL of a queue is. */
+export const openSqs = () => new SQSClient({ useQueueUrlAsEndpoint: false });
+
+/** A function, and the ARN of the queue that starts it. */
+export interface FunctionQueue {
+  readonly of: FunctionName;
+  readonly arn: string;
+}
+
+/** The queues of all functions. Rules would not lead to them all: some are only started by other functions. */
+export async function findQueues(config: Config): Promise<FunctionQueue[]> {
+  const client = new LambdaClient({});
+  const queues: FunctionQueue[] = [];
+  // One after the other, since Lambda allows an account 15 such calls a second.
+  for (const of of functionsOf(config)) {
+    const list = new ListEventSourceMappingsCommand({ FunctionName: `${config.name}-${of}` });
+    const arn = (await client.send(list)).EventSourceMappings?.[0]?.EventSourceArn;
+    if (arn) queues.push({ of, arn });
+  }
+  return queues;
+}
+
+/** The dead-letter queue of a function's queue, and about how many messages it has. */
+export async function readDeadLetterQueue(sqs: SQSClient, queue: FunctionQueue) {
+  const { RedrivePolicy = "{}" } = await readQueue(sqs, queue.arn);
+  const arn = String(JSON.parse(RedrivePolicy).deadLetterTargetArn);
+  const { ApproximateNumberOfMessages: count } = await readQueue(sqs, arn);
+  return { arn, name: nameOf(arn), of: queue.of, count: Number(count) };
+}
+
+/** Up to ten messages of a dead-letter queue, the oldest of them first. They stay in the queue. */
+export async function peekDeadLetters(sqs: SQSClient, arn: string) {
+  const look = new ReceiveMessageCommand({
+    QueueUrl: await queueUrl(sqs, arn),
+    MaxNumberOfMessages: 10,
+    VisibilityTimeout: 0,
+    // Without a wait SQS asks only some of its servers, and often finds nothing in a short queue.
+    WaitTimeSeconds: 1,
+    MessageSystemAttributeNames: ["SentTimestamp"],
+  });
+  const { Messages = [] } = await sqs.send(look);
+  // A message that is not hidden can be in the answer twice.
+  return [...new Map(Messages.map((message) => [message.MessageId, message])).values()]
+    .map(({ Body: body = "", Attributes }) => ({
+      body,
+      sentAt: new Date(Number(Attributes?.SentTimestamp)),
+    }))
+    .sort((a, b) => a.sentAt.getTime() - b.sentAt.getTime());
+}
+
+async function queueUrl(sqs: SQSClient, arn: string): Promise<string | undefined> {
+  return (await sqs.send(new GetQueueUrlCommand({ QueueName: nameOf(arn) }))).QueueUrl;
+}
+
+async function readQueue(sqs: SQSClient, arn: string): Promise<Partial<Record<string, string>>> {
+  const QueueUrl = await queueUrl(sqs, arn);
+  const command = new GetQueueAttributesCommand({ QueueUrl, AttributeNames: ["All"] });
+  return (await sqs.send(command)).Attributes ?? {};
+}
+
+function nameOf(arn: string): string {
+  return arn.split(":").at(-1) ?? arn;
+}

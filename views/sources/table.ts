@@ -1,0 +1,295 @@
+import {
+  type DynamoDBDocumentClient,
+  GetCommand,
+  paginateQuery,
+  paginateScan,
+  type QueryCommandInput,
+  type QueryCommandOutput,
+  type ScanCommandInput,
+} from "@aws-sdk/lib-dynamodb";
+import * as z from "zod";
+import { nodeKey } from "../../lambdas/clients/aws/records.ts";
+import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
+import { FINISHED_WITHOUT_CODE, type Raw } from "../../lambdas/contracts/formats.ts";
+import { GroupName, NodeId, RunId } from "../../lambdas/contracts/ids.ts";
+import { ModeItem } from "../../lambdas/contracts/mode.ts";
+import { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import { RotationItem, WatchItem } from "../../lambdas/contracts/rotation-item.ts";
+import { RunItem } from "../../lambdas/contracts/run-item.ts";
+import {
+  CODES,
+  CONTROL_ITEM,
+  JOURNAL_SORT_KEY_END,
+  JOURNAL_SORT_KEY_PREFIX,
+  NODE_PARTITION_PREFIX,
+  NODE_RECORD_SORT_KEY,
+  ROTATIONS_PARTITION,
+  RUNS_PARTITION,
+  SWEEP_ITEM,
+  SweepReport,
+  TABLE,
+  UNFINISHED_PARTITIONS,
+  WATCH_ITEM,
+} from "../../lambdas/contracts/table.ts";
+import { redact } from "../../lambdas/contracts/text.ts";
+import { addSeconds, Instant, TIMINGS } from "../../lambdas/contracts/time.ts";
+import { allReadable, fromStored, reportingUnreadable } from "../../lambdas/engine/stored.ts";
+
+/** Drover's table and a client to read it with. */
+export interface TableConnection {
+  readonly table: string;
+  readonly documents: DynamoDBDocumentClient;
+  /** Tells the user about an unreadable item or a slow scan. */
+  readonly warn?: (text: string) => void;
+}
+
+/** A line is stored when its pass ends, which is at most a lease after its time. Clocks differ, too. */
+const OVERLAP_SECONDS = 2 * TIMINGS.leaseSeconds;
+
+/** Opens a journal. @returns reads the entries since the last call, at first all of them. */
+export function openJournal<Line>(
+  connection: TableConnection,
+  partition: string,
+  schema: z.ZodType<Line>,
+): () => Promise<Line[]> {
+  let from: string = JOURNAL_SORT_KEY_PREFIX;
+  const seen = new Set<string>();
+  return async () => {
+    const items = await query(connection, {
+      KeyConditionExpression: "#pk = :partition and #sk between :from and :to",
+      ExpressionAttributeNames: { "#pk": TABLE.partitionKey, "#sk": TABLE.sortKey },
+      ExpressionAttributeValues: {
+        ":partition": partition,
+        ":from": from,
+        ":to": JOURNAL_SORT_KEY_END,
+      },
+      ConsistentRead: true,
+    });
+    // Several functions write one journal, so a line can appear behind the latest one.
+    const latestAt = Instant.safeParse(items.at(-1)?.at).data;
+    if (latestAt) {
+      from = `${JOURNAL_SORT_KEY_PREFIX}${addSeconds(latestAt, -OVERLAP_SECONDS).toISOString()}`;
+    }
+    const news = items.filter((item) => !seen.has(item[TABLE.sortKey]));
+    for (const item of news) seen.add(item[TABLE.sortKey]);
+    return readable(connection, schema, news);
+  };
+}
+
+/**
+ * The records of nodes that Drover works on, oldest first. The index only gives their keys, since it
+ * lags behind; the records themselves are read consistently.
+ */
+export async function readUnfinished(connection: TableConnection): Promise<NodeItem[]> {
+  const { partitionKey, sortKey, unfinishedIndex, unfinishedPartitionKey } = TABLE;
+  const partitions = await Promise.all(
+    UNFINISHED_PARTITIONS.map((partition) =>
+      query(connection, {
+        IndexName: unfinishedIndex,
+        KeyConditionExpression: "#partition = :partition",
+        ExpressionAttributeNames: { "#partition": unfinishedPartitionKey },
+        ExpressionAttributeValues: { ":partition": partition },
+      }),
+    ),
+  );
+  const items = await Promise.all(
+    partitions
+      .flat()
+      .map((item) =>
+        readItem(connection, { [partitionKey]: item[partitionKey], [sortKey]: item[sortKey] }),
+      ),
+  );
+  return readable(
+    connection,
+    NodeItem,
+    items.filter((item) => item !== undefined),
+  )
+    .filter(({ finished }) => !finished)
+    .sort((a, b) => a.createdAt.getTime() - b.createdAt.getTime());
+}
+
+async function readItem({ documents, table }: TableConnection, key: Record<string, unknown>) {
+  const command = new GetCommand({ TableName: table, Key: key, ConsistentRead: true });
+  return (await documents.send(command)).Item;
+}
+
+/** The records of all rotations, by name. */
+export async function readRotations(connection: TableConnection): Promise<RotationItem[]> {
+  const items = await readPartition(connection, ROTATIONS_PARTITION);
+  return readable(connection, RotationItem, items);
+}
+
+/** The records of all runs, the latest last. */
+export async function readRuns(connection: TableConnection): Promise<RunItem[]> {
+  const items = await readPartition(connection, RUNS_PARTITION);
+  return readable(connection, RunItem, items)
+    .map(withSafeReason)
+    .sort((a, b) => a.askedAt.getTime() - b.askedAt.getTime());
+}
+
+/** The record of a run; undefined until run-runbook has taken it up. */
+export async function readRun(
+  connection: TableConnection,
+  id: string,
+): Promise<RunItem | undefined> {
+  const item = await readItem(connection, {
+    [TABLE.partitionKey]: RUNS_PARTITION,
+    [TABLE.sortKey]: id,
+  });
+  return item && withSafeReason(fromStored(RunItem, item));
+}
+
+/** Older versions stored a reason as it was sent. */
+function withSafeReason(run: RunItem): RunItem {
+  const { asked, stopped } = run;
+  return {
+    ...run,
+    ...(typeof asked?.why === "string" && { asked: { ...asked, why: redact(asked.why) } }),
+    ...(stopped && { stopped: { ...stopped, why: redact(stopped.why) } }),
+  };
+}
+
+/** The record of a node; undefined if Drover has not worked on it. */
+export async function readRecord(
+  connection: TableConnection,
+  id: NodeId,
+): Promise<NodeItem | undefined> {
+  const item = await readItem(connection, nodeKey(id));
+  return item && fromStored(NodeItem, item);
+}
+
+function readPartition(connection: TableConnection, partition: string) {
+  return query(connection, {
+    KeyConditionExpression: "#pk = :partition",
+    ExpressionAttributeNames: { "#pk": TABLE.partitionKey },
+    ExpressionAttributeValues: { ":partition": partition },
+    ConsistentRead: true,
+  });
+}
+
+/** The result of the last check of credentials that nobody rotates; undefined before the first. */
+export async function readWatch(connection: TableConnection): Promise<WatchItem | undefined> {
+  const item = await readItem(connection, WATCH_ITEM);
+  return item && fromStored(WatchItem, item);
+}
+
+/** The operating mode; undefined if nobody has ever set it. */
+export async function readMode(connection: TableConnection): Promise<ModeItem | undefined> {
+  const item = await readItem(connection, CONTROL_ITEM);
+  return item && fromStored(ModeItem, item);
+}
+
+/** What the last sweep tells about itself; undefined before the first. */
+export async function readSweepReport(
+  connection: TableConnection,
+): Promise<SweepReport | undefined> {
+  const item = await readItem(connection, SWEEP_ITEM);
+  return item && fromStored(z.object({ report: SweepReport.optional() }), item).report;
+}
+
+/** All node records, finished ones too. No index has them all, so this reads the whole table. */
+export async function readRecords(connection: TableConnection): Promise<NodeItem[]> {
+  const items = await scan(connection, {
+    FilterExpression: "#sk = :record and begins_with(#pk, :node)",
+    ExpressionAttributeNames: { "#pk": TABLE.partitionKey, "#sk": TABLE.sortKey },
+    ExpressionAttributeValues: { ":record": NODE_RECORD_SORT_KEY, ":node": NODE_PARTITION_PREFIX },
+  });
+  return readable(connection, NodeItem, items);
+}
+
+/** The last line of any journal. Those of dry runs name a run and a node. */
+const LastLine = z.object({
+  at: Instant,
+  outcome: z.string(),
+  why: z.string(),
+  nodeId: NodeId.optional(),
+  group: GroupName.optional(),
+  rotation: RotationName.optional(),
+  run: RunId.optional(),
+});
+
+/** How a piece of work has ended. */
+export interface End {
+  readonly at: Date;
+  readonly kind: "node" | "rotation" | "run";
+  readonly name: string;
+  /** The group of a node. */
+  readonly group?: GroupName;
+  readonly outcome: string;
+  readonly why: string;
+}
+
+/**
+ * All that has ended since then, the latest last. Records only know the latest work on a node, so this reads the
+ * journals, and with them the whole table. Work whose function died at its end can be listed twice.
+ */
+export async function readEnds(connection: TableConnection, since: Date): Promise<End[]> {
+  const items = await scan(connection, {
+    FilterExpression: "#sk between :from and :to and (#code = :code or begins_with(#text, :text))",
+    ExpressionAttributeNames: { "#sk": TABLE.sortKey, "#code": "code", "#text": "text" },
+    ExpressionAttributeValues: {
+      ":from": `${JOURNAL_SORT_KEY_PREFIX}${since.toISOString()}`,
+      ":to": JOURNAL_SORT_KEY_END,
+      ":code": CODES.finished,
+      ":text": FINISHED_WITHOUT_CODE,
+    },
+  });
+  return readable(connection, LastLine, items)
+    .flatMap(endOf)
+    .sort((a, b) => a.at.getTime() - b.at.getTime());
+}
+
+function endOf({
+  at,
+  outcome,
+  why,
+  nodeId,
+  group,
+  rotation,
+  run,
+}: z.output<typeof LastLine>): End[] {
+  if (nodeId && run) return [];
+  const how = { ...(group && { group }), outcome, why };
+  if (nodeId) return [{ at, kind: "node", name: nodeId, ...how }];
+  if (rotation) return [{ at, kind: "rotation", name: rotation, ...how }];
+  return run ? [{ at, kind: "run", name: run, ...how }] : [];
+}
+
+const PATIENCE_MILLISECONDS = 3_000;
+
+/** Reads page after page: several at once could take the capacity that Drover's functions need. */
+async function scan(
+  { documents, table, warn }: TableConnection,
+  input: Omit<ScanCommandInput, "TableName">,
+) {
+  const notice = setTimeout(() => warn?.(`reading all of table ${table} …`), PATIENCE_MILLISECONDS);
+  try {
+    return await itemsOf(paginateScan({ client: documents }, { TableName: table, ...input }));
+  } finally {
+    clearTimeout(notice);
+  }
+}
+
+function query({ documents, table }: TableConnection, input: Omit<QueryCommandInput, "TableName">) {
+  return itemsOf(paginateQuery({ client: documents }, { TableName: table, ...input }));
+}
+
+async function itemsOf(pages: AsyncIterable<Pick<QueryCommandOutput, "Items">>) {
+  return (await Array.fromAsync(pages)).flatMap(({ Items = [] }) => Items);
+}
+
+/** Each is reported once, however often a command polls. */
+const reported = new Set<string>();
+
+/** Reads a list of items. Those that can't be read are named in a warning, and left out. */
+function readable<Content>(
+  { warn }: TableConnection,
+  schema: z.ZodType<Content>,
+  items: readonly Raw[],
+): Content[] {
+  const report = ({ message }: Error) => {
+    if (!reported.has(message)) warn?.(`left out: ${message}`);
+    reported.add(message);
+  };
+  return reportingUnreadable(report, () => allReadable(schema, items));
+}

@@ -1,0 +1,210 @@
+import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
+import { CloudWatchClient, paginateDescribeAlarms } from "@aws-sdk/client-cloudwatch";
+import { EC2Client } from "@aws-sdk/client-ec2";
+import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
+import { createCompute } from "../../lambdas/clients/aws/ec2.ts";
+import { findOlder, findOutdated } from "../../lambdas/clients/aws/outdated.ts";
+import {
+  createFirstStartRecord,
+  createJobsRecord,
+  readNodeRecords,
+} from "../../lambdas/clients/aws/records.ts";
+import type { ServerKind, Variables } from "../../lambdas/clients/http/variables.ts";
+import { readRaft } from "../../lambdas/clients/raft.ts";
+import { instanceOf } from "../../lambdas/cluster/identity.ts";
+import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
+import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { isAlarmOf } from "../../lambdas/contracts/functions.ts";
+import { GroupName, NodeId } from "../../lambdas/contracts/ids.ts";
+import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import type { SweepReport } from "../../lambdas/contracts/table.ts";
+import { UserError } from "../errors.ts";
+import { readServerHealth } from "../servers.ts";
+import { openServices } from "../services.ts";
+import { readCapacity } from "../unplaced.ts";
+import { type FunctionQueue, findQueues, openSqs, readDeadLetterQueue } from "./dead-letters.ts";
+import { type NomadView, readConsul, readNomad } from "./nodes.ts";
+import { askServer } from "./servers.ts";
+import { polled, Source } from "./source.ts";
+import {
+  readMode,
+  readRecord,
+  readRotations,
+  readRuns,
+  readSweepReport,
+  readUnfinished,
+  readWatch,
+  type TableConnection,
+} from "./table.ts";
+
+/** The deployment that a console shows. */
+export interface Deployment {
+  readonly config: Config;
+  readonly table: TableConnection;
+  readonly bus: string;
+  /** Those that lead to Nomad, Consul and Vault. */
+  readonly variables: Variables;
+  readonly isLocal: boolean;
+  readonly mayAct: boolean;
+}
+
+/** A deployment with all that is known about it. All browsers share it. */
+export type Cluster = ReturnType<typeof watchCluster>;
+
+/** Polls the readers that the commands use. Each source fails by itself, since a user may lack one permission or one route. */
+export function watchCluster(deployment: Deployment) {
+  const { config, table, variables } = deployment;
+  const [autoScaling, ec2, cloudWatch, sqs] = [
+    new AutoScalingClient({}),
+    new EC2Client({}),
+    new CloudWatchClient({}),
+    openSqs(),
+  ];
+  /** The latest version of each node's record that any source has read. */
+  const records = new Map<NodeId, NodeItem>();
+  const remember = (record: NodeItem) => {
+    if (record.version >= (records.get(record.nodeId)?.version ?? 0))
+      records.set(record.nodeId, record);
+  };
+  const names = [
+    ...config.groups.map(({ name }) => name),
+    ...(config.cluster ? [serversGroup(config)] : []),
+  ];
+  const groups = polled("Auto Scaling", 5, () => listGroups(autoScaling, names));
+  const runs = polled("Runs", 5, () => readRuns(table));
+  const consul = new Source("Consul", 10, () => askServer("consul", variables, readConsul));
+  const nomad: Source<NomadView[]> = new Source("Nomad", 10, () =>
+    askServer("nomad", variables, async (http) => {
+      // A node stays on its instance, so Nomad is asked for that once.
+      const places = new Map(nomad.value?.map(({ id, instanceId }) => [id, instanceId]));
+      const nodes = await readNomad(http, new Set(places.keys()));
+      return nodes.map((node) => ({ instanceId: places.get(node.id), ...node }));
+    }),
+  );
+  let queues: FunctionQueue[] = [];
+
+  async function readWork() {
+    const open = await readUnfinished(table);
+    const ids = new Set(open.map(({ nodeId }) => nodeId));
+    const ended = [...records.values()].filter(
+      ({ nodeId, finished }) => !finished && !ids.has(nodeId),
+    );
+    await Promise.all(
+      ended.map(async ({ nodeId }) => {
+        const record = await readRecord(table, nodeId);
+        if (record) remember(record);
+        else records.delete(nodeId);
+      }),
+    );
+    open.forEach(remember);
+    if (ended.length > 0) nomad.expire();
+    return open;
+  }
+
+  async function lastGroups() {
+    await groups.refresh();
+    if (groups.value) return groups.value;
+    throw new UserError(groups.state.why);
+  }
+
+  // By their keys: `drover nodes` scans the whole table, which would cost too much every minute.
+  async function readOutcomes() {
+    const members = (await lastGroups()).flatMap(({ Instances = [] }) => Instances);
+    const agents = [...(nomad.value ?? []), ...(consul.value ?? [])];
+    const all = new Set([
+      ...members.map((each) => each.InstanceId),
+      ...agents.map(({ name }) => instanceOf({ name }) ?? name),
+    ]);
+    const ids = [...all].flatMap((id) => NodeId.safeParse(id).data ?? []);
+    const found = new Map<NodeId, NodeItem>();
+    for (const [id, record] of await readNodeRecords(table.documents, table.table, ids)) {
+      if (record !== "unreadable") found.set(id, record);
+    }
+    for (const [id, { finished }] of records) if (finished && !found.has(id)) records.delete(id);
+    found.forEach(remember);
+    return found;
+  }
+
+  async function readOutdated() {
+    const found = (await lastGroups()).map((group) => {
+      const name = GroupName.parse(group.AutoScalingGroupName);
+      const rollOfAll = runs.value?.find(
+        ({ finished, asked }) => !finished && asked?.group === name && asked.instances === "all",
+      );
+      return rollOfAll ? findOlder(ec2, name, rollOfAll.askedAt) : findOutdated(ec2, group);
+    });
+    return new Set<string>((await Promise.all(found)).flatMap((ids) => [...ids]));
+  }
+
+  async function readDeadLetters() {
+    if (queues.length === 0) queues = await findQueues(config);
+    if (queues.length === 0) throw new UserError(`no function of ${config.name} has a queue`);
+    return Promise.all(queues.map((queue) => readDeadLetterQueue(sqs, queue)));
+  }
+
+  async function readAlarms() {
+    if ("off" in config.alarms) return [];
+    const pages = paginateDescribeAlarms(
+      { client: cloudWatch },
+      { AlarmNamePrefix: `${config.name}-`, StateValue: "ALARM" },
+    );
+    return (await Array.fromAsync(pages))
+      .flatMap(({ MetricAlarms = [] }) => MetricAlarms)
+      .filter(({ AlarmName = "" }) => isAlarmOf(config.name, AlarmName));
+  }
+
+  const sources = {
+    groups,
+    nomad,
+    consul,
+    services: polled("Services", 15, openServices({ config, table: async () => table }, variables)),
+    work: polled("Nodes in progress", 2, readWork),
+    runs,
+    control: polled("Drover's state", 5, async () => ({
+      mode: await readMode(table),
+      sweep: await readSweepReport(table),
+      capacity: await readCapacity(table),
+      start:
+        config.cluster &&
+        (await createFirstStartRecord(table.documents, table.table).get("first-start")),
+      servers: config.cluster && (await readServerHealth(table)),
+      platform:
+        config.platform && (await createJobsRecord(table.documents, table.table).get("jobs")),
+    })),
+    rotations: polled("Rotations", 10, async () => ({
+      rotated: await readRotations(table),
+      watch: await readWatch(table),
+    })),
+    deadLetters: polled("Dead letters", 15, readDeadLetters),
+    alarms: polled("Alarms", 30, readAlarms),
+    outdated: polled("Launch templates", 15, readOutdated),
+    outcomes: polled("Outcomes", 60, readOutcomes),
+  };
+  // Apart from the others: few tokens may read this, which only the page of servers has to say.
+  const raftOf = (title: string, kind: ServerKind) =>
+    new Source(title, 10, () => askServer(kind, variables, (http) => readRaft(kind, http), "raft"));
+  const raft = {
+    nomad: raftOf("Nomad", "nomad"),
+    consul: raftOf("Consul", "consul"),
+    vault: raftOf("Vault", "vault"),
+  };
+  return {
+    ...deployment,
+    /** The groups of the clients and of the servers. */
+    groupNames: names,
+    raft,
+    sources,
+    records,
+    remember,
+    sqs,
+    compute: createCompute(ec2, { now: () => new Date() }),
+  };
+}
+
+/** The sweep runs inside the VPC, and sees Nomad's servers where a laptop does not. */
+export function sweepInstead(
+  { raft, sources }: Cluster,
+  kind: ServerKind,
+): SweepReport | undefined {
+  return kind === "nomad" && raft.nomad.state.why ? sources.control.value?.sweep : undefined;
+}

@@ -1,0 +1,116 @@
+import { createCapacityRecord } from "../lambdas/clients/aws/capacity.ts";
+import { createServicesRecord } from "../lambdas/clients/aws/services.ts";
+import {
+  CAPACITY_VALID_SECONDS,
+  type CapacityItem,
+  type WaitingJob,
+} from "../lambdas/contracts/capacity.ts";
+import { SERVICES_VALID_SECONDS } from "../lambdas/contracts/services.ts";
+import { redact } from "../lambdas/contracts/text.ts";
+import { secondsBetween } from "../lambdas/contracts/time.ts";
+import { ifUnreadable } from "../lambdas/engine/stored.ts";
+import { type Columns, formatDuration } from "./format.ts";
+import type { TableConnection } from "./sources/table.ts";
+
+/** The jobs that Nomad can't place, as `drover status` and the console show them. */
+export interface UnplacedJobs {
+  readonly rows: readonly UnplacedRow[];
+  /** Whether the list says something about the present. */
+  readonly isCurrent: boolean;
+  /** Why the list is old or incomplete. */
+  readonly note: string | undefined;
+}
+
+export type UnplacedRow = Readonly<
+  Record<"job" | "group" | "pool" | "count" | "age" | "why", string>
+>;
+
+export const UNPLACED_COLUMNS: Columns<UnplacedRow> = {
+  job: "job",
+  group: "group",
+  pool: "pool",
+  count: "unplaced",
+  age: "for",
+  why: "why",
+};
+
+/** What scale-pools found in its last pass; undefined before the first, or if a newer version wrote it. */
+export function readCapacity({
+  documents,
+  table,
+}: TableConnection): Promise<CapacityItem | undefined> {
+  return createCapacityRecord(documents, table).get("capacity").catch(ifUnreadable(undefined));
+}
+
+/** A row for each task group that waits. */
+export function unplacedJobs(item: CapacityItem | undefined, now: Date): UnplacedJobs {
+  const { jobs = [], moreJobs, checkedAt, waiting } = item ?? {};
+  const age = (time: Date): string => formatDuration(secondsBetween(time, now));
+  const isCurrent =
+    checkedAt !== undefined && secondsBetween(checkedAt, now) <= CAPACITY_VALID_SECONDS;
+  const asked = checkedAt
+    ? `last read Nomad's jobs ${age(checkedAt)} ago`
+    : "has not read Nomad's jobs";
+  const notes = [
+    !isCurrent && `Drover ${asked}${waiting ? `: ${waiting.why}` : ""}.`,
+    moreJobs && `${moreJobs} more jobs wait.`,
+  ];
+  return {
+    rows: jobs.map(({ namespace, jobId, taskGroup, nodePool, count, since, reason, detail }) => ({
+      job: `${namespace}/${jobId}`,
+      group: taskGroup,
+      pool: nodePool,
+      count: String(count),
+      age: age(since),
+      why: redact(`${reason}; ${detail}`),
+    })),
+    isCurrent,
+    note: notes.filter(Boolean).join(" ") || undefined,
+  };
+}
+
+/**
+ * The system jobs that no node takes. Nomad has no blocked evaluation for them, so only the list of services knows them,
+ * and not since when they wait: `since` is the time of that list.
+ */
+async function readUnplacedSystemJobs(
+  { documents, table }: TableConnection,
+  now: Date,
+): Promise<WaitingJob[]> {
+  const { list } =
+    (await createServicesRecord(documents, table).get("services").catch(ifUnreadable(undefined))) ??
+    {};
+  if (!list || secondsBetween(list.at, now) > SERVICES_VALID_SECONDS) return [];
+  return list.services.flatMap(({ namespace, jobId, group, nodePool, type, desired, problems }) => {
+    const unplaced = problems.find(({ code }) => code === "unplaced");
+    if (type !== "system" || desired > 0 || !unplaced) return [];
+    return {
+      namespace,
+      jobId,
+      taskGroup: group,
+      nodePool,
+      count: 1,
+      since: list.at,
+      reason: unplaced.text,
+      nodeHelps: "unknown",
+      detail: "Drover adds no node for a system job",
+      version: 0,
+      tried: [],
+      refusedBy: [],
+    };
+  });
+}
+
+/** The record of scale-pools, with those system jobs among its waiting jobs. */
+export async function readAllUnplaced(
+  connection: TableConnection,
+  now: Date,
+): Promise<CapacityItem | undefined> {
+  const [item, system] = await Promise.all([
+    readCapacity(connection),
+    readUnplacedSystemJobs(connection, now),
+  ]);
+  const isNew = ({ namespace, jobId }: WaitingJob): boolean =>
+    !item?.jobs.some((job) => job.namespace === namespace && job.jobId === jobId);
+  return item && { ...item, jobs: [...item.jobs, ...system.filter(isNew)] };
+}
