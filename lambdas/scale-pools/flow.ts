@@ -115,9 +115,8 @@ async function run(
   const whole = await reserving(SHRINK_SECONDS, () =>
     withServices(survey, scaler.ports.nomad),
   ).catch(asPortError);
-  const shrinking =
-    whole instanceof PortError ? undefined : await scaleIn(pass, scaleUps, doubt, whole);
-  const { unneeded, kept, restarted } = shrinking ?? pass.record;
+  const [cause, known] = whole instanceof PortError ? [whole.message, survey] : [doubt, whole];
+  const { unneeded, kept, restarted } = await scaleIn(pass, scaleUps, cause, known);
   pass.record = {
     ...pass.record,
     checkedAt: survey.now,
@@ -136,13 +135,12 @@ async function run(
     kept,
     restarted,
   };
-  const cause = whole instanceof PortError ? whole.message : doubt;
   const why = cause
     ? `no pool shrinks: ${cause}`
     : "Drover watches for jobs that Nomad can't place";
   return {
     step: "watch",
-    result: again(pauseSeconds(growth, shrinking?.unneeded ?? [], survey.now), why),
+    result: again(pauseSeconds(growth, unneeded, survey.now), why),
   };
 }
 

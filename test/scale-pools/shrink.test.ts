@@ -5,6 +5,7 @@ import { parseWritten } from "../../lambdas/contracts/config/index.ts";
 import { NodeId } from "../../lambdas/contracts/ids.ts";
 import { Hint } from "../../lambdas/contracts/messages.ts";
 import { parseYaml } from "../../lambdas/contracts/text-file.ts";
+import { PortError } from "../../lambdas/engine/ports/index.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";
 import { capacityOf, NODE, Scaling, type ScalingOptions } from "../helpers/scaling.ts";
@@ -221,6 +222,21 @@ it("gives a draining node work again when a job waits, instead of adding another
   await world.clock.advance(900);
   expect(world.members()).toEqual(world.instances);
   expect(world.decisions().join()).toContain("stays: a job or a drain waits");
+});
+
+it("calls no node unneeded while the jobs can't be read", async () => {
+  let isFailing = false;
+  const jobsOf = (nomad) => async (wanted) => {
+    if (isFailing && wanted.length > 0) throw new PortError("nomad", "unavailable", "no answer");
+    return nomad.jobs(wanted);
+  };
+  const world = await halfEmpty({
+    scalePorts: (ports) => ({ ...ports, nomad: { ...ports.nomad, jobs: jobsOf(ports.nomad) } }),
+  });
+  await world.until(() => capacityOf(world).unneeded.length > 0);
+  isFailing = true;
+  await world.clock.advance(70);
+  expect(capacityOf(world).unneeded).toEqual([]);
 });
 
 it("removes nothing while its pool is rolled", async () => {
