@@ -60,8 +60,8 @@ describe("requests that share one connection", () => {
       maxSockets: 1,
       now: Date.now,
     });
-    const get = (path: string) =>
-      http.send({ method: "GET", path }).then(
+    const get = (path: string, more = {}) =>
+      http.send({ method: "GET", path, ...more }).then(
         (answer) => answer?.status,
         (error) => error,
       );
@@ -82,6 +82,14 @@ describe("requests that share one connection", () => {
     await vi.runAllTimersAsync();
     expect(await all).toMatchObject(Array(3).fill({ kind: "unavailable" }));
     expect(sent).toEqual(["a"]);
+  });
+
+  it("are still sent after requests for clients that are down", async () => {
+    const { get } = serverThatTakes(3_000);
+    const checks = ["a", "b", "c"].map((path) => get(path, { onceWithinSeconds: 2 }));
+    const all = Promise.all([...checks, get("d")]);
+    await vi.runAllTimersAsync();
+    expect((await all).at(-1)).toBe(200);
   });
 
   it("end at their deadline, and leave the connection to others", async () => {

@@ -21,6 +21,8 @@ export class Connections {
   readonly #others = new Set<() => void>();
   #busy = 0;
   #answeredAt = Number.NEGATIVE_INFINITY;
+  /** Requests with a shorter timeout don't count: a healthy server passes those on to clients that may be down. */
+  #failedAt = Number.NEGATIVE_INFINITY;
 
   /** Clients that share a transport share its queue, with the options of the first client. */
   static of(transport: Transport, options: Options): Connections {
@@ -41,7 +43,8 @@ export class Connections {
     if (this.#busy < maxSockets) this.#busy++;
     else await this.#waitForConnection(name);
     try {
-      if (now() - Math.max(queuedAt, this.#answeredAt) >= requestTimeoutSeconds * 1_000) {
+      const since = Math.max(queuedAt, this.#answeredAt);
+      if (this.#failedAt >= since && now() - since >= requestTimeoutSeconds * 1_000) {
         const why = `no whole answer within ${requestTimeoutSeconds} s on any connection`;
         throw new NoAnswer(`${this.#transport.address}: ${why}`);
       }
@@ -70,7 +73,7 @@ export class Connections {
   }
 
   async #exchange(request: HttpRequest, timeout: number, name: string): Promise<HttpAnswer> {
-    const { system, now } = this.#options;
+    const { system, now, requestTimeoutSeconds } = this.#options;
     if (secondsLeft() < TIMER_SLACK_SECONDS) throw new OutOfTime(system, name);
     try {
       const limit = Math.min(timeout, Math.ceil(secondsLeft() * 1_000));
@@ -79,7 +82,9 @@ export class Connections {
       return answer;
     } catch (error) {
       const isCutOff = error instanceof NoAnswer && secondsLeft() < TIMER_SLACK_SECONDS;
-      throw isCutOff ? new OutOfTime(system, name) : error;
+      if (isCutOff) throw new OutOfTime(system, name);
+      if (timeout >= requestTimeoutSeconds * 1_000) this.#failedAt = now();
+      throw error;
     }
   }
 }
