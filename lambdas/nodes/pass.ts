@@ -19,6 +19,7 @@ import {
   waitFor,
 } from "../engine/engine.ts";
 import type { Allocation, ConsulNode, NomadNode } from "../engine/ports/cluster.ts";
+import { reserving } from "../engine/ports/deadline.ts";
 import {
   type JournalEntry,
   type Mode,
@@ -360,13 +361,16 @@ const CLUSTER: Readonly<Record<string, MetricName>> = {
 export async function attempt(step: Step, pass: Pass): Promise<StepResult> {
   pass.begin(step.name);
   try {
-    return await step.run(pass);
+    return await reserving(ON_ERROR_SECONDS, () => step.run(pass));
   } catch (error) {
     if (error instanceof ModeChanged) return again(1, error.message);
     if (!(error instanceof PortError)) throw error;
     return handleFailure(error, step, pass);
   }
 }
+
+/** A step that runs out of time leaves this much for the requests of its `onError`. */
+const ON_ERROR_SECONDS = 0.5;
 
 // An error never means that a node or an allocation does not exist. When AWS refuses a call, the deployment
 // is wrong: an alarm tells the operator, and after the deadline the message goes to the dead-letter queue.

@@ -7,6 +7,7 @@ import { countUnavailable, isNodeOf, isTaken } from "../disruption/budget.ts";
 import { hasForcedReason } from "../disruption/plan.ts";
 import { next } from "../engine/engine.ts";
 import type { Allocation, PooledNode } from "../engine/ports/cluster.ts";
+import { reserving } from "../engine/ports/deadline.ts";
 import { PortError, type SlotHolder } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import type { Obstacle } from "./obstacles.ts";
@@ -18,6 +19,8 @@ const AFTER_DEADLINE_SECONDS = 3_600;
 /** How often a waiting node asks for a slot. Many may wait, so the pauses get longer. */
 const PAUSE_SECONDS = { least: 15, most: 60 };
 const PAUSE_SHARE = 1 / 8;
+/** The time that a check leaves for releasing its slot. */
+const RELEASE_SECONDS = 1;
 
 /**
  * Notes in the record in which pool's budget a slot will be taken. It has to be stored first, so that the
@@ -103,7 +106,13 @@ async function reserve(
   });
   // Newcomers have seen the slot that this node already had.
   if (refusal || !isWaiting || held.length === before.length) return refusal;
-  return condition?.(await usage.neighbours(held));
+  try {
+    return await reserving(RELEASE_SECONDS, async () => condition?.(await usage.neighbours(held)));
+  } catch (error) {
+    // A node that could not be checked must not use up the budget.
+    await budget.release(pool, holder.nodeId);
+    throw error;
+  }
 }
 
 /** The pause before the next request for a slot. */

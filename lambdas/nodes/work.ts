@@ -234,7 +234,10 @@ async function decide(
   if (!isLeased(merged, clock.now())) return { kind: "take", record: merged };
   if (merged === stored) return { kind: "drop", why: "another pass is in progress" };
   const { nodeId, tick } = merged;
-  if (!isForcedDrain(merged) || !tick || !until) return { kind: "leave", record: merged };
+  // EC2 reports a change of state when the instance is already going down, so no drain is left to hurry.
+  const isUrgent =
+    isForcedDrain(merged) && !merged.intents.some(({ reason }) => reason === "state-change");
+  if (!isUrgent || !tick || !until) return { kind: "leave", record: merged };
   // The running pass takes up the new reason when it stores the record. If its function has died, its message is
   // delivered again too late for a Spot warning.
   const seconds = Math.ceil(secondsBetween(clock.now(), until));
