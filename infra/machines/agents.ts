@@ -258,7 +258,7 @@ const GC_LIMITS = {
 
 const RETRY_FOR_EVER = { attempts: 0, backoff: "250ms", max_backoff: "1m" };
 
-/** By default a template gives up after 12 failed requests, about five minutes, and Nomad then kills its task. */
+/** By default a template gives up after 12 failed requests, about five minutes, and its task is killed or goes stale. */
 const TEMPLATES = {
   // This is the default. Nomad's JSON parser reads a section that holds only objects as labels.
   block_query_wait: "5m",

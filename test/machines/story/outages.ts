@@ -10,7 +10,7 @@ import { addressOf, allocationOf, api, inService, on, run, until } from "./clust
 import { request, step, underRequests } from "./requests.ts";
 import { awaitReturn, awaitServices, inTask, spreadReplicas, submit } from "./services.ts";
 
-/** Templates with Nomad's default settings give up after five. */
+/** Templates with Nomad's default settings give up after five. relay's would then miss the deployment of hello. */
 const OUTAGE_MINUTES = Number(process.env.OUTAGE_MINUTES ?? 7);
 const PRODUCTS = ["nomad", "consul", "vault"];
 const READER = "reader.nomad.hcl";
