@@ -64,6 +64,8 @@ server:
   serve-expired-client-timeout: 1800
   serve-expired-reply-ttl: 1
   cache-min-ttl: 1
+  # Unbound before 1.19.3 can't serve an SRV answer whose address records expired first. A prefetch renews them together.
+  prefetch: yes
   # After an outage it would leave Consul alone for up to 15 minutes.
   infra-keep-probing: yes
   infra-cache-max-rtt: 3000

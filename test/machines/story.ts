@@ -5,6 +5,7 @@ import { faults } from "./story/faults.ts";
 import { jobFromElsewhere } from "./story/job-from-elsewhere.ts";
 import { lostServers, partition, stoppedServers } from "./story/outages.ts";
 import { replacements } from "./story/replacements.ts";
+import { resolver } from "./story/resolver.ts";
 import { reboots, restarts } from "./story/restarts.ts";
 import { services } from "./story/services.ts";
 
@@ -13,6 +14,7 @@ import { services } from "./story/services.ts";
 beforeAll(awaitCluster);
 
 describe("configuration", configuration);
+describe("the resolver", resolver);
 describe("services", services);
 describe("a job from elsewhere", jobFromElsewhere);
 describe("restarts", restarts);
