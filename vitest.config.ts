@@ -79,8 +79,6 @@ export default defineConfig({
       AWS_EC2_METADATA_DISABLED: "true",
       POWERTOOLS_LOG_LEVEL: "SILENT",
       POWERTOOLS_METRICS_DISABLED: "true",
-      // Or the bundler's allocator returns memory to the system and takes it again, which adds a third to its time.
-      MIMALLOC_PURGE_DELAY: "-1",
       // CloudFormation's own rules take ten times as long as all else that the CDK does.
       ...(!process.env.CI && { CDK_VALIDATION: "false" }),
     },

@@ -41,7 +41,12 @@ export function functionFolder(name: FunctionName): string {
   const draft = `${folder}-${randomUUID()}`;
   try {
     mkdirSync(draft);
-    execFileSync(process.execPath, [BUNDLER, `lambdas/${name}/index.ts`, draft], { stdio: "pipe" });
+    // Otherwise the bundler's allocator returns memory to the system and takes it again, which adds a third to its time.
+    const env = { ...process.env, MIMALLOC_PURGE_DELAY: "-1" };
+    execFileSync(process.execPath, [BUNDLER, `lambdas/${name}/index.ts`, draft], {
+      stdio: "pipe",
+      env,
+    });
     for (const path of FUNCTIONS[name].files)
       cpSync(join(ROOT, path), join(draft, path), { recursive: true });
     renameSync(draft, folder);

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { drover, history, wholeHistory } from "./world/cli.ts";
+import { awaitLine, drover, historyUntil, wholeHistory } from "./world/cli.ts";
 import { putToken } from "./world/secrets.ts";
 import { expectAllDone } from "./world/traces.ts";
 import { goodToken, startWorld, type World } from "./world/world.ts";
@@ -38,10 +38,7 @@ describe("an instance that leaves while Nomad is in trouble", () => {
 
   /** Waits until the journal has such a line. */
   async function toldOf(text: RegExp): Promise<void> {
-    const told = async () => (await history(LEAVING)).map((line) => line.text);
-    await expect
-      .poll(told, { timeout: 60_000, interval: 1_000 })
-      .toContainEqual(expect.stringMatching(text));
+    await historyUntil(LEAVING, text, 60);
   }
 });
 
@@ -188,21 +185,20 @@ describe("an instance at a hook whose event got lost", () => {
     await expect.poll(() => cluster.running(LEAVING).length, { timeout: 30_000 }).toBe(1);
 
     await world.terminate(LEAVING);
-    await expect
-      .poll(inWork, { timeout: FOUND_WITHIN_SECONDS * 1_000, interval: 1_000 })
-      .toMatchObject([
-        {
-          nodeId: LEAVING,
-          flow: "drain-client",
-          intents: [
-            {
-              reason: "terminate-hook",
-              found:
-                "it is Terminating:Wait and waits at hook drover-terminate, but its event did not arrive",
-            },
-          ],
-        },
-      ]);
+    await awaitLine(LEAVING, { flow: "drain-client" }, FOUND_WITHIN_SECONDS);
+    await expect.poll(inWork, { timeout: 30_000 }).toMatchObject([
+      {
+        nodeId: LEAVING,
+        flow: "drain-client",
+        intents: [
+          {
+            reason: "terminate-hook",
+            found:
+              "it is Terminating:Wait and waits at hook drover-terminate, but its event did not arrive",
+          },
+        ],
+      },
+    ]);
 
     const told = await wholeHistory(LEAVING);
     expect(told).toEqual(

@@ -16,6 +16,7 @@ export default defineConfig({
     sequence: { sequencer: SameOrder },
     testTimeout: 120_000,
     hookTimeout: 90_000,
+    expect: { poll: { interval: 250 } },
     // Of functions that run in the tests themselves.
     env: { POWERTOOLS_LOG_LEVEL: "SILENT", POWERTOOLS_METRICS_DISABLED: "true" },
   },

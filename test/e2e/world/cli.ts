@@ -4,8 +4,10 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { promisify } from "node:util";
 import { expect } from "vitest";
+import { connectTable } from "../../../cli/deployment.ts";
 import { ENVIRONMENT } from "../../../lambdas/contracts/names.ts";
 import { CODES, JournalItem } from "../../../lambdas/contracts/table.ts";
+import { openJournals } from "../../../views/sources/journals.ts";
 import { REPOSITORY } from "../machinery/processes.ts";
 import { program } from "../machinery/programs.ts";
 import { readSettings } from "../settings.ts";
@@ -46,25 +48,35 @@ export async function wholeHistory(instanceId: string): Promise<string[]> {
   return (await history(instanceId, "--follow")).map(({ text }) => text);
 }
 
-/** The texts of a node's journal once work has ended with this outcome; waits for that. */
-export async function historyUntilOutcome(id: string, outcome: string): Promise<string[]> {
-  await expect
-    .poll(() => history(id), { timeout: 120_000, interval: 1_000 })
-    .toContainEqual(expect.objectContaining({ code: CODES.finished, outcome }));
-  return (await history(id)).map(({ text }) => text);
+/** Waits until a node's work has ended with this outcome. */
+export function historyUntilOutcome(id: string, outcome: string): Promise<string[]> {
+  return awaitLine(id, { code: CODES.finished, outcome });
 }
 
-/** The same for a line that has no code. */
-export async function historyUntil(
+/** Waits for a line that has no code. */
+export function historyUntil(id: string, line: RegExp, timeoutSeconds?: number): Promise<string[]> {
+  return awaitLine(id, { text: expect.stringMatching(line) }, timeoutSeconds);
+}
+
+/**
+ * Polls the table itself: starting `drover` each second would take half a core.
+ * @returns the texts of the journal once it has a line with these fields.
+ */
+export async function awaitLine(
   id: string,
-  line: RegExp,
+  fields: object,
   timeoutSeconds = 120,
 ): Promise<string[]> {
-  const texts = async () => (await history(id)).map(({ text }) => text);
+  const [journal] = openJournals(connectTable(readSettings().table), id);
+  const lines = [];
+  async function readOn() {
+    lines.push(...(await journal.read()));
+    return lines;
+  }
   await expect
-    .poll(texts, { timeout: timeoutSeconds * 1_000, interval: 1_000 })
-    .toContainEqual(expect.stringMatching(line));
-  return texts();
+    .poll(readOn, { timeout: timeoutSeconds * 1_000, interval: 1_000 })
+    .toContainEqual(expect.objectContaining(fields));
+  return lines.map(({ text }) => text);
 }
 
 interface Ended {

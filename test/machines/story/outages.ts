@@ -11,7 +11,7 @@ import { request, step, underRequests } from "./requests.ts";
 import { awaitReturn, awaitServices, inTask, spreadReplicas, submit } from "./services.ts";
 
 /** Templates with Nomad's default settings give up after five. relay's would then miss the deployment of hello. */
-const OUTAGE_MINUTES = Number(process.env.OUTAGE_MINUTES ?? 7);
+const OUTAGE_MINUTES = Number(process.env.OUTAGE_MINUTES ?? 6);
 const PRODUCTS = ["nomad", "consul", "vault"];
 const READER = "reader.nomad.hcl";
 
