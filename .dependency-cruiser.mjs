@@ -1,10 +1,10 @@
-// Imports go one way: functions → runtime → clients → nodes, servers → disruption → cluster → engine → contracts.
+// Imports go one way: functions → runtime → core, and within core toward the engine and the contracts.
 // On the user's machine: cli, console → views → clients, cluster.
-const NOT_CONTRACTS = "^lambdas/(?!contracts/)";
+/** The libraries, from the lowest to the highest. */
+const CORE = ["contracts", "engine", "cluster", "disruption", "nodes|servers", "clients"];
 const OUTSIDE = "^(infra|local|bin|cli|console|views|test)/";
 /** A function's own folder; its name is the first group. */
-const ROOM =
-  "^lambdas/(?!contracts/|engine/|cluster/|disruption/|nodes/|servers/|clients/|runtime/)([^/]+)/";
+const FUNCTION = "^lambdas/(?!runtime/)([^/]+)/";
 /** What of it is connected to the world. */
 const CONNECTED = "^lambdas/[^/]+/(index[.]ts|connect[.]ts|clients/|kinds/)";
 const IMPURE =
@@ -28,78 +28,68 @@ export default {
       to: { couldNotResolve: true, pathNot: "^aws-lambda$" },
     },
     layer(
-      "contracts-know-nobody",
-      "^lambdas/contracts/",
-      `${NOT_CONTRACTS}|${OUTSIDE}`,
-      "Contracts are shared by everyone and know nobody.",
+      "core-knows-no-function",
+      "^core/",
+      `^lambdas/|${OUTSIDE}`,
+      "The libraries know nothing of the functions, the CLI, the stacks or the models that use them.",
+    ),
+    ...CORE.slice(0, -1).map((names, level) =>
+      layer(
+        `${names.replaceAll("|", "-and-")}-import-downwards`,
+        `^core/(${names})/`,
+        `^core/(?!(${CORE.slice(0, level + 1).join("|")})/)`,
+        "A library imports only itself and the libraries below it.",
+      ),
     ),
     layer(
-      "engine-sees-contracts",
-      "^lambdas/engine/",
-      `^lambdas/(?!engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
-      "The engine sees its ports and the contracts, nothing else.",
+      "rules-use-ports",
+      "^core/(?!contracts/|clients/)",
+      IMPURE,
+      "The engine and the rules use ports, which the clients implement.",
     ),
     layer(
-      "rules-see-engine",
-      "^lambdas/(cluster|disruption|nodes|servers)/",
-      `^lambdas/(?!cluster/|disruption/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}|${IMPURE}`,
-      "Rules that functions share use the engine's ports, like steps.",
-    ),
-    layer(
-      "cluster-sees-engine",
-      "^lambdas/cluster/",
-      "^lambdas/(disruption|nodes|servers)/",
-      "The picture of the cluster serves every function and the views, so it knows no pass and no decision.",
-    ),
-    layer(
-      "disruption-sees-cluster",
-      "^lambdas/disruption/",
-      "^lambdas/(nodes|servers)/",
-      "Disruption rules decide from data. What reads or writes through a pass belongs into nodes.",
-    ),
-    layer(
-      "clients-see-engine",
-      "^lambdas/clients/",
-      `^lambdas/(?!clients/|cluster/|disruption/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
-      "Clients implement the engine's ports.",
-    ),
-    layer(
-      "runtime-sees-clients",
+      "runtime-knows-no-function",
       "^lambdas/runtime/",
-      `^lambdas/(?!runtime/|clients/|cluster/|disruption/|nodes/|servers/|engine/|contracts/)|${OUTSIDE}`,
+      `${FUNCTION}|${OUTSIDE}`,
       "The runtime has what the handlers share, and knows no function.",
     ),
+    {
+      name: "only-models-and-tools-import-functions",
+      comment: "What the CLI, the views or the stacks need of a function belongs into core.",
+      severity: "error",
+      from: { pathNot: "^(lambdas|local|scripts|test)/" },
+      to: { path: "^lambdas/" },
+    },
     layer(
       "functions-see-no-one-outside",
-      ROOM,
+      FUNCTION,
       OUTSIDE,
       "Functions know nothing of those who deploy, run or test them.",
     ),
     {
       name: "functions-do-not-see-each-other",
-      comment:
-        "What two functions need belongs into the engine, the shared rules, the clients or the runtime.",
+      comment: "What two functions need belongs into core or the runtime.",
       severity: "error",
-      from: { path: ROOM },
-      to: { path: ROOM, pathNot: "^lambdas/$1/" },
+      from: { path: FUNCTION },
+      to: { path: FUNCTION, pathNot: "^lambdas/$1/" },
     },
     {
       name: "steps-use-ports",
       comment: "Only a function's index.ts, connect.ts, clients/ and kinds/ know real clients.",
       severity: "error",
-      from: { path: ROOM, pathNot: CONNECTED },
-      to: { path: `^lambdas/(clients|runtime)/|${CONNECTED}|${IMPURE}` },
+      from: { path: FUNCTION, pathNot: CONNECTED },
+      to: { path: `^core/clients/|^lambdas/runtime/|${CONNECTED}|${IMPURE}` },
     },
     layer(
       "infra-sees-contracts",
       "^infra/",
-      `${NOT_CONTRACTS}|^(local|views|test)/`,
+      "^core/(?!contracts/)|^(local|views|test)/",
       "Infrastructure shares only the contracts with the code it deploys.",
     ),
     layer(
       "cli-sees-contracts-and-clients",
       "^(bin|cli|console|views)/",
-      "^lambdas/(?!cluster/|contracts/|clients/|engine/stored[.]ts)|^test/",
+      "^core/(?!cluster/|contracts/|clients/|engine/stored[.]ts)",
       "The CLI asks servers, and reads stored items, as the functions do.",
     ),
     layer(

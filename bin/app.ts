@@ -1,7 +1,7 @@
 import { App } from "aws-cdk-lib";
 import { failWith } from "../cli/output.ts";
-import { readConfigFile } from "../lambdas/contracts/config/file.ts";
-import { ConfigError } from "../lambdas/contracts/config/index.ts";
+import { readConfigFile } from "../core/contracts/config/file.ts";
+import { ConfigError } from "../core/contracts/config/index.ts";
 
 async function main(): Promise<void> {
   const app = new App();

@@ -3,8 +3,8 @@ import {
   PutEventsCommand,
   type PutEventsRequestEntry,
 } from "@aws-sdk/client-eventbridge";
-import { EVENTS, kindOf } from "../lambdas/contracts/events.ts";
-import { replayEntry } from "../lambdas/contracts/replay.ts";
+import { EVENTS, kindOf } from "../core/contracts/events/events.ts";
+import { replayEntry } from "../core/contracts/events/replay.ts";
 import { UserError } from "../views/errors.ts";
 
 export type EventObject = Readonly<Record<string, unknown>>;

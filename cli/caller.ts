@@ -1,5 +1,5 @@
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
-import { signCallerIdentity } from "../lambdas/clients/vault/login.ts";
+import { signCallerIdentity } from "../core/clients/vault/login.ts";
 
 /** The ARN of whoever has the AWS credentials. @throws if there are none, or STS does not answer. */
 export async function readCaller(): Promise<string> {

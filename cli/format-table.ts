@@ -1,5 +1,5 @@
 import Table from "cli-table3";
-import { plain } from "../lambdas/contracts/text.ts";
+import { plain } from "../core/contracts/util/text.ts";
 import { type Columns, tabulate } from "../views/format.ts";
 
 /** A wider terminal is used in full. */

@@ -1,6 +1,6 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
-import { listGroups } from "../lambdas/clients/aws/auto-scaling.ts";
-import { serversGroup } from "../lambdas/contracts/config/cluster.ts";
+import { listGroups } from "../core/clients/aws/auto-scaling.ts";
+import { serversGroup } from "../core/contracts/config/cluster.ts";
 import { UserError } from "../views/errors.ts";
 import type { Deployment } from "./deployment.ts";
 

@@ -1,6 +1,6 @@
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
-import { signQuery } from "../lambdas/clients/aws/signed-query.ts";
-import { placeholderOperator } from "../lambdas/contracts/config/runbooks.ts";
+import { signQuery } from "../core/clients/aws/signed-query.ts";
+import { placeholderOperator } from "../core/contracts/config/runbooks.ts";
 import { UserError } from "../views/errors.ts";
 import { printError } from "./output.ts";
 

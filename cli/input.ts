@@ -1,8 +1,8 @@
 import { createInterface } from "node:readline/promises";
 import * as z from "zod";
-import { parseQuietly } from "../lambdas/clients/aws/secrets-manager.ts";
-import { readTextFile } from "../lambdas/contracts/text-file.ts";
-import { addSeconds, formatTime, secondsOf } from "../lambdas/contracts/time.ts";
+import { parseQuietly } from "../core/clients/aws/secrets-manager.ts";
+import { readTextFile } from "../core/contracts/util/text-file.ts";
+import { addSeconds, formatTime, secondsOf } from "../core/contracts/util/time.ts";
 import { UserError } from "../views/errors.ts";
 
 const TIME =

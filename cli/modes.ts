@@ -1,7 +1,7 @@
-import type { GroupName } from "../lambdas/contracts/ids.ts";
-import { type Mode, type ModeItem, modeOf } from "../lambdas/contracts/mode.ts";
-import { formatTime } from "../lambdas/contracts/time.ts";
-import { ifUnreadable } from "../lambdas/engine/stored.ts";
+import type { GroupName } from "../core/contracts/ids.ts";
+import { type Mode, type ModeItem, modeOf } from "../core/contracts/stored/mode.ts";
+import { formatTime } from "../core/contracts/util/time.ts";
+import { ifUnreadable } from "../core/engine/stored.ts";
 import { readMode, readSweepReport, type TableConnection } from "../views/sources/table.ts";
 import type { Deployment } from "./deployment.ts";
 

@@ -1,7 +1,7 @@
 import { styleText } from "node:util";
 import { CommanderError, InvalidArgumentError } from "commander";
-import { plain } from "../lambdas/contracts/text.ts";
-import { formatTime } from "../lambdas/contracts/time.ts";
+import { plain } from "../core/contracts/util/text.ts";
+import { formatTime } from "../core/contracts/util/time.ts";
 import { explain } from "../views/errors.ts";
 
 /** Prints a text without control characters, since names and messages of others are in it. Nothing else prints. */

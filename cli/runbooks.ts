@@ -1,14 +1,14 @@
 import { randomUUID } from "node:crypto";
 import * as z from "zod";
-import { RUNBOOK_SOURCE } from "../lambdas/contracts/names.ts";
 import {
   COMMON_FIELDS,
   type Runbook,
   type RunbookName,
   readAsked,
   runIdOf,
-} from "../lambdas/contracts/runbooks.ts";
-import { redact } from "../lambdas/contracts/text.ts";
+} from "../core/contracts/events/runbooks.ts";
+import { RUNBOOK_SOURCE } from "../core/contracts/names.ts";
+import { redact } from "../core/contracts/util/text.ts";
 import { UserError } from "../views/errors.ts";
 import { busEntry, putOnBus } from "./bus.ts";
 import { readCaller } from "./caller.ts";

@@ -1,4 +1,4 @@
-import { plain } from "../lambdas/contracts/text.ts";
+import { plain } from "../core/contracts/util/text.ts";
 import { wrap } from "./format-table.ts";
 
 /** A part of a screen. */

@@ -1,9 +1,9 @@
 import { setTimeout } from "node:timers/promises";
 import { type EC2Client, paginateDescribeInstances } from "@aws-sdk/client-ec2";
-import { createControl } from "../lambdas/clients/aws/records.ts";
-import { openAwsClient } from "../lambdas/clients/aws/sdk.ts";
-import { serversGroup } from "../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../lambdas/contracts/config/index.ts";
+import { createControl } from "../core/clients/aws/records.ts";
+import { openAwsClient } from "../core/clients/aws/sdk.ts";
+import { serversGroup } from "../core/contracts/config/cluster.ts";
+import type { Config } from "../core/contracts/config/index.ts";
 import { UserError } from "../views/errors.ts";
 import type { TableConnection } from "../views/sources/table.ts";
 

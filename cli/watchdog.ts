@@ -1,5 +1,5 @@
-import type { FunctionName } from "../lambdas/contracts/functions.ts";
-import type { WorkItem } from "../lambdas/contracts/table.ts";
+import type { FunctionName } from "../core/contracts/functions.ts";
+import type { WorkItem } from "../core/contracts/stored/table.ts";
 import { UserError } from "../views/errors.ts";
 
 /** A tick is due within four minutes, and the function's schedule replaces a lost tick within six more. */

@@ -1,6 +1,6 @@
 import { type App, Stack, Validations } from "aws-cdk-lib";
 import { AwsSolutionsChecks } from "cdk-nag";
-import type { Config } from "../lambdas/contracts/config/index.ts";
+import type { Config } from "../core/contracts/config/index.ts";
 import { DroverCluster } from "./constructs/cluster.ts";
 import type { CodeOptions } from "./constructs/function-code.ts";
 import { addAutomation, finishStack } from "./stacks/deployment.ts";

@@ -12,7 +12,7 @@ import {
   utimesSync,
 } from "node:fs";
 import { join, relative, resolve } from "node:path";
-import { FUNCTIONS, type FunctionName } from "../lambdas/contracts/functions.ts";
+import { FUNCTIONS, type FunctionName } from "../core/contracts/functions.ts";
 
 /** The checkout, or the package's `dist`. */
 const ROOT = resolve(import.meta.dirname, "..");
@@ -58,7 +58,7 @@ export function functionFolder(name: FunctionName): string {
 /** Creates the cache's folder for today's sources, and removes the folders that are no longer used. */
 function openCache(): string {
   const files = Object.values(FUNCTIONS).flatMap((entry) => entry.files);
-  const inputs = ["lambdas", "package-lock.json", "tsconfig.json", BUNDLER, ...files];
+  const inputs = ["core", "lambdas", "package-lock.json", "tsconfig.json", BUNDLER, ...files];
   const folder = join(CACHE, hashOf(inputs));
   mkdirSync(folder, { recursive: true });
   const now = new Date();

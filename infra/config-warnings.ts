@@ -3,13 +3,13 @@ import { join } from "node:path";
 import { _InstanceType } from "@aws-sdk/client-ec2";
 import { RegionInfo } from "aws-cdk-lib/region-info";
 import * as z from "zod";
-import { enclosingRange } from "../lambdas/contracts/config/cidr.ts";
-import type { ClusterConfig } from "../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../lambdas/contracts/config/index.ts";
-import { providersOf } from "../lambdas/contracts/config/logins.ts";
-import { addressWarnings, tokensAsNames } from "../lambdas/contracts/config/mistakes.ts";
-import { nodePoolOf, type Pool } from "../lambdas/contracts/config/pools.ts";
-import { nearest } from "../lambdas/contracts/nearest.ts";
+import { enclosingRange } from "../core/contracts/config/cidr.ts";
+import type { ClusterConfig } from "../core/contracts/config/cluster.ts";
+import type { Config } from "../core/contracts/config/index.ts";
+import { providersOf } from "../core/contracts/config/logins.ts";
+import { addressWarnings, tokensAsNames } from "../core/contracts/config/mistakes.ts";
+import { nodePoolOf, type Pool } from "../core/contracts/config/pools.ts";
+import { nearest } from "../core/contracts/util/nearest.ts";
 
 /** What is valid, and probably not what its author meant, as `field: the consequence`. */
 export function configWarnings(config: Config): string[] {

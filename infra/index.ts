@@ -1,12 +1,12 @@
 /** What `import … from "drover"` gives. docs/getting-started/constructs.md describes it. */
 
 import type * as z from "zod";
-import type * as outcomes from "../lambdas/contracts/outcomes.ts";
-import type { COMMON_FIELDS, RUNBOOKS, RunbookName } from "../lambdas/contracts/runbooks.ts";
+import type * as outcomes from "../core/contracts/events/outcomes.ts";
+import type { COMMON_FIELDS, RUNBOOKS, RunbookName } from "../core/contracts/events/runbooks.ts";
 
-export { readConfigFile } from "../lambdas/contracts/config/file.ts";
-export { type Config, ConfigError, type ConfigInput } from "../lambdas/contracts/config/index.ts";
-export type { FunctionName } from "../lambdas/contracts/functions.ts";
+export { readConfigFile } from "../core/contracts/config/file.ts";
+export { type Config, ConfigError, type ConfigInput } from "../core/contracts/config/index.ts";
+export type { FunctionName } from "../core/contracts/functions.ts";
 export {
   DroverAutomation,
   type DroverAutomationProps,

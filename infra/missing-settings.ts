@@ -1,5 +1,5 @@
-import type { Config } from "../lambdas/contracts/config/index.ts";
-import { placeholderOperator } from "../lambdas/contracts/config/runbooks.ts";
+import type { Config } from "../core/contracts/config/index.ts";
+import { placeholderOperator } from "../core/contracts/config/runbooks.ts";
 
 /** What a valid configuration leaves switched off for security, or too open: by field, a warning with the line to add. */
 export function missingSettings(config: Config): ReadonlyMap<string, string> {

@@ -21,8 +21,8 @@ import {
 } from "aws-cdk-lib";
 import { zipSync } from "fflate";
 import cdk from "../cdk.json" with { type: "json" };
-import { CONFIG_FILE_NAME } from "../lambdas/contracts/config/deployed.ts";
-import type { Config } from "../lambdas/contracts/config/index.ts";
+import { CONFIG_FILE_NAME } from "../core/contracts/config/deployed.ts";
+import type { Config } from "../core/contracts/config/index.ts";
 import { type BuildOptions, buildApp } from "./build-app.ts";
 
 /** `<function>-<hash of its content>.zip` */

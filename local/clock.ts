@@ -1,5 +1,5 @@
 import TinyQueue from "tinyqueue";
-import type { Clock } from "../lambdas/engine/ports/index.ts";
+import type { Clock } from "../core/engine/ports/index.ts";
 
 /** Takes a scheduled call back; calling it twice, or after the call was made, does nothing. */
 export type Cancel = () => void;

@@ -1,5 +1,5 @@
-import { accessorOf } from "../lambdas/clients/consul/index.ts";
-import { NodeId } from "../lambdas/contracts/ids.ts";
+import { accessorOf } from "../core/clients/consul/index.ts";
+import { NodeId } from "../core/contracts/ids.ts";
 import type { GroupInput, HookInput } from "./aws/auto-scaling/group.ts";
 import type { Ec2Instance } from "./aws/ec2/instances.ts";
 import { AwsModel, type AwsModelSettings } from "./aws/model.ts";

@@ -1,5 +1,5 @@
 import { text as readBody } from "node:stream/consumers";
-import type { HttpAnswer } from "../lambdas/clients/http/transport.ts";
+import type { HttpAnswer } from "../core/clients/http/transport.ts";
 import { type ServedFace, serveFace } from "./server-model.ts";
 
 /** A request to a model of Nomad or Consul that has arrived completely. */

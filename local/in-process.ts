@@ -3,21 +3,21 @@ import {
   createIntroductions,
   type IntroductionsConfig,
   type IntroductionsOptions,
-} from "../lambdas/clients/aws/parameter-store.ts";
-import { createConsul } from "../lambdas/clients/consul/index.ts";
+} from "../core/clients/aws/parameter-store.ts";
+import { createConsul } from "../core/clients/consul/index.ts";
 import {
   type HttpAnswer,
   NoAnswer,
   TooLong,
   type Transport,
-} from "../lambdas/clients/http/transport.ts";
-import type { ServerKind } from "../lambdas/clients/http/variables.ts";
-import { createNomad } from "../lambdas/clients/nomad/index.ts";
-import type { LoginMethod } from "../lambdas/clients/vault/login.ts";
-import { createVaultSession, type VaultSession } from "../lambdas/clients/vault/session.ts";
-import type { Introductions } from "../lambdas/engine/ports/aws.ts";
-import type { Consul, Nomad } from "../lambdas/engine/ports/cluster.ts";
-import type { Clock } from "../lambdas/engine/ports/index.ts";
+} from "../core/clients/http/transport.ts";
+import type { ServerKind } from "../core/clients/http/variables.ts";
+import { createNomad } from "../core/clients/nomad/index.ts";
+import type { LoginMethod } from "../core/clients/vault/login.ts";
+import { createVaultSession, type VaultSession } from "../core/clients/vault/session.ts";
+import type { Introductions } from "../core/cluster/ports/aws.ts";
+import type { Consul, Nomad } from "../core/cluster/ports/cluster.ts";
+import type { Clock } from "../core/engine/ports/index.ts";
 import {
   type AclSession,
   createConsulSession,

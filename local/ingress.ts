@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from "node:util";
-import { INGRESS_TIMINGS } from "../lambdas/contracts/config/ingress-and-metrics.ts";
+import { INGRESS_TIMINGS } from "../core/contracts/config/ingress-and-metrics.ts";
 import type { ModelCluster } from "./cluster.ts";
 import type { JobInput } from "./nomad/state.ts";
 

@@ -1,8 +1,8 @@
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import type { Context } from "aws-lambda";
-import type { FunctionName } from "../lambdas/contracts/functions.ts";
-import { timingsOf } from "../lambdas/contracts/time.ts";
-import type { Clock } from "../lambdas/engine/ports/index.ts";
+import type { FunctionName } from "../core/contracts/functions.ts";
+import { timingsOf } from "../core/contracts/util/time.ts";
+import type { Clock } from "../core/engine/ports/index.ts";
 import type { QueueHandler as Handler } from "../lambdas/runtime/handler.ts";
 import type { Cancel } from "./clock.ts";
 import type { Delays } from "./delays.ts";

@@ -1,9 +1,9 @@
-import { gatherCalls } from "../lambdas/clients/cache.ts";
-import { type HttpAnswer, NoAnswer, type Transport } from "../lambdas/clients/http/transport.ts";
-import type { ServerKind } from "../lambdas/clients/http/variables.ts";
-import type { Config } from "../lambdas/contracts/config/index.ts";
-import type { FunctionName } from "../lambdas/contracts/functions.ts";
-import type { Clock } from "../lambdas/engine/ports/index.ts";
+import { gatherCalls } from "../core/clients/cache.ts";
+import { type HttpAnswer, NoAnswer, type Transport } from "../core/clients/http/transport.ts";
+import type { ServerKind } from "../core/clients/http/variables.ts";
+import type { Config } from "../core/contracts/config/index.ts";
+import type { FunctionName } from "../core/contracts/functions.ts";
+import type { Clock } from "../core/engine/ports/index.ts";
 import type { Surroundings } from "../lambdas/runtime/compose.ts";
 import { within } from "../lambdas/runtime/handler.ts";
 import { asSdkError } from "./aws/clients.ts";

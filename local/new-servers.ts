@@ -10,8 +10,8 @@ import {
   type HttpRequest,
   NoAnswer,
   type Transport,
-} from "../lambdas/clients/http/transport.ts";
-import { type Product, SNAPSHOT_PATHS } from "../lambdas/contracts/snapshots.ts";
+} from "../core/clients/http/transport.ts";
+import { type Product, SNAPSHOT_PATHS } from "../core/contracts/stored/snapshots.ts";
 import { VirtualClock } from "./clock.ts";
 import { ConsulModel } from "./consul/model.ts";
 import { inProcessConsul, inProcessNomad, inProcessVault } from "./in-process.ts";

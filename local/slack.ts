@@ -1,5 +1,5 @@
 import * as z from "zod";
-import type { HttpAnswer, HttpRequest, Transport } from "../lambdas/clients/http/transport.ts";
+import type { HttpAnswer, HttpRequest, Transport } from "../core/clients/http/transport.ts";
 import type { ModelClock } from "./clock.ts";
 import { Listeners } from "./listeners.ts";
 

@@ -4,11 +4,11 @@ import { execFileSync } from "node:child_process";
 import { cpSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join, resolve } from "node:path";
 import { transformSync } from "rolldown/utils";
+import { FUNCTION_NAMES } from "../core/contracts/functions.ts";
 import { functionFolder } from "../infra/bundle.ts";
-import { FUNCTION_NAMES } from "../lambdas/contracts/functions.ts";
 
 /** Their TypeScript is compiled, and their other files are copied. */
-const SOURCES = ["cli", "console", "infra", "lambdas", "local", "views"];
+const SOURCES = ["cli", "console", "core", "infra", "lambdas", "local", "views"];
 const COPIED = ["cdk.json", "CHANGELOG.md", "docs", "examples", "jobs"];
 /** What Terraform leaves in a checkout from which it was run. The state has to stay out of a package. */
 const OF_TERRAFORM = /^\.terraform|\.tfstate|\.tfvars/;

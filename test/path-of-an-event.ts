@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import { Scenario } from "./helpers/scenario.ts";
 
 // docs/reference/architecture.md lists the files to read to follow a terminate event. This script plays a scale-in,
-// finds the files of lambdas/ that worked on it, and fails if the list names others or is too long.
+// finds the files of core/ and lambdas/ that worked on it, and fails if the list names others or is too long.
 // With --write it corrects the list.
 
 Object.assign(process.env, {
@@ -18,13 +18,13 @@ const MOST_FILES = 27;
 
 /** They only declare things, so that none of their functions runs: the rule, the handler, the steps. */
 const DECLARATIONS = [
-  "lambdas/contracts/events.ts",
+  "core/contracts/events/events.ts",
   "lambdas/drain-client/index.ts",
   "lambdas/drain-client/flow.ts",
 ];
 /** To follow the event, nobody has to know how configuration is read, items are encoded or requests to servers are made. */
 const LEFT_OUT =
-  /^lambdas\/(clients\/|contracts\/config\/|engine\/ports\/|runtime\/(compose|connect)\.ts|contracts\/(formats|codec)\.ts|engine\/stored\.ts)/;
+  /^core\/(clients\/|contracts\/config\/|\w+\/ports\/|contracts\/stored\/(formats|codec)\.ts|engine\/stored\.ts)|^lambdas\/runtime\/(compose|connect)\.ts/;
 /** A file of which less ran only found that it has nothing to do for this event. */
 const LEAST_CHARACTERS = 600;
 
@@ -50,7 +50,7 @@ async function filesThatRan(): Promise<string[]> {
         url.startsWith("file:") && charactersRun(functions) >= LEAST_CHARACTERS,
     )
     .map(({ url }) => fileURLToPath(url).slice(root.length))
-    .filter((file) => file.startsWith("lambdas/") && !LEFT_OUT.test(file));
+    .filter((file) => /^(core|lambdas)\//.test(file) && !LEFT_OUT.test(file));
 }
 
 /** Ranges lie within each other, and the innermost one says whether its text ran. */

@@ -1,11 +1,11 @@
+import { runbookOf } from "../core/contracts/events/runbooks.ts";
 import {
   isBlocked,
   needsChange,
   type RunItem,
   type RunLine,
-} from "../lambdas/contracts/run-item.ts";
-import { runbookOf } from "../lambdas/contracts/runbooks.ts";
-import { CODES, type PlannedMove } from "../lambdas/contracts/table.ts";
+} from "../core/contracts/stored/run-item.ts";
+import { CODES, type PlannedMove } from "../core/contracts/stored/table.ts";
 
 /** What a dry run on nodes has found. Each task group has one row, however many nodes it runs on. */
 export interface DryRunPlan {

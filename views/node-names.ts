@@ -1,6 +1,6 @@
-import type { Variables } from "../lambdas/clients/http/variables.ts";
-import { instanceOf } from "../lambdas/cluster/identity.ts";
-import { InstanceId } from "../lambdas/contracts/ids.ts";
+import type { Variables } from "../core/clients/http/variables.ts";
+import { instanceOf } from "../core/cluster/identity.ts";
+import { InstanceId } from "../core/contracts/ids.ts";
 import { explain, UserError } from "./errors.ts";
 import { answered } from "./sources/answer.ts";
 import { readNomad } from "./sources/nodes.ts";

@@ -1,7 +1,7 @@
-import { readScalingGroup } from "../lambdas/clients/aws/auto-scaling.ts";
-import { hasReached } from "../lambdas/cluster/phase.ts";
-import { nodesOf } from "../lambdas/contracts/config/groups.ts";
-import { isInService, isTerminating, lifecycleOf } from "../lambdas/contracts/lifecycle.ts";
+import { readScalingGroup } from "../core/clients/aws/auto-scaling.ts";
+import { hasReached } from "../core/cluster/phase.ts";
+import { nodesOf } from "../core/contracts/config/groups.ts";
+import { isInService, isTerminating, lifecycleOf } from "../core/contracts/lifecycle.ts";
 import { type ComparedNode, compareNodes, consulText } from "./nodes.ts";
 import type { Answer } from "./sources/answer.ts";
 import type { Cluster } from "./sources/watch.ts";

@@ -1,7 +1,7 @@
-import { instanceOf } from "../lambdas/cluster/identity.ts";
-import { InstanceId } from "../lambdas/contracts/ids.ts";
-import { isInService, isTerminating } from "../lambdas/contracts/lifecycle.ts";
-import type { NodeItem } from "../lambdas/contracts/node-item.ts";
+import { instanceOf } from "../core/cluster/identity.ts";
+import { InstanceId } from "../core/contracts/ids.ts";
+import { isInService, isTerminating } from "../core/contracts/lifecycle.ts";
+import type { NodeItem } from "../core/contracts/stored/node-item.ts";
 import { answered } from "./sources/answer.ts";
 import type { ConsulView, GroupInstance, NomadView, Sources } from "./sources/nodes.ts";
 

@@ -1,11 +1,11 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
-import { listGroups, readScalingGroup } from "../lambdas/clients/aws/auto-scaling.ts";
-import { findOutdated } from "../lambdas/clients/aws/outdated.ts";
-import type { Config } from "../lambdas/contracts/config/index.ts";
-import { isInService } from "../lambdas/contracts/lifecycle.ts";
-import type { RunItem } from "../lambdas/contracts/run-item.ts";
-import { counted, listed } from "../lambdas/contracts/text.ts";
+import { listGroups, readScalingGroup } from "../core/clients/aws/auto-scaling.ts";
+import { findOutdated } from "../core/clients/aws/outdated.ts";
+import type { Config } from "../core/contracts/config/index.ts";
+import { isInService } from "../core/contracts/lifecycle.ts";
+import type { RunItem } from "../core/contracts/stored/run-item.ts";
+import { counted, listed } from "../core/contracts/util/text.ts";
 
 /** The instances in service of a group that are not what it launches now. */
 export interface OutdatedNodes {

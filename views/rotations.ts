@@ -1,5 +1,9 @@
-import type { RotationItem, WatchedItem, WatchItem } from "../lambdas/contracts/rotation-item.ts";
-import { formatTime, secondsBetween } from "../lambdas/contracts/time.ts";
+import type {
+  RotationItem,
+  WatchedItem,
+  WatchItem,
+} from "../core/contracts/stored/rotation-item.ts";
+import { formatTime, secondsBetween } from "../core/contracts/util/time.ts";
 import { formatDuration } from "./format.ts";
 
 export type CredentialRow = Readonly<

@@ -1,7 +1,7 @@
-import { type RunItem, RunLine } from "../lambdas/contracts/run-item.ts";
-import { runProgress } from "../lambdas/contracts/run-progress.ts";
-import { CODES, runPartition, WRITTEN_DOWN_FIRST } from "../lambdas/contracts/table.ts";
-import { formatTime } from "../lambdas/contracts/time.ts";
+import { type RunItem, RunLine } from "../core/contracts/stored/run-item.ts";
+import { runProgress } from "../core/contracts/stored/run-progress.ts";
+import { CODES, runPartition, WRITTEN_DOWN_FIRST } from "../core/contracts/stored/table.ts";
+import { formatTime } from "../core/contracts/util/time.ts";
 import { type DryRunPlan, planOf } from "./dry-run-plan.ts";
 import { openJournal, type TableConnection } from "./sources/table.ts";
 

@@ -1,18 +1,18 @@
 import { GetCommand } from "@aws-sdk/lib-dynamodb";
-import type { ServerKind } from "../lambdas/clients/http/variables.ts";
-import type { FirstStartItem } from "../lambdas/contracts/first-start.ts";
-import { isInService } from "../lambdas/contracts/lifecycle.ts";
+import type { ServerKind } from "../core/clients/http/variables.ts";
+import { isInService } from "../core/contracts/lifecycle.ts";
+import type { FirstStartItem } from "../core/contracts/stored/first-start.ts";
 import {
   runningVersions,
   SERVER_HEALTH_ITEM,
   ServerHealth,
-} from "../lambdas/contracts/server-health.ts";
-import { PRODUCTS, TITLES } from "../lambdas/contracts/snapshots.ts";
-import type { SweepReport } from "../lambdas/contracts/table.ts";
-import { counted } from "../lambdas/contracts/text.ts";
-import { formatTime, secondsBetween } from "../lambdas/contracts/time.ts";
-import { distinctVersions } from "../lambdas/contracts/versions.ts";
-import { fromStored } from "../lambdas/engine/stored.ts";
+} from "../core/contracts/stored/server-health.ts";
+import { PRODUCTS, TITLES } from "../core/contracts/stored/snapshots.ts";
+import type { SweepReport } from "../core/contracts/stored/table.ts";
+import { counted } from "../core/contracts/util/text.ts";
+import { formatTime, secondsBetween } from "../core/contracts/util/time.ts";
+import { distinctVersions } from "../core/contracts/versions.ts";
+import { fromStored } from "../core/engine/stored.ts";
 import type { TableConnection } from "./sources/table.ts";
 
 /**

@@ -1,5 +1,5 @@
-import { readNodeRecords } from "../lambdas/clients/aws/records.ts";
-import type { ApiHttp } from "../lambdas/clients/http/api.ts";
+import { readNodeRecords } from "../core/clients/aws/records.ts";
+import type { ApiHttp } from "../core/clients/http/api.ts";
 import {
   type JobAllocation,
   type JobEvent,
@@ -7,12 +7,12 @@ import {
   readReservations,
   readVitals,
   type Vitals,
-} from "../lambdas/clients/nomad/job-details.ts";
-import { jobName } from "../lambdas/cluster/job-names.ts";
-import { NodeId } from "../lambdas/contracts/ids.ts";
-import type { NodeItem } from "../lambdas/contracts/node-item.ts";
-import type { ServiceRow } from "../lambdas/contracts/services.ts";
-import { oneLine } from "../lambdas/contracts/text.ts";
+} from "../core/clients/nomad/job-details.ts";
+import { jobName } from "../core/cluster/job-names.ts";
+import { NodeId } from "../core/contracts/ids.ts";
+import type { NodeItem } from "../core/contracts/stored/node-item.ts";
+import type { ServiceRow } from "../core/contracts/stored/services.ts";
+import { oneLine } from "../core/contracts/util/text.ts";
 import { readRuns, readUnfinished, type TableConnection } from "./sources/table.ts";
 
 export type JobRef = Pick<ServiceRow, "namespace" | "jobId">;

@@ -1,18 +1,18 @@
 import * as z from "zod";
-import { createServicesRecord } from "../lambdas/clients/aws/services.ts";
-import type { ApiHttp } from "../lambdas/clients/http/api.ts";
-import type { Variables } from "../lambdas/clients/http/variables.ts";
-import { createServicesReader } from "../lambdas/clients/nomad/services.ts";
-import type { Config } from "../lambdas/contracts/config/index.ts";
+import { createServicesRecord } from "../core/clients/aws/services.ts";
+import type { ApiHttp } from "../core/clients/http/api.ts";
+import type { Variables } from "../core/clients/http/variables.ts";
+import { createServicesReader } from "../core/clients/nomad/services.ts";
+import type { Config } from "../core/contracts/config/index.ts";
 import {
   hasFault,
   SERVICES_VALID_SECONDS,
   type ServiceList,
   type ServiceRow,
   type ServicesItem,
-} from "../lambdas/contracts/services.ts";
-import { counted } from "../lambdas/contracts/text.ts";
-import { secondsBetween } from "../lambdas/contracts/time.ts";
+} from "../core/contracts/stored/services.ts";
+import { counted } from "../core/contracts/util/text.ts";
+import { secondsBetween } from "../core/contracts/util/time.ts";
 import { UserError } from "./errors.ts";
 import { formatDuration } from "./format.ts";
 import { type Answer, answered, ask, whyUnanswered } from "./sources/answer.ts";

@@ -1,5 +1,5 @@
-import type { SweepReport } from "../lambdas/contracts/table.ts";
-import { secondsBetween } from "../lambdas/contracts/time.ts";
+import type { SweepReport } from "../core/contracts/stored/table.ts";
+import { secondsBetween } from "../core/contracts/util/time.ts";
 import { formatDuration } from "./format.ts";
 
 /** A sweep begins every minute. */

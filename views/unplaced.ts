@@ -1,14 +1,14 @@
-import { createCapacityRecord } from "../lambdas/clients/aws/capacity.ts";
-import { createServicesRecord } from "../lambdas/clients/aws/services.ts";
+import { createCapacityRecord } from "../core/clients/aws/capacity.ts";
+import { createServicesRecord } from "../core/clients/aws/services.ts";
 import {
   CAPACITY_VALID_SECONDS,
   type CapacityItem,
   type WaitingJob,
-} from "../lambdas/contracts/capacity.ts";
-import { SERVICES_VALID_SECONDS } from "../lambdas/contracts/services.ts";
-import { redact } from "../lambdas/contracts/text.ts";
-import { secondsBetween } from "../lambdas/contracts/time.ts";
-import { ifUnreadable } from "../lambdas/engine/stored.ts";
+} from "../core/contracts/stored/capacity.ts";
+import { SERVICES_VALID_SECONDS } from "../core/contracts/stored/services.ts";
+import { redact } from "../core/contracts/util/text.ts";
+import { secondsBetween } from "../core/contracts/util/time.ts";
+import { ifUnreadable } from "../core/engine/stored.ts";
 import { type Columns, formatDuration } from "./format.ts";
 import type { TableConnection } from "./sources/table.ts";
 

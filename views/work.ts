@@ -1,7 +1,7 @@
-import { hasReached } from "../lambdas/cluster/phase.ts";
-import { BY_CHOICE, type NodeItem } from "../lambdas/contracts/node-item.ts";
-import type { WorkItem } from "../lambdas/contracts/table.ts";
-import { formatTime, secondsBetween } from "../lambdas/contracts/time.ts";
+import { hasReached } from "../core/cluster/phase.ts";
+import { BY_CHOICE, type NodeItem } from "../core/contracts/stored/node-item.ts";
+import type { WorkItem } from "../core/contracts/stored/table.ts";
+import { formatTime, secondsBetween } from "../core/contracts/util/time.ts";
 import { formatDuration } from "./format.ts";
 import type { Work } from "./types.ts";
 

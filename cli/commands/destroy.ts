@@ -1,6 +1,6 @@
 import { Command } from "commander";
-import { hasFinalSnapshots } from "../../lambdas/contracts/config/disruption.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
 import { UserError } from "../../views/errors.ts";
 import { checkAccount, configOption, findConfigured, withConfig } from "../deployment.ts";
 import {

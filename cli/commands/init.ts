@@ -19,15 +19,15 @@ import {
 } from "@aws-sdk/client-secrets-manager";
 import { Command, Option } from "commander";
 import { Document } from "yaml";
-import { describeHooks } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { Address } from "../../lambdas/contracts/config/fields.ts";
-import { type ConfigInput, parseConfig } from "../../lambdas/contracts/config/index.ts";
+import { describeHooks } from "../../core/clients/aws/auto-scaling.ts";
+import { Address } from "../../core/contracts/config/fields.ts";
+import { type ConfigInput, parseConfig } from "../../core/contracts/config/index.ts";
 import {
   addressWarnings,
   mistakesIn,
   tokensAsNames,
-} from "../../lambdas/contracts/config/mistakes.ts";
-import { HOOKS } from "../../lambdas/contracts/names.ts";
+} from "../../core/contracts/config/mistakes.ts";
+import { HOOKS } from "../../core/contracts/names.ts";
 import { UserError } from "../../views/errors.ts";
 import { readCaller } from "../caller.ts";
 import { DEFAULT_FILE, withConfig } from "../deployment.ts";

@@ -1,7 +1,7 @@
 import { Command } from "commander";
-import { createJobsRecord } from "../../lambdas/clients/aws/records.ts";
-import { JOB_STATES } from "../../lambdas/contracts/jobs.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { createJobsRecord } from "../../core/clients/aws/records.ts";
+import { JOB_STATES } from "../../core/contracts/stored/jobs.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
 import { formatDuration } from "../../views/format.ts";
 import type { Access } from "../deployment.ts";

@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { Command, InvalidArgumentError } from "commander";
-import type { ServerKind } from "../../lambdas/clients/http/variables.ts";
+import type { ServerKind } from "../../core/clients/http/variables.ts";
 import type { LocalConfig } from "../../local/stack/config.ts";
 import type { RealServers } from "../../local/stack/real-servers.ts";
 import type { LocalStack } from "../../local/stack/stack.ts";

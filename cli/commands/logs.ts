@@ -4,12 +4,12 @@ import { CloudWatchLogsClient, paginateFilterLogEvents } from "@aws-sdk/client-c
 import { GetObjectCommand, paginateListObjectsV2, S3Client } from "@aws-sdk/client-s3";
 import { Command } from "commander";
 import * as z from "zod";
-import { parseQuietly } from "../../lambdas/clients/aws/secrets-manager.ts";
-import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
-import { type JobAllocation, readLog } from "../../lambdas/clients/nomad/job-details.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { logBucketName, logGroupName } from "../../lambdas/contracts/config/platform-parts.ts";
-import { addSeconds, formatTime } from "../../lambdas/contracts/time.ts";
+import { parseQuietly } from "../../core/clients/aws/secrets-manager.ts";
+import type { ApiHttp } from "../../core/clients/http/api.ts";
+import { type JobAllocation, readLog } from "../../core/clients/nomad/job-details.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { logBucketName, logGroupName } from "../../core/contracts/config/platform-parts.ts";
+import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { ask } from "../../views/sources/answer.ts";
 import {

@@ -1,9 +1,9 @@
 import { Argument, Command } from "commander";
-import { createControl } from "../../lambdas/clients/aws/records.ts";
-import { GroupName } from "../../lambdas/contracts/ids.ts";
-import { DEFAULT_PAUSE, MODES, modeOf } from "../../lambdas/contracts/mode.ts";
-import { type AskedBy, readAsked } from "../../lambdas/contracts/runbooks.ts";
-import { addSeconds, secondsOf } from "../../lambdas/contracts/time.ts";
+import { createControl } from "../../core/clients/aws/records.ts";
+import { type AskedBy, readAsked } from "../../core/contracts/events/runbooks.ts";
+import { GroupName } from "../../core/contracts/ids.ts";
+import { DEFAULT_PAUSE, MODES, modeOf } from "../../core/contracts/stored/mode.ts";
+import { addSeconds, secondsOf } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
 import {
   busOption,

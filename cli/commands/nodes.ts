@@ -1,6 +1,6 @@
 import { Command } from "commander";
-import type { Variables } from "../../lambdas/clients/http/variables.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
+import type { Variables } from "../../core/clients/http/variables.ts";
+import { ENVIRONMENT } from "../../core/contracts/names.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { type ComparedNode, type Comparison, compareNodes, consulText } from "../../views/nodes.ts";
 import { type Answer, answered, ask, notAsked } from "../../views/sources/answer.ts";

@@ -1,6 +1,6 @@
 import { Command } from "commander";
-import { NEWS, type News } from "../../lambdas/contracts/news.ts";
-import { formatTime } from "../../lambdas/contracts/time.ts";
+import { NEWS, type News } from "../../core/contracts/events/news.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
 import { type End, readEnds } from "../../views/sources/table.ts";
 import {
   configOption,

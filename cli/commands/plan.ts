@@ -1,7 +1,7 @@
 import { join } from "node:path";
 import { Command } from "commander";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
 import { UserError } from "../../views/errors.ts";
 import { readStacks, readWarnings, type Stack, synthesize } from "../deploy/assembly.ts";
 import { checkAccount, configOption, findConfigured } from "../deployment.ts";

@@ -2,16 +2,16 @@ import { randomUUID } from "node:crypto";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { Command } from "commander";
-import { pastedCharacter } from "../../lambdas/contracts/config/locate.ts";
-import { EVENT_ENTRIES, EVENTS, type EventEntry } from "../../lambdas/contracts/events.ts";
+import { pastedCharacter } from "../../core/contracts/config/locate.ts";
+import { EVENT_ENTRIES, EVENTS, type EventEntry } from "../../core/contracts/events/events.ts";
 import {
   type EventMessage,
   type Message,
   parseMessage,
   UnparsableMessage,
-} from "../../lambdas/contracts/messages.ts";
-import { readAsked } from "../../lambdas/contracts/runbooks.ts";
-import { nameOf, readTextFile, withinLimits } from "../../lambdas/contracts/text-file.ts";
+} from "../../core/contracts/events/messages.ts";
+import { readAsked } from "../../core/contracts/events/runbooks.ts";
+import { nameOf, readTextFile, withinLimits } from "../../core/contracts/util/text-file.ts";
 import { UserError } from "../../views/errors.ts";
 import { busEntry, type EventObject, putOnBus } from "../bus.ts";
 import { busOption, configOption, type DeploymentOptions, findDeployment } from "../deployment.ts";

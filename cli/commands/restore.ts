@@ -2,22 +2,22 @@ import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client, TerminateInstancesCommand } from "@aws-sdk/client-ec2";
 import { S3Client } from "@aws-sdk/client-s3";
 import { Command, Option } from "commander";
-import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { createFinalSnapshots } from "../../lambdas/clients/aws/final-snapshots.ts";
-import { createFirstStartRecord } from "../../lambdas/clients/aws/records.ts";
-import { SnapshotStore } from "../../lambdas/clients/aws/snapshots.ts";
-import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { InstanceId } from "../../lambdas/contracts/ids.ts";
+import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { createFinalSnapshots } from "../../core/clients/aws/final-snapshots.ts";
+import { createFirstStartRecord } from "../../core/clients/aws/records.ts";
+import { SnapshotStore } from "../../core/clients/aws/snapshots.ts";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
 import {
   PRODUCTS,
   type Snapshot,
   snapshotBucket,
   TITLES,
   whyAgesDiffer,
-} from "../../lambdas/contracts/snapshots.ts";
-import { addSeconds, formatTime, secondsBetween } from "../../lambdas/contracts/time.ts";
-import { readVersionsTag, whyNotRestore } from "../../lambdas/contracts/versions.ts";
+} from "../../core/contracts/stored/snapshots.ts";
+import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { readVersionsTag, whyNotRestore } from "../../core/contracts/versions.ts";
 import { isPortError, UserError } from "../../views/errors.ts";
 import { formatDuration } from "../../views/format.ts";
 import { readServerHealth, whyMajorityLost } from "../../views/servers.ts";

@@ -1,6 +1,6 @@
 import { Command } from "commander";
-import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../lambdas/contracts/names.ts";
-import { type RotationItem, whyNotRequested } from "../../lambdas/contracts/rotation-item.ts";
+import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../core/contracts/names.ts";
+import { type RotationItem, whyNotRequested } from "../../core/contracts/stored/rotation-item.ts";
 import { UserError } from "../../views/errors.ts";
 import { type Journal, REFUSED_STEP, rotationJournal } from "../../views/sources/journals.ts";
 import { readRotations, type TableConnection } from "../../views/sources/table.ts";

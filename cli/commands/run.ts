@@ -4,7 +4,7 @@ import {
   RUNBOOKS,
   type Runbook,
   type RunbookName,
-} from "../../lambdas/contracts/runbooks.ts";
+} from "../../core/contracts/events/runbooks.ts";
 import { UserError } from "../../views/errors.ts";
 import { instanceIdOf } from "../../views/node-names.ts";
 import {

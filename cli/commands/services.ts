@@ -1,8 +1,8 @@
 import { Command } from "commander";
-import { jobName } from "../../lambdas/cluster/job-names.ts";
-import type { ServiceRow } from "../../lambdas/contracts/services.ts";
-import { listed, plain } from "../../lambdas/contracts/text.ts";
-import { formatTime } from "../../lambdas/contracts/time.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import type { ServiceRow } from "../../core/contracts/stored/services.ts";
+import { listed, plain } from "../../core/contracts/util/text.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
 import {
   checksOf,

@@ -1,8 +1,8 @@
 import { HeadObjectCommand, NotFound, PutObjectCommand, S3Client } from "@aws-sdk/client-s3";
 import { GetParametersCommand, PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
 import { Command } from "commander";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { UserError } from "../../views/errors.ts";
 import { configOption, type DeploymentOptions, findConfigured, withConfig } from "../deployment.ts";
 import { downloadVerified, releaseKey } from "../download.ts";

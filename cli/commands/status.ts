@@ -1,10 +1,10 @@
 import { Command } from "commander";
-import { readDataWarnings } from "../../lambdas/clients/aws/local-data.ts";
-import { createFirstStartRecord } from "../../lambdas/clients/aws/records.ts";
-import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
-import { CODES } from "../../lambdas/contracts/table.ts";
-import { plain } from "../../lambdas/contracts/text.ts";
-import { formatTime } from "../../lambdas/contracts/time.ts";
+import { readDataWarnings } from "../../core/clients/aws/local-data.ts";
+import { createFirstStartRecord } from "../../core/clients/aws/records.ts";
+import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
+import { plain } from "../../core/contracts/util/text.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
 import { explain } from "../../views/errors.ts";
 import type { Columns } from "../../views/format.ts";
 import { outdatedLines, readOutdated } from "../../views/outdated.ts";

@@ -1,7 +1,7 @@
 import { Command, InvalidArgumentError } from "commander";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { nodePoolsOf } from "../../lambdas/contracts/config/platform.ts";
-import { Duration } from "../../lambdas/contracts/time.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { nodePoolsOf } from "../../core/contracts/config/platform.ts";
+import { Duration } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
 import {
   busOption,

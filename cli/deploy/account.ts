@@ -2,9 +2,9 @@ import { type _InstanceType, DescribeInstanceTypesCommand, EC2Client } from "@aw
 import { CreateServiceLinkedRoleCommand, IAMClient } from "@aws-sdk/client-iam";
 import { GetAccountSettingsCommand, LambdaClient } from "@aws-sdk/client-lambda";
 import { GetServiceQuotaCommand, ServiceQuotasClient } from "@aws-sdk/client-service-quotas";
-import type { ClusterConfig } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import type { Pool } from "../../lambdas/contracts/config/pools.ts";
+import type { ClusterConfig } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { Pool } from "../../core/contracts/config/pools.ts";
 import { UserError } from "../../views/errors.ts";
 import { printError } from "../output.ts";
 import { property, resourcesOf, type Stack } from "./assembly.ts";

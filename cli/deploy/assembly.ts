@@ -1,8 +1,8 @@
 import { existsSync, globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
-import { CONFIG_FILE_NAME } from "../../lambdas/contracts/config/deployed.ts";
-import { type Config, parseConfig } from "../../lambdas/contracts/config/index.ts";
+import { CONFIG_FILE_NAME } from "../../core/contracts/config/deployed.ts";
+import { type Config, parseConfig } from "../../core/contracts/config/index.ts";
 import { UserError } from "../../views/errors.ts";
 import type { Toolkit } from "../toolkit.ts";
 

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
-import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { createJobsRecord } from "../../lambdas/clients/aws/records.ts";
-import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { createJobsRecord } from "../../core/clients/aws/records.ts";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
 import { UserError } from "../../views/errors.ts";
 import { readOutdatedOf } from "../../views/outdated.ts";
 import { readRuns } from "../../views/sources/table.ts";

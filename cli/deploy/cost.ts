@@ -1,6 +1,6 @@
-import { type Config, functionsOf } from "../../lambdas/contracts/config/index.ts";
-import { FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
-import { METRICS, type MetricName } from "../../lambdas/contracts/names.ts";
+import { type Config, functionsOf } from "../../core/contracts/config/index.ts";
+import { FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
+import { METRICS, type MetricName } from "../../core/contracts/names.ts";
 import { property, type Resource, resourcesOf, type StackTemplate } from "./assembly.ts";
 import { HOURS_A_MONTH, instancePrice, PRICES } from "./prices.ts";
 import { createdSecrets } from "./retained.ts";

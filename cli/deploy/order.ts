@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from "node:util";
-import { isServersGroup, serversGroup } from "../../lambdas/contracts/config/cluster.ts";
+import { isServersGroup, serversGroup } from "../../core/contracts/config/cluster.ts";
 import type { Plan } from "../plan/plan.ts";
 import type { Step } from "../steps.ts";
 import { checkQuotas, createServiceLinkedRole } from "./account.ts";

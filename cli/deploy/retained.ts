@@ -1,7 +1,7 @@
-import { hasFinalSnapshots } from "../../lambdas/contracts/config/disruption.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
-import { counted } from "../../lambdas/contracts/text.ts";
+import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
+import { counted } from "../../core/contracts/util/text.ts";
 import { STATEFUL } from "../plan/resources.ts";
 import { property, resourcesOf, type Stack } from "./assembly.ts";
 

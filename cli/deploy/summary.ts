@@ -1,6 +1,6 @@
-import { hasFinalSnapshots } from "../../lambdas/contracts/config/disruption.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { counted } from "../../lambdas/contracts/text.ts";
+import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { counted } from "../../core/contracts/util/text.ts";
 import { resourcesOf, type Stack } from "./assembly.ts";
 import { type CostItem, estimateCost, totalOf } from "./cost.ts";
 import { PRICES } from "./prices.ts";

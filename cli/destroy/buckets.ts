@@ -8,8 +8,8 @@ import {
   type ObjectIdentifier,
   S3Client,
 } from "@aws-sdk/client-s3";
-import { counted } from "../../lambdas/contracts/text.ts";
-import { formatTime } from "../../lambdas/contracts/time.ts";
+import { counted } from "../../core/contracts/util/text.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
 import { PATIENT, unlessGone } from "./aws.ts";
 

@@ -3,9 +3,9 @@ import {
   ResourceGroupsTaggingAPIClient,
 } from "@aws-sdk/client-resource-groups-tagging-api";
 import { paginateListSecrets, SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { DEPLOYMENT_TAG } from "../../lambdas/contracts/names.ts";
-import { counted } from "../../lambdas/contracts/text.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
+import { counted } from "../../core/contracts/util/text.ts";
 import { print } from "../output.ts";
 import { allOf, PATIENT, unlessGone } from "./aws.ts";
 import { Locked } from "./buckets.ts";

@@ -6,11 +6,11 @@ import {
   type LifecycleHook,
   paginateDescribeWarmPool,
 } from "@aws-sdk/client-auto-scaling";
-import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { isValidationError } from "../../lambdas/clients/aws/sdk.ts";
-import type { Group } from "../../lambdas/contracts/config/groups.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { HOOKS } from "../../lambdas/contracts/names.ts";
+import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { isValidationError } from "../../core/clients/aws/sdk.ts";
+import type { Group } from "../../core/contracts/config/groups.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { HOOKS } from "../../core/contracts/names.ts";
 import type { Step } from "../steps.ts";
 import { allOf, PATIENT } from "./aws.ts";
 import { listDeployments, type Stacks } from "./stacks.ts";

@@ -29,14 +29,14 @@ import {
   SecretsManagerClient,
 } from "@aws-sdk/client-secrets-manager";
 import { DeleteParameterCommand, paginateDescribeParameters, SSMClient } from "@aws-sdk/client-ssm";
+import { imageParameter, introductionsPath } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { isPublished } from "../../core/contracts/config/rotation.ts";
+import { DEPLOYMENT_TAG, STACKS, VOLUMES_TAG } from "../../core/contracts/names.ts";
+import { caParameter } from "../../core/contracts/stored/certificates.ts";
+import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
+import { SNAPSHOT_TAGS } from "../../core/contracts/stored/local-data.ts";
 import { softwareParameters } from "../../infra/machines/software.ts";
-import { caParameter } from "../../lambdas/contracts/certificates.ts";
-import { imageParameter, introductionsPath } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { isPublished } from "../../lambdas/contracts/config/rotation.ts";
-import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
-import { SNAPSHOT_TAGS } from "../../lambdas/contracts/local-data.ts";
-import { DEPLOYMENT_TAG, STACKS, VOLUMES_TAG } from "../../lambdas/contracts/names.ts";
 import { PRICES } from "../deploy/prices.ts";
 import { allOf, PATIENT, unlessGone, waitUntil } from "./aws.ts";
 import { deleteBucket, describeLock } from "./buckets.ts";

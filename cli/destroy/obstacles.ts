@@ -13,11 +13,11 @@ import {
   paginateListEntitiesForPolicy,
 } from "@aws-sdk/client-iam";
 import { ServiceDiscoveryClient } from "@aws-sdk/client-servicediscovery";
-import { describeHooks, listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { createServersName } from "../../lambdas/clients/aws/cloud-map.ts";
-import { chunksOf, isNamed } from "../../lambdas/clients/aws/sdk.ts";
-import { DEPLOYMENT_TAG } from "../../lambdas/contracts/names.ts";
-import { counted } from "../../lambdas/contracts/text.ts";
+import { describeHooks, listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { createServersName } from "../../core/clients/aws/cloud-map.ts";
+import { chunksOf, isNamed } from "../../core/clients/aws/sdk.ts";
+import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
+import { counted } from "../../core/contracts/util/text.ts";
 import type { Step } from "../steps.ts";
 import { allOf, PATIENT, unlessGone, waitUntil } from "./aws.ts";
 import type { Stack } from "./stacks.ts";

@@ -13,9 +13,9 @@ import {
   EventBridgeClient,
   ListEventBusesCommand,
 } from "@aws-sdk/client-eventbridge";
-import { parseQuietly } from "../../lambdas/clients/aws/secrets-manager.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { STACKS } from "../../lambdas/contracts/names.ts";
+import { parseQuietly } from "../../core/clients/aws/secrets-manager.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { STACKS } from "../../core/contracts/names.ts";
 import { UserError } from "../../views/errors.ts";
 import { allOf, PATIENT, unlessGone, waitUntil } from "./aws.ts";
 

@@ -1,8 +1,8 @@
 import { basename } from "node:path/posix";
 import { type Parameter, paginateGetParametersByPath, SSMClient } from "@aws-sdk/client-ssm";
-import { certificatePaths } from "../../lambdas/contracts/certificates.ts";
-import { introductionsPath } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { introductionsPath } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { certificatePaths } from "../../core/contracts/stored/certificates.ts";
 import { ok, type Result, unsure } from "./finding.ts";
 
 /**

@@ -1,5 +1,5 @@
 import * as z from "zod";
-import type { Variables } from "../../lambdas/clients/http/variables.ts";
+import type { Variables } from "../../core/clients/http/variables.ts";
 import { askServer } from "../../views/sources/servers.ts";
 import { ok, type Result, unsure, wrong } from "./finding.ts";
 

@@ -10,14 +10,14 @@ import {
   LambdaClient,
   ListEventSourceMappingsCommand,
 } from "@aws-sdk/client-lambda";
-import { BUS_DENIALS, busStatementId } from "../../lambdas/contracts/bus-policy.ts";
-import { type Config, concurrencyOf, functionsOf } from "../../lambdas/contracts/config/index.ts";
-import { RELEASE } from "../../lambdas/contracts/formats.ts";
-import type { GroupName } from "../../lambdas/contracts/ids.ts";
-import { type Mode, type ModeItem, modeOf } from "../../lambdas/contracts/mode.ts";
-import type { SweepReport } from "../../lambdas/contracts/table.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
-import { ifUnreadable } from "../../lambdas/engine/stored.ts";
+import { type Config, concurrencyOf, functionsOf } from "../../core/contracts/config/index.ts";
+import { BUS_DENIALS, busStatementId } from "../../core/contracts/events/bus-policy.ts";
+import type { GroupName } from "../../core/contracts/ids.ts";
+import { RELEASE } from "../../core/contracts/stored/formats.ts";
+import { type Mode, type ModeItem, modeOf } from "../../core/contracts/stored/mode.ts";
+import type { SweepReport } from "../../core/contracts/stored/table.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
 import { formatDuration } from "../../views/format.ts";
 import {
   type FunctionQueue,

@@ -1,34 +1,38 @@
 import { paginateScan } from "@aws-sdk/lib-dynamodb";
 import type * as z from "zod";
-import { BreakerItem, BudgetItem } from "../../lambdas/clients/aws/records.ts";
-import { TrialsItem } from "../../lambdas/clients/aws/trials.ts";
+import { BreakerItem, BudgetItem } from "../../core/clients/aws/records.ts";
+import { TrialsItem } from "../../core/clients/aws/trials.ts";
 import {
   CAPACITY_ITEM,
   CapacityItem,
   RESTARTS_ITEM,
   RestartsItem,
-} from "../../lambdas/contracts/capacity.ts";
+} from "../../core/contracts/stored/capacity.ts";
 import {
   FIRST_START_ITEM,
   FirstStartItem,
   FirstStartLine,
-} from "../../lambdas/contracts/first-start.ts";
-import type { Raw } from "../../lambdas/contracts/formats.ts";
-import { JOBS_ITEM, JobsItem } from "../../lambdas/contracts/jobs.ts";
-import { LOCAL_DATA_ITEM, LocalDataItem } from "../../lambdas/contracts/local-data.ts";
-import { ModeItem } from "../../lambdas/contracts/mode.ts";
-import { NodeItem } from "../../lambdas/contracts/node-item.ts";
-import { NotificationItem } from "../../lambdas/contracts/notification-item.ts";
-import { RotationItem, RotationLine, WatchItem } from "../../lambdas/contracts/rotation-item.ts";
-import { RunItem, RunLine } from "../../lambdas/contracts/run-item.ts";
-import { SERVER_HEALTH_ITEM, ServerHealth } from "../../lambdas/contracts/server-health.ts";
+} from "../../core/contracts/stored/first-start.ts";
+import type { Raw } from "../../core/contracts/stored/formats.ts";
+import { JOBS_ITEM, JobsItem } from "../../core/contracts/stored/jobs.ts";
+import { LOCAL_DATA_ITEM, LocalDataItem } from "../../core/contracts/stored/local-data.ts";
+import { ModeItem } from "../../core/contracts/stored/mode.ts";
+import { NodeItem } from "../../core/contracts/stored/node-item.ts";
+import { NotificationItem } from "../../core/contracts/stored/notification-item.ts";
+import {
+  RotationItem,
+  RotationLine,
+  WatchItem,
+} from "../../core/contracts/stored/rotation-item.ts";
+import { RunItem, RunLine } from "../../core/contracts/stored/run-item.ts";
+import { SERVER_HEALTH_ITEM, ServerHealth } from "../../core/contracts/stored/server-health.ts";
 import {
   SERVICES_ITEM,
   SERVICES_SEEN_ITEM,
   ServicesItem,
   ServicesSeenItem,
-} from "../../lambdas/contracts/services.ts";
-import { SweepItem } from "../../lambdas/contracts/sweep-item.ts";
+} from "../../core/contracts/stored/services.ts";
+import { SweepItem } from "../../core/contracts/stored/sweep-item.ts";
 import {
   BREAKER_SORT_KEYS,
   BUDGET_SORT_KEY,
@@ -43,8 +47,8 @@ import {
   TABLE,
   TRIALS_SORT_KEY,
   WATCH_ITEM,
-} from "../../lambdas/contracts/table.ts";
-import { fromStored, UnreadableItem } from "../../lambdas/engine/stored.ts";
+} from "../../core/contracts/stored/table.ts";
+import { fromStored, UnreadableItem } from "../../core/engine/stored.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 

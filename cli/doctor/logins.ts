@@ -1,8 +1,8 @@
-import { createFirstStartRecord } from "../../lambdas/clients/aws/records.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { providersOf } from "../../lambdas/contracts/config/logins.ts";
-import type { FirstStartItem } from "../../lambdas/contracts/first-start.ts";
-import { loginsVersion, pipelineGrants, pipelineRole } from "../../lambdas/contracts/logins.ts";
+import { createFirstStartRecord } from "../../core/clients/aws/records.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { providersOf } from "../../core/contracts/config/logins.ts";
+import { loginsVersion, pipelineGrants, pipelineRole } from "../../core/contracts/logins.ts";
+import type { FirstStartItem } from "../../core/contracts/stored/first-start.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 

@@ -1,6 +1,6 @@
 import { CloudWatchClient, GetMetricDataCommand } from "@aws-sdk/client-cloudwatch";
-import { restoreTestName } from "../../lambdas/contracts/snapshots.ts";
-import { addSeconds, secondsOf } from "../../lambdas/contracts/time.ts";
+import { restoreTestName } from "../../core/contracts/stored/snapshots.ts";
+import { addSeconds, secondsOf } from "../../core/contracts/util/time.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 /** CodeBuild's "Concurrently running builds for Linux/Medium environment". */

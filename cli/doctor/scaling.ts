@@ -3,9 +3,9 @@ import {
   paginateDescribePolicies,
   paginateDescribeScheduledActions,
 } from "@aws-sdk/client-auto-scaling";
-import { hasWeights, listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { sdkCall } from "../../lambdas/clients/aws/sdk.ts";
-import type { Group } from "../../lambdas/contracts/config/groups.ts";
+import { hasWeights, listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { sdkCall } from "../../core/clients/aws/sdk.ts";
+import type { Group } from "../../core/contracts/config/groups.ts";
 import { quoted } from "../output.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 

@@ -13,13 +13,13 @@ import {
   SecretsManagerClient,
 } from "@aws-sdk/client-secrets-manager";
 import { paginateDescribeInstanceInformation, SSMClient } from "@aws-sdk/client-ssm";
-import { createAutoScaling, listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { chunksOf } from "../../lambdas/clients/aws/sdk.ts";
-import { deletedSecretFix } from "../../lambdas/clients/aws/secrets-manager.ts";
-import { type Config, endpointsOf } from "../../lambdas/contracts/config/index.ts";
-import { watchedIn } from "../../lambdas/contracts/config/watched.ts";
-import { lifecycleOf } from "../../lambdas/contracts/lifecycle.ts";
-import { HOOKS } from "../../lambdas/contracts/names.ts";
+import { createAutoScaling, listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { chunksOf } from "../../core/clients/aws/sdk.ts";
+import { deletedSecretFix } from "../../core/clients/aws/secrets-manager.ts";
+import { type Config, endpointsOf } from "../../core/contracts/config/index.ts";
+import { watchedIn } from "../../core/contracts/config/watched.ts";
+import { lifecycleOf } from "../../core/contracts/lifecycle.ts";
+import { HOOKS } from "../../core/contracts/names.ts";
 import { explain } from "../../views/errors.ts";
 import { formatDuration } from "../../views/format.ts";
 import { ok, type Result, unsure, wrong } from "./finding.ts";

@@ -1,12 +1,12 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
-import { listGroups, readScalingGroup } from "../../lambdas/clients/aws/auto-scaling.ts";
+import { listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
 import {
   type ClusterDeployment,
   groupName,
   serversGroup,
-} from "../../lambdas/contracts/config/cluster.ts";
-import { runningVersions } from "../../lambdas/contracts/server-health.ts";
-import { whyRefused } from "../../lambdas/contracts/versions.ts";
+} from "../../core/contracts/config/cluster.ts";
+import { runningVersions } from "../../core/contracts/stored/server-health.ts";
+import { whyRefused } from "../../core/contracts/versions.ts";
 import { describeVersions, readServerHealth } from "../../views/servers.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
 import { ok, type Result, wrong } from "./finding.ts";

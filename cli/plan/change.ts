@@ -1,6 +1,6 @@
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import type { ServiceRow } from "../../lambdas/contracts/services.ts";
-import type { RunningVersions } from "../../lambdas/contracts/versions.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { ServiceRow } from "../../core/contracts/stored/services.ts";
+import type { RunningVersions } from "../../core/contracts/versions.ts";
 
 /** From the best to the worst. */
 export const VERDICTS = ["safe", "warning", "confirm", "refused"] as const;

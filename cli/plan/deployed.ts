@@ -9,11 +9,11 @@ import { GetFunctionCommand, LambdaClient } from "@aws-sdk/client-lambda";
 import { AssumeRoleCommand, STSClient } from "@aws-sdk/client-sts";
 import { strFromU8, unzipSync } from "fflate";
 import { parse as parseYaml } from "yaml";
-import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import { CONFIG_FILE_NAME, parseDeployed } from "../../lambdas/contracts/config/deployed.ts";
-import { type Config, ConfigError, parseConfig } from "../../lambdas/contracts/config/index.ts";
-import { oneLine } from "../../lambdas/contracts/text.ts";
+import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import { CONFIG_FILE_NAME, parseDeployed } from "../../core/contracts/config/deployed.ts";
+import { type Config, ConfigError, parseConfig } from "../../core/contracts/config/index.ts";
+import { oneLine } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { openServices } from "../../views/services.ts";
 import {

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from "node:util";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { oneLine } from "../../lambdas/contracts/text.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { oneLine } from "../../core/contracts/util/text.ts";
 import type { Change, Comparison } from "./change.ts";
 import { RULES } from "./rules.ts";
 

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from "node:util";
+import { groupName } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
 import { withSoftware } from "../../infra/machines/software.ts";
-import { groupName } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
 import { property, resourcesOf, type StackTemplate } from "../deploy/assembly.ts";
 import { estimateCost, totalOf } from "../deploy/cost.ts";
 import {

@@ -1,9 +1,9 @@
 import { matchesGlob } from "node:path";
-import { jobName } from "../../lambdas/cluster/job-names.ts";
-import { groupName } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { architectureOf, nodePoolOf, type Pool } from "../../lambdas/contracts/config/pools.ts";
-import { counted, listed } from "../../lambdas/contracts/text.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import { groupName } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { architectureOf, nodePoolOf, type Pool } from "../../core/contracts/config/pools.ts";
+import { counted, listed } from "../../core/contracts/util/text.ts";
 import { property, resourcesOf, type StackTemplate } from "../deploy/assembly.ts";
 import {
   type Comparison,

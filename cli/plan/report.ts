@@ -1,4 +1,4 @@
-import { counted } from "../../lambdas/contracts/text.ts";
+import { counted } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { wrap } from "../format-table.ts";
 import { ask } from "../input.ts";

@@ -1,4 +1,4 @@
-import { DEPLOYMENT_TAG } from "../../lambdas/contracts/names.ts";
+import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
 import { property, type Resource, type StackTemplate } from "../deploy/assembly.ts";
 import { type Change, refused, warning } from "./change.ts";
 import { isRetained, STATEFUL } from "./resources.ts";

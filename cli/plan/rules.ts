@@ -1,7 +1,7 @@
-import { jobName } from "../../lambdas/cluster/job-names.ts";
-import { vpcRangeOf } from "../../lambdas/contracts/config/cidr.ts";
-import { UNKNOWN_PLUGIN } from "../../lambdas/contracts/services.ts";
-import { listed } from "../../lambdas/contracts/text.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import { vpcRangeOf } from "../../core/contracts/config/cidr.ts";
+import { UNKNOWN_PLUGIN } from "../../core/contracts/stored/services.ts";
+import { listed } from "../../core/contracts/util/text.ts";
 import { confirm, type Edit, type Effect, type Rule, refused, safe, warning } from "./change.ts";
 import * as pools from "./pools.ts";
 

@@ -1,5 +1,5 @@
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { jobsPath } from "../../lambdas/contracts/config/platform.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { jobsPath } from "../../core/contracts/config/platform.ts";
 import { property, resourcesOf, type StackTemplate } from "../deploy/assembly.ts";
 
 /** The functions are deployed before the platform. After a failure between them, only the templates know which CSI plugins run. */

@@ -1,5 +1,5 @@
-import { groupName } from "../../lambdas/contracts/config/cluster.ts";
-import type { Pool } from "../../lambdas/contracts/config/pools.ts";
+import { groupName } from "../../core/contracts/config/cluster.ts";
+import type { Pool } from "../../core/contracts/config/pools.ts";
 import type { Comparison } from "./change.ts";
 import { asWritten } from "./fields.ts";
 import { poolsOf, removedPools, replacementsOf, sizeOf } from "./pools.ts";

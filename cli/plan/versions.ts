@@ -1,13 +1,13 @@
-import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
-import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import { PRODUCTS } from "../../lambdas/contracts/snapshots.ts";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
 import {
   checkVersions,
   compareVersions,
   distinctVersions,
   type RunningVersions,
   versionsOf,
-} from "../../lambdas/contracts/versions.ts";
+} from "../../core/contracts/versions.ts";
+import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import type { StackTemplate } from "../deploy/assembly.ts";
 import { type Change, type Comparison, confirm, refused, safe, warning } from "./change.ts";
 

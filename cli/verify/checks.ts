@@ -1,9 +1,9 @@
 import { randomUUID } from "node:crypto";
-import { createNodeTransport, NoAnswer } from "../../lambdas/clients/http/transport.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { nodePoolOf } from "../../lambdas/contracts/config/pools.ts";
-import { oneLine } from "../../lambdas/contracts/text.ts";
-import { addSeconds } from "../../lambdas/contracts/time.ts";
+import { createNodeTransport, NoAnswer } from "../../core/clients/http/transport.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { nodePoolOf } from "../../core/contracts/config/pools.ts";
+import { oneLine } from "../../core/contracts/util/text.ts";
+import { addSeconds } from "../../core/contracts/util/time.ts";
 import { openLogs } from "../commands/logs.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
 import { CALL, COPIES, type Job, PASSED, probeJob, serviceJob, template } from "./jobs.ts";

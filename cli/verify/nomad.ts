@@ -1,6 +1,6 @@
 import * as z from "zod";
-import { INSTANCE_ID_ATTRIBUTE } from "../../lambdas/clients/nomad/nodes.ts";
-import { oneLine } from "../../lambdas/contracts/text.ts";
+import { INSTANCE_ID_ATTRIBUTE } from "../../core/clients/nomad/nodes.ts";
+import { oneLine } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { type Job, TASK } from "./jobs.ts";
 import type { Verification } from "./verification.ts";

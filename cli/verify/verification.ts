@@ -1,8 +1,8 @@
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { secondsOf } from "../../lambdas/contracts/time.ts";
+import type { ApiHttp } from "../../core/clients/http/api.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { secondsOf } from "../../core/contracts/util/time.ts";
 import { explain, isPortError, UserError } from "../../views/errors.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
 

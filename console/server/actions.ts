@@ -1,13 +1,13 @@
 import * as z from "zod";
 import { exampleOf, fieldsOf, newRunId, requestRun } from "../../cli/runbooks.ts";
-import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
-import type { RunId } from "../../lambdas/contracts/ids.ts";
+import { RotationName } from "../../core/contracts/config/rotation.ts";
 import {
   RUNBOOK_NAMES,
   RUNBOOKS,
   type RunbookName,
   readAsked,
-} from "../../lambdas/contracts/runbooks.ts";
+} from "../../core/contracts/events/runbooks.ts";
+import type { RunId } from "../../core/contracts/ids.ts";
 import { UserError } from "../../views/errors.ts";
 import { instanceIdOf } from "../../views/node-names.ts";
 import { readPlan, UNHEARD_SECONDS, unheard } from "../../views/runs.ts";

@@ -1,6 +1,6 @@
-import { createAllocations } from "../../lambdas/clients/nomad/allocations.ts";
-import { InstanceId, NodeId, NomadNodeId } from "../../lambdas/contracts/ids.ts";
-import { isInService } from "../../lambdas/contracts/lifecycle.ts";
+import { createAllocations } from "../../core/clients/nomad/allocations.ts";
+import { InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
 import { UserError } from "../../views/errors.ts";
 import { type DescribedNode, describeNodes } from "../../views/node-states.ts";
 import { BETWEEN, consulText } from "../../views/nodes.ts";

@@ -1,10 +1,10 @@
-import { NodeId, RunId } from "../../lambdas/contracts/ids.ts";
-import { parseMessage, UnparsableMessage } from "../../lambdas/contracts/messages.ts";
-import type { RunItem } from "../../lambdas/contracts/run-item.ts";
-import { isBlocked } from "../../lambdas/contracts/run-item.ts";
-import { runProgress } from "../../lambdas/contracts/run-progress.ts";
-import type { RunbookName } from "../../lambdas/contracts/runbooks.ts";
-import { counted, oneLine } from "../../lambdas/contracts/text.ts";
+import { parseMessage, UnparsableMessage } from "../../core/contracts/events/messages.ts";
+import type { RunbookName } from "../../core/contracts/events/runbooks.ts";
+import { NodeId, RunId } from "../../core/contracts/ids.ts";
+import type { RunItem } from "../../core/contracts/stored/run-item.ts";
+import { isBlocked } from "../../core/contracts/stored/run-item.ts";
+import { runProgress } from "../../core/contracts/stored/run-progress.ts";
+import { counted, oneLine } from "../../core/contracts/util/text.ts";
 import type { DryRunPlan } from "../../views/dry-run-plan.ts";
 import { outcomeOf } from "../../views/dry-run-plan.ts";
 import { tabulate } from "../../views/format.ts";

@@ -1,8 +1,8 @@
-import type { ServerKind } from "../../lambdas/clients/http/variables.ts";
-import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import { InstanceId } from "../../lambdas/contracts/ids.ts";
-import type { ServerHealth } from "../../lambdas/contracts/server-health.ts";
-import { TITLES } from "../../lambdas/contracts/snapshots.ts";
+import type { ServerKind } from "../../core/clients/http/variables.ts";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
+import type { ServerHealth } from "../../core/contracts/stored/server-health.ts";
+import { TITLES } from "../../core/contracts/stored/snapshots.ts";
 import {
   describeVersions,
   KINDS,

@@ -1,7 +1,7 @@
-import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
-import { jobName } from "../../lambdas/cluster/job-names.ts";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { hasFault, type ServiceRow } from "../../lambdas/contracts/services.ts";
+import type { ApiHttp } from "../../core/clients/http/api.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { hasFault, type ServiceRow } from "../../core/contracts/stored/services.ts";
 import {
   checksOf,
   type JobDetails,

@@ -1,6 +1,6 @@
-import { modeOf } from "../../lambdas/contracts/mode.ts";
-import { hasFault } from "../../lambdas/contracts/services.ts";
-import { counted } from "../../lambdas/contracts/text.ts";
+import { modeOf } from "../../core/contracts/stored/mode.ts";
+import { hasFault } from "../../core/contracts/stored/services.ts";
+import { counted } from "../../core/contracts/util/text.ts";
 import type { DescribedNode } from "../../views/node-states.ts";
 import { findProblems, type Subject, shortages } from "../../views/problems.ts";
 import type { Cluster } from "../../views/sources/watch.ts";

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { plain } from "../../lambdas/contracts/text.ts";
+import { plain } from "../../core/contracts/util/text.ts";
 import { describeNodes, poolsOf } from "../../views/node-states.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
 import { type Actions, FORMS, whyReadOnly } from "./actions.ts";

@@ -12,8 +12,9 @@ import type { IFunction } from "aws-cdk-lib/aws-lambda";
 import { type ITopic, Topic } from "aws-cdk-lib/aws-sns";
 import { EmailSubscription } from "aws-cdk-lib/aws-sns-subscriptions";
 import { Construct } from "constructs";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { patchedGroups } from "../../core/contracts/config/patching.ts";
+import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
 import {
   ALL_FLOWS,
   FLOW_NAMES,
@@ -22,10 +23,9 @@ import {
   METRICS_NAMESPACE,
   type MetricName,
   SERVER_FLOWS,
-} from "../../lambdas/contracts/names.ts";
-import { patchedGroups } from "../../lambdas/contracts/patching.ts";
-import { restoreTestName } from "../../lambdas/contracts/snapshots.ts";
-import { TIMINGS } from "../../lambdas/contracts/time.ts";
+} from "../../core/contracts/names.ts";
+import { restoreTestName } from "../../core/contracts/stored/snapshots.ts";
+import { TIMINGS } from "../../core/contracts/util/time.ts";
 import type { WorkQueue } from "./events.ts";
 
 /** Where alarms go, or why there are none: whoever creates a function has to choose. */

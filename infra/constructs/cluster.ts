@@ -2,7 +2,7 @@ import { Stack, Token } from "aws-cdk-lib";
 import type { ISecurityGroup, IVpc } from "aws-cdk-lib/aws-ec2";
 import { Construct } from "constructs";
 import cdk from "../../cdk.json" with { type: "json" };
-import { ConfigError, endpointsOf } from "../../lambdas/contracts/config/index.ts";
+import { ConfigError, endpointsOf } from "../../core/contracts/config/index.ts";
 import { BackupStack } from "../stacks/backup-stack.ts";
 import { addAutomation, finishStack, stackProps } from "../stacks/deployment.ts";
 import { FoundationStack } from "../stacks/foundation-stack.ts";

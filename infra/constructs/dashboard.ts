@@ -8,8 +8,8 @@ import {
   SearchExpression,
 } from "aws-cdk-lib/aws-cloudwatch";
 import type { Construct } from "constructs";
-import type { FunctionName } from "../../lambdas/contracts/functions.ts";
-import { METRICS, METRICS_NAMESPACE, type MetricName } from "../../lambdas/contracts/names.ts";
+import type { FunctionName } from "../../core/contracts/functions.ts";
+import { METRICS, METRICS_NAMESPACE, type MetricName } from "../../core/contracts/names.ts";
 import type { EventDrivenFunction } from "./event-driven-function.ts";
 
 /** The graphs in their order, two in a row. */

@@ -11,11 +11,11 @@ import {
 import { SqsEventSource } from "aws-cdk-lib/aws-lambda-event-sources";
 import { LogGroup } from "aws-cdk-lib/aws-logs";
 import { Construct } from "constructs";
-import { CONFIG_FILE_NAME } from "../../lambdas/contracts/config/deployed.ts";
-import { concurrencyOf } from "../../lambdas/contracts/config/index.ts";
-import { FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
-import { ENVIRONMENT, type FlowName } from "../../lambdas/contracts/names.ts";
-import { TIMINGS, timingsOf } from "../../lambdas/contracts/time.ts";
+import { CONFIG_FILE_NAME } from "../../core/contracts/config/deployed.ts";
+import { concurrencyOf } from "../../core/contracts/config/index.ts";
+import { FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
+import { ENVIRONMENT, type FlowName } from "../../core/contracts/names.ts";
+import { TIMINGS, timingsOf } from "../../core/contracts/util/time.ts";
 import { FUNCTION_PERMISSIONS } from "../permissions/function-permissions.ts";
 import {
   allow,

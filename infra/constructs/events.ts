@@ -26,15 +26,15 @@ import {
 import type { IFunction } from "aws-cdk-lib/aws-lambda";
 import { Queue, QueueEncryption } from "aws-cdk-lib/aws-sqs";
 import { Construct } from "constructs";
-import { type BusStatement, busStatementId } from "../../lambdas/contracts/bus-policy.ts";
-import { ConfigError } from "../../lambdas/contracts/config/index.ts";
-import { type Trigger, triggeredMessage } from "../../lambdas/contracts/config/runbooks.ts";
-import { EVENT_ENTRIES } from "../../lambdas/contracts/events.ts";
-import { FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
-import { OUTCOME_SOURCE, REPLAY_SOURCE, RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
-import { queueRules } from "../../lambdas/contracts/replay.ts";
-import type { RunbookName } from "../../lambdas/contracts/runbooks.ts";
-import { TIMINGS, timingsOf } from "../../lambdas/contracts/time.ts";
+import { ConfigError } from "../../core/contracts/config/index.ts";
+import { type Trigger, triggeredMessage } from "../../core/contracts/config/runbooks.ts";
+import { type BusStatement, busStatementId } from "../../core/contracts/events/bus-policy.ts";
+import { EVENT_ENTRIES } from "../../core/contracts/events/events.ts";
+import { queueRules } from "../../core/contracts/events/replay.ts";
+import type { RunbookName } from "../../core/contracts/events/runbooks.ts";
+import { FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
+import { OUTCOME_SOURCE, REPLAY_SOURCE, RUNBOOK_SOURCE } from "../../core/contracts/names.ts";
+import { TIMINGS, timingsOf } from "../../core/contracts/util/time.ts";
 
 /** The sources of the events that operators put on Drover's bus. Runbooks have principals of their own. */
 const OWN_SOURCES = EVENT_ENTRIES.flatMap(([, { bus, source }]) =>

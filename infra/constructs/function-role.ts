@@ -9,7 +9,7 @@ import {
 } from "aws-cdk-lib/aws-iam";
 import type { ILogGroup } from "aws-cdk-lib/aws-logs";
 import type { Construct, IConstruct } from "constructs";
-import { ConfigError } from "../../lambdas/contracts/config/index.ts";
+import { ConfigError } from "../../core/contracts/config/index.ts";
 import { allow, combine, type Permissions } from "../permissions/statements.ts";
 
 /** What Lambda itself needs to put a function into a VPC (AWSLambdaVPCAccessExecutionRole). */

@@ -1,10 +1,10 @@
 import { Effect, ManagedPolicy, PolicyStatement } from "aws-cdk-lib/aws-iam";
 import type { IKey } from "aws-cdk-lib/aws-kms";
 import { Construct } from "constructs";
-import { certificatePaths } from "../../lambdas/contracts/certificates.ts";
-import { type Config, ConfigError } from "../../lambdas/contracts/config/index.ts";
-import type { IntroductionConfig } from "../../lambdas/contracts/config/introduction.ts";
-import { INSTANCE_TAG_KEY } from "../../lambdas/contracts/introduction.ts";
+import { type Config, ConfigError } from "../../core/contracts/config/index.ts";
+import type { IntroductionConfig } from "../../core/contracts/config/introduction.ts";
+import { certificatePaths } from "../../core/contracts/stored/certificates.ts";
+import { INSTANCE_TAG_KEY } from "../../core/contracts/stored/introduction.ts";
 import { pathsAbove } from "../permissions/service-control-policy.ts";
 import {
   allow,

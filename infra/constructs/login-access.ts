@@ -8,9 +8,9 @@ import {
 } from "aws-cdk-lib/aws-iam";
 import { CfnDocument } from "aws-cdk-lib/aws-ssm";
 import { Construct } from "constructs";
-import { API_PORTS, serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import { type Config, ConfigError } from "../../lambdas/contracts/config/index.ts";
-import { GITHUB_ISSUER, type Logins, providersOf } from "../../lambdas/contracts/config/logins.ts";
+import { API_PORTS, serversGroup } from "../../core/contracts/config/cluster.ts";
+import { type Config, ConfigError } from "../../core/contracts/config/index.ts";
+import { GITHUB_ISSUER, type Logins, providersOf } from "../../core/contracts/config/logins.ts";
 import {
   connectPolicy,
   type PipelineGrant,
@@ -19,7 +19,7 @@ import {
   SESSION_PRODUCTS,
   type SessionProduct,
   sessionDocument,
-} from "../../lambdas/contracts/logins.ts";
+} from "../../core/contracts/logins.ts";
 import type { Permissions } from "../permissions/statements.ts";
 import * as may from "../permissions/statements.ts";
 import { acknowledgeWildcards } from "./function-role.ts";

@@ -11,14 +11,11 @@ import {
 } from "aws-cdk-lib/aws-ec2";
 import { type IRole, ManagedPolicy } from "aws-cdk-lib/aws-iam";
 import { Construct } from "constructs";
-import {
-  type ClusterDeployment,
-  introductionsPath,
-} from "../../lambdas/contracts/config/cluster.ts";
-import { type Pool, volumePath } from "../../lambdas/contracts/config/pools.ts";
-import { HOOKS } from "../../lambdas/contracts/names.ts";
-import { newestImageParameter } from "../../lambdas/contracts/patching.ts";
-import { formatVersionsTag, VERSIONS_TAG } from "../../lambdas/contracts/versions.ts";
+import { type ClusterDeployment, introductionsPath } from "../../core/contracts/config/cluster.ts";
+import { newestImageParameter } from "../../core/contracts/config/patching.ts";
+import { type Pool, volumePath } from "../../core/contracts/config/pools.ts";
+import { HOOKS } from "../../core/contracts/names.ts";
+import { formatVersionsTag, VERSIONS_TAG } from "../../core/contracts/versions.ts";
 import { shipLogs } from "../machines/logs.ts";
 import { installedVersions } from "../machines/software.ts";
 import { allow, combine, describe, NOTHING, type Permissions } from "../permissions/statements.ts";

@@ -9,9 +9,9 @@ import {
   Vpc,
 } from "aws-cdk-lib/aws-ec2";
 import { Construct } from "constructs";
-import { type Config, ConfigError } from "../../lambdas/contracts/config/index.ts";
-import { providersOf } from "../../lambdas/contracts/config/logins.ts";
-import { agentPort } from "../../lambdas/contracts/config/rotation.ts";
+import { type Config, ConfigError } from "../../core/contracts/config/index.ts";
+import { providersOf } from "../../core/contracts/config/logins.ts";
+import { agentPort } from "../../core/contracts/config/rotation.ts";
 import { withoutTokens } from "./tokens.ts";
 
 const HTTPS_PORT = 443;

@@ -3,12 +3,8 @@ import type { IVpc } from "aws-cdk-lib/aws-ec2";
 import type { IKey } from "aws-cdk-lib/aws-kms";
 import type { ISecret } from "aws-cdk-lib/aws-secretsmanager";
 import { Construct } from "constructs";
-import { checkWritten } from "../../lambdas/contracts/config/file.ts";
-import {
-  type Config,
-  ConfigError,
-  type ConfigInput,
-} from "../../lambdas/contracts/config/index.ts";
+import { checkWritten } from "../../core/contracts/config/file.ts";
+import { type Config, ConfigError, type ConfigInput } from "../../core/contracts/config/index.ts";
 import { checkWithTokens, mapValues } from "./tokens.ts";
 
 /** A part of the configuration, in which secrets and keys can be the CDK's objects. */

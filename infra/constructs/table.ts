@@ -7,7 +7,7 @@ import {
   TableEncryption,
 } from "aws-cdk-lib/aws-dynamodb";
 import type { Construct } from "constructs";
-import { TABLE } from "../../lambdas/contracts/table.ts";
+import { TABLE } from "../../core/contracts/stored/table.ts";
 
 /** The one table: records, their journal, and the operator's mode. It stays when the stack is deleted. */
 export class NodeTable extends Table {

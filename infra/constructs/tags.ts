@@ -1,7 +1,7 @@
 import { Tags } from "aws-cdk-lib";
 import type { Construct } from "constructs";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { DEPLOYMENT_TAG } from "../../lambdas/contracts/names.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
 
 /** A change of their tags can replace them, which fails while name and version stay. They cost nothing. */
 const IMMUTABLE = ["AWS::ImageBuilder::Component", "AWS::ImageBuilder::ImageRecipe"];

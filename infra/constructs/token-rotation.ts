@@ -13,14 +13,14 @@ import { type IKey, Key } from "aws-cdk-lib/aws-kms";
 import type { Function as LambdaFunction } from "aws-cdk-lib/aws-lambda";
 import { CfnResourcePolicy, CfnRotationSchedule, CfnSecret } from "aws-cdk-lib/aws-secretsmanager";
 import { Construct } from "constructs";
-import { ConfigError } from "../../lambdas/contracts/config/index.ts";
+import { ConfigError } from "../../core/contracts/config/index.ts";
 import {
   isPublished,
   type PublishedRotation,
   type RotateConfig,
   wrappedOf,
-} from "../../lambdas/contracts/config/rotation.ts";
-import { mirrorKeyAlias } from "../../lambdas/contracts/names.ts";
+} from "../../core/contracts/config/rotation.ts";
+import { mirrorKeyAlias } from "../../core/contracts/names.ts";
 import { keyUsedFor, secretArn } from "../permissions/statements.ts";
 import { reloadAgents } from "../restart-agents/documents.ts";
 import { wrappedPolicy } from "./instance-access.ts";

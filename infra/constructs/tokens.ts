@@ -1,6 +1,6 @@
 import { Token } from "aws-cdk-lib";
-import { deferredValue } from "../../lambdas/contracts/config/deployed.ts";
-import { type Config, ConfigError } from "../../lambdas/contracts/config/index.ts";
+import { deferredValue } from "../../core/contracts/config/deployed.ts";
+import { type Config, ConfigError } from "../../core/contracts/config/index.ts";
 
 /**
  * A token is the CDK's placeholder for a value that only CloudFormation knows. The schema of the configuration can't

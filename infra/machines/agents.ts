@@ -5,16 +5,12 @@ import {
   nomadDatacenter,
   sealKeyAlias,
   serversName,
-} from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import {
-  issuerOf,
-  registryHost,
-  type Site,
-} from "../../lambdas/contracts/config/platform-parts.ts";
-import { nodePoolOf, type Pool, volumePath } from "../../lambdas/contracts/config/pools.ts";
-import { SERVERS_TAG } from "../../lambdas/contracts/names.ts";
-import { compareVersions } from "../../lambdas/contracts/versions.ts";
+} from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { issuerOf, registryHost, type Site } from "../../core/contracts/config/platform-parts.ts";
+import { nodePoolOf, type Pool, volumePath } from "../../core/contracts/config/pools.ts";
+import { SERVERS_TAG } from "../../core/contracts/names.ts";
+import { compareVersions } from "../../core/contracts/versions.ts";
 import { installedVersions } from "./software.ts";
 import { VOLUME_CLAIM_GC } from "./volume-claims.ts";
 

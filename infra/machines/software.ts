@@ -1,9 +1,9 @@
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { Software } from "../../lambdas/contracts/config/software.ts";
-import type { Versions } from "../../lambdas/contracts/versions.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { Software } from "../../core/contracts/config/software.ts";
+import type { Versions } from "../../core/contracts/versions.ts";
 
 /** A release of a program for one architecture. */
 export interface Archive {

@@ -1,8 +1,8 @@
 import { Stack } from "aws-cdk-lib";
 import type { Construct } from "constructs";
-import { hasFinalSnapshots } from "../../lambdas/contracts/config/disruption.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { SNAPSHOT_TAGS } from "../../lambdas/contracts/local-data.ts";
+import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { SNAPSHOT_TAGS } from "../../core/contracts/stored/local-data.ts";
 import * as may from "./statements.ts";
 
 const because =

@@ -1,10 +1,10 @@
 import type { Construct } from "constructs";
-import { withPlatformToken } from "../../lambdas/contracts/config/index.ts";
-import { jobsPath } from "../../lambdas/contracts/config/platform.ts";
-import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
-import type { FunctionName } from "../../lambdas/contracts/functions.ts";
-import { ROTATION_SOURCE, restartDocument } from "../../lambdas/contracts/names.ts";
-import { TABLE } from "../../lambdas/contracts/table.ts";
+import { withPlatformToken } from "../../core/contracts/config/index.ts";
+import { jobsPath } from "../../core/contracts/config/platform.ts";
+import type { FunctionName } from "../../core/contracts/functions.ts";
+import { ROTATION_SOURCE, restartDocument } from "../../core/contracts/names.ts";
+import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
+import { TABLE } from "../../core/contracts/stored/table.ts";
 import { expireFinalSnapshots, takeFinalSnapshots } from "./final-snapshots.ts";
 import { patchGroups } from "./patching.ts";
 import { rotateTokensPermissions } from "./rotate-tokens.ts";

@@ -1,7 +1,7 @@
 import { Stack } from "aws-cdk-lib";
 import type { Construct } from "constructs";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { patchedGroups } from "../../lambdas/contracts/patching.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { patchedGroups } from "../../core/contracts/config/patching.ts";
 import {
   allow,
   combine,

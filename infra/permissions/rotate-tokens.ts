@@ -1,11 +1,11 @@
 import type { Construct } from "constructs";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
 import {
   isPublished,
   type PublishedRotation,
   wrappedOf,
-} from "../../lambdas/contracts/config/rotation.ts";
-import { reloadDocument } from "../../lambdas/contracts/names.ts";
+} from "../../core/contracts/config/rotation.ts";
+import { reloadDocument } from "../../core/contracts/names.ts";
 import type { Deployment, Permissions } from "./statements.ts";
 import * as may from "./statements.ts";
 

@@ -1,8 +1,8 @@
 import { Stack } from "aws-cdk-lib";
 import type { Construct } from "constructs";
-import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
-import { retireDocument } from "../../lambdas/contracts/names.ts";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import { retireDocument } from "../../core/contracts/names.ts";
+import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
 import type { Deployment, Permissions } from "./statements.ts";
 import * as may from "./statements.ts";
 

@@ -1,9 +1,9 @@
-import { caKeyAlias, caParameter } from "../../lambdas/contracts/certificates.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { jobsPath } from "../../lambdas/contracts/config/platform.ts";
-import { siteParameter } from "../../lambdas/contracts/config/platform-parts.ts";
-import { wrappedOf } from "../../lambdas/contracts/config/rotation.ts";
-import { INSTANCE_TAG_KEY } from "../../lambdas/contracts/introduction.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { jobsPath } from "../../core/contracts/config/platform.ts";
+import { siteParameter } from "../../core/contracts/config/platform-parts.ts";
+import { wrappedOf } from "../../core/contracts/config/rotation.ts";
+import { caKeyAlias, caParameter } from "../../core/contracts/stored/certificates.ts";
+import { INSTANCE_TAG_KEY } from "../../core/contracts/stored/introduction.ts";
 
 /** A statement of a service control policy. */
 interface Denial {

@@ -1,10 +1,10 @@
 import { Stack } from "aws-cdk-lib";
 import type { Construct } from "constructs";
-import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
-import { restartDocument } from "../../lambdas/contracts/names.ts";
-import { PRODUCTS, snapshotBucket } from "../../lambdas/contracts/snapshots.ts";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { restartDocument } from "../../core/contracts/names.ts";
+import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
+import { PRODUCTS, snapshotBucket } from "../../core/contracts/stored/snapshots.ts";
 import type { Deployment, Permissions } from "./statements.ts";
 import * as may from "./statements.ts";
 

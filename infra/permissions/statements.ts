@@ -3,25 +3,29 @@ import type { ITable } from "aws-cdk-lib/aws-dynamodb";
 import type { IEventBus } from "aws-cdk-lib/aws-events";
 import { PolicyStatement } from "aws-cdk-lib/aws-iam";
 import type { Construct } from "constructs";
-import { caKeyAlias, caParameter, certificatePaths } from "../../lambdas/contracts/certificates.ts";
-import { introductionsPath } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { introductionsPath } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
 import {
   asMinting,
   mintingServers,
   otherVaults,
   type Server,
-} from "../../lambdas/contracts/config/minting.ts";
+} from "../../core/contracts/config/minting.ts";
 import {
   hasJobRoles,
   ISSUER_DOCUMENTS,
   issuerBucketName,
   SITE_TAG,
-} from "../../lambdas/contracts/config/platform-parts.ts";
-import { watchedIn } from "../../lambdas/contracts/config/watched.ts";
-import { INSTANCE_TAG_KEY } from "../../lambdas/contracts/introduction.ts";
-import { OUTCOME_SOURCE } from "../../lambdas/contracts/names.ts";
-import { TABLE } from "../../lambdas/contracts/table.ts";
+} from "../../core/contracts/config/platform-parts.ts";
+import { watchedIn } from "../../core/contracts/config/watched.ts";
+import { OUTCOME_SOURCE } from "../../core/contracts/names.ts";
+import {
+  caKeyAlias,
+  caParameter,
+  certificatePaths,
+} from "../../core/contracts/stored/certificates.ts";
+import { INSTANCE_TAG_KEY } from "../../core/contracts/stored/introduction.ts";
+import { TABLE } from "../../core/contracts/stored/table.ts";
 import type { FoundationStack } from "../stacks/foundation-stack.ts";
 
 /** What a function may do, and why a wildcard in it is right. */

@@ -8,8 +8,8 @@ import {
   TagStatus,
 } from "aws-cdk-lib/aws-ecr";
 import { Construct } from "constructs";
-import type { PlatformConfig } from "../../lambdas/contracts/config/platform.ts";
-import { registryHost } from "../../lambdas/contracts/config/platform-parts.ts";
+import type { PlatformConfig } from "../../core/contracts/config/platform.ts";
+import { registryHost } from "../../core/contracts/config/platform-parts.ts";
 import { allow, combine } from "../permissions/statements.ts";
 import type { Platform } from "./platform.ts";
 

@@ -17,7 +17,7 @@ import { Construct } from "constructs";
 import {
   INGRESS_TIMINGS,
   type IngressConfig,
-} from "../../lambdas/contracts/config/ingress-and-metrics.ts";
+} from "../../core/contracts/config/ingress-and-metrics.ts";
 import { networkOf } from "../constructs/network.ts";
 import type { Platform } from "./platform.ts";
 

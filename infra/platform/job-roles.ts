@@ -12,13 +12,13 @@ import {
 } from "aws-cdk-lib/aws-iam";
 import { BlockPublicAccess, Bucket } from "aws-cdk-lib/aws-s3";
 import { Construct } from "constructs";
-import { type Config, ConfigError } from "../../lambdas/contracts/config/index.ts";
+import { type Config, ConfigError } from "../../core/contracts/config/index.ts";
 import {
   ISSUER_DOCUMENTS,
   issuerBucketName,
   issuerOf,
   type JobRole,
-} from "../../lambdas/contracts/config/platform-parts.ts";
+} from "../../core/contracts/config/platform-parts.ts";
 import { acknowledgeWildcards } from "../constructs/function-role.ts";
 import { allow, combine, type Permissions } from "../permissions/statements.ts";
 import type { Platform } from "./platform.ts";

@@ -2,11 +2,8 @@ import { Duration, RemovalPolicy, Validations } from "aws-cdk-lib";
 import { LogGroup } from "aws-cdk-lib/aws-logs";
 import { BlockPublicAccess, Bucket } from "aws-cdk-lib/aws-s3";
 import { Construct } from "constructs";
-import {
-  PLATFORM_NAMESPACE,
-  type PlatformConfig,
-} from "../../lambdas/contracts/config/platform.ts";
-import { logBucketName, logGroupName } from "../../lambdas/contracts/config/platform-parts.ts";
+import { PLATFORM_NAMESPACE, type PlatformConfig } from "../../core/contracts/config/platform.ts";
+import { logBucketName, logGroupName } from "../../core/contracts/config/platform-parts.ts";
 import { allow, type Permissions } from "../permissions/statements.ts";
 import type { JobRoles } from "./job-roles.ts";
 import type { Platform } from "./platform.ts";

@@ -4,13 +4,13 @@ import { Port } from "aws-cdk-lib/aws-ec2";
 import { CfnWorkspace as CfnGrafana } from "aws-cdk-lib/aws-grafana";
 import { Policy, Role, ServicePrincipal } from "aws-cdk-lib/aws-iam";
 import { Construct } from "constructs";
-import { API_PORTS } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { API_PORTS } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
 import {
   GRAFANA_PORT,
   type MetricsConfig,
-} from "../../lambdas/contracts/config/ingress-and-metrics.ts";
-import type { ServerConfig } from "../../lambdas/contracts/config/servers.ts";
+} from "../../core/contracts/config/ingress-and-metrics.ts";
+import type { ServerConfig } from "../../core/contracts/config/servers.ts";
 import { acknowledgeWildcards } from "../constructs/function-role.ts";
 import { allow, combine, describe, type Permissions } from "../permissions/statements.ts";
 import { TRAEFIK_PORTS } from "./ingress.ts";

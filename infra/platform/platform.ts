@@ -3,8 +3,8 @@ import { type ISecurityGroup, type IVpc, SecurityGroup } from "aws-cdk-lib/aws-e
 import { type IManagedPolicy, ManagedPolicy } from "aws-cdk-lib/aws-iam";
 import { StringParameter } from "aws-cdk-lib/aws-ssm";
 import { Construct } from "constructs";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { jobsPath, nodePoolsOf } from "../../lambdas/contracts/config/platform.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { jobsPath, nodePoolsOf } from "../../core/contracts/config/platform.ts";
 import type { AlarmChoice } from "../constructs/alarms.ts";
 import { acknowledgeWildcards } from "../constructs/function-role.ts";
 import { existingVpc } from "../constructs/network.ts";

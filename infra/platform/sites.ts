@@ -14,13 +14,9 @@ import { ServicePrincipal } from "aws-cdk-lib/aws-iam";
 import type { IBucket } from "aws-cdk-lib/aws-s3";
 import { StringParameter } from "aws-cdk-lib/aws-ssm";
 import { Construct } from "constructs";
-import { API_PORTS, groupName, serversName } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import {
-  awsDomain,
-  type Site,
-  siteParameter,
-} from "../../lambdas/contracts/config/platform-parts.ts";
+import { API_PORTS, groupName, serversName } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { awsDomain, type Site, siteParameter } from "../../core/contracts/config/platform-parts.ts";
 import { Installer } from "../constructs/installer.ts";
 import { hybridAccess } from "../constructs/instance-access.ts";
 import { siteAgents } from "../machines/agents.ts";

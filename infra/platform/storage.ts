@@ -4,8 +4,8 @@ import { FileSystem, LifecyclePolicy, ThroughputMode } from "aws-cdk-lib/aws-efs
 import { Schedule } from "aws-cdk-lib/aws-events";
 import { AnyPrincipal, Effect, PolicyStatement } from "aws-cdk-lib/aws-iam";
 import { Construct } from "constructs";
-import { PLATFORM_NAMESPACE } from "../../lambdas/contracts/config/platform.ts";
-import { VOLUMES_TAG } from "../../lambdas/contracts/names.ts";
+import { PLATFORM_NAMESPACE } from "../../core/contracts/config/platform.ts";
+import { VOLUMES_TAG } from "../../core/contracts/names.ts";
 import { allow } from "../permissions/statements.ts";
 import type { JobRoles } from "./job-roles.ts";
 import type { Platform } from "./platform.ts";

@@ -1,8 +1,8 @@
 import { readFileSync } from "node:fs";
 import { CfnDocument } from "aws-cdk-lib/aws-ssm";
 import type { Construct } from "constructs";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import type { PublishedRotation } from "../../lambdas/contracts/config/rotation.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { PublishedRotation } from "../../core/contracts/config/rotation.ts";
 import {
   RAFT_PEER,
   recoverDocument,
@@ -10,7 +10,7 @@ import {
   restartDocument,
   retireDocument,
   UNIT_NAME,
-} from "../../lambdas/contracts/names.ts";
+} from "../../core/contracts/names.ts";
 
 /** The document with which heal-node restarts the agents of a node. */
 export function restartAgents(scope: Construct, { name, groups }: Config): CfnDocument {

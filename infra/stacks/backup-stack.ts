@@ -24,10 +24,14 @@ import { LogGroup } from "aws-cdk-lib/aws-logs";
 import { BlockPublicAccess, Bucket, ObjectLockRetention } from "aws-cdk-lib/aws-s3";
 import { Asset } from "aws-cdk-lib/aws-s3-assets";
 import { Construct } from "constructs";
-import type { ClusterConfig } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
-import { PRODUCTS, restoreTestName, snapshotBucket } from "../../lambdas/contracts/snapshots.ts";
+import type { ClusterConfig } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
+import {
+  PRODUCTS,
+  restoreTestName,
+  snapshotBucket,
+} from "../../core/contracts/stored/snapshots.ts";
 import { acknowledgeWildcards } from "../constructs/function-role.ts";
 import { checksumsOf } from "../machines/software.ts";
 import { useSnapshots } from "../permissions/snapshots.ts";

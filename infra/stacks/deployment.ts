@@ -1,7 +1,7 @@
 import { CfnResource, CfnWaitConditionHandle, type StackProps } from "aws-cdk-lib";
 import type { Construct } from "constructs";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { STACKS } from "../../lambdas/contracts/names.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { STACKS } from "../../core/contracts/names.ts";
 import type { FromConfig } from "../constructs/automation.ts";
 import { addTags } from "../constructs/tags.ts";
 import { AutomationStack } from "./automation-stack.ts";

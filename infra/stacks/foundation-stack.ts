@@ -12,9 +12,9 @@ import { BlockPublicAccess, Bucket, BucketEncryption } from "aws-cdk-lib/aws-s3"
 import { PrivateDnsNamespace, type Service } from "aws-cdk-lib/aws-servicediscovery";
 import { StringParameter } from "aws-cdk-lib/aws-ssm";
 import { Construct } from "constructs";
-import { caKeyAlias } from "../../lambdas/contracts/certificates.ts";
-import { API_PORTS, sealKeyAlias, zoneName } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { API_PORTS, sealKeyAlias, zoneName } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { caKeyAlias } from "../../core/contracts/stored/certificates.ts";
 import { existingVpc, networkOf } from "../constructs/network.ts";
 import { MachineLogs } from "../machines/logs.ts";
 import { softwareParameters } from "../machines/software.ts";

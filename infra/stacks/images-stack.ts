@@ -13,9 +13,9 @@ import {
 } from "aws-cdk-lib/aws-imagebuilder";
 import { Queue } from "aws-cdk-lib/aws-sqs";
 import { Construct } from "constructs";
-import { type ClusterDeployment, imageParameter } from "../../lambdas/contracts/config/cluster.ts";
-import { type Architecture, architectureOf } from "../../lambdas/contracts/config/pools.ts";
-import { failedBuildsRule } from "../../lambdas/contracts/names.ts";
+import { type ClusterDeployment, imageParameter } from "../../core/contracts/config/cluster.ts";
+import { type Architecture, architectureOf } from "../../core/contracts/config/pools.ts";
+import { failedBuildsRule } from "../../core/contracts/names.ts";
 import { Installer } from "../constructs/installer.ts";
 import { onlyOwnParameters } from "../constructs/instance-access.ts";
 import type { FoundationStack } from "./foundation-stack.ts";

@@ -1,11 +1,11 @@
 import { Stack, type StackProps } from "aws-cdk-lib";
 import { type IRole, ManagedPolicy, Role } from "aws-cdk-lib/aws-iam";
 import type { Construct } from "constructs";
-import { groupName } from "../../lambdas/contracts/config/cluster.ts";
-import { nodePoolOf } from "../../lambdas/contracts/config/pools.ts";
-import { SERVERS_TAG } from "../../lambdas/contracts/names.ts";
-import { patchedGroups } from "../../lambdas/contracts/patching.ts";
-import { SERVER_HOOK_SECONDS } from "../../lambdas/contracts/time.ts";
+import { groupName } from "../../core/contracts/config/cluster.ts";
+import { patchedGroups } from "../../core/contracts/config/patching.ts";
+import { nodePoolOf } from "../../core/contracts/config/pools.ts";
+import { SERVERS_TAG } from "../../core/contracts/names.ts";
+import { SERVER_HOOK_SECONDS } from "../../core/contracts/util/time.ts";
 import { MachineGroup } from "../constructs/machine-group.ts";
 import { clientAgents, type Deployment, serverAgents } from "../machines/agents.ts";
 import { allow } from "../permissions/statements.ts";

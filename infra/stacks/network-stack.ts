@@ -13,9 +13,9 @@ import {
 } from "aws-cdk-lib/aws-ec2";
 import { LogGroup, RetentionDays } from "aws-cdk-lib/aws-logs";
 import type { Construct } from "constructs";
-import { enclosingRange, vpcRangeOf } from "../../lambdas/contracts/config/cidr.ts";
-import type { ClusterConfig } from "../../lambdas/contracts/config/cluster.ts";
-import { ConfigError } from "../../lambdas/contracts/config/index.ts";
+import { enclosingRange, vpcRangeOf } from "../../core/contracts/config/cidr.ts";
+import type { ClusterConfig } from "../../core/contracts/config/cluster.ts";
+import { ConfigError } from "../../core/contracts/config/index.ts";
 
 interface NetworkStackProps extends StackProps {
   readonly network: NonNullable<ClusterConfig["network"]>;

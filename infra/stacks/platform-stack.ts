@@ -1,6 +1,6 @@
 import { Stack, type StackProps } from "aws-cdk-lib";
 import type { Construct } from "constructs";
-import { hasJobRoles } from "../../lambdas/contracts/config/platform-parts.ts";
+import { hasJobRoles } from "../../core/contracts/config/platform-parts.ts";
 import { Images } from "../platform/images.ts";
 import { Ingress } from "../platform/ingress.ts";
 import { JobRoles } from "../platform/job-roles.ts";

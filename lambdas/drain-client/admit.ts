@@ -1,23 +1,27 @@
-import { jobName } from "../cluster/job-names.ts";
-import { isRunning, isSameGroup, refOf } from "../cluster/services.ts";
-import { METRICS } from "../contracts/names.ts";
-import { formatTime, secondsBetween } from "../contracts/time.ts";
-import type { Move } from "../disruption/moves.ts";
-import { canWait, drains, isLastMoment } from "../disruption/plan.ts";
-import { rulesFor } from "../disruption/strategy.ts";
-import { again, next } from "../engine/engine.ts";
-import { KEEP_META_KEY } from "../engine/ports/workloads.ts";
-import { checkAvailability, checkFailingNode, checkRunningDrains } from "../nodes/availability.ts";
-import { readAllocations } from "../nodes/node.ts";
-import { type Obstacle, obstacleTo } from "../nodes/obstacles.ts";
-import { type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import { KEEP_META_KEY } from "../../core/cluster/ports/workloads.ts";
+import { isRunning, isSameGroup, refOf } from "../../core/cluster/services.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import type { Move } from "../../core/disruption/moves.ts";
+import { canWait, drains, isLastMoment } from "../../core/disruption/plan.ts";
+import { rulesFor } from "../../core/disruption/strategy.ts";
+import { again, next } from "../../core/engine/engine.ts";
+import {
+  checkAvailability,
+  checkFailingNode,
+  checkRunningDrains,
+} from "../../core/nodes/availability.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
+import { type Obstacle, obstacleTo } from "../../core/nodes/obstacles.ts";
+import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import {
   type Neighbours,
   planSlot,
   releaseSlot,
   slotPauseSeconds,
   takeSlot,
-} from "../nodes/slots.ts";
+} from "../../core/nodes/slots.ts";
 import { isCordonedByRoll } from "./cordon.ts";
 import { readUnneeded } from "./decide.ts";
 import { cancel, conclude, undoCordon } from "./rollback.ts";

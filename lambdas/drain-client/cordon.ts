@@ -1,12 +1,12 @@
-import type { NomadNodeId } from "../contracts/ids.ts";
-import { isHeldForDrain, isInService } from "../contracts/lifecycle.ts";
-import { METRICS } from "../contracts/names.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { again, finish, next, waitFor } from "../engine/engine.ts";
-import type { NomadNode } from "../engine/ports/cluster.ts";
-import { bestNode } from "../nodes/node.ts";
-import { giveUp, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
-import { mayHaveUnknownNode } from "../nodes/roster.ts";
+import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import type { NomadNodeId } from "../../core/contracts/ids.ts";
+import { isHeldForDrain, isInService } from "../../core/contracts/lifecycle.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, finish, next, waitFor } from "../../core/engine/engine.ts";
+import { bestNode } from "../../core/nodes/node.ts";
+import { giveUp, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
+import { mayHaveUnknownNode } from "../../core/nodes/roster.ts";
 import { advance, type DrainPass, type DrainStep, isIn, reset } from "./state.ts";
 
 /** Finds the Nomad node of the instance. */

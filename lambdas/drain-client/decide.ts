@@ -1,14 +1,14 @@
-import { isSilent } from "../cluster/identity.ts";
-import { CAPACITY_VALID_SECONDS, type UnneededNode } from "../contracts/capacity.ts";
-import { type Lifecycle, lifecycleOf } from "../contracts/lifecycle.ts";
-import { DRAIN_META_KEY } from "../contracts/names.ts";
-import { BY_CHOICE } from "../contracts/node-item.ts";
-import { addSeconds, formatTime, secondsBetween } from "../contracts/time.ts";
-import { again, finish, next, waitFor } from "../engine/engine.ts";
-import type { GroupInstance, Instance } from "../engine/ports/aws.ts";
-import { limitedTo } from "../engine/ports/deadline.ts";
-import { PortError } from "../engine/ports/index.ts";
-import { isWell, readConsul } from "../nodes/health.ts";
+import { isSilent } from "../../core/cluster/identity.ts";
+import type { GroupInstance, Instance } from "../../core/cluster/ports/aws.ts";
+import { type Lifecycle, lifecycleOf } from "../../core/contracts/lifecycle.ts";
+import { DRAIN_META_KEY } from "../../core/contracts/names.ts";
+import { CAPACITY_VALID_SECONDS, type UnneededNode } from "../../core/contracts/stored/capacity.ts";
+import { BY_CHOICE } from "../../core/contracts/stored/node-item.ts";
+import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, finish, next, waitFor } from "../../core/engine/engine.ts";
+import { limitedTo } from "../../core/engine/ports/deadline.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import { isWell, readConsul } from "../../core/nodes/health.ts";
 import {
   bestNode,
   foreignAccount,
@@ -18,9 +18,14 @@ import {
   rememberState,
   SETTLE_SECONDS,
   uncordon,
-} from "../nodes/node.ts";
-import { countFailure, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
-import type { Intent } from "../nodes/record.ts";
+} from "../../core/nodes/node.ts";
+import {
+  countFailure,
+  type Pass,
+  type StepResult,
+  WRITTEN_DOWN_FIRST,
+} from "../../core/nodes/pass.ts";
+import type { Intent } from "../../core/nodes/record.ts";
 import { cancel, waitForMode } from "./rollback.ts";
 import { type DrainPass, type DrainStep, isIn, replan } from "./state.ts";
 import {

@@ -1,19 +1,19 @@
-import { isSilent } from "../cluster/identity.ts";
-import { isLive, isRunning } from "../cluster/services.ts";
-import type { DrainPolicy } from "../contracts/config/index.ts";
-import { DRAIN_META_KEY, KEEP_META_KEY } from "../contracts/names.ts";
-import { listed } from "../contracts/text.ts";
-import { addSeconds, earlier, formatTime, secondsBetween } from "../contracts/time.ts";
-import { beginsLate, canWait } from "../disruption/plan.ts";
-import { again, finish, next } from "../engine/engine.ts";
+import { isSilent } from "../../core/cluster/identity.ts";
 import type {
   Allocation,
   DrainRequest,
   DrainStrategy,
   NomadNode,
-} from "../engine/ports/cluster.ts";
-import { hasJoinCordon, isOwnDrain, ownNodes, readAllocations } from "../nodes/node.ts";
-import { orUnread, type Pass, type StepResult } from "../nodes/pass.ts";
+} from "../../core/cluster/ports/cluster.ts";
+import { isLive, isRunning } from "../../core/cluster/services.ts";
+import type { DrainPolicy } from "../../core/contracts/config/index.ts";
+import { DRAIN_META_KEY, KEEP_META_KEY } from "../../core/contracts/names.ts";
+import { listed } from "../../core/contracts/util/text.ts";
+import { addSeconds, earlier, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { beginsLate, canWait } from "../../core/disruption/plan.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { hasJoinCordon, isOwnDrain, ownNodes, readAllocations } from "../../core/nodes/node.ts";
+import { orUnread, type Pass, type StepResult } from "../../core/nodes/pass.ts";
 import { readmit } from "./admit.ts";
 import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";
 

@@ -1,14 +1,19 @@
-import { isSilent } from "../cluster/identity.ts";
-import { isRunning, isStoppedLast } from "../cluster/services.ts";
-import { METRICS } from "../contracts/names.ts";
-import { listed } from "../contracts/text.ts";
-import { addSeconds, CLOCKS_APART_SECONDS, formatTime, secondsBetween } from "../contracts/time.ts";
-import { again, next } from "../engine/engine.ts";
-import type { Allocation, DrainStrategy, NomadNode } from "../engine/ports/cluster.ts";
-import { PortError } from "../engine/ports/index.ts";
-import { shortId } from "../nodes/harm.ts";
-import { readAllocations } from "../nodes/node.ts";
-import { giveUp, type Pass, type StepResult } from "../nodes/pass.ts";
+import { isSilent } from "../../core/cluster/identity.ts";
+import type { Allocation, DrainStrategy, NomadNode } from "../../core/cluster/ports/cluster.ts";
+import { isRunning, isStoppedLast } from "../../core/cluster/services.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { listed } from "../../core/contracts/util/text.ts";
+import {
+  addSeconds,
+  CLOCKS_APART_SECONDS,
+  formatTime,
+  secondsBetween,
+} from "../../core/contracts/util/time.ts";
+import { again, next } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import { shortId } from "../../core/nodes/harm.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
+import { giveUp, type Pass, type StepResult } from "../../core/nodes/pass.ts";
 import { leavesAlone } from "./cordon.ts";
 import { deadlineNanoseconds } from "./drain.ts";
 import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";

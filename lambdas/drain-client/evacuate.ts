@@ -1,17 +1,23 @@
-import { isSilent } from "../cluster/identity.ts";
-import { jobName } from "../cluster/job-names.ts";
-import { isRunning, isStoppedLast, readServices } from "../cluster/services.ts";
-import { METRICS } from "../contracts/names.ts";
-import { listed } from "../contracts/text.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { mayServe } from "../disruption/moves.ts";
-import { again, next, waitFor } from "../engine/engine.ts";
-import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
-import type { JobRef } from "../engine/ports/workloads.ts";
-import { isAccepted, isListed, noteHarm } from "../nodes/harm.ts";
-import { readKeptData } from "../nodes/local-data.ts";
-import { readAllocations } from "../nodes/node.ts";
-import { giveUp, orUnread, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import { isSilent } from "../../core/cluster/identity.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts";
+import type { JobRef } from "../../core/cluster/ports/workloads.ts";
+import { isRunning, isStoppedLast, readServices } from "../../core/cluster/services.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { listed } from "../../core/contracts/util/text.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { mayServe } from "../../core/disruption/moves.ts";
+import { again, next, waitFor } from "../../core/engine/engine.ts";
+import { isAccepted, isListed, noteHarm } from "../../core/nodes/harm.ts";
+import { readKeptData } from "../../core/nodes/local-data.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
+import {
+  giveUp,
+  orUnread,
+  type Pass,
+  type StepResult,
+  WRITTEN_DOWN_FIRST,
+} from "../../core/nodes/pass.ts";
 import { forceDrain } from "./drain.ts";
 import {
   follow,

@@ -1,12 +1,18 @@
-import { mayPause } from "../cluster/job-names.ts";
-import { isHybrid } from "../contracts/ids.ts";
-import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { again, next } from "../engine/engine.ts";
-import { limitedTo } from "../engine/ports/deadline.ts";
-import { PortError } from "../engine/ports/index.ts";
-import { readAllocations } from "../nodes/node.ts";
-import { countFailure, orUnread, type Pass, type Step, type StepResult } from "../nodes/pass.ts";
-import type { Progress } from "../nodes/record.ts";
+import { mayPause } from "../../core/cluster/job-names.ts";
+import { isHybrid } from "../../core/contracts/ids.ts";
+import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, next } from "../../core/engine/engine.ts";
+import { limitedTo } from "../../core/engine/ports/deadline.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
+import {
+  countFailure,
+  orUnread,
+  type Pass,
+  type Step,
+  type StepResult,
+} from "../../core/nodes/pass.ts";
+import type { Progress } from "../../core/nodes/record.ts";
 
 type FinalSnapshot = NonNullable<Progress["finalSnapshot"]>;
 

@@ -1,13 +1,13 @@
-import { isLive } from "../cluster/services.ts";
-import { eventsOf } from "../contracts/events.ts";
-import { METRICS } from "../contracts/names.ts";
-import { addSeconds, earlier, formatTime, secondsBetween } from "../contracts/time.ts";
-import { canWait } from "../disruption/plan.ts";
-import { type Finish, finish, next, waitFor } from "../engine/engine.ts";
-import type { PortError } from "../engine/ports/index.ts";
-import { cleanUp, waitUntilTerminated } from "../nodes/clean-up.ts";
-import { describeHarm } from "../nodes/harm.ts";
-import { completeHooks, heartbeatHooks, keepWithinHook } from "../nodes/node.ts";
+import { isLive } from "../../core/cluster/services.ts";
+import { eventsOf } from "../../core/contracts/events/events.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { addSeconds, earlier, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { canWait } from "../../core/disruption/plan.ts";
+import { type Finish, finish, next, waitFor } from "../../core/engine/engine.ts";
+import type { PortError } from "../../core/engine/ports/index.ts";
+import { cleanUp, waitUntilTerminated } from "../../core/nodes/clean-up.ts";
+import { describeHarm } from "../../core/nodes/harm.ts";
+import { completeHooks, heartbeatHooks, keepWithinHook } from "../../core/nodes/node.ts";
 import {
   FAILED_CALL,
   type Flow,
@@ -16,9 +16,9 @@ import {
   type Step,
   type StepResult,
   spread,
-} from "../nodes/pass.ts";
-import type { Outcome } from "../nodes/record.ts";
-import { releaseSlot } from "../nodes/slots.ts";
+} from "../../core/nodes/pass.ts";
+import type { Outcome } from "../../core/nodes/record.ts";
+import { releaseSlot } from "../../core/nodes/slots.ts";
 import { admit } from "./admit.ts";
 import { cordon, cordonCrowd, findNode } from "./cordon.ts";
 import { decide } from "./decide.ts";

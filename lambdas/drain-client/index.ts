@@ -1,7 +1,7 @@
 import { EC2Client } from "@aws-sdk/client-ec2";
-import { createCapacityRecord, createRestartLog } from "../clients/aws/capacity.ts";
-import { createFinalSnapshots } from "../clients/aws/final-snapshots.ts";
-import { createBudget } from "../clients/aws/records.ts";
+import { createCapacityRecord, createRestartLog } from "../../core/clients/aws/capacity.ts";
+import { createFinalSnapshots } from "../../core/clients/aws/final-snapshots.ts";
+import { createBudget } from "../../core/clients/aws/records.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
 import {
   connectInstances,

@@ -1,10 +1,10 @@
-import { isSilent } from "../cluster/identity.ts";
-import { METRICS } from "../contracts/names.ts";
-import { BY_CHOICE } from "../contracts/node-item.ts";
-import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { again, finish, next } from "../engine/engine.ts";
-import { nodesOf } from "../nodes/clean-up.ts";
-import type { Pass, Step, StepResult } from "../nodes/pass.ts";
+import { isSilent } from "../../core/cluster/identity.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { BY_CHOICE } from "../../core/contracts/stored/node-item.ts";
+import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { nodesOf } from "../../core/nodes/clean-up.ts";
+import type { Pass, Step, StepResult } from "../../core/nodes/pass.ts";
 import { snapshotBeforeTermination } from "./final-snapshot.ts";
 import { isIn } from "./state.ts";
 import { REPLACEMENT_SECONDS } from "./terminate.ts";

@@ -1,13 +1,18 @@
-import { isSilent } from "../cluster/identity.ts";
-import { jobName } from "../cluster/job-names.ts";
-import { type NeedsChecks, readServices, type Service, standInsOf } from "../cluster/services.ts";
-import { addSeconds, earlier, secondsBetween } from "../contracts/time.ts";
-import { localDataOf, rulesFor } from "../disruption/strategy.ts";
-import type { Allocation, NomadNode } from "../engine/ports/cluster.ts";
-import type { Replica } from "../engine/ports/workloads.ts";
-import { isListed, noteHarm, remember } from "../nodes/harm.ts";
-import { readAllocations } from "../nodes/node.ts";
-import { FAILED_CALL, orUnread, type Pass } from "../nodes/pass.ts";
+import { isSilent } from "../../core/cluster/identity.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts";
+import type { Replica } from "../../core/cluster/ports/workloads.ts";
+import {
+  type NeedsChecks,
+  readServices,
+  type Service,
+  standInsOf,
+} from "../../core/cluster/services.ts";
+import { addSeconds, earlier, secondsBetween } from "../../core/contracts/util/time.ts";
+import { localDataOf, rulesFor } from "../../core/disruption/strategy.ts";
+import { isListed, noteHarm, remember } from "../../core/nodes/harm.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
+import { FAILED_CALL, orUnread, type Pass } from "../../core/nodes/pass.ts";
 import { type DrainPass, isIn } from "./state.ts";
 import { surgeOf } from "./surge.ts";
 

@@ -1,12 +1,17 @@
-import { METRICS } from "../contracts/names.ts";
-import { isWithdrawal } from "../contracts/run-item.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { canWait, drains, isIgnored } from "../disruption/plan.ts";
-import { again, finish, next } from "../engine/engine.ts";
-import { bestNode, isOwnDrain, PAUSED, uncordon } from "../nodes/node.ts";
-import { FAILED_CALL, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
-import type { Intent, Outcome } from "../nodes/record.ts";
-import { releaseSlot } from "../nodes/slots.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { isWithdrawal } from "../../core/contracts/stored/run-item.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { canWait, drains, isIgnored } from "../../core/disruption/plan.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { bestNode, isOwnDrain, PAUSED, uncordon } from "../../core/nodes/node.ts";
+import {
+  FAILED_CALL,
+  type Pass,
+  type StepResult,
+  WRITTEN_DOWN_FIRST,
+} from "../../core/nodes/pass.ts";
+import type { Intent, Outcome } from "../../core/nodes/record.ts";
+import { releaseSlot } from "../../core/nodes/slots.ts";
 import { mayBeCordoned } from "./cordon.ts";
 import { takeLastLook } from "./replacements.ts";
 import { type DrainPass, type DrainStep, isIn, replan, reset } from "./state.ts";

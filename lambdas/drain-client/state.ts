@@ -1,7 +1,7 @@
-import { type DrainState, stateOf } from "../cluster/phase.ts";
-import { deadlineOf, type Plan, planOf } from "../disruption/plan.ts";
-import type { Pass, Step } from "../nodes/pass.ts";
-import { keysOf, type Progress } from "../nodes/record.ts";
+import { type DrainState, stateOf } from "../../core/cluster/phase.ts";
+import { deadlineOf, type Plan, planOf } from "../../core/disruption/plan.ts";
+import type { Pass, Step } from "../../core/nodes/pass.ts";
+import { keysOf, type Progress } from "../../core/nodes/record.ts";
 import { isEnding as endsInstance } from "./verify.ts";
 
 /** A pass of drain-client. Its plan says what the steps are to do. */

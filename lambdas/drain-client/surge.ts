@@ -1,4 +1,6 @@
-import { jobName } from "../cluster/job-names.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import type { JobRef, Replica } from "../../core/cluster/ports/workloads.ts";
 import {
   confirmed,
   type GroupRef,
@@ -10,19 +12,17 @@ import {
   refOf,
   type Service,
   whyNotScalable,
-} from "../cluster/services.ts";
-import { listed } from "../contracts/text.ts";
-import { demandsOf } from "../disruption/moves.ts";
-import { canWait } from "../disruption/plan.ts";
-import { rulesFor, singleReplicaStrategy } from "../disruption/strategy.ts";
-import { type Again, waitFor } from "../engine/engine.ts";
-import type { NomadNode } from "../engine/ports/cluster.ts";
-import type { JobRef, Replica } from "../engine/ports/workloads.ts";
-import { readPlacement } from "../nodes/availability.ts";
-import { isAccepted, noteHarm } from "../nodes/harm.ts";
-import { readAllocations } from "../nodes/node.ts";
-import { type Pass, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
-import type { Progress } from "../nodes/record.ts";
+} from "../../core/cluster/services.ts";
+import { listed } from "../../core/contracts/util/text.ts";
+import { demandsOf } from "../../core/disruption/moves.ts";
+import { canWait } from "../../core/disruption/plan.ts";
+import { rulesFor, singleReplicaStrategy } from "../../core/disruption/strategy.ts";
+import { type Again, waitFor } from "../../core/engine/engine.ts";
+import { readPlacement } from "../../core/nodes/availability.ts";
+import { isAccepted, noteHarm } from "../../core/nodes/harm.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
+import { type Pass, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
+import type { Progress } from "../../core/nodes/record.ts";
 import type { DrainPass } from "./state.ts";
 
 type Surge = NonNullable<Progress["surges"]>[number];

@@ -1,12 +1,12 @@
-import type { Policies } from "../contracts/config/groups.ts";
-import type { Lifecycle } from "../contracts/lifecycle.ts";
-import { BY_CHOICE } from "../contracts/node-item.ts";
-import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { hasForcedReason, isIgnored, isLastMoment } from "../disruption/plan.ts";
-import type { Instance } from "../engine/ports/aws.ts";
-import { changeDeadline, SPOT_SECONDS } from "../nodes/intents.ts";
-import { SETTLE_SECONDS } from "../nodes/node.ts";
-import type { Intent, Progress } from "../nodes/record.ts";
+import type { Instance } from "../../core/cluster/ports/aws.ts";
+import type { Policies } from "../../core/contracts/config/groups.ts";
+import type { Lifecycle } from "../../core/contracts/lifecycle.ts";
+import { BY_CHOICE } from "../../core/contracts/stored/node-item.ts";
+import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
+import { hasForcedReason, isIgnored, isLastMoment } from "../../core/disruption/plan.ts";
+import { changeDeadline, SPOT_SECONDS } from "../../core/nodes/intents.ts";
+import { SETTLE_SECONDS } from "../../core/nodes/node.ts";
+import type { Intent, Progress } from "../../core/nodes/record.ts";
 
 /** What the sources of the intents say. What is undefined was not read, and refutes nothing. */
 export interface Observation {

@@ -1,12 +1,12 @@
-import { serversGroup } from "../contracts/config/cluster.ts";
-import { InstanceId } from "../contracts/ids.ts";
-import { isInService } from "../contracts/lifecycle.ts";
-import type { HintReason } from "../contracts/messages.ts";
-import { type FlowName, HOOKS, METRICS } from "../contracts/names.ts";
-import { limitedTo, reserving } from "../engine/ports/deadline.ts";
-import { PortError } from "../engine/ports/index.ts";
-import { ifUnreadable } from "../engine/stored.ts";
-import type { Worker } from "../nodes/work.ts";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import type { HintReason } from "../../core/contracts/events/messages.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
+import { type FlowName, HOOKS, METRICS } from "../../core/contracts/names.ts";
+import { limitedTo, reserving } from "../../core/engine/ports/deadline.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
+import type { Worker } from "../../core/nodes/work.ts";
 import {
   healthyServers,
   isGone,
@@ -14,8 +14,8 @@ import {
   type Picture,
   type Quorum,
   readQuorum,
-} from "../servers/quorum.ts";
-import { readClientVersions } from "../servers/versions.ts";
+} from "../../core/servers/quorum.ts";
+import { readClientVersions } from "../../core/servers/versions.ts";
 import { diagnose, type Fault, healthOf } from "./diagnose.ts";
 
 type Checker = Omit<Worker, "flow">;

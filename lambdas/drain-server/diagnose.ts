@@ -1,9 +1,10 @@
-import type { ServerHealth } from "../contracts/server-health.ts";
-import { PRODUCTS, type Product } from "../contracts/snapshots.ts";
-import { formatTime } from "../contracts/time.ts";
-import type { InstanceStatus } from "../engine/ports/aws.ts";
-import { PortError, type Ports } from "../engine/ports/index.ts";
-import { isFull } from "../nodes/health.ts";
+import type { InstanceStatus } from "../../core/cluster/ports/aws.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
+import type { ServerHealth } from "../../core/contracts/stored/server-health.ts";
+import { PRODUCTS, type Product } from "../../core/contracts/stored/snapshots.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import { isFull } from "../../core/nodes/health.ts";
 import {
   mayRestart,
   peerOf,
@@ -11,8 +12,8 @@ import {
   type Server,
   whyNotWorking,
   whyNoVoter,
-} from "../servers/quorum.ts";
-import { type ClientVersions, versionsOn } from "../servers/versions.ts";
+} from "../../core/servers/quorum.ts";
+import { type ClientVersions, versionsOn } from "../../core/servers/versions.ts";
 
 /** What is wrong with a server. */
 export interface Fault {

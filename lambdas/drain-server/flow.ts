@@ -1,12 +1,12 @@
-import { eventsOf } from "../contracts/events.ts";
-import { isInService, isTerminating } from "../contracts/lifecycle.ts";
-import { TITLES } from "../contracts/snapshots.ts";
-import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { again, finish, next } from "../engine/engine.ts";
-import type { RaftPeer } from "../engine/ports/servers.ts";
-import { cleanUp, waitUntilTerminated } from "../nodes/clean-up.ts";
-import { completeHooks } from "../nodes/node.ts";
-import type { Flow, Pass, Step, StepResult } from "../nodes/pass.ts";
+import type { RaftPeer } from "../../core/cluster/ports/servers.ts";
+import { eventsOf } from "../../core/contracts/events/events.ts";
+import { isInService, isTerminating } from "../../core/contracts/lifecycle.ts";
+import { TITLES } from "../../core/contracts/stored/snapshots.ts";
+import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { cleanUp, waitUntilTerminated } from "../../core/nodes/clean-up.ts";
+import { completeHooks } from "../../core/nodes/node.ts";
+import type { Flow, Pass, Step, StepResult } from "../../core/nodes/pass.ts";
 import {
   healthyServers,
   isAbandoned,
@@ -14,7 +14,7 @@ import {
   type Quorum,
   type Raft,
   type Server,
-} from "../servers/quorum.ts";
+} from "../../core/servers/quorum.ts";
 import {
   keepName,
   leaveRaft,
@@ -25,8 +25,8 @@ import {
   unconfirmed,
   wait,
   whileServerWaits,
-} from "../servers/steps.ts";
-import { olderVoters, whyActiveVaultStays } from "../servers/versions.ts";
+} from "../../core/servers/steps.ts";
+import { olderVoters, whyActiveVaultStays } from "../../core/servers/versions.ts";
 import { checkServers } from "./check.ts";
 import { endRepair, heal } from "./heal.ts";
 import { replaceAsAsked } from "./replace.ts";

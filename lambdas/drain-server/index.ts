@@ -1,4 +1,4 @@
-import { createBreaker, createBudget } from "../clients/aws/records.ts";
+import { createBreaker, createBudget } from "../../core/clients/aws/records.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
 import { connectServerFlow } from "../runtime/connect-servers.ts";
 import { queueHandler } from "../runtime/handler.ts";

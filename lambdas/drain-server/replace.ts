@@ -1,11 +1,11 @@
-import { isInService, isTerminating } from "../contracts/lifecycle.ts";
-import { METRICS } from "../contracts/names.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { finish } from "../engine/engine.ts";
-import type { Pass, StepResult } from "../nodes/pass.ts";
-import { type Quorum, whyNoVoter } from "../servers/quorum.ts";
-import { quorumOf, wait } from "../servers/steps.ts";
-import { whyActiveVaultStays, whyVersionsRefused } from "../servers/versions.ts";
+import { isInService, isTerminating } from "../../core/contracts/lifecycle.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { finish } from "../../core/engine/engine.ts";
+import type { Pass, StepResult } from "../../core/nodes/pass.ts";
+import { type Quorum, whyNoVoter } from "../../core/servers/quorum.ts";
+import { quorumOf, wait } from "../../core/servers/steps.ts";
+import { whyActiveVaultStays, whyVersionsRefused } from "../../core/servers/versions.ts";
 
 /*
  * A server is replaced by marking it as unhealthy. Its group launches the replacement first, and ends the server only when

@@ -1,9 +1,9 @@
-import { METRICS } from "../contracts/names.ts";
-import type { Product } from "../contracts/snapshots.ts";
-import { addSeconds } from "../contracts/time.ts";
-import { next } from "../engine/engine.ts";
-import type { Pass, StepResult } from "../nodes/pass.ts";
-import { quorumOf, tryTo } from "../servers/steps.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type { Product } from "../../core/contracts/stored/snapshots.ts";
+import { addSeconds } from "../../core/contracts/util/time.ts";
+import { next } from "../../core/engine/engine.ts";
+import type { Pass, StepResult } from "../../core/nodes/pass.ts";
+import { quorumOf, tryTo } from "../../core/servers/steps.ts";
 import { restartableAgents } from "./diagnose.ts";
 
 /** How long a fault has to last before anything is done. An election or a restart by systemd takes less. */

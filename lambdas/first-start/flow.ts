@@ -1,9 +1,9 @@
 import { randomBytes } from "node:crypto";
-import { SET_UP } from "../contracts/first-start.ts";
-import type { Message } from "../contracts/messages.ts";
-import { METRICS } from "../contracts/names.ts";
-import { CODES } from "../contracts/table.ts";
-import { secondsBetween } from "../contracts/time.ts";
+import type { Message } from "../../core/contracts/events/messages.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { SET_UP } from "../../core/contracts/stored/first-start.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import {
   again,
   type Decision,
@@ -16,8 +16,8 @@ import {
   takeLease,
   type Work,
   waitFor,
-} from "../engine/engine.ts";
-import { PortError } from "../engine/ports/index.ts";
+} from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { keepLogins } from "./logins.ts";
 import { type FirstStartRecord, NEXT_MINUTE, type Part, Start, type Starter } from "./ports.ts";
 import {

@@ -1,7 +1,7 @@
-import { providersOf } from "../contracts/config/logins.ts";
-import type { Difference } from "../contracts/first-start.ts";
-import { loginsVersion } from "../contracts/logins.ts";
-import { PortError } from "../engine/ports/index.ts";
+import { providersOf } from "../../core/contracts/config/logins.ts";
+import { loginsVersion } from "../../core/contracts/logins.ts";
+import type { Difference } from "../../core/contracts/stored/first-start.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type { LoginPlan, Part, Start } from "./ports.ts";
 import { activeVault, apply, noteNew } from "./upkeep.ts";
 

@@ -1,18 +1,22 @@
-import type { Logins } from "../contracts/config/logins.ts";
-import type { clusterSecrets, FirstStartItem, FirstStartLine } from "../contracts/first-start.ts";
-import { METRICS } from "../contracts/names.ts";
-import type { Product, Snapshot } from "../contracts/snapshots.ts";
-import { addSeconds, timingsOf } from "../contracts/time.ts";
-import type { Versions } from "../contracts/versions.ts";
-import { CheckpointedPass } from "../engine/checkpoint.ts";
-import { again, type Result } from "../engine/engine.ts";
+import type { Control } from "../../core/cluster/ports/index.ts";
+import type { Logins } from "../../core/contracts/config/logins.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type {
+  clusterSecrets,
+  FirstStartItem,
+  FirstStartLine,
+} from "../../core/contracts/stored/first-start.ts";
+import type { Product, Snapshot } from "../../core/contracts/stored/snapshots.ts";
+import { addSeconds, timingsOf } from "../../core/contracts/util/time.ts";
+import type { Versions } from "../../core/contracts/versions.ts";
+import { CheckpointedPass } from "../../core/engine/checkpoint.ts";
+import { again, type Result } from "../../core/engine/engine.ts";
 import {
   type Clock,
-  type Control,
   type Metrics,
   PortError,
   type Records,
-} from "../engine/ports/index.ts";
+} from "../../core/engine/ports/index.ts";
 
 /** The fields of a policy, a role or the like. */
 export type Settings = Readonly<Record<string, unknown>>;

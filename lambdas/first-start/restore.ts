@@ -4,12 +4,12 @@ import {
   type Snapshot,
   TITLES,
   whyAgesDiffer,
-} from "../contracts/snapshots.ts";
-import { listed } from "../contracts/text.ts";
-import { formatTime, secondsBetween } from "../contracts/time.ts";
-import { whyNotRestore } from "../contracts/versions.ts";
-import { again, next, type Result } from "../engine/engine.ts";
-import { PortError } from "../engine/ports/index.ts";
+} from "../../core/contracts/stored/snapshots.ts";
+import { listed } from "../../core/contracts/util/text.ts";
+import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { whyNotRestore } from "../../core/contracts/versions.ts";
+import { again, next, type Result } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { NEXT_MINUTE, type Start, type VaultServer } from "./ports.ts";
 
 /*

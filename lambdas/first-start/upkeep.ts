@@ -1,8 +1,8 @@
 import { hash } from "node:crypto";
-import type { Difference } from "../contracts/first-start.ts";
-import { redact } from "../contracts/text.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { PortError } from "../engine/ports/index.ts";
+import type { Difference } from "../../core/contracts/stored/first-start.ts";
+import { redact } from "../../core/contracts/util/text.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type { FirstStartPorts, Part, Settings, Start, VaultServer } from "./ports.ts";
 import unrecorded from "./unrecorded.json" with { type: "json" };
 

@@ -1,9 +1,9 @@
-import { isHybrid } from "../contracts/ids.ts";
-import { formatTime, secondsBetween } from "../contracts/time.ts";
-import { next } from "../engine/engine.ts";
-import type { SsmAgent } from "../engine/ports/aws.ts";
-import type { NomadNode } from "../engine/ports/cluster.ts";
-import { PortError } from "../engine/ports/index.ts";
+import type { SsmAgent } from "../../core/cluster/ports/aws.ts";
+import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import { isHybrid } from "../../core/contracts/ids.ts";
+import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { next } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import {
   driversToHeal,
   leadOf,
@@ -15,10 +15,10 @@ import {
   readSource,
   recoversTooOften,
   type Signs,
-} from "../nodes/health.ts";
-import { bestNode } from "../nodes/node.ts";
-import type { Pass, Step } from "../nodes/pass.ts";
-import { mayHaveUnknownNode } from "../nodes/roster.ts";
+} from "../../core/nodes/health.ts";
+import { bestNode } from "../../core/nodes/node.ts";
+import type { Pass, Step } from "../../core/nodes/pass.ts";
+import { mayHaveUnknownNode } from "../../core/nodes/roster.ts";
 
 /** The verdict of each pass. */
 const verdicts = new WeakMap<Pass, Verdict>();

@@ -1,8 +1,8 @@
-import { isLive } from "../cluster/services.ts";
-import { localDataOf } from "../disruption/strategy.ts";
-import { again, next } from "../engine/engine.ts";
-import type { Allocation } from "../engine/ports/cluster.ts";
-import type { Pass, Step } from "../nodes/pass.ts";
+import type { Allocation } from "../../core/cluster/ports/cluster.ts";
+import { isLive } from "../../core/cluster/services.ts";
+import { localDataOf } from "../../core/disruption/strategy.ts";
+import { again, next } from "../../core/engine/engine.ts";
+import type { Pass, Step } from "../../core/nodes/pass.ts";
 import { verdictIn } from "./diagnose.ts";
 
 /**

@@ -1,10 +1,10 @@
-import { eventsOf } from "../contracts/events.ts";
-import { InstanceId } from "../contracts/ids.ts";
-import { isInService } from "../contracts/lifecycle.ts";
-import { METRICS } from "../contracts/names.ts";
-import { finish, next } from "../engine/engine.ts";
-import { foreignAccount, foreignGroup, PAUSED } from "../nodes/node.ts";
-import type { Flow, Pass, Step, StepResult } from "../nodes/pass.ts";
+import { eventsOf } from "../../core/contracts/events/events.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { finish, next } from "../../core/engine/engine.ts";
+import { foreignAccount, foreignGroup, PAUSED } from "../../core/nodes/node.ts";
+import type { Flow, Pass, Step, StepResult } from "../../core/nodes/pass.ts";
 import { diagnose } from "./diagnose.ts";
 import { failOver } from "./fail-over.ts";
 import { conclude, confirm, releaseUnlessHandedOver, replace, waitForRecovery } from "./replace.ts";

@@ -1,6 +1,6 @@
-import { createBreaker, createBudget } from "../clients/aws/records.ts";
-import { createCommands } from "../clients/aws/run-command.ts";
-import { createTrials } from "../clients/aws/trials.ts";
+import { createBreaker, createBudget } from "../../core/clients/aws/records.ts";
+import { createCommands } from "../../core/clients/aws/run-command.ts";
+import { createTrials } from "../../core/clients/aws/trials.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
 import { connectInstances, connectServers, connectSystemsManager } from "../runtime/connect.ts";
 import { queueHandler } from "../runtime/handler.ts";

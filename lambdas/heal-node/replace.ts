@@ -1,18 +1,18 @@
-import { METRICS } from "../contracts/names.ts";
-import { addSeconds, formatTime, secondsBetween } from "../contracts/time.ts";
-import { again, finish, next } from "../engine/engine.ts";
-import { checkFailingNode } from "../nodes/availability.ts";
-import { recentRecoveries } from "../nodes/health.ts";
-import { readZone, uncordon } from "../nodes/node.ts";
-import { type Obstacle, outage } from "../nodes/obstacles.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { checkFailingNode } from "../../core/nodes/availability.ts";
+import { recentRecoveries } from "../../core/nodes/health.ts";
+import { readZone, uncordon } from "../../core/nodes/node.ts";
+import { type Obstacle, outage } from "../../core/nodes/obstacles.ts";
 import {
   orUnread,
   type Pass,
   type Step,
   type StepResult,
   WRITTEN_DOWN_FIRST,
-} from "../nodes/pass.ts";
-import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../nodes/slots.ts";
+} from "../../core/nodes/pass.ts";
+import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../../core/nodes/slots.ts";
 import {
   findings,
   type Verdict,

@@ -1,17 +1,17 @@
-import { METRICS } from "../contracts/names.ts";
-import { quote } from "../contracts/text.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { again, finish, next } from "../engine/engine.ts";
-import type { CommandResult } from "../engine/ports/aws.ts";
-import { PortError } from "../engine/ports/index.ts";
+import type { CommandResult } from "../../core/cluster/ports/aws.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { quote } from "../../core/contracts/util/text.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import {
   countFailure,
   type Pass,
   type Step,
   type StepResult,
   WRITTEN_DOWN_FIRST,
-} from "../nodes/pass.ts";
-import type { HealProgress } from "../nodes/record.ts";
+} from "../../core/nodes/pass.ts";
+import type { HealProgress } from "../../core/nodes/record.ts";
 import { verdictIn } from "./diagnose.ts";
 import { waitForObstacle } from "./replace.ts";
 import { obstacleToRestart } from "./trial.ts";

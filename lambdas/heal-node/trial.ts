@@ -1,10 +1,10 @@
-import { jobName } from "../cluster/job-names.ts";
-import { formatTime } from "../contracts/time.ts";
-import { keptData } from "../disruption/local-data.ts";
-import { readHeldData } from "../nodes/local-data.ts";
-import { readZone } from "../nodes/node.ts";
-import { type Obstacle, obstacleInGroup, outage } from "../nodes/obstacles.ts";
-import type { Pass } from "../nodes/pass.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
+import { keptData } from "../../core/disruption/local-data.ts";
+import { readHeldData } from "../../core/nodes/local-data.ts";
+import { readZone } from "../../core/nodes/node.ts";
+import { type Obstacle, obstacleInGroup, outage } from "../../core/nodes/obstacles.ts";
+import type { Pass } from "../../core/nodes/pass.ts";
 
 // Many unhealthy nodes suggest an outage, but may as well be broken themselves. So the breaker lets one node through from
 // time to time. If a restart heals that node, or a new instance joins in its zone, the others follow.

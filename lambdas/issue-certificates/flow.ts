@@ -1,13 +1,21 @@
 import { createPublicKey, type KeyObject, type X509Certificate } from "node:crypto";
-import type { CertificateRequest, IssuedCertificate } from "../contracts/certificates.ts";
-import { certificateNames, serversGroup } from "../contracts/config/cluster.ts";
-import type { Config } from "../contracts/config/index.ts";
-import type { GroupName, InstanceId } from "../contracts/ids.ts";
-import type { Message } from "../contracts/messages.ts";
-import { METRICS } from "../contracts/names.ts";
-import { addSeconds, formatTime, secondsBetween, secondsOf } from "../contracts/time.ts";
-import type { Compute, Instance } from "../engine/ports/aws.ts";
-import type { Clock, Metrics } from "../engine/ports/index.ts";
+import type { Compute, Instance } from "../../core/cluster/ports/aws.ts";
+import { certificateNames, serversGroup } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { Message } from "../../core/contracts/events/messages.ts";
+import type { GroupName, InstanceId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type {
+  CertificateRequest,
+  IssuedCertificate,
+} from "../../core/contracts/stored/certificates.ts";
+import {
+  addSeconds,
+  formatTime,
+  secondsBetween,
+  secondsOf,
+} from "../../core/contracts/util/time.ts";
+import type { Clock, Metrics } from "../../core/engine/ports/index.ts";
 import { isMachineItself } from "./writer.ts";
 
 /** How long certificates are valid. Machines renew theirs after half of it (infra/machines/certificate.sh). */

@@ -1,9 +1,9 @@
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { KMSClient } from "@aws-sdk/client-kms";
 import { SSMClient } from "@aws-sdk/client-ssm";
-import { createInstanceReader } from "../clients/aws/ec2.ts";
-import { findOlder } from "../clients/aws/outdated.ts";
-import { once } from "../clients/cache.ts";
+import { createInstanceReader } from "../../core/clients/aws/ec2.ts";
+import { findOlder } from "../../core/clients/aws/outdated.ts";
+import { once } from "../../core/clients/cache.ts";
 import { DEPLOYED, readEnvironment } from "../runtime/compose.ts";
 import { messageHandler, observe } from "../runtime/handler.ts";
 import { openAuthority } from "./clients/authority.ts";

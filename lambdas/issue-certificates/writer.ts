@@ -1,6 +1,6 @@
-import { groupName } from "../contracts/config/cluster.ts";
-import type { Config } from "../contracts/config/index.ts";
-import type { InstanceId } from "../contracts/ids.ts";
+import { groupName } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { InstanceId } from "../../core/contracts/ids.ts";
 
 /**
  * Whether the writer of a parameter is the machine itself. Anybody can name a session after an instance, so the role

@@ -1,16 +1,16 @@
-import { isHybrid } from "../contracts/ids.ts";
-import { isLaunching, lifecycleOf } from "../contracts/lifecycle.ts";
-import { addSeconds } from "../contracts/time.ts";
-import { again, finish, next } from "../engine/engine.ts";
 import {
   type ConsulCheck,
   type ConsulNode,
   type NomadNode,
   SERF_HEALTH,
   type SmokeJob,
-} from "../engine/ports/cluster.ts";
-import { endSmokeRun } from "../nodes/clean-up.ts";
-import { brokenDrivers } from "../nodes/health.ts";
+} from "../../core/cluster/ports/cluster.ts";
+import { isHybrid } from "../../core/contracts/ids.ts";
+import { isLaunching, lifecycleOf } from "../../core/contracts/lifecycle.ts";
+import { addSeconds } from "../../core/contracts/util/time.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { endSmokeRun } from "../../core/nodes/clean-up.ts";
+import { brokenDrivers } from "../../core/nodes/health.ts";
 import {
   bestNode,
   foreignAccount,
@@ -21,14 +21,14 @@ import {
   PAUSED,
   rememberState,
   SETTLE_SECONDS,
-} from "../nodes/node.ts";
+} from "../../core/nodes/node.ts";
 import {
   giveUp,
   type Pass,
   type Step,
   type StepResult,
   WRITTEN_DOWN_FIRST,
-} from "../nodes/pass.ts";
+} from "../../core/nodes/pass.ts";
 import { claimCordon, isLate, isOwnCordon } from "./cordon.ts";
 
 /** Checks with Auto Scaling and EC2 that the instance is one of Drover's and still on its way into service. */

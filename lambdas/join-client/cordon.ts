@@ -1,7 +1,7 @@
-import { again, next } from "../engine/engine.ts";
-import type { NomadNode } from "../engine/ports/cluster.ts";
-import { hasJoinCordon, hasOwnName, ownNodes } from "../nodes/node.ts";
-import { type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import { again, next } from "../../core/engine/engine.ts";
+import { hasJoinCordon, hasOwnName, ownNodes } from "../../core/nodes/node.ts";
+import { type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 
 /** Keeps the node of an instance that has failed the checks ineligible, and notes which cordon is join-client's own. */
 export async function cordon(pass: Pass): Promise<StepResult> {

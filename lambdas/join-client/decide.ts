@@ -1,10 +1,15 @@
-import { METRICS } from "../contracts/names.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { again, type Finish, finish, next } from "../engine/engine.ts";
-import { PortError } from "../engine/ports/index.ts";
-import { cleanUp, endSmokeRun, waitUntilTerminated, withdrawalParts } from "../nodes/clean-up.ts";
-import { describeConsole, orReason } from "../nodes/console.ts";
-import { readZone } from "../nodes/node.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, type Finish, finish, next } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import {
+  cleanUp,
+  endSmokeRun,
+  waitUntilTerminated,
+  withdrawalParts,
+} from "../../core/nodes/clean-up.ts";
+import { describeConsole, orReason } from "../../core/nodes/console.ts";
+import { readZone } from "../../core/nodes/node.ts";
 import {
   attempt,
   countFailure,
@@ -13,8 +18,8 @@ import {
   type Step,
   type StepResult,
   WRITTEN_DOWN_FIRST,
-} from "../nodes/pass.ts";
-import type { JoinProgress, Outcome } from "../nodes/record.ts";
+} from "../../core/nodes/pass.ts";
+import type { JoinProgress, Outcome } from "../../core/nodes/record.ts";
 import { consulAlive, MODE_SECONDS, nomadReady, OTHERS_CORDON } from "./checks.ts";
 import { cordon, isLate, isOwnCordon } from "./cordon.ts";
 import { vaultProven } from "./introduce.ts";

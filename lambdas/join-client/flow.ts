@@ -1,7 +1,7 @@
-import { eventsOf } from "../contracts/events.ts";
-import { next } from "../engine/engine.ts";
-import { completeHooks, heartbeatHooks, keepWithinHook } from "../nodes/node.ts";
-import type { Flow, Step } from "../nodes/pass.ts";
+import { eventsOf } from "../../core/contracts/events/events.ts";
+import { next } from "../../core/engine/engine.ts";
+import { completeHooks, heartbeatHooks, keepWithinHook } from "../../core/nodes/node.ts";
+import type { Flow, Step } from "../../core/nodes/pass.ts";
 import {
   consulAlive,
   describeInConsul,

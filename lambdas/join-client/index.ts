@@ -1,10 +1,10 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
-import { createClusterKeys } from "../clients/aws/cluster-keys.ts";
-import { createLaunchTemplates } from "../clients/aws/outdated.ts";
-import { createBreaker } from "../clients/aws/records.ts";
-import { createCommands } from "../clients/aws/run-command.ts";
-import { createTrials } from "../clients/aws/trials.ts";
+import { createClusterKeys } from "../../core/clients/aws/cluster-keys.ts";
+import { createLaunchTemplates } from "../../core/clients/aws/outdated.ts";
+import { createBreaker } from "../../core/clients/aws/records.ts";
+import { createCommands } from "../../core/clients/aws/run-command.ts";
+import { createTrials } from "../../core/clients/aws/trials.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
 import {
   connectInstances,

@@ -1,14 +1,14 @@
-import type { IntroductionParameter } from "../contracts/introduction.ts";
-import { METRICS } from "../contracts/names.ts";
-import { quote } from "../contracts/text.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { again, finish, next } from "../engine/engine.ts";
-import type { Introductions } from "../engine/ports/aws.ts";
-import type { WrappedSecretId } from "../engine/ports/cluster.ts";
-import { PortError } from "../engine/ports/index.ts";
-import { revokeVault } from "../nodes/clean-up.ts";
-import { bestNode, nodeName } from "../nodes/node.ts";
-import { giveUp, type Pass, type Step, type StepResult } from "../nodes/pass.ts";
+import type { Introductions } from "../../core/cluster/ports/aws.ts";
+import type { WrappedSecretId } from "../../core/cluster/ports/cluster.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type { IntroductionParameter } from "../../core/contracts/stored/introduction.ts";
+import { quote } from "../../core/contracts/util/text.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import { revokeVault } from "../../core/nodes/clean-up.ts";
+import { bestNode, nodeName } from "../../core/nodes/node.ts";
+import { giveUp, type Pass, type Step, type StepResult } from "../../core/nodes/pass.ts";
 import { missing } from "./checks.ts";
 import { isLate } from "./cordon.ts";
 

@@ -1,13 +1,13 @@
-import { isRunning } from "../cluster/services.ts";
-import { isHybrid } from "../contracts/ids.ts";
-import { METRICS } from "../contracts/names.ts";
-import { formatTime } from "../contracts/time.ts";
-import { again } from "../engine/engine.ts";
-import { ownNodes } from "../nodes/node.ts";
-import { obstacleInGroup } from "../nodes/obstacles.ts";
-import type { Pass, StepResult } from "../nodes/pass.ts";
-import type { JoinProgress } from "../nodes/record.ts";
-import { mayHaveUnknownNode } from "../nodes/roster.ts";
+import { isRunning } from "../../core/cluster/services.ts";
+import { isHybrid } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
+import { again } from "../../core/engine/engine.ts";
+import { ownNodes } from "../../core/nodes/node.ts";
+import { obstacleInGroup } from "../../core/nodes/obstacles.ts";
+import type { Pass, StepResult } from "../../core/nodes/pass.ts";
+import type { JoinProgress } from "../../core/nodes/record.ts";
+import { mayHaveUnknownNode } from "../../core/nodes/roster.ts";
 import { isLate, isOwnCordon } from "./cordon.ts";
 
 /** How often an instance is checked that went into service without joining. */

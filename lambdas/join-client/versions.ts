@@ -1,11 +1,11 @@
-import { isInService } from "../contracts/lifecycle.ts";
-import { METRICS } from "../contracts/names.ts";
-import { runningVersions } from "../contracts/server-health.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { formatVersionsTag, type Versions, whyRefused } from "../contracts/versions.ts";
-import { again, next } from "../engine/engine.ts";
-import type { ScalingGroup } from "../engine/ports/aws.ts";
-import { giveUp, orUnread, type Pass, type Step } from "../nodes/pass.ts";
+import type { ScalingGroup } from "../../core/cluster/ports/aws.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { runningVersions } from "../../core/contracts/stored/server-health.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { formatVersionsTag, type Versions, whyRefused } from "../../core/contracts/versions.ts";
+import { again, next } from "../../core/engine/engine.ts";
+import { giveUp, orUnread, type Pass, type Step } from "../../core/nodes/pass.ts";
 
 const POLL_SECONDS = 15;
 /** A roll of the servers that is under way ends the wait before the alarm. */

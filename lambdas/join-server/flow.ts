@@ -1,11 +1,11 @@
-import { eventsOf } from "../contracts/events.ts";
-import { isTerminating } from "../contracts/lifecycle.ts";
-import { METRICS } from "../contracts/names.ts";
-import { PRODUCTS, TITLES } from "../contracts/snapshots.ts";
-import { formatVersionsTag } from "../contracts/versions.ts";
-import { again, finish, next } from "../engine/engine.ts";
-import { describeConsole, orReason } from "../nodes/console.ts";
-import { completeHooks } from "../nodes/node.ts";
+import { eventsOf } from "../../core/contracts/events/events.ts";
+import { isTerminating } from "../../core/contracts/lifecycle.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { PRODUCTS, TITLES } from "../../core/contracts/stored/snapshots.ts";
+import { formatVersionsTag } from "../../core/contracts/versions.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { describeConsole, orReason } from "../../core/nodes/console.ts";
+import { completeHooks } from "../../core/nodes/node.ts";
 import {
   type Flow,
   giveUp,
@@ -13,8 +13,8 @@ import {
   type Step,
   type StepResult,
   WRITTEN_DOWN_FIRST,
-} from "../nodes/pass.ts";
-import { type Server, whyNoVoter } from "../servers/quorum.ts";
+} from "../../core/nodes/pass.ts";
+import { type Server, whyNoVoter } from "../../core/servers/quorum.ts";
 import {
   keepName,
   leaveRaft,
@@ -24,8 +24,8 @@ import {
   unconfirmed,
   wait,
   whileServerWaits,
-} from "../servers/steps.ts";
-import { versionsOn, whyVersionsRefused } from "../servers/versions.ts";
+} from "../../core/servers/steps.ts";
+import { versionsOn, whyVersionsRefused } from "../../core/servers/versions.ts";
 
 /** Completes the launch hook of a new server when it is a healthy voter in Consul, Nomad and Vault. */
 export const joinServer: Flow = {

@@ -1,4 +1,4 @@
-import { createClusterKeys } from "../clients/aws/cluster-keys.ts";
+import { createClusterKeys } from "../../core/clients/aws/cluster-keys.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
 import { connectServerFlow } from "../runtime/connect-servers.ts";
 import { queueHandler } from "../runtime/handler.ts";

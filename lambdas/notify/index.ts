@@ -1,13 +1,13 @@
 import { SQSClient } from "@aws-sdk/client-sqs";
 import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
-import { createVersionedRecords } from "../clients/aws/dynamodb.ts";
-import { sendDelayed } from "../clients/aws/sqs.ts";
-import { inBatches, once } from "../clients/cache.ts";
-import { createNodeTransport, type Transport } from "../clients/http/transport.ts";
-import { encode } from "../contracts/codec.ts";
-import { DroverEvent } from "../contracts/news.ts";
-import { NotificationItem } from "../contracts/notification-item.ts";
-import { NOTIFICATIONS_PARTITION, TABLE } from "../contracts/table.ts";
+import { createVersionedRecords } from "../../core/clients/aws/dynamodb.ts";
+import { sendDelayed } from "../../core/clients/aws/sqs.ts";
+import { inBatches, once } from "../../core/clients/cache.ts";
+import { createNodeTransport, type Transport } from "../../core/clients/http/transport.ts";
+import { DroverEvent } from "../../core/contracts/events/news.ts";
+import { encode } from "../../core/contracts/stored/codec.ts";
+import { NotificationItem } from "../../core/contracts/stored/notification-item.ts";
+import { NOTIFICATIONS_PARTITION, TABLE } from "../../core/contracts/stored/table.ts";
 import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";
 import {
   messageHandler,

@@ -1,9 +1,9 @@
 import type * as z from "zod";
-import type { Notifications } from "../contracts/config/notifications.ts";
-import { type DroverEvent, newsOf } from "../contracts/news.ts";
-import type { NotificationItem } from "../contracts/notification-item.ts";
-import { oneLine } from "../contracts/text.ts";
-import { secondsBetween } from "../contracts/time.ts";
+import type { Notifications } from "../../core/contracts/config/notifications.ts";
+import { type DroverEvent, newsOf } from "../../core/contracts/events/news.ts";
+import type { NotificationItem } from "../../core/contracts/stored/notification-item.ts";
+import { oneLine } from "../../core/contracts/util/text.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 
 export type NotificationRecord = Readonly<z.output<typeof NotificationItem>>;
 

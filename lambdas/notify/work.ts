@@ -1,8 +1,8 @@
-import type { Notifications } from "../contracts/config/notifications.ts";
-import { TickId } from "../contracts/ids.ts";
-import type { NotificationMessage } from "../contracts/messages.ts";
-import { METRICS } from "../contracts/names.ts";
-import { addSeconds, secondsBetween, TIMINGS } from "../contracts/time.ts";
+import type { Notifications } from "../../core/contracts/config/notifications.ts";
+import type { NotificationMessage } from "../../core/contracts/events/messages.ts";
+import { TickId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { addSeconds, secondsBetween, TIMINGS } from "../../core/contracts/util/time.ts";
 import {
   again,
   type Decision,
@@ -14,8 +14,13 @@ import {
   takeLease,
   type Work,
   WorkPass,
-} from "../engine/engine.ts";
-import { type Clock, type Metrics, PortError, type Records } from "../engine/ports/index.ts";
+} from "../../core/engine/engine.ts";
+import {
+  type Clock,
+  type Metrics,
+  PortError,
+  type Records,
+} from "../../core/engine/ports/index.ts";
 import {
   isAllSent,
   type Message,

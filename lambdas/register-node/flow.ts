@@ -1,15 +1,15 @@
-import { type AnnouncedNode, networksOf } from "../contracts/event-schemas.ts";
-import { eventsOf } from "../contracts/events.ts";
-import { again, finish, next } from "../engine/engine.ts";
 import type {
   Consul,
   ConsulNode,
   ExternalNodes,
   ExternalRegistration,
-} from "../engine/ports/cluster.ts";
-import { foreignAccount, PAUSED } from "../nodes/node.ts";
-import type { Flow, Pass, Step } from "../nodes/pass.ts";
-import type { Intent } from "../nodes/record.ts";
+} from "../../core/cluster/ports/cluster.ts";
+import { type AnnouncedNode, networksOf } from "../../core/contracts/events/event-schemas.ts";
+import { eventsOf } from "../../core/contracts/events/events.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { foreignAccount, PAUSED } from "../../core/nodes/node.ts";
+import type { Flow, Pass, Step } from "../../core/nodes/pass.ts";
+import type { Intent } from "../../core/nodes/record.ts";
 
 /** Checks that the event is from Drover's account and that Consul is configured. */
 const isAnnounced: Step = {

@@ -1,4 +1,4 @@
-import { createConsul, createExternalNodes } from "../clients/consul/index.ts";
+import { createConsul, createExternalNodes } from "../../core/clients/consul/index.ts";
 import { type Connections, composeWorker, notUsed, type Wiring } from "../runtime/compose.ts";
 import { consulOptions, openVault } from "../runtime/connect.ts";
 import { queueHandler } from "../runtime/handler.ts";

@@ -1,6 +1,6 @@
-import { NodeId } from "../contracts/ids.ts";
-import { METRICS } from "../contracts/names.ts";
-import { again, next } from "../engine/engine.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { again, next } from "../../core/engine/engine.ts";
 import { describe, hasFailed, isCommandRunning, mayHaveArrived, namesOf } from "./deliveries.ts";
 import { stopsReloads } from "./pace.ts";
 import type { Attempt, Delivery, RotationRecord } from "./ports.ts";

@@ -1,5 +1,5 @@
-import { isPublished, type Rotation } from "../contracts/config/rotation.ts";
-import { formatTime } from "../contracts/time.ts";
+import { isPublished, type Rotation } from "../../core/contracts/config/rotation.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
 import { type KeptKey, type Kind, newRecord, type RotationPorts } from "./ports.ts";
 import { readHeld, wantsFirstValue } from "./secret.ts";
 import { Rotating } from "./step.ts";

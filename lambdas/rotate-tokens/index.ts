@@ -3,17 +3,17 @@ import { EC2Client } from "@aws-sdk/client-ec2";
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { SQSClient } from "@aws-sdk/client-sqs";
 import type { Context, SQSBatchResponse, SQSEvent } from "aws-lambda";
-import { createControl } from "../clients/aws/records.ts";
-import { fetchText } from "../clients/aws/secrets-manager.ts";
-import { once } from "../clients/cache.ts";
-import type { ConsulOptions } from "../clients/consul/index.ts";
-import { asMinting } from "../contracts/config/minting.ts";
-import type { PublishedRotation } from "../contracts/config/rotation.ts";
-import { trustedCas, watchedIn } from "../contracts/config/watched.ts";
-import { describeIssues } from "../contracts/issues.ts";
-import { UnparsableMessage } from "../contracts/messages.ts";
-import { METRICS, mirrorKeyAlias } from "../contracts/names.ts";
-import type { Metrics } from "../engine/ports/index.ts";
+import { createControl } from "../../core/clients/aws/records.ts";
+import { fetchText } from "../../core/clients/aws/secrets-manager.ts";
+import { once } from "../../core/clients/cache.ts";
+import type { ConsulOptions } from "../../core/clients/consul/index.ts";
+import { asMinting } from "../../core/contracts/config/minting.ts";
+import type { PublishedRotation } from "../../core/contracts/config/rotation.ts";
+import { trustedCas, watchedIn } from "../../core/contracts/config/watched.ts";
+import { UnparsableMessage } from "../../core/contracts/events/messages.ts";
+import { METRICS, mirrorKeyAlias } from "../../core/contracts/names.ts";
+import { describeIssues } from "../../core/contracts/util/issues.ts";
+import type { Metrics } from "../../core/engine/ports/index.ts";
 import {
   DEPLOYED,
   type FunctionEnvironment,

@@ -1,7 +1,7 @@
-import { METRICS } from "../contracts/names.ts";
-import { addSeconds, formatTime, secondsBetween } from "../contracts/time.ts";
-import { type Again, again, finish, next } from "../engine/engine.ts";
-import { PortError } from "../engine/ports/index.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { type Again, again, finish, next } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { deliverToRemaining } from "./delivery.ts";
 import { pendingValue } from "./mint.ts";
 import type { Issuing, Value } from "./ports.ts";

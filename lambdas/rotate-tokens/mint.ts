@@ -1,6 +1,6 @@
-import { METRICS } from "../contracts/names.ts";
-import { type Again, again, next } from "../engine/engine.ts";
-import { PortError } from "../engine/ports/index.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { type Again, again, next } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { credentialOf, type Kind, type Minted, type Trial, type Value } from "./ports.ts";
 import { type Held, readHeld, userFields, wantsFirstValue } from "./secret.ts";
 import type { Publishing, RotationStep } from "./step.ts";

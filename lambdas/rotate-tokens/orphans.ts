@@ -2,10 +2,10 @@ import {
   isPublished,
   type PublishedRotation,
   type Rotation,
-} from "../contracts/config/rotation.ts";
-import { METRICS } from "../contracts/names.ts";
-import { addSeconds, CLOCKS_APART_SECONDS } from "../contracts/time.ts";
-import { PortError } from "../engine/ports/index.ts";
+} from "../../core/contracts/config/rotation.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { addSeconds, CLOCKS_APART_SECONDS } from "../../core/contracts/util/time.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type { Kind, RotationPorts, RotationRecord } from "./ports.ts";
 import { readHeld } from "./secret.ts";
 import { type Publishing, Rotating } from "./step.ts";

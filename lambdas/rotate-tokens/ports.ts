@@ -1,23 +1,27 @@
-import type { PublishedRotation, Rotation, RotationName } from "../contracts/config/rotation.ts";
-import type { NodeId } from "../contracts/ids.ts";
-import type { RotationMessage } from "../contracts/messages.ts";
-import type { RotationDetail } from "../contracts/outcomes.ts";
+import type { Control } from "../../core/cluster/ports/index.ts";
+import type {
+  PublishedRotation,
+  Rotation,
+  RotationName,
+} from "../../core/contracts/config/rotation.ts";
+import type { RotationMessage } from "../../core/contracts/events/messages.ts";
+import type { RotationDetail } from "../../core/contracts/events/outcomes.ts";
+import type { NodeId } from "../../core/contracts/ids.ts";
 import type {
   AttemptId,
   RotationItem,
   RotationLine,
   WatchedItem,
   WatchItem,
-} from "../contracts/rotation-item.ts";
-import { secondsBetween } from "../contracts/time.ts";
+} from "../../core/contracts/stored/rotation-item.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import {
   type Clock,
-  type Control,
   type Metrics,
   PortError,
   type Records,
   type Within,
-} from "../engine/ports/index.ts";
+} from "../../core/engine/ports/index.ts";
 
 /** What rotate-tokens works on: the configured rotations, and Drover's own credentials. */
 export interface Rotator {

@@ -1,5 +1,5 @@
-import { again, finish, next } from "../engine/engine.ts";
-import { PortError } from "../engine/ports/index.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { listConsumers, restartDelivery } from "./delivery.ts";
 import { type Attempt, type Credential, isRefusal, type Kind, type Value } from "./ports.ts";
 import { makeCurrent, readVersion, validCredential } from "./secret.ts";

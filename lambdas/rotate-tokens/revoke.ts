@@ -1,6 +1,6 @@
-import { METRICS } from "../contracts/names.ts";
-import { addSeconds, formatTime, secondsBetween } from "../contracts/time.ts";
-import { again, finish, next } from "../engine/engine.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, finish, next } from "../../core/engine/engine.ts";
 import { deliverToRemaining } from "./delivery.ts";
 import { revokeLost } from "./mint.ts";
 import type { Kind, Standing } from "./ports.ts";

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from "node:util";
-import { NodeId } from "../contracts/ids.ts";
-import { PortError } from "../engine/ports/index.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { hasFailed, isUnsent, namesOf, withAnswer } from "./deliveries.ts";
 import { nextBatch, stillFailing } from "./pace.ts";
 import type { Answer, Consumers, Delivery, Value } from "./ports.ts";

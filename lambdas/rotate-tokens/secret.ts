@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from "node:util";
 import { v5 } from "uuid";
-import type { PublishedRotation } from "../contracts/config/rotation.ts";
+import type { PublishedRotation } from "../../core/contracts/config/rotation.ts";
 import {
   type Credential,
   credentialOf,

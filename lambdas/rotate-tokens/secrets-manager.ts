@@ -1,6 +1,6 @@
 import * as z from "zod";
-import type { PublishedRotation, Rotation } from "../contracts/config/rotation.ts";
-import { AttemptId } from "../contracts/rotation-item.ts";
+import type { PublishedRotation, Rotation } from "../../core/contracts/config/rotation.ts";
+import { AttemptId } from "../../core/contracts/stored/rotation-item.ts";
 import type { Kind, RotationPorts, Rotator } from "./ports.ts";
 import { readHeld, wantsFirstValue } from "./secret.ts";
 import { isReached, type Until, workOn } from "./work.ts";

@@ -1,9 +1,9 @@
-import type { PublishedRotation, Rotation } from "../contracts/config/rotation.ts";
-import { METRICS } from "../contracts/names.ts";
-import type { RotationLine } from "../contracts/rotation-item.ts";
-import { CheckpointedPass } from "../engine/checkpoint.ts";
-import { type Again, again, type Result } from "../engine/engine.ts";
-import type { Mode } from "../engine/ports/index.ts";
+import type { Mode } from "../../core/cluster/ports/index.ts";
+import type { PublishedRotation, Rotation } from "../../core/contracts/config/rotation.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type { RotationLine } from "../../core/contracts/stored/rotation-item.ts";
+import { CheckpointedPass } from "../../core/engine/checkpoint.ts";
+import { type Again, again, type Result } from "../../core/engine/engine.ts";
 import type {
   Attempt,
   Kind,

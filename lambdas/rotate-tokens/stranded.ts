@@ -1,6 +1,10 @@
-import { isPublished, type Rotation, type RotationName } from "../contracts/config/rotation.ts";
-import { METRICS } from "../contracts/names.ts";
-import { isLeased } from "../engine/engine.ts";
+import {
+  isPublished,
+  type Rotation,
+  type RotationName,
+} from "../../core/contracts/config/rotation.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { isLeased } from "../../core/engine/engine.ts";
 import type { Attempt, Rotator } from "./ports.ts";
 
 const STEP = "configuration";

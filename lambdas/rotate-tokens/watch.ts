@@ -1,9 +1,10 @@
-import { isPublished, type Rotation } from "../contracts/config/rotation.ts";
-import type { RotationMessage } from "../contracts/messages.ts";
-import { METRICS } from "../contracts/names.ts";
-import type { RotationLine, WatchedItem } from "../contracts/rotation-item.ts";
-import { formatTime } from "../contracts/time.ts";
-import { type Mode, PortError } from "../engine/ports/index.ts";
+import type { Mode } from "../../core/cluster/ports/index.ts";
+import { isPublished, type Rotation } from "../../core/contracts/config/rotation.ts";
+import type { RotationMessage } from "../../core/contracts/events/messages.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type { RotationLine, WatchedItem } from "../../core/contracts/stored/rotation-item.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { isSearchDue } from "./orphans.ts";
 import {
   credentialOf,

@@ -2,12 +2,12 @@ import {
   isPublished,
   type PublishedRotation,
   type Rotation,
-} from "../contracts/config/rotation.ts";
-import type { TickId } from "../contracts/ids.ts";
-import type { Message, RotationMessage } from "../contracts/messages.ts";
-import { METRICS } from "../contracts/names.ts";
-import { AttemptId, whyNotRequested } from "../contracts/rotation-item.ts";
-import { formatTime, secondsBetween, TIMINGS } from "../contracts/time.ts";
+} from "../../core/contracts/config/rotation.ts";
+import type { Message, RotationMessage } from "../../core/contracts/events/messages.ts";
+import type { TickId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { AttemptId, whyNotRequested } from "../../core/contracts/stored/rotation-item.ts";
+import { formatTime, secondsBetween, TIMINGS } from "../../core/contracts/util/time.ts";
 import {
   type Again,
   again,
@@ -20,8 +20,8 @@ import {
   runSteps,
   takeLease,
   type Work,
-} from "../engine/engine.ts";
-import { PortError } from "../engine/ports/index.ts";
+} from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { deliver, failingConsumers } from "./delivery.ts";
 import { dryRun } from "./dry-run.ts";
 import { issue, keepIssuer, reissue } from "./issue.ts";

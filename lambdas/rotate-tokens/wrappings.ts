@@ -2,11 +2,11 @@ import {
   isPublished,
   type PublishedRotation,
   type Rotation,
-} from "../contracts/config/rotation.ts";
-import { NodeId } from "../contracts/ids.ts";
-import { METRICS } from "../contracts/names.ts";
-import { isLeased, LeaseLost, leased } from "../engine/engine.ts";
-import { PortError } from "../engine/ports/index.ts";
+} from "../../core/contracts/config/rotation.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { isLeased, LeaseLost, leased } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { describe, isUnsent } from "./deliveries.ts";
 import type { Attempt, Consumers, RotationPorts, RotationRecord } from "./ports.ts";
 import { deliverRound } from "./round.ts";

@@ -1,9 +1,9 @@
-import { isServersGroup } from "../contracts/config/cluster.ts";
-import type { NodeId } from "../contracts/ids.ts";
-import { PRODUCTS } from "../contracts/snapshots.ts";
-import type { GroupMember } from "../engine/ports/aws.ts";
-import { PortError } from "../engine/ports/index.ts";
-import { ifUnreadable } from "../engine/stored.ts";
+import type { GroupMember } from "../../core/cluster/ports/aws.ts";
+import { isServersGroup } from "../../core/contracts/config/cluster.ts";
+import type { NodeId } from "../../core/contracts/ids.ts";
+import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
 import { isUnwell } from "./replacements.ts";
 import type { RunPass } from "./run.ts";
 import { inProgress } from "./window.ts";

@@ -1,14 +1,14 @@
-import { hasReached } from "../cluster/phase.ts";
-import { policiesOf } from "../contracts/config/groups.ts";
-import type { GroupName, NodeId } from "../contracts/ids.ts";
-import { isHeldForDrain, isInService } from "../contracts/lifecycle.ts";
-import { isReplaced, type RunNode } from "../contracts/run-item.ts";
-import { hasForcedReason } from "../disruption/plan.ts";
-import type { GroupMember } from "../engine/ports/aws.ts";
-import { reserving } from "../engine/ports/deadline.ts";
-import { allEnded, PortError } from "../engine/ports/index.ts";
-import { ifUnreadable } from "../engine/stored.ts";
-import { liftCordonOf } from "../nodes/lift-cordon.ts";
+import { hasReached } from "../../core/cluster/phase.ts";
+import type { GroupMember } from "../../core/cluster/ports/aws.ts";
+import { policiesOf } from "../../core/contracts/config/groups.ts";
+import type { GroupName, NodeId } from "../../core/contracts/ids.ts";
+import { isHeldForDrain, isInService } from "../../core/contracts/lifecycle.ts";
+import { isReplaced, type RunNode } from "../../core/contracts/stored/run-item.ts";
+import { hasForcedReason } from "../../core/disruption/plan.ts";
+import { reserving } from "../../core/engine/ports/deadline.ts";
+import { allEnded, PortError } from "../../core/engine/ports/index.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
+import { liftCordonOf } from "../../core/nodes/lift-cordon.ts";
 import type { RunPass, RunRecord } from "./run.ts";
 import {
   hasLastingBlocker,

@@ -1,10 +1,10 @@
-import { isServersGroup } from "../contracts/config/cluster.ts";
-import { functionsOf } from "../contracts/config/index.ts";
-import { TickId } from "../contracts/ids.ts";
-import { DEFAULT_PAUSE } from "../contracts/mode.ts";
-import { type AskedBy, type OwnRunbook, runbookOf } from "../contracts/runbooks.ts";
-import { addSeconds, formatTime, secondsOf } from "../contracts/time.ts";
-import { again, finish } from "../engine/engine.ts";
+import { isServersGroup } from "../../core/contracts/config/cluster.ts";
+import { functionsOf } from "../../core/contracts/config/index.ts";
+import { type AskedBy, type OwnRunbook, runbookOf } from "../../core/contracts/events/runbooks.ts";
+import { TickId } from "../../core/contracts/ids.ts";
+import { DEFAULT_PAUSE } from "../../core/contracts/stored/mode.ts";
+import { addSeconds, formatTime, secondsOf } from "../../core/contracts/util/time.ts";
+import { again, finish } from "../../core/engine/engine.ts";
 import { keepCordon } from "./cordon.ts";
 import { emptyGroup } from "./empty.ts";
 import { askFlow } from "./nodes.ts";

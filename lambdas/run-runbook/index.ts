@@ -3,20 +3,24 @@ import { EC2Client } from "@aws-sdk/client-ec2";
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { SQSClient, StartMessageMoveTaskCommand } from "@aws-sdk/client-sqs";
 import { SSMClient } from "@aws-sdk/client-ssm";
-import { createAutoScaling } from "../clients/aws/auto-scaling.ts";
-import { putEvent } from "../clients/aws/event-bridge.ts";
-import { createGroupSizes } from "../clients/aws/group-sizes.ts";
-import { createGroups } from "../clients/aws/outdated.ts";
-import { createControl, createNodes } from "../clients/aws/records.ts";
-import { sdkCall } from "../clients/aws/sdk.ts";
-import { createSites, groupsWithSites } from "../clients/aws/sites.ts";
-import { createHints, sendDelayed } from "../clients/aws/sqs.ts";
-import { once } from "../clients/cache.ts";
-import { encode } from "../contracts/codec.ts";
-import type { FunctionName } from "../contracts/functions.ts";
-import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE, RUN_DETAIL_TYPE } from "../contracts/names.ts";
-import { RunDetail } from "../contracts/outcomes.ts";
-import { PortError } from "../engine/ports/index.ts";
+import { createAutoScaling } from "../../core/clients/aws/auto-scaling.ts";
+import { putEvent } from "../../core/clients/aws/event-bridge.ts";
+import { createGroupSizes } from "../../core/clients/aws/group-sizes.ts";
+import { createGroups } from "../../core/clients/aws/outdated.ts";
+import { createControl, createNodes } from "../../core/clients/aws/records.ts";
+import { sdkCall } from "../../core/clients/aws/sdk.ts";
+import { createSites, groupsWithSites } from "../../core/clients/aws/sites.ts";
+import { createHints, sendDelayed } from "../../core/clients/aws/sqs.ts";
+import { once } from "../../core/clients/cache.ts";
+import { RunDetail } from "../../core/contracts/events/outcomes.ts";
+import type { FunctionName } from "../../core/contracts/functions.ts";
+import {
+  ROTATION_DETAIL_TYPE,
+  ROTATION_SOURCE,
+  RUN_DETAIL_TYPE,
+} from "../../core/contracts/names.ts";
+import { encode } from "../../core/contracts/stored/codec.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";
 import { consulOptions, nomadOptions, openVault } from "../runtime/connect.ts";
 import {

@@ -1,15 +1,15 @@
-import { jobName } from "../cluster/job-names.ts";
-import { stateOf as drainStateOf, hasReached } from "../cluster/phase.ts";
-import { InstanceId, isHybrid } from "../contracts/ids.ts";
-import { isReplaced, type RunNode, requestKey } from "../contracts/run-item.ts";
-import { runProgress } from "../contracts/run-progress.ts";
-import type { Runbook } from "../contracts/runbooks.ts";
-import { CODES, WRITTEN_DOWN_FIRST } from "../contracts/table.ts";
-import { formatTime, secondsBetween } from "../contracts/time.ts";
-import { finish, waitFor } from "../engine/engine.ts";
-import { ifUnreadable } from "../engine/stored.ts";
-import { describeHarm, hasUnacceptedHarm } from "../nodes/harm.ts";
-import { hasSeen, type NodeRecord, type Outcome } from "../nodes/record.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import { stateOf as drainStateOf, hasReached } from "../../core/cluster/phase.ts";
+import type { Runbook } from "../../core/contracts/events/runbooks.ts";
+import { InstanceId, isHybrid } from "../../core/contracts/ids.ts";
+import { isReplaced, type RunNode, requestKey } from "../../core/contracts/stored/run-item.ts";
+import { runProgress } from "../../core/contracts/stored/run-progress.ts";
+import { CODES, WRITTEN_DOWN_FIRST } from "../../core/contracts/stored/table.ts";
+import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { finish, waitFor } from "../../core/engine/engine.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
+import { describeHarm, hasUnacceptedHarm } from "../../core/nodes/harm.ts";
+import { hasSeen, type NodeRecord, type Outcome } from "../../core/nodes/record.ts";
 import { effectsOf, named } from "./outcome.ts";
 import type { RunPass, RunResult } from "./run.ts";
 

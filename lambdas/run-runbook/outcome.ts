@@ -1,5 +1,5 @@
-import type { RunDetail } from "../contracts/outcomes.ts";
-import type { RunNode } from "../contracts/run-item.ts";
+import type { RunDetail } from "../../core/contracts/events/outcomes.ts";
+import type { RunNode } from "../../core/contracts/stored/run-item.ts";
 import type { RunRecord } from "./run.ts";
 
 /** The record and the outcome's event have to stay small. */

@@ -1,12 +1,12 @@
 import { createHash } from "node:crypto";
-import { isServersGroup } from "../contracts/config/cluster.ts";
-import { dayName } from "../contracts/config/groups.ts";
-import { isInService } from "../contracts/lifecycle.ts";
-import { METRICS } from "../contracts/names.ts";
-import { type PatchedGroup, patchedGroups } from "../contracts/patching.ts";
-import { readAsked, runIdOf } from "../contracts/runbooks.ts";
-import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { periodsOf } from "../contracts/windows.ts";
+import { isServersGroup } from "../../core/contracts/config/cluster.ts";
+import { dayName } from "../../core/contracts/config/groups.ts";
+import { type PatchedGroup, patchedGroups } from "../../core/contracts/config/patching.ts";
+import { periodsOf } from "../../core/contracts/config/windows.ts";
+import { readAsked, runIdOf } from "../../core/contracts/events/runbooks.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Fleet, Machine, Runner, RunRecord } from "./run.ts";
 
 const DAY_SECONDS = 86_400;

@@ -1,15 +1,15 @@
-import { policiesOf } from "../contracts/config/groups.ts";
-import type { InstanceId, NodeId } from "../contracts/ids.ts";
-import { isInService, isTerminating } from "../contracts/lifecycle.ts";
-import type { Replacement } from "../contracts/run-item.ts";
-import type { AskedBy } from "../contracts/runbooks.ts";
-import { CODES } from "../contracts/table.ts";
-import { secondsBetween, secondsOf } from "../contracts/time.ts";
-import { waitFor } from "../engine/engine.ts";
-import type { GroupMember } from "../engine/ports/aws.ts";
-import { ifUnreadable } from "../engine/stored.ts";
-import { countsTowardsSize } from "../nodes/group-size.ts";
-import type { Outcome } from "../nodes/record.ts";
+import type { GroupMember } from "../../core/cluster/ports/aws.ts";
+import { policiesOf } from "../../core/contracts/config/groups.ts";
+import type { AskedBy } from "../../core/contracts/events/runbooks.ts";
+import type { InstanceId, NodeId } from "../../core/contracts/ids.ts";
+import { isInService, isTerminating } from "../../core/contracts/lifecycle.ts";
+import type { Replacement } from "../../core/contracts/stored/run-item.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
+import { secondsBetween, secondsOf } from "../../core/contracts/util/time.ts";
+import { waitFor } from "../../core/engine/engine.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
+import { countsTowardsSize } from "../../core/nodes/group-size.ts";
+import type { Outcome } from "../../core/nodes/record.ts";
 import type { GroupToRoll, RunPass, RunResult } from "./run.ts";
 
 const POLL_SECONDS = { joining: 5, settling: 15 };

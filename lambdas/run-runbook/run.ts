@@ -1,17 +1,24 @@
-import type { Config } from "../contracts/config/index.ts";
-import type { FunctionName } from "../contracts/functions.ts";
-import type { GroupName, InstanceId, NodeId, NomadNodeId, RunId } from "../contracts/ids.ts";
-import type { RunMessage } from "../contracts/messages.ts";
-import type { RunDetail } from "../contracts/outcomes.ts";
-import type { PatchedGroup } from "../contracts/patching.ts";
-import type { RunItem, RunLine, RunNode } from "../contracts/run-item.ts";
-import type { Asked } from "../contracts/runbooks.ts";
-import type { Versions } from "../contracts/versions.ts";
-import { again, type Result, WorkPass } from "../engine/engine.ts";
-import type { AutoScaling, ScalingGroup } from "../engine/ports/aws.ts";
-import type { Nomad } from "../engine/ports/cluster.ts";
-import type { Clock, Control, Hints, Metrics, Nodes, Records } from "../engine/ports/index.ts";
-import type { GroupSizes } from "../nodes/group-size.ts";
+import type { AutoScaling, ScalingGroup } from "../../core/cluster/ports/aws.ts";
+import type { Nomad } from "../../core/cluster/ports/cluster.ts";
+import type { Control, Hints, Nodes } from "../../core/cluster/ports/index.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { PatchedGroup } from "../../core/contracts/config/patching.ts";
+import type { RunMessage } from "../../core/contracts/events/messages.ts";
+import type { RunDetail } from "../../core/contracts/events/outcomes.ts";
+import type { Asked } from "../../core/contracts/events/runbooks.ts";
+import type { FunctionName } from "../../core/contracts/functions.ts";
+import type {
+  GroupName,
+  InstanceId,
+  NodeId,
+  NomadNodeId,
+  RunId,
+} from "../../core/contracts/ids.ts";
+import type { RunItem, RunLine, RunNode } from "../../core/contracts/stored/run-item.ts";
+import type { Versions } from "../../core/contracts/versions.ts";
+import { again, type Result, WorkPass } from "../../core/engine/engine.ts";
+import type { Clock, Metrics, Records } from "../../core/engine/ports/index.ts";
+import type { GroupSizes } from "../../core/nodes/group-size.ts";
 
 /** What Drover stores about a run. `RunItem` explains the fields. */
 export type RunRecord = Readonly<RunItem>;

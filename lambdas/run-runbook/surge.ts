@@ -1,20 +1,20 @@
-import { policiesOf } from "../contracts/config/groups.ts";
-import type { GroupName, InstanceId } from "../contracts/ids.ts";
-import { isInService } from "../contracts/lifecycle.ts";
-import { isReplaced, type RunNode } from "../contracts/run-item.ts";
-import type { AskedBy } from "../contracts/runbooks.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { namesVolumeZone } from "../disruption/volumes.ts";
-import { again, finish } from "../engine/engine.ts";
-import type { GroupMember, ScalingGroup } from "../engine/ports/aws.ts";
-import { ifUnreadable } from "../engine/stored.ts";
+import type { GroupMember, ScalingGroup } from "../../core/cluster/ports/aws.ts";
+import { policiesOf } from "../../core/contracts/config/groups.ts";
+import type { AskedBy } from "../../core/contracts/events/runbooks.ts";
+import type { GroupName, InstanceId } from "../../core/contracts/ids.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
+import { isReplaced, type RunNode } from "../../core/contracts/stored/run-item.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { namesVolumeZone } from "../../core/disruption/volumes.ts";
+import { again, finish } from "../../core/engine/engine.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
 import {
   countsTowardsSize,
   inFullestZones,
   lowerSize,
   type SizedGroup,
-} from "../nodes/group-size.ts";
-import { WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+} from "../../core/nodes/group-size.ts";
+import { WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { CORDON_POLL_SECONDS, liftCordon, planCordon } from "./cordon.ts";
 import { type Asks, describe, lookAt, send } from "./nodes.ts";
 import { effectsOf } from "./outcome.ts";

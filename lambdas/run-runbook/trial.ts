@@ -1,9 +1,9 @@
-import { isServersGroup } from "../contracts/config/cluster.ts";
-import { patchedGroups } from "../contracts/patching.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { again, finish } from "../engine/engine.ts";
-import { ifUnreadable } from "../engine/stored.ts";
-import { WRITTEN_DOWN_FIRST } from "../nodes/pass.ts";
+import { isServersGroup } from "../../core/contracts/config/cluster.ts";
+import { patchedGroups } from "../../core/contracts/config/patching.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, finish } from "../../core/engine/engine.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
+import { WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import type { Asks } from "./nodes.ts";
 import { PatchState } from "./patching.ts";
 import { rollGroup, stopIfLate } from "./roll.ts";

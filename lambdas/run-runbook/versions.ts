@@ -1,9 +1,9 @@
-import { isServersGroup } from "../contracts/config/cluster.ts";
-import { runningVersions } from "../contracts/server-health.ts";
-import { versionsOf, whyRefused } from "../contracts/versions.ts";
-import { again, finish } from "../engine/engine.ts";
-import type { ScalingGroup } from "../engine/ports/aws.ts";
-import { PortError } from "../engine/ports/index.ts";
+import type { ScalingGroup } from "../../core/cluster/ports/aws.ts";
+import { isServersGroup } from "../../core/contracts/config/cluster.ts";
+import { runningVersions } from "../../core/contracts/stored/server-health.ts";
+import { versionsOf, whyRefused } from "../../core/contracts/versions.ts";
+import { again, finish } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type { RunPass, RunResult } from "./run.ts";
 
 const POLL_SECONDS = 60;

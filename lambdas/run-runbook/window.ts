@@ -1,8 +1,8 @@
-import { isServersGroup } from "../contracts/config/cluster.ts";
-import { nodesOf, policiesOf } from "../contracts/config/groups.ts";
-import { isReplaced, type RunNode } from "../contracts/run-item.ts";
-import type { AskedBy } from "../contracts/runbooks.ts";
-import { secondsBetween } from "../contracts/time.ts";
+import { isServersGroup } from "../../core/contracts/config/cluster.ts";
+import { nodesOf, policiesOf } from "../../core/contracts/config/groups.ts";
+import type { AskedBy } from "../../core/contracts/events/runbooks.ts";
+import { isReplaced, type RunNode } from "../../core/contracts/stored/run-item.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { hasSettled, replacementsOf } from "./replacements.ts";
 import type { GroupToRoll, RunPass } from "./run.ts";
 

@@ -1,11 +1,17 @@
-import type { RunbookEvent } from "../contracts/event-schemas.ts";
-import { RunId } from "../contracts/ids.ts";
-import type { Message } from "../contracts/messages.ts";
-import { METRICS } from "../contracts/names.ts";
-import { runProgress } from "../contracts/run-progress.ts";
-import { type Asked, readAsked, runbookOf, runIdOf } from "../contracts/runbooks.ts";
-import { CODES } from "../contracts/table.ts";
-import { addSeconds, formatTime, secondsBetween, secondsOf, TIMINGS } from "../contracts/time.ts";
+import type { RunbookEvent } from "../../core/contracts/events/event-schemas.ts";
+import type { Message } from "../../core/contracts/events/messages.ts";
+import { type Asked, readAsked, runbookOf, runIdOf } from "../../core/contracts/events/runbooks.ts";
+import { RunId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { runProgress } from "../../core/contracts/stored/run-progress.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
+import {
+  addSeconds,
+  formatTime,
+  secondsBetween,
+  secondsOf,
+  TIMINGS,
+} from "../../core/contracts/util/time.ts";
 import {
   again,
   type Decision,
@@ -17,8 +23,8 @@ import {
   runSteps,
   takeLease,
   type Work,
-} from "../engine/engine.ts";
-import { PortError } from "../engine/ports/index.ts";
+} from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { doAsAsked } from "./does.ts";
 import { detailsOf } from "./outcome.ts";
 import { checkAges } from "./patching.ts";

@@ -7,29 +7,30 @@ import { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import { SQSClient } from "@aws-sdk/client-sqs";
 import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
 import * as z from "zod";
-import { createDocumentClient } from "../clients/aws/dynamodb.ts";
-import { createOutcomes } from "../clients/aws/event-bridge.ts";
-import { createDataInventory } from "../clients/aws/local-data.ts";
+import { createDocumentClient } from "../../core/clients/aws/dynamodb.ts";
+import { createOutcomes } from "../../core/clients/aws/event-bridge.ts";
+import { createDataInventory } from "../../core/clients/aws/local-data.ts";
 import {
   createControl,
   createJournal,
   createNodes,
   createRequests,
-} from "../clients/aws/records.ts";
-import { type OpenClient, obeyingDeadline, openAwsClient } from "../clients/aws/sdk.ts";
-import { createHints, createTicks } from "../clients/aws/sqs.ts";
-import { gatherCalls, type WhenToSend } from "../clients/cache.ts";
-import type { RetryOptions } from "../clients/http/api.ts";
-import type { Transport } from "../clients/http/transport.ts";
-import type { ServerKind } from "../clients/http/variables.ts";
-import { parseDeployed } from "../contracts/config/deployed.ts";
-import { type Config, parseConfig } from "../contracts/config/index.ts";
-import { FUNCTION_NAMES, type FunctionName } from "../contracts/functions.ts";
-import { describeIssues } from "../contracts/issues.ts";
-import { ENVIRONMENT, RECEIVERS } from "../contracts/names.ts";
-import type { Clock, Ports, Within } from "../engine/ports/index.ts";
-import type { Flow } from "../nodes/pass.ts";
-import type { Worker } from "../nodes/work.ts";
+} from "../../core/clients/aws/records.ts";
+import { type OpenClient, obeyingDeadline, openAwsClient } from "../../core/clients/aws/sdk.ts";
+import { createHints, createTicks } from "../../core/clients/aws/sqs.ts";
+import { gatherCalls, type WhenToSend } from "../../core/clients/cache.ts";
+import type { RetryOptions } from "../../core/clients/http/api.ts";
+import type { Transport } from "../../core/clients/http/transport.ts";
+import type { ServerKind } from "../../core/clients/http/variables.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
+import { parseDeployed } from "../../core/contracts/config/deployed.ts";
+import { type Config, parseConfig } from "../../core/contracts/config/index.ts";
+import { FUNCTION_NAMES, type FunctionName } from "../../core/contracts/functions.ts";
+import { ENVIRONMENT, RECEIVERS } from "../../core/contracts/names.ts";
+import { describeIssues } from "../../core/contracts/util/issues.ts";
+import type { Clock, Within } from "../../core/engine/ports/index.ts";
+import type { Flow } from "../../core/nodes/pass.ts";
+import type { Worker } from "../../core/nodes/work.ts";
 import { type Observability, within } from "./handler.ts";
 
 /** The systems that a flow works with. A port that is left out throws when the flow calls it. */

@@ -1,20 +1,20 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { ServiceDiscoveryClient } from "@aws-sdk/client-servicediscovery";
-import { listGroups, readScalingGroup } from "../clients/aws/auto-scaling.ts";
-import { createServersName } from "../clients/aws/cloud-map.ts";
-import { sendCommand } from "../clients/aws/run-command.ts";
-import { putServerHealth } from "../clients/aws/server-health.ts";
-import { once } from "../clients/cache.ts";
-import { CONSUL } from "../clients/consul/api.ts";
-import { openApi } from "../clients/http/api.ts";
-import { NOMAD } from "../clients/nomad/index.ts";
-import { type AgentApi, createServerAgent } from "../clients/raft.ts";
-import { serversGroup } from "../contracts/config/cluster.ts";
-import type { Config } from "../contracts/config/index.ts";
-import { clusterSecrets } from "../contracts/first-start.ts";
-import { ENVIRONMENT, retireDocument } from "../contracts/names.ts";
-import type { Product } from "../contracts/snapshots.ts";
-import type { ServerAgent, Servers } from "../engine/ports/servers.ts";
+import { listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
+import { createServersName } from "../../core/clients/aws/cloud-map.ts";
+import { sendCommand } from "../../core/clients/aws/run-command.ts";
+import { putServerHealth } from "../../core/clients/aws/server-health.ts";
+import { once } from "../../core/clients/cache.ts";
+import { CONSUL } from "../../core/clients/consul/api.ts";
+import { openApi } from "../../core/clients/http/api.ts";
+import { NOMAD } from "../../core/clients/nomad/index.ts";
+import { type AgentApi, createServerAgent } from "../../core/clients/raft.ts";
+import type { ServerAgent, Servers } from "../../core/cluster/ports/servers.ts";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { ENVIRONMENT, retireDocument } from "../../core/contracts/names.ts";
+import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
+import type { Product } from "../../core/contracts/stored/snapshots.ts";
 import type { Connections, Wiring } from "./compose.ts";
 import {
   connectInstances,

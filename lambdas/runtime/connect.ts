@@ -1,36 +1,41 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { SSMClient } from "@aws-sdk/client-ssm";
-import { createAutoScaling } from "../clients/aws/auto-scaling.ts";
-import { readCa } from "../clients/aws/ca.ts";
-import { createCompute } from "../clients/aws/ec2.ts";
-import { createIntroductions, createWriteTurns } from "../clients/aws/parameter-store.ts";
+import { createAutoScaling } from "../../core/clients/aws/auto-scaling.ts";
+import { readCa } from "../../core/clients/aws/ca.ts";
+import { createCompute } from "../../core/clients/aws/ec2.ts";
+import { createIntroductions, createWriteTurns } from "../../core/clients/aws/parameter-store.ts";
 import {
   appRoleIn,
   clientCertificateIn,
   createSecret,
   tokenIn,
-} from "../clients/aws/secrets-manager.ts";
-import { computeWithSites, createSites, groupsWithSites } from "../clients/aws/sites.ts";
-import { type ConsulOptions, createConsul } from "../clients/consul/index.ts";
-import type { ApiClientOptions } from "../clients/http/api.ts";
-import type { TlsOptions } from "../clients/http/transport.ts";
-import type { ServerKind } from "../clients/http/variables.ts";
-import { createNomad, type NomadOptions } from "../clients/nomad/index.ts";
-import { createVault } from "../clients/vault/index.ts";
-import { appRoleLogin, awsLogin, jwtLogin, type LoginMethod } from "../clients/vault/login.ts";
-import { pingVault } from "../clients/vault/ping.ts";
+} from "../../core/clients/aws/secrets-manager.ts";
+import { computeWithSites, createSites, groupsWithSites } from "../../core/clients/aws/sites.ts";
+import { type ConsulOptions, createConsul } from "../../core/clients/consul/index.ts";
+import type { ApiClientOptions } from "../../core/clients/http/api.ts";
+import type { TlsOptions } from "../../core/clients/http/transport.ts";
+import type { ServerKind } from "../../core/clients/http/variables.ts";
+import { createNomad, type NomadOptions } from "../../core/clients/nomad/index.ts";
+import { createVault } from "../../core/clients/vault/index.ts";
+import {
+  appRoleLogin,
+  awsLogin,
+  jwtLogin,
+  type LoginMethod,
+} from "../../core/clients/vault/login.ts";
+import { pingVault } from "../../core/clients/vault/ping.ts";
 import {
   createEngineToken,
   createVaultSession,
   type VaultSession,
-} from "../clients/vault/session.ts";
-import type { Config } from "../contracts/config/index.ts";
-import type { ServerConfig, VaultConfig, VaultLogin } from "../contracts/config/servers.ts";
-import { MACHINES_POLICY } from "../contracts/introduction.ts";
-import type { Introductions } from "../engine/ports/aws.ts";
-import type { Consul, Nomad, Vault } from "../engine/ports/cluster.ts";
-import type { Ports } from "../engine/ports/index.ts";
+} from "../../core/clients/vault/session.ts";
+import type { Introductions } from "../../core/cluster/ports/aws.ts";
+import type { Consul, Nomad, Vault } from "../../core/cluster/ports/cluster.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { ServerConfig, VaultConfig, VaultLogin } from "../../core/contracts/config/servers.ts";
+import { MACHINES_POLICY } from "../../core/contracts/stored/introduction.ts";
 import type { Wiring } from "./compose.ts";
 
 /** Nomad and Consul. A session with Vault is opened only if it issues their tokens. */

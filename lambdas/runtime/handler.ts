@@ -5,16 +5,20 @@ import { MetricUnit, Metrics as PowertoolsMetrics } from "@aws-lambda-powertools
 import { logMetrics } from "@aws-lambda-powertools/metrics/middleware";
 import middy from "@middy/core";
 import type { Context, SQSBatchResponse, SQSEvent, SQSRecord } from "aws-lambda";
-import { MissingParameter } from "../clients/aws/sdk.ts";
-import { once } from "../clients/cache.ts";
-import { type Message, parseMessage, UnparsableMessage } from "../contracts/messages.ts";
-import { METRICS, METRICS_NAMESPACE } from "../contracts/names.ts";
-import { redactIn } from "../contracts/text.ts";
-import { TIMINGS } from "../contracts/time.ts";
-import { asInvocation } from "../engine/ports/deadline.ts";
-import { type Metrics, PortError, type Within } from "../engine/ports/index.ts";
-import { reportingUnreadable, type UnreadableItem } from "../engine/stored.ts";
-import { type Worker, work } from "../nodes/work.ts";
+import { MissingParameter } from "../../core/clients/aws/sdk.ts";
+import { once } from "../../core/clients/cache.ts";
+import {
+  type Message,
+  parseMessage,
+  UnparsableMessage,
+} from "../../core/contracts/events/messages.ts";
+import { METRICS, METRICS_NAMESPACE } from "../../core/contracts/names.ts";
+import { redactIn } from "../../core/contracts/util/text.ts";
+import { TIMINGS } from "../../core/contracts/util/time.ts";
+import { asInvocation } from "../../core/engine/ports/deadline.ts";
+import { type Metrics, PortError, type Within } from "../../core/engine/ports/index.ts";
+import { reportingUnreadable, type UnreadableItem } from "../../core/engine/stored.ts";
+import { type Worker, work } from "../../core/nodes/work.ts";
 
 /**
  * Makes the Lambda handler of a flow's queue.

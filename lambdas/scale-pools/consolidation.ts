@@ -1,17 +1,17 @@
-import { jobName } from "../cluster/job-names.ts";
-import type { ClusterNode } from "../cluster/picture.ts";
-import { isSchedulable } from "../cluster/picture.ts";
-import { isSameGroup, refOf } from "../cluster/services.ts";
-import type { CapacityPolicy } from "../contracts/config/capacity.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import type { ClusterNode } from "../../core/cluster/picture.ts";
+import { isSchedulable } from "../../core/cluster/picture.ts";
+import type { Host } from "../../core/cluster/ports/hosts.ts";
+import type { JobRef } from "../../core/cluster/ports/workloads.ts";
+import { isSameGroup, refOf } from "../../core/cluster/services.ts";
+import type { CapacityPolicy } from "../../core/contracts/config/capacity.ts";
 import {
   type Demand,
   free,
   type Placement,
   simulatePlacement,
   whyInfeasible,
-} from "../disruption/placement.ts";
-import type { Host } from "../engine/ports/hosts.ts";
-import type { JobRef } from "../engine/ports/workloads.ts";
+} from "../../core/disruption/placement.ts";
 import { recentMoves } from "./crowded.ts";
 import { demandsOn } from "./grow.ts";
 import { isEmpty, type NodeGroup, zonesOf } from "./node-group.ts";

@@ -1,11 +1,15 @@
-import { type ClusterNode, isSchedulable, type RunningAllocation } from "../cluster/picture.ts";
-import { jobKey } from "../cluster/services.ts";
-import type { Rebalancing } from "../contracts/capacity.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { hasData } from "../disruption/moves.ts";
-import { simulatePlacement } from "../disruption/placement.ts";
-import { rulesFor } from "../disruption/strategy.ts";
-import type { TaskGroup } from "../engine/ports/workloads.ts";
+import {
+  type ClusterNode,
+  isSchedulable,
+  type RunningAllocation,
+} from "../../core/cluster/picture.ts";
+import type { TaskGroup } from "../../core/cluster/ports/workloads.ts";
+import { jobKey } from "../../core/cluster/services.ts";
+import type { Rebalancing } from "../../core/contracts/stored/capacity.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { hasData } from "../../core/disruption/moves.ts";
+import { simulatePlacement } from "../../core/disruption/placement.ts";
+import { rulesFor } from "../../core/disruption/strategy.ts";
 import { type NodeGroup, zonesOf } from "./node-group.ts";
 import type { Survey } from "./survey.ts";
 

@@ -1,6 +1,6 @@
-import type { ClusterNode } from "../cluster/picture.ts";
-import type { InstanceId } from "../contracts/ids.ts";
-import type { GroupMember } from "../engine/ports/aws.ts";
+import type { ClusterNode } from "../../core/cluster/picture.ts";
+import type { GroupMember } from "../../core/cluster/ports/aws.ts";
+import type { InstanceId } from "../../core/contracts/ids.ts";
 
 /**
  * Finds the one zone in which a group's instances launch and never join. Auto Scaling launches in the emptiest zone, so the

@@ -1,11 +1,11 @@
 import { hash } from "node:crypto";
-import { jobName } from "../cluster/job-names.ts";
-import type { BlockedEvaluation } from "../cluster/picture.ts";
-import type { CapacityItem, WaitingJob } from "../contracts/capacity.ts";
-import type { Message } from "../contracts/messages.ts";
-import { METRICS } from "../contracts/names.ts";
-import { counted } from "../contracts/text.ts";
-import { secondsBetween } from "../contracts/time.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import type { BlockedEvaluation } from "../../core/cluster/picture.ts";
+import type { Message } from "../../core/contracts/events/messages.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type { CapacityItem, WaitingJob } from "../../core/contracts/stored/capacity.ts";
+import { counted } from "../../core/contracts/util/text.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import {
   again,
   type Decision,
@@ -14,9 +14,9 @@ import {
   runPass,
   takeLease,
   type Work,
-} from "../engine/engine.ts";
-import { reserving } from "../engine/ports/deadline.ts";
-import { PortError } from "../engine/ports/index.ts";
+} from "../../core/engine/engine.ts";
+import { reserving } from "../../core/engine/ports/deadline.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { type Growth, planGrowth } from "./grow.ts";
 import { asPortError, ScalePass } from "./pass.ts";
 import type { Scaler } from "./ports.ts";

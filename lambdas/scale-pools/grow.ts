@@ -1,22 +1,26 @@
-import { jobName, parentOf } from "../cluster/job-names.ts";
-import type { ClusterNode, Failure } from "../cluster/picture.ts";
-import { isSchedulable } from "../cluster/picture.ts";
-import type { CapacityItem, NodeTemplate, WaitingJob } from "../contracts/capacity.ts";
-import { isLasting } from "../contracts/run-item.ts";
-import { CODES } from "../contracts/table.ts";
-import { listed, oneLine } from "../contracts/text.ts";
-import { earlier, secondsBetween } from "../contracts/time.ts";
-import { describeAlternatives } from "../disruption/alternatives.ts";
-import { demandOf } from "../disruption/moves.ts";
+import { jobName, parentOf } from "../../core/cluster/job-names.ts";
+import type { ClusterNode, Failure } from "../../core/cluster/picture.ts";
+import { isSchedulable } from "../../core/cluster/picture.ts";
+import type { Host } from "../../core/cluster/ports/hosts.ts";
+import type { TaskGroup } from "../../core/cluster/ports/workloads.ts";
+import type {
+  CapacityItem,
+  NodeTemplate,
+  WaitingJob,
+} from "../../core/contracts/stored/capacity.ts";
+import { isLasting } from "../../core/contracts/stored/run-item.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
+import { listed, oneLine } from "../../core/contracts/util/text.ts";
+import { earlier, secondsBetween } from "../../core/contracts/util/time.ts";
+import { describeAlternatives } from "../../core/disruption/alternatives.ts";
+import { demandOf } from "../../core/disruption/moves.ts";
 import {
   allowsDatacenter,
   type Demand,
   simulatePlacement,
   unverifiable,
-} from "../disruption/placement.ts";
-import { hasCsiVolumes, ZONE } from "../disruption/volumes.ts";
-import type { Host } from "../engine/ports/hosts.ts";
-import type { TaskGroup } from "../engine/ports/workloads.ts";
+} from "../../core/disruption/placement.ts";
+import { hasCsiVolumes, ZONE } from "../../core/disruption/volumes.ts";
 import { isEmpty, NOT_JOINING, type NodeGroup } from "./node-group.ts";
 import { missingNodes } from "./spare.ts";
 import { type Drain, familyOf, type Queued, type Survey } from "./survey.ts";

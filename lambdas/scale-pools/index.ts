@@ -1,16 +1,16 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { SQSClient } from "@aws-sdk/client-sqs";
-import { createRestartLog } from "../clients/aws/capacity.ts";
-import { createGroupSizes } from "../clients/aws/group-sizes.ts";
-import { createDataInventory } from "../clients/aws/local-data.ts";
-import { createLaunchTemplates } from "../clients/aws/outdated.ts";
-import { createControl, createNodes } from "../clients/aws/records.ts";
-import { createServicesRecord } from "../clients/aws/services.ts";
-import { createHints, sendDelayed } from "../clients/aws/sqs.ts";
-import { once } from "../clients/cache.ts";
-import { pingVault } from "../clients/vault/ping.ts";
-import type { CapacityCheck } from "../contracts/messages.ts";
+import { createRestartLog } from "../../core/clients/aws/capacity.ts";
+import { createGroupSizes } from "../../core/clients/aws/group-sizes.ts";
+import { createDataInventory } from "../../core/clients/aws/local-data.ts";
+import { createLaunchTemplates } from "../../core/clients/aws/outdated.ts";
+import { createControl, createNodes } from "../../core/clients/aws/records.ts";
+import { createServicesRecord } from "../../core/clients/aws/services.ts";
+import { createHints, sendDelayed } from "../../core/clients/aws/sqs.ts";
+import { once } from "../../core/clients/cache.ts";
+import { pingVault } from "../../core/clients/vault/ping.ts";
+import type { CapacityCheck } from "../../core/contracts/events/messages.ts";
 import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";
 import { connectServers, nomadOptions, openVault } from "../runtime/connect.ts";
 import {

@@ -1,15 +1,23 @@
 import { hash } from "node:crypto";
-import { type ClusterNode, isSchedulable, type RunningAllocation } from "../cluster/picture.ts";
-import type { CapacityItem, GroupMemory, NodeTemplate } from "../contracts/capacity.ts";
-import { type Group, nodesOf } from "../contracts/config/groups.ts";
-import type { InstanceId } from "../contracts/ids.ts";
-import { isInService } from "../contracts/lifecycle.ts";
-import { hasFailedToJoin } from "../contracts/node-item.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { free } from "../disruption/placement.ts";
-import type { Mode } from "../engine/ports/index.ts";
-import { countsTowardsSize, type SizedGroup } from "../nodes/group-size.ts";
-import type { NodeRecord } from "../nodes/record.ts";
+import {
+  type ClusterNode,
+  isSchedulable,
+  type RunningAllocation,
+} from "../../core/cluster/picture.ts";
+import type { Mode } from "../../core/cluster/ports/index.ts";
+import { type Group, nodesOf } from "../../core/contracts/config/groups.ts";
+import type { InstanceId } from "../../core/contracts/ids.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
+import type {
+  CapacityItem,
+  GroupMemory,
+  NodeTemplate,
+} from "../../core/contracts/stored/capacity.ts";
+import { hasFailedToJoin } from "../../core/contracts/stored/node-item.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { free } from "../../core/disruption/placement.ts";
+import { countsTowardsSize, type SizedGroup } from "../../core/nodes/group-size.ts";
+import type { NodeRecord } from "../../core/nodes/record.ts";
 import { failedZoneOf } from "./failed-zone.ts";
 
 /** An Auto Scaling group with its Nomad nodes. */

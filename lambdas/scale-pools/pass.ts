@@ -1,8 +1,8 @@
-import type { CapacityItem } from "../contracts/capacity.ts";
-import type { Hint } from "../contracts/messages.ts";
-import { METRICS } from "../contracts/names.ts";
-import { WorkPass } from "../engine/engine.ts";
-import { PortError } from "../engine/ports/index.ts";
+import type { Hint } from "../../core/contracts/events/messages.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type { CapacityItem } from "../../core/contracts/stored/capacity.ts";
+import { WorkPass } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type { NodeGroup } from "./node-group.ts";
 import type { ScalePorts } from "./ports.ts";
 

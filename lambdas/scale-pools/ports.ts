@@ -1,14 +1,15 @@
-import type { ClusterReader, ServicesRecord } from "../cluster/picture.ts";
-import type { CapacityItem } from "../contracts/capacity.ts";
-import type { Config } from "../contracts/config/index.ts";
-import type { NodeId } from "../contracts/ids.ts";
-import type { ServiceList } from "../contracts/services.ts";
-import type { Line } from "../engine/engine.ts";
-import type { LaunchTemplates } from "../engine/ports/aws.ts";
-import type { Nomad } from "../engine/ports/cluster.ts";
-import type { Ports, Records, RestartLog } from "../engine/ports/index.ts";
-import type { GroupSizes } from "../nodes/group-size.ts";
-import type { NodeRecord } from "../nodes/record.ts";
+import type { ClusterReader, ServicesRecord } from "../../core/cluster/picture.ts";
+import type { LaunchTemplates } from "../../core/cluster/ports/aws.ts";
+import type { Nomad } from "../../core/cluster/ports/cluster.ts";
+import type { Ports, RestartLog } from "../../core/cluster/ports/index.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { NodeId } from "../../core/contracts/ids.ts";
+import type { CapacityItem } from "../../core/contracts/stored/capacity.ts";
+import type { ServiceList } from "../../core/contracts/stored/services.ts";
+import type { Line } from "../../core/engine/engine.ts";
+import type { Records } from "../../core/engine/ports/index.ts";
+import type { GroupSizes } from "../../core/nodes/group-size.ts";
+import type { NodeRecord } from "../../core/nodes/record.ts";
 
 /** What scale-pools works with. */
 export interface Scaler {

@@ -1,5 +1,5 @@
-import { groupName } from "../cluster/job-names.ts";
-import { isSchedulable } from "../cluster/picture.ts";
+import { groupName } from "../../core/cluster/job-names.ts";
+import { isSchedulable } from "../../core/cluster/picture.ts";
 import {
   type GroupRef,
   isSameGroup,
@@ -7,12 +7,12 @@ import {
   refOf,
   type Service,
   whyNotScalable,
-} from "../cluster/services.ts";
-import type { Rebalancing } from "../contracts/capacity.ts";
-import { isLasting } from "../contracts/run-item.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { allEnded } from "../engine/ports/index.ts";
-import { liftCordonOf } from "../nodes/lift-cordon.ts";
+} from "../../core/cluster/services.ts";
+import type { Rebalancing } from "../../core/contracts/stored/capacity.ts";
+import { isLasting } from "../../core/contracts/stored/run-item.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { allEnded } from "../../core/engine/ports/index.ts";
+import { liftCordonOf } from "../../core/nodes/lift-cordon.ts";
 import { type Crowded, canMove, findCrowded, recentMoves } from "./crowded.ts";
 import type { NodeGroup } from "./node-group.ts";
 import type { ScalePass } from "./pass.ts";

@@ -1,7 +1,7 @@
-import { jobName } from "../cluster/job-names.ts";
-import type { CapacityItem } from "../contracts/capacity.ts";
-import { listed, oneLine } from "../contracts/text.ts";
-import { formatTime, secondsBetween } from "../contracts/time.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import type { CapacityItem } from "../../core/contracts/stored/capacity.ts";
+import { listed, oneLine } from "../../core/contracts/util/text.ts";
+import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { ScaleUp } from "./grow.ts";
 import type { NodeGroup } from "./node-group.ts";
 import type { ScalePass } from "./pass.ts";

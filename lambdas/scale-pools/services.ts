@@ -1,6 +1,6 @@
-import { oneLine } from "../contracts/text.ts";
-import { reserving } from "../engine/ports/deadline.ts";
-import { PortError } from "../engine/ports/index.ts";
+import { oneLine } from "../../core/contracts/util/text.ts";
+import { reserving } from "../../core/engine/ports/deadline.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { asPortError } from "./pass.ts";
 import type { ServicesPorts } from "./ports.ts";
 

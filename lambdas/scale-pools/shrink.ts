@@ -1,28 +1,28 @@
-import { withoutDomain } from "../cluster/identity.ts";
-import { jobName } from "../cluster/job-names.ts";
-import type { ClusterNode } from "../cluster/picture.ts";
-import { rosterOf } from "../cluster/roster.ts";
-import { isSameGroup, refOf } from "../cluster/services.ts";
+import { withoutDomain } from "../../core/cluster/identity.ts";
+import { jobName } from "../../core/cluster/job-names.ts";
+import type { ClusterNode } from "../../core/cluster/picture.ts";
+import type { GroupMember } from "../../core/cluster/ports/aws.ts";
+import { rosterOf } from "../../core/cluster/roster.ts";
+import { isSameGroup, refOf } from "../../core/cluster/services.ts";
+import { nodesOf } from "../../core/contracts/config/groups.ts";
+import type { InstanceId } from "../../core/contracts/ids.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
 import {
   type CapacityItem,
   RESTART_INTERVAL_SECONDS,
   type Service,
   type UnneededNode,
-} from "../contracts/capacity.ts";
-import { nodesOf } from "../contracts/config/groups.ts";
-import type { InstanceId } from "../contracts/ids.ts";
-import { isInService } from "../contracts/lifecycle.ts";
-import { isLasting } from "../contracts/run-item.ts";
-import { CODES } from "../contracts/table.ts";
-import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import { countUnavailable } from "../disruption/budget.ts";
-import { forecastMove } from "../disruption/forecast.ts";
-import { describeData, keptData } from "../disruption/local-data.ts";
-import { describeBlocker } from "../disruption/moves.ts";
-import { free } from "../disruption/placement.ts";
-import { rulesFor } from "../disruption/strategy.ts";
-import type { GroupMember } from "../engine/ports/aws.ts";
-import { countsTowardsSize } from "../nodes/group-size.ts";
+} from "../../core/contracts/stored/capacity.ts";
+import { isLasting } from "../../core/contracts/stored/run-item.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
+import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
+import { countUnavailable } from "../../core/disruption/budget.ts";
+import { forecastMove } from "../../core/disruption/forecast.ts";
+import { describeData, keptData } from "../../core/disruption/local-data.ts";
+import { describeBlocker } from "../../core/disruption/moves.ts";
+import { free } from "../../core/disruption/placement.ts";
+import { rulesFor } from "../../core/disruption/strategy.ts";
+import { countsTowardsSize } from "../../core/nodes/group-size.ts";
 import { Consolidation } from "./consolidation.ts";
 import { isEmpty, isSystem, type NodeGroup } from "./node-group.ts";
 import type { ShrinkSurvey, Survey } from "./survey.ts";

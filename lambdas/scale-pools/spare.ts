@@ -1,6 +1,6 @@
-import type { ClusterNode } from "../cluster/picture.ts";
-import type { CapacityPolicy } from "../contracts/config/capacity.ts";
-import { free } from "../disruption/placement.ts";
+import type { ClusterNode } from "../../core/cluster/picture.ts";
+import type { CapacityPolicy } from "../../core/contracts/config/capacity.ts";
+import { free } from "../../core/disruption/placement.ts";
 import { isSystem, type NodeGroup, zonesOf } from "./node-group.ts";
 import type { Survey } from "./survey.ts";
 

@@ -1,13 +1,17 @@
-import { nodesByInstance } from "../cluster/identity.ts";
-import { parentOf } from "../cluster/job-names.ts";
-import type { BlockedEvaluation, ClusterNode, RunningAllocation } from "../cluster/picture.ts";
-import type { CapacityItem, Restart } from "../contracts/capacity.ts";
-import type { NodeId } from "../contracts/ids.ts";
-import { isLaunching } from "../contracts/lifecycle.ts";
-import type { Inventory } from "../contracts/local-data.ts";
-import { CODES } from "../contracts/table.ts";
-import type { JobLookup, TaskGroup } from "../engine/ports/workloads.ts";
-import type { NodeRecord } from "../nodes/record.ts";
+import { nodesByInstance } from "../../core/cluster/identity.ts";
+import { parentOf } from "../../core/cluster/job-names.ts";
+import type {
+  BlockedEvaluation,
+  ClusterNode,
+  RunningAllocation,
+} from "../../core/cluster/picture.ts";
+import type { JobLookup, TaskGroup } from "../../core/cluster/ports/workloads.ts";
+import type { NodeId } from "../../core/contracts/ids.ts";
+import { isLaunching } from "../../core/contracts/lifecycle.ts";
+import type { CapacityItem, Restart } from "../../core/contracts/stored/capacity.ts";
+import type { Inventory } from "../../core/contracts/stored/local-data.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
+import type { NodeRecord } from "../../core/nodes/record.ts";
 import { type NodeGroup, nodeGroupOf } from "./node-group.ts";
 import type { PoolsNomad, ScalePorts, Scaler } from "./ports.ts";
 

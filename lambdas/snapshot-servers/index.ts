@@ -1,17 +1,17 @@
 import { S3Client } from "@aws-sdk/client-s3";
 import { SQSClient } from "@aws-sdk/client-sqs";
 import * as z from "zod";
-import { getServerHealth } from "../clients/aws/server-health.ts";
-import { SnapshotStore, withTemporaryFile } from "../clients/aws/snapshots.ts";
-import { sendDelayed } from "../clients/aws/sqs.ts";
-import { once } from "../clients/cache.ts";
-import { CONSUL_FOR_OTHERS } from "../clients/consul/api.ts";
-import { type ApiHttp, openApi } from "../clients/http/api.ts";
-import { NOMAD_FOR_OTHERS } from "../clients/nomad/index.ts";
-import { clusterSecrets } from "../contracts/first-start.ts";
-import type { SnapshotsMessage } from "../contracts/messages.ts";
-import { METRICS } from "../contracts/names.ts";
-import { runningVersions } from "../contracts/server-health.ts";
+import { getServerHealth } from "../../core/clients/aws/server-health.ts";
+import { SnapshotStore, withTemporaryFile } from "../../core/clients/aws/snapshots.ts";
+import { sendDelayed } from "../../core/clients/aws/sqs.ts";
+import { once } from "../../core/clients/cache.ts";
+import { CONSUL_FOR_OTHERS } from "../../core/clients/consul/api.ts";
+import { type ApiHttp, openApi } from "../../core/clients/http/api.ts";
+import { NOMAD_FOR_OTHERS } from "../../core/clients/nomad/index.ts";
+import type { SnapshotsMessage } from "../../core/contracts/events/messages.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
+import { runningVersions } from "../../core/contracts/stored/server-health.ts";
 import {
   PRODUCTS,
   type Product,
@@ -19,10 +19,10 @@ import {
   SNAPSHOT_POLICY,
   TITLES,
   TRANSFER_SECONDS,
-} from "../contracts/snapshots.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { distinctVersions } from "../contracts/versions.ts";
-import { PortError } from "../engine/ports/index.ts";
+} from "../../core/contracts/stored/snapshots.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { distinctVersions } from "../../core/contracts/versions.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { DEPLOYED, readEnvironment, type Wiring, wire } from "../runtime/compose.ts";
 import { openVaultAt, serverOptions } from "../runtime/connect.ts";
 import { messageHandler, type Observability, observe } from "../runtime/handler.ts";

@@ -1,8 +1,8 @@
 import { S3Client } from "@aws-sdk/client-s3";
-import { createControl, createJobsRecord } from "../clients/aws/records.ts";
-import { once } from "../clients/cache.ts";
-import { withPlatformToken } from "../contracts/config/index.ts";
-import { hasJobRoles } from "../contracts/config/platform-parts.ts";
+import { createControl, createJobsRecord } from "../../core/clients/aws/records.ts";
+import { once } from "../../core/clients/cache.ts";
+import { withPlatformToken } from "../../core/contracts/config/index.ts";
+import { hasJobRoles } from "../../core/contracts/config/platform-parts.ts";
 import { DEPLOYED, type FunctionEnvironment, readEnvironment, wire } from "../runtime/compose.ts";
 import { connectSystemsManager, nomadOptions, openVault } from "../runtime/connect.ts";
 import { messageHandler, type Observability, observe } from "../runtime/handler.ts";

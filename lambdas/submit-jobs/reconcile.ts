@@ -1,8 +1,13 @@
-import type { JobReport, JobsItem } from "../contracts/jobs.ts";
-import type { Mode } from "../contracts/mode.ts";
-import { METRICS } from "../contracts/names.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { type Clock, type Metrics, PortError, type Records } from "../engine/ports/index.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type { JobReport, JobsItem } from "../../core/contracts/stored/jobs.ts";
+import type { Mode } from "../../core/contracts/stored/mode.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import {
+  type Clock,
+  type Metrics,
+  PortError,
+  type Records,
+} from "../../core/engine/ports/index.ts";
 
 /** A job file with the values of its variables, both in HCL. */
 export interface JobSource {

@@ -1,4 +1,4 @@
-import { hasFinalSnapshots } from "../contracts/config/disruption.ts";
+import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
 import { inTurn, type Look, type Sweeper } from "./sweeper.ts";
 
 const EVERY_MINUTES = 5;

@@ -1,9 +1,9 @@
-import { policiesOf } from "../contracts/config/groups.ts";
-import type { Config } from "../contracts/config/index.ts";
-import type { Hint, HintReason } from "../contracts/messages.ts";
-import { type FlowName, METRICS } from "../contracts/names.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import { goesFirst, hasSeen, type NodeRecord, RANK } from "../nodes/record.ts";
+import { policiesOf } from "../../core/contracts/config/groups.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { Hint, HintReason } from "../../core/contracts/events/messages.ts";
+import { type FlowName, METRICS } from "../../core/contracts/names.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { goesFirst, hasSeen, type NodeRecord, RANK } from "../../core/nodes/record.ts";
 import type { SweepPorts } from "./ports.ts";
 import { type Finding, isConfigured } from "./survey.ts";
 import { allDone, type Look, type RecentlyTold, type Sweeper } from "./sweeper.ts";

@@ -2,13 +2,13 @@ import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { SQSClient } from "@aws-sdk/client-sqs";
-import { createOutcomes } from "../clients/aws/event-bridge.ts";
-import { createExpiringSnapshots } from "../clients/aws/final-snapshots.ts";
-import { createDataInventory } from "../clients/aws/local-data.ts";
-import { createControl } from "../clients/aws/records.ts";
-import { createSites } from "../clients/aws/sites.ts";
-import { createHints } from "../clients/aws/sqs.ts";
-import { once } from "../clients/cache.ts";
+import { createOutcomes } from "../../core/clients/aws/event-bridge.ts";
+import { createExpiringSnapshots } from "../../core/clients/aws/final-snapshots.ts";
+import { createDataInventory } from "../../core/clients/aws/local-data.ts";
+import { createControl } from "../../core/clients/aws/records.ts";
+import { createSites } from "../../core/clients/aws/sites.ts";
+import { createHints } from "../../core/clients/aws/sqs.ts";
+import { once } from "../../core/clients/cache.ts";
 import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";
 import {
   connectSystemsManager,

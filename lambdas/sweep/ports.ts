@@ -1,14 +1,10 @@
-import type { GroupName, InstanceId, NodeId, NomadNodeId } from "../contracts/ids.ts";
-import type { Tick } from "../contracts/messages.ts";
-import type { FlowName } from "../contracts/names.ts";
-import type { SweepMemory } from "../contracts/sweep-item.ts";
 import type {
   ExpiringSnapshots,
   GroupInstance,
   Instance,
   InstanceStatus,
   LifecycleHook,
-} from "../engine/ports/aws.ts";
+} from "../../core/cluster/ports/aws.ts";
 import type {
   Consul,
   ListedNode,
@@ -16,18 +12,15 @@ import type {
   Nomad,
   NomadServer,
   ServiceAllocations,
-} from "../engine/ports/cluster.ts";
-import type {
-  Clock,
-  Control,
-  DataInventory,
-  Hints,
-  Metrics,
-  Outcomes,
-  Within,
-} from "../engine/ports/index.ts";
-import type { SystemJobs } from "../engine/ports/workloads.ts";
-import type { NodeRecord } from "../nodes/record.ts";
+} from "../../core/cluster/ports/cluster.ts";
+import type { Control, DataInventory, Hints, Outcomes } from "../../core/cluster/ports/index.ts";
+import type { SystemJobs } from "../../core/cluster/ports/workloads.ts";
+import type { Tick } from "../../core/contracts/events/messages.ts";
+import type { GroupName, InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
+import type { FlowName } from "../../core/contracts/names.ts";
+import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
+import type { Clock, Metrics, Within } from "../../core/engine/ports/index.ts";
+import type { NodeRecord } from "../../core/nodes/record.ts";
 
 /** An Auto Scaling group with all its instances, including those in its warm pool. */
 export interface SurveyedGroup {

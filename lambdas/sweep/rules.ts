@@ -1,13 +1,13 @@
-import { isSilent } from "../cluster/identity.ts";
-import { isOurHook, policiesOf } from "../contracts/config/groups.ts";
-import type { GroupName, InstanceId } from "../contracts/ids.ts";
-import { lifecycleOf } from "../contracts/lifecycle.ts";
-import type { HintReason } from "../contracts/messages.ts";
-import type { FlowName } from "../contracts/names.ts";
-import { addSeconds, formatTime } from "../contracts/time.ts";
-import type { GroupInstance, InstanceState, LifecycleHook } from "../engine/ports/aws.ts";
-import { brokenDrivers, LOST_TOKEN } from "../nodes/health.ts";
-import { SPOT_SECONDS } from "../nodes/intents.ts";
+import { isSilent } from "../../core/cluster/identity.ts";
+import type { GroupInstance, InstanceState, LifecycleHook } from "../../core/cluster/ports/aws.ts";
+import { isOurHook, policiesOf } from "../../core/contracts/config/groups.ts";
+import type { HintReason } from "../../core/contracts/events/messages.ts";
+import type { GroupName, InstanceId } from "../../core/contracts/ids.ts";
+import { lifecycleOf } from "../../core/contracts/lifecycle.ts";
+import type { FlowName } from "../../core/contracts/names.ts";
+import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
+import { brokenDrivers, LOST_TOKEN } from "../../core/nodes/health.ts";
+import { SPOT_SECONDS } from "../../core/nodes/intents.ts";
 import {
   describedGroup,
   droverDrain,

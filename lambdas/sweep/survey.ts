@@ -1,15 +1,15 @@
-import { isSilent } from "../cluster/identity.ts";
-import type { Config } from "../contracts/config/index.ts";
-import type { GroupName, InstanceId } from "../contracts/ids.ts";
-import { isInService } from "../contracts/lifecycle.ts";
-import type { HintReason } from "../contracts/messages.ts";
-import { DRAIN_META_KEY, type FlowName } from "../contracts/names.ts";
+import { isSilent } from "../../core/cluster/identity.ts";
 import type {
   GroupInstance,
   Instance,
   InstanceStatus,
   LifecycleHook,
-} from "../engine/ports/aws.ts";
+} from "../../core/cluster/ports/aws.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { HintReason } from "../../core/contracts/events/messages.ts";
+import type { GroupName, InstanceId } from "../../core/contracts/ids.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
+import { DRAIN_META_KEY, type FlowName } from "../../core/contracts/names.ts";
 import type { MarkedInstance, SurveyedNode } from "./ports.ts";
 
 /** A Nomad node and the instance it is on. */

@@ -1,13 +1,17 @@
-import type { Config } from "../contracts/config/index.ts";
-import { type RefreshEvent, type RefreshStage, stageOf } from "../contracts/event-schemas.ts";
-import { RELEASE } from "../contracts/formats.ts";
-import type { Message } from "../contracts/messages.ts";
-import { METRICS } from "../contracts/names.ts";
-import type { SweepMemory } from "../contracts/sweep-item.ts";
-import type { SweepReport } from "../contracts/table.ts";
-import { addSeconds, secondsBetween, TIMINGS } from "../contracts/time.ts";
-import type { NomadServer } from "../engine/ports/cluster.ts";
-import { secondsLeft } from "../engine/ports/deadline.ts";
+import type { NomadServer } from "../../core/cluster/ports/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import {
+  type RefreshEvent,
+  type RefreshStage,
+  stageOf,
+} from "../../core/contracts/events/event-schemas.ts";
+import type { Message } from "../../core/contracts/events/messages.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { RELEASE } from "../../core/contracts/stored/formats.ts";
+import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
+import type { SweepReport } from "../../core/contracts/stored/table.ts";
+import { addSeconds, secondsBetween, TIMINGS } from "../../core/contracts/util/time.ts";
+import { secondsLeft } from "../../core/engine/ports/deadline.ts";
 import { expireSnapshots } from "./final-snapshots.ts";
 import { sendHints } from "./hints.ts";
 import { takeInventory } from "./local-data.ts";

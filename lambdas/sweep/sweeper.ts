@@ -1,13 +1,13 @@
-import type { Config } from "../contracts/config/index.ts";
-import type { InstanceId } from "../contracts/ids.ts";
-import type { Hint } from "../contracts/messages.ts";
-import { type FlowName, METRICS } from "../contracts/names.ts";
-import type { SweepReport } from "../contracts/table.ts";
-import { redact } from "../contracts/text.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import type { Instance } from "../engine/ports/aws.ts";
-import { limitedTo } from "../engine/ports/deadline.ts";
-import { PortError } from "../engine/ports/index.ts";
+import type { Instance } from "../../core/cluster/ports/aws.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { Hint } from "../../core/contracts/events/messages.ts";
+import type { InstanceId } from "../../core/contracts/ids.ts";
+import { type FlowName, METRICS } from "../../core/contracts/names.ts";
+import type { SweepReport } from "../../core/contracts/stored/table.ts";
+import { redact } from "../../core/contracts/util/text.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { limitedTo } from "../../core/engine/ports/deadline.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type { SweepPorts } from "./ports.ts";
 
 export interface Sweeper {

@@ -1,8 +1,8 @@
-import { jobKey } from "../cluster/services.ts";
-import { policiesOf } from "../contracts/config/groups.ts";
-import { secondsBetween } from "../contracts/time.ts";
-import type { ModeOf } from "../engine/ports/index.ts";
-import type { SystemAllocation } from "../engine/ports/workloads.ts";
+import type { ModeOf } from "../../core/cluster/ports/index.ts";
+import type { SystemAllocation } from "../../core/cluster/ports/workloads.ts";
+import { jobKey } from "../../core/cluster/services.ts";
+import { policiesOf } from "../../core/contracts/config/groups.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { SweepPorts } from "./ports.ts";
 import { inService, isReady, type PlacedNode, type Survey } from "./survey.ts";
 import { inTurn, type Look } from "./sweeper.ts";

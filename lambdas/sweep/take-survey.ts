@@ -6,17 +6,17 @@ import {
   instanceOf,
   isSilent,
   nodesByInstance,
-} from "../cluster/identity.ts";
-import type { Config } from "../contracts/config/index.ts";
-import { GroupName, InstanceId, isHybrid, type NomadNodeId } from "../contracts/ids.ts";
-import { isInService } from "../contracts/lifecycle.ts";
-import { METRICS } from "../contracts/names.ts";
-import type { KnownLeader, SweepMemory } from "../contracts/sweep-item.ts";
-import { addSeconds, secondsBetween } from "../contracts/time.ts";
-import type { GroupInstance, Instance, LifecycleHook } from "../engine/ports/aws.ts";
-import type { NodePlace } from "../engine/ports/cluster.ts";
-import { PortError } from "../engine/ports/index.ts";
-import { leadOf } from "../nodes/health.ts";
+} from "../../core/cluster/identity.ts";
+import type { GroupInstance, Instance, LifecycleHook } from "../../core/cluster/ports/aws.ts";
+import type { NodePlace } from "../../core/cluster/ports/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { GroupName, InstanceId, isHybrid, type NomadNodeId } from "../../core/contracts/ids.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type { KnownLeader, SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
+import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import { leadOf } from "../../core/nodes/health.ts";
 import { findFullDisks } from "./disks.ts";
 import type {
   NomadSurvey,

@@ -1,6 +1,6 @@
-import type { InstanceId } from "../contracts/ids.ts";
-import { isInService } from "../contracts/lifecycle.ts";
-import type { SweepMemory } from "../contracts/sweep-item.ts";
+import type { InstanceId } from "../../core/contracts/ids.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
+import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import type { Survey } from "./survey.ts";
 import { inTurn, type Look, type Sweeper } from "./sweeper.ts";
 

@@ -1,4 +1,4 @@
-import type { OpenClient } from "../../lambdas/clients/aws/sdk.ts";
+import type { OpenClient } from "../../core/clients/aws/sdk.ts";
 import { autoScalingApi } from "./auto-scaling/api.ts";
 import { cloudMapApi } from "./cloud-map.ts";
 import { AwsError } from "./context.ts";

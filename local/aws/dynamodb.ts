@@ -6,7 +6,7 @@ import {
   waitUntilTableExists,
 } from "@aws-sdk/client-dynamodb";
 import dynalite from "dynalite";
-import { TABLE } from "../../lambdas/contracts/table.ts";
+import { TABLE } from "../../core/contracts/stored/table.ts";
 
 /** Answers a request of DynamoDB's, whose body was read before. */
 type DynamoDb = (request: IncomingMessage, body: string, response: ServerResponse) => void;

@@ -1,5 +1,5 @@
-import { GROUP_TAG } from "../../lambdas/clients/aws/ec2.ts";
-import { INSTANCE_TAG_KEY } from "../../lambdas/contracts/introduction.ts";
+import { GROUP_TAG } from "../../core/clients/aws/ec2.ts";
+import { INSTANCE_TAG_KEY } from "../../core/contracts/stored/introduction.ts";
 import type { ModelClock } from "../clock.ts";
 import type { AutoScalingTimings } from "./auto-scaling/lifecycle-hooks.ts";
 import { AutoScalingModel } from "./auto-scaling/model.ts";

@@ -6,7 +6,7 @@ import {
   type QueryCommandInput,
   type UpdateCommandInput,
 } from "@aws-sdk/lib-dynamodb";
-import { TABLE } from "../../lambdas/contracts/table.ts";
+import { TABLE } from "../../core/contracts/stored/table.ts";
 import { asSdkError } from "./clients.ts";
 import { AwsError, type Faults } from "./context.ts";
 

@@ -1,4 +1,4 @@
-import type { ConsulService } from "../../lambdas/engine/ports/cluster.ts";
+import type { ConsulService } from "../../core/cluster/ports/cluster.ts";
 import { Listeners } from "../listeners.ts";
 
 /** A change of an entry in the catalog. */

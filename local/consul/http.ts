@@ -1,5 +1,5 @@
 import * as z from "zod";
-import type { HttpAnswer } from "../../lambdas/clients/http/transport.ts";
+import type { HttpAnswer } from "../../core/clients/http/transport.ts";
 import {
   answerDespite,
   answerOrRefuse,

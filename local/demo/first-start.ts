@@ -1,9 +1,9 @@
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
-import { parseConfig } from "../../lambdas/contracts/config/index.ts";
-import { FIRST_START_ITEM } from "../../lambdas/contracts/first-start.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
-import { PRODUCTS, type Product, TITLES } from "../../lambdas/contracts/snapshots.ts";
-import { CODES } from "../../lambdas/contracts/table.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { parseConfig } from "../../core/contracts/config/index.ts";
+import { ENVIRONMENT } from "../../core/contracts/names.ts";
+import { FIRST_START_ITEM } from "../../core/contracts/stored/first-start.ts";
+import { PRODUCTS, type Product, TITLES } from "../../core/contracts/stored/snapshots.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
 import { lookAtCluster } from "../../lambdas/first-start/flow.ts";
 import { composeStarter } from "../../lambdas/first-start/index.ts";
 import { DEPLOYED, type Surroundings, wire } from "../../lambdas/runtime/compose.ts";

@@ -1,5 +1,5 @@
-import { RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
-import { type RunDetail, RunEvent } from "../../lambdas/contracts/outcomes.ts";
+import { type RunDetail, RunEvent } from "../../core/contracts/events/outcomes.ts";
+import { RUNBOOK_SOURCE } from "../../core/contracts/names.ts";
 import type { AwsModel } from "../aws/model.ts";
 import type { JobInput } from "../nomad/state.ts";
 import { LOCAL_BUS } from "../stack/stack.ts";

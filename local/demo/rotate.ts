@@ -1,9 +1,9 @@
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import * as z from "zod";
-import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
-import { createNodeTransport } from "../../lambdas/clients/http/transport.ts";
-import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
-import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../lambdas/contracts/names.ts";
+import { createDocumentClient } from "../../core/clients/aws/dynamodb.ts";
+import { createNodeTransport } from "../../core/clients/http/transport.ts";
+import { RotationName } from "../../core/contracts/config/rotation.ts";
+import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../core/contracts/names.ts";
 import { createRotations } from "../../lambdas/rotate-tokens/clients/records.ts";
 import type { AwsModel } from "../aws/model.ts";
 import type { ModelCluster } from "../cluster.ts";

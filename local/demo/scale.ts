@@ -1,5 +1,5 @@
-import { CAPACITY_ITEM } from "../../lambdas/contracts/capacity.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { CAPACITY_ITEM } from "../../core/contracts/stored/capacity.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { GROUP, type Story } from "./stage.ts";
 
 /** A node of the model has 60,000 MB. */

@@ -1,5 +1,5 @@
-import { PRODUCTS, TITLES } from "../../lambdas/contracts/snapshots.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { PRODUCTS, TITLES } from "../../core/contracts/stored/snapshots.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { DEPLOYED } from "../../lambdas/runtime/compose.ts";
 import { RealClock } from "../clock.ts";
 import { ServerCluster } from "../servers/cluster.ts";

@@ -1,6 +1,6 @@
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
-import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
+import { createDocumentClient } from "../../core/clients/aws/dynamodb.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
 import { createSweepRuns } from "../../lambdas/sweep/clients/table.ts";
 import { plusSeconds } from "../clock.ts";
 import type { JobInput } from "../nomad/state.ts";

@@ -1,4 +1,4 @@
-import { NodeId } from "../../lambdas/contracts/ids.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
 import { plusSeconds } from "../clock.ts";
 import type { ModelCluster } from "../cluster.ts";
 import type { JobInput } from "../nomad/state.ts";

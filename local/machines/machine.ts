@@ -1,5 +1,5 @@
-import { NoAnswer } from "../../lambdas/clients/http/transport.ts";
-import type { IntroductionParameter } from "../../lambdas/contracts/introduction.ts";
+import { NoAnswer } from "../../core/clients/http/transport.ts";
+import type { IntroductionParameter } from "../../core/contracts/stored/introduction.ts";
 import type { Ec2Instance } from "../aws/ec2/instances.ts";
 import type { Execution } from "../aws/run-command.ts";
 import type { NodeInput } from "../nomad/state.ts";

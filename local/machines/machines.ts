@@ -1,5 +1,5 @@
-import { NoAnswer } from "../../lambdas/clients/http/transport.ts";
-import type { IntroductionParameter } from "../../lambdas/contracts/introduction.ts";
+import { NoAnswer } from "../../core/clients/http/transport.ts";
+import type { IntroductionParameter } from "../../core/contracts/stored/introduction.ts";
 import { AwsError } from "../aws/context.ts";
 import type { Ec2Instance } from "../aws/ec2/instances.ts";
 import type { AwsModel } from "../aws/model.ts";

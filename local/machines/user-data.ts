@@ -1,10 +1,10 @@
-import { NoAnswer } from "../../lambdas/clients/http/transport.ts";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
+import { NoAnswer } from "../../core/clients/http/transport.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
 import {
   IntroductionParameter,
   type IntroductionReport,
   introductionNames,
-} from "../../lambdas/contracts/introduction.ts";
+} from "../../core/contracts/stored/introduction.ts";
 import type { Cancel, ModelClock } from "../clock.ts";
 import { NODE_ROLE } from "../vault/set-up.ts";
 import type { MachineVault, MachineWorld } from "./world.ts";

@@ -1,7 +1,7 @@
 import { randomUUID } from "node:crypto";
 import * as z from "zod";
-import { type HttpAnswer, NoAnswer, type Transport } from "../../lambdas/clients/http/transport.ts";
-import { SERF_HEALTH } from "../../lambdas/engine/ports/cluster.ts";
+import { type HttpAnswer, NoAnswer, type Transport } from "../../core/clients/http/transport.ts";
+import { SERF_HEALTH } from "../../core/cluster/ports/cluster.ts";
 import type { Cancel, ModelClock } from "../clock.ts";
 import type { NodeInput } from "../nomad/state.ts";
 

@@ -1,5 +1,5 @@
 import { posix } from "node:path";
-import type { HttpAnswer } from "../../lambdas/clients/http/transport.ts";
+import type { HttpAnswer } from "../../core/clients/http/transport.ts";
 import {
   answerDespite,
   type FaceRequest,

@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { compareVersions } from "../../lambdas/contracts/versions.ts";
+import { compareVersions } from "../../core/contracts/versions.ts";
 import { permissionDenied, Refusal, tokenSeconds } from "../face.ts";
 import type { Token, TokenInput } from "./access.ts";
 import { bodyOf, type Call, lowerKeys, type Reply } from "./call.ts";

@@ -1,9 +1,9 @@
 import { rootCertificates } from "node:tls";
-import { caParameter } from "../../lambdas/contracts/certificates.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
-import { MACHINES_POLICY } from "../../lambdas/contracts/introduction.ts";
-import type { MetricName } from "../../lambdas/contracts/names.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { MetricName } from "../../core/contracts/names.ts";
+import { caParameter } from "../../core/contracts/stored/certificates.ts";
+import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
+import { MACHINES_POLICY } from "../../core/contracts/stored/introduction.ts";
 import type { Surroundings } from "../../lambdas/runtime/compose.ts";
 import type { Group, GroupInput } from "../aws/auto-scaling/group.ts";
 import { MemoryTable } from "../aws/table.ts";

@@ -1,15 +1,14 @@
-import { introductionsPath, serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import { type Config, parseWritten } from "../../lambdas/contracts/config/index.ts";
-import { InstanceId } from "../../lambdas/contracts/ids.ts";
-import { IntroductionParameter, introductionNames } from "../../lambdas/contracts/introduction.ts";
-import { HOOKS, RECEIVERS, SERVER_FLOWS, SERVERS_TAG } from "../../lambdas/contracts/names.ts";
-import { SERVER_HOOK_SECONDS } from "../../lambdas/contracts/time.ts";
+import { introductionsPath, serversGroup } from "../../core/contracts/config/cluster.ts";
+import { type Config, parseWritten } from "../../core/contracts/config/index.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
+import { HOOKS, RECEIVERS, SERVER_FLOWS, SERVERS_TAG } from "../../core/contracts/names.ts";
 import {
-  formatVersionsTag,
-  VERSIONS_TAG,
-  type Versions,
-} from "../../lambdas/contracts/versions.ts";
-import type { Metrics } from "../../lambdas/engine/ports/index.ts";
+  IntroductionParameter,
+  introductionNames,
+} from "../../core/contracts/stored/introduction.ts";
+import { SERVER_HOOK_SECONDS } from "../../core/contracts/util/time.ts";
+import { formatVersionsTag, VERSIONS_TAG, type Versions } from "../../core/contracts/versions.ts";
+import type { Metrics } from "../../core/engine/ports/index.ts";
 import { composeRunner, runRunbookHandler } from "../../lambdas/run-runbook/index.ts";
 import { composeWorker, type Surroundings } from "../../lambdas/runtime/compose.ts";
 import { queueHandler } from "../../lambdas/runtime/handler.ts";

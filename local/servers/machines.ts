@@ -3,14 +3,14 @@ import {
   type HttpRequest,
   NoAnswer,
   type Transport,
-} from "../../lambdas/clients/http/transport.ts";
-import { isServersGroup } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { recoverDocument } from "../../lambdas/contracts/names.ts";
-import { PRODUCTS, type Product } from "../../lambdas/contracts/snapshots.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
-import { readVersionsTag, VERSIONS_TAG } from "../../lambdas/contracts/versions.ts";
-import type { RaftPeer } from "../../lambdas/engine/ports/servers.ts";
+} from "../../core/clients/http/transport.ts";
+import type { RaftPeer } from "../../core/cluster/ports/servers.ts";
+import { isServersGroup } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { recoverDocument } from "../../core/contracts/names.ts";
+import { PRODUCTS, type Product } from "../../core/contracts/stored/snapshots.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { readVersionsTag, VERSIONS_TAG } from "../../core/contracts/versions.ts";
 import type { AwsModel } from "../aws/model.ts";
 import { FIRST_VERSIONS, introductionOf } from "./deployment.ts";
 import { RaftModel } from "./raft.ts";

@@ -1,6 +1,6 @@
-import type { Product } from "../../lambdas/contracts/snapshots.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
-import type { RaftPeer } from "../../lambdas/engine/ports/servers.ts";
+import type { RaftPeer } from "../../core/cluster/ports/servers.ts";
+import type { Product } from "../../core/contracts/stored/snapshots.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { ModelClock } from "../clock.ts";
 import { Listeners } from "../listeners.ts";
 

@@ -1,7 +1,7 @@
 import * as z from "zod";
-import { CapacityPolicy } from "../../lambdas/contracts/config/capacity.ts";
-import { DisruptionPolicy } from "../../lambdas/contracts/config/disruption.ts";
-import { PatchingPolicy } from "../../lambdas/contracts/config/groups.ts";
+import { CapacityPolicy } from "../../core/contracts/config/capacity.ts";
+import { DisruptionPolicy } from "../../core/contracts/config/disruption.ts";
+import { PatchingPolicy } from "../../core/contracts/config/groups.ts";
 import {
   BudgetPolicy,
   type Config,
@@ -12,14 +12,14 @@ import {
   HealPolicy,
   JoinPolicy,
   parseConfig,
-} from "../../lambdas/contracts/config/index.ts";
-import { checkYaml } from "../../lambdas/contracts/config/locate.ts";
-import { Rotate, type Rotation } from "../../lambdas/contracts/config/rotation.ts";
-import { Triggers } from "../../lambdas/contracts/config/runbooks.ts";
-import { respell } from "../../lambdas/contracts/config/spellings.ts";
-import { GroupName, InstanceId } from "../../lambdas/contracts/ids.ts";
-import { describeIssues } from "../../lambdas/contracts/issues.ts";
-import { readTextFile } from "../../lambdas/contracts/text-file.ts";
+} from "../../core/contracts/config/index.ts";
+import { checkYaml } from "../../core/contracts/config/locate.ts";
+import { Rotate, type Rotation } from "../../core/contracts/config/rotation.ts";
+import { Triggers } from "../../core/contracts/config/runbooks.ts";
+import { respell } from "../../core/contracts/config/spellings.ts";
+import { GroupName, InstanceId } from "../../core/contracts/ids.ts";
+import { describeIssues } from "../../core/contracts/util/issues.ts";
+import { readTextFile } from "../../core/contracts/util/text-file.ts";
 import type { Failure } from "../machines/world.ts";
 import { SLACK_CHANNEL } from "../slack.ts";
 import { ROTATED_APP_ROLE, ROTATED_TOKEN_ROLE } from "../vault/set-up.ts";

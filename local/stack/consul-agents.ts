@@ -6,8 +6,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import * as z from "zod";
-import type { Transport } from "../../lambdas/clients/http/transport.ts";
-import { ConfigError } from "../../lambdas/contracts/config/index.ts";
+import type { Transport } from "../../core/clients/http/transport.ts";
+import { ConfigError } from "../../core/contracts/config/index.ts";
 import type { MachineConsul } from "../machines/world.ts";
 
 const Self = z.object({

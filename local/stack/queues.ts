@@ -1,11 +1,11 @@
 import { createHash } from "node:crypto";
 import { inspect } from "node:util";
 import type { SQSBatchResponse, SQSEvent, SQSRecord } from "aws-lambda";
-import { type Trigger, triggeredMessage } from "../../lambdas/contracts/config/runbooks.ts";
-import type { FunctionName } from "../../lambdas/contracts/functions.ts";
-import { queueRules } from "../../lambdas/contracts/replay.ts";
-import { redact } from "../../lambdas/contracts/text.ts";
-import { TIMINGS } from "../../lambdas/contracts/time.ts";
+import { type Trigger, triggeredMessage } from "../../core/contracts/config/runbooks.ts";
+import { queueRules } from "../../core/contracts/events/replay.ts";
+import type { FunctionName } from "../../core/contracts/functions.ts";
+import { redact } from "../../core/contracts/util/text.ts";
+import { TIMINGS } from "../../core/contracts/util/time.ts";
 import { arn } from "../aws/context.ts";
 import { DEFAULT_BUS } from "../aws/event-bridge.ts";
 import type { AwsModel } from "../aws/model.ts";

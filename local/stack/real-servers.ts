@@ -4,8 +4,8 @@ import {
   type ServerKind,
   VARIABLES,
   type Variables,
-} from "../../lambdas/clients/http/variables.ts";
-import { ConfigError } from "../../lambdas/contracts/config/index.ts";
+} from "../../core/clients/http/variables.ts";
+import { ConfigError } from "../../core/contracts/config/index.ts";
 
 /** The servers to use instead of the models. */
 export interface RealServers {

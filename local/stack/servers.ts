@@ -1,17 +1,17 @@
 import * as z from "zod";
-import { createConsul } from "../../lambdas/clients/consul/index.ts";
+import { createConsul } from "../../core/clients/consul/index.ts";
 import {
   createNodeTransport,
   NoAnswer,
   type Transport,
-} from "../../lambdas/clients/http/transport.ts";
-import type { RealServer, ServerKind } from "../../lambdas/clients/http/variables.ts";
-import type { AppRoleCredentials } from "../../lambdas/clients/vault/login.ts";
-import { ConfigError } from "../../lambdas/contracts/config/index.ts";
-import { serverOf } from "../../lambdas/contracts/config/minting.ts";
-import { isPublished, type PublishedRotation } from "../../lambdas/contracts/config/rotation.ts";
-import type { NodeId } from "../../lambdas/contracts/ids.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+} from "../../core/clients/http/transport.ts";
+import type { RealServer, ServerKind } from "../../core/clients/http/variables.ts";
+import type { AppRoleCredentials } from "../../core/clients/vault/login.ts";
+import { ConfigError } from "../../core/contracts/config/index.ts";
+import { serverOf } from "../../core/contracts/config/minting.ts";
+import { isPublished, type PublishedRotation } from "../../core/contracts/config/rotation.ts";
+import type { NodeId } from "../../core/contracts/ids.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type { ModelClock } from "../clock.ts";
 import type { ModelCluster, ModelClusterSettings } from "../cluster.ts";
 import { DROVER_TOKEN } from "../consul/access.ts";

@@ -1,4 +1,4 @@
-import type { HttpAnswer } from "../../lambdas/clients/http/transport.ts";
+import type { HttpAnswer } from "../../core/clients/http/transport.ts";
 import { Refusal } from "../face.ts";
 import type { VaultModel } from "./model.ts";
 import { allows, type ModelToken } from "./tokens.ts";

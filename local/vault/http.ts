@@ -1,4 +1,4 @@
-import type { HttpAnswer } from "../../lambdas/clients/http/transport.ts";
+import type { HttpAnswer } from "../../core/clients/http/transport.ts";
 import { type FaceRequest, findRoute, type Headers, Refusal, serveAnswers } from "../face.ts";
 import type { ServedFace } from "../server-model.ts";
 import {

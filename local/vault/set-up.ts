@@ -1,10 +1,10 @@
 import * as z from "zod";
-import type { Transport } from "../../lambdas/clients/http/transport.ts";
+import type { Transport } from "../../core/clients/http/transport.ts";
 import {
   type AppRoleCredentials,
   appRoleLogin,
   type LoginMethod,
-} from "../../lambdas/clients/vault/login.ts";
+} from "../../core/clients/vault/login.ts";
 import { documentedPolicy } from "../hcl.ts";
 import type { VaultModel } from "./model.ts";
 

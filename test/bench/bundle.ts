@@ -2,8 +2,8 @@ import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { FUNCTION_NAMES } from "../../core/contracts/functions.ts";
 import { functionFolder } from "../../infra/bundle.ts";
-import { FUNCTION_NAMES } from "../../lambdas/contracts/functions.ts";
 import { percentile, round } from "./measure.ts";
 
 const RUNS = 9;

@@ -1,6 +1,6 @@
-import type { Transport } from "../../lambdas/clients/http/transport.ts";
-import type { CapacityItem } from "../../lambdas/contracts/capacity.ts";
-import { InstanceId } from "../../lambdas/contracts/ids.ts";
+import type { Transport } from "../../core/clients/http/transport.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
+import type { CapacityItem } from "../../core/contracts/stored/capacity.ts";
 import { createPoolsNomad } from "../../lambdas/scale-pools/clients/nomad.ts";
 import { scalePools } from "../../lambdas/scale-pools/flow.ts";
 import type { ScalePorts } from "../../lambdas/scale-pools/ports.ts";

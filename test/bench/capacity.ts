@@ -1,7 +1,7 @@
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
-import { CAPACITY_ITEM } from "../../lambdas/contracts/capacity.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { CAPACITY_ITEM } from "../../core/contracts/stored/capacity.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { capacity as countedIn } from "../../local/aws/auto-scaling/group.ts";
 import { clientTerminal, type ModelNode } from "../../local/nomad/state.ts";
 import { Scaling } from "../helpers/scaling.ts";

@@ -1,8 +1,8 @@
 import { setTimeout as pause } from "node:timers/promises";
 import type { Context, SQSEvent } from "aws-lambda";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { TIMINGS } from "../../lambdas/contracts/time.ts";
-import type { Worker } from "../../lambdas/nodes/work.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { TIMINGS } from "../../core/contracts/util/time.ts";
+import type { Worker } from "../../core/nodes/work.ts";
 import { queueHandler } from "../../lambdas/runtime/handler.ts";
 import { QueuePoller } from "../../local/stack/queues.ts";
 import { bareLoop, type Call, openServer, round } from "./measure.ts";

@@ -1,8 +1,9 @@
-import { toNodeItem } from "../../lambdas/clients/aws/records.ts";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { TABLE } from "../../lambdas/contracts/table.ts";
-import type { Clock, Nodes } from "../../lambdas/engine/ports/index.ts";
-import type { NodeRecord } from "../../lambdas/nodes/record.ts";
+import { toNodeItem } from "../../core/clients/aws/records.ts";
+import type { Nodes } from "../../core/cluster/ports/index.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { TABLE } from "../../core/contracts/stored/table.ts";
+import type { Clock } from "../../core/engine/ports/index.ts";
+import type { NodeRecord } from "../../core/nodes/record.ts";
 import { queueHandler } from "../../lambdas/runtime/handler.ts";
 import { plusSeconds, VirtualClock } from "../../local/clock.ts";
 import { ModelCluster } from "../../local/cluster.ts";

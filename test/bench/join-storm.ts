@@ -1,11 +1,11 @@
 import { randomUUID } from "node:crypto";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import type { IntroductionConfig } from "../../lambdas/contracts/config/introduction.ts";
-import { introductionNames } from "../../lambdas/contracts/introduction.ts";
-import type { Introductions } from "../../lambdas/engine/ports/aws.ts";
+import type { Introductions } from "../../core/cluster/ports/aws.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { IntroductionConfig } from "../../core/contracts/config/introduction.ts";
+import { introductionNames } from "../../core/contracts/stored/introduction.ts";
+import type { Worker } from "../../core/nodes/work.ts";
 import { joinClient } from "../../lambdas/join-client/flow.ts";
 import { connectJoinClient } from "../../lambdas/join-client/index.ts";
-import type { Worker } from "../../lambdas/nodes/work.ts";
 import { composeWorker } from "../../lambdas/runtime/compose.ts";
 import type { AwsModel } from "../../local/aws/model.ts";
 import { PUT_PARAMETER_RATE, type WriteRate } from "../../local/aws/parameter-store.ts";

@@ -1,4 +1,4 @@
-import { InstanceId } from "../../lambdas/contracts/ids.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
 import { LocalConfig } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
 import { percentile, round } from "./measure.ts";

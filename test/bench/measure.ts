@@ -1,6 +1,6 @@
 import type { Context } from "aws-lambda";
-import { createNodeTransport } from "../../lambdas/clients/http/transport.ts";
-import type { Worker } from "../../lambdas/nodes/work.ts";
+import { createNodeTransport } from "../../core/clients/http/transport.ts";
+import type { Worker } from "../../core/nodes/work.ts";
 import { queueHandler } from "../../lambdas/runtime/handler.ts";
 
 /** The value below which a share (0 to 1) of the values lies, by the nearest rank. */

@@ -1,4 +1,4 @@
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { RealLimits } from "../helpers/real-limits.ts";
 import { round } from "./measure.ts";
 import { Traffic, templates } from "./traffic.ts";

@@ -7,13 +7,9 @@ import {
 } from "@aws-sdk/client-secrets-manager";
 import type { Context, SQSEvent } from "aws-lambda";
 import * as z from "zod";
-import { appRoleLogin } from "../../lambdas/clients/vault/login.ts";
-import { createVaultSession } from "../../lambdas/clients/vault/session.ts";
-import {
-  Rotate,
-  type Rotation,
-  type RotationName,
-} from "../../lambdas/contracts/config/rotation.ts";
+import { appRoleLogin } from "../../core/clients/vault/login.ts";
+import { createVaultSession } from "../../core/clients/vault/session.ts";
+import { Rotate, type Rotation, type RotationName } from "../../core/contracts/config/rotation.ts";
 import { createSecretVersions } from "../../lambdas/rotate-tokens/clients/secrets.ts";
 import { rotateTokensHandler } from "../../lambdas/rotate-tokens/index.ts";
 import { vaultTokenKind } from "../../lambdas/rotate-tokens/kinds/vault-token.ts";

@@ -1,4 +1,4 @@
-import { PRODUCTS } from "../../lambdas/contracts/snapshots.ts";
+import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
 import { setup } from "../e2e/machinery/programs.ts";
 import { ServerGroup } from "../e2e/world/server-group.ts";
 import { round } from "./measure.ts";

@@ -1,8 +1,8 @@
-import { chunksOf } from "../../lambdas/clients/aws/sdk.ts";
-import { openApi } from "../../lambdas/clients/http/api.ts";
-import { NOMAD } from "../../lambdas/clients/nomad/index.ts";
-import { READS_AT_ONCE } from "../../lambdas/clients/nomad/lists.ts";
-import { createServicesReader } from "../../lambdas/clients/nomad/services.ts";
+import { chunksOf } from "../../core/clients/aws/sdk.ts";
+import { openApi } from "../../core/clients/http/api.ts";
+import { NOMAD } from "../../core/clients/nomad/index.ts";
+import { READS_AT_ONCE } from "../../core/clients/nomad/lists.ts";
+import { createServicesReader } from "../../core/clients/nomad/services.ts";
 import { testConfig } from "../helpers/samples.ts";
 
 // One reading of `services.ts`, with the connections that `drover services` opens.

@@ -1,10 +1,10 @@
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
-import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
-import { AWS_CLIENT_OPTIONS, type OpenClient } from "../../lambdas/clients/aws/sdk.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
+import { createDocumentClient } from "../../core/clients/aws/dynamodb.ts";
+import { AWS_CLIENT_OPTIONS, type OpenClient } from "../../core/clients/aws/sdk.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { Worker } from "../../core/nodes/work.ts";
 import { drainClient } from "../../lambdas/drain-client/flow.ts";
 import { connectDrainClient } from "../../lambdas/drain-client/index.ts";
-import type { Worker } from "../../lambdas/nodes/work.ts";
 import { composeWorker, DEPLOYED, type Surroundings } from "../../lambdas/runtime/compose.ts";
 import { createNomadSurvey } from "../../lambdas/sweep/clients/cluster.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";

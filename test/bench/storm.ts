@@ -1,4 +1,4 @@
-import type { Worker } from "../../lambdas/nodes/work.ts";
+import type { Worker } from "../../core/nodes/work.ts";
 import { bareLoop, handleAll, medians, openServer, type Turn } from "./measure.ts";
 import { GROUP, type MakeWorkers, memoryWorkers, type Stage, stage, wireWorkers } from "./stage.ts";
 

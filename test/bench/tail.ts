@@ -1,4 +1,4 @@
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { Scenario } from "../helpers/scenario.ts";
 import { percentile, round } from "./measure.ts";
 

@@ -7,9 +7,9 @@ import { PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
 import { createMessage, generateKey, revokeKey, sign } from "openpgp";
 import { afterAll, describe, expect, it, vi } from "vitest";
 import { downloadVerified, releaseKey } from "../../cli/download.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { caParameter } from "../../core/contracts/stored/certificates.ts";
 import { softwareParameters } from "../../infra/machines/software.ts";
-import { caParameter } from "../../lambdas/contracts/certificates.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
 import { startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
 

@@ -14,18 +14,18 @@ import { startConsole } from "../../console/server/server.ts";
 import { serversPage } from "../../console/server/servers.ts";
 import { statusOf } from "../../console/server/status.ts";
 import type { Update } from "../../console/server/view.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
-import { parseConfig } from "../../lambdas/contracts/config/index.ts";
-import { FIRST_START_ITEM, SET_UP } from "../../lambdas/contracts/first-start.ts";
-import { RunId } from "../../lambdas/contracts/ids.ts";
-import { JOBS_ITEM } from "../../lambdas/contracts/jobs.ts";
-import { RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
-import { SERVER_HEALTH_ITEM } from "../../lambdas/contracts/server-health.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { parseConfig } from "../../core/contracts/config/index.ts";
+import { RunId } from "../../core/contracts/ids.ts";
+import { RUNBOOK_SOURCE } from "../../core/contracts/names.ts";
+import { FIRST_START_ITEM, SET_UP } from "../../core/contracts/stored/first-start.ts";
+import { JOBS_ITEM } from "../../core/contracts/stored/jobs.ts";
+import { SERVER_HEALTH_ITEM } from "../../core/contracts/stored/server-health.ts";
 import {
   JOURNAL_SORT_KEY_PREFIX,
   RUNS_PARTITION,
   runPartition,
-} from "../../lambdas/contracts/table.ts";
+} from "../../core/contracts/stored/table.ts";
 import { DEFAULT_LOCAL_CONFIG, LocalRotate } from "../../local/stack/config.ts";
 import { LOCAL_BUS, type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
 import { describeNodes, poolsOf } from "../../views/node-states.ts";

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
-import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
+import { RotationName } from "../../core/contracts/config/rotation.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { assertAllWell, Narrator, type Subject } from "../../local/demo/narrator.ts";
 import { accessorsOf, troublesOf } from "../../local/demo/rotate.ts";

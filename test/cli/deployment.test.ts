@@ -5,7 +5,7 @@ import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-dynamodb";
 import { afterAll, beforeEach, expect, it } from "vitest";
 import { wholeProgram } from "../../cli/program.ts";
-import { SWEEP_ITEM } from "../../lambdas/contracts/table.ts";
+import { SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";
 import { startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";

@@ -4,8 +4,8 @@ import { DeleteCommand, DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { judgeRelease } from "../../cli/doctor/deployment.ts";
 import type { Finding } from "../../cli/doctor/finding.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
-import { CONTROL_ITEM } from "../../lambdas/contracts/table.ts";
+import { ENVIRONMENT } from "../../core/contracts/names.ts";
+import { CONTROL_ITEM } from "../../core/contracts/stored/table.ts";
 import { ISOLATED_SUBNET, PUBLIC_SUBNET } from "../../local/aws/ec2/network.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";

@@ -7,10 +7,10 @@ import { afterAll, describe, expect, it } from "vitest";
 import { stringify } from "yaml";
 import { eventToPut, readEvent } from "../../cli/commands/put-event.ts";
 import { readPastTime, readTokenFile } from "../../cli/input.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { decodeText, parseYaml, readTextFile } from "../../core/contracts/util/text-file.ts";
+import { formatTime, secondsOf } from "../../core/contracts/util/time.ts";
 import { configWarnings } from "../../infra/config-warnings.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
-import { decodeText, parseYaml, readTextFile } from "../../lambdas/contracts/text-file.ts";
-import { formatTime, secondsOf } from "../../lambdas/contracts/time.ts";
 
 const TOKEN = "00000000-1111-4222-8333-444444444444";
 const sample = (name) => join(import.meta.dirname, "../fixtures/input", name);
@@ -25,7 +25,7 @@ function saved(text) {
 it("a pipe that does not block is read when its writer is ready", () => {
   const pipe = join(folder, "pipe");
   execFileSync("mkfifo", [pipe]);
-  const script = `import { readTextFile } from "./lambdas/contracts/text-file.ts";
+  const script = `import { readTextFile } from "./core/contracts/util/text-file.ts";
     import { writeFileSync } from "node:fs";
     process.stdin; writeFileSync(${JSON.stringify(pipe)}, ""); console.log(readTextFile("-"))`;
   const shell = '(cat "$2"; sleep 0.3; echo late) | "$0" --eval "$1"';

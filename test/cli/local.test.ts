@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { afterAll, beforeAll, expect, it } from "vitest";
-import { CORE_FUNCTIONS } from "../../lambdas/contracts/functions.ts";
+import { CORE_FUNCTIONS } from "../../core/contracts/functions.ts";
 import { DEFAULT_LOCAL_CONFIG, LocalConfig } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
 import { NODE_COMPILE_CACHE } from "../helpers/cli.ts";

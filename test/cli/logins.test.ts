@@ -4,10 +4,10 @@ import { join } from "node:path";
 import { afterAll, expect, it } from "vitest";
 import { parse, stringify } from "yaml";
 import { judgeLogins } from "../../cli/doctor/logins.ts";
-import { caParameter } from "../../lambdas/contracts/certificates.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
-import { parseConfig } from "../../lambdas/contracts/config/index.ts";
-import { loginsVersion } from "../../lambdas/contracts/logins.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { parseConfig } from "../../core/contracts/config/index.ts";
+import { loginsVersion } from "../../core/contracts/logins.ts";
+import { caParameter } from "../../core/contracts/stored/certificates.ts";
 import { startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
 

@@ -138,7 +138,7 @@ describe("the manual and the messages use the field's terms", () => {
       readFileSync(file, "utf8"),
     ),
     // Only the strings that are sentences: stored names such as `successors` stay as they were released.
-    ...globSync("{cli,console,views,local/demo,lambdas}/**/*.ts").flatMap((file) => {
+    ...globSync("{cli,console,views,local/demo,core,lambdas}/**/*.ts").flatMap((file) => {
       const code = readFileSync(file, "utf8").replaceAll(/^\s*(\/\/|\/?\*).*/gm, "");
       const strings = code.match(/"[^"\n]*"|`[^`]*`/g) ?? [];
       return file.endsWith("formats.ts") ? [] : strings.filter((each) => each.includes(" "));

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import type { Reason } from "../../lambdas/contracts/events.ts";
+import type { Reason } from "../../core/contracts/events/events.ts";
 import { compareNodes, sideBySide } from "../../views/nodes.ts";
 import type { Answer } from "../../views/sources/answer.ts";
 import { statusRow } from "../../views/work.ts";

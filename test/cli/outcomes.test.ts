@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, expect, it } from "vitest";
-import { GroupName, NodeId, RunId } from "../../lambdas/contracts/ids.ts";
-import type { JournalItem } from "../../lambdas/contracts/table.ts";
+import { GroupName, NodeId, RunId } from "../../core/contracts/ids.ts";
+import type { JournalItem } from "../../core/contracts/stored/table.ts";
 import { type CliWorld, ID, OTHER, record, startCliWorld, unplacedJob } from "../helpers/cli.ts";
 import { drover, rowsOf } from "./in-process.ts";
 

@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { formatTable } from "../../cli/format-table.ts";
 import { wholeProgram } from "../../cli/program.ts";
-import { RELEASE } from "../../lambdas/contracts/formats.ts";
+import { RELEASE } from "../../core/contracts/stored/formats.ts";
 import { runCli } from "../helpers/cli.ts";
 import { drover, rowsOf } from "./in-process.ts";
 

@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { setField, whyTooLate } from "../../cli/commands/put-event.ts";
-import { type EventMessage, parseMessage } from "../../lambdas/contracts/messages.ts";
+import { type EventMessage, parseMessage } from "../../core/contracts/events/messages.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
 import { type CliWorld, startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";

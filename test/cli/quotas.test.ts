@@ -4,7 +4,7 @@ import { LambdaClient } from "@aws-sdk/client-lambda";
 import { ServiceQuotasClient } from "@aws-sdk/client-service-quotas";
 import { expect, it, vi } from "vitest";
 import { checkQuotas, createServiceLinkedRole } from "../../cli/deploy/account.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const [small, production, attach] = ["small", "production", "attach"].map((name) =>

@@ -1,12 +1,12 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
-import { parseMessage } from "../../lambdas/contracts/messages.ts";
+import { RotationName } from "../../core/contracts/config/rotation.ts";
+import { parseMessage } from "../../core/contracts/events/messages.ts";
 import {
   RotationItem,
   type RotationLine,
   type WatchItem,
-} from "../../lambdas/contracts/rotation-item.ts";
-import { formatTime } from "../../lambdas/contracts/time.ts";
+} from "../../core/contracts/stored/rotation-item.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
 import { rotationRow } from "../../views/rotations.ts";
 import { type CliWorld, startCliWorld } from "../helpers/cli.ts";

@@ -1,8 +1,8 @@
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { follow } from "../../cli/commands/history.ts";
 import { formatPlan } from "../../cli/commands/runs.ts";
-import { runProgress } from "../../lambdas/contracts/run-progress.ts";
-import { CODES } from "../../lambdas/contracts/table.ts";
+import { runProgress } from "../../core/contracts/stored/run-progress.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
 import { outcomeOf, planOf } from "../../views/dry-run-plan.ts";
 import { progressOf } from "../../views/runs.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";

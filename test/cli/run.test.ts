@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { modeLines } from "../../cli/commands/mode.ts";
 import { connectTable } from "../../cli/deployment.ts";
-import { ModeItem } from "../../lambdas/contracts/mode.ts";
+import { ModeItem } from "../../core/contracts/stored/mode.ts";
 import { createRuns } from "../../lambdas/run-runbook/clients/runs.ts";
 import { PACE } from "../../local/demo/stage.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";

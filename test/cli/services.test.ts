@@ -8,7 +8,7 @@ import { afterAll, afterEach, describe, expect, it, onTestFinished, vi } from "v
 import { parse, stringify } from "yaml";
 import { formatScreen } from "../../cli/screen.ts";
 import { modeLines } from "../../cli/summary.ts";
-import { caParameter } from "../../lambdas/contracts/certificates.ts";
+import { caParameter } from "../../core/contracts/stored/certificates.ts";
 import { ID, OTHER, record, startCliWorld } from "../helpers/cli.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 import { reply, startScriptedServer } from "../helpers/scripted-server.ts";

@@ -1,7 +1,7 @@
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-dynamodb";
 import { afterAll, expect, it } from "vitest";
-import { toNodeItem } from "../../lambdas/clients/aws/records.ts";
+import { toNodeItem } from "../../core/clients/aws/records.ts";
 import { ID, OTHER, record, startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
 

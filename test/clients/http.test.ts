@@ -1,14 +1,9 @@
 import { gzipSync } from "node:zlib";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
-import { openApi } from "../../lambdas/clients/http/api.ts";
-import { NoAnswer } from "../../lambdas/clients/http/transport.ts";
-import { NOMAD } from "../../lambdas/clients/nomad/index.ts";
-import {
-  asInvocation,
-  limitedTo,
-  OutOfTime,
-  urgently,
-} from "../../lambdas/engine/ports/deadline.ts";
+import { openApi } from "../../core/clients/http/api.ts";
+import { NoAnswer } from "../../core/clients/http/transport.ts";
+import { NOMAD } from "../../core/clients/nomad/index.ts";
+import { asInvocation, limitedTo, OutOfTime, urgently } from "../../core/engine/ports/deadline.ts";
 import { startScriptedServer } from "../helpers/scripted-server.ts";
 
 const OPTIONS = { token: async () => undefined, retry: { retries: 0 } };

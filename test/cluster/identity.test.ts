@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
-import { indexHosts, instanceOf, nodesByInstance } from "../../lambdas/cluster/identity.ts";
-import { rosterOf } from "../../lambdas/cluster/roster.ts";
+import { indexHosts, instanceOf, nodesByInstance } from "../../core/cluster/identity.ts";
+import { rosterOf } from "../../core/cluster/roster.ts";
 import { placeNodes } from "../../lambdas/sweep/take-survey.ts";
 
 const [A, B] = ["i-0a0a0a0a", "i-0b0b0b0b"];

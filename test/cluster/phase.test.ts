@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { hasReached, phaseOf, stateOf } from "../../lambdas/cluster/phase.ts";
+import { hasReached, phaseOf, stateOf } from "../../core/cluster/phase.ts";
 
 const at = new Date(0);
 

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { FIRST_START_ITEM } from "../../lambdas/contracts/first-start.ts";
+import { FIRST_START_ITEM } from "../../core/contracts/stored/first-start.ts";
 import { fingerprint } from "../../lambdas/first-start/upkeep.ts";
 import { type AroundCall, Crashes } from "../helpers/crash.ts";
 import { FirstStart, type NewServers, SECRETS } from "../helpers/first-start.ts";

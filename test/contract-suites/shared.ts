@@ -1,7 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "vitest";
-import { AttemptId } from "../../lambdas/contracts/rotation-item.ts";
+import { AttemptId } from "../../core/contracts/stored/rotation-item.ts";
 import type { Kind, Minted } from "../../lambdas/rotate-tokens/ports.ts";
 import type { VirtualClock } from "../../local/clock.ts";
 

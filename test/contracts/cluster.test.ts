@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { ConfigError, parseConfig, parseWritten } from "../../lambdas/contracts/config/index.ts";
+import { ConfigError, parseConfig, parseWritten } from "../../core/contracts/config/index.ts";
 
 const pool = { name: "general", instanceTypes: ["m7g.large"], least: 1, most: 3 };
 const file = {

@@ -1,13 +1,13 @@
 import { readFileSync } from "node:fs";
 import { expect, it } from "vitest";
 import * as z from "zod";
-import { compiled, encode } from "../../lambdas/contracts/codec.ts";
-import { migrateItem } from "../../lambdas/contracts/formats.ts";
-import { NodeItem } from "../../lambdas/contracts/node-item.ts";
-import { RotationItem } from "../../lambdas/contracts/rotation-item.ts";
-import { RunItem } from "../../lambdas/contracts/run-item.ts";
-import { JournalItem } from "../../lambdas/contracts/table.ts";
-import { Instant } from "../../lambdas/contracts/time.ts";
+import { compiled, encode } from "../../core/contracts/stored/codec.ts";
+import { migrateItem } from "../../core/contracts/stored/formats.ts";
+import { NodeItem } from "../../core/contracts/stored/node-item.ts";
+import { RotationItem } from "../../core/contracts/stored/rotation-item.ts";
+import { RunItem } from "../../core/contracts/stored/run-item.ts";
+import { JournalItem } from "../../core/contracts/stored/table.ts";
+import { Instant } from "../../core/contracts/util/time.ts";
 
 const items = readFileSync("test/fixtures/releases/6faa4292/items.jsonl", "utf8")
   .trim()

@@ -1,12 +1,8 @@
 import { describe, expect, it } from "vitest";
-import { nodesOf, Share } from "../../lambdas/contracts/config/groups.ts";
-import {
-  ConfigError,
-  type ConfigInput,
-  parseConfig,
-} from "../../lambdas/contracts/config/index.ts";
-import { Rotate } from "../../lambdas/contracts/config/rotation.ts";
-import { watchedIn } from "../../lambdas/contracts/config/watched.ts";
+import { nodesOf, Share } from "../../core/contracts/config/groups.ts";
+import { ConfigError, type ConfigInput, parseConfig } from "../../core/contracts/config/index.ts";
+import { Rotate } from "../../core/contracts/config/rotation.ts";
+import { watchedIn } from "../../core/contracts/config/watched.ts";
 import { sampleConfig, testConfig } from "../helpers/samples.ts";
 
 /** The lines of the error for a good configuration with that change. */

@@ -3,8 +3,8 @@ import { join } from "node:path";
 import { expect, it } from "vitest";
 import { parse } from "yaml";
 import * as z from "zod";
-import { Config } from "../../lambdas/contracts/config/index.ts";
-import { schemaForEditors } from "../../lambdas/contracts/config/spellings.ts";
+import { Config } from "../../core/contracts/config/index.ts";
+import { schemaForEditors } from "../../core/contracts/config/spellings.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const PAGE = join(REPOSITORY, "docs/reference/configuration.md");

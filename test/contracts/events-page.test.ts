@@ -1,8 +1,8 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
-import { EVENT_ENTRIES, type EventEntry, SCHEDULES } from "../../lambdas/contracts/events.ts";
-import { FUNCTION_NAMES } from "../../lambdas/contracts/functions.ts";
+import { EVENT_ENTRIES, type EventEntry, SCHEDULES } from "../../core/contracts/events/events.ts";
+import { FUNCTION_NAMES } from "../../core/contracts/functions.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const PAGE = join(REPOSITORY, "docs/reference/events.md");

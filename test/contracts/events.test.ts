@@ -7,10 +7,10 @@ import {
   RefreshEvent,
   StatusAlarmEvent,
   stageOf,
-} from "../../lambdas/contracts/event-schemas.ts";
-import { FUNCTION_NAMES } from "../../lambdas/contracts/functions.ts";
-import { parseMessage } from "../../lambdas/contracts/messages.ts";
-import { queueRules } from "../../lambdas/contracts/replay.ts";
+} from "../../core/contracts/events/event-schemas.ts";
+import { parseMessage } from "../../core/contracts/events/messages.ts";
+import { queueRules } from "../../core/contracts/events/replay.ts";
+import { FUNCTION_NAMES } from "../../core/contracts/functions.ts";
 import { FIXTURE_EVENTS, fixtureNames, sampleEvent, TABLE_SAMPLES } from "../helpers/samples.ts";
 
 const read = (event: unknown) => parseMessage(JSON.stringify(event));

@@ -7,7 +7,7 @@ import { REPOSITORY } from "../helpers/samples.ts";
 const PAGES = find("*.md", "docs/**/*.md", "test/**/README.md");
 /** What ships: its messages, comments and alarms send people to the manual. */
 const SOURCES = find(
-  "{bin,cli,console,examples,infra,jobs,lambdas,local,views}/**/*.{ts,hcl,yaml,yml,sh,tf,service}",
+  "{bin,cli,console,core,examples,infra,jobs,lambdas,local,views}/**/*.{ts,hcl,yaml,yml,sh,tf,service}",
 );
 
 it("every relative link in the docs leads to a file, and to a heading in it", () => {

@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
-import { Logins } from "../../lambdas/contracts/config/logins.ts";
-import { describeIssues } from "../../lambdas/contracts/issues.ts";
-import { groupGrants, pipelineGrants } from "../../lambdas/contracts/logins.ts";
+import { Logins } from "../../core/contracts/config/logins.ts";
+import { groupGrants, pipelineGrants } from "../../core/contracts/logins.ts";
+import { describeIssues } from "../../core/contracts/util/issues.ts";
 
 const oidc = { issuer: "https://id.example.com/", clientId: "id", clientSecretName: "secret" };
 const rule = { provider: "github", repository: "acme/shop", branch: "main" };

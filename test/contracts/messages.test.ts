@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { parseMessage } from "../../lambdas/contracts/messages.ts";
+import { parseMessage } from "../../core/contracts/events/messages.ts";
 import { sampleEvent, terminateEvent } from "../helpers/samples.ts";
 
 const text = (value: unknown) => JSON.stringify(value);

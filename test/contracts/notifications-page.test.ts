@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import * as z from "zod";
-import { DroverEvent, NEWS, type News } from "../../lambdas/contracts/news.ts";
+import { DroverEvent, NEWS, type News } from "../../core/contracts/events/news.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const PAGE = join(REPOSITORY, "docs/tasks/notifications.md");

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { parseWritten } from "../../lambdas/contracts/config/index.ts";
+import { parseWritten } from "../../core/contracts/config/index.ts";
 import { testConfig } from "../helpers/samples.ts";
 
 const weekly = [{ days: ["sun"], from: "01:00", to: "05:00" }];

@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import { exampleOf, fieldsOf } from "../../cli/runbooks.ts";
-import { RUNBOOK_NAMES, RUNBOOKS } from "../../lambdas/contracts/runbooks.ts";
+import { RUNBOOK_NAMES, RUNBOOKS } from "../../core/contracts/events/runbooks.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const PAGE = join(REPOSITORY, "docs/tasks/runbooks.md");

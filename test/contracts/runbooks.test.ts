@@ -1,8 +1,7 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { exampleOf, fieldsOf } from "../../cli/runbooks.ts";
-import { parseMessage } from "../../lambdas/contracts/messages.ts";
-import { RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
+import { parseMessage } from "../../core/contracts/events/messages.ts";
 import {
   detailOf,
   RUNBOOK_NAMES,
@@ -10,7 +9,8 @@ import {
   type Runbook,
   readAsked,
   wrongInTriggers,
-} from "../../lambdas/contracts/runbooks.ts";
+} from "../../core/contracts/events/runbooks.ts";
+import { RUNBOOK_SOURCE } from "../../core/contracts/names.ts";
 import { sampleConfig } from "../helpers/samples.ts";
 
 const table = RUNBOOK_NAMES.map((name): [typeof name, Runbook] => [name, RUNBOOKS[name]]);

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { checkVersions, whyRefused } from "../../lambdas/contracts/versions.ts";
+import { checkVersions, whyRefused } from "../../core/contracts/versions.ts";
 
 const change = (product, servers, wanted, clients = []) => {
   const machines = (versions) => versions.map((version) => ({ [product]: version }));

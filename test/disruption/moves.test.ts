@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
-import { DisruptionPolicy } from "../../lambdas/contracts/config/disruption.ts";
-import { forecastMove } from "../../lambdas/disruption/forecast.ts";
-import { demandsOf, describeBlocker, leftDataOf, movesOf } from "../../lambdas/disruption/moves.ts";
-import { rulesFor, ruleThatAllows } from "../../lambdas/disruption/strategy.ts";
+import { DisruptionPolicy } from "../../core/contracts/config/disruption.ts";
+import { forecastMove } from "../../core/disruption/forecast.ts";
+import { demandsOf, describeBlocker, leftDataOf, movesOf } from "../../core/disruption/moves.ts";
+import { rulesFor, ruleThatAllows } from "../../core/disruption/strategy.ts";
 
 const GROUP = {
   namespace: "default",

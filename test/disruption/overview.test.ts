@@ -1,11 +1,11 @@
 import { hash } from "node:crypto";
 import { describe, expect, it } from "vitest";
-import { createServicesRecord } from "../../lambdas/clients/aws/services.ts";
-import { openApi } from "../../lambdas/clients/http/api.ts";
-import { NOMAD } from "../../lambdas/clients/nomad/index.ts";
-import { createServicesReader } from "../../lambdas/clients/nomad/services.ts";
-import { summarize, WithTasks } from "../../lambdas/clients/nomad/task-states.ts";
-import { SERVICES_ITEM, ServicesItem } from "../../lambdas/contracts/services.ts";
+import { createServicesRecord } from "../../core/clients/aws/services.ts";
+import { openApi } from "../../core/clients/http/api.ts";
+import { NOMAD } from "../../core/clients/nomad/index.ts";
+import { createServicesReader } from "../../core/clients/nomad/services.ts";
+import { summarize, WithTasks } from "../../core/clients/nomad/task-states.ts";
+import { SERVICES_ITEM, ServicesItem } from "../../core/contracts/stored/services.ts";
 import { storeServices } from "../../lambdas/scale-pools/services.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { modelSurroundings } from "../../local/in-process.ts";

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { HostBody, hostOf } from "../../lambdas/clients/nomad/hosts.ts";
-import { JobBody, jobOf } from "../../lambdas/clients/nomad/task-groups.ts";
-import { free, simulatePlacement } from "../../lambdas/disruption/placement.ts";
+import { HostBody, hostOf } from "../../core/clients/nomad/hosts.ts";
+import { JobBody, jobOf } from "../../core/clients/nomad/task-groups.ts";
+import { free, simulatePlacement } from "../../core/disruption/placement.ts";
 
 const task = (MemoryMB, more = {}) => ({
   Driver: "docker",

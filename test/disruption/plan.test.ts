@@ -6,7 +6,7 @@ import {
   isDue,
   isLastMoment,
   planOf,
-} from "../../lambdas/disruption/plan.ts";
+} from "../../core/disruption/plan.ts";
 import { at, HOUR, intent, NOW, policiesWith, request } from "../helpers/intents.ts";
 
 const SATURDAY = [{ days: ["sat"], from: "02:00", to: "04:00" }];

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { JobBody, jobOf } from "../../lambdas/clients/nomad/task-groups.ts";
-import { overviewOf } from "../../lambdas/disruption/overview.ts";
+import { JobBody, jobOf } from "../../core/clients/nomad/task-groups.ts";
+import { overviewOf } from "../../core/disruption/overview.ts";
 
 const Identity = { Audience: ["consul.io"] };
 

@@ -4,7 +4,7 @@ import {
   missingVolume,
   unverifiableVolumes,
   ZONE,
-} from "../../lambdas/disruption/volumes.ts";
+} from "../../core/disruption/volumes.ts";
 
 const inZone = (zone) => new Map([["topology.kubernetes.io/zone", zone]]);
 const EBS = { pluginId: "ebs", isSchedulable: true, topologies: [inZone("a")] };

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { EventsPolicy } from "../../lambdas/contracts/config/groups.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import type { ScheduledEvent } from "../../lambdas/engine/ports/aws.ts";
+import type { ScheduledEvent } from "../../core/cluster/ports/aws.ts";
+import { EventsPolicy } from "../../core/contracts/config/groups.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { expectQueuesEmpty } from "../helpers/expect-drained.ts";
 import { Launches } from "../helpers/launches.ts";

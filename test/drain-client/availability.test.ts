@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { CODES } from "../../lambdas/contracts/table.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
 import { FEW_LOOKS } from "../helpers/crash.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import { Services } from "../helpers/services.ts";

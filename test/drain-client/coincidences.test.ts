@@ -1,6 +1,6 @@
 // Two things that happen to one node, each of which is harmless by itself.
 import { expect, it } from "vitest";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { terminateEvent } from "../helpers/samples.ts";
 import { GROUP } from "../helpers/scenario.ts";

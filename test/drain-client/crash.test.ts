@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import type { Ports } from "../../lambdas/engine/ports/index.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
 import {
   aroundPortCalls,
   Crashes,

@@ -1,9 +1,9 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { DrainPolicy } from "../../lambdas/contracts/config/index.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import type { Allocation } from "../../core/cluster/ports/cluster.ts";
+import { DrainPolicy } from "../../core/contracts/config/index.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { deadlineNanoseconds, drainEndsAt } from "../../lambdas/drain-client/drain.ts";
-import type { Allocation } from "../../lambdas/engine/ports/cluster.ts";
 import type { JobInput } from "../../local/nomad/state.ts";
 import { PROPERTY } from "../helpers/crash.ts";
 import {

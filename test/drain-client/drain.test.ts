@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { formatTime } from "../../lambdas/contracts/time.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
 import type { ClientGroup } from "../../local/cluster.ts";
 import type { JobInput } from "../../local/nomad/state.ts";
 import {

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { startSweeping } from "../helpers/launches.ts";
 import { Services } from "../helpers/services.ts";

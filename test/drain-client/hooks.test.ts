@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { TIMINGS } from "../../lambdas/contracts/time.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { TIMINGS } from "../../core/contracts/util/time.ts";
 import { validationError } from "../../local/aws/context.ts";
 import {
   expectBatchStopped,

@@ -1,5 +1,5 @@
 import { expect, it, vi } from "vitest";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { Services } from "../helpers/services.ts";
 
 const JOB = { id: "shop", count: 3, stopTakesSeconds: 10, killTimeoutSeconds: 20 };

@@ -1,8 +1,8 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { METRICS, type MetricName } from "../../lambdas/contracts/names.ts";
-import { CLOCKS_APART_SECONDS } from "../../lambdas/contracts/time.ts";
-import type { Ports } from "../../lambdas/engine/ports/index.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
+import { METRICS, type MetricName } from "../../core/contracts/names.ts";
+import { CLOCKS_APART_SECONDS } from "../../core/contracts/util/time.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { DROVER_NOMAD_TOKEN, type TokenInput } from "../../local/nomad/access.ts";
 import type { FaultKind } from "../../local/nomad/model.ts";

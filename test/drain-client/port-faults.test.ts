@@ -1,6 +1,6 @@
 // One port call goes wrong, anywhere in a story. No disk is lost, no service goes down, and the work ends.
 import { describe, expect, it } from "vitest";
-import { TIMINGS } from "../../lambdas/contracts/time.ts";
+import { TIMINGS } from "../../core/contracts/util/time.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { FEW_LOOKS } from "../helpers/crash.ts";
 import { startSweeping } from "../helpers/launches.ts";

@@ -1,7 +1,7 @@
 // Nomad never clears `NextAllocation`. A copy that has reconnected and was kept still names its stopped replacement,
 // and goes on naming it if a drain finds no place for it.
 import { describe, expect, it } from "vitest";
-import { CODES } from "../../lambdas/contracts/table.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
 import { aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Services } from "../helpers/services.ts";
 

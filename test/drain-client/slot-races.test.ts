@@ -1,6 +1,6 @@
 // Two passes take slots of one pool at the same time.
 import { expect, it } from "vitest";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { aroundPortCalls } from "../helpers/crash.ts";
 import { Delays } from "../helpers/delays.ts";
 import { Services } from "../helpers/services.ts";

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { InstanceId } from "../../lambdas/contracts/ids.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { replayEntry } from "../../lambdas/contracts/replay.ts";
+import { replayEntry } from "../../core/contracts/events/replay.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { expectDrained, expectQueuesEmpty } from "../helpers/expect-drained.ts";
 import { startSweeping } from "../helpers/launches.ts";

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { judgeSweep } from "../../cli/doctor/deployment.ts";
-import { DRAIN_META_KEY, METRICS } from "../../lambdas/contracts/names.ts";
-import { SWEEP_ITEM, SweepReport } from "../../lambdas/contracts/table.ts";
+import { DRAIN_META_KEY, METRICS } from "../../core/contracts/names.ts";
+import { SWEEP_ITEM, SweepReport } from "../../core/contracts/stored/table.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { crashAtAnyCall, FEW_LOOKS } from "../helpers/crash.ts";
 import { startSweeping } from "../helpers/launches.ts";

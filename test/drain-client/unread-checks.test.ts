@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { Services } from "../helpers/services.ts";
 
 /** A healthy pair, of which some checks can't be read. */

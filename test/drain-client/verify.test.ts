@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { lifecycleOf } from "../../lambdas/contracts/lifecycle.ts";
+import { lifecycleOf } from "../../core/contracts/lifecycle.ts";
 import { verify } from "../../lambdas/drain-client/verify.ts";
 import { at, HOUR, intent, NOW, policiesWith, request } from "../helpers/intents.ts";
 

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from "vitest";
-import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import type { ConfigInput } from "../../core/contracts/config/index.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { TRAEFIK } from "../../local/ingress.ts";
 import { expectQueuesEmpty } from "../helpers/expect-drained.ts";

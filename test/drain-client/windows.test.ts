@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import type { MaintenanceWindow } from "../../lambdas/contracts/config/groups.ts";
-import { beginsAt } from "../../lambdas/contracts/windows.ts";
+import type { MaintenanceWindow } from "../../core/contracts/config/groups.ts";
+import { beginsAt } from "../../core/contracts/config/windows.ts";
 
 const hour = (dayAndHour: string) => new Date(`2026-01-${dayAndHour}:00:00Z`);
 // A Thursday.

@@ -1,7 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { introductionNames } from "../../lambdas/contracts/introduction.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { introductionNames } from "../../core/contracts/stored/introduction.ts";
 import { vaultOperator } from "../contract-suites/vault/openbao.ts";
 import { readSettings } from "./settings.ts";
 import { drover, historyUntilOutcome } from "./world/cli.ts";

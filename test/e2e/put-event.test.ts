@@ -1,6 +1,6 @@
 import { SendMessageBatchCommand, SQSClient } from "@aws-sdk/client-sqs";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import type { CoreFunction } from "../../lambdas/contracts/functions.ts";
+import type { CoreFunction } from "../../core/contracts/functions.ts";
 import { sampleEvent, terminateEvent } from "../helpers/samples.ts";
 import { ACCOUNT } from "./machinery/processes.ts";
 import { readSettings } from "./settings.ts";

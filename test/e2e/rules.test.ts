@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, it } from "vitest";
-import { EVENTS, type EventKind } from "../../lambdas/contracts/events.ts";
-import { CORE_FUNCTIONS, type CoreFunction } from "../../lambdas/contracts/functions.ts";
-import { replayEntry, UNKNOWN_REPLAYS_GO_TO } from "../../lambdas/contracts/replay.ts";
+import { EVENTS, type EventKind } from "../../core/contracts/events/events.ts";
+import { replayEntry, UNKNOWN_REPLAYS_GO_TO } from "../../core/contracts/events/replay.ts";
+import { CORE_FUNCTIONS, type CoreFunction } from "../../core/contracts/functions.ts";
 import { FIXTURE_EVENTS, sampleEvent } from "../helpers/samples.ts";
 import { readSettings } from "./settings.ts";
 import { type DeployedRule, matches, rulesOf } from "./world/world.ts";

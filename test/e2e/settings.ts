@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { CORE_FUNCTIONS } from "../../lambdas/contracts/functions.ts";
+import { CORE_FUNCTIONS } from "../../core/contracts/functions.ts";
 
 /** The environment variable that carries the settings to the tests. */
 const VARIABLE = "DROVER_E2E";

@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from "vitest";
-import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import type { ConfigInput } from "../../core/contracts/config/index.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { taskToken } from "../contract-suites/consul/cluster.ts";
 import { LAUNCH_HOOK, Launches, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { GROUP } from "../helpers/scenario.ts";

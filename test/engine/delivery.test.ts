@@ -1,8 +1,8 @@
 import { expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { replayEntry } from "../../lambdas/contracts/replay.ts";
-import { TIMINGS } from "../../lambdas/contracts/time.ts";
-import type { Ports } from "../../lambdas/engine/ports/index.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
+import { replayEntry } from "../../core/contracts/events/replay.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { TIMINGS } from "../../core/contracts/util/time.ts";
 import { queueHandler } from "../../lambdas/runtime/handler.ts";
 import { plusSeconds, VirtualClock } from "../../local/clock.ts";
 import { ModelCluster } from "../../local/cluster.ts";

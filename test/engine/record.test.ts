@@ -1,16 +1,16 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { GroupName, NodeId, NomadNodeId, TickId } from "../../lambdas/contracts/ids.ts";
-import type { FlowName } from "../../lambdas/contracts/names.ts";
-import { followsTick } from "../../lambdas/engine/engine.ts";
-import { terminateIntent } from "../../lambdas/nodes/intents.ts";
+import { GroupName, NodeId, NomadNodeId, TickId } from "../../core/contracts/ids.ts";
+import type { FlowName } from "../../core/contracts/names.ts";
+import { followsTick } from "../../core/engine/engine.ts";
+import { terminateIntent } from "../../core/nodes/intents.ts";
 import {
   hasSeen,
   type Intent,
   mergeIntent,
   type NodeRecord,
   takeUpAgain,
-} from "../../lambdas/nodes/record.ts";
+} from "../../core/nodes/record.ts";
 import { terminateEvent, testConfig } from "../helpers/samples.ts";
 
 const at = (second: number) => new Date(Date.UTC(2026, 0, 1, 0, 0, second));

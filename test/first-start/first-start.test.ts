@@ -1,8 +1,8 @@
 import type { Context, SQSEvent } from "aws-lambda";
 import { describe, expect, test } from "vitest";
-import { NoAnswer } from "../../lambdas/clients/http/transport.ts";
-import { FIRST_START_ITEM } from "../../lambdas/contracts/first-start.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { NoAnswer } from "../../core/clients/http/transport.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { FIRST_START_ITEM } from "../../core/contracts/stored/first-start.ts";
 import { composeSweep, sweepHandler } from "../../lambdas/sweep/index.ts";
 import { NewModels } from "../../local/new-servers.ts";
 import { firstStartContract } from "../contract-suites/first-start.ts";

@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import type { Budget, Ports } from "../../lambdas/engine/ports/index.ts";
+import type { Budget, Ports } from "../../core/cluster/ports/index.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { Crashes, crashAtAnyCall, PROPERTY } from "../helpers/crash.ts";
 import { HealWorld } from "../helpers/launches.ts";
 

@@ -1,8 +1,8 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type { Signs } from "../../core/nodes/health.ts";
 import { verdictOf } from "../../lambdas/heal-node/diagnose.ts";
-import type { Signs } from "../../lambdas/nodes/health.ts";
 import { AwsError } from "../../local/aws/context.ts";
 import { changeStatusAlarm } from "../../local/aws/ec2/alarms.ts";
 import type { ModelNode } from "../../local/nomad/state.ts";

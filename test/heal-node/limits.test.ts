@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { type HealOptions, HealWorld } from "../helpers/launches.ts";
 import { GROUP } from "../helpers/scenario.ts";
 

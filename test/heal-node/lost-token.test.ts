@@ -1,6 +1,6 @@
 // A clean-up deletes the Consul token of a running client (hashicorp/nomad#20159). Gossip still calls the node alive.
 import { expect, it } from "vitest";
-import { accessorOf } from "../../lambdas/clients/consul/index.ts";
+import { accessorOf } from "../../core/clients/consul/index.ts";
 import { startSettledSweeping } from "../helpers/launches.ts";
 import { Scaling } from "../helpers/scaling.ts";
 

@@ -1,9 +1,9 @@
 // Nomad's servers are overloaded: each request takes some seconds, but less than its timeout of five, so none fails.
 import { expect, it } from "vitest";
-import type { Transport } from "../../lambdas/clients/http/transport.ts";
-import { createNomad } from "../../lambdas/clients/nomad/index.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import type { Nomad } from "../../lambdas/engine/ports/cluster.ts";
+import type { Transport } from "../../core/clients/http/transport.ts";
+import { createNomad } from "../../core/clients/nomad/index.ts";
+import type { Nomad } from "../../core/cluster/ports/cluster.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { inProcessNomad } from "../../local/in-process.ts";
 import { Delays } from "../helpers/delays.ts";
 import { type HealOptions, HealWorld } from "../helpers/launches.ts";

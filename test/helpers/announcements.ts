@@ -1,4 +1,4 @@
-import { NODE_DETAIL_TYPES, NODE_SOURCE } from "../../lambdas/contracts/names.ts";
+import { NODE_DETAIL_TYPES, NODE_SOURCE } from "../../core/contracts/names.ts";
 import { WHOLE_CLUSTER } from "./launches.ts";
 import { GROUP, Scenario } from "./scenario.ts";
 

@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Context, SQSRecord } from "aws-lambda";
-import { TIMINGS } from "../../lambdas/contracts/time.ts";
-import type { Ports } from "../../lambdas/engine/ports/index.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
+import { TIMINGS } from "../../core/contracts/util/time.ts";
 import type { QueueHandler } from "../../lambdas/runtime/handler.ts";
 import type { Queue } from "../../local/aws/sqs.ts";
 import { plusSeconds, type VirtualClock } from "../../local/clock.ts";

@@ -1,11 +1,11 @@
 import { generateKeyPairSync } from "node:crypto";
-import { GROUP_TAG } from "../../lambdas/clients/aws/ec2.ts";
-import { caParameter, certificatePaths } from "../../lambdas/contracts/certificates.ts";
-import { Cluster, expandCluster } from "../../lambdas/contracts/config/cluster.ts";
-import { EVENTS } from "../../lambdas/contracts/events.ts";
-import { InstanceId } from "../../lambdas/contracts/ids.ts";
-import { parseMessage } from "../../lambdas/contracts/messages.ts";
-import type { MetricName } from "../../lambdas/contracts/names.ts";
+import { GROUP_TAG } from "../../core/clients/aws/ec2.ts";
+import { Cluster, expandCluster } from "../../core/contracts/config/cluster.ts";
+import { EVENTS } from "../../core/contracts/events/events.ts";
+import { parseMessage } from "../../core/contracts/events/messages.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
+import type { MetricName } from "../../core/contracts/names.ts";
+import { caParameter, certificatePaths } from "../../core/contracts/stored/certificates.ts";
 import { issueCertificates } from "../../lambdas/issue-certificates/flow.ts";
 import { composeIssuer } from "../../lambdas/issue-certificates/index.ts";
 import { AwsModel } from "../../local/aws/model.ts";

@@ -4,15 +4,15 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { PutCommand } from "@aws-sdk/lib-dynamodb";
-import { createCapacityRecord } from "../../lambdas/clients/aws/capacity.ts";
-import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
-import { createDataInventory } from "../../lambdas/clients/aws/local-data.ts";
-import { createJobsRecord, createJournal, toNodeItem } from "../../lambdas/clients/aws/records.ts";
-import { putServerHealth } from "../../lambdas/clients/aws/server-health.ts";
-import { createServicesRecord } from "../../lambdas/clients/aws/services.ts";
-import { ENVIRONMENT } from "../../lambdas/contracts/names.ts";
-import { NodeItem } from "../../lambdas/contracts/node-item.ts";
-import type { ServerHealth } from "../../lambdas/contracts/server-health.ts";
+import { createCapacityRecord } from "../../core/clients/aws/capacity.ts";
+import { createDocumentClient } from "../../core/clients/aws/dynamodb.ts";
+import { createDataInventory } from "../../core/clients/aws/local-data.ts";
+import { createJobsRecord, createJournal, toNodeItem } from "../../core/clients/aws/records.ts";
+import { putServerHealth } from "../../core/clients/aws/server-health.ts";
+import { createServicesRecord } from "../../core/clients/aws/services.ts";
+import { ENVIRONMENT } from "../../core/contracts/names.ts";
+import { NodeItem } from "../../core/contracts/stored/node-item.ts";
+import type { ServerHealth } from "../../core/contracts/stored/server-health.ts";
 import { createRecord } from "../../lambdas/first-start/clients/stored.ts";
 import {
   createRotationJournal,

@@ -1,5 +1,5 @@
 import { AsyncLocalStorage } from "node:async_hooks";
-import type { Ports } from "../../lambdas/engine/ports/index.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
 import type { RotationPorts } from "../../lambdas/rotate-tokens/ports.ts";
 
 /** The function died. No code of Drover's knows this error. */

@@ -1,15 +1,15 @@
 import type { S3Client } from "@aws-sdk/client-s3";
 import type { Context, SQSEvent } from "aws-lambda";
-import type { Transport } from "../../lambdas/clients/http/transport.ts";
-import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
+import type { Transport } from "../../core/clients/http/transport.ts";
+import type { ConfigInput } from "../../core/contracts/config/index.ts";
+import type { MetricName } from "../../core/contracts/names.ts";
 import {
   clusterSecrets,
   FIRST_START_ITEM,
   FirstStartItem,
   FirstStartLine,
   SET_UP,
-} from "../../lambdas/contracts/first-start.ts";
-import type { MetricName } from "../../lambdas/contracts/names.ts";
+} from "../../core/contracts/stored/first-start.ts";
 import { composeStarter, firstStartHandler } from "../../lambdas/first-start/index.ts";
 import { type Surroundings, type Wiring, wire } from "../../lambdas/runtime/compose.ts";
 import type { QueueHandler } from "../../lambdas/runtime/handler.ts";

@@ -1,8 +1,8 @@
 import { cpSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { CONFIG_FILE_NAME } from "../../core/contracts/config/deployed.ts";
 import { functionFolder } from "../../infra/bundle.ts";
 import { withSoftware } from "../../infra/machines/software.ts";
-import { CONFIG_FILE_NAME } from "../../lambdas/contracts/config/deployed.ts";
 
 /** Fills a folder as the stack does: with a function's code and the configuration. */
 export function copyFunction(name, folder: string, config): void {

@@ -1,4 +1,4 @@
-import { Group } from "../../lambdas/contracts/config/groups.ts";
+import { Group } from "../../core/contracts/config/groups.ts";
 
 /** A Thursday, at noon. */
 export const NOW = new Date("2026-01-01T12:00:00Z");

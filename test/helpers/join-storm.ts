@@ -1,4 +1,4 @@
-import type { Ports } from "../../lambdas/engine/ports/index.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
 import type { OnCall } from "../../local/in-process.ts";
 import { Launches, type LaunchOptions } from "./launches.ts";
 

@@ -1,8 +1,8 @@
 import * as z from "zod";
-import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
-import { GroupName, NodeId } from "../../lambdas/contracts/ids.ts";
-import { Hint, type Tick } from "../../lambdas/contracts/messages.ts";
-import type { FlowName, MetricName } from "../../lambdas/contracts/names.ts";
+import type { ConfigInput } from "../../core/contracts/config/index.ts";
+import { Hint, type Tick } from "../../core/contracts/events/messages.ts";
+import { GroupName, NodeId } from "../../core/contracts/ids.ts";
+import type { FlowName, MetricName } from "../../core/contracts/names.ts";
 import { createSweepRuns } from "../../lambdas/sweep/clients/table.ts";
 import { sweepHandler } from "../../lambdas/sweep/index.ts";
 import type { SweepLog, SweepPorts } from "../../lambdas/sweep/ports.ts";

@@ -1,18 +1,20 @@
 import type { Context } from "aws-lambda";
 import * as z from "zod";
-import { nodeKey } from "../../lambdas/clients/aws/records.ts";
-import { compiled } from "../../lambdas/contracts/codec.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
-import type { NodeId } from "../../lambdas/contracts/ids.ts";
-import type { FlowName, MetricName } from "../../lambdas/contracts/names.ts";
-import { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import { nodeKey } from "../../core/clients/aws/records.ts";
+import type { AutoScaling } from "../../core/cluster/ports/aws.ts";
+import type { Mode } from "../../core/cluster/ports/index.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
 import {
   type FindingDetail,
   FindingEvent,
   type OutcomeDetail,
   OutcomeEvent,
-} from "../../lambdas/contracts/outcomes.ts";
+} from "../../core/contracts/events/outcomes.ts";
+import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
+import type { NodeId } from "../../core/contracts/ids.ts";
+import type { FlowName, MetricName } from "../../core/contracts/names.ts";
+import { compiled } from "../../core/contracts/stored/codec.ts";
+import { NodeItem } from "../../core/contracts/stored/node-item.ts";
 import {
   BUDGET_SORT_KEY,
   CONTROL_ITEM,
@@ -22,12 +24,11 @@ import {
   nodePartition,
   poolPartition,
   TABLE,
-} from "../../lambdas/contracts/table.ts";
-import { Instant } from "../../lambdas/contracts/time.ts";
-import type { AutoScaling } from "../../lambdas/engine/ports/aws.ts";
-import type { Clock, Mode } from "../../lambdas/engine/ports/index.ts";
-import type { NodeRecord } from "../../lambdas/nodes/record.ts";
-import type { Worker } from "../../lambdas/nodes/work.ts";
+} from "../../core/contracts/stored/table.ts";
+import { Instant } from "../../core/contracts/util/time.ts";
+import type { Clock } from "../../core/engine/ports/index.ts";
+import type { NodeRecord } from "../../core/nodes/record.ts";
+import type { Worker } from "../../core/nodes/work.ts";
 import { composeRunner } from "../../lambdas/run-runbook/index.ts";
 import type { Runner } from "../../lambdas/run-runbook/run.ts";
 import {

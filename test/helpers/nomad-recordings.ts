@@ -1,8 +1,8 @@
 import { readFileSync } from "node:fs";
 import { expect, onTestFinished } from "vitest";
-import type { HttpAnswer, Transport } from "../../lambdas/clients/http/transport.ts";
-import { createNomad, type NomadOptions } from "../../lambdas/clients/nomad/index.ts";
-import { NomadNodeId } from "../../lambdas/contracts/ids.ts";
+import type { HttpAnswer, Transport } from "../../core/clients/http/transport.ts";
+import { createNomad, type NomadOptions } from "../../core/clients/nomad/index.ts";
+import { NomadNodeId } from "../../core/contracts/ids.ts";
 import { type Script, startScriptedServer } from "./scripted-server.ts";
 
 /** A request to a real Nomad 2.0 and what it answered. */

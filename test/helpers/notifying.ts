@@ -1,7 +1,7 @@
 import type { Context } from "aws-lambda";
-import type { HttpAnswer, HttpRequest } from "../../lambdas/clients/http/transport.ts";
-import type { Config, ConfigInput } from "../../lambdas/contracts/config/index.ts";
-import { OUTCOME_SOURCE } from "../../lambdas/contracts/names.ts";
+import type { HttpAnswer, HttpRequest } from "../../core/clients/http/transport.ts";
+import type { Config, ConfigInput } from "../../core/contracts/config/index.ts";
+import { OUTCOME_SOURCE } from "../../core/contracts/names.ts";
 import { composeNotifier, notifyHandler } from "../../lambdas/notify/index.ts";
 import type { Notifier } from "../../lambdas/notify/work.ts";
 import { AwsModel } from "../../local/aws/model.ts";

@@ -1,9 +1,9 @@
 import { expect } from "vitest";
-import { introductionsPath } from "../../lambdas/contracts/config/cluster.ts";
-import type { RunId } from "../../lambdas/contracts/ids.ts";
-import { patchedGroups } from "../../lambdas/contracts/patching.ts";
-import { type RunItem, RunLine } from "../../lambdas/contracts/run-item.ts";
-import { RUNS_PARTITION, runPartition } from "../../lambdas/contracts/table.ts";
+import { introductionsPath } from "../../core/contracts/config/cluster.ts";
+import { patchedGroups } from "../../core/contracts/config/patching.ts";
+import type { RunId } from "../../core/contracts/ids.ts";
+import { type RunItem, RunLine } from "../../core/contracts/stored/run-item.ts";
+import { RUNS_PARTITION, runPartition } from "../../core/contracts/stored/table.ts";
 import { DEFAULT_IMAGE } from "../../local/aws/ec2/launch-template.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK } from "./launches.ts";
 import { linesIn } from "./model-ports.ts";

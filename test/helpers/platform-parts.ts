@@ -4,8 +4,8 @@ import { runSimulation } from "@cloud-copilot/iam-simulate";
 import { Validations } from "aws-cdk-lib";
 import { AwsSolutionsChecks } from "cdk-nag";
 import { parse } from "yaml";
+import { parseWritten } from "../../core/contracts/config/index.ts";
 import { PlatformStack } from "../../infra/stacks/platform-stack.ts";
-import { parseWritten } from "../../lambdas/contracts/config/index.ts";
 import { lightApp } from "./cdk.ts";
 import { REPOSITORY } from "./samples.ts";
 

@@ -1,5 +1,5 @@
 import { AsyncLocalStorage } from "node:async_hooks";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type { VirtualClock } from "../../local/clock.ts";
 import { type AroundCall, aroundPortCalls, callsToTry } from "./crash.ts";
 import { Delays } from "./delays.ts";

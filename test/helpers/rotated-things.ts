@@ -1,11 +1,7 @@
 import { X509Certificate } from "node:crypto";
-import { appRoleLogin } from "../../lambdas/clients/vault/login.ts";
-import type { VaultSession } from "../../lambdas/clients/vault/session.ts";
-import {
-  Rotate,
-  type Rotation,
-  type RotationKind,
-} from "../../lambdas/contracts/config/rotation.ts";
+import { appRoleLogin } from "../../core/clients/vault/login.ts";
+import type { VaultSession } from "../../core/clients/vault/session.ts";
+import { Rotate, type Rotation, type RotationKind } from "../../core/contracts/config/rotation.ts";
 import {
   createVariableMirrors,
   type VariableMirrors,

@@ -1,7 +1,7 @@
 import type { SQSBatchResponse } from "aws-lambda";
-import { NoAnswer } from "../../lambdas/clients/http/transport.ts";
-import type { Rotation } from "../../lambdas/contracts/config/rotation.ts";
-import type { MetricName } from "../../lambdas/contracts/names.ts";
+import { NoAnswer } from "../../core/clients/http/transport.ts";
+import type { Rotation } from "../../core/contracts/config/rotation.ts";
+import type { MetricName } from "../../core/contracts/names.ts";
 import type { KeptKey, Kind, RotationRecord } from "../../lambdas/rotate-tokens/ports.ts";
 import { AwsModel } from "../../local/aws/model.ts";
 import { type Cancel, plusSeconds, VirtualClock } from "../../local/clock.ts";

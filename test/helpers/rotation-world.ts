@@ -1,17 +1,21 @@
 import type { Context, SQSBatchResponse } from "aws-lambda";
 import type * as z from "zod";
-import { compiled } from "../../lambdas/contracts/codec.ts";
-import type { RotationName } from "../../lambdas/contracts/config/rotation.ts";
-import { type RotationDetail, RotationEvent } from "../../lambdas/contracts/outcomes.ts";
-import { RotationItem, RotationLine, WatchItem } from "../../lambdas/contracts/rotation-item.ts";
+import type { Mode } from "../../core/cluster/ports/index.ts";
+import type { RotationName } from "../../core/contracts/config/rotation.ts";
+import { type RotationDetail, RotationEvent } from "../../core/contracts/events/outcomes.ts";
+import { compiled } from "../../core/contracts/stored/codec.ts";
+import {
+  RotationItem,
+  RotationLine,
+  WatchItem,
+} from "../../core/contracts/stored/rotation-item.ts";
 import {
   CONTROL_ITEM,
   ROTATIONS_PARTITION,
   rotationPartition,
   WATCH_ITEM,
-} from "../../lambdas/contracts/table.ts";
-import { TIMINGS } from "../../lambdas/contracts/time.ts";
-import type { Mode } from "../../lambdas/engine/ports/index.ts";
+} from "../../core/contracts/stored/table.ts";
+import { TIMINGS } from "../../core/contracts/util/time.ts";
 import {
   connectRotations,
   type RotationServers,

@@ -1,16 +1,16 @@
-import { compiled } from "../../lambdas/contracts/codec.ts";
-import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
-import type { RunId } from "../../lambdas/contracts/ids.ts";
-import { RUNBOOK_SOURCE } from "../../lambdas/contracts/names.ts";
-import { type RunDetail, RunEvent } from "../../lambdas/contracts/outcomes.ts";
-import { RunItem, RunLine } from "../../lambdas/contracts/run-item.ts";
-import { runIdOf } from "../../lambdas/contracts/runbooks.ts";
+import type { ConfigInput } from "../../core/contracts/config/index.ts";
+import { type RunDetail, RunEvent } from "../../core/contracts/events/outcomes.ts";
+import { runIdOf } from "../../core/contracts/events/runbooks.ts";
+import type { RunId } from "../../core/contracts/ids.ts";
+import { RUNBOOK_SOURCE } from "../../core/contracts/names.ts";
+import { compiled } from "../../core/contracts/stored/codec.ts";
+import { RunItem, RunLine } from "../../core/contracts/stored/run-item.ts";
 import {
   type PlannedMove,
   RUNS_PARTITION,
   runPartition,
   TABLE,
-} from "../../lambdas/contracts/table.ts";
+} from "../../core/contracts/stored/table.ts";
 import { runRunbookHandler } from "../../lambdas/run-runbook/index.ts";
 import type { RunPorts } from "../../lambdas/run-runbook/run.ts";
 import {

@@ -1,15 +1,14 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { type Config, type ConfigInput, parseConfig } from "../../core/contracts/config/index.ts";
 import {
-  type Config,
-  type ConfigInput,
-  parseConfig,
-} from "../../lambdas/contracts/config/index.ts";
-import { REFRESH_STAGES, TerminateLifecycleEvent } from "../../lambdas/contracts/event-schemas.ts";
-import { EVENT_ENTRIES, type EventKind } from "../../lambdas/contracts/events.ts";
-import { CORE_FUNCTIONS } from "../../lambdas/contracts/functions.ts";
-import type { Message } from "../../lambdas/contracts/messages.ts";
+  REFRESH_STAGES,
+  TerminateLifecycleEvent,
+} from "../../core/contracts/events/event-schemas.ts";
+import { EVENT_ENTRIES, type EventKind } from "../../core/contracts/events/events.ts";
+import type { Message } from "../../core/contracts/events/messages.ts";
+import { CORE_FUNCTIONS } from "../../core/contracts/functions.ts";
 
 export const REPOSITORY = resolve(import.meta.dirname, "../..");
 

@@ -1,6 +1,6 @@
-import { CAPACITY_ITEM, CapacityItem } from "../../lambdas/contracts/capacity.ts";
-import { compiled } from "../../lambdas/contracts/codec.ts";
-import { LineItem } from "../../lambdas/contracts/table.ts";
+import { CAPACITY_ITEM, CapacityItem } from "../../core/contracts/stored/capacity.ts";
+import { compiled } from "../../core/contracts/stored/codec.ts";
+import { LineItem } from "../../core/contracts/stored/table.ts";
 import { scalePoolsHandler } from "../../lambdas/scale-pools/index.ts";
 import type { ScalePorts } from "../../lambdas/scale-pools/ports.ts";
 import { capacity } from "../../local/aws/auto-scaling/group.ts";

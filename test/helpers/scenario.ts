@@ -1,10 +1,10 @@
 import type { SQSBatchResponse } from "aws-lambda";
-import type { Config, ConfigInput, DrainPolicy } from "../../lambdas/contracts/config/index.ts";
-import type { FunctionName } from "../../lambdas/contracts/functions.ts";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { FLOW_NAMES, type FlowName, type MetricName } from "../../lambdas/contracts/names.ts";
-import type { Ports } from "../../lambdas/engine/ports/index.ts";
-import type { NodeRecord, Outcome } from "../../lambdas/nodes/record.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
+import type { Config, ConfigInput, DrainPolicy } from "../../core/contracts/config/index.ts";
+import type { FunctionName } from "../../core/contracts/functions.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { FLOW_NAMES, type FlowName, type MetricName } from "../../core/contracts/names.ts";
+import type { NodeRecord, Outcome } from "../../core/nodes/record.ts";
 import { queueHandler } from "../../lambdas/runtime/handler.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { type ClientGroup, ModelCluster, type ModelClusterSettings } from "../../local/cluster.ts";

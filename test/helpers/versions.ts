@@ -1,6 +1,6 @@
-import { SERVER_HEALTH_ITEM } from "../../lambdas/contracts/server-health.ts";
-import { PRODUCTS } from "../../lambdas/contracts/snapshots.ts";
-import type { Versions } from "../../lambdas/contracts/versions.ts";
+import { SERVER_HEALTH_ITEM } from "../../core/contracts/stored/server-health.ts";
+import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
+import type { Versions } from "../../core/contracts/versions.ts";
 import type { MemoryTable } from "../../local/aws/table.ts";
 
 /** Stores what drain-server would, for one server with these versions. */

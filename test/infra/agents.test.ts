@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
+import { Cluster, expandCluster } from "../../core/contracts/config/cluster.ts";
 import { clientAgents, serverAgents } from "../../infra/machines/agents.ts";
-import { Cluster, expandCluster } from "../../lambdas/contracts/config/cluster.ts";
 
 const cluster = Cluster.parse({
   pools: [{ name: "default", instanceTypes: ["m7g.large"], least: 1, most: 2 }],

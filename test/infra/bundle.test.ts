@@ -24,10 +24,10 @@ function newFolder(): string {
 /** A checkout in which submit-jobs is a few lines. */
 function newCheckout() {
   const root = newFolder();
-  for (const path of ["package.json", "infra", "lambdas/contracts", "jobs", "scripts"])
+  for (const path of ["package.json", "infra", "core/contracts", "jobs", "scripts"])
     cpSync(join(REPOSITORY, path), join(root, path), { recursive: true });
   symlinkSync(join(REPOSITORY, "node_modules"), join(root, "node_modules"));
-  cpSync(join(root, "lambdas/contracts/ids.ts"), join(root, "lambdas/submit-jobs/index.ts"));
+  cpSync(join(root, "core/contracts/ids.ts"), join(root, "lambdas/submit-jobs/index.ts"));
   const write = (path: string, text: string) => writeFileSync(join(root, path), text);
   write("lambdas/submit-jobs/index.ts", 'export { handler } from "./handler.ts";');
   write("lambdas/submit-jobs/handler.ts", "export const handler = () => 1;");

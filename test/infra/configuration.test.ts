@@ -3,8 +3,8 @@ import { copyFileSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
-import { Config, parseConfig } from "../../lambdas/contracts/config/index.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { Config, parseConfig } from "../../core/contracts/config/index.ts";
 import { REPOSITORY, sampleConfig } from "../helpers/samples.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "drover-config-"));

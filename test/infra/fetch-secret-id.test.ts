@@ -12,7 +12,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
 import { vaultWrappings } from "../../lambdas/rotate-tokens/kinds/vault-secret-id.ts";
 import { call, sessionOf, type VaultServer, vaultOf } from "../contract-suites/vault/server.ts";
 import { REPOSITORY } from "../helpers/samples.ts";

@@ -5,10 +5,10 @@ import { join } from "node:path";
 import { App, Stack } from "aws-cdk-lib";
 import { Template } from "aws-cdk-lib/assertions";
 import { beforeEach, describe, expect, it } from "vitest";
+import { HealPolicy } from "../../core/contracts/config/index.ts";
+import { isPublished, Rotate } from "../../core/contracts/config/rotation.ts";
+import { RESTART_PREFIX, reloadDocument, restartDocument } from "../../core/contracts/names.ts";
 import { reloadAgents, restartAgents } from "../../infra/restart-agents/documents.ts";
-import { HealPolicy } from "../../lambdas/contracts/config/index.ts";
-import { isPublished, Rotate } from "../../lambdas/contracts/config/rotation.ts";
-import { RESTART_PREFIX, reloadDocument, restartDocument } from "../../lambdas/contracts/names.ts";
 import { REPOSITORY, sampleConfig } from "../helpers/samples.ts";
 
 const stack = new Stack(new App(), "Stack");

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { MACHINES_POLICY } from "../../lambdas/contracts/introduction.ts";
+import { MACHINES_POLICY } from "../../core/contracts/stored/introduction.ts";
 import { DEPLOYMENT } from "../helpers/certificates.ts";
 import { SECRETS } from "../helpers/first-start.ts";
 import { Launches } from "../helpers/launches.ts";

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { modelConsulPort } from "../../local/in-process.ts";
 import type { Failure, MachineImage } from "../../local/machines/world.ts";
 import { LAUNCH_HOOK, Launches } from "../helpers/launches.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { METRICS, type MetricName } from "../../lambdas/contracts/names.ts";
+import { METRICS, type MetricName } from "../../core/contracts/names.ts";
 import { PUT_PARAMETER_RATE } from "../../local/aws/parameter-store.ts";
 import type { ModelCluster, ModelClusterSettings } from "../../local/cluster.ts";
 import { type CalledSystem, JoinStorm } from "../helpers/join-storm.ts";

@@ -1,7 +1,7 @@
 import { expect, it, vi } from "vitest";
-import { IntroductionParameter } from "../../lambdas/contracts/introduction.ts";
-import { quote } from "../../lambdas/contracts/text.ts";
-import type { Ports } from "../../lambdas/engine/ports/index.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
+import { IntroductionParameter } from "../../core/contracts/stored/introduction.ts";
+import { quote } from "../../core/contracts/util/text.ts";
 import { Launches } from "../helpers/launches.ts";
 
 /** Remembers every secret that Drover hands out. */

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
-import { MACHINES_POLICY } from "../../lambdas/contracts/introduction.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { MACHINES_POLICY } from "../../core/contracts/stored/introduction.ts";
 import { deployVersions } from "../../local/servers/deployment.ts";
 import { DEPLOYMENT } from "../helpers/certificates.ts";
 import { SECRETS } from "../helpers/first-start.ts";

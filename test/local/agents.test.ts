@@ -1,6 +1,6 @@
 import { expect, it, test } from "vitest";
-import { NoAnswer, type Transport } from "../../lambdas/clients/http/transport.ts";
-import { InstanceId } from "../../lambdas/contracts/ids.ts";
+import { NoAnswer, type Transport } from "../../core/clients/http/transport.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { ModelCluster } from "../../local/cluster.ts";
 import { answerConsul } from "../../local/consul/http.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { ConsulModel } from "../../local/consul/model.ts";
 import { modelConsulPort } from "../../local/in-process.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { InstanceId } from "../../lambdas/contracts/ids.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
 import { modelIntroductionsPort } from "../../local/in-process.ts";
 import { Launches } from "../helpers/launches.ts";
 import { GROUP } from "../helpers/scenario.ts";

@@ -3,9 +3,9 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { GetSecretValueCommand, SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import { GetParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
-import { caParameter } from "../../lambdas/contracts/certificates.ts";
-import { readConfigFile } from "../../lambdas/contracts/config/file.ts";
-import { clusterSecrets } from "../../lambdas/contracts/first-start.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { caParameter } from "../../core/contracts/stored/certificates.ts";
+import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
 import { CONFIG_FILE, FOLDER } from "./settings.ts";
 
 /** The variables that `drover connect` prints, for somebody inside the VPC. */

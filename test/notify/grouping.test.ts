@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { NOTIFICATIONS_PARTITION } from "../../lambdas/contracts/table.ts";
+import { NOTIFICATIONS_PARTITION } from "../../core/contracts/stored/table.ts";
 import type { Notifier } from "../../lambdas/notify/work.ts";
 import { Crash, type Crashes, crashAtAnyCall, wrap } from "../helpers/crash.ts";
 import { instances, Notifying, TO } from "../helpers/notifying.ts";

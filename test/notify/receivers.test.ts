@@ -1,6 +1,6 @@
 import { createHmac } from "node:crypto";
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { instances, Notifying, TO, TOPIC, WEBHOOK } from "../helpers/notifying.ts";
 
 const [ID = ""] = instances(1);

@@ -1,7 +1,7 @@
 // The steps of a CA's rotation, over an engine that only keeps names. test/e2e/real/ca.test.ts has the real engines.
 import { expect, it } from "vitest";
-import { issuedBy } from "../../lambdas/contracts/config/vault-ca.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { issuedBy } from "../../core/contracts/config/vault-ca.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { subjectOf, whyStranded } from "../../lambdas/rotate-tokens/stranded.ts";
 import { CA, CERTIFICATE, caConfig, rotatingCa } from "../helpers/rotating-ca.ts";
 

@@ -1,6 +1,6 @@
 import { X509Certificate } from "node:crypto";
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { ClockAhead, rotatedCertificate, rotatedToken } from "../helpers/rotated-things.ts";
 import { allWell, Rotating, standing } from "../helpers/rotating.ts";
 

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import type { HttpAnswer, HttpRequest } from "../../lambdas/clients/http/transport.ts";
-import { AttemptId } from "../../lambdas/contracts/rotation-item.ts";
+import type { HttpAnswer, HttpRequest } from "../../core/clients/http/transport.ts";
+import { AttemptId } from "../../core/contracts/stored/rotation-item.ts";
 import { createConsulSession } from "../../lambdas/rotate-tokens/clients/sessions.ts";
 import { consulGossipKey, nomadGossipKey } from "../../lambdas/rotate-tokens/kinds/cluster-keys.ts";
 import { consulTokenKind } from "../../lambdas/rotate-tokens/kinds/consul-token.ts";

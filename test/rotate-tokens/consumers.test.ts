@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import type { PublishedRotation } from "../../lambdas/contracts/config/rotation.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import type { PublishedRotation } from "../../core/contracts/config/rotation.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { ROTATED_THINGS } from "../helpers/rotated-things.ts";
 import {
   beginRotation,

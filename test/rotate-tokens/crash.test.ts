@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import type { Rotation } from "../../lambdas/contracts/config/rotation.ts";
-import { AttemptId } from "../../lambdas/contracts/rotation-item.ts";
+import type { Rotation } from "../../core/contracts/config/rotation.ts";
+import { AttemptId } from "../../core/contracts/stored/rotation-item.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { type Crashes, callsToTry, crashAtAnyCall, directly } from "../helpers/crash.ts";
 import { ROTATED_THINGS } from "../helpers/rotated-things.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { dryRun } from "../../lambdas/rotate-tokens/dry-run.ts";
 import { Crashes, crashAtAnyCall } from "../helpers/crash.ts";
 import {

@@ -1,6 +1,6 @@
 import type { Context } from "aws-lambda";
 import { describe, expect, it } from "vitest";
-import { Rotate } from "../../lambdas/contracts/config/rotation.ts";
+import { Rotate } from "../../core/contracts/config/rotation.ts";
 import { rotateTokensHandler } from "../../lambdas/rotate-tokens/index.ts";
 import type { Kind } from "../../lambdas/rotate-tokens/ports.ts";
 import { AwsModel } from "../../local/aws/model.ts";

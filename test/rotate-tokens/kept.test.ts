@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { Rotation } from "../../lambdas/contracts/config/rotation.ts";
-import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../lambdas/contracts/names.ts";
+import { Rotation } from "../../core/contracts/config/rotation.ts";
+import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../core/contracts/names.ts";
 import { nomadRootKey, vaultBarrierKey } from "../../lambdas/rotate-tokens/kinds/cluster-keys.ts";
 import type { VirtualClock } from "../../local/clock.ts";
 import { NomadModel } from "../../local/nomad/model.ts";

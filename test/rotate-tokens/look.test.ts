@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
-import { Rotate } from "../../lambdas/contracts/config/rotation.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { Rotate } from "../../core/contracts/config/rotation.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type {
   Kind,
   Rotator,

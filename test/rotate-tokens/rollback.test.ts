@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { rotatingToken, SECRET } from "../helpers/rotating.ts";
 import { RotatingFleet } from "../helpers/rotating-fleet.ts";
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import type { Rotation } from "../../lambdas/contracts/config/rotation.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import type { Rotation } from "../../core/contracts/config/rotation.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { lookAtAll } from "../../lambdas/rotate-tokens/watch.ts";
 import { type RotatingToken, rotatingToken } from "../helpers/rotating.ts";
 

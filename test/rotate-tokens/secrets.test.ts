@@ -1,5 +1,5 @@
 import { beforeAll, beforeEach, describe, expect, it, vi } from "vitest";
-import type { HttpAnswer, HttpRequest } from "../../lambdas/clients/http/transport.ts";
+import type { HttpAnswer, HttpRequest } from "../../core/clients/http/transport.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import type { AroundCall } from "../helpers/crash.ts";
 import { ROTATED_THINGS } from "../helpers/rotated-things.ts";

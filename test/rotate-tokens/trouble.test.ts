@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import type { Rotation } from "../../lambdas/contracts/config/rotation.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { AttemptId } from "../../lambdas/contracts/rotation-item.ts";
+import type { Rotation } from "../../core/contracts/config/rotation.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { AttemptId } from "../../core/contracts/stored/rotation-item.ts";
 import { ROTATED_THINGS } from "../helpers/rotated-things.ts";
 import {
   beginRotation,

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
-import type { Transport } from "../../lambdas/clients/http/transport.ts";
-import { appRoleLogin } from "../../lambdas/clients/vault/login.ts";
-import { createVaultSession } from "../../lambdas/clients/vault/session.ts";
-import { AttemptId } from "../../lambdas/contracts/rotation-item.ts";
+import type { Transport } from "../../core/clients/http/transport.ts";
+import { appRoleLogin } from "../../core/clients/vault/login.ts";
+import { createVaultSession } from "../../core/clients/vault/session.ts";
+import { AttemptId } from "../../core/contracts/stored/rotation-item.ts";
 import { readOwnSecretId } from "../../lambdas/rotate-tokens/clients/watched.ts";
 import { vaultBarrierKey } from "../../lambdas/rotate-tokens/kinds/cluster-keys.ts";
 import {

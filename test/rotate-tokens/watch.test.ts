@@ -1,11 +1,11 @@
 import { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import { describe, expect, it } from "vitest";
-import { fetchText } from "../../lambdas/clients/aws/secrets-manager.ts";
-import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
-import type { Rotation } from "../../lambdas/contracts/config/rotation.ts";
-import { trustedCas, watchedIn } from "../../lambdas/contracts/config/watched.ts";
-import { METRICS, type MetricName } from "../../lambdas/contracts/names.ts";
-import type { WatchItem } from "../../lambdas/contracts/rotation-item.ts";
+import { fetchText } from "../../core/clients/aws/secrets-manager.ts";
+import type { ConfigInput } from "../../core/contracts/config/index.ts";
+import type { Rotation } from "../../core/contracts/config/rotation.ts";
+import { trustedCas, watchedIn } from "../../core/contracts/config/watched.ts";
+import { METRICS, type MetricName } from "../../core/contracts/names.ts";
+import type { WatchItem } from "../../core/contracts/stored/rotation-item.ts";
 import { createWatched, watchCa } from "../../lambdas/rotate-tokens/clients/watched.ts";
 import { nomadTokenKind } from "../../lambdas/rotate-tokens/kinds/nomad-token.ts";
 import { inProcessClients } from "../../local/aws/clients.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { ROTATION_POLICY } from "../../local/vault/set-up.ts";
 import { GROUP, WrappedRotating } from "./wrapped-rotating.ts";
 

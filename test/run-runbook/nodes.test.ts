@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import type { NodeId } from "../../lambdas/contracts/ids.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import type { NodeId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type { RunPorts } from "../../lambdas/run-runbook/run.ts";
 import { startSweeping } from "../helpers/launches.ts";
 import { Runbooks } from "../helpers/runbooks.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { GroupName, RunId } from "../../lambdas/contracts/ids.ts";
+import { GroupName, RunId } from "../../core/contracts/ids.ts";
 import { Runbooks } from "../helpers/runbooks.ts";
 import { sampleConfig } from "../helpers/samples.ts";
 import { GROUP } from "../helpers/scenario.ts";

@@ -5,8 +5,8 @@ import {
 } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { expect, it } from "vitest";
-import { createGroups } from "../../lambdas/clients/aws/outdated.ts";
-import { GroupName } from "../../lambdas/contracts/ids.ts";
+import { createGroups } from "../../core/clients/aws/outdated.ts";
+import { GroupName } from "../../core/contracts/ids.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
 const template = (LaunchTemplateId: string, Version?: string) => ({ LaunchTemplateId, Version });

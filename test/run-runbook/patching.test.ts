@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { RUNS_PARTITION, TABLE } from "../../lambdas/contracts/table.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { RUNS_PARTITION, TABLE } from "../../core/contracts/stored/table.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { BAD, HOUR, NEW, OLD, OPENS_SECONDS, PATCHING, Patched } from "../helpers/patching.ts";
 import { Runbooks } from "../helpers/runbooks.ts";

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { type RunbookOptions, Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";

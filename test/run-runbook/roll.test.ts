@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { CODES, RUNS_PARTITION, TABLE } from "../../lambdas/contracts/table.ts";
+import { CODES, RUNS_PARTITION, TABLE } from "../../core/contracts/stored/table.ts";
 import type { MachineImage } from "../../local/machines/world.ts";
 import { progressOf } from "../../views/runs.ts";
 import { LAUNCH_HOOK, startSweeping, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";

@@ -1,13 +1,13 @@
 import { readFileSync } from "node:fs";
 import { expect, it } from "vitest";
 import { parse } from "yaml";
+import { parseWritten } from "../../core/contracts/config/index.ts";
 import {
   archivesOf,
   checksumsOf,
   softwareParameters,
   withSoftware,
 } from "../../infra/machines/software.ts";
-import { parseWritten } from "../../lambdas/contracts/config/index.ts";
 import { readServerVersions } from "../../lambdas/run-runbook/clients/versions.ts";
 import { refuseVersions } from "../../lambdas/run-runbook/versions.ts";
 import { REPOSITORY } from "../helpers/samples.ts";

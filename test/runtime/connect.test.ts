@@ -4,13 +4,13 @@ import { join } from "node:path";
 import { PutSecretValueCommand } from "@aws-sdk/client-secrets-manager";
 import { PutParameterCommand } from "@aws-sdk/client-ssm";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
-import { createDocumentClient } from "../../lambdas/clients/aws/dynamodb.ts";
-import { fetchText } from "../../lambdas/clients/aws/secrets-manager.ts";
-import type { ConfigInput } from "../../lambdas/contracts/config/index.ts";
-import { asMinting } from "../../lambdas/contracts/config/minting.ts";
-import { watchedIn } from "../../lambdas/contracts/config/watched.ts";
-import { NomadNodeId } from "../../lambdas/contracts/ids.ts";
-import type { Breaker } from "../../lambdas/engine/ports/index.ts";
+import { createDocumentClient } from "../../core/clients/aws/dynamodb.ts";
+import { fetchText } from "../../core/clients/aws/secrets-manager.ts";
+import type { Breaker } from "../../core/cluster/ports/index.ts";
+import type { ConfigInput } from "../../core/contracts/config/index.ts";
+import { asMinting } from "../../core/contracts/config/minting.ts";
+import { watchedIn } from "../../core/contracts/config/watched.ts";
+import { NomadNodeId } from "../../core/contracts/ids.ts";
 import { createWatched } from "../../lambdas/rotate-tokens/clients/watched.ts";
 import {
   connectMintingServers,

@@ -1,6 +1,6 @@
 // Shrinking does not undo what a roll or another drain has done.
 import { expect, it } from "vitest";
-import { RUNS_PARTITION } from "../../lambdas/contracts/table.ts";
+import { RUNS_PARTITION } from "../../core/contracts/stored/table.ts";
 import { outdatedLines } from "../../views/outdated.ts";
 import { ask, runOf, startRunbooks } from "../helpers/runbooks.ts";
 import { NODE, Scaling } from "../helpers/scaling.ts";

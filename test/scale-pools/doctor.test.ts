@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from "vitest";
 import { checkScaling } from "../../cli/doctor/scaling.ts";
-import { Group } from "../../lambdas/contracts/config/groups.ts";
+import { Group } from "../../core/contracts/config/groups.ts";
 import { startAwsFace } from "../../local/aws/http.ts";
 import { AwsModel } from "../../local/aws/model.ts";
 import { VirtualClock } from "../../local/clock.ts";

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { Crash } from "../helpers/crash.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK } from "../helpers/launches.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";

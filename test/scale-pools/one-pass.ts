@@ -1,4 +1,4 @@
-import { JobBody, jobOf } from "../../lambdas/clients/nomad/task-groups.ts";
+import { JobBody, jobOf } from "../../core/clients/nomad/task-groups.ts";
 import { scalePools } from "../../lambdas/scale-pools/flow.ts";
 import { testConfig } from "../helpers/samples.ts";
 

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { Crashes } from "../helpers/crash.ts";
 import { capacityOf, Scaling, type ScalingOptions } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";

@@ -1,5 +1,5 @@
 import { expect, test, vi } from "vitest";
-import { CODES } from "../../lambdas/contracts/table.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
 import { ago, id, job, NOW, onePass } from "./one-pass.ts";
 
 const web = job("web");

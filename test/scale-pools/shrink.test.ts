@@ -1,11 +1,11 @@
 import { readFileSync } from "node:fs";
 import { expect, it } from "vitest";
 import * as z from "zod";
-import { parseWritten } from "../../lambdas/contracts/config/index.ts";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { Hint } from "../../lambdas/contracts/messages.ts";
-import { parseYaml } from "../../lambdas/contracts/text-file.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { parseWritten } from "../../core/contracts/config/index.ts";
+import { Hint } from "../../core/contracts/events/messages.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { parseYaml } from "../../core/contracts/util/text-file.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";
 import { capacityOf, NODE, Scaling, type ScalingOptions } from "../helpers/scaling.ts";

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { Crash } from "../helpers/crash.ts";
 import { HealWorld, Launches } from "../helpers/launches.ts";
 import { GROUP, Scenario } from "../helpers/scenario.ts";

@@ -3,7 +3,7 @@
 
 import { hash } from "node:crypto";
 import { expect, it } from "vitest";
-import { createDataInventory } from "../../lambdas/clients/aws/local-data.ts";
+import { createDataInventory } from "../../core/clients/aws/local-data.ts";
 import { startSweeping } from "../helpers/launches.ts";
 import { TABLE_NAME } from "../helpers/model-ports.ts";
 import { Scaling } from "../helpers/scaling.ts";

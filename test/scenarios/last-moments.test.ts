@@ -1,6 +1,6 @@
 // Things that happen within seconds of each other, or just before a deadline.
 import { expect, it } from "vitest";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Services } from "../helpers/services.ts";
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { HealPolicy, JoinPolicy } from "../../lambdas/contracts/config/groups.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { HealPolicy, JoinPolicy } from "../../core/contracts/config/groups.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import {
   HealWorld,
   LAUNCH_HOOK,

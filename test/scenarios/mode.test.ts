@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { expectDrained, expectQueuesEmpty } from "../helpers/expect-drained.ts";
 import { Launches } from "../helpers/launches.ts";
 import { Scenario } from "../helpers/scenario.ts";

@@ -1,6 +1,6 @@
 // The pass that cordons or drains a node may never store its record. Drover still has to take back what it did.
 import { expect, it } from "vitest";
-import type { Ports } from "../../lambdas/engine/ports/index.ts";
+import type { Ports } from "../../core/cluster/ports/index.ts";
 import { aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Delays } from "../helpers/delays.ts";
 import { GROUP } from "../helpers/scenario.ts";

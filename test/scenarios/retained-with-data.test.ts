@@ -1,8 +1,8 @@
 // A group retains an instance whose terminate hook has timed out, and its policy is to terminate such instances. Nothing
 // forces that, so data that a service has left on the instance keeps it.
 import { expect, it } from "vitest";
-import { nodeKey } from "../../lambdas/clients/aws/records.ts";
-import { TABLE } from "../../lambdas/contracts/table.ts";
+import { nodeKey } from "../../core/clients/aws/records.ts";
+import { TABLE } from "../../core/contracts/stored/table.ts";
 import { startSweeping } from "../helpers/launches.ts";
 import { Scenario } from "../helpers/scenario.ts";
 

@@ -1,8 +1,8 @@
 import { expect, it } from "vitest";
-import { Group } from "../../lambdas/contracts/config/groups.ts";
-import { Site, siteGroup } from "../../lambdas/contracts/config/platform-parts.ts";
-import { RunEvent } from "../../lambdas/contracts/outcomes.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { Group } from "../../core/contracts/config/groups.ts";
+import { Site, siteGroup } from "../../core/contracts/config/platform-parts.ts";
+import { RunEvent } from "../../core/contracts/events/outcomes.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { Launches, startSweeping } from "../helpers/launches.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";

@@ -1,6 +1,6 @@
 // An event names a hook with a token that is forged, or that of an earlier wait. The real wait must not time out.
 import { expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { Launches, startSweeping, TERMINATE_HOOK } from "../helpers/launches.ts";
 import { sampleEvent, terminateEvent } from "../helpers/samples.ts";
 import { GROUP, Scenario } from "../helpers/scenario.ts";

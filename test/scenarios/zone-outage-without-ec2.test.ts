@@ -2,7 +2,7 @@
 // other two servers answer, and so do Auto Scaling and Cloud Map. The dead server has to leave the servers' name,
 // by which clients reach Vault, and operators have to hear that the next failure costs the quorum.
 import { expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { Servers } from "../helpers/servers.ts";
 
 it.each(["ec2:DescribeInstances", "autoscaling:DescribeAutoScalingGroups"])(

@@ -36,6 +36,7 @@ it("No command that Drover prints or documents asks a registry for the free name
     "cli",
     "console",
     "infra",
+    "core",
     "lambdas",
     "views",
   ];

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
-import { quote } from "../../lambdas/contracts/text.ts";
+import { RotationName } from "../../core/contracts/config/rotation.ts";
+import { quote } from "../../core/contracts/util/text.ts";
 import { drover } from "../cli/in-process.ts";
 import { type CliWorld, record, startCliWorld } from "../helpers/cli.ts";
 import { Scenario } from "../helpers/scenario.ts";

@@ -1,5 +1,5 @@
 import { runSimulation } from "@cloud-copilot/iam-simulate";
-import { CORE_FUNCTIONS, type FunctionName } from "../../lambdas/contracts/functions.ts";
+import { CORE_FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
 import {
   config,
   idOf,

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { HINT_REASONS, HINTS_FOR, type HintReason } from "../../lambdas/contracts/messages.ts";
-import { FLOW_NAMES, type FlowName } from "../../lambdas/contracts/names.ts";
-import { SPOT_SECONDS } from "../../lambdas/nodes/intents.ts";
+import { HINT_REASONS, HINTS_FOR, type HintReason } from "../../core/contracts/events/messages.ts";
+import { FLOW_NAMES, type FlowName } from "../../core/contracts/names.ts";
+import { SPOT_SECONDS } from "../../core/nodes/intents.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { Launches } from "../helpers/launches.ts";
 import { Runbooks } from "../helpers/runbooks.ts";

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { runSimulation } from "@cloud-copilot/iam-simulate";
 import { expect, it } from "vitest";
 import { parse } from "yaml";
-import { parseWritten } from "../../lambdas/contracts/config/index.ts";
+import { parseWritten } from "../../core/contracts/config/index.ts";
 import { synthesize } from "../infra/automation-stack/sample-stack.ts";
 import { decide } from "./iam.ts";
 

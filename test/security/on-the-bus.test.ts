@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../lambdas/contracts/names.ts";
-import { ROTATION_DOORS } from "../../lambdas/contracts/rotation-item.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../core/contracts/names.ts";
+import { ROTATION_DOORS } from "../../core/contracts/stored/rotation-item.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { type RotatingToken, rotatingToken } from "../helpers/rotating.ts";
 
 /** A role that may put events on Drover's bus, as an operator's has to, and asks for rotations again and again. */

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { NodeId } from "../../lambdas/contracts/ids.ts";
-import type { IntroductionParameter } from "../../lambdas/contracts/introduction.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
+import type { IntroductionParameter } from "../../core/contracts/stored/introduction.ts";
 import { NODE_ROLE } from "../../local/vault/set-up.ts";
 import { startModelVault } from "../contract-suites/vault/model.ts";
 import { call, type VaultServer, vaultOf } from "../contract-suites/vault/server.ts";

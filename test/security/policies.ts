@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
-import { CORE_FUNCTIONS } from "../../lambdas/contracts/functions.ts";
+import { CORE_FUNCTIONS } from "../../core/contracts/functions.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 import { config } from "../infra/automation-stack/sample-stack.ts";
 import {

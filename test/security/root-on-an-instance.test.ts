@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { DRAIN_META_KEY } from "../../lambdas/contracts/names.ts";
+import { DRAIN_META_KEY } from "../../core/contracts/names.ts";
 import type { Ec2Instance } from "../../local/aws/ec2/instances.ts";
 import type { NodeInput } from "../../local/nomad/state.ts";
 import { HealWorld, startSettledSweeping } from "../helpers/launches.ts";

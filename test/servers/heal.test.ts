@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
 import { checkServerHealth } from "../../cli/doctor/cluster.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { PRODUCTS } from "../../lambdas/contracts/snapshots.ts";
-import { addSeconds } from "../../lambdas/contracts/time.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
+import { addSeconds } from "../../core/contracts/util/time.ts";
 import { LOCAL_TABLE } from "../../local/stack/stack.ts";
 import { readServerHealth, serverProblems } from "../../views/servers.ts";
 import { callsToTry } from "../helpers/crash.ts";

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { blockingVaultPeers } from "../../lambdas/servers/quorum.ts";
+import { blockingVaultPeers } from "../../core/servers/quorum.ts";
 
 /** Three Vault voters. The server `leaving` can go only when the peer of `failed` no longer counts. */
 function quorumWith(stateOfFailed) {

@@ -1,7 +1,7 @@
 import { beforeEach, expect, it, vi } from "vitest";
 import { recover } from "../../cli/commands/recover.ts";
 import { checkServerHealth } from "../../cli/doctor/cluster.ts";
-import { SERVERS_TAG } from "../../lambdas/contracts/names.ts";
+import { SERVERS_TAG } from "../../core/contracts/names.ts";
 import { modelSurroundings } from "../../local/in-process.ts";
 import { LOCAL_TABLE } from "../../local/stack/stack.ts";
 import { readServerHealth, serverProblems } from "../../views/servers.ts";

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { PRODUCTS } from "../../lambdas/contracts/snapshots.ts";
+import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
 import { Servers } from "../helpers/servers.ts";
 
 // Agents, autopilot, EC2 and Auto Scaling can disagree about a server. Drover then takes the careful side.

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { parseMessage } from "../../lambdas/contracts/messages.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { SERVER_HOOK_SECONDS } from "../../lambdas/contracts/time.ts";
+import { parseMessage } from "../../core/contracts/events/messages.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { SERVER_HOOK_SECONDS } from "../../core/contracts/util/time.ts";
 import { statusRow } from "../../views/work.ts";
 import { callsToTry } from "../helpers/crash.ts";
 import { Servers } from "../helpers/servers.ts";

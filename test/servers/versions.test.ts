@@ -3,9 +3,9 @@ import { expect, it } from "vitest";
 import { readRunningVersions } from "../../cli/deploy/upgrade.ts";
 import { checkLaunchedVersions } from "../../cli/doctor/versions.ts";
 import { serverLines } from "../../cli/summary.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { PRODUCTS } from "../../lambdas/contracts/snapshots.ts";
-import { distinctVersions } from "../../lambdas/contracts/versions.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
+import { distinctVersions } from "../../core/contracts/versions.ts";
 import { modelSurroundings } from "../../local/in-process.ts";
 import {
   deployVersions,

@@ -1,6 +1,6 @@
 import fc from "fast-check";
-import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { JobInput } from "../../local/nomad/job.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import type { Happening } from "./operations.ts";

@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Failure } from "../../local/machines/world.ts";
 import type { JobInput } from "../../local/nomad/job.ts";
 import { ask } from "../helpers/runbooks.ts";

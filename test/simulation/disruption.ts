@@ -1,4 +1,4 @@
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { jobKey } from "../../local/nomad/job.ts";
 import { type ModelAllocation, type ModelNode, terminal } from "../../local/nomad/state.ts";
 import { mayRestart } from "./policy.ts";

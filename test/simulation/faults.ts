@@ -1,6 +1,6 @@
 import fc from "fast-check";
-import { FLOW_NAMES } from "../../lambdas/contracts/names.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { FLOW_NAMES } from "../../core/contracts/names.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { type Happening, toAny } from "./operations.ts";

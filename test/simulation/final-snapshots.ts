@@ -1,4 +1,4 @@
-import { OutcomeEvent } from "../../lambdas/contracts/outcomes.ts";
+import { OutcomeEvent } from "../../core/contracts/events/outcomes.ts";
 import type { Broken, World } from "./world.ts";
 
 /**

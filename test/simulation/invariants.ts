@@ -1,7 +1,7 @@
-import { compiled } from "../../lambdas/contracts/codec.ts";
-import { BY_CHOICE, NodeItem } from "../../lambdas/contracts/node-item.ts";
-import { NODE_RECORD_SORT_KEY, TABLE } from "../../lambdas/contracts/table.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { compiled } from "../../core/contracts/stored/codec.ts";
+import { BY_CHOICE, NodeItem } from "../../core/contracts/stored/node-item.ts";
+import { NODE_RECORD_SORT_KEY, TABLE } from "../../core/contracts/stored/table.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { ModelNode } from "../../local/nomad/state.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import { DISRUPTION_INVARIANTS } from "./disruption.ts";

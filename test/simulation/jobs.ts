@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import { DRAIN_META_KEY } from "../../lambdas/contracts/names.ts";
+import { DRAIN_META_KEY } from "../../core/contracts/names.ts";
 import type { JobInput, ModelJob } from "../../local/nomad/job.ts";
 import { type Happening, interruptSpot } from "./operations.ts";
 import { RUNBOOK_OPERATIONS } from "./runbooks.ts";

@@ -1,6 +1,6 @@
 import fc from "fast-check";
-import type { NodeAction } from "../../lambdas/contracts/config/groups.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import type { NodeAction } from "../../core/contracts/config/groups.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import type { Scenario } from "../helpers/scenario.ts";
 import { type Setting, WINDOWS } from "./setting.ts";

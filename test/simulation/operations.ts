@@ -1,7 +1,7 @@
 import fc from "fast-check";
-import { HINTS_FOR } from "../../lambdas/contracts/messages.ts";
-import { FLOW_NAMES, type FlowName } from "../../lambdas/contracts/names.ts";
-import { replayEntry } from "../../lambdas/contracts/replay.ts";
+import { HINTS_FOR } from "../../core/contracts/events/messages.ts";
+import { replayEntry } from "../../core/contracts/events/replay.ts";
+import { FLOW_NAMES, type FlowName } from "../../core/contracts/names.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { TABLE_SAMPLES } from "../helpers/samples.ts";

@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { SECRET } from "../helpers/rotating.ts";
 import { RotatingFleet } from "../helpers/rotating-fleet.ts";
 

@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import type { NodeAction } from "../../lambdas/contracts/config/groups.ts";
+import type { NodeAction } from "../../core/contracts/config/groups.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import { type Happening, toAny, toServing } from "./operations.ts";

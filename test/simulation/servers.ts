@@ -1,6 +1,6 @@
 import fc from "fast-check";
-import { PRODUCTS } from "../../lambdas/contracts/snapshots.ts";
-import { addSeconds } from "../../lambdas/contracts/time.ts";
+import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
+import { addSeconds } from "../../core/contracts/util/time.ts";
 import { Servers } from "../helpers/servers.ts";
 
 /** What Drover promises about servers. */

@@ -1,6 +1,6 @@
-import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
-import { OutcomeEvent, RunEvent } from "../../lambdas/contracts/outcomes.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { OutcomeEvent, RunEvent } from "../../core/contracts/events/outcomes.ts";
+import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { jobKey } from "../../local/nomad/job.ts";
 import { misfit } from "../../local/nomad/placement.ts";
 import { type ModelAllocation, type ModelNode, terminal } from "../../local/nomad/state.ts";

@@ -1,9 +1,9 @@
 import fc from "fast-check";
 import { parse } from "yaml";
 import { describe } from "../../cli/init-file.ts";
-import type { SingleReplica } from "../../lambdas/contracts/config/disruption.ts";
-import type { NodeAction } from "../../lambdas/contracts/config/groups.ts";
-import { parseWritten } from "../../lambdas/contracts/config/index.ts";
+import type { SingleReplica } from "../../core/contracts/config/disruption.ts";
+import type { NodeAction } from "../../core/contracts/config/groups.ts";
+import { parseWritten } from "../../core/contracts/config/index.ts";
 import type { JobInput } from "../../local/nomad/state.ts";
 import type { GroupInput } from "../helpers/scenario.ts";
 

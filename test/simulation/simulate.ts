@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { decisionsOf } from "../helpers/scaling.ts";
 import { CAPACITY_INVARIANTS, CAPACITY_OPERATIONS } from "./capacity.ts";

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { nodeKey } from "../../lambdas/clients/aws/records.ts";
+import { nodeKey } from "../../core/clients/aws/records.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import type { JobInput } from "../../local/nomad/job.ts";
 import { rowsToTry } from "../helpers/crash.ts";

@@ -1,10 +1,10 @@
-import type { NodeAction } from "../../lambdas/contracts/config/groups.ts";
-import type { Hint } from "../../lambdas/contracts/messages.ts";
-import { DRAIN_META_KEY } from "../../lambdas/contracts/names.ts";
-import type { RunItem } from "../../lambdas/contracts/run-item.ts";
-import { RUNS_PARTITION } from "../../lambdas/contracts/table.ts";
-import { secondsBetween } from "../../lambdas/contracts/time.ts";
-import type { Mode } from "../../lambdas/engine/ports/index.ts";
+import type { Mode } from "../../core/cluster/ports/index.ts";
+import type { NodeAction } from "../../core/contracts/config/groups.ts";
+import type { Hint } from "../../core/contracts/events/messages.ts";
+import { DRAIN_META_KEY } from "../../core/contracts/names.ts";
+import type { RunItem } from "../../core/contracts/stored/run-item.ts";
+import { RUNS_PARTITION } from "../../core/contracts/stored/table.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { ScalePorts } from "../../lambdas/scale-pools/ports.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
 import { plusSeconds } from "../../local/clock.ts";

@@ -2,7 +2,7 @@ import { globSync, readFileSync } from "node:fs";
 import { basename } from "node:path";
 import { parse } from "@cdktf/hcl2json";
 import { expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { JobFile } from "./job-schema.ts";
 
 const read = (path: string) => readFileSync(path, "utf8");

@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished } from "vitest";
-import type { Mode } from "../../lambdas/contracts/mode.ts";
-import { METRICS, type MetricName } from "../../lambdas/contracts/names.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { METRICS, type MetricName } from "../../core/contracts/names.ts";
+import type { Mode } from "../../core/contracts/stored/mode.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import {
   type NomadJobs,
   type RegisteredJob,

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { PortError } from "../../lambdas/engine/ports/index.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import type { SweepPorts } from "../../lambdas/sweep/ports.ts";
 import type { ModelCluster } from "../../local/cluster.ts";
 import { modelConsulSurvey } from "../../local/in-process.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { chooseNews } from "../../lambdas/sweep/hints.ts";
 import { expectQueuesEmpty } from "../helpers/expect-drained.ts";
 import { HealWorld, Launches, startSettledSweeping, startSweeping } from "../helpers/launches.ts";

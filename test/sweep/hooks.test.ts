@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { InstanceId } from "../../lambdas/contracts/ids.ts";
-import type { Hint } from "../../lambdas/contracts/messages.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import type { Hint } from "../../core/contracts/events/messages.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { expectDrained, expectQueuesEmpty } from "../helpers/expect-drained.ts";
 import {
   HealWorld,

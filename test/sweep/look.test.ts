@@ -1,8 +1,8 @@
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { expect, it } from "vitest";
-import { InstanceId, NomadNodeId, TickId } from "../../lambdas/contracts/ids.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { PortError, type Within } from "../../lambdas/engine/ports/index.ts";
+import { InstanceId, NomadNodeId, TickId } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { PortError, type Within } from "../../core/engine/ports/index.ts";
 import { within } from "../../lambdas/runtime/handler.ts";
 import { createInstanceSurvey } from "../../lambdas/sweep/clients/aws.ts";
 import { chooseNews } from "../../lambdas/sweep/hints.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { HealWorld, startSweeping } from "../helpers/launches.ts";
 
 const INGRESS = { id: "ingress", type: "system" } as const;

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { describe, expect, it } from "vitest";
 import { readManual } from "../../cli/commands/docs.ts";
-import { FUNCTION_NAMES } from "../../lambdas/contracts/functions.ts";
+import { FUNCTION_NAMES } from "../../core/contracts/functions.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 import { releases } from "./releases.ts";
 

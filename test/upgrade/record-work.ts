@@ -1,5 +1,5 @@
 import { hash } from "node:crypto";
-import { existsSync, globSync } from "node:fs";
+import { globSync } from "node:fs";
 import { mock } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import { SQSClient } from "@aws-sdk/client-sqs";
@@ -17,7 +17,7 @@ import { SERVERS, World } from "./world.ts";
 export async function recordWork(root: string) {
   const recorded = { entries: [], items: [], messages: [], states: new Set() };
   for (const [name, { needs, jobs }] of Object.entries(STORIES)) {
-    if (jobs && !existsSync(`${root}/lambdas/contracts/formats.ts`)) continue;
+    if (jobs && globSync(`${root}/{core,lambdas}/contracts/**/formats.ts`).length === 0) continue;
     if (!needs || handlerFile(root, needs)) await recordStory(root, name, recorded);
   }
   return recorded;

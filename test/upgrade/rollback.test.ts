@@ -1,8 +1,8 @@
 // What the next release may store, as this one finds it after a rollback.
 import { expect, it, vi } from "vitest";
-import { createHints, createTicks } from "../../lambdas/clients/aws/sqs.ts";
-import { FORMAT } from "../../lambdas/contracts/formats.ts";
-import { parseMessage } from "../../lambdas/contracts/messages.ts";
+import { createHints, createTicks } from "../../core/clients/aws/sqs.ts";
+import { parseMessage } from "../../core/contracts/events/messages.ts";
+import { FORMAT } from "../../core/contracts/stored/formats.ts";
 import { startSweeping } from "../helpers/launches.ts";
 import { Scenario } from "../helpers/scenario.ts";
 

@@ -1,8 +1,8 @@
 // What 46bf06b has stored or queued has to open after an upgrade.
 import { expect, it } from "vitest";
-import { parseMessage } from "../../lambdas/contracts/messages.ts";
-import { METRICS } from "../../lambdas/contracts/names.ts";
-import { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import { parseMessage } from "../../core/contracts/events/messages.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { NodeItem } from "../../core/contracts/stored/node-item.ts";
 import { HealWorld, startSettledSweeping } from "../helpers/launches.ts";
 import { rotatingToken } from "../helpers/rotating.ts";
 

@@ -1,10 +1,10 @@
 import { describe, expect, it } from "vitest";
 import * as z from "zod";
 import { schemaOf } from "../../cli/doctor/items.ts";
-import { parseMessage } from "../../lambdas/contracts/messages.ts";
-import { RotationItem } from "../../lambdas/contracts/rotation-item.ts";
-import { CODES, PARAMETER_WRITES_ITEM } from "../../lambdas/contracts/table.ts";
-import { fromStored } from "../../lambdas/engine/stored.ts";
+import { parseMessage } from "../../core/contracts/events/messages.ts";
+import { RotationItem } from "../../core/contracts/stored/rotation-item.ts";
+import { CODES, PARAMETER_WRITES_ITEM } from "../../core/contracts/stored/table.ts";
+import { fromStored } from "../../core/engine/stored.ts";
 import { releases } from "./releases.ts";
 
 /** DynamoDB itself counts in that one item: no schema reads it. */

@@ -96,7 +96,7 @@ export async function* declaredNames(root: string): AsyncIterable<Name> {
 }
 
 function exportsOf(root: string) {
-  const files = globSync(`${root}/{lambdas,infra,local,bin,cli}/**/*.ts`);
+  const files = globSync(`${root}/{core,lambdas,infra,local,bin,cli}/**/*.ts`);
   const texts = files.map((file) => readFileSync(file, "utf8"));
   return async (names: string) => {
     const pattern = new RegExp(`^export (?:const|(?:async )?function) (${names})\\b`, "m");

@@ -1,6 +1,6 @@
 import { Metrics } from "@aws-lambda-powertools/metrics";
 import { expect, it, vi } from "vitest";
-import { METRICS } from "../../lambdas/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import { HealWorld, Launches, startSettledSweeping, startSweeping } from "../helpers/launches.ts";
 import { Runbooks } from "../helpers/runbooks.ts";
 import { GROUP, Scenario } from "../helpers/scenario.ts";

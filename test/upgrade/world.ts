@@ -1,10 +1,10 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { CAPACITY_ITEM } from "../../lambdas/contracts/capacity.ts";
-import { functionsOf, parseConfig } from "../../lambdas/contracts/config/index.ts";
-import { SCHEDULES } from "../../lambdas/contracts/events.ts";
-import { ENVIRONMENT, FLOW_NAMES } from "../../lambdas/contracts/names.ts";
+import { functionsOf, parseConfig } from "../../core/contracts/config/index.ts";
+import { SCHEDULES } from "../../core/contracts/events/events.ts";
+import { ENVIRONMENT, FLOW_NAMES } from "../../core/contracts/names.ts";
+import { CAPACITY_ITEM } from "../../core/contracts/stored/capacity.ts";
 import { MemoryTable } from "../../local/aws/table.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { ModelCluster } from "../../local/cluster.ts";

@@ -5,8 +5,8 @@ import {
   ReceiveMessageCommand,
   SQSClient,
 } from "@aws-sdk/client-sqs";
-import { type Config, functionsOf } from "../../lambdas/contracts/config/index.ts";
-import type { FunctionName } from "../../lambdas/contracts/functions.ts";
+import { type Config, functionsOf } from "../../core/contracts/config/index.ts";
+import type { FunctionName } from "../../core/contracts/functions.ts";
 
 /** A client that keeps to `AWS_ENDPOINT_URL`, whatever the URL of a queue is. */
 export const openSqs = () => new SQSClient({ useQueueUrlAsEndpoint: false });

@@ -1,9 +1,9 @@
-import { CAPACITY_ITEM } from "../../lambdas/contracts/capacity.ts";
-import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
-import { FIRST_START_ITEM, FirstStartLine } from "../../lambdas/contracts/first-start.ts";
-import { NodeId, type RunId } from "../../lambdas/contracts/ids.ts";
-import { RotationLine } from "../../lambdas/contracts/rotation-item.ts";
-import { RunLine } from "../../lambdas/contracts/run-item.ts";
+import { RotationName } from "../../core/contracts/config/rotation.ts";
+import { NodeId, type RunId } from "../../core/contracts/ids.ts";
+import { CAPACITY_ITEM } from "../../core/contracts/stored/capacity.ts";
+import { FIRST_START_ITEM, FirstStartLine } from "../../core/contracts/stored/first-start.ts";
+import { RotationLine } from "../../core/contracts/stored/rotation-item.ts";
+import { RunLine } from "../../core/contracts/stored/run-item.ts";
 import {
   CODES,
   JournalItem,
@@ -11,7 +11,7 @@ import {
   nodePartition,
   rotationPartition,
   runPartition,
-} from "../../lambdas/contracts/table.ts";
+} from "../../core/contracts/stored/table.ts";
 import { UserError } from "../errors.ts";
 import { openJournal, type TableConnection } from "./table.ts";
 

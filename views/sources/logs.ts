@@ -1,11 +1,11 @@
-import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
-import type { Variables } from "../../lambdas/clients/http/variables.ts";
+import type { ApiHttp } from "../../core/clients/http/api.ts";
+import type { Variables } from "../../core/clients/http/variables.ts";
 import {
   type JobAllocation,
   type LogRef,
   readJobAllocations,
   readLog,
-} from "../../lambdas/clients/nomad/job-details.ts";
+} from "../../core/clients/nomad/job-details.ts";
 import type { JobRef } from "../service-details.ts";
 import type { Answer } from "./answer.ts";
 import { askServer } from "./servers.ts";

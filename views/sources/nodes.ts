@@ -3,11 +3,11 @@ import {
   paginateDescribeAutoScalingInstances,
 } from "@aws-sdk/client-auto-scaling";
 import * as z from "zod";
-import { assertNoneHidden, listCatalogNodes } from "../../lambdas/clients/consul/catalog.ts";
-import type { ApiHttp } from "../../lambdas/clients/http/api.ts";
-import { allNodes, readPlace } from "../../lambdas/clients/nomad/nodes.ts";
-import { InstanceId, NomadNodeId } from "../../lambdas/contracts/ids.ts";
-import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
+import { assertNoneHidden, listCatalogNodes } from "../../core/clients/consul/catalog.ts";
+import type { ApiHttp } from "../../core/clients/http/api.ts";
+import { allNodes, readPlace } from "../../core/clients/nomad/nodes.ts";
+import { InstanceId, NomadNodeId } from "../../core/contracts/ids.ts";
+import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
 import type { Answer } from "./answer.ts";
 
 /** The answers of all sources. */

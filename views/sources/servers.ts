@@ -1,8 +1,8 @@
-import { CONSUL } from "../../lambdas/clients/consul/api.ts";
-import { type ApiHttp, openApi } from "../../lambdas/clients/http/api.ts";
-import { readServer, VARIABLES, type Variables } from "../../lambdas/clients/http/variables.ts";
-import { NOMAD } from "../../lambdas/clients/nomad/index.ts";
-import { VAULT } from "../../lambdas/clients/vault/session.ts";
+import { CONSUL } from "../../core/clients/consul/api.ts";
+import { type ApiHttp, openApi } from "../../core/clients/http/api.ts";
+import { readServer, VARIABLES, type Variables } from "../../core/clients/http/variables.ts";
+import { NOMAD } from "../../core/clients/nomad/index.ts";
+import { VAULT } from "../../core/clients/vault/session.ts";
 import { type Answer, ask, notAsked } from "./answer.ts";
 
 /** The servers, and the rights that a token needs to read their nodes, raft members and configuration. */

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { NoAnswer } from "../../lambdas/clients/http/transport.ts";
-import { oneLine } from "../../lambdas/contracts/text.ts";
+import { NoAnswer } from "../../core/clients/http/transport.ts";
+import { oneLine } from "../../core/contracts/util/text.ts";
 import { explain, UserError } from "../errors.ts";
 import type { SourceState } from "../types.ts";
 import { type Answer, answered, ask } from "./answer.ts";

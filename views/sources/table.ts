@@ -8,14 +8,14 @@ import {
   type ScanCommandInput,
 } from "@aws-sdk/lib-dynamodb";
 import * as z from "zod";
-import { nodeKey } from "../../lambdas/clients/aws/records.ts";
-import { RotationName } from "../../lambdas/contracts/config/rotation.ts";
-import { FINISHED_WITHOUT_CODE, type Raw } from "../../lambdas/contracts/formats.ts";
-import { GroupName, NodeId, RunId } from "../../lambdas/contracts/ids.ts";
-import { ModeItem } from "../../lambdas/contracts/mode.ts";
-import { NodeItem } from "../../lambdas/contracts/node-item.ts";
-import { RotationItem, WatchItem } from "../../lambdas/contracts/rotation-item.ts";
-import { RunItem } from "../../lambdas/contracts/run-item.ts";
+import { nodeKey } from "../../core/clients/aws/records.ts";
+import { RotationName } from "../../core/contracts/config/rotation.ts";
+import { GroupName, NodeId, RunId } from "../../core/contracts/ids.ts";
+import { FINISHED_WITHOUT_CODE, type Raw } from "../../core/contracts/stored/formats.ts";
+import { ModeItem } from "../../core/contracts/stored/mode.ts";
+import { NodeItem } from "../../core/contracts/stored/node-item.ts";
+import { RotationItem, WatchItem } from "../../core/contracts/stored/rotation-item.ts";
+import { RunItem } from "../../core/contracts/stored/run-item.ts";
 import {
   CODES,
   CONTROL_ITEM,
@@ -30,10 +30,10 @@ import {
   TABLE,
   UNFINISHED_PARTITIONS,
   WATCH_ITEM,
-} from "../../lambdas/contracts/table.ts";
-import { redact } from "../../lambdas/contracts/text.ts";
-import { addSeconds, Instant, TIMINGS } from "../../lambdas/contracts/time.ts";
-import { allReadable, fromStored, reportingUnreadable } from "../../lambdas/engine/stored.ts";
+} from "../../core/contracts/stored/table.ts";
+import { redact } from "../../core/contracts/util/text.ts";
+import { addSeconds, Instant, TIMINGS } from "../../core/contracts/util/time.ts";
+import { allReadable, fromStored, reportingUnreadable } from "../../core/engine/stored.ts";
 
 /** Drover's table and a client to read it with. */
 export interface TableConnection {

@@ -1,24 +1,24 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { CloudWatchClient, paginateDescribeAlarms } from "@aws-sdk/client-cloudwatch";
 import { EC2Client } from "@aws-sdk/client-ec2";
-import { listGroups } from "../../lambdas/clients/aws/auto-scaling.ts";
-import { createCompute } from "../../lambdas/clients/aws/ec2.ts";
-import { readDataWarnings } from "../../lambdas/clients/aws/local-data.ts";
-import { findOlder, findOutdated } from "../../lambdas/clients/aws/outdated.ts";
+import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { createCompute } from "../../core/clients/aws/ec2.ts";
+import { readDataWarnings } from "../../core/clients/aws/local-data.ts";
+import { findOlder, findOutdated } from "../../core/clients/aws/outdated.ts";
 import {
   createFirstStartRecord,
   createJobsRecord,
   readNodeRecords,
-} from "../../lambdas/clients/aws/records.ts";
-import type { ServerKind, Variables } from "../../lambdas/clients/http/variables.ts";
-import { readRaft } from "../../lambdas/clients/raft.ts";
-import { instanceOf } from "../../lambdas/cluster/identity.ts";
-import { serversGroup } from "../../lambdas/contracts/config/cluster.ts";
-import type { Config } from "../../lambdas/contracts/config/index.ts";
-import { isAlarmOf } from "../../lambdas/contracts/functions.ts";
-import { GroupName, NodeId } from "../../lambdas/contracts/ids.ts";
-import type { NodeItem } from "../../lambdas/contracts/node-item.ts";
-import type { SweepReport } from "../../lambdas/contracts/table.ts";
+} from "../../core/clients/aws/records.ts";
+import type { ServerKind, Variables } from "../../core/clients/http/variables.ts";
+import { readRaft } from "../../core/clients/raft.ts";
+import { instanceOf } from "../../core/cluster/identity.ts";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { isAlarmOf } from "../../core/contracts/functions.ts";
+import { GroupName, NodeId } from "../../core/contracts/ids.ts";
+import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
+import type { SweepReport } from "../../core/contracts/stored/table.ts";
 import { UserError } from "../errors.ts";
 import { readServerHealth } from "../servers.ts";
 import { openServices } from "../services.ts";

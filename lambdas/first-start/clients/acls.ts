@@ -1,7 +1,16 @@
 import * as z from "zod";
-import { type Api, type ApiClientOptions, type ApiHttp, openApi } from "../../clients/http/api.ts";
-import { type Product, SNAPSHOT_PATHS, TRANSFER_SECONDS } from "../../contracts/snapshots.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import {
+  type Api,
+  type ApiClientOptions,
+  type ApiHttp,
+  openApi,
+} from "../../../core/clients/http/api.ts";
+import {
+  type Product,
+  SNAPSHOT_PATHS,
+  TRANSFER_SECONDS,
+} from "../../../core/contracts/stored/snapshots.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { AclServers } from "../ports.ts";
 
 /** Calls to Consul or Nomad with the management token, and with others. */

@@ -1,19 +1,19 @@
 import { randomUUID } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import * as z from "zod";
-import { CONSUL, CONSUL_FOR_OTHERS } from "../../clients/consul/api.ts";
+import { CONSUL, CONSUL_FOR_OTHERS } from "../../../core/clients/consul/api.ts";
 import {
   accessorOf,
   createNodeTokens,
   createToken,
   readToken,
-} from "../../clients/consul/index.ts";
-import { type ApiClientOptions, type ApiHttp, openApi } from "../../clients/http/api.ts";
-import { NodeId } from "../../contracts/ids.ts";
-import { MACHINES_POLICY } from "../../contracts/introduction.ts";
-import { SNAPSHOT_POLICY } from "../../contracts/snapshots.ts";
-import type { ClusterKeys } from "../../engine/ports/aws.ts";
-import { PortError } from "../../engine/ports/index.ts";
+} from "../../../core/clients/consul/index.ts";
+import { type ApiClientOptions, type ApiHttp, openApi } from "../../../core/clients/http/api.ts";
+import type { ClusterKeys } from "../../../core/cluster/ports/aws.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
+import { MACHINES_POLICY } from "../../../core/contracts/stored/introduction.ts";
+import { SNAPSHOT_POLICY } from "../../../core/contracts/stored/snapshots.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { ConsulServers, Part, Settings } from "../ports.ts";
 import { findNamed, openAcls } from "./acls.ts";
 

@@ -1,12 +1,12 @@
 import * as z from "zod";
-import type { ApiHttp } from "../../clients/http/api.ts";
-import { createAllocations } from "../../clients/nomad/allocations.ts";
-import { listAll, readEach } from "../../clients/nomad/lists.ts";
-import { createWorkloads } from "../../clients/nomad/workloads.ts";
-import { isLive } from "../../cluster/services.ts";
-import { NomadNodeId } from "../../contracts/ids.ts";
-import type { Allocation } from "../../engine/ports/cluster.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import type { ApiHttp } from "../../../core/clients/http/api.ts";
+import { createAllocations } from "../../../core/clients/nomad/allocations.ts";
+import { listAll, readEach } from "../../../core/clients/nomad/lists.ts";
+import { createWorkloads } from "../../../core/clients/nomad/workloads.ts";
+import type { Allocation } from "../../../core/cluster/ports/cluster.ts";
+import { isLive } from "../../../core/cluster/services.ts";
+import { NomadNodeId } from "../../../core/contracts/ids.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { NomadServers } from "../ports.ts";
 
 const Node = z.object({ ID: NomadNodeId, Status: z.string() });

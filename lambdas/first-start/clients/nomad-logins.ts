@@ -1,7 +1,7 @@
 import * as z from "zod";
-import type { ApiHttp } from "../../clients/http/api.ts";
-import { API_PORTS } from "../../contracts/config/cluster.ts";
-import { type Logins, type Provider, providersOf } from "../../contracts/config/logins.ts";
+import type { ApiHttp } from "../../../core/clients/http/api.ts";
+import { API_PORTS } from "../../../core/contracts/config/cluster.ts";
+import { type Logins, type Provider, providersOf } from "../../../core/contracts/config/logins.ts";
 import {
   authMethod,
   type GroupGrant,
@@ -10,7 +10,7 @@ import {
   type PipelineGrant,
   pipelineAudience,
   pipelineGrants,
-} from "../../contracts/logins.ts";
+} from "../../../core/contracts/logins.ts";
 import type { LoginPart, LoginPlan, LoginPorts, Part, Settings } from "../ports.ts";
 import { deleteToken, listTokens, NAMESPACES, namedPart, policyPart } from "./nomad-parts.ts";
 

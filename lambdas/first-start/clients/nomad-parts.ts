@@ -1,5 +1,5 @@
 import * as z from "zod";
-import type { ApiHttp } from "../../clients/http/api.ts";
+import type { ApiHttp } from "../../../core/clients/http/api.ts";
 import type { Part } from "../ports.ts";
 import { findNamed } from "./acls.ts";
 

@@ -1,11 +1,11 @@
 import * as z from "zod";
-import type { ApiClientOptions, ApiHttp } from "../../clients/http/api.ts";
-import { NOMAD, NOMAD_FOR_OTHERS } from "../../clients/nomad/index.ts";
-import { readRaft } from "../../clients/raft.ts";
-import { PLATFORM_NAMESPACE } from "../../contracts/config/platform.ts";
-import { SNAPSHOT_POLICY } from "../../contracts/snapshots.ts";
-import { compareVersions } from "../../contracts/versions.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import type { ApiClientOptions, ApiHttp } from "../../../core/clients/http/api.ts";
+import { NOMAD, NOMAD_FOR_OTHERS } from "../../../core/clients/nomad/index.ts";
+import { readRaft } from "../../../core/clients/raft.ts";
+import { PLATFORM_NAMESPACE } from "../../../core/contracts/config/platform.ts";
+import { SNAPSHOT_POLICY } from "../../../core/contracts/stored/snapshots.ts";
+import { compareVersions } from "../../../core/contracts/versions.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { LoginPorts, NomadServers, Part, Secrets, Starter } from "../ports.ts";
 import { openAcls } from "./acls.ts";
 import { stopEndedAllocations } from "./nomad-allocations.ts";

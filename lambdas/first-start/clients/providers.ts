@@ -1,10 +1,10 @@
 import { GetSecretValueCommand, type SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import * as z from "zod";
-import { secretError, stringOf } from "../../clients/aws/secrets-manager.ts";
-import { type Api, openApi } from "../../clients/http/api.ts";
-import type { Logins } from "../../contracts/config/logins.ts";
-import { oneLine } from "../../contracts/text.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { secretError, stringOf } from "../../../core/clients/aws/secrets-manager.ts";
+import { type Api, openApi } from "../../../core/clients/http/api.ts";
+import type { Logins } from "../../../core/contracts/config/logins.ts";
+import { oneLine } from "../../../core/contracts/util/text.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { LoginPorts } from "../ports.ts";
 
 const PROVIDER: Api = {

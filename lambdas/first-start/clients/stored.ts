@@ -9,13 +9,13 @@ import {
   createFirstStartRecord,
   createLines,
   type JournalOptions,
-} from "../../clients/aws/records.ts";
-import { isNamed } from "../../clients/aws/sdk.ts";
-import { fetchText, parseQuietly, secretError } from "../../clients/aws/secrets-manager.ts";
-import { encode } from "../../contracts/codec.ts";
-import { FIRST_START_ITEM, FirstStartLine } from "../../contracts/first-start.ts";
-import { TABLE } from "../../contracts/table.ts";
-import { PortError } from "../../engine/ports/index.ts";
+} from "../../../core/clients/aws/records.ts";
+import { isNamed } from "../../../core/clients/aws/sdk.ts";
+import { fetchText, parseQuietly, secretError } from "../../../core/clients/aws/secrets-manager.ts";
+import { encode } from "../../../core/contracts/stored/codec.ts";
+import { FIRST_START_ITEM, FirstStartLine } from "../../../core/contracts/stored/first-start.ts";
+import { TABLE } from "../../../core/contracts/stored/table.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { FirstStartPorts, Secrets } from "../ports.ts";
 
 /** The record and the journal of the first start in DynamoDB. */

@@ -1,9 +1,9 @@
 import * as z from "zod";
-import type { ApiHttp } from "../../clients/http/api.ts";
-import { API_PORTS } from "../../contracts/config/cluster.ts";
-import type { Oidc } from "../../contracts/config/logins.ts";
-import { groupGrants, isLoginName, loginName } from "../../contracts/logins.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import type { ApiHttp } from "../../../core/clients/http/api.ts";
+import { API_PORTS } from "../../../core/contracts/config/cluster.ts";
+import type { Oidc } from "../../../core/contracts/config/logins.ts";
+import { groupGrants, isLoginName, loginName } from "../../../core/contracts/logins.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { LoginPart, LoginPlan, LoginPorts, Part } from "../ports.ts";
 import { mount, mounts, stored } from "./vault-parts.ts";
 

@@ -1,5 +1,5 @@
 import * as z from "zod";
-import type { ApiHttp } from "../../clients/http/api.ts";
+import type { ApiHttp } from "../../../core/clients/http/api.ts";
 import type { Part, Settings } from "../ports.ts";
 
 type Mounted = "mounts" | "auth" | "audit";

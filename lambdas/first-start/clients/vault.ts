@@ -1,11 +1,11 @@
 import * as z from "zod";
-import { hostOf } from "../../clients/aws/signed-query.ts";
-import type { ApiHttp } from "../../clients/http/api.ts";
-import { readRaft } from "../../clients/raft.ts";
-import type { VaultSession } from "../../clients/vault/session.ts";
-import type { Config } from "../../contracts/config/index.ts";
-import { SNAPSHOT_POLICY } from "../../contracts/snapshots.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { hostOf } from "../../../core/clients/aws/signed-query.ts";
+import type { ApiHttp } from "../../../core/clients/http/api.ts";
+import { readRaft } from "../../../core/clients/raft.ts";
+import type { VaultSession } from "../../../core/clients/vault/session.ts";
+import type { Config } from "../../../core/contracts/config/index.ts";
+import { SNAPSHOT_POLICY } from "../../../core/contracts/stored/snapshots.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { FirstStartPorts, LoginPorts, Part, Settings, VaultServer } from "../ports.ts";
 import { sendSnapshot } from "./acls.ts";
 import { vaultLogins } from "./vault-logins.ts";

@@ -3,12 +3,12 @@ import { type KMSClient, SignCommand } from "@aws-sdk/client-kms";
 import { PutParameterCommand, type SSMClient } from "@aws-sdk/client-ssm";
 import { AsnConvert, OctetString } from "@peculiar/asn1-schema";
 import * as x509 from "@peculiar/asn1-x509";
-import { caOf, readCaKey } from "../../clients/aws/ca.ts";
-import { findParameter } from "../../clients/aws/parameter-store.ts";
-import { sdkCall } from "../../clients/aws/sdk.ts";
-import { caKeyAlias, caParameter } from "../../contracts/certificates.ts";
-import { addSeconds, CLOCKS_APART_SECONDS } from "../../contracts/time.ts";
-import type { Clock } from "../../engine/ports/index.ts";
+import { caOf, readCaKey } from "../../../core/clients/aws/ca.ts";
+import { findParameter } from "../../../core/clients/aws/parameter-store.ts";
+import { sdkCall } from "../../../core/clients/aws/sdk.ts";
+import { caKeyAlias, caParameter } from "../../../core/contracts/stored/certificates.ts";
+import { addSeconds, CLOCKS_APART_SECONDS } from "../../../core/contracts/util/time.ts";
+import type { Clock } from "../../../core/engine/ports/index.ts";
 import { type Authority, LIFETIME_SECONDS, type Subject } from "../flow.ts";
 
 interface AuthorityOptions {

@@ -3,23 +3,23 @@ import {
   paginateGetParametersByPath,
   type SSMClient,
 } from "@aws-sdk/client-ssm";
-import { parseCertificate } from "../../clients/aws/ca.ts";
+import { parseCertificate } from "../../../core/clients/aws/ca.ts";
 import {
   deleteParameters,
   findParameter,
   replaceParameter,
-} from "../../clients/aws/parameter-store.ts";
-import { sdkCall } from "../../clients/aws/sdk.ts";
-import { parseQuietly } from "../../clients/aws/secrets-manager.ts";
+} from "../../../core/clients/aws/parameter-store.ts";
+import { sdkCall } from "../../../core/clients/aws/sdk.ts";
+import { parseQuietly } from "../../../core/clients/aws/secrets-manager.ts";
+import { introductionsPath } from "../../../core/contracts/config/cluster.ts";
+import type { Config } from "../../../core/contracts/config/index.ts";
+import { InstanceId } from "../../../core/contracts/ids.ts";
 import {
   CertificateRequest,
   certificatePaths,
   IssuedCertificate,
-} from "../../contracts/certificates.ts";
-import { introductionsPath } from "../../contracts/config/cluster.ts";
-import type { Config } from "../../contracts/config/index.ts";
-import { InstanceId } from "../../contracts/ids.ts";
-import { INSTANCE_TAG_KEY, instanceArn } from "../../contracts/introduction.ts";
+} from "../../../core/contracts/stored/certificates.ts";
+import { INSTANCE_TAG_KEY, instanceArn } from "../../../core/contracts/stored/introduction.ts";
 import type { CertificateParameters, Request } from "../flow.ts";
 
 /** Requests and certificates in Parameter Store. Neither holds a secret. */

@@ -1,18 +1,23 @@
 import { createHmac } from "node:crypto";
 import type { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import * as z from "zod";
-import { createSecret, jsonIn, parseQuietly, tokenIn } from "../../clients/aws/secrets-manager.ts";
-import { signQuery } from "../../clients/aws/signed-query.ts";
+import {
+  createSecret,
+  jsonIn,
+  parseQuietly,
+  tokenIn,
+} from "../../../core/clients/aws/secrets-manager.ts";
+import { signQuery } from "../../../core/clients/aws/signed-query.ts";
 import {
   type HttpAnswer,
   NoAnswer,
   TooLong,
   type Transport,
-} from "../../clients/http/transport.ts";
-import type { Notifications } from "../../contracts/config/notifications.ts";
-import { oneLine } from "../../contracts/text.ts";
-import { secondsLeft } from "../../engine/ports/deadline.ts";
-import { type Clock, PortError } from "../../engine/ports/index.ts";
+} from "../../../core/clients/http/transport.ts";
+import type { Notifications } from "../../../core/contracts/config/notifications.ts";
+import { oneLine } from "../../../core/contracts/util/text.ts";
+import { secondsLeft } from "../../../core/engine/ports/deadline.ts";
+import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import type { Message } from "../notification.ts";
 import { type Receiver, TooMany } from "../work.ts";
 

@@ -4,15 +4,19 @@ import {
   paginateListCommandInvocations,
   type SSMClient,
 } from "@aws-sdk/client-ssm";
-import { listGroups } from "../../clients/aws/auto-scaling.ts";
-import { readStatus, sendCommand } from "../../clients/aws/run-command.ts";
-import { sdkCall } from "../../clients/aws/sdk.ts";
-import { inBatches, type WhenToSend } from "../../clients/cache.ts";
-import type { ConsulAgents, PublishedRotation, Wrapped } from "../../contracts/config/rotation.ts";
-import { InstanceId, type NodeId } from "../../contracts/ids.ts";
-import { reloadDocument } from "../../contracts/names.ts";
-import type { CommandResult } from "../../engine/ports/aws.ts";
-import { type Clock, PortError } from "../../engine/ports/index.ts";
+import { listGroups } from "../../../core/clients/aws/auto-scaling.ts";
+import { readStatus, sendCommand } from "../../../core/clients/aws/run-command.ts";
+import { sdkCall } from "../../../core/clients/aws/sdk.ts";
+import { inBatches, type WhenToSend } from "../../../core/clients/cache.ts";
+import type { CommandResult } from "../../../core/cluster/ports/aws.ts";
+import type {
+  ConsulAgents,
+  PublishedRotation,
+  Wrapped,
+} from "../../../core/contracts/config/rotation.ts";
+import { InstanceId, type NodeId } from "../../../core/contracts/ids.ts";
+import { reloadDocument } from "../../../core/contracts/names.ts";
+import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import type { AgentTokens } from "../kinds/consul-agent-tokens.ts";
 import { partsOf, type Wrappings } from "../kinds/vault-secret-id.ts";
 import type { Answer, Consumers, RotationPorts, Value } from "../ports.ts";

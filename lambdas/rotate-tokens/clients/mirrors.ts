@@ -8,13 +8,13 @@ import {
   type SSMClient,
 } from "@aws-sdk/client-ssm";
 import * as z from "zod";
-import { replaceParameter } from "../../clients/aws/parameter-store.ts";
-import { toPortError, withoutValue } from "../../clients/aws/sdk.ts";
-import { VARIABLE_PATH } from "../../clients/nomad/index.ts";
-import type { NomadVariable } from "../../contracts/config/rotation.ts";
-import { InstanceId, type NodeId } from "../../contracts/ids.ts";
-import { INSTANCE_TAG_KEY, instanceArn } from "../../contracts/introduction.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { replaceParameter } from "../../../core/clients/aws/parameter-store.ts";
+import { toPortError, withoutValue } from "../../../core/clients/aws/sdk.ts";
+import { VARIABLE_PATH } from "../../../core/clients/nomad/index.ts";
+import type { NomadVariable } from "../../../core/contracts/config/rotation.ts";
+import { InstanceId, type NodeId } from "../../../core/contracts/ids.ts";
+import { INSTANCE_TAG_KEY, instanceArn } from "../../../core/contracts/stored/introduction.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { Mirror, RotationPorts, Value } from "../ports.ts";
 import { writeValue } from "./secrets.ts";
 import type { AclSession } from "./sessions.ts";

@@ -1,23 +1,27 @@
 import type { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import type { SQSClient } from "@aws-sdk/client-sqs";
 import { type DynamoDBDocumentClient, PutCommand, paginateQuery } from "@aws-sdk/lib-dynamodb";
-import { createVersionedRecords } from "../../clients/aws/dynamodb.ts";
-import { putEvent } from "../../clients/aws/event-bridge.ts";
-import { createLines, type JournalOptions } from "../../clients/aws/records.ts";
-import { sdkCall } from "../../clients/aws/sdk.ts";
-import { sendDelayed } from "../../clients/aws/sqs.ts";
-import { encode } from "../../contracts/codec.ts";
-import { RotationName } from "../../contracts/config/rotation.ts";
-import { ROTATION_NEWS_DETAIL_TYPE } from "../../contracts/names.ts";
-import { RotationDetail } from "../../contracts/outcomes.ts";
-import { RotationItem, RotationLine, WatchItem } from "../../contracts/rotation-item.ts";
+import { createVersionedRecords } from "../../../core/clients/aws/dynamodb.ts";
+import { putEvent } from "../../../core/clients/aws/event-bridge.ts";
+import { createLines, type JournalOptions } from "../../../core/clients/aws/records.ts";
+import { sdkCall } from "../../../core/clients/aws/sdk.ts";
+import { sendDelayed } from "../../../core/clients/aws/sqs.ts";
+import { RotationName } from "../../../core/contracts/config/rotation.ts";
+import { RotationDetail } from "../../../core/contracts/events/outcomes.ts";
+import { ROTATION_NEWS_DETAIL_TYPE } from "../../../core/contracts/names.ts";
+import { encode } from "../../../core/contracts/stored/codec.ts";
+import {
+  RotationItem,
+  RotationLine,
+  WatchItem,
+} from "../../../core/contracts/stored/rotation-item.ts";
 import {
   ROTATIONS_PARTITION,
   rotationPartition,
   TABLE,
   WATCH_ITEM,
-} from "../../contracts/table.ts";
-import { allReadable, toStored } from "../../engine/stored.ts";
+} from "../../../core/contracts/stored/table.ts";
+import { allReadable, toStored } from "../../../core/engine/stored.ts";
 import type { RotationPorts, RotationRecord, Rotations } from "../ports.ts";
 
 /** The records of rotations in DynamoDB, read consistently. They never expire. */

@@ -6,9 +6,9 @@ import {
   UpdateSecretVersionStageCommand,
 } from "@aws-sdk/client-secrets-manager";
 import * as z from "zod";
-import { isNamed } from "../../clients/aws/sdk.ts";
-import { parseQuietly, secretError, stringOf } from "../../clients/aws/secrets-manager.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { isNamed } from "../../../core/clients/aws/sdk.ts";
+import { parseQuietly, secretError, stringOf } from "../../../core/clients/aws/secrets-manager.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { SecretVersions, Value, Versions } from "../ports.ts";
 
 const SYSTEM = "secrets-manager";

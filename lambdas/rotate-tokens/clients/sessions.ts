@@ -1,7 +1,12 @@
-import { CONSUL, CONSUL_FOR_OTHERS } from "../../clients/consul/api.ts";
-import type { ConsulOptions } from "../../clients/consul/index.ts";
-import { type Api, type ApiClientOptions, type ApiHttp, openApi } from "../../clients/http/api.ts";
-import { NOMAD, NOMAD_FOR_OTHERS, type NomadOptions } from "../../clients/nomad/index.ts";
+import { CONSUL, CONSUL_FOR_OTHERS } from "../../../core/clients/consul/api.ts";
+import type { ConsulOptions } from "../../../core/clients/consul/index.ts";
+import {
+  type Api,
+  type ApiClientOptions,
+  type ApiHttp,
+  openApi,
+} from "../../../core/clients/http/api.ts";
+import { NOMAD, NOMAD_FOR_OTHERS, type NomadOptions } from "../../../core/clients/nomad/index.ts";
 import { KEYRING_CALLS } from "../kinds/gossip.ts";
 import { isRefusal, type Trial } from "../ports.ts";
 

@@ -5,12 +5,12 @@ import {
   clientCertificateIn,
   parseQuietly,
   tokenIn,
-} from "../../clients/aws/secrets-manager.ts";
-import type { AppRoleCredentials } from "../../clients/vault/login.ts";
-import type { VaultSession } from "../../clients/vault/session.ts";
-import type { RotationName } from "../../contracts/config/rotation.ts";
-import type { TrustedCa, WatchedCredential } from "../../contracts/config/watched.ts";
-import { type Clock, PortError } from "../../engine/ports/index.ts";
+} from "../../../core/clients/aws/secrets-manager.ts";
+import type { AppRoleCredentials } from "../../../core/clients/vault/login.ts";
+import type { VaultSession } from "../../../core/clients/vault/session.ts";
+import type { RotationName } from "../../../core/contracts/config/rotation.ts";
+import type { TrustedCa, WatchedCredential } from "../../../core/contracts/config/watched.ts";
+import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import { aclTokenStanding } from "../kinds/acl-token.ts";
 import { readOwnToken as readOwnConsulToken } from "../kinds/consul-token.ts";
 import { readOwnToken as readOwnNomadToken } from "../kinds/nomad-token.ts";

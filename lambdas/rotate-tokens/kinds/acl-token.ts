@@ -1,9 +1,9 @@
 import * as z from "zod";
-import { Time } from "../../clients/http/api.ts";
-import type { HttpAnswer } from "../../clients/http/transport.ts";
-import type { Rotation } from "../../contracts/config/rotation.ts";
-import type { AttemptId } from "../../contracts/rotation-item.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { Time } from "../../../core/clients/http/api.ts";
+import type { HttpAnswer } from "../../../core/clients/http/transport.ts";
+import type { Rotation } from "../../../core/contracts/config/rotation.ts";
+import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import { type AclSession, tryOut } from "../clients/sessions.ts";
 import { endsTooEarly, type Kind, type Standing, standingOf, type Value } from "../ports.ts";
 import { type Grants, savedGrants } from "./saved-grants.ts";

@@ -1,8 +1,8 @@
 import * as z from "zod";
-import { KEYRING_PATH } from "../../clients/consul/api.ts";
-import { Time } from "../../clients/http/api.ts";
-import type { VaultSession } from "../../clients/vault/session.ts";
-import { type Clock, PortError } from "../../engine/ports/index.ts";
+import { KEYRING_PATH } from "../../../core/clients/consul/api.ts";
+import { Time } from "../../../core/clients/http/api.ts";
+import type { VaultSession } from "../../../core/clients/vault/session.ts";
+import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import type { AclSession } from "../clients/sessions.ts";
 import type { KeptKey, Kind } from "../ports.ts";
 import { gossipKind, type Keyring, type Pool } from "./gossip.ts";

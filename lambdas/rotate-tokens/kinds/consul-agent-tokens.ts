@@ -1,17 +1,17 @@
 import type { EC2Client } from "@aws-sdk/client-ec2";
-import { createInstanceReader } from "../../clients/aws/ec2.ts";
+import { createInstanceReader } from "../../../core/clients/aws/ec2.ts";
 import {
   AGENT_TOKEN_PATH,
   CONSUL,
   CONSUL_FOR_OTHERS,
   OWN_TOKEN_PATH,
-} from "../../clients/consul/api.ts";
-import type { ConsulOptions } from "../../clients/consul/index.ts";
-import { type Api, openApi } from "../../clients/http/api.ts";
-import type { Transport } from "../../clients/http/transport.ts";
-import { agentPort, type ConsulAgents } from "../../contracts/config/rotation.ts";
-import { InstanceId, type NodeId } from "../../contracts/ids.ts";
-import { PortError } from "../../engine/ports/index.ts";
+} from "../../../core/clients/consul/api.ts";
+import type { ConsulOptions } from "../../../core/clients/consul/index.ts";
+import { type Api, openApi } from "../../../core/clients/http/api.ts";
+import type { Transport } from "../../../core/clients/http/transport.ts";
+import { agentPort, type ConsulAgents } from "../../../core/contracts/config/rotation.ts";
+import { InstanceId, type NodeId } from "../../../core/contracts/ids.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { Answer, Value } from "../ports.ts";
 import { tokenOf } from "./acl-token.ts";
 

@@ -1,6 +1,6 @@
 import { createHash, randomBytes } from "node:crypto";
-import type { ApiClientOptions } from "../../clients/http/api.ts";
-import { type Clock, PortError } from "../../engine/ports/index.ts";
+import type { ApiClientOptions } from "../../../core/clients/http/api.ts";
+import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import type { Kind, Standing, Value } from "../ports.ts";
 
 /**

@@ -1,7 +1,7 @@
 import * as z from "zod";
-import { OWN_TOKEN_PATH } from "../../clients/nomad/access.ts";
-import type { Rotation } from "../../contracts/config/rotation.ts";
-import { type Clock, PortError } from "../../engine/ports/index.ts";
+import { OWN_TOKEN_PATH } from "../../../core/clients/nomad/access.ts";
+import type { Rotation } from "../../../core/contracts/config/rotation.ts";
+import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import type { AclSession } from "../clients/sessions.ts";
 import type { Kind, Value } from "../ports.ts";
 import { ACL_TOKEN_FIELDS, aclTokenStanding, aclTokens, TOKEN_PATH, tokenOf } from "./acl-token.ts";

@@ -1,6 +1,6 @@
 import * as z from "zod";
-import { parseQuietly } from "../../clients/aws/secrets-manager.ts";
-import type { ApiHttp } from "../../clients/http/api.ts";
+import { parseQuietly } from "../../../core/clients/aws/secrets-manager.ts";
+import type { ApiHttp } from "../../../core/clients/http/api.ts";
 
 /*
  * A server forgets the grants of a token together with the token. Drover keeps them as a comment in an ACL policy that

@@ -1,11 +1,11 @@
 import { randomBytes, type X509Certificate } from "node:crypto";
 import * as z from "zod";
-import type { ApiHttp } from "../../clients/http/api.ts";
-import type { VaultSession } from "../../clients/vault/session.ts";
-import { type CaRotation, MIN_CA_PERIODS } from "../../contracts/config/vault-ca.ts";
-import type { TrustedCa } from "../../contracts/config/watched.ts";
-import { formatTime } from "../../contracts/time.ts";
-import { type Clock, PortError } from "../../engine/ports/index.ts";
+import type { ApiHttp } from "../../../core/clients/http/api.ts";
+import type { VaultSession } from "../../../core/clients/vault/session.ts";
+import { type CaRotation, MIN_CA_PERIODS } from "../../../core/contracts/config/vault-ca.ts";
+import type { TrustedCa } from "../../../core/contracts/config/watched.ts";
+import { formatTime } from "../../../core/contracts/util/time.ts";
+import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import type { Issuing, Kind, Standing, Value } from "../ports.ts";
 import {
   bundleOf,

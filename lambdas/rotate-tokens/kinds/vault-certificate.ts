@@ -1,12 +1,12 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import * as z from "zod";
-import type { ApiHttp } from "../../clients/http/api.ts";
-import { listKeys, those } from "../../clients/vault/index.ts";
-import type { VaultSession } from "../../clients/vault/session.ts";
-import type { Rotation } from "../../contracts/config/rotation.ts";
-import type { AttemptId } from "../../contracts/rotation-item.ts";
-import { formatTime } from "../../contracts/time.ts";
-import { type Clock, PortError } from "../../engine/ports/index.ts";
+import type { ApiHttp } from "../../../core/clients/http/api.ts";
+import { listKeys, those } from "../../../core/clients/vault/index.ts";
+import type { VaultSession } from "../../../core/clients/vault/session.ts";
+import type { Rotation } from "../../../core/contracts/config/rotation.ts";
+import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts";
+import { formatTime } from "../../../core/contracts/util/time.ts";
+import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import { endsTooEarly, type Kind, type Standing, standingOf, type Value } from "../ports.ts";
 
 interface VaultCertificateOptions {

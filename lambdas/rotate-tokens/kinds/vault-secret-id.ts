@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import * as z from "zod";
-import { type ApiCall, type ApiHttp, Time } from "../../clients/http/api.ts";
+import { type ApiCall, type ApiHttp, Time } from "../../../core/clients/http/api.ts";
 import {
   listKeys,
   RoleIdReading,
@@ -8,11 +8,11 @@ import {
   those,
   tokenCall,
   WrappingReading,
-} from "../../clients/vault/index.ts";
-import type { AppRoleCredentials } from "../../clients/vault/login.ts";
-import type { VaultSession } from "../../clients/vault/session.ts";
-import type { Rotation } from "../../contracts/config/rotation.ts";
-import { PortError } from "../../engine/ports/index.ts";
+} from "../../../core/clients/vault/index.ts";
+import type { AppRoleCredentials } from "../../../core/clients/vault/login.ts";
+import type { VaultSession } from "../../../core/clients/vault/session.ts";
+import type { Rotation } from "../../../core/contracts/config/rotation.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import { tryOut } from "../clients/sessions.ts";
 import { endsTooEarly, type Kind, type Standing, standingOf, type Value } from "../ports.ts";
 import {

@@ -1,11 +1,11 @@
 import * as z from "zod";
-import { type ApiHttp, Time } from "../../clients/http/api.ts";
-import { listKeys, those, tokenCall } from "../../clients/vault/index.ts";
-import type { VaultSession } from "../../clients/vault/session.ts";
-import type { Rotation, RotationName } from "../../contracts/config/rotation.ts";
-import type { AttemptId } from "../../contracts/rotation-item.ts";
-import { addSeconds } from "../../contracts/time.ts";
-import { type Clock, PortError } from "../../engine/ports/index.ts";
+import { type ApiHttp, Time } from "../../../core/clients/http/api.ts";
+import { listKeys, those, tokenCall } from "../../../core/clients/vault/index.ts";
+import type { VaultSession } from "../../../core/clients/vault/session.ts";
+import type { Rotation, RotationName } from "../../../core/contracts/config/rotation.ts";
+import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts";
+import { addSeconds } from "../../../core/contracts/util/time.ts";
+import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import { tryOut } from "../clients/sessions.ts";
 import { endsTooEarly, type Kind, type Standing, standingOf, type Value } from "../ports.ts";
 import { tokenOf } from "./acl-token.ts";

@@ -12,11 +12,11 @@ import {
   TerminateInstancesCommand,
 } from "@aws-sdk/client-ec2";
 import { GetParametersCommand, type SSMClient } from "@aws-sdk/client-ssm";
-import { listGroups, readScalingGroup } from "../../clients/aws/auto-scaling.ts";
-import { listInstances } from "../../clients/aws/outdated.ts";
-import { sdkCall } from "../../clients/aws/sdk.ts";
-import { InstanceId } from "../../contracts/ids.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { listGroups, readScalingGroup } from "../../../core/clients/aws/auto-scaling.ts";
+import { listInstances } from "../../../core/clients/aws/outdated.ts";
+import { sdkCall } from "../../../core/clients/aws/sdk.ts";
+import { InstanceId } from "../../../core/contracts/ids.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { Images } from "../run.ts";
 
 /** The images of groups, in their launch templates and on their instances. */

@@ -2,7 +2,7 @@ import {
   type AutoScalingClient,
   UpdateAutoScalingGroupCommand,
 } from "@aws-sdk/client-auto-scaling";
-import { sdkCall } from "../../clients/aws/sdk.ts";
+import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import type { RunPorts } from "../run.ts";
 
 /** Apart from `GroupSizes`, since only rolls have the permission. */

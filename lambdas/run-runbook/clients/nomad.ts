@@ -1,7 +1,7 @@
-import { openApi } from "../../clients/http/api.ts";
-import { Placed } from "../../clients/nomad/hosts.ts";
-import { createNomad, NOMAD, type NomadOptions } from "../../clients/nomad/index.ts";
-import { listAll } from "../../clients/nomad/lists.ts";
+import { openApi } from "../../../core/clients/http/api.ts";
+import { Placed } from "../../../core/clients/nomad/hosts.ts";
+import { createNomad, NOMAD, type NomadOptions } from "../../../core/clients/nomad/index.ts";
+import { listAll } from "../../../core/clients/nomad/lists.ts";
 import type { RollNomad } from "../run.ts";
 
 /** What a roll needs of Nomad. */

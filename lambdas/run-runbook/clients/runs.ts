@@ -1,10 +1,10 @@
 import { type DynamoDBDocumentClient, QueryCommand } from "@aws-sdk/lib-dynamodb";
-import { createVersionedRecords } from "../../clients/aws/dynamodb.ts";
-import { createLines, type JournalOptions } from "../../clients/aws/records.ts";
-import { sdkCall } from "../../clients/aws/sdk.ts";
-import { encode } from "../../contracts/codec.ts";
-import type { RunId } from "../../contracts/ids.ts";
-import { RunItem, RunLine } from "../../contracts/run-item.ts";
+import { createVersionedRecords } from "../../../core/clients/aws/dynamodb.ts";
+import { createLines, type JournalOptions } from "../../../core/clients/aws/records.ts";
+import { sdkCall } from "../../../core/clients/aws/sdk.ts";
+import type { RunId } from "../../../core/contracts/ids.ts";
+import { encode } from "../../../core/contracts/stored/codec.ts";
+import { RunItem, RunLine } from "../../../core/contracts/stored/run-item.ts";
 import {
   JOURNAL_SORT_KEY_PREFIX,
   LineItem,
@@ -12,8 +12,8 @@ import {
   RUNS_PARTITION,
   runPartition,
   TABLE,
-} from "../../contracts/table.ts";
-import { allReadable } from "../../engine/stored.ts";
+} from "../../../core/contracts/stored/table.ts";
+import { allReadable } from "../../../core/engine/stored.ts";
 import type { RunRecord, Runs } from "../run.ts";
 
 /** The record of a run is all that remembers a rejected image. */

@@ -1,9 +1,9 @@
-import { CONSUL } from "../../clients/consul/api.ts";
-import { type ApiClientOptions, openApi } from "../../clients/http/api.ts";
-import { NOMAD } from "../../clients/nomad/index.ts";
-import { readRaft } from "../../clients/raft.ts";
-import type { Versions } from "../../contracts/versions.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { CONSUL } from "../../../core/clients/consul/api.ts";
+import { type ApiClientOptions, openApi } from "../../../core/clients/http/api.ts";
+import { NOMAD } from "../../../core/clients/nomad/index.ts";
+import { readRaft } from "../../../core/clients/raft.ts";
+import type { Versions } from "../../../core/contracts/versions.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 
 /** Asks autopilot for the servers' versions. @throws {PortError} `unavailable` while it shows none. */
 export async function readServerVersions(

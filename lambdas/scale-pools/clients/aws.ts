@@ -3,16 +3,25 @@ import {
   QueryCommand,
   type QueryCommandInput,
 } from "@aws-sdk/lib-dynamodb";
-import { createCapacityRecord } from "../../clients/aws/capacity.ts";
-import { createLines, type JournalOptions, readNodeRecords } from "../../clients/aws/records.ts";
-import { sdkCall } from "../../clients/aws/sdk.ts";
-import { CAPACITY_ITEM } from "../../contracts/capacity.ts";
-import { encode } from "../../contracts/codec.ts";
-import type { Raw } from "../../contracts/formats.ts";
-import { NodeItem } from "../../contracts/node-item.ts";
-import { RunItem } from "../../contracts/run-item.ts";
-import { LineItem, RUNS_PARTITION, TABLE, UNFINISHED_PARTITIONS } from "../../contracts/table.ts";
-import { allReadable } from "../../engine/stored.ts";
+import { createCapacityRecord } from "../../../core/clients/aws/capacity.ts";
+import {
+  createLines,
+  type JournalOptions,
+  readNodeRecords,
+} from "../../../core/clients/aws/records.ts";
+import { sdkCall } from "../../../core/clients/aws/sdk.ts";
+import { CAPACITY_ITEM } from "../../../core/contracts/stored/capacity.ts";
+import { encode } from "../../../core/contracts/stored/codec.ts";
+import type { Raw } from "../../../core/contracts/stored/formats.ts";
+import { NodeItem } from "../../../core/contracts/stored/node-item.ts";
+import { RunItem } from "../../../core/contracts/stored/run-item.ts";
+import {
+  LineItem,
+  RUNS_PARTITION,
+  TABLE,
+  UNFINISHED_PARTITIONS,
+} from "../../../core/contracts/stored/table.ts";
+import { allReadable } from "../../../core/engine/stored.ts";
 import type { ScalePorts } from "../ports.ts";
 
 /** The record and the journal of scale-pools, and what it reads of other work. */

@@ -1,13 +1,13 @@
-import { openApi } from "../../clients/http/api.ts";
-import { createNamespaceCheck } from "../../clients/nomad/access.ts";
-import { createAllocations } from "../../clients/nomad/allocations.ts";
-import { createClusterCache, createClusterReader } from "../../clients/nomad/cluster.ts";
-import { NOMAD, type NomadOptions } from "../../clients/nomad/index.ts";
+import { openApi } from "../../../core/clients/http/api.ts";
+import { createNamespaceCheck } from "../../../core/clients/nomad/access.ts";
+import { createAllocations } from "../../../core/clients/nomad/allocations.ts";
+import { createClusterCache, createClusterReader } from "../../../core/clients/nomad/cluster.ts";
+import { NOMAD, type NomadOptions } from "../../../core/clients/nomad/index.ts";
 import {
   createCheckReader,
   createServiceLister,
   type ServiceLister,
-} from "../../clients/nomad/services.ts";
+} from "../../../core/clients/nomad/services.ts";
 import type { PoolsNomad } from "../ports.ts";
 
 /** For each call of the reader. An invocation has 30 s for growing, shrinking and the list of services. */

@@ -3,8 +3,8 @@ import { createReadStream } from "node:fs";
 import { pipeline } from "node:stream/promises";
 import { createGunzip } from "node:zlib";
 import { extract } from "tar-stream";
-import type { Product } from "../../contracts/snapshots.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import type { Product } from "../../../core/contracts/stored/snapshots.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 
 const SUMS = "SHA256SUMS";
 

@@ -3,9 +3,9 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { SSMClient } from "@aws-sdk/client-ssm";
 import * as z from "zod";
-import { readCa } from "../../clients/aws/ca.ts";
-import { findParameter } from "../../clients/aws/parameter-store.ts";
-import { jobsPath } from "../../contracts/config/platform.ts";
+import { readCa } from "../../../core/clients/aws/ca.ts";
+import { findParameter } from "../../../core/clients/aws/parameter-store.ts";
+import { jobsPath } from "../../../core/contracts/config/platform.ts";
 import type { Wiring } from "../../runtime/compose.ts";
 import type { JobSource } from "../reconcile.ts";
 

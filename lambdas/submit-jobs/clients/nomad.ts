@@ -1,9 +1,9 @@
 import { randomBytes } from "node:crypto";
 import * as z from "zod";
-import { type Api, type ApiHttp, openApi } from "../../clients/http/api.ts";
-import { NOMAD, type NomadOptions } from "../../clients/nomad/index.ts";
-import { PLATFORM_NAMESPACE } from "../../contracts/config/platform.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { type Api, type ApiHttp, openApi } from "../../../core/clients/http/api.ts";
+import { NOMAD, type NomadOptions } from "../../../core/clients/nomad/index.ts";
+import { PLATFORM_NAMESPACE } from "../../../core/contracts/config/platform.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import type { JobSource, NomadJobs, RegisteredJob } from "../reconcile.ts";
 
 const API: Api = {

@@ -1,15 +1,15 @@
 import { PutObjectCommand, type S3Client } from "@aws-sdk/client-s3";
 import * as z from "zod";
-import { sdkCall } from "../../clients/aws/sdk.ts";
-import { openApi } from "../../clients/http/api.ts";
-import { NOMAD, type NomadOptions } from "../../clients/nomad/index.ts";
-import type { Config } from "../../contracts/config/index.ts";
+import { sdkCall } from "../../../core/clients/aws/sdk.ts";
+import { openApi } from "../../../core/clients/http/api.ts";
+import { NOMAD, type NomadOptions } from "../../../core/clients/nomad/index.ts";
+import type { Config } from "../../../core/contracts/config/index.ts";
 import {
   ISSUER_DOCUMENTS,
   issuerBucketName,
   issuerOf,
-} from "../../contracts/config/platform-parts.ts";
-import { PortError } from "../../engine/ports/index.ts";
+} from "../../../core/contracts/config/platform-parts.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 
 const Discovery = z.looseObject({ issuer: z.string() });
 const Keys = z.object({ keys: z.array(z.looseObject({ kid: z.string() })) });

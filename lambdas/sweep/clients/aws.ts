@@ -12,17 +12,17 @@ import {
   type Instance as SdkInstance,
 } from "@aws-sdk/client-ec2";
 import { paginateDescribeInstanceInformation, type SSMClient } from "@aws-sdk/client-ssm";
-import { describeHooks, listGroups } from "../../clients/aws/auto-scaling.ts";
+import { describeHooks, listGroups } from "../../../core/clients/aws/auto-scaling.ts";
 import {
   GROUP_TAG,
   IMPAIRED,
   listStatuses,
   readInstance,
   readStatus,
-} from "../../clients/aws/ec2.ts";
-import { chunksOf, sdkCall } from "../../clients/aws/sdk.ts";
-import { GroupName, InstanceId } from "../../contracts/ids.ts";
-import type { GroupInstance } from "../../engine/ports/aws.ts";
+} from "../../../core/clients/aws/ec2.ts";
+import { chunksOf, sdkCall } from "../../../core/clients/aws/sdk.ts";
+import type { GroupInstance } from "../../../core/cluster/ports/aws.ts";
+import { GroupName, InstanceId } from "../../../core/contracts/ids.ts";
 import type {
   GroupSurvey,
   InstanceSurvey,

@@ -1,27 +1,27 @@
-import { CONSUL } from "../../clients/consul/api.ts";
+import { CONSUL } from "../../../core/clients/consul/api.ts";
 import {
   EXTERNAL_NODE,
   leader,
   listCatalogNodes,
   listFailing,
   OTHER_CHECKS,
-} from "../../clients/consul/catalog.ts";
-import { type ConsulOptions, createNodeTokens } from "../../clients/consul/index.ts";
-import { openApi } from "../../clients/http/api.ts";
-import { mayScale } from "../../clients/nomad/access.ts";
-import { createServiceAllocations } from "../../clients/nomad/allocations.ts";
-import { readDisk } from "../../clients/nomad/disk.ts";
-import { NOMAD, type NomadOptions, readServers } from "../../clients/nomad/index.ts";
+} from "../../../core/clients/consul/catalog.ts";
+import { type ConsulOptions, createNodeTokens } from "../../../core/clients/consul/index.ts";
+import { openApi } from "../../../core/clients/http/api.ts";
+import { mayScale } from "../../../core/clients/nomad/access.ts";
+import { createServiceAllocations } from "../../../core/clients/nomad/allocations.ts";
+import { readDisk } from "../../../core/clients/nomad/disk.ts";
+import { NOMAD, type NomadOptions, readServers } from "../../../core/clients/nomad/index.ts";
 import {
   allNodes,
   createFindNodes,
   NodeStub,
   readNode,
   readPlace,
-} from "../../clients/nomad/nodes.ts";
-import { createSystemJobs } from "../../clients/nomad/system-jobs.ts";
-import { isSilent } from "../../cluster/identity.ts";
+} from "../../../core/clients/nomad/nodes.ts";
+import { isSilent } from "../../../core/cluster/identity.ts";
 import type { ConsulSurvey, NomadSurvey } from "../ports.ts";
+import { createSystemJobs } from "./system-jobs.ts";
 
 const NODES_A_PAGE = 1_000;
 /** No node has this id. Nomad checks the token before it looks for the node. */

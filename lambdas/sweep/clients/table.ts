@@ -5,16 +5,16 @@ import {
   type QueryCommandInput,
 } from "@aws-sdk/lib-dynamodb";
 import type * as z from "zod";
-import { createSharedItems } from "../../clients/aws/dynamodb.ts";
-import { readNodeRecords } from "../../clients/aws/records.ts";
-import { sdkCall } from "../../clients/aws/sdk.ts";
-import { type HintQueues, queueOf, sendMessages } from "../../clients/aws/sqs.ts";
-import { NodeItem } from "../../contracts/node-item.ts";
-import { SweepItem, type SweepMemory } from "../../contracts/sweep-item.ts";
-import { SWEEP_ITEM, TABLE, UNFINISHED_PARTITIONS } from "../../contracts/table.ts";
-import { addSeconds, Instant } from "../../contracts/time.ts";
-import type { Clock } from "../../engine/ports/index.ts";
-import { allReadable, ifUnreadable } from "../../engine/stored.ts";
+import { createSharedItems } from "../../../core/clients/aws/dynamodb.ts";
+import { readNodeRecords } from "../../../core/clients/aws/records.ts";
+import { sdkCall } from "../../../core/clients/aws/sdk.ts";
+import { type HintQueues, queueOf, sendMessages } from "../../../core/clients/aws/sqs.ts";
+import { NodeItem } from "../../../core/contracts/stored/node-item.ts";
+import { SweepItem, type SweepMemory } from "../../../core/contracts/stored/sweep-item.ts";
+import { SWEEP_ITEM, TABLE, UNFINISHED_PARTITIONS } from "../../../core/contracts/stored/table.ts";
+import { addSeconds, Instant } from "../../../core/contracts/util/time.ts";
+import type { Clock } from "../../../core/engine/ports/index.ts";
+import { allReadable, ifUnreadable } from "../../../core/engine/stored.ts";
 import type { OverdueTick, RecordSurvey, SweepPorts, SweepRuns } from "../ports.ts";
 
 /** Node records in DynamoDB, many at once. */

@@ -1,4 +1,4 @@
-import type { InstanceState } from "../../../lambdas/engine/ports/aws.ts";
+import type { InstanceState } from "../../../core/cluster/ports/aws.ts";
 import { plusSeconds } from "../../clock.ts";
 import type { AwsContext } from "../context.ts";
 import type { Launch } from "../ec2/instances.ts";

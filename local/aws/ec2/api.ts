@@ -5,7 +5,7 @@ import {
   GetConsoleOutputCommand,
   TerminateInstancesCommand,
 } from "@aws-sdk/client-ec2";
-import { SERVERS_TAG } from "../../../lambdas/contracts/names.ts";
+import { SERVERS_TAG } from "../../../core/contracts/names.ts";
 import { GROUP_TAG } from "../auto-scaling/group.ts";
 import { AwsError } from "../context.ts";
 import type { AwsModel } from "../model.ts";

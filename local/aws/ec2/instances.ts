@@ -1,4 +1,4 @@
-import type { InstanceState } from "../../../lambdas/engine/ports/aws.ts";
+import type { InstanceState } from "../../../core/cluster/ports/aws.ts";
 import { Listeners } from "../../listeners.ts";
 import { type AwsContext, AwsError, arn } from "../context.ts";
 import { DEFAULT_IMAGE } from "./launch-template.ts";

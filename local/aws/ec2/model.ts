@@ -1,4 +1,4 @@
-import type { CheckStatus } from "../../../lambdas/engine/ports/aws.ts";
+import type { CheckStatus } from "../../../core/cluster/ports/aws.ts";
 import { plusSeconds } from "../../clock.ts";
 import { Listeners } from "../../listeners.ts";
 import type { AwsContext } from "../context.ts";

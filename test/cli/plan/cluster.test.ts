@@ -6,7 +6,7 @@ import {
   rollGroup,
 } from "../../../cli/deploy/cluster.ts";
 import { findConfigured } from "../../../cli/deployment.ts";
-import { createJobsRecord } from "../../../lambdas/clients/aws/records.ts";
+import { createJobsRecord } from "../../../core/clients/aws/records.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../../local/stack/stack.ts";
 import { readRuns } from "../../../views/sources/table.ts";

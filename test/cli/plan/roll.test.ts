@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
-import { ROTATIONS_PARTITION } from "../../../lambdas/contracts/table.ts";
-import { formatVersionsTag, VERSIONS_TAG } from "../../../lambdas/contracts/versions.ts";
+import { ROTATIONS_PARTITION } from "../../../core/contracts/stored/table.ts";
+import { formatVersionsTag, VERSIONS_TAG } from "../../../core/contracts/versions.ts";
 import { Account, POOL, SERVERS } from "./account.ts";
 
 const NEW = { consul: "2.1.0", vault: "2.1.0", nomad: "2.1.1" };

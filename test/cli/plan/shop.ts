@@ -1,4 +1,4 @@
-import { checkWritten } from "../../../lambdas/contracts/config/file.ts";
+import { checkWritten } from "../../../core/contracts/config/file.ts";
 
 /** A production cluster with a platform. @param edit changes its file, and gets the pools by their names. */
 export function shop(edit = (_file, _pools): unknown => undefined) {

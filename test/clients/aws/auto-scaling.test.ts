@@ -1,8 +1,8 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { describe, expect, it, vi } from "vitest";
-import { createAutoScaling } from "../../../lambdas/clients/aws/auto-scaling.ts";
-import { AWS_CLIENT_OPTIONS } from "../../../lambdas/clients/aws/sdk.ts";
-import { GroupName, InstanceId } from "../../../lambdas/contracts/ids.ts";
+import { createAutoScaling } from "../../../core/clients/aws/auto-scaling.ts";
+import { AWS_CLIENT_OPTIONS } from "../../../core/clients/aws/sdk.ts";
+import { GroupName, InstanceId } from "../../../core/contracts/ids.ts";
 import { instanceId, startFaceWorld, WAYS } from "../../helpers/aws.ts";
 
 const GROUP = GroupName.parse("nomad-clients");

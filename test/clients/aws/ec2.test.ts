@@ -1,10 +1,10 @@
 import { describe, expect, it, vi } from "vitest";
-import { createCompute } from "../../../lambdas/clients/aws/ec2.ts";
+import { createCompute } from "../../../core/clients/aws/ec2.ts";
 import {
   createExpiringSnapshots,
   createFinalSnapshots,
-} from "../../../lambdas/clients/aws/final-snapshots.ts";
-import { InstanceId, NodeId } from "../../../lambdas/contracts/ids.ts";
+} from "../../../core/clients/aws/final-snapshots.ts";
+import { InstanceId, NodeId } from "../../../core/contracts/ids.ts";
 import { createPrivateAddresses } from "../../../lambdas/rotate-tokens/kinds/consul-agent-tokens.ts";
 import { at, instanceId, startFaceWorld, WAYS } from "../../helpers/aws.ts";
 

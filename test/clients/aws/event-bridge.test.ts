@@ -1,9 +1,13 @@
 import { describe, expect, it, vi } from "vitest";
-import { createOutcomes } from "../../../lambdas/clients/aws/event-bridge.ts";
-import { RotationName } from "../../../lambdas/contracts/config/rotation.ts";
-import { GroupName, NodeId } from "../../../lambdas/contracts/ids.ts";
-import { parseMessage } from "../../../lambdas/contracts/messages.ts";
-import { FindingEvent, OutcomeEvent, RotationEvent } from "../../../lambdas/contracts/outcomes.ts";
+import { createOutcomes } from "../../../core/clients/aws/event-bridge.ts";
+import { RotationName } from "../../../core/contracts/config/rotation.ts";
+import { parseMessage } from "../../../core/contracts/events/messages.ts";
+import {
+  FindingEvent,
+  OutcomeEvent,
+  RotationEvent,
+} from "../../../core/contracts/events/outcomes.ts";
+import { GroupName, NodeId } from "../../../core/contracts/ids.ts";
 import {
   createRotationNews,
   createRotationQueue,

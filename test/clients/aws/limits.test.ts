@@ -1,9 +1,9 @@
 import { type DynamoDBDocumentClient, GetCommand } from "@aws-sdk/lib-dynamodb";
 import { describe, expect, it } from "vitest";
-import { createBreaker, createBudget } from "../../../lambdas/clients/aws/records.ts";
-import { GroupName, NomadNodeId } from "../../../lambdas/contracts/ids.ts";
-import { addSeconds } from "../../../lambdas/contracts/time.ts";
-import type { SlotHolder } from "../../../lambdas/engine/ports/index.ts";
+import { createBreaker, createBudget } from "../../../core/clients/aws/records.ts";
+import type { SlotHolder } from "../../../core/cluster/ports/index.ts";
+import { GroupName, NomadNodeId } from "../../../core/contracts/ids.ts";
+import { addSeconds } from "../../../core/contracts/util/time.ts";
 import { VirtualClock } from "../../../local/clock.ts";
 import { instanceId, loseAnswersOfPuts, openTable, TABLES } from "../../helpers/aws.ts";
 

@@ -3,8 +3,8 @@ import { describe, expect, it } from "vitest";
 import {
   createIntroductions,
   createWriteTurns,
-} from "../../../lambdas/clients/aws/parameter-store.ts";
-import type { InstanceId } from "../../../lambdas/contracts/ids.ts";
+} from "../../../core/clients/aws/parameter-store.ts";
+import type { InstanceId } from "../../../core/contracts/ids.ts";
 import {
   createMachineParameters,
   createMirrors,

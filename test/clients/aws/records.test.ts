@@ -1,9 +1,9 @@
 import { PutCommand } from "@aws-sdk/lib-dynamodb";
 import { describe, expect, it } from "vitest";
-import { createControl, createJournal, createNodes } from "../../../lambdas/clients/aws/records.ts";
-import { InstanceId, NodeId } from "../../../lambdas/contracts/ids.ts";
-import { CONTROL_ITEM, JournalItem, nodePartition } from "../../../lambdas/contracts/table.ts";
-import type { JournalEntry } from "../../../lambdas/engine/ports/index.ts";
+import { createControl, createJournal, createNodes } from "../../../core/clients/aws/records.ts";
+import { InstanceId, NodeId } from "../../../core/contracts/ids.ts";
+import { CONTROL_ITEM, JournalItem, nodePartition } from "../../../core/contracts/stored/table.ts";
+import type { JournalEntry } from "../../../core/engine/ports/index.ts";
 import { VirtualClock } from "../../../local/clock.ts";
 import { openJournal, readUnfinished, type TableConnection } from "../../../views/sources/table.ts";
 import {

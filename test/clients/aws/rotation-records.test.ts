@@ -1,9 +1,9 @@
 import { QueryCommand } from "@aws-sdk/lib-dynamodb";
 import { describe, expect, it } from "vitest";
-import { RotationName } from "../../../lambdas/contracts/config/rotation.ts";
-import { TickId } from "../../../lambdas/contracts/ids.ts";
-import { AttemptId, RotationLine } from "../../../lambdas/contracts/rotation-item.ts";
-import { rotationPartition } from "../../../lambdas/contracts/table.ts";
+import { RotationName } from "../../../core/contracts/config/rotation.ts";
+import { TickId } from "../../../core/contracts/ids.ts";
+import { AttemptId, RotationLine } from "../../../core/contracts/stored/rotation-item.ts";
+import { rotationPartition } from "../../../core/contracts/stored/table.ts";
 import {
   createRotationJournal,
   createRotations,

@@ -1,7 +1,7 @@
 import { SendCommandCommand } from "@aws-sdk/client-ssm";
 import { describe, expect, it, vi } from "vitest";
-import { createCommands, readResult } from "../../../lambdas/clients/aws/run-command.ts";
-import { NodeId } from "../../../lambdas/contracts/ids.ts";
+import { createCommands, readResult } from "../../../core/clients/aws/run-command.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
 import { createReloads } from "../../../lambdas/rotate-tokens/clients/consumers.ts";
 import { instanceId, startFaceWorld, WAYS } from "../../helpers/aws.ts";
 

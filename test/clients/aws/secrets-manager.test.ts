@@ -1,6 +1,6 @@
 import { GetSecretValueCommand } from "@aws-sdk/client-secrets-manager";
 import { describe, expect, it, vi } from "vitest";
-import { createSecret, tokenIn } from "../../../lambdas/clients/aws/secrets-manager.ts";
+import { createSecret, tokenIn } from "../../../core/clients/aws/secrets-manager.ts";
 import { createSecretVersions } from "../../../lambdas/rotate-tokens/clients/secrets.ts";
 import { startFaceWorld } from "../../helpers/aws.ts";
 

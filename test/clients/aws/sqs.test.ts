@@ -1,8 +1,8 @@
 import type { BatchResultErrorEntry, SendMessageBatchCommandInput } from "@aws-sdk/client-sqs";
 import { describe, expect, it } from "vitest";
-import { createHints, createTicks } from "../../../lambdas/clients/aws/sqs.ts";
-import { GroupName, TickId } from "../../../lambdas/contracts/ids.ts";
-import { type Hint, parseMessage } from "../../../lambdas/contracts/messages.ts";
+import { createHints, createTicks } from "../../../core/clients/aws/sqs.ts";
+import { type Hint, parseMessage } from "../../../core/contracts/events/messages.ts";
+import { GroupName, TickId } from "../../../core/contracts/ids.ts";
 import { at, instanceId, startFaceWorld, WAYS } from "../../helpers/aws.ts";
 
 it.each(WAYS)(

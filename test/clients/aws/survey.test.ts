@@ -1,9 +1,12 @@
 import { describe, expect, it } from "vitest";
-import { createNodes } from "../../../lambdas/clients/aws/records.ts";
-import { GroupName, InstanceId, NodeId, TickId } from "../../../lambdas/contracts/ids.ts";
-import type { SweepMemory } from "../../../lambdas/contracts/sweep-item.ts";
-import { UNFINISHED_PARTITIONS, unfinishedPartition } from "../../../lambdas/contracts/table.ts";
-import type { Nodes } from "../../../lambdas/engine/ports/index.ts";
+import { createNodes } from "../../../core/clients/aws/records.ts";
+import type { Nodes } from "../../../core/cluster/ports/index.ts";
+import { GroupName, InstanceId, NodeId, TickId } from "../../../core/contracts/ids.ts";
+import type { SweepMemory } from "../../../core/contracts/stored/sweep-item.ts";
+import {
+  UNFINISHED_PARTITIONS,
+  unfinishedPartition,
+} from "../../../core/contracts/stored/table.ts";
 import { createGroupSurvey, createInstanceSurvey } from "../../../lambdas/sweep/clients/aws.ts";
 import {
   createFlowTicks,

@@ -1,7 +1,7 @@
 import { describe, expect, onTestFinished, test } from "vitest";
-import { type ConsulOptions, createConsul } from "../../../lambdas/clients/consul/index.ts";
-import { NodeId } from "../../../lambdas/contracts/ids.ts";
-import type { Consul } from "../../../lambdas/engine/ports/cluster.ts";
+import { type ConsulOptions, createConsul } from "../../../core/clients/consul/index.ts";
+import type { Consul } from "../../../core/cluster/ports/cluster.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
 import {
   type Heard,
   reply,

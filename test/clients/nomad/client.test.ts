@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type { TlsOptions } from "../../../lambdas/clients/http/transport.ts";
-import { createNomad } from "../../../lambdas/clients/nomad/index.ts";
-import type { Nomad } from "../../../lambdas/engine/ports/cluster.ts";
+import type { TlsOptions } from "../../../core/clients/http/transport.ts";
+import { createNomad } from "../../../core/clients/nomad/index.ts";
+import type { Nomad } from "../../../core/cluster/ports/cluster.ts";
 import { NODE_ID, NOMAD_TOKEN, nodeBody, scriptedNomad } from "../../helpers/nomad-recordings.ts";
 import {
   reply,

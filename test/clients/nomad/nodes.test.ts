@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { createNomad } from "../../../lambdas/clients/nomad/index.ts";
-import { InstanceId } from "../../../lambdas/contracts/ids.ts";
+import { createNomad } from "../../../core/clients/nomad/index.ts";
+import { InstanceId } from "../../../core/contracts/ids.ts";
 import { VirtualClock } from "../../../local/clock.ts";
 import { inProcessNomad, modelNomadPort } from "../../../local/in-process.ts";
 import { NomadModel } from "../../../local/nomad/model.ts";

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { JobBody, jobOf } from "../../../lambdas/clients/nomad/task-groups.ts";
+import { JobBody, jobOf } from "../../../core/clients/nomad/task-groups.ts";
 
 function groupWith(task, group = {}, job = {}) {
   const body = JobBody.parse({ ...job, TaskGroups: [{ Name: "g", Tasks: [task], ...group }] });

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
-import { createNomad } from "../../../lambdas/clients/nomad/index.ts";
-import { NomadNodeId } from "../../../lambdas/contracts/ids.ts";
-import type { Nomad } from "../../../lambdas/engine/ports/cluster.ts";
+import { createNomad } from "../../../core/clients/nomad/index.ts";
+import type { Nomad } from "../../../core/cluster/ports/cluster.ts";
+import { NomadNodeId } from "../../../core/contracts/ids.ts";
 import { createNomadSurvey } from "../../../lambdas/sweep/clients/cluster.ts";
 import { VirtualClock } from "../../../local/clock.ts";
 import { answerNomad } from "../../../local/nomad/http.ts";

@@ -1,12 +1,12 @@
 import { expect, onTestFinished, test } from "vitest";
-import { createVault } from "../../../lambdas/clients/vault/index.ts";
-import { appRoleLogin, jwtLogin, type LoginMethod } from "../../../lambdas/clients/vault/login.ts";
+import { createVault } from "../../../core/clients/vault/index.ts";
+import { appRoleLogin, jwtLogin, type LoginMethod } from "../../../core/clients/vault/login.ts";
 import {
   createEngineToken,
   createVaultSession,
   meaningOf,
-} from "../../../lambdas/clients/vault/session.ts";
-import { NodeId } from "../../../lambdas/contracts/ids.ts";
+} from "../../../core/clients/vault/session.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
 import { RealClock } from "../../../local/clock.ts";
 import { reply, type Script, startScriptedServer } from "../../helpers/scripted-server.ts";
 

@@ -1,11 +1,7 @@
 import { describe, expect, test } from "vitest";
-import {
-  type AwsLoginOptions,
-  appRoleLogin,
-  awsLogin,
-} from "../../../lambdas/clients/vault/login.ts";
-import { createEngineToken } from "../../../lambdas/clients/vault/session.ts";
-import { NodeId } from "../../../lambdas/contracts/ids.ts";
+import { type AwsLoginOptions, appRoleLogin, awsLogin } from "../../../core/clients/vault/login.ts";
+import { createEngineToken } from "../../../core/clients/vault/session.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
 import { VirtualClock } from "../../../local/clock.ts";
 import { modelVaultSession } from "../../../local/in-process.ts";
 import { logins, vaultWorld } from "../../contract-suites/vault/model.ts";

@@ -1,8 +1,8 @@
 import { beforeAll, describe, expect, test } from "vitest";
-import { readRaft } from "../../../lambdas/clients/raft.ts";
-import type { ConsulAgents } from "../../../lambdas/contracts/config/rotation.ts";
-import { NodeId } from "../../../lambdas/contracts/ids.ts";
-import type { Consul } from "../../../lambdas/engine/ports/cluster.ts";
+import { readRaft } from "../../../core/clients/raft.ts";
+import type { Consul } from "../../../core/cluster/ports/cluster.ts";
+import type { ConsulAgents } from "../../../core/contracts/config/rotation.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
 import {
   type AgentTokens,
   createAgentTokens,

@@ -1,5 +1,5 @@
-import { createConsul, createExternalNodes } from "../../../lambdas/clients/consul/index.ts";
-import type { Consul, ExternalNodes } from "../../../lambdas/engine/ports/cluster.ts";
+import { createConsul, createExternalNodes } from "../../../core/clients/consul/index.ts";
+import type { Consul, ExternalNodes } from "../../../core/cluster/ports/cluster.ts";
 import { VirtualClock } from "../../../local/clock.ts";
 import { DROVER_TOKEN, type TokenInput } from "../../../local/consul/access.ts";
 import { startConsulAgentFace, startConsulFace } from "../../../local/consul/http.ts";

@@ -1,6 +1,6 @@
 import { afterEach, beforeAll, describe, expect, test } from "vitest";
-import { NodeId } from "../../../lambdas/contracts/ids.ts";
-import type { ExternalRegistration } from "../../../lambdas/engine/ports/cluster.ts";
+import type { ExternalRegistration } from "../../../core/cluster/ports/cluster.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
 import { createConsulSurvey } from "../../../lambdas/sweep/clients/cluster.ts";
 import type { ConsulSurvey } from "../../../lambdas/sweep/ports.ts";
 import {

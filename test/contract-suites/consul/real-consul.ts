@@ -3,7 +3,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { once } from "../../../lambdas/clients/cache.ts";
+import { once } from "../../../core/clients/cache.ts";
 import { documentedPolicy } from "../../../local/hcl.ts";
 import {
   type AgentProcess,

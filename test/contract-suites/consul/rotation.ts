@@ -1,5 +1,5 @@
 import { beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { PortError } from "../../../lambdas/engine/ports/index.ts";
+import { PortError } from "../../../core/engine/ports/index.ts";
 import {
   type AclSession,
   createConsulSession,

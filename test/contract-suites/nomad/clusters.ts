@@ -1,7 +1,7 @@
 import { randomBytes } from "node:crypto";
-import { INSTANCE_ID_ATTRIBUTE, ZONE_ATTRIBUTE } from "../../../lambdas/clients/nomad/nodes.ts";
-import { NomadNodeId } from "../../../lambdas/contracts/ids.ts";
-import type { Nomad } from "../../../lambdas/engine/ports/cluster.ts";
+import { INSTANCE_ID_ATTRIBUTE, ZONE_ATTRIBUTE } from "../../../core/clients/nomad/nodes.ts";
+import type { Nomad } from "../../../core/cluster/ports/cluster.ts";
+import { NomadNodeId } from "../../../core/contracts/ids.ts";
 import { VirtualClock } from "../../../local/clock.ts";
 import { documentedPolicy } from "../../../local/hcl.ts";
 import { DROVER_NOMAD_TOKEN, type TokenInput } from "../../../local/nomad/access.ts";

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, test } from "vitest";
-import { NomadNodeId } from "../../../lambdas/contracts/ids.ts";
+import { NomadNodeId } from "../../../core/contracts/ids.ts";
 import { allocationsOf, type Cluster, operator } from "./clusters.ts";
 import { clientOf, runOn, tidyUp } from "./jobs.ts";
 

@@ -1,6 +1,6 @@
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
-import { ZONE } from "../../../lambdas/disruption/volumes.ts";
+import { ZONE } from "../../../core/disruption/volumes.ts";
 import { ZONE_SEGMENT } from "../../../local/nomad/volumes.ts";
 import { type Cluster, operator } from "./clusters.ts";
 

@@ -1,4 +1,4 @@
-import { createNomad } from "../../../lambdas/clients/nomad/index.ts";
+import { createNomad } from "../../../core/clients/nomad/index.ts";
 import { oneAToken } from "../shared.ts";
 import { allocationsOf, type Cluster, type ContractNode, operator } from "./clusters.ts";
 

@@ -1,10 +1,10 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { openApi } from "../../../lambdas/clients/http/api.ts";
-import { createNodeTransport, type Transport } from "../../../lambdas/clients/http/transport.ts";
-import { createNomad, NOMAD } from "../../../lambdas/clients/nomad/index.ts";
-import { NodeStub, nodePages } from "../../../lambdas/clients/nomad/nodes.ts";
-import { InstanceId, NomadNodeId } from "../../../lambdas/contracts/ids.ts";
-import type { Allocation } from "../../../lambdas/engine/ports/cluster.ts";
+import { openApi } from "../../../core/clients/http/api.ts";
+import { createNodeTransport, type Transport } from "../../../core/clients/http/transport.ts";
+import { createNomad, NOMAD } from "../../../core/clients/nomad/index.ts";
+import { NodeStub, nodePages } from "../../../core/clients/nomad/nodes.ts";
+import type { Allocation } from "../../../core/cluster/ports/cluster.ts";
+import { InstanceId, NomadNodeId } from "../../../core/contracts/ids.ts";
 import { createNomadSurvey } from "../../../lambdas/sweep/clients/cluster.ts";
 import { tailOf } from "../../../views/sources/logs.ts";
 import { allocationsOf, type Cluster, operator } from "./clusters.ts";

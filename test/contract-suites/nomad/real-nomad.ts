@@ -6,8 +6,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
+import { INSTANCE_ID_ATTRIBUTE } from "../../../core/clients/nomad/nodes.ts";
 import { VOLUME_CLAIM_GC } from "../../../infra/machines/volume-claims.ts";
-import { INSTANCE_ID_ATTRIBUTE } from "../../../lambdas/clients/nomad/nodes.ts";
 import { freePorts, watchProcess } from "../../../local/stack/consul-agents.ts";
 import { startFakeImds } from "./imds.ts";
 

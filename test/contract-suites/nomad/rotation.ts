@@ -1,5 +1,5 @@
 import { beforeAll, describe, expect, test } from "vitest";
-import { createNodeTransport, type Transport } from "../../../lambdas/clients/http/transport.ts";
+import { createNodeTransport, type Transport } from "../../../core/clients/http/transport.ts";
 import {
   createVariableMirrors,
   type VariableMirrors,

@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, test } from "vitest";
-import { openApi } from "../../../lambdas/clients/http/api.ts";
-import { createServiceAllocations } from "../../../lambdas/clients/nomad/allocations.ts";
-import { NOMAD } from "../../../lambdas/clients/nomad/index.ts";
-import { createServicesReader } from "../../../lambdas/clients/nomad/services.ts";
+import { openApi } from "../../../core/clients/http/api.ts";
+import { createServiceAllocations } from "../../../core/clients/nomad/allocations.ts";
+import { NOMAD } from "../../../core/clients/nomad/index.ts";
+import { createServicesReader } from "../../../core/clients/nomad/services.ts";
 import { type Cluster, operator } from "./clusters.ts";
 import { clientOf, jobBody, jobsIn, MIGRATING, NO_DEADLINE } from "./jobs.ts";
 

@@ -2,7 +2,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { whyInfeasible } from "../../../lambdas/disruption/placement.ts";
+import { whyInfeasible } from "../../../core/disruption/placement.ts";
 import { allocationsOf, type Cluster, operator } from "./clusters.ts";
 import { claimOf, MOUNTING_TASK, registerVolume, runPlugin } from "./csi.ts";
 import { clientOf, jobsIn } from "./jobs.ts";

@@ -1,8 +1,8 @@
 import { beforeEach, describe, expect, test } from "vitest";
-import { appRoleLogin, jwtLogin } from "../../../lambdas/clients/vault/login.ts";
-import { pingVault } from "../../../lambdas/clients/vault/ping.ts";
-import { createEngineToken } from "../../../lambdas/clients/vault/session.ts";
-import { NodeId } from "../../../lambdas/contracts/ids.ts";
+import { appRoleLogin, jwtLogin } from "../../../core/clients/vault/login.ts";
+import { pingVault } from "../../../core/clients/vault/ping.ts";
+import { createEngineToken } from "../../../core/clients/vault/session.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
 import { vaultBarrierKey } from "../../../lambdas/rotate-tokens/kinds/cluster-keys.ts";
 import { RealClock } from "../../../local/clock.ts";
 import {

@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, test } from "vitest";
-import { NodeId } from "../../../lambdas/contracts/ids.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
 import { searchVault } from "./openbao.ts";
 import { call, logIn, logInAsNode, unwrap, type VaultServer, vaultOf } from "./server.ts";
 

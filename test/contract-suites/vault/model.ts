@@ -1,6 +1,6 @@
-import { createVault } from "../../../lambdas/clients/vault/index.ts";
-import { appRoleLogin } from "../../../lambdas/clients/vault/login.ts";
-import { createVaultSession } from "../../../lambdas/clients/vault/session.ts";
+import { createVault } from "../../../core/clients/vault/index.ts";
+import { appRoleLogin } from "../../../core/clients/vault/login.ts";
+import { createVaultSession } from "../../../core/clients/vault/session.ts";
 import { VirtualClock } from "../../../local/clock.ts";
 import { inProcessVault } from "../../../local/in-process.ts";
 import { startVaultFace } from "../../../local/vault/http.ts";

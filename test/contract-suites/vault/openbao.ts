@@ -4,8 +4,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import * as z from "zod";
-import { createNodeTransport } from "../../../lambdas/clients/http/transport.ts";
-import type { AppRoleCredentials } from "../../../lambdas/clients/vault/login.ts";
+import { createNodeTransport } from "../../../core/clients/http/transport.ts";
+import type { AppRoleCredentials } from "../../../core/clients/vault/login.ts";
 import { RealClock } from "../../../local/clock.ts";
 import { freePorts, watchProcess } from "../../../local/stack/consul-agents.ts";
 import {

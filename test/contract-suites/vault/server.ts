@@ -1,14 +1,14 @@
 import { generateKeyPairSync, sign } from "node:crypto";
 import { expect } from "vitest";
-import { createVault } from "../../../lambdas/clients/vault/index.ts";
+import { createVault } from "../../../core/clients/vault/index.ts";
 import {
   type AppRoleCredentials,
   appRoleLogin,
   type LoginMethod,
-} from "../../../lambdas/clients/vault/login.ts";
-import { createVaultSession } from "../../../lambdas/clients/vault/session.ts";
-import { Rotation } from "../../../lambdas/contracts/config/rotation.ts";
-import type { WrappedSecretId } from "../../../lambdas/engine/ports/cluster.ts";
+} from "../../../core/clients/vault/login.ts";
+import { createVaultSession } from "../../../core/clients/vault/session.ts";
+import type { WrappedSecretId } from "../../../core/cluster/ports/cluster.ts";
+import { Rotation } from "../../../core/contracts/config/rotation.ts";
 import { vaultCertificateKind } from "../../../lambdas/rotate-tokens/kinds/vault-certificate.ts";
 import { vaultSecretIdKind } from "../../../lambdas/rotate-tokens/kinds/vault-secret-id.ts";
 import {

@@ -5,7 +5,7 @@ import { CloudFormation } from "@aws-sdk/client-cloudformation";
 import { CloudWatchLogs } from "@aws-sdk/client-cloudwatch-logs";
 import { expect } from "vitest";
 import { parse, stringify } from "yaml";
-import { listGroups } from "../../../lambdas/clients/aws/auto-scaling.ts";
+import { listGroups } from "../../../core/clients/aws/auto-scaling.ts";
 
 /** Changes the deployed cluster `trial` as its owner would. MiniStack's groups have no instances to drain. */
 export async function expectSafeChanges({ file, drover, completePlatform }) {

@@ -17,7 +17,7 @@ import { dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 import { pathToFileURL } from "node:url";
 import { afterAll, describe, expect, it } from "vitest";
-import { FUNCTION_NAMES } from "../../../lambdas/contracts/functions.ts";
+import { FUNCTION_NAMES } from "../../../core/contracts/functions.ts";
 import { ACCOUNT, harmless, REGION, REPOSITORY } from "../machinery/processes.ts";
 import { copyRepository, npm, OF_NPM, pack, run } from "./tarball.ts";
 import { itCanBeUndone } from "./trial.ts";

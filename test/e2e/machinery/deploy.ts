@@ -1,8 +1,8 @@
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
-import type { ConfigInput } from "../../../lambdas/contracts/config/index.ts";
-import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/functions.ts";
+import type { ConfigInput } from "../../../core/contracts/config/index.ts";
+import { CORE_FUNCTIONS, type FunctionName } from "../../../core/contracts/functions.ts";
 import {
   NODE_ROLE,
   READABLE_PATH,

@@ -8,13 +8,13 @@ import {
   createNodeTransport,
   type HttpRequest,
   type Transport,
-} from "../../../lambdas/clients/http/transport.ts";
+} from "../../../core/clients/http/transport.ts";
 import {
   API_PORTS,
   type ClusterDeployment,
   certificateNames,
   serversName,
-} from "../../../lambdas/contracts/config/cluster.ts";
+} from "../../../core/contracts/config/cluster.ts";
 import { watchProcess } from "../../../local/stack/consul-agents.ts";
 import { issueBy, newAuthority } from "../../../local/vault/pki.ts";
 import { removeAgents } from "../../contract-suites/nomad/real-nomad.ts";

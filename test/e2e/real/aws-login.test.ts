@@ -1,6 +1,6 @@
 // OpenBao has no AWS login, so the first start's contract does not reach these parts there.
 import { expect, it, onTestFinished } from "vitest";
-import { createVaultSession } from "../../../lambdas/clients/vault/session.ts";
+import { createVaultSession } from "../../../core/clients/vault/session.ts";
 import { createVaultServers } from "../../../lambdas/first-start/clients/vault.ts";
 import { apply } from "../../../lambdas/first-start/upkeep.ts";
 import { startRealOpenBao, vaultOperator } from "../../contract-suites/vault/openbao.ts";

@@ -16,20 +16,24 @@ import {
   SQSClient,
 } from "@aws-sdk/client-sqs";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { clientAgents, serverAgents } from "../../../infra/machines/agents.ts";
-import { SnapshotStore } from "../../../lambdas/clients/aws/snapshots.ts";
-import { createNodeTransport } from "../../../lambdas/clients/http/transport.ts";
-import { awsLogin } from "../../../lambdas/clients/vault/login.ts";
+import { SnapshotStore } from "../../../core/clients/aws/snapshots.ts";
+import { createNodeTransport } from "../../../core/clients/http/transport.ts";
+import { awsLogin } from "../../../core/clients/vault/login.ts";
 import {
   API_PORTS,
   Cluster,
   sealKeyAlias,
   serversName,
-} from "../../../lambdas/contracts/config/cluster.ts";
-import { CONFIG_FILE_NAME } from "../../../lambdas/contracts/config/deployed.ts";
-import { Pool } from "../../../lambdas/contracts/config/pools.ts";
-import { ENVIRONMENT, METRICS } from "../../../lambdas/contracts/names.ts";
-import { PRODUCTS, type Product, snapshotBucket } from "../../../lambdas/contracts/snapshots.ts";
+} from "../../../core/contracts/config/cluster.ts";
+import { CONFIG_FILE_NAME } from "../../../core/contracts/config/deployed.ts";
+import { Pool } from "../../../core/contracts/config/pools.ts";
+import { ENVIRONMENT, METRICS } from "../../../core/contracts/names.ts";
+import {
+  PRODUCTS,
+  type Product,
+  snapshotBucket,
+} from "../../../core/contracts/stored/snapshots.ts";
+import { clientAgents, serverAgents } from "../../../infra/machines/agents.ts";
 import { freePorts } from "../../../local/stack/consul-agents.ts";
 import { ask, dyingAfterEachChange } from "../../contract-suites/first-start.ts";
 import { FirstStart, type NewServers, SECRETS } from "../../helpers/first-start.ts";

@@ -1,8 +1,8 @@
 // Rotates a CA on real PKI engines, with the policy of infra/policies. Only Drover's time is virtual.
 import { X509Certificate } from "node:crypto";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { appRoleLogin } from "../../../lambdas/clients/vault/login.ts";
-import { createVaultSession } from "../../../lambdas/clients/vault/session.ts";
+import { appRoleLogin } from "../../../core/clients/vault/login.ts";
+import { createVaultSession } from "../../../core/clients/vault/session.ts";
 import { createKinds } from "../../../lambdas/rotate-tokens/connect.ts";
 import { RealClock, VirtualClock } from "../../../local/clock.ts";
 import { setUpRotationOverHttp } from "../../../local/vault/set-up.ts";

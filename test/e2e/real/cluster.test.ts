@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { METRICS } from "../../../lambdas/contracts/names.ts";
+import { METRICS } from "../../../core/contracts/names.ts";
 import { readServerVersions } from "../../../lambdas/run-runbook/clients/versions.ts";
 import { ask, firstStartContract } from "../../contract-suites/first-start.ts";
 import { SECRETS } from "../../helpers/first-start.ts";

@@ -40,7 +40,7 @@ import {
 import { PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
 import { afterAll, afterEach, describe, expect, it, vi } from "vitest";
 import { ask } from "../../../cli/input.ts";
-import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
+import { readConfigFile } from "../../../core/contracts/config/file.ts";
 import { startAwsFace } from "../../../local/aws/http.ts";
 import { RealClock } from "../../../local/clock.ts";
 import { ModelCluster } from "../../../local/cluster.ts";

@@ -2,7 +2,7 @@ import { spawn } from "node:child_process";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { afterAll, expect, it, vi } from "vitest";
-import type { ServiceRow } from "../../../lambdas/contracts/services.ts";
+import type { ServiceRow } from "../../../core/contracts/stored/services.ts";
 import { operator } from "../../contract-suites/nomad/clusters.ts";
 import { jobBody } from "../../contract-suites/nomad/jobs.ts";
 import { runCli } from "../../helpers/cli.ts";

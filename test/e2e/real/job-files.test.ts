@@ -3,8 +3,8 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parse } from "@cdktf/hcl2json";
 import { expect, test } from "vitest";
-import { withTemporaryFile } from "../../../lambdas/clients/aws/snapshots.ts";
-import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
+import { withTemporaryFile } from "../../../core/clients/aws/snapshots.ts";
+import { readConfigFile } from "../../../core/contracts/config/file.ts";
 import { REPOSITORY } from "../machinery/processes.ts";
 import { program } from "../machinery/programs.ts";
 

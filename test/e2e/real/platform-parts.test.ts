@@ -8,12 +8,8 @@ import { gzipSync } from "node:zlib";
 import { CloudWatchLogs } from "@aws-sdk/client-cloudwatch-logs";
 import { S3 } from "@aws-sdk/client-s3";
 import { afterAll, beforeAll, expect, it, vi } from "vitest";
+import { issuerBucketName, issuerOf, Site } from "../../../core/contracts/config/platform-parts.ts";
 import { siteAgents } from "../../../infra/machines/agents.ts";
-import {
-  issuerBucketName,
-  issuerOf,
-  Site,
-} from "../../../lambdas/contracts/config/platform-parts.ts";
 import { createKeyPublisher } from "../../../lambdas/submit-jobs/clients/signing-keys.ts";
 import { freePorts } from "../../../local/stack/consul-agents.ts";
 import { drover } from "../../cli/in-process.ts";

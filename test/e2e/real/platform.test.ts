@@ -5,7 +5,7 @@ import { basename, dirname } from "node:path";
 import { text } from "node:stream/consumers";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { parse } from "yaml";
-import { Platform } from "../../../lambdas/contracts/config/platform.ts";
+import { Platform } from "../../../core/contracts/config/platform.ts";
 import { observe } from "../../../lambdas/runtime/handler.ts";
 import { composeSubmitter } from "../../../lambdas/submit-jobs/index.ts";
 import { reconcileJobs } from "../../../lambdas/submit-jobs/reconcile.ts";

@@ -1,7 +1,7 @@
 // An operator revokes a rotated token at its real server. Only Drover's time is virtual.
 import { expect, it, onTestFinished } from "vitest";
-import { appRoleLogin } from "../../../lambdas/clients/vault/login.ts";
-import { createVaultSession } from "../../../lambdas/clients/vault/session.ts";
+import { appRoleLogin } from "../../../core/clients/vault/login.ts";
+import { createVaultSession } from "../../../core/clients/vault/session.ts";
 import {
   createConsulSession,
   createNomadSession,

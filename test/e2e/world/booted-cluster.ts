@@ -5,17 +5,17 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseEnv } from "node:util";
 import { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
-import { clientAgents, serverAgents } from "../../../infra/machines/agents.ts";
-import { createClusterKeys } from "../../../lambdas/clients/aws/cluster-keys.ts";
-import { createConsul } from "../../../lambdas/clients/consul/index.ts";
-import { createNodeTransport } from "../../../lambdas/clients/http/transport.ts";
-import { createNomad } from "../../../lambdas/clients/nomad/index.ts";
-import { API_PORTS, groupName, serversName } from "../../../lambdas/contracts/config/cluster.ts";
-import type { InstanceId } from "../../../lambdas/contracts/ids.ts";
+import { createClusterKeys } from "../../../core/clients/aws/cluster-keys.ts";
+import { createConsul } from "../../../core/clients/consul/index.ts";
+import { createNodeTransport } from "../../../core/clients/http/transport.ts";
+import { createNomad } from "../../../core/clients/nomad/index.ts";
+import { API_PORTS, groupName, serversName } from "../../../core/contracts/config/cluster.ts";
+import type { InstanceId } from "../../../core/contracts/ids.ts";
 import {
   type IntroductionParameter,
   MACHINES_POLICY,
-} from "../../../lambdas/contracts/introduction.ts";
+} from "../../../core/contracts/stored/introduction.ts";
+import { clientAgents, serverAgents } from "../../../infra/machines/agents.ts";
 import { inProcessClients } from "../../../local/aws/clients.ts";
 import type { AwsModel } from "../../../local/aws/model.ts";
 import { watchProcess } from "../../../local/stack/consul-agents.ts";

@@ -1,6 +1,6 @@
 import { parse } from "yaml";
-import { dayName } from "../../../lambdas/contracts/config/groups.ts";
-import { parseWritten } from "../../../lambdas/contracts/config/index.ts";
+import { dayName } from "../../../core/contracts/config/groups.ts";
+import { parseWritten } from "../../../core/contracts/config/index.ts";
 import { runCli } from "../../helpers/cli.ts";
 import type { PoolInput } from "./pools.ts";
 

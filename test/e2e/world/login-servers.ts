@@ -7,7 +7,7 @@ import { createServer } from "node:https";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { createNodeTransport } from "../../../lambdas/clients/http/transport.ts";
+import { createNodeTransport } from "../../../core/clients/http/transport.ts";
 import { NewModels } from "../../../local/new-servers.ts";
 import { freePorts, watchProcess } from "../../../local/stack/consul-agents.ts";
 import { issueBy, newAuthority } from "../../../local/vault/pki.ts";

@@ -3,18 +3,18 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { DynamoDBDocument } from "@aws-sdk/lib-dynamodb";
-import { CAPACITY_ITEM, CapacityItem } from "../../../lambdas/contracts/capacity.ts";
-import { NodeId, type RunId } from "../../../lambdas/contracts/ids.ts";
-import { RUNBOOK_SOURCE } from "../../../lambdas/contracts/names.ts";
-import { RunItem } from "../../../lambdas/contracts/run-item.ts";
-import { runIdOf } from "../../../lambdas/contracts/runbooks.ts";
+import { runIdOf } from "../../../core/contracts/events/runbooks.ts";
+import { NodeId, type RunId } from "../../../core/contracts/ids.ts";
+import { RUNBOOK_SOURCE } from "../../../core/contracts/names.ts";
+import { CAPACITY_ITEM, CapacityItem } from "../../../core/contracts/stored/capacity.ts";
+import { RunItem } from "../../../core/contracts/stored/run-item.ts";
 import {
   CODES,
   nodePartition,
   RUNS_PARTITION,
   runPartition,
   TABLE,
-} from "../../../lambdas/contracts/table.ts";
+} from "../../../core/contracts/stored/table.ts";
 import { documentedPolicy } from "../../../local/hcl.ts";
 import { LocalConfig, type LocalConfigInput } from "../../../local/stack/config.ts";
 import type { FlowQueues } from "../../../local/stack/queues.ts";

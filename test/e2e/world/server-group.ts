@@ -1,11 +1,11 @@
+import { createNodeTransport } from "../../../core/clients/http/transport.ts";
+import { Cluster, serversName } from "../../../core/contracts/config/cluster.ts";
+import { caParameter } from "../../../core/contracts/stored/certificates.ts";
+import { clusterSecrets } from "../../../core/contracts/stored/first-start.ts";
+import { NodeItem } from "../../../core/contracts/stored/node-item.ts";
+import { PRODUCTS, type Product } from "../../../core/contracts/stored/snapshots.ts";
+import { JournalItem } from "../../../core/contracts/stored/table.ts";
 import { serverAgents } from "../../../infra/machines/agents.ts";
-import { createNodeTransport } from "../../../lambdas/clients/http/transport.ts";
-import { caParameter } from "../../../lambdas/contracts/certificates.ts";
-import { Cluster, serversName } from "../../../lambdas/contracts/config/cluster.ts";
-import { clusterSecrets } from "../../../lambdas/contracts/first-start.ts";
-import { NodeItem } from "../../../lambdas/contracts/node-item.ts";
-import { PRODUCTS, type Product } from "../../../lambdas/contracts/snapshots.ts";
-import { JournalItem } from "../../../lambdas/contracts/table.ts";
 import { lookAtCluster } from "../../../lambdas/first-start/flow.ts";
 import { composeStarter } from "../../../lambdas/first-start/index.ts";
 import { DEPLOYED, type Surroundings } from "../../../lambdas/runtime/compose.ts";

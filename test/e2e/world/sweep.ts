@@ -1,6 +1,6 @@
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { vi } from "vitest";
-import { createDocumentClient } from "../../../lambdas/clients/aws/dynamodb.ts";
+import { createDocumentClient } from "../../../core/clients/aws/dynamodb.ts";
 import { createSweepRuns } from "../../../lambdas/sweep/clients/table.ts";
 import { plusSeconds, RealClock } from "../../../local/clock.ts";
 import { readSettings } from "../settings.ts";

@@ -20,18 +20,18 @@ import {
 } from "@aws-sdk/client-ssm";
 import { expect } from "vitest";
 import * as z from "zod";
-import { NoAnswer } from "../../../lambdas/clients/http/transport.ts";
-import type { CoreFunction } from "../../../lambdas/contracts/functions.ts";
-import { InstanceId, NodeId } from "../../../lambdas/contracts/ids.ts";
+import { NoAnswer } from "../../../core/clients/http/transport.ts";
+import type { CoreFunction } from "../../../core/contracts/functions.ts";
+import { InstanceId, NodeId } from "../../../core/contracts/ids.ts";
 import {
   INSTANCE_TAG_KEY,
   IntroductionParameter,
   IntroductionReport,
   instanceArn,
   introductionNames,
-} from "../../../lambdas/contracts/introduction.ts";
-import { RotationItem } from "../../../lambdas/contracts/rotation-item.ts";
-import { TIMINGS } from "../../../lambdas/contracts/time.ts";
+} from "../../../core/contracts/stored/introduction.ts";
+import { RotationItem } from "../../../core/contracts/stored/rotation-item.ts";
+import { TIMINGS } from "../../../core/contracts/util/time.ts";
 import type { MachineParameters } from "../../../local/machines/world.ts";
 import { consulOperator } from "../../contract-suites/consul/cluster.ts";
 import { searchVault } from "../../contract-suites/vault/openbao.ts";

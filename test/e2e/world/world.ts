@@ -21,8 +21,8 @@ import {
   PutEventsCommand,
   TestEventPatternCommand,
 } from "@aws-sdk/client-eventbridge";
-import { createNodeTransport } from "../../../lambdas/clients/http/transport.ts";
-import { replayEntry } from "../../../lambdas/contracts/replay.ts";
+import { createNodeTransport } from "../../../core/clients/http/transport.ts";
+import { replayEntry } from "../../../core/contracts/events/replay.ts";
 import type { HookInput } from "../../../local/aws/auto-scaling/group.ts";
 import { DEFAULT_BUS } from "../../../local/aws/event-bridge.ts";
 import { startAwsFace } from "../../../local/aws/http.ts";

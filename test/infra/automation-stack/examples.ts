@@ -1,5 +1,5 @@
 import { join } from "node:path";
-import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
+import { readConfigFile } from "../../../core/contracts/config/file.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
 import * as sample from "./sample-stack.ts";
 import { type Statement, synthesize } from "./sample-stack.ts";

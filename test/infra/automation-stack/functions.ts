@@ -6,6 +6,10 @@ import { PolicyStatement, Role, ServicePrincipal } from "aws-cdk-lib/aws-iam";
 import { AwsSolutionsChecks } from "cdk-nag";
 import fc from "fast-check";
 import { describe, expect, expectTypeOf, it, vi } from "vitest";
+import { Group } from "../../../core/contracts/config/groups.ts";
+import { CORE_FUNCTIONS, FUNCTIONS, type FunctionName } from "../../../core/contracts/functions.ts";
+import { ENVIRONMENT, FLOW_NAMES, isServerFlow, METRICS } from "../../../core/contracts/names.ts";
+import { TIMINGS } from "../../../core/contracts/util/time.ts";
 import {
   ALARM_NAMES,
   type AlarmChoice,
@@ -13,19 +17,6 @@ import {
   alarmsOf,
 } from "../../../infra/constructs/alarms.ts";
 import type { EventDrivenFunctionProps } from "../../../infra/constructs/event-driven-function.ts";
-import { Group } from "../../../lambdas/contracts/config/groups.ts";
-import {
-  CORE_FUNCTIONS,
-  FUNCTIONS,
-  type FunctionName,
-} from "../../../lambdas/contracts/functions.ts";
-import {
-  ENVIRONMENT,
-  FLOW_NAMES,
-  isServerFlow,
-  METRICS,
-} from "../../../lambdas/contracts/names.ts";
-import { TIMINGS } from "../../../lambdas/contracts/time.ts";
 import { readEnvironment } from "../../../lambdas/runtime/compose.ts";
 import { observe } from "../../../lambdas/runtime/handler.ts";
 import { drover } from "../../cli/in-process.ts";

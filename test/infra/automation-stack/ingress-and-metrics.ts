@@ -1,6 +1,6 @@
 import { Match, Template } from "aws-cdk-lib/assertions";
 import { describe, expect, it } from "vitest";
-import { parseConfig } from "../../../lambdas/contracts/config/index.ts";
+import { parseConfig } from "../../../core/contracts/config/index.ts";
 import { allowedWith, config, synthesize } from "./sample-stack.ts";
 
 const ingress = {

@@ -1,8 +1,8 @@
 import { expect, it } from "vitest";
 import { parse } from "yaml";
 import { describe } from "../../../cli/init-file.ts";
+import { parseWritten } from "../../../core/contracts/config/index.ts";
 import { archivesOf } from "../../../infra/machines/software.ts";
-import { parseWritten } from "../../../lambdas/contracts/config/index.ts";
 import { EXAMPLES, withResources } from "./examples.ts";
 import { synthesize } from "./sample-stack.ts";
 

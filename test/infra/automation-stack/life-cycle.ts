@@ -1,5 +1,5 @@
 import { expect, it, vi } from "vitest";
-import { Platform } from "../../../lambdas/contracts/config/platform.ts";
+import { Platform } from "../../../core/contracts/config/platform.ts";
 import { queueHandler } from "../../../lambdas/runtime/handler.ts";
 import { EXAMPLES } from "./examples.ts";
 import { synthesize } from "./sample-stack.ts";

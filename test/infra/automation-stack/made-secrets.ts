@@ -1,8 +1,8 @@
 import type { Template } from "aws-cdk-lib/assertions";
 import { describe, expect, it } from "vitest";
-import type { Config } from "../../../lambdas/contracts/config/index.ts";
-import { Rotate } from "../../../lambdas/contracts/config/rotation.ts";
-import { CORE_FUNCTIONS } from "../../../lambdas/contracts/functions.ts";
+import type { Config } from "../../../core/contracts/config/index.ts";
+import { Rotate } from "../../../core/contracts/config/rotation.ts";
+import { CORE_FUNCTIONS } from "../../../core/contracts/functions.ts";
 import { sampleConfig } from "../../helpers/samples.ts";
 import {
   allowedOn,

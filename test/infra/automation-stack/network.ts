@@ -1,6 +1,6 @@
 import { IpAddresses } from "aws-cdk-lib/aws-ec2";
 import { expect, it } from "vitest";
-import { parseConfig } from "../../../lambdas/contracts/config/index.ts";
+import { parseConfig } from "../../../core/contracts/config/index.ts";
 import { EXAMPLES } from "./examples.ts";
 import { synthesize } from "./sample-stack.ts";
 

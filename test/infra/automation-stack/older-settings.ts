@@ -1,9 +1,9 @@
 import { Match } from "aws-cdk-lib/assertions";
 import { expect, it } from "vitest";
 import { parse } from "yaml";
+import { readConfigFile } from "../../../core/contracts/config/file.ts";
+import { parseConfig } from "../../../core/contracts/config/index.ts";
 import { missingSettings } from "../../../infra/missing-settings.ts";
-import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
-import { parseConfig } from "../../../lambdas/contracts/config/index.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
 import { allowed, config, synthesizeQuiet } from "./sample-stack.ts";
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { failedBuildsRule } from "../../../lambdas/contracts/names.ts";
+import { failedBuildsRule } from "../../../core/contracts/names.ts";
 import { matches as matchesPattern } from "../../../local/aws/event-bridge.ts";
 import { decide } from "../../security/iam.ts";
 import { EXAMPLES, ISOLATED, rolesOf } from "./examples.ts";

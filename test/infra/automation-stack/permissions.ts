@@ -2,10 +2,10 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Match, type Template } from "aws-cdk-lib/assertions";
 import { describe, expect, it } from "vitest";
+import { CORE_FUNCTIONS, type FunctionName } from "../../../core/contracts/functions.ts";
+import { InstanceId } from "../../../core/contracts/ids.ts";
+import { introductionNames } from "../../../core/contracts/stored/introduction.ts";
 import { functionFolder } from "../../../infra/bundle.ts";
-import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/functions.ts";
-import { InstanceId } from "../../../lambdas/contracts/ids.ts";
-import { introductionNames } from "../../../lambdas/contracts/introduction.ts";
 import {
   actionsOf,
   allowed,

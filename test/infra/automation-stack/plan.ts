@@ -5,8 +5,8 @@ import { isEmpty, readAssembledConfig, readStacks } from "../../../cli/deploy/as
 import { stepsOf } from "../../../cli/deploy/order.ts";
 import { makePlan } from "../../../cli/plan/plan.ts";
 import { isRetained, STATEFUL } from "../../../cli/plan/resources.ts";
+import { checkWritten } from "../../../core/contracts/config/file.ts";
 import { buildApp } from "../../../infra/build-app.ts";
-import { checkWritten } from "../../../lambdas/contracts/config/file.ts";
 import { RENAME, release, set, shop, sizes } from "../../cli/plan/shop.ts";
 import { lightApp, standInCode } from "../../helpers/cdk.ts";
 

@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
-import { parseWritten } from "../../../lambdas/contracts/config/index.ts";
-import { issuerOf } from "../../../lambdas/contracts/config/platform-parts.ts";
-import { InstanceId } from "../../../lambdas/contracts/ids.ts";
-import { instanceArn } from "../../../lambdas/contracts/introduction.ts";
+import { parseWritten } from "../../../core/contracts/config/index.ts";
+import { issuerOf } from "../../../core/contracts/config/platform-parts.ts";
+import { InstanceId } from "../../../core/contracts/ids.ts";
+import { instanceArn } from "../../../core/contracts/stored/introduction.ts";
 import {
   isAllowed,
   isTrusted,

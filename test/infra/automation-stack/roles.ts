@@ -1,7 +1,7 @@
 import { allowedContextKeysForRequest } from "@cloud-copilot/iam-simulate";
 import { describe, expect, it } from "vitest";
-import { endpointsOf } from "../../../lambdas/contracts/config/index.ts";
-import { clusterSecrets } from "../../../lambdas/contracts/first-start.ts";
+import { endpointsOf } from "../../../core/contracts/config/index.ts";
+import { clusterSecrets } from "../../../core/contracts/stored/first-start.ts";
 import { decide } from "../../security/iam.ts";
 import { EXAMPLES, ISOLATED, rolesOf, titleOf } from "./examples.ts";
 import { actionsOf, resourcesOf, type Statement } from "./sample-stack.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { functionsOf } from "../../../lambdas/contracts/config/index.ts";
+import { functionsOf } from "../../../core/contracts/config/index.ts";
 import {
   actionsOf,
   allowed,

@@ -2,10 +2,10 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { App } from "aws-cdk-lib";
 import { Template } from "aws-cdk-lib/assertions";
+import type { Config } from "../../../core/contracts/config/index.ts";
+import { Rotate } from "../../../core/contracts/config/rotation.ts";
+import type { FunctionName } from "../../../core/contracts/functions.ts";
 import { buildApp } from "../../../infra/build-app.ts";
-import type { Config } from "../../../lambdas/contracts/config/index.ts";
-import { Rotate } from "../../../lambdas/contracts/config/rotation.ts";
-import type { FunctionName } from "../../../lambdas/contracts/functions.ts";
 import { lightApp, standInCode } from "../../helpers/cdk.ts";
 import { REPOSITORY, sampleConfig } from "../../helpers/samples.ts";
 

@@ -1,14 +1,14 @@
 import { describe, expect, it } from "vitest";
-import { EVENTS, type EventKind } from "../../../lambdas/contracts/events.ts";
-import { CORE_FUNCTIONS, type FunctionName } from "../../../lambdas/contracts/functions.ts";
-import { parseMessage } from "../../../lambdas/contracts/messages.ts";
+import { EVENTS, type EventKind } from "../../../core/contracts/events/events.ts";
+import { parseMessage } from "../../../core/contracts/events/messages.ts";
 import {
   queueRules,
   replayEntry,
   UNKNOWN_REPLAYS_GO_TO,
-} from "../../../lambdas/contracts/replay.ts";
-import { readAsked } from "../../../lambdas/contracts/runbooks.ts";
-import { TABLE } from "../../../lambdas/contracts/table.ts";
+} from "../../../core/contracts/events/replay.ts";
+import { readAsked } from "../../../core/contracts/events/runbooks.ts";
+import { CORE_FUNCTIONS, type FunctionName } from "../../../core/contracts/functions.ts";
+import { TABLE } from "../../../core/contracts/stored/table.ts";
 import { checkPattern, matches } from "../../../local/aws/event-bridge.ts";
 import { FIXTURE_EVENTS, fixtureNames, sampleEvent, TABLE_SAMPLES } from "../../helpers/samples.ts";
 import { arnOf, config, idOf, logicalId, synthesizeQuiet, template } from "./sample-stack.ts";

@@ -14,11 +14,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { onTestFinished, vi } from "vitest";
-import { NodeId } from "../../../lambdas/contracts/ids.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
 import {
   type IntroductionParameter,
   IntroductionReport,
-} from "../../../lambdas/contracts/introduction.ts";
+} from "../../../core/contracts/stored/introduction.ts";
 import { NODE_ROLE } from "../../../local/vault/set-up.ts";
 import { startModelVault } from "../../contract-suites/vault/model.ts";
 import { type VaultServer, vaultOf } from "../../contract-suites/vault/server.ts";

@@ -5,7 +5,7 @@ import { getCACertificates, setDefaultCACertificates } from "node:tls";
 import { AutoScaling } from "@aws-sdk/client-auto-scaling";
 import { EC2 } from "@aws-sdk/client-ec2";
 import { expect, vi } from "vitest";
-import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
+import { readConfigFile } from "../../../core/contracts/config/file.ts";
 import { runOn } from "../hosts/hosts.ts";
 import { operatorVariables } from "../operator.ts";
 import { CONFIG_FILE } from "../settings.ts";

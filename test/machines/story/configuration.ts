@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
-import { versionsOf } from "../../../lambdas/contracts/versions.ts";
+import { readConfigFile } from "../../../core/contracts/config/file.ts";
+import { versionsOf } from "../../../core/contracts/versions.ts";
 import { assetFiles, userDataOf } from "../aws/assembly.ts";
 import { addedFiles, checksumsFor, differencesFor, isOlder } from "../differences.ts";
 import { CONFIG_FILE } from "../settings.ts";

@@ -1,7 +1,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "vitest";
 import { takeSnapshot } from "../../../cli/deploy/upgrade.ts";
-import { readConfigFile } from "../../../lambdas/contracts/config/file.ts";
+import { readConfigFile } from "../../../core/contracts/config/file.ts";
 import { versionsUnderTest } from "../differences.ts";
 import { CONFIG_FILE, HUB } from "../settings.ts";
 import { api, inService, members, run, until, untilPrinted } from "./cluster.ts";

@@ -1,0 +1,283 @@
+import {
+  type AutoScalingClient,
+  type AutoScalingGroup,
+  CancelInstanceRefreshCommand,
+  CompleteLifecycleActionCommand,
+  DescribeAutoScalingInstancesCommand,
+  DescribeInstanceRefreshesCommand,
+  DescribeLifecycleHooksCommand,
+  type InstanceRefresh,
+  type InstanceRefreshStatus,
+  paginateDescribeAutoScalingGroups,
+  RecordLifecycleActionHeartbeatCommand,
+  type LifecycleHook as SdkHook,
+  SetInstanceHealthCommand,
+  TerminateInstanceInAutoScalingGroupCommand,
+} from "@aws-sdk/client-auto-scaling";
+import type {
+  AutoScaling,
+  GroupInstance,
+  LifecycleAction,
+  LifecycleHook,
+  ScalingGroup,
+} from "../../cluster/ports/aws.ts";
+import { GroupName, InstanceId } from "../../contracts/ids.ts";
+import { readVersionsTag } from "../../contracts/versions.ts";
+import { type Clock, PortError } from "../../engine/ports/index.ts";
+import { inBatches, Remembered, type WhenToSend } from "../cache.ts";
+import { chunksOf, isValidationError, NO_SUCH_GROUP, sdkCall, sdkCallOr } from "./sdk.ts";
+
+const SYSTEM = "auto-scaling";
+/** The most ids that DescribeAutoScalingInstances takes. */
+const INSTANCES_A_CALL = 50;
+/** The most names that DescribeAutoScalingGroups takes. */
+const GROUPS_A_CALL = 50;
+const HOOKS_REMEMBERED_SECONDS = 60;
+/** Many passes ask about the same groups, and the account has few calls a second. */
+const GROUPS_REMEMBERED_SECONDS = 15;
+
+const NO_ACTIVE_ACTION = /No active Lifecycle Action found/i;
+/** `Instance Id not found - No managed instance found for instance ID i-…`, or what its group says. */
+const NOT_IN_A_GROUP = /Instance Id not found|is not part of Auto Scaling group/i;
+
+/** Auto Scaling. Questions about instances and groups are sent in batches; hooks and groups are cached. */
+export function createAutoScaling(
+  client: AutoScalingClient,
+  clock: Clock,
+  whenToSend?: WhenToSend,
+): AutoScaling {
+  const readGroup = inBatches(
+    GROUPS_A_CALL,
+    (names: readonly string[]) => describeGroups(client, names),
+    whenToSend,
+  );
+  const groups = new Remembered(clock, GROUPS_REMEMBERED_SECONDS, readGroup);
+  const refreshes = new Remembered(
+    clock,
+    GROUPS_REMEMBERED_SECONDS,
+    async (group) => (await runningRefresh(client, group)) !== undefined,
+  );
+  const hooks = new Remembered(clock, HOOKS_REMEMBERED_SECONDS, (group) =>
+    describeHooks(client, group),
+  );
+  return {
+    instance: inBatches(
+      INSTANCES_A_CALL,
+      (ids: readonly InstanceId[]) => describeInstances(client, ids),
+      whenToSend,
+    ),
+    group: (name, age) => (age ? groups.refresh(name) : groups.get(name)),
+    isRefreshing: (name) => refreshes.get(name),
+    async cancelRefresh(AutoScalingGroupName, launchedAt) {
+      const refresh = await runningRefresh(client, AutoScalingGroupName);
+      const begunAt = refresh?.StartTime;
+      if (!begunAt || begunAt > launchedAt || refresh.Status === "RollbackInProgress")
+        return "none";
+      return doneOr("none", isNotRefreshing, "autoscaling:CancelInstanceRefresh", () =>
+        client.send(new CancelInstanceRefreshCommand({ AutoScalingGroupName })),
+      );
+    },
+    hooks: (group) => hooks.get(group),
+    heartbeat: (action) =>
+      doneOr("no-active-action", isOver, "autoscaling:RecordLifecycleActionHeartbeat", () =>
+        client.send(new RecordLifecycleActionHeartbeatCommand(referenceOf(action))),
+      ),
+    complete: (action, LifecycleActionResult) =>
+      doneOr("no-active-action", isOver, "autoscaling:CompleteLifecycleAction", () => {
+        const input = { ...referenceOf(action), LifecycleActionResult };
+        return client.send(new CompleteLifecycleActionCommand(input));
+      }),
+    setUnhealthy: (InstanceId, { respectGracePeriod: ShouldRespectGracePeriod }) =>
+      doneOr(undefined, isInNoGroup, "autoscaling:SetInstanceHealth", () => {
+        const input = { InstanceId, HealthStatus: "Unhealthy", ShouldRespectGracePeriod };
+        return client.send(new SetInstanceHealthCommand(input));
+      }),
+    setHealthy: (InstanceId) =>
+      doneOr(undefined, isInNoGroup, "autoscaling:SetInstanceHealth", () =>
+        client.send(new SetInstanceHealthCommand({ InstanceId, HealthStatus: "Healthy" })),
+      ),
+    terminate: (InstanceId, options) =>
+      doneOr(undefined, isInNoGroup, "autoscaling:TerminateInstanceInAutoScalingGroup", () => {
+        const input = { InstanceId, ShouldDecrementDesiredCapacity: options?.decrement ?? false };
+        const command = new TerminateInstanceInAutoScalingGroupCommand(input);
+        if (options?.decrement) sendOnlyOnce(command);
+        return client.send(command);
+      }),
+  };
+}
+
+/**
+ * The call has no idempotency token, so a retry after a timeout could lower the desired capacity twice. The SDK's
+ * retries get the first attempt's result instead.
+ */
+function sendOnlyOnce({ middlewareStack }: TerminateInstanceInAutoScalingGroupCommand): void {
+  middlewareStack.add(
+    (next) => {
+      let sent: ReturnType<typeof next> | undefined;
+      return (request) => (sent ??= next(request));
+    },
+    { step: "finalizeRequest", priority: "low" },
+  );
+}
+
+function doneOr<Answer>(
+  answer: Answer,
+  isAnswer: (error: unknown) => boolean,
+  action: string,
+  call: () => Promise<unknown>,
+): Promise<"done" | Answer> {
+  return sdkCallOr(SYSTEM, action, isAnswer, answer, async () => {
+    await call();
+    return "done" as const;
+  });
+}
+
+/** Nothing waits at the hook any more, or its group no longer exists. */
+function isOver(error: unknown): boolean {
+  return isValidationError(error, NO_ACTIVE_ACTION) || hasNoGroup(error);
+}
+
+function hasNoGroup(error: unknown): boolean {
+  return isValidationError(error, NO_SUCH_GROUP);
+}
+
+function isInNoGroup(error: unknown): boolean {
+  return isValidationError(error, NOT_IN_A_GROUP);
+}
+
+function isNotRefreshing(error: unknown): boolean {
+  const { name } = error as Error;
+  return /^ActiveInstanceRefreshNotFound(Fault)?$/.test(name) || hasNoGroup(error);
+}
+
+function referenceOf({ group, hook, token, instanceId }: LifecycleAction) {
+  return {
+    AutoScalingGroupName: group,
+    LifecycleHookName: hook,
+    LifecycleActionToken: token,
+    InstanceId: instanceId,
+  };
+}
+
+async function describeInstances(client: AutoScalingClient, ids: readonly InstanceId[]) {
+  const InstanceIds = [...new Set(ids)];
+  const answer = await sdkCall(SYSTEM, "autoscaling:DescribeAutoScalingInstances", () =>
+    client.send(new DescribeAutoScalingInstancesCommand({ InstanceIds })),
+  );
+  const found = new Map(answer.AutoScalingInstances?.map((each) => [each.InstanceId, each]));
+  return ids.map((instanceId): GroupInstance | undefined => {
+    const each = found.get(instanceId);
+    if (!each?.AutoScalingGroupName || !each.LifecycleState) return undefined;
+    const group = GroupName.parse(each.AutoScalingGroupName);
+    return { instanceId, group, lifecycleState: each.LifecycleState };
+  });
+}
+
+/** The hooks of a group; none when it is gone. @throws {PortError} of system `auto-scaling`. */
+export function describeHooks(client: AutoScalingClient, group: string): Promise<LifecycleHook[]> {
+  return sdkCallOr(SYSTEM, "autoscaling:DescribeLifecycleHooks", hasNoGroup, [], async () => {
+    const input = { AutoScalingGroupName: group };
+    const { LifecycleHooks = [] } = await client.send(new DescribeLifecycleHooksCommand(input));
+    return LifecycleHooks.map(readHook);
+  });
+}
+
+const TRANSITIONS: Record<string, LifecycleHook["transition"]> = {
+  "autoscaling:EC2_INSTANCE_LAUNCHING": "launching",
+  "autoscaling:EC2_INSTANCE_TERMINATING": "terminating",
+};
+
+const DEFAULT_HEARTBEAT_TIMEOUT_SECONDS = 3_600;
+const LONGEST_WAIT_SECONDS = 48 * 3_600;
+
+/** A hook as the SDK returns it. @throws {PortError} `invalid` for an unknown transition. */
+function readHook(hook: SdkHook): LifecycleHook {
+  const transition = TRANSITIONS[hook.LifecycleTransition ?? ""];
+  if (!transition || !hook.LifecycleHookName) {
+    const text = `autoscaling:DescribeLifecycleHooks: hook ${hook.LifecycleHookName} has the transition ${hook.LifecycleTransition}`;
+    throw new PortError(SYSTEM, "invalid", text);
+  }
+  const heartbeatTimeoutSeconds = hook.HeartbeatTimeout ?? DEFAULT_HEARTBEAT_TIMEOUT_SECONDS;
+  return {
+    name: hook.LifecycleHookName,
+    transition,
+    heartbeatTimeoutSeconds,
+    globalTimeoutSeconds:
+      hook.GlobalTimeout ?? Math.min(LONGEST_WAIT_SECONDS, 100 * heartbeatTimeoutSeconds),
+  };
+}
+
+async function describeGroups(client: AutoScalingClient, names: readonly string[]) {
+  const groups = (await listGroups(client, names)).map(readScalingGroup);
+  const found = new Map<string, ScalingGroup>(groups.map((group) => [group.name, group]));
+  return names.map((name) => found.get(name));
+}
+
+/** The groups of these names that exist. @throws {PortError} of system `auto-scaling`. */
+export async function listGroups(
+  client: AutoScalingClient,
+  names: readonly string[],
+): Promise<AutoScalingGroup[]> {
+  const found: AutoScalingGroup[] = [];
+  for (const AutoScalingGroupNames of chunksOf([...new Set(names)], GROUPS_A_CALL)) {
+    await sdkCall(SYSTEM, "autoscaling:DescribeAutoScalingGroups", async () => {
+      const pages = paginateDescribeAutoScalingGroups({ client }, { AutoScalingGroupNames });
+      for await (const { AutoScalingGroups = [] } of pages) found.push(...AutoScalingGroups);
+    });
+  }
+  return found;
+}
+
+/** A group as the SDK returns it. */
+export function readScalingGroup(group: AutoScalingGroup): ScalingGroup {
+  const { MinSize = 0, DesiredCapacity = 0, Instances = [], SuspendedProcesses = [] } = group;
+  return {
+    name: GroupName.parse(group.AutoScalingGroupName),
+    minSize: MinSize,
+    maxSize: group.MaxSize ?? 0,
+    desiredCapacity: DesiredCapacity,
+    suspendedProcesses: SuspendedProcesses.flatMap(({ ProcessName }) => ProcessName ?? []),
+    versions: readVersionsTag(group.Tags),
+    members: Instances.map((instance) => ({
+      instanceId: InstanceId.parse(instance.InstanceId),
+      lifecycleState: instance.LifecycleState ?? "unknown",
+      zone: instance.AvailabilityZone ?? "unknown",
+      healthy: instance.HealthStatus === "Healthy",
+      protectedFromScaleIn: instance.ProtectedFromScaleIn === true,
+    })),
+  };
+}
+
+/** Whether an instance of the group can count as more than one unit of its size. */
+export function hasWeights({
+  DesiredCapacityType = "units",
+  MixedInstancesPolicy,
+}: AutoScalingGroup): boolean {
+  const overrides = MixedInstancesPolicy?.LaunchTemplate?.Overrides ?? [];
+  return (
+    DesiredCapacityType !== "units" ||
+    overrides.some(({ WeightedCapacity = "1" }) => WeightedCapacity !== "1")
+  );
+}
+
+/** The statuses of an unfinished refresh. */
+const UNDER_WAY: ReadonlySet<InstanceRefreshStatus | undefined> = new Set([
+  "Pending",
+  "InProgress",
+  "Cancelling",
+  "RollbackInProgress",
+  "Baking",
+]);
+
+/** Reads only the first page: the newest refreshes come first, and a group has one at a time. */
+function runningRefresh(
+  client: AutoScalingClient,
+  group: string,
+): Promise<InstanceRefresh | undefined> {
+  const action = "autoscaling:DescribeInstanceRefreshes";
+  return sdkCallOr(SYSTEM, action, hasNoGroup, undefined, async () => {
+    const input = { AutoScalingGroupName: group };
+    const { InstanceRefreshes } = await client.send(new DescribeInstanceRefreshesCommand(input));
+    return (InstanceRefreshes ?? []).find(({ Status }) => UNDER_WAY.has(Status));
+  });
+}

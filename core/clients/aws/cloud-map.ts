@@ -1,0 +1,38 @@
+import {
+  DeregisterInstanceCommand,
+  ListInstancesCommand,
+  RegisterInstanceCommand,
+  type ServiceDiscoveryClient,
+} from "@aws-sdk/client-servicediscovery";
+import type { ServersName } from "../../cluster/ports/servers.ts";
+import { isNamed, sdkCall, sdkCallOr } from "./sdk.ts";
+
+const SYSTEM = "cloud-map";
+
+/** The servers' DNS records, as the instances of a service in AWS Cloud Map. */
+export function createServersName(client: ServiceDiscoveryClient, ServiceId: string): ServersName {
+  // Another function has just asked for a change of the same record.
+  const isUnderWay = (error: unknown) =>
+    isNamed(error, "DuplicateRequest") || isNamed(error, "InstanceNotFound");
+  return {
+    list: () =>
+      sdkCall(SYSTEM, "servicediscovery:ListInstances", async () => {
+        // One page has room for 100.
+        const { Instances = [] } = await client.send(new ListInstancesCommand({ ServiceId }));
+        return new Map(
+          Instances.map(({ Id = "", Attributes }) => [Id, Attributes?.AWS_INSTANCE_IPV4]),
+        );
+      }),
+    async add(InstanceId, address) {
+      const input = { ServiceId, InstanceId, Attributes: { AWS_INSTANCE_IPV4: address } };
+      await sdkCallOr(SYSTEM, "servicediscovery:RegisterInstance", isUnderWay, undefined, () =>
+        client.send(new RegisterInstanceCommand(input)),
+      );
+    },
+    async remove(InstanceId) {
+      await sdkCallOr(SYSTEM, "servicediscovery:DeregisterInstance", isUnderWay, undefined, () =>
+        client.send(new DeregisterInstanceCommand({ ServiceId, InstanceId })),
+      );
+    },
+  };
+}

@@ -1,0 +1,200 @@
+import { randomUUID } from "node:crypto";
+import type { DynamoDBClient } from "@aws-sdk/client-dynamodb";
+import {
+  DynamoDBDocumentClient,
+  GetCommand,
+  PutCommand,
+  type PutCommandInput,
+} from "@aws-sdk/lib-dynamodb";
+import pRetry from "p-retry";
+import * as z from "zod";
+import { encode } from "../../contracts/stored/codec.ts";
+import type { Raw } from "../../contracts/stored/formats.ts";
+import { TABLE } from "../../contracts/stored/table.ts";
+import { PortError, type Records } from "../../engine/ports/index.ts";
+import { fromStored, replacing, toStored } from "../../engine/stored.ts";
+import { isNamed, sdkCall, toPortError } from "./sdk.ts";
+
+/** The client for all tables. It leaves undefined fields out of an item. */
+export function createDocumentClient(client: DynamoDBClient): DynamoDBDocumentClient {
+  return DynamoDBDocumentClient.from(client, { marshallOptions: { removeUndefinedValues: true } });
+}
+
+const SYSTEM = "dynamodb";
+
+interface RecordShape<Id, Stored> {
+  readonly key: (id: Id) => ItemKey;
+  readonly idOf: (record: Stored) => Id;
+  /** The record as an item, its key included. */
+  readonly toItem: (record: Stored) => Record<string, unknown>;
+  readonly schema: z.ZodType<Stored>;
+}
+
+/** Versioned records in DynamoDB, read consistently. */
+export function createVersionedRecords<Id, Stored extends { readonly version: number }>(
+  client: DynamoDBDocumentClient,
+  table: string,
+  { key, idOf, toItem, schema }: RecordShape<Id, Stored>,
+): Records<Id, Stored> {
+  async function get(id: Id): Promise<Stored | undefined> {
+    const command = new GetCommand({ TableName: table, Key: key(id), ConsistentRead: true });
+    return sdkCall(SYSTEM, "dynamodb:GetItem", async () => {
+      const { Item } = await client.send(command);
+      return Item && fromStored(schema, Item);
+    });
+  }
+
+  /** Compared as items, where a missing field equals an undefined one. */
+  const areEqual = (a: Stored, b: Stored) =>
+    JSON.stringify(toItem(a)) === JSON.stringify(toItem(b));
+
+  return {
+    get,
+    async put(record) {
+      const stored = { ...record, version: record.version + 1 };
+      const Item = toStored(toItem(stored), stored);
+      const before = onlyIfStill("version", record.version || undefined);
+      const command = new PutCommand({ TableName: table, Item, ...before });
+      try {
+        await client.send(command);
+        return stored;
+      } catch (cause) {
+        if (!isConditionUnmet(cause)) throw toPortError(SYSTEM, "dynamodb:PutItem", cause);
+        // If the answer to a write gets lost, the SDK repeats it, and the repetition finds the new version.
+        const now = await get(idOf(record));
+        return now && areEqual(now, stored) ? stored : undefined;
+      }
+    },
+  };
+}
+
+/** The key of an item of the table. */
+type ItemKey = Readonly<Record<(typeof TABLE)["partitionKey"] | (typeof TABLE)["sortKey"], string>>;
+
+/** The answer of a change, and what to write. */
+interface Change<Content, Answer> {
+  readonly answer: Answer;
+  /** @default the item stays as it is */
+  readonly write?: {
+    readonly content: Content;
+    /** @default never */
+    readonly expiresAt?: Date;
+  };
+}
+
+/** Changes an item depending on its content. `decide` is called again if somebody else has written it meanwhile. */
+type ChangeItem<Content> = <Answer>(
+  key: ItemKey,
+  decide: (
+    before: Content | undefined,
+  ) => Change<Content, Answer> | Promise<Change<Content, Answer>>,
+) => Promise<Answer>;
+
+/** A new random id with every write. A number would start again after a deletion, and could match an old one. */
+const Revised = z.object({
+  /** @default an operator has written the item by hand */
+  revision: z.string().optional(),
+});
+
+/**
+ * Items that several functions change at the same time.
+ * @param schema of what they hold beside their key, their revision and their end.
+ * @param what to call one in an error.
+ */
+export function createSharedItems<Content extends object>(
+  client: DynamoDBDocumentClient,
+  table: string,
+  schema: z.ZodType<Content, Raw>,
+  what: string,
+): ChangeItem<Content> {
+  async function write(key: ItemKey, { content, expiresAt }: Write<Content>, revision?: string) {
+    const Item = {
+      ...toStored(encode(schema, content), content),
+      ...key,
+      revision: randomUUID(),
+      ...(expiresAt && { [TABLE.expiresAt]: Math.ceil(expiresAt.getTime() / 1_000) }),
+    };
+    const command = new PutCommand({
+      TableName: table,
+      Item,
+      ...onlyIfStill("revision", revision),
+    });
+    await client.send(command).catch((cause: unknown) => {
+      throw isConditionUnmet(cause)
+        ? new LostRace(`dynamodb:PutItem: ${what} changes too often`, cause)
+        : toPortError(SYSTEM, "dynamodb:PutItem", cause);
+    });
+  }
+
+  async function read(Key: ItemKey) {
+    const command = new GetCommand({ TableName: table, Key, ConsistentRead: true });
+    return sdkCall(SYSTEM, "dynamodb:GetItem", async () => {
+      const { Item } = await client.send(command);
+      return (
+        Item && { content: fromStored(schema, Item), revision: fromStored(Revised, Item).revision }
+      );
+    });
+  }
+
+  return (key, decide) =>
+    untilWon(async () => {
+      const before = await read(key);
+      const { answer, write: after } = await decide(before?.content);
+      if (after) {
+        const content = replacing(before?.content, after.content);
+        await write(key, { ...after, content }, before?.revision);
+      }
+      return answer;
+    });
+}
+
+type Write<Content> = NonNullable<Change<Content, unknown>["write"]>;
+
+/**
+ * The condition that an item still has the value that was read.
+ * @param attribute of the item that changes with every write.
+ * @param value as it was read; undefined when there was no item, or none with the attribute.
+ */
+function onlyIfStill(
+  attribute: string,
+  value: string | number | undefined,
+): Pick<
+  PutCommandInput,
+  "ConditionExpression" | "ExpressionAttributeNames" | "ExpressionAttributeValues"
+> {
+  if (value === undefined) {
+    return {
+      ConditionExpression: "attribute_not_exists(#attribute)",
+      ExpressionAttributeNames: { "#attribute": attribute },
+    };
+  }
+  return {
+    ConditionExpression: "#attribute = :value",
+    ExpressionAttributeNames: { "#attribute": attribute },
+    ExpressionAttributeValues: { ":value": value },
+  };
+}
+
+/** Retries are enough: every lost race means that another writer has finished. */
+const RACES = 10;
+
+export class LostRace extends PortError {
+  constructor(message: string, cause: unknown) {
+    super("dynamodb", "throttled", message, { cause });
+  }
+}
+
+export function isConditionUnmet(error: unknown): boolean {
+  return isNamed(error, "ConditionalCheckFailedException");
+}
+
+/** Repeats an attempt, with jitter, as long as it loses a race. */
+export function untilWon<Value>(attempt: () => Promise<Value>): Promise<Value> {
+  return pRetry(attempt, {
+    retries: RACES,
+    minTimeout: 20,
+    factor: 1.5,
+    randomize: true,
+    shouldRetry: ({ error }) => error instanceof LostRace,
+  });
+}

@@ -1,0 +1,200 @@
+import {
+  DescribeInstanceStatusCommand,
+  DescribeInstancesCommand,
+  type EC2Client,
+  type Filter,
+  GetConsoleOutputCommand,
+  type InstanceStatusEvent,
+  paginateDescribeInstanceStatus,
+  type Instance as SdkInstance,
+  type InstanceStatus as SdkStatus,
+} from "@aws-sdk/client-ec2";
+import * as z from "zod";
+import type { Compute, Instance, InstanceStatus, ScheduledEvent } from "../../cluster/ports/aws.ts";
+import { GroupName, InstanceId } from "../../contracts/ids.ts";
+import { readVersionsTag } from "../../contracts/versions.ts";
+import type { Clock } from "../../engine/ports/index.ts";
+import { inBatches, Remembered, type WhenToSend } from "../cache.ts";
+import { isNamed, sdkCall, sdkCallOr, toPortError } from "./sdk.ts";
+
+const SYSTEM = "ec2";
+const INSTANCES_A_FILTER = 200;
+/** Auto Scaling's own tag on the instances it launches. */
+export const GROUP_TAG = "aws:autoscaling:groupName";
+
+/** An instance's state. One that EC2 may add some day counts as running. */
+const State = z
+  .enum(["pending", "running", "stopping", "stopped", "shutting-down", "terminated"])
+  .catch("running");
+
+/** An on-demand instance has none. */
+const LifeCycle = z
+  .enum(["on-demand", "spot", "capacity-block", "interruptible-capacity-reservation"])
+  .catch("on-demand");
+
+/**
+ * EC2. Questions about instances are sent in batches, as a filter: in a list of ids an unknown one would make
+ * the whole call fail.
+ */
+export function createCompute(client: EC2Client, clock: Clock, whenToSend?: WhenToSend): Compute {
+  const impaired = new Remembered(clock, REMEMBERED_SECONDS, async () => {
+    const found = await Promise.all(IMPAIRED.map((filter) => listStatuses(client, filter)));
+    return new Set(found.flat().map(({ InstanceId: id }) => InstanceId.parse(id)));
+  });
+  return {
+    instance: createInstanceReader(client, whenToSend),
+    consoleOutput: (id) => readConsole(client, id),
+    status: inBatches(
+      STATUSES_A_CALL,
+      (ids: readonly InstanceId[]) => describeStatuses(client, ids),
+      whenToSend,
+    ),
+    impaired: () => impaired.get("all"),
+  };
+}
+
+/** Reads instances; undefined for one that EC2 does not know. */
+export function createInstanceReader(
+  client: EC2Client,
+  whenToSend?: WhenToSend,
+): Compute["instance"] {
+  const describe = (ids: readonly InstanceId[]) => describeInstances(client, ids);
+  return inBatches(INSTANCES_A_FILTER, describe, whenToSend);
+}
+
+async function describeInstances(client: EC2Client, ids: readonly InstanceId[]) {
+  const Filters = [{ Name: "instance-id", Values: [...new Set(ids)] }];
+  return sdkCall(SYSTEM, "ec2:DescribeInstances", async () => {
+    const answer = await client.send(new DescribeInstancesCommand({ Filters }));
+    const all = answer.Reservations?.flatMap(({ Instances = [] }) => Instances.map(readInstance));
+    const found = new Map(all?.map((each) => [each.id, each]));
+    return ids.map((id) => found.get(id));
+  });
+}
+
+/** The private addresses of a few running instances of these groups. */
+export function sampleAddresses(
+  client: EC2Client,
+  groups: readonly string[],
+  count: number,
+): Promise<string[]> {
+  const Filters = [
+    { Name: `tag:${GROUP_TAG}`, Values: [...groups] },
+    { Name: "instance-state-name", Values: ["running"] },
+  ];
+  return sdkCall(SYSTEM, "ec2:DescribeInstances", async () => {
+    const { Reservations = [] } = await client.send(
+      new DescribeInstancesCommand({ Filters, MaxResults: 1_000 }),
+    );
+    const all = Reservations.flatMap(({ Instances = [] }) => Instances);
+    return all.flatMap(({ PrivateIpAddress }) => PrivateIpAddress ?? []).slice(0, count);
+  });
+}
+
+/** An instance as the SDK returns it. */
+export function readInstance(instance: SdkInstance): Instance {
+  const group = instance.Tags?.find(({ Key }) => Key === GROUP_TAG)?.Value;
+  return {
+    id: InstanceId.parse(instance.InstanceId),
+    state: State.parse(instance.State?.Name),
+    privateDnsName: instance.PrivateDnsName || null,
+    privateIpAddress: instance.PrivateIpAddress || null,
+    zone: instance.Placement?.AvailabilityZone ?? "unknown",
+    lifeCycle: LifeCycle.parse(instance.InstanceLifecycle),
+    group: group ? GroupName.parse(group) : null,
+    versions: readVersionsTag(instance.Tags),
+  };
+}
+
+/**
+ * Reads the console output. Nitro instances return the current one; others the one that EC2 stored some
+ * minutes after their last start or end.
+ */
+function readConsole(client: EC2Client, InstanceId: InstanceId): Promise<string | undefined> {
+  const isUnknown = (error: unknown) => isNamed(error, "InvalidInstanceID.NotFound");
+  const read = (Latest: boolean) =>
+    client.send(new GetConsoleOutputCommand({ InstanceId, Latest }));
+  return sdkCallOr(SYSTEM, "ec2:GetConsoleOutput", isUnknown, undefined, async () => {
+    const { Output = "" } = await read(true).catch((error: unknown) => {
+      if (isNamed(error, "UnsupportedOperation")) return read(false);
+      throw error;
+    });
+    return Buffer.from(Output, "base64").toString("utf8") || undefined;
+  });
+}
+
+/** The most ids that DescribeInstanceStatus takes. */
+const STATUSES_A_CALL = 100;
+
+/** An unknown status is no failure. */
+const Check = z
+  .enum(["ok", "impaired", "initializing", "insufficient-data", "not-applicable"])
+  .catch("insufficient-data");
+
+/** EC2 lists past events for up to a week. */
+const IS_OVER = /^\[(Completed|Canceled)\]/;
+
+// One unknown id makes the call fail for all: then each half is asked for separately.
+async function describeStatuses(
+  client: EC2Client,
+  ids: readonly InstanceId[],
+): Promise<(InstanceStatus | undefined)[]> {
+  try {
+    const InstanceIds = [...new Set(ids)];
+    const answer = await client.send(new DescribeInstanceStatusCommand({ InstanceIds }));
+    const statuses = (answer.InstanceStatuses ?? []).map(readStatus);
+    const found = new Map(statuses.map((status) => [status.id, status]));
+    return ids.map((id) => found.get(id));
+  } catch (cause) {
+    if (!isNamed(cause, "InvalidInstanceID.NotFound")) {
+      throw toPortError(SYSTEM, "ec2:DescribeInstanceStatus", cause);
+    }
+    if (ids.length === 1) return [undefined];
+    const middle = Math.ceil(ids.length / 2);
+    const halves = [ids.slice(0, middle), ids.slice(middle)];
+    return (await Promise.all(halves.map((half) => describeStatuses(client, half)))).flat();
+  }
+}
+
+/** The status checks and scheduled events of an instance as the SDK returns them. */
+export function readStatus(status: SdkStatus): InstanceStatus {
+  const { SystemStatus, InstanceStatus, AttachedEbsStatus } = status;
+  return {
+    id: InstanceId.parse(status.InstanceId),
+    system: Check.parse(SystemStatus?.Status),
+    instance: Check.parse(InstanceStatus?.Status),
+    attachedEbs: AttachedEbsStatus ? Check.parse(AttachedEbsStatus.Status) : "not-applicable",
+    scheduled: (status.Events ?? [])
+      .flatMap(readEvent)
+      .sort((a, b) => a.notBefore.getTime() - b.notBefore.getTime()),
+  };
+}
+
+// Events without a time are ignored.
+function readEvent(event: InstanceStatusEvent): ScheduledEvent[] {
+  const { InstanceEventId: id, Code: code, Description: description = "", NotBefore } = event;
+  if (!id || !code || !NotBefore || IS_OVER.test(description)) return [];
+  return [{ id, code, description, notBefore: NotBefore }];
+}
+
+/** The most that DescribeInstanceStatus returns at once. */
+const STATUSES_A_PAGE = 1_000;
+const REMEMBERED_SECONDS = 15;
+
+/** Failing status checks. Each needs its own call, since all filters of a call have to match. */
+export const IMPAIRED: readonly Filter[] = [
+  { Name: "system-status.status", Values: ["impaired"] },
+  { Name: "instance-status.status", Values: ["impaired"] },
+  { Name: "attached-ebs-status.status", Values: ["impaired"] },
+];
+
+/** The statuses of all running instances that match a filter. */
+export function listStatuses(client: EC2Client, filter: Filter): Promise<SdkStatus[]> {
+  return sdkCall("ec2", "ec2:DescribeInstanceStatus", async () => {
+    const pages = paginateDescribeInstanceStatus(
+      { client, pageSize: STATUSES_A_PAGE },
+      { Filters: [filter] },
+    );
+    return (await Array.fromAsync(pages)).flatMap(({ InstanceStatuses = [] }) => InstanceStatuses);
+  });
+}

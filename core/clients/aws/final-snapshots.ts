@@ -1,0 +1,94 @@
+import {
+  CreateSnapshotsCommand,
+  DeleteSnapshotCommand,
+  DescribeInstancesCommand,
+  type EC2Client,
+  paginateDescribeSnapshots,
+  type Snapshot,
+} from "@aws-sdk/client-ec2";
+import type { DiskSnapshot, ExpiringSnapshots, FinalSnapshots } from "../../cluster/ports/aws.ts";
+import type { InstanceId } from "../../contracts/ids.ts";
+import { SNAPSHOT_TAGS } from "../../contracts/stored/local-data.ts";
+import { Instant } from "../../contracts/util/time.ts";
+import { isNamed, sdkCall, sdkCallOr } from "./sdk.ts";
+
+const SYSTEM = "ec2";
+
+/** Takes the final snapshots of a deployment's instances. */
+export function createFinalSnapshots(client: EC2Client, deployment: string): FinalSnapshots {
+  return {
+    find: (key) =>
+      listSnapshots(client, { [SNAPSHOT_TAGS.deployment]: deployment, [SNAPSHOT_TAGS.key]: key }),
+    async create(id, key, expiresAt) {
+      const lasting = await lastingVolumes(client, id);
+      const Tags = [
+        { Key: SNAPSHOT_TAGS.deployment, Value: deployment },
+        { Key: SNAPSHOT_TAGS.instance, Value: id },
+        { Key: SNAPSHOT_TAGS.key, Value: key },
+        { Key: SNAPSHOT_TAGS.expiresAt, Value: expiresAt.toISOString() },
+      ];
+      const command = new CreateSnapshotsCommand({
+        Description: `Final snapshot of ${id}, by Drover deployment ${deployment}`,
+        InstanceSpecification: {
+          InstanceId: id,
+          ...(lasting.length > 0 && { ExcludeDataVolumeIds: lasting }),
+        },
+        TagSpecifications: [{ ResourceType: "snapshot", Tags }],
+      });
+      const { Snapshots = [] } = await sdkCall(SYSTEM, "ec2:CreateSnapshots", () =>
+        client.send(command),
+      );
+      return Snapshots.map(readSnapshot);
+    },
+  };
+}
+
+/** Lists and deletes them. */
+export function createExpiringSnapshots(client: EC2Client, deployment: string): ExpiringSnapshots {
+  const isGoneOrUsed = (error: unknown): boolean =>
+    isNamed(error, "InvalidSnapshot.NotFound") || isNamed(error, "InvalidSnapshot.InUse");
+  return {
+    list: () => listSnapshots(client, { [SNAPSHOT_TAGS.deployment]: deployment }),
+    delete: (SnapshotId) =>
+      sdkCallOr(SYSTEM, "ec2:DeleteSnapshot", isGoneOrUsed, false, async () => {
+        await client.send(new DeleteSnapshotCommand({ SnapshotId }));
+        return true;
+      }),
+  };
+}
+
+/** The data volumes that outlive the instance, such as those of CSI. */
+function lastingVolumes(client: EC2Client, id: InstanceId): Promise<string[]> {
+  return sdkCall(SYSTEM, "ec2:DescribeInstances", async () => {
+    const { Reservations } = await client.send(new DescribeInstancesCommand({ InstanceIds: [id] }));
+    const { BlockDeviceMappings = [], RootDeviceName } = Reservations?.[0]?.Instances?.[0] ?? {};
+    return BlockDeviceMappings.filter(
+      ({ DeviceName, Ebs }) => DeviceName !== RootDeviceName && Ebs?.DeleteOnTermination === false,
+    ).flatMap(({ Ebs }) => Ebs?.VolumeId ?? []);
+  });
+}
+
+function listSnapshots(
+  client: EC2Client,
+  tags: Readonly<Record<string, string>>,
+): Promise<DiskSnapshot[]> {
+  const Filters = Object.entries(tags).map(([key, value]) => ({
+    Name: `tag:${key}`,
+    Values: [value],
+  }));
+  return sdkCall(SYSTEM, "ec2:DescribeSnapshots", async () => {
+    const pages = paginateDescribeSnapshots(
+      { client, pageSize: 1_000 },
+      { OwnerIds: ["self"], Filters },
+    );
+    return (await Array.fromAsync(pages)).flatMap(({ Snapshots = [] }) =>
+      Snapshots.map(readSnapshot),
+    );
+  });
+}
+
+function readSnapshot({ SnapshotId: id = "", State, Tags }: Snapshot): DiskSnapshot {
+  const expiry = Tags?.find(({ Key }) => Key === SNAPSHOT_TAGS.expiresAt)?.Value;
+  const state = State === "completed" || State === "error" ? State : "pending";
+  return { id, state, expiresAt: Instant.safeParse(expiry).data };
+}

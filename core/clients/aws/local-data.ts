@@ -1,0 +1,94 @@
+import { brotliCompressSync, brotliDecompressSync, constants } from "node:zlib";
+import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
+import type * as z from "zod";
+import type { DataInventory } from "../../cluster/ports/index.ts";
+import { policiesOf } from "../../contracts/config/groups.ts";
+import type { Config } from "../../contracts/config/index.ts";
+import type { InstanceId } from "../../contracts/ids.ts";
+import { encode } from "../../contracts/stored/codec.ts";
+import {
+  type HeldData,
+  type Inventory,
+  LOCAL_DATA_ITEM,
+  LocalDataEntries,
+  LocalDataItem,
+} from "../../contracts/stored/local-data.ts";
+import { dataWarning } from "../../disruption/local-data.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import { createSharedItems } from "./dynamodb.ts";
+
+type Item = z.output<typeof LocalDataEntries>;
+
+const EMPTY: Item = { entries: [] };
+const FAST = { params: { [constants.BROTLI_PARAM_QUALITY]: 5 } };
+
+/** The inventory of local data: one item that never expires, and is written only when it changes. */
+export function createDataInventory(client: DynamoDBDocumentClient, table: string): DataInventory {
+  const change = createSharedItems(client, table, LocalDataItem, "the inventory of local data");
+  // In a storm, many drains of one invocation read the same item.
+  let last = { packed: "", text: textOf(EMPTY), inventory: unpack(EMPTY) };
+  const open = (packed = ""): typeof last => {
+    if (packed === last.packed) return last;
+    try {
+      const text = packed
+        ? brotliDecompressSync(Buffer.from(packed, "base64")).toString()
+        : textOf(EMPTY);
+      last = { packed, text, inventory: unpack(LocalDataEntries.parse(JSON.parse(text))) };
+      return last;
+    } catch (cause) {
+      throw new PortError("dynamodb", "invalid", "the inventory of local data is damaged", {
+        cause,
+      });
+    }
+  };
+  return {
+    read: () => change(LOCAL_DATA_ITEM, (stored) => ({ answer: open(stored?.packed).inventory })),
+    update: (revise) =>
+      change(LOCAL_DATA_ITEM, async (stored) => {
+        const before = open(stored?.packed);
+        const text = textOf(pack(await revise(before.inventory)));
+        if (text === before.text) return { answer: undefined };
+        return {
+          answer: undefined,
+          write: { content: { packed: brotliCompressSync(text, FAST).toString("base64") } },
+        };
+      }),
+  };
+}
+
+/** The instances whose local data needs a person. Without a configuration, no rule gives data up. */
+export async function readDataWarnings(
+  { documents, table }: { readonly documents: DynamoDBDocumentClient; readonly table: string },
+  config: Pick<Config, "groups"> = { groups: [] },
+): Promise<{ instanceId: InstanceId; why: string }[]> {
+  const inventory = await createDataInventory(documents, table).read();
+  return [...inventory].flatMap(([instanceId, held]) => {
+    const { disruption } = policiesOf(config, held[0]?.instanceGroup);
+    const why = dataWarning(instanceId, held, disruption);
+    return why ? { instanceId, why } : [];
+  });
+}
+
+/** Encoding puts the fields into the schema's order. */
+function textOf(item: Item): string {
+  return JSON.stringify(encode(LocalDataEntries, item));
+}
+
+function pack(inventory: Inventory): Item {
+  const entries = new Map<string, Item["entries"][number]>();
+  for (const id of [...inventory.keys()].sort()) {
+    for (const data of inventory.get(id) ?? []) {
+      const key = JSON.stringify(data);
+      if (!entries.has(key)) entries.set(key, { data, instanceIds: [] });
+      entries.get(key)?.instanceIds.push(id);
+    }
+  }
+  return { entries: [...entries.keys()].sort().flatMap((key) => entries.get(key) ?? []) };
+}
+
+function unpack({ entries }: Item): Inventory {
+  const inventory = new Map<InstanceId, HeldData[]>();
+  for (const { data, instanceIds } of entries)
+    for (const id of instanceIds) inventory.set(id, [...(inventory.get(id) ?? []), data]);
+  return inventory;
+}

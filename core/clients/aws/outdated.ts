@@ -1,0 +1,117 @@
+import type {
+  AutoScalingClient,
+  AutoScalingGroup,
+  LaunchTemplateSpecification,
+} from "@aws-sdk/client-auto-scaling";
+import {
+  DescribeLaunchTemplatesCommand,
+  type EC2Client,
+  type Instance,
+  paginateDescribeInstances,
+} from "@aws-sdk/client-ec2";
+import type { LaunchTemplates } from "../../cluster/ports/aws.ts";
+import { type GroupName, InstanceId } from "../../contracts/ids.ts";
+import type { Clock } from "../../engine/ports/index.ts";
+import { cachedFor, RECENT_SECONDS } from "../cache.ts";
+import { listGroups, readScalingGroup } from "./auto-scaling.ts";
+import { GROUP_TAG } from "./ec2.ts";
+import { sdkCall } from "./sdk.ts";
+
+/** Compares the instances of groups with what their groups launch now. */
+export function createGroups(autoScaling: AutoScalingClient, ec2: EC2Client) {
+  return {
+    async toRoll(name: GroupName, launchedBefore?: Date) {
+      const [group] = await listGroups(autoScaling, [name]);
+      if (!group) return undefined;
+      const outdated = launchedBefore
+        ? await findOlder(ec2, name, launchedBefore)
+        : await findOutdated(ec2, group);
+      return { ...readScalingGroup(group), outdated };
+    },
+  };
+}
+
+/** Many passes ask about the same group, so answers are cached. */
+export function createLaunchTemplates(
+  autoScaling: AutoScalingClient,
+  ec2: EC2Client,
+  clock: Clock,
+): LaunchTemplates {
+  async function read(name: GroupName): Promise<ReadonlySet<InstanceId>> {
+    const [group] = await listGroups(autoScaling, [name]);
+    return group ? findOutdated(ec2, group) : new Set();
+  }
+  return { outdated: cachedFor(RECENT_SECONDS, () => clock.now().getTime(), read) };
+}
+
+/** The instances of a group that were launched before a time. */
+export async function findOlder(client: EC2Client, group: GroupName, than: Date) {
+  const all = await listInstances(client, group);
+  const older = all.filter(({ LaunchTime }) => LaunchTime && LaunchTime < than);
+  return new Set(older.map((instance) => InstanceId.parse(instance.InstanceId)));
+}
+
+/** The instances of a group and of its warm pool, and those that have ended within the last hour or so. */
+export async function listInstances(client: EC2Client, group: GroupName): Promise<Instance[]> {
+  const Filters = [{ Name: `tag:${GROUP_TAG}`, Values: [group] }];
+  return sdkCall("ec2", "ec2:DescribeInstances", async () => {
+    const all: Instance[] = [];
+    for await (const { Reservations = [] } of paginateDescribeInstances({ client }, { Filters })) {
+      all.push(...Reservations.flatMap(({ Instances = [] }) => Instances));
+    }
+    return all;
+  });
+}
+
+/** The instances whose launch template, version or instance type is not what their group launches now. */
+export async function findOutdated(client: EC2Client, group: AutoScalingGroup) {
+  const { LaunchConfigurationName, Instances = [] } = group;
+  const current = await currentTemplates(client, group);
+  const isCurrent = (instance: (typeof Instances)[number]) =>
+    instance.LaunchTemplate
+      ? current.has(nameOf(instance.LaunchTemplate))
+      : LaunchConfigurationName !== undefined &&
+        instance.LaunchConfigurationName === LaunchConfigurationName;
+  const outdated = Instances.filter(
+    (instance) => !isCurrent(instance) || isDropped(instance.InstanceType, group),
+  );
+  return new Set(outdated.map((instance) => InstanceId.parse(instance.InstanceId)));
+}
+
+/** Whether the group lists its instance types, and this is not one. A group that chooses by attributes lists none. */
+function isDropped(type: string | undefined, { MixedInstancesPolicy }: AutoScalingGroup): boolean {
+  const overrides = MixedInstancesPolicy?.LaunchTemplate?.Overrides ?? [];
+  if (!type || overrides.length === 0) return false;
+  return overrides.every(({ InstanceType }) => InstanceType && InstanceType !== type);
+}
+
+/** The launch templates of a group with their versions: instance types can have templates of their own. */
+async function currentTemplates(client: EC2Client, group: AutoScalingGroup) {
+  const { LaunchTemplate, MixedInstancesPolicy } = group;
+  const { LaunchTemplateSpecification, Overrides = [] } =
+    MixedInstancesPolicy?.LaunchTemplate ?? {};
+  const templates = [
+    LaunchTemplate,
+    LaunchTemplateSpecification,
+    ...Overrides.map((override) => override.LaunchTemplateSpecification),
+  ].filter((template) => template !== undefined);
+  const names = new Set(templates.map(nameOf));
+  const moving = templates.filter(({ Version = DEFAULT }) => Version.startsWith("$"));
+  const LaunchTemplateIds = [...new Set(moving.flatMap((each) => each.LaunchTemplateId ?? []))];
+  if (LaunchTemplateIds.length === 0) return names;
+  const { LaunchTemplates = [] } = await sdkCall("ec2", "ec2:DescribeLaunchTemplates", () =>
+    client.send(new DescribeLaunchTemplatesCommand({ LaunchTemplateIds })),
+  );
+  for (const { LaunchTemplateId, Version = DEFAULT } of moving) {
+    const found = LaunchTemplates.find((each) => each.LaunchTemplateId === LaunchTemplateId);
+    const number = Version === DEFAULT ? found?.DefaultVersionNumber : found?.LatestVersionNumber;
+    names.add(nameOf({ LaunchTemplateId, Version: String(number) }));
+  }
+  return names;
+}
+
+const DEFAULT = "$Default";
+
+function nameOf({ LaunchTemplateId, Version = DEFAULT }: LaunchTemplateSpecification): string {
+  return `${LaunchTemplateId} ${Version}`;
+}

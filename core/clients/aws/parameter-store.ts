@@ -1,0 +1,268 @@
+import {
+  AddTagsToResourceCommand,
+  DeleteParametersCommand,
+  GetParametersCommand,
+  PutParameterCommand,
+  type PutParameterCommandInput,
+  type SSMClient,
+  type Tag,
+} from "@aws-sdk/client-ssm";
+import { type DynamoDBDocumentClient, UpdateCommand } from "@aws-sdk/lib-dynamodb";
+import * as z from "zod";
+import type { Introductions } from "../../cluster/ports/aws.ts";
+import type { IntroductionConfig } from "../../contracts/config/introduction.ts";
+import type { InstanceId } from "../../contracts/ids.ts";
+import { certificatePaths } from "../../contracts/stored/certificates.ts";
+import {
+  INSTANCE_TAG_KEY,
+  IntroductionReport,
+  instanceArn,
+  introductionNames,
+  NO_REPORT_YET,
+} from "../../contracts/stored/introduction.ts";
+import { PARAMETER_WRITES_ITEM } from "../../contracts/stored/table.ts";
+import { addSeconds } from "../../contracts/util/time.ts";
+import type { Clock } from "../../engine/ports/index.ts";
+import { inBatches, type WhenToSend } from "../cache.ts";
+import { isConditionUnmet, LostRace, untilWon } from "./dynamodb.ts";
+import { isNamed, MissingParameter, sdkCall, toPortError, withoutValue } from "./sdk.ts";
+import { parseQuietly } from "./secrets-manager.ts";
+
+const SYSTEM = "ssm";
+/** The most names that GetParameters and DeleteParameters take. */
+const NAMES_A_CALL = 10;
+
+export type IntroductionsConfig = Pick<
+  IntroductionConfig,
+  "path" | "expiresAfterSeconds" | "kmsKeyId" | "vault"
+> & { readonly account: string; readonly region: string; readonly hasCertificates?: boolean };
+
+export interface IntroductionsOptions {
+  /** When a batch is sent. @default 10 ms after its first question */
+  readonly whenToSend?: WhenToSend;
+  /** Reserves a time to write. @default always now */
+  readonly turn?: () => Promise<Date>;
+  /** Gets a warning about an unreadable report. @default a warning of the process, which is logged */
+  readonly warn?: (text: string) => void;
+}
+
+/**
+ * The credentials of new instances, as SecureStrings in Parameter Store that expire (which only the advanced
+ * tier can). Both parameters of an instance are tagged with its ARN: by that tag its role may read the
+ * credentials and overwrite the report. An instance could write anything into its report, so an unreadable
+ * one counts as none. The report has no secret and is a plain String: a value encrypted with an unknown key
+ * would make the call fail for every instance in it.
+ */
+export function createIntroductions(
+  client: SSMClient,
+  config: IntroductionsConfig,
+  clock: Clock,
+  options: IntroductionsOptions = {},
+): Introductions {
+  const { whenToSend, warn = (text: string) => process.emitWarning(text) } = options;
+  const { turn = async () => clock.now() } = options;
+  const read = inBatches(
+    NAMES_A_CALL,
+    (names: readonly string[]) => get(client, names),
+    whenToSend,
+  );
+  const remove = inBatches(
+    NAMES_A_CALL,
+    (names: readonly string[]) => deleteParameters(client, names),
+    whenToSend,
+  );
+  const tags = (id: InstanceId) => [{ Key: INSTANCE_TAG_KEY, Value: instanceArn(config, id) }];
+  const { requests, issued } = certificatePaths(config.path);
+  return {
+    turn,
+    async prepare(id) {
+      if (config.hasCertificates) {
+        const Name = `${requests}/${id}`;
+        await replaceParameter(client, { Name, Value: "{}", Type: "String", Tags: tags(id) });
+      }
+      if (!config.vault) return;
+      await replaceParameter(client, {
+        Name: introductionNames(config.path, id).report,
+        Value: NO_REPORT_YET,
+        Type: "String",
+        Tags: tags(id),
+      });
+    },
+    async put(id, introduction) {
+      await replaceParameter(client, {
+        Name: introductionNames(config.path, id).introduction,
+        Value: JSON.stringify(introduction),
+        Type: "SecureString",
+        KeyId: config.kmsKeyId,
+        Tier: "Advanced",
+        Policies: expiration(clock.now(), config.expiresAfterSeconds),
+        Tags: tags(id),
+      });
+    },
+    async has(id) {
+      const { introduction } = introductionNames(config.path, id);
+      return (await read(introduction)) !== undefined;
+    },
+    async report(id) {
+      const { report } = introductionNames(config.path, id);
+      const value = await read(report);
+      return value === undefined ? undefined : readReport(report, value, warn);
+    },
+    withdraw: (id) => remove(introductionNames(config.path, id).introduction),
+    async remove(id) {
+      const names = Object.values(introductionNames(config.path, id));
+      if (config.hasCertificates) names.push(`${requests}/${id}`, `${issued}/${id}`);
+      const deleted = await Promise.all(names.map((name) => remove(name)));
+      return deleted.filter((was) => was).length;
+    },
+  };
+}
+
+/** The text of a plain parameter. @throws {PortError} `invalid` if there is none of that name. */
+export async function readParameter(client: SSMClient, name: string): Promise<string> {
+  const text = await findParameter(client, name);
+  if (text !== undefined) return text;
+  throw new MissingParameter(SYSTEM, "invalid", `ssm:GetParameters: there is no parameter ${name}`);
+}
+
+/** The same for a parameter that may not exist. */
+export async function findParameter(client: SSMClient, name: string): Promise<string | undefined> {
+  const [text] = await get(client, [name]);
+  return text;
+}
+
+async function get(client: SSMClient, names: readonly string[]) {
+  const Names = [...new Set(names)];
+  const answer = await sdkCall(SYSTEM, "ssm:GetParameters", () =>
+    client.send(new GetParametersCommand({ Names, WithDecryption: false })),
+  );
+  const found = new Map(answer.Parameters?.map((each) => [each.Name, each.Value]));
+  return names.map((name) => found.get(name));
+}
+
+/** Deletes up to ten parameters. @returns of each whether it existed. */
+export async function deleteParameters(
+  client: SSMClient,
+  names: readonly string[],
+): Promise<boolean[]> {
+  const Names = [...new Set(names)];
+  const answer = await sdkCall(SYSTEM, "ssm:DeleteParameters", () =>
+    client.send(new DeleteParametersCommand({ Names })),
+  );
+  const deleted = new Set(answer.DeletedParameters);
+  return names.map((name) => deleted.has(name));
+}
+
+/** Sent with every write: overwriting alone keeps the old expiration. */
+function expiration(now: Date, afterSeconds: number): string {
+  const Timestamp = addSeconds(now, afterSeconds).toISOString();
+  return JSON.stringify([{ Type: "Expiration", Version: "1.0", Attributes: { Timestamp } }]);
+}
+
+/**
+ * The report in a parameter's text; undefined as long as there is none.
+ * @param warn hears of what is no report, without the text.
+ */
+function readReport(
+  name: string,
+  text: string,
+  warn: (text: string) => void,
+): IntroductionReport | undefined {
+  if (text === NO_REPORT_YET) return undefined;
+  const result = IntroductionReport.safeParse(parseQuietly(text));
+  if (result.success) return result.data;
+  const want = '{"vaultTokenAccessor":"…"} or {"intercepted":"…"} as a plain String';
+  warn(`parameter ${name} is no report of an instance and counts as none: it must hold ${want}`);
+  return undefined;
+}
+
+type Parameter = PutParameterCommandInput & { Tags: Tag[] };
+
+/**
+ * Creates a parameter with its tags, which PutParameter accepts only for new ones.
+ * @returns false if the name exists; nothing is changed then.
+ */
+export async function createParameter(
+  client: SSMClient,
+  parameter: PutParameterCommandInput,
+): Promise<boolean> {
+  try {
+    await client.send(new PutParameterCommand(parameter));
+    return true;
+  } catch (cause) {
+    if (isNamed(cause, "ParameterAlreadyExists")) return false;
+    throw withoutValue(SYSTEM, "ssm:PutParameter", cause);
+  }
+}
+
+/** Creates or overwrites a parameter with its tags. */
+export async function replaceParameter(client: SSMClient, parameter: Parameter): Promise<void> {
+  if (await createParameter(client, parameter)) return;
+  const { Tags, ...rest } = parameter;
+  const overwrite = new PutParameterCommand({ ...rest, Overwrite: true });
+  await client.send(overwrite).catch((cause: unknown) => {
+    throw withoutValue(SYSTEM, "ssm:PutParameter", cause);
+  });
+  // It may have been deleted meanwhile, and created again without tags.
+  const tag = { ResourceType: "Parameter", ResourceId: parameter.Name, Tags } as const;
+  await client.send(new AddTagsToResourceCommand(tag)).catch((cause: unknown) => {
+    throw toPortError(SYSTEM, "ssm:AddTagsToResource", cause);
+  });
+}
+
+const DYNAMODB = "dynamodb";
+/** How many turns are free at once after a pause: AWS accepts about 20 writes in a row. */
+const AT_ONCE = 5;
+
+const Before = z.object({ nextAt: z.number() });
+
+/**
+ * Reserves times to write parameters. The account may write only a few a second, and credentials that can't
+ * be written have to be created again.
+ * @param secondsEach from one turn to the next.
+ * @returns takes a turn; it says when that is, perhaps in the past.
+ */
+export function createWriteTurns(
+  client: DynamoDBDocumentClient,
+  table: string,
+  clock: Clock,
+  secondsEach: number,
+): () => Promise<Date> {
+  const each = Math.round(secondsEach * 1_000);
+  const update = (expression: string, condition: string, values: Record<string, number>) =>
+    client.send(
+      new UpdateCommand({
+        TableName: table,
+        Key: PARAMETER_WRITES_ITEM,
+        UpdateExpression: expression,
+        ConditionExpression: condition,
+        ExpressionAttributeValues: values,
+        ReturnValues: "UPDATED_OLD",
+      }),
+    );
+
+  async function take(): Promise<Date> {
+    const first = clock.now().getTime() - AT_ONCE * each;
+    try {
+      const values = { ":each": each, ":first": first };
+      const { Attributes } = await update(
+        "SET nextAt = nextAt + :each",
+        "nextAt >= :first",
+        values,
+      );
+      return new Date(Before.parse(Attributes).nextAt);
+    } catch (cause) {
+      if (!isConditionUnmet(cause)) throw toPortError(DYNAMODB, "dynamodb:UpdateItem", cause);
+    }
+    try {
+      const isOld = "attribute_not_exists(nextAt) OR nextAt < :first";
+      await update("SET nextAt = :next", isOld, { ":next": first + each, ":first": first });
+      return new Date(first);
+    } catch (cause) {
+      if (!isConditionUnmet(cause)) throw toPortError(DYNAMODB, "dynamodb:UpdateItem", cause);
+      throw new LostRace("dynamodb:UpdateItem: turns are taken too often", cause);
+    }
+  }
+
+  return () => untilWon(take);
+}

@@ -1,0 +1,390 @@
+import {
+  BatchGetCommand,
+  type BatchGetCommandInput,
+  BatchWriteCommand,
+  type BatchWriteCommandInput,
+  type DynamoDBDocumentClient,
+  GetCommand,
+} from "@aws-sdk/lib-dynamodb";
+import * as z from "zod";
+import type {
+  Breaker,
+  BreakerKind,
+  Budget,
+  Control,
+  Mode,
+  ModeOf,
+  Nodes,
+  Requests,
+} from "../../cluster/ports/index.ts";
+import { type GroupName, NodeId, NomadNodeId } from "../../contracts/ids.ts";
+import { encode } from "../../contracts/stored/codec.ts";
+import { FIRST_START_ITEM, FirstStartItem } from "../../contracts/stored/first-start.ts";
+import type { Raw } from "../../contracts/stored/formats.ts";
+import { JOBS_ITEM, JobsItem } from "../../contracts/stored/jobs.ts";
+import { ModeItem, modeOf, withMode } from "../../contracts/stored/mode.ts";
+import { isRetained, NodeItem } from "../../contracts/stored/node-item.ts";
+import { RunItem, requestKey } from "../../contracts/stored/run-item.ts";
+import {
+  BREAKER_SORT_KEYS,
+  BUDGET_SORT_KEY,
+  CONTROL_ITEM,
+  groupPartition,
+  JOURNAL_SORT_KEY_PREFIX,
+  JournalItem,
+  NODE_RECORD_SORT_KEY,
+  nodePartition,
+  poolPartition,
+  RUNS_PARTITION,
+  runPartition,
+  TABLE,
+  unfinishedPartition,
+} from "../../contracts/stored/table.ts";
+import { addSeconds, Instant } from "../../contracts/util/time.ts";
+import type { Clock, Journal, Records } from "../../engine/ports/index.ts";
+import { allReadable, fromStored, ifUnreadable, toStored } from "../../engine/stored.ts";
+import type { NodeRecord } from "../../nodes/record.ts";
+import { Remembered } from "../cache.ts";
+import { createSharedItems, createVersionedRecords } from "./dynamodb.ts";
+import { chunksOf, PartlyDone, sdkCall, untilDone } from "./sdk.ts";
+import { getServerHealth } from "./server-health.ts";
+
+/** Node records in DynamoDB, read consistently. */
+export function createNodes(client: DynamoDBDocumentClient, table: string): Nodes {
+  return createVersionedRecords(client, table, {
+    key: nodeKey,
+    idOf: ({ nodeId }) => nodeId,
+    toItem: toNodeItem,
+    schema: NodeItem,
+  });
+}
+
+/** How long a finished record is kept: longer than an event about its node can be delayed. */
+const FINISHED_KEPT_SECONDS = 7 * 86_400;
+
+/** The record as an item of the table. */
+export function toNodeItem(record: NodeRecord): Record<string, unknown> {
+  const item = { ...nodeKey(record.nodeId), ...encode(NodeItem, record) };
+  if (!record.finished) {
+    return {
+      ...item,
+      [TABLE.unfinishedPartitionKey]: unfinishedPartition(record.nodeId),
+      [TABLE.overdueSortKey]: nextTickAt(record).toISOString(),
+    };
+  }
+  // Without the record, nothing would say that the instance has data on it.
+  if (isRetained(record)) return item;
+  const finishedAt = Math.floor(record.finished.at.getTime() / 1_000);
+  return { ...item, [TABLE.expiresAt]: finishedAt + FINISHED_KEPT_SECONDS };
+}
+
+/** When the sweep has to send the tick again. Not before the lease ends, since a pass may still be running. */
+function nextTickAt({ tick, lease, createdAt }: NodeRecord): Date {
+  const times = [tick?.at, lease?.until].filter((at) => at !== undefined);
+  return times.length > 0 ? new Date(Math.max(...times.map((at) => at.getTime()))) : createdAt;
+}
+
+export function nodeKey(id: NodeRecord["nodeId"]) {
+  return { [TABLE.partitionKey]: nodePartition(id), [TABLE.sortKey]: NODE_RECORD_SORT_KEY };
+}
+
+export function createJournal(client: DynamoDBDocumentClient, options: JournalOptions): Journal {
+  return createLines(client, options, (entry) => ({
+    [TABLE.partitionKey]: entry.run ? runPartition(entry.run) : nodePartition(entry.nodeId),
+    ...encode(JournalItem, entry),
+  }));
+}
+
+const SYSTEM = "dynamodb";
+/** The most items that BatchWriteItem takes. */
+const ITEMS_A_CALL = 25;
+
+export interface JournalOptions {
+  readonly table: string;
+  readonly retentionDays: number;
+  /** Distinguishes lines that two writers write in the same millisecond. */
+  readonly writerId: string;
+}
+
+/** A journal, whose lines are written in order. They expire after the retention. */
+export function createLines<Line extends { readonly at: Date }>(
+  client: DynamoDBDocumentClient,
+  { table, retentionDays, writerId }: JournalOptions,
+  toItem: (line: Line) => Record<string, unknown>,
+): { write(lines: readonly Line[]): Promise<void> } {
+  let written = 0;
+
+  function withKey(line: Line): Record<string, unknown> {
+    written += 1;
+    const sequence = `${String(written).padStart(8, "0")}-${writerId}`;
+    return {
+      ...toStored(toItem(line)),
+      [TABLE.sortKey]: `${JOURNAL_SORT_KEY_PREFIX}${line.at.toISOString()}#${sequence}`,
+      [TABLE.expiresAt]: Math.floor(line.at.getTime() / 1_000) + retentionDays * 86_400,
+    };
+  }
+
+  return {
+    async write(lines) {
+      for (const items of chunksOf(lines.map(withKey), ITEMS_A_CALL)) {
+        await writeBatch(client, table, items);
+      }
+    },
+  };
+}
+
+/** Writes up to 25 items. Those that DynamoDB had no capacity for are sent again. */
+async function writeBatch(
+  client: DynamoDBDocumentClient,
+  table: string,
+  items: readonly Record<string, unknown>[],
+): Promise<void> {
+  let left: BatchWriteCommandInput["RequestItems"] = {
+    [table]: items.map((Item) => ({ PutRequest: { Item } })),
+  };
+  await untilDone(async () => {
+    const answer = await sdkCall(SYSTEM, "dynamodb:BatchWriteItem", () =>
+      client.send(new BatchWriteCommand({ RequestItems: left })),
+    );
+    left = answer.UnprocessedItems ?? {};
+    const count = left[table]?.length ?? 0;
+    if (count === 0) return;
+    const text = `left ${count} journal lines unwritten for lack of capacity`;
+    throw new PartlyDone(SYSTEM, "throttled", `dynamodb:BatchWriteItem ${text}`);
+  });
+}
+
+const Holder = z.object({
+  nodeId: NodeId,
+  nomadNodeId: NomadNodeId.optional(),
+  /** When the slot becomes free if it is never released. */
+  until: Instant,
+});
+type Holder = z.output<typeof Holder>;
+
+export const BudgetItem = z.object({ holders: z.array(Holder) });
+
+/** The pools' budgets: one item for each pool. */
+export function createBudget(client: DynamoDBDocumentClient, table: string, clock: Clock): Budget {
+  const change = createSharedItems(client, table, BudgetItem, "the pool's disruption budget");
+
+  return {
+    take: (pool, holder, until, whyNot) =>
+      change(budgetKey(pool), async (before) => {
+        const held = unexpired(before?.holders, clock);
+        const others = held.filter(({ nodeId }) => nodeId !== holder.nodeId);
+        const answer = await whyNot(others);
+        const hadSlot = others.length < held.length;
+        if (answer) return { answer, ...(hadSlot && { write: written(others, clock) }) };
+        if (hadSlot) return { answer };
+        return { answer, write: written([...others, { ...holder, until }], clock) };
+      }),
+    holders: (pool, except) =>
+      change(budgetKey(pool), (before) => ({
+        answer: unexpired(before?.holders, clock).filter(({ nodeId }) => nodeId !== except),
+      })),
+    release: (pool, id) =>
+      change(budgetKey(pool), (before) => {
+        const held = unexpired(before?.holders, clock);
+        const others = held.filter(({ nodeId }) => nodeId !== id);
+        if (others.length === held.length) return { answer: undefined };
+        return { answer: undefined, write: written(others, clock) };
+      }),
+  };
+}
+
+function unexpired(holders: readonly Holder[] = [], clock: Clock): Holder[] {
+  const now = clock.now();
+  return holders.filter(({ until }) => until > now);
+}
+
+/** The item expires with its last slot. */
+function written(holders: Holder[], clock: Clock) {
+  const ends = holders.map(({ until }) => until.getTime());
+  return { content: { holders }, expiresAt: new Date(Math.max(clock.now().getTime(), ...ends)) };
+}
+
+function budgetKey(pool: string) {
+  return { [TABLE.partitionKey]: poolPartition(pool), [TABLE.sortKey]: BUDGET_SORT_KEY };
+}
+
+export const BreakerItem = z.object({ counts: z.array(z.object({ nodeId: NodeId, at: Instant })) });
+
+/**
+ * The breakers: one item for each group and kind. A node counts until the window has passed. An open breaker
+ * writes nothing.
+ */
+export function createBreaker(
+  client: DynamoDBDocumentClient,
+  table: string,
+  clock: Clock,
+): Breaker {
+  const change = createSharedItems(client, table, BreakerItem, "the group's breaker");
+  return {
+    ask: (kind, group, id, { most, windowSeconds }) =>
+      change<{ count: number } | "open">(breakerKey(kind, group), (before) => {
+        const now = clock.now();
+        const since = addSeconds(now, -windowSeconds);
+        const counts = (before?.counts ?? []).filter(({ at }) => at > since);
+        // The node was counted before.
+        if (counts.some(({ nodeId }) => nodeId === id)) return { answer: { count: counts.length } };
+        if (counts.length >= most) return { answer: "open" };
+        const more = [...counts, { nodeId: id, at: now }];
+        const expiresAt = addSeconds(now, windowSeconds);
+        return { answer: { count: more.length }, write: { content: { counts: more }, expiresAt } };
+      }),
+  };
+}
+
+function breakerKey(kind: BreakerKind, group: GroupName) {
+  return {
+    [TABLE.partitionKey]: groupPartition(group),
+    [TABLE.sortKey]: BREAKER_SORT_KEYS[kind],
+  };
+}
+
+/** How long a change of the mode may go unnoticed. Without the cache each pass would read twice as much. */
+const REMEMBERED_SECONDS = 5;
+
+/** The requests of runs, as their records have them. */
+export function createRequests(client: DynamoDBDocumentClient, table: string): Requests {
+  async function read(run: string): Promise<RunItem | undefined> {
+    const Key = { [TABLE.partitionKey]: RUNS_PARTITION, [TABLE.sortKey]: run };
+    const command = new GetCommand({ TableName: table, Key, ConsistentRead: true });
+    const { Item } = await sdkCall("dynamodb", "dynamodb:GetItem", () => client.send(command));
+    return Item && fromStored(RunItem, Item);
+  }
+  return {
+    async of(run, id) {
+      const item = await read(run);
+      if (!item) return undefined;
+      const { asked, nodes = [], request, stopped, surge } = item;
+      const isNamed = Array.isArray(asked?.nodes) && asked.nodes.includes(id);
+      // Some runs choose their nodes themselves.
+      const surplus = surge?.surplus?.find(({ nodeId }) => nodeId === id);
+      const node = surplus ?? nodes.find(({ nodeId }) => nodeId === id);
+      if (!request || !(isNamed || node)) return undefined;
+      const until = (surplus ? undefined : stopped?.at) ?? node?.attempt?.withdrawnAt;
+      const acceptDowntime = z.array(z.string()).optional().parse(asked?.acceptDowntime);
+      const more = {
+        ...(until && { until }),
+        ...(acceptDowntime && { acceptDowntime }),
+        ...(node?.decrement && { decrement: true }),
+        ...(node?.attempt && { terminate: true }),
+      };
+      return { key: requestKey(item, node), asked: { ...request, run, ...more } };
+    },
+    async emptiedBy(run) {
+      const { nodes = [], surge } = (await read(run)) ?? {};
+      return [...nodes, ...(surge?.surplus ?? [])]
+        .filter(({ phase, isOver, hasFailed }) => phase === "empty" || (isOver && !hasFailed))
+        .map(({ nodeId }) => nodeId);
+    },
+    async cordonedBy(run) {
+      return (await read(run))?.cordon?.nodes.map(({ nomadNodeId }) => nomadNodeId) ?? [];
+    },
+  };
+}
+
+/** The modes that operators have set. @param configured what counts where they have set none. */
+export function createControl(
+  client: DynamoDBDocumentClient,
+  table: string,
+  clock: Clock,
+  configured: Mode,
+): Control {
+  const remembered = new Remembered(clock, REMEMBERED_SECONDS, () =>
+    sdkCall("dynamodb", "dynamodb:GetItem", async () => {
+      const { Item } = await client.send(new GetCommand({ TableName: table, Key: CONTROL_ITEM }));
+      return Item && fromStored(ModeItem, Item);
+      // Whoever wrote what can't be read may have wanted a pause.
+    }).catch(ifUnreadable({ mode: "pause" })),
+  );
+  const change = createSharedItems(client, table, ModeItem, "the mode");
+  const modes = async (): Promise<ModeOf> => {
+    const item = await remembered.get("mode");
+    return (group) => modeOf(item, group, clock.now(), configured);
+  };
+  return {
+    modes,
+    mode: async () => (await modes())(),
+    serverHealth: () => getServerHealth(client, table).catch(ifUnreadable(undefined)),
+    set: (to) =>
+      change(CONTROL_ITEM, (before) => {
+        const content = withMode(before, to);
+        const { meanwhile } = (to.group ? content.groups?.[to.group] : content) ?? {};
+        return { answer: to.until && meanwhile?.until, write: { content } };
+      }),
+  };
+}
+
+/** The state of the platform's jobs. */
+export function createJobsRecord(
+  client: DynamoDBDocumentClient,
+  table: string,
+): Records<"jobs", JobsItem> {
+  return createVersionedRecords<"jobs", JobsItem>(client, table, {
+    key: () => JOBS_ITEM,
+    idOf: () => "jobs",
+    toItem: (record) => ({ ...encode(JobsItem, record), ...JOBS_ITEM }),
+    schema: JobsItem,
+  });
+}
+
+/** BatchGetItem takes no more. */
+const RECORDS_A_CALL = 100;
+const CALLS_AT_ONCE = 5;
+const RETRIES = 5;
+
+/** The records of these nodes, as far as they have one. */
+export async function readNodeRecords(
+  client: DynamoDBDocumentClient,
+  table: string,
+  ids: readonly NodeId[],
+): Promise<Map<NodeId, NodeRecord | "unreadable">> {
+  const keys = ids.map(nodeKey);
+  const found: Raw[] = [];
+  for (const some of chunksOf(chunksOf(keys, RECORDS_A_CALL), CALLS_AT_ONCE)) {
+    const read = await Promise.all(some.map((each) => getAll(client, table, each)));
+    found.push(...read.flat());
+  }
+  const items = new Map(found.map((item) => [item[TABLE.partitionKey], item]));
+  const records = new Map<NodeId, NodeRecord | "unreadable">();
+  for (const id of ids) {
+    const item = items.get(nodePartition(id));
+    if (item) records.set(id, allReadable(NodeItem, [item])[0] ?? "unreadable");
+  }
+  return records;
+}
+
+/** Reads up to 100 records; what DynamoDB could not read at once is asked for again. */
+async function getAll(
+  client: DynamoDBDocumentClient,
+  table: string,
+  Keys: Record<string, unknown>[],
+): Promise<Raw[]> {
+  const found: Raw[] = [];
+  let left: BatchGetCommandInput["RequestItems"] = { [table]: { Keys, ConsistentRead: true } };
+  const read = () =>
+    sdkCall(SYSTEM, "dynamodb:BatchGetItem", async () => {
+      const answer = await client.send(new BatchGetCommand({ RequestItems: left }));
+      found.push(...(answer.Responses?.[table] ?? []));
+      left = answer.UnprocessedKeys;
+      if (Object.keys(left ?? {}).length > 0) {
+        const text = "dynamodb:BatchGetItem left records unread";
+        throw new PartlyDone(SYSTEM, "throttled", text);
+      }
+    });
+  await untilDone(read, RETRIES);
+  return found;
+}
+
+/** The record of a cluster's first start and restores. */
+export function createFirstStartRecord(client: DynamoDBDocumentClient, table: string) {
+  return createVersionedRecords<"first-start", FirstStartItem>(client, table, {
+    key: () => FIRST_START_ITEM,
+    idOf: () => "first-start",
+    toItem: (record) => ({ ...encode(FirstStartItem, record), ...FIRST_START_ITEM }),
+    schema: FirstStartItem,
+  });
+}

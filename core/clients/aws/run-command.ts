@@ -1,0 +1,175 @@
+import {
+  type CommandInvocation,
+  GetCommandInvocationCommand,
+  type GetCommandInvocationCommandOutput,
+  paginateDescribeInstanceInformation,
+  paginateListCommandInvocations,
+  SendCommandCommand,
+  type SendCommandCommandInput,
+  type SSMClient,
+} from "@aws-sdk/client-ssm";
+import * as z from "zod";
+import type { CommandResult, Commands, SsmAgent } from "../../cluster/ports/aws.ts";
+import type { Config } from "../../contracts/config/index.ts";
+import { InstanceId, type NodeId } from "../../contracts/ids.ts";
+import { restartDocument } from "../../contracts/names.ts";
+import { addSeconds } from "../../contracts/util/time.ts";
+import { inBatches, type WhenToSend } from "../cache.ts";
+import { isNamed, sdkCall, sdkCallOr } from "./sdk.ts";
+
+const SYSTEM = "ssm";
+/** The most that DescribeInstanceInformation returns at once. */
+const MACHINES_A_CALL = 50;
+/** A living agent fetches a command within seconds. */
+const DELIVERY_SECONDS = 60;
+
+/**
+ * Systems Manager. Questions about machines are sent in batches.
+ * @param deployment whose document restarts the agents.
+ */
+export function createCommands(
+  client: SSMClient,
+  deployment: string,
+  whenToSend?: WhenToSend,
+): Commands {
+  const DocumentName = restartDocument(deployment);
+  const readAgent = inBatches(
+    MACHINES_A_CALL,
+    (ids: readonly InstanceId[]) => describeAgents(client, ids),
+    whenToSend,
+  );
+  return {
+    async agent(id: NodeId) {
+      // One invalid id would make the call fail for all the others.
+      const machine = InstanceId.safeParse(id);
+      return machine.success ? readAgent(machine.data) : undefined;
+    },
+    async restart(id, units) {
+      if (!InstanceId.safeParse(id).success) return undefined;
+      return sendCommand(client, {
+        DocumentName,
+        InstanceIds: [id],
+        Parameters: { Units: [units.join(" ")] },
+        Comment: `Drover restarts the agents of ${id}`,
+      });
+    },
+    findRestart: (id, since) => findLatest(client, DocumentName, id, since),
+    result(id, commandId) {
+      const isUnknown = (error: unknown) => isNamed(error, "InvocationDoesNotExist");
+      return sdkCallOr(SYSTEM, "ssm:GetCommandInvocation", isUnknown, undefined, async () => {
+        const input = { CommandId: commandId, InstanceId: id };
+        return readResult(await client.send(new GetCommandInvocationCommand(input)));
+      });
+    },
+  };
+}
+
+/** Has all instances of the configured groups restart these units, without waiting for them. */
+export async function restartGroups(
+  client: SSMClient,
+  { name, groups }: Config,
+  units: string,
+): Promise<void> {
+  for (const group of groups.filter(({ site }) => !site)) {
+    await sendCommand(client, {
+      DocumentName: restartDocument(name),
+      Targets: [{ Key: "tag:aws:autoscaling:groupName", Values: [group.name] }],
+      Parameters: { Units: [units] },
+      MaxConcurrency: "100%",
+      // By default the first failure cancels the command for all others.
+      MaxErrors: "100%",
+      Comment: "Drover restarts the agents after a restore",
+    });
+  }
+}
+
+/** Has machines run a document. @returns the command's id; undefined when one of them can't be sent anything. */
+export function sendCommand(
+  client: SSMClient,
+  input: Omit<SendCommandCommandInput, "TimeoutSeconds">,
+): Promise<string | undefined> {
+  const command = new SendCommandCommand({ ...input, TimeoutSeconds: DELIVERY_SECONDS });
+  // Systems Manager does not know the machine, or can't send it anything in its state.
+  const isInvalid = (error: unknown) => isNamed(error, "InvalidInstanceId");
+  return sdkCallOr(SYSTEM, "ssm:SendCommand", isInvalid, undefined, async () => {
+    const { Command } = await client.send(command);
+    return Command?.CommandId;
+  });
+}
+
+/** An unknown state counts as a lost connection. */
+const PingStatus = z.enum(["Online", "ConnectionLost", "Inactive"]).catch("ConnectionLost");
+
+async function describeAgents(client: SSMClient, ids: readonly InstanceId[]) {
+  const Filters = [{ Key: "InstanceIds", Values: [...new Set(ids)] }];
+  return sdkCall(SYSTEM, "ssm:DescribeInstanceInformation", async () => {
+    const found = new Map<string | undefined, SsmAgent>();
+    const pages = paginateDescribeInstanceInformation(
+      { client, pageSize: MACHINES_A_CALL },
+      { Filters },
+    );
+    for await (const { InstanceInformationList = [] } of pages) {
+      for (const each of InstanceInformationList) {
+        found.set(each.InstanceId, {
+          pingStatus: PingStatus.parse(each.PingStatus),
+          lastPingAt: each.LastPingDateTime ?? null,
+          version: each.AgentVersion ?? null,
+        });
+      }
+    }
+    return ids.map((id) => found.get(id));
+  });
+}
+
+/** The filter may count whole seconds. */
+const PRECISION_SECONDS = 1;
+
+async function findLatest(client: SSMClient, document: string, id: NodeId, since: Date) {
+  const after = addSeconds(since, -PRECISION_SECONDS).toISOString().slice(0, 19);
+  const Filters = [
+    { key: "DocumentName" as const, value: document },
+    { key: "InvokedAfter" as const, value: `${after}Z` },
+  ];
+  return sdkCall(SYSTEM, "ssm:ListCommandInvocations", async () => {
+    // Not filtered by instance: that would leave out commands that no agent has fetched yet.
+    const pages = await Array.fromAsync(paginateListCommandInvocations({ client }, { Filters }));
+    const found = pages
+      .flatMap(({ CommandInvocations = [] }) => CommandInvocations)
+      .filter(({ InstanceId }) => InstanceId === id);
+    const orderedAt = ({ RequestedDateTime }: CommandInvocation) => Number(RequestedDateTime ?? 0);
+    return found.sort((a, b) => orderedAt(b) - orderedAt(a))[0]?.CommandId;
+  });
+}
+
+/**
+ * By the status details without blanks. The status alone says `TimedOut` for a command that nobody fetched,
+ * too.
+ */
+const STATUSES: Readonly<Record<string, CommandResult["status"]>> = {
+  Pending: "pending",
+  InProgress: "pending",
+  Delayed: "pending",
+  Cancelling: "pending",
+  Success: "success",
+  TimedOut: "timed-out",
+  ExecutionTimedOut: "timed-out",
+  DeliveryTimedOut: "undeliverable",
+  Undeliverable: "undeliverable",
+  Terminated: "undeliverable",
+};
+
+/** The result of a command. An unknown status is a failure. */
+export function readResult(invocation: GetCommandInvocationCommandOutput): CommandResult {
+  const { StandardOutputContent, StandardErrorContent } = invocation;
+  const written = [StandardOutputContent, StandardErrorContent].map((text) => text?.trim());
+  return {
+    status: readStatus(invocation),
+    output: written.filter(Boolean).join("\n"),
+  };
+}
+
+export function readStatus({ Status, StatusDetails }: CommandStatus): CommandResult["status"] {
+  return STATUSES[(StatusDetails || Status || "").replaceAll(" ", "")] ?? "failed";
+}
+
+type CommandStatus = Pick<GetCommandInvocationCommandOutput, "Status" | "StatusDetails">;

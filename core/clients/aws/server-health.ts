@@ -1,0 +1,28 @@
+import { type DynamoDBDocumentClient, GetCommand, PutCommand } from "@aws-sdk/lib-dynamodb";
+import { encode } from "../../contracts/stored/codec.ts";
+import { SERVER_HEALTH_ITEM, ServerHealth } from "../../contracts/stored/server-health.ts";
+import { fromStored, toStored } from "../../engine/stored.ts";
+import { sdkCall } from "./sdk.ts";
+
+/** Replaces the stored health of the servers. The last writer wins. */
+export async function putServerHealth(
+  client: DynamoDBDocumentClient,
+  TableName: string,
+  health: ServerHealth,
+): Promise<void> {
+  const Item = toStored({ ...encode(ServerHealth, health), ...SERVER_HEALTH_ITEM });
+  await sdkCall("dynamodb", "dynamodb:PutItem", () =>
+    client.send(new PutCommand({ TableName, Item })),
+  );
+}
+
+/** Undefined for an attached cluster, and before the first check. It can be a minute old, or older in an outage. */
+export async function getServerHealth(
+  client: DynamoDBDocumentClient,
+  TableName: string,
+): Promise<ServerHealth | undefined> {
+  const { Item } = await sdkCall("dynamodb", "dynamodb:GetItem", () =>
+    client.send(new GetCommand({ TableName, Key: SERVER_HEALTH_ITEM })),
+  );
+  return Item && fromStored(ServerHealth, Item);
+}

@@ -1,0 +1,87 @@
+import { gunzipSync, gzipSync } from "node:zlib";
+import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
+import type { ServicesRecord } from "../../cluster/picture.ts";
+import { encode } from "../../contracts/stored/codec.ts";
+import {
+  SERVICES_ITEM,
+  SERVICES_SEEN_ITEM,
+  ServiceList,
+  ServicesItem,
+  ServicesSeenItem,
+} from "../../contracts/stored/services.ts";
+import { later } from "../../contracts/util/time.ts";
+import { createVersionedRecords } from "./dynamodb.ts";
+
+/** The stored list of services. `get` returns it whole, with the time at which it was last seen to be true. */
+export function createServicesRecord(
+  client: DynamoDBDocumentClient,
+  table: string,
+): ServicesRecord {
+  const lists = createVersionedRecords<"services", ServicesItem>(client, table, {
+    key: () => SERVICES_ITEM,
+    idOf: () => "services",
+    toItem: (record) => ({ ...encode(ServicesItem, record), ...SERVICES_ITEM }),
+    schema: ServicesItem,
+  });
+  const times = createVersionedRecords<"seen", ServicesSeenItem>(client, table, {
+    key: () => SERVICES_SEEN_ITEM,
+    idOf: () => "seen",
+    toItem: (record) => ({ ...encode(ServicesSeenItem, record), ...SERVICES_SEEN_ITEM }),
+    schema: ServicesSeenItem,
+  });
+  return {
+    async get(id) {
+      const [item, seen] = await Promise.all([lists.get(id), times.get("seen")]);
+      if (!item?.list) return item;
+      const at = seen?.listVersion === item.version ? later(seen.at, item.list.at) : item.list.at;
+      return { ...item, list: { ...unpack(item.list), at } };
+    },
+    put: (item) => lists.put({ ...item, list: item.list && pack(item.list) }),
+    async update(whole) {
+      const list = pack(whole);
+      const { version = 0, list: before, failure } = (await lists.get("services")) ?? {};
+      if (!before || failure || contentOf(before) !== contentOf(list))
+        return void (await lists.put({ version, list }));
+      const seen = await times.get("seen");
+      await times.put({ version: seen?.version ?? 0, listVersion: version, at: list.at });
+    },
+  };
+}
+
+type StoredList = NonNullable<ServicesItem["list"]>;
+
+/** Encoding puts the fields into the schema's order. */
+function contentOf(list: StoredList): string {
+  return JSON.stringify(encode(ServicesItem, { version: 0, list: { ...list, at: new Date(0) } }));
+}
+
+/** An item holds 400 KB. */
+const MAX_BYTES = { plain: 60_000, packed: 300_000 };
+
+/** The rows with problems come first, so they are the last to be packed or left out. */
+function pack(list: ServiceList): StoredList {
+  let size = 0;
+  const services = list.services.filter((row) => {
+    size += Buffer.byteLength(JSON.stringify(row));
+    return size <= MAX_BYTES.plain;
+  });
+  const rest = list.services.slice(services.length);
+  const short = { ...list, services, omitted: (list.omitted ?? 0) + rest.length };
+  for (let count = rest.length; count > 0; count = Math.floor(count * 0.8)) {
+    const packed = gzipSync(JSON.stringify(rest.slice(0, count))).toString("base64");
+    if (packed.length <= MAX_BYTES.packed) return { ...short, packed };
+  }
+  return short;
+}
+
+function unpack({ packed, ...list }: StoredList): ServiceList {
+  if (!packed) return list;
+  const rest = ServiceList.shape.services.parse(
+    JSON.parse(gunzipSync(Buffer.from(packed, "base64")).toString()),
+  );
+  return {
+    ...list,
+    services: [...list.services, ...rest],
+    omitted: (list.omitted ?? 0) - rest.length,
+  };
+}

@@ -1,0 +1,114 @@
+import { createReadStream } from "node:fs";
+import { mkdtemp, rm, stat, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type { Readable } from "node:stream";
+import {
+  GetObjectCommand,
+  HeadObjectCommand,
+  ListObjectVersionsCommand,
+  PutObjectCommand,
+  type S3Client,
+} from "@aws-sdk/client-s3";
+import type { Config } from "../../contracts/config/index.ts";
+import {
+  type Product,
+  type Snapshot,
+  snapshotBucket,
+  TRANSFER_SECONDS,
+} from "../../contracts/stored/snapshots.ts";
+import { sdkCall } from "./sdk.ts";
+
+/** The snapshots in S3. They travel through files, since they can be larger than memory. Errors are a `PortError`. */
+export class SnapshotStore {
+  readonly #client: S3Client;
+  /** Anybody can create a bucket of this name while it does not exist, so each call names the owner. */
+  readonly #bucket: { readonly Bucket: string; readonly ExpectedBucketOwner: string };
+
+  constructor(client: S3Client, config: Pick<Config, "name" | "account">) {
+    this.#client = client;
+    this.#bucket = { Bucket: snapshotBucket(config), ExpectedBucketOwner: config.account };
+  }
+
+  /** A product's snapshots up to a time, the newest first. There are none while its object is deleted. */
+  async *list(product: Product, notAfter?: Date): AsyncGenerator<Snapshot, undefined> {
+    const Prefix = keyOf(product);
+    let after = {};
+    for (;;) {
+      const command = new ListObjectVersionsCommand({ ...this.#bucket, Prefix, ...after });
+      const page = await sdkCall("s3", "s3:ListBucketVersions", () => this.#client.send(command));
+      if (page.DeleteMarkers?.some(({ Key, IsLatest }) => Key === Prefix && IsLatest)) return;
+      for (const { Key, VersionId: versionId, LastModified: at, Size = 0 } of page.Versions ?? []) {
+        if (Key !== Prefix || !versionId || !at || (notAfter && at > notAfter)) continue;
+        yield { product, versionId, at, bytes: Size };
+      }
+      if (!page.IsTruncated) return;
+      after = { KeyMarker: page.NextKeyMarker, VersionIdMarker: page.NextVersionIdMarker };
+    }
+  }
+
+  /** A product's newest snapshot. @param notAfter leaves out later ones. */
+  async newest(product: Product, notAfter?: Date): Promise<Snapshot | undefined> {
+    return (await this.list(product, notAfter).next()).value;
+  }
+
+  /** Makes a file the newest snapshot. @param sha256 of the file, in base64: S3 refuses other content. */
+  async put(product: Product, file: string, sha256: string, takenBy?: string): Promise<void> {
+    const Body = createReadStream(file);
+    const command = new PutObjectCommand({
+      ...this.#bucket,
+      Key: keyOf(product),
+      ContentLength: (await stat(file)).size,
+      ChecksumSHA256: sha256,
+      ...(takenBy && { Metadata: { version: takenBy } }),
+      Body,
+    });
+    try {
+      await sdkCall("s3", "s3:PutObject", () => this.#client.send(command, transferLimit()));
+    } finally {
+      Body.destroy();
+    }
+  }
+
+  /** The version of the program that took a snapshot. Those from before release 0.5 don't tell. */
+  async takenBy({ product, versionId }: Snapshot): Promise<string | undefined> {
+    const command = new HeadObjectCommand({
+      ...this.#bucket,
+      Key: keyOf(product),
+      VersionId: versionId,
+    });
+    return (await sdkCall("s3", "s3:GetObjectVersion", () => this.#client.send(command))).Metadata
+      ?.version;
+  }
+
+  /** Downloads a snapshot into a file, which exists until `use` has ended. */
+  withFile({ product, versionId }: Snapshot, use: (file: string) => Promise<void>): Promise<void> {
+    const object = { ...this.#bucket, Key: keyOf(product), VersionId: versionId };
+    return withTemporaryFile(async (file) => {
+      await sdkCall("s3", "s3:GetObjectVersion", async () => {
+        const limit = transferLimit();
+        const { Body } = await this.#client.send(new GetObjectCommand(object), limit);
+        await writeFile(file, Body as Readable, { signal: limit.abortSignal });
+      });
+      await use(file);
+    });
+  }
+}
+
+const keyOf = (product: Product) => `${product}.snap`;
+
+/** Replaces the short time limit of Drover's other calls. */
+function transferLimit() {
+  const requestTimeout = TRANSFER_SECONDS * 1_000;
+  return { requestTimeout, abortSignal: AbortSignal.timeout(requestTimeout) };
+}
+
+/** Gives `use` a path that only this user can read, and removes the file afterwards. */
+export async function withTemporaryFile(use: (file: string) => Promise<void>): Promise<void> {
+  const folder = await mkdtemp(join(tmpdir(), "drover-snapshot-"));
+  try {
+    await use(join(folder, "snapshot"));
+  } finally {
+    await rm(folder, { recursive: true });
+  }
+}

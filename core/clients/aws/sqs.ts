@@ -1,0 +1,113 @@
+import {
+  type BatchResultErrorEntry,
+  SendMessageBatchCommand,
+  SendMessageCommand,
+  type SQSClient,
+} from "@aws-sdk/client-sqs";
+import type { Hints } from "../../cluster/ports/index.ts";
+import { Hint, type SnapshotsMessage } from "../../contracts/events/messages.ts";
+import { ENVIRONMENT, type Receiver } from "../../contracts/names.ts";
+import { encode } from "../../contracts/stored/codec.ts";
+import { FORMAT } from "../../contracts/stored/formats.ts";
+import { PRODUCTS } from "../../contracts/stored/snapshots.ts";
+import { TIMINGS } from "../../contracts/util/time.ts";
+import { PortError, type Ticks } from "../../engine/ports/index.ts";
+import { chunksOf, FailedEntry, PartlyDone, sdkCall, toPortError, untilDone } from "./sdk.ts";
+
+/** Not in the body: formats 1 and 2 refuse unknown fields, and their functions still run during a deployment. */
+const WITH_FORMAT = {
+  MessageAttributes: { format: { DataType: "Number", StringValue: String(FORMAT) } },
+};
+
+export function createTicks(client: SQSClient, queueUrl: string): Ticks {
+  return { send: (tick, afterSeconds) => sendDelayed(client, queueUrl, tick, afterSeconds) };
+}
+
+export function createHints(client: SQSClient, queues: HintQueues): Hints {
+  return {
+    async send(flow, hints) {
+      const queueUrl = queueOf(flow, queues);
+      const bodies = hints.map((hint) => JSON.stringify(encode(Hint, hint)));
+      await sendMessages(client, queueUrl, bodies);
+    },
+    async askForSnapshots(afterSeconds) {
+      const message: SnapshotsMessage = { snapshots: PRODUCTS, failures: 0 };
+      await sendDelayed(client, queueOf("snapshot-servers", queues), message, afterSeconds);
+    },
+  };
+}
+
+/** The URLs of the queues that a function may send to, by flow. */
+export type HintQueues = Readonly<Partial<Record<Receiver, string>>>;
+
+/** @throws {PortError} `invalid` if the function does not know the flow's queue. */
+export function queueOf(flow: Receiver, queues: HintQueues): string {
+  const url = queues[flow];
+  if (url) return url;
+  const text = `sqs:SendMessage: ${ENVIRONMENT.hintQueues} names no queue of ${flow}`;
+  throw new PortError("sqs", "invalid", text);
+}
+
+/** Sends a message that arrives after the given time, or earlier if that is more than four minutes. */
+export async function sendDelayed(
+  client: SQSClient,
+  QueueUrl: string,
+  message: unknown,
+  afterSeconds: number,
+): Promise<void> {
+  // SQS takes whole seconds.
+  const { longestDelaySeconds } = TIMINGS;
+  const DelaySeconds = Math.min(longestDelaySeconds, Math.max(0, Math.ceil(afterSeconds)));
+  const MessageBody = JSON.stringify(message);
+  await sdkCall("sqs", "sqs:SendMessage", () =>
+    client.send(new SendMessageCommand({ QueueUrl, MessageBody, DelaySeconds, ...WITH_FORMAT })),
+  );
+}
+
+const SYSTEM = "sqs";
+const ACTION = "sqs:SendMessage";
+/** The most messages that SendMessageBatch takes. */
+const MESSAGES_A_CALL = 10;
+const CALLS_AT_ONCE = 5;
+
+/** Sends messages, perhaps twice but never not at all. @throws {PortError} of system `sqs`. */
+export async function sendMessages(
+  client: SQSClient,
+  queueUrl: string,
+  bodies: readonly string[],
+): Promise<void> {
+  for (const batches of chunksOf(chunksOf(bodies, MESSAGES_A_CALL), CALLS_AT_ONCE)) {
+    await Promise.all(batches.map((batch) => sendBatch(client, queueUrl, batch)));
+  }
+}
+
+/** Sends up to 10 messages. Those that SQS could not take are sent again. */
+async function sendBatch(
+  client: SQSClient,
+  QueueUrl: string,
+  bodies: readonly string[],
+): Promise<void> {
+  let left = bodies.map((MessageBody, index) => ({ Id: `${index}`, MessageBody, ...WITH_FORMAT }));
+  await untilDone(async () => {
+    const command = new SendMessageBatchCommand({ QueueUrl, Entries: left });
+    const { Failed = [] } = await sdkCall(SYSTEM, ACTION, () => client.send(command));
+    const [first] = Failed;
+    if (!first) return;
+    const ids = new Set(Failed.map(({ Id }) => Id));
+    left = left.filter(({ Id }) => ids.has(Id));
+    throw refused(Failed.find(({ SenderFault }) => SenderFault) ?? first);
+  });
+}
+
+function refused({
+  Code = "NoCode",
+  Message = "SQS did not take a message",
+  SenderFault,
+}: BatchResultErrorEntry) {
+  const cause = new FailedEntry(Code, Message);
+  const error = toPortError(SYSTEM, ACTION, cause);
+  if (SenderFault || error.kind === "denied") return error;
+  const kind = error.kind === "throttled" ? "throttled" : "unavailable";
+  const text = `${ACTION} left messages unsent (${Code}: ${Message})`;
+  return new PartlyDone(SYSTEM, kind, text, { cause });
+}

@@ -1,0 +1,369 @@
+import { isDeepStrictEqual } from "node:util";
+import * as z from "zod";
+import {
+  type ConsulCheck,
+  type ConsulNode,
+  type ConsulService,
+  type ExternalRegistration,
+  SERF_HEALTH,
+} from "../../cluster/ports/cluster.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import type { ApiHttp, NamedCall } from "../http/api.ts";
+import type { HttpAnswer } from "../http/transport.ts";
+import { AUTHORIZE_PATH } from "./api.ts";
+
+/** Reads and writes the catalog's entry of a node. */
+export class Catalog {
+  readonly #http: ApiHttp;
+  readonly #datacenter: string | undefined;
+
+  constructor(http: ApiHttp, datacenter: string | undefined) {
+    this.#http = http;
+    this.#datacenter = datacenter;
+  }
+
+  async entry(name: string): Promise<CatalogEntry | undefined> {
+    const call = { method: "GET", path: `/v1/catalog/node/${encodeURIComponent(name)}` } as const;
+    const found = await this.#http.read(call, EntryReading);
+    const entry = entryIn(found?.value);
+    if (!entry) await assertNoneHidden(this.#http, call, found?.answer, name);
+    return entry;
+  }
+
+  async checks(name: string): Promise<CatalogCheck[]> {
+    const call = { method: "GET", path: `/v1/health/node/${encodeURIComponent(name)}` } as const;
+    const found = await this.#http.read(call, ChecksReading);
+    const checks = found?.value ?? [];
+    if (checks.length === 0) await assertNoneHidden(this.#http, call, found?.answer, name);
+    return checks;
+  }
+
+  /** Writes only what is named. */
+  register(registration: { readonly Node: string } & Record<string, unknown>): Promise<void> {
+    return this.#put("/v1/catalog/register", registration);
+  }
+
+  /** Removes a node, or only the named service or check. */
+  deregister(what: {
+    readonly Node: string;
+    readonly ServiceID?: string;
+    readonly CheckID?: string;
+  }): Promise<void> {
+    return this.#put("/v1/catalog/deregister", what);
+  }
+
+  async #put(path: string, body: object): Promise<void> {
+    // These two calls take the datacenter only from the body.
+    const whole = { ...body, ...(this.#datacenter && { Datacenter: this.#datacenter }) };
+    await this.#http.send({ method: "PUT", path, body: whole, repeatable: true });
+  }
+}
+
+const Texts = z.record(z.string(), z.string()).nullish();
+
+const Service = z.object({
+  ID: z.string(),
+  Service: z.string(),
+  Port: z.number().int().default(0),
+  Tags: z.array(z.string()).nullish(),
+});
+
+const EntryFields = z.object({
+  ID: z.string().nullish(),
+  Node: z.string(),
+  Address: z.string(),
+  Datacenter: z.string(),
+  TaggedAddresses: Texts,
+  Meta: Texts,
+});
+
+/** `GET /v1/catalog/node/:name`: null for an unknown node. */
+const EntryReading = z
+  .object({ Node: EntryFields.nullish(), Services: z.record(z.string(), Service).nullish() })
+  .nullish();
+
+type CatalogEntry = z.infer<typeof EntryFields> & {
+  readonly Services: readonly z.infer<typeof Service>[];
+};
+
+function entryIn(answer: z.infer<typeof EntryReading>): CatalogEntry | undefined {
+  // Some versions return a node without a name when there is none.
+  if (!answer?.Node?.Node) return undefined;
+  return { ...answer.Node, Services: Object.values(answer.Services ?? {}) };
+}
+
+export function nodeOf(entry: CatalogEntry): ConsulNode {
+  return {
+    name: entry.Node,
+    id: entry.ID || null,
+    address: entry.Address,
+    datacenter: entry.Datacenter,
+    meta: entry.Meta ?? {},
+    services: entry.Services.map(({ ID, Service, Port, Tags }) => ({
+      id: ID,
+      name: Service,
+      port: Port,
+      tags: Tags ?? [],
+    })),
+  };
+}
+
+/** An unknown status counts as critical. */
+const Status = z.string().pipe(z.enum(["passing", "warning", "critical"]).catch("critical"));
+
+const Definition = z
+  .object({
+    HTTP: z.string().nullish(),
+    TCP: z.string().nullish(),
+    Interval: z.string().nullish(),
+    Timeout: z.string().nullish(),
+  })
+  .nullish();
+
+/** `GET /v1/health/node/:name` */
+const ChecksReading = z.array(
+  z.object({
+    CheckID: z.string(),
+    Name: z.string(),
+    Status,
+    Output: z.string().default(""),
+    ServiceID: z.string().nullish(),
+    Definition,
+  }),
+);
+
+type CatalogCheck = z.infer<typeof ChecksReading>[number];
+
+export function checkOf(check: CatalogCheck): ConsulCheck {
+  return {
+    id: check.CheckID,
+    name: check.Name,
+    status: isMaintenance(check.CheckID) ? "maintenance" : check.Status,
+    serviceId: check.ServiceID || null,
+    output: check.Output,
+  };
+}
+
+const NODE_MAINTENANCE = "_node_maintenance";
+
+/** Maintenance is a critical check with a reserved id. */
+function isMaintenance(checkId: string): boolean {
+  return checkId === NODE_MAINTENANCE || checkId.startsWith("_service_maintenance:");
+}
+
+/**
+ * Adds metadata to a node's entry. The entry is read again first, since a write replaces all of its metadata
+ * and addresses. Nothing is written if the node is gone, or another one has its name.
+ */
+export async function addMeta(
+  catalog: Catalog,
+  node: ConsulNode,
+  meta: Readonly<Record<string, string>>,
+): Promise<void> {
+  const entry = await catalog.entry(node.name);
+  if (!entry || (entry.ID || null) !== node.id) return;
+  const before = entry.Meta ?? {};
+  if (Object.entries(meta).every(([key, value]) => before[key] === value)) return;
+  await catalog.register({
+    Node: entry.Node,
+    Address: entry.Address,
+    ...(entry.ID && { ID: entry.ID }),
+    ...(entry.TaggedAddresses && { TaggedAddresses: entry.TaggedAddresses }),
+    NodeMeta: { ...before, ...meta },
+  });
+}
+
+/** The id of the check that Drover registers for an external node. */
+const CHECK_ID = "drover-probe";
+/** Marks a node without an agent. */
+export const EXTERNAL_NODE = "external-node";
+/** The metadata by which consul-esm finds nodes. */
+const EXTERNAL_META = { [EXTERNAL_NODE]: "true", "external-probe": "true" };
+
+/**
+ * Creates or updates the entry of an external node with as few writes as possible. An unchanged check is not
+ * written, so that it keeps the status from consul-esm.
+ * @throws {PortError} `invalid` when the name is that of a node with an agent.
+ */
+export async function registerExternal(
+  catalog: Catalog,
+  registration: ExternalRegistration,
+): Promise<void> {
+  const { name: Node, address: Address } = registration;
+  const [entry, checks] = await Promise.all([catalog.entry(Node), catalog.checks(Node)]);
+  assertNoAgent(Node, entry, checks);
+
+  const meta = { ...registration.meta, ...EXTERNAL_META };
+  const before = entry && nodeOf(entry);
+  if (before?.address !== Address || !isDeepStrictEqual(before.meta, meta)) {
+    await catalog.register({ Node, Address, ...(entry?.ID && { ID: entry.ID }), NodeMeta: meta });
+  }
+
+  const services = new Map((before?.services ?? []).map((service) => [service.id, service]));
+  for (const service of registration.services) {
+    if (!isDeepStrictEqual(services.get(service.id), service)) {
+      await catalog.register({ Node, SkipNodeUpdate: true, Service: serviceBody(service) });
+    }
+    services.delete(service.id);
+  }
+  for (const ServiceID of services.keys()) await catalog.deregister({ Node, ServiceID });
+
+  await makeCheck(catalog, registration, checks);
+}
+
+async function makeCheck(
+  catalog: Catalog,
+  { name: Node, check }: ExternalRegistration,
+  checks: readonly CatalogCheck[],
+): Promise<void> {
+  const old = checks.find(({ CheckID }) => CheckID === CHECK_ID);
+  if (!check) {
+    if (old) await catalog.deregister({ Node, CheckID: CHECK_ID });
+    return;
+  }
+  const definition = definitionOf(check);
+  if (old && isSame(old.Definition, definition)) return;
+  const Check = {
+    CheckID: CHECK_ID,
+    Name: "Drover's probe of the node",
+    // Critical until the first check, like Consul's own checks.
+    Status: old?.Status ?? "critical",
+    Output: old?.Output ?? "",
+    Definition: definition,
+  };
+  await catalog.register({ Node, SkipNodeUpdate: true, Check });
+}
+
+/** Only an agent's entry has an id or Serf's check, which can be missing for up to a minute. */
+function assertNoAgent(
+  name: string,
+  entry: CatalogEntry | undefined,
+  checks: readonly CatalogCheck[],
+): void {
+  const isExternal = entry?.Meta?.[EXTERNAL_NODE] === "true";
+  const hasSerf = checks.some(({ CheckID }) => CheckID === SERF_HEALTH);
+  if (!hasSerf && (!entry?.ID || isExternal)) return;
+  throw new PortError(
+    "consul",
+    "invalid",
+    `PUT /v1/catalog/register: ${name} is the name of a node with a Consul agent, which registers itself; it is no external node`,
+  );
+}
+
+type Probe = NonNullable<ExternalRegistration["check"]>;
+
+function definitionOf({ probe, intervalSeconds, timeoutSeconds }: Probe) {
+  return {
+    ...("http" in probe ? { HTTP: probe.http } : { TCP: probe.tcp }),
+    Interval: `${intervalSeconds}s`,
+    Timeout: `${timeoutSeconds}s`,
+  };
+}
+
+function isSame(old: CatalogCheck["Definition"], definition: ReturnType<typeof definitionOf>) {
+  const wanted: CatalogCheck["Definition"] = definition;
+  return (
+    (old?.HTTP ?? "") === (wanted.HTTP ?? "") &&
+    (old?.TCP ?? "") === (wanted.TCP ?? "") &&
+    seconds(old?.Interval) === seconds(wanted.Interval) &&
+    seconds(old?.Timeout) === seconds(wanted.Timeout)
+  );
+}
+
+/** Consul returns durations in Go's format: `90s` as `1m30s`. */
+function seconds(duration: string | null | undefined): number {
+  const parts = /^(?:(\d+)h)?(?:(\d+)m)?(?:([\d.]+)s)?$/.exec(duration ?? "");
+  if (!parts) return Number.NaN;
+  const [, hours = "0", minutes = "0", rest = "0"] = parts;
+  return Number(hours) * 3_600 + Number(minutes) * 60 + Number(rest);
+}
+
+function serviceBody({ id, name, port, tags }: ConsulService) {
+  return { ID: id, Service: name, Port: port, Tags: tags };
+}
+
+/** A catalog entry as the list of nodes shows it. */
+type ListedEntry = Pick<ConsulNode, "name" | "id" | "address" | "meta">;
+
+const Entries = z.array(
+  EntryFields.pick({ ID: true, Node: true, Address: true, Meta: true }).transform(
+    (entry): ListedEntry => ({
+      name: entry.Node,
+      id: entry.ID || null,
+      address: entry.Address,
+      meta: entry.Meta ?? {},
+    }),
+  ),
+);
+
+const SERF_CHECK = `CheckID == ${JSON.stringify(SERF_HEALTH)}`;
+/** Filters checks of nodes, without Serf's and maintenance. */
+export const OTHER_CHECKS = `ServiceID == "" and CheckID != ${JSON.stringify(SERF_HEALTH)} and CheckID != "${NODE_MAINTENANCE}"`;
+
+const FailingChecks = z.array(z.object({ Node: z.string() }));
+
+/**
+ * All nodes of the catalog, or those that a query asks for. Consul has no pages.
+ * @throws {PortError} `denied` too when some were left out because the token may not read them.
+ */
+export async function listCatalogNodes(
+  http: ApiHttp,
+  query: Readonly<Record<string, string>> = {},
+): Promise<ListedEntry[]> {
+  const call = { method: "GET", path: "/v1/catalog/nodes" } as const;
+  const found = await http.read({ ...call, query }, Entries);
+  await assertNoneHidden(http, call, found?.answer);
+  return found?.value ?? [];
+}
+
+/**
+ * The names of the nodes with a critical check.
+ * @param filter chooses the checks. @default Serf's: the nodes whose agent has failed
+ * @throws {PortError} `denied` too when some were left out because the token may not read them.
+ */
+export async function listFailing(http: ApiHttp, filter = SERF_CHECK): Promise<Set<string>> {
+  const call = { method: "GET", path: "/v1/health/state/critical" } as const;
+  const found = await http.read({ ...call, query: { filter } }, FailingChecks);
+  await assertNoneHidden(http, call, found?.answer);
+  return new Set(found?.value.map(({ Node }) => Node));
+}
+
+/** The leader's RPC address; undefined without a leader. */
+export async function leader(http: ApiHttp): Promise<string | undefined> {
+  const found = await http.read({ method: "GET", path: "/v1/status/leader" }, z.string());
+  return found?.value || undefined;
+}
+
+const Verdicts = z.array(z.object({ Allow: z.boolean() }));
+
+/**
+ * Makes sure that Consul has shown everything: it leaves out what the token may not read, and answers 200 as
+ * if there was nothing. Versions from 1.11 say so in a header, older ones have to be asked.
+ * @param name of the one node that was asked for.
+ * @default all nodes
+ * @throws {PortError} `denied` when the token may not read it. Versions before 1.11 do not notice a rule
+ *   against one node of a list.
+ */
+export async function assertNoneHidden(
+  http: ApiHttp,
+  { method, path }: NamedCall,
+  answer: HttpAnswer | undefined,
+  name = "",
+): Promise<void> {
+  if (!isFiltered(answer) && (await mayReadNode(http, name))) return;
+  const text = 'it needs node_prefix "" and service_prefix "" { policy = "read" }';
+  const message = `${method} ${path}: Consul leaves nodes out that the token may not read: ${text}`;
+  throw new PortError("consul", "denied", message);
+}
+
+export function isFiltered(answer: HttpAnswer | undefined): boolean {
+  return answer?.headers["x-consul-results-filtered-by-acls"] === "true";
+}
+
+async function mayReadNode(http: ApiHttp, name: string): Promise<boolean> {
+  const question = [{ Resource: "node", Access: "read", Segment: name }];
+  const call = { method: "POST", path: AUTHORIZE_PATH, body: question, repeatable: true } as const;
+  const found = await http.read(call, Verdicts);
+  // Without an answer Consul has no ACLs, or is so new that the header is enough.
+  return found?.value.every(({ Allow }) => Allow) ?? true;
+}

@@ -1,0 +1,306 @@
+import pRetry from "p-retry";
+import * as z from "zod";
+import { compiled } from "../../contracts/stored/codec.ts";
+import { oneLine } from "../../contracts/util/text.ts";
+import { OutOfTime, secondsLeft } from "../../engine/ports/deadline.ts";
+import { PortError, type PortErrorKind } from "../../engine/ports/index.ts";
+import { Connections } from "./connections.ts";
+import {
+  createNodeTransport,
+  type HttpAnswer,
+  type HttpRequest,
+  NoAnswer,
+  type TlsOptions,
+  TooLong,
+  type Transport,
+} from "./transport.ts";
+
+/** Options that the clients of Nomad, Consul and Vault have in common. */
+export interface ApiClientOptions {
+  /** For example `https://nomad.example.internal:4646`. */
+  readonly address: string;
+  /** The token, fetched for each call; undefined when the servers ask for none. */
+  readonly token: () => Promise<string | undefined>;
+  /** Called once after a 403: fetches the token again, since it may have been rotated. */
+  readonly refreshToken?: () => Promise<string | undefined>;
+  readonly tls?: TlsOptions;
+  /** For each attempt, from getting a connection to the end of the answer. @default 5 */
+  readonly requestTimeoutSeconds?: number;
+  /** Connections at the same time. @default 5 */
+  readonly maxSockets?: number;
+  /** For calls that are safe to repeat. */
+  readonly retry?: Partial<RetryOptions>;
+  /** Carries the requests instead of HTTP connections to `address`. */
+  readonly transport?: Transport;
+  /** Milliseconds on a clock that does not jump. @default performance.now */
+  readonly now?: () => number;
+}
+
+export interface RetryOptions {
+  /** Attempts after the first one. */
+  readonly retries: number;
+  /** Pause before the second attempt; each further one is twice as long, plus up to as much jitter. */
+  readonly firstDelayMilliseconds: number;
+  /** All attempts and pauses together. */
+  readonly totalMilliseconds: number;
+}
+
+/** Stays below a function's own time limit, with time left for its other work. */
+const RETRY: RetryOptions = { retries: 4, firstDelayMilliseconds: 200, totalMilliseconds: 6_000 };
+
+/** Sent with every call. */
+interface Everywhere {
+  readonly query?: Readonly<Record<string, string>>;
+  readonly headers?: Readonly<Record<string, string>>;
+}
+
+/** Opens an API. @returns the API, its transport, and `close` for the transport's connections. */
+export function openApi(
+  api: Api,
+  options: ApiClientOptions,
+  everywhere: Everywhere = {},
+): { readonly http: ApiHttp; readonly transport: Transport; close(): void } {
+  const { address, tls, requestTimeoutSeconds = 5, maxSockets = 5 } = options;
+  const transport =
+    options.transport ??
+    createNodeTransport({ address, ...(tls && { tls }), requestTimeoutSeconds, maxSockets });
+  const http = new ApiHttp(api, transport, options, everywhere);
+  return { http, transport, close: () => transport.close() };
+}
+
+/** A request to a server's HTTP API. */
+export interface ApiCall
+  extends NamedCall,
+    Pick<HttpRequest, "mostBytes" | "bodyFile" | "answerFile" | "onText"> {
+  readonly method: HttpRequest["method"];
+  readonly query?: Readonly<Record<string, string>>;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: unknown;
+  /** Whether the call may be repeated because twice has the same effect as once. GETs always may. */
+  readonly repeatable?: boolean;
+  /** Makes one attempt with this time limit. @default the client's limits and retries */
+  readonly onceWithinSeconds?: number | undefined;
+  /** Secrets in the path, headers or body that no message may show. The token is never shown. */
+  readonly secrets?: readonly string[];
+}
+
+/**
+ * Calls the HTTP API of Nomad, Consul or Vault with a token, and repeats calls where that is safe. The answer
+ * is complete, or there is a `PortError`.
+ */
+export class ApiHttp {
+  readonly #api: Api;
+  readonly #connections: Connections;
+  readonly #now: () => number;
+  readonly #options: ApiClientOptions;
+  readonly #everywhere: Everywhere;
+
+  constructor(api: Api, transport: Transport, options: ApiClientOptions, everywhere: Everywhere) {
+    this.#api = api;
+    const { maxSockets = 5, requestTimeoutSeconds = 5, now = () => performance.now() } = options;
+    this.#connections = Connections.of(transport, {
+      system: api.system,
+      maxSockets,
+      requestTimeoutSeconds,
+      now,
+    });
+    this.#now = now;
+    this.#options = options;
+    this.#everywhere = everywhere;
+  }
+
+  /**
+   * @returns the answer, or undefined when the server does not know the object.
+   * @throws {PortError} for every other answer that is neither a 2xx nor to be read like one.
+   */
+  async send(call: ApiCall): Promise<HttpAnswer | undefined> {
+    if (call.onceWithinSeconds) return this.#sendWithToken(call, call.onceWithinSeconds * 1_000);
+    const { requestTimeoutSeconds = 5, retry } = this.#options;
+    const milliseconds = requestTimeoutSeconds * 1_000;
+    // What can't be repeated gets all the time there is for its answer.
+    if (call.method !== "GET" && !call.repeatable) return this.#sendWithToken(call, milliseconds);
+    const limits = { ...RETRY, ...retry };
+    const end = this.#now() + limits.totalMilliseconds;
+    const attempt = () => {
+      const left = Math.max(1, Math.ceil(end - this.#now()));
+      return this.#sendWithToken(call, Math.min(milliseconds, left));
+    };
+    return pRetry(attempt, {
+      retries: limits.retries,
+      minTimeout: limits.firstDelayMilliseconds,
+      factor: 2,
+      randomize: true,
+      shouldRetry: ({ error, attemptNumber }) => {
+        const longestPause = limits.firstDelayMilliseconds * 2 ** attemptNumber;
+        return (
+          isTransient(error) && longestPause < Math.min(end - this.#now(), secondsLeft() * 1_000)
+        );
+      },
+    });
+  }
+
+  /** Like `send`, and reads the answer by a schema. A 204 has no content: undefined. */
+  async read<Schema extends z.ZodType>(
+    call: ApiCall,
+    schema: Schema,
+  ): Promise<{ value: z.infer<Schema>; answer: HttpAnswer } | undefined> {
+    const answer = await this.send(call);
+    if (!answer || answer.status === 204) return undefined;
+    const result = compiled(schema).safeParse(this.#parseJson(call, answer.body));
+    if (result.success) return { value: result.data, answer };
+    const issue = result.error.issues[0];
+    const field = issue?.path.join(".") || "the whole body";
+    throw this.#unreadable(call, `${field}: ${issue?.message}`, result.error);
+  }
+
+  async #sendWithToken(call: ApiCall, timeout: number): Promise<HttpAnswer | undefined> {
+    const { token, refreshToken } = this.#options;
+    const used = await token();
+    try {
+      return await this.#sendOnce(call, used, timeout);
+    } catch (error) {
+      if (!refreshToken || !(error instanceof PortError) || error.kind !== "denied") throw error;
+      const fresh = await refreshToken();
+      if (fresh === used) throw error;
+      return this.#sendOnce(call, fresh, timeout);
+    }
+  }
+
+  async #sendOnce(
+    call: ApiCall,
+    token: string | undefined,
+    timeout: number,
+  ): Promise<HttpAnswer | undefined> {
+    const { system, title, addressSetting, fixForDenied, meaningOf } = this.#api;
+    const secrets = [token ?? "", ...(call.secrets ?? [])].filter((secret) => secret !== "");
+    const request = this.#request(call, token);
+    const sent = this.#connections.send(request, timeout, nameOf(call));
+    const answer = await sent.catch((cause: unknown) => {
+      if (cause instanceof TooLong) {
+        throw new PortError(system, "invalid", `${nameOf(call)}: ${cause.message}`, { cause });
+      }
+      if (!(cause instanceof NoAnswer)) throw cause;
+      const text = `no answer from ${quote(cause.message, secrets)}. Check ${addressSetting} and the way from here to it`;
+      throw new PortError(system, "unavailable", `${nameOf(call)}: ${text}`, { cause });
+    });
+    if (answer.status >= 200 && answer.status < 300) return answer;
+    const meaning = meaningOf(answer.status, answer.body, call);
+    if (meaning === "answer") return answer;
+    if (meaning === "absent") return undefined;
+    const said = quote(answer.body, secrets);
+    const fix = meaning === "denied" ? `. ${fixForDenied(call, Boolean(token))}` : "";
+    const text = `${title} answered ${answer.status}${said && ` (${said})`}${fix}`;
+    throw new PortError(system, meaning, `${nameOf(call)}: ${text}`);
+  }
+
+  #request(call: ApiCall, token: string | undefined): HttpRequest {
+    const query = new URLSearchParams({ ...call.query, ...this.#everywhere.query }).toString();
+    return {
+      method: call.method,
+      path: query ? `${call.path}?${query}` : call.path,
+      ...(call.mostBytes !== undefined && { mostBytes: call.mostBytes }),
+      ...(call.bodyFile && { bodyFile: call.bodyFile }),
+      ...(call.answerFile && { answerFile: call.answerFile }),
+      ...(call.onText && { onText: call.onText }),
+      headers: {
+        ...(token && { [this.#api.tokenHeader]: token }),
+        ...this.#everywhere.headers,
+        ...call.headers,
+        ...(call.body !== undefined && { "Content-Type": "application/json" }),
+      },
+      ...(call.body !== undefined && { body: JSON.stringify(call.body) }),
+    };
+  }
+
+  #parseJson(call: NamedCall, body: string): unknown {
+    try {
+      return JSON.parse(body);
+    } catch (error) {
+      // Without a cause: JSON.parse's error quotes the text, which may be a secret.
+      if (!(error instanceof SyntaxError)) throw error;
+      throw this.#unreadable(call, "it is not JSON");
+    }
+  }
+
+  #unreadable(call: NamedCall, problem: string, cause?: unknown): PortError {
+    const { system, title } = this.#api;
+    const text = `${nameOf(call)}: can't read ${title}'s answer: ${problem}`;
+    return new PortError(system, "invalid", text, cause === undefined ? {} : { cause });
+  }
+}
+
+function isTransient(error: Error): boolean {
+  if (!(error instanceof PortError) || error instanceof OutOfTime) return false;
+  return error.kind === "unavailable" || error.kind === "throttled";
+}
+
+/** A call as messages name it. */
+export interface NamedCall {
+  readonly method: string;
+  /** The path without its query, which can be thousands of characters of filter. */
+  readonly path: string;
+}
+
+function nameOf({ method, path }: NamedCall): string {
+  return `${method} ${path}`;
+}
+
+/** A time as the servers write it. */
+export const Time = z.iso.datetime({ offset: true }).transform((text) => new Date(text));
+
+const TEXT_LIMIT = 200;
+
+/** A server's answer as one short line without secrets. */
+function quote(text: string, secrets: readonly string[]): string {
+  const named = secrets.reduce((text, secret) => text.replaceAll(secret, "[token]"), text);
+  return oneLine(named, TEXT_LIMIT);
+}
+
+/** How one system's HTTP API differs from another's. */
+export interface Api {
+  /** The `system` of its errors, for example `nomad`. */
+  readonly system: string;
+  /** Its name in messages, for example `Nomad`. */
+  readonly title: string;
+  /** The header that carries the token. */
+  readonly tokenHeader: string;
+  /** The setting with its address, for messages. */
+  readonly addressSetting: string;
+  /** What an answer other than 2xx means. */
+  readonly meaningOf: (status: number, body: string, call: NamedCall) => Meaning;
+  /** What an operator has to do after a 403. */
+  readonly fixForDenied: (call: NamedCall, hasToken: boolean) => string;
+}
+
+/** `absent`: the server does not know the object. `answer`: the answer is to be read like a 2xx. */
+export type Meaning = PortErrorKind | "absent" | "answer";
+
+/** What an answer other than 2xx means. A field that a row leaves out fits every answer. */
+export interface MeaningRow {
+  readonly status?: number | readonly number[];
+  /** This status and all above it. */
+  readonly statusFrom?: number;
+  readonly path?: string | RegExp;
+  readonly text?: RegExp;
+  readonly means: Meaning;
+}
+
+/** The meaning in the first row that fits; `invalid` if none does. */
+export function findMeaning(
+  table: readonly MeaningRow[],
+  status: number,
+  body: string,
+  call: NamedCall,
+): Meaning {
+  const text = body.trim();
+  const row = table.find(
+    (row) =>
+      (row.status === undefined || [row.status].flat().includes(status)) &&
+      status >= (row.statusFrom ?? 0) &&
+      (row.path instanceof RegExp
+        ? row.path.test(call.path)
+        : (row.path ?? call.path) === call.path) &&
+      (row.text?.test(text) ?? true),
+  );
+  return row?.means ?? "invalid";
+}

@@ -1,0 +1,84 @@
+import * as z from "zod";
+import type { Nomad } from "../../cluster/ports/cluster.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import type { ApiCall, ApiHttp } from "../http/api.ts";
+
+export const OWN_TOKEN_PATH = "/v1/acl/token/self";
+
+/** A namespace that does not exist: only a rule for `*` (or a similar glob) lets a token read jobs in it. */
+const PROBE_NAMESPACE = "drover-read-job-probe";
+/** How long it stays true that nothing is hidden. */
+const TRUE_FOR_MILLISECONDS = 300_000;
+
+/** @param now milliseconds on any clock that does not jump. */
+export function createNamespaceCheck(
+  http: ApiHttp,
+  token: () => Promise<string | undefined>,
+  now: () => number,
+): Nomad["hiddenNamespaces"] {
+  let clear: { token: string | undefined; until: number } | undefined;
+
+  return async () => {
+    const used = await token();
+    if (clear && clear.token === used && now() < clear.until) return undefined;
+    const hidden = await findHiddenNamespaces(http);
+    // The token may have been refreshed on the way: then the next call asks again.
+    clear = hidden ? undefined : { token: used, until: now() + TRUE_FOR_MILLISECONDS };
+    return hidden;
+  };
+}
+
+/** @returns undefined if the token may read the jobs of all namespaces. */
+export async function findHiddenNamespaces(http: ApiHttp): Promise<string | undefined> {
+  return (await mayReadUnknown(http)) ? deniedNamespaces(http) : "some namespace";
+}
+
+function mayReadUnknown(http: ApiHttp): Promise<boolean> {
+  const query = { namespace: PROBE_NAMESPACE };
+  return isAllowed(http, { method: "GET", path: "/v1/job/drover", query });
+}
+
+/**
+ * Whether the token has `scale-job`. The request has no count and names a job that does not exist.
+ * @param namespace @default one that only a rule for `*` covers
+ */
+export function mayScale(http: ApiHttp, namespace = PROBE_NAMESPACE): Promise<boolean> {
+  const path = "/v1/job/drover-scale-probe/scale";
+  const body = { Target: { Group: "probe" } };
+  return isAllowed(http, { method: "POST", path, query: { namespace }, body, repeatable: true });
+}
+
+async function isAllowed(http: ApiHttp, call: ApiCall): Promise<boolean> {
+  try {
+    await http.send(call);
+    return true;
+  } catch (error) {
+    if (error instanceof PortError && error.kind === "denied") return false;
+    throw error;
+  }
+}
+
+const Self = z.object({ Type: z.string() });
+const Policies = z.array(z.object({ Name: z.string() }));
+/** Capabilities include those of the rule's `policy`. */
+const Rule = z.object({ Name: z.string(), Capabilities: z.array(z.string()).nullish() });
+const Policy = z.object({ RulesJSON: z.object({ Namespaces: z.array(Rule).nullish() }).nullish() });
+
+/** The namespaces with a rule of their own that does not allow `read-job`: it counts more than that for `*`. */
+async function deniedNamespaces(http: ApiHttp): Promise<string | undefined> {
+  const self = await http.read({ method: "GET", path: OWN_TOKEN_PATH }, Self);
+  // A management token lists everybody's policies, and none applies to it.
+  if (!self || self.value.Type === "management") return undefined;
+  const listed = await http.read({ method: "GET", path: "/v1/acl/policies" }, Policies);
+  const policies = await Promise.all(
+    (listed?.value ?? []).map(({ Name }) =>
+      http.read({ method: "GET", path: `/v1/acl/policy/${encodeURIComponent(Name)}` }, Policy),
+    ),
+  );
+  const rules = policies.flatMap((policy) => policy?.value.RulesJSON?.Namespaces ?? []);
+  const allows = (name: string, capability: string) =>
+    rules.some((rule) => rule.Name === name && rule.Capabilities?.includes(capability));
+  const names = new Set(rules.map(({ Name }) => Name));
+  const hidden = [...names].filter((name) => !allows(name, "read-job") || allows(name, "deny"));
+  return hidden.length > 0 ? `namespace ${hidden.join(", ")}` : undefined;
+}

@@ -1,0 +1,331 @@
+import * as z from "zod";
+import type {
+  Allocation,
+  Nomad,
+  ServiceAllocations,
+  SmokeJob,
+} from "../../cluster/ports/cluster.ts";
+import type { NomadNodeId } from "../../contracts/ids.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import { IndexedCache } from "../cache.ts";
+import type { ApiHttp } from "../http/api.ts";
+import { TooLong } from "../http/transport.ts";
+import { lateAfter, listAll, readEach } from "./lists.ts";
+import { Group, groupOf, JobBody } from "./task-groups.ts";
+
+type Task = z.infer<typeof Group>["Tasks"][number];
+
+const DEFAULT_KILL_NANOSECONDS = 5e9;
+
+/**
+ * How long an allocation of the group may take to stop. Nomad waits for the group's shutdown delay, then
+ * stops the leader, then the other tasks, then the sidecars (`allocRunner.killTasks`). Poststop tasks may run
+ * on as long as they like. A client's `max_kill_timeout` is not visible in the API.
+ */
+function stopSeconds(group: z.infer<typeof Group>, maxKillSeconds: number): number {
+  const slowest = (some: readonly Task[]) =>
+    Math.max(0, ...some.map((task) => stopNanoseconds(task, maxKillSeconds * 1e9)));
+  const tasks = group.Tasks.filter((task) => task.Lifecycle?.Hook !== "poststop");
+  const leaders = tasks.filter((task) => task.Leader);
+  const rest = tasks.filter((task) => !task.Leader);
+  const sidecars = rest.filter((task) => task.Lifecycle?.Sidecar);
+  const others = rest.filter((task) => !task.Lifecycle?.Sidecar);
+  const nanoseconds =
+    (group.ShutdownDelay ?? 0) + slowest(leaders) + slowest(others) + slowest(sidecars);
+  return nanoseconds / 1e9;
+}
+
+function stopNanoseconds({ KillTimeout, ShutdownDelay }: Task, maxKillTimeout: number): number {
+  return Math.min(KillTimeout ?? DEFAULT_KILL_NANOSECONDS, maxKillTimeout) + (ShutdownDelay ?? 0);
+}
+
+/** An unknown status counts as not stopped. */
+const ClientStatus = z
+  .string()
+  .pipe(z.enum(["pending", "running", "complete", "failed", "lost", "unknown"]).catch("unknown"));
+const DesiredStatus = z.string().pipe(z.enum(["run", "stop", "evict"]).catch("run"));
+
+export const Listed = z.object({
+  ID: z.string(),
+  Name: z.string(),
+  Namespace: z.string(),
+  JobID: z.string(),
+  TaskGroup: z.string(),
+  ClientStatus,
+  DesiredStatus,
+  DesiredTransition: z.object({ Migrate: z.boolean().nullish() }).nullish(),
+  DeploymentStatus: z.object({ Canary: z.boolean().nullish() }).nullish(),
+  NextAllocation: z.string().nullish(),
+  /** In nanoseconds. */
+  ModifyTime: z.number(),
+  ModifyIndex: z.number().optional(),
+});
+export const JobType = z.enum(["service", "batch", "system", "sysbatch"]);
+const Job = JobBody.extend({ Type: JobType });
+
+/** What an allocation's own version of its job says about it. */
+type Specification = Pick<Allocation, "outline" | "isPlugin" | "stopSeconds">;
+
+/** For an allocation of which a drain has nothing to stop or to move. */
+const FINISHED: Specification = {
+  outline: groupOf({ namespace: "", jobId: "" }, JobBody.parse({}), Group.parse({ Name: "" })),
+  isPlugin: false,
+  stopSeconds: () => 0,
+};
+
+/** A node can have thousands of ended batch runs. Only a run with a replacement may still hand over its disk. */
+function isFinishedRun(body: z.infer<typeof Listed>, jobType: Allocation["jobType"]): boolean {
+  const hasEnded = body.ClientStatus === "complete" || body.ClientStatus === "failed";
+  return jobType.endsWith("batch") && hasEnded && !body.NextAllocation;
+}
+
+/** `GET /v1/allocation/:id`, and an entry of `GET /v1/node/:id/allocations` */
+const WithJob = Listed.extend({ Job });
+const WithJobs = z.array(WithJob);
+
+/** `GET /v1/allocations` */
+const WithoutJobs = z.array(Listed.extend({ JobType, JobVersion: z.number() }));
+type WithoutJob = z.infer<typeof WithoutJobs>[number];
+
+function specificationOf({ Job: job, ...body }: z.infer<typeof WithJob>): Specification {
+  const ref = { namespace: body.Namespace, jobId: body.JobID };
+  const group = job.TaskGroups.find(({ Name }) => Name === body.TaskGroup);
+  if (!group) {
+    // A version that removes a task group stops its allocations.
+    const localData = body.DesiredStatus === "run" ? ["a task group that Drover can't read"] : [];
+    return {
+      outline: { ...FINISHED.outline, ...ref, name: body.TaskGroup, localData },
+      stopSeconds: (max = 0) => max,
+    };
+  }
+  return {
+    outline: groupOf(ref, job, group),
+    isPlugin: job.TaskGroups.some(({ Tasks }) => Tasks.some((task) => task.CSIPluginConfig)),
+    stopSeconds: (max = Number.POSITIVE_INFINITY) => stopSeconds(group, max),
+  };
+}
+
+function allocationOf(
+  body: z.infer<typeof Listed>,
+  jobType: Allocation["jobType"],
+  { outline, isPlugin, stopSeconds }: Specification,
+): Allocation {
+  return {
+    id: body.ID,
+    name: body.Name,
+    namespace: body.Namespace,
+    jobId: body.JobID,
+    group: body.TaskGroup,
+    jobType,
+    clientStatus: body.ClientStatus,
+    desiredStatus: body.DesiredStatus,
+    isMigrating: body.DesiredTransition?.Migrate ?? false,
+    isCanary: body.DeploymentStatus?.Canary ?? false,
+    nextId: body.NextAllocation || undefined,
+    outline,
+    isPlugin,
+    changedAt: new Date(body.ModifyTime / 1e6),
+    modifyIndex: body.ModifyIndex,
+    stopSeconds,
+  };
+}
+
+/** The function handles ten nodes at a time. */
+export const MOST_BYTES = 4_000_000;
+
+/** A forced drain does not wait longer for the jobs of a large node. The next call reads the rest. */
+const JOBS_SECONDS = 4;
+
+/**
+ * Reads the allocations of a node, each with its specification, or fails. Nomad sends the complete job with each, which
+ * can be hundreds of megabytes. A node with that much is read from the list without jobs, for which Nomad has to look at
+ * all of its allocations, and then one allocation is read for each version of a task group.
+ */
+export function createAllocations(
+  http: ApiHttp,
+  now: () => number = () => performance.now(),
+): Nomad["allocations"] {
+  const large = new Set<NomadNodeId>();
+  const specify = createSpecifications(http, now);
+
+  async function readLarge(id: NomadNodeId): Promise<Allocation[]> {
+    const query = { namespace: "*", filter: `NodeID == "${id}"`, task_states: "false" };
+    const found = await http.read({ method: "GET", path: "/v1/allocations", query }, WithoutJobs);
+    const listed = found?.value ?? [];
+    const known = await specify(listed);
+    return listed.map((body) => {
+      const specification = known(body);
+      if (specification) return allocationOf(body, body.JobType, specification);
+      throw new PortError("nomad", "unavailable", `job ${body.JobID} has not been read yet`);
+    });
+  }
+
+  return async (id) => {
+    if (large.has(id)) return readLarge(id);
+    const path = `/v1/node/${id}/allocations`;
+    try {
+      const found = await http.read({ method: "GET", path, mostBytes: MOST_BYTES }, WithJobs);
+      return (found?.value ?? []).map((body) => {
+        const { Type } = body.Job;
+        return allocationOf(
+          body,
+          Type,
+          isFinishedRun(body, Type) ? FINISHED : specificationOf(body),
+        );
+      });
+    } catch (error) {
+      if (!(error instanceof PortError && error.cause instanceof TooLong)) throw error;
+      large.add(id);
+      return readLarge(id);
+    }
+  };
+}
+
+const OnNode = WithoutJobs.element.extend({ NodeID: z.string() });
+
+/** Reads the allocations of all services: one list, and one allocation for each new version of a task group. */
+export function createServiceAllocations(
+  http: ApiHttp,
+  now: () => number = () => performance.now(),
+): () => Promise<ServiceAllocations> {
+  const specify = createSpecifications(http, now);
+  const query = { namespace: "*", filter: 'Job.Type == "service"', task_states: "false" };
+  return async () => {
+    const listed = await listAll(http, "/v1/allocations", query, OnNode);
+    const known = await specify(listed);
+    const byNode = new Map<string, Allocation[]>(listed.map(({ NodeID }) => [NodeID, []]));
+    const unread = new Set<string>();
+    for (const body of listed) {
+      const specification = known(body);
+      if (specification)
+        byNode.get(body.NodeID)?.push(allocationOf(body, body.JobType, specification));
+      else unread.add(body.NodeID);
+    }
+    return { byNode, unread };
+  };
+}
+
+type SpecificationLookup = (body: WithoutJob) => Specification | undefined;
+
+/** Reads and caches the specifications of listed allocations, as many as the time allows. */
+function createSpecifications(
+  http: ApiHttp,
+  now: () => number,
+): (listed: readonly WithoutJob[]) => Promise<SpecificationLookup> {
+  // By allocation, since the versions of a purged job start again.
+  const specifications = new IndexedCache<Specification>(now);
+  const known = (body: WithoutJob): Specification | undefined =>
+    isFinishedRun(body, body.JobType) ? FINISHED : specifications.get(body.ID, body.JobVersion);
+
+  async function readSpecification(alike: readonly WithoutJob[]): Promise<void> {
+    const { ID, Namespace: namespace } = alike[0] as WithoutJob;
+    const path = `/v1/allocation/${ID}`;
+    const found = await http.read({ method: "GET", path, query: { namespace } }, WithJob);
+    if (!found) return;
+    const specification = specificationOf(found.value);
+    for (const each of alike) specifications.set(each.ID, each.JobVersion, specification);
+  }
+
+  return async (listed) => {
+    // A stopped allocation may belong to a purged job with the same name and version.
+    const unread = Map.groupBy(
+      listed.filter((body) => !known(body)),
+      (body) =>
+        body.DesiredStatus === "run" && body.ClientStatus === "running"
+          ? `${body.Namespace} ${body.JobID} ${body.JobVersion} ${body.TaskGroup}`
+          : body.ID,
+    );
+    await readEach([...unread.values()], readSpecification, lateAfter(JOBS_SECONDS, now));
+    return known;
+  };
+}
+
+/** Dots are encoded, too: Nomad's HTTP server redirects a path with `..` to another one. */
+export function jobPath(id: string): string {
+  return `/v1/job/${encodeURIComponent(id).replaceAll(".", "%2E")}`;
+}
+
+/**
+ * Runs smoke jobs and removes the runs. A run is a separate job, since a dispatched parameterised job can't
+ * be bound to a node, and a sysbatch job does not run on nodes newer than itself (hashicorp/nomad#23858). Its
+ * id is derived from the node's, so repeated calls make one run.
+ */
+export function createSmokeJobs(http: ApiHttp) {
+  async function smokeRun(job: SmokeJob, id: NomadNodeId): Promise<string | undefined> {
+    const query = { namespace: job.namespace };
+    const path = jobPath(job.id);
+    const found = await http.read({ method: "GET", path, query }, JobReading);
+    if (!found || found.value.Stop) return undefined;
+    if (!found.value.ParameterizedJob && found.value.Type !== "sysbatch") return undefined;
+    const run = smokeRunOf(job.id, found.value, id);
+    await http.send({
+      method: "POST",
+      path: "/v1/jobs",
+      query,
+      body: { Job: run },
+      repeatable: true,
+    });
+    return run.ID;
+  }
+
+  async function endSmokeRun(job: SmokeJob, run: string): Promise<void> {
+    const path = jobPath(run);
+    const query = { namespace: job.namespace, purge: "true" };
+    await http.send({ method: "DELETE", path, query, repeatable: true });
+  }
+
+  return { smokeRun, endSmokeRun };
+}
+
+/** Fields that belong to the smoke job itself, or are set by the servers. */
+const NOT_COPIED = [
+  "CreateIndex",
+  "DispatchIdempotencyToken",
+  "Dispatched",
+  "JobModifyIndex",
+  "ModifyIndex",
+  "Multiregion",
+  "NomadTokenID",
+  "ParameterizedJob",
+  "ParentID",
+  "Payload",
+  "Periodic",
+  "Stable",
+  "Status",
+  "StatusDescription",
+  "Stop",
+  "SubmitTime",
+  "Version",
+  "VersionTag",
+];
+
+/**
+ * A batch job that does the same as the smoke job, once and only on this node. Unlike sysbatch it waits until
+ * the node is eligible. A failed run is not rescheduled, since the failure is the result.
+ */
+function smokeRunOf(jobId: string, job: SmokeJobBody, node: NomadNodeId) {
+  const id = `${jobId}/drover-${node}`;
+  const onNode = { LTarget: `\${node.unique.id}`, RTarget: node, Operand: "=" };
+  return {
+    ...Object.fromEntries(Object.entries(job).filter(([field]) => !NOT_COPIED.includes(field))),
+    ID: id,
+    Name: id,
+    Type: "batch",
+    Constraints: [...(job.Constraints ?? []), onNode],
+    TaskGroups: job.TaskGroups?.map((group) => ({
+      ...group,
+      Count: 1,
+      ReschedulePolicy: { Attempts: 0, Unlimited: false },
+    })),
+  };
+}
+
+/** `GET /v1/job/:id`: the fields that are read. All others are copied into the run. */
+const JobReading = z.looseObject({
+  Type: z.string(),
+  Stop: z.boolean().default(false),
+  ParameterizedJob: z.looseObject({}).nullish(),
+  Constraints: z.array(z.unknown()).nullish(),
+  TaskGroups: z.array(z.looseObject({})).nullish(),
+});
+type SmokeJobBody = z.infer<typeof JobReading>;

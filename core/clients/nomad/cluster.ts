@@ -1,0 +1,165 @@
+import * as z from "zod";
+import type {
+  BlockedEvaluation,
+  ClusterNode,
+  ClusterReader,
+  Failure,
+  RunningAllocation,
+} from "../../cluster/picture.ts";
+import type { Host } from "../../cluster/ports/hosts.ts";
+import type { Job, Workloads } from "../../cluster/ports/workloads.ts";
+import type { NomadNodeId } from "../../contracts/ids.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import { IndexedCache, RECENT_SECONDS } from "../cache.ts";
+import type { ApiHttp } from "../http/api.ts";
+import { jobPath } from "./allocations.ts";
+import { allocationOf, HostBody, hostOf, Placed } from "./hosts.ts";
+import { createJobReader } from "./jobs.ts";
+import { lateAfter, listAll, readEach } from "./lists.ts";
+import { INSTANCE_ID_ATTRIBUTE, INSTANCE_ID_META, NodeStub, ZONE_ATTRIBUTE } from "./nodes.ts";
+import { entriesOf } from "./task-groups.ts";
+import { createVolumeReader } from "./volumes.ts";
+
+const IS_RUNNING = 'ClientStatus matches "^(pending|running)$"';
+
+/** What a reader keeps between calls. It can outlive a connection. */
+interface ClusterCache {
+  readonly jobs: IndexedCache<Job | "stopped">;
+  readonly hosts: IndexedCache<Host>;
+  /** Milliseconds on a clock that does not jump. */
+  readonly now: () => number;
+}
+
+export function createClusterCache(now: () => number = () => performance.now()): ClusterCache {
+  return { jobs: new IndexedCache(now), hosts: new IndexedCache(now), now };
+}
+
+/**
+ * The reader behind drains, rolls, growing, shrinking and the list of services.
+ * @param seconds after which a call reads no further nodes or jobs.
+ */
+export function createClusterReader(
+  http: ApiHttp,
+  { jobs, hosts, now }: ClusterCache = createClusterCache(),
+  seconds = Number.POSITIVE_INFINITY,
+  volumeTtlSeconds = RECENT_SECONDS,
+): ClusterReader & Pick<Workloads, "hosts"> {
+  const readJobs = createJobReader(http, jobs, createVolumeReader(http, now, volumeTtlSeconds));
+
+  async function readHost({ id, modifyIndex }: Stub): Promise<void> {
+    const body = (await http.read({ method: "GET", path: `/v1/node/${id}` }, HostBody))?.value;
+    if (body) hosts.set(id, modifyIndex, hostOf(body));
+  }
+
+  /** @param filter of the allocations. @default none are read */
+  async function readNodes(stubs: readonly Stub[], filter?: string): Promise<ClusterNode[]> {
+    const changed = stubs.filter(({ id, modifyIndex }) => !hosts.get(id, modifyIndex));
+    const unread = await readEach(changed, readHost, lateAfter(seconds, now));
+    if (unread > 0) {
+      const text = `Drover has read ${stubs.length - unread} of ${stubs.length} nodes so far`;
+      throw new PortError("nomad", "unavailable", text);
+    }
+    const query = { namespace: "*", resources: "true", task_states: "false" };
+    const running = filter
+      ? await listAll(http, "/v1/allocations", { ...query, filter }, Running)
+      : [];
+    const byNode = Map.groupBy(running, ({ nodeId }) => nodeId);
+    return stubs.flatMap((stub) => {
+      const host = hosts.latest(stub.id);
+      return host ? nodeOf(stub, host, byNode.get(stub.id) ?? []) : [];
+    });
+  }
+
+  return {
+    async nodes(pools, withAllocations) {
+      const listed = await listAll(http, "/v1/nodes", {}, Stub);
+      const stubs = listed.filter(({ nodePool }) => pools.has(nodePool) || pools.has("all"));
+      return readNodes(stubs, withAllocations ? IS_RUNNING : undefined);
+    },
+    async hosts(ids: readonly NomadNodeId[]) {
+      if (ids.length === 0) return [];
+      const isAsked = `matches "^(${ids.map((id) => id.slice(0, 8)).join("|")})"`;
+      const listed = await listAll(http, "/v1/nodes", { filter: `ID ${isAsked}` }, Stub);
+      const stubs = ids.flatMap((id) => listed.find((stub) => stub.id === id) ?? []);
+      return readNodes(stubs, `NodeID ${isAsked} and ${IS_RUNNING}`);
+    },
+    jobs: (refs) => readJobs(refs, lateAfter(seconds, now)),
+    async blocked() {
+      const query = { namespace: "*", status: "blocked" };
+      const all = await listAll(http, "/v1/evaluations", query, Evaluation);
+      return all.sort((a, b) => a.createdAt.getTime() - b.createdAt.getTime());
+    },
+    async queued({ namespace, jobId }) {
+      const call = { path: `${jobPath(jobId)}/summary`, query: { namespace } };
+      return new Map((await http.read({ method: "GET", ...call }, Summary))?.value);
+    },
+  };
+}
+
+function nodeOf(stub: Stub, host: Host, allocations: readonly RunningAllocation[]): ClusterNode {
+  const { properties } = host;
+  return {
+    ...host,
+    ...stub,
+    drivers: Object.keys(stub.drivers).filter((name) => stub.drivers[name]),
+    instanceId:
+      properties.get(`attr.${INSTANCE_ID_ATTRIBUTE}`) ||
+      properties.get(`meta.${INSTANCE_ID_META}`) ||
+      null,
+    zone: properties.get(`attr.${ZONE_ATTRIBUTE}`),
+    allocations,
+  };
+}
+
+const Stub = z.intersection(
+  NodeStub,
+  z
+    .object({ CreateIndex: z.number(), ModifyIndex: z.number().default(0) })
+    .transform((stub) => ({ index: stub.CreateIndex, modifyIndex: stub.ModifyIndex })),
+);
+type Stub = z.infer<typeof Stub>;
+
+const Running = Placed.transform((body) => ({ ...allocationOf(body), nodeId: body.NodeID }));
+
+const Summary = z
+  .object({ Summary: entriesOf(z.object({ Queued: z.number() })) })
+  .transform((body) => body.Summary.map(([group, { Queued }]) => [group, Queued] as const));
+
+/** Why the scheduler could not place a task group. */
+export const FailureBody = z
+  .object({
+    DimensionExhausted: entriesOf(z.number()),
+    ConstraintFiltered: entriesOf(z.number()),
+    NodePool: z.string().nullish(),
+  })
+  .transform(({ DimensionExhausted, ConstraintFiltered, NodePool }): Failure => {
+    const nodePool = NodePool || "all";
+    const exhausted = DimensionExhausted.map(([what]) => `${what} exhausted`);
+    const filters = ConstraintFiltered.map(([what]) => what);
+    const reason = [...exhausted, ...filters].join(", ");
+    if (!reason) return { kind: "no-nodes", reason: "no eligible node", nodePool };
+    const isFull = exhausted.length > 0 || filters.includes("distinct_hosts");
+    return { kind: isFull ? "full" : "filtered", reason, nodePool };
+  });
+
+const Evaluation = z
+  .object({
+    ID: z.string(),
+    Namespace: z.string(),
+    JobID: z.string(),
+    Type: z.string(),
+    /** In nanoseconds. */
+    CreateTime: z.number(),
+    FailedTGAllocs: entriesOf(FailureBody),
+  })
+  .transform(
+    (body): BlockedEvaluation => ({
+      namespace: body.Namespace,
+      jobId: body.JobID,
+      revision: body.ID,
+      isSystem: body.Type === "system" || body.Type === "sysbatch",
+      isBatch: body.Type.endsWith("batch"),
+      createdAt: new Date(body.CreateTime / 1e6),
+      failures: new Map(body.FailedTGAllocs),
+    }),
+  );

@@ -1,0 +1,87 @@
+import * as z from "zod";
+import type { NodeDisk, Nomad } from "../../cluster/ports/cluster.ts";
+import type { NomadNodeId } from "../../contracts/ids.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import type { ApiHttp } from "../http/api.ts";
+
+/**
+ * Asks a client, through the servers, about the disk of its allocations.
+ * @returns undefined if no answer comes soon. One silent client is no failure of Nomad, and other calls notice those.
+ */
+export async function readDisk(http: ApiHttp, id: NomadNodeId): Promise<NodeDisk | undefined> {
+  try {
+    const disk = await readStats(http, id);
+    return (
+      disk && {
+        freeMegabytes: Math.floor(disk.Available / 2 ** 20),
+        usedPercent: Math.floor(disk.UsedPercent),
+        inodesUsedPercent: Math.floor(disk.InodesUsedPercent),
+      }
+    );
+  } catch (error) {
+    if (error instanceof PortError) return undefined;
+    throw error;
+  }
+}
+
+/** Nomad's API does not show a client's limits, so its `meta` repeats them. The others are Nomad's defaults. */
+const Limits = z.object({
+  Meta: z.preprocess(
+    (meta) => meta ?? {},
+    z.object({
+      gc_max_allocs: z.coerce.number().positive().catch(50),
+      gc_disk_usage_threshold: z.coerce.number().positive().catch(80),
+      gc_inode_usage_threshold: z.coerce.number().positive().catch(70),
+    }),
+  ),
+});
+
+/**
+ * Judges a client as its garbage collector does (`client/gc.go`). Ended allocations count there too, but they are
+ * collected first, so only those that have not ended can keep a client above `gc_max_allocs`.
+ */
+export function createDiskCollection(
+  http: ApiHttp,
+  allocations: Nomad["allocations"],
+): Nomad["diskCollection"] {
+  return async (id) => {
+    const [node, disk, all] = await Promise.all([
+      http.read({ method: "GET", path: `/v1/node/${id}` }, Limits),
+      readStats(http, id),
+      allocations(id),
+    ]);
+    if (!node || !disk) throw new PortError("nomad", "unavailable", `node ${id} is not known`);
+    const live = all.filter(({ clientStatus }) => !ENDED.includes(clientStatus)).length;
+    const { UsedPercent: used, InodesUsedPercent: inodes } = disk;
+    const usage = [
+      ["gc_disk_usage_threshold", used, `the client's disk is ${Math.ceil(used)}% full`],
+      ["gc_inode_usage_threshold", inodes, `the client uses ${Math.ceil(inodes)}% of its inodes`],
+      ["gc_max_allocs", live, `the client runs ${live} allocations`],
+    ] as const;
+    const limits = node.value.Meta;
+    const exceeded = usage.find(([setting, value]) => value > limits[setting]);
+    if (!exceeded) return undefined;
+    const [setting, , fact] = exceeded;
+    return `${fact}, above its ${setting} of ${limits[setting]} (raise that setting, and repeat its value in the client's meta.${setting})`;
+  };
+}
+
+const ENDED: readonly string[] = ["complete", "failed", "lost"];
+
+const Stats = z.object({
+  AllocDirStats: z.object({
+    // 0 if the client could not measure it.
+    Size: z.number().positive(),
+    Available: z.number(),
+    UsedPercent: z.number(),
+    InodesUsedPercent: z.number(),
+  }),
+});
+
+async function readStats(
+  http: ApiHttp,
+  id: NomadNodeId,
+): Promise<z.infer<typeof Stats>["AllocDirStats"] | undefined> {
+  const call = { path: "/v1/client/stats", query: { node_id: id }, onceWithinSeconds: 2 };
+  return (await http.read({ method: "GET", ...call }, Stats))?.value.AllocDirStats;
+}

@@ -1,0 +1,36 @@
+import * as z from "zod";
+import type { Nomad } from "../../cluster/ports/cluster.ts";
+import { type NodeId, NomadNodeId } from "../../contracts/ids.ts";
+import { inBatches } from "../cache.ts";
+import type { ApiHttp } from "../http/api.ts";
+import { allNodes } from "./nodes.ts";
+
+const BATCH = 50;
+
+const Stub = z.object({
+  ID: NomadNodeId,
+  Name: z.string(),
+  Address: z.string(),
+  Status: z.string(),
+  SchedulingEligibility: z.string(),
+  CreateIndex: z.number().int(),
+});
+
+/** Simultaneous questions share one list call, and no node is read. */
+export function createFindEligible(http: ApiHttp): Nomad["findEligible"] {
+  const named = inBatches(
+    BATCH,
+    async (ids: readonly NodeId[]) => {
+      const filter = `Name matches "^(${ids.join("|")})$"`;
+      const stubs = await allNodes(http, Stub, { filter, perPage: 2 * BATCH });
+      return ids.map((id) => stubs.filter(({ Name }) => Name === id));
+    },
+    (send) => void setImmediate(send),
+  );
+  return async (id, address) => {
+    const [stub, another] = await named(id);
+    if (!stub || another || stub.Address !== address) return undefined;
+    if (stub.Status !== "ready" || stub.SchedulingEligibility !== "eligible") return undefined;
+    return { id: stub.ID, createIndex: stub.CreateIndex };
+  };
+}

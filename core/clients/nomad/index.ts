@@ -1,0 +1,285 @@
+import * as z from "zod";
+import type { Nomad, NomadServer } from "../../cluster/ports/cluster.ts";
+import type { NomadNodeId } from "../../contracts/ids.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import { cachedFor, RECENT_SECONDS } from "../cache.ts";
+import {
+  type Api,
+  type ApiClientOptions,
+  type ApiHttp,
+  findMeaning,
+  type Meaning,
+  type MeaningRow,
+  type NamedCall,
+  openApi,
+} from "../http/api.ts";
+import { createNamespaceCheck, OWN_TOKEN_PATH } from "./access.ts";
+import { createAllocations, createSmokeJobs } from "./allocations.ts";
+import { createClusterReader } from "./cluster.ts";
+import { createDiskCollection, readDisk } from "./disk.ts";
+import { createFindEligible } from "./find-eligible.ts";
+import { createFindNodes, createPool, readNode } from "./nodes.ts";
+import { createWorkloads } from "./workloads.ts";
+
+export interface NomadOptions extends ApiClientOptions {
+  readonly region?: string;
+  /** Milliseconds of a monotonic clock. */
+  readonly now?: () => number;
+}
+
+/**
+ * Nomad over its HTTP API. Calls that can be repeated are, on 429, 5xx and silence, for about 6 s in all. A
+ * drain is not repeated, since that would move its deadline; nor is a purge, since the answer would be that
+ * the node does not exist.
+ * @returns the port, and `close` for its connections.
+ */
+export function createNomad(options: NomadOptions): Nomad & { close(): void } {
+  const { region, now = () => performance.now() } = options;
+  const { http, close } = openApi(NOMAD, options, { ...(region && { query: { region } }) });
+
+  const node = (id: NomadNodeId) => readNode(http, id);
+  const { pool, anonymous } = createPool(http);
+  const allocations = createAllocations(http, now);
+  const { blocked } = createClusterReader(http);
+  const servers = () => readServers(http);
+
+  async function write(id: NomadNodeId, what: string, body: unknown, repeatable = false) {
+    const path = `/v1/node/${id}/${what}`;
+    const answer = await http.send({ method: "POST", path, body, repeatable });
+    return answer && ("done" as const);
+  }
+
+  return {
+    node,
+    disk: (id) => readDisk(http, id),
+    diskCollection: createDiskCollection(http, allocations),
+    findNodes: createFindNodes(http, node),
+    findEligible: createFindEligible(http),
+    setEligibility: (id, eligible) =>
+      write(id, "eligibility", { Eligibility: eligible ? "eligible" : "ineligible" }, true),
+    drain: (id, { deadlineNanoseconds, ignoreSystemJobs, meta }) =>
+      write(id, "drain", {
+        DrainSpec: { Deadline: deadlineNanoseconds, IgnoreSystemJobs: ignoreSystemJobs },
+        Meta: meta,
+      }),
+    // Without a DrainSpec the drain ends.
+    endDrain: (id) => write(id, "drain", { MarkEligible: true }, true),
+    cancelDrain: (id) => write(id, "drain", { MarkEligible: false }, true),
+    purge: (id) => write(id, "purge", {}),
+    allocations,
+    hiddenNamespaces: createNamespaceCheck(http, options.token, now),
+    introductionToken: createIntroductionToken(http),
+    ...createSmokeJobs(http),
+    pool,
+    recentPool: cachedFor(RECENT_SECONDS, now, pool),
+    anonymous,
+    ...createWorkloads(http, now),
+    async blockedJobs(nodePool = "all") {
+      return (await blocked()).flatMap(({ namespace, jobId, failures }) => {
+        const pool = [...failures.values()][0]?.nodePool ?? "all";
+        const mayUseIt = [pool, nodePool].includes("all") || pool === nodePool;
+        return mayUseIt ? `${namespace}/${jobId}` : [];
+      });
+    },
+    servers,
+    recentServers: cachedFor(RECENT_SECONDS, now, servers),
+    close,
+  };
+}
+
+const AUTOPILOT_PATH = "/v1/operator/autopilot/health";
+
+const Health = z.object({
+  Servers: z
+    .array(
+      z
+        .object({
+          Name: z.string(),
+          Address: z.string(),
+          Healthy: z.boolean(),
+          Voter: z.boolean(),
+          Leader: z.boolean(),
+          LastTerm: z.number().int().default(0),
+        })
+        .transform(
+          (server): NomadServer => ({
+            name: server.Name,
+            address: server.Address,
+            healthy: server.Healthy,
+            voter: server.Voter,
+            leader: server.Leader,
+            term: server.LastTerm,
+          }),
+        ),
+    )
+    .nullish(),
+});
+
+/** @throws {PortError} `unavailable` too when a new leader has not looked at its servers yet. */
+export async function readServers(http: ApiHttp): Promise<NomadServer[]> {
+  const found = await http.read({ method: "GET", path: AUTOPILOT_PATH }, Health);
+  const servers = found?.value.Servers ?? [];
+  if (servers.length > 0) return servers;
+  throw new PortError(
+    "nomad",
+    "unavailable",
+    `GET ${AUTOPILOT_PATH}: Nomad's autopilot knows no servers yet. It does a moment after the leader has changed`,
+  );
+}
+
+const INTRODUCTION_PATH = "/v1/acl/identity/client-introduction-token";
+
+const Introduction = z.object({ JWT: z.string().min(1) });
+
+/**
+ * Requests client introduction tokens. The servers' `max_identity_ttl` limits their lifetime. An unused one
+ * does no harm, since it expires.
+ */
+function createIntroductionToken(http: ApiHttp): Nomad["introductionToken"] {
+  return async (nodeName, nodePool, ttlSeconds) => {
+    const found = await http.read(
+      {
+        method: "POST",
+        path: INTRODUCTION_PATH,
+        body: { TTL: `${ttlSeconds}s`, NodeName: nodeName, NodePool: nodePool },
+        repeatable: true,
+      },
+      Introduction,
+    );
+    return found ? { jwt: found.value.JWT } : "unsupported";
+  };
+}
+
+const POLICY = `node { policy = "write" }, operator { policy = "read" } and namespace "*" { capabilities = ["read-job"] }`;
+
+export const VARIABLE_PATH = "/v1/var/";
+
+/** The permissions for the calls of token rotation. */
+const ROTATION_RULES: readonly (readonly [pathStart: string, needs: string])[] = [
+  ["/v1/acl/token", "to be a management token, for only those may read and make others"],
+  [
+    VARIABLE_PATH,
+    `variables { path "…" { capabilities = ["read", "write"] } } in the variable's namespace`,
+  ],
+  ["/v1/agent/keyring", `agent { policy = "write" }`],
+  [
+    "/v1/operator/keyring",
+    `operator { policy = "write" }, or before 1.11.3 to be a management token`,
+  ],
+];
+
+const SMOKE_POLICY = "submit-job in the namespace of the smoke job";
+
+const VARIABLE = new RegExp(`^${VARIABLE_PATH}`);
+const SCALE = /^\/v1\/job\/.*\/scale$/;
+const KEYRING = /^\/v1\/agent\/keyring\//;
+
+/**
+ * What Nomad's statuses and texts mean. Texts are matched at their end, since a server that forwards a call
+ * to the leader puts `rpc error: ` before the leader's answer.
+ */
+const MEANINGS: readonly MeaningRow[] = [
+  // Somebody has made the first token already.
+  { path: "/v1/acl/bootstrap", status: 400, text: /ACL bootstrap already done/, means: "absent" },
+  { status: [401, 403], means: "denied" },
+  // Autopilot says 429 when a server is unhealthy. A 429 for too many connections is not JSON.
+  { path: AUTOPILOT_PATH, status: 429, text: /^\{/, means: "answer" },
+  { status: 429, means: "throttled" },
+  // The job can't be scaled as it was read. A server that forwards the call may turn the status into 500.
+  {
+    path: SCALE,
+    status: [400, 404, 500],
+    text: /due to active deployment$|job modify index|job ".*" not found$/,
+    means: "absent",
+  },
+  // The allocation still runs on its client.
+  { status: 500, text: /allocation not eligible for GC$/, means: "absent" },
+  // Somebody else has removed the peer.
+  { status: 500, text: /was not found in the Raft configuration/, means: "absent" },
+  // Drain, eligibility and purge say it with 500.
+  { status: [404, 500], text: /node not found$/, means: "absent" },
+  { status: 404, text: /(job|alloc|volume|ACL token|ACL policy) not found$/, means: "absent" },
+  { status: 400, text: /ACL support disabled$/, means: "absent" },
+  // Nomad before 1.11 has no such path and answers with an empty 404.
+  { path: INTRODUCTION_PATH, status: 404, text: /^$/, means: "absent" },
+  // Nor has Nomad before 1.8 this one, so each job is read.
+  { path: "/v1/jobs/statuses", status: 404, means: "absent" },
+  // Some servers are older than 1.11.
+  {
+    path: INTRODUCTION_PATH,
+    status: 500,
+    text: /all servers should be running version|can't find method/,
+    means: "absent",
+  },
+  { path: VARIABLE, status: 404, text: /variable not found$/, means: "absent" },
+  // The answer holds the variable's present value, which no message may quote.
+  { path: VARIABLE, status: 409, means: "answer" },
+  { status: 400, text: /Cannot delete nonexistent tokens/, means: "absent" },
+  // Most calls answer 403 to an expired token; those about the token itself answer this.
+  { status: 500, text: /ACL token expired$/, means: "denied" },
+  // A server refuses a stream, such as a task's log, with this instead of 403.
+  { status: 500, text: /^Permission denied$/, means: "denied" },
+  { path: KEYRING, status: 500, text: /illegal base64/, means: "invalid" },
+  // A client agent has no keyring.
+  { path: KEYRING, status: 501, means: "invalid" },
+  {
+    status: 500,
+    text: /while it is draining$|invalid scheduling eligibility|UUID must be/,
+    means: "invalid",
+  },
+  { statusFrom: 500, means: "unavailable" },
+];
+
+export const NOMAD: Api = {
+  system: "nomad",
+  title: "Nomad",
+  tokenHeader: "X-Nomad-Token",
+  addressSetting: "nomad.address",
+  meaningOf,
+  fixForDenied(call, hasToken) {
+    const rotates = ROTATION_RULES.find(([start]) => call.path.startsWith(start))?.[1];
+    if (rotates) return forRotation(rotates, hasToken);
+    if (call.path.endsWith("/stop"))
+      return "For disruption.rebalance, the Nomad token needs alloc-lifecycle in the job's namespace";
+    const write = SCALE.test(call.path) ? "scale-job in the job's namespace" : SMOKE_POLICY;
+    const needs = isJobWrite(call) ? `${POLICY}, and ${write}` : POLICY;
+    return hasToken
+      ? `The Nomad token (nomad.tokenSecret) is unknown, expired or lacks a policy: it needs ${needs}`
+      : `No Nomad token was sent: name its secret in nomad.tokenSecret; it needs ${needs}`;
+  },
+};
+
+/** Nomad's answer to an unknown or expired token that asks for itself. */
+const DEAD = /(Permission denied|ACL token not found|ACL token expired)$/;
+
+/** The same for calls with a token that is not Drover's: other advice after a 403. */
+export const NOMAD_FOR_OTHERS: Api = {
+  ...NOMAD,
+  meaningOf: meaningForOthers,
+  fixForDenied: () => "Nomad does not know the token, or its policies don't allow the call",
+};
+
+function forRotation(needs: string, hasToken: boolean): string {
+  return hasToken
+    ? `The Nomad token (rotate.nomad, or else nomad's own) is unknown, expired or lacks a policy: it needs ${needs}`
+    : `No Nomad token was sent: name its source in rotate.nomad; it needs ${needs}`;
+}
+
+/** Drover only writes the runs of smoke jobs, and counts. */
+function isJobWrite({ method, path }: NamedCall): boolean {
+  return method !== "GET" && path.startsWith("/v1/job");
+}
+
+function meaningOf(status: number, body: string, call: NamedCall): Meaning {
+  return findMeaning(MEANINGS, status, body, call);
+}
+
+/**
+ * The same for calls with a token that is not Drover's. Every valid token may read itself, so a refusal means
+ * that it is dead.
+ */
+function meaningForOthers(status: number, body: string, call: NamedCall): Meaning {
+  const isRefusal = status === 403 || status === 404 || status === 500;
+  if (isRefusal && call.path === OWN_TOKEN_PATH && DEAD.test(body.trim())) return "absent";
+  return meaningOf(status, body, call);
+}

@@ -1,0 +1,166 @@
+import * as z from "zod";
+import type { JobRef } from "../../cluster/ports/workloads.ts";
+import { isRunning } from "../../cluster/services.ts";
+import type { ApiHttp } from "../http/api.ts";
+import { jobPath } from "./allocations.ts";
+import { ifUnanswered } from "./services.ts";
+import { entriesOf, listOf } from "./task-groups.ts";
+import { summarize, timeOf, WithTasks } from "./task-states.ts";
+import { createWorkloads } from "./workloads.ts";
+
+/** An allocation with its tasks. */
+export interface JobAllocation {
+  readonly id: string;
+  readonly group: string;
+  readonly nodeName: string;
+  readonly version: number;
+  /** Nomad's client status, or `stopping`. */
+  readonly status: string;
+  readonly isRunning: boolean;
+  /** A drain has stopped it. */
+  readonly isMigrated: boolean;
+  readonly createdAt: Date;
+  readonly changedAt: Date;
+  /** Nomad's verdict after its start. */
+  readonly healthy: boolean | undefined;
+  /** The names of those that have been started. */
+  readonly tasks: readonly string[];
+  readonly events: readonly JobEvent[];
+}
+
+export interface JobEvent {
+  readonly at: Date;
+  readonly allocation: string;
+  readonly task: string;
+  readonly type: string;
+  readonly message: string;
+}
+
+/** The allocations that Nomad still knows: those that run first, and otherwise the newest. */
+export async function readJobAllocations(
+  http: ApiHttp,
+  { namespace, jobId }: JobRef,
+): Promise<JobAllocation[]> {
+  const call = { path: `${jobPath(jobId)}/allocations`, query: { namespace } };
+  const found = await http.read({ method: "GET", ...call }, listOf(WithTasks));
+  return (found?.value ?? [])
+    .map(allocationOf)
+    .sort((a, b) => Number(b.isRunning) - Number(a.isRunning) || +b.createdAt - +a.createdAt);
+}
+
+function allocationOf(body: WithTasks): JobAllocation {
+  const all = summarize(body);
+  const { id, group, nodeName, version, clientStatus, createdAt, changedAt, healthy } = all;
+  const events = Object.entries(body.TaskStates ?? {}).flatMap(([task, { Events }]) =>
+    (Events ?? []).map(({ Time, Type: type, DisplayMessage: message = "" }) => ({
+      at: timeOf(Time),
+      allocation: id,
+      task,
+      type,
+      message,
+    })),
+  );
+  const isStopped = all.desiredStatus !== "run";
+  const started = events.filter(({ type }) => type === "Started" || type === "Terminated");
+  return {
+    ...{ id, group, nodeName, version, createdAt, changedAt, healthy, events },
+    status: isStopped && clientStatus === "running" ? "stopping" : clientStatus,
+    isRunning: isRunning(all),
+    isMigrated: isStopped && all.isMigrating,
+    tasks: [...new Set(started.map(({ task }) => task))],
+  };
+}
+
+/** CPU in MHz, memory in MB. */
+type Amounts = Readonly<Record<"cpu" | "memory", number>>;
+
+/** What an allocation's client says about it now. Each is undefined if the client does not answer. */
+export interface Vitals {
+  /** The checks that Nomad runs, by name: `success`, `failure` or `pending`. */
+  readonly checks: readonly { readonly name: string; readonly status: string }[] | undefined;
+  readonly used: Amounts | undefined;
+}
+
+const Checks = entriesOf(z.object({ Check: z.string().default(""), Status: z.string() })).transform(
+  (all) => all.map(([, { Check: name, Status: status }]) => ({ name, status })),
+);
+
+const Usage = z
+  .object({
+    ResourceUsage: z.object({
+      CpuStats: z.object({ TotalTicks: z.number() }),
+      MemoryStats: z.object({ RSS: z.number(), Usage: z.number() }),
+    }),
+  })
+  .transform(({ ResourceUsage: { CpuStats, MemoryStats } }) => ({
+    cpu: Math.round(CpuStats.TotalTicks),
+    // With cgroups v2, Docker reports no RSS.
+    memory: Math.round((MemoryStats.RSS || MemoryStats.Usage) / 2 ** 20),
+  }));
+
+export async function readVitals(
+  http: ApiHttp,
+  { namespace }: JobRef,
+  id: string,
+): Promise<Vitals> {
+  const read = async <Value>(part: string, schema: z.ZodType<Value>) => {
+    const call = { path: `/v1/client/allocation/${id}/${part}`, query: { namespace } };
+    const found = http.read({ method: "GET", ...call, onceWithinSeconds: 3 }, schema);
+    return (await found.catch(ifUnanswered))?.value;
+  };
+  const [checks, used] = await Promise.all([read("checks", Checks), read("stats", Usage)]);
+  return { checks, used };
+}
+
+/** What each allocation of a task group reserves, by the group's name. */
+export async function readReservations(http: ApiHttp, job: JobRef): Promise<Map<string, Amounts>> {
+  const { groups = [] } = (await createWorkloads(http).job(job)) ?? {};
+  return new Map(groups.map(({ name, resources: { cpu, memory } }) => [name, { cpu, memory }]));
+}
+
+/** One of the two logs of a task. */
+export interface LogRef {
+  readonly namespace: string;
+  readonly allocation: string;
+  readonly task: string;
+  readonly stream: "stdout" | "stderr";
+}
+
+/** As long as a timer can wait. */
+const FOLLOW_SECONDS = 24 * 86_400;
+/** A task that never ends its line must not fill the memory. */
+const MAX_LINE = 65_536;
+
+/**
+ * Reads the end of a log from the allocation's client, line by line. It needs `read-logs`.
+ * @param bytes how far before the end it begins. The line that this cuts is left out.
+ * @param follow goes on until the task ends.
+ */
+export async function readLog(
+  http: ApiHttp,
+  { namespace, allocation, task, stream: type }: LogRef,
+  { bytes, follow = false }: { readonly bytes: number; readonly follow?: boolean },
+  onLine: (line: string) => void,
+): Promise<void> {
+  const call = { method: "GET", path: `/v1/client/fs/logs/${allocation}` } as const;
+  const query = { namespace, task, type, plain: "true", origin: "end", offset: `${bytes}` };
+  // Only the length of the whole answer tells whether it begins inside a line.
+  const body = (await http.send({ ...call, query }))?.body ?? "";
+  let isCut = Buffer.byteLength(body) >= bytes && /\n./s.test(body);
+  let rest = "";
+  const onText = (text: string): void => {
+    const lines = `${rest}${text}`.split("\n");
+    rest = lines.pop() ?? "";
+    if (rest.length > MAX_LINE) [lines[lines.length], rest] = [rest, ""];
+    for (const line of lines) {
+      if (!isCut) onLine(line);
+      isCut = false;
+    }
+  };
+  if (!follow) onText(body);
+  else {
+    const endless = { query: { ...query, follow: "true" }, onceWithinSeconds: FOLLOW_SECONDS };
+    await http.send({ ...call, ...endless, onText });
+  }
+  if (rest) onText("\n");
+}

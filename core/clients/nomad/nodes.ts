@@ -1,0 +1,388 @@
+import * as z from "zod";
+import { isSilent, nodesByInstance, withoutDomain } from "../../cluster/identity.ts";
+import type {
+  ListedNode,
+  NodePlace,
+  Nomad,
+  NomadNode,
+  TaskDrivers,
+} from "../../cluster/ports/cluster.ts";
+import { InstanceId, type NodeId, NomadNodeId } from "../../contracts/ids.ts";
+import { inBatches } from "../cache.ts";
+import { type ApiHttp, Time } from "../http/api.ts";
+
+const BATCH = 50;
+const FOUND_PER_PAGE = 100;
+
+/** The list does not contain the instance id, so each node has to be read. */
+const Stub = z.object({ ID: NomadNodeId, Status: z.string().optional() });
+
+type ReadNode = (id: NomadNodeId) => Promise<NomadNode | undefined>;
+
+/**
+ * Finds the nodes of instances. Simultaneous questions share one list call: for each, the server checks every
+ * node it has.
+ */
+export function createFindNodes(http: ApiHttp, readNode: ReadNode): Nomad["findNodes"] {
+  const find = inBatches(
+    BATCH,
+    async (queries: readonly NodeQuery[]) =>
+      (await Promise.all(partition(queries).map(findPart))).flat(),
+    (send) => void setImmediate(send),
+  );
+
+  /** An error here concerns this part's queries and no others. */
+  async function findPart(queries: readonly NodeQuery[]): Promise<(NomadNode[] | Error)[]> {
+    try {
+      const query = { filter: nodeFilter(queries), perPage: FOUND_PER_PAGE };
+      const stubs = await allNodes(http, Stub, query);
+      const read = queries.flatMap(({ justRead }) => justRead ?? []);
+      const nodes = await Promise.all(
+        stubs.map(
+          ({ ID, Status }) =>
+            read.find(({ id, status }) => id === ID && status === Status) ?? readNode(ID),
+        ),
+      );
+      const known = nodes.filter((node) => node !== undefined);
+      return queries.map((query) => rankNodes(query, known));
+    } catch (error) {
+      if (!(error instanceof Error)) throw error;
+      return queries.map(() => error);
+    }
+  }
+
+  return (instanceId, hostNames, justRead) => find({ instanceId, hostNames, justRead });
+}
+
+interface NodeQuery {
+  readonly instanceId: NodeId;
+  readonly hostNames: readonly string[];
+  readonly justRead: NomadNode | undefined;
+}
+
+/** Host names contain no other characters, and others could have a meaning in a regular expression. */
+const PLAIN_NAME = /^[A-Za-z0-9._-]+$/;
+
+/** Proxies and servers commonly accept 8 KB for the request line. */
+const FILTER_CHARACTERS = 6_500;
+
+/**
+ * The filter (go-bexpr) that finds the nodes of all these questions, and perhaps a few more. One alternation
+ * for each field is faster than many comparisons, since the server applies the filter to every node.
+ */
+function nodeFilter(queries: readonly NodeQuery[]): string {
+  const ids = queries.map(({ instanceId }) => instanceId);
+  const hosts = queries.flatMap(({ hostNames }) => hostNames);
+  const anyId = `^${alternation(ids)}$`;
+  const anyHost = `^${alternation(hosts)}([.:].*)?$`;
+  return [
+    `Attributes["${INSTANCE_ID_ATTRIBUTE}"] matches "${anyId}"`,
+    `Meta["${INSTANCE_ID_META}"] matches "${anyId}"`,
+    `Name matches "^${alternation([...ids, ...hosts])}([.].*)?$"`,
+    ...(hosts.length > 0 ? HOST_FIELDS.map((field) => `${field} matches "${anyHost}"`) : []),
+  ].join(" or ");
+}
+
+/** Splits the questions so that each filter is short enough for a URL. */
+function partition(queries: readonly NodeQuery[]): NodeQuery[][] {
+  const parts: NodeQuery[][] = [];
+  for (const query of queries) {
+    const last = parts.at(-1);
+    if (last && encodeURIComponent(nodeFilter([...last, query])).length <= FILTER_CHARACTERS) {
+      last.push(query);
+    } else {
+      parts.push([query]);
+    }
+  }
+  return parts;
+}
+
+function alternation(values: readonly string[]): string {
+  return `(${[...new Set(values)].filter((value) => PLAIN_NAME.test(value)).join("|")})`;
+}
+
+/** The instance's nodes, best first: on its host before elsewhere, up before down, newer before older. */
+function rankNodes(
+  { instanceId, hostNames }: NodeQuery,
+  candidates: readonly NomadNode[],
+): NomadNode[] {
+  const isOnHost = ({ hosts }: NomadNode) => hosts.some((host) => hostNames.includes(host));
+  const index = new Map([instanceId, ...hostNames].map((name) => [name, instanceId]));
+  const found = nodesByInstance(candidates, index).get(instanceId) ?? [];
+  const rank = (node: NomadNode) => (isOnHost(node) ? 2 : 0) + (isSilent(node) ? 0 : 1);
+  return found.toSorted((a, b) => rank(b) - rank(a) || b.createIndex - a.createIndex);
+}
+
+interface NodeListQuery {
+  /** A go-bexpr filter. @default all nodes */
+  readonly filter?: string;
+  readonly perPage: number;
+}
+
+/** Lists nodes page by page. @param stub what is read of each node of `GET /v1/nodes`. */
+export function nodePages<Stub extends z.ZodType>(
+  http: ApiHttp,
+  stub: Stub,
+  { filter, perPage }: NodeListQuery,
+): AsyncGenerator<readonly z.infer<Stub>[]> {
+  return listPages(http, "/v1/nodes", stub, perPage, filter ? { filter } : {});
+}
+
+/** Reads one of Nomad's lists page by page. */
+export async function* listPages<Item extends z.ZodType>(
+  http: ApiHttp,
+  path: string,
+  item: Item,
+  perPage: number,
+  parameters: Readonly<Record<string, string>>,
+): AsyncGenerator<readonly z.infer<Item>[]> {
+  const Page = z.array(item);
+  let next: string | undefined;
+  do {
+    const query = {
+      ...parameters,
+      per_page: `${perPage}`,
+      ...(next && { next_token: next }),
+    };
+    const page = await http.read({ method: "GET", path, query }, Page);
+    yield page?.value ?? [];
+    // Only this header has the token of the next page.
+    next = page?.answer.headers["x-nomad-nexttoken"];
+  } while (next);
+}
+
+export async function allNodes<Stub extends z.ZodType>(
+  http: ApiHttp,
+  stub: Stub,
+  query: NodeListQuery,
+): Promise<z.infer<Stub>[]> {
+  return (await Array.fromAsync(nodePages(http, stub, query))).flat();
+}
+
+/** The attributes in which Nomad's AWS fingerprint stores the instance id and the availability zone. */
+export const INSTANCE_ID_ATTRIBUTE = "unique.platform.aws.instance-id";
+export const ZONE_ATTRIBUTE = "platform.aws.placement.availability-zone";
+/** The attributes with the host's name and the address of its main interface. */
+const HOST_ATTRIBUTES = ["unique.hostname", "unique.network.ip-address"] as const;
+const HOST_FIELDS = [...HOST_ATTRIBUTES.map((name) => `Attributes["${name}"]`), "HTTPAddr"];
+/** The attribute with the agent's version. */
+const VERSION_ATTRIBUTE = "nomad.version";
+/** The metadata with the instance id, for clients that can't read the instance metadata. */
+export const INSTANCE_ID_META = "instance_id";
+
+export const Texts = z.record(z.string(), z.string()).nullish();
+
+const NodeStatus = z
+  .string()
+  .pipe(
+    z
+      .enum(["initializing", "ready", "down", "disconnected"])
+      .or(z.string().transform(() => "unknown" as const)),
+  );
+
+const Drivers = z
+  .record(z.string(), z.object({ Detected: z.boolean(), Healthy: z.boolean() }))
+  .nullish()
+  .transform((drivers): TaskDrivers => {
+    const detected = Object.entries(drivers ?? {}).filter(([, { Detected }]) => Detected);
+    return Object.fromEntries(detected.map(([name, { Healthy }]) => [name, Healthy]));
+  });
+
+const SchedulingEligibility = z.enum(["eligible", "ineligible"]);
+const DrainStatus = z.enum(["draining", "complete", "canceled"]);
+
+/** The texts of Nomad's node events (`nomad/node_endpoint.go`), of which it keeps the last ten, the latest at the end. */
+const REGISTERED = "Node registered";
+const DRAIN_BEGUN = /^Node drain strategy (set|updated)$/;
+const ELIGIBILITY_CHANGED = /^Node marked as (in)?eligible for scheduling$/;
+const MADE_INELIGIBLE = "Node marked as ineligible for scheduling";
+
+const Events = z.array(z.object({ Message: z.string(), Timestamp: Time })).nullish();
+
+/** `GET /v1/node/:id` */
+const Node = z.object({
+  ID: NomadNodeId,
+  Name: z.string(),
+  Datacenter: z.string(),
+  NodePool: z.string().default("default"),
+  Status: NodeStatus,
+  /** In seconds. */
+  StatusUpdatedAt: z.number().int(),
+  SchedulingEligibility,
+  CreateIndex: z.number().int(),
+  Attributes: Texts,
+  Meta: Texts,
+  Events,
+  Drivers,
+  /** With the port. */
+  HTTPAddr: z.string().nullish(),
+  DrainStrategy: z
+    .object({
+      Deadline: z.number().int(),
+      ForceDeadline: Time.nullish(),
+      IgnoreSystemJobs: z.boolean(),
+      StartedAt: Time,
+    })
+    .nullish(),
+  LastDrain: z
+    .object({
+      Status: DrainStatus,
+      StartedAt: Time,
+      Meta: Texts,
+    })
+    .nullish(),
+});
+
+const NodeReading = Node.transform((node): NomadNode => {
+  const { DrainStrategy: drain, LastDrain: last } = node;
+  return {
+    id: node.ID,
+    name: node.Name,
+    hosts: hostsOf(node),
+    status: node.Status,
+    statusSince: new Date(node.StatusUpdatedAt * 1_000),
+    eligible: node.SchedulingEligibility === "eligible",
+    drain: drain
+      ? {
+          deadlineNanoseconds: drain.Deadline,
+          forceAt: forceAt(drain.ForceDeadline),
+          startedAt: drain.StartedAt,
+          ignoreSystemJobs: drain.IgnoreSystemJobs,
+        }
+      : null,
+    lastDrain: last
+      ? { status: last.Status, startedAt: last.StartedAt, meta: last.Meta ?? {} }
+      : null,
+    hasDrainedItself: hasDrainedItself(node),
+    isAsRegistered: isAsRegistered(node.Events ?? []),
+    eligibilitySince: eligibilitySince(node),
+    instanceId: instanceIdOf(node),
+    datacenter: node.Datacenter,
+    nodePool: node.NodePool,
+    version: node.Attributes?.[VERSION_ATTRIBUTE] || null,
+    drivers: node.Drivers,
+    createIndex: node.CreateIndex,
+  };
+});
+
+export async function readNode(http: ApiHttp, id: NomadNodeId): Promise<NomadNode | undefined> {
+  const found = await http.read({ method: "GET", path: `/v1/node/${id}` }, NodeReading);
+  return found?.value;
+}
+
+/** The instance of a node, from its fingerprint or else its metadata. */
+function instanceIdOf(node: Pick<z.infer<typeof Node>, "Attributes" | "Meta">): string | null {
+  return node.Attributes?.[INSTANCE_ID_ATTRIBUTE] || node.Meta?.[INSTANCE_ID_META] || null;
+}
+
+/** The message in the `Meta` of a drain that a client starts when it stops (`client/drain.go`). */
+const OWN_DRAIN = "shutting down";
+
+function hasDrainedItself({ LastDrain, Events: events }: z.infer<typeof Node>): boolean {
+  const latest = events?.findLast(({ Message }) => ELIGIBILITY_CHANGED.test(Message));
+  return LastDrain?.Meta?.message === OWN_DRAIN && latest?.Message !== MADE_INELIGIBLE;
+}
+
+function eligibilitySince({ LastDrain, Events: events }: z.infer<typeof Node>): Date {
+  const ownDrain =
+    LastDrain?.Meta?.message === OWN_DRAIN &&
+    events?.findLast(({ Message }) => DRAIN_BEGUN.test(Message));
+  const latest = events?.findLast((each) => each !== ownDrain && isChange(each));
+  return (latest ?? events?.[0])?.Timestamp ?? new Date(0);
+}
+
+function isChange({ Message }: { readonly Message: string }): boolean {
+  return DRAIN_BEGUN.test(Message) || ELIGIBILITY_CHANGED.test(Message);
+}
+
+function hostsOf({ Attributes, HTTPAddr }: z.infer<typeof Node>): string[] {
+  const [name, address] = HOST_ATTRIBUTES.map((attribute) => Attributes?.[attribute]);
+  const hosts = [name && withoutDomain(name), address, HTTPAddr?.replace(/:\d+$/, "")];
+  return hosts.flatMap((host) => host || []);
+}
+
+/** A drain without a deadline, or a forced one, has Go's zero time (the year 1). */
+function forceAt(deadline: Date | null | undefined): Date | null {
+  return deadline && deadline.getUTCFullYear() > 1 ? deadline : null;
+}
+
+/** `GET /v1/nodes` */
+export const NodeStub = z
+  .object({
+    ID: NomadNodeId,
+    Name: z.string(),
+    Status: NodeStatus,
+    SchedulingEligibility,
+    Drain: z.boolean(),
+    Address: z.string(),
+    NodePool: z.string().default("default"),
+    Drivers,
+    LastDrain: z
+      .object({ Status: DrainStatus, Meta: z.record(z.string(), z.string()).nullish() })
+      .nullish(),
+  })
+  .transform(
+    (stub): ListedNode => ({
+      id: stub.ID,
+      name: stub.Name,
+      status: stub.Status,
+      eligible: stub.SchedulingEligibility === "eligible",
+      draining: stub.Drain,
+      drained: stub.SchedulingEligibility === "ineligible" && stub.LastDrain?.Status === "complete",
+      address: stub.Address,
+      nodePool: stub.NodePool,
+      drivers: stub.Drivers,
+      lastDrain: stub.LastDrain
+        ? { status: stub.LastDrain.Status, meta: stub.LastDrain.Meta ?? {} }
+        : null,
+    }),
+  );
+
+const POOL_PER_PAGE = 1_000;
+
+/** Lists the nodes of a pool or of a part of it. A node without the AWS fingerprint is in no zone. */
+export function createPool(http: ApiHttp): Pick<Nomad, "pool" | "anonymous"> {
+  function list(nodePool: string, ...conditions: readonly string[]) {
+    // The built-in pool `all` has every node.
+    const inPool = nodePool === "all" ? [] : [`NodePool == ${JSON.stringify(nodePool)}`];
+    const filter = [...inPool, ...conditions].join(" and ");
+    return allNodes(http, NodeStub, { filter, perPage: POOL_PER_PAGE });
+  }
+  return {
+    pool: (nodePool, zone) =>
+      zone
+        ? list(nodePool, `Attributes["${ZONE_ATTRIBUTE}"] == ${JSON.stringify(zone)}`)
+        : list(nodePool),
+    anonymous: (nodePool) =>
+      list(
+        nodePool,
+        `Attributes["${INSTANCE_ID_ATTRIBUTE}"] not matches "."`,
+        `Meta["${INSTANCE_ID_META}"] not matches "."`,
+      ),
+  };
+}
+
+const Place = z.object({ Attributes: Texts, Meta: Texts, Events }).transform(
+  (node): NodePlace => ({
+    instanceId: InstanceId.safeParse(instanceIdOf(node)).data ?? null,
+    zone: node.Attributes?.[ZONE_ATTRIBUTE] || null,
+    isOnlyDrained: isOnlyDrained(node.Events ?? []),
+    isAsRegistered: isAsRegistered(node.Events ?? []),
+  }),
+);
+
+export async function readPlace(http: ApiHttp, id: NomadNodeId): Promise<NodePlace | undefined> {
+  const found = await http.read({ method: "GET", path: `/v1/node/${id}` }, Place);
+  return found?.value;
+}
+
+// If the drain is no longer among the events, the answer is no.
+function isOnlyDrained(events: readonly { readonly Message: string }[]): boolean {
+  const latest = (pattern: RegExp) => events.findLastIndex(({ Message }) => pattern.test(Message));
+  return latest(DRAIN_BEGUN) > latest(ELIGIBILITY_CHANGED);
+}
+
+// If the registration is no longer among the events, others may be missing, too.
+function isAsRegistered(events: readonly { readonly Message: string }[]): boolean {
+  return events[0]?.Message === REGISTERED && !events.some(isChange);
+}

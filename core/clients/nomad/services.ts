@@ -1,0 +1,249 @@
+import * as z from "zod";
+import type {
+  AllocationStatus,
+  BlockedEvaluation,
+  ClusterReader,
+  RunningAllocation,
+  ServiceStatus,
+} from "../../cluster/picture.ts";
+import type { Nomad } from "../../cluster/ports/cluster.ts";
+import type { Job, JobRef } from "../../cluster/ports/workloads.ts";
+import { isLive, jobKey } from "../../cluster/services.ts";
+import type { Group } from "../../contracts/config/groups.ts";
+import type { ServiceList } from "../../contracts/stored/services.ts";
+import { overviewOf } from "../../disruption/overview.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import type { ApiHttp } from "../http/api.ts";
+import { findHiddenNamespaces } from "./access.ts";
+import type { JobType } from "./allocations.ts";
+import { createClusterCache, createClusterReader } from "./cluster.ts";
+import { allocationOf as placedOf } from "./hosts.ts";
+import { listJobs } from "./jobs.ts";
+import { lateAfter, listAll, readEach } from "./lists.ts";
+import { listPages } from "./nodes.ts";
+import { entriesOf } from "./task-groups.ts";
+import { summarize, WithTasks } from "./task-states.ts";
+import { createWorkloads } from "./workloads.ts";
+
+export interface ServicesQuery {
+  /** The configured groups, for their disruption policies. */
+  readonly groups: readonly Group[];
+  readonly now: Date;
+  /** Whether the checks that Consul runs pass, by the id of the allocation. @default they are not read */
+  readonly consulChecks?: ReadonlyMap<string, boolean> | undefined;
+}
+
+export type ServiceLister = (query: ServicesQuery) => Promise<ServiceList>;
+
+/** Lists the services for a caller that opens a connection for each list, and keeps what was read between them. */
+export function createServicesReader(): (
+  http: ApiHttp,
+  query: ServicesQuery,
+) => Promise<ServiceList> {
+  const cache = createClusterCache();
+  const addChecks = createCheckReader(cache.now, MAX_CHECKED);
+  return (http, query) => {
+    const hiddenNamespaces = () => findHiddenNamespaces(http);
+    return createServiceLister(
+      http,
+      { ...createClusterReader(http, cache), hiddenNamespaces },
+      addChecks,
+    )(query);
+  };
+}
+
+/** Lists all services of a cluster. It needs `read-job` and `node:read`. */
+export function createServiceLister(
+  http: ApiHttp,
+  reader: ClusterReader & Pick<Nomad, "hiddenNamespaces">,
+  addChecks: CheckReader,
+): ServiceLister {
+  return async (query) => {
+    const [{ jobs: seen, placed }, listed, hidden] = await Promise.all([
+      findJobs(http, reader),
+      reader.nodes(new Set(["all"]), false),
+      reader.hiddenNamespaces(),
+    ]);
+    const jobOf = await reader.jobs(seen);
+    const groups = seen.flatMap((each) => {
+      const job = jobOf(each);
+      if (job !== "unread") return job === "stopped" ? [] : groupsOf(each, job);
+      const read = seen.filter((ref) => jobOf(ref) !== "unread").length;
+      throw new PortError(
+        "nomad",
+        "unavailable",
+        `Drover has read ${read} of ${seen.length} jobs so far`,
+      );
+    });
+    const nodes = listed.map((node) => ({ ...node, allocations: placed.get(node.id) ?? [] }));
+    await addChecks(http, groups, query);
+    return { ...overviewOf({ at: query.now, nodes, groups }, query.groups), hidden };
+  };
+}
+
+/** What the lists say about a job. */
+interface Seen extends JobRef {
+  type: z.infer<typeof JobType>;
+  readonly allocations: Omit<AllocationStatus, "outline">[];
+  evaluation?: BlockedEvaluation;
+  deployment?: z.infer<typeof Deployment>;
+}
+
+const ALLOCATIONS = {
+  namespace: "*",
+  resources: "true",
+  // Batch jobs only count for the capacity that they take.
+  filter: 'Job.Type matches "^(service|system)$" or ClientStatus matches "^(pending|running)$"',
+};
+
+/** @returns the service and system jobs, and what runs on each node. */
+async function findJobs(
+  http: ApiHttp,
+  reader: ClusterReader,
+): Promise<{ jobs: Seen[]; placed: Map<string, RunningAllocation[]> }> {
+  const jobs = new Map<string, Seen>();
+  const jobOf = (namespace: string, jobId: string, type?: Seen["type"]): Seen => {
+    const key = jobKey({ namespace, jobId });
+    const known = jobs.get(key);
+    if (known) return type && type !== known.type ? Object.assign(known, { type }) : known;
+    const job = { namespace, jobId, allocations: [] };
+    jobs.set(key, { ...job, type: type ?? "service" });
+    return jobOf(namespace, jobId);
+  };
+  const placed = new Map<string, RunningAllocation[]>();
+  const [evaluations, systemJobs, deployments] = await Promise.all([
+    reader.blocked(),
+    // A system job that no node takes has no allocation, blocked evaluation or deployment.
+    listJobs(http, 'Type == "system"'),
+    listAll(http, "/v1/deployments", { namespace: "*" }, Deployment),
+  ]);
+  // Page by page: the task events are most of an answer, and are not kept.
+  for await (const page of listPages(http, "/v1/allocations", WithTasks, 200, ALLOCATIONS)) {
+    for (const body of page) {
+      jobOf(body.Namespace, body.JobID, body.JobType).allocations.push(summarize(body));
+      if (body.ClientStatus !== "pending" && body.ClientStatus !== "running") continue;
+      if (!placed.has(body.NodeID)) placed.set(body.NodeID, []);
+      placed.get(body.NodeID)?.push(placedOf(body));
+    }
+  }
+  for (const each of evaluations) {
+    if (!each.isBatch) jobOf(each.namespace, each.jobId).evaluation = each;
+  }
+  for (const { namespace, jobId } of systemJobs) jobOf(namespace, jobId, "system");
+  for (const each of deployments.sort((a, b) => a.CreateIndex - b.CreateIndex)) {
+    jobOf(each.Namespace, each.JobID).deployment = each;
+  }
+  return { jobs: [...jobs.values()].filter(({ type }) => !type.endsWith("batch")), placed };
+}
+
+function groupsOf(seen: Seen, job: Job): ServiceStatus[] {
+  const { type, evaluation, deployment } = seen;
+  const byGroup = Map.groupBy(seen.allocations, ({ group }) => group);
+  return job.groups.map((group) => ({
+    group,
+    type,
+    job,
+    allocations: (byGroup.get(group.name) ?? []).map((each) =>
+      Object.assign(each, { outline: group }),
+    ),
+    unplaced: evaluation?.failures.get(group.name)?.reason,
+    stuck: deployment?.JobVersion === job.version ? whyStuck(deployment, group.name) : undefined,
+  }));
+}
+
+function whyStuck(deployment: z.infer<typeof Deployment>, group: string): string | undefined {
+  const { Status, StatusDescription, JobVersion, TaskGroups } = deployment;
+  const state = TaskGroups.find(([name]) => name === group)?.[1];
+  if (!state) return undefined;
+  const it = `the deployment of version ${JobVersion}`;
+  if (Status === "failed") return `${it} has failed (${StatusDescription})`;
+  if (Status === "paused") return `${it} is paused`;
+  if (Status !== "running") return undefined;
+  if (state.UnhealthyAllocs > 0) return `${it} has unhealthy allocations`;
+  const { DesiredCanaries, HealthyAllocs, Promoted, AutoPromote } = state;
+  const isReady = DesiredCanaries > 0 && HealthyAllocs >= DesiredCanaries;
+  return isReady && !Promoted && !AutoPromote ? `${it} awaits nomad job promote` : undefined;
+}
+
+/** Only an allocation's client knows the checks that Nomad runs, so each costs a request. */
+const MAX_CHECKED = 200;
+/** A silent client takes two seconds to time out. */
+const CHECKS_SECONDS = 4;
+
+type CheckReader = (
+  http: ApiHttp,
+  groups: readonly ServiceStatus[],
+  query: ServicesQuery,
+) => Promise<void>;
+
+interface CheckReading {
+  readonly passes: boolean | undefined;
+  readonly readAt: number;
+  /** Of the allocation. */
+  readonly changedAt: number;
+}
+
+/**
+ * Reads the checks of allocations that are new, have changed or did not pass, and those of the others in turn. The oldest
+ * reading goes first; without one, the first replica of every group, then the second.
+ * @param rechecks how many of the others a call reads.
+ */
+export function createCheckReader(now: () => number, rechecks: number): CheckReader {
+  const readings = new Map<string, CheckReading>();
+  const readAt = ({ id }: AllocationStatus): number => readings.get(id)?.readAt ?? -1;
+
+  return async (http, groups, { consulChecks }) => {
+    const { passesChecks } = createWorkloads(http);
+    const read = async (each: AllocationStatus): Promise<void> => {
+      const passes = await passesChecks(each, each.id).catch(ifUnanswered);
+      readings.set(each.id, { passes, readAt: now(), changedAt: each.changedAt.getTime() });
+    };
+    const startedOf = (provider: "nomad" | "consul") =>
+      groups
+        .filter(({ group }) => group.checkedBy === provider)
+        .flatMap(({ allocations }) => [
+          ...allocations.filter((each) => isLive(each) && !each.isPending).entries(),
+        ]);
+    for (const [, each] of startedOf("consul")) each.passesChecks = consulChecks?.get(each.id);
+    const started = startedOf("nomad")
+      .sort(([a], [b]) => a - b)
+      .map(([, each]) => each);
+    const changes = new Map(started.map(({ id, changedAt }) => [id, changedAt.getTime()]));
+    for (const [id, { changedAt }] of readings)
+      if (changes.get(id) !== changedAt) readings.delete(id);
+    const { passing = [], open = [] } = Object.groupBy(
+      started.sort((a, b) => readAt(a) - readAt(b)),
+      ({ id }) => (readings.get(id)?.passes ? "passing" : "open"),
+    );
+    const due = [...open, ...passing.slice(0, rechecks)].sort((a, b) => readAt(a) - readAt(b));
+    await readEach(due.slice(0, MAX_CHECKED), read, lateAfter(CHECKS_SECONDS, now));
+    for (const each of started) each.passesChecks = readings.get(each.id)?.passes;
+  };
+}
+
+/** For `catch`, where one client that does not answer must not hide the others. */
+export function ifUnanswered(error: unknown): undefined {
+  if (error instanceof PortError) return undefined;
+  throw error;
+}
+
+const Count = z.number().default(0);
+const Flag = z.boolean().default(false);
+
+const Deployment = z.object({
+  Namespace: z.string(),
+  JobID: z.string(),
+  JobVersion: z.number(),
+  Status: z.string(),
+  StatusDescription: z.string().default(""),
+  CreateIndex: z.number(),
+  TaskGroups: entriesOf(
+    z.object({
+      DesiredCanaries: Count,
+      HealthyAllocs: Count,
+      UnhealthyAllocs: Count,
+      Promoted: Flag,
+      AutoPromote: Flag,
+    }),
+  ),
+});

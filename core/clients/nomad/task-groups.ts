@@ -1,0 +1,311 @@
+import * as z from "zod";
+import type { Constraint, DistinctProperty } from "../../cluster/ports/hosts.ts";
+import type { GroupOutline, Job, JobRef, TaskGroup } from "../../cluster/ports/workloads.ts";
+import {
+  KEEP_META_KEY,
+  LEAVE_DATA_META_KEY,
+  SINGLE_REPLICA_META_KEY,
+  STICKY_DISK,
+  SURGE_META_KEY,
+} from "../../cluster/ports/workloads.ts";
+import { SingleReplica } from "../../contracts/config/disruption.ts";
+import { MountConfig, writableMounts } from "./local-data.ts";
+import { Texts } from "./nodes.ts";
+
+/** Go writes an empty list as null. */
+export function listOf<Item extends z.ZodType>(item: Item): z.ZodType<z.output<Item>[]> {
+  return z
+    .array(item)
+    .nullish()
+    .transform((items) => items ?? []);
+}
+
+/** The same for a map, as a list of its entries. */
+export function entriesOf<Item extends z.ZodType>(
+  item: Item,
+): z.ZodType<[string, z.output<Item>][]> {
+  return z
+    .record(z.string(), item)
+    .nullish()
+    .transform((items) => Object.entries(items ?? {}));
+}
+
+const Flag = z.boolean().default(false);
+const Text = z.string().default("");
+const Amount = z.number().default(0);
+
+const Constraints = listOf(
+  z.object({ LTarget: Text, Operand: Text, RTarget: Text }).transform(
+    (each): Constraint => ({
+      attribute: each.LTarget,
+      operator: each.Operand,
+      value: each.RTarget,
+    }),
+  ),
+);
+const Services = listOf(
+  z.object({
+    Name: Text,
+    Provider: Text,
+    Identity: z.object({}).nullish(),
+    Checks: listOf(z.unknown()),
+  }),
+);
+
+const Nanoseconds = z.number().nullish();
+
+const Task = z.object({
+  Driver: Text,
+  Config: MountConfig,
+  VolumeMounts: listOf(z.object({ Volume: Text, ReadOnly: Flag })),
+  KillTimeout: Nanoseconds,
+  ShutdownDelay: Nanoseconds,
+  CSIPluginConfig: z.object({}).nullish(),
+  Leader: z.boolean().nullish(),
+  Constraints,
+  Services,
+  Vault: z.object({}).nullish(),
+  Consul: z.object({}).nullish(),
+  Templates: listOf(z.object({ EmbeddedTmpl: Text })),
+  Lifecycle: z.object({ Hook: Text, Sidecar: Flag }).nullish(),
+  Resources: z
+    .object({
+      CPU: Amount,
+      MemoryMB: Amount,
+      SecretsMB: Amount,
+      Cores: Amount,
+      Devices: listOf(z.unknown()),
+    })
+    .nullish(),
+});
+
+/** The fields of a task group that say what a drain has to take care of. */
+const OutlineBody = z.object({
+  Name: z.string(),
+  Count: Amount,
+  Meta: Texts,
+  Tasks: listOf(Task),
+  EphemeralDisk: z.object({ Migrate: Flag, Sticky: Flag, SizeMB: Amount }).nullish(),
+  Volumes: entriesOf(
+    z.object({
+      Type: Text,
+      Source: Text,
+      AccessMode: Text,
+      ReadOnly: Flag,
+      PerAlloc: Flag,
+      Sticky: Flag,
+    }),
+  ),
+});
+
+function outlineOf(
+  { Count, Meta, Tasks, EphemeralDisk: disk, Volumes }: z.infer<typeof OutlineBody>,
+  jobMeta: z.infer<typeof Texts>,
+): GroupOutline {
+  const mounts = Map.groupBy(
+    Tasks.flatMap((task) => task.VolumeMounts),
+    ({ Volume }) => Volume,
+  );
+  // A task without isolation writes to a volume without mounting it.
+  const isIsolated = Tasks.every(({ Driver }) => Driver !== "raw_exec");
+  const isOnlyRead = (name: string): boolean =>
+    isIsolated && (mounts.get(name)?.every(({ ReadOnly }) => ReadOnly) ?? false);
+  const written = Volumes.filter(
+    ([name, { Type, ReadOnly }]) => Type !== "csi" && !ReadOnly && !isOnlyRead(name),
+  );
+  const localData = [
+    ...(disk?.Sticky && !disk.Migrate ? [STICKY_DISK] : []),
+    ...written.map(([, { Source }]) => `host volume ${Source}`),
+    ...new Set(Tasks.flatMap(({ Driver, Config }) => writableMounts(Driver, Config))),
+  ];
+  return {
+    count: Count,
+    disk: disk?.Migrate ? "migrate" : disk?.Sticky ? "sticky" : "plain",
+    localData,
+    overrides: {
+      singleReplica: singleReplicaOf(Meta) ?? singleReplicaOf(jobMeta),
+      leaveData: flagOf(Meta?.[LEAVE_DATA_META_KEY] ?? jobMeta?.[LEAVE_DATA_META_KEY]),
+      keepNode: flagOf(Meta?.[KEEP_META_KEY] ?? jobMeta?.[KEEP_META_KEY]),
+    },
+  };
+}
+
+/** A misspelt value blocks: its author wanted something else than the policy. */
+function singleReplicaOf(meta: z.infer<typeof Texts>): SingleReplica | undefined {
+  const named = meta?.[SINGLE_REPLICA_META_KEY];
+  if (named !== undefined) return SingleReplica.catch("block").parse(named);
+  const surges = flagOf(meta?.[SURGE_META_KEY]);
+  return surges === undefined ? undefined : surges ? "surge" : "block";
+}
+
+// HCL 1 turns an unquoted true into "1".
+function flagOf(value: string | undefined): boolean | undefined {
+  return value === undefined ? undefined : value === "true" || value === "1";
+}
+
+export const Group = OutlineBody.extend({
+  Constraints,
+  Services,
+  Migrate: z.object({ MaxParallel: z.number(), HealthyDeadline: Amount }).nullish(),
+  Update: z.object({ Canary: Amount, AutoRevert: Flag }).nullish(),
+  Disconnect: z.object({}).nullish(),
+  MaxClientDisconnect: z.number().nullish(),
+  StopAfterClientDisconnect: z.number().nullish(),
+  Scaling: z.object({ Max: z.number(), Enabled: Flag, Policy: entriesOf(z.unknown()) }).nullish(),
+  Networks: listOf(
+    z.object({
+      ReservedPorts: listOf(
+        z.object({ Value: z.number(), IgnoreCollision: Flag, HostNetwork: Text }),
+      ),
+      DynamicPorts: listOf(z.object({ HostNetwork: Text })),
+    }),
+  ),
+  ShutdownDelay: Nanoseconds,
+});
+
+/** `GET /v1/job/:id` */
+export const JobBody = z.object({
+  Stop: Flag,
+  Stable: z.boolean().default(true),
+  Version: Amount,
+  JobModifyIndex: Amount,
+  /** It also changes with `Stable`, which `JobModifyIndex` does not. */
+  ModifyIndex: Amount,
+  NodePool: Text,
+  Meta: Texts,
+  Datacenters: listOf(z.string()),
+  Constraints,
+  TaskGroups: listOf(Group),
+});
+type JobBody = z.infer<typeof JobBody>;
+
+export function jobOf(ref: JobRef, job: JobBody): Job {
+  const groups = job.TaskGroups.map((group) => groupOf(ref, job, group));
+  return { version: job.Version, index: job.JobModifyIndex, isStable: job.Stable, groups };
+}
+
+const DEFAULT_HEALTHY_NANOSECONDS = 300e9;
+const DISTINCT_HOSTS = "distinct_hosts";
+const DISTINCT_PROPERTY = "distinct_property";
+
+export function groupOf(
+  { namespace, jobId }: JobRef,
+  job: JobBody,
+  group: z.infer<typeof Group>,
+): TaskGroup {
+  const { Tasks: tasks } = group;
+  const services = [group, ...tasks].flatMap((each) => each.Services);
+  const checked = services.find(({ Checks }) => Checks.length > 0);
+  const misnamed = services.find(
+    ({ Name, Identity }) => Identity && /[A-Z]/.test(Name) && !Name.includes("${"),
+  );
+  const isDistinct = ({ operator, value }: Constraint): boolean =>
+    operator === DISTINCT_HOSTS && value !== "false";
+  const hostNetworks = group.Networks.flatMap((each) => [
+    ...each.ReservedPorts,
+    ...each.DynamicPorts,
+  ])
+    .map((port) => port.HostNetwork)
+    .filter((name) => name && name !== "default");
+  return {
+    namespace,
+    jobId,
+    name: group.Name,
+    ...outlineOf(group, job.Meta),
+    maxCount: group.Scaling?.Max ?? Number.POSITIVE_INFINITY,
+    ...(group.Scaling?.Enabled && group.Scaling.Policy.length > 0 && { isAutoscaled: true }),
+    ...(Boolean(
+      group.Disconnect || group.MaxClientDisconnect || group.StopAfterClientDisconnect,
+    ) && { hasDisconnect: true }),
+    maxParallel: group.Migrate?.MaxParallel ?? 1,
+    healthyDeadlineSeconds: (group.Migrate?.HealthyDeadline || DEFAULT_HEALTHY_NANOSECONDS) / 1e9,
+    hasCanary: Boolean(group.Update?.Canary),
+    autoRevert: group.Update?.AutoRevert ?? false,
+    needs: needsOf(group),
+    checkedBy: checked && (checked.Provider === "nomad" ? "nomad" : "consul"),
+    ...(misnamed && { misnamedService: misnamed.Name }),
+    nodePool: job.NodePool || "default",
+    datacenters: job.Datacenters,
+    constraints: [job, group, ...tasks]
+      .flatMap((each) => each.Constraints)
+      .filter(({ operator }) => operator !== DISTINCT_HOSTS && operator !== DISTINCT_PROPERTY),
+    distinctProperties: [
+      ...distinctPropertiesOf(job.Constraints, "job"),
+      ...distinctPropertiesOf(group.Constraints, "group"),
+    ],
+    distinctHosts: job.Constraints.some(isDistinct)
+      ? "job"
+      : group.Constraints.some(isDistinct)
+        ? "group"
+        : undefined,
+    drivers: tasks.flatMap(({ Driver }) => Driver || []),
+    volumes: group.Volumes.map(([, volume]) => ({
+      type: volume.Type || "host",
+      source: volume.Source,
+      readOnly: volume.ReadOnly,
+      perAlloc: volume.PerAlloc,
+      sticky: volume.Sticky,
+      isExclusive:
+        volume.PerAlloc ||
+        volume.Sticky ||
+        (volume.Type === "csi"
+          ? !/^multi-node-(reader-only|multi-writer)$/.test(volume.AccessMode)
+          : !volume.ReadOnly),
+    })),
+    resources: {
+      cpu: peak(tasks.map((task) => [task.Lifecycle, task.Resources?.CPU ?? 0])),
+      memory: peak(tasks.map((task) => [task.Lifecycle, memoryOf(task)])),
+      disk: group.EphemeralDisk?.SizeMB ?? 0,
+    },
+    staticPorts: group.Networks.flatMap((each) => each.ReservedPorts).flatMap((port) =>
+      port.IgnoreCollision ? [] : port.Value,
+    ),
+    ...(hostNetworks.length > 0 && { hostNetworks }),
+    hasOtherResources: tasks.some(({ Resources }) => Resources?.Cores || Resources?.Devices.length),
+  };
+}
+
+/** A template function that reads from Consul, as the first word of an action or of a part of one. */
+const READS_CONSUL =
+  /(\{\{-?|[(|=]|\b(range|with|if))\s{0,9}(services?|connect|nodes?|key|keyExists|keyOrDefault|ls|safeLs|tree|safeTree)\s/;
+
+function needsOf(group: z.infer<typeof Group>): TaskGroup["needs"] {
+  const { Tasks: tasks } = group;
+  const services = [group, ...tasks].flatMap((each) => each.Services);
+  const needsConsul =
+    services.some(({ Provider }) => Provider !== "nomad") ||
+    tasks.some(
+      ({ Consul, Templates }) =>
+        Consul || Templates.some(({ EmbeddedTmpl }) => READS_CONSUL.test(EmbeddedTmpl)),
+    );
+  return [
+    ...(needsConsul ? (["consul"] as const) : []),
+    ...(tasks.some(({ Vault }) => Vault) ? (["vault"] as const) : []),
+  ];
+}
+
+function distinctPropertiesOf(
+  constraints: readonly Constraint[],
+  scope: DistinctProperty["scope"],
+): DistinctProperty[] {
+  return constraints.flatMap(({ attribute, operator, value }) =>
+    operator === DISTINCT_PROPERTY ? { attribute, limit: Number(value || 1), scope } : [],
+  );
+}
+
+/** The secrets directory is a tmpfs, so the scheduler counts it as memory. */
+function memoryOf({ Resources }: z.infer<typeof Task>): number {
+  return Resources ? Resources.MemoryMB + Resources.SecretsMB : 0;
+}
+
+export const Lifecycle = Task.shape.Lifecycle;
+
+/** What tasks need together: those before and after the main ones do not run with them (`AllocatedResources.Comparable`). */
+export function peak(tasks: readonly (readonly [z.infer<typeof Lifecycle>, number])[]): number {
+  const sums = { sidecars: 0, prestart: 0, main: 0, poststop: 0 };
+  for (const [lifecycle, amount] of tasks) {
+    if (lifecycle?.Hook === "prestart") sums[lifecycle.Sidecar ? "sidecars" : "prestart"] += amount;
+    else sums[lifecycle?.Hook === "poststop" ? "poststop" : "main"] += amount;
+  }
+  return Math.max(sums.sidecars + Math.max(sums.prestart, sums.main), sums.poststop);
+}

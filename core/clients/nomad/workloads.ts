@@ -1,0 +1,199 @@
+import * as z from "zod";
+import type { Job, JobRef, Replica, Scaling, Workloads } from "../../cluster/ports/workloads.ts";
+import { jobKey } from "../../cluster/services.ts";
+import { NodeId, NomadNodeId } from "../../contracts/ids.ts";
+import { DRAIN_META_KEY } from "../../contracts/names.ts";
+import { inBatches } from "../cache.ts";
+import type { ApiHttp } from "../http/api.ts";
+import { mayScale } from "./access.ts";
+import { jobPath, MOST_BYTES } from "./allocations.ts";
+import { createClusterCache, createClusterReader, FailureBody } from "./cluster.ts";
+import { filtersFor } from "./lists.ts";
+import { entriesOf, listOf } from "./task-groups.ts";
+
+/** The servers pass a request for checks on to the client, which may be silent. */
+const CLIENT_SECONDS = 2;
+/** In a scaling event: the node for whose drain the count was changed. */
+const NODE_META_KEY = "drover_node";
+
+/** For a filtered list Nomad looks at all allocations of a namespace, which does not pay for a few jobs. */
+const LISTED_JOBS = { min: 3, max: 100 };
+
+/** Reads and scales jobs. */
+export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
+  const { jobs: readJobs, hosts } = createClusterReader(http, createClusterCache(now));
+
+  async function read<T>(
+    { jobId, namespace }: JobRef,
+    part: string,
+    schema: z.ZodType<T>,
+  ): Promise<T | undefined> {
+    const path = `${jobPath(jobId)}${part}`;
+    return (await http.read({ method: "GET", path, query: { namespace } }, schema))?.value;
+  }
+
+  async function readStubs(namespace: string, refs: readonly JobRef[]): Promise<Stub[]> {
+    const ids = refs.map(({ jobId }) => jobId);
+    const list = async (ofJobs: string): Promise<Stub[] | undefined> => {
+      const filter = `${ofJobs} and ClientStatus matches "^(pending|running)$"`;
+      const query = { namespace, filter, task_states: "false" };
+      return (await http.read({ method: "GET", path: "/v1/allocations", query }, Stubs))?.value;
+    };
+    const lists = filtersFor("JobID", ids).map(list);
+    const stubs = (await Promise.all(lists)).flatMap((some) => some ?? []);
+    // Two filters can match the same job.
+    return [...new Map(stubs.map((stub) => [stub.ID, stub])).values()];
+  }
+
+  async function readReplicas(refs: readonly JobRef[]): Promise<Replica[][]> {
+    if (refs.length < LISTED_JOBS.min) {
+      return Promise.all(
+        refs.map(async (ref) => replicasOf((await read(ref, "/allocations", Stubs)) ?? [])),
+      );
+    }
+    const namespaces = [...Map.groupBy(refs, ({ namespace }) => namespace)];
+    const stubs = await Promise.all(namespaces.map((each) => readStubs(...each)));
+    const byJob = Map.groupBy(stubs.flat(), (each) =>
+      jobKey({ namespace: each.Namespace, jobId: each.JobID }),
+    );
+    return refs.map((ref) => replicasOf(byJob.get(jobKey(ref)) ?? []));
+  }
+
+  async function readRunningJobs(refs: readonly JobRef[]): Promise<(Job | undefined)[]> {
+    // Without a time limit no job stays unread.
+    return refs.map(await readJobs(refs)).map((job) => (typeof job === "object" ? job : undefined));
+  }
+
+  return {
+    job: inBatches(Number.POSITIVE_INFINITY, readRunningJobs, process.nextTick),
+    copies: inBatches(LISTED_JOBS.max, readReplicas, process.nextTick),
+    endedUnjudged: async (job) => (await read(job, "/allocations", EndedUnjudged)) ?? [],
+    async passesChecks({ namespace }, id) {
+      const path = `/v1/client/allocation/${id}/checks`;
+      const call = { path, query: { namespace }, onceWithinSeconds: CLIENT_SECONDS };
+      const checks = (await http.read({ method: "GET", ...call }, Checks))?.value ?? [];
+      return checks.length > 0 ? checks.every(([, { Status }]) => Status === "success") : undefined;
+    },
+    blockedGroups: async (job) => new Map(await read(job, "/evaluations", Blocked)),
+    async waitForChange(id, index, seconds) {
+      await http.send({
+        method: "GET",
+        path: `/v1/node/${id}/allocations`,
+        query: { index: `${index}`, wait: `${Math.ceil(seconds * 1_000)}ms` },
+        mostBytes: MOST_BYTES,
+        // Nomad adds up to a sixteenth to the wait.
+        onceWithinSeconds: Math.ceil(seconds) + 1,
+      });
+    },
+    hosts,
+    mayScale: (namespace) => mayScale(http, namespace),
+    async scale({ jobId, namespace }, { group, count, index, drainId, nodeId }) {
+      const body = {
+        Count: count,
+        Target: { Group: group },
+        JobModifyIndex: index,
+        Message: "Drover keeps a second replica while it moves the first to another node",
+        Meta: { [DRAIN_META_KEY]: drainId, [NODE_META_KEY]: nodeId },
+      };
+      const path = `${jobPath(jobId)}/scale`;
+      return (await http.send({ method: "POST", path, query: { namespace }, body })) && "done";
+    },
+    async stopAllocation({ namespace }, id) {
+      const path = `/v1/allocation/${encodeURIComponent(id)}/stop`;
+      return (
+        (await http.send({ method: "POST", path, query: { namespace }, repeatable: true })) &&
+        "done"
+      );
+    },
+    scalings: async (job) => (await read(job, "/scale", Scalings)) ?? [],
+  };
+}
+
+const Stubs = listOf(
+  z.object({
+    ID: z.string(),
+    Name: z.string(),
+    Namespace: z.string(),
+    JobID: z.string(),
+    NodeID: NomadNodeId,
+    NodeName: z.string().default(""),
+    TaskGroup: z.string(),
+    JobVersion: z.number(),
+    ClientStatus: z.string(),
+    DesiredStatus: z.string(),
+    /** In nanoseconds. */
+    CreateTime: z.number(),
+    DeploymentStatus: z
+      .object({ Healthy: z.boolean().nullish(), Canary: z.boolean().nullish() })
+      .nullish(),
+  }),
+);
+
+type Stub = z.infer<typeof Stubs>[number];
+
+const EndedUnjudged = Stubs.transform((all) =>
+  all
+    .filter((each) => each.DesiredStatus !== "run" || each.ClientStatus === "lost")
+    .filter(({ DeploymentStatus }) => typeof DeploymentStatus?.Healthy !== "boolean")
+    .map(({ ID }) => ID),
+);
+
+function replicasOf(all: readonly Stub[]): Replica[] {
+  return all
+    .filter(
+      (each) => each.DesiredStatus === "run" && ["pending", "running"].includes(each.ClientStatus),
+    )
+    .map((each) => ({
+      id: each.ID,
+      name: each.Name,
+      group: each.TaskGroup,
+      nodeId: each.NodeID,
+      nodeName: each.NodeName,
+      version: each.JobVersion,
+      createdAt: new Date(each.CreateTime / 1e6),
+      isPending: each.ClientStatus === "pending",
+      isCanary: each.DeploymentStatus?.Canary ?? false,
+      healthy: each.DeploymentStatus?.Healthy ?? undefined,
+    }));
+}
+
+const Checks = entriesOf(z.object({ Status: z.string() }));
+
+// A blocked evaluation has no failures of its own until it is tried again: the one that made it has them.
+const Blocked = listOf(
+  z.object({
+    ID: z.string(),
+    Status: z.string(),
+    BlockedEval: z.string().nullish(),
+    FailedTGAllocs: entriesOf(FailureBody.transform(({ reason }) => reason)),
+  }),
+).transform((all) => {
+  const blocked = new Set(all.filter(({ Status }) => Status === "blocked").map(({ ID }) => ID));
+  return all
+    .filter(({ ID, BlockedEval }) => blocked.has(ID) || blocked.has(BlockedEval ?? ""))
+    .flatMap(({ FailedTGAllocs }) => FailedTGAllocs);
+});
+
+const ScalingEvent = z.object({
+  /** An event without a count is only a remark. */
+  Count: z.number().nullish(),
+  CreateIndex: z.number(),
+  Meta: z
+    .object({
+      [DRAIN_META_KEY]: z.string().optional().catch(undefined),
+      [NODE_META_KEY]: NodeId.optional().catch(undefined),
+    })
+    .nullish(),
+});
+
+const Scalings = z
+  .object({ TaskGroups: entriesOf(z.object({ Events: listOf(ScalingEvent) })) })
+  .transform(({ TaskGroups }): Scaling[] =>
+    TaskGroups.flatMap(([group, { Events }]) =>
+      Events.flatMap(({ Count: count, CreateIndex: index, Meta }) =>
+        typeof count === "number"
+          ? { group, count, index, drainId: Meta?.[DRAIN_META_KEY], nodeId: Meta?.[NODE_META_KEY] }
+          : [],
+      ),
+    ).sort((a, b) => b.index - a.index),
+  );

@@ -1,0 +1,211 @@
+import * as z from "zod";
+import type { AgentState, RaftPeer, ServerAgent } from "../cluster/ports/servers.ts";
+import type { Product } from "../contracts/stored/snapshots.ts";
+import { OutOfTime } from "../engine/ports/deadline.ts";
+import { PortError } from "../engine/ports/index.ts";
+import type { ApiHttp } from "./http/api.ts";
+import { NoAnswer } from "./http/transport.ts";
+
+/** The API of one agent, with Drover's token and without any. */
+export interface AgentApi {
+  readonly http: ApiHttp;
+  readonly anonymous: ApiHttp;
+}
+
+/** A server that hangs must not use up the time of a pass. The next pass asks again. */
+const ANSWER_SECONDS = 2;
+
+/** The calls about raft to one server. @param open connects at the first call. */
+export function createServerAgent(product: Product, open: () => Promise<AgentApi>): ServerAgent {
+  return {
+    state: async () => readState(product, (await open()).anonymous),
+    haMode: async () => readHaMode((await open()).anonymous),
+    peers: async () => readRaft(product, (await open()).http, ANSWER_SECONDS),
+    async disk() {
+      const { http } = await open();
+      const path = "/v1/agent/host";
+      const call = { method: "GET", path, onceWithinSeconds: ANSWER_SECONDS } as const;
+      return (await http.read(call, Host))?.value;
+    },
+    async clientVersions() {
+      if (product === "vault") return [];
+      const { http } = await open();
+      const [path, schema] = CLIENTS[product];
+      const found = await http.read(
+        { method: "GET", path, onceWithinSeconds: ANSWER_SECONDS },
+        schema,
+      );
+      return [...new Set(found?.value.flat())];
+    },
+    async setMinQuorum(MinQuorum) {
+      if (product === "vault") return;
+      const { http } = await open();
+      const call = {
+        path: "/v1/operator/autopilot/configuration",
+        onceWithinSeconds: ANSWER_SECONDS,
+      };
+      const found = (await http.read({ ...call, method: "GET" }, Autopilot))?.value;
+      if (!found || found.MinQuorum === MinQuorum) return;
+      const query = { cas: String(found.ModifyIndex) };
+      await http.send({ ...call, method: "PUT", query, body: { ...found, MinQuorum } });
+    },
+    async transferLeadership({ id }) {
+      const { http } = await open();
+      const query = product === "vault" ? undefined : { id };
+      const answer = await http.send({ method: "POST", path: TRANSFER[product], query });
+      return answer ? "done" : "unsupported";
+    },
+    async removePeer({ id, name }) {
+      const { http } = await open();
+      await http.send(
+        product === "vault"
+          ? { method: "POST", path: "/v1/sys/storage/raft/remove-peer", body: { server_id: id } }
+          : { method: "DELETE", path: "/v1/operator/raft/peer", query: { id } },
+      );
+      if (product !== "nomad") return "done";
+      // Nomad's gossip calls a dead server alive for 40 s, in which the leader could add it again.
+      const query = { node: `${name}.global` };
+      await http.send({ method: "POST", path: "/v1/agent/force-leave", query });
+      return "done";
+    },
+  };
+}
+
+const TRANSFER = {
+  consul: "/v1/operator/raft/transfer-leader",
+  nomad: "/v1/operator/raft/transfer-leadership",
+  vault: "/v1/sys/step-down",
+} as const;
+
+/** A write resets the fields that it leaves out. */
+const Autopilot = z.looseObject({ MinQuorum: z.number(), ModifyIndex: z.number() });
+
+const SERF_ALIVE = 1;
+/** Its `build` is the version, a colon and the commit. */
+const ConsulClient = z
+  .object({ Status: z.number(), Tags: z.record(z.string(), z.string()) })
+  .transform(({ Status, Tags: { role, build } }) =>
+    Status === SERF_ALIVE && role === "node" && build ? build.split(":", 1) : [],
+  );
+const NomadClient = z
+  .object({ Status: z.string(), Version: z.string() })
+  .transform(({ Status, Version }) => (Status !== "down" && Version ? [Version] : []));
+const CLIENTS: Readonly<Record<"consul" | "nomad", readonly [string, z.ZodType<string[][]>]>> = {
+  consul: ["/v1/agent/members", z.array(ConsulClient)],
+  nomad: ["/v1/nodes", z.array(NomadClient)],
+};
+
+const HasLeader = z.string().transform(Boolean);
+
+const Host = z
+  .object({
+    Disk: z
+      .object({ free: z.number(), usedPercent: z.number(), inodesUsedPercent: z.number() })
+      .nullish(),
+  })
+  .transform(({ Disk }) =>
+    Disk ? { ...Disk, freeMegabytes: Math.floor(Disk.free / 2 ** 20) } : undefined,
+  );
+
+/**
+ * An unsealed Vault can fail every request, so it gets a real one. This needs no token, and unlike `sys/health` and
+ * `sys/leader` a standby has to forward it to the active server.
+ */
+const VAULT_PROBE = "/v1/sys/internal/ui/mounts";
+
+async function readState(product: Product, http: ApiHttp): Promise<AgentState> {
+  const call = { method: "GET", onceWithinSeconds: ANSWER_SECONDS } as const;
+  try {
+    if (product === "vault")
+      return await http.send({ ...call, path: VAULT_PROBE }).then(() => "works");
+    // With `stale` the agent answers itself instead of asking the leader.
+    const leader = { ...call, path: "/v1/status/leader", query: { stale: "" } };
+    return (await http.read(leader, HasLeader))?.value ? "works" : "waits";
+  } catch (error) {
+    // Drover's own lack of time says nothing about the agent.
+    if (!(error instanceof PortError) || error instanceof OutOfTime) throw error;
+    if (error.cause instanceof NoAnswer) return "silent";
+    // Only a Vault that serves requests applies its policies and quotas.
+    const isRefused = error.kind === "denied" || error.kind === "throttled";
+    return product === "vault" && isRefused ? "works" : "waits";
+  }
+}
+
+const HaMode = z
+  .object({ is_self: z.boolean().optional() })
+  .transform(({ is_self }) => (is_self ? "active" : "standby"));
+
+/** Each Vault answers this itself, and a sealed one with an error. */
+async function readHaMode(http: ApiHttp): ReturnType<ServerAgent["haMode"]> {
+  const call = {
+    method: "GET",
+    path: "/v1/sys/leader",
+    onceWithinSeconds: ANSWER_SECONDS,
+  } as const;
+  try {
+    return (await http.read(call, HaMode))?.value;
+  } catch (error) {
+    if (!(error instanceof PortError)) throw error;
+    return undefined;
+  }
+}
+
+/**
+ * Reads the members of a raft cluster. Consul and Nomad ask for `operator:read`.
+ * @throws {PortError} `unavailable` without a leader, and for a moment after an election.
+ */
+export async function readRaft(
+  product: Product,
+  http: ApiHttp,
+  onceWithinSeconds?: number,
+): Promise<RaftPeer[]> {
+  const [path, schema] =
+    product === "vault"
+      ? ["/v1/sys/storage/raft/autopilot/state", VaultState]
+      : ["/v1/operator/autopilot/health", Health];
+  const peers = (await http.read({ method: "GET", path, onceWithinSeconds }, schema))?.value ?? [];
+  if (!peers.some(({ leader }) => leader)) {
+    throw new PortError(product, "unavailable", `GET ${path}: autopilot shows no leader yet`);
+  }
+  if (product !== "nomad") return peers;
+  return peers.map((peer) => ({ ...peer, name: peer.name.replace(/\.[^.]+$/, "") }));
+}
+
+const Peer = z
+  .object({
+    ID: z.string(),
+    Name: z.string(),
+    Address: z.string(),
+    Voter: z.boolean(),
+    Leader: z.boolean(),
+    Healthy: z.boolean(),
+    Version: z.string().optional(),
+  })
+  .transform(
+    (peer): RaftPeer => ({
+      id: peer.ID,
+      name: peer.Name,
+      address: peer.Address,
+      voter: peer.Voter,
+      leader: peer.Leader,
+      healthy: peer.Healthy,
+      version: peer.Version || undefined,
+    }),
+  );
+const Health = z.object({ Servers: z.array(Peer).nullish() }).transform(({ Servers }) => Servers);
+
+const VaultPeer = z
+  .object({
+    id: z.string(),
+    address: z.string(),
+    status: z.string(),
+    healthy: z.boolean(),
+    version: z.string().optional(),
+  })
+  .transform(({ status, ...peer }): RaftPeer => {
+    const leader = status === "leader";
+    return { ...peer, name: peer.id, leader, voter: leader || status === "voter" };
+  });
+const VaultState = z
+  .object({ data: z.object({ servers: z.record(z.string(), VaultPeer).nullish() }) })
+  .transform(({ data }) => Object.values(data.servers ?? {}));

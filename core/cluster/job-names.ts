@@ -1,0 +1,26 @@
+import { PLATFORM_NAMESPACE } from "../contracts/config/platform.ts";
+import type { JobRef, TaskGroup } from "./ports/workloads.ts";
+
+/** These jobs of the platform can have all allocations on one node. Waiting would block every roll of their pool. */
+export function mayPause(job: JobRef): boolean {
+  return isPlatformJob(job, "prometheus", "grafana", "ebs-controller");
+}
+
+/** The job, or for a dispatched or periodic run its parent. */
+export function parentOf(jobId: string): string {
+  return jobId.replace(/\/(dispatch|periodic)-[^/]+$/, "");
+}
+
+export function isPlatformJob({ namespace, jobId }: JobRef, ...ids: readonly string[]): boolean {
+  return namespace === PLATFORM_NAMESPACE && ids.includes(jobId);
+}
+
+/** The job as messages and requests name it. */
+export function jobName({ namespace, jobId }: JobRef): string {
+  return namespace === "default" ? jobId : `${namespace}/${jobId}`;
+}
+
+/** The task group as messages name it. */
+export function groupName(group: JobRef & Pick<TaskGroup, "name">): string {
+  return `${jobName(group)} (group ${group.name})`;
+}

@@ -1,0 +1,64 @@
+import type { HeldData } from "../contracts/stored/local-data.ts";
+import { mayPause } from "./job-names.ts";
+import type { Allocation } from "./ports/cluster.ts";
+import { STICKY_DISK } from "./ports/workloads.ts";
+import { type GroupRef, isRunning, jobKey } from "./services.ts";
+
+/**
+ * The data that an instance holds: what is known of it, and what its allocations show, ended ones included. Host paths and
+ * volumes outlive their allocations. An ephemeral disk does not, since the client collects it.
+ * @param isDown its Nomad client is down or missing, so lost allocations may still run.
+ */
+export function heldData(
+  known: readonly HeldData[],
+  allocations: readonly Allocation[],
+  isDown: boolean,
+): HeldData[] {
+  const services = allocations.filter((each) => each.jobType === "service" && !mayPause(each));
+  if (known.length === 0 && !services.some(writesData)) return [];
+  const byGroup = Map.groupBy(services, groupKey);
+  const stored = new Map(known.map((each) => [groupKey(each), each]));
+  const refs = new Map([...known, ...services].map((each) => [groupKey(each), each]));
+  return [...refs].flatMap(([key, { namespace, jobId, group }]): HeldData | [] => {
+    const before = stored.get(key);
+    const own = (byGroup.get(key) ?? []).sort(
+      (a, b) => b.changedAt.getTime() - a.changedAt.getTime(),
+    );
+    const present = own.filter(
+      (each) => isRunning(each) || (isDown && each.clientStatus === "lost"),
+    );
+    const isUnreachable = isDown && before?.state === "in-use";
+    const isInUse = present.some(writesData) || isUnreachable;
+    const written = new Set([
+      ...(before?.localData ?? []),
+      ...own.flatMap(({ outline }) => outline.localData),
+    ]);
+    if (!isUnreachable && !present.some(({ outline }) => outline.disk === "sticky"))
+      written.delete(STICKY_DISK);
+    const hasMigratingDisk =
+      present.some(({ outline }) => outline.disk === "migrate") ||
+      (isUnreachable && before.hasMigratingDisk);
+    if (written.size === 0 && !hasMigratingDisk) return [];
+    // An ended allocation has an older version of its job than the inventory may have seen.
+    const outline = (present[0] ?? (before ? undefined : own[0]))?.outline;
+    return {
+      namespace,
+      jobId,
+      group,
+      localData: [...written].sort(),
+      hasMigratingDisk,
+      isReplicated: outline ? outline.count > 1 : before?.isReplicated === true,
+      leaveData: outline ? outline.overrides.leaveData : before?.leaveData,
+      state: isInUse ? "in-use" : before?.state === "moved" ? "moved" : "left",
+      scheduledAt: before?.scheduledAt,
+    };
+  });
+}
+
+function writesData({ outline }: Allocation): boolean {
+  return outline.localData.length > 0 || outline.disk === "migrate";
+}
+
+export function groupKey(ref: GroupRef): string {
+  return JSON.stringify([jobKey(ref), ref.group]);
+}

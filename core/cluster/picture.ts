@@ -1,0 +1,100 @@
+import type { ServicesItem } from "../contracts/stored/services.ts";
+import type { Records } from "../engine/ports/index.ts";
+import type { Allocation, ListedNode } from "./ports/cluster.ts";
+import type { Host, PlacedAllocation } from "./ports/hosts.ts";
+import type { JobLookup, JobRef, Replica, TaskGroup } from "./ports/workloads.ts";
+
+/**
+ * Reads the parts of the cluster that a caller needs. A list is complete, or there is a `PortError`. A node or a job is
+ * read once for each index, so a call that runs out of time gets further when it is repeated.
+ */
+export interface ClusterReader {
+  /** The nodes of these pools. @param withAllocations otherwise they look empty, which costs far less. */
+  nodes(pools: ReadonlySet<string>, withAllocations: boolean): Promise<ClusterNode[]>;
+  jobs(refs: readonly JobRef[]): Promise<JobLookup>;
+  /** The oldest first. */
+  blocked(): Promise<BlockedEvaluation[]>;
+  /** How many allocations of each task group wait. A blocked evaluation keeps its first number. */
+  queued(job: JobRef): Promise<ReadonlyMap<string, number>>;
+}
+
+/** A Nomad client with what runs on it. */
+export interface ClusterNode extends Host, Omit<ListedNode, "drivers"> {
+  /** The instance that its agent claims. `identity.ts` says which one it is. */
+  readonly instanceId: string | null;
+  readonly zone: string | undefined;
+  /** The raft index at which it registered. */
+  readonly index: number;
+  readonly allocations: readonly RunningAllocation[];
+}
+
+export function isSchedulable({ status, eligible }: ClusterNode): boolean {
+  return status === "ready" && eligible;
+}
+
+/** An allocation that is pending or runs. */
+export interface RunningAllocation extends PlacedAllocation, Pick<Allocation, "name" | "jobType"> {
+  /** It still takes its capacity, and its replacement is placed or queued already. */
+  readonly isStopping?: true;
+}
+
+/** Nomad has failed to place some allocations of this job. */
+export interface BlockedEvaluation extends JobRef {
+  /** Its id. A new version of the job gets a new evaluation. */
+  readonly revision: string;
+  readonly isSystem: boolean;
+  readonly isBatch: boolean;
+  /** By Nomad's clock. */
+  readonly createdAt: Date;
+  /** By task group. */
+  readonly failures: ReadonlyMap<string, Failure>;
+}
+
+export interface Failure {
+  readonly reason: string;
+  /** `full`: a node would do if it had capacity. `filtered`: there are nodes, and none meets the constraints. */
+  readonly kind: "full" | "filtered" | "no-nodes";
+  /** `all` also if Nomad does not say. */
+  readonly nodePool: string;
+}
+
+/** The stored list of services. */
+export interface ServicesRecord extends Records<"services", ServicesItem> {
+  /** Stores a list. If only its time differs from the stored one, only the time is written. */
+  update(list: NonNullable<ServicesItem["list"]>): Promise<void>;
+}
+
+/** All nodes and services at one moment. */
+export interface Picture {
+  readonly at: Date;
+  readonly nodes: readonly ClusterNode[];
+  /** Of the service and system jobs that are not stopped. */
+  readonly groups: readonly ServiceStatus[];
+}
+
+export interface ServiceStatus {
+  readonly group: TaskGroup;
+  readonly type: Allocation["jobType"];
+  readonly job: { readonly version: number; readonly index: number; readonly isStable: boolean };
+  /** Also those that have ended, until Nomad collects them. */
+  readonly allocations: readonly AllocationStatus[];
+  /** Why a blocked evaluation could not place it. */
+  readonly unplaced: string | undefined;
+  /** Why the deployment of the job's version does not go on. */
+  readonly stuck: string | undefined;
+}
+
+export interface AllocationStatus extends Allocation, Omit<Replica, "isCanary"> {
+  readonly isCanary: boolean;
+  readonly restarts: readonly Date[];
+  readonly exits: readonly Exit[];
+  /** The result of its health checks; undefined if they were not read. */
+  passesChecks?: boolean | undefined;
+}
+
+/** A task has ended, or failed to start, although nobody had stopped it. */
+export interface Exit {
+  readonly at: Date;
+  readonly code: number | undefined;
+  readonly isOutOfMemory: boolean;
+}

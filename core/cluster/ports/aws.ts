@@ -1,0 +1,255 @@
+import type { GroupName, InstanceId, NodeId } from "../../contracts/ids.ts";
+import type {
+  IntroductionParameter,
+  IntroductionReport,
+} from "../../contracts/stored/introduction.ts";
+import type { Versions } from "../../contracts/versions.ts";
+
+/** An instance as its Auto Scaling group sees it. */
+export interface GroupInstance {
+  readonly instanceId: InstanceId;
+  readonly group: GroupName;
+  /** `InService`, `Terminating:Wait`, `Warmed:Terminating:Wait`, … as Auto Scaling spells them. */
+  readonly lifecycleState: string;
+}
+
+/** A lifecycle hook of a group. */
+export interface LifecycleHook {
+  readonly name: string;
+  readonly transition: "launching" | "terminating";
+  /** How long an instance waits before the hook gives up, unless a heartbeat restarts it. */
+  readonly heartbeatTimeoutSeconds: number;
+  /** How long an instance can wait at most, heartbeats or not. */
+  readonly globalTimeoutSeconds: number;
+}
+
+export interface GroupMember {
+  readonly instanceId: InstanceId;
+  readonly lifecycleState: string;
+  readonly zone: string;
+  /** According to Auto Scaling's health checks. */
+  readonly healthy: boolean;
+  readonly protectedFromScaleIn: boolean;
+}
+
+/** An Auto Scaling group with its instances, except those in its warm pool. */
+export interface ScalingGroup {
+  readonly name: GroupName;
+  readonly minSize: number;
+  /** A site has none. */
+  readonly maxSize?: number;
+  readonly desiredCapacity: number;
+  /** Processes an operator has suspended: `Launch`, `ReplaceUnhealthy`, … */
+  readonly suspendedProcesses: readonly string[];
+  readonly members: readonly GroupMember[];
+  /** What its new instances install. */
+  readonly versions?: Versions | undefined;
+}
+
+/** Compares instances with what their group launches now. An answer can be some seconds old. */
+export interface LaunchTemplates {
+  /** The members with another launch template, version or instance type. */
+  outdated(group: GroupName): Promise<ReadonlySet<InstanceId>>;
+}
+
+/** Identifies one wait of an instance at a hook. */
+export interface LifecycleAction {
+  readonly group: GroupName;
+  readonly hook: string;
+  /** Only the event has it. Without it the instance's id identifies the wait. */
+  readonly token?: string | undefined;
+  readonly instanceId: InstanceId;
+}
+
+/** Auto Scaling. Errors are a `PortError` of system `auto-scaling`. */
+export interface AutoScaling {
+  /** Undefined when the instance is in no group. */
+  instance(id: InstanceId): Promise<GroupInstance | undefined>;
+  /** The hooks of a group; empty when the group is gone. */
+  hooks(group: GroupName): Promise<LifecycleHook[]>;
+  /** Restarts the hook's timeout. `no-active-action`: nothing waits there. */
+  heartbeat(action: LifecycleAction): Promise<"done" | "no-active-action">;
+  /** Lets the instance continue. `no-active-action`: the wait is over, or has hardly begun. */
+  complete(
+    action: LifecycleAction,
+    result: "CONTINUE" | "ABANDON",
+  ): Promise<"done" | "no-active-action">;
+  /** Undefined when there is no such group; cached for 15 s, unless it has to be fresh. */
+  group(name: GroupName, age?: "fresh"): Promise<ScalingGroup | undefined>;
+  /** Whether an instance refresh of the group has not ended. */
+  isRefreshing(name: GroupName): Promise<boolean>;
+  /**
+   * Ends the instance refresh that ran when an instance was launched. `none`: none runs, it rolls back, or it began
+   * later, perhaps with a repaired image.
+   */
+  cancelRefresh(name: GroupName, launchedAt: Date): Promise<"done" | "none">;
+  /** Makes the group replace the instance at its next health check. Undefined when it is in no group. */
+  setUnhealthy(
+    id: InstanceId,
+    options: { readonly respectGracePeriod: boolean },
+  ): Promise<"done" | undefined>;
+  /** Takes that back, unless the group has begun to end the instance. */
+  setHealthy(id: InstanceId): Promise<"done" | undefined>;
+  /** Terminates an instance, and replaces it unless the group's size is decremented. Undefined when it is in no group. */
+  terminate(id: InstanceId, options?: { readonly decrement: boolean }): Promise<"done" | undefined>;
+}
+
+export type InstanceState =
+  | "pending"
+  | "running"
+  | "stopping"
+  | "stopped"
+  | "shutting-down"
+  | "terminated";
+
+export interface Instance {
+  readonly id: InstanceId;
+  readonly state: InstanceState;
+  /** For example `ip-10-0-0-12.eu-central-1.compute.internal`; null when terminated. */
+  readonly privateDnsName: string | null;
+  readonly privateIpAddress: string | null;
+  readonly zone: string;
+  /** As EC2 calls it; capacity of the last two kinds is reserved, and ends with its reservation. */
+  readonly lifeCycle:
+    | "on-demand"
+    | "spot"
+    | "capacity-block"
+    | "interruptible-capacity-reservation";
+  /** The Auto Scaling group that launched it, even if it has left the group. */
+  readonly group: GroupName | null;
+  /** What it was launched to install. */
+  readonly versions?: Versions | undefined;
+}
+
+/** The result of one of EC2's status checks. */
+export type CheckStatus =
+  | "ok"
+  | "impaired"
+  | "initializing"
+  | "insufficient-data"
+  | "not-applicable";
+
+/** A retirement, reboot or maintenance that EC2 has scheduled. */
+export interface ScheduledEvent {
+  readonly id: string;
+  /** `instance-retirement`, `instance-stop`, `system-reboot`, … */
+  readonly code: string;
+  readonly description: string;
+  readonly notBefore: Date;
+}
+
+/** The status of a running instance. */
+export interface InstanceStatus {
+  readonly id: InstanceId;
+  readonly system: CheckStatus;
+  readonly instance: CheckStatus;
+  readonly attachedEbs: CheckStatus;
+  /** Events still to come, the earliest first. */
+  readonly scheduled: readonly ScheduledEvent[];
+}
+
+/** EC2. Errors are a `PortError` of system `ec2`. */
+export interface Compute {
+  /** Undefined when EC2 does not know the instance: it forgets one an hour after its end. */
+  instance(id: InstanceId): Promise<Instance | undefined>;
+  /** The end of the console output, at most 64 KB; undefined when there is none yet. */
+  consoleOutput(id: InstanceId): Promise<string | undefined>;
+  /** Undefined for an instance that does not run. */
+  status(id: InstanceId): Promise<InstanceStatus | undefined>;
+  /** All running instances with a failing status check; cached for 15 s. */
+  impaired(): Promise<ReadonlySet<InstanceId>>;
+}
+
+/** The EBS snapshot of one volume. */
+export interface DiskSnapshot {
+  readonly id: string;
+  readonly state: "pending" | "completed" | "error";
+  readonly expiresAt: Date | undefined;
+}
+
+/** The deployment's final snapshots. Errors are a `PortError` of system `ec2`. */
+export interface FinalSnapshots {
+  /** Those that were created with this key. New ones may be missing. */
+  find(key: string): Promise<DiskSnapshot[]>;
+  /** Starts a snapshot of the root volume, and of each volume that ends with the instance. It is not idempotent. */
+  create(id: InstanceId, key: string, expiresAt: Date): Promise<DiskSnapshot[]>;
+}
+
+/** The same snapshots, for the sweep. */
+export interface ExpiringSnapshots {
+  list(): Promise<DiskSnapshot[]>;
+  /** @returns false if it is gone, or an AMI uses it. */
+  delete(id: string): Promise<boolean>;
+}
+
+/** The SSM agent of a machine. */
+export interface SsmAgent {
+  readonly pingStatus: "Online" | "ConnectionLost" | "Inactive";
+  readonly lastPingAt: Date | null;
+  readonly version: string | null;
+}
+
+/** The result of a command on one machine. */
+export interface CommandResult {
+  /** `undeliverable`: the agent did not fetch it in time, so it is probably dead. */
+  readonly status: "pending" | "success" | "failed" | "timed-out" | "undeliverable";
+  /** What it wrote, as far as Systems Manager keeps it; it may hold secrets. */
+  readonly output: string;
+}
+
+/** Systems Manager. Errors are a `PortError` of system `ssm`. */
+export interface Commands {
+  /** Undefined when the machine's agent has never reported. */
+  agent(id: NodeId): Promise<SsmAgent | undefined>;
+  /**
+   * Restarts systemd units of the machine, in this order. Twice means two restarts, so look for one with
+   * `findRestart` first.
+   * @returns the command's id; undefined when Systems Manager does not know the machine.
+   */
+  restart(id: NodeId, units: readonly string[]): Promise<string | undefined>;
+  /** The latest restart of the machine that was ordered at this time or later. */
+  findRestart(id: NodeId, since: Date): Promise<string | undefined>;
+  /** Undefined until Systems Manager shows the command. */
+  result(id: NodeId, commandId: string): Promise<CommandResult | undefined>;
+}
+
+/**
+ * The credentials of new instances in Parameter Store. Errors are a `PortError` of system `ssm` and contain
+ * no secret.
+ */
+export interface Introductions {
+  /**
+   * Reserves a time to write credentials, since the account may write only a few parameters a second.
+   * @returns that time, perhaps in the past.
+   * @throws {PortError} of system `dynamodb`, where the times are stored.
+   */
+  turn(): Promise<Date>;
+  /**
+   * Creates the instance's empty report, if Vault is used, and its empty certificate request, in a cluster that Drover
+   * has created. They are written first, so that a refused write costs no credentials.
+   */
+  prepare(id: InstanceId): Promise<void>;
+  /** Writes the credentials, replacing earlier ones. They expire. */
+  put(id: InstanceId, introduction: IntroductionParameter): Promise<void>;
+  /** Whether the credentials have been written. */
+  has(id: InstanceId): Promise<boolean>;
+  /** Undefined until the instance has reported. */
+  report(id: NodeId): Promise<IntroductionReport | undefined>;
+  /** Deletes the credentials but not the report. @returns whether there were any. */
+  withdraw(id: NodeId): Promise<boolean>;
+  /** Deletes all its parameters. @returns how many there were. */
+  remove(id: NodeId): Promise<number>;
+}
+
+/** What the machines of a cluster that Drover has created need. Methods throw until first-start has stored the keys. */
+export interface ClusterKeys {
+  /** The field `cluster` of a client's introduction. */
+  forClient(): Promise<NonNullable<IntroductionParameter["cluster"]>>;
+  /** A server's whole introduction. No server is asked for it. */
+  serverIntroduction(id: NodeId, bootstrapExpect?: number): Promise<IntroductionParameter>;
+  /**
+   * The secret of a server's Consul token. It is derived from the id, so the server can have it before Consul has ACLs,
+   * and the token can be created again after a restore.
+   */
+  serverToken(id: NodeId): Promise<string>;
+}

@@ -1,0 +1,198 @@
+import type { Hint, Request } from "../../contracts/events/messages.ts";
+import type { FindingDetail, OutcomeDetail } from "../../contracts/events/outcomes.ts";
+import type { GroupName, NodeId, NomadNodeId, RunId } from "../../contracts/ids.ts";
+import type { FlowName } from "../../contracts/names.ts";
+import type { CapacityItem, Restart } from "../../contracts/stored/capacity.ts";
+import type { Inventory } from "../../contracts/stored/local-data.ts";
+import type { Mode, withMode } from "../../contracts/stored/mode.ts";
+import type { NodeItem } from "../../contracts/stored/node-item.ts";
+import type { ServerHealth } from "../../contracts/stored/server-health.ts";
+import type { Clock, Journal, Metrics, Records, Ticks } from "../../engine/ports/index.ts";
+import type {
+  AutoScaling,
+  ClusterKeys,
+  Commands,
+  Compute,
+  FinalSnapshots,
+  Introductions,
+  LaunchTemplates,
+} from "./aws.ts";
+import type { Consul, ExternalNodes, Nomad, Vault } from "./cluster.ts";
+import type { Servers } from "./servers.ts";
+
+/** The systems a flow works with. */
+export interface Ports {
+  readonly nodes: Nodes;
+  readonly control: Control;
+  readonly requests: Requests;
+  readonly journal: Journal;
+  readonly ticks: Ticks;
+  readonly nomad: Nomad;
+  /** Undefined when no Consul is configured. */
+  readonly consul: Consul | undefined;
+  /** Undefined when no Consul is configured. */
+  readonly externalNodes: ExternalNodes | undefined;
+  /** Undefined when no Vault is configured. */
+  readonly vault: Vault | undefined;
+  /** Throws unless Vault has an active server. Undefined when no Vault is configured. */
+  readonly pingVault?: (() => Promise<void>) | undefined;
+  /** Undefined when new instances get no credentials. */
+  readonly introductions: Introductions | undefined;
+  /** Only in a cluster that Drover has created. */
+  readonly clusterKeys?: ClusterKeys | undefined;
+  readonly servers: Servers;
+  readonly autoScaling: AutoScaling;
+  readonly compute: Compute;
+  readonly snapshots: FinalSnapshots;
+  readonly commands: Commands;
+  readonly breaker: Breaker;
+  readonly trials: Trials;
+  readonly templates: LaunchTemplates;
+  readonly budget: Budget;
+  readonly inventory: Pick<DataInventory, "read">;
+  /** The record of scale-pools. Only drain-client reads it. */
+  readonly capacity?: Pick<Records<"capacity", CapacityItem>, "get">;
+  /** Only drain-client writes it, and only if a group has `capacity`. */
+  readonly restarts?: RestartLog;
+  readonly hints: Hints;
+  readonly outcomes: Outcomes;
+  readonly metrics: Metrics;
+  readonly clock: Clock;
+  readonly newId: () => string;
+}
+
+export type Nodes = Records<NodeId, Readonly<NodeItem>>;
+
+export type { Mode };
+
+/** Tells the mode for the nodes of a group. @param group undefined while it is not known */
+export type ModeOf = (group?: GroupName) => Mode;
+
+/** The operating mode. It can change at any time; functions notice that within seconds. */
+export interface Control {
+  /** The mode for everything that belongs to no group. */
+  mode(): Promise<Mode>;
+  modes(): Promise<ModeOf>;
+  /** The last check of the servers of a cluster that Drover has created. */
+  serverHealth(): Promise<ServerHealth | undefined>;
+  /** Sets the mode of everything, or of a group. @returns when it ends, if it does. */
+  set(change: Parameters<typeof withMode>[1]): Promise<Date | undefined>;
+}
+
+/** What operators have asked for by runbooks. Errors are a `PortError` of system `dynamodb`. */
+export interface Requests {
+  /** @returns what a run asks for about a node, with the key of that; undefined when it does not. */
+  of(run: RunId, id: NodeId): Promise<{ key: string; asked: Request } | undefined>;
+  /** The nodes that a roll keeps ineligible for some minutes, so that work does not move to them. They still serve. */
+  cordonedBy(run: RunId): Promise<readonly NomadNodeId[]>;
+  /** The nodes that a roll has drained. */
+  emptiedBy(run: RunId): Promise<readonly NodeId[]>;
+}
+
+/** The queues of the flows. Methods throw a `PortError` of system `sqs`. */
+export interface Hints {
+  /** Sends hints, perhaps twice but never not at all. */
+  send(flow: FlowName, hints: readonly Hint[]): Promise<void>;
+  /** Has snapshot-servers take all three snapshots after this time. */
+  askForSnapshots(afterSeconds: number): Promise<void>;
+}
+
+/** Drover's event bus. Errors are a `PortError` of system `events`. */
+export interface Outcomes {
+  /** Tells how the work on a node ended, perhaps twice but never not at all. */
+  tell(outcome: OutcomeDetail): Promise<void>;
+  /** Reports a problem of a group or of the servers, perhaps twice. */
+  report(finding: FindingDetail): Promise<void>;
+}
+
+/** The restarts that drains of any kind have caused within the last day. Errors are a `PortError`. */
+export interface RestartLog {
+  add(restarts: readonly Restart[]): Promise<void>;
+  recent(): Promise<readonly Restart[]>;
+}
+
+/** Which instances hold local data. Errors are a `PortError` of system `dynamodb`. */
+export interface DataInventory {
+  read(): Promise<Inventory>;
+  /** @param revise is called again if somebody else has written meanwhile. */
+  update(revise: (stored: Inventory) => Promise<Inventory>): Promise<void>;
+}
+
+/** What a breaker counts: abandoned launches or replaced nodes. */
+export type BreakerKind = "launch" | "replace";
+
+export interface BreakerLimit {
+  readonly most: number;
+  readonly windowSeconds: number;
+}
+
+/**
+ * Limits how many nodes of a group are given up within a window, over all functions. Errors are a `PortError`
+ * of system `dynamodb`.
+ */
+export interface Breaker {
+  /**
+   * Asks to give up a node, and counts it. Another request for the same node gets the same answer.
+   * @returns how many the window holds now, including this one; or `open` if the limit was reached before.
+   */
+  ask(
+    kind: BreakerKind,
+    group: GroupName,
+    id: NodeId,
+    limit: BreakerLimit,
+  ): Promise<{ readonly count: number } | "open">;
+}
+
+/** Why a breaker is open: new instances do not join, or too much of the pool is unhealthy. */
+export type TrialKind = "launch" | "outage";
+
+/** Makes a group's open breakers half-open: after a growing pause, one node is let through. Errors are a `PortError`. */
+export interface Trials {
+  /**
+   * Asks to let a node through. A node that was let through gets the same answer until the next trial.
+   * @param since when the node failed. Only the success of a later trial closes the breaker for this node.
+   * @param zone in which the trial has to succeed. @default any
+   * @returns when the next trial is due; undefined if this node is the trial, or the breaker has closed.
+   */
+  ask(
+    kind: TrialKind,
+    group: GroupName,
+    id: NodeId,
+    since: Date,
+    zone?: string,
+  ): Promise<Date | undefined>;
+  /** Reports a success in a zone. It closes those of the breakers that have had a trial there. */
+  close(
+    kinds: readonly TrialKind[],
+    group: GroupName,
+    readZone: () => Promise<string | undefined>,
+  ): Promise<void>;
+}
+
+/** A node that is being replaced voluntarily. */
+export interface SlotHolder {
+  readonly nodeId: NodeId;
+  readonly nomadNodeId?: NomadNodeId | undefined;
+}
+
+/** Which nodes of a pool are being replaced voluntarily. Errors are a `PortError` of system `dynamodb`. */
+export interface Budget {
+  /**
+   * Takes or keeps a slot of a pool if `whyNot` finds no obstacle, and gives it up otherwise. Only one slot is given at a
+   * time.
+   * @param whyNot is told who else holds a slot, and says what stands in the way; asked again when somebody
+   *   else took one meanwhile.
+   * @param until when the slot is free again if nobody gives it back.
+   * @returns undefined when it is taken, else what stands in the way.
+   */
+  take<Why extends object>(
+    pool: string,
+    holder: SlotHolder,
+    until: Date,
+    whyNot: (others: readonly SlotHolder[]) => Promise<Why | undefined>,
+  ): Promise<Why | undefined>;
+  /** The holders of a pool's slots, apart from one node. */
+  holders(pool: string, except: NodeId): Promise<readonly SlotHolder[]>;
+  /** Releases a slot, if the node has one. */
+  release(pool: string, id: NodeId): Promise<void>;
+}

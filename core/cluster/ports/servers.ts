@@ -1,0 +1,68 @@
+import type { InstanceId } from "../../contracts/ids.ts";
+import type { ServerHealth } from "../../contracts/stored/server-health.ts";
+import type { Product } from "../../contracts/stored/snapshots.ts";
+import type { ScalingGroup } from "./aws.ts";
+import type { NodeDisk } from "./cluster.ts";
+
+/** A member of a raft cluster, according to the leader's autopilot. */
+export interface RaftPeer {
+  /** Its id in raft. */
+  readonly id: string;
+  /** Its node name, without Nomad's region. In a cluster that Drover has created, this is the instance id. */
+  readonly name: string;
+  /** Host and port of its raft transport. */
+  readonly address: string;
+  readonly voter: boolean;
+  readonly leader: boolean;
+  /** Nomad calls a dead server healthy for up to 40 s. */
+  readonly healthy: boolean;
+  /** Autopilot may not know that of a new peer yet. */
+  readonly version?: string | undefined;
+}
+
+/** What an agent says of itself. One that `waits` knows no leader; for Vault: it answers a request with an error. */
+export type AgentState = "works" | "waits" | "silent";
+
+/** One product's API on one server. Errors are a `PortError` of the product's system. */
+export interface ServerAgent {
+  /** Needs no token, and takes two seconds at most. */
+  state(): Promise<AgentState>;
+  /** Only Vault tells, also while it fails requests. Undefined if it is sealed or does not answer. Needs no token. */
+  haMode(): Promise<"active" | "standby" | undefined>;
+  peers(): Promise<RaftPeer[]>;
+  /** The machine's root file system. Only Consul tells. */
+  disk(): Promise<NodeDisk | undefined>;
+  /** The distinct versions of the live clients. Vault has none. */
+  clientVersions(): Promise<string[]>;
+  /** Sets how many voters autopilot keeps when it removes dead ones, unless that is so already. Vault's removes none. */
+  setMinQuorum(count: number): Promise<void>;
+  /** Makes the leader step down. Vault chooses the next one itself. Old versions of Consul can't. */
+  transferLeadership(to: RaftPeer): Promise<"done" | "unsupported">;
+  /** No product checks whether a quorum remains. Consul and Nomad add a peer again if its agent still runs. */
+  removePeer(peer: RaftPeer): Promise<"done">;
+}
+
+/** The servers of a cluster that Drover has created. */
+export interface Servers {
+  /** Their Auto Scaling group, never from a cache. Undefined when it does not exist. */
+  group(): Promise<ScalingGroup | undefined>;
+  /** @param address the server's private IP address. */
+  agent(product: Product, address: string): ServerAgent;
+  /** Has Systems Manager stop agents of a server for good, take that back, or restart them. They leave raft before they stop. */
+  command(
+    id: InstanceId,
+    action: "stop" | "start" | "restart",
+    agents: readonly Product[],
+  ): Promise<"done" | "unreachable">;
+  readonly name: ServersName;
+  /** Replaces the stored health of the servers. */
+  report(health: ServerHealth): Promise<void>;
+}
+
+/** The DNS records of `servers.<name>.internal`. Changes take some seconds, and can be repeated. */
+export interface ServersName {
+  /** The address in each record, by instance id. */
+  list(): Promise<ReadonlyMap<string, string | undefined>>;
+  add(id: string, address: string): Promise<void>;
+  remove(id: string): Promise<void>;
+}

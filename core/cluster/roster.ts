@@ -1,0 +1,79 @@
+import type { InstanceId } from "../contracts/ids.ts";
+import { isInService } from "../contracts/lifecycle.ts";
+import { type HostIndex, instanceOf, withoutDomain } from "./identity.ts";
+import type { GroupMember, ScalingGroup } from "./ports/aws.ts";
+import type { PooledNode } from "./ports/cluster.ts";
+
+/** The nodes and instances of a pool, or of the pool's part in one zone. */
+export interface Roster {
+  readonly zone: string | undefined;
+  /** One for each machine of the groups; of the whole pool if none has a name by which EC2 knows it. */
+  readonly nodes: readonly PooledNode[];
+  /** All nodes of the pool: others run there, too, and a machine can have several. */
+  readonly listed: readonly PooledNode[];
+  /** The instance of the groups whose name the node has. */
+  readonly instanceOf: (node: PooledNode) => InstanceId | undefined;
+  /** The groups whose instances belong to the pool. */
+  readonly groups: readonly ScalingGroup[];
+  /** Their instances in service. */
+  readonly serving: ReadonlySet<string>;
+  /** Their other instances: starting, ending, or in standby. */
+  readonly others: ReadonlySet<string>;
+  /** How many instances in service have no Nomad node. */
+  readonly absent: number;
+  /** Whether the node belongs to an instance that is not in service. */
+  readonly isPassing: (node: PooledNode) => boolean;
+  /** The pool's size when all nodes are there. */
+  readonly size: number;
+}
+
+/** Matches the nodes of a pool with the instances of its groups. */
+export function rosterOf(
+  listed: readonly PooledNode[],
+  groups: readonly ScalingGroup[],
+  hosts: HostIndex,
+  zone?: string,
+): Roster {
+  const members = groups.flatMap((group) => group.members).filter(isIn(zone));
+  const serving = new Set<string>(members.filter(isInService).map(({ instanceId }) => instanceId));
+  const ids = new Map<string | undefined, InstanceId>(
+    members.map(({ instanceId: id }) => [id, id]),
+  );
+  // By name alone: the budget also counts nodes that are down, whose address may have been reused.
+  const memberOf = ({ name }: PooledNode): InstanceId | undefined =>
+    ids.get(instanceOf({ name }, hosts));
+  const isPassing = ({ name }: PooledNode): boolean => {
+    const id = instanceOf({ name }, hosts);
+    return id !== undefined && !serving.has(id);
+  };
+  const named = listed.filter(memberOf);
+  const nodes = onePerName(named.length > 0 ? named : listed);
+  const there = nodes.filter((node) => !isPassing(node)).length;
+  return {
+    zone,
+    nodes,
+    listed,
+    instanceOf: memberOf,
+    groups,
+    serving,
+    others: new Set(members.map(({ instanceId }) => instanceId).filter((id) => !serving.has(id))),
+    absent: Math.max(0, serving.size - there),
+    isPassing,
+    size: Math.max(nodes.length, serving.size),
+  };
+}
+
+/** One node for each name, a ready one if there is one: whoever controls a machine can start more clients on it. */
+export function onePerName(nodes: readonly PooledNode[]): PooledNode[] {
+  const found = new Map<string, PooledNode>();
+  for (const node of nodes) {
+    const name = withoutDomain(node.name);
+    if (found.get(name)?.status !== "ready") found.set(name, node);
+  }
+  return [...found.values()];
+}
+
+/** Makes a filter for a zone, or for all zones. */
+export function isIn(zone: string | undefined): (member: GroupMember) => boolean {
+  return (member) => zone === undefined || member.zone === zone;
+}

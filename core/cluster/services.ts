@@ -1,0 +1,201 @@
+import { METRICS } from "../contracts/names.ts";
+import { PortError } from "../engine/ports/index.ts";
+import type { Allocation } from "./ports/cluster.ts";
+import type { Ports } from "./ports/index.ts";
+import type { Job, JobRef, Replica, TaskGroup } from "./ports/workloads.ts";
+
+/** A task group as it runs now. */
+export interface Service {
+  readonly job: Job;
+  readonly group: TaskGroup;
+  readonly replicas: readonly Replica[];
+  /** The replicas of the job's other task groups. */
+  readonly siblings: readonly Replica[];
+  /** The replicas that have started, are promoted and pass their checks. */
+  readonly responding: readonly Replica[];
+  /** Those of them that Nomad has judged. Only they count as survivors. */
+  readonly healthy: readonly Replica[];
+  /** `failed`: a request for checks has failed, and its replica does not count. `missing`: Nomad's verdict had to do. */
+  readonly checks: "read" | "missing" | "failed";
+  /** The error of the first request for checks that has failed. */
+  readonly checksError?: string | undefined;
+  /** The allocations for which it was read. */
+  readonly own: readonly Allocation[];
+}
+
+/** A task group of a job. */
+export type GroupRef = JobRef & { readonly group: string };
+
+export function isSameGroup(one: GroupRef, other: GroupRef): boolean {
+  const { namespace, jobId, group } = other;
+  return one.namespace === namespace && one.jobId === jobId && one.group === group;
+}
+
+export function jobKey({ namespace, jobId }: JobRef): string {
+  return `${namespace} ${jobId}`;
+}
+
+export function refOf({ namespace, jobId, name }: JobRef & Pick<TaskGroup, "name">): GroupRef {
+  return { namespace, jobId, group: name };
+}
+
+/** Whether Nomad wants the allocation to run, and it has not ended. */
+export function isLive({ desiredStatus, clientStatus }: Allocation): boolean {
+  return desiredStatus === "run" && (clientStatus === "pending" || clientStatus === "running");
+}
+
+/** What is pending or unknown may run, too. */
+export function isRunning({ clientStatus }: Pick<Allocation, "clientStatus">): boolean {
+  return !["complete", "failed", "lost"].includes(clientStatus);
+}
+
+/** Nomad's drain neither waits for these nor paces them. It tells them to stop when all others have ended. */
+export function isStoppedLast({ jobType, isPlugin = false }: Allocation): boolean {
+  return jobType === "system" || isPlugin;
+}
+
+/** Scaling starts a deployment of the job's latest version, for all task groups, even if that version has failed. */
+export function whyNotScalable({ job, replicas, siblings }: Service): string | undefined {
+  const all = [...replicas, ...siblings];
+  if (all.some(({ isCanary }) => isCanary)) return "its deployment has not ended";
+  return all.some(({ version }) => version < job.version)
+    ? `scaling would deploy version ${job.version}, whose deployment has not succeeded: wait for it, or revert the job`
+    : undefined;
+}
+
+/**
+ * The replacements that allocations got while they were disconnected. Nomad never clears `nextId`, so one that was kept
+ * still names its stand-in after a drain has stopped it. That shows only until then, so the record has to keep them.
+ */
+export function standInsOf(allocations: readonly Allocation[]): { readonly id: string }[] {
+  return allocations.flatMap(({ nextId, desiredStatus, clientStatus }) =>
+    nextId && desiredStatus === "run" && ["running", "unknown"].includes(clientStatus)
+      ? { id: nextId }
+      : [],
+  );
+}
+
+interface Reader {
+  readonly ports: Pick<Ports, "nomad" | "consul" | "metrics">;
+}
+
+/** Whether a replica's checks can change the caller's decision. Each costs a request. The others count by Nomad's verdict. */
+export type NeedsChecks = (replica: Replica, service: Pick<Service, "group" | "own">) => boolean;
+
+/** Reads the task groups of these allocations. Those of stopped jobs are left out. */
+export async function readServices(
+  reader: Reader,
+  allocations: readonly Allocation[],
+  needsChecks?: NeedsChecks,
+): Promise<Service[]> {
+  const groups = Map.groupBy(allocations, ({ namespace, jobId, group }) =>
+    JSON.stringify([namespace, jobId, group]),
+  );
+  const read = await Promise.all(
+    [...groups.values()].map((own) => own[0] && readService(reader, own[0], own, needsChecks)),
+  );
+  return read.filter((service) => service !== undefined);
+}
+
+/** The checks of each replica cost a request. Of a larger service, this many are a sample. */
+const MAX_CHECKED = 20;
+
+/**
+ * @returns undefined when the job is stopped, or no longer has the group.
+ * @throws {PortError} also if Nomad does not know a job whose allocations it wants to run.
+ */
+export async function readService(
+  reader: Reader,
+  ref: GroupRef,
+  own: readonly Allocation[] = [],
+  needsChecks: NeedsChecks = () => true,
+): Promise<Service | undefined> {
+  const { nomad } = reader.ports;
+  const [job, all] = await Promise.all([nomad.job(ref), confirmed(() => nomad.copies(ref))]);
+  const group = job?.groups.find(({ name }) => name === ref.group);
+  const replicas = all.filter((replica) => replica.group === ref.group);
+  if (!job || !group) {
+    if (replicas.length === 0) return undefined;
+    throw contradiction(`job ${ref.jobId} is stopped, and its allocations are not`);
+  }
+  const isOwn = (replica: Replica): number => Number(own.some(({ name }) => name === replica.name));
+  const started = replicas
+    .filter(({ isPending, isCanary }) => !isPending && !isCanary)
+    .sort((a, b) => isOwn(b) - isOwn(a));
+  const sample = group.checkedBy ? started.slice(0, MAX_CHECKED) : [];
+  let checksError: string | undefined;
+  const failed = (error: unknown): CheckResult => {
+    if (!(error instanceof PortError)) throw error;
+    reader.ports.metrics.count(METRICS.checksUnread);
+    checksError ??= error.message;
+    return "failed";
+  };
+  const results = await Promise.all(
+    sample.map((replica) =>
+      needsChecks(replica, { group, own })
+        ? readChecks(reader, group, replica).catch(failed)
+        : undefined,
+    ),
+  );
+  const health = healthOf(started, results, own[0]?.jobType === "system");
+  // During a deployment, an allocation of an earlier version may have data that the latest one no longer has.
+  const localData = new Set(
+    [group, ...own.map(({ outline }) => outline)].flatMap((each) => each.localData),
+  );
+  const siblings = all.filter((replica) => replica.group !== ref.group);
+  return {
+    job,
+    group: { ...group, localData: [...localData] },
+    replicas,
+    siblings,
+    ...health,
+    checksError,
+    own,
+  };
+}
+
+type CheckResult = "passing" | "critical" | "missing" | "failed";
+
+/** @param results of the checks of the first replicas that have started. The others count by Nomad's verdict. */
+export function healthOf(
+  started: readonly Replica[],
+  results: readonly (CheckResult | undefined)[],
+  isSystem: boolean,
+): Pick<Service, "responding" | "healthy" | "checks"> {
+  const responding = started.filter((replica, index) => {
+    const result = results[index];
+    if (result !== "missing") return result ? result === "passing" : replica.healthy !== false;
+    return replica.healthy ?? isSystem;
+  });
+  // Before 1.11 Nomad gives system jobs no verdict.
+  const healthy = responding.filter((replica) => replica.healthy !== undefined || isSystem);
+  const checks = (["failed", "missing"] as const).find((each) => results.includes(each)) ?? "read";
+  return { responding, healthy, checks };
+}
+
+/** Nomad answers with an empty list for whatever it does not know at that moment, so that has to be said twice. */
+export async function confirmed<Item>(read: () => Promise<Item[]>): Promise<Item[]> {
+  const items = await read();
+  return items.length > 0 ? items : read();
+}
+
+/** Two answers of Nomad that can't both be true. Like any failed call, they are asked for again. */
+export function contradiction(what: string): PortError {
+  return new PortError("nomad", "unavailable", `Nomad's answers disagree: ${what}`);
+}
+
+async function readChecks(
+  { ports }: Reader,
+  group: TaskGroup,
+  { id, nodeName }: Replica,
+): Promise<CheckResult> {
+  if (group.checkedBy === "nomad") {
+    const passes = await ports.nomad.passesChecks(group, id);
+    return passes === undefined ? "missing" : passes ? "passing" : "critical";
+  }
+  const checks = (await ports.consul?.checks(nodeName)) ?? [];
+  // Nomad puts the allocation's id into the ids of its services. A failing check of the node hides them all.
+  const own = checks.filter(({ serviceId }) => !serviceId || serviceId.includes(id));
+  if (own.some(({ status }) => status !== "passing" && status !== "warning")) return "critical";
+  return own.some(({ serviceId }) => serviceId) ? "passing" : "missing";
+}

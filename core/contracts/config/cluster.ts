@@ -1,0 +1,229 @@
+import * as z from "zod";
+import { GroupName } from "../ids.ts";
+import { caParameter } from "../stored/certificates.ts";
+import { Backup } from "../stored/snapshots.ts";
+import { LogDays, oneOf } from "./fields.ts";
+import { Group } from "./groups.ts";
+import { Logins } from "./logins.ts";
+import {
+  type Architecture,
+  Datacenter,
+  Gigabytes,
+  ImageId,
+  InstanceType,
+  nodePoolOf,
+  Pool,
+} from "./pools.ts";
+import { Software } from "./software.ts";
+
+const Network = z.strictObject({
+  cidr: z
+    .cidrv4()
+    .refine((cidr) => Number(cidr.split("/")[1]) >= 16 && Number(cidr.split("/")[1]) <= 22, {
+      error: "must be a network of /16 to /22, such as 10.64.0.0/16",
+    })
+    .default("10.64.0.0/16")
+    .describe("The addresses of the VPC, a network of /16 to /22."),
+  zones: z
+    .array(z.string().regex(/^[a-z]$/, "must be the letter of a zone, such as a"))
+    .min(1)
+    .max(3)
+    .refine((zones) => new Set(zones).size === zones.length, { error: "names a zone twice" })
+    .default(["a", "b", "c"])
+    .describe(
+      "The letters of its availability zones. Each gets a public and a private subnet. Add others at the end.",
+    ),
+  nat: z
+    .enum(["none", "one", "each-zone"])
+    .default("one")
+    .describe(
+      "The NAT gateways by which machines reach the internet. Without one, images and packages have to come from inside AWS.",
+    ),
+  endpoints: z
+    .array(z.string().regex(/^[a-z][a-z0-9.-]*$/, "must be the name of a service, such as sns"))
+    .default([])
+    .describe(
+      "Interface endpoints for the AWS APIs that your jobs call, such as `[sns, ecr.dkr]`. With `nat: none`, Drover adds those that it needs itself.",
+    ),
+});
+
+/** The machines that run a Nomad server, a Consul server and Vault together. */
+const Servers = z.strictObject({
+  count: oneOf([1, 3, 5], "must be 1, 3 or 5: an even number tolerates no more failures")
+    .default(3)
+    .describe(
+      "[One server](../tasks/servers.md#one-server) tolerates no failure, three tolerate one, and five two.",
+    ),
+  instanceType: InstanceType.default("t4g.medium").describe("Their instance type."),
+  volumeGigabytes: Gigabytes.default(40).describe("The size of their disk."),
+  imageId: ImageId,
+  patching: Group.shape.patching,
+});
+
+const Images = z.strictObject({
+  schedule: z
+    .string()
+    .regex(/^cron\(.+\)$/, "must be a cron expression such as cron(0 3 ? * MON *)")
+    .default("cron(0 3 ? * MON *)")
+    .describe("When a new image is built, in UTC."),
+  use: z
+    .boolean()
+    .default(false)
+    .describe(
+      "Whether machines start from these images. Set it when the first build has finished.",
+    ),
+});
+
+/** A cluster that Drover creates. The sections that lead to its servers and groups follow from it. */
+export const Cluster = z.strictObject({
+  network: Network.optional().describe(
+    "A new network. Without it, the cluster is in the one that `vpc` describes.",
+  ),
+  nomadDatacenter: Datacenter.optional().describe(
+    "The [datacenter](../getting-started/bring-your-jobs.md#datacenters) that jobs name in `datacenters`. Without it, the Region. Consul's is always the Region.",
+  ),
+  servers: Servers.prefault({}).describe("The servers of Nomad, Consul and Vault."),
+  backup: Backup.prefault({}).describe("The [snapshots](../tasks/backup.md) of the servers' data."),
+  multiRegionSealKey: z
+    .boolean()
+    .optional()
+    .describe(
+      "Whether [the seal key](../getting-started/cluster.md#the-seal-key) can be replicated to another Region. It can't be changed after the first deployment.",
+    ),
+  pools: z
+    .array(Pool)
+    .min(1)
+    .refine((pools) => new Set(pools.map(({ name }) => name)).size === pools.length, {
+      error: "two pools have the same name",
+    })
+    .describe("The Auto Scaling groups of Nomad clients."),
+  software: Software.optional().describe(
+    "The [versions](../getting-started/cluster.md#software) that new machines install. A program that is left out follows Drover's default, which an upgrade can change.",
+  ),
+  images: Images.optional().describe(
+    "Pipelines that build [machine images](../getting-started/cluster.md#machine-images). Without them, each machine installs its programs at its first boot.",
+  ),
+  logins: Logins.optional().describe(
+    "[Who may log in](../tasks/logins.md) to Nomad and Vault. Without it, there are only the root credentials.",
+  ),
+  logRetentionDays: LogDays.default(90).describe(
+    "How long [the machines' logs](machines.md#logs) and Vault's audit log are kept.",
+  ),
+  terminationProtection: z
+    .boolean()
+    .default(true)
+    .describe(
+      "Whether CloudFormation refuses to delete the stacks. [`drover destroy`](../getting-started/remove.md) lifts it.",
+    ),
+});
+export type ClusterConfig = z.infer<typeof Cluster>;
+
+/** The private zone of a cluster in Route 53. */
+export function zoneName(deployment: string): string {
+  return `${deployment}.internal`;
+}
+
+/** The name that leads to every healthy server. All their certificates have it. */
+export function serversName(deployment: string): string {
+  return `servers.${zoneName(deployment)}`;
+}
+
+/** The names in the certificate of a server, beside its own address. Agents expect the others' of their own kind. */
+export function certificateNames(name: string, region: string): readonly string[] {
+  return [serversName(name), "server.global.nomad", `server.${region}.consul`, "localhost"];
+}
+
+/** The ports of the servers' APIs, all with TLS. */
+export const API_PORTS = { nomad: 4646, consul: 8501, vault: 8200 } as const;
+
+/** The Auto Scaling group of a pool, or of the `servers`. */
+export function groupName(deployment: string, pool: string): string {
+  return `${deployment}-${pool}`;
+}
+
+/** The Auto Scaling group of the servers. It is not among the configuration's `groups`, which are clients. */
+export function serversGroup({ name }: { readonly name: string }): GroupName {
+  return GroupName.parse(groupName(name, "servers"));
+}
+
+/** Whether a group has the servers of a cluster that Drover has created. */
+export function isServersGroup(
+  config: { readonly name: string; readonly cluster?: unknown },
+  group: string | undefined,
+): boolean {
+  return config.cluster !== undefined && group === serversGroup(config);
+}
+
+/** The alias of the key that unseals Vault and encrypts Nomad's keyring. Without it their data is lost. */
+export function sealKeyAlias(deployment: string): string {
+  return `alias/${deployment}-seal`;
+}
+
+/** The path of the introductions in Parameter Store. */
+export function introductionsPath(deployment: string): string {
+  return `/drover/${deployment}/nodes`;
+}
+
+/** The parameter with the id of the newest machine image. Image Builder's own role may write below this path only. */
+export function imageParameter(deployment: string, architecture: Architecture): string {
+  return `/imagebuilder/${deployment}/${architecture}`;
+}
+
+/** What a cluster is made from. */
+export interface ClusterDeployment {
+  readonly name: string;
+  readonly region: string;
+  readonly cluster: ClusterConfig;
+}
+
+/** The Nomad datacenter of a pool's clients, or without a pool that of the servers. */
+export function nomadDatacenter(
+  { region, cluster }: ClusterDeployment,
+  pool?: Pick<Pool, "nomadDatacenter">,
+): string {
+  return pool?.nomadDatacenter ?? cluster.nomadDatacenter ?? region;
+}
+
+/** How long Nomad's introduction tokens are valid: as long as Drover waits for an instance, and half an hour at least. */
+export function introductionSeconds({ pools }: ClusterConfig): number {
+  return Math.max(1_800, ...pools.map(({ join }) => join.timeoutSeconds));
+}
+
+/** The sections of the configuration that follow from `cluster`, as somebody would write them for an existing cluster. */
+export function expandCluster({ name, region, cluster }: ClusterDeployment) {
+  const ttlSeconds = introductionSeconds(cluster);
+  const server = (port: number) => ({
+    address: `https://${serversName(name)}:${port}`,
+    tls: { caParameter: caParameter(name) },
+  });
+  return {
+    nomad: { ...server(API_PORTS.nomad), tokenSecret: `${name}/nomad-token` },
+    consul: {
+      ...server(API_PORTS.consul),
+      datacenter: region,
+      tokenSecret: `${name}/consul-token`,
+    },
+    vault: { ...server(API_PORTS.vault), login: { method: "aws", role: "drover" } },
+    nodeNames: "instance-id",
+    introduction: {
+      path: introductionsPath(name),
+      nomad: { ttlSeconds },
+      expiresAfterSeconds: Math.max(3_600, ttlSeconds),
+    },
+    groups: cluster.pools.map((pool) => ({
+      name: groupName(name, pool.name),
+      drain: pool.drain,
+      join: {
+        ...pool.join,
+        nodePool: nodePoolOf(pool),
+        datacenter: nomadDatacenter({ name, region, cluster }, pool),
+      },
+      events: pool.events,
+      budget: pool.budget,
+      disruption: pool.disruption,
+      heal: pool.heal,
+      capacity: pool.capacity,
+      patching: pool.patching,
+    })),
+  } as const;
+}

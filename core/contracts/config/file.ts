@@ -1,0 +1,79 @@
+import { dirname, resolve } from "node:path";
+import { wrongInTriggers } from "../events/runbooks.ts";
+import { readTextFile } from "../util/text-file.ts";
+import { Config, ConfigError, parseConfig, parseWritten } from "./index.ts";
+import { checkYaml } from "./locate.ts";
+import { mistakesIn } from "./mistakes.ts";
+import { respell, sectionsWith } from "./spellings.ts";
+
+/** The sections that can name a CA certificate. */
+const SERVERS = ["nomad", "consul", "vault"] as const;
+
+/**
+ * Reads a configuration file in YAML or JSON and puts the CA certificates of `tls.caFile` (relative to
+ * the file) in their places.
+ * @throws {ConfigError} when a file can't be read or a field is wrong.
+ */
+export function readConfigFile(path: string): Config {
+  const text = readText(path, "configuration file");
+  return checkYaml(text, path, (written) => checkWritten(written, path, dirname(path)));
+}
+
+/**
+ * Checks a configuration as somebody has written it.
+ * @param from what errors call it.
+ * @param folder what `tls.caFile` is relative to.
+ */
+export function checkWritten(written: unknown, from: string, folder: string): Config {
+  const config = parseWithHints(written, from);
+  const wrong = wrongInTriggers(config.runbooks?.on ?? []).map((each) => `runbooks.on: ${each}`);
+  wrong.push(...mistakesIn(config));
+  if (wrong.length > 0) throw new ConfigError(`${from} can't be used:\n  ${wrong.join("\n  ")}`);
+  const read = SERVERS.map((name) => [name, withCa(config[name], name, folder)] as const);
+  const of = config.rotate?.of.map((each) =>
+    "server" in each
+      ? { ...each, server: withCa(each.server, `rotate.of (${each.name}).server`, folder) }
+      : each,
+  );
+  const rotate = of && { rotate: { ...config.rotate, of } };
+  return parseConfig({ ...config, ...Object.fromEntries(read), ...rotate }, from);
+}
+
+/** For a field that exists in another section, the error says in which. */
+function parseWithHints(written: unknown, from: string): Config {
+  try {
+    return parseWritten(respell(written, Config), from);
+  } catch (cause) {
+    if (!(cause instanceof ConfigError)) throw cause;
+    const unavailable = Object.hasOwn(Object(written), "cluster")
+      ? /^(groups|nomad|consul|vault|introduction)\b/
+      : /^cluster\b/;
+    const message = cause.message.replace(
+      /(there is no field "(\w+)"): check the spelling/g,
+      (whole, start: string, field: string) => {
+        const sections = sectionsWith(field, Config).filter((path) => !unavailable.test(path));
+        if (sections.length === 0 || sections.length > 3) return whole;
+        const places = sections.map(
+          (path) => path.replace(/(.*)\[\]$/, "an entry of $1") || "the top level",
+        );
+        return `${start} here: it belongs in ${places.join(" or ")}`;
+      },
+    );
+    throw new ConfigError(message, { cause: cause.cause });
+  }
+}
+
+function withCa(server: Config["nomad" | "consul" | "vault"], name: string, folder: string) {
+  if (!server?.tls?.caFile) return server;
+  const { caFile, ...rest } = server.tls;
+  const ca = readText(resolve(folder, caFile), `${name}.tls.caFile`);
+  return { ...server, tls: { ...rest, ca } };
+}
+
+function readText(path: string, what: string): string {
+  try {
+    return readTextFile(path);
+  } catch (cause) {
+    throw new ConfigError(`${what}: ${(cause as Error).message}`, { cause });
+  }
+}

@@ -1,0 +1,245 @@
+import * as z from "zod";
+import { networksOf } from "../events/event-schemas.ts";
+import { groupName } from "./cluster.ts";
+import { Arn, LogDays, Text } from "./fields.ts";
+import { Group } from "./groups.ts";
+
+/** What the names of the platform's resources are made from. */
+interface Place {
+  readonly name: string;
+  readonly account: string;
+  readonly region: string;
+}
+
+const areUnique = (names: readonly string[]) => new Set(names).size === names.length;
+
+export const Logs = z.strictObject({
+  to: z.enum(["cloudwatch", "s3"]).default("cloudwatch").describe("Where the lines are stored."),
+  retentionDays: LogDays.default(30).describe("How long they are kept."),
+});
+
+/** The log group with the output of all jobs. */
+export function logGroupName({ name }: Place): string {
+  return `/drover/${name}/jobs`;
+}
+
+/** The bucket that takes its place with `to: s3`. */
+export function logBucketName({ name, account }: Place): string {
+  return `${name}-logs-${account}`;
+}
+
+const RegistrySecret = z
+  .string()
+  .regex(
+    /^arn:aws[a-z-]*:secretsmanager:.*:secret:ecr-pullthroughcache\//,
+    "must be the full ARN of a secret whose name begins with ecr-pullthroughcache/",
+  );
+
+export const Images = z.strictObject({
+  repositories: z
+    .array(z.string().regex(/^[a-z0-9]+([._-][a-z0-9]+)*$/, "must be a name such as hello"))
+    .refine(areUnique, "names a repository twice")
+    .default([])
+    .describe("Repositories for your images. Each is created as `NAME/REPOSITORY`."),
+  keep: z
+    .number()
+    .int()
+    .min(1)
+    .max(10_000)
+    .default(200)
+    .describe(
+      "How many tagged images a repository keeps. Older ones are deleted, even if a job uses them.",
+    ),
+  dockerHubSecret: RegistrySecret.optional().describe(
+    'The ARN of a secret with `{"username", "accessToken"}`. It adds a cache for Docker Hub.',
+  ),
+  githubSecret: RegistrySecret.optional().describe("The same for ghcr.io."),
+});
+
+/** The host of the account's registry in ECR. */
+export function registryHost({ account, region }: Place): string {
+  return `${account}.dkr.ecr.${region}.${awsDomain(region)}`;
+}
+
+export const Storage = z.strictObject({
+  pool: Text.describe(
+    "The node pool whose jobs can mount the volumes. Its clients allow privileged containers, which CSI plugins need.",
+  ),
+  ebs: z.boolean().default(true).describe("Runs the CSI plugin for EBS."),
+  ebsBackupDays: z
+    .int()
+    .min(1)
+    .max(36_500)
+    .optional()
+    .describe(
+      "AWS Backup takes daily snapshots of the jobs' EBS volumes, and keeps each for this many days. Without it there are none.",
+    ),
+  efs: z.boolean().default(true).describe("Creates an EFS file system and runs its CSI plugin."),
+});
+
+/** Part of a role's name and of its trust policy, where `*`, `?` and `:` have a meaning. */
+const NomadName = z
+  .string()
+  .regex(/^[\w.-]+$/, "must be letters, digits, dots, hyphens and underscores");
+
+export const JobRole = z.strictObject({
+  job: NomadName.describe("The job that may assume the role."),
+  namespace: NomadName.default("default").describe("Its namespace."),
+  group: NomadName.optional().describe("Only this group of the job."),
+  task: NomadName.optional().describe("Only this task."),
+  allow: z
+    .array(
+      z.strictObject({
+        actions: z.array(Text).min(1).describe("IAM actions, such as `s3:GetObject`."),
+        resources: z.array(Text).min(1).describe("The ARNs on which they are allowed."),
+      }),
+    )
+    .default([])
+    .describe("What the job may do."),
+  policyArns: z.array(Arn("iam")).default([]).describe("Managed policies for the role."),
+});
+export type JobRole = z.infer<typeof JobRole>;
+
+export const JobRoles = z
+  .array(JobRole)
+  .refine(
+    (all) => areUnique(all.map(({ namespace, job }) => `${namespace}.${job}`)),
+    "names a job twice",
+  );
+
+interface WithIdentity {
+  readonly platform?:
+    | {
+        readonly issuer?: string | undefined;
+        readonly jobRoles: readonly unknown[];
+        readonly logs?: unknown;
+        readonly storage?: { readonly ebs: boolean } | undefined;
+      }
+    | undefined;
+}
+
+/** Whether any job assumes an IAM role: one of the user's, or one of the platform's. */
+export function hasJobRoles({ platform }: WithIdentity): boolean {
+  return Boolean(platform?.jobRoles.length || platform?.logs || platform?.storage?.ebs);
+}
+
+/** The bucket from which IAM reads the public keys of Nomad. */
+export function issuerBucketName({ name, account }: Place): string {
+  return `${name}-oidc-${account}`;
+}
+
+/** What Nomad serves under these paths is copied to that bucket. */
+export const ISSUER_DOCUMENTS = {
+  discovery: ".well-known/openid-configuration",
+  keys: ".well-known/jwks.json",
+} as const;
+
+/** Nomad's `oidc_issuer`. It is known before anything is deployed, so servers need no restart for the first role. */
+export function issuerOf(config: Place & WithIdentity): string {
+  const { region, platform } = config;
+  return (
+    platform?.issuer ?? `https://${issuerBucketName(config)}.s3.${region}.${awsDomain(region)}`
+  );
+}
+
+/** The domain of AWS's endpoints in a Region. */
+export function awsDomain(region: string): string {
+  return region.startsWith("cn-") ? "amazonaws.com.cn" : "amazonaws.com";
+}
+
+export const Site = z.strictObject({
+  name: z
+    .string()
+    .regex(/^[a-z][a-z0-9-]{0,30}$/, "must be lower case letters, digits and hyphens, at most 31")
+    .refine((name) => !["all", "default", "servers"].includes(name), "is taken: choose another")
+    .describe("The name of its node pool and its datacenter in Nomad."),
+  cidr: z.cidrv4().describe("The addresses of its machines. The cluster's firewall admits them."),
+  vpn: z
+    .ipv4()
+    .optional()
+    .describe(
+      "The public address of its router, to which Drover creates a Site-to-Site VPN from `cluster.network`. Without it, you [connect the networks](../tasks/sites.md#the-network).",
+    ),
+  budget: Group.shape.budget,
+  disruption: Group.shape.disruption,
+  drain: Group.shape.drain,
+});
+export type Site = z.infer<typeof Site>;
+
+/** The entry of `groups` for a site. The IAM role of its machines has the same name. */
+export function siteGroup(deployment: string, { name, cidr, budget, disruption, drain }: Site) {
+  return {
+    name: groupName(deployment, name),
+    site: { cidr },
+    budget,
+    disruption,
+    drain,
+    join: { nodePool: name, datacenter: name, timeoutSeconds: 900 },
+    heal: { replace: false },
+    events: { leftOver: "report" },
+  };
+}
+
+/** The tag on a machine outside AWS, with the name of its group. */
+export const SITE_TAG = "drover:group";
+
+/** The parameter with the variables of the script that `drover node add` prints. */
+export function siteParameter(deployment: string, site: string): string {
+  return `/drover/${deployment}/sites/${site}`;
+}
+
+/** What the checks below read of a configuration. */
+interface Checked {
+  readonly groups: readonly Group[];
+  readonly introduction?: unknown;
+  readonly vpc?: { readonly cidr: string };
+  readonly cluster?: { readonly network?: { readonly cidr: string } };
+  readonly platform?: {
+    readonly clientSecurityGroupIds: readonly string[];
+    readonly storage?: z.infer<typeof Storage>;
+    readonly ingress?: { readonly pool: string };
+    readonly sites: readonly Site[];
+  };
+}
+
+function poolsInAws({ groups }: Checked): string[] {
+  return groups.filter(({ site }) => !site).map(({ join }) => join.nodePool);
+}
+
+/** Volumes need a pool in AWS whose clients reach them. */
+export function checkStorage(config: Checked, context: z.RefinementCtx): void {
+  const { platform, cluster } = config;
+  if (!platform?.storage) return;
+  const pools = poolsInAws(config);
+  if (!pools.includes(platform.storage.pool)) {
+    const message = `must be a node pool in AWS: ${pools.join(", ")}`;
+    context.addIssue({ code: "custom", path: ["platform", "storage", "pool"], message });
+  }
+  if (platform.storage.efs && !cluster && platform.clientSecurityGroupIds.length === 0) {
+    const message = "is missing: storage.efs has to admit the clients";
+    context.addIssue({ code: "custom", path: ["platform", "clientSecurityGroupIds"], message });
+  }
+}
+
+/** A site needs introductions, and a pool and addresses of its own. */
+export function checkSites(config: Checked, context: z.RefinementCtx): void {
+  const { platform, cluster, introduction, vpc = cluster?.network } = config;
+  for (const [index, { name, cidr, vpn }] of (platform?.sites ?? []).entries()) {
+    const wrong = (message: string, ...field: string[]) =>
+      context.addIssue({ code: "custom", path: ["platform", "sites", index, ...field], message });
+    if (!introduction) wrong("needs the section introduction");
+    if (poolsInAws(config).includes(name)) wrong("is the name of a node pool in AWS", "name");
+    if (platform?.ingress?.pool === name) wrong("can't be the pool of the ingress", "name");
+    if (vpc && overlap(cidr, vpc.cidr)) wrong(`overlaps the VPC, which has ${vpc.cidr}`, "cidr");
+    if (vpn && !cluster?.network)
+      wrong("needs cluster.network: Drover changes no other VPC", "vpn");
+  }
+}
+
+function overlap(a: string, b: string): boolean {
+  // A malformed network has an error of its own.
+  if (!z.cidrv4().array().safeParse([a, b]).success) return false;
+  const contains = (outer: string, inner: string) =>
+    networksOf([outer]).has(inner.replace(/\/.*/, ""));
+  return contains(a, b) || contains(b, a);
+}

@@ -1,0 +1,89 @@
+import * as z from "zod";
+import type { EventEnvelope } from "../events/event-schemas.ts";
+import { RUNBOOK_SOURCE } from "../names.ts";
+import { Arn, Text, withAliases } from "./fields.ts";
+
+/** What a value from the event begins with: it is the path of a field, such as `$.detail.instance-id`. */
+export const FROM_EVENT = "$.";
+
+/** An event on the account's default bus that starts a runbook. */
+const Trigger = z.strictObject({
+  name: z
+    .string()
+    .regex(/^[a-z][a-z0-9-]{0,30}$/, "must be lower case letters, digits and hyphens, at most 31")
+    .describe("Part of the names of the EventBridge rule and of the runs."),
+  pattern: z
+    .record(z.string(), z.unknown())
+    .refine((pattern) => "source" in pattern, "must name a source")
+    .describe("EventBridge's pattern for the event. It has to name a `source`."),
+  run: Text.describe("The [runbook](../tasks/runbooks.md), such as `Replace Nodes`."),
+  // `wrongInTriggers` checks it before a deployment.
+  with: z
+    .record(z.string(), z.unknown())
+    .describe(
+      "The fields of the runbook. `$.detail.instance-id` and the like are taken from the event.",
+    ),
+});
+export type Trigger = z.output<typeof Trigger>;
+
+/** The events that start a runbook. */
+export const Triggers = z
+  .array(Trigger)
+  .refine((all) => new Set(all.map(({ name }) => name)).size === all.length, {
+    error: "two have the same name",
+  })
+  .default([])
+  .describe("[Events that start a runbook](../tasks/runbooks.md#from-any-other-event).");
+
+/** Stands in a file until somebody names the operators. It can be deployed, and synthesis warns about it. */
+export function placeholderOperator(account: string): string {
+  return `arn:aws:iam::${account}:role/YOUR-OPERATORS`;
+}
+
+const Fields = z.strictObject({
+  principals: z
+    .array(Arn("iam"))
+    .min(1)
+    .describe(
+      "ARNs of the roles and users that [may start them](../tasks/runbooks.md#who-may-start-one). `arn:aws:iam::…:root` stands for a whole account.",
+    ),
+  maxNodes: z
+    .number()
+    .int()
+    .min(1)
+    .max(100)
+    .default(10)
+    .describe("The most nodes that one request may name."),
+  on: Triggers,
+});
+
+/** Who may start runbooks, and how much they may ask for. */
+export const Runbooks = withAliases(Fields, { mostNodes: "maxNodes" });
+
+/**
+ * The message that a trigger's rule puts into the queue of run-runbook.
+ * @param field gives the value of a field of the event, or what stands for it in the rule.
+ */
+export function triggeredMessage(
+  { name, run, with: detail }: Trigger,
+  field: (path: string) => unknown,
+): Readonly<Record<keyof EventEnvelope | "detail", unknown>> {
+  const fill = (value: unknown): unknown => {
+    if (Array.isArray(value)) return value.map(fill);
+    return typeof value === "string" && value.startsWith(FROM_EVENT) ? field(value) : value;
+  };
+  const filled = Object.entries(detail).map(([key, value]) => [key, fill(value)]);
+  return {
+    id: field("$.id"),
+    account: field("$.account"),
+    region: field("$.region"),
+    time: field("$.time"),
+    source: RUNBOOK_SOURCE,
+    "detail-type": run,
+    detail: {
+      by: `runbooks.on: ${name}`,
+      id: `${name}:${field("$.id")}`,
+      ...Object.fromEntries(filled),
+    },
+  };
+}

@@ -1,0 +1,44 @@
+import { dayName, type MaintenanceWindow } from "./groups.ts";
+
+/** One opening of a maintenance window. */
+export interface Period {
+  readonly from: Date;
+  readonly to: Date;
+}
+
+const DAY = 86_400_000;
+/** Windows from yesterday, which may end today, to a week ahead. */
+const DAYS_BACK = 1;
+const DAYS_AHEAD = 8;
+
+/** The openings of some windows that have not ended yet, for a week ahead, the earliest first. */
+export function periodsOf(windows: readonly MaintenanceWindow[], now: Date): Period[] {
+  const midnight = Math.floor(now.getTime() / DAY) * DAY;
+  const found: Period[] = [];
+  for (let day = -DAYS_BACK; day <= DAYS_AHEAD; day++) {
+    const start = midnight + day * DAY;
+    for (const window of windows) {
+      if (!window.days.includes(dayName(new Date(start).getUTCDay()))) continue;
+      const from = new Date(start + milliseconds(window.from));
+      const to = new Date(start + milliseconds(window.to) + (window.to <= window.from ? DAY : 0));
+      if (to > now) found.push({ from, to });
+    }
+  }
+  return found.sort((a, b) => a.from.getTime() - b.from.getTime());
+}
+
+/**
+ * When work may begin that has to begin by `latest`.
+ * @returns now, if a window is open or there are none; else when the next one opens, or `latest` if that is
+ *   earlier.
+ */
+export function beginsAt(windows: readonly MaintenanceWindow[], now: Date, latest: Date): Date {
+  const opens = periodsOf(windows, now)[0]?.from ?? now;
+  if (opens <= now || now >= latest) return now;
+  return opens < latest ? opens : latest;
+}
+
+function milliseconds(time: string): number {
+  const [hours = 0, minutes = 0] = time.split(":").map(Number);
+  return (hours * 60 + minutes) * 60_000;
+}

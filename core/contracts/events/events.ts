@@ -1,0 +1,290 @@
+import type * as z from "zod";
+import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../functions.ts";
+import {
+  FINDING_DETAIL_TYPE,
+  type FlowName,
+  NODE_DETAIL_TYPES,
+  NODE_SOURCE,
+  OUTCOME_DETAIL_TYPE,
+  OUTCOME_SOURCE,
+  RESTART_PREFIX,
+  ROTATION_DETAIL_TYPE,
+  ROTATION_NEWS_DETAIL_TYPE,
+  ROTATION_SOURCE,
+  RUN_DETAIL_TYPE,
+  RUNBOOK_SOURCE,
+} from "../names.ts";
+import * as schemas from "./event-schemas.ts";
+
+/** An EventBridge filter on one field: a value, or a condition such as `{"prefix": "…"}`. */
+export type Filter = string | { readonly prefix: string };
+
+/** Whether work starts at once, or waits for a good moment and may be given up. */
+type Urgency = "forced" | "voluntary";
+
+/** What the whole of Drover has to know about a kind of event. */
+export interface EventEntry {
+  readonly starts: FunctionName;
+  /** The flow that gets it too, and works on it if it is about a server. @default none */
+  readonly forServers?: FlowName;
+  /** `drover`: operators, or Drover itself, put it on Drover's own bus. @default AWS puts it on the account's default bus */
+  readonly bus?: "drover";
+  readonly source: string;
+  /** @default every detail-type of that source */
+  readonly detailTypes?: readonly string[];
+  /** What the rule matches instead of every single detail-type. @default the detail-types */
+  readonly detailTypeFilter?: Filter;
+  /** EventBridge's filter on `detail`. @default every event of that source and type */
+  readonly detail?: Readonly<Record<string, unknown>>;
+  readonly schema: z.ZodType;
+  /** A file to try it with `drover put-event`. */
+  readonly sample: string;
+  /** Why its node has to be worked on. @default it starts no work on a node */
+  readonly reason?: string;
+  /** @default forced */
+  readonly urgency?: Urgency;
+  /** After so many minutes the default deadline of its work has passed. @default it has none of that kind */
+  readonly lateAfterMinutes?: number;
+}
+
+/**
+ * Every event that starts a function. The rules in EventBridge, the parser of messages, the local bus, the CLI, the
+ * table in docs/reference/events.md and the tests use this table. `READERS` in `nodes/intents.ts` turns events about nodes into
+ * intents, under the same keys.
+ */
+export const EVENTS = {
+  "terminate-hook": {
+    starts: "drain-client",
+    forServers: "drain-server",
+    source: "aws.autoscaling",
+    detailTypes: ["EC2 Instance-terminate Lifecycle Action"],
+    detail: { LifecycleTransition: ["autoscaling:EC2_INSTANCE_TERMINATING"] },
+    schema: schemas.TerminateLifecycleEvent,
+    sample: "examples/terminate-event.json",
+    reason: "terminate-hook",
+    lateAfterMinutes: 15,
+  },
+  "launch-hook": {
+    starts: "join-client",
+    forServers: "join-server",
+    source: "aws.autoscaling",
+    detailTypes: ["EC2 Instance-launch Lifecycle Action"],
+    detail: { LifecycleTransition: ["autoscaling:EC2_INSTANCE_LAUNCHING"] },
+    schema: schemas.LaunchLifecycleEvent,
+    sample: "examples/launch-event.json",
+    reason: "launch-hook",
+    lateAfterMinutes: 15,
+  },
+  "spot-interruption": {
+    starts: "drain-client",
+    source: "aws.ec2",
+    detailTypes: ["EC2 Spot Instance Interruption Warning"],
+    schema: schemas.SpotInterruptionEvent,
+    sample: "examples/events/spot-interruption.json",
+    reason: "spot-interruption",
+    lateAfterMinutes: 2,
+  },
+  rebalance: {
+    starts: "drain-client",
+    source: "aws.ec2",
+    detailTypes: ["EC2 Instance Rebalance Recommendation"],
+    schema: schemas.RebalanceEvent,
+    sample: "examples/events/rebalance.json",
+    reason: "rebalance",
+    urgency: "voluntary",
+    lateAfterMinutes: 360,
+  },
+  "capacity-interruption": {
+    starts: "drain-client",
+    source: "aws.ec2",
+    detailTypes: ["EC2 Capacity Reservation Instance Interruption Warning"],
+    schema: schemas.CapacityInterruptionEvent,
+    sample: "examples/events/capacity-interruption.json",
+    reason: "capacity-interruption",
+  },
+  "instance-ends": {
+    starts: "drain-client",
+    forServers: "drain-server",
+    source: "aws.ec2",
+    detailTypes: ["EC2 Instance State-change Notification"],
+    detail: { state: [...schemas.ENDING_STATES] },
+    schema: schemas.InstanceEndsEvent,
+    sample: "examples/events/state-change.json",
+    reason: "state-change",
+  },
+  health: {
+    starts: "drain-client",
+    source: "aws.health",
+    detailTypes: ["AWS Health Event"],
+    detail: { service: ["EC2"], eventTypeCategory: ["scheduledChange"] },
+    schema: schemas.HealthEvent,
+    sample: "examples/events/health.json",
+    reason: "health",
+    urgency: "voluntary",
+  },
+  "status-alarm": {
+    starts: "heal-node",
+    source: "aws.cloudwatch",
+    detailTypes: ["CloudWatch Alarm State Change"],
+    detail: {
+      configuration: {
+        metrics: {
+          metricStat: {
+            metric: {
+              namespace: ["AWS/EC2"],
+              name: [...schemas.STATUS_CHECK_METRICS],
+              // An alarm on the checks of a whole group does not say which node is unwell.
+              dimensions: { InstanceId: [{ exists: true }] },
+            },
+          },
+        },
+      },
+    },
+    schema: schemas.StatusAlarmEvent,
+    sample: "examples/events/status-alarm.json",
+    reason: "unhealthy",
+    urgency: "voluntary",
+    lateAfterMinutes: 360,
+  },
+  "command-result": {
+    starts: "heal-node",
+    source: "aws.ssm",
+    detailTypes: ["EC2 Command Invocation Status-change Notification"],
+    detail: { "document-name": [{ prefix: RESTART_PREFIX }] },
+    schema: schemas.CommandEvent,
+    sample: "examples/events/command-result.json",
+  },
+  "instance-refresh": {
+    starts: "sweep",
+    source: "aws.autoscaling",
+    detailTypes: schemas.REFRESH_STAGES.map((stage) => `${schemas.REFRESH_PREFIX}${stage}`),
+    detailTypeFilter: { prefix: schemas.REFRESH_PREFIX },
+    schema: schemas.RefreshEvent,
+    sample: "examples/events/instance-refresh.json",
+  },
+  "certificate-request": {
+    starts: "issue-certificates",
+    source: "aws.ssm",
+    detailTypes: ["Parameter Store Change"],
+    detail: { operation: ["Update"], name: [{ prefix: "/drover/" }] },
+    schema: schemas.ParameterEvent,
+    sample: "examples/certificate-request.json",
+  },
+  "node-announcement": {
+    starts: "register-node",
+    bus: "drover",
+    source: NODE_SOURCE,
+    detailTypes: Object.values(NODE_DETAIL_TYPES),
+    schema: schemas.NodeAnnouncementEvent,
+    sample: "examples/node-announced.json",
+    reason: "announced",
+    lateAfterMinutes: 15,
+  },
+  "rotation-request": {
+    starts: "rotate-tokens",
+    bus: "drover",
+    source: ROTATION_SOURCE,
+    detailTypes: [ROTATION_DETAIL_TYPE],
+    schema: schemas.RotationRequestEvent,
+    sample: "examples/rotation-requested.json",
+  },
+  runbook: {
+    starts: "run-runbook",
+    bus: "drover",
+    source: RUNBOOK_SOURCE,
+    schema: schemas.RunbookEvent,
+    sample: "examples/drain-nodes.json",
+  },
+  news: {
+    starts: "notify",
+    bus: "drover",
+    source: OUTCOME_SOURCE,
+    detailTypes: [
+      OUTCOME_DETAIL_TYPE,
+      FINDING_DETAIL_TYPE,
+      ROTATION_NEWS_DETAIL_TYPE,
+      RUN_DETAIL_TYPE,
+    ],
+    schema: schemas.NewsEvent,
+    sample: "examples/outcome.json",
+  },
+} as const satisfies Readonly<Record<string, EventEntry>>;
+
+type Events = typeof EVENTS;
+export type EventKind = keyof Events;
+/** The events of each kind. */
+export type EventOf = { readonly [Kind in EventKind]: z.output<Events[Kind]["schema"]> };
+/** The kinds of event that start a flow, and so are about nodes. */
+export type NodeEventKind = {
+  [Kind in EventKind]: Events[Kind]["starts"] extends FlowName ? Kind : never;
+}[EventKind];
+
+/** The entries of the table with their kinds. */
+export const EVENT_ENTRIES = Object.entries(EVENTS) as readonly (readonly [
+  EventKind,
+  EventEntry,
+])[];
+
+/** The kind of an event; undefined if no function handles it. */
+export function kindOf(event: {
+  readonly source?: unknown;
+  readonly "detail-type"?: unknown;
+}): EventKind | undefined {
+  const isOf = ({ source, detailTypes }: EventEntry) =>
+    source === event.source && (detailTypes?.includes(String(event["detail-type"])) ?? true);
+  return EVENT_ENTRIES.find(([, entry]) => isOf(entry))?.[0];
+}
+
+/** The kinds of event that start a flow. */
+export function eventsOf(flow: FlowName): readonly NodeEventKind[] {
+  const ofFlow = EVENT_ENTRIES.filter(
+    ([, { starts, forServers }]) => starts === flow || forServers === flow,
+  );
+  return ofFlow.map(([kind]) => kind as NodeEventKind);
+}
+
+/** The functions that start by the clock, with the minutes from one start to the next. */
+export const SCHEDULES: Readonly<Partial<Record<FunctionName, number>>> = Object.fromEntries(
+  FUNCTION_NAMES.flatMap((name) =>
+    FUNCTIONS[name].everyMinutes ? [[name, FUNCTIONS[name].everyMinutes]] : [],
+  ),
+);
+
+/** Reasons to work on a node that Drover's own functions find, or that an event gives beside its usual one. */
+const MORE_REASONS = {
+  /** An operator has withdrawn a node outside Auto Scaling. */
+  withdrawn: "forced",
+  /** It waits at a terminate hook, and gets a new root volume instead of being terminated. */
+  "root-volume-hook": "forced",
+  /** It has a new root volume, and has lost everything that it was given. */
+  "new-root-volume": "forced",
+  /** It is in service and has not passed a launch hook, which may be younger than the instance. */
+  "late-join": "forced",
+  /** Auto Scaling keeps it in `Terminating:Retained`. */
+  retained: "forced",
+  /** EC2 has terminated it, and something of it is left in Nomad or Consul. */
+  gone: "forced",
+  /** Drover has drained it, and it is still in service. */
+  "left-over": "voluntary",
+  /** heal-node has decided to replace it. */
+  replace: "voluntary",
+  /** An operator has asked drain-client for something, by a runbook. */
+  asked: "voluntary",
+  /** An operator has asked heal-node for something, by a runbook. */
+  "asked-to-heal": "voluntary",
+} as const satisfies Readonly<Record<string, Urgency>>;
+
+/** Why a node has to be worked on. */
+export type Reason =
+  | Extract<Events[EventKind], { readonly reason: string }>["reason"]
+  | keyof typeof MORE_REASONS;
+
+/** Whether work for a reason is forced or can wait. */
+export const URGENCY = Object.fromEntries([
+  ...EVENT_ENTRIES.flatMap(([, { reason, urgency = "forced" }]) =>
+    reason ? [[reason, urgency]] : [],
+  ),
+  ...Object.entries(MORE_REASONS),
+]) as Readonly<Record<Reason, Urgency>>;
+
+export const REASONS = Object.keys(URGENCY) as readonly Reason[];

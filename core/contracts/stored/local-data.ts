@@ -1,0 +1,47 @@
+import * as z from "zod";
+import { GroupName, InstanceId } from "../ids.ts";
+import { Instant } from "../util/time.ts";
+
+/** The key of the inventory of local data. Only the sweep writes it. */
+export const LOCAL_DATA_ITEM = { pk: "control", sk: "local-data" } as const;
+
+/** The data that a task group has written on an instance. */
+const HeldData = z.object({
+  namespace: z.string(),
+  jobId: z.string(),
+  group: z.string(),
+  /** Such as "host path /srv/notes". */
+  localData: z.array(z.string()).readonly(),
+  /** An allocation with a migrating disk runs there, or did when the node went down. */
+  hasMigratingDisk: z.boolean(),
+  /** The task group has more than one replica. */
+  isReplicated: z.boolean(),
+  /** From the job's `meta`. The configuration's rules are applied by the reader. */
+  leaveData: z.boolean().optional(),
+  /** `left`: the task group no longer uses it. `moved`: it was also seen to run elsewhere. */
+  state: z.enum(["in-use", "left", "moved"]),
+  /** The group of the instance, whose rules apply. */
+  instanceGroup: GroupName.optional(),
+  /** The date of the instance's next scheduled event. */
+  scheduledAt: Instant.optional(),
+});
+export type HeldData = z.output<typeof HeldData>;
+
+/** The instances that hold data, by id. */
+export type Inventory = ReadonlyMap<InstanceId, readonly HeldData[]>;
+
+/** Instances with equal entries share one. */
+export const LocalDataEntries = z.object({
+  entries: z.array(z.object({ data: HeldData, instanceIds: z.array(InstanceId) })),
+});
+
+/** `packed` has the entries as JSON, with Brotli and base64, so that one item holds a large cluster. */
+export const LocalDataItem = z.object({ packed: z.base64() });
+
+/** The tags of a final snapshot. IAM and `drover destroy` go by the first. */
+export const SNAPSHOT_TAGS = {
+  deployment: "drover:final-snapshot",
+  instance: "drover:instance",
+  key: "drover:request",
+  expiresAt: "drover:expires-at",
+} as const;

@@ -1,0 +1,207 @@
+import * as z from "zod";
+import { ROTATION_STARTERS, RotationName } from "../config/rotation.ts";
+import { WATCHED_KINDS } from "../config/watched.ts";
+import { addSeconds, formatTime, Instant } from "../util/time.ts";
+import { LineItem, WorkItem } from "./table.ts";
+
+/** The id of an attempt to rotate, and of the secret version that it creates. */
+export const AttemptId = z.guid().brand<"AttemptId">();
+export type AttemptId = z.infer<typeof AttemptId>;
+
+/** What Drover remembers of a credential. Nobody can log in with it. */
+const CredentialItem = z.object({
+  /** The version of the secret that holds it. */
+  version: z.string(),
+  /** How its server identifies it: by an accessor or a key's fingerprint. */
+  accessor: z.string(),
+  createdAt: Instant.optional(),
+  /** When it expires unless it is renewed. @default never */
+  expiresAt: Instant.optional(),
+});
+
+/** Who can start an attempt. */
+export const ROTATION_DOORS = ["schedule", "operator", "secrets-manager"] as const;
+
+/** Agents that a command reloads, Consul agents that get a token, and machines that get a wrapped value. */
+const ROTATION_CONSUMERS = ["reload", "agents", "wrapped"] as const;
+
+/** A machine that was given the current credential, or told to read it. */
+const ToldItem = z.object({
+  consumers: z.enum(ROTATION_CONSUMERS),
+  nodeId: z.string(),
+  /** When it was first told. This and all that follows is removed once the machine has confirmed. */
+  at: Instant.optional(),
+  commandId: z.string().optional(),
+  /** The response wrapping that it has not opened yet. */
+  wrapping: z.object({ accessor: z.string(), until: Instant }).optional(),
+  result: z.enum(["success", "failed", "timed-out", "undeliverable", "gone"]).optional(),
+  output: z.string().optional(),
+  /** A request to the machine got no answer, and may have been carried out. */
+  isUncertain: z.boolean().optional(),
+});
+
+/** An attempt under way: from creating the new credential to revoking the old one. */
+const AttemptItem = z.object({
+  id: AttemptId,
+  startedAt: Instant,
+  by: z.enum(ROTATION_DOORS),
+  /** Kind, secret and place of the credential, as configured when the attempt began. */
+  of: z
+    .object({ kind: z.string(), secret: z.string().optional(), place: z.string().optional() })
+    .optional(),
+  /** The same in one line. Older records have only one of the two. */
+  subject: z.string().optional(),
+  /** Since when a server that it needs can't be used. */
+  awaySince: Instant.optional(),
+  /** The last step that Secrets Manager has asked for. */
+  upTo: z.enum(["mint", "test"]).optional(),
+  /** How often Drover began to create a credential, counted before, so that a crash does not hide one. */
+  mints: z.number(),
+  minted: CredentialItem.optional(),
+  /** When the latest test began that may have crashed, and left a login. */
+  brokenTestAt: Instant.optional(),
+  /** Only format 1 writes it, instead of `brokenTestAt`. */
+  tests: z.object({ begunAt: Instant.optional(), brokeOffAt: Instant.optional() }).optional(),
+  testedAt: Instant.optional(),
+  /** The former credential. */
+  before: CredentialItem.optional(),
+  /** Since then consumers may have read the new one. */
+  promotingAt: Instant.optional(),
+  promotedAt: Instant.optional(),
+  /** The parameters and variables that have the new one. */
+  mirrored: z.array(z.string()).readonly().optional(),
+  /** The machines that were told since the current credential last changed. */
+  told: z.array(ToldItem).readonly().optional(),
+  /** The consumers from before `promotingAt`. A rollback removes those that were told, and leaves the rest alone. */
+  untouched: z.array(z.string()).readonly().optional(),
+  /** In a rollback: the consumers that had failed with the new credential. */
+  rejectedBy: z.array(z.string()).readonly().optional(),
+  /** In a rollback: the last renewal of the restored credential before it was restored, by its server's clock. */
+  targetRenewedAt: Instant.optional(),
+  verifiedAt: Instant.optional(),
+  /** When the credential to revoke had last been renewed at that moment, by its server's clock. */
+  oldRenewedAt: Instant.optional(),
+  /** Of a CA: the default issuer when the new one was made; empty if there was none. */
+  formerIssuer: z.string().optional(),
+  /** Since then the new CA may have issued certificates. */
+  issuingAt: Instant.optional(),
+  /** Since then it is the default issuer. */
+  issuesAt: Instant.optional(),
+  /** Why the new one is revoked and the former one kept. */
+  takenBack: z.object({ at: Instant, why: z.string() }).optional(),
+  /** When the former version became current again. */
+  restoredAt: Instant.optional(),
+  /** Why a rollback was cancelled, and the new credential stays. */
+  rolledForward: z.string().optional(),
+  /** A rollback has found no valid credential to return to. */
+  isOldInvalid: z.boolean().optional(),
+});
+
+/** How an attempt can end. */
+export const ROTATION_OUTCOMES = [
+  /** The new credential is in use, and the old one revoked. */
+  "rotated",
+  /** The new credential could not be used and was revoked. The old one is still current. */
+  "taken-back",
+] as const;
+
+/** A rotation's record in the table. */
+export const RotationItem = WorkItem.extend({
+  name: RotationName,
+  kind: z.string(),
+  /** Its configuration at the last look. */
+  plan: z.object({ everySeconds: z.number(), startedBy: z.enum(ROTATION_STARTERS) }).optional(),
+  /** The credential that consumers should use, as far as Drover knows it. */
+  current: CredentialItem.optional(),
+  /** Since when the secret is known to be empty. */
+  nothingSince: Instant.optional(),
+  /** Since when the server is known to refuse the current credential. */
+  invalidSince: Instant.optional(),
+  /** The consumers whose last reload or restart has failed. They are told first. */
+  failing: z.array(z.string()).readonly().optional(),
+  attempt: AttemptItem.readonly().optional(),
+  /** Credentials of this rotation that are still valid although nothing refers to them. */
+  unreferenced: z
+    .object({ foundAt: Instant, accessors: z.array(z.string()).readonly() })
+    .optional(),
+  /** The machines that got the current version outside an attempt, such as new ones. */
+  delivered: z
+    .object({
+      version: z.string(),
+      /** What they got, and where. If that changes, they get it again. */
+      what: z.string(),
+      told: z.array(ToldItem).readonly(),
+    })
+    .optional(),
+  last: z
+    .object({
+      attempt: AttemptId,
+      at: Instant,
+      outcome: z.enum(ROTATION_OUTCOMES),
+      why: z.string(),
+      /** Its new credential has passed the test. */
+      wasTested: z.boolean().optional(),
+    })
+    .optional(),
+  /** How often in a row attempts have failed. */
+  failures: z.object({ last: AttemptId.optional(), times: z.number() }).optional(),
+  /** When an attempt last succeeded. */
+  rotatedAt: Instant.optional(),
+  /** When an attempt last began because an operator had asked for it. */
+  requestedAt: Instant.optional(),
+});
+export type RotationItem = z.output<typeof RotationItem>;
+
+/** Each rotation has all consumers take a new credential, so requests are followed once in this time. */
+const REQUEST_SECONDS = 3_600;
+/** A rotation that has failed may be requested again at once, until so many in a row have. */
+const MOST_FAILURES = 3;
+
+/** Why a request to rotate is not followed now, and from when on it will be; undefined if it is. */
+export function whyNotRequested(
+  { attempt, requestedAt, failures }: Readonly<RotationItem>,
+  now: Date,
+): string | undefined {
+  if (attempt) return `it has been rotating since ${formatTime(attempt.startedAt)}`;
+  const next = requestedAt && addSeconds(requestedAt, REQUEST_SECONDS);
+  const isRetry = failures !== undefined && failures.times < MOST_FAILURES;
+  if (!next || next <= now || isRetry) return undefined;
+  // Rounded up, so that a request at that second is accepted.
+  return (
+    `it was rotated on request at ${formatTime(requestedAt)}: ask again after ${formatTime(addSeconds(next, 0.999))}. If the new ` +
+    "credential has leaked, too, revoke it where it is valid: Drover then makes another one within minutes"
+  );
+}
+
+/** A line of a rotation's journal in the table. */
+export const RotationLine = LineItem.extend({ rotation: RotationName });
+export type RotationLine = z.output<typeof RotationLine>;
+
+/** The state of a credential that nobody rotates. */
+const WatchedItem = z.object({
+  /** The configuration's field that names it. */
+  name: z.string(),
+  kind: z.enum(WATCHED_KINDS),
+  secret: z.string().optional(),
+  state: z.enum([
+    "lives",
+    "expiring",
+    /** It has expired, or its server does not know it. */
+    "dead",
+    /** Its server could not be asked. */
+    "unseen",
+  ]),
+  createdAt: Instant.optional(),
+  /** @default never */
+  expiresAt: Instant.optional(),
+  /** What is wrong with it, and what to do. */
+  why: z.string().optional(),
+});
+export type WatchedItem = z.output<typeof WatchedItem>;
+
+/** The state of all these credentials at the last look. */
+export const WatchItem = z.object({
+  lookedAt: Instant,
+  credentials: z.array(WatchedItem).readonly(),
+});
+export type WatchItem = z.output<typeof WatchItem>;

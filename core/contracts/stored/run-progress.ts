@@ -1,0 +1,52 @@
+import { runbookOf } from "../events/runbooks.ts";
+import { isBlocked, type RunItem, type RunNode } from "./run-item.ts";
+
+/** How far a run on nodes has come. */
+export interface RunProgress {
+  readonly done: number;
+  readonly total: number;
+  /** Such as "2 of 5 replaced, 1 draining, 1 blocked". The others wait for their turn. */
+  readonly text: string;
+}
+
+const PAST_TENSES = {
+  cordon: "cordoned",
+  drain: "drained",
+  replace: "replaced",
+  release: "released",
+  restart: "restarted",
+  diagnose: "diagnosed",
+} as const;
+
+const OPEN_STAGES = ["draining", "awaiting a replacement", "blocked", "failed"] as const;
+
+/** @returns undefined if the run is not about nodes, or has not chosen any yet. */
+export function runProgress(run: RunItem): RunProgress | undefined {
+  const { runbook, asked, nodes = [], total = nodes.length } = run;
+  const action = runbookOf(runbook)?.asks?.action;
+  if (!action || total === 0) return undefined;
+  if (asked?.dryRun) {
+    const done = nodes.filter(({ isOver }) => isOver).length;
+    return { done, total: nodes.length, text: `${done} of ${nodes.length} checked` };
+  }
+  const stages = Object.groupBy(nodes, (node) => stageOf(node, runbook === "Roll Group"));
+  const done = stages.done?.length ?? 0;
+  const drains = action === "drain" || action === "replace";
+  const open = OPEN_STAGES.filter((stage) => drains || stage !== "draining").flatMap((stage) =>
+    stages[stage] ? `${stages[stage].length} ${stage}` : [],
+  );
+  const verb = runbook === "Empty Group" ? "terminated" : PAST_TENSES[action];
+  return { done, total, text: [`${done} of ${total} ${verb}`, ...open].join(", ") };
+}
+
+function stageOf(
+  node: RunNode,
+  isRoll: boolean,
+): (typeof OPEN_STAGES)[number] | "done" | "waiting" {
+  const { successor: replacement, phase, isOver, hasFailed } = node;
+  if (replacement) return replacement.state === "awaited" ? "awaiting a replacement" : "done";
+  if (isBlocked(node)) return "blocked";
+  if (hasFailed) return phase === "waiting" ? "waiting" : "failed";
+  if (isOver) return isRoll ? "awaiting a replacement" : "done";
+  return phase === "moving" || phase === "empty" ? "draining" : "waiting";
+}

@@ -1,0 +1,69 @@
+import * as z from "zod";
+import { InstanceId } from "../ids.ts";
+import { Instant } from "../util/time.ts";
+import type { RunningVersions } from "../versions.ts";
+import { PRODUCTS } from "./snapshots.ts";
+
+/** The item into which drain-server writes the result of its check, every minute. */
+export const SERVER_HEALTH_ITEM = { pk: "control", sk: "servers" } as const;
+
+const AgentHealth = z.object({
+  /** Its role in raft. Without a leader none is known. */
+  role: z.enum(["leader", "voter", "non-voter"]).optional(),
+  /** Why it is not a healthy voter, such as `its Vault does not answer`. */
+  problem: z.string().optional(),
+  answers: z.boolean().optional(),
+  version: z.string().optional(),
+});
+
+/** The health of the servers of a cluster that Drover has created, as seen from inside the VPC. */
+export const ServerHealth = z.object({
+  at: Instant,
+  /** How many servers there are to be. */
+  wanted: z.number(),
+  products: z
+    .array(
+      z.object({
+        product: z.enum(PRODUCTS),
+        /** How many of the voters are healthy. Both are 0 with `why`. */
+        healthy: z.number(),
+        voters: z.number(),
+        leader: z.string().optional(),
+        /** Why its raft configuration can't be read, such as `Vault has no leader`. */
+        why: z.string().optional(),
+        /** The versions that its live clients run. */
+        clientVersions: z.array(z.string()).readonly().optional(),
+      }),
+    )
+    .readonly(),
+  servers: z
+    .array(
+      z.object({
+        instanceId: InstanceId,
+        lifecycleState: z.string(),
+        /** It has been in service. Unknown while EC2 or Auto Scaling does not answer. */
+        hasData: z.boolean().optional(),
+        address: z.string().optional(),
+        /** What is wrong with the machine, such as a full disk. */
+        problem: z.string().optional(),
+        agents: z.record(z.enum(PRODUCTS), AgentHealth),
+      }),
+    )
+    .readonly(),
+});
+export type ServerHealth = z.output<typeof ServerHealth>;
+
+/** The versions of the clients, and of the servers that have been in service. */
+export function runningVersions({ servers, products }: ServerHealth): RunningVersions {
+  return {
+    servers: servers.flatMap(({ hasData, agents }) =>
+      PRODUCTS.flatMap((product) => {
+        const { version, role } = agents[product];
+        return version && (hasData ?? role) ? [{ [product]: version }] : [];
+      }),
+    ),
+    clients: products.flatMap(({ product, clientVersions = [] }) =>
+      clientVersions.map((version) => ({ [product]: version })),
+    ),
+  };
+}

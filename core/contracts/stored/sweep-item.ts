@@ -1,0 +1,30 @@
+import * as z from "zod";
+import { InstanceId } from "../ids.ts";
+import { Instant } from "../util/time.ts";
+import { SweepReport } from "./table.ts";
+
+/** Which server leads (its address and, for Nomad, its term), and since when. */
+const KnownLeader = z.object({ who: z.string(), since: Instant });
+export type KnownLeader = z.output<typeof KnownLeader>;
+
+/** What one sweep stores for the next. */
+export const SweepMemory = z.object({
+  nomadLeader: KnownLeader.optional(),
+  consulLeader: KnownLeader.optional(),
+  /** Instances in service that have no Nomad node, and since when. */
+  absences: z.array(z.object({ instanceId: InstanceId, since: Instant })).readonly(),
+  /** Voting Nomad servers whose address no running instance has, since when, and whether they were reported. */
+  loneVoters: z
+    .array(z.object({ address: z.string(), since: Instant.optional(), told: z.boolean() }))
+    .readonly(),
+  /** The instances of an attached cluster whose Consul token a sweep has seen. */
+  tokenHolders: z.array(InstanceId).readonly().optional(),
+  /** For people: no sweep reads it. */
+  report: SweepReport.optional(),
+});
+export type SweepMemory = z.output<typeof SweepMemory>;
+
+/** The sweep's item in the table. */
+export const SweepItem = SweepMemory.extend({
+  lease: z.object({ owner: z.string(), until: Instant }).optional(),
+});

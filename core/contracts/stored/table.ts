@@ -1,0 +1,256 @@
+import { hash } from "node:crypto";
+import * as z from "zod";
+import type { RotationName } from "../config/rotation.ts";
+import { GroupName, NodeId, RunId, TickId } from "../ids.ts";
+import { ALL_FLOWS } from "../names.ts";
+import { Instant } from "../util/time.ts";
+import { Mode } from "./mode.ts";
+
+/** The attributes and indexes of Drover's one table. */
+export const TABLE = {
+  partitionKey: "pk",
+  sortKey: "sk",
+  /** The format of an item: see formats.ts. */
+  format: "format",
+  /** When DynamoDB deletes an item, in seconds since 1970. */
+  expiresAt: "expiresAt",
+  /** The index of node records whose work is not finished. */
+  unfinishedIndex: "unfinished",
+  /** Only records of unfinished work have it, so that the indexes hold no others. */
+  unfinishedPartitionKey: "work",
+  unfinishedSortKey: "createdAt",
+  /** The index of the same records by the time of their next tick. */
+  overdueIndex: "overdue",
+  /** When the record's tick or lease is due. */
+  overdueSortKey: "nextTickAt",
+  /** The attributes in that index, beside the keys. */
+  overdueAttributes: ["nodeId", "flow", "tick"],
+} as const;
+
+/**
+ * The values of `unfinishedPartitionKey`. Every pass writes to the indexes, and DynamoDB allows 1,000 writes a second
+ * with the same value. A throttled index would throttle the table.
+ */
+export const UNFINISHED_PARTITIONS = Array.from({ length: 16 }, (_, n) => `open#${n}` as const);
+
+/** The value for the record of a node. */
+export function unfinishedPartition(id: NodeId): string {
+  const number = Number.parseInt(hash("sha256", id).slice(0, 8), 16) % UNFINISHED_PARTITIONS.length;
+  return `open#${number}`;
+}
+
+/** The key of the item with the operating mode. */
+export const CONTROL_ITEM = { pk: "control", sk: "mode" } as const;
+
+/** The item with the sweep's lease and what a sweep remembers for the next one. */
+export const SWEEP_ITEM = { pk: "control", sk: "sweep" } as const;
+
+/** What a sweep tells about itself in that item. `drover doctor` reads it. */
+export const SweepReport = z.object({
+  /** When the sweep began. */
+  at: Instant,
+  /** The sources that it could not read, and why. */
+  unread: z.array(z.object({ source: z.string(), why: z.string() })).readonly(),
+  /** The deployed release. */
+  release: z.string().optional(),
+  /** The mode of the deployed configuration. */
+  mode: Mode.optional(),
+  /** Whether Drover's Nomad token has `scale-job` in every namespace. */
+  mayScale: z.boolean().optional(),
+  /** Nomad's servers, for a console that can't reach them. */
+  servers: z
+    .array(
+      z.object({
+        name: z.string(),
+        address: z.string(),
+        healthy: z.boolean(),
+        voter: z.boolean(),
+        leader: z.boolean(),
+      }),
+    )
+    .readonly()
+    .optional(),
+});
+export type SweepReport = z.output<typeof SweepReport>;
+
+/** The item with the state of the credentials that nobody rotates. */
+export const WATCH_ITEM = { pk: "control", sk: "watch" } as const;
+
+/** The item that limits how fast parameters are written. Its attribute `nextAt` is in milliseconds. */
+export const PARAMETER_WRITES_ITEM = { pk: "control", sk: "parameter-writes" } as const;
+
+/** The partition of a group's breaker. */
+export function groupPartition(group: GroupName): string {
+  return `group#${group}`;
+}
+
+/** The sort keys of a group's breakers for launches and for replacements. */
+export const BREAKER_SORT_KEYS = { launch: "launch-breaker", replace: "replace-breaker" } as const;
+
+/** The sort key of the trials of a group's open breakers. */
+export const TRIALS_SORT_KEY = "breaker-trials";
+
+/** The partition of a node pool. */
+export function poolPartition(pool: string): string {
+  return `pool#${pool}`;
+}
+
+/** The sort key of a pool's budget, with the nodes that have a slot. */
+export const BUDGET_SORT_KEY = "drain-budget";
+
+/** The partitions of nodes begin with it. Other partitions have a record with the same sort key. */
+export const NODE_PARTITION_PREFIX = "node#";
+
+/** The partition that holds a node's record and its journal. */
+export function nodePartition(id: NodeId): string {
+  return `${NODE_PARTITION_PREFIX}${id}`;
+}
+
+/** The sort key of a node's record. */
+export const NODE_RECORD_SORT_KEY = "record";
+
+/** The sort keys of a journal begin with it. A time and a sequence follow. */
+export const JOURNAL_SORT_KEY_PREFIX = "journal#";
+
+/** It sorts behind all of them, since `~` sorts behind digits and letters. */
+export const JOURNAL_SORT_KEY_END = `${JOURNAL_SORT_KEY_PREFIX}~`;
+
+/** The partition of the records of all rotations; the sort key is a rotation's name. */
+export const ROTATIONS_PARTITION = "rotations";
+
+/** The partition of a rotation's journal; its sort keys are those of a node's. */
+export function rotationPartition(name: RotationName): string {
+  return `rotation#${name}`;
+}
+
+/** The partition of the records of all runs; the sort key is a run's id. */
+export const RUNS_PARTITION = "runs";
+
+/** The partition of a run's journal; its sort keys are those of a node's. */
+export function runPartition(id: RunId): string {
+  return `run#${id}`;
+}
+
+/** The partition of the records of all notifications. */
+export const NOTIFICATIONS_PARTITION = "notifications";
+
+/** What the record of every kind of work has: a node's, a rotation's, a run's, a notification's. */
+export const WorkItem = z.object({
+  /** Optimistic lock; 0 is a record that was never stored. */
+  version: z.number(),
+  /** Who works on it now. */
+  lease: z
+    .object({
+      owner: z.string(),
+      until: Instant,
+      /** Whoever held it before never gave it back: what they did last may not stand in the record. */
+      tookOver: z.boolean().optional(),
+    })
+    .optional(),
+  /** The one message that continues the work; other ticks are dropped. */
+  tick: z
+    .object({
+      id: TickId,
+      /** The tick that was followed to make this one, which may never have been sent. */
+      replaced: TickId.optional(),
+      at: Instant,
+    })
+    .optional(),
+  /** What the last pass ended with: the step that waits, and for what. */
+  waiting: z
+    .object({
+      step: z.string(),
+      why: z.string(),
+      /** More of why, as it was in the last pass. */
+      detail: z.string().optional(),
+      /** Since when the step has waited, whatever for. */
+      since: Instant,
+      /** What it waits for, for programs. `why` is for people and may be reworded. */
+      code: z.string().optional(),
+      /** Since when it has waited with this code. */
+      codeSince: Instant.optional(),
+    })
+    .optional(),
+});
+export type WorkItem = z.output<typeof WorkItem>;
+
+/** The codes of journal lines and waits that other parts of Drover read. They are stored, so they never change. */
+export const CODES = {
+  /** The last line of a piece of work. It has an `outcome`. */
+  finished: "finished",
+  /** The last line of a dry run for one node. */
+  dryRunFinished: "dry-run-finished",
+  /** The verdict of a dry run on a node that would not begin. It has a `why` unless the node's moves say that. */
+  dryRunBlocked: "verdict-blocked",
+  /** A line of a dry run that has a `move`. */
+  move: "move",
+  /** What the disruption check could not judge. The line has a `why`. */
+  unverified: "unverified",
+  /** The line of a run that says how many of its nodes are done, and its wait for the others. */
+  progress: "progress",
+  /** A voluntary drain waits for one of the node's jobs. */
+  blockedByJob: "blocked-by-job",
+  /** A drain waits for capacity or for a second replica before it begins. */
+  preparing: "preparing",
+  /** The line that names the services which a drain is going to restart. */
+  restarts: "restarts",
+  /** first-start has nothing to do. */
+  setUp: "set-up",
+  /** A roll waits until the replaced instances have healthy replacements. */
+  replacements: "successors",
+  /** A roll watches whether the first replacement stays healthy. */
+  settling: "settling",
+} as const;
+
+/** The reason to wait when a decision has to be in the record before Drover acts on it. The journal leaves it out. */
+export const WRITTEN_DOWN_FIRST = "the next action is being prepared";
+
+/** How a task group would leave a node. */
+const PlannedMove = z.object({
+  /** `namespace/job`, or `job` in the default namespace. */
+  job: z.string(),
+  group: z.string(),
+  /** As in `Move` of disruption/moves.ts, or `accepted` for downtime that the request accepts, or `finish` for a batch job. */
+  how: z.string(),
+  blocker: z.string().optional(),
+  cause: z.string().optional(),
+  /** The entry of `disruption.rules` that would lift the blocker. */
+  rule: z.string().optional(),
+});
+export type PlannedMove = z.output<typeof PlannedMove>;
+
+/** A line of a node's journal as the table holds it. */
+export const JournalItem = z.object({
+  nodeId: NodeId,
+  group: GroupName.optional(),
+  at: Instant,
+  flow: z.enum(ALL_FLOWS),
+  step: z.string(),
+  /** `saw`: what was found. `did`: what was changed. `would`: what observe mode held back. */
+  kind: z.enum(["saw", "did", "would"]),
+  text: z.string(),
+  /** What the line says, for programs. The line that begins a wait has the wait's code. */
+  code: z.string().optional(),
+  /** With the code `finished`: how the work ended, and why. */
+  outcome: z.string().optional(),
+  why: z.string().optional(),
+  move: PlannedMove.optional(),
+  /** How long the step had taken when this was written. */
+  tookMilliseconds: z.number(),
+  /** It belongs to the dry run of this run. */
+  run: RunId.optional(),
+});
+export type JournalItem = z.output<typeof JournalItem>;
+
+/** What the lines of all journals have. */
+export const LineItem = JournalItem.pick({
+  at: true,
+  step: true,
+  kind: true,
+  text: true,
+  code: true,
+  outcome: true,
+  why: true,
+  move: true,
+});
+export type LineItem = z.output<typeof LineItem>;

@@ -1,0 +1,81 @@
+import type { ScalingGroup } from "../cluster/ports/aws.ts";
+import type { PooledNode } from "../cluster/ports/cluster.ts";
+import type { SlotHolder } from "../cluster/ports/index.ts";
+import { isIn, type Roster } from "../cluster/roster.ts";
+import { isInService, isLaunching, lifecycleOf } from "../contracts/lifecycle.ts";
+
+/**
+ * How many nodes of a pool, or of its part in a zone, count against its disruption budget: those that drain or are about
+ * to, are gone without a replacement in service, are down or are cordoned.
+ * @param held the nodes that are about to be drained.
+ * @param self the node that asks for a slot, which is left out.
+ */
+export function countUnavailable(
+  roster: Roster,
+  held: readonly SlotHolder[],
+  self?: SlotHolder & { readonly isReady: boolean },
+): number {
+  const { nodes, serving, others, isPassing, zone } = roster;
+  // A node that is down takes no capacity away when it goes. If the others that are down counted for it, two dead nodes
+  // would wait for each other.
+  const countsDown = self?.isReady ?? true;
+  // Nobody may replace a protected one, and its allocations have moved: it would use up the budget for ever.
+  const members = roster.groups.flatMap((group) => group.members);
+  const kept = members.filter((each) => each.protectedFromScaleIn).map((each) => each.instanceId);
+  const isWrittenOff = (node: PooledNode): boolean =>
+    node.status === "down" && kept.some((id) => id === roster.instanceOf(node));
+  const isOff = (node: PooledNode): boolean =>
+    (node.status !== "ready" || !node.eligible) && !isWrittenOff(node);
+  // So would an instance that its group retains. Its replacement counts until that is in service.
+  const retained = members.filter((each) => lifecycleOf(each.lifecycleState).hooks === "retained");
+  const isRetired = (node: PooledNode): boolean =>
+    !node.draining && retained.some(({ instanceId }) => instanceId === roster.instanceOf(node));
+  const unavailable = nodes.filter(
+    (node) =>
+      !(self && isNodeOf(node, self)) &&
+      !isRetired(node) &&
+      (isTaken(node, held) || (countsDown && isOff(node))),
+  );
+  const passing = unavailable.filter(isPassing).length;
+  const unlisted = held.filter((holder) => !nodes.some((node) => isNodeOf(node, holder)));
+  const unlistedServing = unlisted.filter(({ nodeId }) => serving.has(nodeId)).length;
+  const unlistedPassing = unlisted.filter(({ nodeId }) =>
+    zone ? others.has(nodeId) : !serving.has(nodeId),
+  ).length;
+  const absent = countsDown ? Math.max(roster.absent, unlistedServing) : unlistedServing;
+  const awaited = roster.groups.map((group) => countAwaited(group, self?.nodeId, zone));
+  const replacements = awaited.reduce((sum, each) => sum + each, 0);
+  // A leaving node and its replacement are one missing node, not two.
+  return unavailable.length - passing + absent + Math.max(replacements, passing + unlistedPassing);
+}
+
+/** Whether the node drains, was drained, or is about to be. */
+export function isTaken(node: PooledNode, held: readonly SlotHolder[]): boolean {
+  return node.draining || node.drained || held.some((holder) => isNodeOf(node, holder));
+}
+
+export function isNodeOf({ id, name }: PooledNode, { nomadNodeId, nodeId }: SlotHolder): boolean {
+  return id === nomadNodeId || name === nodeId;
+}
+
+/** Instances that a group wants and that are not in service yet. Auto Scaling launches into the zone with the fewest. */
+function countAwaited(
+  { desiredCapacity, members }: ScalingGroup,
+  self: string | undefined,
+  zone: string | undefined,
+): number {
+  const present = members.filter((each) => isInService(each) || each.instanceId === self);
+  if (!zone) return Math.max(0, desiredCapacity - present.length);
+  const counted = members.filter((each) => present.includes(each) || isLaunching(each));
+  const zones = [...new Set(members.map((each) => each.zone))].map((name) => ({
+    name,
+    size: counted.filter(isIn(name)).length,
+  }));
+  let awaited = counted.filter(isLaunching).filter(isIn(zone)).length;
+  for (let missing = desiredCapacity - counted.length; missing > 0; missing--) {
+    const [fewest] = zones.toSorted((a, b) => a.size - b.size);
+    if (fewest) fewest.size++;
+    if (!fewest || fewest.name === zone) awaited++;
+  }
+  return awaited;
+}

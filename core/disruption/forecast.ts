@@ -1,0 +1,233 @@
+import { isSilent } from "../cluster/identity.ts";
+import { mayPause } from "../cluster/job-names.ts";
+import type { AllocationStatus, ClusterNode, Picture, ServiceStatus } from "../cluster/picture.ts";
+import { isSchedulable } from "../cluster/picture.ts";
+import type { Allocation } from "../cluster/ports/cluster.ts";
+import type { Replica, TaskGroup } from "../cluster/ports/workloads.ts";
+import { healthOf, isLive } from "../cluster/services.ts";
+import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
+import type { Group } from "../contracts/config/groups.ts";
+import type { NomadNodeId } from "../contracts/ids.ts";
+import {
+  demandsOf,
+  describeBlocker,
+  isGuarded,
+  type Move,
+  movesOf,
+  type ServiceSnapshot,
+  type Snapshot,
+  withFewerSurges,
+} from "./moves.ts";
+import {
+  type Demand,
+  free,
+  MAX_HOSTS,
+  needsAllHosts,
+  type Placement,
+  poolsOf,
+  simulatePlacement,
+  TOO_MANY_HOSTS,
+} from "./placement.ts";
+import type { Blocker } from "./strategy.ts";
+
+/** The most disruptive last. */
+const MOVES = ["stop", "migrate", "surge", "restart", "blocked"] as const;
+
+/** How a task group would leave the node on which that is hardest. */
+export interface DrainForecast {
+  how: (typeof MOVES)[number];
+  /** A sentence for each kind of blocker, with its repair. */
+  readonly blockers: string[];
+}
+
+/**
+ * Asks the disruption check about each node, as if it alone were drained now. What only a drain reads is taken to be
+ * well: Consul and Vault, the clients' disks, and the rights of Drover's token. Nor does it know which jobs are CSI plugins, or look at a
+ * job's other task groups.
+ */
+export function forecastDrains(
+  { nodes, groups }: Picture,
+  configured: readonly Group[],
+): Map<TaskGroup, DrainForecast> {
+  const forecasts = new Map<TaskGroup, DrainForecast & { readonly kinds: string[] }>();
+  const note = (group: TaskGroup, how: DrainForecast["how"]) => {
+    const forecast = forecasts.get(group) ?? { how, blockers: [], kinds: [] };
+    if (MOVES.indexOf(how) > MOVES.indexOf(forecast.how)) forecast.how = how;
+    forecasts.set(group, forecast);
+    return forecast;
+  };
+  const pools = Map.groupBy(nodes, ({ nodePool }) => nodePool);
+  const poolSizes = new Map(
+    nodes.map(({ id, nodePool }) => [id, pools.get(nodePool)?.length ?? 0]),
+  );
+  const onNode = new Map<NomadNodeId, ServiceSnapshot[]>(nodes.map(({ id }) => [id, []]));
+  for (const each of groups) {
+    const { group, type, allocations } = each;
+    if (allocations.some(isLive)) note(group, type === "system" ? "stop" : "migrate");
+    if (mayPause(group)) {
+      if (group.count === 1 && forecasts.has(group)) note(group, "restart");
+      continue;
+    }
+    const guarded = allocations.filter((one) => isGuarded(one, poolSizes.get(one.nodeId) ?? 0));
+    const seenFrom = guarded.length > 0 && serviceOf(each);
+    for (const [id, own] of Map.groupBy(guarded, ({ nodeId }) => nodeId)) {
+      if (seenFrom) onNode.get(id)?.push(seenFrom(id, own));
+    }
+  }
+
+  const hosts = emptiestFirst(nodes);
+  for (const [pool, members] of pools) {
+    const mayGrow = configured.some(({ join, capacity }) => capacity && join.nodePool === pool);
+    for (const policy of policiesOf(pool, configured)) {
+      for (const node of members.filter((each) => !isSilent(each))) {
+        const own = onNode.get(node.id) ?? [];
+        const placed = (
+          services: readonly ServiceSnapshot[],
+        ): Pick<Snapshot, "services" | "placement"> => {
+          const demands = services.flatMap((service) => demandsOf(service, policy));
+          const placement = place(demands, node, hosts);
+          const fewer = !mayGrow && withFewerSurges(services, placement, policy);
+          return fewer ? placed(fewer) : { services, placement };
+        };
+        const { services, placement } = placed(own);
+        for (const move of movesOf({ ...ALONE, nodeId: node.id, services, placement }, policy)) {
+          if (move.how === "migrate") continue;
+          const { group } = own[services.findIndex((each) => each.group === move.group)] ?? move;
+          const { kinds, blockers } = note(group, move.how);
+          if (move.how !== "blocked" || kinds.includes(move.blocker)) continue;
+          kinds.push(move.blocker);
+          const repair = !move.isByPolicy && REPAIRS[move.blocker];
+          blockers.push(`${describeBlocker(move)}${repair ? ` (to allow it, ${repair})` : ""}`);
+        }
+      }
+    }
+  }
+  return forecasts;
+}
+
+/**
+ * Asks the disruption check how a service with so many replicas on a node would leave it, if all its replicas were healthy
+ * and had capacity. Shrinking chooses its candidates by that, and the drain checks again with their health.
+ */
+export function forecastMove(
+  group: TaskGroup,
+  replicasOnNode: number,
+  policy: DisruptionPolicy,
+): Move {
+  const replicas: Replica[] = Array(replicasOnNode).fill(LOCAL_REPLICA);
+  if (group.count > replicasOnNode) replicas.push(REMOTE_REPLICA);
+  const service: ServiceSnapshot = {
+    ...UNHINDERED,
+    job: { version: 0, index: 0, isStable: true, groups: [group] },
+    group,
+    replicas,
+    responding: replicas,
+    healthy: replicas,
+    checks: "read",
+    own: [RUNNING],
+  };
+  const placement = { unplaced: [], unverified: [] };
+  return movesOf(
+    { ...ALONE, nodeId: LOCAL_REPLICA.nodeId, services: [service], placement },
+    policy,
+  )[0] as Move;
+}
+
+const RUNNING = { jobType: "service", desiredStatus: "run", clientStatus: "running" } as Allocation;
+const LOCAL_REPLICA = { nodeId: "local", version: 0, healthy: true } as Replica;
+const REMOTE_REPLICA = { ...LOCAL_REPLICA, nodeId: "remote" } as Replica;
+
+/** A drain waits for a degraded service, but only for a while. */
+const UNHINDERED = { siblings: [], isSurgedByOther: false, mayScale: true, isBroken: true };
+
+/** For blockers that no rule of the policy lifts. */
+const REPAIRS: Readonly<Partial<Record<Blocker, string>>> = {
+  "no-capacity": "add a node on which it fits, or free capacity",
+  pinned: "change that constraint",
+  "no-migration": "set migrate.max_parallel to 1",
+  "last-replica": "run a healthy replica on another node",
+};
+
+const ALONE = {
+  isFailing: false,
+  isRolling: false,
+  leaving: new Set<NomadNodeId>(),
+  failing: [],
+  diskCollection: undefined,
+};
+
+/** Nomad does not know a node's Auto Scaling group, so every policy that may apply is tried. */
+function policiesOf(pool: string, configured: readonly Group[]): DisruptionPolicy[] {
+  const own = configured.filter(({ join }) => join.nodePool === pool);
+  const all = (own.length > 0 ? own : configured).map(({ disruption }) => disruption);
+  return [...new Map(all.map((each) => [JSON.stringify(each), each])).values()];
+}
+
+/**
+ * The check goes through a service's replicas for each of them. One healthy replica on another node tells it as much as
+ * all do, so it gets only that one and those on the node.
+ */
+function serviceOf({
+  group,
+  job,
+  type,
+  allocations,
+}: ServiceStatus): (nodeId: NomadNodeId, own: readonly AllocationStatus[]) => ServiceSnapshot {
+  const replicas = allocations.filter(isLive);
+  const started = replicas.filter(({ isPending, isCanary }) => !isPending && !isCanary);
+  const results = (group.checkedBy ? started : []).map(({ passesChecks }) => {
+    if (passesChecks === undefined) return "missing";
+    return passesChecks ? "passing" : "critical";
+  });
+  const health = healthOf(started, results, type === "system");
+  const isHealthy = new Set(health.healthy);
+  const ofJob = { ...job, groups: [group] };
+  return (nodeId, own) => {
+    const elsewhere = health.healthy.find((each) => each.nodeId !== nodeId);
+    const some = elsewhere ? [...own.filter(isLive), elsewhere] : replicas;
+    const healthy = some.filter((each) => isHealthy.has(each));
+    return {
+      job: ofJob,
+      group,
+      replicas: some,
+      responding: healthy,
+      healthy,
+      checks: health.checks,
+      own,
+      ...UNHINDERED,
+    };
+  };
+}
+
+type Hosts = ReadonlyMap<string, readonly ClusterNode[]>;
+
+/** The nodes that take allocations, by node pool. */
+function emptiestFirst(nodes: readonly ClusterNode[]): Hosts {
+  const all = nodes
+    .filter(isSchedulable)
+    .map((node) => ({ node, memory: free(node, "memory") }))
+    .sort((a, b) => b.memory - a.memory)
+    .map(({ node }) => node);
+  return Map.groupBy(all, ({ nodePool }) => nodePool).set("all", all);
+}
+
+/** Trying all hosts for each node would take quadratic time, and mostly a few are enough. */
+const FIRST_TRIES = [3, 25];
+
+/** Like a drain, this leaves the placement to Nomad where there are too many hosts to try. */
+function place(
+  demands: readonly Demand[],
+  origin: ClusterNode,
+  byPool: Hosts,
+): Pick<Placement, "unplaced" | "unverified"> {
+  const lists = poolsOf(demands).map((pool) => byPool.get(pool) ?? []);
+  const first = (count: number): ClusterNode[] =>
+    lists.flatMap((list) => list.slice(0, count)).filter((host) => host !== origin);
+  for (const count of needsAllHosts(demands) ? [] : FIRST_TRIES) {
+    const placement = simulatePlacement(demands, first(count), { origin });
+    if (placement.unplaced.length === 0) return placement;
+  }
+  const hosts = first(MAX_HOSTS + 2);
+  if (hosts.length <= MAX_HOSTS) return simulatePlacement(demands, hosts, { origin });
+  return { unplaced: [], unverified: demands.map((each) => ({ ...each, what: TOO_MANY_HOSTS })) };
+}

@@ -1,0 +1,337 @@
+import { groupName, isPlatformJob, jobName } from "../cluster/job-names.ts";
+import type { Allocation } from "../cluster/ports/cluster.ts";
+import type { JobRef, Replica, TaskGroup } from "../cluster/ports/workloads.ts";
+import {
+  isLive,
+  isSameGroup,
+  isStoppedLast,
+  refOf,
+  type Service,
+  whyNotScalable,
+} from "../cluster/services.ts";
+import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
+import type { NomadNodeId } from "../contracts/ids.ts";
+import type { HeldData } from "../contracts/stored/local-data.ts";
+import type { PlannedMove } from "../contracts/stored/table.ts";
+import { redact } from "../contracts/util/text.ts";
+import { pinOf } from "./pinning.ts";
+import type { Demand, Placement } from "./placement.ts";
+import {
+  type Blocked,
+  type Blocker,
+  localDataBlocker,
+  localDataOf,
+  migrationBlocker,
+  ruleThatAllows,
+  type Strategy,
+  singleReplicaStrategy,
+} from "./strategy.ts";
+
+/** All that the disruption check knows about a node. */
+export interface Snapshot {
+  readonly nodeId: NomadNodeId;
+  /** Healing has given the node up, so the local data of one replica among others does not keep it. */
+  readonly isFailing: boolean;
+  readonly services: readonly ServiceSnapshot[];
+  /** The other nodes whose allocations are about to go. */
+  readonly leaving: ReadonlySet<NomadNodeId>;
+  /** Of the services' demands, on the nodes that stay. */
+  readonly placement: Pick<Placement, "unplaced" | "unverified">;
+  /** A roll keeps other nodes cordoned, and lifts that too late for a disk whose replacement is blocked. */
+  readonly isRolling: boolean;
+  /** The configured servers that fail. */
+  readonly failing: TaskGroup["needs"];
+  /** Why the client would destroy a disk before it has migrated. */
+  readonly diskCollection: string | undefined;
+}
+
+export interface ServiceSnapshot extends Service {
+  /** Its second replica is only there for the drain of another node, which may remove it at any moment. */
+  readonly isSurgedByOther: boolean;
+  /** The Nomad token may scale its job. */
+  readonly mayScale: boolean;
+  /** It has been degraded for so long that nobody waits for it any more. */
+  readonly isBroken: boolean;
+}
+
+/** How a task group leaves a node, or what keeps it there. */
+export type Move = { readonly group: TaskGroup } & Strategy;
+
+/** The same for a task group that Nomad may no longer know. */
+export type NamedMove = {
+  readonly group: JobRef & Pick<TaskGroup, "name"> & Partial<TaskGroup>;
+} & Strategy;
+
+/**
+ * The disruption check. A node may be drained by choice if none of its moves is blocked: each service has all of its
+ * replicas healthy, keeps one throughout or may restart, has capacity elsewhere, and leaves no data behind.
+ * @returns a move for each task group, or one for each of its blockers.
+ */
+export function movesOf(snapshot: Snapshot, policy: DisruptionPolicy): Move[] {
+  return snapshot.services.flatMap((service): Move[] => {
+    const { group } = service;
+    const strategy = strategyOn(snapshot, service, policy);
+    const blockers = [
+      lostData(snapshot, service, policy),
+      strategy.how === "blocked" ? strategy : undefined,
+      service.own.some(isMigrated) ? migrationBlocker(group) : undefined,
+      missingCapacity(snapshot, service, strategy),
+      failingDependency(snapshot, service),
+      degraded(snapshot, service, strategy),
+    ].filter((each) => each !== undefined);
+    return blockers.length > 0
+      ? blockers.map((each) => ({ group, ...each }))
+      : [{ group, ...strategy }];
+  });
+}
+
+/**
+ * What keeps an instance from being terminated, besides its moves: the data that no running allocation accounts for.
+ * @param kept the instance's data that nobody has given up.
+ */
+export function leftDataOf(
+  kept: readonly HeldData[],
+  { services, isFailing }: Pick<Snapshot, "services" | "isFailing">,
+): NamedMove[] {
+  return kept.flatMap((data) => {
+    const service = services.find(({ group }) => isSameGroup(refOf(group), data));
+    const left = data.localData.filter((each) => !service?.group.localData.includes(each));
+    const runsElsewhere = data.isReplicated && data.state === "moved";
+    if (left.length === 0 || (isFailing && runsElsewhere)) return [];
+    const cause = `${left.join(" and ")}, from an earlier allocation; unlike a rule, --accept-downtime gives up only this node's data`;
+    return {
+      group: { ...data, name: data.group },
+      ...blocked("local-data", cause),
+      isByPolicy: true,
+    };
+  });
+}
+
+/** Whether the disruption check is about this allocation, unless its job may be harmed. */
+export function isGuarded(allocation: Allocation, poolSize: number): boolean {
+  const { jobType, clientStatus, desiredStatus, nextId, outline } = allocation;
+  if (desiredStatus !== "run") return false;
+  // A new node joins even if Traefik can't start on it, so a roll could end all ingress.
+  if (isPlatformJob(allocation, "traefik")) return poolSize > 1 && isLive(allocation);
+  // A replica that has failed still has its data here, until Nomad has replaced it. One that was only disconnected
+  // can go on in place of its replacement.
+  const mayHaveData = outline.localData.length !== 0 || outline.disk === "migrate";
+  const ownsData = (!nextId || clientStatus === "unknown") && mayHaveData;
+  return jobType === "service" && (isLive(allocation) || ownsData);
+}
+
+/** Whether a drain moves it by its `migrate` block. */
+function isMigrated(allocation: Allocation): boolean {
+  return isLive(allocation) && !isStoppedLast(allocation);
+}
+
+function blocked(blocker: Blocker, cause?: string): Blocked {
+  return { how: "blocked", blocker, cause };
+}
+
+/** How the service stays up, or may go down. */
+function strategyOn(
+  snapshot: Snapshot,
+  service: ServiceSnapshot,
+  policy: DisruptionPolicy,
+): Strategy {
+  const { group } = service;
+  // Also for a replica that has failed: restoring the count makes Nomad judge it anew, and it may be the only one then.
+  if (service.isSurgedByOther) {
+    return blocked("last-replica", "its second replica is there for the drain of another node");
+  }
+  if (survives(snapshot, service)) return { how: "migrate" };
+  if (service.checks === "failed") return unreadChecks(service);
+  if (group.count !== 1 || service.own[0]?.jobType !== "service") return blocked("last-replica");
+  const strategy = singleReplicaStrategy(group, policy);
+  if (strategy.how !== "surge") return strategy;
+  const cause = whyNotScalable(service);
+  if (cause) return blocked("last-replica", cause);
+  const lacking = `the Nomad token lacks scale-job in namespace ${group.namespace}`;
+  return service.mayScale ? strategy : blocked("last-replica", lacking);
+}
+
+/** Whether a healthy replica is left at every moment of the drain. */
+function survives({ nodeId, leaving }: Snapshot, service: Service): boolean {
+  const { group, replicas, healthy } = service;
+  if (!mayServe(service).some((replica) => replica.nodeId === nodeId)) return true;
+  const elsewhere = healthy.filter((replica) => replica.nodeId !== nodeId);
+  if (elsewhere.length > 0) return elsewhere.some((replica) => !leaving.has(replica.nodeId));
+  if (service.own.some(isStoppedLast)) return false;
+  // Nomad paces a drain by the replicas that have a verdict, even canaries and unhealthy ones.
+  const surplus = replicas.filter((replica) => replica.healthy !== undefined).length - group.count;
+  return healthy.length > group.maxParallel + Math.max(0, surplus);
+}
+
+/** A replica without a verdict, or whose checks can't be read, is no survivor, but it may well serve. */
+export function mayServe({ replicas, healthy, checks }: Service): Replica[] {
+  const isUnjudged = ({ healthy, isPending, isCanary }: Replica): boolean =>
+    (healthy === undefined || checks === "failed") && !isPending && !isCanary;
+  return replicas.filter((replica) => healthy.includes(replica) || isUnjudged(replica));
+}
+
+export function serves(service: Service, { id }: Allocation): boolean {
+  return mayServe(service).some((replica) => replica.id === id);
+}
+
+/** Nomad starts the replacement with an empty disk, or with whatever a volume of the same name holds on its node. */
+function lostData(
+  { nodeId, isFailing, diskCollection }: Snapshot,
+  { group, healthy, own }: Service,
+  policy: DisruptionPolicy,
+): Blocked | undefined {
+  if (own[0]?.jobType !== "service") return undefined;
+  const isReplicated = isFailing && healthy.some((replica) => replica.nodeId !== nodeId);
+  if (isReplicated) return undefined;
+  const local = localDataBlocker(group, policy);
+  if (local || group.disk !== "migrate") return local;
+  if (!own.every(isLive))
+    return blocked("local-data", "the disk of a replica that Nomad has yet to reschedule");
+  if (!diskCollection) return undefined;
+  return blocked(
+    "local-data",
+    `a disk that would be deleted before it migrates: ${diskCollection}`,
+  );
+}
+
+function missingCapacity(
+  { nodeId, placement, isRolling }: Snapshot,
+  { group, replicas }: Service,
+  { how }: Strategy,
+): Blocked | undefined {
+  const unplaced = placement.unplaced.filter((demand) => demand.group === group);
+  if (unplaced[0]) {
+    const pin = pinOf(
+      group,
+      replicas.find((each) => each.nodeId === nodeId),
+    );
+    if (pin) return blocked("pinned", `constraint ${pin.attribute} ${pin.operator} ${pin.value}`);
+    const count = unplaced.reduce((sum, demand) => sum + demand.count, 0);
+    const some = count === 1 ? "1 allocation" : `${count} allocations`;
+    const surge = how === "surge" ? "; its surge needs capacity for two" : "";
+    return blocked("no-capacity", `${some}: ${unplaced[0].why}${surge}`);
+  }
+  // A replacement that is placed late, or in another node pool, does not get its disk.
+  const doubt = placement.unverified.find((demand) => demand.group === group);
+  if (!doubt || group.disk !== "migrate") return undefined;
+  if (isRolling) return blocked("no-capacity", "its disk, unless the roll lifts its cordon");
+  if (group.nodePool !== "all") return undefined;
+  return blocked("unknown", `its disk may not reach the replacement (${doubt.what})`);
+}
+
+function failingDependency({ failing }: Snapshot, { group, own }: Service): Blocked | undefined {
+  const server = group.needs.find((each) => failing.includes(each));
+  if (!server || own[0]?.jobType !== "service") return undefined;
+  return blocked("dependency", server === "consul" ? "Consul" : "Vault");
+}
+
+/** A service whose checks can't be read is not known to be degraded, and never counts as broken. */
+function degraded(
+  { nodeId, isFailing }: Snapshot,
+  service: ServiceSnapshot,
+  strategy: Strategy,
+): Blocked | undefined {
+  if (!isDegraded(nodeId, service)) return undefined;
+  // A failing node is itself the likely cause, and has to go in the end.
+  if (service.checks !== "failed" || isFailing)
+    return service.isBroken ? undefined : blocked("degraded");
+  const isNamed = strategy.how === "blocked" && strategy.blocker === "unknown";
+  return isNamed ? undefined : unreadChecks(service);
+}
+
+function unreadChecks({ checksError }: Service): Blocked {
+  return blocked(
+    "unknown",
+    `its health checks can't be read${checksError ? ` (${checksError})` : ""}`,
+  );
+}
+
+/** Whether it lacks healthy replicas and has one to lose on the node. A service loses nothing by one that has failed. */
+export function isDegraded(nodeId: NomadNodeId, { group, replicas, healthy }: Service): boolean {
+  const matters = (replica: Replica): boolean =>
+    replica.nodeId === nodeId &&
+    !replica.isCanary &&
+    (healthy.includes(replica) || replica.healthy !== false);
+  return healthy.length < group.count && replicas.some(matters);
+}
+
+export function hasData(group: TaskGroup, policy: DisruptionPolicy): boolean {
+  return group.disk === "migrate" || localDataOf(group, policy).length > 0;
+}
+
+/** The placements that a service needs elsewhere. A replica that does not serve needs one only for its data. */
+export function demandsOf(service: Service, policy: DisruptionPolicy): Demand[] {
+  const { group, own } = service;
+  return own
+    .filter((each) => each.jobType === "service" && isLive(each))
+    .filter((each) => hasData(group, policy) || serves(service, each))
+    .map(({ name }) => demandOf(name, group, policy));
+}
+
+/** The placement that an allocation needs elsewhere. A surge replica needs one, too. */
+export function demandOf(name: string, group: TaskGroup, policy: DisruptionPolicy): Demand {
+  return { name, group, count: singleReplicaStrategy(group, policy).how === "surge" ? 2 : 1 };
+}
+
+/** The same service, which `auto` restarts instead of surging it. Any other is returned as it is. */
+export function withoutSurge<Kind extends Service>(service: Kind, policy: DisruptionPolicy): Kind {
+  const group = { ...service.group, hasCanary: false };
+  const how = (each: TaskGroup): string => singleReplicaStrategy(each, policy).how;
+  return how(group) === how(service.group) ? service : { ...service, group };
+}
+
+/**
+ * Gives up surges of `auto` to save capacity: those that do not fit, or else all.
+ * @returns undefined if there is none to give up, or no need.
+ */
+export function withFewerSurges<Kind extends Service>(
+  services: readonly Kind[],
+  { unplaced }: Pick<Placement, "unplaced">,
+  policy: DisruptionPolicy,
+): Kind[] | undefined {
+  if (unplaced.length === 0) return undefined;
+  const optional = services.filter((each) => withoutSurge(each, policy) !== each);
+  const unfit = optional.filter((each) => unplaced.some(({ group }) => group === each.group));
+  const dropped = unfit.length > 0 ? unfit : optional;
+  if (dropped.length === 0) return undefined;
+  return services.map((each) => (dropped.includes(each) ? withoutSurge(each, policy) : each));
+}
+
+const BLOCKERS: Readonly<Record<Blocker, (group: string, cause: string | undefined) => string>> = {
+  "local-data": (group, cause) => `${group} would leave its data behind in ${cause}`,
+  "last-replica": (group, cause) =>
+    `the last healthy allocation of a service runs here: ${group}${cause ? `, and ${cause}` : ""}`,
+  "no-capacity": (group, cause) => `${group} has no capacity on other nodes for ${cause}`,
+  "no-migration": (group) => `Nomad does not move ${group}, since its migrate.max_parallel is 0`,
+  pinned: (group, cause) => `${group} is pinned to this node by its ${cause}`,
+  dependency: (group, cause) => `a replacement of ${group} needs ${cause}, which is failing`,
+  degraded: (group) => `${group} lacks healthy replicas`,
+  unknown: (group, cause) => `${group} can't be judged: ${cause}`,
+};
+
+/** A blocker as a sentence, with the rule that would lift it. */
+export function describeBlocker(move: Extract<NamedMove, Blocked>): string {
+  const { group, blocker, cause } = move;
+  const rule = ruleOf(move);
+  const advice =
+    blocker === "local-data"
+      ? `move it to EBS or EFS, or have it deleted with the node: add ${rule} to the pool's or group's disruption.rules`
+      : `to allow it, add ${rule} to disruption.rules`;
+  const repair = rule ? ` (${advice})` : "";
+  return `${BLOCKERS[blocker](groupName(group), cause)}${repair}`;
+}
+
+function ruleOf({ group, blocker, isByPolicy }: Extract<NamedMove, Blocked>): string | undefined {
+  return isByPolicy ? ruleThatAllows(group, blocker) : undefined;
+}
+
+/** A move as the journal of a dry run stores it. */
+export function plannedMove(move: NamedMove): PlannedMove {
+  const planned = { job: jobName(move.group), group: move.group.name, how: move.how };
+  if (move.how === "restart" && move.group.disk !== "migrate")
+    return { ...planned, cause: "with an empty allocation folder" };
+  if (move.how !== "blocked") return planned;
+  const rule = ruleOf(move);
+  const { blocker, cause } = move;
+  return { ...planned, blocker, ...(cause && { cause: redact(cause) }), ...(rule && { rule }) };
+}

@@ -1,0 +1,196 @@
+import { instanceOf } from "../cluster/identity.ts";
+import { isPlatformJob } from "../cluster/job-names.ts";
+import type { AllocationStatus, ClusterNode, Picture, ServiceStatus } from "../cluster/picture.ts";
+import { isSchedulable } from "../cluster/picture.ts";
+import type { TaskGroup } from "../cluster/ports/workloads.ts";
+import { isLive } from "../cluster/services.ts";
+import type { Group } from "../contracts/config/groups.ts";
+import { InstanceId } from "../contracts/ids.ts";
+import {
+  PROBLEMS,
+  type ServiceList,
+  type ServiceRow,
+  UNKNOWN_PLUGIN,
+} from "../contracts/stored/services.ts";
+import { oneLine } from "../contracts/util/text.ts";
+import { addSeconds } from "../contracts/util/time.ts";
+import { describeAlternatives } from "./alternatives.ts";
+import { type DrainForecast, forecastDrains } from "./forecast.ts";
+import { whyInfeasible } from "./placement.ts";
+import { hasCsiVolumes } from "./volumes.ts";
+
+/** Restarts and out-of-memory kills are counted for this long. */
+const COUNTED_SECONDS = 3_600;
+/** They are a problem for this long. */
+const ACUTE_MINUTES = 10;
+
+type Nodes = ReadonlyMap<string, ClusterNode>;
+
+/** A row for each task group, those with the worst problems first. */
+export function overviewOf(picture: Picture, policies: readonly Group[]): ServiceList {
+  const { at, groups } = picture;
+  const nodes: Nodes = new Map(picture.nodes.map((node) => [node.id, node]));
+  const drains = forecastDrains(picture, policies);
+  // A system job may have a task group for each kind of node, of which a cluster has only some.
+  const running = new Set(
+    groups.flatMap(({ job, allocations }) => (allocations.some(isLive) ? job : [])),
+  );
+  const services = groups
+    .map((each) =>
+      each.type === "system" &&
+      !running.has(each.job) &&
+      nodesWanting(each.allocations, nodes) === 0
+        ? { ...each, unplaced: each.unplaced ?? whyNoNode(each, picture.nodes) }
+        : each,
+    )
+    .map((each) => rowOf(each, nodes, drains.get(each.group), at))
+    .map((row) => ({ row, key: sortKey(row) }))
+    .sort((a, b) => (a.key < b.key ? -1 : 1))
+    .map(({ row }) => row);
+  const grafana = groups
+    .find(({ group }) => isPlatformJob(group, "grafana"))
+    ?.allocations.find((each) => isLive(each) && !each.isPending);
+  const alike = Map.groupBy(picture.nodes, (node) => `${stateOf(node)} ${node.nodePool}`);
+  const grafanaNode = grafana && nodes.get(grafana.nodeId);
+  return {
+    at,
+    services,
+    nodes: [...alike.values()].flatMap(([first, ...others]) =>
+      first ? { nodePool: first.nodePool, state: stateOf(first), count: others.length + 1 } : [],
+    ),
+    grafana: grafanaNode && InstanceId.safeParse(instanceOf(grafanaNode)).data,
+  };
+}
+
+/** `ready` only if the node takes allocations. */
+function stateOf({ status, eligible, draining }: ClusterNode): string {
+  if (status !== "ready" || eligible) return status;
+  return draining ? "draining" : "ineligible";
+}
+
+/** Nomad keeps no reason for a system job that no node takes. Undefined if the job is scaled to zero. */
+function whyNoNode({ group }: ServiceStatus, nodes: readonly ClusterNode[]): string | undefined {
+  if (group.count === 0) return undefined;
+  const hosts = nodes.filter(
+    (node) => isSchedulable(node) && ["all", node.nodePool].includes(group.nodePool),
+  );
+  if (!hosts[0]) return `node pool ${group.nodePool} has no eligible node`;
+  return (
+    describeAlternatives(group, hosts) ??
+    whyInfeasible({ name: "[0]", group }, hosts[0]) ??
+    "no node has taken it"
+  );
+}
+
+function sortKey({ problems, namespace, jobId, group }: ServiceRow): string {
+  const ranks = PROBLEMS.map((code) => (problems.some((each) => each.code === code) ? 0 : 1));
+  return `${ranks.join("")} ${namespace} ${jobId} ${group}`;
+}
+
+function rowOf(
+  service: ServiceStatus,
+  nodes: Nodes,
+  drain: DrainForecast | undefined,
+  now: Date,
+): ServiceRow {
+  const { group, type, allocations, unplaced, stuck } = service;
+  const live = allocations.filter(isLive);
+  const started = live.filter(({ isPending, isCanary }) => !isPending && !isCanary);
+  const healthy = started.filter((each) => each.passesChecks ?? each.healthy !== false);
+  const desired = type === "system" ? nodesWanting(allocations, nodes) : group.count;
+  const nodeIds = new Set(healthy.map(({ nodeId }) => nodeId));
+  const zones = new Set([...nodeIds].map((id) => nodes.get(id)?.zone));
+  const isZoneUnknown = zones.delete(undefined) && nodeIds.size > 1;
+  const isUnread = group.checkedBy && started.some((each) => each.passesChecks === undefined);
+  const since = addSeconds(now, -COUNTED_SECONDS);
+  const replicas = `${healthy.length} of ${desired} replicas are healthy`;
+  // A blocked evaluation keeps naming a group that has been placed meanwhile. Canaries come on top of the count.
+  const isWaiting = live.length < desired || type === "system" || !service.job.isStable;
+  const found: Partial<Record<(typeof PROBLEMS)[number], string | false | undefined>> = {
+    down: desired > 0 && healthy.length === 0 && "no replica is healthy",
+    ...crashesOf(service, now),
+    unplaced: isWaiting && unplaced && `Nomad can't place it: ${unplaced}`,
+    deployment: stuck,
+    degraded: healthy.length > 0 && healthy.length < desired && replicas,
+    "service-name":
+      group.misnamedService &&
+      `Consul does not register ${group.misnamedService} by its workload identity: write the name in lower case`,
+    "one-node":
+      healthy.length > 1 &&
+      nodeIds.size === 1 &&
+      `all ${healthy.length} healthy replicas are on node ${healthy[0]?.nodeName}`,
+  };
+  const problems = [
+    ...PROBLEMS.flatMap((code) => (found[code] ? { code, text: found[code] } : [])),
+    ...(drain?.blockers ?? []).map((text) => ({ code: "blocked", text })),
+  ];
+  return {
+    namespace: group.namespace,
+    jobId: group.jobId,
+    group: group.name,
+    type,
+    nodePool: group.nodePool,
+    ...(!group.datacenters.includes("*") && { datacenters: [...group.datacenters] }),
+    ...(hasCsiVolumes(group) && { csiPlugins: pluginsOf(group) }),
+    healthy: healthy.length,
+    desired,
+    checks: isUnread ? "missing" : "read",
+    restarts: sum(allocations, ({ restarts }) => restarts.filter((at) => at > since).length),
+    oomKills: sum(
+      allocations,
+      ({ exits }) => exits.filter(({ at, isOutOfMemory }) => isOutOfMemory && at > since).length,
+    ),
+    survivesNodeLoss: nodeIds.size > 1,
+    survivesZoneLoss: zones.size > 1 || (isZoneUnknown ? null : false),
+    drain: drain?.how ?? null,
+    problems: problems.map(({ code, text }) => ({ code, text: oneLine(text, 1_000) })),
+  };
+}
+
+function pluginsOf({ csiVolumes }: TaskGroup): string[] {
+  const ids = [...(csiVolumes?.values() ?? [])].map((volume) =>
+    volume === "missing" ? UNKNOWN_PLUGIN : volume.pluginId,
+  );
+  return ids.length > 0 ? [...new Set(ids)] : [UNKNOWN_PLUGIN];
+}
+
+function sum<Item>(items: readonly Item[], count: (item: Item) => number): number {
+  return items.reduce((all, each) => all + count(each), 0);
+}
+
+/** A system job has no count. It should run on each node that is up, and on which Nomad has not stopped it. */
+function nodesWanting(allocations: readonly AllocationStatus[], nodes: Nodes): number {
+  const isReady = (node?: ClusterNode): boolean => node !== undefined && isSchedulable(node);
+  const wanted = allocations.filter(
+    (each) =>
+      isLive(each) ||
+      (each.desiredStatus === "run" &&
+        each.clientStatus === "failed" &&
+        isReady(nodes.get(each.nodeId))),
+  );
+  return new Set(wanted.map(({ nodeId }) => nodeId)).size;
+}
+
+/** A loop is one replica that fails again, in place or after Nomad has rescheduled it. Replaced versions do not count. */
+function crashesOf(
+  { allocations, job, type }: ServiceStatus,
+  now: Date,
+): { "crash-loop"?: string | false; "out-of-memory"?: string | false } {
+  const since = addSeconds(now, -60 * ACUTE_MINUTES);
+  const exits = allocations
+    .filter((each) => each.exits.length > 0 && (each.version === job.version || isLive(each)))
+    .flatMap(({ exits, name, nodeId }) =>
+      exits.map((exit) => ({ ...exit, replica: type === "system" ? nodeId : name })),
+    )
+    .filter(({ at }) => at > since)
+    .sort((a, b) => a.at.getTime() - b.at.getTime());
+  const isLoop = new Set(exits.map(({ replica }) => replica)).size < exits.length;
+  const code = exits.at(-1)?.code;
+  const last = code === undefined ? "it last failed to start" : `last exit code ${code}`;
+  return {
+    "crash-loop": isLoop && `crash loop (${last})`,
+    "out-of-memory":
+      exits.some(({ isOutOfMemory }) => isOutOfMemory) &&
+      `killed for lack of memory in the last ${ACUTE_MINUTES} min: raise resources.memory`,
+  };
+}

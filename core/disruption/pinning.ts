@@ -1,0 +1,29 @@
+import type { Constraint } from "../cluster/ports/hosts.ts";
+import type { Replica, TaskGroup } from "../cluster/ports/workloads.ts";
+
+/** The constraint that names this very node, so that no new node could take the task group. */
+export function pinOf(
+  { constraints }: TaskGroup,
+  node: Pick<Replica, "nodeId" | "nodeName"> | undefined,
+): Constraint | undefined {
+  return constraints.find(({ attribute, operator, value }) => {
+    if (!isUnique(attribute) || value.startsWith("${")) return false;
+    if (operator !== "regexp") return ["=", "==", "is"].includes(operator);
+    return [node?.nodeId, node?.nodeName].includes(value.replace(/^\^|\$$|\\(?=\.)/g, ""));
+  });
+}
+
+/** Nomad's name for the properties in which all nodes differ. */
+export function isUnique(attribute: string): boolean {
+  return /^\$\{(node|attr|meta)\.unique\./.test(attribute);
+}
+
+/**
+ * Matches a regular expression that only lists names, such as `^(db-1|db-2)$`. Without repetition it takes linear time, and
+ * means the same in Go and JavaScript.
+ * @returns undefined for any other.
+ */
+export function matchesNames(pattern: string, text: string): boolean | undefined {
+  const names = /^\^?\((.*)\)\$?$/.exec(pattern)?.[1] ?? pattern;
+  return /^([\w.^$|-]|\\\.){1,1000}$/.test(names) ? new RegExp(pattern).test(text) : undefined;
+}

@@ -1,0 +1,313 @@
+import {
+  type Constraint,
+  type DistinctProperty,
+  HOST_NETWORKS,
+  type Host,
+  type PlacedAllocation,
+} from "../cluster/ports/hosts.ts";
+import type { TaskGroup } from "../cluster/ports/workloads.ts";
+import { isUnique, matchesNames } from "./pinning.ts";
+import { missingVolume, unverifiableVolumes } from "./volumes.ts";
+
+/** Allocations of one task group that need a placement. */
+export interface Demand {
+  /** As Nomad names the allocation: `job.group[index]`. */
+  readonly name: string;
+  readonly group: TaskGroup;
+  /** @default 1 */
+  readonly count?: number;
+  /** Its capacity is promised already: it is placed before all others, and is never unplaced or unverified. */
+  readonly isReserved?: boolean;
+}
+
+export interface PlacementOptions {
+  /** The node that the allocations leave. A host that equals it in a property meets every constraint on that property. */
+  readonly origin?: Host | undefined;
+  /**
+   * All nodes besides the hosts and the origin. They take nothing, but their allocations count for
+   * `distinct_property`, which is unverified without them.
+   */
+  readonly otherNodes?: readonly Host[];
+}
+
+export interface Placement {
+  /** The hosts in their order, with the new allocations. One that got none is the same object as before. */
+  readonly hosts: readonly Host[];
+  /** What fits nowhere, with the number that is left over and the reasons of the hosts. */
+  readonly unplaced: readonly (Demand & { readonly count: number; readonly why: string })[];
+  /** What was placed although only Nomad can judge `what`. */
+  readonly unverified: readonly (Demand & { readonly what: string })[];
+}
+
+/**
+ * Predicts whether Nomad can place allocations on these hosts, and changes none of its arguments. Those with the
+ * fewest choices go first, then the largest, each to the fullest host that takes it. Nomad may preempt. Each demand is
+ * one pass over the hosts, whatever its count.
+ *
+ * A drain stops an allocation before Nomad places it, in no fixed order. So what leaves an `origin` also has to fit if the
+ * smallest go first, and to hosts without their task group, as Nomad's job anti-affinity prefers. Nomad scores only some
+ * of the hosts, and may be set to spread, so that has to work with the fullest of them and with the emptiest.
+ */
+export function simulatePlacement(
+  demands: readonly Demand[],
+  hosts: readonly Host[],
+  options: PlacementOptions = {},
+): Placement {
+  const packed = fill(demands, hosts, options, "packed");
+  if (!options.origin || demands.length < 2 || packed.unplaced.length > 0) return packed;
+  for (const order of ["to-fullest", "to-emptiest"] as const) {
+    const { unplaced } = fill(demands, hosts, options, order);
+    if (unplaced.length > 0) return { ...packed, unplaced };
+  }
+  return packed;
+}
+
+/** With more nodes to try, the placement is left to Nomad. */
+export const MAX_HOSTS = 200;
+export const TOO_MANY_HOSTS = `there are more than ${MAX_HOSTS} nodes`;
+
+/** The node pools in which Nomad may place these. */
+export function poolsOf(demands: readonly Demand[]): string[] {
+  const pools = new Set(demands.map(({ group }) => group.nodePool));
+  return pools.has("all") ? ["all"] : [...pools];
+}
+
+/** Nomad may choose any node, and one of another pool can't fetch a disk. */
+export function needsAllHosts(demands: readonly Demand[]): boolean {
+  return demands.some(({ group }) => group.nodePool === "all" && group.disk === "migrate");
+}
+
+type Order = "packed" | "to-fullest" | "to-emptiest";
+
+function fill(
+  demands: readonly Demand[],
+  hosts: readonly Host[],
+  options: PlacementOptions,
+  order: Order,
+): Placement {
+  const bins = hosts.map((host) => ({ host, memory: free(host, "memory") }));
+  const sorted = [...bins];
+  const unplaced: Placement["unplaced"][number][] = [];
+  const unverified: Placement["unverified"][number][] = [];
+  for (const demand of inOrder(demands, hosts, order)) {
+    sorted.sort((a, b) => (order === "to-emptiest" ? b.memory - a.memory : a.memory - b.memory));
+    const preferred = order === "packed" ? sorted : withoutGroupFirst(sorted, demand.group);
+    const { left, doubts } = place(demand, preferred, options);
+    if (demand.isReserved) continue;
+    if (left) unplaced.push({ ...demand, ...left });
+    unverified.push(...doubts.map((what) => ({ ...demand, what })));
+  }
+  return { hosts: bins.map(({ host }) => host), unplaced, unverified };
+}
+
+/** A host while it is filled, with its free memory. */
+interface Bin {
+  host: Host;
+  memory: number;
+}
+
+function withoutGroupFirst(bins: readonly Bin[], group: TaskGroup): Bin[] {
+  const { free = [], taken = [] } = Object.groupBy(bins, ({ host }) =>
+    host.allocations.some((each) => isSibling(each, group, "group")) ? "taken" : "free",
+  );
+  return [...free, ...taken];
+}
+
+/** With so many hosts to choose from, a demand's turn hardly matters. */
+const MANY_CHOICES = 50;
+
+function inOrder(demands: readonly Demand[], hosts: readonly Host[], order: Order): Demand[] {
+  const choicesOf = (demand: Demand): number => {
+    let count = 0;
+    hosts.some((host) => !whyInfeasible(demand, host) && ++count >= MANY_CHOICES);
+    return count;
+  };
+  return demands
+    .map((demand) => ({
+      demand,
+      turn: demand.isReserved ? 0 : 1,
+      rank: order === "packed" ? choicesOf(demand) : demand.group.resources.memory,
+      size: demand.group.resources.memory,
+    }))
+    .sort((a, b) => a.turn - b.turn || a.rank - b.rank || b.size - a.size)
+    .map(({ demand }) => demand);
+}
+
+/** Fills the bins in their order. */
+function place(
+  demand: Demand,
+  bins: readonly Bin[],
+  options: PlacementOptions,
+): { readonly left?: { count: number; why: string }; readonly doubts: readonly string[] } {
+  const { group, count = 1 } = demand;
+  const { namespace, jobId, resources } = group;
+  const allocation = { namespace, jobId, resources, group: group.name, ports: group.staticPorts };
+  const quotas = group.distinctProperties.map((each) =>
+    quotaOf(each, group, [...bins.map(({ host }) => host), ...(options.otherNodes ?? [])]),
+  );
+  const whyNot = ({ host }: Bin): string | undefined =>
+    whyInfeasible(demand, host) ?? quotas.find((each) => !each.allows(host))?.name;
+  const doubts = new Set<string>();
+  if (bins.some((bin) => strandsDisk(group, bin.host, options.origin) && !whyNot(bin))) {
+    doubts.add("a node of another node pool, which can't fetch the migrating disk");
+  }
+  let left = count;
+  for (const bin of bins) {
+    for (; left > 0 && !whyNot(bin); left -= 1) {
+      for (const what of unverifiable(demand, bin.host, options)) doubts.add(what);
+      for (const quota of quotas) quota.take(bin.host);
+      bin.host = { ...bin.host, allocations: [...bin.host.allocations, allocation] };
+      bin.memory -= group.resources.memory;
+    }
+  }
+  if (left === 0) return { doubts: [...doubts] };
+  const why = [...new Set(bins.map(whyNot))].sort().join(", ") || "no eligible node";
+  return { left: { count: left, why }, doubts: [...doubts] };
+}
+
+/** A client may not read a node of another pool. The scheduler does not know that, and may pick any feasible node. */
+function strandsDisk({ disk }: TaskGroup, host: Host, origin: Host | undefined): boolean {
+  const poolOf = ({ properties }: Host): string | undefined => properties.get("node.pool");
+  return disk === "migrate" && origin !== undefined && poolOf(origin) !== poolOf(host);
+}
+
+/** Counts a job's allocations by the value that their nodes have for a `distinct_property`. */
+function quotaOf(
+  { attribute, limit, scope }: DistinctProperty,
+  group: TaskGroup,
+  nodes: readonly Host[],
+): { readonly name: string; allows(host: Host): boolean; take(host: Host): void } {
+  const used = new Map<string | undefined, number>();
+  const usedAt = (host: Host): number => used.get(resolve(attribute, host)) ?? 0;
+  const take = (host: Host): void => void used.set(resolve(attribute, host), usedAt(host) + 1);
+  for (const node of nodes) {
+    for (const each of node.allocations) if (isSibling(each, group, scope)) take(node);
+  }
+  const allows = (host: Host): boolean =>
+    resolve(attribute, host) !== undefined && usedAt(host) < limit;
+  return { name: `distinct_property ${attribute}`, allows, take };
+}
+
+function isSibling(other: PlacedAllocation, group: TaskGroup, scope: "job" | "group"): boolean {
+  const isSameJob = other.namespace === group.namespace && other.jobId === group.jobId;
+  return isSameJob && (scope === "job" || other.group === group.name);
+}
+
+/** Why the host can't take one more allocation, as far as the host alone tells; undefined if it can. */
+export function whyInfeasible(demand: Demand, host: Host): string | undefined {
+  const { group } = demand;
+  return whyUnfit(group, host) ?? missingVolume(demand, host) ?? whyFull(group, host);
+}
+
+function whyUnfit(group: TaskGroup, host: Host): string | undefined {
+  const { nodePool, datacenters, drivers, constraints } = group;
+  if (nodePool !== "all" && nodePool !== host.properties.get("node.pool"))
+    return `not in pool ${nodePool}`;
+  if (!allowsDatacenter(group, host.properties.get("node.datacenter") ?? ""))
+    return `not in datacenter ${datacenters.join(" or ")}`;
+  const driver = drivers.find((name) => !host.drivers.includes(name));
+  if (driver) return `no healthy driver ${driver}`;
+  const network = group.hostNetworks?.find(
+    (name) => hostNetworksOf(host)?.includes(resolve(name, host) ?? "") === false,
+  );
+  if (network) return `no host network ${network}`;
+  const unmet = constraints.find((each) => meets(each, host) === false);
+  return unmet && describe(unmet);
+}
+
+/** Of a pattern only the beginning is compared. */
+export function allowsDatacenter({ datacenters }: TaskGroup, datacenter: string): boolean {
+  return datacenters.some((name) =>
+    name.includes("*")
+      ? datacenter.startsWith(name.slice(0, name.indexOf("*")))
+      : name === datacenter,
+  );
+}
+
+/** @returns undefined if they are unknown. */
+export function hostNetworksOf({ properties }: Host): string[] | undefined {
+  return properties.get(HOST_NETWORKS)?.split(",");
+}
+
+const DIMENSIONS = ["memory", "cpu", "disk"] as const;
+
+function whyFull(group: TaskGroup, host: Host): string | undefined {
+  const { distinctHosts } = group;
+  if (distinctHosts && host.allocations.some((each) => isSibling(each, group, distinctHosts))) {
+    // A new node would help only if it had the volumes, too.
+    const volumes = group.volumes.filter(({ type }) => type === "host");
+    return ["distinct_hosts", ...volumes.map(({ source }) => `host volume ${source}`)].join(
+      " with ",
+    );
+  }
+  const port = group.staticPorts.find((each) =>
+    host.allocations.some(({ ports }) => ports.includes(each)),
+  );
+  if (port) return `port ${port} is taken`;
+  const short = DIMENSIONS.find((what) => free(host, what) < group.resources[what]);
+  return short && `not enough ${short}`;
+}
+
+/** What the allocations of a host leave of a resource. */
+export function free({ capacity, allocations }: Host, what: (typeof DIMENSIONS)[number]): number {
+  let left = capacity[what];
+  for (const { resources } of allocations) left -= resources[what];
+  return left;
+}
+
+/** What only Nomad can judge about the demand on a host that is feasible otherwise. */
+export function unverifiable(
+  demand: Demand,
+  host: Host,
+  { origin, otherNodes }: PlacementOptions = {},
+): string[] {
+  const { group } = demand;
+  const differs = (target: string): boolean =>
+    !origin || resolve(target, origin) !== resolve(target, host);
+  return [
+    ...group.constraints
+      .filter((each) => meets(each, host) === undefined)
+      .filter(({ attribute, value }) => differs(attribute) || differs(value))
+      .map(describe),
+    ...group.distinctProperties
+      .filter(({ attribute }) => !otherNodes && differs(attribute))
+      .map(({ attribute }) => `distinct_property ${attribute}`),
+    ...unverifiableVolumes(demand, host),
+    ...(group.hasOtherResources ? ["devices or cores"] : []),
+  ];
+}
+
+/** @returns undefined where only Nomad can tell. That includes most regular expressions: they could take for ever. */
+function meets({ attribute, operator, value }: Constraint, host: Host): boolean | undefined {
+  const [left, right] = [resolve(attribute, host), resolve(value, host)];
+  if (operator === "!=" || operator === "not") return left !== right;
+  if (operator === "is_not_set") return left === undefined;
+  if (left === undefined || right === undefined) return false;
+  const items = (text: string): string[] => text.split(",").map((item) => item.trim());
+  const isContained = (item: string): boolean => items(left).includes(item);
+  switch (operator) {
+    case "is_set":
+      return true;
+    case "=":
+    case "==":
+    case "is":
+      return left === right;
+    case "set_contains":
+    case "set_contains_all":
+      return items(right).every(isContained);
+    case "set_contains_any":
+      return items(right).some(isContained);
+    case "regexp":
+      return isUnique(attribute) ? matchesNames(right, left) : undefined;
+    default:
+      return undefined;
+  }
+}
+
+function resolve(target: string, { properties }: Host): string | undefined {
+  return target.startsWith("${") ? properties.get(target.slice(2, -1)) : target;
+}
+
+function describe({ attribute, operator, value }: Constraint): string {
+  return `constraint ${attribute} ${operator} ${value}`.trim();
+}

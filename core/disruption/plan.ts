@@ -1,0 +1,202 @@
+import type { NodeAction, Policies } from "../contracts/config/groups.ts";
+import { beginsAt } from "../contracts/config/windows.ts";
+import {
+  BY_CHOICE,
+  type Intent,
+  type NodeItem,
+  type Progress,
+} from "../contracts/stored/node-item.ts";
+import { addSeconds, earlier, later } from "../contracts/util/time.ts";
+
+/** What Drover does with a node. docs/reference/architecture.md has the diagram. */
+export interface Plan {
+  /**
+   * - `forced`: AWS ends the instance.
+   * - `maintenance`: the last moment before a change that AWS has scheduled.
+   * - `repair`: healing has given the node up. It keeps to the budget, but its drain has a deadline.
+   * - `voluntary`: everything else. It is cancelled rather than harm a job.
+   */
+  readonly class: "forced" | "maintenance" | "repair" | "voluntary";
+  readonly action: NodeAction | "scale-in" | "uncordon";
+  /** The intents that it acts for. */
+  readonly intents: readonly Intent[];
+  /** Until when it may wait, as long as its drain has not begun. */
+  readonly deadlineAt: Date;
+  /** When AWS takes the instance, whatever holds it. */
+  readonly endsAt?: Date | undefined;
+  /** It waits for a maintenance window, which opens then. */
+  readonly startAfter?: Date | undefined;
+  /** An operator has asked to keep the node cordoned until then. */
+  readonly holdUntil?: Date | undefined;
+  /** When the same intents give a stronger plan. */
+  readonly escalatesAt?: Date | undefined;
+}
+
+interface Circumstances {
+  readonly policies: Policies;
+  readonly now: Date;
+  /** AWS shows that the instance ends, although no intent may say so yet. */
+  readonly isEnding?: boolean;
+  /** Work that began within a maintenance window may go on after it. */
+  readonly cordonedAt?: Date | undefined;
+}
+
+/**
+ * Turns intents into a plan. It is that of one of them, so two reasons never add up to something that neither has asked
+ * for. A request about a failing node only says what becomes of its instance.
+ */
+export function planOf(intents: readonly Intent[], circumstances: Circumstances): Plan {
+  const { policies, isEnding } = circumstances;
+  const wanted = intents.filter((intent) => !isIgnored(intent, policies));
+  if (wanted.length === 0) return plan("voluntary", "ignore", intents);
+  if (isEnding || hasForcedReason({ intents: wanted })) {
+    return { ...plan("forced", "drain", wanted), endsAt: firstOf(wanted.filter(endsByItself)) };
+  }
+  const scheduled = wanted.filter(({ reason }) => reason === "health");
+  const requested = requestedPlan(wanted, circumstances);
+  const chosen = requested ?? planByPolicy(wanted, circumstances);
+  const endsAt = firstOf(scheduled);
+  if (!endsAt) return chosen;
+  if (!scheduled.some((intent) => isDue(intent, circumstances))) {
+    return { ...chosen, escalatesAt: addSeconds(endsAt, -policies.drain.timeoutSeconds) };
+  }
+  const { action } = policies.events.health;
+  if (action === "cordon" && (requested || drains(chosen))) return chosen;
+  return { ...plan("maintenance", action, scheduled), endsAt };
+}
+
+function plan(kind: Plan["class"], action: Plan["action"], intents: readonly Intent[]): Plan {
+  return { class: kind, action, intents, deadlineAt: earliestDeadline(intents) };
+}
+
+/** An operator's request counts more than the policies. */
+function requestedPlan(wanted: readonly Intent[], { now }: Circumstances): Plan | undefined {
+  const request = wanted.find(({ asked }) => asked);
+  if (!request?.asked) return undefined;
+  const { action, until } = request.asked;
+  if (action === "release" || (until && until <= now)) {
+    return plan("voluntary", "uncordon", [request]);
+  }
+  const chosen = action === "drain" || action === "replace" ? action : "cordon";
+  const kind = chosen !== "cordon" && wanted.some(isRepair) ? "repair" : "voluntary";
+  return { ...plan(kind, chosen, [request]), holdUntil: until };
+}
+
+/** What can be done with a node, from the weakest to the strongest. */
+const ACTIONS: readonly NodeAction[] = ["ignore", "cordon", "drain", "replace"];
+
+/** The strongest action that the policies choose for an intent that is due. */
+function planByPolicy(wanted: readonly Intent[], circumstances: Circumstances): Plan {
+  const { policies, now } = circumstances;
+  if (wanted.every(({ scaleIn }) => scaleIn)) return plan("voluntary", "scale-in", wanted);
+  const reasons = wanted.filter(({ scaleIn }) => !scaleIn);
+  const due = reasons.filter((intent) => opensAt(intent, circumstances) <= now);
+  if (due.length === 0) {
+    const startAfter = reasons.map((intent) => opensAt(intent, circumstances)).reduce(earlier);
+    return { ...plan("voluntary", policies.events.health.action, reasons), startAfter };
+  }
+  const action = ACTIONS.findLast((each) => due.some((one) => actionOf(one, policies) === each));
+  return plan(due.some(isRepair) ? "repair" : "voluntary", action ?? "ignore", due);
+}
+
+/** Only scheduled changes wait for a maintenance window, and not beyond their last moment. */
+function opensAt({ reason, deadlineAt }: Intent, circumstances: Circumstances): Date {
+  const { policies, now, cordonedAt = now } = circumstances;
+  const { windows } = policies.events.health;
+  const latest = addSeconds(deadlineAt, -policies.drain.timeoutSeconds);
+  const hasBegun = beginsAt(windows, cordonedAt, latest) <= cordonedAt;
+  return reason !== "health" || hasBegun ? now : beginsAt(windows, now, latest);
+}
+
+function actionOf({ reason }: Intent, { events }: Policies): NodeAction {
+  if (reason === "rebalance") return events.rebalance;
+  if (reason === "health") return events.health.action;
+  return reason === "left-over" && events.leftOver === "report" ? "ignore" : "replace";
+}
+
+/** Whether the group's policy ignores the intent. A node that is left over is at least reported. */
+export function isIgnored(intent: Intent, policies: Policies): boolean {
+  return intent.reason !== "left-over" && actionOf(intent, policies) === "ignore";
+}
+
+/** Whether somebody else than Drover has a reason to end the instance. */
+export function hasForcedReason({ intents }: Pick<NodeItem, "intents">): boolean {
+  return intents.some(({ reason }) => !BY_CHOICE.has(reason));
+}
+
+function isRepair({ reason }: Intent): boolean {
+  return reason === "replace";
+}
+
+/** Whether no heartbeat can put its deadline off. */
+function endsByItself({ reason }: Intent): boolean {
+  return ["spot-interruption", "capacity-interruption", "state-change", "health"].includes(reason);
+}
+
+function firstOf(intents: readonly Intent[]): Date | undefined {
+  return intents.length > 0 ? earliestDeadline(intents) : undefined;
+}
+
+/** Whether the drain has to begin now to have its full time before the intent's deadline. */
+export function isLastMoment(intent: Intent, { policies, now }: Circumstances): boolean {
+  const { drain, events } = policies;
+  // With less patience than a drain takes, no voluntary work could ever begin.
+  const isImpatient = intent.reason !== "health" && events.patienceSeconds <= drain.timeoutSeconds;
+  return now >= addSeconds(intent.deadlineAt, isImpatient ? 0 : -drain.timeoutSeconds);
+}
+
+/** Whether AWS is about to make a scheduled change, so that the drain can wait no longer. */
+export function isDue(intent: Intent, circumstances: Circumstances): boolean {
+  return intent.reason === "health" && isLastMoment(intent, circumstances);
+}
+
+/** Whether the plan moves allocations now. */
+export function drains({ action, startAfter }: Plan): boolean {
+  return !startAfter && (action === "drain" || action === "replace" || action === "scale-in");
+}
+
+/** Whether the plan needs a slot of the disruption budget, and is taken back during a pause. */
+export function canWait(plan: Plan): boolean {
+  return plan.class === "voluntary" || plan.class === "repair";
+}
+
+/** When the current wait of a plan ends. Each part of the work that has begun has `timeoutSeconds`. */
+export function deadlineOf(plan: Plan, progress: Progress, timeoutSeconds: number): Date {
+  const { drain, admittedAt, extendedUntil, keptUntil } = progress;
+  if (plan.holdUntil && keptUntil) return plan.holdUntil;
+  const ofSurge = canWait(plan) && admittedAt ? addSeconds(admittedAt, timeoutSeconds) : undefined;
+  const usual =
+    (drain && deadlineOfDrain(plan, drain, timeoutSeconds)) ?? ofSurge ?? plan.deadlineAt;
+  const extended = later(usual, extendedUntil ?? usual);
+  return earlier(extended, plan.endsAt ?? extended);
+}
+
+function deadlineOfDrain(
+  plan: Plan,
+  { noDeadline, startedAt, forDeadlineAt }: NonNullable<Progress["drain"]>,
+  timeoutSeconds: number,
+): Date | undefined {
+  if (canWait(plan)) return forDeadlineAt;
+  // The time that a voluntary drain has used does not count against a forced one.
+  if (noDeadline) return undefined;
+  return beginsLate(startedAt, plan, timeoutSeconds)
+    ? forDeadlineAt
+    : earlier(forDeadlineAt, plan.deadlineAt);
+}
+
+/** Whether a drain has lost most of its time before it begins. It may then outlast the plan's deadline. */
+export function beginsLate(at: Date, { deadlineAt }: Plan, timeoutSeconds: number): boolean {
+  return at > addSeconds(deadlineAt, -timeoutSeconds / 2);
+}
+
+/** The earliest deadline of the intents. */
+export function earliestDeadline(intents: readonly Intent[]): Date {
+  const ends = intents.filter((intent) => !isPatience(intent));
+  return (ends.length > 0 ? ends : intents).map(({ deadlineAt }) => deadlineAt).reduce(earlier);
+}
+
+/** Whether the deadline is only Drover's patience: it does not count when somebody else ends the instance. */
+export function isPatience({ reason }: Intent): boolean {
+  const isLeft = reason === "gone" || reason === "retained";
+  return isLeft || (BY_CHOICE.has(reason) && reason !== "health");
+}

@@ -1,0 +1,91 @@
+import type { Host, Topology } from "../cluster/ports/hosts.ts";
+import type { CsiVolume, TaskGroup } from "../cluster/ports/workloads.ts";
+
+/** The property of a host that has its availability zone. */
+export const ZONE = "attr.platform.aws.placement.availability-zone";
+
+/** An allocation, which Nomad names `job.group[index]`. */
+interface Claimant {
+  readonly name: string;
+  readonly group: TaskGroup;
+}
+
+/** The volumes that one allocation mounts. With `per_alloc`, the source ends in the allocation's index. */
+function volumesOf({ name, group }: Claimant, type: "host" | "csi"): TaskGroup["volumes"] {
+  const index = name.slice(name.lastIndexOf("["));
+  return group.volumes
+    .filter((each) => each.type === type)
+    .map((each) => (each.perAlloc ? { ...each, source: `${each.source}${index}` } : each));
+}
+
+export function hasCsiVolumes({ volumes }: TaskGroup): boolean {
+  return volumes.some(({ type }) => type === "csi");
+}
+
+/** Each volume costs a request. Those of further replicas are left to Nomad. */
+const MAX_PER_ALLOC = 100;
+
+/** The CSI volumes of all replicas. */
+export function csiVolumeIdsOf(group: TaskGroup): Set<string> {
+  const volumes = Array.from({ length: Math.min(group.count, MAX_PER_ALLOC) }, (_, index) =>
+    volumesOf({ name: `[${index}]`, group }, "csi"),
+  );
+  return new Set(volumes.flat().map(({ source }) => source));
+}
+
+/** Why the host can't mount a volume of the allocation; undefined if it can, or if only Nomad can tell. */
+export function missingVolume(claimant: Claimant, host: Host): string | undefined {
+  if (claimant.group.volumes.length === 0) return undefined;
+  for (const { source, readOnly, sticky } of volumesOf(claimant, "host")) {
+    if (sticky) return `sticky host volume ${source}`;
+    const isThere = host.volumes.some(
+      (each) => each.name === source && (readOnly || !each.readOnly),
+    );
+    if (!isThere) return `no host volume ${source}`;
+  }
+  for (const { source } of volumesOf(claimant, "csi")) {
+    const volume = claimant.group.csiVolumes?.get(source);
+    const why = volume && whyInaccessible(volume, host);
+    if (why) return `CSI volume ${source} ${why}`;
+  }
+  return undefined;
+}
+
+/** Whether a blocker's text has a reason of `missingVolume` that only a node in another zone lifts. */
+export function namesVolumeZone(why: string): boolean {
+  return /CSI volume \S+ is in /.test(why);
+}
+
+/** The volumes of which only Nomad can tell whether the host can mount them. */
+export function unverifiableVolumes(claimant: Claimant, host: Host): string[] {
+  return [
+    ...volumesOf(claimant, "csi")
+      .filter(({ source }) => !host.csiPlugins || !claimant.group.csiVolumes?.has(source))
+      .map(({ source }) => `CSI volume ${source}`),
+    // A node does not tell to which namespace such a volume belongs.
+    ...volumesOf(claimant, "host")
+      .filter(({ source }) => host.volumes.some((each) => each.name === source && each.isDynamic))
+      .map(({ source }) => `dynamic host volume ${source}`),
+  ];
+}
+
+/** Follows Nomad's `CSIVolumeChecker`. A host whose plugins are yet to start is judged by its zone alone. */
+function whyInaccessible(volume: CsiVolume | "missing", host: Host): string | undefined {
+  if (volume === "missing") return "is not registered";
+  const { pluginId, topologies, isSchedulable } = volume;
+  const plugin = host.csiPlugins?.get(pluginId);
+  const zone = host.properties.get(ZONE);
+  const isReached = (topology: Topology): boolean =>
+    [...topology].every(([key, value]) =>
+      plugin ? plugin.get(key) === value : !zone || !ZONE_SEGMENTS.has(key) || value === zone,
+    );
+  if (topologies.length > 0 && !topologies.some(isReached)) {
+    return `is in ${topologies.map((each) => [...new Set(each.values())].join("/")).join(" or ")}`;
+  }
+  if (!host.csiPlugins) return undefined;
+  if (!plugin) return `needs a healthy node plugin ${pluginId}`;
+  return isSchedulable ? undefined : `needs a healthy controller ${pluginId}`;
+}
+
+/** The keys under which the EBS driver reports an availability zone. */
+const ZONE_SEGMENTS = new Set(["topology.kubernetes.io/zone", "topology.ebs.csi.aws.com/zone"]);

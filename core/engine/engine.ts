@@ -1,0 +1,399 @@
+import { TickId } from "../contracts/ids.ts";
+import {
+  CODES,
+  type JournalItem,
+  type LineItem,
+  type WorkItem,
+  WRITTEN_DOWN_FIRST,
+} from "../contracts/stored/table.ts";
+import { redact } from "../contracts/util/text.ts";
+import { addSeconds, secondsBetween, TIMINGS } from "../contracts/util/time.ts";
+import { isUrgent, reserving, secondsLeft, withDeadline } from "./ports/deadline.ts";
+import { type Clock, PortError } from "./ports/index.ts";
+
+/**
+ * The engine that all of Drover's work runs on: nodes and rotations. Each has a record. A message takes the
+ * record's lease, runs the steps from the first until one waits or finishes, writes journal and record, and
+ * sends the next tick. What differs between kinds of work they say in a `Work`.
+ */
+
+/** What the record of every kind of work has. */
+export type WorkRecord = Readonly<WorkItem>;
+
+/** What a step found. It throws only when something is broken. */
+export type Result<Outcome extends string> =
+  /** The step's result exists already, or the step has made it. */
+  | { readonly kind: "next" }
+  /**
+   * Look again later. A new `why` goes into the journal; `detail` changes from pass to pass and is
+   * for `status` alone.
+   */
+  | {
+      readonly kind: "again";
+      readonly afterSeconds: number;
+      readonly why: string;
+      readonly detail?: string;
+      readonly code?: string;
+    }
+  | { readonly kind: "finish"; readonly outcome: Outcome; readonly why: string };
+
+export type Again = Extract<Result<string>, { kind: "again" }>;
+export type Finish<Outcome extends string> = Extract<Result<Outcome>, { kind: "finish" }>;
+
+export const next = { kind: "next" } as const;
+export const again = (afterSeconds: number, why: string, detail?: string): Again => ({
+  kind: "again",
+  afterSeconds,
+  why: redact(why),
+  ...(detail && { detail: redact(detail) }),
+});
+/** A wait that later passes, or other programs, recognize by its code. The code is stored: never change it. */
+export const waitFor = (code: string, ...wait: Parameters<typeof again>): Again => ({
+  ...again(...wait),
+  code,
+});
+export const finish = <Outcome extends string>(outcome: Outcome, why: string): Finish<Outcome> => ({
+  kind: "finish",
+  outcome,
+  why: redact(why),
+});
+
+/** What ended a pass: which step, and with what. */
+export interface PassEnd<Outcome extends string> {
+  readonly step: string;
+  readonly result: Again | Finish<Outcome>;
+}
+
+/** A line of the journal, without what it is about. */
+export type Line = Readonly<LineItem & Pick<JournalItem, "tookMilliseconds">>;
+
+/** One run of the steps over one record, and what it writes into the journal. */
+export abstract class WorkPass<Stored extends WorkRecord> {
+  record: Stored;
+  readonly lines: Line[] = [];
+  readonly #clock: Clock;
+  #step = "";
+  #stepBeganAt: Date;
+
+  constructor(record: Stored, clock: Clock) {
+    this.record = record;
+    this.#clock = clock;
+    this.#stepBeganAt = clock.now();
+  }
+
+  get now(): Date {
+    return this.#clock.now();
+  }
+
+  /** The step that runs. */
+  get step(): string {
+    return this.#step;
+  }
+
+  /** Since when this step has waited, over all passes; undefined if it did not wait before. */
+  get waitingSince(): Date | undefined {
+    const { waiting } = this.record;
+    return waiting?.step === this.#step ? waiting.since : undefined;
+  }
+
+  /** How long the passes before this one have ended with this code, without a break; 0 if the last one did not. */
+  secondsWaitedFor(code: string): number {
+    return secondsBetween(codeSince(this.record, code) ?? this.now, this.now);
+  }
+
+  /** Whether every pass of the last minute has run out of time, so that none has got to its last step. */
+  get isStuck(): boolean {
+    return this.secondsWaitedFor(OUT_OF_TIME) >= STUCK_SECONDS;
+  }
+
+  /** Names the step whose lines the journal gets from here on. */
+  begin(step: string): void {
+    this.#step = step;
+    this.#stepBeganAt = this.now;
+  }
+
+  /** Writes what was found into the journal. @param code for programs that look for this line, and read its `fields`. */
+  saw(text: string, code?: string, fields: Pick<Line, "why" | "move"> = {}): void {
+    this.note("saw", text, code ? { code, ...fields } : {});
+  }
+
+  /** Writes how the pass has ended into the journal, unless the last one ended with the same wait. */
+  noteEnd({ step, result }: PassEnd<string>): void {
+    const { waiting } = this.record;
+    this.begin(step);
+    if (result.kind === "finish") {
+      const { outcome, why } = result;
+      this.note("saw", `finished, ${outcome}: ${why}`, { code: CODES.finished, outcome, why });
+      return;
+    }
+    const isNew = waiting?.why !== result.why;
+    // A run writes its progress itself, also while it waits for something else.
+    const isNoise = result.why === WRITTEN_DOWN_FIRST || result.code === CODES.progress;
+    if (isNew && !isNoise) this.saw(`waits: ${result.why}`, result.code);
+  }
+
+  protected note(
+    kind: Line["kind"],
+    text: string,
+    fields: Pick<Line, "code" | "outcome" | "why" | "move"> = {},
+  ): void {
+    const at = this.now;
+    const tookMilliseconds = at.getTime() - this.#stepBeganAt.getTime();
+    this.lines.push({
+      at,
+      step: this.#step,
+      kind,
+      text: redact(text),
+      ...fields,
+      tookMilliseconds,
+    });
+  }
+}
+
+function codeSince({ waiting }: WorkRecord, code: string): Date | undefined {
+  return waiting?.code === code ? (waiting.codeSince ?? waiting.since) : undefined;
+}
+
+/** The end of an invocation is kept for the journal, the record and the tick. */
+const STORE_SECONDS = 2;
+/** The time before that is kept for what follows the steps: heartbeats, and the report of the outcome. */
+const UPKEEP_SECONDS = 2;
+/** No step begins with less time than a request and its retries can take, or it could not recognize an outage. */
+const STEP_SECONDS = 7;
+/** A pass that is not urgent begins no step after this time: a forced reason may be waiting for its record. */
+const YIELD_SECONDS = 10;
+/** The code of the wait after a pass that has run out of time. */
+export const OUT_OF_TIME = "out-of-time";
+const STUCK_SECONDS = 60;
+
+/**
+ * Runs steps from the first until one waits or finishes.
+ * @param attempt runs one step; it turns a port that can't be used into a wait.
+ * @throws what a step threw.
+ */
+export async function runSteps<
+  Pass extends WorkPass<WorkRecord>,
+  Step extends { readonly name: string },
+  Outcome extends string,
+>(
+  steps: Iterable<Step>,
+  pass: Pass,
+  attempt: (step: Step) => Promise<Result<Outcome>>,
+): Promise<PassEnd<Outcome>> {
+  const yieldAt = addSeconds(pass.now, YIELD_SECONDS);
+  for (const step of steps) {
+    const { name } = step;
+    const isLate = secondsLeft() < UPKEEP_SECONDS + STEP_SECONDS;
+    if (isLate || (pass.now > yieldAt && !isUrgent())) {
+      return { step: name, result: waitFor(OUT_OF_TIME, 1, "the servers answer slowly") };
+    }
+    pass.begin(name);
+    const result = await reserving(UPKEEP_SECONDS, () => attempt(step));
+    if (result.kind !== "next") return { step: name, result };
+  }
+  throw new Error(`step ${pass.step} is the last one, and neither waited nor finished`);
+}
+
+/** One piece of work of some kind, as the engine needs to know it. */
+export interface Work<
+  Stored extends WorkRecord,
+  Pass extends WorkPass<Stored>,
+  Outcome extends string,
+> {
+  /** What it is about, for errors: a node's id or a rotation's name. */
+  readonly subject: string;
+  readonly clock: Clock;
+  readonly newId: () => string;
+  get(): Promise<Stored | undefined>;
+  /** As `Records.put`. */
+  put(record: Stored): Promise<Stored | undefined>;
+  /** Begins a pass over the leased record. */
+  open(record: Stored): Promise<Pass>;
+  /**
+   * Runs the steps, and tells others how the work has ended: after a crash they are told twice, never not at all.
+   */
+  run(pass: Pass): Promise<PassEnd<Outcome>>;
+  writeJournal(pass: Pass): Promise<void>;
+  /** The record after the pass. @param free the record without lease, with its next tick if it waits. */
+  conclude(pass: Pass, end: PassEnd<Outcome>, free: Stored): Stored;
+  /** Sends the message that continues the work, once the record is written. */
+  goOn(record: Stored, pass: Pass, end: PassEnd<Outcome>): Promise<void>;
+  /** The stored record, which others have changed during the pass, with what the pass has done. */
+  merge(stored: Stored, worked: Stored): Stored;
+  /** What has to be done although the pass has failed. @default nothing */
+  readonly whenFailed?: (pass: Pass) => Promise<void>;
+}
+
+/** What to do about a record when a message about it has arrived. */
+export type Decision<Stored> =
+  | { readonly kind: "take"; readonly record: Stored }
+  /** Others work on it: only write what is new. */
+  | { readonly kind: "leave"; readonly record: Stored; readonly afterwards?: () => Promise<void> }
+  | { readonly kind: "drop"; readonly why: string; readonly isBusy?: boolean };
+
+/** The leased record, or why there is nothing to do. */
+export type Taken<Stored> =
+  | { readonly record: Stored }
+  | { readonly record?: undefined; readonly why: string; readonly isBusy?: boolean };
+
+type Access<Stored extends WorkRecord> = Pick<
+  Work<Stored, WorkPass<Stored>, string>,
+  "subject" | "clock" | "newId" | "get" | "put"
+>;
+
+/** Writes tried against others who write the same record, before the message is left for later. */
+const MAX_ATTEMPTS = 10;
+
+/**
+ * Takes the lease of a record, if there is something to do.
+ * @param decide is asked again whenever somebody else has written the record meanwhile.
+ * @throws {PortError} when others keep writing it.
+ */
+export async function takeLease<Stored extends WorkRecord>(
+  access: Access<Stored>,
+  decide: (stored: Stored | undefined) => Decision<Stored> | Promise<Decision<Stored>>,
+): Promise<Taken<Stored>> {
+  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
+    const decision = await decide(await access.get());
+    if (decision.kind === "drop") return decision;
+    if (decision.kind === "leave") {
+      if (!(await access.put(decision.record))) continue;
+      await decision.afterwards?.();
+      return { why: `another pass holds the lease of ${access.subject}`, isBusy: true };
+    }
+    const record = await access.put(leased(decision.record, access));
+    if (record) return { record };
+  }
+  throw contended(access.subject);
+}
+
+/** Whether somebody works on a record now. */
+export function isLeased({ lease }: WorkRecord, now: Date): boolean {
+  return lease !== undefined && lease.until > now;
+}
+
+/** A record with a new lease. */
+export function leased<Stored extends WorkRecord>(
+  record: Stored,
+  { clock, newId }: Pick<Access<Stored>, "clock" | "newId">,
+): Stored {
+  const until = addSeconds(clock.now(), TIMINGS.leaseSeconds);
+  const lease = { owner: newId(), until, ...(record.lease && { tookOver: true }) };
+  // Should the function die now, the sweep finds this tick overdue and sends it again.
+  const tick = record.tick ?? { id: TickId.parse(newId()), at: until };
+  return { ...record, lease, tick };
+}
+
+/** Whether a record waits for this tick, or for the one that replaced it and may never have been sent. */
+export function followsTick({ tick }: WorkRecord, id: TickId): boolean {
+  return tick !== undefined && (tick.id === id || tick.replaced === id);
+}
+
+/** Another function has taken the record over: the rest of this pass is its work now. */
+export class LeaseLost extends Error {
+  override readonly name = "LeaseLost";
+}
+
+/**
+ * Runs a pass over a leased record, writes journal and record, and sends the next tick. The pass runs again if
+ * somebody has changed the record meanwhile.
+ * @param followed the tick that started it.
+ * @returns how the pass ended; undefined when another function has taken the record over.
+ * @throws what a step threw; the record is free again, and the message comes back.
+ */
+export async function runPass<
+  Stored extends WorkRecord,
+  Pass extends WorkPass<Stored>,
+  Outcome extends string,
+>(
+  work: Work<Stored, Pass, Outcome>,
+  taken: Stored,
+  followed?: TickId,
+): Promise<PassEnd<Outcome> | undefined> {
+  let record = taken;
+  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
+    const pass = await work.open(record);
+    const end = await inTime(pass, () => work.run(pass)).catch((error: unknown) =>
+      fail(error, pass, work),
+    );
+    if (!end) return undefined;
+    pass.noteEnd(end);
+    await work.writeJournal(pass);
+    const after = work.conclude(pass, end, freed(pass, end, followed, work.newId));
+    if (await work.put(after)) {
+      await work.goOn(after, pass, end);
+      return end;
+    }
+    const stored = await work.get();
+    if (!stored || stored.lease?.owner !== taken.lease?.owner) return undefined;
+    record = work.merge(stored, pass.record);
+  }
+  throw contended(work.subject);
+}
+
+/** Ends the requests of a pass while its progress can still be stored. Outside Lambda, the lease sets the deadline. */
+function inTime<Value>(pass: WorkPass<WorkRecord>, run: () => Value): Value {
+  const work = (): Value => reserving(STORE_SECONDS, run);
+  return Number.isFinite(secondsLeft()) ? work() : withDeadline(() => leasedSeconds(pass), work);
+}
+
+/** How long a pass may still send requests: they have to arrive before another function can take the lease. */
+function leasedSeconds({ now, record }: WorkPass<WorkRecord>): number {
+  const margin = TIMINGS.leaseSeconds - TIMINGS.functionTimeoutSeconds;
+  return secondsBetween(now, record.lease?.until ?? now) - margin;
+}
+
+function freed<Stored extends WorkRecord, Outcome extends string>(
+  { record, now }: WorkPass<Stored>,
+  { step, result }: PassEnd<Outcome>,
+  followed: TickId | undefined,
+  newId: () => string,
+): Stored {
+  if (result.kind === "finish") {
+    return { ...record, lease: undefined, tick: undefined, waiting: undefined };
+  }
+  const { afterSeconds, why, detail, code } = result;
+  const since = record.waiting?.step === step ? record.waiting.since : now;
+  return {
+    ...record,
+    lease: undefined,
+    waiting: {
+      step,
+      why,
+      since,
+      ...(detail && { detail }),
+      ...(code && { code, codeSince: codeSince(record, code) ?? now }),
+    },
+    tick: {
+      id: TickId.parse(newId()),
+      ...(followed && { replaced: followed }),
+      at: addSeconds(now, afterSeconds),
+    },
+  };
+}
+
+/** So long a message that fails is delivered again and again. */
+const REDELIVERY_SECONDS = TIMINGS.visibilityTimeoutSeconds * TIMINGS.maxReceiveCount;
+
+// Something is broken: keep what was done and why it failed, free the record, and let the message fail.
+async function fail<Stored extends WorkRecord, Pass extends WorkPass<Stored>>(
+  error: unknown,
+  pass: Pass,
+  work: Work<Stored, Pass, string>,
+): Promise<undefined> {
+  if (error instanceof LeaseLost) return undefined;
+  pass.saw(`failed: ${error instanceof Error ? error.message : String(error)}`);
+  await work.whenFailed?.(pass).catch((cause) => pass.saw(`failed meanwhile, too: ${cause}`));
+  const { tick } = pass.record;
+  // Until then the message itself comes back; after that the sweep sends the tick.
+  const at = addSeconds(pass.now, REDELIVERY_SECONDS);
+  const free = { ...pass.record, lease: undefined, ...(tick && { tick: { ...tick, at } }) };
+  const writes = await Promise.allSettled([work.writeJournal(pass), work.put(free)]);
+  const failed = writes.flatMap((write) => (write.status === "rejected" ? [write.reason] : []));
+  if (failed.length === 0) throw error;
+  throw new AggregateError([error, ...failed], String(error));
+}
+
+function contended(subject: string): PortError {
+  return new PortError("dynamodb", "unavailable", `the record of ${subject} changes all the time`);
+}

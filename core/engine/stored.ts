@@ -1,0 +1,128 @@
+import { AsyncLocalStorage } from "node:async_hooks";
+import * as z from "zod";
+import { compiled } from "../contracts/stored/codec.ts";
+import { FORMAT, isRaw, migrateItem, type Raw } from "../contracts/stored/formats.ts";
+import { TABLE } from "../contracts/stored/table.ts";
+import { describeIssues } from "../contracts/util/issues.ts";
+import { PortError } from "./ports/index.ts";
+
+/**
+ * Reads an item of the table in any released format. Fields that the schema does not know stay attached to their
+ * object, out of sight, and `toStored` writes them back.
+ * @throws {UnreadableItem}
+ */
+export function fromStored<Content>(schema: z.ZodType<Content>, item: Raw): Content {
+  const migrated = migrateItem(item);
+  try {
+    return attachUnknown(compiled(schema).parse(migrated), migrated, OF_THE_TABLE) as Content;
+  } catch (cause) {
+    if (!(cause instanceof z.ZodError)) throw cause;
+    const error = new UnreadableItem(item, cause);
+    listeners.getStore()?.(error);
+    throw error;
+  }
+}
+
+/** Reads several items, and leaves out those that can't be read. */
+export function allReadable<Content>(schema: z.ZodType<Content>, items: readonly Raw[]): Content[] {
+  return items.flatMap((item) => {
+    try {
+      return [fromStored(schema, item)];
+    } catch (error) {
+      return ifUnreadable([])(error);
+    }
+  });
+}
+
+/** The item to write: `encoded`, with the format and with the unknown fields that were attached to `content`. */
+export function toStored(encoded: Raw, content?: unknown): Raw {
+  return { ...(restoreUnknown(encoded, content) as Raw), [TABLE.format]: FORMAT };
+}
+
+/** Content that was built anew, with the unknown top-level fields of the content that it replaces. */
+export function replacing<Content extends object>(before: unknown, content: Content): Content {
+  const unknown = unknownOf(before);
+  return unknown ? { ...content, [UNKNOWN]: unknown } : content;
+}
+
+/** An item that does not fit its schema. It never means "there is no such item", and nobody may overwrite it. */
+export class UnreadableItem extends PortError {
+  constructor(item: Raw, cause: z.ZodError) {
+    const { [TABLE.partitionKey]: partition, [TABLE.sortKey]: sort, [TABLE.format]: format } = item;
+    const newer = Number(format) > FORMAT ? ` (a newer Drover wrote it, in format ${format})` : "";
+    const text = `the item ${partition} / ${sort} can't be read${newer}: ${describeIssues(cause)}`;
+    super("dynamodb", "invalid", text, { cause });
+  }
+}
+
+/** For `catch`: what to go on with when an item can't be read. Other errors are thrown again. */
+export function ifUnreadable<const Instead>(instead: Instead): (error: unknown) => Instead {
+  return (error) => {
+    if (error instanceof UnreadableItem) return instead;
+    throw error;
+  };
+}
+
+type Listener = (error: UnreadableItem) => void;
+const listeners = new AsyncLocalStorage<Listener>();
+
+/** Runs `work`, and reports each unreadable item that it meets, even where the reader goes on without the item. */
+export function reportingUnreadable<Result>(report: Listener, work: () => Result): Result {
+  return listeners.run(report, work);
+}
+
+/**
+ * A spread copies this key, and schemas and JSON ignore it. Loose schemas would keep unknown fields, too, but they would
+ * also store whatever else an object carries at run time, such as a credential.
+ */
+const UNKNOWN = Symbol("unknown fields");
+
+/** Attributes that each write derives anew. An old value would keep finished work in an index, or expire new work. */
+const OF_THE_TABLE: readonly string[] = [
+  TABLE.partitionKey,
+  TABLE.sortKey,
+  TABLE.format,
+  TABLE.expiresAt,
+  TABLE.unfinishedPartitionKey,
+  TABLE.overdueSortKey,
+  "revision",
+];
+
+function unknownOf(content: unknown): Raw | undefined {
+  return (content as { readonly [UNKNOWN]?: Raw } | undefined)?.[UNKNOWN];
+}
+
+function attachUnknown(parsed: unknown, raw: unknown, except: readonly string[] = []): unknown {
+  const content = mapWith(parsed, raw, attachUnknown);
+  if (!isRaw(content) || !isRaw(raw)) return content;
+  const names = Object.keys(raw).filter((name) => !(name in content || except.includes(name)));
+  if (names.length === 0) return content;
+  return { ...content, [UNKNOWN]: Object.fromEntries(names.map((name) => [name, raw[name]])) };
+}
+
+function restoreUnknown(encoded: unknown, content: unknown): unknown {
+  const item = mapWith(encoded, content, restoreUnknown);
+  const unknown = unknownOf(content);
+  return unknown && isRaw(item) ? { ...unknown, ...item } : item;
+}
+
+/** Maps the entries of a list or an object, each together with its counterpart in `other`. It copies only what changes. */
+function mapWith(
+  value: unknown,
+  other: unknown,
+  map: (entry: unknown, counterpart: unknown) => unknown,
+): unknown {
+  if (typeof value !== "object") return value;
+  if (Array.isArray(value) && Array.isArray(other)) {
+    const entries = value.map((entry, index) => map(entry, other[index]));
+    return entries.some((entry, index) => entry !== value[index]) ? entries : value;
+  }
+  if (!isRaw(value) || !isRaw(other)) return value;
+  let mapped = value;
+  for (const name of Object.keys(value)) {
+    if (typeof value[name] !== "object") continue;
+    const entry = map(value[name], other[name]);
+    if (entry !== value[name]) mapped = { ...mapped, [name]: entry };
+  }
+  return mapped;
+}

@@ -1,0 +1,305 @@
+import { isSilent } from "../cluster/identity.ts";
+import {
+  type Consul,
+  type ConsulNode,
+  type NomadNode,
+  SERF_HEALTH,
+} from "../cluster/ports/cluster.ts";
+import { METRICS } from "../contracts/names.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import { type Again, again, type Finish, finish, next } from "../engine/engine.ts";
+import { nodeName, ownNodes } from "./node.ts";
+import { attempt, type Pass, type Step, type StepResult } from "./pass.ts";
+import type { Outcome } from "./record.ts";
+
+const NAME = "clean up";
+
+/** How long Drover tries to remove what is left of a terminated instance. */
+const REMOVAL_SECONDS = 3_600;
+/** An outage ends by itself, and nothing else would revoke the credentials. The alarm does not wait for this time. */
+const OUTAGE_SECONDS = 86_400;
+
+/**
+ * Waits until the instance is gone, then removes what is left of it from Consul, Vault, Parameter Store and
+ * Nomad. An outage of one system does not stop the removal from the others.
+ * @param isGone makes the flow wait until it is.
+ * @param ending is asked when nothing is left.
+ */
+export function cleanUp(
+  isGone: (pass: Pass) => Promise<StepResult>,
+  ending: (pass: Pass) => Finish<Outcome>,
+): Step {
+  const parts: readonly Step[] = [
+    removeFromConsul,
+    revokeConsulToken,
+    forgetIntroduction,
+    endSmokeRun,
+    purgeNodes,
+    revokeTaskTokens,
+  ];
+  return {
+    name: NAME,
+    async run(pass) {
+      const end = ending(pass);
+      const gone = await isGone(pass);
+      if (gone.kind === "again") return gone;
+      if (!pass.record.progress.goneAt) pass.progress({ goneAt: pass.now });
+      const waits: Again[] = [];
+      let isOutage = false;
+      const onError: Step["onError"] = ({ kind }) => {
+        isOutage ||= kind === "unavailable";
+        return undefined;
+      };
+      // All parts run under one step name, so that their waiting time is counted together.
+      for (const part of parts) {
+        const result = await attempt({ ...part, name: NAME, onError }, pass);
+        if (result.kind === "again") waits.push(result);
+      }
+      const [first] = waits.sort((a, b) => a.afterSeconds - b.afterSeconds);
+      if (!first) return end;
+      const seconds = secondsBetween(pass.record.progress.goneAt ?? pass.now, pass.now);
+      if (seconds <= REMOVAL_SECONDS) return first;
+      pass.ports.metrics.count(METRICS.leftBehind);
+      if (isOutage && seconds <= OUTAGE_SECONDS) return first;
+      const left = `Drover could not remove everything: ${first.why}`;
+      return finish(end.outcome, `${end.why}; ${left}`);
+    },
+  };
+}
+
+/** Waits until EC2 has terminated the instance, or stopped it for the warm pool. */
+export async function waitUntilTerminated(pass: Pass): Promise<StepResult> {
+  if (pass.instanceGone || pass.lifecycle?.stage === "stopped") return next;
+  const instance = await pass.ports.compute.instance(pass.instanceId);
+  if (!instance || instance.state === "terminated") return next;
+  return again(5, "EC2 has not terminated the instance yet", `EC2 says ${instance.state}`);
+}
+
+/**
+ * How long an entry has to stay away. Every minute the leader adds each member that is alive to Serf
+ * (`reconcileInterval`), but no failed ones.
+ */
+const STAY_AWAY_SECONDS = { alive: 75, failed: 5 };
+
+/** Removes the node from Consul, and checks that it stays away: a living agent would register it again. */
+const removeFromConsul: Step = {
+  name: "remove from Consul",
+  async run(pass) {
+    const { consul } = pass.ports;
+    if (!consul) return next;
+    const node = await findInConsul(pass, consul);
+    if (!node) return staysAway(pass);
+    const owner = anotherOwner(pass, node);
+    if (owner) {
+      pass.saw(`Consul's node ${node.name} now belongs to ${owner}: it is not removed`);
+      return next;
+    }
+    return deregister(pass, consul, node);
+  },
+};
+
+// The instance may have been gone before Drover could store its name, or its agent may have had another one.
+async function findInConsul(pass: Pass, consul: Consul): Promise<ConsulNode | undefined> {
+  const name = await nodeName(pass);
+  const named = name && (await consul.node(name));
+  if (named) return named;
+  const [other] = await consul.agentsOf(pass.record.nodeId);
+  return other ? consul.node(other) : undefined;
+}
+
+/** By then Serf has noticed that the agent of a terminated instance is dead. */
+const FAILS_WITHIN_SECONDS = 180;
+
+async function deregister(pass: Pass, consul: Consul, node: ConsulNode): Promise<StepResult> {
+  const { name, meta } = node;
+  const { record, config, now } = pass;
+  const serf = (await consul.checks(name)).find(({ id }) => id === SERF_HEALTH);
+  const alive = serf?.status === "passing";
+  const isIdentified = config.nodeNames === "instance-id" || meta.instance_id || record.consulNode;
+  if (alive && !isIdentified) {
+    const why = `Consul's node ${name} is alive, and may be another host with the same name`;
+    const goneSeconds = secondsBetween(record.progress.goneAt ?? now, now);
+    if (goneSeconds < FAILS_WITHIN_SECONDS) return again(15, why);
+    pass.saw(`${why}: it is not removed`);
+    return next;
+  }
+  const once = pass.record.progress.consulLeft ? " again" : "";
+  const done = await pass.act(`removed node ${name} from Consul${once}`, async () => {
+    if (serf) await consul.forceLeave(name);
+    await consul.deregister(name);
+    return "done";
+  });
+  if (done === "held back") return next;
+  pass.progress({ consulLeft: { at: pass.now, alive } });
+  const seconds = alive ? 15 : STAY_AWAY_SECONDS.failed;
+  return again(seconds, "Drover checks that no living agent registers the node in Consul again");
+}
+
+function staysAway(pass: Pass): StepResult {
+  const { consulLeft } = pass.record.progress;
+  if (!consulLeft) return next;
+  const away = secondsBetween(consulLeft.at, pass.now);
+  const left = STAY_AWAY_SECONDS[consulLeft.alive ? "alive" : "failed"] - away;
+  if (left <= 0) return next;
+  return again(left, "Drover checks that no living agent registers the node in Consul again");
+}
+
+// Another instance may have the same host name by now. Where nodes are named after their instances, the name alone
+// proves who it is.
+function anotherOwner({ record, config }: Pass, { id, meta }: ConsulNode): string | undefined {
+  if (meta.instance_id === record.nodeId || config.nodeNames === "instance-id") return undefined;
+  if (meta.instance_id) return meta.instance_id;
+  const known = record.consulNode?.id;
+  return known && id && id !== known ? `agent ${id}` : undefined;
+}
+
+/** Revokes the credentials of an instance that still runs. Its report stays, since it may still be written. */
+const withdrawIntroduction: Step = {
+  name: "withdraw the introduction",
+  async run(pass) {
+    const { introductions } = pass.ports;
+    if (!introductions) return next;
+    await revokeVault(pass);
+    await pass.act("deleted the parameter with its credentials", async () =>
+      (await introductions.withdraw(pass.record.nodeId)) ? "done" : "none",
+    );
+    return next;
+  },
+};
+
+/** Revokes the credentials of an instance that is gone, and deletes its parameters. */
+const forgetIntroduction: Step = {
+  name: "forget the introduction",
+  async run(pass) {
+    const { introductions } = pass.ports;
+    if (!introductions || pass.record.progress.forgottenAt) return next;
+    await revokeVault(pass);
+    // Last, since the report names the Vault token.
+    await pass.act("deleted its parameters", async () =>
+      (await introductions.remove(pass.record.nodeId)) > 0 ? "done" : "none",
+    );
+    if (pass.mode === "act") pass.progress({ forgottenAt: pass.now });
+    return next;
+  },
+};
+
+/** Deletes the node's ACL token, which is found by the node's id. */
+const revokeConsulToken: Step = {
+  name: "revoke the Consul token",
+  async run(pass) {
+    const { consul, introductions } = pass.ports;
+    if (!consul || !introductions || !pass.config.introduction?.consul) return next;
+    if (pass.record.progress.consulRevokedAt) return next;
+    await pass.act("revoked its Consul token", () => consul.revokeNodeToken(pass.record.nodeId));
+    if (pass.mode === "act") pass.progress({ consulRevokedAt: pass.now });
+    return next;
+  },
+};
+
+/** Steps that revoke the credentials of an instance that is given up. */
+export const withdrawalParts: readonly Step[] = [revokeConsulToken, withdrawIntroduction];
+
+/**
+ * Revokes the node's Vault token, by the accessor that the node reported, and destroys its unused secret ids.
+ * Vault is searched for them, since a pass may have died before it could note one.
+ */
+export async function revokeVault(pass: Pass): Promise<void> {
+  const { vault } = pass.ports;
+  const { nodeId } = pass.record;
+  if (!vault || !pass.config.introduction?.vault) return;
+  for (const accessor of await accessors(pass)) {
+    const revoked = await pass.act("revoked its Vault token", () =>
+      vault.revokeToken(nodeId, accessor),
+    );
+    if (revoked === "another's") {
+      pass.saw("it reported the accessor of another node's Vault token, which is not revoked");
+    }
+  }
+  pass.record = { ...pass.record, vaultTokenAccessor: undefined };
+  await pass.act("destroyed its unused secret id", async () =>
+    (await vault.destroySecretIds(nodeId)) > 0 ? "done" : "none",
+  );
+}
+
+// The accessor that was reported at the join counts even if the report has changed since.
+async function accessors({ ports, record }: Pass): Promise<Set<string>> {
+  const report = await ports.introductions?.report(record.nodeId);
+  const reported = report && "vaultTokenAccessor" in report ? [report.vaultTokenAccessor] : [];
+  const known = record.vaultTokenAccessor ? [record.vaultTokenAccessor] : [];
+  return new Set([...known, ...reported]);
+}
+
+/** Removes the node's run of the smoke job from Nomad. */
+export const endSmokeRun: Step = {
+  name: "end the smoke run",
+  async run(pass) {
+    const { smokeJob } = pass.joinPolicy;
+    const { smokeRun } = pass.joining;
+    if (!smokeJob || !smokeRun) return next;
+    await pass.act(`ended smoke run ${smokeRun}`, async () => {
+      await pass.ports.nomad.endSmokeRun(smokeJob, smokeRun);
+      return "done";
+    });
+    pass.join({ smokeRun: undefined });
+    return next;
+  },
+};
+
+/**
+ * Removes the instance's Nomad nodes once Nomad no longer hears them: a living agent would register again. What a
+ * `disconnected` one ran is then replaced at once.
+ */
+const purgeNodes: Step = {
+  name: "purge from Nomad",
+  async run(pass) {
+    const { nomad } = pass.ports;
+    for (const node of await nodesOf(pass)) {
+      if (!isSilent(node) && !(await isDead(pass, node))) {
+        return again(5, "the instance is gone, but Nomad has not noticed yet");
+      }
+      await pass.act(`purged Nomad node ${node.name} (${node.id})`, () => {
+        const { purgedNodeIds = [] } = pass.record.progress;
+        pass.progress({ purgedNodeIds: [...new Set([...purgedNodeIds, node.id])] });
+        return nomad.purge(node.id);
+      });
+    }
+    return next;
+  },
+};
+
+/** Longer than Nomad needs to miss a heartbeat in a small cluster. Under a new leader it needs five minutes. */
+const HEARTBEAT_SECONDS = 30;
+
+/** The instance is gone, and no agent on another machine answers for its node. */
+async function isDead({ record, now, ports }: Pass, { id }: NomadNode): Promise<boolean> {
+  const isLate = secondsBetween(record.progress.goneAt ?? now, now) >= HEARTBEAT_SECONDS;
+  return isLate && !(await ports.nomad.disk(id));
+}
+
+/** Only a living Nomad client logs its tasks out of Consul. One that Nomad still knows may need their tokens again. */
+const revokeTaskTokens: Step = {
+  name: "revoke the tasks' Consul tokens",
+  async run(pass: Pass): Promise<StepResult> {
+    const { consul, nomad } = pass.ports;
+    // Without introductions, Drover's token need not have the right.
+    if (!consul || !pass.config.introduction?.consul) return next;
+    const { nomadNodeId, progress } = pass.record;
+    const gone: string[] = [];
+    for (const id of new Set([nomadNodeId, ...(progress.purgedNodeIds ?? [])])) {
+      if (id && !(await nomad.node(id))) gone.push(id);
+    }
+    if (gone.length > 0) {
+      await pass.act("revoked the Consul tokens of its tasks", () => consul.revokeTaskTokens(gone));
+    }
+    return next;
+  },
+};
+
+/** All of the instance's Nomad nodes: an agent that lost its state has registered as several. */
+export async function nodesOf(pass: Pass): Promise<NomadNode[]> {
+  const { nomadNodeId } = pass.record;
+  const found = await ownNodes(pass);
+  if (!nomadNodeId || found.some(({ id }) => id === nomadNodeId)) return found;
+  const known = await pass.ports.nomad.node(nomadNodeId);
+  return known ? [...found, known] : found;
+}

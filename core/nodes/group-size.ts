@@ -1,0 +1,80 @@
+import type { GroupMember, ScalingGroup } from "../cluster/ports/aws.ts";
+import type { GroupName, InstanceId } from "../contracts/ids.ts";
+import { isInService, isLaunching } from "../contracts/lifecycle.ts";
+import type { Protection } from "../contracts/stored/capacity.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+
+/** The desired capacity of Auto Scaling groups. Nothing is cached, and errors are a `PortError`. */
+export interface GroupSizes {
+  /** Leaves out the groups that do not exist. */
+  read(names: readonly GroupName[]): Promise<SizedGroup[]>;
+  setSize(name: GroupName, desiredCapacity: number): Promise<void>;
+  /** Sets or clears scale-in protection. */
+  protect(name: GroupName, ids: readonly InstanceId[], isProtected: boolean): Promise<void>;
+}
+
+export interface SizedGroup extends ScalingGroup {
+  readonly maxSize: number;
+  readonly zones: readonly string[];
+  /** A digest of its launch template and instance types. */
+  readonly launch: string;
+  /** Its size counts vCPUs or other units, so Drover leaves it alone. */
+  readonly hasWeights: boolean;
+}
+
+/** An instance whose launch had begun shows up in its group within this time. */
+const LATE_LAUNCH_SECONDS = 30;
+/** How long a surplus may last: Auto Scaling may let an instance pass its launch hook before it terminates it. */
+const SURPLUS_SECONDS = 3_600;
+
+/**
+ * Takes the next step of lowering a group's desired capacity by instances that are not in service. They may arrive at
+ * any moment, and Auto Scaling would then terminate others of its own choice. So those in service are protected from
+ * scale-in until the group has no surplus. Call it in each pass with the stored result of the last call.
+ * @param group as it is now.
+ * @param to the size that is wanted now; undefined only ends what has begun.
+ * @returns what to store; undefined when nothing is left to do.
+ */
+export async function lowerSize(
+  sizes: GroupSizes,
+  group: SizedGroup,
+  to: number | undefined,
+  protection: Protection | undefined,
+  now: Date,
+): Promise<{ readonly protection?: Protection; readonly isLowered?: true }> {
+  const serving = group.members.filter(isInService);
+  const exposed = idsOf(serving.filter((each) => !each.protectedFromScaleIn));
+  if (!protection) return to === undefined ? {} : { protection: { ids: exposed } };
+  const { ids, loweredAt } = protection;
+  if (!loweredAt) {
+    const settling = { protection: { ids, loweredAt: now } };
+    if (to === undefined || exposed.some((id) => !ids.includes(id))) return settling;
+    await sizes.protect(group.name, exposed, true);
+    await sizes.setSize(group.name, to);
+    return { ...settling, isLowered: true };
+  }
+  const seconds = secondsBetween(loweredAt, now);
+  const present = group.members.filter(countsTowardsSize).length;
+  const hasSurplus = present > group.desiredCapacity;
+  if (seconds < (hasSurplus ? SURPLUS_SECONDS : LATE_LAUNCH_SECONDS)) return { protection };
+  if (hasSurplus) await sizes.setSize(group.name, Math.min(present, group.maxSize));
+  const own = serving.filter((each) => ids.includes(each.instanceId));
+  await sizes.protect(group.name, idsOf(own), false);
+  return {};
+}
+
+/** Whether it is in service or on its way there. */
+export function countsTowardsSize(member: GroupMember): boolean {
+  return isInService(member) || isLaunching(member);
+}
+
+/** The members that can go without unbalancing the zones, which Auto Scaling would repair by terminating another one. */
+export function inFullestZones<Member extends GroupMember>(members: readonly Member[]): Member[] {
+  const zones = [...Map.groupBy(members, ({ zone }) => zone).values()];
+  const fullest = Math.max(...zones.map(({ length }) => length));
+  return zones.filter(({ length }) => length === fullest).flat();
+}
+
+function idsOf(members: readonly GroupMember[]): InstanceId[] {
+  return members.map(({ instanceId }) => instanceId);
+}

@@ -1,0 +1,86 @@
+import { jobName, mayPause, parentOf } from "../cluster/job-names.ts";
+import type { JobRef } from "../cluster/ports/workloads.ts";
+import type { Pass } from "./pass.ts";
+import type { Progress } from "./record.ts";
+
+/** What a drain has done to a job. */
+export type Harm = NonNullable<Progress["harm"]>[number];
+
+const TEXTS: Readonly<Record<Harm["kind"], string>> = {
+  "batch-stopped": "a batch job was stopped before it had finished",
+  "agent-silent": "the agent was down, so tasks could not be stopped gracefully",
+  unplaced: "an allocation could not be placed",
+  unhealthy: "a moved allocation did not become healthy",
+  "disk-lost": "a host volume or disk was not copied",
+  downtime: "the only replica of a service was stopped before the next one started",
+  "count-left": "a count that Drover had raised to 2 could not be restored",
+};
+
+/** Names the jobs that were harmed or restarted, and how. @returns undefined if none was. */
+export function describeHarm({ harm = [], restarts = [] }: Progress): string | undefined {
+  const parts = [...Map.groupBy(harm, ({ kind }) => kind)].map(([kind, some]) => {
+    const jobs = some.map(({ job, accepted }) => (accepted ? `${job} (accepted)` : job));
+    return `${TEXTS[kind]}: ${jobs.join(", ")}`;
+  });
+  const restarted = restarts.map(({ job, group, gapSeconds }) => {
+    const gap = gapSeconds === undefined ? "" : `, down for ${gapSeconds} s`;
+    return `${job} (group ${group}${gap})`;
+  });
+  if (restarted.length > 0) parts.push(`restarted: ${restarted.join(", ")}`);
+  return parts.join("; ") || undefined;
+}
+
+/** Whether a job was harmed although no request allowed that. */
+export function hasUnacceptedHarm({ harm = [] }: Progress): boolean {
+  return harm.some(({ accepted }) => !accepted);
+}
+
+/** The record and the outcome event have to stay small. */
+const MAX_HARMS = 50;
+
+/** Writes harm to a job into the record and the journal, once. */
+export function noteHarm(pass: Pass, kind: Harm["kind"], ref: JobRef): void {
+  const { harm = [] } = pass.record.progress;
+  const job = jobName(ref);
+  if (harm.some((each) => each.kind === kind && each.job === job)) return;
+  const added = { kind, job, ...(isAccepted(pass, ref) && { accepted: true }) };
+  const alike = harm.filter((each) => each.kind === kind && each.accepted === added.accepted);
+  if (alike.length < MAX_HARMS) pass.progress({ harm: [...harm, added] });
+  pass.saw(`${TEXTS[kind]}: ${job}`);
+}
+
+/** Whether the job may be harmed. A periodic or parameterized job stands for the jobs that it launches. */
+export function isAccepted(pass: Pass, job: JobRef): boolean {
+  const names = [job.jobId, parentOf(job.jobId)].flatMap((jobId) => [
+    jobName({ ...job, jobId }),
+    `${job.namespace}/${jobId}`,
+  ]);
+  const accepted = pass.record.intents.flatMap(({ acceptDowntime = [] }) => acceptDowntime);
+  return mayPause(job) || accepted.some((name) => name === "*" || names.includes(name));
+}
+
+/** Short, since the record is written in every pass and a node can hold hundreds of allocations. */
+export function shortId({ id }: { readonly id: string }): string {
+  return id.slice(0, 8);
+}
+
+/** The lists of allocations in a record. */
+type List = "settled" | "copying" | "copied";
+
+export function isListed(
+  { record }: Pass,
+  list: List,
+  allocation: { readonly id: string },
+): boolean {
+  return record.progress[list]?.includes(shortId(allocation)) ?? false;
+}
+
+export function remember(
+  pass: Pass,
+  list: List,
+  allocations: readonly { readonly id: string }[],
+): void {
+  if (allocations.length === 0) return;
+  const known = pass.record.progress[list] ?? [];
+  pass.progress({ [list]: [...new Set([...known, ...allocations.map(shortId)])] });
+}

@@ -1,0 +1,353 @@
+import { isOurHook, type Policies, policiesOf } from "../contracts/config/groups.ts";
+import type { Config } from "../contracts/config/index.ts";
+import {
+  affectedInstances,
+  type EventEnvelope,
+  type HealthEvent,
+  instanceOf,
+  type LaunchLifecycleEvent,
+  type NodeAnnouncementEvent,
+  type StatusAlarmEvent,
+  type TerminateLifecycleEvent,
+} from "../contracts/events/event-schemas.ts";
+import type { EventOf, NodeEventKind } from "../contracts/events/events.ts";
+import type { Hint, HintReason, NodeMessage } from "../contracts/events/messages.ts";
+import type { GroupName, InstanceId, NodeId, RunId } from "../contracts/ids.ts";
+import { BY_CHOICE } from "../contracts/stored/node-item.ts";
+import { addSeconds, earlier, later } from "../contracts/util/time.ts";
+import type { Intent } from "./record.ts";
+
+/** What a message asks of one node. */
+export interface Ask {
+  readonly nodeId: NodeId;
+  /**
+   * Makes the intent, by the policies of the node's group if the message does not name one. Without an
+   * intent the message only asks for another look at work that is under way.
+   */
+  readonly intent?: (group: GroupName | undefined) => Intent;
+  /** The message does not say whose instance it is, so AWS is asked before a record begins. */
+  readonly isUnowned?: true;
+  /** An operator asks, by a run. The run's record says what. */
+  readonly request?: { readonly run: RunId | undefined; readonly dryRun: boolean };
+}
+
+/** What turns events into intents, beside the events themselves. */
+interface Context {
+  readonly config: Config;
+  /** When the message was received. */
+  readonly receivedAt: Date;
+  readonly isReplay?: boolean;
+}
+
+/** What an event asks for: one ask a node. */
+type Reader<Kind extends NodeEventKind> = (
+  event: EventOf[Kind],
+  context: Context,
+) => readonly Ask[];
+
+/** What becomes of each kind of event in the table of `contracts/events/events.ts` that is about nodes. */
+const READERS: { readonly [Kind in NodeEventKind]: Reader<Kind> } = {
+  "terminate-hook": (event, context) => [
+    { nodeId: event.detail.EC2InstanceId, intent: () => terminateIntent(event, context) },
+  ],
+  "launch-hook": (event, context) => [
+    { nodeId: event.detail.EC2InstanceId, intent: () => launchIntent(event, context) },
+  ],
+  "spot-interruption": aboutInstance(({ detail }, occurredAt) => {
+    const action = detail["instance-action"];
+    return {
+      reason: "spot-interruption",
+      deadlineAt: addSeconds(occurredAt, action === "hibernate" ? 0 : SPOT_SECONDS),
+      found: `EC2 takes it back (${action})`,
+    };
+  }),
+  rebalance: aboutInstance((_event, occurredAt, { events }) => ({
+    reason: "rebalance",
+    deadlineAt: addSeconds(occurredAt, events.patienceSeconds),
+    found: "EC2 recommends to replace it",
+  })),
+  "capacity-interruption": aboutInstance(({ detail }, occurredAt) => ({
+    reason: "capacity-interruption",
+    deadlineAt: earlier(
+      new Date(detail["instance-termination-time"]),
+      addSeconds(occurredAt, CAPACITY_SECONDS),
+    ),
+    found: "its capacity reservation ends",
+  })),
+  "instance-ends": aboutInstance(({ detail }, occurredAt) => ({
+    reason: "state-change",
+    deadlineAt: addSeconds(occurredAt, ENDING_SECONDS),
+    found: `EC2 says ${detail.state}`,
+  })),
+  health: healthAsks,
+  "status-alarm": alarmAsks,
+  "command-result": ({ detail }) => [{ nodeId: detail["instance-id"] }],
+  "node-announcement": (event, context) => [
+    { nodeId: event.detail.nodeId, intent: () => announcementIntent(event, context) },
+  ],
+};
+
+/** What a message asks for, one ask a node. Only a Health event can be about several nodes. */
+export function asksOf(message: NodeMessage, config: Config, receivedAt: Date): readonly Ask[] {
+  const context = { config, receivedAt };
+  if (message.kind !== "hint") {
+    return readEvent(message, { ...context, isReplay: message.isReplay });
+  }
+  const { hint } = message;
+  // EC2 may have forgotten an instance that is gone.
+  const isUnowned = hint.hint.reason !== "gone";
+  const intent = (group: GroupName | undefined) => hintIntent(hint, group, context);
+  const { nodeId } = hint;
+  const { reason, run, scaleIn, dryRun = false } = hint.hint;
+  const isAsked = (reason === "asked" && !scaleIn) || reason === "asked-to-heal";
+  const request = isAsked && { run, dryRun };
+  return [{ nodeId, intent, ...(isUnowned && { isUnowned }), ...(request && { request }) }];
+}
+
+function readEvent<Kind extends NodeEventKind>(
+  { kind, event }: { readonly kind: Kind; readonly event: EventOf[Kind] },
+  context: Context,
+): readonly Ask[] {
+  return READERS[kind](event, context);
+}
+
+/** What all intents take from their event. One that is dated in the future counts from its arrival. */
+function eventIntent({ id, account, time }: EventEnvelope, { receivedAt, isReplay }: Context) {
+  const occurredAt = new Date(Math.min(Date.parse(time), receivedAt.getTime()));
+  const replayed = isReplay && { replayed: true };
+  return { key: `event/${id}`, eventId: id, account, occurredAt, receivedAt, ...replayed };
+}
+
+/** EC2 gives a Spot instance this long from its warning on. */
+export const SPOT_SECONDS = 120;
+/** EC2 announces the end of reserved capacity two to ten minutes before. A later end is not believed. */
+const CAPACITY_SECONDS = 1_800;
+/** An instance that is already ending may take this long to shut down. */
+const ENDING_SECONDS = 30;
+
+/**
+ * Makes the reader of an event by which EC2 tells about one instance of the account.
+ * @param read says what the event asks for; its deadline usually counts from the time when it occurred.
+ */
+function aboutInstance<
+  Event extends EventEnvelope & { readonly detail: { readonly "instance-id": InstanceId } },
+>(
+  read: (
+    event: Event,
+    occurredAt: Date,
+    policies: Policies,
+  ) => Pick<Intent, "reason" | "deadlineAt" | "found">,
+) {
+  return (event: Event, context: Context): readonly Ask[] => {
+    const common = eventIntent(event, context);
+    const intent = (group: GroupName | undefined) => ({
+      ...common,
+      ...(group && { group }),
+      ...read(event, common.occurredAt, policiesOf(context.config, group)),
+    });
+    return [{ nodeId: event.detail["instance-id"], intent, isUnowned: true }];
+  };
+}
+
+/** The hints into which a Health event about several instances is split. */
+export function healthHints(event: HealthEvent): Hint[] {
+  const { eventArn, eventTypeCode, startTime } = event.detail;
+  return affectedInstances(event).map((nodeId) => {
+    const { hint } = hintOf(nodeId, "health", eventTypeCode, event);
+    return { nodeId, hint: { ...hint, key: `health/${eventArn}`, deadlineAt: startTime } };
+  });
+}
+
+// A closed event is finished or cancelled. What is still to come is read from EC2 in any case.
+function healthAsks(event: HealthEvent, context: Context): Ask[] {
+  if (event.detail.statusCode === "closed") {
+    return affectedInstances(event).map((nodeId) => ({ nodeId }));
+  }
+  return healthHints(event).map((hint) => askOf(hint, event, context));
+}
+
+// An alarm that is over only asks for a look. One about several instances does not say which is unwell.
+function alarmAsks(event: StatusAlarmEvent, context: Context): Ask[] {
+  const { alarmName, state } = event.detail;
+  const nodeId = instanceOf(event);
+  if (!nodeId) return [];
+  if (state.value !== "ALARM") return [{ nodeId }];
+  return [askOf(hintOf(nodeId, "unhealthy", `alarm ${alarmName}`, event), event, context)];
+}
+
+/** What a hint asks for that was made from an event, perhaps one of another account. */
+function askOf(hint: Hint, { account }: EventEnvelope, context: Context): Ask {
+  const intent = (group: GroupName | undefined) => ({
+    ...hintIntent(hint, group, context),
+    account,
+  });
+  return { nodeId: hint.nodeId, intent, isUnowned: true };
+}
+
+function hintOf(
+  nodeId: NodeId,
+  reason: HintReason,
+  why: string,
+  { id, time }: EventEnvelope,
+): Hint {
+  return { nodeId, hint: { key: `event/${id}`, reason, occurredAt: new Date(time), why } };
+}
+
+/** What a terminate lifecycle event asks for. The group's timeout counts from the time of the event. */
+export function terminateIntent(event: TerminateLifecycleEvent, context: Context): Intent {
+  const { detail } = event;
+  const { drain } = policiesOf(context.config, detail.AutoScalingGroupName);
+  return {
+    ...hookIntent(event, drain.timeoutSeconds, minDrainSeconds(drain), context),
+    reason: detail.Action === "ReplaceRootVolume" ? "root-volume-hook" : "terminate-hook",
+  };
+}
+
+/** An instance whose launch event arrives late still has this long, or half of its time if that is less. */
+const MIN_JOIN_SECONDS = 60;
+
+/** What a launch lifecycle event asks for. Where the instance comes from and goes to is read from Auto Scaling. */
+function launchIntent(event: LaunchLifecycleEvent, context: Context): Intent {
+  const { timeoutSeconds } = policiesOf(context.config, event.detail.AutoScalingGroupName).join;
+  const atLeast = Math.min(timeoutSeconds / 2, MIN_JOIN_SECONDS);
+  return { ...hookIntent(event, timeoutSeconds, atLeast, context), reason: "launch-hook" };
+}
+
+/**
+ * What both lifecycle events ask for.
+ * @param timeoutSeconds from the event to the deadline.
+ * @param atLeastSeconds from the arrival of the event to the deadline.
+ */
+function hookIntent(
+  event: LaunchLifecycleEvent | TerminateLifecycleEvent,
+  timeoutSeconds: number,
+  atLeastSeconds: number,
+  context: Context,
+): Omit<Intent, "reason"> {
+  const { LifecycleHookName: name, LifecycleActionToken: token, ...detail } = event.detail;
+  const { AutoScalingGroupName: group, LifecycleTransition: transition } = detail;
+  const common = eventIntent(event, context);
+  const { occurredAt, receivedAt } = common;
+  const configured = context.config.groups.find((each) => each.name === group);
+  const isLaunch = transition === "autoscaling:EC2_INSTANCE_LAUNCHING";
+  // The hook of another tool also says where the instance goes, but it is not Drover's to complete.
+  const isOurs = isOurHook(configured, isLaunch ? "launching" : "terminating", name);
+  return {
+    ...common,
+    key: `hook/${name}/${token}`,
+    group,
+    deadlineAt: later(
+      addSeconds(occurredAt, timeoutSeconds),
+      addSeconds(receivedAt, atLeastSeconds),
+    ),
+    ...(isOurs && { hook: { group, name, token, since: occurredAt } }),
+  };
+}
+
+/**
+ * The time by which a node has to be empty for a change that AWS has scheduled. That is when the change starts, but
+ * tasks get their kill timeout however late Drover hears of it. Nobody knows when a change that is under way takes
+ * the instance, if it does: there is no hurry any more, and the node may be moved by choice.
+ * @param startsAt before which AWS does nothing.
+ * @param receivedAt when Drover heard of it.
+ */
+export function changeDeadline(
+  startsAt: Date,
+  receivedAt: Date,
+  now: Date,
+  { drain, events }: Policies,
+): Date {
+  if (startsAt <= now) return addSeconds(later(startsAt, receivedAt), events.patienceSeconds);
+  return later(startsAt, addSeconds(receivedAt, minDrainSeconds(drain)));
+}
+
+/** However late an event arrives, tasks get twice the kill margin, so that they can stop by themselves. */
+function minDrainSeconds({ timeoutSeconds, killMarginSeconds }: Policies["drain"]): number {
+  return Math.min(timeoutSeconds, 2 * killMarginSeconds);
+}
+
+/** Time to update Consul's catalog after an announcement, or to remove what is left of a machine that is gone. */
+const CATALOG_SECONDS = 900;
+
+function announcementIntent(event: NodeAnnouncementEvent, context: Context): Intent {
+  return {
+    ...eventIntent(event, context),
+    deadlineAt: addSeconds(context.receivedAt, CATALOG_SECONDS),
+    ...(event["detail-type"] === "Node Announced"
+      ? { reason: "announced", announced: event.detail }
+      : { reason: "withdrawn" }),
+  };
+}
+
+/** Seconds from the finding to the deadline, for hints that name none. */
+function secondsFor(reason: HintReason, { drain, join, events, heal }: Policies): number {
+  switch (reason) {
+    case "launch-hook":
+    case "late-join":
+    case "new-root-volume":
+      return join.timeoutSeconds;
+    case "spot-interruption":
+      return SPOT_SECONDS;
+    case "state-change":
+      return ENDING_SECONDS;
+    case "gone":
+      return CATALOG_SECONDS;
+    case "unhealthy":
+    case "asked-to-heal":
+      // Only when the node has been unwell for long enough does its replacement begin to wait for what blocks it.
+      return Math.max(heal.toleranceSeconds, heal.softToleranceSeconds) + events.patienceSeconds;
+    default:
+      return BY_CHOICE.has(reason) ? events.patienceSeconds : drain.timeoutSeconds;
+  }
+}
+
+/** The hooks at which an instance can wait that a hint with this reason is about. */
+const TRANSITIONS: Partial<Record<HintReason, "launching" | "terminating">> = {
+  "launch-hook": "launching",
+  "terminate-hook": "terminating",
+  "root-volume-hook": "terminating",
+};
+
+/**
+ * What another of Drover's functions asks for, in this account. Nobody else should be able to send a hint. Still, no date
+ * in it takes time from an instance at a hook, and none lies further ahead than the policies allow.
+ * @param known the node's group according to AWS or the node's record. @default the one that the hint names
+ */
+function hintIntent(
+  { hint }: Hint,
+  known: GroupName | undefined,
+  { config, receivedAt }: Context,
+): Intent {
+  const { key, reason, hook, why, scaleIn } = hint;
+  const group = known ?? hint.group;
+  const occurredAt = new Date(Math.min(hint.occurredAt.getTime(), receivedAt.getTime()));
+  const policies = policiesOf(config, group);
+  const transition = TRANSITIONS[reason];
+  const configured = config.groups.find(({ name }) => name === group);
+  const isOurs = transition && hook && group && isOurHook(configured, transition, hook.name);
+  return {
+    key,
+    reason,
+    eventId: key,
+    account: config.account,
+    ...(group && { group }),
+    occurredAt,
+    receivedAt,
+    deadlineAt: hintDeadline(hint, receivedAt, policies),
+    ...(isOurs && { hook: { group, name: hook.name, since: receivedAt } }),
+    ...(scaleIn && reason === "asked" && { scaleIn }),
+    found: why,
+  };
+}
+
+// Only for these reasons does the sender know a deadline.
+function hintDeadline(
+  { reason, deadlineAt }: Hint["hint"],
+  receivedAt: Date,
+  policies: Policies,
+): Date {
+  const latest = addSeconds(receivedAt, secondsFor(reason, policies));
+  if (!deadlineAt || !(BY_CHOICE.has(reason) || reason === "spot-interruption")) return latest;
+  if (reason === "health") return changeDeadline(deadlineAt, receivedAt, receivedAt, policies);
+  return earlier(deadlineAt, latest);
+}

@@ -1,0 +1,361 @@
+import { type Host, hostNamesOf, isSilent, withoutDomain } from "../cluster/identity.ts";
+import type { GroupInstance } from "../cluster/ports/aws.ts";
+import type { Allocation, NomadNode } from "../cluster/ports/cluster.ts";
+import { confirmed } from "../cluster/services.ts";
+import { isOurHook } from "../contracts/config/groups.ts";
+import type { GroupName, NomadNodeId } from "../contracts/ids.ts";
+import { type Lifecycle, lifecycleOf } from "../contracts/lifecycle.ts";
+import {
+  DRAIN_META_KEY,
+  type FlowName,
+  isJoinFlow,
+  isServerFlow,
+  METRICS,
+} from "../contracts/names.ts";
+import { addSeconds, earlier, secondsBetween } from "../contracts/util/time.ts";
+import { again, next } from "../engine/engine.ts";
+import { limitedTo } from "../engine/ports/deadline.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { orUnread, type Pass, retrySeconds, type Step, type StepResult } from "./pass.ts";
+import type { HookIntent } from "./record.ts";
+
+/** How long Auto Scaling and EC2 may take to show what an event has already reported. */
+export const SETTLE_SECONDS = 60;
+
+/** How long a lifecycle state counts before it is read again. */
+const REREAD_SECONDS = 15;
+
+/** Why the work is not Drover's: all of its events are about other accounts. */
+export function foreignAccount({ record, config }: Pass): string | undefined {
+  const isOurs = record.intents.some(({ account }) => account === config.account);
+  return isOurs ? undefined : `the event is of account ${record.intents[0]?.account}`;
+}
+
+/** Why an instance of this group is not Drover's to handle. */
+export function foreignGroup({ config }: Pass, group: GroupName | undefined): string | undefined {
+  const isOurs = config.groups.some(({ name }) => name === group);
+  return isOurs ? undefined : `group ${group} is not in the configuration`;
+}
+
+/**
+ * Uses the lifecycle state of an earlier pass if it is recent enough: an instance waits for minutes, and the
+ * whole account shares a few calls a second.
+ * @returns whether it did.
+ */
+export function rememberState(pass: Pass): boolean {
+  const remembered = pass.record.progress.lifecycle;
+  if (!remembered || pass.hookCompleted || !isFresh(remembered, pass)) return false;
+  pass.lifecycle = lifecycleOf(remembered.state);
+  return true;
+}
+
+function isFresh({ state, at }: { state: string; at: Date }, pass: Pass): boolean {
+  const age = secondsBetween(at, pass.now);
+  if (age >= REREAD_SECONDS || isOvertaken(pass, at)) return false;
+  // An instance in service has no hook yet. Its state is read again as soon as a hook is known.
+  const lifecycle = lifecycleOf(state);
+  const isServing = lifecycle.stage === "in-service" && pass.openHooks.length === 0;
+  return isAtHook(pass, lifecycle, "waiting") || (isServing && pass.record.flow === "drain-client");
+}
+
+function isOvertaken({ record }: Pass, at: Date): boolean {
+  return record.intents.some(({ receivedAt }) => receivedAt > at);
+}
+
+/** Notes the group that Auto Scaling names for the instance. Only its hooks can hold it, whatever group an event named. */
+export function noteGroup(pass: Pass, { group }: Pick<GroupInstance, "group">): void {
+  const configured = pass.config.groups.find(({ name }) => name === group);
+  const intents = pass.record.intents.map(({ hook, ...intent }) => {
+    const transition = intent.reason === "launch-hook" ? "launching" : "terminating";
+    const isOurs = hook && (hook.group === group || isOurHook(configured, transition, hook.name));
+    return isOurs ? { ...intent, hook: { ...hook, group } } : intent;
+  });
+  pass.record = { ...pass.record, group, intents };
+}
+
+export const PAUSED = again(30, "an operator has paused Drover");
+
+/**
+ * The instance's Nomad nodes, best first. What a client says about itself can be forged, and a client whose agent could
+ * not reach the instance metadata at its start says nothing: so EC2 tells on which host it has to be.
+ */
+export async function ownNodes(pass: Pass, justRead?: NomadNode): Promise<NomadNode[]> {
+  const host = await hostOf(pass);
+  if (pass.record.flow === "drain-client") rememberName(pass, host);
+  const nodes = await pass.ports.nomad.findNodes(pass.record.nodeId, hostNamesOf(host), justRead);
+  // join-client takes a stored name for a sign that the instance has joined.
+  if (nodes.length > 0) rememberName(pass, host);
+  return nodes;
+}
+
+/** The clean-up needs the host's name, and EC2 does not tell that of a terminated instance. */
+function rememberName(pass: Pass, { privateDnsName }: Partial<Host>): void {
+  if (pass.config.nodeNames !== "host-name" || pass.record.nodeName || !privateDnsName) return;
+  pass.record = { ...pass.record, nodeName: withoutDomain(privateDnsName) };
+}
+
+const HOST_SECONDS = 5;
+
+// Without an answer of EC2, or for an instance that is gone, there is the name that was noted when it joined.
+async function hostOf(pass: Pass): Promise<Partial<Host>> {
+  const noted = { privateDnsName: pass.record.nodeName ?? null };
+  if (pass.instanceGone) return noted;
+  const { clock, compute } = pass.ports;
+  const reading = limitedTo(HOST_SECONDS, clock, () => compute.instance(pass.instanceId));
+  const instance = await orUnread(pass, reading);
+  return instance?.privateIpAddress ? instance : noted;
+}
+
+/**
+ * The instance's current Nomad node. Once known it is read by its id, since Nomad searches through all nodes.
+ * If it is silent, an agent that lost its state may have registered as another node.
+ */
+export async function bestNode(pass: Pass): Promise<NomadNode | undefined> {
+  const { nomadNodeId } = pass.record;
+  const known = nomadNodeId && (await pass.ports.nomad.node(nomadNodeId));
+  if (known && !isSilent(known)) return known;
+  const [found] = await ownNodes(pass, known);
+  return found ?? known;
+}
+
+/**
+ * Makes a node eligible for new tasks, and ends its drain if it has one. Nobody would notice a node that stays cordoned,
+ * so "not found" has to be said twice.
+ * @returns undefined when the node has just left Nomad.
+ */
+export function uncordon(
+  pass: Pass,
+  { id, drain }: NomadNode,
+): Promise<"done" | "held back" | undefined> {
+  const { nomad } = pass.ports;
+  const send = () => (drain ? nomad.endDrain(id) : nomad.setEligibility(id, true));
+  const text = `${drain ? "ended the drain and " : ""}made the node eligible again`;
+  return pass.undo(text, async () => (await send()) ?? send());
+}
+
+/** The allocations of the node and of the clients that are drained with it, read once in a pass. */
+export async function readAllocations(pass: Pass, id: NomadNodeId): Promise<readonly Allocation[]> {
+  const ids = [id, ...(pass.record.progress.otherNodes ?? [])];
+  const lists = (): Promise<Allocation[]>[] =>
+    ids.map((each) => confirmed(() => pass.ports.nomad.allocations(each)));
+  pass.allocations ??= (await Promise.all(lists())).flat();
+  return pass.allocations;
+}
+
+/** Whether this work has started the node's latest drain. */
+export function isOwnDrain({ record }: Pass, { lastDrain }: NomadNode): boolean {
+  return lastDrain?.meta[DRAIN_META_KEY] === record.drainId;
+}
+
+/** Whether the cordon that the record has from join-client is still the latest decision about the node. */
+export function hasJoinCordon({ record }: Pass, { eligibilitySince }: NomadNode): boolean {
+  return record.progress.joinCordon?.since?.getTime() === eligibilitySince.getTime();
+}
+
+/** Whether the node is named after its instance, or need not be. */
+export function hasOwnName({ config, record }: Pass, { name }: NomadNode): boolean {
+  return config.nodeNames !== "instance-id" || name === record.nodeId;
+}
+
+/**
+ * The name under which the node's agents join: the one in Consul, the node's id, or the host name.
+ * @returns undefined for the host name of a machine that is gone, which EC2 does not tell.
+ */
+export async function nodeName(pass: Pass): Promise<string | undefined> {
+  const { record, config, ports } = pass;
+  if (record.consulNode) return record.consulNode.name;
+  if (config.nodeNames === "instance-id") return record.nodeId;
+  if (record.nodeName) return record.nodeName;
+  const { privateDnsName } = (await ports.compute.instance(pass.instanceId)) ?? {};
+  return privateDnsName ? withoutDomain(privateDnsName) : undefined;
+}
+
+/** Completes every hook that holds the instance for Drover. */
+export const completeHooks: Step = {
+  name: "complete the hook",
+  async run(pass) {
+    for (const hook of pass.openHooks) {
+      if (!pass.openHooks.includes(hook)) continue;
+      const result = pass.instanceGone
+        ? hookIsOver(pass, hook, "gone")
+        : await complete(pass, hook);
+      if (result.kind !== "next") return result;
+    }
+    return next;
+  },
+};
+
+async function complete(pass: Pass, hook: HookIntent): Promise<StepResult> {
+  const { instanceId } = pass;
+  const { group, name, token } = hook;
+  const action = { group, hook: name, token, instanceId };
+  const { verdict } = pass.joining;
+  // Without a verdict, as in observe mode, an instance that did not come up would be abandoned.
+  const isBad = verdict ? verdict.abandon : pass.record.progress.gaveUp !== undefined;
+  const isAbandoned = isJoinFlow(pass.record.flow) && isBad;
+  const result = isAbandoned ? "ABANDON" : "CONTINUE";
+  const done = await pass.act(`completed hook ${name} with ${result}`, () =>
+    pass.ports.autoScaling.complete(action, result),
+  );
+  if (done === "held back") return next;
+  if (done === "done") {
+    // A hook holds an instance once at a time, however many events have named it.
+    for (const each of pass.openHooks.filter((other) => other.name === name))
+      pass.hook(each, { over: { at: pass.now, by: "drover" } });
+    pass.ports.metrics.count(METRICS.hookCompleted);
+    return next;
+  }
+  return checkRefusal(pass, hook);
+}
+
+// Auto Scaling says "No active Lifecycle Action" when the hook is over, but also when it has hardly begun.
+// The instance's state tells which.
+async function checkRefusal(pass: Pass, hook: HookIntent): Promise<StepResult> {
+  const member = await pass.ports.autoScaling.instance(pass.instanceId);
+  const lifecycle = lifecycleOf(member?.lifecycleState);
+  const state = lifecycle.name;
+  if (isAtHook(pass, lifecycle, "before")) {
+    return again(2, `hook ${hook.name} can't be completed yet: the instance is ${state}`);
+  }
+  if (isAtHook(pass, lifecycle, "waiting") && !isRefusedForLong(pass, hook)) {
+    // The token may be forged, or of an earlier wait. The next pass decides anew, and goes by the instance's id.
+    pass.hook(hook, { token: undefined });
+    pass.progress({ lifecycle: undefined });
+    const why = `hook ${hook.name} can't be completed yet although the instance is ${state}`;
+    return again(retrySeconds(pass), why);
+  }
+  return hookIsOver(pass, hook, state);
+}
+
+/**
+ * For so long Auto Scaling may say that nothing waits at a hook although the instance waits. After that, another hook
+ * must hold it.
+ */
+const REFUSED_SECONDS = 60;
+
+/** Notes a refusal. @returns whether the hook counts as over. */
+function isRefusedForLong(pass: Pass, hook: HookIntent): boolean {
+  const { refusedSince = pass.now } = hook;
+  pass.hook(hook, { refusedSince });
+  return secondsBetween(refusedSince, pass.now) >= REFUSED_SECONDS;
+}
+
+function hookIsOver(pass: Pass, hook: HookIntent, state: string): StepResult {
+  pass.hook(hook, { over: { at: pass.now, by: "somebody-else" } });
+  pass.saw(`hook ${hook.name} is already over: the instance is ${state}`);
+  if (pass.mode === "act") pass.ports.metrics.count(METRICS.hookLost);
+  return next;
+}
+
+/** Used when the hook's timeout can't be read: few hooks have less than three times this. */
+const UNKNOWN_PERIOD_SECONDS = 30;
+
+/** Sends each hook a heartbeat after a third of its timeout, so that two may get lost. */
+export const heartbeatHooks: Step = {
+  name: "heartbeat the hook",
+  async run(pass) {
+    if (pass.instanceGone || !needsHeartbeats(pass)) return next;
+    const state = pass.lifecycle ?? lastState(pass);
+    if (state && !isAtHook(pass, state, "waiting")) return next;
+    let seconds = Number.POSITIVE_INFINITY;
+    for (const hook of pass.openHooks) {
+      const period = await heartbeatSeconds(pass, hook);
+      if (period === undefined) continue;
+      const latest = hook.heartbeatAt ?? hook.since;
+      if (secondsBetween(latest, pass.now) >= period) await heartbeat(pass, hook);
+      seconds = Math.min(seconds, period);
+    }
+    return Number.isFinite(seconds) ? again(seconds, "the hook needs its next heartbeat") : next;
+  },
+};
+
+// Auto Scaling has not answered in this pass. What it said before the event, or just before the instance began to wait,
+// does not count: a needless heartbeat does no harm.
+function lastState(pass: Pass): Lifecycle | undefined {
+  const { lifecycle } = pass.record.progress;
+  if (!lifecycle || isOvertaken(pass, lifecycle.at)) return undefined;
+  const state = lifecycleOf(lifecycle.state);
+  return isAtHook(pass, state, "before") ? undefined : state;
+}
+
+// The hook of a paused or abandoned drain may time out: the instance ends, as it was going to. A launch hook
+// that times out would replace the instance, which nobody has decided.
+function needsHeartbeats({ mode, record }: Pass): boolean {
+  return isAlwaysHeld(record.flow) || (mode !== "pause" && !record.progress.gaveUp);
+}
+
+function isAlwaysHeld(flow: FlowName): boolean {
+  return isJoinFlow(flow) || isServerFlow(flow);
+}
+
+// A third of the hook's timeout; undefined if the hook no longer exists.
+async function heartbeatSeconds(
+  pass: Pass,
+  { group, name }: HookIntent,
+): Promise<number | undefined> {
+  try {
+    const known = await pass.ports.autoScaling.hooks(group);
+    const hook = known.find((each) => each.name === name);
+    return hook && hook.heartbeatTimeoutSeconds / 3;
+  } catch (error) {
+    if (error instanceof PortError) return UNKNOWN_PERIOD_SECONDS;
+    throw error;
+  }
+}
+
+async function heartbeat(pass: Pass, hook: HookIntent): Promise<void> {
+  const { instanceId } = pass;
+  const { group, name } = hook;
+  // Without the token, which may be wrong: a heartbeat is right for any wait at the hook.
+  const send = () => pass.ports.autoScaling.heartbeat({ group, hook: name, instanceId });
+  // What Drover has begun must not end by a timeout while an operator has it wait. Nor must a launch: the instance
+  // would be replaced, again and again.
+  const isWaiting = isAlwaysHeld(pass.record.flow) || pass.hasBegun;
+  const isHeld = pass.mode === "pause" || (pass.mode === "observe" && isWaiting);
+  const done = await (isHeld ? send() : pass.act(`sent a heartbeat to hook ${name}`, send));
+  if (done === "done") pass.hook(hook, { heartbeatAt: pass.now, refusedSince: undefined });
+  if (done !== "no-active-action" || !pass.lifecycle || !isRefusedForLong(pass, hook)) return;
+  // Another hook holds the instance: this one has timed out or was completed by somebody else.
+  pass.hook(hook, { over: { at: pass.now, by: "somebody-else" } });
+  pass.saw(`hook ${name} is over although Drover did not complete it`);
+  pass.ports.metrics.count(METRICS.hookLost);
+}
+
+/** Time between our deadline and the hook's longest duration, which no heartbeat extends. */
+const MARGIN_SECONDS = 15;
+
+/** Moves the deadline before the end of the hooks' longest duration. */
+export const keepWithinHook: Step = {
+  name: "keep within the hook's cap",
+  isOptional: true,
+  async run(pass) {
+    for (const hook of pass.openHooks) {
+      const known = await pass.ports.autoScaling.hooks(hook.group);
+      const cap = known.find(({ name }) => name === hook.name)?.globalTimeoutSeconds;
+      if (cap === undefined) continue;
+      // An old event can't be about this wait if the wait would have been over before the work began.
+      const isOld = addSeconds(hook.since, cap) <= pass.record.createdAt;
+      const since = isOld ? pass.record.createdAt : hook.since;
+      const latest = addSeconds(since, cap - MARGIN_SECONDS);
+      pass.progress({ hookEndsAt: earlier(pass.record.progress.hookEndsAt ?? latest, latest) });
+      pass.setDeadline(pass.record.deadlineAt);
+    }
+    return next;
+  },
+};
+
+/** Whether an instance waits at a hook of this work, or is about to: an event can arrive before the state changes. */
+function isAtHook(
+  { record }: Pass,
+  { stage, hooks }: Lifecycle,
+  where: "before" | "waiting",
+): boolean {
+  // The replacement of a root volume has the terminate hooks, too.
+  const stages = isJoinFlow(record.flow) ? ["launching"] : ["terminating", "replacing-root-volume"];
+  return hooks === where && stages.includes(stage);
+}
+
+/** The zone of the node's instance; undefined if EC2 does not know the instance. */
+export async function readZone({ ports, instanceId }: Pass): Promise<string | undefined> {
+  return (await ports.compute.instance(instanceId))?.zone;
+}

@@ -1,0 +1,149 @@
+import { withoutDomain } from "../cluster/identity.ts";
+import type { ScalingGroup } from "../cluster/ports/aws.ts";
+import type { Roster } from "../cluster/roster.ts";
+import { nodesOf } from "../contracts/config/groups.ts";
+import { isInService } from "../contracts/lifecycle.ts";
+import { hasFailedToJoin } from "../contracts/stored/node-item.ts";
+import { ifUnreadable } from "../engine/stored.ts";
+import { brokenDrivers } from "./health.ts";
+import { orUnread, type Pass } from "./pass.ts";
+import { agentNames, readRoster } from "./roster.ts";
+
+/** If one of these is suspended, Auto Scaling does not replace an instance completely. */
+const NEEDED_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];
+
+/**
+ * What blocks a voluntary replacement of this node: an outage, or something in its group. Asked again before
+ * each action, since it changes.
+ * @returns undefined when nothing does.
+ */
+export async function obstacleTo(pass: Pass): Promise<Obstacle | undefined> {
+  return (await outage(pass)) ?? obstacleInGroup(pass);
+}
+
+/** What in the node's group blocks its replacement. */
+export async function obstacleInGroup(pass: Pass): Promise<Obstacle | undefined> {
+  const { ports, record } = pass;
+  const group = record.group && (await ports.autoScaling.group(record.group));
+  if (!group) return { why: "Auto Scaling does not know the node's group" };
+  const suspended = group.suspendedProcesses.filter((name) => NEEDED_PROCESSES.includes(name));
+  if (suspended.length > 0) {
+    return { why: `group ${group.name} has suspended ${suspended.join(", ")}` };
+  }
+  if (await ports.autoScaling.isRefreshing(group.name)) {
+    return { why: `an instance refresh of group ${group.name} runs` };
+  }
+  return obstacleAmongMembers(pass, group);
+}
+
+// All the instances that the group must have, except this one, have to be in service.
+function obstacleAmongMembers({ record }: Pass, group: ScalingGroup): Obstacle | undefined {
+  const { members, minSize, name } = group;
+  const member = members.find(({ instanceId }) => instanceId === record.nodeId);
+  if (member?.protectedFromScaleIn) return { why: "the instance is protected from scale-in" };
+  const serving = members.filter(
+    (each) => each.instanceId !== record.nodeId && isInService(each) && each.healthy,
+  );
+  if (serving.length >= minSize - 1) return undefined;
+  return {
+    why: `group ${name} would have fewer instances in service than it must have`,
+    detail: `${serving.length} others are in service, and its minimum is ${minSize}`,
+  };
+}
+
+/** What blocks a voluntary replacement. */
+export interface Obstacle {
+  readonly why: string;
+  /** Details that change from pass to pass. */
+  readonly detail?: string;
+  /** For the wait, if other programs have to recognize it. */
+  readonly code?: string;
+  /** The network or the servers are the cause, not this node. */
+  readonly isOutage?: true;
+  /** The outage is only inferred from the number of unhealthy nodes, so a trial can refute it. */
+  readonly isInferred?: true;
+}
+
+/** An outage of the network or the servers: there is no quorum, or too much of the pool is unhealthy. */
+export async function outage(pass: Pass): Promise<Obstacle | undefined> {
+  const [ofServers, ofPool] = await Promise.all([serverOutage(pass), poolOutage(pass)]);
+  return ofServers ?? ofPool;
+}
+
+async function serverOutage({ ports }: Pass): Promise<Obstacle | undefined> {
+  const servers = await ports.nomad.recentServers();
+  const voters = servers.filter(({ voter }) => voter);
+  const healthy = voters.filter((server) => server.healthy).length;
+  if (!servers.some(({ leader }) => leader)) {
+    return { why: "Nomad has no leader: Drover replaces nothing voluntarily", isOutage: true };
+  }
+  if (healthy * 2 > voters.length) return undefined;
+  const detail = `${healthy} of ${voters.length} voters are healthy`;
+  return {
+    why: "Nomad's servers have no quorum: Drover replaces nothing voluntarily",
+    detail,
+    isOutage: true,
+  };
+}
+
+// Like Karpenter's node repair: when many nodes are unhealthy at once, the nodes are not the cause.
+async function poolOutage(pass: Pass): Promise<Obstacle | undefined> {
+  const isRepair = pass.record.intents.some(({ reason }) => reason === "replace");
+  if (isRepair && pass.healing.isLetThrough) return undefined;
+  const pool = pass.node?.nodePool ?? pass.joinPolicy.nodePool;
+  const roster = await readRoster(pass, pool, true);
+  // Nodes have the same name in Consul and Nomad. If Consul does not answer, Nomad's view is enough.
+  const { consul } = pass.ports;
+  const failed = [...((consul && (await orUnread(pass, consul.failed()))) ?? [])].map(
+    withoutDomain,
+  );
+  const bad = new Set([...failed, ...(await impaired(pass, roster))]);
+  const unhealthy = roster.nodes.filter((node) => {
+    // An instance that starts, ends or has ended says nothing about the others.
+    if (roster.isPassing(node)) return false;
+    // Another group of the pool may do without a driver that Nomad does not detect.
+    const isBroken = brokenDrivers(node, pass.joinPolicy.drivers).some(
+      (name) => name in node.drivers,
+    );
+    return bad.has(withoutDomain(node.name)) || node.status !== "ready" || isBroken;
+  });
+  const all = unhealthy.length + roster.absent;
+  const most = nodesOf(pass.policies.heal.breaker.unhealthy, roster.size);
+  const count = all > most ? all - (await countUnjoined(pass, roster, unhealthy)) : all;
+  if (count <= most) return undefined;
+  return {
+    why: `too much of pool ${pool} is unhealthy at once: it is the network or the servers, not the nodes`,
+    detail: `${count} of ${roster.size} nodes, and at most ${most} may be`,
+    isOutage: true,
+    isInferred: true,
+  };
+}
+
+/** Each instance costs a request. */
+const MAX_UNJOINED = 50;
+
+/** An instance that never joined has its own breaker, and says nothing about the nodes that did join. */
+async function countUnjoined(
+  { ports }: Pass,
+  roster: Roster,
+  unhealthy: Roster["nodes"],
+): Promise<number> {
+  const others = roster.nodes.filter((node) => node.eligible || !unhealthy.includes(node));
+  const ruledOut = new Set(others.map(roster.instanceOf));
+  const records = roster.groups
+    .flatMap(({ members }) => members.filter(isInService))
+    .filter(({ instanceId }) => !ruledOut.has(instanceId))
+    .slice(0, MAX_UNJOINED)
+    .map(({ instanceId }) => ports.nodes.get(instanceId).catch(ifUnreadable(undefined)));
+  return (await Promise.all(records)).filter(hasFailedToJoin).length;
+}
+
+// Node names of the instances in service with a failing status check.
+async function impaired(pass: Pass, { serving }: Roster): Promise<readonly string[]> {
+  const failing = await pass.ports.compute.impaired();
+  const names = await agentNames(
+    pass,
+    [...failing].filter((id) => serving.has(id)),
+  );
+  return [...names.keys()];
+}

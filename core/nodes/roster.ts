@@ -1,0 +1,75 @@
+import { type HostIndex, indexHosts, withoutDomain } from "../cluster/identity.ts";
+import type { ScalingGroup } from "../cluster/ports/aws.ts";
+import type { PooledNode } from "../cluster/ports/cluster.ts";
+import { isIn, onePerName, type Roster, rosterOf } from "../cluster/roster.ts";
+import type { InstanceId } from "../contracts/ids.ts";
+import { isInService } from "../contracts/lifecycle.ts";
+import type { Pass } from "./pass.ts";
+
+/**
+ * Reads the roster of a pool.
+ * @param isRecentEnough whether an answer from the cache is good enough.
+ * @param zone to read only this part of the pool.
+ */
+export async function readRoster(
+  pass: Pass,
+  pool: string,
+  isRecentEnough: boolean,
+  zone?: string,
+): Promise<Roster> {
+  const { nomad } = pass.ports;
+  const listing = isRecentEnough ? nomad.recentPool(pool, zone) : nomad.pool(pool, zone);
+  const [found, groups] = await Promise.all([listing, groupsOf(pass, pool)]);
+  const members = groups.flatMap((group) => group.members).filter(isIn(zone));
+  // Clients without EC2's fingerprint do not know their zone. Their names tell.
+  const isBlind = zone !== undefined && found.length < members.filter(isInService).length;
+  const all = isBlind ? await (isRecentEnough ? nomad.recentPool(pool) : nomad.pool(pool)) : found;
+  const ids = members.map(({ instanceId }) => instanceId);
+  const names = await agentNames(pass, ids, all);
+  const inZone = new Set(found.map(({ id }) => id));
+  const listed = all.filter(({ id, name }) => inZone.has(id) || names.has(withoutDomain(name)));
+  return rosterOf(listed, groups, names, zone);
+}
+
+/**
+ * Whether one of the pool's living nodes may be this instance's, although nothing identifies it: there are more of them
+ * than other instances in service. Where nodes have the names of their instances, those do not count that say on which
+ * instance they are. Elsewhere nobody could tell whether this node alone is missing, or all of them.
+ */
+export async function mayHaveUnknownNode(pass: Pass): Promise<boolean> {
+  const { nodePool } = pass.joinPolicy;
+  const { listed, serving, isPassing, instanceOf } = await readRoster(pass, nodePool, false);
+  const isLiving = (node: PooledNode) => node.status !== "down" && !isPassing(node);
+  const others = serving.size - (serving.has(pass.instanceId) ? 1 : 0);
+  if (onePerName(listed).filter(isLiving).length <= others) return false;
+  if (!listed.some(instanceOf)) return true;
+  const anonymous = await pass.ports.nomad.anonymous(nodePool);
+  return anonymous.some((node) => isLiving(node) && !instanceOf(node));
+}
+
+/**
+ * The node names that these instances may have.
+ * @param listed the nodes that there are. An agent that could not reach EC2's metadata at its start bears the name of
+ *   its host, so EC2 is asked about instances that no node is named after if there are nodes of other names.
+ */
+export async function agentNames(
+  { config, ports }: Pass,
+  ids: readonly InstanceId[],
+  listed: readonly PooledNode[] = [],
+): Promise<HostIndex> {
+  const known = new Set<string>(ids);
+  const found = new Set(listed.map(({ name }) => name));
+  const hasOthers = listed.some(({ name }) => !known.has(name));
+  const isByHost = config.nodeNames === "host-name";
+  const open = isByHost ? ids : hasOthers ? ids.filter((id) => !found.has(id)) : [];
+  const instances = await Promise.all(open.map((id) => ports.compute.instance(id)));
+  return indexHosts([...ids.map((id) => ({ id })), ...instances.flatMap((each) => each ?? [])]);
+}
+
+async function groupsOf({ ports, config, record }: Pass, pool: string): Promise<ScalingGroup[]> {
+  const configured = config.groups.filter(({ join }) => join.nodePool === pool);
+  const names = new Set(configured.map(({ name }) => name));
+  if (record.group) names.add(record.group);
+  const found = await Promise.all([...names].map((name) => ports.autoScaling.group(name)));
+  return found.filter((group) => group !== undefined);
+}

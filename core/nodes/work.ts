@@ -1,0 +1,432 @@
+import type { GroupInstance, Instance } from "../cluster/ports/aws.ts";
+import type { Ports } from "../cluster/ports/index.ts";
+import { isServersGroup } from "../contracts/config/cluster.ts";
+import { policiesOf } from "../contracts/config/groups.ts";
+import type { Config } from "../contracts/config/index.ts";
+import { isAboutInstances } from "../contracts/events/event-schemas.ts";
+import {
+  HINTS_FOR,
+  type Message,
+  type NodeMessage,
+  type Tick,
+} from "../contracts/events/messages.ts";
+import { type GroupName, InstanceId, type NodeId, TickId } from "../contracts/ids.ts";
+import { lifecycleOf } from "../contracts/lifecycle.ts";
+import { isServerFlow, METRICS } from "../contracts/names.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import { hasForcedReason, isDue, isIgnored } from "../disruption/plan.ts";
+import {
+  type Again,
+  again,
+  type Decision,
+  type Finish,
+  followsTick,
+  isLeased,
+  type PassEnd,
+  runPass,
+  takeLease,
+  type Work,
+} from "../engine/engine.ts";
+import { limitedTo, urgently } from "../engine/ports/deadline.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { ifUnreadable, UnreadableItem } from "../engine/stored.ts";
+import { playDryRun } from "./dry-run.ts";
+import { type Ask, asksOf, healthHints } from "./intents.ts";
+import { attempt, type Flow, Pass, retrySeconds, runFlow, upkeep } from "./pass.ts";
+import {
+  addIntent,
+  hintsToContinue,
+  type Intent,
+  isOver,
+  keysOf,
+  mergeIntent,
+  type NodeRecord,
+  type Outcome,
+  TAKEN_UP_AFTER_SECONDS,
+  takeUpAgain,
+} from "./record.ts";
+
+/**
+ * Handles a message of a flow's queue: merges its intent into the node's record, takes the lease, runs one
+ * pass, stores the record and sends the next tick. A message is dropped if another pass works on the node,
+ * the work is finished, or a newer tick exists. A message about several nodes is split into one for each.
+ * @param isCrowded many more are likely to wait in the queue.
+ * @throws when something is broken; the message then comes back.
+ */
+export async function work(message: Message, worker: Worker, isCrowded = false): Promise<void> {
+  const { flow, ports, config } = worker;
+  if (message.kind === "test-notification") return;
+  if (message.kind === "scheduled" && flow.onSchedule) return flow.onSchedule(worker);
+  if (message.kind === "tick") {
+    // The sweep sends the tick of an unreadable record again, until it can be read.
+    await workOn({ nodeId: message.tick.nodeId, tick: message.tick }, worker, isCrowded).catch(
+      ifUnreadable(undefined),
+    );
+    return;
+  }
+  if (!isStartedBy(flow, message)) {
+    const why = "its rules are wrong, or somebody forged it";
+    throw new Error(`${flow.name} does not handle this ${message.kind}: ${why}`);
+  }
+  const asks = asksOf(message, config, ports.clock.now());
+  const isLook = asks.every(({ intent }) => !intent);
+  if (message.kind === "health" && asks.length !== 1 && !(isLook && asks.length > 0)) {
+    await split(message, worker);
+    return;
+  }
+  for (const ask of asks) {
+    if (isForOtherKind(ask, worker)) continue;
+    try {
+      await workOn(ask, worker, isCrowded);
+    } catch (error) {
+      if (!(error instanceof UnreadableItem)) throw error;
+      await holdAtHook(ask, worker);
+      // An event comes only once, so the dead-letter queue has to keep it.
+      if (ask.intent && message.kind !== "hint") throw error;
+    }
+  }
+}
+
+/**
+ * Without the record nothing can be decided, and a hook that times out would end the instance. A hint about the hook
+ * arrives every minute.
+ */
+async function holdAtHook({ nodeId, intent }: Ask, { ports }: Worker): Promise<void> {
+  const hook = intent?.(undefined).hook;
+  if (!hook) return;
+  const { group, name } = hook;
+  await ports.autoScaling.heartbeat({ group, hook: name, instanceId: InstanceId.parse(nodeId) });
+}
+
+/** The flows for clients and those for servers both get the events of all groups. */
+function isForOtherKind({ intent }: Ask, { flow, config }: Worker): boolean {
+  const group = intent?.(undefined).group;
+  return group !== undefined && isServersGroup(config, group) !== isServerFlow(flow.name);
+}
+
+function isStartedBy({ name, startedBy }: Flow, message: Message): message is NodeMessage {
+  if (message.kind === "hint") return HINTS_FOR[name].includes(message.hint.hint.reason);
+  return startedBy.some((kind) => kind === message.kind);
+}
+
+async function split(
+  { event }: Extract<Message, { kind: "health" }>,
+  { flow, ports, config }: Worker,
+): Promise<void> {
+  // Checked here, since hints are trusted to be about this account.
+  if (event.account !== config.account) return ports.metrics.count(METRICS.notOurs);
+  const hints = healthHints(event);
+  if (hints.length > 0) return ports.hints.send(flow.name, hints);
+  if (event.detail.statusCode === "closed" || !isAboutInstances(event)) return;
+  // The sweep finds the affected instances, since EC2 shows the scheduled events.
+  ports.metrics.count(METRICS.healthWithoutInstances);
+  await ports.outcomes.report({
+    finding: "health-event-without-instances",
+    why: `AWS Health announces ${event.detail.eventTypeCode} and names no instance`,
+    at: ports.clock.now(),
+  });
+}
+
+async function workOn(occasion: Occasion, worker: Worker, isCrowded: boolean): Promise<void> {
+  const asked = await readRequest(occasion, worker);
+  if (!asked) return;
+  const work = workOf(asked.nodeId, worker, isCrowded);
+  const { record } = await takeLease(work, (stored) => decide(asked, stored, worker));
+  if (record) await runPass(work, record, asked.tick?.tickId);
+}
+
+/**
+ * Reads what an operator asks for from the run that asks: a message could say anything.
+ * @returns undefined when nothing is to be done, since no run asks for it or it was a dry run.
+ */
+async function readRequest(occasion: Occasion, worker: Worker): Promise<Occasion | undefined> {
+  if (occasion.tick || !occasion.request || !occasion.intent) return occasion;
+  const { nodeId, request, intent } = occasion;
+  const { run, dryRun } = request;
+  const asked = run && (await worker.ports.requests.of(run, nodeId));
+  if (!asked) return void worker.ports.metrics.count(METRICS.notOurs);
+  // It is stored beside the request: after a rollback, format 2 would reject it there.
+  const { acceptDowntime, ...plain } = asked.asked;
+  const stored = { key: asked.key, asked: plain, ...(acceptDowntime && { acceptDowntime }) };
+  const whole = (group: GroupName | undefined) => ({ ...intent(group), ...stored });
+  if (!dryRun) return { ...occasion, intent: whole };
+  await playDryRun({ nodeId, run, intent: whole(undefined) }, worker);
+  return undefined;
+}
+
+function workOf(
+  nodeId: NodeId,
+  { flow, ports, config }: Worker,
+  isCrowded: boolean,
+): Work<NodeRecord, Pass, Outcome> {
+  return {
+    subject: nodeId,
+    clock: ports.clock,
+    newId: ports.newId,
+    get: () => ports.nodes.get(nodeId),
+    put: (record) => ports.nodes.put(record),
+    async open(record) {
+      const pass = new Pass(record, ports, config, await ports.control.modes());
+      pass.isCrowded = isCrowded;
+      pass.noteIntents();
+      return pass;
+    },
+    async run(pass) {
+      const run = (): Promise<PassEnd<Outcome>> => runFlow(flow, pass);
+      const end = await (isForcedDrain(pass.record) ? urgently(run) : run());
+      if (end.result.kind !== "finish") return end;
+      const wait = await reportOutcome(pass, end.result);
+      if (wait) return { step: REPORT, result: wait };
+      for (const step of flow.atEnd ?? []) await attempt({ ...step, isOptional: true }, pass);
+      return end;
+    },
+    writeJournal: ({ journal }) => ports.journal.write(journal),
+    conclude,
+    goOn: sendTick,
+    merge: mergeRecords,
+    // The hook needs its heartbeats until the message is delivered again.
+    whenFailed: async (pass) => void (await upkeep(flow, pass)),
+  };
+}
+
+function mergeRecords(fresh: NodeRecord, worked: NodeRecord): NodeRecord {
+  const { group, nomadNodeId, consulNode, nodeName, vaultTokenAccessor } = worked;
+  const known = new Set([...(worked.heard ?? []), ...worked.intents.map(({ key }) => key)]);
+  // The pass may have dropped an intent, and its deadline with it. Only what has come meanwhile is added.
+  const news = fresh.intents.filter(({ key }) => !known.has(key));
+  const { intents, deadlineAt, progress } = news.reduce(addIntent, worked);
+  const heard = [...(fresh.heard ?? []), ...(worked.heard ?? [])];
+  return {
+    ...fresh,
+    progress,
+    intents,
+    heard: keysOf({ heard, intents: fresh.intents }, intents),
+    deadlineAt,
+    ...(group && { group }),
+    ...(nomadNodeId && { nomadNodeId }),
+    ...(consulNode && { consulNode }),
+    ...(nodeName && { nodeName }),
+    ...(vaultTokenAccessor && { vaultTokenAccessor }),
+  };
+}
+
+export interface Worker {
+  readonly flow: Flow;
+  readonly ports: Ports;
+  readonly config: Config;
+}
+
+/** Why a pass is to run: a tick was due, or a message has a new intent. */
+type Occasion =
+  | { readonly nodeId: NodeId; readonly tick: Tick }
+  | ({ readonly tick?: undefined } & Ask);
+
+/** Merges the message into the node's record, and decides whether a pass runs now. */
+async function decide(
+  occasion: Occasion,
+  stored: NodeRecord | undefined,
+  worker: Worker,
+): Promise<Decision<NodeRecord>> {
+  const merged = await merge(occasion, stored, worker);
+  if (!merged || (merged === stored && merged.flow !== worker.flow.name)) {
+    return { kind: "drop", why: "it is finished, another flow's, or continued by a newer tick" };
+  }
+  if (merged.flow !== worker.flow.name) return { kind: "leave", record: merged };
+  const { clock } = worker.ports;
+  const until = stored?.lease?.until;
+  if (stored && until && until > clock.now() && isInterrupted(stored, merged)) {
+    return takeOverLater(merged, until, worker);
+  }
+  if (!isLeased(merged, clock.now())) return { kind: "take", record: merged };
+  if (merged === stored) return { kind: "drop", why: "another pass is in progress" };
+  const { nodeId, tick } = merged;
+  // EC2 reports a change of state when the instance is already going down, so no drain is left to hurry.
+  const isUrgent =
+    isForcedDrain(merged) && !merged.intents.some(({ reason }) => reason === "state-change");
+  if (!isUrgent || !tick || !until) return { kind: "leave", record: merged };
+  // The running pass takes up the new reason when it stores the record. If its function has died, its message is
+  // delivered again too late for a Spot warning.
+  const seconds = Math.ceil(secondsBetween(clock.now(), until));
+  const afterwards = () => worker.ports.ticks.send({ nodeId, tickId: tick.id }, seconds);
+  return { kind: "leave", record: merged, afterwards };
+}
+
+function isForcedDrain(record: NodeRecord): boolean {
+  return record.flow === "drain-client" && hasForcedReason(record);
+}
+
+// A pass of heal-node does nothing that would be wrong a moment later.
+function isInterrupted(stored: NodeRecord, merged: NodeRecord): boolean {
+  return merged.flow !== stored.flow && stored.flow !== "heal-node";
+}
+
+// A pass of the interrupted flow may still be running. It can't store the record any more, but its last
+// action must not come after the new flow's first one: the new flow starts when the lease has run out.
+function takeOverLater(record: NodeRecord, at: Date, { ports }: Worker): Decision<NodeRecord> {
+  const tick = { id: TickId.parse(ports.newId()), at };
+  const seconds = secondsBetween(ports.clock.now(), at);
+  const afterwards = () => ports.ticks.send({ nodeId: record.nodeId, tickId: tick.id }, seconds);
+  return { kind: "leave", record: { ...record, tick }, afterwards };
+}
+
+async function merge(
+  occasion: Occasion,
+  stored: NodeRecord | undefined,
+  worker: Worker,
+): Promise<NodeRecord | undefined> {
+  const { ports, flow, config } = worker;
+  if (occasion.tick) {
+    const isLive = stored && !stored.finished && followsTick(stored, occasion.tick.tickId);
+    return isLive ? stored : undefined;
+  }
+  const { nodeId, intent, isUnowned } = occasion;
+  // The message only asks for another pass of work that is not finished.
+  if (!intent) return stored && !stored.finished && stored.flow === flow.name ? stored : undefined;
+  const isNew = !stored || stored.finished || stored.flow !== flow.name;
+  const asked =
+    isUnowned && isNew ? await checkOwner(nodeId, intent, worker) : intent(stored?.group);
+  if (!asked) return undefined;
+  return mergeIntent(stored, asked, {
+    nodeId,
+    flow: flow.name,
+    now: ports.clock.now(),
+    newId: ports.newId,
+    isBack: await isBack(stored, asked, ports),
+    isIgnored: (each) => isIgnored(each, policiesOf(config, each.group ?? stored?.group)),
+  });
+}
+
+/** Whether an instance that drain-client still works on waits at its launch hook again. */
+async function isBack(
+  stored: NodeRecord | undefined,
+  { reason }: Intent,
+  ports: Ports,
+): Promise<boolean> {
+  if (reason !== "launch-hook" || stored?.flow !== "drain-client" || stored.finished) return false;
+  const seen = await readOwner(stored.nodeId, reason, ports);
+  return seen !== "unknown" && lifecycleOf(seen.member?.lifecycleState).stage === "launching";
+}
+
+/** An API that hangs must leave time for the pass. */
+const OWNER_SECONDS = 5;
+
+/** What Auto Scaling and EC2 know about an instance. */
+interface Seen {
+  readonly member: GroupInstance | undefined;
+  readonly instance: Instance | undefined;
+}
+
+/**
+ * Checks whose instance an event is about before a record begins: EC2 reports every instance of the account,
+ * and every stop for a warm pool.
+ * @returns the intent with the instance's group, or undefined when it is none of Drover's business.
+ */
+async function checkOwner(
+  nodeId: NodeId,
+  intent: (group: GroupName | undefined) => Intent,
+  { flow, ports, config }: Worker,
+): Promise<Intent | undefined> {
+  const { reason } = intent(undefined);
+  const seen = await limitedTo(OWNER_SECONDS, ports.clock, () => readOwner(nodeId, reason, ports));
+  const isForServers = isServerFlow(flow.name);
+  // Without an answer a client's work begins, and its flow checks the instance again. drain-server must not take a
+  // client's record, and finds its servers within a minute.
+  if (seen === "unknown") return isForServers ? undefined : intent(undefined);
+  const group = seen.member?.group ?? seen.instance?.group ?? undefined;
+  const isOurs = isForServers
+    ? isServersGroup(config, group)
+    : config.groups.some(({ name }) => name === group);
+  if (isOurs && !(reason === "state-change" && isOnlyResting(seen))) return intent(group);
+  ports.metrics.count(METRICS.notOurs);
+  return undefined;
+}
+
+// The instance is stopped because it goes into the warm pool, or is in it.
+function isOnlyResting({ member, instance }: Seen): boolean {
+  const isStopped = instance?.state === "stopping" || instance?.state === "stopped";
+  const { stage, isWarmed } = lifecycleOf(member?.lifecycleState);
+  return isStopped && (isWarmed || stage === "terminating" || stage === "launching");
+}
+
+async function readOwner(
+  nodeId: NodeId,
+  reason: Intent["reason"],
+  { autoScaling, compute }: Ports,
+): Promise<Seen | "unknown"> {
+  const id = InstanceId.parse(nodeId);
+  try {
+    const member = await autoScaling.instance(id);
+    const isAsked = !member || reason === "state-change";
+    return { member, instance: isAsked ? await compute.instance(id) : undefined };
+  } catch (error) {
+    if (!(error instanceof PortError)) throw error;
+    return "unknown";
+  }
+}
+
+/** The record after a pass: finished, waiting for its next tick, or that of the drain that waited for this work. */
+function conclude(pass: Pass, { result }: PassEnd<Outcome>, free: NodeRecord): NodeRecord {
+  if (result.kind === "finish") {
+    const { outcome, why } = result;
+    const finished = { ...free, finished: { outcome, why, at: pass.now } };
+    // An instance with a new root volume has to join before anything else.
+    return (outcome !== "root-volume-replaced" && continueDrain(finished, pass)) || finished;
+  }
+  const isTooLate = free.flow === "heal-node" && free.later?.some((each) => isDue(each, pass));
+  return (
+    (isTooLate && continueDrain({ ...free, waiting: undefined, tick: undefined }, pass)) || free
+  );
+}
+
+function continueDrain(record: NodeRecord, { now, ports }: Pass): NodeRecord | undefined {
+  const { nodeId } = record;
+  // A request that other work has interrupted counts as heard, although it is not fulfilled.
+  const isStillWanted = (intent: Intent) => intent.reason === "asked" || !isOver(record, intent);
+  return takeUpAgain(record, isStillWanted, { nodeId, now, newId: ports.newId });
+}
+
+/**
+ * Sends the next tick after the record is stored. If the function dies in between, the message is delivered
+ * again, and the record knows the tick it replaced. Another flow gets a hint instead of a tick; if that is
+ * lost, the sweep finds the tick overdue.
+ */
+async function sendTick(
+  record: NodeRecord,
+  { ports, record: { flow } }: Pass,
+  { result }: PassEnd<Outcome>,
+): Promise<void> {
+  const { nodeId, tick } = record;
+  if (!tick) return;
+  if (record.flow !== flow) return ports.hints.send(record.flow, hintsToContinue(record));
+  const seconds = result.kind === "again" ? result.afterSeconds : TAKEN_UP_AFTER_SECONDS;
+  await ports.ticks.send({ nodeId, tickId: tick.id }, seconds);
+}
+
+const REPORT = "report the outcome";
+/** How long Drover tries that. The record and the history have the outcome in any case. */
+const REPORT_SECONDS = 600;
+
+/** Puts the outcome on Drover's bus. @returns a wait if that has to be tried again. */
+async function reportOutcome(
+  pass: Pass,
+  { outcome, why }: Finish<Outcome>,
+): Promise<Again | undefined> {
+  pass.begin(REPORT);
+  const { record, ports, now: at, waitingSince = at } = pass;
+  const { nodeId, group, flow, progress } = record;
+  const seen = progress.join?.verdict?.seen ?? [];
+  const restarts = flow === "drain-client" ? progress.restarts : undefined;
+  const snapshots = progress.finalSnapshot?.ids;
+  try {
+    await ports.outcomes.tell({ nodeId, group, flow, outcome, why, seen, restarts, snapshots, at });
+  } catch (error) {
+    if (!(error instanceof PortError)) throw error;
+    const isOutage = error.kind === "unavailable" || error.kind === "throttled";
+    if (isOutage && secondsBetween(waitingSince, at) < REPORT_SECONDS) {
+      return again(retrySeconds(pass), error.message);
+    }
+    pass.saw(`the outcome could not be reported: ${error.message}`);
+    ports.metrics.count(METRICS.outcomeUntold);
+  }
+  return undefined;
+}

@@ -1,0 +1,259 @@
+import type { GroupMember, Instance, ScalingGroup } from "../cluster/ports/aws.ts";
+import type { Ports } from "../cluster/ports/index.ts";
+import type { AgentState, RaftPeer, ServerAgent, ServersName } from "../cluster/ports/servers.ts";
+import type { Config } from "../contracts/config/index.ts";
+import type { InstanceId } from "../contracts/ids.ts";
+import { isLaunching, isTerminating, lifecycleOf } from "../contracts/lifecycle.ts";
+import { PRODUCTS, type Product, TITLES } from "../contracts/stored/snapshots.ts";
+import type { Versions } from "../contracts/versions.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { ifUnreadable } from "../engine/stored.ts";
+import type { NodeRecord } from "../nodes/record.ts";
+
+/** An instance of the servers' group that EC2 has not ended. */
+export interface Server extends GroupMember {
+  /** Undefined unless it runs. */
+  readonly address: string | undefined;
+  readonly agents: Readonly<Record<Product, AgentState>>;
+  /** It has been in service, so its disk has the cluster's data. */
+  readonly hasData: boolean;
+  /** What it was launched to install. */
+  readonly versions?: Versions | undefined;
+}
+
+/** One product's raft cluster, and the agent through which it was read. */
+export interface Raft {
+  readonly product: Product;
+  readonly peers: readonly RaftPeer[];
+  readonly agent: ServerAgent;
+}
+
+/** The servers as Auto Scaling, EC2, their own agents and the three leaders see them at one moment. */
+export interface Quorum {
+  /** How many servers there are to be. 0 while their stack is deleted. */
+  readonly wanted: number;
+  /** What their group launches now. */
+  readonly launches?: Versions | undefined;
+  /** Auto Scaling lists terminated instances for a while, too. */
+  readonly members: readonly GroupMember[];
+  readonly servers: readonly Server[];
+  readonly rafts: readonly Raft[];
+  /** Why a product is missing from `rafts`. */
+  readonly whyUnread: Readonly<Partial<Record<Product, string>>>;
+  /** The first of these reasons. */
+  readonly unread: string | undefined;
+}
+
+/** Tells which servers there are, and where. */
+export interface Picture {
+  group(): Promise<Pick<ScalingGroup, "members" | "desiredCapacity" | "versions"> | undefined>;
+  instance(
+    id: InstanceId,
+  ): Promise<Pick<Instance, "state" | "privateIpAddress" | "versions"> | undefined>;
+}
+
+/** Reads the state of all servers. @throws {PortError} when AWS does not answer. */
+export async function readQuorum(
+  ports: Ports,
+  config: Config,
+  inventory: Picture = { group: ports.servers.group, instance: ports.compute.instance },
+): Promise<Quorum> {
+  const { members = [], desiredCapacity = 0, versions } = (await inventory.group()) ?? {};
+  const found = await Promise.all(members.map((each) => readServer(each, inventory, ports)));
+  const servers = found.flat();
+  const read = await Promise.all(PRODUCTS.map((product) => readRaft(product, servers, ports)));
+  return {
+    wanted: Math.min(desiredCapacity, config.cluster?.servers.count ?? desiredCapacity),
+    launches: versions,
+    members,
+    servers,
+    rafts: read.filter((each) => typeof each !== "string"),
+    whyUnread: Object.fromEntries(
+      read.flatMap((each, index) => (typeof each === "string" ? [[PRODUCTS[index], each]] : [])),
+    ),
+    unread: read.find((each) => typeof each === "string"),
+  };
+}
+
+async function readServer(
+  member: GroupMember,
+  inventory: Picture,
+  ports: Ports,
+): Promise<Server[]> {
+  const { instanceId } = member;
+  const instance = await inventory.instance(instanceId);
+  if (isGone(instance, member)) return [];
+  const address = (instance?.state === "running" && instance.privateIpAddress) || undefined;
+  const ask = async (product: Product) =>
+    address ? ports.servers.agent(product, address).state() : "silent";
+  const [consul, nomad, vault] = await Promise.all([ask("consul"), ask("nomad"), ask("vault")]);
+  const hasData = isTerminating(member)
+    ? mayHaveServed(await ports.nodes.get(instanceId).catch(ifUnreadable(undefined)))
+    : !isLaunching(member);
+  return [
+    { ...member, address, agents: { consul, nomad, vault }, hasData, versions: instance?.versions },
+  ];
+}
+
+/** In doubt a terminating server has been in service. */
+function mayHaveServed(record: NodeRecord | undefined): boolean {
+  if (isAbandoned(record)) return false;
+  if (record?.flow !== "join-server") return true;
+  const wasPending = lifecycleOf(record.progress.lifecycle?.state).stage === "launching";
+  return !wasPending || record.intents.some(({ hook }) => hook?.over);
+}
+
+/** One server may be cut off from the leader without knowing it. A pass has no time to ask all. */
+const SERVERS_ASKED = 2;
+
+async function readRaft(
+  product: Product,
+  servers: readonly Server[],
+  ports: Ports,
+): Promise<Raft | string> {
+  const working = trusted(servers).filter(({ agents }) => agents[product] === "works");
+  const addresses = working
+    .toSorted((a, b) => Number(isTerminating(a)) - Number(isTerminating(b)))
+    .flatMap(({ address }) => address ?? []);
+  let why = `${TITLES[product]} has no leader`;
+  for (const address of addresses.slice(0, SERVERS_ASKED)) {
+    const agent = ports.servers.agent(product, address);
+    try {
+      return { product, agent, peers: await agent.peers() };
+    } catch (error) {
+      if (!(error instanceof PortError)) throw error;
+      why = `${TITLES[product]} does not show its servers: ${error.message}`;
+    }
+  }
+  return why;
+}
+
+/** The servers that have the data. Only at the first start and after a total loss do new ones stand for the cluster. */
+function trusted(servers: readonly Server[]): readonly Server[] {
+  const withData = servers.filter(({ hasData }) => hasData);
+  return withData.length > 0 ? withData : servers.filter((each) => !isTerminating(each));
+}
+
+/** Whether an instance will never run again. A stopped one can, and EC2 may not know a new one yet. */
+export function isGone(
+  instance: Pick<Instance, "state"> | undefined,
+  member: GroupMember | undefined,
+): boolean {
+  if (!instance) return !member || isTerminating(member);
+  return instance.state === "shutting-down" || instance.state === "terminated";
+}
+
+/** Whether join-server has given a server up, and has seen to it that raft does without it. */
+export function isAbandoned(record: NodeRecord | undefined): boolean {
+  return record?.progress.join?.verdict?.abandon === true || record?.after?.outcome === "abandoned";
+}
+
+/** A server's entry in a raft cluster. */
+export function peerOf({ peers }: Raft, id: string): RaftPeer | undefined {
+  return peers.find(({ name }) => name === id);
+}
+
+/** Why a server is not a healthy voter in all of these. Autopilot notices a death late, so the agent has to answer, too. */
+export function whyNoVoter(server: Server, rafts: readonly Raft[]): string | undefined {
+  for (const raft of rafts) {
+    const title = TITLES[raft.product];
+    const peer = peerOf(raft, server.instanceId);
+    if (!peer && server.agents[raft.product] !== "silent")
+      return `its ${title} has not joined the others`;
+    const why = whyNotWorking(server, raft.product);
+    if (why || !peer) return why;
+    if (!peer.voter) return `it is not a voter in ${title} yet`;
+    if (!peer.healthy) return `${title} calls it unhealthy`;
+  }
+  return undefined;
+}
+
+/** Why an agent can't serve a request, according to itself. */
+export function whyNotWorking({ agents }: Server, product: Product): string | undefined {
+  const agent = `its ${TITLES[product]}`;
+  if (agents[product] === "works") return undefined;
+  if (agents[product] === "silent") return `${agent} does not answer`;
+  return product === "vault" ? `${agent} can't serve requests` : `${agent} knows no leader`;
+}
+
+/** The servers that have passed their launch hook and are healthy voters in all three. */
+export function healthyServers({ servers, rafts, unread }: Quorum): Server[] {
+  if (unread) return [];
+  return servers.filter(
+    (each) =>
+      each.hasData &&
+      (!isTerminating(each) || lifecycleOf(each.lifecycleState).hooks !== "passed") &&
+      !whyNoVoter(each, rafts),
+  );
+}
+
+/**
+ * Says which product would have no quorum without a server.
+ * @param how one that `leaves` no longer counts. One that `dies` does, even if it is no voter yet: autopilot can
+ *   promote it at any moment.
+ */
+export function whyNeeded(quorum: Quorum, id: string, how: "leaves" | "dies"): string | undefined {
+  const endangered = quorum.rafts.find((raft) => !hasMajority(quorum, raft, id, how));
+  return quorum.unread ?? (endangered && `${TITLES[endangered.product]} would lose its quorum`);
+}
+
+/**
+ * The failed Vault voters that alone keep a server from leaving, and whose own servers are terminating. Each raises
+ * the majority without voting. The autopilots of Consul and Nomad remove such peers by themselves.
+ */
+export function blockingVaultPeers(quorum: Quorum, id: string): RaftPeer[] {
+  const vault = quorum.rafts.find(({ product }) => product === "vault");
+  if (!vault) return [];
+  const failed = quorum.servers
+    .filter((each) => each.instanceId !== id && isTerminating(each) && whyNoVoter(each, [vault]))
+    .flatMap(({ instanceId }) => peerOf(vault, instanceId) ?? []);
+  const rafts = quorum.rafts.map((raft) => ({
+    ...raft,
+    peers: raft.peers.filter((peer) => !failed.includes(peer)),
+  }));
+  return whyNeeded({ ...quorum, rafts }, id, "leaves") ? [] : failed.filter(({ voter }) => voter);
+}
+
+/** Whether an agent can be restarted. One that does not answer Drover may still vote, and the quorum may need it. */
+export function mayRestart(quorum: Quorum, raft: Raft, id: string): boolean {
+  const peer = peerOf(raft, id);
+  return !(peer?.voter && peer.healthy) || hasMajority(quorum, raft, id, "dies");
+}
+
+/** Whether the other healthy voters are a majority. */
+function hasMajority({ servers }: Quorum, raft: Raft, id: string, how: "leaves" | "dies"): boolean {
+  const voters = raft.peers.filter(({ name, voter }) => (name === id ? how === "dies" : voter));
+  const others = servers.filter((each) => each.instanceId !== id && !whyNoVoter(each, [raft]));
+  return others.length > voters.length / 2;
+}
+
+/** A DNS record to add or to remove. */
+interface NameChange {
+  readonly id: string;
+  readonly isAdded: boolean;
+  make(): Promise<void>;
+}
+
+/** What has to change so that the servers' DNS name leads to those that work. */
+export async function nameChanges(quorum: Quorum, name: ServersName): Promise<NameChange[]> {
+  const wanted = inName(quorum);
+  const listed = [...(await name.list()).keys()];
+  const added = wanted.flatMap(({ instanceId: id, address }) =>
+    address && !listed.includes(id)
+      ? [{ id, isAdded: true, make: () => name.add(id, address) }]
+      : [],
+  );
+  const removed = listed.filter((id) => !wanted.some(({ instanceId }) => instanceId === id));
+  return [...added, ...removed.map((id) => ({ id, isAdded: false, make: () => name.remove(id) }))];
+}
+
+function inName({ servers, wanted }: Quorum): readonly Server[] {
+  if (wanted === 0) return [];
+  const running = trusted(servers).filter(({ address }) => address);
+  // Some always stay: an outage of Vault must not hide Nomad, and first-start needs all new servers.
+  const score = ({ agents, hasData }: Server) =>
+    PRODUCTS.filter((product) => hasData && agents[product] === "works").length;
+  const best = running.filter((each) => score(each) === Math.max(...running.map(score)));
+  const staying = best.filter((each) => !isTerminating(each));
+  return staying.length > 0 ? staying : best;
+}

@@ -1,0 +1,64 @@
+import { PRODUCTS, type Product } from "../contracts/stored/snapshots.ts";
+import { compareVersions, type Versions, whyRefused } from "../contracts/versions.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { peerOf, type Quorum, type Raft, type Server } from "./quorum.ts";
+
+/** What a server runs according to autopilot, or else what it was launched to install. */
+export function versionsOn({ instanceId, versions }: Server, { rafts }: Quorum): Versions {
+  const shown = rafts.map((raft) => [raft.product, peerOf(raft, instanceId)?.version]);
+  return { ...versions, ...Object.fromEntries(shown.filter(([, version]) => version)) };
+}
+
+/** Why no server with these versions may join. Any may where none has data: the restore compares them with its snapshots. */
+export async function whyVersionsRefused(
+  quorum: Quorum,
+  wanted: Versions = {},
+): Promise<string | undefined> {
+  const servers = quorum.servers
+    .filter(({ hasData }) => hasData)
+    .map((each) => versionsOn(each, quorum));
+  const isNew = (product: Product): boolean =>
+    Boolean(wanted[product]) && servers.some((each) => each[product] !== wanted[product]);
+  if (!PRODUCTS.some(isNew)) return undefined;
+  const unread = PRODUCTS.find(
+    (product) =>
+      wanted[product] && quorum.whyUnread[product] && !servers.some((each) => each[product]),
+  );
+  if (unread) return `the servers' versions can't be read: ${quorum.whyUnread[unread]}`;
+  const clients = [...(await readClientVersions(quorum))].flatMap(([product, versions = []]) =>
+    versions.map((version) => ({ [product]: version })),
+  );
+  return whyRefused({ running: { servers, clients }, wanted });
+}
+
+export type ClientVersions = ReadonlyMap<Product, readonly string[] | undefined>;
+
+/** Undefined where the list can't be read: a slow list of clients must not keep a lost server from being replaced. */
+export async function readClientVersions({ rafts }: Quorum): Promise<ClientVersions> {
+  const reads = rafts.map(async ({ product, agent }) => {
+    const versions = await agent.clientVersions().catch((error: unknown) => {
+      if (!(error instanceof PortError)) throw error;
+      return undefined;
+    });
+    return [product, versions] as const;
+  });
+  return new Map(await Promise.all(reads));
+}
+
+/** The names of the voters whose version is below the leader's. */
+export function olderVoters({ peers }: Raft): string[] {
+  const leading = peers.find(({ leader }) => leader)?.version ?? "";
+  return peers
+    .filter(({ voter, version = "" }) => voter && compareVersions(version, leading) < 0)
+    .map(({ name }) => name);
+}
+
+/** Vault chooses its next active server itself, and must never fail over to an older version. */
+export function whyActiveVaultStays({ rafts }: Quorum, id: string): string | undefined {
+  const vault = rafts.find((raft) => raft.product === "vault" && peerOf(raft, id)?.leader);
+  const [older] = vault ? olderVoters(vault) : [];
+  return (
+    older &&
+    `its Vault is active, and the older one of ${older} could take over: roll the older servers first`
+  );
+}
