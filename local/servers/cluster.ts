@@ -12,25 +12,29 @@ import { ModelCluster, type ModelClusterSettings } from "../cluster.ts";
 import { DROVER_TOKEN } from "../consul/access.ts";
 import { modelSurroundings } from "../in-process.ts";
 import { DROVER_NOMAD_TOKEN } from "../nomad/access.ts";
+import type { LocalSurroundings } from "../stack/functions.ts";
 import { setUpForDrover } from "../vault/set-up.ts";
 import {
   clusterConfig,
   createServersGroup,
   type Hosting,
+  modelConfig,
   startServerFunctions,
   VAULT_LOGIN,
 } from "./deployment.ts";
 import { ServerMachines } from "./machines.ts";
 
-export interface ServerClusterOptions extends Pick<Hosting, "invoke" | "onError"> {
+export interface ServerClusterOptions extends Pick<Hosting, "invoke" | "onError" | "functions"> {
   /** @default 3 */
   readonly count?: number;
   readonly settings?: ModelClusterSettings;
   readonly group?: Partial<GroupInput>;
   /** Replaces fields of the configuration's section `cluster`. */
   readonly cluster?: object;
+  /** The whole configuration, as its owner has written it. It replaces `count` and `cluster`. */
+  readonly written?: object;
   /** Changes what the functions reach. */
-  readonly surround?: (models: Required<Surroundings>) => Surroundings;
+  readonly surround?: (models: Required<Surroundings>) => LocalSurroundings;
 }
 
 /** A cluster whose servers are instances in an Auto Scaling group, with Drover's real functions for them. */
@@ -46,8 +50,10 @@ export class ServerCluster extends ModelCluster {
 
   constructor(clock: ModelClock, options: ServerClusterOptions = {}) {
     super(clock, options.settings);
-    const { count = 3, surround = (models) => models } = options;
-    const { consul, ...config } = clusterConfig(this.aws, count, undefined, options.cluster);
+    const { count = 3, written, surround = (models) => models } = options;
+    const { consul, ...config } = written
+      ? modelConfig(this.aws, written)
+      : clusterConfig(this.aws, count, undefined, options.cluster);
     this.config = {
       ...config,
       consul: consul && { ...consul, datacenter: this.consul.datacenter },

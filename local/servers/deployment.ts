@@ -1,5 +1,6 @@
 import { introductionsPath, serversGroup } from "../../core/contracts/config/cluster.ts";
 import { type Config, parseWritten } from "../../core/contracts/config/index.ts";
+import { FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
 import { InstanceId } from "../../core/contracts/ids.ts";
 import { HOOKS, RECEIVERS, SERVER_FLOWS, SERVERS_TAG } from "../../core/contracts/names.ts";
 import {
@@ -9,13 +10,10 @@ import {
 import { SERVER_HOOK_SECONDS } from "../../core/contracts/util/time.ts";
 import { formatVersionsTag, VERSIONS_TAG, type Versions } from "../../core/contracts/versions.ts";
 import type { Metrics } from "../../core/engine/ports/index.ts";
-import { composeRunner, runRunbookHandler } from "../../lambdas/run-runbook/index.ts";
-import { composeWorker, type Surroundings } from "../../lambdas/runtime/compose.ts";
-import { queueHandler } from "../../lambdas/runtime/handler.ts";
 import type { Group, GroupInput } from "../aws/auto-scaling/group.ts";
 import type { AwsModel } from "../aws/model.ts";
 import { contextOf } from "../lambda.ts";
-import { FLOWS } from "../stack/functions.ts";
+import { composeHandler, type LocalSurroundings } from "../stack/functions.ts";
 import { createFlowQueues, type QueueHandler, QueuePoller } from "../stack/queues.ts";
 import { LOCAL_BUS, LOCAL_TABLE } from "../stack/stack.ts";
 
@@ -24,7 +22,7 @@ export const VAULT_LOGIN = "vault-login";
 
 /** The configuration of a new cluster with so many servers, in a model of AWS. */
 export function clusterConfig(
-  { account, region }: AwsModel,
+  aws: AwsModel,
   count: number,
   name = "local",
   more: object = {},
@@ -32,8 +30,12 @@ export function clusterConfig(
   const pools = [{ name: "default", instanceTypes: ["m7g.large"], least: 0, most: 1 }];
   const cluster = { network: {}, servers: { count }, pools, ...more };
   const alarms = { off: true, because: "It runs in one process." };
-  const written = { name, account, region, cluster, alarms };
-  const { vault, ...config } = parseWritten(written, "the local cluster");
+  return modelConfig(aws, { name, cluster, alarms });
+}
+
+/** A configuration as its owner has written it, moved into a model of AWS. */
+export function modelConfig({ account, region }: AwsModel, written: object): Config {
+  const { vault, ...config } = parseWritten({ ...written, account, region }, "the local cluster");
   const login = { method: "approle", mount: "approle", secret: VAULT_LOGIN } as const;
   return { ...config, vault: vault && { ...vault, login } };
 }
@@ -81,40 +83,31 @@ export function introductionOf(aws: AwsModel, { name }: Config, id: string) {
 
 /** How the functions run. */
 export interface Hosting {
-  readonly surroundings: Surroundings;
+  readonly surroundings: LocalSurroundings;
   readonly metrics: Metrics;
   /** Stands around each invocation. */
   readonly invoke?: (handler: () => ReturnType<QueueHandler>) => ReturnType<QueueHandler>;
   readonly onError?: (error: unknown) => void;
+  /** Which functions run, each on its deployed schedule. @default those that hear of servers */
+  readonly functions?: (config: Config) => readonly FunctionName[];
 }
 
 /** The flows for clients get the same events, and have to leave servers alone. */
-const FUNCTIONS = [...SERVER_FLOWS, "join-client", "drain-client", "run-runbook"] as const;
+const FOR_SERVERS = [...SERVER_FLOWS, "join-client", "drain-client", "run-runbook"] as const;
 
-/** Starts the functions that hear of servers, with their rules and schedules. @returns what stops them. */
+/** Starts the functions, with their rules and schedules. @returns what stops them. */
 export function startServerFunctions(aws: AwsModel, config: Config, hosting: Hosting) {
-  const { surroundings, invoke = (handler) => handler(), onError } = hosting;
+  const { surroundings, metrics, invoke = (handler) => handler(), onError, functions } = hosting;
   const hintQueues = Object.fromEntries(RECEIVERS.map((flow) => [flow, flow]));
   const shared = { config, table: LOCAL_TABLE, bus: LOCAL_BUS, hintQueues, deadLetters: {} };
   // Nobody takes snapshots of these servers: the requests stay in the queue.
   createFlowQueues(aws, "snapshot-servers", LOCAL_BUS);
-  const pollers = FUNCTIONS.map((name) => {
+  const pollers = (functions?.(config) ?? FOR_SERVERS).map((name) => {
     const environment = { ...shared, queueUrl: name, serversService: "srv-servers" };
     const { queue } = createFlowQueues(aws, name, LOCAL_BUS);
-    if (name === "drain-server" || name === "run-runbook")
-      aws.eventBridge.schedule(name, 60, queue);
-    const handler =
-      name === "run-runbook"
-        ? runRunbookHandler(() => composeRunner(hosting, environment, surroundings))
-        : queueHandler(() =>
-            composeWorker(
-              FLOWS[name].flow,
-              hosting,
-              FLOWS[name].connect,
-              environment,
-              surroundings,
-            ),
-          );
+    const { everyMinutes } = FUNCTIONS[name];
+    if (everyMinutes) aws.eventBridge.schedule(name, functions ? 60 * everyMinutes : 60, queue);
+    const handler = composeHandler(name, () => environment, surroundings, metrics);
     const settings = { region: aws.region, ...(onError && { onError }) };
     return new QueuePoller(
       queue,

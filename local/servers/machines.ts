@@ -7,7 +7,7 @@ import {
 import type { RaftPeer } from "../../core/cluster/ports/servers.ts";
 import { isServersGroup } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
-import { recoverDocument } from "../../core/contracts/names.ts";
+import { recoverDocument, restartDocument } from "../../core/contracts/names.ts";
 import { PRODUCTS, type Product } from "../../core/contracts/stored/snapshots.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { readVersionsTag, VERSIONS_TAG } from "../../core/contracts/versions.ts";
@@ -62,11 +62,11 @@ export class ServerMachines {
     aws.ec2.onReboot(({ id }, { phase }) =>
       phase === "down" ? this.#powerOff(id) : this.#powerOn(id),
     );
-    aws.runCommand.execute = ({
-      instanceId: id,
-      documentName,
-      parameters: { Action, Units, Peers },
-    }) => {
+    const onClient = aws.runCommand.execute;
+    aws.runCommand.execute = (invocation) => {
+      const { instanceId: id, documentName, parameters } = invocation;
+      if (documentName === restartDocument(config.name)) return onClient(invocation);
+      const { Action, Units, Peers } = parameters;
       const told = PRODUCTS.filter((product) => Units?.[0]?.includes(product));
       if (documentName === recoverDocument(config.name)) return this.#recover(id, told, Peers?.[0]);
       return { exitStatus: this.#obey(id, Action?.[0], told) ? 0 : 1, output: "" };

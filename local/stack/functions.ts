@@ -1,9 +1,11 @@
 import { type GetSecretValueRequest, SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
+import type { Context, SQSBatchResponse, SQSEvent } from "aws-lambda";
 import { type OpenClient, openAwsClient } from "../../core/clients/aws/sdk.ts";
 import { type Config, functionsOf } from "../../core/contracts/config/index.ts";
 import { BUS_DENIALS, busStatementId } from "../../core/contracts/events/bus-policy.ts";
 import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
 import { ENVIRONMENT, type FLOW_NAMES, type FlowName } from "../../core/contracts/names.ts";
+import type { Metrics } from "../../core/engine/ports/index.ts";
 import type { Flow } from "../../core/nodes/pass.ts";
 import { drainClient } from "../../lambdas/drain-client/flow.ts";
 import { connectDrainClient } from "../../lambdas/drain-client/index.ts";
@@ -11,6 +13,8 @@ import { drainServer } from "../../lambdas/drain-server/flow.ts";
 import { connectDrainServer } from "../../lambdas/drain-server/index.ts";
 import { healNode } from "../../lambdas/heal-node/flow.ts";
 import { connectHealNode } from "../../lambdas/heal-node/index.ts";
+import { issueCertificates } from "../../lambdas/issue-certificates/flow.ts";
+import { composeIssuer } from "../../lambdas/issue-certificates/index.ts";
 import { joinClient } from "../../lambdas/join-client/flow.ts";
 import { connectJoinClient } from "../../lambdas/join-client/index.ts";
 import { joinServer } from "../../lambdas/join-server/flow.ts";
@@ -26,7 +30,12 @@ import {
   readEnvironment,
   type Surroundings,
 } from "../../lambdas/runtime/compose.ts";
-import { queueHandler } from "../../lambdas/runtime/handler.ts";
+import {
+  messageHandler,
+  type Observability,
+  observe,
+  queueHandler,
+} from "../../lambdas/runtime/handler.ts";
 import { composeScaler, scalePoolsHandler } from "../../lambdas/scale-pools/index.ts";
 import { composeSweep, sweepHandler } from "../../lambdas/sweep/index.ts";
 import type { AwsModel } from "../aws/model.ts";
@@ -169,43 +178,50 @@ function start(
 }
 
 /** What the functions reach, and Slack instead of the Internet. */
-type LocalSurroundings = Surroundings & { readonly slack: SlackModel };
+export type LocalSurroundings = Surroundings & { readonly slack?: SlackModel };
+
+type Handler = (event: SQSEvent, context: Context) => Promise<SQSBatchResponse | undefined>;
 
 /** The handler of a function, with these environment variables. */
 export function handlerOf(
   name: FunctionName,
   variables: NodeJS.ProcessEnv,
   surroundings: LocalSurroundings,
-) {
-  if (name === "sweep")
-    return sweepHandler((observability) =>
-      composeSweep(observability, readEnvironment(variables), surroundings),
-    );
-  if (name === "scale-pools")
-    return scalePoolsHandler((observability) =>
-      composeScaler(observability, readEnvironment(variables), surroundings),
-    );
+): Handler {
+  return composeHandler(name, () => readEnvironment(variables), surroundings);
+}
+
+/**
+ * The handler of a function on the models.
+ * @param metrics gets the function's own metrics. @default they are written as deployed
+ * @throws for first-start, snapshot-servers and submit-jobs, which need more than the models have.
+ */
+export function composeHandler(
+  name: FunctionName,
+  environment: () => ReturnType<typeof readEnvironment>,
+  surroundings: LocalSurroundings,
+  metrics?: Metrics,
+): Handler {
+  const partsOf = (own: Observability) =>
+    [{ ...own, metrics: metrics ?? own.metrics }, environment(), surroundings] as const;
+  const { slack } = surroundings;
+  if (name === "sweep") return sweepHandler((own) => composeSweep(...partsOf(own)));
+  if (name === "scale-pools") return scalePoolsHandler((own) => composeScaler(...partsOf(own)));
+  if (name === "run-runbook") return runRunbookHandler((own) => composeRunner(...partsOf(own)));
   if (name === "rotate-tokens")
-    return rotateTokensHandler((observability) =>
-      composeRotateTokens(observability, readEnvironment(variables), surroundings),
-    );
-  if (name === "run-runbook")
-    return runRunbookHandler((observability) =>
-      composeRunner(observability, readEnvironment(variables), surroundings),
-    );
-  if (name === "notify")
-    return notifyHandler((observability) =>
-      composeNotifier(
-        observability,
-        readEnvironment(variables),
-        surroundings,
-        () => surroundings.slack.transport,
-      ),
-    );
+    return rotateTokensHandler((own) => composeRotateTokens(...partsOf(own)));
+  if (name === "notify" && slack)
+    return notifyHandler((own) => composeNotifier(...partsOf(own), () => slack.transport));
+  if (name === "issue-certificates") {
+    const own = observe();
+    const observers = { metrics: metrics ?? own.metrics, log: own.logger };
+    const issuer = composeIssuer(observers, environment().config, surroundings);
+    return messageHandler(own, ({ message }) => issueCertificates(message, issuer));
+  }
   const found = Object.values(FLOWS).find(({ flow }) => flow.name === name);
   if (!found) throw new Error(`${name} does not run in the local cluster`);
-  const { flow, connect } = found;
-  return queueHandler((observability) =>
-    composeWorker(flow, observability, connect, readEnvironment(variables), surroundings),
-  );
+  return queueHandler((own) => {
+    const [observability, ...rest] = partsOf(own);
+    return composeWorker(found.flow, observability, found.connect, ...rest);
+  });
 }

@@ -32,7 +32,7 @@ export class Servers extends ServerCluster {
         if (!(error instanceof Crash)) throw error;
       },
       surround: (models) => ({
-        ...models,
+        ...(options.surround?.(models) ?? models),
         openClient: (Client) => onlySend(Object(models.openClient(Client)), around),
         openTable: () => onlySend(models.openTable(), around),
         transportTo: (server, address) => wrap(models.transportTo(server, address), around),

@@ -1,0 +1,92 @@
+import { readFileSync } from "node:fs";
+import { parse } from "yaml";
+import { describe } from "../../cli/init-file.ts";
+import { introductionsPath, nomadDatacenter } from "../../core/contracts/config/cluster.ts";
+import { functionsOf } from "../../core/contracts/config/index.ts";
+import type { MachineImage } from "../../local/machines/world.ts";
+import type { ServerClusterOptions } from "../../local/servers/cluster.ts";
+import { SlackModel } from "../../local/slack.ts";
+import { LAUNCH_HOOK, TERMINATE_HOOK } from "./launches.ts";
+import { Servers } from "./servers.ts";
+
+/** The files that Drover ships, as their owner has them. */
+export const SHIPPED = {
+  init: () => describe({ name: "shop", account: "111111111111", region: "eu-central-1" }),
+  production: () =>
+    readFileSync(new URL("../../examples/production.yaml", import.meta.url), "utf8"),
+};
+
+/** The models have no bootstrap of ACLs, no raft snapshots and no parser of job files. */
+const NOT_MODELLED = ["first-start", "snapshot-servers", "submit-jobs"];
+
+/** A cluster that Drover has created from a configuration file, with all of the file's functions on their schedules. */
+export class WholeCluster extends Servers {
+  readonly slack: SlackModel;
+
+  /** @param file the YAML. */
+  constructor(file: string, options: Pick<ServerClusterOptions, "settings"> = {}) {
+    const made: { slack?: SlackModel } = {};
+    const zones = ["eu-central-1a", "eu-central-1b", "eu-central-1c"];
+    super({
+      written: parse(file),
+      settings: {
+        binPacking: true,
+        clientIntroduction: { enforcement: "strict" },
+        ...options.settings,
+      },
+      group: { zones },
+      functions: (config) => functionsOf(config).filter((name) => !NOT_MODELLED.includes(name)),
+      surround(models) {
+        made.slack = new SlackModel(models.clock);
+        return { ...models, slack: made.slack };
+      },
+    });
+    this.slack = made.slack;
+    const { tokenSecret } = this.config.notifications?.slack ?? {};
+    if (tokenSecret) this.aws.secrets.create(tokenSecret, this.slack.token);
+  }
+
+  /** Deploys in the order of the stacks: the servers, and then the pools, whose instances boot and join. */
+  static async deployed(...parts: ConstructorParameters<typeof WholeCluster>) {
+    const world = new WholeCluster(...parts);
+    await world.settle();
+    for (const { name, minSize, maxSize, spotPercent } of world.config.cluster.pools) {
+      world.setImage(name);
+      const { launchTemplate } = world.aws.autoScaling.createGroup({
+        ...{ name: `${world.config.name}-${name}`, zones: world.group.zones },
+        ...{ minSize, maxSize, desiredCapacity: minSize, launchesFirst: true },
+        template: { spot: spotPercent === 100 },
+        hooks: [LAUNCH_HOOK, TERMINATE_HOOK],
+      });
+      // CloudFormation names a version.
+      launchTemplate.pinned = 1;
+    }
+    // Until the sweep trusts Nomad's leader.
+    await world.clock.advance(480);
+    return world;
+  }
+
+  /** Sets what a pool's next instances boot from. */
+  setImage(pool: string, image: MachineImage = {}): void {
+    const { name, cluster } = this.config;
+    const written = cluster.pools.find((each) => each.name === pool);
+    this.machines.setImage(`${name}-${pool}`, {
+      introductionPath: introductionsPath(name),
+      datacenter: nomadDatacenter(this.config, written),
+      nodePool: pool,
+      ...image,
+    });
+  }
+
+  pool(name = "default") {
+    return this.aws.autoScaling.group(`${this.config.name}-${name}`);
+  }
+
+  /** The instances of a pool that are in service, and whose nodes are ready and eligible. */
+  serving(pool = "default"): string[] {
+    return [...this.pool(pool).members.values()].flatMap(({ instanceId, lifecycleState }) => {
+      const node = lifecycleState === "InService" && this.nomad.node(this.nodeId(instanceId));
+      return node && node.status === "ready" && node.eligible ? instanceId : [];
+    });
+  }
+}
