@@ -17,14 +17,25 @@ async function start(options = {}, job = NOTES) {
 const replace = (world) => world.askFor("Replace", { acceptDowntime: ["notes"] });
 
 it.each([
-  ["a replacement", replace],
-  ["a scale-in", (world) => world.scaleIn()],
-])("%s waits for one snapshot of the stopped tasks, and names it", async (_, end) => {
-  const { world, taken, why } = await start();
+  ["a replacement", replace, {}, 1],
+  ["a scale-in", (world) => world.scaleIn(), {}, 1],
+  [
+    "a scale-in whose tasks outlast its first snapshot",
+    (world) => world.scaleIn(),
+    { drain: { timeoutSeconds: 60 } },
+    2,
+  ],
+])("%s waits for a snapshot of the stopped tasks, and names it", async (_, end, options, count) => {
+  const { world, ec2, taken, why } = await start(options, {
+    ...NOTES,
+    stopTakesSeconds: 25,
+    killTimeoutSeconds: 30,
+  });
+  ec2.snapshots.takesSeconds = 10;
   end(world);
   await world.until(() => world.letGoAt() !== undefined);
-  expect(taken()).toMatchObject([{ State: "completed" }]);
-  const [{ StartTime, SnapshotId }] = taken();
+  expect(taken()).toMatchObject(Array(count).fill({ State: "completed" }));
+  const { StartTime, SnapshotId } = taken().at(-1);
   expect(+StartTime).toBeGreaterThanOrEqual(+world.lastStopAt());
   await world.finished();
   expect(await why()).toContain(`final snapshot: ${SnapshotId}`);

@@ -1,8 +1,9 @@
 import { expect, it } from "vitest";
+import { volumeKey } from "../../local/nomad/volumes.ts";
 import { HealWorld } from "../helpers/launches.ts";
 
 /** The leader and the node of a replica fail together. @returns whether the replica runs elsewhere after a minute. */
-async function isReplaced(fail: (world: HealWorld, id: string) => void, job = {}) {
+async function isReplaced(fail: (world: HealWorld, id: string) => unknown, job = {}) {
   const world = new HealWorld({ instances: 3 });
   const { nomad } = world.cluster;
   nomad.registerJob({ id: "shop", count: 3, ...job });
@@ -13,7 +14,7 @@ async function isReplaced(fail: (world: HealWorld, id: string) => void, job = {}
       (each) => each.job.id === "shop" && each.nodeId !== id && each.clientStatus === "running",
     ).length;
   expect(elsewhere()).toBe(2);
-  fail(world, world.first);
+  await fail(world, world.first);
   nomad.changeLeader();
   await world.clock.advance(60);
   if (world.cluster.aws.ec2.get(world.first).state === "running") world.hint(world.first);
@@ -27,6 +28,22 @@ const lose =
     world.stop(id, ...agents);
     world.cluster.aws.ec2.impair(id, "system");
   };
+
+async function loseWithWriter(world: HealWorld, id: string) {
+  const { nomad, aws } = world.cluster;
+  const others = world.instances.filter((each) => each !== id).map((each) => world.node(each));
+  nomad.state.volumes.set(volumeKey("default", "db"), {
+    pluginId: "ebs",
+    zone: aws.ec2.get(id).zone,
+  });
+  for (const node of others) nomad.writes.setEligibility(node, false);
+  nomad.registerJob({ id: "ebs", type: "system", isPlugin: true });
+  nomad.registerJob({ id: "db", csiVolume: "db" });
+  await world.clock.advance(60);
+  expect(nomad.serving("db")).toMatchObject([{ nodeId: world.node(id).id }]);
+  for (const node of others) nomad.writes.setEligibility(node, true);
+  lose("nomad", "consul")(world, id);
+}
 
 it.each([
   ["has lost its power", lose("nomad", "consul")],
@@ -48,6 +65,7 @@ it.each([
     { disconnect: { lostAfterSeconds: 3_600 } },
   ],
   ["the job has data there", lose("nomad", "consul"), { disk: { sticky: true } }],
+  ["another job there has a volume with one writer", loseWithWriter, {}],
 ])("leaves a node to Nomad if %s", async (_why, fail, job) => {
   expect(await isReplaced(fail, job)).toBe(false);
 });

@@ -1,12 +1,12 @@
 import { expect, it } from "vitest";
 import { RealLimits } from "../helpers/real-limits.ts";
-import { Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
+import { Services } from "../helpers/services.ts";
 
 /** A group with jobs, and an empty one beside it in the same node pool. */
 async function renamed({ instances = 3, minSize = 0, replacements = instances } = {}, ...jobs) {
   const groups = [{ name: GROUP }, { name: "apps" }];
-  const world = await Runbooks.atWork(
+  const world = await Services.atWork(
     { group: { instances }, config: { groups } },
     { id: "web", count: instances },
     ...jobs,
@@ -53,6 +53,17 @@ it("local data keeps its node until the loss is accepted", async () => {
   expect(sizeOf(world)).toEqual([1, 1]);
   expect(world.cluster.nomad.serving("db")).toMatchObject([{ id }]);
   expect(await empty(world, { acceptDowntime: ["db"] })).toMatchObject({ outcome: "done" });
+});
+
+it("it stops after a job was harmed, and asks for no other node", async () => {
+  const world = await renamed({}, { id: "api", count: 3, check: true });
+  world.failNewCopies();
+  const run = world.ask("Empty Group", { group: GROUP });
+  expect(await world.ended(run, 4 * 3_600)).toMatchObject({
+    outcome: "stopped",
+    why: expect.stringContaining("api"),
+  });
+  expect(world.run(run).nodes).toHaveLength(1);
 });
 
 it("without another group it ends with the service up, and no node cordoned", async () => {

@@ -1,6 +1,7 @@
 import { expect, it } from "vitest";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { Crashes } from "../helpers/crash.ts";
+import { ask, startRunbooks } from "../helpers/runbooks.ts";
 import { capacityOf, Scaling, type ScalingOptions } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
@@ -48,6 +49,10 @@ async function crowded(jobs: object[] = [{}], options: ScalingOptions = {}) {
   return world;
 }
 
+function outdateOtherZone(world: Scaling) {
+  for (const member of world.staying()) if (member.zone === ZONES[1]) member.templateVersion = 0;
+}
+
 it("spreads services over the zones, one at a time and without a new version", async () => {
   const world = await crowded([{}, { id: "api" }]);
   const { nomad } = world.cluster;
@@ -90,13 +95,15 @@ it.each([
     {},
     (world) => world.run({ id: "big", count: 2, memoryMb: 7_500 }),
   ],
+  ["the other zone is outdated", {}, {}, outdateOtherZone],
   [
-    "the other zone is outdated",
+    "its pool is rolled",
     {},
-    {},
+    { config: { runbooks: { principals: ["arn:aws:iam::111111111111:root"] } } },
     (world) => {
-      for (const member of world.staying())
-        if (member.zone === ZONES[1]) member.templateVersion = 0;
+      startRunbooks(world);
+      outdateOtherZone(world);
+      ask(world, "Roll Group", { group: GROUP, settle: "20m" });
     },
   ],
 ])("leaves a service alone if %s", async (_why, job, options, happen) => {

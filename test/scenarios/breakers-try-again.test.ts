@@ -12,10 +12,11 @@ const join = {
 
 describe("instances that never joined", () => {
   /** Three nodes work, and three more instances are in service without having joined. */
-  async function withUnjoined(kind = "no-nomad") {
+  async function withUnjoined({ kind = "no-nomad", job = undefined, ...image } = {}) {
     const world = new HealWorld({ instances: 3, join });
     const { machines, aws } = world.cluster;
-    machines.setImage(GROUP, { failure: { kind } });
+    machines.setImage(GROUP, { ...image, failure: { kind } });
+    if (job) world.cluster.nomad.registerJob(job);
     world.launch(3);
     await world.clock.advance(420);
     const unjoined = world.members().filter((id) => !world.instances.includes(id));
@@ -40,7 +41,7 @@ describe("instances that never joined", () => {
   });
 
   it("are replaced at once when the launch template changes, unless an operator keeps them", async () => {
-    const { world, unjoined } = await withUnjoined("no-consul");
+    const { world, unjoined } = await withUnjoined({ kind: "no-consul" });
     const { aws, nomad } = world.cluster;
     const [isProtected, isDrained] = unjoined;
     aws.autoScaling.protectInstances(GROUP, [isProtected]);
@@ -52,9 +53,21 @@ describe("instances that never joined", () => {
     expect(world.members().filter((id) => unjoined.includes(id))).toEqual([isProtected, isDrained]);
   });
 
-  it.each(["observe", "pause"])("stay in the mode %s", async (mode) => {
-    const { world, launches } = await withUnjoined();
-    world.control.turn(mode);
+  it.each([
+    ["in the mode observe", {}, (world) => world.control.turn("observe")],
+    ["in the mode pause", {}, (world) => world.control.turn("pause")],
+    [
+      "while they run a service",
+      {
+        kind: "no-consul",
+        defaultIneligible: false,
+        job: { id: "web", count: 6, distinctHosts: true },
+      },
+      (world) => expect(world.cluster.nomad.serving("web")).toHaveLength(6),
+    ],
+  ])("stay %s", async (_, options, happen) => {
+    const { world, launches } = await withUnjoined(options);
+    happen(world);
     await world.clock.advance(1_200);
     expect(launches).toEqual([]);
   });
