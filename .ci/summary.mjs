@@ -1,20 +1,24 @@
-// Repeats what has failed, prints each suite's duration, and adds up the results: summary.mjs FOLDER SECONDS SUITE...
+// Repeats what has failed, prints the durations, and adds up the results: summary.mjs FOLDER SECONDS SUITE...
 import { existsSync, readFileSync } from "node:fs";
 import { join, relative } from "node:path";
 
 const [folder = "", totalSeconds = "0", ...names] = process.argv.slice(2);
 const results = [...new Set(names)].map(resultOf);
-const total = { passed: 0, failed: 0 };
+const total = { passed: 0, failed: 0, processorSeconds: 0 };
+printMachineSteps();
 console.log(`\nThe logs are in ${folder}.`);
-for (const { name, seconds, passed, failed } of results) {
+for (const name of names) process.stdout.write(read(`${name}.note`) ?? "");
+console.log(`${"suite".padEnd(12)}${"duration".padStart(9)}${"processor".padStart(11)}`);
+for (const { name, seconds, processorSeconds, passed, failed } of results) {
   const verdict = failed > 0 ? "FAILED" : "ok";
   console.log(
-    `${name.padEnd(12)}${duration(seconds)}  ${verdict} (${passed} of ${passed + failed})`,
+    `${columns(name, seconds, processorSeconds)}  ${verdict} (${passed} of ${passed + failed})`,
   );
   total.passed += passed;
   total.failed += failed;
+  total.processorSeconds += processorSeconds;
 }
-console.log(`${"all".padEnd(12)}${duration(Number(totalSeconds))}`);
+console.log(columns("total", Number(totalSeconds), total.processorSeconds));
 console.log(`\n${total.passed} passed, ${total.failed} failed`);
 process.exitCode = total.failed > 0 ? 1 : 0;
 
@@ -23,10 +27,12 @@ process.exitCode = total.failed > 0 ? 1 : 0;
  * @param {string} name
  */
 function resultOf(name) {
-  const [status, seconds] = read(`${name}.status`)?.split(" ").map(Number) ?? [];
+  const [status, seconds, microseconds = Number.NaN] =
+    read(`${name}.status`)?.trim().split(" ").map(Number) ?? [];
+  const processorSeconds = microseconds / 1e6;
   const failed = status === 0 ? 0 : 1;
   const report = JSON.parse(read(`${name}.json`) ?? "null");
-  if (!report) return { name, seconds, passed: 1 - failed, failed };
+  if (!report) return { name, seconds, processorSeconds, passed: 1 - failed, failed };
   for (const { name: file, message, assertionResults } of report.testResults) {
     if (message) repeat(file, "outside its tests", message);
     for (const test of assertionResults) {
@@ -37,7 +43,7 @@ function resultOf(name) {
   }
   const { numPassedTests: passed, numFailedTests, numPendingTests: skipped } = report;
   const notPassed = numFailedTests + skipped;
-  return { name, seconds, passed, failed: Math.max(notPassed, failed) };
+  return { name, seconds, processorSeconds, passed, failed: Math.max(notPassed, failed) };
 }
 
 /** @param {string} file */
@@ -46,9 +52,29 @@ function read(file) {
   return existsSync(path) ? readFileSync(path, "utf8") : undefined;
 }
 
-/** @param {number | undefined} seconds */
-function duration(seconds) {
-  return (seconds === undefined ? "not run" : `${(seconds / 60).toFixed(1)} min`).padStart(9);
+function printMachineSteps() {
+  const steps = JSON.parse(read("machines.json") ?? "null")?.testResults[0]?.assertionResults ?? [];
+  if (steps.length > 0) console.log("\nThe steps on the machines:");
+  for (const { duration, ancestorTitles, title } of steps) {
+    const time = duration === undefined ? "not run" : `${Math.round(duration / 1_000)} s`;
+    console.log(`${time.padStart(7)}  ${[...ancestorTitles, title].join(" > ")}`);
+  }
+}
+
+/**
+ * @param {string} name
+ * @param {number | undefined} seconds
+ * @param {number} processorSeconds NaN if the suite had no cgroup.
+ */
+function columns(name, seconds, processorSeconds) {
+  const duration = seconds === undefined ? "not run" : minutes(seconds);
+  const processor = Number.isNaN(processorSeconds) ? "unknown" : minutes(processorSeconds);
+  return `${name.padEnd(12)}${duration.padStart(9)}${processor.padStart(11)}`;
+}
+
+/** @param {number} seconds */
+function minutes(seconds) {
+  return `${(seconds / 60).toFixed(1)} min`;
 }
 
 /**

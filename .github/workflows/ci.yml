@@ -41,6 +41,7 @@ jobs:
       - name: Install what the tests need
         run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
       - uses: mamba-org/setup-micromamba@v2
+      # A suite that is named runs whole, so the jobs together are `.ci/run all`.
       - run: .ci/run ${{ matrix.suite }}
       - name: Keep the logs
         if: failure()

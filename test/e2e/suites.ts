@@ -1,3 +1,5 @@
+import { IS_GATE } from "../helpers/gate.ts";
+
 /** One run of vitest, with at most one cluster at a time. */
 export interface Suite {
   readonly name: string;
@@ -8,6 +10,7 @@ export interface Suite {
 }
 
 const REAL_NOMAD = "test/e2e/real-nomad.test.ts";
+const DEPLOYED_IN_GATE = ["test/e2e/join.test.ts", "test/e2e/scale-in.test.ts"];
 const real = (...names: string[]): string[] => names.map((name) => `test/e2e/real/${name}.test.ts`);
 const without = (files: string[]): string[] => files.map((file) => `--exclude=${file}`);
 
@@ -20,7 +23,7 @@ const TOOLS = real("console", "destroy", "templates");
 
 /** Each file is in exactly one suite. A new file belongs to `deployed` or `agents`. */
 const SUITES: readonly Suite[] = [
-  { name: "deployed", isDeployed: true, args: without([REAL_NOMAD]) },
+  { name: "deployed", isDeployed: true, args: IS_GATE ? DEPLOYED_IN_GATE : without([REAL_NOMAD]) },
   { name: "real-nomad", isDeployed: true, args: [REAL_NOMAD] },
   { name: "pools", isDeployed: false, args: POOLS },
   // Its clients and those of `pools` together are too many for two busy cores.

@@ -1,6 +1,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Ports } from "../../core/cluster/ports/index.ts";
 import type { RotationPorts } from "../../lambdas/rotate-tokens/ports.ts";
+import { IS_GATE } from "./gate.ts";
 
 /** The function died. No code of Drover's knows this error. */
 export class Crash extends Error {
@@ -127,19 +128,22 @@ export function aroundAll(ports: RotationPorts, around: AroundCall): RotationPor
   };
 }
 
+/** `test:full` and CI run sweeps whole, except in the gate. */
+const IS_EXHAUSTIVE = Boolean(process.env.CI) && !IS_GATE;
+
 /**
- * The calls of a story at which tests try a crash, an outage or a race: every one in CI, else eight that are
+ * The calls of a story at which tests try a crash, an outage or a race: every one if sweeps run whole, else eight that are
  * spread over the story, its first and last among them.
  */
 export function callsToTry(count: number): number[] {
-  const tries = process.env.CI ? count : Math.min(count, 8);
+  const tries = IS_EXHAUSTIVE ? count : Math.min(count, 8);
   const stride = (count - 1) / Math.max(tries - 1, 1);
   return Array.from({ length: tries }, (_, n) => 1 + Math.round(n * stride));
 }
 
-/** Of a table that plays one story at each moment or with each seed: every row in CI, else the one in the middle. */
+/** Of a table that plays one story at each moment or with each seed: every row if sweeps run whole, else the one in the middle. */
 export function rowsToTry<Row>(rows: readonly Row[]): Row[] {
-  const some = process.env.CI ? rows : [rows[Math.floor(rows.length / 2)]];
+  const some = IS_EXHAUSTIVE ? rows : [rows[Math.floor(rows.length / 2)]];
   return some.filter((row) => row !== undefined);
 }
 
@@ -166,7 +170,7 @@ export async function crashAtAnyCall(play: (crashes: Crashes) => Promise<unknown
  * `DROVER_SCENARIO_SEED` a different one; a failure names the seed that repeats it.
  */
 export const PROPERTY = {
-  numRuns: Number(process.env.DROVER_SCENARIO_RUNS ?? (process.env.CI ? 20 : 5)),
+  numRuns: Number(process.env.DROVER_SCENARIO_RUNS ?? (IS_EXHAUSTIVE ? 20 : 5)),
   seed: Number(process.env.DROVER_SCENARIO_SEED ?? 1),
 };
 

@@ -32,6 +32,7 @@ const ENVIRONMENT = {
   TERM: process.env.TERM,
   NO_COLOR: process.stdout.isTTY ? undefined : "1",
   MACHINES_FOLDER: process.env.MACHINES_FOLDER,
+  TEST_GATE: process.env.TEST_GATE,
   OUTAGE_MINUTES: process.env.OUTAGE_MINUTES,
   AWS_EC2_METADATA_DISABLED: "true",
   CHECKPOINT_DISABLE: "1",

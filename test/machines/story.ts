@@ -1,4 +1,5 @@
 import { beforeAll, describe } from "vitest";
+import { outsideGate } from "../helpers/gate.ts";
 import { awaitCluster } from "./story/cluster.ts";
 import { configuration } from "./story/configuration.ts";
 import { faults } from "./story/faults.ts";
@@ -11,7 +12,7 @@ import { reboots, restarts } from "./story/restarts.ts";
 import { services } from "./story/services.ts";
 
 // One story. Once the services run, each part leaves a working cluster with three servers and two clients, and can be
-// repeated on it.
+// repeated on it. The gate has the parts that have found faults, and none of them may depend on a part outside it.
 beforeAll(awaitCluster);
 
 describe("configuration", configuration);
@@ -19,13 +20,13 @@ describe("the resolver", resolver);
 describe("services", services);
 describe("restarts", restarts);
 // Before any replacement, since Drover rebalances a service only once a day.
-describe("a lost zone", lostZone);
+outsideGate(() => describe("a lost zone", lostZone));
 describe("replacements", replacements);
 // After the replacements, since its data keeps a node.
-describe("a job from elsewhere", jobFromElsewhere);
+outsideGate(() => describe("a job from elsewhere", jobFromElsewhere));
 // Drover heals nothing until Nomad has had the same leader for six minutes.
-describe("faults", faults);
+outsideGate(() => describe("faults", faults));
 describe("a partition", partition);
-describe("lost servers", lostServers);
+outsideGate(() => describe("lost servers", lostServers));
 describe("stopped servers", stoppedServers);
 describe("reboots", reboots);

@@ -1,5 +1,6 @@
 import { EC2 } from "@aws-sdk/client-ec2";
 import { expect } from "vitest";
+import { outsideGate } from "../../helpers/gate.ts";
 import { HUB } from "../settings.ts";
 import {
   allocationOf,
@@ -18,9 +19,11 @@ import { deploy, expectNoWayBack, roll, upgradeServers } from "./upgrade.ts";
 
 export function replacements() {
   // First, so that Nomad's leader has settled when the faults begin.
-  step(
-    "no request fails in a roll that upgrades the servers, and no leader's version falls",
-    upgradeServers,
+  outsideGate(() =>
+    step(
+      "no request fails in a roll that upgrades the servers, and no leader's version falls",
+      upgradeServers,
+    ),
   );
 
   step("no request fails while a client is scaled in and a new one joins", async () => {
@@ -37,18 +40,20 @@ export function replacements() {
     ).not.toContain(id);
   });
 
-  step("drover verify --disrupt passes", async () => {
-    const before = await inService();
-    expect(await verify("--disrupt", "--yes")).toContain("replacement");
-    await until(async () => {
-      expect((await inService()).map((id) => before.includes(id))).toEqual([true, false]);
-    });
-    await awaitServices();
-  });
+  outsideGate(() =>
+    step("drover verify --disrupt passes", async () => {
+      const before = await inService();
+      expect(await verify("--disrupt", "--yes")).toContain("replacement");
+      await until(async () => {
+        expect((await inService()).map((id) => before.includes(id))).toEqual([true, false]);
+      });
+      await awaitServices();
+      // The Spot warning then launches a new client, and the roll below has only the other client to replace.
+      await deploy("default", "new");
+    }),
+  );
 
   step("no request fails after a Spot warning", async () => {
-    // For the roll below, which then has only the other client to replace.
-    await deploy("default", "new");
     const { NodeName: id } = await allocationOf("hello");
     expect((await fetch(`http://${HUB}/spot-warning/${id}`)).status).toBe(200);
     await until(async () => {
@@ -60,15 +65,17 @@ export function replacements() {
     await awaitHistory(id, /spot-interruption.*purged Nomad node/s);
   });
 
-  step(
-    "no request fails in a roll that upgrades the clients, and the way back is refused",
-    async () => {
-      const [outdated, current] = await inService();
-      await roll("default");
-      await awaitReplacement(outdated);
-      expect(await inService()).toContain(current);
-      await expectNoWayBack();
-    },
+  outsideGate(() =>
+    step(
+      "no request fails in a roll that upgrades the clients, and the way back is refused",
+      async () => {
+        const [outdated, current] = await inService();
+        await roll("default");
+        await awaitReplacement(outdated);
+        expect(await inService()).toContain(current);
+        await expectNoWayBack();
+      },
+    ),
   );
 }
 
