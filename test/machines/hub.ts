@@ -1,5 +1,5 @@
 // Plays AWS for the synthesized deployment, in the namespaces that run.ts has made. It runs until it is killed.
-import { writeFileSync } from "node:fs";
+import { renameSync, writeFileSync } from "node:fs";
 import { createServer, type IncomingMessage, type RequestListener } from "node:http";
 import { createServer as createTlsServer } from "node:https";
 import { basename, join } from "node:path";
@@ -64,7 +64,9 @@ startFunctions(aws, name);
 while (!aws.secrets.has(clusterSecrets(name).vaultKeys)) await pause(250);
 connectHosts();
 createGroups();
-writeFileSync(join(FOLDER, "environment.json"), JSON.stringify(environment));
+// run.ts reads the file as soon as it exists.
+writeFileSync(join(FOLDER, "environment.new"), JSON.stringify(environment));
+renameSync(join(FOLDER, "environment.new"), join(FOLDER, "environment.json"));
 
 /** The real names of AWS and of the registries lead here, so that no configuration has to name a stand-in. */
 async function serveNetwork(): Promise<void> {
