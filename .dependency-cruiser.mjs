@@ -1,7 +1,7 @@
 // Imports go one way: functions → runtime → core, and within core toward the engine and the contracts.
 // On the user's machine: cli, console → views → clients, cluster.
 /** The libraries, from the lowest to the highest. */
-const CORE = ["contracts", "engine", "cluster", "disruption", "nodes|servers", "clients"];
+const CORE = ["contracts", "engine", "cluster", "health", "disruption", "nodes|servers", "clients"];
 const OUTSIDE = "^(infra|local|bin|cli|console|views|test)/";
 /** A function's own folder; its name is the first group. */
 const FUNCTION = "^lambdas/(?!runtime/)([^/]+)/";
@@ -89,7 +89,7 @@ export default {
     layer(
       "cli-sees-contracts-and-clients",
       "^(bin|cli|console|views)/",
-      "^core/(?!cluster/|contracts/|clients/|engine/stored[.]ts)",
+      "^core/(?!cluster/|contracts/|clients/|health/|engine/stored[.]ts)",
       "The CLI asks servers, and reads stored items, as the functions do.",
     ),
     layer(

@@ -10,6 +10,7 @@ import { TITLES } from "../core/contracts/stored/snapshots.ts";
 import type { SweepReport } from "../core/contracts/stored/table.ts";
 import { counted, listed } from "../core/contracts/util/text.ts";
 import { secondsBetween } from "../core/contracts/util/time.ts";
+import { causeOf, type FailingNode } from "../views/failing-nodes.ts";
 import { formatDuration } from "../views/format.ts";
 import { describeVersions, serverProblems, whyStale } from "../views/servers.ts";
 import { faultsOf, type Services, summaryOf } from "../views/services.ts";
@@ -120,6 +121,7 @@ function stageOf(state: string): string {
 export function serviceLines(
   { services, source, isCurrent, at, omitted, hidden }: Services,
   now: Date,
+  failing: readonly FailingNode[] = [],
 ): string[] {
   const unread = services.filter(({ checks }) => checks === "missing").length;
   const remarks = [
@@ -131,8 +133,12 @@ export function serviceLines(
   const remark = remarks.length > 0 ? ` (${remarks.join("; ")})` : "";
   return [
     `${isCurrent ? "" : "Out of date. "}${summaryOf(services)}${remark}`,
-    ...services
-      .filter(hasFault)
-      .map((row) => `${jobName(row)}, group ${row.group}: ${faultsOf(row)}`),
+    ...failing.map(({ id, why }) => `${id}: ${why}`),
+    ...services.filter(hasFault).map((row) => {
+      const node = causeOf(row, failing);
+      const replicas = `${row.healthy} of ${row.desired} replicas are healthy`;
+      const why = node ? `${replicas}, since its tasks fail on node ${node.id}` : faultsOf(row);
+      return `${jobName(row)}, group ${row.group}: ${why}`;
+    }),
   ];
 }

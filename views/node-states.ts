@@ -2,6 +2,7 @@ import { readScalingGroup } from "../core/clients/aws/auto-scaling.ts";
 import { hasReached } from "../core/cluster/phase.ts";
 import { nodesOf } from "../core/contracts/config/groups.ts";
 import { isInService, isTerminating, lifecycleOf } from "../core/contracts/lifecycle.ts";
+import { conditionNamed } from "../core/health/conditions.ts";
 import { type ComparedNode, compareNodes, consulText } from "./nodes.ts";
 import type { Answer } from "./sources/answer.ts";
 import type { Cluster } from "./sources/watch.ts";
@@ -74,8 +75,10 @@ function stateOf({ instance, nomad, record }: ComparedNode, isNomadLive: boolean
     return "draining";
   if (stage === "terminating" || replacedAt || goneAt || (isEmpty && !instance)) return "leaving";
   if (stage === "launching" || node?.status === "initializing") return "initializing";
-  if (node ? node.status !== "ready" : heal?.condition?.confirmedAt) return "down";
-  if (ineligibleAt || node?.isEligible === false) return "ineligible";
+  // Without Nomad, the verdict tells a node that is down from one that is up and fails its tasks.
+  const isDown = heal?.condition?.confirmedAt && !conditionNamed(heal.condition.verdict)?.cordons;
+  if (node ? node.status !== "ready" : isDown) return "down";
+  if (ineligibleAt || (!node && heal?.cordon) || node?.isEligible === false) return "ineligible";
   if (node) return "ready";
   return stage === "in-service" ? "in service" : "other";
 }

@@ -6,6 +6,7 @@ import { modeOf } from "../core/contracts/stored/mode.ts";
 import { CODES } from "../core/contracts/stored/table.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { secondsBetween } from "../core/contracts/util/time.ts";
+import { causeOf, failingNodes } from "./failing-nodes.ts";
 import type { DescribedNode } from "./node-states.ts";
 import { rotationRow } from "./rotations.ts";
 import { KINDS, NO_LEADER, quorumOf, serverProblems, startTitle } from "./servers.ts";
@@ -88,11 +89,14 @@ function* raftProblems(cluster: Cluster): Iterable<Problem> {
   }
 }
 
-/** The task groups that are down or in a crash loop. */
-function* serviceProblems({ sources }: Cluster): Iterable<Problem> {
+/** The nodes on which tasks fail, and the task groups that are down or in a crash loop for another reason. */
+function* serviceProblems({ sources, records }: Cluster): Iterable<Problem> {
+  const nodes = failingNodes(records.values());
+  for (const { id, why } of nodes)
+    yield { tone: "bad", title: `Tasks fail on ${id}`, why, subject: { kind: "nodes", id } };
   for (const row of sources.services.value?.services ?? []) {
     const says = row.problems.map(({ code }) => URGENT[code]).find(Boolean);
-    if (!says) continue;
+    if (!says || causeOf(row, nodes)) continue;
     const title = `Service ${jobName(row)} ${says}`;
     yield {
       tone: "bad",

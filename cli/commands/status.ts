@@ -6,6 +6,7 @@ import { CODES } from "../../core/contracts/stored/table.ts";
 import { plain } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { explain } from "../../views/errors.ts";
+import { failingNodes } from "../../views/failing-nodes.ts";
 import type { Columns } from "../../views/format.ts";
 import { outdatedLines, readOutdated } from "../../views/outdated.ts";
 import { progressOf } from "../../views/runs.ts";
@@ -95,6 +96,7 @@ async function readBlocks({ config }: Deployment, connection: TableConnection): 
   const deployment = { config, table: async () => connection };
   const services = openServices(deployment, process.env)();
   const runs = readRuns(connection);
+  const unfinished = readUnfinished(connection);
   const block = async (
     title: string,
     command: string,
@@ -107,7 +109,7 @@ async function readBlocks({ config }: Deployment, connection: TableConnection): 
     block("Mode", "drover mode", async () =>
       modeLines(await readModes(deployment, connection), now),
     ),
-    readUnfinished(connection),
+    unfinished,
     block("Servers", "drover doctor", async () => {
       const [health, sweep, start] = await Promise.all([
         readServerHealth(connection),
@@ -128,7 +130,9 @@ async function readBlocks({ config }: Deployment, connection: TableConnection): 
       const [groups, all] = await Promise.all([config ? readOutdated(config) : [], runs]);
       return groups.flatMap((group) => outdatedLines(group, all));
     }),
-    block("Services", "drover services", async () => serviceLines(await services, now)),
+    block("Services", "drover services", async () =>
+      serviceLines(await services, now, failingNodes(await unfinished)),
+    ),
     block("Local data", "drover status --all", () => dataLines(connection, config)),
     block("Unplaced", "drover status --jobs", async () => {
       const { rows, note } = unplacedJobs(await readCapacity(connection), now);

@@ -24,3 +24,12 @@ export function jobName({ namespace, jobId }: JobRef): string {
 export function groupName(group: JobRef & Pick<TaskGroup, "name">): string {
   return `${jobName(group)} (group ${group.name})`;
 }
+
+/** Whether a user's list names the job. A periodic or parameterized job stands for the jobs that it launches, `*` for all. */
+export function isAmong(job: JobRef, list: readonly string[]): boolean {
+  const names = [job.jobId, parentOf(job.jobId)].flatMap((jobId) => [
+    jobName({ ...job, jobId }),
+    `${job.namespace}/${jobId}`,
+  ]);
+  return list.some((name) => name === "*" || names.includes(name));
+}

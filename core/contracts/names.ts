@@ -97,6 +97,7 @@ export const METRICS = {
   restarted: "AgentsRestarted",
   healReplaced: "NodesReplaced",
   healBreakerOpen: "HealBreakerOpen",
+  jobFillsDisks: "JobsFillingDisks",
   retained: "InstancesRetained",
   leftOver: "DrainedInstancesInService",
   /** The sweep found something that no event had told. */

@@ -3,6 +3,7 @@ import type { PooledNode } from "../cluster/ports/cluster.ts";
 import type { SlotHolder } from "../cluster/ports/index.ts";
 import { isIn, type Roster } from "../cluster/roster.ts";
 import { isInService, isLaunching, lifecycleOf } from "../contracts/lifecycle.ts";
+import { isSound } from "../health/conditions.ts";
 
 /**
  * How many nodes of a pool, or of its part in a zone, count against its disruption budget: those that drain or are about
@@ -16,8 +17,8 @@ export function countUnavailable(
   self?: SlotHolder & { readonly isReady: boolean },
 ): number {
   const { nodes, serving, others, isPassing, zone } = roster;
-  // A node that is down takes no capacity away when it goes. If the others that are down counted for it, two dead nodes
-  // would wait for each other.
+  // A node that is down, or that healing has cordoned, takes no capacity away when it goes. If others of that kind counted
+  // for it, two broken nodes would wait for each other.
   const countsDown = self?.isReady ?? true;
   // Nobody may replace a protected one, and its allocations have moved: it would use up the budget for ever.
   const members = roster.groups.flatMap((group) => group.members);
@@ -25,7 +26,7 @@ export function countUnavailable(
   const isWrittenOff = (node: PooledNode): boolean =>
     node.status === "down" && kept.some((id) => id === roster.instanceOf(node));
   const isOff = (node: PooledNode): boolean =>
-    (node.status !== "ready" || !node.eligible) && !isWrittenOff(node);
+    (!isSound({ nomad: node.status }) || !node.eligible) && !isWrittenOff(node);
   // So would an instance that its group retains. Its replacement counts until that is in service.
   const retained = members.filter((each) => lifecycleOf(each.lifecycleState).hooks === "retained");
   const isRetired = (node: PooledNode): boolean =>

@@ -1,4 +1,4 @@
-import { jobName, mayPause, parentOf } from "../cluster/job-names.ts";
+import { isAmong, jobName, mayPause } from "../cluster/job-names.ts";
 import type { JobRef } from "../cluster/ports/workloads.ts";
 import type { Pass } from "./pass.ts";
 import type { Progress } from "./record.ts";
@@ -49,14 +49,10 @@ export function noteHarm(pass: Pass, kind: Harm["kind"], ref: JobRef): void {
   pass.saw(`${TEXTS[kind]}: ${job}`);
 }
 
-/** Whether the job may be harmed. A periodic or parameterized job stands for the jobs that it launches. */
+/** Whether the job may be harmed. */
 export function isAccepted(pass: Pass, job: JobRef): boolean {
-  const names = [job.jobId, parentOf(job.jobId)].flatMap((jobId) => [
-    jobName({ ...job, jobId }),
-    `${job.namespace}/${jobId}`,
-  ]);
   const accepted = pass.record.intents.flatMap(({ acceptDowntime = [] }) => acceptDowntime);
-  return mayPause(job) || accepted.some((name) => name === "*" || names.includes(name));
+  return mayPause(job) || isAmong(job, accepted);
 }
 
 /** Short, since the record is written in every pass and a node can hold hundreds of allocations. */

@@ -1,41 +1,76 @@
-import type { CheckStatus, InstanceState } from "../cluster/ports/aws.ts";
-import {
-  type NodeDisk,
-  type NomadNode,
-  type NomadNodeStatus,
-  type NomadServer,
-  SERF_HEALTH,
-} from "../cluster/ports/cluster.ts";
-import { secondsBetween } from "../contracts/util/time.ts";
+import { type NomadNode, type NomadServer, SERF_HEALTH } from "../cluster/ports/cluster.ts";
+import { addSeconds, formatTime, secondsBetween } from "../contracts/util/time.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { blame, EVIDENCE_SECONDS, hasRecovered } from "../health/blame.ts";
+import { isSound, LOST_TOKEN } from "../health/conditions.ts";
+import { describeFailure, readOutcomes } from "../health/outcomes.ts";
+import { brokenDrivers, isFull, type Signs, signsOfChecks, signsOfTasks } from "../health/signs.ts";
 import { bestNode, nodeName } from "./node.ts";
 import { countFailure, type Pass } from "./pass.ts";
+import type { HealProgress } from "./record.ts";
 
 /**
- * Whether the node is healthy again, so that it need not be replaced. Without an answer from a source it is
- * not, nor if it has recovered too often. Neither the SSM agent matters, nor a critical check in Consul.
+ * Whether the node is healthy again, so that it need not be replaced. Without an answer from a source it is not. What is
+ * only reported does not matter.
  */
 export async function isWell(pass: Pass): Promise<boolean> {
   const no = "unknown" as const;
-  const [checks, nomad, consul] = await Promise.all([
+  const readings = await Promise.all([
     readSource(pass, readChecks, { system: no, instance: no, attachedEbs: no }),
-    readSource(pass, readStatus, { nomad: no, drivers: [], disk: no }),
-    readSource(pass, readConsul, { consul: no, checks: [] }),
+    readSource(pass, readClient, { nomad: no }),
+    readSource(pass, readConsul, { consul: no, checks: [], requiredChecks: [] }),
   ]);
-  const { system, instance, attachedEbs } = checks.signs;
-  const isSound = [system, instance, attachedEbs].every((c) => c !== "impaired" && c !== no);
-  const isHeard = consul.signs.consul === "alive" || consul.signs.consul === "none";
-  const doesWork = nomad.signs.nomad === "ready" && nomad.signs.drivers.length === 0;
-  const hasSpace = nomad.signs.disk !== "full" && nomad.signs.disk !== no;
-  return isSound && isHeard && doesWork && hasSpace && !recoversTooOften(pass);
+  const signs = Object.assign({}, ...readings.map((each) => each.signs));
+  return isSound({ ...signs, recoversTooOften: recoversTooOften(pass) });
 }
 
 // A node that was down is only ready again after a heartbeat.
-async function readStatus(pass: Pass): Promise<Reading<Pick<Signs, "nomad" | "drivers" | "disk">>> {
+async function readClient(pass: Pass): Promise<Reading<Partial<Signs>>> {
   const node = await bestNode(pass);
   const nomad = node?.status ?? "missing";
-  const { disk } = (await readDiskSpace(pass, node)).signs;
-  return { signs: { nomad, drivers: node ? driversToHeal(pass, node) : [], disk }, said: nomad };
+  const [disk, tasks] = await Promise.all([
+    readDiskSpace(pass, node),
+    pass.healing.tasks && readTasks(pass, node),
+  ]);
+  const drivers = node ? driversToHeal(pass, node) : [];
+  return { signs: { nomad, drivers, ...disk.signs, ...tasks?.signs }, said: nomad };
+}
+
+type TasksReading = Reading<Pick<Signs, "tasks" | "failingJobs">>;
+
+/**
+ * Judges the node by its tasks. No task fails on a cordoned node, and Nomad collects the failed ones, so the record keeps
+ * the judgement. Once it is proven, or a drain has stopped the failing tasks, it stands until a task works on the node.
+ */
+export async function readTasks(pass: Pass, node: NomadNode | undefined): Promise<TasksReading> {
+  const { ports, now, healing, record } = pass;
+  if (node?.status !== "ready") return tasksReading(undefined, "its Nomad node is not ready");
+  const stored = healing.tasks;
+  if (stored && (stored.isProven || record.flow === "drain-client")) {
+    if (!hasRecovered(await ports.nomad.outcomesOn([node.id]), stored, now))
+      return tasksReading(stored, `have failed since ${formatTime(stored.since)}`);
+    pass.heal({ tasks: undefined });
+    return tasksReading(undefined, "start again");
+  }
+  const from = addSeconds(stored?.since ?? now, -EVIDENCE_SECONDS);
+  const suspect = blame(node.id, await readOutcomes(ports.nomad, [node.id], from), from, now);
+  const tasks = suspect && {
+    since: stored?.since ?? now,
+    jobs: suspect.jobs.slice(0, MAX_JOBS),
+    isProven: suspect.isProven,
+  };
+  if (tasks ?? stored) pass.heal({ tasks });
+  return tasksReading(
+    tasks,
+    suspect ? describeFailure(suspect.latest) : "none fails because of the node",
+  );
+}
+
+/** The record has to stay small. */
+const MAX_JOBS = 20;
+
+function tasksReading(found: HealProgress["tasks"], said: string): TasksReading {
+  return { signs: signsOfTasks(found), said };
 }
 
 /** The disk of a node's allocations. Without an answer, one that was full does not count as recovered. */
@@ -55,11 +90,6 @@ export async function readDiskSpace(
   return { signs: { disk: isFull(disk) ? "full" : "ok" }, said };
 }
 
-/** Whether a disk has no room for another task. Nomad has removed ended allocations long before. */
-export function isFull({ freeMegabytes, usedPercent, inodesUsedPercent }: NodeDisk): boolean {
-  return (usedPercent >= 95 && freeMegabytes < 512) || inodesUsedPercent >= 99;
-}
-
 /**
  * The node's task drivers that are not healthy. After a restart of its agent Nomad no longer detects a driver whose
  * daemon is dead, so those that were seen before count, too.
@@ -67,17 +97,6 @@ export function isFull({ freeMegabytes, usedPercent, inodesUsedPercent }: NodeDi
 export function driversToHeal({ joinPolicy, healing }: Pass, node: NomadNode): string[] {
   const detected = [...Object.keys(node.drivers), ...(healing.drivers ?? [])];
   return brokenDrivers(node, joinPolicy.drivers ?? [...new Set(detected)]);
-}
-
-/**
- * The task drivers that a node needs and that are not healthy.
- * @param needed by the configuration. @default those that Nomad detects
- */
-export function brokenDrivers(
-  { drivers }: Pick<NomadNode, "drivers">,
-  needed: readonly string[] = Object.keys(drivers),
-): string[] {
-  return needed.filter((name) => !drivers[name]);
 }
 
 /** A node that has recovered so often within this time will not stay healthy. */
@@ -93,34 +112,6 @@ export function recentRecoveries({ healing, now }: Pass): Date[] {
 /** Whether the node is replaced although it may be healthy at the moment. */
 export function recoversTooOften(pass: Pass): boolean {
   return recentRecoveries(pass).length >= MAX_RECOVERIES;
-}
-
-/** The source could not be read, which never counts against the node. */
-type Unknown = "unknown";
-
-/** The state of a node, according to each source. */
-export interface Signs {
-  /** The instance's state in EC2; `gone`: EC2 does not know it. */
-  readonly machine: InstanceState | "gone" | Unknown;
-  /** EC2's status checks. */
-  readonly system: CheckStatus | Unknown;
-  readonly instance: CheckStatus | Unknown;
-  readonly attachedEbs: CheckStatus | Unknown;
-  /** Whether Systems Manager reaches the machine; `none`: its agent has never reported. */
-  readonly ssm: "online" | "silent" | "none" | Unknown;
-  readonly nomad: NomadNodeStatus | "missing" | Unknown;
-  /** Task drivers of its Nomad node that are not healthy. */
-  readonly drivers: readonly string[];
-  /** The disk of its allocations; `none`: its client does not tell. */
-  readonly disk: "ok" | "full" | "none" | Unknown;
-  /** The Nomad leader is too new to know which clients are silent. */
-  readonly hasNewLeader: boolean;
-  /** Its Consul agent according to Serf; `none`: Drover knows of none. `tokenless`: alive, but its token is gone. */
-  readonly consul: "alive" | "tokenless" | "failed" | "missing" | "none" | Unknown;
-  /** Other checks of its Consul node that are critical. */
-  readonly checks: readonly string[];
-  /** It has recovered so often within a day that it will not stay healthy. */
-  readonly recoversTooOften: boolean;
 }
 
 /** What one source says: as signs, and in words for the journal. */
@@ -162,15 +153,17 @@ export async function readChecks(
   return { signs: { system, instance, attachedEbs }, said: status ? said : "EC2 has none" };
 }
 
-type ConsulReading = Reading<Pick<Signs, "consul" | "checks">>;
+type ConsulReading = Reading<Pick<Signs, "consul" | "checks" | "requiredChecks">>;
+
+const NO_CHECKS = signsOfChecks([], []);
 
 /** The instance's Consul agent, and the other checks of its node. A warning and a maintenance are no problems. */
 export async function readConsul(pass: Pass): Promise<ConsulReading> {
   const { consul } = pass.ports;
-  if (!consul) return { signs: { consul: "none", checks: [] }, said: "is not configured" };
+  if (!consul) return { signs: { consul: "none", ...NO_CHECKS }, said: "is not configured" };
   const name = await nodeName(pass);
   if (!name) {
-    return { signs: { consul: "none", checks: [] }, said: "EC2 does not tell the host's name" };
+    return { signs: { consul: "none", ...NO_CHECKS }, said: "EC2 does not tell the host's name" };
   }
   const ofNode = (await consul.checks(name)).filter(({ serviceId }) => serviceId === null);
   const serf = ofNode.find(({ id }) => id === SERF_HEALTH);
@@ -178,14 +171,14 @@ export async function readConsul(pass: Pass): Promise<ConsulReading> {
   const shown = ofNode.filter((each) => each === serf || each.status !== "passing");
   const said = shown.map(({ id, status }) => `${id} ${status}`).join(", ");
   const critical = ofNode.filter((each) => each !== serf && each.status === "critical");
-  const checks = critical.map(({ id }) => id);
-  if (serf.status !== "passing") return { signs: { consul: "failed", checks }, said };
-  if (!(await hasLostToken(pass))) return { signs: { consul: "alive", checks }, said };
-  return { signs: { consul: "tokenless", checks }, said: `${said}; its ACL token does not exist` };
+  const checks = signsOfChecks(critical, pass.policies.heal.checks ?? []);
+  if (serf.status !== "passing") return { signs: { consul: "failed", ...checks }, said };
+  if (!(await hasLostToken(pass))) return { signs: { consul: "alive", ...checks }, said };
+  return {
+    signs: { consul: "tokenless", ...checks },
+    said: `${said}; its ACL token does not exist`,
+  };
 }
-
-/** Part of the key of the sweep's hint that a node has lost its Consul token. */
-export const LOST_TOKEN = "consul-token";
 
 /** Only the sweep knows whether the node ever had a token of Drover's. */
 async function hasLostToken(pass: Pass): Promise<boolean> {
@@ -201,7 +194,7 @@ async function hasLostToken(pass: Pass): Promise<boolean> {
 function absent({ record }: Pass, name: string): ConsulReading {
   const wasThere = record.consulNode !== undefined;
   const said = wasThere ? `no longer knows node ${name}` : `has no agent of node ${name}`;
-  return { signs: { consul: wasThere ? "missing" : "none", checks: [] }, said };
+  return { signs: { consul: wasThere ? "missing" : "none", ...NO_CHECKS }, said };
 }
 
 /**

@@ -1,11 +1,14 @@
 import { withoutDomain } from "../cluster/identity.ts";
 import type { ScalingGroup } from "../cluster/ports/aws.ts";
+import type { PooledNode } from "../cluster/ports/cluster.ts";
 import type { Roster } from "../cluster/roster.ts";
 import { nodesOf } from "../contracts/config/groups.ts";
-import { isInService } from "../contracts/lifecycle.ts";
+import type { InstanceId, NodeId } from "../contracts/ids.ts";
+import { isInService, isLaunching } from "../contracts/lifecycle.ts";
 import { hasFailedToJoin } from "../contracts/stored/node-item.ts";
 import { ifUnreadable } from "../engine/stored.ts";
-import { brokenDrivers } from "./health.ts";
+import { conditionsOf } from "../health/conditions.ts";
+import { type Signs, signsInNomad, signsOfChecks } from "../health/signs.ts";
 import { orUnread, type Pass } from "./pass.ts";
 import { agentNames, readRoster } from "./roster.ts";
 
@@ -61,7 +64,12 @@ export interface Obstacle {
   /** The network or the servers are the cause, not this node. */
   readonly isOutage?: true;
   /** The outage is only inferred from the number of unhealthy nodes, so a trial can refute it. */
-  readonly isInferred?: true;
+  readonly inferred?: {
+    /** The zone of the unhealthy nodes, if all are in one. */
+    readonly zone: string | undefined;
+    /** A new instance of the node's group that has not joined. */
+    readonly probe: InstanceId | undefined;
+  };
 }
 
 /** An outage of the network or the servers: there is no quorum, or too much of the pool is unhealthy. */
@@ -92,30 +100,58 @@ async function poolOutage(pass: Pass): Promise<Obstacle | undefined> {
   if (isRepair && pass.healing.isLetThrough) return undefined;
   const pool = pass.node?.nodePool ?? pass.joinPolicy.nodePool;
   const roster = await readRoster(pass, pool, true);
-  // Nodes have the same name in Consul and Nomad. If Consul does not answer, Nomad's view is enough.
-  const { consul } = pass.ports;
-  const failed = [...((consul && (await orUnread(pass, consul.failed()))) ?? [])].map(
-    withoutDomain,
+  const signsOf = await readSigns(pass, roster);
+  // An instance that starts, ends or has ended says nothing about the others.
+  const unhealthy = roster.nodes.filter(
+    (node) =>
+      !roster.isPassing(node) && conditionsOf(signsOf(node)).some((each) => each.countsForBreaker),
   );
-  const bad = new Set([...failed, ...(await impaired(pass, roster))]);
-  const unhealthy = roster.nodes.filter((node) => {
-    // An instance that starts, ends or has ended says nothing about the others.
-    if (roster.isPassing(node)) return false;
-    // Another group of the pool may do without a driver that Nomad does not detect.
-    const isBroken = brokenDrivers(node, pass.joinPolicy.drivers).some(
-      (name) => name in node.drivers,
-    );
-    return bad.has(withoutDomain(node.name)) || node.status !== "ready" || isBroken;
-  });
   const all = unhealthy.length + roster.absent;
   const most = nodesOf(pass.policies.heal.breaker.unhealthy, roster.size);
-  const count = all > most ? all - (await countUnjoined(pass, roster, unhealthy)) : all;
+  const unjoined = all > most ? await findUnjoined(pass, roster, unhealthy) : [];
+  const count = all - unjoined.length;
   if (count <= most) return undefined;
+  const healthy = roster.nodes.filter((node) => !unhealthy.includes(node)).map(roster.instanceOf);
+  const members = roster.groups.flatMap((group) => group.members);
+  const failed = members.filter(
+    (each) => isInService(each) && ![...healthy, ...unjoined].includes(each.instanceId),
+  );
+  const [zone, ...otherZones] = new Set(failed.map((each) => each.zone));
+  const probe = roster.groups
+    .find(({ name }) => name === pass.record.group)
+    ?.members.find((each) => isLaunching(each) || unjoined.includes(each.instanceId));
   return {
     why: `too much of pool ${pool} is unhealthy at once: it is the network or the servers, not the nodes`,
     detail: `${count} of ${roster.size} nodes, and at most ${most} may be`,
     isOutage: true,
-    isInferred: true,
+    inferred: { zone: otherZones.length === 0 ? zone : undefined, probe: probe?.instanceId },
+  };
+}
+
+/** What the lists of Nomad, Consul and EC2 show of each node. If Consul does not answer, the others are enough. */
+async function readSigns(
+  pass: Pass,
+  roster: Roster,
+): Promise<(node: PooledNode) => Partial<Signs>> {
+  const { consul } = pass.ports;
+  const { checks = [] } = pass.policies.heal;
+  const failed = [...((consul && (await orUnread(pass, consul.failed()))) ?? [])].map(
+    withoutDomain,
+  );
+  const critical = (consul && checks.length > 0 && (await orUnread(pass, consul.critical()))) || [];
+  const checksOf = new Map([...critical].map(([name, all]) => [withoutDomain(name), all]));
+  const failing = await impaired(pass, roster);
+  return (node) => {
+    // Nodes have the same name in Consul and Nomad.
+    const name = withoutDomain(node.name);
+    // Another group of the pool may do without a driver that Nomad does not detect.
+    const needed = pass.joinPolicy.drivers?.filter((driver) => driver in node.drivers);
+    return {
+      ...signsInNomad(node, needed),
+      ...signsOfChecks(checksOf.get(name) ?? [], checks),
+      ...(failed.includes(name) && { consul: "failed" }),
+      ...(failing.includes(name) && { instance: "impaired" }),
+    };
   };
 }
 
@@ -123,11 +159,11 @@ async function poolOutage(pass: Pass): Promise<Obstacle | undefined> {
 const MAX_UNJOINED = 50;
 
 /** An instance that never joined has its own breaker, and says nothing about the nodes that did join. */
-async function countUnjoined(
+async function findUnjoined(
   { ports }: Pass,
   roster: Roster,
   unhealthy: Roster["nodes"],
-): Promise<number> {
+): Promise<NodeId[]> {
   const others = roster.nodes.filter((node) => node.eligible || !unhealthy.includes(node));
   const ruledOut = new Set(others.map(roster.instanceOf));
   const records = roster.groups
@@ -135,7 +171,9 @@ async function countUnjoined(
     .filter(({ instanceId }) => !ruledOut.has(instanceId))
     .slice(0, MAX_UNJOINED)
     .map(({ instanceId }) => ports.nodes.get(instanceId).catch(ifUnreadable(undefined)));
-  return (await Promise.all(records)).filter(hasFailedToJoin).length;
+  return (await Promise.all(records)).flatMap((each) =>
+    each && hasFailedToJoin(each) ? each.nodeId : [],
+  );
 }
 
 // Node names of the instances in service with a failing status check.

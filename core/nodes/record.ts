@@ -209,14 +209,19 @@ function inherited(before: NodeRecord, intent: Intent, flow: FlowName): Progress
     ...(join && { join }),
     // A joining instance needs no slot of the budget.
     ...(slot && flow !== "join-client" && { slot }),
-    ...(cordoned && !before.finished && { cordoned }),
+    ...(cordoned && goesOn(before) && { cordoned }),
     ...(joinCordon && !isNewMachine && { joinCordon }),
     ...(!before.finished && unreported(before)),
     ...leftOnRetained(before),
     // A roll gives a blocked node short turns. How long a job has been broken counts across them.
     ...(isRetry && incomplete && { incomplete }),
-    ...(heal && { heal: rememberedOf(heal, flow) }),
+    ...(heal && { heal: rememberedOf(heal, flow, goesOn(before)) }),
   };
+}
+
+/** Whether the next work continues this one. Healing leaves its cordon and its evidence to the drain that replaces the node. */
+function goesOn({ finished }: NodeRecord): boolean {
+  return !finished || finished.outcome === "to-be-replaced";
 }
 
 /** What an interrupted drain has done to jobs. Its outcome names that when the drain is taken up again. */
@@ -232,7 +237,7 @@ function leftOnRetained(record: NodeRecord): Progress {
 }
 
 // Restarts and replacements are limited within a window, and recoveries counted, whatever work they belong to.
-function rememberedOf(heal: HealProgress, flow: FlowName): HealProgress {
+function rememberedOf(heal: HealProgress, flow: FlowName, isContinued: boolean): HealProgress {
   const { restart, recoveries, replacementFailedAt, drivers, isLetThrough, isTokenLost } = heal;
   return {
     ...(restart && { restart }),
@@ -241,6 +246,8 @@ function rememberedOf(heal: HealProgress, flow: FlowName): HealProgress {
     ...(drivers && { drivers }),
     ...(isTokenLost && { isTokenLost }),
     ...(isLetThrough && flow === "drain-client" && { isLetThrough }),
+    ...(heal.tasks && isContinued && flow !== "join-client" && { tasks: heal.tasks }),
+    ...(heal.cordon && isContinued && flow === "drain-client" && { cordon: heal.cordon }),
     ...(heal.failingAgents && { failingAgents: heal.failingAgents }),
     ...(heal.purgedNodeId && { purgedNodeId: heal.purgedNodeId }),
   };

@@ -159,7 +159,8 @@ async function readUsage(pass: Pass, pool: string, isRecentEnough: boolean): Pro
   const [roster, there] = await Promise.all([read(), zone ? read(zone) : undefined]);
   if (!own || !roster.groups.some(({ name }) => name === own.name))
     throw new PortError("auto-scaling", "unavailable", "the node's group can't be read");
-  const self = { ...record, isReady: pass.node?.status === "ready" };
+  const isBroken = pass.healing.tasks ?? pass.healing.cordon;
+  const self = { ...record, isReady: pass.node?.status === "ready" && !isBroken };
   const known = { allocations: new Map() };
   // What the roll has emptied and terminated counts only until its replacement is in service, not until its clean-up ends.
   const ended = new Set(emptied.filter((id) => !roster.serving.has(id)));

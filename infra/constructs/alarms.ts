@@ -336,6 +336,12 @@ export const ALARMS = {
     means: "Too many nodes are unhealthy or were replaced: Drover replaces no more of them.",
     commands: [IN_WORK],
   },
+  "job-fills-disks": {
+    of: ["heal-node"],
+    metric: METRICS.jobFillsDisks,
+    means: "One job has filled the disks of two nodes. The node's history names the job.",
+    commands: [IN_WORK],
+  },
   "instance-retained": {
     of: ["drain-client"],
     metric: METRICS.retained,

@@ -65,6 +65,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   sweepBlind: "waits",
   joinBreakerOpen: "waits",
   healBreakerOpen: "waits",
+  jobFillsDisks: "waits",
   introductionIntercepted: "credentials",
   startHeldUp: "waits",
   rotationTakenBack: "credentials",

@@ -28,6 +28,7 @@ WantedBy=docker.service"
     install_dns
     configure_docker
     watch_servers
+    report_disk
   fi
   start_docker
   prepare_reboots
@@ -123,6 +124,25 @@ TimeoutStopSec=2
 WantedBy=multi-user.target
 EOF
   systemctl enable --now drover-watch-servers
+}
+
+report_disk() {
+  install -D --mode 755 "$files/report-disk.sh" "$root/usr/local/sbin/drover-report-disk"
+  write /etc/systemd/system/drover-report-disk.service <<EOF
+[Unit]
+Description=Names the largest allocation while the disk is nearly full
+
+[Service]
+ExecStart=sh -c 'while sleep 60; do /usr/local/sbin/drover-report-disk; done'
+SyslogIdentifier=drover-report-disk
+IOSchedulingClass=idle
+Restart=always
+TimeoutStopSec=2
+
+[Install]
+WantedBy=multi-user.target
+EOF
+  systemctl enable --now drover-report-disk
 }
 
 # What an image of your own has set is kept.

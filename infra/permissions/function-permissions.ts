@@ -98,6 +98,8 @@ export const FUNCTION_PERMISSIONS: Readonly<
         "ssm:GetCommandInvocation",
         "ssm:ListCommandInvocations",
       ),
+      // A machine with a full disk writes to its console which allocation is the largest.
+      may.readConsoles(scope, config),
       may.sendToSites(scope, config),
       may.sendToGroups(
         scope,

@@ -8,6 +8,7 @@ import { listed } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { mayServe } from "../../core/disruption/moves.ts";
 import { again, next, waitFor } from "../../core/engine/engine.ts";
+import { waitUntilTerminated } from "../../core/nodes/clean-up.ts";
 import { isAccepted, isListed, noteHarm } from "../../core/nodes/harm.ts";
 import { readKeptData } from "../../core/nodes/local-data.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
@@ -28,6 +29,7 @@ import {
   noteLostData,
   type Replacement,
   readCurrent,
+  readLostReplacements,
 } from "./replacements.ts";
 import { abort } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";
@@ -152,6 +154,16 @@ export const awaitDisks: DrainStep = {
   },
 };
 
+/** Waits for the instance's end, and then looks at the replacements once more: the outcome names those that did not start. */
+export async function awaitEnd(pass: Pass): Promise<StepResult> {
+  const gone = await waitUntilTerminated(pass);
+  const { node, record } = pass;
+  const { goneAt, movingSince } = record.progress;
+  if (gone.kind === "next" && node && !goneAt && movingSince && pass.mode === "act")
+    noteUnfinished(pass, (await orUnread(pass, readLostReplacements(pass, node))) ?? []);
+  return gone;
+}
+
 /** Notes the local data that ends with the instance, also that of earlier allocations. No hook waits for the answer. */
 async function noteKeptData(pass: DrainPass): Promise<JobRef[]> {
   const isForced = pass.plan.class === "forced";
@@ -194,12 +206,14 @@ async function checkReplacements(
     ),
   );
   const inState = (state: Replacement["state"]) => open.filter((each) => each.state === state);
-  const [empty, unhealthy, unplaced] = [
+  const [empty, failed, unhealthy, unplaced] = [
     inState("without-disk"),
+    inState("failed"),
     inState("unhealthy"),
     inState("unplaced"),
   ];
   if (empty.length > 0) return giveUpOn(pass, empty, WITHOUT_DATA);
+  if (failed.length > 0) return giveUpOn(pass, failed, "a replacement has failed");
   if (unhealthy.length > 0)
     return giveUpOn(pass, unhealthy, "a replacement does not pass its health checks");
   const from = unplaced[0]?.from;
@@ -308,7 +322,7 @@ function noteUnfinished(pass: Pass, replacements: readonly Replacement[]): void 
   for (const { from, state, needsDisk } of replacements) {
     if (state === "unplaced") noteHarm(pass, "unplaced", from);
     if (needsDisk) noteHarm(pass, "disk-lost", from);
-    else if (state === "unhealthy") noteHarm(pass, "unhealthy", from);
+    else if (state === "unhealthy" || state === "failed") noteHarm(pass, "unhealthy", from);
   }
 }
 

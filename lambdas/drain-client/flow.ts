@@ -5,7 +5,7 @@ import { addSeconds, earlier, formatTime, secondsBetween } from "../../core/cont
 import { canWait } from "../../core/disruption/plan.ts";
 import { type Finish, finish, next, waitFor } from "../../core/engine/engine.ts";
 import type { PortError } from "../../core/engine/ports/index.ts";
-import { cleanUp, waitUntilTerminated } from "../../core/nodes/clean-up.ts";
+import { cleanUp } from "../../core/nodes/clean-up.ts";
 import { describeHarm } from "../../core/nodes/harm.ts";
 import { completeHooks, heartbeatHooks, keepWithinHook } from "../../core/nodes/node.ts";
 import {
@@ -24,7 +24,7 @@ import { cordon, cordonCrowd, findNode } from "./cordon.ts";
 import { decide } from "./decide.ts";
 import { drain } from "./drain.ts";
 import { awaitEmpty } from "./empty.ts";
-import { awaitDisks, awaitReplacements, supervise, watchDisks } from "./evacuate.ts";
+import { awaitDisks, awaitEnd, awaitReplacements, supervise, watchDisks } from "./evacuate.ts";
 import { awaitSnapshot, describeSnapshot, snapshotInTime } from "./final-snapshot.ts";
 import { followInstance, IN_THE_POOL } from "./instance.ts";
 import { prepare, surge } from "./prepare.ts";
@@ -98,7 +98,7 @@ const FORCED = [
   awaitSnapshot,
   completeHooks,
   followInstance,
-  cleanUp(waitUntilTerminated, forcedEnding),
+  cleanUp(awaitEnd, forcedEnding),
 ];
 /** For maintenance and repair. Only the latter waits to be admitted. */
 const WITH_DEADLINE = [

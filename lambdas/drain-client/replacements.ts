@@ -20,7 +20,7 @@ import { surgeOf } from "./surge.ts";
 export interface Replacement {
   readonly from: Allocation;
   /** `without-disk`: it was placed late, or has ended before it came up. Nomad copies no disk to the next one then. */
-  readonly state: "unplaced" | "without-disk" | "starting" | "unhealthy" | "healthy";
+  readonly state: "unplaced" | "without-disk" | "starting" | "unhealthy" | "failed" | "healthy";
   /** Its disk migrates, and the replacement does not have it yet. */
   readonly needsDisk: boolean;
   /** Why its checks could not be read, although Nomad has called it healthy. */
@@ -106,6 +106,21 @@ export async function follow(
   );
 }
 
+/** The replacements that have ended or are unhealthy by now. A forced drain has not waited for them. */
+export async function readLostReplacements(pass: Pass, node: NomadNode): Promise<Replacement[]> {
+  const moved = (await readCurrent(pass, node)).filter(
+    (each) =>
+      each.jobType === "service" && each.nextId && !each.isUnhealthy && hasMoved(pass, each),
+  );
+  const services = await readServices(pass, moved, () => false);
+  const found = await Promise.all(
+    services.flatMap((service) => service.own.map((from) => readReplacement(pass, service, from))),
+  );
+  return found
+    .filter(({ state }) => state === "failed" || state === "unhealthy" || state === "unplaced")
+    .map((each) => ({ ...each, needsDisk: false }));
+}
+
 /** A replacement is not healthy before Nomad's verdict, so until then only the measuring of a gap needs checks. */
 function checksToFollow(pass: Pass): NeedsChecks {
   return ({ id, name, nodeId, healthy }, { own }) =>
@@ -141,9 +156,11 @@ async function readReplacement(
     replicas.find(({ name }) => name === from.name);
   if (!to) {
     if (replicas.length >= group.count) return { from, state: "healthy", needsDisk: false };
-    // A replacement that has failed or was moved on may get one of its own.
-    if (from.nextId) return { from, state: "starting", needsDisk: false };
-    return { from, state: "unplaced", needsDisk: hasDisk };
+    if (!from.nextId) return { from, state: "unplaced", needsDisk: hasDisk };
+    // The replacement has ended, and has none of its own yet. It has failed, or Nomad has preempted or moved it.
+    const outcomes = await pass.ports.nomad.outcomesOf([group]);
+    const hasFailed = outcomes.some(({ id, failure }) => id === from.nextId && failure);
+    return { from, state: hasFailed ? "failed" : "unplaced", needsDisk: false };
   }
   if (hasDisk && !from.nextId) return { from, state: "without-disk", needsDisk: true };
   if (healthy.includes(to)) return { from, state: "healthy", needsDisk: false };

@@ -4,7 +4,7 @@ import type { ServerHealth } from "../../core/contracts/stored/server-health.ts"
 import { PRODUCTS, type Product } from "../../core/contracts/stored/snapshots.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import { isFull } from "../../core/nodes/health.ts";
+import { isFull } from "../../core/health/signs.ts";
 import {
   mayRestart,
   peerOf,

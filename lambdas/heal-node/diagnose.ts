@@ -4,6 +4,8 @@ import { isHybrid } from "../../core/contracts/ids.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { type Verdict, verdictOf } from "../../core/health/conditions.ts";
+import type { Signs } from "../../core/health/signs.ts";
 import {
   driversToHeal,
   leadOf,
@@ -13,8 +15,8 @@ import {
   readDiskSpace,
   readMachine,
   readSource,
+  readTasks,
   recoversTooOften,
-  type Signs,
 } from "../../core/nodes/health.ts";
 import { bestNode } from "../../core/nodes/node.ts";
 import type { Pass, Step } from "../../core/nodes/pass.ts";
@@ -57,11 +59,15 @@ async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly ta
     readSource(pass, readChecks, { system: no, instance: no, attachedEbs: no }),
     readSource(pass, readSsm, { ssm: no }),
     readSource(pass, readNomad, { nomad: no, drivers: [], hasNewLeader: false }),
-    readSource(pass, readConsul, { consul: no, checks: [] }),
+    readSource(pass, readConsul, { consul: no, checks: [], requiredChecks: [] }),
   ]);
-  const disk = await readDiskSpace(pass, pass.node);
+  const [disk, tasks] = await Promise.all([
+    readDiskSpace(pass, pass.node),
+    readSource(pass, () => readTasks(pass, pass.node), { tasks: no, failingJobs: [] }),
+  ]);
   const signs: Signs = {
     ...disk.signs,
+    ...tasks.signs,
     ...machine.signs,
     ...checks.signs,
     ...ssm.signs,
@@ -74,6 +80,7 @@ async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly ta
     "SSM agent": ssm,
     Nomad: nomad,
     disk,
+    tasks,
     Consul: consul,
     ...(pass.config.introduction?.vault && { Vault: { said: vaultLogin(pass) } }),
   })
@@ -99,185 +106,6 @@ export function findings(pass: Pass): string {
 /** Whether the agents were restarted since the node became unhealthy. */
 export function wasRestarted({ healing: { restart, condition } }: Pass): boolean {
   return Boolean(restart?.commandId && condition && restart.plannedAt >= condition.since);
-}
-
-/**
- * How severe a verdict is. `soft`: the node still works, or may recover by itself. `reported`: it is only
- * reported. `open`: there is no conclusion. `others`: another flow is responsible.
- */
-export type Weight = "well" | "reported" | "soft" | "hard" | "open" | "others";
-
-/** What is wrong with a node, and what can be done about it. */
-export interface Verdict {
-  readonly name: (typeof RULES)[number]["name"];
-  readonly weight: Weight;
-  /** Whether a restart of its agents may help and Systems Manager can order it. */
-  readonly isRestartable: boolean;
-  /** EC2 and Consul's gossip have both lost the machine, and its Nomad client does not answer. */
-  readonly isDead: boolean;
-  readonly why: string;
-  /** Whether Systems Manager can restart anything on the machine, where that matters. */
-  readonly reach: string | undefined;
-}
-
-interface Rule {
-  readonly name: string;
-  readonly weight: Weight;
-  /** Whether a restart of its agents may help. */
-  readonly restart?: true;
-  readonly why: string | ((signs: Signs) => string);
-  applies(signs: Signs): boolean;
-}
-
-/**
- * The first rule that applies counts. What EC2 calls impaired is impaired, whatever the agents say. Without
- * an answer from Nomad nothing else is concluded.
- */
-const RULES = [
-  {
-    name: "not-running",
-    weight: "others",
-    why: "its instance does not run",
-    applies: ({ machine }) =>
-      ["stopping", "stopped", "shutting-down", "terminated", "gone"].includes(machine),
-  },
-  {
-    name: "system-impaired",
-    weight: "hard",
-    why: "EC2's system check fails: the host or its network is broken",
-    applies: ({ system }) => system === "impaired",
-  },
-  {
-    name: "instance-impaired",
-    weight: "hard",
-    why: "EC2's instance check fails: the machine does not answer",
-    applies: ({ instance }) => instance === "impaired",
-  },
-  {
-    name: "ebs-impaired",
-    weight: "hard",
-    why: "EC2's check of the attached volumes fails",
-    applies: ({ attachedEbs }) => attachedEbs === "impaired",
-  },
-  {
-    name: "unknowable",
-    weight: "open",
-    why: "Nomad does not say how the node is, and without that there is no diagnosis",
-    applies: ({ nomad }) => nomad === "unknown",
-  },
-  {
-    name: "unknowable",
-    weight: "open",
-    why: "Nomad has a new leader, which needs 300 s to notice clients that are down: there is no diagnosis until then",
-    applies: ({ nomad, hasNewLeader }) =>
-      hasNewLeader && ["down", "disconnected", "missing"].includes(nomad),
-  },
-  {
-    name: "unstable",
-    weight: "hard",
-    why: "it has recovered again and again within a day, and will not stay healthy",
-    applies: (signs) => signs.recoversTooOften,
-  },
-  {
-    name: "nomad-down",
-    weight: "hard",
-    restart: true,
-    why: "Nomad no longer gets heartbeats from its agent",
-    applies: ({ nomad }) => nomad === "down",
-  },
-  {
-    name: "nomad-missing",
-    weight: "hard",
-    restart: true,
-    why: "Nomad has no node of this instance",
-    applies: ({ nomad }) => nomad === "missing",
-  },
-  {
-    name: "nomad-disconnected",
-    weight: "soft",
-    restart: true,
-    why: "Nomad gets no heartbeats from its agent, but its jobs allow its tasks to go on",
-    applies: ({ nomad }) => nomad === "disconnected",
-  },
-  {
-    name: "nomad-starting",
-    weight: "soft",
-    restart: true,
-    why: "its Nomad client has registered but does not become ready",
-    applies: ({ nomad }) => nomad === "initializing",
-  },
-  {
-    name: "disk-full",
-    weight: "hard",
-    why: "its disk is full, so the tasks that Nomad places on it fail",
-    applies: ({ disk }) => disk === "full",
-  },
-  {
-    name: "consul-failed",
-    weight: "soft",
-    restart: true,
-    why: "other Consul agents do not reach its agent",
-    applies: ({ consul }) => consul === "failed" || consul === "missing",
-  },
-  {
-    name: "consul-token-lost",
-    weight: "soft",
-    why: "its Consul token is gone, so its agents can neither resolve names nor update the catalog",
-    applies: ({ consul }) => consul === "tokenless",
-  },
-  {
-    name: "driver-unhealthy",
-    weight: "soft",
-    restart: true,
-    why: ({ drivers }) =>
-      `Nomad places no tasks on it that need ${drivers.join(", ")}: the task driver is not healthy`,
-    applies: ({ drivers }) => drivers.length > 0,
-  },
-  {
-    name: "unknowable",
-    weight: "open",
-    why: "nothing is known to be wrong, but not every source could be read",
-    applies: (signs) => Object.values(signs).some((sign) => sign === "unknown"),
-  },
-  {
-    name: "consul-critical",
-    weight: "reported",
-    why: ({ checks }) => `its Consul node has critical checks: ${checks.join(", ")}`,
-    applies: ({ checks }) => checks.length > 0,
-  },
-  {
-    name: "ssm-silent",
-    weight: "reported",
-    why: "Systems Manager does not reach its agent; Nomad and Consul are healthy",
-    applies: ({ ssm }) => ssm === "silent",
-  },
-  {
-    name: "healthy",
-    weight: "well",
-    why: "every source says that it is healthy",
-    applies: () => true,
-  },
-] as const satisfies readonly Rule[];
-
-const REACHED = "Systems Manager reaches the machine, so its agents can be restarted";
-const NOT_REACHED = "Systems Manager does not reach the machine, so nothing on it can be restarted";
-
-/** The first rule that applies to a node. */
-export function verdictOf(signs: Signs): Verdict {
-  const rules: readonly (Rule & Pick<Verdict, "name">)[] = RULES;
-  const rule = rules.find((each) => each.applies(signs));
-  if (!rule) throw new Error("no rule applies: the last one always does");
-  const { name, weight, restart } = rule;
-  const why = typeof rule.why === "string" ? rule.why : rule.why(signs);
-  const isRestartable = restart === true && signs.ssm === "online";
-  const reach = isRestartable ? REACHED : NOT_REACHED;
-  const isImpaired = signs.system === "impaired" || signs.instance === "impaired";
-  const isDead = isImpaired && signs.consul === "failed" && signs.disk === "none";
-  return { name, weight, isRestartable, isDead, why, reach: restart && reach };
-}
-
-export function weightOf(name: string): Weight | undefined {
-  return RULES.find((rule) => rule.name === name)?.weight;
 }
 
 /** Nomad's `failover_heartbeat_ttl`: how long a new leader waits for a client's first heartbeat. */

@@ -1,11 +1,13 @@
 import { eventsOf } from "../../core/contracts/events/events.ts";
 import { InstanceId } from "../../core/contracts/ids.ts";
-import { isInService } from "../../core/contracts/lifecycle.ts";
+import { isInService, isTerminating } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { finish, next } from "../../core/engine/engine.ts";
 import { foreignAccount, foreignGroup, PAUSED } from "../../core/nodes/node.ts";
 import type { Flow, Pass, Step, StepResult } from "../../core/nodes/pass.ts";
+import { cordon, liftingCordon } from "./cordon.ts";
 import { diagnose } from "./diagnose.ts";
+import { explainDisk } from "./disk.ts";
 import { failOver } from "./fail-over.ts";
 import { conclude, confirm, releaseUnlessHandedOver, replace, waitForRecovery } from "./replace.ts";
 import { followRestart, restartAgents, restartAsAsked, verify } from "./restart.ts";
@@ -47,13 +49,15 @@ export const healNode: Flow = {
     followRestart,
     restartAsAsked,
     conclude,
+    cordon,
+    explainDisk,
     failOver,
     confirm,
     restartAgents,
     verify,
     waitForRecovery,
     replace,
-  ],
+  ].map(liftingCordon),
   whileWaiting: [],
   atEnd: [releaseUnlessHandedOver],
 };
@@ -65,6 +69,7 @@ async function readLifecycle(pass: Pass): Promise<StepResult> {
   if (foreign) return finish("not-ours", foreign);
   if (pass.record.group !== member.group) pass.record = { ...pass.record, group: member.group };
   if (isInService(member)) return next;
+  pass.instanceEnds = isTerminating(member);
   const why = `Auto Scaling says ${member.lifecycleState}: another flow is responsible`;
   return finish("not-in-service", why);
 }

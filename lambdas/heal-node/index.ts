@@ -1,4 +1,4 @@
-import { createBreaker, createBudget } from "../../core/clients/aws/records.ts";
+import { createBreaker, createBudget, createFilledDisks } from "../../core/clients/aws/records.ts";
 import { createCommands } from "../../core/clients/aws/run-command.ts";
 import { createTrials } from "../../core/clients/aws/trials.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
@@ -19,6 +19,7 @@ export async function connectHealNode(wiring: Wiring): Promise<Connections> {
     commands: createCommands(connectSystemsManager(wiring), config.name, wiring.whenToSend),
     breaker: createBreaker(documents, table, clock),
     trials: createTrials(documents, table, clock),
+    filledDisks: createFilledDisks(documents, table, clock),
     budget: createBudget(documents, table, clock),
   };
 }

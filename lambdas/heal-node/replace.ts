@@ -1,6 +1,7 @@
 import { METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
+import { conditionNamed, type Verdict, type Weight } from "../../core/health/conditions.ts";
 import { checkFailingNode } from "../../core/nodes/availability.ts";
 import { recentRecoveries } from "../../core/nodes/health.ts";
 import { readZone, uncordon } from "../../core/nodes/node.ts";
@@ -13,14 +14,7 @@ import {
   WRITTEN_DOWN_FIRST,
 } from "../../core/nodes/pass.ts";
 import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../../core/nodes/slots.ts";
-import {
-  findings,
-  type Verdict,
-  verdictIn,
-  type Weight,
-  wasRestarted,
-  weightOf,
-} from "./diagnose.ts";
+import { findings, verdictIn, wasRestarted } from "./diagnose.ts";
 import { obstacleToReplacement } from "./trial.ts";
 
 /** The shortest time between the first sign of a problem and its confirmation. */
@@ -46,7 +40,8 @@ export const confirm: Step = {
 function noteCondition(pass: Pass, { name, weight }: Verdict): void {
   const { condition: before } = pass.healing;
   if (before?.verdict === name) return;
-  const isWorse = before && SEVERITY.indexOf(weight) > SEVERITY.indexOf(weightOf(before.verdict));
+  const weightBefore = conditionNamed(before?.verdict)?.weight;
+  const isWorse = before && SEVERITY.indexOf(weight) > SEVERITY.indexOf(weightBefore);
   const since = before && !isWorse ? before.since : pass.now;
   pass.heal({ condition: { verdict: name, since, seenAt: pass.now } });
 }
@@ -56,7 +51,8 @@ async function waitForSecondDiagnosis(pass: Pass): Promise<StepResult> {
   if (!condition || condition.confirmedAt) return next;
   const left = SECOND_LOOK_SECONDS - secondsBetween(condition.seenAt, pass.now);
   if (left > 0) return again(left, "a second diagnosis has to confirm the problem");
-  const isOwn = verdictIn(pass).weight !== "reported" && !(await outage(pass));
+  const { weight, isProvisional } = verdictIn(pass);
+  const isOwn = weight !== "reported" && !isProvisional && !(await outage(pass));
   pass.heal({ condition: { ...condition, confirmedAt: pass.now, isOwn } });
   return next;
 }
@@ -208,10 +204,17 @@ export const conclude: Step = {
       case "open":
         return waitForDiagnosis(pass, verdict);
       default:
-        return next;
+        return verdict.cordons && isReplacedOnRequest(pass)
+          ? finish("to-be-replaced", `${findings(pass)}; a run has asked for its replacement`)
+          : next;
     }
   },
 };
+
+/** A roll that has stopped for this node removes it at once, and its services need not wait for the tolerance. */
+function isReplacedOnRequest({ record }: Pass): boolean {
+  return record.later?.some(({ asked }) => asked?.action === "replace") ?? false;
+}
 
 /**
  * An agent with `drain_on_shutdown` drains its node when it is restarted, and leaves it ineligible. If somebody else has
@@ -238,6 +241,8 @@ async function recovered(pass: Pass): Promise<StepResult> {
       pass.ports.trials.close(["outage"], group, () => readZone(pass)),
     );
   if (isOwn) pass.heal({ recoveries: [...recentRecoveries(pass), pass.now] });
+  if (conditionNamed(verdict)?.isProvisional)
+    return finish("recovered", `${verdict} since ${formatTime(since)}: the node is not the cause`);
   const how = wasRestarted(pass) ? "after a restart of its agents" : "by itself";
   return finish("recovered", `${verdict} since ${formatTime(since)}: recovered ${how}`);
 }

@@ -1,42 +1,69 @@
 import { jobName } from "../../core/cluster/job-names.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { keptData } from "../../core/disruption/local-data.ts";
 import { readHeldData } from "../../core/nodes/local-data.ts";
-import { readZone } from "../../core/nodes/node.ts";
 import { type Obstacle, obstacleInGroup, outage } from "../../core/nodes/obstacles.ts";
 import type { Pass } from "../../core/nodes/pass.ts";
 
 // Many unhealthy nodes suggest an outage, but may as well be broken themselves. So the breaker lets one node through from
-// time to time. If a restart heals that node, or a new instance joins in its zone, the others follow.
+// time to time. If a restart heals that node, or a new instance joins, the others follow.
 
 /** The outage that keeps the node's agents from being restarted. */
 export async function obstacleToRestart(pass: Pass): Promise<Obstacle | undefined> {
   const obstacle = await outage(pass);
-  if (!obstacle?.isInferred) return obstacle;
+  if (!obstacle?.inferred) return obstacle;
   return askForTrial(pass, obstacle);
 }
 
 /** What keeps the node from being replaced. The record tells the drain if the breaker has let the node through. */
 export async function obstacleToReplacement(pass: Pass): Promise<Obstacle | undefined> {
   const obstacle = await outage(pass);
-  if (!obstacle?.isInferred) return obstacle ?? obstacleInGroup(pass);
+  if (!obstacle?.inferred) return obstacle ?? obstacleInGroup(pass);
   const held = await readHeldData(pass);
   const owner =
     keptData(held, pass.policies.disruption)[0] ?? held.find((each) => each.hasMigratingDisk);
   const data = owner && `the node may come back with the data of ${jobName(owner)}`;
+  const needsProbe = !(await isClosed(pass));
+  const probe = needsProbe && obstacle.inferred.probe;
+  // A new instance that does not join tests the network as well as another one would, and costs no node that runs tasks.
+  const probed = probe ? `the breaker waits for the new instance ${probe} to join` : undefined;
+  const refuse = (why: string): Obstacle => ({ ...obstacle, detail: `${obstacle.detail}; ${why}` });
   // A node that could not use the trial leaves it to the others.
-  const own = data ?? (await obstacleInGroup(pass))?.why;
-  if (own) return { ...obstacle, detail: `${obstacle.detail}; ${own}` };
+  const own = data ?? (await obstacleInGroup(pass))?.why ?? probed;
+  if (own) return refuse(own);
   const refusal = await askForTrial(pass, obstacle);
-  if (!refusal) pass.heal({ isLetThrough: true });
-  return refusal;
+  if (refusal) return refusal;
+  if (needsProbe && (await isShort(pass)))
+    return refuse("the breaker waits for the group's next instance to join");
+  pass.heal({ isLetThrough: true });
+  return undefined;
+}
+
+/** Whether a new or restarted node has worked since this node became unhealthy. */
+async function isClosed({ ports, record: { group }, healing }: Pass): Promise<boolean> {
+  const since = healing.condition?.since;
+  return group && since ? ports.trials.isClosed("outage", group, since) : false;
+}
+
+/** Whether the group has yet to launch an instance. A cached answer may still show a probe that has just been ended. */
+async function isShort({ ports, record: { group } }: Pass): Promise<boolean> {
+  const { members = [], desiredCapacity = 0 } =
+    (group && (await ports.autoScaling.group(group, "fresh"))) || {};
+  return members.filter(isInService).length < desiredCapacity;
 }
 
 async function askForTrial(pass: Pass, obstacle: Obstacle): Promise<Obstacle | undefined> {
   const { group, nodeId } = pass.record;
   const since = pass.healing.condition?.since;
   if (!group || !since || pass.mode !== "act") return obstacle;
-  const dueAt = await pass.ports.trials.ask("outage", group, nodeId, since, await readZone(pass));
+  const dueAt = await pass.ports.trials.ask(
+    "outage",
+    group,
+    nodeId,
+    since,
+    obstacle.inferred?.zone,
+  );
   return (
     dueAt && {
       ...obstacle,

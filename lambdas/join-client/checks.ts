@@ -9,8 +9,9 @@ import { isHybrid } from "../../core/contracts/ids.ts";
 import { isLaunching, lifecycleOf } from "../../core/contracts/lifecycle.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
+import { findingsOf } from "../../core/health/conditions.ts";
+import { signsInNomad } from "../../core/health/signs.ts";
 import { endSmokeRun } from "../../core/nodes/clean-up.ts";
-import { brokenDrivers } from "../../core/nodes/health.ts";
 import {
   bestNode,
   foreignAccount,
@@ -167,7 +168,6 @@ function problemInNomad(pass: Pass, node: NomadNode): string | undefined {
     const { nodeId } = pass.record;
     return `Nomad node ${node.name} claims to be on this instance, but it should be named ${nodeId}`;
   }
-  if (node.status !== "ready") return `the Nomad node is ${node.status}`;
   if (node.nodePool !== nodePool) {
     return `the Nomad node is in pool ${node.nodePool} and has to be in ${nodePool}`;
   }
@@ -177,8 +177,7 @@ function problemInNomad(pass: Pass, node: NomadNode): string | undefined {
   if (nomadVersion && !isVersion(node.version, nomadVersion)) {
     return `the Nomad agent is ${node.version ?? "of no known version"} and has to be ${nomadVersion}`;
   }
-  const broken = brokenDrivers(node, drivers);
-  return broken.length > 0 ? `Nomad's task driver ${broken.join(", ")} is not healthy` : undefined;
+  return findingsOf(signsInNomad(node, drivers))[0]?.why;
 }
 
 // `2.0` means 2.0.3 but not 2.01.

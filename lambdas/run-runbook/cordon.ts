@@ -22,7 +22,8 @@ import {
  * Nomad would move the allocations of a drained node to outdated nodes, too, from where they have to move again. So a roll makes
  * those ineligible, but only while allocations move and none lacks capacity. If Nomad can't be used, the roll does without.
  * The nodes that the roll has asked for are among them, until their drains take the cordon over.
- * Outdated nodes that stay are cordoned again while the roll removes a surplus node.
+ * Outdated nodes that stay are cordoned again while the roll removes a surplus node. New nodes are, while services that
+ * fail on the new image return to the old ones.
  */
 
 type Cordon = NonNullable<RunRecord["cordon"]>;
@@ -105,7 +106,7 @@ async function whyLift(
   group: GroupName,
 ): Promise<string | undefined> {
   const { record, ports } = pass;
-  if (record.stopped) return "the run stops";
+  if (record.stopped && record.stopped.at >= cordon.at) return "the run stops";
   if (secondsSinceAdvance(pass) >= MAX_SECONDS) return "the drains take long";
   const isMoving =
     inProgress(pass).some((node) => isAboutToMove(node, pass)) ||

@@ -5,12 +5,14 @@ import type { InstanceId, NodeId } from "../../core/contracts/ids.ts";
 import { isInService, isTerminating } from "../../core/contracts/lifecycle.ts";
 import type { Replacement } from "../../core/contracts/stored/run-item.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
+import { listed } from "../../core/contracts/util/text.ts";
 import { secondsBetween, secondsOf } from "../../core/contracts/util/time.ts";
 import { waitFor } from "../../core/engine/engine.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { countsTowardsSize } from "../../core/nodes/group-size.ts";
 import type { Outcome } from "../../core/nodes/record.ts";
 import type { GroupToRoll, RunPass, RunResult } from "./run.ts";
+import { type NewTasks, systemJobsAwaitedOn } from "./tasks.ts";
 
 const POLL_SECONDS = { joining: 5, settling: 15 };
 
@@ -80,18 +82,27 @@ export async function awaitReplacements(
   };
 }
 
-/** Waits until one healthy replacement, if there is any, has settled. */
-export function awaitSettling(pass: RunPass, group: GroupToRoll): RunResult | undefined {
+/** How much longer than `settle` a roll waits for the first task on its new nodes to work. */
+const UNDECIDED_SECONDS = 600;
+
+/** Waits until one healthy replacement, if there is any, has settled, and a task that was placed there works. */
+export function awaitSettling(
+  pass: RunPass,
+  group: GroupToRoll,
+  { isUndecided }: NewTasks,
+): RunResult | undefined {
   const [first] = proven(replacementsOf(pass), group);
-  if (!first || hasSettled(pass, group)) return undefined;
-  const why = "the first replacement has to stay healthy for some time";
+  if (!first || hasSettled(pass, group, isUndecided ? UNDECIDED_SECONDS : 0)) return undefined;
+  const why = hasSettled(pass, group)
+    ? "a task on the new nodes has to prove that it works"
+    : "the first replacement has to stay healthy for some time";
   return waitFor(CODES.settling, POLL_SECONDS.settling, why, first.id);
 }
 
 /** Whether a replacement has stayed healthy for the request's `settle`. */
-export function hasSettled(pass: RunPass, group: GroupToRoll): boolean {
+export function hasSettled(pass: RunPass, group: GroupToRoll, moreSeconds = 0): boolean {
   return proven(replacementsOf(pass), group).some(
-    ({ since }) => secondsBetween(since, pass.now) >= settleSeconds(pass),
+    ({ since }) => secondsBetween(since, pass.now) >= settleSeconds(pass) + moreSeconds,
   );
 }
 
@@ -160,10 +171,10 @@ async function check(slot: Slot, group: GroupToRoll, pass: RunPass): Promise<Tro
 
 async function troubleOf(
   { nodeId, replacement }: Slot,
-  { members }: GroupToRoll,
+  group: GroupToRoll,
   pass: RunPass,
 ): Promise<Trouble> {
-  const member = members.find(({ instanceId }) => instanceId === replacement?.id);
+  const member = group.members.find(({ instanceId }) => instanceId === replacement?.id);
   if (!member) {
     const what = nodeId ? `a replacement for ${nodeId}` : "a surge instance";
     return { why: `Auto Scaling has not launched ${what}: see the group's scaling activities` };
@@ -172,7 +183,13 @@ async function troubleOf(
   const more = `drover history ${id} says more`;
   if (!isInService(member)) return { why: `${id} is ${lifecycleState}: ${more}` };
   const health = await healthOf(id, pass);
-  return health === "well" ? {} : { why: `${id} is not healthy: ${more}`, isIll: health === "ill" };
+  if (health !== "well") return { why: `${id} is not healthy: ${more}`, isIll: health === "ill" };
+  if (replacement?.state === "healthy") return {};
+  const isFirst = proven(replacementsOf(pass), group).length === 0;
+  const jobs = await systemJobsAwaitedOn(id, group, pass, isFirst);
+  return jobs.length > 0
+    ? { why: `on ${id}, these system jobs are not healthy: ${listed(jobs)}` }
+    : {};
 }
 
 /** What has been said of a node that was not well. */

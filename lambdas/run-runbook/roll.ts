@@ -3,8 +3,9 @@ import { isServersGroup } from "../../core/contracts/config/cluster.ts";
 import type { AskedBy } from "../../core/contracts/events/runbooks.ts";
 import { isInService, isTerminating } from "../../core/contracts/lifecycle.ts";
 import { isReplaced, type RunNode } from "../../core/contracts/stored/run-item.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
 import { addSeconds, formatTime, secondsOf } from "../../core/contracts/util/time.ts";
-import { again, type Finish, finish } from "../../core/engine/engine.ts";
+import { again, type Finish, finish, waitFor } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { choose } from "./choose.ts";
@@ -19,7 +20,8 @@ import {
   restartWaits,
 } from "./replacements.ts";
 import type { GroupToRoll, RunOutcome, RunPass, RunResult } from "./run.ts";
-import { raiseSize, surgeForCapacity, toDecrement, trackSurge } from "./surge.ts";
+import { evacuateAtEnd, raiseSize, surgeForCapacity, toDecrement, trackSurge } from "./surge.ts";
+import { type NewTasks, readNewTasks } from "./tasks.ts";
 import { refuseVersions } from "./versions.ts";
 import { isKept, isTriedAgain, windowOf, withdrawBlocked } from "./window.ts";
 
@@ -83,24 +85,22 @@ async function roll(pass: RunPass, asks: Asks, read: ReadGroup): Promise<RunResu
   if (late) return late;
   const followed = await askFlow(pass, asks);
   const busy = followed.kind === "again" ? followed : undefined;
-  // What has kept one server from being replaced would keep the next one, too.
-  const failed = pass.nodes.find(
-    ({ hasHarmed, hasFailed }) => hasHarmed || (isServers && hasFailed),
-  );
-  if (failed) return pass.stop(`${failed.nodeId} ${failed.state}`);
+  const group = await read();
+  if (!group) return finish("refused", `Auto Scaling has no group ${name}`);
+  const tasks = await readNewTasks(pass, group, replacementsOf(pass));
+  const failing = stopIfFailing(pass, tasks, isServers);
+  if (failing) return failing;
   if (busy && isServers) return busy;
   const mode = (await ports.control.modes())(name);
   if (mode !== "act" && !dryRun) {
     restartWaits(pass);
     return again(POLL_SECONDS, `the mode of the group is ${mode}`);
   }
-  const group = await read();
-  if (!group) return finish("refused", `Auto Scaling has no group ${name}`);
   countInstances(pass, group);
   const left = leftIn(group, pass);
   if (withdrawBlocked(pass, left.length > 0)) return again(1, WRITTEN_DOWN_FIRST);
   const { wait: joining, isFailing } = await awaitReplacements(pass, group);
-  const wait = (isFailing ? joining : undefined) ?? awaitTrial(pass, group);
+  const wait = (isFailing ? joining : undefined) ?? awaitTrial(pass, group, tasks);
   if (wait) return wait;
   const tried = left.map(({ instanceId }) => pass.node(instanceId));
   const { free, surge } = windowOf(pass, group, tried);
@@ -116,6 +116,25 @@ async function roll(pass: RunPass, asks: Asks, read: ReadGroup): Promise<RunResu
   );
 }
 
+/** A drain gives a replica up shortly before Nomad's verdict, which tells whether the image is the cause. */
+const VERDICT_SECONDS = 90;
+
+/** Stops a roll whose new nodes fail tasks, or whose drains have harmed a job. */
+function stopIfFailing(pass: RunPass, tasks: NewTasks, isServers: boolean): RunResult | undefined {
+  if (tasks.failure) {
+    evacuateAtEnd(pass, tasks.failure.toEvacuate);
+    return pass.stop(tasks.failure.why, tasks.failure.instance);
+  }
+  // What has kept one server from being replaced would keep the next one, too.
+  const failed = pass.nodes.find(
+    ({ hasHarmed, hasFailed }) => hasHarmed || (isServers && hasFailed),
+  );
+  if (!failed) return undefined;
+  return tasks.awaitsVerdict && pass.secondsWaitedFor(CODES.verdict) < VERDICT_SECONDS
+    ? waitFor(CODES.verdict, 5, "Nomad has to judge the replicas on the new nodes")
+    : pass.stop(`${failed.nodeId} ${failed.state}`);
+}
+
 /** An instance counts from when it is outdated, unless it leaves before the roll has come to it. */
 function countInstances(pass: RunPass, group: GroupToRoll): void {
   const untried = outdatedIn(group).filter(({ instanceId }) => !pass.node(instanceId));
@@ -123,9 +142,9 @@ function countInstances(pass: RunPass, group: GroupToRoll): void {
 }
 
 /** The first node drains as soon as it can, or a short window would replace none. The others wait for the trial. */
-function awaitTrial(pass: RunPass, group: GroupToRoll): RunResult | undefined {
+function awaitTrial(pass: RunPass, group: GroupToRoll, tasks: NewTasks): RunResult | undefined {
   if (!pass.nodes.some(isReplaced) && pass.now < endOf(pass)) return undefined;
-  const wait = awaitSettling(pass, group);
+  const wait = awaitSettling(pass, group, tasks);
   const [proof] = proven(replacementsOf(pass), group);
   if (!wait && proof && isOnTrial(pass)) {
     pass.patch({ verdict: "passed" });
@@ -222,7 +241,8 @@ function shorten(node: RunNode): RunNode {
 function conclude(pass: RunPass, group: GroupToRoll): RunResult {
   const skipped = outdatedIn(group).map((each) => `${each.instanceId} ${whySkipped(each, pass)}`);
   const count = `${pass.nodes.filter(isReplaced).length} instances were replaced`;
-  const harm = effectsOf(pass.nodes);
+  const unread = pass.record.tasksUnread ? "; the tasks on the new nodes could not be read" : "";
+  const harm = `${effectsOf(pass.nodes)}${unread}`;
   pass.record = { ...pass.record, stayed: outdatedIn(group).map(({ instanceId }) => instanceId) };
   if (skipped.length === 0) return finish("done", `${count}, and none is outdated${harm}`);
   return finish("incomplete", `${count}; skipped: ${named(skipped, "; ")}${harm}`);

@@ -1,6 +1,7 @@
 import type { AutoScaling, ScalingGroup } from "../../core/cluster/ports/aws.ts";
 import type { Nomad } from "../../core/cluster/ports/cluster.ts";
 import type { Control, Hints, Nodes } from "../../core/cluster/ports/index.ts";
+import type { TaskOutcomes } from "../../core/cluster/ports/tasks.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { PatchedGroup } from "../../core/contracts/config/patching.ts";
 import type { RunMessage } from "../../core/contracts/events/messages.ts";
@@ -73,7 +74,8 @@ export interface Images {
 
 /** Errors are as those of `Nomad`. */
 export interface RollNomad
-  extends Pick<Nomad, "findNodes" | "node" | "setEligibility" | "blockedJobs"> {
+  extends Pick<Nomad, "findNodes" | "node" | "setEligibility" | "blockedJobs">,
+    TaskOutcomes {
   /** A key for each task group of a service that these nodes run, or have run until a drain, by the Nomad node's id. */
   servicesByNode(ids: readonly NomadNodeId[]): Promise<ReadonlyMap<string, readonly string[]>>;
 }

@@ -17,7 +17,7 @@ import {
 import { WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { CORDON_POLL_SECONDS, liftCordon, planCordon } from "./cordon.ts";
 import { type Asks, describe, lookAt, send } from "./nodes.ts";
-import { effectsOf } from "./outcome.ts";
+import { effectsOf, named } from "./outcome.ts";
 import { replacementsOf } from "./replacements.ts";
 import type { RunPass, RunRecord, RunResult } from "./run.ts";
 import { inProgress, lacksCapacity } from "./window.ts";
@@ -192,6 +192,11 @@ function willDecrement(node: RunNode): boolean {
   return Boolean(node.decrement) && !node.isOver && !isReplaced(node);
 }
 
+/** Has these new instances drained before the run ends, so that their services return to the old nodes. */
+export function evacuateAtEnd(pass: RunPass, evacuate: readonly InstanceId[]): void {
+  if (evacuate.length > 0) update(pass, { evacuate });
+}
+
 /** For each instance of the surge. */
 const RESTORE_SECONDS = 3_600;
 
@@ -217,10 +222,11 @@ async function restoreSize(pass: RunPass, asks: Asks, ending: Ending): Promise<R
   const before = surgeOf(pass).count;
   const group = await trackSurge(pass);
   const mode = (await pass.ports.control.modes())(groupOf(pass));
-  const { count, surplus = [] } = surgeOf(pass);
+  const { count, surplus = [], evacuate = [] } = surgeOf(pass);
   const at = count < before || mode === "pause" ? pass.now : ending.at;
   update(pass, { ending: { ...ending, at } });
-  const isDue = count > 0 && secondsBetween(at, pass.now) <= RESTORE_SECONDS;
+  const isDue =
+    (count > 0 || evacuate.length > 0) && secondsBetween(at, pass.now) <= RESTORE_SECONDS;
   if (group && (await lowerByMissing(pass, group, isDue && mode === "act" && !draining))) {
     return again(POLL_SECONDS, "Auto Scaling has to give up the instances that are not in service");
   }
@@ -233,7 +239,11 @@ async function restoreSize(pass: RunPass, asks: Asks, ending: Ending): Promise<R
   await liftCordon(pass, "the run ends");
   const { maximum } = surgeOf(pass);
   const above = maximum ? `; the maximum stays above ${maximum.from}` : "";
-  const ended = `${ending.why}${effectsOf(surplus)}${above}`;
+  const stuck = evacuate.filter((id) =>
+    group?.members.some((each) => each.instanceId === id && isInService(each)),
+  );
+  const failing = stuck.length > 0 ? `; services may still fail on ${named(stuck)}` : "";
+  const ended = `${ending.why}${effectsOf(surplus)}${failing}${above}`;
   const unrestored = ending.outcome === "done" ? "incomplete" : ending.outcome;
   if (count === 0) return finish(maximum ? unrestored : ending.outcome, ended);
   const last = surplus.at(-1);
@@ -276,25 +286,37 @@ async function followSurplus(pass: RunPass, asks: Asks): Promise<RunResult | und
 async function askToRemove(pass: RunPass, group: SizedGroup): Promise<RunResult | undefined> {
   const { now } = pass;
   const { stopped, stayed = [] } = pass.record;
-  const { surplus = [] } = surgeOf(pass);
-  if (group.desiredCapacity <= group.minSize) return undefined;
-  const removable = inFullestZones(group.members.filter(isInService))
-    .filter(({ protectedFromScaleIn }) => !protectedFromScaleIn)
-    .map(({ instanceId }) => instanceId)
-    .filter((id) => !surplus.some(({ nodeId }) => nodeId === id));
-  const nodeId = replacementsOf(pass)
+  const { count, surplus = [], evacuate = [] } = surgeOf(pass);
+  const serving = group.members.filter(isInService);
+  const untried = (members: readonly GroupMember[]): InstanceId[] =>
+    members
+      .filter(({ protectedFromScaleIn }) => !protectedFromScaleIn)
+      .map(({ instanceId }) => instanceId)
+      .filter((id) => !surplus.some(({ nodeId }) => nodeId === id));
+  const decrement = count > 0 && group.desiredCapacity > group.minSize;
+  const removable = decrement ? untried(inFullestZones(serving)) : [];
+  const newestFirst = replacementsOf(pass)
     .sort((a, b) => b.since.getTime() - a.since.getTime())
-    .find(({ id }) => id && removable.includes(id))?.id;
+    .flatMap(({ id }) => id ?? []);
+  const nodeId =
+    untried(serving).find((id) => evacuate.includes(id)) ??
+    [stopped?.failedInstance, ...newestFirst].find((id) => id && removable.includes(id));
   if (!nodeId || surplus.filter(({ hasFailed }) => hasFailed).length >= MAX_FAILURES)
     return undefined;
   const outdated = group.members.filter(({ instanceId }) => stayed.includes(instanceId));
   const { cordon } = pass.asked as AskedBy<"Roll Group">;
   // A run may have stopped because of its new nodes, so their services may return to the old ones.
   if (cordon !== "none" && !stopped && !stayed.includes(nodeId)) await planCordon(pass, outdated);
+  const isEvacuated = evacuate.includes(nodeId);
+  const otherNew = serving.filter(
+    ({ instanceId: id }) => id !== nodeId && [...newestFirst, ...evacuate].includes(id),
+  );
+  if (cordon !== "none" && isEvacuated) await planCordon(pass, otherNew);
   const attempt = { number: 1, at: now, firstAt: now };
-  update(pass, { surplus: [...surplus, { nodeId, group: group.name, attempt, decrement: true }] });
+  update(pass, { surplus: [...surplus, { nodeId, group: group.name, attempt, decrement }] });
   pass.record = { ...pass.record, waiting: undefined };
-  pass.saw(`${nodeId} is removed, to restore the size`);
+  const purpose = isEvacuated ? "so that its services return to old nodes" : "to restore the size";
+  pass.saw(`${nodeId} is removed, ${purpose}`);
   return again(1, WRITTEN_DOWN_FIRST);
 }
 

@@ -56,6 +56,7 @@ export type Connections = Pick<
       | "commands"
       | "breaker"
       | "trials"
+      | "filledDisks"
       | "templates"
       | "budget"
     >

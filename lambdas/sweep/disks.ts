@@ -1,7 +1,7 @@
 import type { InstanceId } from "../../core/contracts/ids.ts";
 import { lifecycleOf } from "../../core/contracts/lifecycle.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
-import { isFull } from "../../core/nodes/health.ts";
+import { isFull } from "../../core/health/signs.ts";
 import type { SweepPorts } from "./ports.ts";
 import { isReady, type Survey } from "./survey.ts";
 import { inTurn, type Look } from "./sweeper.ts";

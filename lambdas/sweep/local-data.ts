@@ -12,10 +12,12 @@ import { isReady, type Survey } from "./survey.ts";
 import type { Look } from "./sweeper.ts";
 
 /** Records which instances hold local data, before Nomad collects the allocations that show it. */
-export async function takeInventory(survey: Survey, ports: SweepPorts, look: Look): Promise<void> {
-  if (!survey.members || !survey.nodes) return;
-  const allocations = await look("Nomad's allocations", () => ports.nomad.serviceAllocations());
-  if (!allocations) return;
+export async function takeInventory(
+  survey: Survey,
+  allocations: ServiceAllocations,
+  ports: SweepPorts,
+  look: Look,
+): Promise<void> {
   await look("the inventory of local data", () =>
     ports.inventory.update(async (before) => {
       const after = inventoryOf(before, allocations, survey);

@@ -14,6 +14,7 @@ import type {
   ServiceAllocations,
 } from "../../core/cluster/ports/cluster.ts";
 import type { Control, DataInventory, Hints, Outcomes } from "../../core/cluster/ports/index.ts";
+import type { TaskOutcomes } from "../../core/cluster/ports/tasks.ts";
 import type { SystemJobs } from "../../core/cluster/ports/workloads.ts";
 import type { Tick } from "../../core/contracts/events/messages.ts";
 import type { GroupName, InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
@@ -60,13 +61,15 @@ export interface InstanceSurvey {
 export type SurveyedNode = Omit<ListedNode, "draining" | "drained">;
 
 /** Nomad's servers. Errors are a `PortError` of system `nomad`. */
-export interface NomadSurvey extends Pick<Nomad, "disk">, SystemJobs {
+export interface NomadSurvey extends Pick<Nomad, "disk">, SystemJobs, TaskOutcomes {
   nodes(): Promise<SurveyedNode[]>;
   /** Which instance and zone a node is on; undefined when Nomad does not know it. */
   place(id: NomadNodeId): Promise<NodePlace | undefined>;
   /** Whether any node that is not down is on this instance, by its attributes, metadata, name or host. */
   hasNodeOn(id: InstanceId, hostNames: readonly string[]): Promise<boolean>;
   serviceAllocations(): Promise<ServiceAllocations>;
+  /** The failed allocations of system and batch jobs. */
+  failedAllocations(): Promise<{ readonly nodeId: string; readonly changedAt: Date }[]>;
   servers(): Promise<NomadServer[]>;
   /** Fails if Drover's token may not drain nodes. It changes nothing. */
   checkWriteAccess(): Promise<void>;
@@ -83,12 +86,10 @@ export interface SurveyedEntry {
 }
 
 /** Consul's servers. Errors are a `PortError` of system `consul`. */
-export interface ConsulSurvey extends Pick<Consul, "hasNodeToken"> {
+export interface ConsulSurvey extends Pick<Consul, "hasNodeToken" | "critical"> {
   entries(): Promise<SurveyedEntry[]>;
   /** The names of the nodes whose agent Serf calls failed. */
   failed(): Promise<ReadonlySet<string>>;
-  /** The names of the nodes with another critical check that is not a service's. Maintenance does not count. */
-  critical(): Promise<ReadonlySet<string>>;
   /** The leader's address; undefined when there is none. */
   leader(): Promise<string | undefined>;
 }

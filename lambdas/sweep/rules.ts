@@ -6,8 +6,10 @@ import type { GroupName, InstanceId } from "../../core/contracts/ids.ts";
 import { lifecycleOf } from "../../core/contracts/lifecycle.ts";
 import type { FlowName } from "../../core/contracts/names.ts";
 import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
-import { brokenDrivers, LOST_TOKEN } from "../../core/nodes/health.ts";
+import { conditionsOf } from "../../core/health/conditions.ts";
+import { signsInNomad } from "../../core/health/signs.ts";
 import { SPOT_SECONDS } from "../../core/nodes/intents.ts";
+import { unhealthyNodes } from "./health.ts";
 import {
   describedGroup,
   droverDrain,
@@ -15,9 +17,7 @@ import {
   type Finding,
   inService,
   isConfigured,
-  isReady,
   type PlacedNode,
-  runs,
   type Survey,
 } from "./survey.ts";
 
@@ -55,15 +55,7 @@ export const RULES: readonly ((survey: Survey) => Finding[])[] = [
   waitingAtHook,
   unjoined,
   cordonLapsed,
-  tokenLost,
-  nodeUnready,
-  driverUnhealthy,
-  diskFull,
-  nodeAbsent,
-  consulFailed,
-  consulCritical,
-  statusImpaired,
-  agentSilent,
+  unhealthyNodes,
   scheduledChange,
   retained,
   leftOver,
@@ -194,97 +186,10 @@ function cordonLapsed(survey: Survey): Finding[] {
 /** A join that can't succeed would only keep heal-node from the node. */
 function mayPassChecks({ config, entries }: Survey, node: PlacedNode, group: GroupName): boolean {
   const { drivers } = policiesOf(config, group).join;
-  if (!isReady(node) || brokenDrivers(node, drivers).length > 0) return false;
+  if (conditionsOf(signsInNomad(node, drivers)).length > 0) return false;
   if (!entries) return !config.consul;
   const own = entries.filter(({ instanceId }) => instanceId === node.instanceId);
-  return own.length === 0 || own.some(({ failed, critical }) => !failed && !critical);
-}
-
-/** The first of the rules for heal-node: an instance gets one hint, with the key of its first finding. */
-function tokenLost(survey: Survey): Finding[] {
-  if (!survey.isConsulSettled) return [];
-  return survey.lostTokens.flatMap((id) =>
-    unhealthy(survey, id, LOST_TOKEN, "its Consul token is gone"),
-  );
-}
-
-/** Instances in service whose Nomad node is not ready. */
-function nodeUnready(survey: Survey): Finding[] {
-  if (!survey.isNomadSettled) return [];
-  return [...(survey.nodes ?? [])].flatMap(([id, nodes]) => {
-    // An agent that lost its state registers as another node and leaves a silent one.
-    if (nodes.some(isReady) || !runs(survey, id)) return [];
-    const states = [...new Set(nodes.map(({ status }) => status))].join(" and ");
-    return unhealthy(survey, id, "nomad-unready", `its Nomad node is ${states}`);
-  });
-}
-
-/** Instances in service on which Nomad can't start some of its tasks. */
-function driverUnhealthy(survey: Survey): Finding[] {
-  return [...(survey.nodes ?? [])].flatMap(([id, nodes]) => {
-    const member = inService(survey, id);
-    if (!member) return [];
-    const { drivers } = policiesOf(survey.config, member.group).join;
-    const broken = nodes.filter(isReady).flatMap((node) => brokenDrivers(node, drivers));
-    if (broken.length === 0) return [];
-    const why = `Nomad's task driver ${broken.join(", ")} is not healthy there`;
-    return unhealthy(survey, id, "driver", why);
-  });
-}
-
-function diskFull(survey: Survey): Finding[] {
-  return survey.fullDisks.flatMap((id) => unhealthy(survey, id, "disk", "its disk is full"));
-}
-
-function nodeAbsent(survey: Survey): Finding[] {
-  if (!survey.isNomadSettled) return [];
-  return survey.absent
-    .filter((id) => runs(survey, id))
-    .flatMap((id) => unhealthy(survey, id, "nomad-absent", "Nomad has no node on it"));
-}
-
-/** Instances in service whose Consul agent has failed. */
-function consulFailed(survey: Survey): Finding[] {
-  if (!survey.isConsulSettled) return [];
-  const entries = survey.entries ?? [];
-  // If another agent of the instance is alive, the failed one is the same under an old name.
-  const heard = entries.filter(({ hasAgent, failed }) => hasAgent && !failed);
-  const isHeard = new Set(heard.map(({ instanceId }) => instanceId));
-  return entries.flatMap(({ instanceId, failed }) => {
-    if (!failed || isHeard.has(instanceId) || !runs(survey, instanceId)) return [];
-    return unhealthy(survey, instanceId, "consul-failed", "its Consul agent has failed");
-  });
-}
-
-/** Instances in service with a critical check of the Consul node that is not Serf's. */
-function consulCritical(survey: Survey): Finding[] {
-  const why = "a check of its Consul node is critical";
-  return (survey.entries ?? []).flatMap(({ instanceId, critical }) =>
-    critical ? unhealthy(survey, instanceId, "consul-critical", why) : [],
-  );
-}
-
-function statusImpaired(survey: Survey): Finding[] {
-  return (survey.troubled ?? []).flatMap(({ id, system, instance, attachedEbs }) => {
-    const checks = Object.entries({ system, instance, "attached EBS": attachedEbs });
-    const failing = checks.flatMap(([name, status]) => (status === "impaired" ? [name] : []));
-    if (failing.length === 0) return [];
-    return unhealthy(survey, id, "status", `EC2's status checks fail: ${failing.join(", ")}`);
-  });
-}
-
-/** Instances in service whose SSM agent no longer reports. */
-function agentSilent(survey: Survey): Finding[] {
-  const why = "its SSM agent no longer reports to Systems Manager";
-  return (survey.silent ?? []).flatMap((id) => unhealthy(survey, id, "ssm", why));
-}
-
-/** An unhealthy instance, if it is in service: heal-node finds out what is wrong. */
-function unhealthy(survey: Survey, instanceId: InstanceId, what: string, why: string): Finding[] {
-  const member = inService(survey, instanceId);
-  if (!member) return [];
-  const about = `unhealthy/${what}`;
-  return [{ instanceId, flow: "heal-node", reason: "unhealthy", group: member.group, about, why }];
+  return own.length === 0 || own.some(({ failed, critical }) => !failed && critical.length === 0);
 }
 
 /** Instances in service for which EC2 has scheduled a retirement, a reboot or a maintenance. */

@@ -5,6 +5,7 @@ import type {
   InstanceStatus,
   LifecycleHook,
 } from "../../core/cluster/ports/aws.ts";
+import type { ConsulCheck } from "../../core/cluster/ports/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { HintReason } from "../../core/contracts/events/messages.ts";
 import type { GroupName, InstanceId } from "../../core/contracts/ids.ts";
@@ -29,8 +30,8 @@ export interface PlacedEntry {
   readonly instanceId: InstanceId;
   /** Serf reports its agent as failed. */
   readonly failed: boolean;
-  /** Another check of the node is critical. */
-  readonly critical: boolean;
+  /** The other checks of the node that are critical. */
+  readonly critical: readonly Pick<ConsulCheck, "id" | "name">[];
   readonly hasAgent: boolean;
   /** From the metadata that Drover wrote to it. */
   readonly group: GroupName | undefined;

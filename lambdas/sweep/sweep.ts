@@ -13,11 +13,12 @@ import type { SweepReport } from "../../core/contracts/stored/table.ts";
 import { addSeconds, secondsBetween, TIMINGS } from "../../core/contracts/util/time.ts";
 import { secondsLeft } from "../../core/engine/ports/deadline.ts";
 import { expireSnapshots } from "./final-snapshots.ts";
+import { findFailingTasks } from "./health.ts";
 import { sendHints } from "./hints.ts";
 import { takeInventory } from "./local-data.ts";
 import type { OverdueTick, RecordSurvey, SweepPorts } from "./ports.ts";
 import { RULES } from "./rules.ts";
-import { isConfigured } from "./survey.ts";
+import { isConfigured, type Survey } from "./survey.ts";
 import { allDone, type Look, looking, type Sweeper } from "./sweeper.ts";
 import { rescheduleSystemJobs } from "./system-jobs.ts";
 import { takeSurvey } from "./take-survey.ts";
@@ -90,10 +91,12 @@ async function sweep(sweeper: Sweeper): Promise<void> {
   metrics.seconds(METRICS.sweepSeconds, secondsBetween(begunAt, clock.now()));
 }
 
+type Looks = Readonly<Record<"look" | "lookAtRecords", Look>>;
+
 async function findProblems(
   sweeper: Sweeper,
   before: SweepMemory,
-  { look, lookAtRecords }: Readonly<Record<"look" | "lookAtRecords", Look>>,
+  { look, lookAtRecords }: Looks,
   remember: (memory: SweepMemory, seen: Partial<SweepReport>) => Promise<void>,
 ): Promise<void> {
   const { ports } = sweeper;
@@ -105,9 +108,27 @@ async function findProblems(
   const after = { ...memory, loneVoters };
   await allDone([
     sendHints(findings, sweeper, lookAtRecords),
-    takeInventory(survey, ports, look),
+    checkAllocations(survey, sweeper, { look, lookAtRecords }),
     rescheduleSystemJobs(survey, ports, look),
   ]).finally(() => remember(after, servers ? { servers, mayScale } : {}));
+}
+
+/** The list of allocations is the longest, so no other finding waits for it. */
+async function checkAllocations(
+  survey: Survey,
+  sweeper: Sweeper,
+  { look, lookAtRecords }: Looks,
+): Promise<void> {
+  const { ports } = sweeper;
+  if (!survey.members || !survey.nodes) return;
+  const allocations = await look("Nomad's allocations", () => ports.nomad.serviceAllocations());
+  if (!allocations) return;
+  await allDone([
+    takeInventory(survey, allocations, ports, look),
+    findFailingTasks(survey, allocations, ports, look).then((findings) =>
+      sendHints(findings, sweeper, lookAtRecords),
+    ),
+  ]);
 }
 
 /** The stages of a refresh that are reported, and whether they are a failure. */

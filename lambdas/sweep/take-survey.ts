@@ -8,7 +8,7 @@ import {
   nodesByInstance,
 } from "../../core/cluster/identity.ts";
 import type { GroupInstance, Instance, LifecycleHook } from "../../core/cluster/ports/aws.ts";
-import type { NodePlace } from "../../core/cluster/ports/cluster.ts";
+import type { CriticalChecks, NodePlace } from "../../core/cluster/ports/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { GroupName, InstanceId, isHybrid, type NomadNodeId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
@@ -246,13 +246,13 @@ function isInPlaceOfOurs({ nodePool }: SurveyedNode, { zone }: NodePlace, config
 /**
  * Finds the instance of each node in Consul's catalog: by the metadata that Drover wrote, or by the name of
  * the node or its host. External nodes are left to those who announced them.
- * @param names of the nodes whose agent has failed, and of those with another critical check.
+ * @param names of the nodes whose agent has failed, and the other critical checks.
  */
 function placeEntries(
   entries: readonly SurveyedEntry[],
   names: {
     readonly failed: ReadonlySet<string>;
-    readonly critical?: ReadonlySet<string> | undefined;
+    readonly critical?: CriticalChecks | undefined;
   },
   byHost: HostIndex,
 ): PlacedEntry[] {
@@ -262,7 +262,7 @@ function placeEntries(
     const instanceId = InstanceId.safeParse(instanceOf({ name, instanceId: claimed }, byHost)).data;
     if (!instanceId) return [];
     const group = GroupName.safeParse(meta.group).data;
-    const critical = names.critical?.has(name) === true;
+    const critical = names.critical?.get(name) ?? [];
     return [{ name, instanceId, failed: names.failed.has(name), critical, hasAgent, group }];
   });
 }

@@ -248,7 +248,8 @@ class NomadClient {
     const { nodeName: name, nomadIntroductionToken: introductionToken } = given;
     const { id, zone, privateIpAddress: address } = this.#machine.instance;
     const { client, datacenter, resources, defaultIneligible = true } = this.#machine.image;
-    const withoutDocker = this.#machine.failure?.kind === "no-docker";
+    const { failure } = this.#machine;
+    const withoutDocker = failure?.kind === "no-docker";
     if (client) return client;
     return {
       instanceId: id,
@@ -259,6 +260,7 @@ class NomadClient {
       defaultIneligible,
       readyAfterSeconds: this.#machine.image.readyAfterSeconds ?? 2,
       withoutDocker,
+      ...(failure?.kind === "tasks-fail" && { fault: failure }),
       ...(datacenter && { datacenter }),
       ...(resources && { resources }),
       ...(introductionToken && { introductionToken }),

@@ -3,7 +3,7 @@ import * as z from "zod";
 import { type HttpAnswer, NoAnswer, type Transport } from "../../core/clients/http/transport.ts";
 import { SERF_HEALTH } from "../../core/cluster/ports/cluster.ts";
 import type { Cancel, ModelClock } from "../clock.ts";
-import type { NodeInput } from "../nomad/state.ts";
+import type { NodeFault, NodeInput } from "../nomad/state.ts";
 
 /** Parameter Store, as the role of the machine's own instance may use it. */
 export interface MachineParameters {
@@ -87,6 +87,8 @@ export type Failure =
   | { readonly kind: "wrong-version"; readonly version?: string }
   /** The Docker daemon does not run when the Nomad client starts. */
   | { readonly kind: "no-docker" }
+  /** The agents are healthy, and the tasks that start on the machine fail. */
+  | ({ readonly kind: "tasks-fail" } & NodeFault)
   /** The Consul agent does not start. */
   | { readonly kind: "no-consul" }
   /** A check of the Consul node is critical, for ever or for a while. */

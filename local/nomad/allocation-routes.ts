@@ -119,7 +119,8 @@ export function stubJson(allocation: ModelAllocation): Record<string, unknown> {
     NodeID: allocation.nodeId,
     NodeName: allocation.nodeName,
     TaskGroup: job.group,
-    TaskStates: clientStatus === "pending" && allocation.starts === 0 ? null : byTask(job, task),
+    TaskStates:
+      clientStatus === "pending" && allocation.events.length === 0 ? null : byTask(job, task),
   };
 }
 

@@ -1,19 +1,30 @@
 import { type Cancel, plusSeconds } from "../clock.ts";
 import { Collector } from "./collector.ts";
-import type { ModelJob } from "./job.ts";
+import type { ModelJob, TaskFault } from "./job.ts";
 import {
   clientTerminal,
   type ModelAllocation,
   type ModelDriver,
   type ModelNode,
+  type NodeFault,
   type NodeInput,
   type State,
   type TaskEvent,
 } from "./state.ts";
+import {
+  GIVEN_UP,
+  type NewEvent,
+  restarting,
+  START_FAILURES,
+  STARTED,
+  terminated,
+} from "./task-events.ts";
 import { claimVolume } from "./volumes.ts";
 
 /** From the servers' word to the client's act, and back; a real client of 2.0 took about that. */
 const PICKUP_SECONDS = 0.25;
+/** From the start of a task that crashes until its exit. */
+const CRASH_SECONDS = 5;
 const MAX_CLAIM_BACKOFF_SECONDS = 60;
 
 /** A client looks for its Docker daemon this often. */
@@ -39,6 +50,7 @@ interface ClientAgent {
   hasDocker: boolean;
   /** The driver as the client has last found it. */
   docker: ModelDriver;
+  fault: NodeFault | undefined;
   /** What it could not tell its servers meanwhile. */
   readonly unreported: Map<ModelAllocation, Partial<ModelAllocation>>;
 }
@@ -50,6 +62,8 @@ export class Clients {
   /** With the time from which its tasks serve. */
   readonly #running = new Map<ModelAllocation, Date>();
   readonly #failing = new Set<ModelAllocation>();
+  /** Those whose latest start has met a fault of their job or their node. */
+  readonly #faulty = new Set<ModelAllocation>();
   /** For which version of its job an allocation's health is watched, and until when. */
   readonly #watched = new Map<ModelAllocation, { job: ModelJob; until: Date; cancel: Cancel }>();
   /** Successors that are copying a disk. */
@@ -78,8 +92,25 @@ export class Clients {
       connected: true,
       hasDocker,
       docker: findDocker(hasDocker),
+      fault: input.fault,
       unreported: new Map(),
     });
+  }
+
+  /** From now on the tasks that start on a node fail, or work again. */
+  setFault(nodeId: string, fault: NodeFault | undefined): void {
+    const agent = this.#agents.get(nodeId);
+    if (agent) agent.fault = fault;
+  }
+
+  faultOn(nodeId: string): NodeFault | undefined {
+    return this.#agents.get(nodeId)?.fault;
+  }
+
+  #faultOf({ job, nodeId }: ModelAllocation): TaskFault | undefined {
+    const { how, jobs } = this.faultOn(nodeId) ?? {};
+    const isHit = jobs?.includes(job.id.split("/")[0] ?? "") ?? true;
+    return job.fault ?? (isHit && (how !== "check" || job.check) ? how : undefined);
   }
 
   /** The Docker daemon of a client's machine dies, or runs again. @param noticed is called when the servers know. */
@@ -137,7 +168,8 @@ export class Clients {
   }
 
   #servesSince(allocation: ModelAllocation): Date | undefined {
-    const isIll = allocation.job.neverHealthy || this.#failing.has(allocation);
+    const isIll =
+      allocation.job.neverHealthy || this.#failing.has(allocation) || this.#faulty.has(allocation);
     return isIll || this.#stopping.has(allocation) ? undefined : this.#running.get(allocation);
   }
 
@@ -250,56 +282,59 @@ export class Clients {
       return;
     }
     const { job } = allocation;
+    const fault = this.#faultOf(allocation);
+    const failure = fault && START_FAILURES[fault];
+    if (failure) {
+      this.#end(allocation, "failed", ...failure);
+      return;
+    }
+    if (fault) this.#faulty.add(allocation);
+    else this.#faulty.delete(allocation);
     this.#running.set(allocation, plusSeconds(this.#state.now(), job.warmUpSeconds));
     this.#watchHealth(allocation);
-    const events = this.#withEvents(allocation, {
-      type: "Started",
-      message: "Task started by client",
-    });
+    const events = this.#withEvents(allocation, STARTED);
     this.#report(allocation, { clientStatus: "running", starts: allocation.starts + 1, events });
     const { clock } = this.#state;
-    if (job.crash) clock.in(job.crash.afterSeconds, () => this.#crash(allocation));
-    if (job.runsSeconds !== null) {
-      const fails = failsOn(job, this.#state.nodes.get(allocation.nodeId)?.name);
+    if (job.crash) clock.in(job.crash.afterSeconds, () => this.#crash(allocation, Infinity));
+    if (fault === "crash")
+      clock.in(CRASH_SECONDS, () => this.#crash(allocation, job.restarts.attempts));
+    else if (job.runsSeconds !== null) {
+      const fails = this.#fails(allocation);
       clock.in(fails ? failsAfterSeconds(job, job.runsSeconds) : job.runsSeconds, () => {
-        if (allocation.desiredStatus === "run")
-          this.#end(allocation, fails ? "failed" : "complete");
+        if (allocation.desiredStatus !== "run") return;
+        if (fails) this.#end(allocation, "failed", terminated(false), GIVEN_UP);
+        else this.#end(allocation);
       });
     }
   }
 
+  #fails({ job, nodeId }: ModelAllocation): boolean {
+    return failsOn(job, this.#state.nodes.get(nodeId)?.name);
+  }
+
   /** An allocation whose tasks wait for their restart is pending. */
-  #crash(allocation: ModelAllocation): void {
+  #crash(allocation: ModelAllocation, attempts: number): void {
     if (!this.runs(allocation) || this.#stopping.has(allocation)) return;
     const { crash, restarts } = allocation.job;
-    const isKilled = crash?.isOutOfMemory ?? false;
-    const code = isKilled ? "137" : "1";
-    const events = this.#withEvents(
-      allocation,
-      {
-        type: "Terminated",
-        message: `Exit Code: ${code}${isKilled ? ', Exit Message: "OOM Killed"' : ""}`,
-        details: { exit_code: code, oom_killed: String(isKilled) },
-      },
-      {
-        type: "Restarting",
-        message: `Task restarting in ${restarts.delaySeconds}s`,
-        details: { restart_reason: "Restart within policy" },
-      },
-    );
+    const exit = terminated(crash?.isOutOfMemory ?? false);
+    if (allocation.starts > attempts) {
+      this.#end(allocation, "failed", exit, GIVEN_UP);
+      return;
+    }
+    const events = this.#withEvents(allocation, exit, restarting(restarts.delaySeconds));
     this.#running.delete(allocation);
     this.#report(allocation, { clientStatus: "pending", events });
     this.#state.clock.in(restarts.delaySeconds, () => this.#start(allocation));
   }
 
-  #withEvents({ events }: ModelAllocation, ...added: Omit<TaskEvent, "at">[]): TaskEvent[] {
+  #withEvents({ events }: ModelAllocation, ...added: NewEvent[]): TaskEvent[] {
     return [...events, ...added.map((each) => ({ ...each, at: this.#state.now() }))].slice(-10);
   }
 
   /** Gives one verdict for each deployment or migration (`client/allochealth`). */
   #watchHealth(allocation: ModelAllocation): void {
     const { job, inDeployment } = allocation;
-    if (job.type === "batch" || job.type === "sysbatch") return;
+    if (job.type.endsWith("batch")) return;
     const now = this.#state.now();
     const before = this.#watched.get(allocation);
     before?.cancel();
@@ -307,7 +342,9 @@ export class Clients {
     const since = job.check || job.neverHealthy ? this.#servesSince(allocation) : now;
     const seconds = inDeployment ? job.updateMinHealthySeconds : job.migrate.minHealthySeconds;
     const healthyAt = since && plusSeconds(since > now ? since : now, seconds);
-    const health = healthyAt !== undefined && healthyAt <= until;
+    // Each restart begins the minimum healthy time anew.
+    const exitsSooner = this.#fails(allocation) && (job.runsSeconds ?? seconds) < seconds;
+    const health = healthyAt !== undefined && healthyAt <= until && !exitsSooner;
     const cancel = this.#state.clock.at(health ? healthyAt : until, () => {
       if (this.runs(allocation)) this.#report(allocation, { health });
     });
@@ -326,11 +363,18 @@ export class Clients {
     this.#end(allocation, "failed");
   }
 
-  #end(allocation: ModelAllocation, clientStatus: "complete" | "failed" = "complete"): void {
+  #end(
+    allocation: ModelAllocation,
+    clientStatus: "complete" | "failed" = "complete",
+    ...last: NewEvent[]
+  ): void {
     this.#stopping.delete(allocation);
     this.#running.delete(allocation);
     this.collector(allocation.nodeId)?.end(allocation);
-    this.#report(allocation, { clientStatus });
+    const isJudged = allocation.health !== null || allocation.job.type.endsWith("batch");
+    const failure = { failedAt: this.#state.now(), ...(!isJudged && { health: false }) };
+    const events = this.#withEvents(allocation, ...last);
+    this.#report(allocation, { clientStatus, events, ...(clientStatus === "failed" && failure) });
   }
 
   #report(allocation: ModelAllocation, change: Partial<ModelAllocation>): void {

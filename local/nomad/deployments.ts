@@ -17,6 +17,8 @@ export class Deployments {
   readonly #state: State;
   readonly #evaluate: (key: string) => void;
   readonly #latest = new Map<string, Deployment>();
+  /** The healthy allocations and the failed versions of system jobs that have had their evaluation. */
+  readonly #concluded = new WeakSet<ModelAllocation | ModelJob>();
 
   constructor(state: State, evaluate: (key: string) => void) {
     this.#state = state;
@@ -25,6 +27,7 @@ export class Deployments {
       if (change.kind !== "allocation" || change.allocation.health === null) return;
       const { job } = change.allocation;
       if (this.#latest.get(groupKey(job))?.status === "running") evaluate(jobKey(job));
+      if (this.#continuesSystemUpdate(change.allocation)) evaluate(jobKey(job));
     });
   }
 
@@ -62,10 +65,25 @@ export class Deployments {
     return outdated.filter((old) => old.job.image !== job.image).slice(0, 1);
   }
 
-  /** Each evaluation replaces one outdated allocation, whatever became of the last. No deployment drives these evaluations. */
+  /** Each evaluation replaces one outdated allocation, whatever became of the last. */
   #advanceSystemJob(job: ModelJob): ModelAllocation[] {
-    const outdated = this.#live(job).filter((each) => each.job.image !== job.image);
+    const { same = [], outdated = [] } = Object.groupBy(this.#live(job), (each) =>
+      each.job.image === job.image ? "same" : "outdated",
+    );
+    for (const each of same) if (each.job !== job) this.#state.update(each, { job });
     return outdated.slice(0, 1);
+  }
+
+  /**
+   * A system job's deployment evaluates the job for each updated allocation that is healthy, and once more when it fails.
+   * So a broken version reaches two nodes.
+   */
+  #continuesSystemUpdate(allocation: ModelAllocation): boolean {
+    const { job, health, inDeployment } = allocation;
+    if (job.type !== "system" || !inDeployment) return false;
+    if (this.#concluded.has(job) || this.#concluded.has(allocation)) return false;
+    this.#concluded.add(health ? allocation : job);
+    return true;
   }
 
   /** Makes the canaries ordinary allocations. @throws unless all of them are healthy. */

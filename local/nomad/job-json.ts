@@ -12,10 +12,13 @@ const MODEL_META = {
   run: "model_run_seconds",
   /** `true`, or the names of the nodes on which it fails, with commas between. */
   fails: "model_fails",
+  fault: "model_fault",
   neverHealthy: "model_never_healthy",
   warmUp: "model_warm_up_seconds",
   image: "model_image",
 } as const;
+
+const Fault = z.enum(["setup", "driver", "pull", "crash", "check"]).optional();
 
 const Constraints = z
   .array(
@@ -66,7 +69,14 @@ const TaskGroup = z.object({
     .optional(),
   Services: z.array(z.object({ Checks: z.array(z.unknown()).default([]) })).default([]),
   RestartPolicy: z.object({ Attempts: z.number().optional(), Delay: Seconds }).default({}),
-  ReschedulePolicy: z.object({}).optional(),
+  ReschedulePolicy: z
+    .object({
+      Attempts: z.number().optional(),
+      Unlimited: z.boolean().optional(),
+      Delay: Seconds,
+      MaxDelay: Seconds,
+    })
+    .optional(),
   Disconnect: z
     .object({ LostAfter: z.number(), Replace: z.boolean().default(true) })
     .transform(({ LostAfter, Replace }) => ({
@@ -107,7 +117,7 @@ function inputOf(
   { Meta: meta, ...job }: z.output<typeof JobSpec>,
   group: z.output<typeof TaskGroup>,
 ): JobInput {
-  const { Migrate, Update, RestartPolicy, EphemeralDisk } = group;
+  const { Migrate, Update, RestartPolicy, ReschedulePolicy, EphemeralDisk } = group;
   const constraints = [...job.Constraints, ...group.Constraints];
   const fails = meta[MODEL_META.fails];
   const runsSeconds = meta[MODEL_META.run];
@@ -135,6 +145,12 @@ function inputOf(
     })),
     stopTakesSeconds: Number(meta[MODEL_META.stop] ?? 0),
     fails: fails === "true" || fails?.split(","),
+    fault: Fault.parse(meta[MODEL_META.fault]),
+    reschedule: defined({
+      attempts: ReschedulePolicy?.Unlimited ? Number.POSITIVE_INFINITY : ReschedulePolicy?.Attempts,
+      delaySeconds: ReschedulePolicy?.Delay,
+      maxDelaySeconds: ReschedulePolicy?.MaxDelay,
+    }),
     restarts: defined({ attempts: RestartPolicy.Attempts, delaySeconds: RestartPolicy.Delay }),
     constraints: constraints.flatMap(({ LTarget, Operand: operator, RTarget: value }) =>
       operator === "distinct_hosts" ? [] : { attribute: LTarget.slice(2, -1), operator, value },
@@ -265,11 +281,12 @@ export function taskName(index: number): string {
 }
 
 function metaOf(job: ModelJob): Record<string, string> {
-  const { stopTakesSeconds, runsSeconds, fails, neverHealthy } = job;
+  const { stopTakesSeconds, runsSeconds, fails, fault, neverHealthy } = job;
   return {
     ...(stopTakesSeconds > 0 && { [MODEL_META.stop]: `${stopTakesSeconds}` }),
     ...(runsSeconds !== null && { [MODEL_META.run]: `${runsSeconds}` }),
     ...(neverHealthy && { [MODEL_META.neverHealthy]: "true" }),
+    ...(fault && { [MODEL_META.fault]: fault }),
     ...(fails && { [MODEL_META.fails]: fails === true ? "true" : fails.join(",") }),
   };
 }

@@ -30,6 +30,27 @@ interface Disk {
   readonly copySeconds: number;
 }
 
+/**
+ * How a task fails. `setup`: its allocation's network can't be made. `driver`: the driver can't start it. `pull`: its
+ * image can't be fetched. `crash`: it exits after each start. `check`: it runs, and never serves.
+ */
+export type TaskFault = "setup" | "driver" | "pull" | "crash" | "check";
+
+/** Nomad's `reschedule` block. */
+interface Reschedule {
+  readonly attempts: number;
+  readonly delaySeconds: number;
+  /** The delay doubles up to this. */
+  readonly maxDelaySeconds: number;
+}
+
+const RESCHEDULE: Readonly<Record<ModelJob["type"], Reschedule>> = {
+  service: { attempts: Number.POSITIVE_INFINITY, delaySeconds: 30, maxDelaySeconds: 3_600 },
+  batch: { attempts: 1, delaySeconds: 5, maxDelaySeconds: 5 },
+  system: { attempts: 0, delaySeconds: 0, maxDelaySeconds: 0 },
+  sysbatch: { attempts: 0, delaySeconds: 0, maxDelaySeconds: 0 },
+};
+
 /** A version of a job, with the settings of one task group. `groupsOf` has those of all its groups. */
 export interface ModelJob {
   readonly id: string;
@@ -48,6 +69,9 @@ export interface ModelJob {
   readonly runsSeconds: number | null;
   /** Whether a batch task fails at the end: everywhere, or on the nodes of these names. */
   readonly fails: boolean | readonly string[];
+  /** How its tasks fail on every node. */
+  readonly fault: TaskFault | null;
+  readonly reschedule: Reschedule;
   /** How often a task that fails is started again in place, and after which pause. */
   readonly restarts: { readonly attempts: number; readonly delaySeconds: number };
   /** A service's task exits so long after each start. It is always restarted in place, as with many `attempts`. */
@@ -100,7 +124,7 @@ export interface ModelJob {
   readonly modifyIndex: number;
 }
 
-type Nested = "migrate" | "restarts" | "disconnect" | "disk";
+type Nested = "migrate" | "restarts" | "reschedule" | "disconnect" | "disk";
 
 type OfWholeJob = "id" | "namespace" | "type" | "datacenters" | "nodePool" | "parameterized";
 
@@ -116,6 +140,7 @@ type GroupInput = Pick<ModelJob, "id"> &
     readonly onlyNodeId?: string;
     readonly migrate?: Partial<ModelJob["migrate"]>;
     readonly restarts?: Partial<ModelJob["restarts"]>;
+    readonly reschedule?: Partial<Reschedule>;
     readonly disconnect?: Pick<Disconnect, "lostAfterSeconds"> & Partial<Disconnect>;
     /** Of its one task, where no `tasks` are given. @default 5 */
     readonly killTimeoutSeconds?: number;
@@ -135,6 +160,7 @@ const DEFAULTS = {
   runsSeconds: null,
   fails: false,
   crash: null,
+  fault: null,
   logs: {},
   distinctHosts: false,
   cpu: 100,
@@ -203,6 +229,7 @@ function newGroup(input: GroupInput): ModelJob {
     constraints,
     disk: { sizeMb: 300, sticky: false, migrate: false, copySeconds: 1, ...job.disk },
     restarts: { attempts: 3, delaySeconds: 15, ...job.restarts },
+    reschedule: { ...RESCHEDULE[job.type ?? "service"], ...job.reschedule },
     migrate: { maxParallel: 1, minHealthySeconds: 10, ...job.migrate },
     disconnect: job.disconnect
       ? { replace: true, reconcile: "best_score", ...job.disconnect }

@@ -9,7 +9,13 @@ import type { Misfit } from "./placement.ts";
 import { type ClientIntroduction, Introductions, Registrations } from "./registrations.ts";
 import { type Backlog, Scheduler } from "./scheduler.ts";
 import { RootKeys, Servers } from "./servers.ts";
-import { type ModelAllocation, type ModelNode, type NodeInput, State } from "./state.ts";
+import {
+  type ModelAllocation,
+  type ModelNode,
+  type NodeFault,
+  type NodeInput,
+  State,
+} from "./state.ts";
 
 /** An agent that comes back takes this long until its servers call it ready. */
 const REGISTER_SECONDS = 1;
@@ -178,6 +184,15 @@ export class NomadModel {
   /** The tasks of an allocation run on but serve no more, so that its checks fail; or they recover. */
   setFailing(allocation: ModelAllocation, isFailing = true): void {
     this.#clients.setFailing(allocation, isFailing);
+  }
+
+  /** From now on the tasks that start on a node fail, while its agent and its drivers look healthy; or they work again. */
+  setFault(nodeId: string, fault: NodeFault | undefined): void {
+    this.#clients.setFault(nodeId, fault);
+  }
+
+  faultOf(nodeId: string): NodeFault | undefined {
+    return this.#clients.faultOn(nodeId);
   }
 
   setDiskUsed(nodeId: string, percent: number): void {

@@ -31,8 +31,14 @@ export function misfit(state: State, job: ModelJob, node: ModelNode): Misfit | u
  * Nomad's default choice among the nodes that fit: the best score of a random sample, whose size is the logarithm of the
  * number of candidates. Up to three nodes without a positive score do not count towards that size.
  */
-export function binPack(state: State, job: ModelJob): ModelNode | undefined {
-  const candidates = [...state.nodes.values()].filter((node) => isCandidate(job, node));
+export function binPack(
+  state: State,
+  job: ModelJob,
+  avoided: readonly string[] = [],
+): ModelNode | undefined {
+  const candidates = [...state.nodes.values()].filter(
+    (node) => isCandidate(job, node) && !avoided.includes(node.id),
+  );
   let wanted = job.type === "batch" ? 2 : Math.max(2, Math.ceil(Math.log2(candidates.length)));
   let skips = 3;
   let best: { readonly node: ModelNode; readonly score: number } | undefined;

@@ -47,8 +47,16 @@ export class Scheduler {
     this.deployments = new Deployments(state, (key) => this.evaluate(key));
     state.onChange((change) => {
       if (change.kind !== "allocation") return;
+      this.#planReschedule(change.allocation);
       if (clientTerminal(change.allocation) || isNodePlugin(change.allocation)) this.#unblock();
     });
+  }
+
+  #planReschedule(allocation: ModelAllocation): void {
+    const at = rescheduleAt(allocation);
+    if (!at) return;
+    const seconds = Math.max(0, (at.getTime() - this.#state.now().getTime()) / 1_000);
+    this.#state.clock.in(seconds, () => this.evaluate(jobKey(allocation.job)));
   }
 
   /** Undefined unless the task group has a blocked evaluation. */
@@ -207,13 +215,17 @@ export class Scheduler {
     // A deployment that has failed or has canaries only replaces what is moved or lost just now.
     const isHeld = status === "failed" || Boolean(stable);
     const placements = [
-      ...copies.filter(({ previous }) => previous || !isHeld),
+      ...copies.filter(({ previous }) => (previous && !hasFailed(previous)) || !isHeld),
       ...(status === "failed" ? [] : canaries),
     ];
     for (const [placed, placement] of placements.entries()) {
-      const node = this.#binPacking
-        ? binPack(this.#state, placement.job)
-        : this.#pick(placement.job, used);
+      const pick = (avoided: readonly string[]): ModelNode | undefined =>
+        this.#binPacking
+          ? binPack(this.#state, placement.job, avoided)
+          : this.#pick(placement.job, used, avoided);
+      // Nomad penalizes the nodes on which the replica has failed, and takes one of them if no other fits.
+      const penalized = failedNodesOf(placement.previous);
+      const node = pick(penalized) ?? (penalized.length > 0 ? pick([]) : undefined);
       if (!node) {
         this.#block(placement.job, placements.length - placed);
         return;
@@ -231,12 +243,18 @@ export class Scheduler {
     replaced: readonly ModelAllocation[],
   ): Placement[] {
     const alike = this.#state.ofGroup(job).filter((each) => each.canary === canary);
-    const kept = alike.filter((each) => holdsPlace(each) && !this.#isReplaceable(each));
+    const now = this.#state.now();
+    const kept = alike.filter((each) =>
+      hasFailed(each)
+        ? awaitsReschedule(each, job, now)
+        : holdsPlace(each) && !this.#isReplaceable(each),
+    );
     const taken = new Set(kept.map(({ number }) => number));
     const free = [...Array(count).keys()].filter((number) => !taken.has(number));
     return free.map((number) => {
       const previous = alike.findLast(
-        (each) => each.number === number && (!terminal(each) || replaced.includes(each)),
+        (each) =>
+          each.number === number && (!terminal(each) || hasFailed(each) || replaced.includes(each)),
       );
       return { job, number, canary, previous: previous ?? null };
     });
@@ -278,7 +296,9 @@ export class Scheduler {
 
   #place({ job, number, previous, canary }: Placement, node: ModelNode): void {
     const id = this.#state.newId();
+    const failedOn = onEveryNode(job) ? [] : failedNodesOf(previous);
     if (previous) previous.nextId = id;
+    if (previous?.clientStatus === "failed" && !onEveryNode(job)) this.#stop(previous);
     this.#state.add({
       id,
       number,
@@ -292,19 +312,33 @@ export class Scheduler {
       migrate: false,
       migrateDisablePlacement: false,
       health: null,
-      inDeployment: this.deployments.of(job)?.status === "running",
+      inDeployment:
+        job.type === "system"
+          ? this.#state
+              .ofGroup(job)
+              .some(
+                (each) =>
+                  each.nodeId === node.id && each.job.image !== job.image && !clientTerminal(each),
+              )
+          : this.deployments.of(job)?.status === "running",
       canary,
       nextId: null,
+      failedOn,
     });
   }
 
   /** The nodes take turns; one that has nothing of this job yet comes first. */
-  #pick(job: ModelJob, used: ReadonlySet<string>): ModelNode | undefined {
+  #pick(
+    job: ModelJob,
+    used: ReadonlySet<string>,
+    avoided: readonly string[],
+  ): ModelNode | undefined {
     const nodes = [...this.#state.nodes.values()];
     let second: ModelNode | undefined;
     for (let i = 0; i < nodes.length; i++) {
       const node = nodes[(this.#cursor + i) % nodes.length];
-      if (!node || (second && used.has(node.id)) || !this.#fits(job, node)) continue;
+      if (!node || avoided.includes(node.id)) continue;
+      if ((second && used.has(node.id)) || !this.#fits(job, node)) continue;
       if (!used.has(node.id)) {
         this.#cursor = (this.#cursor + i + 1) % nodes.length;
         return node;
@@ -315,10 +349,30 @@ export class Scheduler {
   }
 }
 
-/**
- * Its place needs nobody else: it runs, or was a batch task that is over. (One that failed is not
- * tried again: the model has no reschedule policies.)
- */
+/** It has failed, and no other allocation has taken its place. */
+function hasFailed({ clientStatus, desiredStatus, nextId }: ModelAllocation): boolean {
+  return clientStatus === "failed" && desiredStatus === "run" && !nextId;
+}
+
+/** When a failed allocation is replaced (`NextRescheduleTime`); undefined if its attempts are used up. */
+function rescheduleAt(allocation: ModelAllocation): Date | undefined {
+  const { job, failedOn, failedAt } = allocation;
+  const { attempts, delaySeconds, maxDelaySeconds } = job.reschedule;
+  if (!hasFailed(allocation) || !failedAt || failedOn.length >= attempts) return undefined;
+  return plusSeconds(failedAt, Math.min(delaySeconds * 2 ** failedOn.length, maxDelaySeconds));
+}
+
+/** A failed allocation keeps its place until its delay is over, or a version with other tasks replaces it. */
+function awaitsReschedule(allocation: ModelAllocation, job: ModelJob, now: Date): boolean {
+  const at = rescheduleAt(allocation);
+  return allocation.job.image === job.image && (!at || at > now);
+}
+
+function failedNodesOf(previous: ModelAllocation | null): string[] {
+  return previous?.clientStatus === "failed" ? [...previous.failedOn, previous.nodeId] : [];
+}
+
+/** Its place needs nobody else: it runs, or was a batch task that is over. */
 function holdsPlace(allocation: ModelAllocation): boolean {
   if (!terminal(allocation)) return true;
   if (allocation.migrateDisablePlacement) return true;

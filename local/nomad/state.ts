@@ -1,7 +1,7 @@
 import { plusSeconds } from "../clock.ts";
 import { Listeners } from "../listeners.ts";
 import { TimeAndChance } from "../server-model.ts";
-import { jobKey, type ModelJob } from "./job.ts";
+import { jobKey, type ModelJob, type TaskFault } from "./job.ts";
 
 export type { JobInput } from "./job.ts";
 
@@ -220,6 +220,15 @@ export interface NodeInput {
   };
   /** The Docker daemon does not run when the client starts. @default false */
   readonly withoutDocker?: boolean;
+  /** How the tasks that start on it fail. @default they don't */
+  readonly fault?: NodeFault | undefined;
+}
+
+/** What is wrong with a machine whose agent and task driver look healthy. */
+export interface NodeFault {
+  readonly how: TaskFault;
+  /** The ids of the jobs that it hits, with the jobs that they launch. @default all */
+  readonly jobs?: readonly string[] | undefined;
 }
 
 /** The name a client registers under. */
@@ -266,6 +275,10 @@ export interface ModelAllocation {
   /** Until it is promoted. */
   canary: boolean;
   nextId: string | null;
+  /** The nodes on which its predecessors have failed, the latest last. */
+  readonly failedOn: readonly string[];
+  /** When its client gave it up. */
+  failedAt?: Date;
   /** How often its tasks have been started. */
   starts: number;
   /** The last ten of each task. */

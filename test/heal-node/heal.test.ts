@@ -1,8 +1,8 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { METRICS } from "../../core/contracts/names.ts";
-import type { Signs } from "../../core/nodes/health.ts";
-import { verdictOf } from "../../lambdas/heal-node/diagnose.ts";
+import { verdictOf } from "../../core/health/conditions.ts";
+import type { Signs } from "../../core/health/signs.ts";
 import { AwsError } from "../../local/aws/context.ts";
 import { changeStatusAlarm } from "../../local/aws/ec2/alarms.ts";
 import type { ModelNode } from "../../local/nomad/state.ts";
@@ -343,6 +343,9 @@ const WELL: Signs = {
   hasNewLeader: false,
   consul: "alive",
   checks: [],
+  requiredChecks: [],
+  tasks: "ok",
+  failingJobs: [],
   recoversTooOften: false,
 };
 
@@ -365,6 +368,9 @@ const AnySigns = fc.record({
   drivers: fc.constantFrom([], ["docker"]),
   disk: fc.constantFrom("ok", "full", "none", "unknown"),
   checks: fc.constantFrom([], ["disk"]),
+  requiredChecks: fc.constantFrom([], ["gpu"]),
+  tasks: fc.constantFrom("ok", "suspect", "failing", "unknown"),
+  failingJobs: fc.constant(["web"]),
   recoversTooOften: fc.boolean(),
   hasNewLeader: fc.boolean(),
   consul: fc.constantFrom("alive", "failed", "missing", "none", "unknown"),
@@ -395,6 +401,17 @@ const TABLE: readonly Row[] = [
   ["down for the sixth time", { recoversTooOften: true, nomad: "down" }, "unstable", "hard"],
   ["a check of its own fails", { checks: ["disk"] }, "consul-critical", "reported"],
 
+  ["a required check fails", { checks: ["gpu"], requiredChecks: ["gpu"] }, "check-failing", "hard"],
+  ["tasks fail, and run elsewhere", { tasks: "failing" }, "tasks-failing", "hard", true],
+  ["tasks fail", { tasks: "suspect" }, "tasks-suspect", "soft"],
+  [
+    "tasks fail without Consul",
+    { tasks: "failing", consul: "failed" },
+    "consul-failed",
+    "soft",
+    true,
+  ],
+  ["tasks unread", { tasks: "unknown" }, "unknowable", "open"],
   ["Consul failed", { consul: "failed" }, "consul-failed", "soft", true],
   ["Consul lost it", { consul: "missing" }, "consul-failed", "soft", true],
   ["Consul failed, SSM silent", { consul: "failed", ssm: "silent" }, "consul-failed", "soft"],

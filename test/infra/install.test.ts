@@ -127,6 +127,7 @@ it("a client gets Docker and network plugins, and joins as Drover introduces it;
   expect(started).toEqual([
     "drover-dns",
     "drover-watch-servers",
+    "drover-report-disk",
     "docker",
     "drover-containers",
     "drover-join",

@@ -1,6 +1,8 @@
-import { expect, it } from "vitest";
+import { describe, expect, it } from "vitest";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { agentsDie, FROM_INIT, launchesFail } from "./convergence.ts";
 import { play, tellStory } from "./simulate.ts";
+import { badImage, nodeFailsTasks } from "./task-faults.ts";
 
 const setting = {
   ...FROM_INIT,
@@ -55,4 +57,48 @@ it.each([
   expect(breaches.map((each) => each.invariant)).toEqual(
     expect.arrayContaining(["the cluster converges, and stays so", invariant]),
   );
+});
+
+describe("faults that only tasks show", () => {
+  const jobs = [
+    { id: "web", count: 3, memoryMb: 35_000, check: true },
+    { id: "wiki", count: 1, memoryMb: 24_000, check: true },
+    { id: "ingress", type: "system", memoryMb: 100 },
+  ];
+  const broken = async (...happenings) => {
+    const happening = (world) => happenings.map((each) => each(world)).at(-1);
+    const { breaches } = await play(
+      {
+        setting: { ...setting, jobs, capacity: { minSize: 3, maxSize: 6 } },
+        scenes: [{ at: 0, happening }],
+      },
+      SECONDS,
+    );
+    return breaches.map((each) => each.invariant);
+  };
+  const withoutCondition = (world) =>
+    world.between.add(async (carryOut, name) => (/^nomad.outcomesO/.test(name) ? [] : carryOut()));
+  const withoutTrial = (world) => {
+    world.nomadOfRuns = () => Promise.reject(new PortError("vault", "denied", "no login"));
+  };
+
+  it("a node that fails them is repaired, and only by the condition about tasks", async () => {
+    const fault = nodeFailsTasks("setup", (world) => world.hostsOf("web")[0]);
+    expect(await broken(fault)).toEqual([]);
+    expect(await broken(withoutCondition, fault)).toContain(
+      "in the end no service fails because of its node",
+    );
+  });
+
+  it("a bad image costs a service one restart there and back", async () => {
+    expect(await broken(badImage("check", 2_400))).toEqual([]);
+  });
+
+  it("a system job survives an image on which it fails, and only with the trial by tasks", async () => {
+    const image = badImage("setup", 2_400, ["ingress"]);
+    expect(await broken(image)).toEqual([]);
+    expect(await broken(withoutTrial, image)).toContain(
+      "a bad image takes no service down for longer than one restart there and back",
+    );
+  });
 });

@@ -1,4 +1,5 @@
 import fc from "fast-check";
+import type { Hint } from "../../core/contracts/events/messages.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Failure } from "../../local/machines/world.ts";
 import type { JobInput } from "../../local/nomad/job.ts";
@@ -10,6 +11,7 @@ import { type Happening, OPERATIONS } from "./operations.ts";
 import { hasLocalData } from "./policy.ts";
 import { onChosenEviction, replacementOf } from "./services.ts";
 import type { Setting } from "./setting.ts";
+import { badImage, badJobs, nodeFailsTasks, TASK_INVARIANTS, taskFault } from "./task-faults.ts";
 import type { Broken, Invariant, World } from "./world.ts";
 
 // Once faults and changes stop, the cluster reaches its desired state without a person, and stays there. These stories
@@ -21,9 +23,9 @@ export const CONVERGED_SECONDS = 3 * 3_600;
 export const STABLE_SECONDS = 2 * 3_600;
 
 const JOBS: readonly JobInput[] = [
-  { id: "web", count: 3, memoryMb: 14_000 },
+  { id: "web", count: 3, memoryMb: 14_000, check: true },
   { id: "api", count: 2, memoryMb: 5_000, distinctHosts: true },
-  { id: "wiki", count: 1, memoryMb: 25_000 },
+  { id: "wiki", count: 1, memoryMb: 25_000, check: true },
   { id: "shop", count: 1, memoryMb: 5_000, canaries: 1 },
   { id: "db", count: 1, memoryMb: 14_000, disk: { sticky: true } },
 ];
@@ -68,12 +70,10 @@ export function launchesFail(
 /** Spares nodes with local data: giving that up is a person's decision. */
 export function agentsDie(count: number, agent: "nomad" | "consul", isForGood: boolean): Happening {
   return async (world) => {
-    const ids = world
-      .members()
-      .filter((id) => world.isServing(id) && world.findNode(id) && !holdsData(world, id))
-      .slice(0, count);
+    const ids = withoutData(world).slice(0, count);
     for (const id of ids) {
       world.giveReason(id);
+      world.cutOff.delete(id);
       if (agent === "nomad") world.fallsSilent(id);
       await world.cluster[isForGood ? "breakAgent" : "killAgent"](id, agent);
     }
@@ -81,9 +81,62 @@ export function agentsDie(count: number, agent: "nomad" | "consul", isForGood: b
   };
 }
 
+function withoutData(world: World): string[] {
+  return world
+    .members()
+    .filter((id) => world.isServing(id) && world.findNode(id) && !holdsData(world, id));
+}
+
+/** The node with the most tasks, among those whose data Drover would not have to give up. */
+export function busiestNode(world: World): string | undefined {
+  return withoutData(world).toSorted(
+    (a, b) => world.running(b).length - world.running(a).length,
+  )[0];
+}
+
+/** No client reaches the servers, whether it is old, restarted or new. */
+export function poolIsCutOff(seconds: number): Happening {
+  return (world) => {
+    const { nomad } = world.cluster;
+    if (Object.hasOwn(nomad, "startAgent")) return undefined;
+    const ids = world.members().filter((id) => world.findNode(id));
+    const nodes = new Set(ids.map((id) => world.findNode(id).id));
+    for (const id of ids) {
+      if (world.isServing(id) && world.allowedAction(id) === "ignore") world.cutOff.add(id);
+      world.fallsSilent(id);
+    }
+    for (const id of nodes) nomad.stopAgent(id);
+    nomad.startAgent = () => {};
+    world.image.isCutOff = true;
+    world.later(seconds, () => {
+      delete nomad.startAgent;
+      world.image.isCutOff = false;
+      world.cutOff.clear();
+      for (const id of world.members()) {
+        const { nomad: agent } = world.cluster.machines.find(id) ?? {};
+        if (world.runs(id) && agent?.runs && nodes.has(agent.nodeId))
+          nomad.startAgent(agent.nodeId);
+      }
+    });
+    return `the pool is cut off from the servers for ${seconds} s`;
+  };
+}
+
 const hours = fc.constantFrom(600, 2_400, 5_400);
 
+export const BAD_IMAGE: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
+  "bad image": fc
+    .tuple(taskFault, fc.constantFrom(2_400, 5_400))
+    .map((drawn) => badImage(...drawn)),
+};
+
 export const LASTING_FAULTS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
+  ...BAD_IMAGE,
+  "a node fails tasks": taskFault.map((how) => nodeFailsTasks(how, busiestNode)),
+  "bad jobs": fc
+    .tuple(fc.oneof(taskFault, fc.constant("pull")), hours)
+    .map((drawn) => badJobs(...drawn)),
+  "the pool is cut off": fc.constantFrom(3, 3, 7).map((count) => poolIsCutOff(count * 3_600)),
   "launches fail": fc
     .tuple(
       fc.constantFrom("no-nomad", "never-boots", "no-consul", "wrong-pool"),
@@ -143,6 +196,9 @@ export const CONVERGENCE_INVARIANTS: Readonly<Record<string, Invariant>> = {
   },
   "no service is moved from a current node to an outdated one": { watch: movedBackwards },
   "a lasting fault causes a bounded rate of launches": { watch: launchesTooOften },
+  "a lasting fault causes a bounded rate of terminations": { watch: terminationsTooOften },
+  "a cut costs one node at most": { watch: cutCostsNodes },
+  ...TASK_INVARIANTS,
 };
 
 /** Calls back when an instance is launched or ends, an allocation is evicted, or agents are restarted. */
@@ -191,7 +247,8 @@ function movedBackwards(world: World, broken: Broken): void {
   const versionOf = (id = "") => world.group.members.get(id)?.templateVersion ?? Number.NaN;
   onChosenEviction(world, (allocation, id) => {
     const { used } = world.group.launchTemplate;
-    if (versionOf(id) !== used) return;
+    // From a node on which tasks fail, an outdated node is the right place.
+    if (versionOf(id) !== used || world.cluster.nomad.faultOf(allocation.nodeId)) return;
     world.clock.in(1, () => {
       const to = world.instanceOf(replacementOf(world, allocation)?.nodeId ?? "");
       if (versionOf(to) < used) broken(`${allocation.job.id} from ${id} to ${to}`);
@@ -205,10 +262,42 @@ const EXTRA_LAUNCHES = 7;
 function launchesTooOften(world: World, broken: Broken): void {
   const failed: Date[] = [];
   world.cluster.aws.ec2.onStateChange(({ state }) => {
-    if (state !== "running" || !world.image.failure) return;
+    if (state !== "running" || !world.launchFailure) return;
     const now = world.clock.now();
     failed.push(now);
     const { length } = failed.filter((at) => secondsBetween(at, now) < 3_600);
     if (length > world.group.maxSize + EXTRA_LAUNCHES) broken(`${length} within an hour`);
+  });
+}
+
+function onTermination(world: World, look: (id: string) => void): void {
+  world.between.add((carryOut, name, [id]) => {
+    if (name === "autoScaling.setUnhealthy" || name === "autoScaling.terminate") look(String(id));
+    return carryOut();
+  });
+}
+
+/** Instances that Drover terminates, by the same measure as launches. */
+function terminationsTooOften(world: World, broken: Broken): void {
+  const endedAt = new Map<string, Date>();
+  onTermination(world, (id) => {
+    if (!world.launchFailure) return;
+    const now = world.clock.now();
+    endedAt.set(id, now);
+    const { length } = [...endedAt.values()].filter((at) => secondsBetween(at, now) < 3_600);
+    if (length > world.group.maxSize + EXTRA_LAUNCHES) broken(`${length} within an hour`);
+  });
+}
+
+/** A roll or a scale-in may end a node that is cut off, but healing needs only one for its trial. */
+function cutCostsNodes(world: World, broken: Broken): void {
+  const lost = new Set<string>();
+  world.between.add((carryOut, name, [, hints]) => {
+    for (const { nodeId, hint } of name === "hints.send" ? (hints as Hint[]) : []) {
+      if (hint.key.startsWith("replace/") && world.cutOff.has(nodeId)) lost.add(nodeId);
+    }
+    if (world.cutOff.size === 0) lost.clear();
+    if (lost.size > 1) broken([...lost].join(", "));
+    return carryOut();
   });
 }

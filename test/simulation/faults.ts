@@ -54,6 +54,7 @@ export const FAULTS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
     .constantFrom<readonly number[]>([], [0, 0], [0, 5], [20], [60], [3, 90])
     .chain((delays) =>
       lasting(`events of AWS arrive after [${delays.join(", ")}] s`, (world) => {
+        world.hasSnapshotFault ||= delays[0] !== 0;
         world.deliveries = delays;
         return () => {
           world.deliveries = [0];
@@ -65,6 +66,7 @@ export const FAULTS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
     return `the next ${count} messages of each queue arrive twice`;
   }),
   crash: fc.integer({ min: 1, max: 60 }).map((calls) => (world) => {
+    world.hasSnapshotFault = true;
     world.crashes.dieIn(calls);
     return `the function dies after ${calls} more calls`;
   }),
@@ -79,7 +81,9 @@ export const FAULTS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
       "dynamodb:PutItem",
     ],
     "AWS throttles",
-    ({ cluster: { aws } }, action) => {
+    (world, action) => {
+      const { aws } = world.cluster;
+      world.hasSnapshotFault ||= /Describe|dynamodb/.test(action);
       aws.faults.throttle(action);
       return () => aws.faults.heal(action);
     },
@@ -87,6 +91,7 @@ export const FAULTS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
   "AWS throttles from the start": fc.integer({ min: 60, max: 600 }).map((seconds) => (world) => {
     const [id] = world.members().filter((each) => world.isServing(each));
     if (!id) return undefined;
+    world.hasSnapshotFault = true;
     const end = between(world, async (carryOut, name) => {
       if (!/^autoScaling[.](instance|group|hooks)$/.test(name)) return carryOut();
       throw new PortError("auto-scaling", "throttled", "Rate exceeded");

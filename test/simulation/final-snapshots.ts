@@ -3,7 +3,7 @@ import type { Broken, World } from "./world.ts";
 
 /**
  * Drover asks for a termination only after a complete snapshot. Any other end may lack a snapshot only if AWS left no
- * time or Drover was hindered, and the outcome says so.
+ * time, the mode held Drover back or a fault concerned the snapshot, and the outcome says so.
  */
 export function endsWithoutSnapshot(world: World, broken: Broken): void {
   if (!world.config.groups[0].disruption.finalSnapshot) return;
@@ -19,7 +19,7 @@ export function endsWithoutSnapshot(world: World, broken: Broken): void {
   ec2.onStateChange(({ id, state }) => {
     if (state !== "shutting-down" || !world.dataOn.has(id)) return;
     untold.add(id);
-    const isExcused = world.endedWithoutNotice.has(id) || world.isHindered;
+    const isExcused = world.endedWithoutNotice.has(id) || world.hasSnapshotFault || !world.isActing;
     if (ec2.snapshots.of(id).length === 0 && !isExcused) broken(`${id} ends without a snapshot`);
   });
   eventBridge.onEvent((event) => {

@@ -1,4 +1,5 @@
 import fc from "fast-check";
+import { METRICS } from "../../core/contracts/names.ts";
 import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
 import { Servers } from "../helpers/servers.ts";
@@ -93,8 +94,10 @@ function each<Kind>(kinds: readonly Kind[], text: string, happening: (kind: Kind
 
 const STORY_SECONDS = 300;
 const LONGEST_SECONDS = 300;
-/** The breaker's six hours, and the time to replace all servers. */
-const HEALING_MINUTES = 360 + 90;
+/** The time to replace all servers. */
+const HEALING_MINUTES = 90;
+/** They come on top only if the breaker has opened. */
+const BREAKER_MINUTES = 360;
 
 const scene = (names: readonly string[]) =>
   fc.record({
@@ -152,7 +155,9 @@ export async function simulateServers(seed: number, sabotage?: (world: Servers) 
     for (const id of world.members()) world.aws.ec2.terminate(id);
   }
   const isHealed = () => !faulty.get(world)?.some((id) => runs(world, id));
-  for (let minutes = 0; minutes < HEALING_MINUTES && !(world.isSettled && isHealed()); minutes++)
+  const limit = () =>
+    HEALING_MINUTES + (world.counted.has(METRICS.healBreakerOpen) ? BREAKER_MINUTES : 0);
+  for (let minutes = 0; minutes < limit() && !(world.isSettled && isHealed()); minutes++)
     await clock.advance(60);
   if (!isHealed()) broken.add(SERVER_INVARIANTS.healed);
   if (!world.isSettled) broken.add(SERVER_INVARIANTS.complete);

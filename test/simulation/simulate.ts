@@ -5,6 +5,7 @@ import { decisionsOf } from "../helpers/scaling.ts";
 import { CAPACITY_INVARIANTS, CAPACITY_OPERATIONS } from "./capacity.ts";
 import { COINCIDENCES } from "./coincidences.ts";
 import {
+  BAD_IMAGE,
   CHANGES,
   CONVERGED_SECONDS,
   CONVERGENCE_INVARIANTS,
@@ -94,8 +95,15 @@ const capacityStory: fc.Arbitrary<Story> = fc
 
 /** All functions together, with the configuration of a new cluster. */
 const convergenceStory: fc.Arbitrary<Story> = fc
-  .tuple(scenes(CHANGES, 3, 1), scenes(LASTING_FAULTS, 3, 1), convergenceSetting)
-  .map(([changes, faults, setting]) => ({
+  .tuple(
+    fc.oneof(
+      { weight: 6, arbitrary: fc.tuple(scenes(CHANGES, 3, 1), scenes(LASTING_FAULTS, 3, 1)) },
+      // Only by itself does a bad image show what its trial costs.
+      { weight: 1, arbitrary: fc.tuple(fc.constant([]), scenes(BAD_IMAGE, 1, 1)) },
+    ),
+    convergenceSetting,
+  )
+  .map(([[changes, faults], setting]) => ({
     setting,
     scenes: [...changes, ...faults.map((each) => ({ ...each, isFault: true }))],
   }));
@@ -175,6 +183,7 @@ export async function play(story: Story, longestSeconds?: number): Promise<Playe
     if (!isKnown) breaches.push({ invariant, how, at: clock.now() });
   };
   await world.begin();
+  world.scenes = story.scenes.length;
   for (const [name, { watch }] of invariantsOf(world)) watch?.(world, broken(name));
   for (const { at, happening, isFault = false } of story.scenes) {
     world.later(at, async () => {

@@ -63,7 +63,7 @@ export class World extends Launches {
   readonly story: { readonly at: Date; readonly text: string }[] = [];
   readonly crashes: Crashes;
   /** What instances boot from. */
-  readonly image: { failure?: Failure | undefined };
+  readonly image: { failure?: Failure | undefined; isCutOff?: boolean };
   /** When a call of Nomad last failed. */
   nomadFailedAt = new Date(0);
   /** Whether Nomad is slow now. */
@@ -76,6 +76,8 @@ export class World extends Launches {
   readonly onAwsEvent = new Set<(event: BusEvent) => void>();
   /** Stand between the functions and what they call now. */
   readonly between: Set<Between>;
+  /** Stands between run-runbook and its login at Nomad. */
+  nomadOfRuns = <Nomad>(logIn: () => Promise<Nomad>): Promise<Nomad> => logIn();
   /** Drover's mode, and since when. */
   mode: { readonly is: Mode; readonly since: Date };
   /** How long Drover may need after the mode's last change. */
@@ -115,6 +117,12 @@ export class World extends Launches {
   readonly jobChangedAt = new Map<string, Date>();
   /** Something has gone wrong around Drover. */
   hasFault = false;
+  /** One of those faults can keep Drover from taking a snapshot in time. */
+  hasSnapshotFault = false;
+  /** How many happenings the story has. */
+  scenes = 0;
+  /** The instances that are cut off from the servers now, and have no other fault. */
+  readonly cutOff = new Set<string>();
   /** An operator changes the cluster now: it is not Drover's doing. */
   operatorActs = false;
   /** Instances that came while Drover gave nobody credentials: only Drover's replacing them helps, if it may. */
@@ -148,7 +156,7 @@ export class World extends Launches {
     const image: World["image"] = {};
     super({
       seed: setting.seed,
-      image: { failure: () => image.failure },
+      image: { failure: () => failureOf(image) },
       group: {
         instances: setting.instances,
         template: { spot: setting.spot },
@@ -201,7 +209,9 @@ export class World extends Launches {
       if (id) this.dataOn.set(id, (this.dataOn.get(id) ?? new Set()).add(job));
     });
     startSweeping(this);
-    startRunbooks(this);
+    startRunbooks(this, {
+      runPorts: (ports) => ({ ...ports, nomad: () => this.nomadOfRuns(ports.nomad) }),
+    });
     if (this.setting.capacity) this.#startScaling();
     for (const job of this.setting.jobs)
       this.counts.set(job.id, this.cluster.nomad.registerJob(job).count);
@@ -382,9 +392,18 @@ export class World extends Launches {
     this.#restSeconds = RECOVERY_SECONDS;
   }
 
+  /** What goes wrong on an instance that is launched now. */
+  get launchFailure(): Failure | undefined {
+    return failureOf(this.image);
+  }
+
   get group() {
     return this.cluster.aws.autoScaling.group(GROUP);
   }
+}
+
+function failureOf({ failure, isCutOff }: World["image"]): Failure | undefined {
+  return isCutOff ? { kind: "no-nomad" } : failure;
 }
 
 function stronger(one: NodeAction, other: NodeAction = "ignore"): NodeAction {

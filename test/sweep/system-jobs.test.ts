@@ -69,7 +69,8 @@ describe("a failed allocation of a system job", () => {
     nomad.registerJob({ ...INGRESS, ...BROKEN });
     nomad.registerJob({ id: "logs", type: "system", ...BROKEN });
     await world.clock.advance(900);
-    expect(allocations("running")).toHaveLength(2);
+    // Nomad's own deployment takes a broken version to two nodes.
+    expect(allocations("running")).toHaveLength(1);
     expect(sweeping.log.join()).toContain("partlyUpdated");
   });
 });

@@ -12,6 +12,7 @@ import type {
   BreakerKind,
   Budget,
   Control,
+  FilledDisks,
   Mode,
   ModeOf,
   Nodes,
@@ -29,6 +30,7 @@ import {
   BREAKER_SORT_KEYS,
   BUDGET_SORT_KEY,
   CONTROL_ITEM,
+  filledDisksKey,
   groupPartition,
   JOURNAL_SORT_KEY_PREFIX,
   JournalItem,
@@ -232,6 +234,31 @@ export function createBreaker(
         const more = [...counts, { nodeId: id, at: now }];
         const expiresAt = addSeconds(now, windowSeconds);
         return { answer: { count: more.length }, write: { content: { counts: more }, expiresAt } };
+      }),
+  };
+}
+
+/** The item of a job has to stay small. */
+const MAX_FILLED = 5;
+
+/** One item for each job that has filled a disk, in the form of a breaker's. */
+export function createFilledDisks(
+  client: DynamoDBDocumentClient,
+  table: string,
+  clock: Clock,
+): FilledDisks {
+  const change = createSharedItems(client, table, BreakerItem, "the disks that a job has filled");
+  return {
+    add: (job, id, windowSeconds) =>
+      change(filledDisksKey(job), (before) => {
+        const now = clock.now();
+        const since = addSeconds(now, -windowSeconds);
+        const others = (before?.counts ?? []).filter(
+          ({ at, nodeId }) => at > since && nodeId !== id,
+        );
+        const counts = [...others, { nodeId: id, at: now }].slice(-MAX_FILLED);
+        const write = { content: { counts }, expiresAt: addSeconds(now, windowSeconds) };
+        return { answer: counts.map(({ nodeId }) => nodeId), write };
       }),
   };
 }

@@ -50,6 +50,8 @@ export function createTrials(client: DynamoDBDocumentClient, table: string, cloc
         };
         return { answer: undefined, write: { content, expiresAt: addSeconds(now, TTL_SECONDS) } };
       }),
+    isClosed: (kind, group, since) =>
+      change(keyOf(group), (stored) => ({ answer: (stored?.[kind]?.provenAt ?? since) > since })),
     close: (kinds, group, readZone) =>
       change(keyOf(group), async (stored) => {
         const now = clock.now();

@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from "node:util";
 import * as z from "zod";
+import type { CriticalChecks } from "../../cluster/ports/cluster.ts";
 import {
   type ConsulCheck,
   type ConsulNode,
@@ -298,9 +299,11 @@ const Entries = z.array(
 
 const SERF_CHECK = `CheckID == ${JSON.stringify(SERF_HEALTH)}`;
 /** Filters checks of nodes, without Serf's and maintenance. */
-export const OTHER_CHECKS = `ServiceID == "" and CheckID != ${JSON.stringify(SERF_HEALTH)} and CheckID != "${NODE_MAINTENANCE}"`;
+const OTHER_CHECKS = `ServiceID == "" and CheckID != ${JSON.stringify(SERF_HEALTH)} and CheckID != "${NODE_MAINTENANCE}"`;
 
-const FailingChecks = z.array(z.object({ Node: z.string() }));
+const FailingChecks = z.array(
+  z.object({ Node: z.string(), CheckID: z.string().default(""), Name: z.string().default("") }),
+);
 
 /**
  * All nodes of the catalog, or those that a query asks for. Consul has no pages.
@@ -316,16 +319,26 @@ export async function listCatalogNodes(
   return found?.value ?? [];
 }
 
+/** The names of the nodes whose agent has failed according to Serf. @throws as `listCritical`. */
+export async function listFailing(http: ApiHttp): Promise<Set<string>> {
+  return new Set((await listCritical(http, SERF_CHECK)).keys());
+}
+
 /**
- * The names of the nodes with a critical check.
- * @param filter chooses the checks. @default Serf's: the nodes whose agent has failed
+ * The critical checks, by the name of their node.
+ * @param filter chooses the checks. @default those of the node itself, except Serf's and a maintenance
  * @throws {PortError} `denied` too when some were left out because the token may not read them.
  */
-export async function listFailing(http: ApiHttp, filter = SERF_CHECK): Promise<Set<string>> {
+export async function listCritical(http: ApiHttp, filter = OTHER_CHECKS): Promise<CriticalChecks> {
   const call = { method: "GET", path: "/v1/health/state/critical" } as const;
   const found = await http.read({ ...call, query: { filter } }, FailingChecks);
   await assertNoneHidden(http, call, found?.answer);
-  return new Set(found?.value.map(({ Node }) => Node));
+  const checks = (found?.value ?? []).map(({ Node, CheckID, Name }) => ({
+    node: Node,
+    id: CheckID,
+    name: Name,
+  }));
+  return Map.groupBy(checks, ({ node }) => node);
 }
 
 /** The leader's RPC address; undefined without a leader. */

@@ -13,6 +13,7 @@ import {
   checkOf,
   EXTERNAL_NODE,
   listCatalogNodes,
+  listCritical,
   listFailing,
   nodeOf,
   registerExternal,
@@ -41,6 +42,7 @@ export function createConsul(options: ConsulOptions): Consul & { close(): void }
       return checks.map(checkOf);
     },
     failed: cachedFor(RECENT_SECONDS, now, () => listFailing(http)),
+    critical: cachedFor(RECENT_SECONDS, now, () => listCritical(http)),
     async node(name) {
       const entry = await catalog.entry(name);
       return entry && nodeOf(entry);

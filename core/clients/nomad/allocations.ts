@@ -54,7 +54,9 @@ export const Listed = z.object({
   ClientStatus,
   DesiredStatus,
   DesiredTransition: z.object({ Migrate: z.boolean().nullish() }).nullish(),
-  DeploymentStatus: z.object({ Canary: z.boolean().nullish() }).nullish(),
+  DeploymentStatus: z
+    .object({ Canary: z.boolean().nullish(), Healthy: z.boolean().nullish() })
+    .nullish(),
   NextAllocation: z.string().nullish(),
   /** In nanoseconds. */
   ModifyTime: z.number(),
@@ -121,6 +123,7 @@ function allocationOf(
     desiredStatus: body.DesiredStatus,
     isMigrating: body.DesiredTransition?.Migrate ?? false,
     isCanary: body.DeploymentStatus?.Canary ?? false,
+    isUnhealthy: body.DeploymentStatus?.Healthy === false,
     nextId: body.NextAllocation || undefined,
     outline,
     isPlugin,

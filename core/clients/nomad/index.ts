@@ -19,6 +19,7 @@ import { createClusterReader } from "./cluster.ts";
 import { createDiskCollection, readDisk } from "./disk.ts";
 import { createFindEligible } from "./find-eligible.ts";
 import { createFindNodes, createPool, readNode } from "./nodes.ts";
+import { createTaskOutcomes } from "./task-outcomes.ts";
 import { createWorkloads } from "./workloads.ts";
 
 export interface NomadOptions extends ApiClientOptions {
@@ -70,6 +71,7 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
     hiddenNamespaces: createNamespaceCheck(http, options.token, now),
     introductionToken: createIntroductionToken(http),
     ...createSmokeJobs(http),
+    ...createTaskOutcomes(http),
     pool,
     recentPool: cachedFor(RECENT_SECONDS, now, pool),
     anonymous,

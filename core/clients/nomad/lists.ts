@@ -41,8 +41,11 @@ export async function readEach<Ref>(
 /** Proxies and servers commonly accept 8 KB for the request line. */
 const MAX_PATTERN_LENGTH = 6_500;
 
-/** Filters (go-bexpr) that fit into a URL, and together find these values of a field and perhaps a few more. */
-export function filtersFor(field: string, values: readonly string[]): string[] {
+/**
+ * Filters (go-bexpr) that fit into a URL, and together find these values of a field and perhaps a few more.
+ * @param suffix a pattern for what may follow each value.
+ */
+export function filtersFor(field: string, values: readonly string[], suffix = ""): string[] {
   const parts: string[][] = [];
   let length = Number.POSITIVE_INFINITY;
   for (const value of new Set(values)) {
@@ -56,5 +59,5 @@ export function filtersFor(field: string, values: readonly string[]): string[] {
     parts.at(-1)?.push(pattern);
     length += added;
   }
-  return parts.map((patterns) => `${field} matches "^(${patterns.join("|")})$"`);
+  return parts.map((patterns) => `${field} matches "^(${patterns.join("|")})${suffix}$"`);
 }

@@ -17,7 +17,7 @@ const TaskEvent = z.object({
     })
     .nullish(),
 });
-type TaskEvent = z.infer<typeof TaskEvent>;
+export type TaskEvent = z.infer<typeof TaskEvent>;
 
 const TaskState = z.object({
   Restarts: z.number().default(0),
@@ -32,9 +32,6 @@ export const WithTasks = Listed.extend({
   JobType,
   JobVersion: z.number(),
   CreateTime: z.number(),
-  DeploymentStatus: z
-    .object({ Healthy: z.boolean().nullish(), Canary: z.boolean().nullish() })
-    .nullish(),
   TaskStates: z.record(z.string(), TaskState).nullish(),
   AllocatedResources: Placed.shape.AllocatedResources,
 });

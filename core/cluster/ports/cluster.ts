@@ -1,4 +1,5 @@
 import type { InstanceId, NodeId, NomadNodeId } from "../../contracts/ids.ts";
+import type { TaskOutcomes } from "./tasks.ts";
 import type { TaskGroup, Workloads } from "./workloads.ts";
 
 /** `unknown`: a status that Drover does not know. docs/tasks/heal.md says what follows from each. */
@@ -77,6 +78,8 @@ export interface Allocation {
   readonly isMigrating: boolean;
   /** It is a canary that has not been promoted. */
   readonly isCanary?: boolean | undefined;
+  /** Nomad has called it unhealthy, and never revises that. */
+  readonly isUnhealthy?: boolean | undefined;
   /** The allocation that Nomad has placed in its stead. */
   readonly nextId: string | undefined;
   /** From its own version of the job. An ended batch run has no data. */
@@ -141,7 +144,7 @@ export interface DrainRequest {
  * Nomad. Errors are a `PortError` of system `nomad`, also for 403 (`denied`), 429 (`throttled`), 5xx and
  * silence (`unavailable`): they never mean that something does not exist.
  */
-export interface Nomad extends Workloads {
+export interface Nomad extends Workloads, TaskOutcomes {
   /**
    * The nodes of an EC2 instance, best first: on its host before elsewhere, heard before silent, newer before older. They
    * have one of the host's names or addresses, or are named after the instance, whatever their domain. If there are
@@ -244,6 +247,9 @@ export interface ConsulCheck {
   readonly output: string;
 }
 
+/** By the name of their node. */
+export type CriticalChecks = ReadonlyMap<string, readonly Pick<ConsulCheck, "id" | "name">[]>;
+
 /** Serf's own check: whether the node's agent is alive. */
 export const SERF_HEALTH = "serfHealth";
 
@@ -270,6 +276,8 @@ export interface Consul {
   checks(name: string): Promise<ConsulCheck[]>;
   /** Names of the nodes whose agent has failed according to Serf; cached for 15 s. */
   failed(): Promise<ReadonlySet<string>>;
+  /** The other critical checks of nodes; cached for 15 s. A maintenance does not count. */
+  critical(): Promise<CriticalChecks>;
   node(name: string): Promise<ConsulNode | undefined>;
   /** Names of the agents whose metadata has this `instance_id`. */
   agentsOf(id: NodeId): Promise<string[]>;

@@ -54,6 +54,8 @@ export interface Ports {
   readonly capacity?: Pick<Records<"capacity", CapacityItem>, "get">;
   /** Only drain-client writes it, and only if a group has `capacity`. */
   readonly restarts?: RestartLog;
+  /** Only heal-node writes it. */
+  readonly filledDisks?: FilledDisks;
   readonly hints: Hints;
   readonly outcomes: Outcomes;
   readonly metrics: Metrics;
@@ -118,8 +120,8 @@ export interface DataInventory {
   update(revise: (stored: Inventory) => Promise<Inventory>): Promise<void>;
 }
 
-/** What a breaker counts: abandoned launches or replaced nodes. */
-export type BreakerKind = "launch" | "replace";
+/** What a breaker counts: abandoned launches, replaced nodes, or nodes that healing has just cordoned. */
+export type BreakerKind = "launch" | "replace" | "cordon";
 
 export interface BreakerLimit {
   readonly most: number;
@@ -143,6 +145,12 @@ export interface Breaker {
   ): Promise<{ readonly count: number } | "open">;
 }
 
+/** Which nodes' disks each job has filled. Errors are a `PortError` of system `dynamodb`. */
+export interface FilledDisks {
+  /** Counts a node for a job, once. @returns the latest nodes of the job within the window, this one included. */
+  add(job: string, id: NodeId, windowSeconds: number): Promise<NodeId[]>;
+}
+
 /** Why a breaker is open: new instances do not join, or too much of the pool is unhealthy. */
 export type TrialKind = "launch" | "outage";
 
@@ -151,7 +159,7 @@ export interface Trials {
   /**
    * Asks to let a node through. A node that was let through gets the same answer until the next trial.
    * @param since when the node failed. Only the success of a later trial closes the breaker for this node.
-   * @param zone in which the trial has to succeed. @default any
+   * @param zone in which the trial has to succeed, if all failures are there. @default any
    * @returns when the next trial is due; undefined if this node is the trial, or the breaker has closed.
    */
   ask(
@@ -161,6 +169,8 @@ export interface Trials {
     since: Date,
     zone?: string,
   ): Promise<Date | undefined>;
+  /** Whether a trial that began after this time has succeeded. */
+  isClosed(kind: TrialKind, group: GroupName, since: Date): Promise<boolean>;
   /** Reports a success in a zone. It closes those of the breakers that have had a trial there. */
   close(
     kinds: readonly TrialKind[],

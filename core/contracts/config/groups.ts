@@ -131,6 +131,13 @@ export const HealPolicy = z.strictObject({
     .min(1)
     .default(["consul", "nomad"])
     .describe("The systemd units to restart, in this order."),
+  checks: z
+    .array(z.string().trim().min(1).max(200))
+    .max(50)
+    .optional()
+    .describe(
+      "The ids or names of [Consul node checks](../tasks/heal.md#your-own-checks) whose failure has the node replaced. Other critical checks are only reported.",
+    ),
   verifySeconds: seconds(15, 3_600)
     .default(180)
     .describe("How long the agents have to come back after a restart."),

@@ -114,6 +114,11 @@ export const NEWS = {
       meanwhile: "Drover looks every minute for instances that have something scheduled.",
       needsYou: true,
     },
+    "job-fills-disks": {
+      says: "a job fills the disk of one node after the other",
+      meanwhile: "Drover cordons and drains each full node. It does not stop the job.",
+      needsYou: true,
+    },
   },
   Rotation: {
     rotated: { says: "rotated", meanwhile: FINISHED },

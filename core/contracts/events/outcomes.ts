@@ -51,6 +51,8 @@ export const FINDINGS = [
   "instance-refresh",
   /** A Health event of EC2 named no instance. */
   "health-event-without-instances",
+  /** The same job has filled the disk of a second node. */
+  "job-fills-disks",
 ] as const;
 
 export const FindingDetail = z.object({

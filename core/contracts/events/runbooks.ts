@@ -121,7 +121,7 @@ export const RUNBOOKS = {
   },
   "Roll Group": {
     summary: "replace the outdated instances of a group, a few at a time",
-    does: "Replaces each instance whose launch template, version or instance type is not what the group launches now. It begins with one. When its replacement has been healthy for the time `settle`, it replaces as many at a time as the disruption budget allows. If no healthy replacement comes within `settle` and the group's `join.timeoutSeconds`, the first one has to be healed, or a job is harmed, the run stops, and the other instances stay as they are. Whatever could not be replaced is skipped, and named at the end. The group `<name>-servers` is rolled one server at a time, and the run stops at the first that could not be replaced.",
+    does: "Replaces each instance whose launch template, version or instance type is not what the group launches now. It begins with one. When its replacement has been healthy for the time `settle`, it replaces as many at a time as the disruption budget allows. If no healthy replacement comes within `settle` and the group's `join.timeoutSeconds`, the first one has to be healed, a job that works on the old nodes fails on a new one, or a job is harmed, the run stops, and the other instances stay as they are. Whatever could not be replaced is skipped, and named at the end. The group `<name>-servers` is rolled one server at a time, and the run stops at the first that could not be replaced.",
     fields: {
       group: GroupName.describe("The Auto Scaling group."),
       instances: z

@@ -156,6 +156,14 @@ const HealItem = z.object({
   drivers: z.array(z.string()).readonly().optional(),
   /** The Consul token that the node once had was gone at the last look. */
   isTokenLost: z.boolean().optional(),
+  /** The jobs that fail on the node, since when Drover has known it, and whether they have run on other nodes since. */
+  tasks: z
+    .object({ since: Instant, jobs: z.array(z.string()).readonly(), isProven: z.boolean() })
+    .optional(),
+  /** Healing has cordoned the node. `since` is the node's `eligibilitySince`, and tells this cordon from a later one. */
+  cordon: z.object({ since: Instant.optional() }).optional(),
+  /** The allocation that takes the most of its full disk has been named. */
+  isDiskExplained: z.boolean().optional(),
   /** The last verdict in the journal. */
   told: z.string().optional(),
   /** Nomad's leader and its term when last seen, and when it changed. */

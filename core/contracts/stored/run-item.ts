@@ -165,11 +165,15 @@ export const RunItem = WorkItem.extend({
       added: z.array(Replacement).readonly(),
       /** How the roll has ended, while it restores the desired capacity. */
       ending: z.object({ outcome: z.enum(RUN_OUTCOMES), why: z.string(), at: Instant }).optional(),
+      /** New instances on which services fail. They are removed first, also if the size is not raised. */
+      evacuate: z.array(InstanceId).readonly().optional(),
       /** The nodes that it has asked to remove for that. */
       surplus: z.array(RunNode).readonly().optional(),
       protection: Protection.optional(),
     })
     .optional(),
+  /** A roll was not allowed to read the tasks on its new nodes. */
+  tasksUnread: z.boolean().optional(),
   /** The outdated instances that were still there when a roll ended. */
   stayed: z.array(InstanceId).readonly().optional(),
   /** Marks a roll that Drover has begun because of the group's maximum age. */

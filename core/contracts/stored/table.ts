@@ -84,8 +84,17 @@ export function groupPartition(group: GroupName): string {
   return `group#${group}`;
 }
 
-/** The sort keys of a group's breakers for launches and for replacements. */
-export const BREAKER_SORT_KEYS = { launch: "launch-breaker", replace: "replace-breaker" } as const;
+/** The sort keys of a group's breakers for launches, replacements and cordons. */
+export const BREAKER_SORT_KEYS = {
+  launch: "launch-breaker",
+  replace: "replace-breaker",
+  cordon: "cordon-breaker",
+} as const;
+
+/** The key of the item with the nodes whose disks a job has filled. */
+export function filledDisksKey(job: string): { readonly pk: string; readonly sk: string } {
+  return { pk: "filled-disks", sk: job };
+}
 
 /** The sort key of the trials of a group's open breakers. */
 export const TRIALS_SORT_KEY = "breaker-trials";
@@ -200,6 +209,8 @@ export const CODES = {
   replacements: "successors",
   /** A roll watches whether the first replacement stays healthy. */
   settling: "settling",
+  /** A roll waits for Nomad to judge the health of replicas on its new nodes. */
+  verdict: "verdict",
 } as const;
 
 /** The reason to wait when a decision has to be in the record before Drover acts on it. The journal leaves it out. */

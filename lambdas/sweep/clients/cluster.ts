@@ -1,10 +1,11 @@
+import * as z from "zod";
 import { CONSUL } from "../../../core/clients/consul/api.ts";
 import {
   EXTERNAL_NODE,
   leader,
   listCatalogNodes,
+  listCritical,
   listFailing,
-  OTHER_CHECKS,
 } from "../../../core/clients/consul/catalog.ts";
 import { type ConsulOptions, createNodeTokens } from "../../../core/clients/consul/index.ts";
 import { openApi } from "../../../core/clients/http/api.ts";
@@ -12,6 +13,7 @@ import { mayScale } from "../../../core/clients/nomad/access.ts";
 import { createServiceAllocations } from "../../../core/clients/nomad/allocations.ts";
 import { readDisk } from "../../../core/clients/nomad/disk.ts";
 import { NOMAD, type NomadOptions, readServers } from "../../../core/clients/nomad/index.ts";
+import { listAll } from "../../../core/clients/nomad/lists.ts";
 import {
   allNodes,
   createFindNodes,
@@ -19,9 +21,21 @@ import {
   readNode,
   readPlace,
 } from "../../../core/clients/nomad/nodes.ts";
+import { createTaskOutcomes } from "../../../core/clients/nomad/task-outcomes.ts";
+import { timeOf } from "../../../core/clients/nomad/task-states.ts";
 import { isSilent } from "../../../core/cluster/identity.ts";
 import type { ConsulSurvey, NomadSurvey } from "../ports.ts";
 import { createSystemJobs } from "./system-jobs.ts";
+
+/** Those of services come with `serviceAllocations`. */
+const FAILED_ALLOCATIONS = {
+  namespace: "*",
+  filter: 'ClientStatus == "failed" and Job.Type not matches "^service$"',
+  task_states: "false",
+};
+const FailedAllocation = z
+  .object({ NodeID: z.string(), ModifyTime: z.number() })
+  .transform(({ NodeID, ModifyTime }) => ({ nodeId: NodeID, changedAt: timeOf(ModifyTime) }));
 
 const NODES_A_PAGE = 1_000;
 /** No node has this id. Nomad checks the token before it looks for the node. */
@@ -40,6 +54,8 @@ export function createNomadSurvey(options: NomadOptions): NomadSurvey & { close(
       (await findNodes(id, hostNames)).some((node) => !isSilent(node)),
     serviceAllocations: createServiceAllocations(http, options.now),
     ...createSystemJobs(http),
+    ...createTaskOutcomes(http),
+    failedAllocations: () => listAll(http, "/v1/allocations", FAILED_ALLOCATIONS, FailedAllocation),
     servers: () => readServers(http),
     mayScale: () => mayScale(http),
     async checkWriteAccess() {
@@ -65,7 +81,7 @@ export function createConsulSurvey(options: ConsulOptions): ConsulSurvey & { clo
       });
     },
     failed: () => listFailing(http),
-    critical: () => listFailing(http, OTHER_CHECKS),
+    critical: () => listCritical(http),
     leader: () => leader(http),
     hasNodeToken: createNodeTokens(http, options).hasNodeToken,
     close,

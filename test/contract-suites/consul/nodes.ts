@@ -396,9 +396,9 @@ export function consulSurveyContract(cluster: () => ConsulCluster): void {
       await cluster().until(async () => (await failed()).includes("survey-dying"), 30);
       expect(await failed()).not.toContain("survey-living");
       expect(await failed()).not.toContain("survey-ill");
-      const critical = [...(await surveyOf().critical())];
-      expect(critical).toContain("survey-ill");
-      expect(critical).not.toContain("survey-dying");
+      const critical = await surveyOf().critical();
+      expect(critical.get("survey-ill")).toMatchObject([{ id: "disk", name: "Disk" }]);
+      expect(critical.has("survey-dying")).toBe(false);
       await cluster().resumeAgent("survey-dying");
       await cluster().until(async () => !(await failed()).includes("survey-dying"), 60);
     }, 120_000);

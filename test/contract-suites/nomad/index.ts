@@ -2,6 +2,7 @@ import { afterAll, beforeAll, describe } from "vitest";
 import type { Cluster } from "./clusters.ts";
 import { collectionContract } from "./collection.ts";
 import { drainContract, lossContract } from "./drain.ts";
+import { failuresContract } from "./failures.ts";
 import { groupsContract } from "./groups.ts";
 import { introductionContract, smokeContract } from "./joining.ts";
 import { accessContract, nodeContract, surveyContract } from "./nodes.ts";
@@ -25,7 +26,7 @@ const PARTS = {
     collectionContract,
   ],
   jobs: [groupsContract, schedulingContract],
-  volumes: [volumesContract],
+  volumes: [failuresContract, volumesContract],
   drains: [systemJobsContract, drainContract],
   losses: [rollingContract, lossContract],
 };

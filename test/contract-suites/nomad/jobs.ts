@@ -14,6 +14,8 @@ export interface TestJob {
   readonly runsSeconds?: number;
   /** At the end of that, and without another try. */
   readonly fails?: boolean;
+  /** How its task fails on every node. */
+  readonly fault?: "setup" | "driver" | "crash";
   readonly parameterized?: boolean;
   /** It has a `csi_plugin` block, and never opens the plugin's socket. */
   readonly isPlugin?: boolean;
@@ -44,7 +46,8 @@ export function jobBody(job: TestJob): object {
       ? "while :; do sleep 0.1; done"
       : `sleep ${runsSeconds}; exit ${fails ? 1 : 0}`;
   const deadline = job.neverHealthy && { HealthyDeadline: 14e9 };
-  const script = `trap 'sleep ${stop}; exit 0' TERM INT; ${work}`;
+  const script =
+    job.fault === "crash" ? "exit 1" : `trap 'sleep ${stop}; exit 0' TERM INT; ${work}`;
   return {
     Job: {
       ID: job.id,
@@ -55,6 +58,7 @@ export function jobBody(job: TestJob): object {
         model_stop_seconds: `${stop}`,
         ...(runsSeconds !== undefined && { model_run_seconds: `${runsSeconds}` }),
         ...(job.image && { model_image: job.image }),
+        ...(job.fault && { model_fault: job.fault }),
         ...(fails && { model_fails: "true" }),
         ...(job.neverHealthy && { model_never_healthy: "true" }),
       },
@@ -73,10 +77,13 @@ export function jobBody(job: TestJob): object {
             Migrate: { ...migrate, ...deadline },
             Update: { ...update, ...deadline, ...job.update },
           }),
+          // The real clients have this network's configuration, and lack its plugin.
+          ...(job.fault === "setup" && { Networks: [{ Mode: "cni/broken" }] }),
           ...job.group,
           Tasks: [
             {
               ...task(script, job.memoryMb),
+              ...(job.fault === "driver" && { Config: { command: "/no/such/program" } }),
               Name: "t",
               KillTimeout: (job.killTimeoutSeconds ?? 5) * 1e9,
               ...(job.isPlugin && {

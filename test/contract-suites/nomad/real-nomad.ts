@@ -222,6 +222,7 @@ async function startClientAgent(
       min_dynamic_port: firstPort,
       max_dynamic_port: firstPort + 99,
       ...ANY_DISK,
+      cni_config_dir: await brokenNetwork(directory),
       chroot_env: await smallestChroot(),
       options: {
         "driver.allowlist": "raw_exec,exec",
@@ -237,6 +238,15 @@ async function startClientAgent(
     // If the caller's environment has turned look-ups off, the client would not ask this stand-in either.
     AWS_EC2_METADATA_DISABLED: "false",
   });
+}
+
+/** The CNI network `broken`, whose plugin does not exist. @returns the folder with its configuration. */
+async function brokenNetwork(directory: string): Promise<string> {
+  const folder = join(directory, "cni");
+  const network = { cniVersion: "0.4.0", name: "broken", plugins: [{ type: "no-such-plugin" }] };
+  await mkdir(folder, { recursive: true });
+  await writeFile(join(folder, "broken.conflist"), JSON.stringify(network));
+  return folder;
 }
 
 /** For tasks of the `exec` driver: `/bin/true` and its libraries, in place of a copy of `/usr`. */

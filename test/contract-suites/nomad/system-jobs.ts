@@ -58,5 +58,19 @@ export function systemJobsContract(cluster: () => Cluster): void {
       await until(async () => (await outdated()).includes(false));
       expect(await outdated()).toEqual([false, true]);
     });
+
+    test.each([
+      ["healthy", undefined],
+      ["broken", "driver"],
+    ])("an update to a %s version reaches the second node by itself", async (name, fault) => {
+      const Update = { MaxParallel: 1, MinHealthyTime: 1e9, HealthCheck: "task_states" };
+      const job = await systemJob(`contract-system-${name}`);
+      await job.register({ group: NO_DEPLOYMENT });
+      await job.has(2, "live");
+      await job.register({ image: "new", fault, group: { Update } });
+      await until(async () => (await job.list("live")).every((each) => !each.isOutdated));
+      await job.has(fault ? 0 : 2, "live");
+      expect((await job.list("failed")).length > 0).toBe(Boolean(fault));
+    });
   });
 }

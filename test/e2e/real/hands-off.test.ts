@@ -25,6 +25,7 @@ const pools = await Pools.start({
     disruption: { ...init.disruption, rules: [{ job: "lone-*", leaveData: true }] },
   },
   peak: { ...init, nodes: 2, capacity: { ...init.capacity, shrinkAfterSeconds: 10 } },
+  "bad-image": { ...init, nodes: 2, capacity: { ...init.capacity, shrink: "never" } },
 });
 afterAll(() => pools.stop());
 
@@ -238,5 +239,50 @@ inPool(
     expect(pools.stack.cluster.aws.autoScaling.group("peak").desiredCapacity).toBe(2);
     await setMode("peak", { mode: "pause", for: "1h" });
     await showFaults("peak");
+  },
+);
+
+inPool(
+  "bad-image",
+  "a roll to nodes on which a system job fails stops, and the job answers",
+  async () => {
+    const pool = "bad-image";
+    const old = pools.instancesOf(pool);
+    const server = `if (!${JSON.stringify(old)}.includes(process.argv[1])) process.exit(1);
+    http.createServer((_, answer) => answer.end("ok")).listen(process.env.NOMAD_PORT_http, process.env.NOMAD_IP_http);`;
+    const Config = { command: process.execPath, args: ["-e", server, `\${node.unique.name}`] };
+    const TaskGroups = [
+      {
+        Name: "g",
+        Networks: [{ DynamicPorts: [{ Label: "http" }] }],
+        Tasks: [{ Name: "t", Driver: "raw_exec", Config }],
+      },
+    ];
+    const Job = { ID: "ingress", Type: "system", Namespace: pool, NodePool: pool, TaskGroups };
+    await operator(pools.nomad, "POST", "/v1/jobs", { Job });
+    const answering = async () => {
+      const all = await operator(
+        pools.nomad,
+        "GET",
+        `/v1/allocations?namespace=${pool}&resources=true`,
+      );
+      const answers = all.map(async ({ NodeName, AllocatedResources }) => {
+        const [{ HostIP, Value }] = AllocatedResources.Shared.Ports;
+        return (await fetch(`http://${HostIP}:${Value}`).catch(() => undefined))?.ok
+          ? NodeName
+          : [];
+      });
+      return (await Promise.all(answers)).flat().sort();
+    };
+    await until(async () => (await answering()).length === 2);
+
+    await setMode(pool, { mode: "act" });
+    const run = await pools.ended(pools.ask("Roll Group", { group: pool, instances: "all" }));
+    expect(run).toMatchObject({
+      outcome: "stopped",
+      why: expect.stringContaining("bad-image/ingress has crashed"),
+    });
+    expect(await answering()).toEqual(old);
+    expect(old.filter((id) => pools.poweredOff.has(id))).toEqual([]);
   },
 );

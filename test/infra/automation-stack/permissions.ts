@@ -91,7 +91,6 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
     "autoscaling:RecordLifecycleActionHeartbeat",
     "autoscaling:SetInstanceHealth",
     "autoscaling:TerminateInstanceInAutoScalingGroup",
-    "ec2:GetConsoleOutput",
   ],
 };
 

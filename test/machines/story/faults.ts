@@ -1,7 +1,7 @@
 import { expect } from "vitest";
-import { inService, members, on, resize, until } from "./cluster.ts";
+import { api, inService, members, on, resize, run, until } from "./cluster.ts";
 import { rebootWithLocalData } from "./local-data.ts";
-import { awaitHistory } from "./replacements.ts";
+import { awaitHistory, awaitReplacement } from "./replacements.ts";
 import { step } from "./requests.ts";
 import { awaitReturn, spreadReplicas } from "./services.ts";
 
@@ -17,6 +17,12 @@ export function faults() {
       ]),
     { failingSeconds: 20 },
   );
+
+  step(
+    "a client without its CNI plugin is replaced, and jobs with missing images touch no node",
+    loseBridge,
+    { timeout: 1_500_000 },
+  );
 }
 
 async function stopDocker() {
@@ -28,6 +34,41 @@ async function stopDocker() {
   await awaitReturn(id);
   await spreadReplicas();
   expect(await inService()).toEqual(before);
+}
+
+const BAD_JOBS = ["typo-1", "typo-2", "typo-3"];
+
+/** Running tasks keep their network. Only those that start later fail. */
+async function loseBridge() {
+  const [healthy, broken] = await inService();
+  const historyBefore = await run("drover", "history", healthy);
+  const image = `${process.env.REGISTRY}/test/hello`;
+  for (const ID of BAD_JOBS) await submitSleeper(ID, `${image}:missing`, "host");
+  await on(broken, "rm /opt/cni/bin/bridge");
+  const bridged = ["bridged-1", "bridged-2"];
+  for (const ID of bridged) await submitSleeper(ID, `${image}:1`, "bridge");
+
+  await until(async () => expect(await inService()).not.toContain(broken), 1_200);
+  await awaitReplacement(broken);
+  await awaitHistory(broken, /tasks-failing.*cordoned.*to-be-replaced|cordoned.*tasks-failing/s);
+  expect(await inService()).toContain(healthy);
+  expect(await run("drover", "history", healthy)).toBe(historyBefore);
+  for (const ID of [...BAD_JOBS, ...bridged])
+    await run("nomad", "job", "stop", "-purge", "-detach", ID);
+  await spreadReplicas();
+}
+
+/** Nomad spreads the two replicas over the two clients. */
+function submitSleeper(ID: string, image: string, Mode: string) {
+  const Config = { image, args: ["sleep", "3600"] };
+  const group = {
+    Name: "g",
+    Count: 2,
+    Spreads: [{ Attribute: `\${node.unique.id}`, Weight: 100 }],
+    Networks: [{ Mode }],
+    Tasks: [{ Name: "t", Driver: "docker", Config, Resources: { CPU: 20, MemoryMB: 32 } }],
+  };
+  return api("nomad", "jobs", { Job: { ID, TaskGroups: [group] } });
 }
 
 async function launchMisconfiguredClient() {

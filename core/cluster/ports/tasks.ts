@@ -1,0 +1,42 @@
+import type { NomadNodeId } from "../../contracts/ids.ts";
+import type { JobRef } from "./workloads.ts";
+
+/**
+ * How the tasks of an allocation have failed. `setup`: the client could not make its directory or its network. `driver`:
+ * the task driver could not start a task. `dependency`: either of these failed for a registry, an artifact, a volume,
+ * Consul or Vault. `crash`: a task has exited again and again, or for good. `check`: Nomad has called it unhealthy.
+ */
+export type FailureKind = "setup" | "driver" | "dependency" | "crash" | "check";
+
+export interface TaskFailure {
+  readonly kind: FailureKind;
+  /** When the failure first showed. */
+  readonly at: Date;
+  /** From the task's event. It is a user's text, and may be empty. */
+  readonly message: string;
+}
+
+/** What has become of an allocation's tasks. Times are by Nomad's clock. */
+export interface TaskOutcome extends JobRef {
+  readonly id: string;
+  readonly group: string;
+  readonly jobType: "service" | "batch" | "system" | "sysbatch";
+  /** Of its job. An update in place raises it. */
+  readonly version: number;
+  readonly nodeId: NomadNodeId;
+  readonly createdAt: Date;
+  /** When a task last started; undefined if none has. */
+  readonly startedAt: Date | undefined;
+  /** `live`: Nomad wants it to run. `finished`: a batch task has ended by itself, without an error. */
+  readonly state: "live" | "finished" | "ended";
+  /** Nomad's verdict. Batch jobs get none, and before Nomad 1.11 neither do system jobs. */
+  readonly healthy: boolean | undefined;
+  readonly failure: TaskFailure | undefined;
+}
+
+/** Reads allocations with the events of their tasks, also the ended ones that Nomad has not collected yet. */
+export interface TaskOutcomes {
+  outcomesOn(nodes: readonly NomadNodeId[]): Promise<TaskOutcome[]>;
+  /** A periodic or parameterized job stands for the jobs that it launches. */
+  outcomesOf(jobs: readonly JobRef[]): Promise<TaskOutcome[]>;
+}

@@ -1,0 +1,293 @@
+import { listed } from "../contracts/util/text.ts";
+import { NO_SIGNS, type Signs } from "./signs.ts";
+
+/**
+ * How severe a condition is. `hard` and `soft` lead to a replacement, `soft` after a longer time: the node still works,
+ * or may recover by itself. `reported`: it is only reported. `open`: there is no conclusion. `others`: another flow is
+ * responsible.
+ */
+export type Weight = "well" | "reported" | "soft" | "hard" | "open" | "others";
+
+type Text = string | ((signs: Signs) => string);
+
+/** One way in which a node can be unhealthy. */
+interface Row {
+  /** Its verdict. Records store it, and users read it. */
+  readonly name: string;
+  readonly weight: Weight;
+  holds(signs: Signs): boolean;
+  readonly why: Text;
+  /** How the sweep reports it. Records store the key. @default the sweep can't see it */
+  readonly finding?: { readonly key: string; readonly why: Text };
+  /** A restart of the node's agents may help. */
+  readonly restartHelps?: true;
+  /** Nomad would go on placing tasks on the node, so it is cordoned at once. @default when it is drained */
+  readonly cordons?: true;
+  /** On many nodes at once it shows an outage, and opens the breaker. */
+  readonly countsForBreaker?: true;
+  /** The cause may lie elsewhere. A node for which it ends has not recovered from anything. */
+  readonly isProvisional?: true;
+}
+
+/** Part of the key of the sweep's hint that a node has lost its Consul token. */
+export const LOST_TOKEN = "consul-token";
+
+const STATUS_CHECKS = {
+  key: "status",
+  why({ system, instance, attachedEbs }: Signs): string {
+    const checks = Object.entries({ system, instance, "attached EBS": attachedEbs });
+    const failing = checks.flatMap(([name, status]) => (status === "impaired" ? name : []));
+    return `EC2's status checks fail: ${failing.join(", ")}`;
+  },
+};
+const NOT_READY = { key: "nomad-unready", why: ({ nomad }: Signs) => `its Nomad node is ${nomad}` };
+const CONSUL_CHECK = { key: "consul-critical", why: "a check of its Consul node is critical" };
+const TASKS = {
+  key: "tasks",
+  why: ({ failingJobs }: Signs) => `tasks fail on it: ${listed(failingJobs)}`,
+};
+
+/**
+ * The first condition that holds is the verdict. What EC2 calls impaired is impaired, whatever the agents say. Without
+ * an answer from Nomad nothing else is concluded.
+ */
+const CONDITIONS = [
+  {
+    name: "not-running",
+    weight: "others",
+    holds: ({ machine }) =>
+      ["stopping", "stopped", "shutting-down", "terminated", "gone"].includes(machine),
+    why: "its instance does not run",
+  },
+  {
+    name: "system-impaired",
+    weight: "hard",
+    holds: ({ system }) => system === "impaired",
+    why: "EC2's system check fails: the host or its network is broken",
+    finding: STATUS_CHECKS,
+    countsForBreaker: true,
+  },
+  {
+    name: "instance-impaired",
+    weight: "hard",
+    holds: ({ instance }) => instance === "impaired",
+    why: "EC2's instance check fails: the machine does not answer",
+    finding: STATUS_CHECKS,
+    countsForBreaker: true,
+  },
+  {
+    name: "ebs-impaired",
+    weight: "hard",
+    holds: ({ attachedEbs }) => attachedEbs === "impaired",
+    why: "EC2's check of the attached volumes fails",
+    finding: STATUS_CHECKS,
+    countsForBreaker: true,
+  },
+  {
+    name: "unknowable",
+    weight: "open",
+    holds: ({ nomad }) => nomad === "unknown",
+    why: "Nomad does not say how the node is, and without that there is no diagnosis",
+    finding: NOT_READY,
+    countsForBreaker: true,
+  },
+  {
+    name: "unknowable",
+    weight: "open",
+    holds: ({ nomad, hasNewLeader }) =>
+      hasNewLeader && ["down", "disconnected", "missing"].includes(nomad),
+    why: "Nomad has a new leader, which needs 300 s to notice clients that are down: there is no diagnosis until then",
+  },
+  {
+    name: "unstable",
+    weight: "hard",
+    holds: ({ recoversTooOften }) => recoversTooOften,
+    why: "it has recovered again and again within a day, and will not stay healthy",
+  },
+  {
+    name: "nomad-down",
+    weight: "hard",
+    holds: ({ nomad }) => nomad === "down",
+    why: "Nomad no longer gets heartbeats from its agent",
+    finding: NOT_READY,
+    restartHelps: true,
+    countsForBreaker: true,
+  },
+  {
+    name: "nomad-missing",
+    weight: "hard",
+    holds: ({ nomad }) => nomad === "missing",
+    why: "Nomad has no node of this instance",
+    finding: { key: "nomad-absent", why: "Nomad has no node on it" },
+    restartHelps: true,
+    countsForBreaker: true,
+  },
+  {
+    name: "nomad-disconnected",
+    weight: "soft",
+    holds: ({ nomad }) => nomad === "disconnected",
+    why: "Nomad gets no heartbeats from its agent, but its jobs allow its tasks to go on",
+    finding: NOT_READY,
+    restartHelps: true,
+    countsForBreaker: true,
+  },
+  {
+    name: "nomad-starting",
+    weight: "soft",
+    holds: ({ nomad }) => nomad === "initializing",
+    why: "its Nomad client has registered but does not become ready",
+    finding: NOT_READY,
+    restartHelps: true,
+    countsForBreaker: true,
+  },
+  {
+    name: "disk-full",
+    weight: "hard",
+    holds: ({ disk }) => disk === "full",
+    why: "its disk is full, so the tasks that Nomad places on it fail",
+    finding: { key: "disk", why: "its disk is full" },
+    cordons: true,
+  },
+  {
+    name: "check-failing",
+    weight: "hard",
+    holds: ({ requiredChecks }) => requiredChecks.length > 0,
+    why: ({ requiredChecks }) =>
+      `checks of its Consul node that heal.checks names are critical: ${requiredChecks.join(", ")}`,
+    finding: CONSUL_CHECK,
+    countsForBreaker: true,
+  },
+  {
+    name: "consul-failed",
+    weight: "soft",
+    holds: ({ consul }) => consul === "failed" || consul === "missing",
+    why: "other Consul agents do not reach its agent",
+    finding: { key: "consul-failed", why: "its Consul agent has failed" },
+    restartHelps: true,
+    countsForBreaker: true,
+  },
+  {
+    name: "consul-token-lost",
+    weight: "soft",
+    holds: ({ consul }) => consul === "tokenless",
+    why: "its Consul token is gone, so its agents can neither resolve names nor update the catalog",
+    finding: { key: LOST_TOKEN, why: "its Consul token is gone" },
+  },
+  {
+    name: "driver-unhealthy",
+    weight: "soft",
+    holds: ({ drivers }) => drivers.length > 0,
+    why: ({ drivers }) =>
+      `Nomad places no tasks on it that need ${drivers.join(", ")}: the task driver is not healthy`,
+    finding: {
+      key: "driver",
+      why: ({ drivers }) => `Nomad's task driver ${drivers.join(", ")} is not healthy there`,
+    },
+    restartHelps: true,
+    countsForBreaker: true,
+  },
+  {
+    name: "tasks-failing",
+    weight: "hard",
+    holds: ({ tasks }) => tasks === "failing",
+    why: ({ failingJobs }) => `tasks fail on it, and run on other nodes: ${listed(failingJobs)}`,
+    finding: TASKS,
+    restartHelps: true,
+    cordons: true,
+  },
+  {
+    name: "tasks-suspect",
+    weight: "soft",
+    holds: ({ tasks }) => tasks === "suspect",
+    why: ({ failingJobs }) =>
+      `tasks fail on it, and have not started on another node since: ${listed(failingJobs)}`,
+    finding: TASKS,
+    cordons: true,
+    isProvisional: true,
+  },
+  {
+    name: "unknowable",
+    weight: "open",
+    holds: (signs) => Object.values(signs).includes("unknown"),
+    why: "nothing is known to be wrong, but not every source could be read",
+  },
+  {
+    name: "consul-critical",
+    weight: "reported",
+    holds: ({ checks }) => checks.length > 0,
+    why: ({ checks }) => `its Consul node has critical checks: ${checks.join(", ")}`,
+    finding: CONSUL_CHECK,
+  },
+  {
+    name: "ssm-silent",
+    weight: "reported",
+    holds: ({ ssm }) => ssm === "silent",
+    why: "Systems Manager does not reach its agent; Nomad and Consul are healthy",
+    finding: { key: "ssm", why: "its SSM agent no longer reports to Systems Manager" },
+  },
+] as const satisfies readonly Row[];
+
+const HEALTHY = {
+  name: "healthy",
+  weight: "well",
+  holds: () => true,
+  why: "every source says that it is healthy",
+} as const satisfies Row;
+
+export interface Condition extends Row {
+  readonly name: (typeof CONDITIONS)[number]["name"] | typeof HEALTHY.name;
+}
+
+/** The conditions that hold, the most important first. A source that the caller has not read says nothing. */
+export function conditionsOf(seen: Partial<Signs>): Condition[] {
+  const signs = { ...NO_SIGNS, ...seen };
+  return CONDITIONS.filter((each: Row) => each.holds(signs));
+}
+
+/** The row of a stored verdict; undefined for one of a later release. */
+export function conditionNamed(name: string | undefined): Condition | undefined {
+  return CONDITIONS.find((each) => each.name === name);
+}
+
+/** Whether the node needs no repair. One of which too little is known may. */
+export function isSound(seen: Partial<Signs>): boolean {
+  return conditionsOf(seen).every(({ weight }) => weight === "reported");
+}
+
+/** What the sweep reports of a node, once for each key. */
+export function findingsOf(seen: Partial<Signs>): { readonly key: string; readonly why: string }[] {
+  const found = new Set(conditionsOf(seen).flatMap(({ finding }) => finding ?? []));
+  return [...found].map(({ key, why }) => ({ key, why: textOf(why, { ...NO_SIGNS, ...seen }) }));
+}
+
+/** What is wrong with a node, and what can be done about it. */
+export interface Verdict extends Pick<Condition, "name" | "weight" | "cordons" | "isProvisional"> {
+  /** Whether a restart of its agents may help and Systems Manager can order it. */
+  readonly isRestartable: boolean;
+  /** EC2 and Consul's gossip have both lost the machine, and its Nomad client does not answer. */
+  readonly isDead: boolean;
+  readonly why: string;
+  /** Whether Systems Manager can restart anything on the machine, where that matters. */
+  readonly reach: string | undefined;
+}
+
+const REACHED = "Systems Manager reaches the machine, so its agents can be restarted";
+const NOT_REACHED = "Systems Manager does not reach the machine, so nothing on it can be restarted";
+
+/** The first condition that holds for a node. Any of them can ask for a cordon. */
+export function verdictOf(signs: Signs): Verdict {
+  const conditions = conditionsOf(signs);
+  const condition: Condition = conditions[0] ?? HEALTHY;
+  const { name, weight, restartHelps, isProvisional } = condition;
+  const cordons = conditions.find((each) => each.cordons)?.cordons;
+  const isRestartable = restartHelps === true && signs.ssm === "online";
+  const reach = restartHelps && (isRestartable ? REACHED : NOT_REACHED);
+  const isImpaired = signs.system === "impaired" || signs.instance === "impaired";
+  const isDead = isImpaired && signs.consul === "failed" && signs.disk === "none";
+  const why = textOf(condition.why, signs);
+  return { name, weight, cordons, isProvisional, isRestartable, isDead, why, reach };
+}
+
+function textOf(text: Text, signs: Signs): string {
+  return typeof text === "string" ? text : text(signs);
+}

@@ -1,0 +1,97 @@
+import { isAmong } from "../cluster/job-names.ts";
+import type { TaskOutcome } from "../cluster/ports/tasks.ts";
+import type { NomadNodeId } from "../contracts/ids.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import { failsToStart, familyOf, isSameTask, works } from "./outcomes.ts";
+
+// An image is good if what was healthy on the old nodes is healthy on the new ones. docs/tasks/patching.md has the rules
+// for users.
+
+/** A batch job also fails for its input. */
+const BATCH_FAILURES = 2;
+/** Failures within this time of each other may have one cause outside the nodes. */
+const SAME_TIME_SECONDS = 120;
+
+/**
+ * The allocations on new nodes that count against their image, also those that Nomad has rescheduled since.
+ * @param all as `readOutcomes` gives them for the new nodes.
+ * @param since earlier allocations are no evidence.
+ */
+export function failuresOfImage(
+  newNodes: readonly NomadNodeId[],
+  all: readonly TaskOutcome[],
+  since: Date,
+  now: Date,
+): TaskOutcome[] {
+  const isNew = ({ nodeId }: TaskOutcome): boolean => newNodes.includes(nodeId);
+  const failures = all.filter(
+    (each) => isNew(each) && failsToStart(each) && each.createdAt >= since,
+  );
+  return failures.filter((failed) => {
+    const peers = all.filter((each) => isSameTask(each, failed) && each.version === failed.version);
+    const onNew = peers.filter(isNew);
+    if (onNew.some((each) => works(each, now))) return false;
+    if (failed.jobType.endsWith("batch") && onNew.filter(failsToStart).length < BATCH_FAILURES)
+      return false;
+    return isWellOn(
+      peers.filter((each) => !isNew(each)),
+      failed.createdAt,
+      now,
+    );
+  });
+}
+
+/** Whether one of these allocations has worked, and none has failed from `at` on without a later one that works. */
+function isWellOn(peers: readonly TaskOutcome[], at: Date, now: Date): boolean {
+  const working = peers.filter((each) => works(each, now) || isHealthy(each));
+  const failsToo = peers.some(
+    ({ failure }) =>
+      failure &&
+      secondsBetween(failure.at, at) <= SAME_TIME_SECONDS &&
+      !working.some(({ createdAt }) => createdAt >= failure.at),
+  );
+  return working.length > 0 && !failsToo;
+}
+
+function isHealthy({ healthy, failure }: TaskOutcome): boolean {
+  return healthy === true && !failure;
+}
+
+/**
+ * The system jobs that work on the old nodes, and are not healthy on a new node yet.
+ * A job that all old nodes run counts, too, while the new node has no allocation of it.
+ * @param mayBeMissing the jobs for which that does not hold, as `acceptDowntime` names them.
+ */
+export function awaitedSystemJobs(
+  onNew: readonly TaskOutcome[],
+  onOld: readonly TaskOutcome[],
+  mayBeMissing: readonly string[],
+): string[] {
+  const live = onOld.filter(({ state }) => state === "live");
+  const oldNodes = new Set(live.map(({ nodeId }) => nodeId));
+  const expected = onOld.filter((each) => each.jobType === "system" && hasStarted(each));
+  const awaited = expected.filter((old) => {
+    const own = onNew.filter((each) => isSameTask(each, old));
+    // A new version may fail anywhere, so the old nodes say nothing about it.
+    if (own.some(({ version }) => version !== old.version)) return false;
+    if (own.length > 0) return !own.some(old.healthy ? isHealthy : hasStarted) && isWanted(own);
+    const hosts = live.filter((each) => isSameTask(each, old) && hasStarted(each));
+    return !isAmong(old, mayBeMissing) && hosts.length > 0 && hosts.length >= oldNodes.size;
+  });
+  return [...new Set(awaited.map(familyOf))];
+}
+
+function hasStarted({ startedAt, failure }: TaskOutcome): boolean {
+  return startedAt !== undefined && !failure;
+}
+
+/** False once their job has been stopped. */
+function isWanted(own: readonly TaskOutcome[]): boolean {
+  return own.some(({ state, failure }) => state === "live" || failure);
+}
+
+/** Whether services or batch jobs have been placed on the new nodes, and none of them has proved to work yet. */
+export function isUndecided(onNew: readonly TaskOutcome[], now: Date): boolean {
+  const placed = onNew.filter(({ jobType }) => jobType !== "system");
+  return placed.length > 0 && !placed.some((each) => works(each, now) || isHealthy(each));
+}

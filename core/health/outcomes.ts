@@ -1,0 +1,71 @@
+import { jobName, parentOf } from "../cluster/job-names.ts";
+import type { FailureKind, TaskOutcome, TaskOutcomes } from "../cluster/ports/tasks.ts";
+import type { NomadNodeId } from "../contracts/ids.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+
+/** A task that has run for this long has started well. Nomad's verdict comes after 10 s, before most crashes. */
+const STABLE_SECONDS = 120;
+
+/** Whether its tasks run, or have run until they finished or Nomad stopped them. */
+export function works(outcome: TaskOutcome, now: Date): boolean {
+  const { failure, startedAt, state, healthy, jobType } = outcome;
+  if (failure || !startedAt) return false;
+  if (state !== "live") return state === "finished" || healthy === true;
+  return secondsBetween(startedAt, now) >= STABLE_SECONDS && (jobType !== "service" || !!healthy);
+}
+
+/** Whether it has failed from the beginning. A task that fails after it has served says more about what it depends on. */
+export function failsToStart({ failure, createdAt, healthy, jobType }: TaskOutcome): boolean {
+  if (!failure) return false;
+  if (healthy === false || jobType.endsWith("batch")) return true;
+  return secondsBetween(createdAt, failure.at) < STABLE_SECONDS;
+}
+
+/** Whether its tasks have worked at some time. */
+export function hasWorked(outcome: TaskOutcome, now: Date): boolean {
+  return outcome.failure ? !failsToStart(outcome) : works(outcome, now);
+}
+
+/** The job as messages name it. The jobs that a periodic or parameterized job launches count as that job. */
+export function familyOf({ namespace, jobId }: TaskOutcome): string {
+  return jobName({ namespace, jobId: parentOf(jobId) });
+}
+
+/** Whether both belong to the same task group of the same job. */
+export function isSameTask(one: TaskOutcome, other: TaskOutcome): boolean {
+  return one.group === other.group && familyOf(one) === familyOf(other);
+}
+
+/**
+ * Reads what is needed to judge some nodes: their allocations, the allocations of the jobs that have failed there since a
+ * time, and those of the other nodes on which these jobs fail. Without such a failure that is one list.
+ */
+export async function readOutcomes(
+  nomad: TaskOutcomes,
+  nodes: readonly NomadNodeId[],
+  since: Date,
+): Promise<TaskOutcome[]> {
+  const own = await nomad.outcomesOn(nodes);
+  const failed = own.filter((each) => failsToStart(each) && each.createdAt >= since);
+  const jobs = failed.map(({ namespace, jobId }) => ({ namespace, jobId: parentOf(jobId) }));
+  const ofJobs = await nomad.outcomesOf(jobs);
+  const others = ofJobs.flatMap(({ failure, nodeId }) =>
+    failure && !nodes.includes(nodeId) ? nodeId : [],
+  );
+  const all = [...own, ...ofJobs, ...(await nomad.outcomesOn(others))];
+  return [...new Map(all.map((each) => [each.id, each])).values()];
+}
+
+const FAILURES: Readonly<Record<FailureKind, string>> = {
+  setup: "could not be set up",
+  driver: "could not be started",
+  dependency: "could not be started",
+  crash: "has crashed",
+  check: "has not become healthy",
+};
+
+/** A failure as a clause, such as "web could not be started (no such file)". */
+export function describeFailure(outcome: TaskOutcome): string {
+  const { kind = "check", message } = outcome.failure ?? {};
+  return `${familyOf(outcome)} ${FAILURES[kind]}${message ? ` (${message})` : ""}`;
+}

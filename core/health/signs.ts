@@ -1,0 +1,104 @@
+import type { CheckStatus, InstanceState } from "../cluster/ports/aws.ts";
+import type { NodeDisk, NomadNode, NomadNodeStatus } from "../cluster/ports/cluster.ts";
+
+/** The source could not be read, which never counts against the node. */
+type Unknown = "unknown";
+
+/** The state of a node, according to each source. */
+export interface Signs {
+  /** The instance's state in EC2; `gone`: EC2 does not know it. */
+  readonly machine: InstanceState | "gone" | Unknown;
+  /** EC2's status checks. */
+  readonly system: CheckStatus | Unknown;
+  readonly instance: CheckStatus | Unknown;
+  readonly attachedEbs: CheckStatus | Unknown;
+  /** Whether Systems Manager reaches the machine; `none`: its agent has never reported. */
+  readonly ssm: "online" | "silent" | "none" | Unknown;
+  readonly nomad: NomadNodeStatus | "missing" | Unknown;
+  /** Task drivers of its Nomad node that are not healthy. */
+  readonly drivers: readonly string[];
+  /** The disk of its allocations; `none`: its client does not tell. */
+  readonly disk: "ok" | "full" | "none" | Unknown;
+  /** What `blame` says of the tasks that Nomad has placed on it. */
+  readonly tasks: "ok" | "suspect" | "failing" | Unknown;
+  /** The jobs on which that judgement rests. */
+  readonly failingJobs: readonly string[];
+  /** The Nomad leader is too new to know which clients are silent. */
+  readonly hasNewLeader: boolean;
+  /** Its Consul agent according to Serf; `none`: Drover knows of none. `tokenless`: alive, but its token is gone. */
+  readonly consul: "alive" | "tokenless" | "failed" | "missing" | "none" | Unknown;
+  /** Other checks of its Consul node that are critical. */
+  readonly checks: readonly string[];
+  /** Those of them that `heal.checks` names. */
+  readonly requiredChecks: readonly string[];
+  /** It has recovered so often within a day that it will not stay healthy. */
+  readonly recoversTooOften: boolean;
+}
+
+/** A node against which no source says anything. */
+export const NO_SIGNS: Signs = {
+  machine: "running",
+  system: "ok",
+  instance: "ok",
+  attachedEbs: "ok",
+  ssm: "none",
+  nomad: "ready",
+  drivers: [],
+  disk: "none",
+  tasks: "ok",
+  failingJobs: [],
+  hasNewLeader: false,
+  consul: "none",
+  checks: [],
+  requiredChecks: [],
+  recoversTooOften: false,
+};
+
+/** Whether a disk has no space for another task. Nomad has removed ended allocations long before. */
+export function isFull({ freeMegabytes, usedPercent, inodesUsedPercent }: NodeDisk): boolean {
+  return (usedPercent >= 95 && freeMegabytes < 512) || inodesUsedPercent >= 99;
+}
+
+/**
+ * The task drivers that a node needs and that are not healthy.
+ * @param needed by the configuration. @default those that Nomad detects
+ */
+export function brokenDrivers(
+  { drivers }: Pick<NomadNode, "drivers">,
+  needed: readonly string[] = Object.keys(drivers),
+): string[] {
+  return needed.filter((name) => !drivers[name]);
+}
+
+/** What Nomad's list of nodes shows. @param needed as for `brokenDrivers`. */
+export function signsInNomad(
+  node: Pick<NomadNode, "status" | "drivers">,
+  needed?: readonly string[],
+): Pick<Signs, "nomad" | "drivers"> {
+  // What Nomad says about the drivers of a node that is not ready is old.
+  return {
+    nomad: node.status,
+    drivers: node.status === "ready" ? brokenDrivers(node, needed) : [],
+  };
+}
+
+/** @param required the ids or names in `heal.checks`. */
+export function signsOfChecks(
+  critical: readonly { readonly id: string; readonly name: string }[],
+  required: readonly string[],
+): Pick<Signs, "checks" | "requiredChecks"> {
+  const isRequired = ({ id, name }: (typeof critical)[number]): boolean =>
+    required.includes(id) || required.includes(name);
+  return {
+    checks: critical.map(({ id }) => id),
+    requiredChecks: critical.filter(isRequired).map(({ id }) => id),
+  };
+}
+
+/** @param suspect what `blame` has found, if anything. */
+export function signsOfTasks(
+  suspect: { readonly isProven: boolean; readonly jobs: readonly string[] } | undefined,
+): Pick<Signs, "tasks" | "failingJobs"> {
+  if (!suspect) return { tasks: "ok", failingJobs: [] };
+  return { tasks: suspect.isProven ? "failing" : "suspect", failingJobs: suspect.jobs };
+}

@@ -1,0 +1,50 @@
+import { jobName, parentOf } from "../../core/cluster/job-names.ts";
+import { isHybrid } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { listed } from "../../core/contracts/util/text.ts";
+import { next } from "../../core/engine/engine.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
+import type { Pass, Step } from "../../core/nodes/pass.ts";
+import { verdictIn } from "./diagnose.ts";
+
+/** What infra/machines/report-disk.sh writes to the console. Run Command does not work on a full disk. */
+const REPORT = /drover: the largest allocation is ([0-9a-f]{8}), with (\d{1,9}) of (\d{1,9}) MB/g;
+
+/** A smaller allocation is not what has filled the disk: images or host volumes have. */
+const MIN_SHARE = 0.25;
+
+/** A job that fills a second disk within this time is going to fill a third. */
+const REPEAT_SECONDS = 86_400;
+
+/** Names the allocation that takes the most of a full disk, and reports a job that has filled another node's before. */
+export const explainDisk: Step = {
+  name: "explain the full disk",
+  isOptional: true,
+  async run(pass) {
+    const { node, healing, ports, record } = pass;
+    if (verdictIn(pass).name !== "disk-full" || healing.isDiskExplained) return next;
+    if (!node || isHybrid(record.nodeId)) return next;
+    const output = (await ports.compute.consoleOutput(pass.instanceId)) ?? "";
+    const [, id, megabytes, used] = [...output.matchAll(REPORT)].at(-1) ?? [];
+    const largest =
+      id && (await readAllocations(pass, node.id)).find((each) => each.id.startsWith(id));
+    if (!largest) return next;
+    const job = jobName({ ...largest, jobId: parentOf(largest.jobId) });
+    const isCause = Number(megabytes) >= MIN_SHARE * Number(used);
+    if (pass.mode === "act" && isCause) await reportRepetition(pass, job);
+    pass.saw(`job ${job} has the largest allocation, ${id}: ${megabytes} of ${used} MB`);
+    pass.heal({ isDiskExplained: true });
+    return next;
+  },
+};
+
+async function reportRepetition(pass: Pass, job: string): Promise<void> {
+  const { ports, record, now } = pass;
+  const { nodeId, group } = record;
+  const nodes = (await ports.filledDisks?.add(job, nodeId, REPEAT_SECONDS)) ?? [];
+  if (nodes.length < 2) return;
+  ports.metrics.count(METRICS.jobFillsDisks);
+  const why = `job ${job} has filled the disks of ${listed(nodes)} within a day`;
+  pass.saw(why);
+  await ports.outcomes.report({ finding: "job-fills-disks", group, why, at: now });
+}

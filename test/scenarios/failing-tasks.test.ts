@@ -1,0 +1,208 @@
+// Agents are healthy, and tasks fail: because of a node, a job, or something that the job depends on.
+import { describe, expect, it } from "vitest";
+import { serviceLines } from "../../cli/summary.ts";
+import { failingNodes } from "../../views/failing-nodes.ts";
+import { HealWorld, startSettledSweeping } from "../helpers/launches.ts";
+import { ask, startRunbooks } from "../helpers/runbooks.ts";
+import { Scaling } from "../helpers/scaling.ts";
+
+const HOUR = 3_600;
+const SINGLES = ["shop", "wiki"];
+
+/** Two nodes are full. The third has two single replicas and the only free capacity, so Nomad keeps choosing it. */
+async function withFreeNode(heal = {}) {
+  const world = new Scaling({
+    instances: 3,
+    group: {
+      zones: ["eu-central-1a", "eu-central-1b", "eu-central-1c"],
+      minSize: 1,
+      maxSize: 12,
+      launchesFirst: true,
+    },
+    policies: {
+      disruption: { singleReplica: "auto", finalSnapshot: { keepDays: 14 }, rebalance: true },
+      heal,
+    },
+    config: { introduction: {} },
+  });
+  const { nomad } = world.cluster;
+  startRunbooks(world);
+  await world.clock.advance(10);
+  const id = world.instances[2];
+  const node = world.node(id);
+  nomad.writes.setEligibility(node, false);
+  world.run({ id: "web", count: 8, check: true });
+  await world.clock.advance(10);
+  nomad.writes.setEligibility(node, true);
+  for (const job of SINGLES) world.run({ id: job, check: true });
+  await startSettledSweeping(world);
+  const serving = () => ["web", ...SINGLES].map((job) => nomad.serving(job).length);
+  expect(serving()).toEqual([8, 1, 1]);
+  const breakNode = (how) => {
+    nomad.setFault(node.id, { how });
+    for (const allocation of world.running(id)) nomad.stopAllocation(allocation);
+  };
+  const cordoned = () => world.until(() => !world.node(id).eligible, HOUR);
+  return { world, nomad, id, node, serving, breakNode, cordoned };
+}
+
+describe("a node on which every task fails", () => {
+  it.each(["setup", "driver", "crash", "check"])(
+    "by %s is cordoned and replaced, and the pool grows for its services",
+    async (how) => {
+      const { world, id, serving, breakNode } = await withFreeNode();
+      breakNode(how);
+      await world.clock.advance(how === "check" ? 3_000 : 900);
+      expect(serving()).toEqual([8, 1, 1]);
+      await world.clock.advance(HOUR);
+      expect(serving()).toEqual([8, 1, 1]);
+      expect(world.instances.filter((each) => !world.members().includes(each))).toEqual([id]);
+    },
+  );
+
+  it("is what status and Diagnose Nodes name, and not the jobs", async () => {
+    const { world, id, breakNode, cordoned } = await withFreeNode();
+    breakNode("setup");
+    await cordoned();
+    const shop = { namespace: "default", jobId: "shop", group: "shop", healthy: 0, desired: 1 };
+    const services = [{ ...shop, problems: [{ code: "down", why: "the job is down" }] }];
+    const failing = failingNodes([await world.record(id)]);
+    const lines = serviceLines({ services, isCurrent: true }, world.clock.now(), failing);
+    expect(lines.slice(1)).toEqual([
+      expect.stringMatching(`^${id}: Tasks of shop.*wiki fail on this node.* is cordoned.$`),
+      `shop, group shop: 0 of 1 replicas are healthy, since its tasks fail on node ${id}`,
+    ]);
+    ask(world, "Diagnose Nodes", { nodes: [id], id: "why" });
+    await world.clock.advance(30);
+    const journal = JSON.stringify(world.ports.table.partition("run#why"));
+    expect(journal).toMatch(/tasks-(suspect|failing)/);
+  });
+
+  it("is eligible again when it is only reported", async () => {
+    const { world, id, breakNode, cordoned } = await withFreeNode({ replace: false });
+    breakNode("setup");
+    await cordoned();
+    expect(await world.finished(id, HOUR)).toBe("reported");
+    expect(world.node(id).eligible).toBe(true);
+  });
+
+  it("stays eligible once an operator has lifted the cordon", async () => {
+    const { world, nomad, id, node, breakNode, cordoned } = await withFreeNode();
+    breakNode("setup");
+    await cordoned();
+    await world.clock.advance(20);
+    nomad.writes.setEligibility(node, true);
+    await world.clock.advance(90);
+    expect(world.node(id).eligible).toBe(true);
+  });
+
+  it("keeps a cordon that an operator has set since", async () => {
+    const { world, nomad, id, node, breakNode, cordoned } = await withFreeNode({ replace: false });
+    breakNode("setup");
+    await cordoned();
+    await world.clock.advance(20);
+    nomad.writes.setEligibility(node, true);
+    nomad.writes.setEligibility(node, false);
+    expect(await world.finished(id, HOUR)).toBe("reported");
+    expect(world.node(id).eligible).toBe(false);
+  });
+
+  it("is left alone in a group without healing", async () => {
+    const { world, id, breakNode } = await withFreeNode({ enabled: false });
+    breakNode("setup");
+    await world.clock.advance(HOUR);
+    expect(world.node(id).eligible).toBe(true);
+  });
+});
+
+async function watched(...jobs) {
+  const world = await HealWorld.atWork(
+    { instances: 4 },
+    { id: "web", count: 4, check: true },
+    ...jobs,
+  );
+  await startSettledSweeping(world);
+  const cordons = new Set();
+  world.cluster.nomad.state.onChange(
+    ({ node }) => node?.eligible === false && cordons.add(node.name),
+  );
+  const lost = () => world.instances.filter((id) => !world.members().includes(id));
+  return { world, nomad: world.cluster.nomad, cordons, lost };
+}
+
+it("a node's agents are restarted before it is replaced, also for batch jobs", async () => {
+  const { world, nomad, lost } = await watched();
+  nomad.setFault(world.node().id, { how: "driver" });
+  for (let minute = 0; minute < 30; minute++) {
+    for (const job of ["report", "export"])
+      nomad.registerJob({
+        id: `${job}/periodic-${minute}`,
+        type: "batch",
+        count: 4,
+        runsSeconds: 20,
+      });
+    await world.clock.advance(60);
+  }
+  expect(world.restarts().map(({ instanceId }) => instanceId)).toEqual([world.first]);
+  expect(lost()).toEqual([world.first]);
+});
+
+it("a single replica that runs and is unhealthy does not stay on a node that runs nothing else", async () => {
+  const { world, nomad, lost } = await watched();
+  nomad.setFault(world.node().id, { how: "check" });
+  for (const node of world.instances.slice(1)) nomad.writes.setEligibility(world.node(node), false);
+  for (const allocation of world.running()) nomad.stopAllocation(allocation);
+  await world.clock.advance(10);
+  for (const node of world.instances.slice(1)) nomad.writes.setEligibility(world.node(node), true);
+  await world.clock.advance(HOUR);
+  expect([nomad.serving("web").length, lost()]).toEqual([4, [world.first]]);
+});
+
+describe("no node is touched", () => {
+  async function expectUntouched({ world, cordons, lost }) {
+    await world.clock.advance(2 * HOUR);
+    expect([lost(), world.restarts(), [...cordons]]).toEqual([[], [], []]);
+  }
+
+  it.each(["pull", "crash", "driver", "check"])("by three jobs that fail by %s", async (fault) => {
+    const cluster = await watched();
+    for (const [id, count] of Object.entries({ one: 1, two: 1, three: 5 }))
+      cluster.nomad.registerJob({ id, count, fault, check: true });
+    await expectUntouched(cluster);
+  });
+
+  it("by the only job of a pool, which can be set up nowhere", async () => {
+    const cluster = await watched();
+    cluster.nomad.stopJob("web");
+    cluster.nomad.registerJob({ id: "bridged", count: 4, fault: "setup" });
+    await expectUntouched(cluster);
+  });
+
+  it("by a registry's outage, which only the node without the images notices", async () => {
+    const cluster = await watched(...SINGLES.map((id) => ({ id, count: 4 })));
+    const { world, nomad } = cluster;
+    nomad.setFault(world.node().id, { how: "pull" });
+    for (const allocation of world.running()) nomad.stopAllocation(allocation);
+    for (const id of ["one", "two"]) nomad.registerJob({ id, count: 4 });
+    await expectUntouched(cluster);
+  });
+
+  it("by one job that needs something that the node lacks", async () => {
+    const cluster = await watched();
+    cluster.nomad.setFault(cluster.world.node().id, { how: "crash", jobs: ["gpu"] });
+    cluster.nomad.registerJob({ id: "gpu", count: 8 });
+    await expectUntouched(cluster);
+  });
+});
+
+it("at most half of a pool is cordoned, however many nodes fail tasks", async () => {
+  const { world, nomad } = await watched();
+  for (const id of world.instances.slice(1)) nomad.setFault(world.node(id).id, { how: "setup" });
+  for (const id of SINGLES) nomad.registerJob({ id, count: 4 });
+  const counts = new Set();
+  for (let step = 0; step < 24; step++) {
+    await world.clock.advance(10);
+    counts.add(world.instances.filter((id) => !world.node(id).eligible).length);
+  }
+  expect(Math.max(...counts)).toBe(2);
+});

@@ -1,0 +1,32 @@
+import { jobName } from "../core/cluster/job-names.ts";
+import type { JobRef } from "../core/cluster/ports/workloads.ts";
+import type { NodeItem } from "../core/contracts/stored/node-item.ts";
+import { listed } from "../core/contracts/util/text.ts";
+
+/** A node on which healing has found that tasks fail. */
+export interface FailingNode {
+  readonly id: string;
+  readonly jobs: readonly string[];
+  /** What is wrong and what Drover does, as a sentence without the node's id. */
+  readonly why: string;
+}
+
+/** The nodes that healing or its drain handles because their tasks fail. */
+export function failingNodes(records: Iterable<NodeItem>): FailingNode[] {
+  return [...records].flatMap(({ nodeId: id, finished, progress: { heal, cordoned } }) => {
+    if (finished || !heal?.tasks) return [];
+    const { jobs, isProven } = heal.tasks;
+    const evidence = isProven ? "run on other nodes" : "have not started on another node since";
+    const cordon = cordoned ? " The node is cordoned." : "";
+    return {
+      id,
+      jobs,
+      why: `Tasks of ${listed(jobs)} fail on this node, and ${evidence}.${cordon}`,
+    };
+  });
+}
+
+/** The node that explains why a job fails. */
+export function causeOf(job: JobRef, nodes: readonly FailingNode[]): FailingNode | undefined {
+  return nodes.find(({ jobs }) => jobs.includes(jobName(job)));
+}
