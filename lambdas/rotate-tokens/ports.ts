@@ -169,7 +169,10 @@ export interface Kind {
    * @param wasValid whether Drover has ever found a valid credential in this secret.
    */
   mint(attempt: AttemptId, before: Value, chosen?: Value, wasValid?: boolean): Promise<Minted>;
-  /** Saves the grants of a valid credential, with which `mint` replaces it if it gets lost. @default they are configured */
+  /**
+   * Saves the grants of a valid credential, with which `mint` replaces it if it gets lost. @default they are configured
+   * @throws {PortError} `invalid` if no operator has approved them.
+   */
   readonly saveGrants?: (value: Value) => Promise<void>;
   /**
    * The accessors of all living credentials that were made for an attempt.

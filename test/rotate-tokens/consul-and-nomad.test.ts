@@ -38,6 +38,7 @@ describe("tokens", () => {
     const self = {
       AccessorID: CHOSEN.accessor,
       CreateTime: "2026-01-01T00:00:00Z",
+      Description: `drover test rotated ${ATTEMPT}`,
       TemplatedPolicies: [
         {
           TemplateID: "2",
@@ -47,7 +48,8 @@ describe("tokens", () => {
         },
       ],
     };
-    const session = scripted(({ method, body }) => {
+    const session = scripted(({ method, url, body }) => {
+      if (url.includes("/acl/polic")) return { body: "[]" };
       if (method === "PUT") asked = JSON.parse(body ?? "");
       return { body: JSON.stringify(self) };
     });

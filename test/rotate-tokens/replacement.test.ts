@@ -1,5 +1,6 @@
 // A credential that its server no longer knows: revoked, expired, or lost in a restore.
 import { describe, expect, it } from "vitest";
+import { METRICS } from "../../core/contracts/names.ts";
 import { ROTATED_THINGS } from "../helpers/rotated-things.ts";
 import { Rotating, SECRET } from "../helpers/rotating.ts";
 
@@ -41,16 +42,44 @@ describe("a Consul token", () => {
   const policiesOf = ({ thing }, token) =>
     thing.consul.tokens().find(({ secretId }) => secretId === token).policies;
 
-  it("gets the grants of the token that an operator has last stored", async () => {
-    const { world } = await rotated("consul-token");
-    const token = world.thing.consul.createToken({ agentPrefix: { "": "read" } });
-    const policies = policiesOf(world, token);
-    expect(policies).toHaveLength(1);
+  // Somebody may write the secret, and holds a stronger token for a while: from a login, or a leak.
+  it.each([
+    ["expires", { ttlSeconds: 900 }, () => {}],
+    ["is revoked", {}, (world, accessor) => world.thing.kind.revoke(accessor)],
+    [
+      "is rotated",
+      { ttlSeconds: 900 },
+      async (world) => {
+        await world.clock.advance(300);
+        await world.start();
+      },
+    ],
+  ])("does not get the grants of a borrowed token that %s", async (_, life, end) => {
+    const { world, lost } = await rotated("consul-token");
+    const { consul, kind } = world.thing;
+    const own = policiesOf(world, lost);
+    await world.clock.advance(HOUR);
+    const token = consul.createToken({ operator: "write", agentPrefix: { "": "write" }, ...life });
+    const [policy] = policiesOf(world, token);
     world.aws.secrets.put(SECRET, token);
-    await world.clock.advance(300);
-    await world.thing.kind.revoke((await world.record()).current.accessor);
-    expect(await world.ended(HOUR)).toBe("rotated");
-    expect(policiesOf(world, world.current())).toEqual(policies);
+    await world.clock.advance(310);
+    expect(world.history()).toContain("grants are not those of the rotation");
+    expect(world.metric(METRICS.rotationUnwatched)).toBeGreaterThan(0);
+    await end(world, (await kind.identify({ token })).accessor);
+    await world.clock.advance(1_500);
+    expect(consul.tokens().filter(({ policies }) => policies.includes(policy))).toEqual([]);
+    expect(policiesOf(world, world.current()), world.history()).toEqual(own);
+  });
+
+  it("does not take a borrowed token in the pending version for the one that it has made", async () => {
+    const { world, lost } = await rotated("consul-token");
+    const { consul, kind } = world.thing;
+    const token = consul.createToken({ operator: "write" });
+    const { accessor } = await kind.identify({ token });
+    await expect(
+      kind.mint(crypto.randomUUID(), { token: lost }, { token, accessor }),
+    ).rejects.toThrow();
+    await expect(kind.saveGrants({ token })).rejects.toThrow("grants are not those");
   });
 
   it("does not get the grants of an accessor that somebody has written into the table and the secret", async () => {

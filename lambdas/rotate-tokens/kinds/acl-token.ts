@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from "node:util";
 import * as z from "zod";
 import { Time } from "../../../core/clients/http/api.ts";
 import type { HttpAnswer } from "../../../core/clients/http/transport.ts";
@@ -32,7 +33,7 @@ const Listed = z.array(
   }),
 );
 
-/** What rotating ACL tokens is the same for Consul and Nomad. What a new token may do is copied from the old one. */
+/** What rotating ACL tokens is the same for Consul and Nomad. A new token gets the saved grants. */
 export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token>) {
   const { system, session, deployment, rotation, readOwn, grantsOf, defectOf } = options;
   const { http } = session;
@@ -42,15 +43,50 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
   /** Says in the name or description of a token for which attempt it was made. */
   const labelFor = (attempt: AttemptId | "") => `drover ${deployment} ${rotation.name} ${attempt}`;
 
+  /**
+   * Saves the grants of a token in the secret. A writer of the secret may have borrowed that token, so other grants than the
+   * saved ones count only for the first value, and for the rotation's own tokens.
+   * @throws {PortError} `invalid` if the token has grants that no operator has approved.
+   */
+  async function adopt(token: Token): Promise<Grants> {
+    const grants = grantsOf(token);
+    const { grants: approved = grants, accessors = [] } = (await saved.read()) ?? {};
+    const isKnown = accessors.includes(token.AccessorID);
+    if (areSame(grants, approved)) {
+      if (!isKnown) await saved.save({ grants, accessors: latest(token, accessors) });
+    } else if (isKnown) {
+      // The token before still has the former grants, and must not bring them back.
+      await saved.save({ grants, accessors: [token.AccessorID] });
+    } else {
+      const why = `secret ${secret} holds token ${token.AccessorID}, whose grants are not those of the rotation`;
+      const fix = `To approve them, delete the ACL policy ${saved.policyName}. Otherwise revoke the token`;
+      throw new PortError(system, "invalid", `${why}. ${fix}`);
+    }
+    return grants;
+  }
+
   return {
     labelFor,
 
-    /** The grants of the next token. @param old undefined when the old token is no longer valid. */
-    async grantsAfter(old: Token | undefined): Promise<Grants> {
-      const grants = old ? grantsOf(old) : await saved.read();
-      if (grants) return grants;
-      const text = `${title} does not know the token that the secret holds, and its grants were not saved`;
-      throw new PortError(system, "invalid", `${text}: put one into it that lives`);
+    /**
+     * Has the next token created with the rotation's grants.
+     * @param old undefined when the old token is no longer valid.
+     */
+    async createAfter(
+      old: Token | undefined,
+      create: (grants: Grants) => Promise<Token>,
+    ): Promise<Token> {
+      const grants = old ? await adopt(old) : (await saved.read())?.grants;
+      if (!grants) {
+        const text = `${title} does not know the token that the secret holds, and its grants were not saved`;
+        throw new PortError(system, "invalid", `${text}: put one into it that lives`);
+      }
+      const made = await create(grants);
+      await saved.save({
+        grants: grantsOf(made),
+        accessors: latest(made, old ? [old.AccessorID] : []),
+      });
+      return made;
     },
 
     kind: {
@@ -59,7 +95,7 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
       // Takes the value, since whoever can write the table could name any accessor there.
       async saveGrants(value) {
         const found = await readOwn(value);
-        if (found) await saved.save(grantsOf(found));
+        if (found) await adopt(found);
       },
 
       async madeFor(attempt) {
@@ -96,6 +132,23 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
       },
     } satisfies Partial<Kind>,
   };
+}
+
+/** A rollback returns to the token before. */
+function latest({ AccessorID }: AclToken, earlier: readonly string[]): string[] {
+  return [AccessorID, ...earlier.slice(0, 1)];
+}
+
+/** Fewer policies are not less access, since a policy can deny. Their order has no meaning. */
+function areSame(a: Grants, b: Grants): boolean {
+  const unordered = (grants: Grants) =>
+    Object.fromEntries(
+      Object.entries(grants).map(([key, value]) => [
+        key,
+        Array.isArray(value) ? value.map((each) => JSON.stringify(each)).sort() : value,
+      ]),
+    );
+  return isDeepStrictEqual(unordered(a), unordered(b));
 }
 
 /** What Nomad and Consul say in the same words of an ACL token. */

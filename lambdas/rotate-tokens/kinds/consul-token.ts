@@ -22,7 +22,7 @@ interface ConsulTokenOptions {
 export function consulTokenKind({ session, rotation, deployment }: ConsulTokenOptions): Kind {
   const { http } = session;
   const { ttlSeconds } = rotation;
-  const { kind, labelFor, grantsAfter } = aclTokens({
+  const { kind, labelFor, createAfter } = aclTokens({
     system: "consul",
     session,
     deployment,
@@ -44,18 +44,22 @@ export function consulTokenKind({ session, rotation, deployment }: ConsulTokenOp
       const old = await readOwnToken(session, before);
       if (old && !rotation.catalogOnly)
         await refuseIfItRegisters(session.as(tokenOf(before, "consul")));
-      const refusal = await createToken(http, {
-        AccessorID: accessor,
-        SecretID: token,
-        Description: labelFor(attempt),
-        ...(await grantsAfter(old)),
-        ...(ttlSeconds !== undefined && { ExpirationTTL: `${ttlSeconds}s` }),
+      const made = await createAfter(old, async (grants) => {
+        const refusal = await createToken(http, {
+          AccessorID: accessor,
+          SecretID: token,
+          Description: labelFor(attempt),
+          ...grants,
+          ...(ttlSeconds !== undefined && { ExpirationTTL: `${ttlSeconds}s` }),
+        });
+        // If it was refused since it exists with this accessor and this secret, an earlier try has made it. A writer of
+        // the secret can choose both, but not the description.
+        const found = await readOwnToken(session, chosen);
+        if (found?.AccessorID === accessor && found.Description === labelFor(attempt)) return found;
+        const text = `PUT ${TOKEN_PATH}: the server that answers does not know the new token yet`;
+        throw refusal ?? new PortError("consul", "unavailable", text);
       });
-      // If it was refused since it exists with this accessor and this secret, an earlier try has made it.
-      const made = await readOwnToken(session, chosen);
-      if (made && made.AccessorID === accessor) return { ...aclTokenStanding(made), value: chosen };
-      const text = `PUT ${TOKEN_PATH}: the server that answers does not know the new token yet`;
-      throw refusal ?? new PortError("consul", "unavailable", text);
+      return { ...aclTokenStanding(made), value: chosen };
     },
 
     async lookUp(accessor) {

@@ -18,7 +18,7 @@ interface NomadTokenOptions {
 export function nomadTokenKind({ session, rotation, deployment, clock }: NomadTokenOptions): Kind {
   const { http } = session;
   const { ttlSeconds } = rotation;
-  const { kind, labelFor, grantsAfter } = aclTokens({
+  const { kind, labelFor, createAfter } = aclTokens({
     system: "nomad",
     session,
     deployment,
@@ -32,15 +32,20 @@ export function nomadTokenKind({ session, rotation, deployment, clock }: NomadTo
 
     // Not repeatable: each call makes another token.
     async mint(attempt, before) {
-      const body = {
-        Name: labelFor(attempt),
-        ...(await grantsAfter(await readOwnToken(session, before))),
-        ...(ttlSeconds !== undefined && { ExpirationTTL: `${ttlSeconds}s` }),
+      const made = await createAfter(await readOwnToken(session, before), async (grants) => {
+        const body = {
+          Name: labelFor(attempt),
+          ...grants,
+          ...(ttlSeconds !== undefined && { ExpirationTTL: `${ttlSeconds}s` }),
+        };
+        const found = await http.read({ method: "POST", path: TOKEN_PATH, body }, TokenReading);
+        if (!found) throw new PortError("nomad", "invalid", `POST ${TOKEN_PATH}: none was made`);
+        return found.value;
+      });
+      return {
+        ...aclTokenStanding(made),
+        value: { token: made.SecretID, accessor: made.AccessorID },
       };
-      const found = await http.read({ method: "POST", path: TOKEN_PATH, body }, TokenReading);
-      if (!found) throw new PortError("nomad", "invalid", `POST ${TOKEN_PATH}: none was made`);
-      const { SecretID: token, AccessorID: accessor } = found.value;
-      return { ...aclTokenStanding(found.value), value: { token, accessor } };
     },
 
     async lookUp(accessor) {

@@ -11,11 +11,19 @@ import type { ApiHttp } from "../../../core/clients/http/api.ts";
 /** The policies, roles and identities of a token, as its server takes them for a new token. */
 export type Grants = Readonly<Record<string, unknown>>;
 
+/** The grants that a rotation's tokens get. */
+export interface Approval {
+  readonly grants: Grants;
+  /** The rotation's latest tokens, the newest first. Only an operator can change their grants. */
+  readonly accessors: readonly string[];
+}
+
 /** Methods throw a `PortError`. */
 export interface SavedGrants {
+  readonly policyName: string;
   /** @returns undefined when no grants are saved for this rotation and secret. */
-  read(): Promise<Grants | undefined>;
-  save(grants: Grants): Promise<void>;
+  read(): Promise<Approval | undefined>;
+  save(approval: Approval): Promise<void>;
 }
 
 interface Owner {
@@ -28,7 +36,11 @@ interface Owner {
 const POLICY_PATH = "/v1/acl/policy";
 const Listed = z.array(z.object({ ID: z.string(), Name: z.string() }));
 const Policy = z.object({ Rules: z.string() });
-const Comment = z.object({ owner: z.string(), grants: z.record(z.string(), z.unknown()) });
+const Comment = z.object({
+  owner: z.string(),
+  grants: z.record(z.string(), z.unknown()),
+  accessors: z.array(z.string()).default([]),
+});
 /** Nomad refuses a policy without a rule. */
 const NO_ACCESS = { nomad: 'node {\n  policy = "deny"\n}', consul: 'operator = "deny"' } as const;
 
@@ -55,17 +67,19 @@ export function savedGrants(
   }
 
   return {
+    policyName: Name,
+
     async read() {
       const [, text = ""] = /^# (.*)/.exec((await readRules(await findKey())) ?? "") ?? [];
       const { data } = Comment.safeParse(parseQuietly(text));
-      return data?.owner === owner ? data.grants : undefined;
+      return data?.owner === owner ? data : undefined;
     },
 
-    async save(grants) {
-      const Rules = `# ${JSON.stringify({ owner, grants })}\n${NO_ACCESS[system]}\n`;
+    async save({ grants, accessors }) {
+      const Rules = `# ${JSON.stringify({ owner, grants, accessors })}\n${NO_ACCESS[system]}\n`;
       const key = await findKey();
       if ((await readRules(key)) === Rules) return;
-      const Description = `Made by Drover: the grants with which it replaces a lost token of rotation ${rotation}`;
+      const Description = `Made by Drover: the grants of the tokens of rotation ${rotation}`;
       const path = key ? `${POLICY_PATH}/${key}` : POLICY_PATH;
       await http.send({ method: "PUT", path, body: { Name, Description, Rules } });
     },

@@ -45,8 +45,9 @@ export function consulAclTokenContract(cluster: () => ConsulCluster): void {
         by.mint(newAttempt(), before, await by.choose?.(newAttempt()));
       const lost = await mint(own, { token: current });
       const { Type, Policies, Roles } = await asOperator(lost.accessor);
-      await own.saveGrants({ token: cluster().managementToken });
-      await own.saveGrants(lost.value);
+      const borrowed = { token: cluster().managementToken };
+      await expect(own.saveGrants(borrowed)).rejects.toThrow(/grants are not those/);
+      await expect(mint(own, borrowed)).rejects.toThrow(/grants are not those/);
       await own.revoke(lost.accessor);
 
       const replacement = await asOperator((await mint(own, lost.value)).accessor);
