@@ -16,8 +16,12 @@ export interface Effect {
 export interface Change extends Effect {
   /** A field such as `cluster.pools.db.maxSize`, or a resource such as `Platform/Files`. `--confirm` takes it. */
   readonly path: string;
-  /** `added`, `removed`, `changed`, or the two values, as in `3 → 1`. */
+  /** The two values, as in `3 → 1`. For a resource: `removed`, `replaced` or `imported`. */
   readonly edit: string;
+  /** The old value of a field, if it has one. */
+  readonly from?: unknown;
+  /** The new value of a field, if it has one. */
+  readonly to?: unknown;
 }
 
 export const safe = (effect: string): Effect => ({ verdict: "safe", effect });
@@ -54,9 +58,16 @@ export interface Comparison {
 export interface Edit extends Comparison {
   readonly from: unknown;
   readonly to: unknown;
-  /** The pool, group or site to which the field belongs. */
+  /** The name of the list's entry to which the field belongs, such as a pool or a team. */
   readonly entry: string;
 }
 
 /** @returns undefined if the edit changes nothing, such as a default that is now written out. */
-export type Rule = (edit: Edit) => Effect | undefined;
+export interface Rule {
+  (edit: Edit): Effect | undefined;
+  /** The fields of a section that this rule judges together. */
+  readonly fields?: readonly string[];
+}
+
+/** By the paths of the fields. An effect stands for a rule whose answer holds for all valid values. */
+export type Rules = Readonly<Record<string, Effect | Rule>>;

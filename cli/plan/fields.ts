@@ -1,11 +1,13 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Config } from "../../core/contracts/config/index.ts";
-import { oneLine } from "../../core/contracts/util/text.ts";
-import type { Change, Comparison } from "./change.ts";
-import { RULES } from "./rules.ts";
+import { type Change, type Comparison, type Rules, warning } from "./change.ts";
+import { RULES } from "./rules/index.ts";
+import { describeValues } from "./values.ts";
 
-/** The fields in which two configurations differ, each with the verdict of its rule. */
-export function compareFields(comparison: Comparison): Change[] {
+const UNJUDGED = warning("No rule has judged this change.");
+
+/** The fields in which two configurations differ, each with the verdict of its own rule. */
+export function compareFields(comparison: Comparison, rules: Rules = RULES): Change[] {
   const compare = (
     pattern: string,
     path: string,
@@ -14,23 +16,23 @@ export function compareFields(comparison: Comparison): Change[] {
     entry: string,
   ): Change[] => {
     if (isDeepStrictEqual(from, to)) return [];
-    const isList = Array.isArray(from ?? to);
+    const hasEntries = below(pattern, "*") in rules;
     // A missing list is an empty list.
-    const isInBoth = hasRulesBelow(pattern) && (isList || (from !== undefined && to !== undefined));
-    const rule = isInBoth ? undefined : RULES[pattern];
-    if (!isInBoth && !rule) throw new Error(`${pattern} has no verdict`);
+    const isInBoth =
+      hasRulesBelow(pattern, rules) && (hasEntries || (from !== undefined && to !== undefined));
+    const rule = isInBoth ? undefined : (rules[pattern] ?? UNJUDGED);
     const effect = typeof rule === "function" ? rule({ ...comparison, from, to, entry }) : rule;
-    const own = effect ? [{ path, edit: describeEdit(from, to), ...effect }] : [];
+    const own = effect ? [{ path, ...describeValues(path, from, to), ...effect }] : [];
     // The parts of the platform have their own verdicts, also when the whole section comes or goes.
     if (!isInBoth && pattern !== "platform") return own;
     const [old, wanted] = [entriesOf(from), entriesOf(to)];
     const inner = [...new Set([...wanted.keys(), ...old.keys()])].flatMap((key) =>
       compare(
-        below(pattern, isList ? "*" : key),
+        below(pattern, hasEntries ? "*" : key),
         below(path, key),
         old.get(key),
         wanted.get(key),
-        isList ? key : entry,
+        hasEntries ? key : entry,
       ),
     );
     return [...own, ...inner.filter(({ verdict }) => isInBoth || verdict !== "safe")];
@@ -38,19 +40,21 @@ export function compareFields(comparison: Comparison): Change[] {
   return compare("", "", asWritten(comparison.before), asWritten(comparison.after), "");
 }
 
-/** Whether the fields of a section have rules of their own. Otherwise the section's rule covers them. */
-export function hasRulesBelow(pattern: string): boolean {
-  return Object.keys(RULES).some((each) => each.startsWith(below(pattern, "")));
+function hasRulesBelow(pattern: string, rules: Rules): boolean {
+  const prefix = below(pattern, "");
+  return Object.keys(rules).some((each) => each.startsWith(prefix));
 }
 
 function below(section: string, field: string): string {
   return section ? `${section}.${field}` : field;
 }
 
-/** The fields of a section, or the entries of a list by their names. */
+/** The fields of a section, or the entries of a list by their names. A role is named after its job. */
 function entriesOf(value: unknown): Map<string, unknown> {
   return new Map(
-    Array.isArray(value) ? value.map((each) => [each.name, each]) : Object.entries(value ?? {}),
+    Array.isArray(value)
+      ? value.map((each) => [each.name ?? `${each.namespace}/${each.job}`, each])
+      : Object.entries(value ?? {}),
   );
 }
 
@@ -62,19 +66,4 @@ export function asWritten(config: Config): object {
     : { ...config, groups: groups.filter(({ site }) => !site) };
   // Fields that are undefined would differ from missing ones.
   return JSON.parse(JSON.stringify(written));
-}
-
-const MAX_VALUE_LENGTH = 60;
-
-/** Sections are not shown: they are long, and variables may be confidential. */
-function describeEdit(from: unknown, to: unknown): string {
-  if ([from, to].flat().some((each) => typeof each === "object")) {
-    return from === undefined ? "added" : to === undefined ? "removed" : "changed";
-  }
-  const show = (value: unknown): string =>
-    oneLine(
-      Array.isArray(value) ? `[${value.join(", ")}]` : String(value ?? "not set"),
-      MAX_VALUE_LENGTH,
-    );
-  return `${show(from)} → ${show(to)}`;
 }

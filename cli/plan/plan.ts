@@ -17,10 +17,11 @@ import { compareFields } from "./fields.ts";
 import { removedPools, withDeployedLimits } from "./pools.ts";
 import { compareResources } from "./resources.ts";
 import { findRetained, type Retained } from "./retained.ts";
-import { anotherDeployment } from "./rules.ts";
+import { anotherDeployment } from "./rules/index.ts";
 import { withDeployedPlugins } from "./storage.ts";
 import { planTransition, type Transition } from "./transition.ts";
 import { beginsUpgrade, compareSoftware, isUpgrade } from "./versions.ts";
+import { withNewWarnings } from "./warnings.ts";
 
 /** A configuration and its stacks. */
 export interface Revision {
@@ -66,7 +67,7 @@ export function makePlan(deployed: Deployed, wanted: Revision): Plan {
   const fields = compareFields(comparison);
   const moved = fields.filter(({ path }) => ["name", "account", "region"].includes(path));
   if (moved.length > 0) return { ...planOf(moved), isNew: true };
-  const changes = [...fields, ...compareSoftware(comparison)];
+  const changes = withNewWarnings([...fields, ...compareSoftware(comparison)], comparison);
   // What a refused change would do to resources is no help.
   if (worstOf(changes) === "refused") return planOf(changes);
   const retained = findRetained(stacks, wanted.stacks, facts.tagged ?? []);

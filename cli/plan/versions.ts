@@ -1,15 +1,19 @@
 import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
 import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
 import {
   checkVersions,
   compareVersions,
   distinctVersions,
+  isVersion,
   type RunningVersions,
   versionsOf,
 } from "../../core/contracts/versions.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import type { StackTemplate } from "../deploy/assembly.ts";
 import { type Change, type Comparison, confirm, refused, safe, warning } from "./change.ts";
+import { poolNamed, poolsOf } from "./pools.ts";
+import { describeValues } from "./values.ts";
 
 /** Both configurations name all their versions. A new deployment has no `before`. */
 type Versioned = Omit<Comparison, "before"> & Partial<Comparison>;
@@ -23,12 +27,14 @@ export function compareSoftware(comparison: Versioned): Change[] {
     versionsOf(each?.cluster?.software),
   );
   const findings = checkVersions({ running: runningIn(comparison), wanted: wanted ?? {} });
-  return PRODUCTS.flatMap((product) => {
+  const ofProducts = PRODUCTS.flatMap((product) => {
     const [from, to] = [old?.[product], wanted?.[product]];
     const isEdited = from && to && from !== to;
     const change = {
       path: `cluster.software.${product}`,
       edit: isEdited ? `${from} → ${to}` : String(to),
+      from,
+      to,
     };
     const finding = findings.find((each) => each.product === product);
     if (finding) {
@@ -40,6 +46,20 @@ export function compareSoftware(comparison: Versioned): Change[] {
       ...change,
       ...(hasOlderServers(comparison) ? warning(UPGRADE) : safe("No server has to change.")),
     };
+  });
+  return [...ofProducts, ...compareExpectedVersions(comparison)];
+}
+
+/** An edit of either `join.nomadVersion` or `software` can leave a pool without any instance that may join. */
+function compareExpectedVersions({ before, after }: Versioned): Change[] {
+  const installedBy = (config: Config | undefined) => config?.cluster?.software?.nomad?.version;
+  return poolsOf(after).flatMap(({ name, join: { nomadVersion: to } }) => {
+    if (!to || isVersion(installedBy(after), to)) return [];
+    const from = before && poolNamed(before, name)?.join.nomadVersion;
+    const isDeployed = from === to && installedBy(before) === installedBy(after);
+    const path = `cluster.pools.${name}.join.nomadVersion`;
+    const effect = `The pool installs Nomad ${installedBy(after)}, so no instance can join. Name that version, or leave the field out.`;
+    return { path, ...describeValues(path, from, to), ...(isDeployed ? warning : refused)(effect) };
   });
 }
 

@@ -197,3 +197,9 @@ export function readVersionsTag(
   const value = tags.find(({ Key }) => Key === VERSIONS_TAG)?.Value;
   return value ? Object.fromEntries(value.split(" ").map((pair) => pair.split("="))) : undefined;
 }
+
+/** Whether a version begins with the wanted numbers: `2.0` means 2.0.3, but not 2.01. */
+export function isVersion(version: string | null | undefined, wanted: string): boolean {
+  if (!version?.startsWith(wanted)) return false;
+  return !/^\d/.test(version.slice(wanted.length));
+}

@@ -4,7 +4,11 @@ import { type IManagedPolicy, ManagedPolicy } from "aws-cdk-lib/aws-iam";
 import { StringParameter } from "aws-cdk-lib/aws-ssm";
 import { Construct } from "constructs";
 import type { Config } from "../../core/contracts/config/index.ts";
-import { jobsPath, nodePoolsOf } from "../../core/contracts/config/platform.ts";
+import {
+  jobsPath,
+  nodePoolsOf,
+  nomadServiceNamespacesOf,
+} from "../../core/contracts/config/platform.ts";
 import type { AlarmChoice } from "../constructs/alarms.ts";
 import { acknowledgeWildcards } from "../constructs/function-role.ts";
 import { existingVpc } from "../constructs/network.ts";
@@ -81,12 +85,8 @@ export class Platform extends Construct {
     }
   }
 
-  /** Where Traefik and Prometheus look for Nomad's own services. In an existing cluster, another proxy may route those. */
   get nomadServiceNamespaces(): readonly string[] {
-    const { platform, cluster } = this.config;
-    const teams = cluster?.logins?.teams.map(({ name }) => name) ?? [];
-    const usual = cluster ? ["default", ...teams] : [];
-    return [...new Set(platform?.nomadServiceNamespaces ?? usual)];
+    return nomadServiceNamespacesOf(this.config);
   }
 
   /** Has the instances of a node pool registered with a target group. */

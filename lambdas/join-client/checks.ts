@@ -8,6 +8,7 @@ import {
 import { isHybrid } from "../../core/contracts/ids.ts";
 import { isLaunching, lifecycleOf } from "../../core/contracts/lifecycle.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
+import { isVersion } from "../../core/contracts/versions.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { endSmokeRun } from "../../core/nodes/clean-up.ts";
 import { brokenDrivers } from "../../core/nodes/health.ts";
@@ -179,12 +180,6 @@ function problemInNomad(pass: Pass, node: NomadNode): string | undefined {
   }
   const broken = brokenDrivers(node, drivers);
   return broken.length > 0 ? `Nomad's task driver ${broken.join(", ")} is not healthy` : undefined;
-}
-
-// `2.0` means 2.0.3 but not 2.01.
-function isVersion(version: string | null, wanted: string): boolean {
-  if (!version?.startsWith(wanted)) return false;
-  return !/^\d/.test(version.slice(wanted.length));
 }
 
 /** Waits until the instance's Consul agent is alive and no check of the node is critical. */

@@ -1,4 +1,5 @@
 import * as z from "zod";
+import type { ClusterConfig } from "./cluster.ts";
 import { SecretName } from "./fields.ts";
 import { Ingress, Metrics } from "./ingress-and-metrics.ts";
 import { Images, JobRoles, Logs, Site, Storage } from "./platform-parts.ts";
@@ -70,4 +71,15 @@ export function nodePoolsOf(config: {
   readonly groups: readonly { readonly join: { readonly nodePool: string } }[];
 }): readonly string[] {
   return [...new Set(config.groups.map(({ join }) => join.nodePool))];
+}
+
+/** Where Traefik and Prometheus look for Nomad's own services. In an existing cluster, another proxy may route those. */
+export function nomadServiceNamespacesOf(config: {
+  readonly platform?: PlatformConfig | undefined;
+  readonly cluster?: ClusterConfig | undefined;
+}): readonly string[] {
+  const { platform, cluster } = config;
+  const teams = cluster?.logins?.teams.map(({ name }) => name) ?? [];
+  const usual = cluster ? ["default", ...teams] : [];
+  return [...new Set(platform?.nomadServiceNamespaces ?? usual)];
 }

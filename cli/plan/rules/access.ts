@@ -1,0 +1,119 @@
+import type { Pipeline } from "../../../core/contracts/config/logins.ts";
+import { nomadServiceNamespacesOf } from "../../../core/contracts/config/platform.ts";
+import type { JobRole } from "../../../core/contracts/config/platform-parts.ts";
+import { type Comparison, type Rule, type Rules, warning } from "../change.ts";
+import {
+  ADDED,
+  dropped,
+  each,
+  IN_PLACE,
+  ifDropped,
+  ifHigher,
+  ifLower,
+  ifRemoved,
+  OF_FUNCTIONS,
+  together,
+  under,
+} from "./kinds.ts";
+
+const OF_PROVIDER = warning("Logins fail unless the provider agrees with it.");
+const NO_LOGIN = "can no longer log in. Jobs keep running.";
+const NEW_ADMINISTRATORS = warning("The administrators may do everything in Nomad and Vault.");
+const TRIGGERED = warning("Matching events start the runbook without a person.");
+
+const pipelines: Rule = ({ from, to }) => {
+  const namesOf = (list: unknown): string[] =>
+    (list as Pipeline[]).map(
+      ({ provider, repository, branch }) => `${provider} ${repository}@${branch}`,
+    );
+  const lost = dropped(namesOf(from), namesOf(to));
+  return lost ? warning(`These pipelines can no longer deploy: ${lost}.`) : ADDED;
+};
+
+const allow: Rule = ({ from, to, entry }) => {
+  const grantsOf = (list: unknown): string[] =>
+    (list as JobRole["allow"]).flatMap(({ actions, resources }) =>
+      actions.flatMap((action) => resources.map((resource) => `${action} on ${resource}`)),
+    );
+  const lost = dropped(grantsOf(from), grantsOf(to));
+  return lost ? warning(`The job ${entry} loses at once: ${lost}.`) : IN_PLACE;
+};
+
+/** Who may do what: people, pipelines and jobs. */
+export const ACCESS: Rules = {
+  "replay.principals": ifDropped((arns) =>
+    warning(`Drover no longer accepts events from ${arns}.`),
+  ),
+  runbooks: ({ after: { runbooks } }) => {
+    if (!runbooks) return warning("Runs in progress end, and nobody can start a roll.");
+    return runbooks.on.length > 0 ? TRIGGERED : OF_FUNCTIONS;
+  },
+  ...under("runbooks", {
+    principals: ifDropped((arns) =>
+      warning(`These principals can no longer start runbooks: ${arns}.`),
+    ),
+    maxNodes: ifLower(warning("Requests that name more nodes are refused.")),
+    "on.*": ifRemoved(warning("These events no longer start the runbook."), TRIGGERED),
+    ...under("on.*", each("pattern run with", TRIGGERED)),
+  }),
+
+  "cluster.logins": (edit) => {
+    if (!edit.to) return warning(`People and pipelines ${NO_LOGIN}${lostRoutes(edit)}`);
+    return edit.after.cluster?.logins?.administrators.length ? NEW_ADMINISTRATORS : ADDED;
+  },
+  ...under("cluster.logins", {
+    oidc: ifRemoved(warning(`People ${NO_LOGIN}`)),
+    ...under(
+      "oidc",
+      each("issuer clientId clientSecretName scopes userClaim groupsClaim ca", OF_PROVIDER),
+    ),
+    ...under("github", each("issuer ca createIamProvider", OF_PROVIDER)),
+    ...under("gitlab", each("issuer ca createIamProvider", OF_PROVIDER)),
+    administrators: ifDropped(
+      (groups) => warning(`The people of ${groups} are no longer administrators.`),
+      NEW_ADMINISTRATORS,
+    ),
+    readers: ifDropped((groups) => warning(`The people of ${groups} are no longer readers.`)),
+    maxTokenSeconds: ifHigher(
+      warning("Whoever loses a group keeps its access for longer."),
+      warning("A deployment that takes longer than a login lasts fails."),
+    ),
+    "teams.*": (edit) =>
+      edit.to
+        ? ADDED
+        : warning(`The people and pipelines of ${edit.entry} ${NO_LOGIN}${lostRoutes(edit)}`),
+    ...under("teams.*", {
+      groups: ifDropped((groups, team) =>
+        warning(`The people of ${groups} lose their access to ${team}.`),
+      ),
+      pipelines: together("provider repository branch", pipelines),
+      images: ifDropped((names, team) =>
+        warning(`The pipelines of ${team} can no longer push to ${names}.`),
+      ),
+      hostVolumes: ifDropped((names, team) =>
+        warning(`${team} can no longer submit jobs that mount ${names}.`),
+      ),
+    }),
+  }),
+
+  "platform.jobRoles.*": ({ to, entry }) =>
+    to ? ADDED : warning(`The job ${entry} loses its access to AWS at once.`),
+  ...under("platform.jobRoles.*", {
+    ...each("group task", ({ to, entry }) =>
+      to ? warning(`Other tasks of the job ${entry} lose their access to AWS.`) : IN_PLACE,
+    ),
+    allow: together("actions resources", allow),
+    policyArns: ifDropped(
+      (arns, job) => warning(`The job ${job} loses at once: ${arns}.`),
+      IN_PLACE,
+    ),
+  }),
+};
+
+/** A sentence to append, or nothing. Unless the file lists the namespaces of Nomad's services, they follow the teams. */
+export function lostRoutes({ before, after }: Comparison): string {
+  const lost = dropped(nomadServiceNamespacesOf(before), nomadServiceNamespacesOf(after));
+  return lost && (after.platform?.ingress || after.platform?.metrics)
+    ? ` Nomad services in ${lost} are no longer routed or scraped: to keep their routes, list the namespace in platform.nomadServiceNamespaces.`
+    : "";
+}

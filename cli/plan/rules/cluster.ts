@@ -1,0 +1,129 @@
+import { vpcRangeOf } from "../../../core/contracts/config/cidr.ts";
+import { confirm, type Rules, refused, safe, warning } from "../change.ts";
+import { OF_CONNECTION } from "./connections.ts";
+import {
+  ADDED,
+  AFTER_ROLL,
+  dropped,
+  each,
+  IN_PLACE,
+  ifDropped,
+  retention,
+  together,
+  under,
+} from "./kinds.ts";
+import { isAsLarge, MACHINES } from "./machines.ts";
+import { PATCHING } from "./policies.ts";
+import { datacenter } from "./pools.ts";
+
+const ZONE_ADDED = confirm(
+  "Auto Scaling balances the zones: it replaces some instances by itself, with forced drains, and their local data is lost.",
+);
+export const NEW_CLUSTER =
+  "Deploy a second cluster under another name, move the jobs, and destroy this one.";
+const NEW_NETWORK = refused(
+  `The VPC and its subnets would be replaced under running machines. ${NEW_CLUSTER}`,
+);
+const UNBUILT_IMAGE = warning(
+  "The deployment fails unless a build has finished for each architecture: until then, the image's parameter does not exist.",
+);
+
+/** The network, the servers and their data. */
+export const CLUSTER: Rules = {
+  ...each("vpc vpc.id", ({ after }) =>
+    refused(
+      `Security groups can't move to another network. ${after.cluster ? NEW_CLUSTER : "Run drover destroy with the old file first."}`,
+    ),
+  ),
+  ...each("vpc.availabilityZones vpc.privateSubnetIds", ({ from, to, after }) =>
+    dropped(from, to) && (after.cluster || after.platform?.storage)
+      ? confirm(
+          `Machines and volumes lose ${dropped(from, to)}: Auto Scaling replaces its instances with forced drains.`,
+        )
+      : after.cluster
+        ? ZONE_ADDED
+        : dropped(from, to)
+          ? OF_CONNECTION
+          : IN_PLACE,
+  ),
+  ...each("vpc.cidr vpc.serverSecurityGroupIds", OF_CONNECTION),
+
+  cluster: refused(
+    "Drover neither adopts a cluster nor hands one over. Deploy this file under another name.",
+  ),
+  "cluster.network": NEW_NETWORK,
+  "cluster.network.cidr": ({ from, to }) =>
+    vpcRangeOf(String(from)) === to
+      ? safe("The VPC has this range already. Its security groups are corrected.")
+      : NEW_NETWORK,
+  "cluster.network.zones": ({ from, to }) =>
+    String(to).startsWith(String(from))
+      ? ZONE_ADDED
+      : refused(
+          `Subnets and routes would be deleted under running machines. Zones can only be added, at the end. ${NEW_CLUSTER}`,
+        ),
+  "cluster.network.nat": ({ from, to }) => {
+    if (to === "none")
+      return warning(
+        "Machines lose the internet. Jobs with public images, including the platform's, can't start on a new node.",
+      );
+    if (from === "none") return IN_PLACE;
+    const risk = to === "one" ? " All zones then depend on the first." : "";
+    return warning(
+      `Open connections to the internet break, and the public addresses change.${risk}`,
+    );
+  },
+  "cluster.network.endpoints": ifDropped((apis) =>
+    warning(`Jobs reach ${apis} only through a NAT gateway.`),
+  ),
+  "cluster.nomadDatacenter": datacenter,
+  "cluster.multiRegionSealKey": ({ from = false, to = false }) =>
+    from === to
+      ? undefined
+      : refused(`KMS can't convert a key, and Vault's data needs the deployed key. ${NEW_CLUSTER}`),
+  "cluster.servers.count": ({ from, to }) => {
+    if (Number(to) > Number(from))
+      return safe("The new servers join the quorum, and autopilot follows.");
+    const tolerated = to === 1 ? "no failure of a server any more" : "only one failed server";
+    return warning(`Servers leave one at a time. The cluster then tolerates ${tolerated}.`);
+  },
+  "cluster.servers.instanceType": ({ from, to }) =>
+    isAsLarge({ instanceTypes: [String(from)] }, { instanceTypes: [String(to)] })
+      ? AFTER_ROLL
+      : warning("New servers can have less memory or CPU than the cluster's state needs."),
+  ...under("cluster.servers", { ...MACHINES, ...PATCHING }),
+  "cluster.backup.retentionDays": (edit) =>
+    Number(edit.to) > Number(edit.from) && edit.after.cluster?.backup.objectLock === "compliance"
+      ? confirm(`Nobody can delete a new snapshot for ${edit.to} days, not even the root user.`)
+      : retention("Snapshots")(edit),
+  "cluster.backup.objectLock": ({ to, after }) =>
+    to === "compliance"
+      ? confirm(
+          `Nobody can delete a new snapshot for ${after.cluster?.backup.retentionDays} days, not even the root user.`,
+        )
+      : warning("Whoever may change the bucket's policy can delete new snapshots."),
+  // versions.ts judges the versions, also when the file stays the same and the servers run something else.
+  "cluster.software": () => undefined,
+  ...under(
+    "cluster.software",
+    each(
+      "nomad consul vault",
+      together("version sha256", ({ from, to }) =>
+        Object(from).version === Object(to).version
+          ? warning(
+              "The version has another checksum. New machines install only an archive that has it.",
+            )
+          : undefined,
+      ),
+    ),
+  ),
+  "cluster.images": ({ from, to }) => {
+    if (to) return Object(to).use ? UNBUILT_IMAGE : ADDED;
+    return Object(from).use ? AFTER_ROLL : safe("No more images are built.");
+  },
+  "cluster.images.use": ({ to }) => (to ? UNBUILT_IMAGE : AFTER_ROLL),
+  "cluster.images.schedule": IN_PLACE,
+  "cluster.logRetentionDays": retention("The machines' logs and Vault's audit log"),
+  "cluster.terminationProtection": ({ to }) =>
+    to ? IN_PLACE : warning("The stacks can be deleted by accident."),
+};

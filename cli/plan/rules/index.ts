@@ -1,0 +1,111 @@
+import { listed } from "../../../core/contracts/util/text.ts";
+import { type Effect, type Rules, refused, safe, warning } from "../change.ts";
+import { ACCESS } from "./access.ts";
+import { CLUSTER, NEW_CLUSTER } from "./cluster.ts";
+import { CONNECTIONS } from "./connections.ts";
+import {
+  ADDED,
+  each,
+  IN_PLACE,
+  ifDropped,
+  ifLower,
+  ifRemoved,
+  ifReplaced,
+  ifSetTo,
+  OF_FUNCTIONS,
+  retention,
+  under,
+} from "./kinds.ts";
+import { PLATFORM } from "./platform.ts";
+import { POLICIES } from "./policies.ts";
+import { POOLS } from "./pools.ts";
+
+const NO_LONGER_TOLD = warning("The old destination gets no more notifications.");
+
+/**
+ * The rule of every field of the configuration. `*` stands for an entry of a list or a map. The rule of a section
+ * judges only that the section comes or goes.
+ *
+ * A new field needs a line in the table of its section, usually with a rule from kinds.ts. Until then a change of it
+ * is a warning, and test/cli/plan/rules.test.ts fails.
+ */
+export const RULES: Rules = {
+  name: ({ from }) => anotherDeployment([String(from)]),
+  account: ({ before }) => anotherDeployment([`${before.name} in account ${before.account}`]),
+  region: ({ before, after }) =>
+    before.name === after.name && before.account === after.account
+      ? refused(
+          `A deployment can't move, and its IAM roles and buckets have the same names in all Regions. ${NEW_CLUSTER}`,
+        )
+      : undefined,
+  mode: ({ to }) =>
+    to === "act"
+      ? OF_FUNCTIONS
+      : warning("Unless an operator has set the mode, Drover drains, admits and heals nothing."),
+  tags: ifDropped(
+    (keys) =>
+      warning(`Policies and cost reports that depend on the old value of ${keys} stop matching.`),
+    safe("Resources are tagged in place. Running instances get the tags when they are replaced."),
+  ),
+  "journal.retentionDays": ifLower(warning("New entries of the history expire sooner.")),
+  ...under("functions", {
+    memoryMegabytes: ifLower(warning("The functions get slower, and can run out of memory.")),
+    maxConcurrency: ifLower(warning("Drains and joins wait longer when many come at once.")),
+    logRetentionDays: retention("The functions' logs"),
+    environment: warning("These variables override Drover's own, and are not checked."),
+  }),
+  ...under("alarms", {
+    off: ifSetTo(true, warning("Nobody is told of a fault."), ADDED),
+    topicArn: ifReplaced(warning("The subscribers of the old topic get no more alarms.")),
+    emails: ifDropped(
+      (addresses) =>
+        warning(
+          `No more alarms go to ${addresses}. A new address gets none until it confirms its subscription.`,
+        ),
+      safe("A new address gets alarms once it confirms its subscription."),
+    ),
+    ...each("because runbookUrl", IN_PLACE),
+  }),
+  notifications: ifRemoved(NO_LONGER_TOLD),
+  ...under("notifications", {
+    about: ifSetTo("essentials", warning("Routine outcomes are no longer sent.")),
+    ...each("topicArn slack slack.channel webhook webhook.secret", ifReplaced(NO_LONGER_TOLD)),
+    "slack.tokenSecret": warning(
+      "Notifications fail unless the secret has a token for the channel.",
+    ),
+  }),
+
+  "groups.*": ifRemoved(
+    warning(
+      "Drover no longer drains, heals or admits its instances. Remove its lifecycle hooks, or they time out.",
+    ),
+    OF_FUNCTIONS,
+  ),
+  ...under("groups.*", {
+    ...POLICIES,
+    ...each("site site.cidr", warning("Drover admits only machines with these addresses.")),
+    ...each(
+      "terminateHooks launchHooks",
+      warning(
+        "Drover completes the hooks in the list, or without a list all. Others can time out.",
+      ),
+    ),
+    ...each(
+      "join.nodePool join.datacenter join.nomadVersion",
+      ifRemoved(OF_FUNCTIONS, warning("New instances that differ from it are abandoned.")),
+    ),
+  }),
+
+  ...CONNECTIONS,
+  ...ACCESS,
+  ...CLUSTER,
+  ...POOLS,
+  ...PLATFORM,
+};
+
+/** The file is not about the deployments that exist. */
+export function anotherDeployment(others: readonly string[]): Effect {
+  return warning(
+    `This is a new, empty deployment beside ${listed(others)}, which keeps running and costing money. Two deployments can't share the domain of an ingress.`,
+  );
+}

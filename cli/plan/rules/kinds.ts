@@ -1,0 +1,79 @@
+import { isDeepStrictEqual } from "node:util";
+import { listed } from "../../../core/contracts/util/text.ts";
+import { confirm, type Effect, type Rule, type Rules, safe } from "../change.ts";
+
+export const OF_FUNCTIONS = safe("The functions follow it at once. It needs no roll.");
+export const IN_PLACE = safe("It is updated in place.");
+export const ADDED = safe("It is added.");
+export const AFTER_ROLL = safe("New machines get it. Running machines need a roll.");
+
+/** The same rule for several fields, whose names are separated by white space. */
+export function each(fields: string, rule: Effect | Rule): Rules {
+  return Object.fromEntries(fields.split(/\s+/).map((field) => [field, rule]));
+}
+
+/** Puts the path of a section before the names of its fields. */
+export function under(section: string, rules: Rules): Rules {
+  return Object.fromEntries(
+    Object.entries(rules).map(([field, rule]) => [`${section}.${field}`, rule]),
+  );
+}
+
+/** One rule for a section or a list whose fields have a meaning only together. It names all that it has considered. */
+export function together(fields: string, rule: Effect | Rule): Rule {
+  const judge: Rule = (edit) => (typeof rule === "function" ? rule(edit) : rule);
+  return Object.assign(judge, { fields: fields.split(/\s+/) });
+}
+
+export function ifRemoved(removed: Effect, otherwise = ADDED): Rule {
+  return ({ to }) => (to === undefined ? removed : otherwise);
+}
+
+/** For a value that is safe to set, and not to change or remove. */
+export function ifReplaced(replaced: Effect, otherwise = ADDED): Rule {
+  return ({ from }) => (from === undefined ? otherwise : replaced);
+}
+
+/** For a field with one risky value. */
+export function ifSetTo(value: unknown, risk: Effect, otherwise = OF_FUNCTIONS): Rule {
+  return ({ to }) => (to === value ? risk : otherwise);
+}
+
+/** For a number that is safe to raise. */
+export function ifLower(risk: Effect, otherwise = OF_FUNCTIONS): Rule {
+  return ({ from, to }) => (Number(to) >= Number(from) ? otherwise : risk);
+}
+
+/** For a number that is safe to lower. */
+export function ifHigher(risk: Effect, otherwise = OF_FUNCTIONS): Rule {
+  return ({ from, to }) => (Number(to) <= Number(from) ? otherwise : risk);
+}
+
+/** For a list or a map to which entries can be added safely. `judge` gets the lost entries as a text. */
+export function ifDropped(
+  judge: (entries: string, entry: string) => Effect,
+  otherwise = ADDED,
+): Rule {
+  return ({ from, to, entry }) => (dropped(from, to) ? judge(dropped(from, to), entry) : otherwise);
+}
+
+/** The entries that only the first list has, or the keys of a map whose values are lost, as a text. */
+export function dropped(from: unknown = [], to: unknown = []): string {
+  if (typeof from === "object" && !Array.isArray(from)) {
+    const entries = Object.entries(from ?? {});
+    return listed(
+      entries.flatMap(([key, value]) => (isDeepStrictEqual(Object(to)[key], value) ? [] : key)),
+    );
+  }
+  return listed(
+    [from]
+      .flat()
+      .filter((entry) => ![to].flat().includes(entry))
+      .map(String),
+  );
+}
+
+export function retention(what: string): Rule {
+  return ({ from, to }) =>
+    Number(to) < Number(from) ? confirm(`${what} older than ${to} days are deleted.`) : IN_PLACE;
+}

@@ -1,0 +1,77 @@
+import { architectureOf, type Pool } from "../../../core/contracts/config/pools.ts";
+import { type Rules, warning } from "../change.ts";
+import { AFTER_ROLL, ifLower, ifReplaced } from "./kinds.ts";
+
+type Machines = Pick<Pool, "attributes" | "instanceTypes">;
+
+/** The fields that servers and pools have in common. */
+export const MACHINES: Rules = {
+  volumeGigabytes: ifLower(
+    warning("New machines have a smaller disk, on which their data may not fit."),
+    AFTER_ROLL,
+  ),
+  imageId: ifReplaced(
+    AFTER_ROLL,
+    warning("Neither deployments nor patching bring a newer image any more."),
+  ),
+};
+
+/** A sentence to append, or nothing. */
+export function otherArchitecture(old: Machines, wanted: Machines): string {
+  return architectureOf(old) === architectureOf(wanted)
+    ? ""
+    : ` From the next launch on, machines are ${architectureOf(wanted)}. Images that exist only for ${architectureOf(old)} fail on them.`;
+}
+
+/** Whether each wanted machine is known to offer as much as some old one. */
+export function isAsLarge(old: Machines, wanted: Machines): boolean {
+  return shapesOf(wanted).every((shape) =>
+    shapesOf(old).some(
+      ({ type, kind, cpus, gigabytes }) =>
+        (type !== undefined && type === shape.type) ||
+        ([shape.kind, "burstable"].includes(kind) &&
+          shape.cpus >= cpus &&
+          shape.gigabytes >= gigabytes),
+    ),
+  );
+}
+
+interface Shape {
+  readonly type?: string;
+  /** `general`, `burstable`, or a family with other hardware, whose sizes can be compared only with its own. */
+  readonly kind: string;
+  /** NaN if the name does not tell. */
+  readonly cpus: number;
+  readonly gigabytes: number;
+}
+
+/** In multiples of `large`, which has two vCPUs. */
+const SIZES: Readonly<Record<string, number>> = {
+  nano: 1 / 16,
+  micro: 1 / 8,
+  small: 1 / 4,
+  medium: 1 / 2,
+  large: 1,
+  xlarge: 2,
+};
+/** The memory of the size `large`, by the first letter of a family. */
+const GIGABYTES: Readonly<Record<string, number>> = { c: 4, m: 8, t: 8, r: 16 };
+
+/** Read from the names, since a plan of two files has no credentials. */
+function shapesOf({ attributes, instanceTypes = [] }: Machines): Shape[] {
+  if (attributes)
+    return [
+      {
+        kind: "general",
+        cpus: Number(attributes.cpus[0]),
+        gigabytes: Number(attributes.memoryGigabytes[0]),
+      },
+    ];
+  return instanceTypes.map((type) => {
+    const [, family = "", times, size = ""] = /^(.+)\.(\d*)(.+)$/.exec(type) ?? [];
+    const scale = Number(times || 1) * Number(SIZES[size]);
+    const [, letter = ""] = /^(t(?=[2-9])|[cmr](?=[5-9]))\d[agi]?(-flex)?$/.exec(family) ?? [];
+    const kind = letter === "t" ? "burstable" : letter ? "general" : family;
+    return { type, kind, cpus: 2 * scale, gigabytes: (GIGABYTES[letter] ?? 0) * scale };
+  });
+}

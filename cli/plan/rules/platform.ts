@@ -1,0 +1,150 @@
+import { jobName } from "../../../core/cluster/job-names.ts";
+import { UNKNOWN_PLUGIN } from "../../../core/contracts/stored/services.ts";
+import { listed } from "../../../core/contracts/util/text.ts";
+import { confirm, type Edit, type Effect, type Rules, refused, safe, warning } from "../change.ts";
+import { lostRoutes } from "./access.ts";
+import { ADDED, each, IN_PLACE, ifDropped, ifRemoved, ifSetTo, retention, under } from "./kinds.ts";
+import { DRAINING } from "./policies.ts";
+
+/** The services on top of the cluster. The roles of jobs are in access.ts. */
+export const PLATFORM: Rules = {
+  platform: ifRemoved(
+    confirm("The platform's jobs are removed from Nomad, and then its resources."),
+    safe("Drover submits the platform's jobs."),
+  ),
+  "platform.nomadTokenSecret": ({ before, after }) =>
+    before.platform &&
+    after.platform &&
+    warning("The platform's jobs are updated only if this token may submit them."),
+  "platform.clientSecurityGroupIds": ifDropped(
+    (ids) =>
+      warning(`The clients in ${ids} lose their connections to the load balancer and to EFS.`),
+    IN_PLACE,
+  ),
+  "platform.variables.*": ({ entry, before, after }) =>
+    entry === "efs-node" && before.platform?.storage?.efs && after.platform?.storage?.efs
+      ? confirm(
+          "Nomad updates efs-node, which interrupts the EFS mounts on each node. Restart the jobs that use them.",
+        )
+      : before.platform &&
+        after.platform &&
+        warning(`Nomad restarts ${entry} with the new values, which are not checked.`),
+  "platform.nomadServiceNamespaces": (edit) =>
+    lostRoutes(edit) ? warning(lostRoutes(edit).trim()) : IN_PLACE,
+  "platform.ingress": ifRemoved(
+    confirm(
+      "The load balancer, its certificate and its DNS record are deleted: no service is reachable through them.",
+    ),
+  ),
+  "platform.ingress.pool": confirm(
+    "Traefik moves before the load balancer follows, so requests fail for some minutes. To avoid that, give a new pool the old nodePool.",
+  ),
+  ...each("platform.ingress.domain platform.ingress.hostedZoneId", ({ from, before }) => {
+    if (from === undefined)
+      return warning(
+        "Drover creates the DNS record. The deployment fails if the zone has one for the domain already.",
+      );
+    return before.platform?.ingress?.hostedZoneId
+      ? confirm("The old DNS record is deleted, and requests that use it fail.")
+      : confirm("Requests for the old domain are no longer routed.");
+  }),
+  "platform.ingress.internal": refused(
+    "A second load balancer can't take over the target group. Deploy without the ingress, and then with the new value.",
+  ),
+  ...each(
+    "platform.ingress.certificateArn platform.ingress.waf platform.ingress.allowFrom platform.ingress.publicSubnetIds",
+    warning("It applies at once, and can lock clients out."),
+  ),
+  "platform.ingress.retry": ifSetTo(
+    true,
+    warning("Read the manual on retries first if a router uses buffering or forwardBody."),
+    warning("A request fails if its replica refuses the connection."),
+  ),
+  "platform.metrics": ({ to, before }) => {
+    if (to) return ADDED;
+    return before.platform?.metrics?.storage === "managed"
+      ? warning("Prometheus, its alerts and Grafana end. The workspace keeps the history.")
+      : confirm("Prometheus, its alerts and Grafana end, and the history of the metrics is lost.");
+  },
+  ...each("platform.metrics.pool platform.metrics.storage", ({ before }) =>
+    before.platform?.metrics?.storage === "managed"
+      ? warning("Prometheus restarts. The workspace keeps the history.")
+      : confirm("Prometheus restarts, and can lose the history of the metrics."),
+  ),
+  "platform.metrics.retentionDays": retention("Metrics"),
+  "platform.metrics.grafana": ({ from, to }) =>
+    from === "off"
+      ? to === "ingress"
+        ? warning("Whoever can reach the load balancer can reach Grafana's login.")
+        : ADDED
+      : (from === "managed" ? confirm : warning)("Dashboards that were made by hand are lost."),
+  "platform.logs": ifRemoved(
+    warning("The jobs' logs are no longer collected. Stored logs stay until they expire."),
+  ),
+  "platform.logs.to": warning(
+    "Stored logs stay where they are, and drover logs no longer reads them.",
+  ),
+  "platform.logs.retentionDays": retention("The jobs' logs"),
+  "platform.images": ifRemoved(
+    confirm(
+      "Nodes may no longer pull from the repositories and caches, so their jobs can't move. The images stay.",
+    ),
+  ),
+  "platform.images.repositories": ifDropped((names) =>
+    warning(`The images of ${names} stay in ECR.`),
+  ),
+  "platform.images.keep": ({ from, to }) =>
+    Number(to) < Number(from)
+      ? confirm(
+          `ECR deletes all but the newest ${to} images of each repository, even if a job uses them.`,
+        )
+      : IN_PLACE,
+  ...each("platform.images.dockerHubSecret platform.images.githubSecret", ({ from, to }) => {
+    if (!to) return confirm("Jobs with images from this cache can't start on another node.");
+    return from
+      ? warning("The cache fetches no image unless the registry accepts this secret.")
+      : ADDED;
+  }),
+  "platform.storage": (edit) => (edit.to ? ADDED : withoutPlugins(edit, ["ebs", "efs"])),
+  "platform.storage.pool": (edit) => withoutPlugins(edit, ["ebs", "efs"]),
+  "platform.storage.ebs": (edit) => (edit.to ? ADDED : withoutPlugins(edit, ["ebs"])),
+  "platform.storage.efs": (edit) => (edit.to ? ADDED : withoutPlugins(edit, ["efs"])),
+  "platform.storage.ebsBackupDays": ({ from = 0, to }) => {
+    if (!to) return warning("EBS volumes get no more backups.");
+    return Number(to) < Number(from)
+      ? warning("New backups are deleted sooner.")
+      : safe("It applies to new backups.");
+  },
+  "platform.issuer": ({ before }) =>
+    before.platform
+      ? confirm("Jobs can't assume their IAM roles until Nomad's servers have the new issuer.")
+      : ADDED,
+  "platform.sites.*": ifRemoved(
+    confirm(
+      "Its machines lose the cluster without a drain. Run drover node remove for each first.",
+    ),
+  ),
+  ...each(
+    "platform.sites.*.cidr platform.sites.*.vpn",
+    confirm("The site's machines lose the cluster until its network agrees."),
+  ),
+  ...under("platform.sites.*", DRAINING),
+};
+
+/** The list of services lacks batch jobs, so even without a claim in it the change needs a confirmation. */
+function withoutPlugins({ before, facts }: Edit, plugins: readonly string[]): Effect {
+  const claiming = (facts.services ?? []).filter(
+    ({ nodePool, desired, csiPlugins }) =>
+      nodePool === before.platform?.storage?.pool &&
+      desired > 0 &&
+      csiPlugins?.some((id) => id === UNKNOWN_PLUGIN || plugins.includes(id)),
+  );
+  const jobs = listed([...new Set(claiming.map(jobName))]);
+  return jobs
+    ? refused(
+        `The CSI plugins would leave while these jobs claim volumes: ${jobs}. Stop them first.`,
+      )
+    : confirm(
+        "The CSI plugins leave the pool, and any job that claims a volume there loses its access. The data stays.",
+      );
+}

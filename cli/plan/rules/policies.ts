@@ -1,0 +1,202 @@
+import { isDeepStrictEqual } from "node:util";
+import type { DisruptionPolicy } from "../../../core/contracts/config/disruption.ts";
+import { listed } from "../../../core/contracts/util/text.ts";
+import { confirm, type Edit, type Effect, type Rule, type Rules, warning } from "../change.ts";
+import { lostVolumes, poolNamed } from "../pools.ts";
+import {
+  dropped,
+  each,
+  ifHigher,
+  ifLower,
+  ifRemoved,
+  ifSetTo,
+  OF_FUNCTIONS,
+  together,
+  under,
+} from "./kinds.ts";
+
+type Exception = DisruptionPolicy["rules"][number];
+
+const SHORTER_DRAIN = warning("Tasks have less time to stop, and can be killed.");
+const HEALS_SOONER = warning("A node that would recover by itself is replaced sooner.");
+const HEALS_MORE = warning("Healing replaces more nodes during an outage before it stops.");
+const JOINS_LONGER = warning("More instances are abandoned before the circuit breaker opens.");
+const SMOKE_JOB = warning("New instances are abandoned unless this job succeeds on them.");
+const WINDOWS = together("days from to", warning("Nodes are drained at other times."));
+
+/** For a number of nodes or a percentage, which can't be compared with each other. */
+function ifLargerShare(risk: Effect): Rule {
+  return ({ from, to }) =>
+    typeof from === typeof to && Number.parseInt(String(to), 10) < Number.parseInt(String(from), 10)
+      ? OF_FUNCTIONS
+      : risk;
+}
+
+/** For a setting with which Drover terminates more instances by choice. Local data keeps a node, unless a rule gives it up. */
+function terminatesMore({ after, entry }: Edit): Effect {
+  const pool = poolNamed(after, entry);
+  const { rules = [] } =
+    (pool ?? after.groups.find(({ name }) => name === entry))?.disruption ?? {};
+  const jobs = newlyGivenUp([], rules);
+  if (!jobs) return OF_FUNCTIONS;
+  const loss = pool ? lostVolumes(pool) : "";
+  return (loss ? confirm : warning)(
+    `Drover terminates more nodes, and deletes the local data of ${jobs}.${loss}`,
+  );
+}
+
+const exceptions: Rule = ({ from, to, after, entry }) => {
+  const [old, wanted] = [from as Exception[], to as Exception[]];
+  const jobs = newlyGivenUp(old, wanted);
+  const pool = poolNamed(after, entry);
+  if (jobs)
+    return confirm(
+      `The next roll, patch window or shrinking deletes the local data of ${jobs}.${pool ? lostVolumes(pool) : ""}`,
+    );
+  const ofAvailability = (rules: Exception[]): unknown[] =>
+    rules.flatMap(({ leaveData, leavePaths, ...rule }) =>
+      (rule.singleReplica ?? rule.keepNode) === undefined ? [] : rule,
+    );
+  return isDeepStrictEqual(ofAvailability(old), ofAvailability(wanted))
+    ? OF_FUNCTIONS
+    : warning("It changes which jobs voluntary drains may restart, and which keep their nodes.");
+};
+
+/** The jobs and paths whose data only the wanted rules give up, as a text. For `leaveData` the first matching rule counts. */
+function newlyGivenUp(old: readonly Exception[], wanted: readonly Exception[]): string {
+  const jobsOf = ({ namespace, job }: Exception): string => `${namespace}/${job}`;
+  const keptBefore = (rules: readonly Exception[], rule: Exception): string[] =>
+    rules
+      .slice(0, rules.indexOf(rule))
+      .flatMap((each) => (each.leaveData === false ? jobsOf(each) : []));
+  const wasGivenUp = (rule: Exception): boolean =>
+    old.some(
+      (each) =>
+        each.leaveData &&
+        jobsOf(each) === jobsOf(rule) &&
+        !dropped(keptBefore(old, each), keptBefore(wanted, rule)),
+    );
+  const pathsOf = (rules: readonly Exception[]): string[] =>
+    rules.flatMap((rule) => (rule.leavePaths ?? []).map((path) => `${jobsOf(rule)} in ${path}`));
+  return listed([
+    ...wanted.filter((rule) => rule.leaveData && !wasGivenUp(rule)).map(jobsOf),
+    ...pathsOf(wanted).filter((path) => !pathsOf(old).includes(path)),
+  ]);
+}
+
+/** The policies that groups, pools and sites have in common. */
+export const DRAINING: Rules = {
+  ...under("drain", {
+    ...each("timeoutSeconds killMarginSeconds maxKillTimeoutSeconds", ifLower(SHORTER_DRAIN)),
+    nomadOutage: ifSetTo(
+      "complete",
+      warning("While Nomad is down, instances end without a drain."),
+    ),
+    ignoreSystemJobs: ifSetTo(
+      true,
+      warning("System jobs end with their machine, without a signal."),
+    ),
+    pollSeconds: OF_FUNCTIONS,
+  }),
+  ...under(
+    "budget",
+    each("pool zone", ifLargerShare(warning("More nodes can be unavailable at once."))),
+  ),
+  ...under("disruption", {
+    singleReplica: ifSetTo(
+      "block",
+      OF_FUNCTIONS,
+      warning(
+        "Voluntary drains restart a service with one replica, or run a second replica beside it.",
+      ),
+    ),
+    rebalance: ifSetTo(
+      true,
+      warning("Drover restarts replicas to spread them over nodes and zones."),
+    ),
+    finalSnapshot: ifRemoved(
+      warning("Local data gets no final snapshot before its instance is terminated."),
+      OF_FUNCTIONS,
+    ),
+    "finalSnapshot.keepDays": ifLower(warning("New final snapshots are deleted sooner.")),
+    rules: together("namespace job singleReplica leaveData leavePaths keepNode", exceptions),
+  }),
+};
+
+export const PATCHING: Rules = {
+  patching: (edit) =>
+    edit.to ? terminatesMore(edit) : warning("Machines are no longer replaced as they age."),
+  ...under("patching", {
+    maxAgeDays: (edit) =>
+      Number(edit.to) > Number(edit.from)
+        ? warning("Machines stay unpatched for longer.")
+        : terminatesMore(edit),
+    maxImageAgeDays: ifHigher(warning("It changes when an old image raises the alarm.")),
+    windows: WINDOWS,
+  }),
+};
+
+/** The policies of a group or a pool. */
+export const POLICIES: Rules = {
+  ...DRAINING,
+  ...PATCHING,
+  ...under("join", {
+    timeoutSeconds: ifLower(warning("Instances that boot slowly are abandoned.")),
+    warmUpSeconds: ifLower(
+      warning("An instance can be stopped before its installation is complete."),
+    ),
+    pollSeconds: OF_FUNCTIONS,
+    drivers: ({ from, to }) =>
+      dropped(to, from)
+        ? warning(
+            `A node without ${dropped(to, from)} is unhealthy: running nodes are replaced, and new ones don't join.`,
+          )
+        : warning("It changes which failed drivers make a node unhealthy."),
+    smokeJob: ifRemoved(warning("New instances join without a test."), SMOKE_JOB),
+    ...each("smokeJob.id smokeJob.namespace", SMOKE_JOB),
+    "breaker.abandons": ifHigher(JOINS_LONGER),
+    "breaker.windowSeconds": ifLower(JOINS_LONGER),
+  }),
+  ...under("events", {
+    rebalance: warning("It changes whether a Spot instance is drained before its interruption."),
+    "health.action": warning(
+      "It changes whether a node is drained before AWS retires or reboots it.",
+    ),
+    "health.windows": WINDOWS,
+    retained: ifSetTo(
+      "terminate",
+      warning("Retained instances are terminated once they are evacuated."),
+    ),
+    leftOver: ifSetTo(
+      "replace",
+      warning("Drained instances that are still in service are terminated."),
+    ),
+    patienceSeconds: ifHigher(warning("A blocked drain is reported later.")),
+  }),
+  ...under("heal", {
+    ...each("enabled replace", ifSetTo(false, warning("Unhealthy nodes are reported, and stay."))),
+    ...each("toleranceSeconds softToleranceSeconds verifySeconds", ifLower(HEALS_SOONER)),
+    respectGracePeriod: ifSetTo(false, HEALS_SOONER),
+    restartWindowSeconds: ifHigher(HEALS_SOONER),
+    units: warning("A restart fails unless the machines have these units."),
+    "breaker.unhealthy": ifLargerShare(HEALS_MORE),
+    "breaker.replacements": ifHigher(HEALS_MORE),
+    "breaker.windowSeconds": ifLower(HEALS_MORE),
+    pollSeconds: OF_FUNCTIONS,
+  }),
+  capacity: (edit) => {
+    if (!edit.to) return warning("The group no longer grows for jobs that can't be placed.");
+    return Object(edit.to).shrink === "never" ? OF_FUNCTIONS : terminatesMore(edit);
+  },
+  ...under("capacity", {
+    shrink: (edit) =>
+      edit.to === "never" || edit.from === "underused" ? OF_FUNCTIONS : terminatesMore(edit),
+    shrinkAfterSeconds: OF_FUNCTIONS,
+    restarts: ifSetTo("daily", warning("Shrinking restarts services with one replica.")),
+    headroomPercent: ifLower(warning("Less capacity stays free for new allocations.")),
+    spare: ({ from, to }) =>
+      from === undefined || Number.parseInt(String(to), 10) > Number.parseInt(String(from), 10)
+        ? OF_FUNCTIONS
+        : warning("The pool can have less spare capacity for the loss of nodes."),
+  }),
+};

@@ -1,0 +1,193 @@
+import { matchesGlob } from "node:path";
+import { jobName } from "../../../core/cluster/job-names.ts";
+import { groupName } from "../../../core/contracts/config/cluster.ts";
+import { nodePoolOf, type Pool } from "../../../core/contracts/config/pools.ts";
+import { counted, listed } from "../../../core/contracts/util/text.ts";
+import { isVersion } from "../../../core/contracts/versions.ts";
+import {
+  confirm,
+  type Edit,
+  type Effect,
+  type Rule,
+  type Rules,
+  safe,
+  warning,
+} from "../change.ts";
+import { lostVolumes, poolNamed, replacementsOf, sizeOf } from "../pools.ts";
+import { AFTER_ROLL, dropped, each, ifDropped, OF_FUNCTIONS, together, under } from "./kinds.ts";
+import { isAsLarge, MACHINES, otherArchitecture } from "./machines.ts";
+import { POLICIES } from "./policies.ts";
+
+const NO_TERMINATION = safe("Auto Scaling terminates no instance for it.");
+const SMALLER =
+  " New machines can be smaller, or lack hardware that the old ones have, so a job may fit on none.";
+const ROOT_ACCESS = " Whoever may submit a job to this pool gets root access to its machines.";
+const OFFERS_LESS = warning("New machines get it, and take no job that depends on the old value.");
+
+const addedOrRemoved: Rule = (edit) => {
+  const pool = poolNamed(edit.before, edit.entry);
+  if (!pool) return added(edit.to as Pool, edit);
+  if (sizeOf(pool, edit) === 0) return warning("Its Auto Scaling group is empty, and is deleted.");
+  const targets = listed(replacementsOf(pool, edit.after).map(({ name }) => name));
+  const drain = targets
+    ? `Its nodes are drained to ${targets}, and then its group is deleted. Local data blocks the drain.`
+    : `Its nodes are drained, and then its group is deleted. No other pool has the node pool ${nodePoolOf(pool)}, so its jobs block the drain until you stop or move them.`;
+  const loss = lostVolumes(pool);
+  return (loss || !targets ? confirm : warning)(drain + loss);
+};
+
+/** A new pool has no data yet, but the jobs of its node pool can be placed on it. */
+function added(pool: Pool, { before, after }: Edit): Effect {
+  const peers = replacementsOf(pool, before);
+  const replaced = peers.filter(({ name }) => !poolNamed(after, name));
+  const { drivers, smokeJob } = pool.join;
+  const risks = new Set([
+    ...peers.map((peer) => otherArchitecture(peer, pool)),
+    ...replaced.map((peer) => (isAsLarge(peer, pool) ? "" : SMALLER)),
+    ...replaced.map((peer) =>
+      offersAll(peer, pool) ? "" : ` It does not offer jobs all that ${peer.name} does.`,
+    ),
+    pool.docker.privileged || pool.docker.hostPaths ? ROOT_ACCESS : "",
+    dropped(drivers, ["docker"]) &&
+      ` Its instances join only with ${dropped(drivers, ["docker"])}.`,
+    smokeJob ? ` Its instances join only if the job ${smokeJob.id} succeeds.` : "",
+    pool.disruption.rules.some(({ leaveData, leavePaths }) => leaveData || leavePaths)
+      ? " Its rules give up local data."
+      : "",
+  ]);
+  const text = [...risks].join("");
+  return (text ? warning : safe)(`Its Auto Scaling group is created.${text}`);
+}
+
+function offersAll(old: Pool, pool: Pool): boolean {
+  const offersOf = (each: Pool): unknown[] => [
+    each.nodeClass,
+    each.nomadDatacenter,
+    each.meta,
+    each.hostNetworks,
+    each.volumes.map(({ name }) => name),
+    Object.entries(each.docker).flatMap(([name, isOn]) => (isOn ? name : [])),
+  ];
+  return offersOf(old).every((offer, index) => !dropped(offer, offersOf(pool)[index]));
+}
+
+const nodePool = ofPool((old, pool) =>
+  nodePoolOf(old) === nodePoolOf(pool)
+    ? undefined
+    : confirm(
+        `Jobs of the node pool ${nodePoolOf(old)} lose capacity with each replaced machine. It is safer to add a pool, move the jobs, and remove this pool.`,
+      ),
+);
+
+const maxSize = ofPool((old, pool, edit) => {
+  const surplus = sizeOf(old, edit) - pool.maxSize;
+  if (surplus <= 0) return NO_TERMINATION;
+  const instances = `${edit.facts.sizes ? "" : "up to "}${counted(surplus, "instance")}`;
+  return confirm(
+    `Auto Scaling terminates ${instances} of its choice, with forced drains.${lostVolumes(old)}`,
+  );
+});
+
+const spotPercent = ofPool((old, _pool, edit) =>
+  sizeOf(old, edit) === 0
+    ? NO_TERMINATION
+    : confirm(
+        `Auto Scaling replaces instances by itself to reach that share, with forced drains.${lostVolumes(old)} Rename the pool as well to have voluntary drains.`,
+      ),
+);
+
+const scaling = ofPool((old, pool) => {
+  if (!pool.scaling) return warning("The pool no longer grows with its load.");
+  const { metric, targetPercent = 0 } = old.scaling ?? {};
+  return metric === pool.scaling.metric && pool.scaling.targetPercent < targetPercent
+    ? NO_TERMINATION
+    : mayScaleIn(old);
+});
+
+const minSize = ofPool((old, pool) =>
+  pool.scaling && pool.minSize < old.minSize ? mayScaleIn(old) : NO_TERMINATION,
+);
+
+function mayScaleIn(pool: Pool): Effect {
+  const loss = lostVolumes(pool);
+  return (loss ? confirm : warning)(
+    `Target tracking may terminate instances, with forced drains.${loss}`,
+  );
+}
+
+const machines = ofPool((old, pool) => {
+  const risks = otherArchitecture(old, pool) + (isAsLarge(old, pool) ? "" : SMALLER);
+  return risks ? warning(risks.trim()) : AFTER_ROLL;
+});
+
+const volumes = ofPool((old, pool) => {
+  const unprotected = pool.volumes.filter(
+    ({ name, ephemeral }) =>
+      ephemeral && old.volumes.some((each) => each.name === name && !each.ephemeral),
+  );
+  return unprotected.length > 0
+    ? confirm(
+        `Drover may delete ${listed(unprotected.map(({ name }) => name))} with a node on which no job uses it.`,
+      )
+    : warning("New machines get these volumes, empty. A volume's data ends with its machine.");
+});
+
+export const datacenter: Rule = ({ before, after, facts, entry }) => {
+  const moves = before.groups.flatMap(({ name, join }) => {
+    const to = after.groups.find((group) => group.name === name)?.join.datacenter;
+    const isMeant = !entry || name === groupName(before.name, entry);
+    return isMeant && to && join.datacenter && to !== join.datacenter ? { ...join, to } : [];
+  });
+  if (!moves[0]) return AFTER_ROLL;
+  const stranded = (facts.services ?? []).filter(({ nodePool, datacenters = ["*"] }) =>
+    moves.some(
+      (move) =>
+        [move.nodePool, "all"].includes(nodePool) &&
+        datacenters.some((pattern) => matchesGlob(move.datacenter ?? "", pattern)) &&
+        !datacenters.some((pattern) => matchesGlob(move.to, pattern)),
+    ),
+  );
+  const jobs = listed([...new Set(stranded.map(jobName))]);
+  return warning(
+    `New machines take no job that names only ${moves[0].datacenter}${jobs && `: ${jobs}`}. Add ${moves[0].to} to such jobs first.`,
+  );
+};
+
+/** The pools of a cluster that Drover creates. */
+export const POOLS: Rules = {
+  "cluster.pools.*": addedOrRemoved,
+  ...under("cluster.pools.*", {
+    ...POLICIES,
+    ...MACHINES,
+    nodePool,
+    nomadDatacenter: datacenter,
+    minSize,
+    maxSize,
+    spotPercent,
+    scaling: together("metric targetPercent", scaling),
+    warmPool: safe("Only stopped instances come or go."),
+    instanceTypes: machines,
+    attributes: together("architecture cpus memoryGigabytes", machines),
+    volumes: together("name gigabytes ephemeral", volumes),
+    ...each(
+      "nodeClass meta hostNetworks",
+      ifDropped(() => OFFERS_LESS, AFTER_ROLL),
+    ),
+    ...each("docker.privileged docker.hostPaths", ({ to }) =>
+      to ? warning(ROOT_ACCESS.trim()) : OFFERS_LESS,
+    ),
+    // versions.ts refuses a version that the pool does not install.
+    "join.nomadVersion": ({ after, to }) =>
+      !to || isVersion(after.cluster?.software?.nomad?.version, String(to))
+        ? OF_FUNCTIONS
+        : undefined,
+  }),
+};
+
+/** A rule for a field of a pool that both configurations have. */
+function ofPool(judge: (old: Pool, pool: Pool, edit: Edit) => Effect | undefined): Rule {
+  return (edit) => {
+    const [old, pool] = [poolNamed(edit.before, edit.entry), poolNamed(edit.after, edit.entry)];
+    return old && pool && judge(old, pool, edit);
+  };
+}
