@@ -48,8 +48,8 @@ describe("tokens", () => {
         },
       ],
     };
-    const session = scripted(({ method, url, body }) => {
-      if (url.includes("/acl/polic")) return { body: "[]" };
+    const session = scripted(({ method, path, body }) => {
+      if (path.includes("/acl/polic")) return { body: "[]" };
       if (method === "PUT") asked = JSON.parse(body ?? "");
       return { body: JSON.stringify(self) };
     });
