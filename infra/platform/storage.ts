@@ -42,32 +42,50 @@ export class SharedFiles extends Construct {
   }
 }
 
+/**
+ * AWS's policy for the driver allows these on other volumes and snapshots of the account too, such as the servers' disks.
+ * Nomad passes on any id that a team names.
+ */
+const ACTIONS_ON_OWN = {
+  volume: [
+    "AttachVolume",
+    "CopyVolumes",
+    "CreateSnapshot",
+    "DeleteTags",
+    "DeleteVolume",
+    "DetachVolume",
+    "ModifyVolume",
+  ],
+  snapshot: [
+    "CreateVolume",
+    "DeleteSnapshot",
+    "DeleteTags",
+    "EnableFastSnapshotRestores",
+    "LockSnapshot",
+  ],
+};
+
 /** The CSI plugin for EBS: a controller that creates and attaches volumes, and a plugin on each node of the pool. */
 export class BlockVolumes extends Construct {
   constructor(platform: Platform, roles: JobRoles, pool: string) {
     super(platform, "Ebs");
     const { name, region } = platform.config;
     const stack = Stack.of(this);
-    // AWS's policy allows this for every volume of the account, including the disks of Vault's servers.
-    const onlyOwnVolumes = new PolicyStatement({
-      effect: Effect.DENY,
-      actions: [
-        "AttachVolume",
-        "CopyVolumes",
-        "CreateSnapshot",
-        "DeleteVolume",
-        "DetachVolume",
-        "ModifyVolume",
-      ].map((action) => `ec2:${action}`),
-      resources: [`arn:${stack.partition}:ec2:*:*:volume/*`],
-      conditions: { StringNotEquals: { [`aws:ResourceTag/${VOLUMES_TAG}`]: name } },
-    });
+    const onlyOwn = Object.entries(ACTIONS_ON_OWN).map(
+      ([type, actions]) =>
+        new PolicyStatement({
+          effect: Effect.DENY,
+          actions: actions.map((action) => `ec2:${action}`),
+          resources: [`arn:${stack.partition}:ec2:*:*:${type}/*`],
+          conditions: { StringNotEquals: { [`aws:ResourceTag/${VOLUMES_TAG}`]: name } },
+        }),
+    );
     const policyArns = [
       `arn:${stack.partition}:iam::aws:policy/service-role/AmazonEBSCSIDriverPolicy`,
     ];
     const role = roles.add(
       { namespace: PLATFORM_NAMESPACE, job: "ebs-controller", policyArns },
-      { statements: [onlyOwnVolumes], wildcards: {} },
+      { statements: onlyOwn, wildcards: {} },
     );
     const tags = Object.entries(platform.config.tags ?? {})
       .map(([key, value]) => `,${key}=${value}`)
