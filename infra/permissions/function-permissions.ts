@@ -153,6 +153,11 @@ export const FUNCTION_PERMISSIONS: Readonly<
         ["secretsmanager:CreateSecret", "secretsmanager:PutSecretValue"],
         secrets.map((name) => may.secretArn(scope, name)),
       ),
+      // A missing secret has no suffix, and AWS does not document which ARN it authorizes then.
+      may.allow(
+        ["secretsmanager:CreateSecret", "secretsmanager:GetSecretValue"],
+        secrets.map((name) => may.secretArn(scope, name, "")),
+      ),
     );
   },
   "snapshot-servers": takeSnapshots,

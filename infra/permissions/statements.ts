@@ -325,17 +325,17 @@ const ANY_SUFFIX = "-??????";
 
 /**
  * The ARN of a secret in a policy.
- * @param nameOrArn as configured. A name, or an ARN without its suffix, gets `-??????`.
+ * @param nameOrArn as configured. A name, or an ARN without its suffix, gets `suffix`.
  */
-export function secretArn(scope: Construct, nameOrArn: string): string {
+export function secretArn(scope: Construct, nameOrArn: string, suffix = ANY_SUFFIX): string {
   if (isReference(nameOrArn)) return nameOrArn;
   if (nameOrArn.startsWith("arn:")) {
-    return SUFFIX.test(nameOrArn) ? nameOrArn : `${nameOrArn}${ANY_SUFFIX}`;
+    return SUFFIX.test(nameOrArn) ? nameOrArn : `${nameOrArn}${suffix}`;
   }
   return Stack.of(scope).formatArn({
     service: "secretsmanager",
     resource: "secret",
-    resourceName: `${nameOrArn}${ANY_SUFFIX}`,
+    resourceName: `${nameOrArn}${suffix}`,
     arnFormat: ArnFormat.COLON_RESOURCE_NAME,
   });
 }

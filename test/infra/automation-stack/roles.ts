@@ -119,6 +119,20 @@ it("keys, buckets and the cluster's secrets can be used by the roles in access.t
   await expect(`${lines.join("\n")}\n`).toMatchFileSnapshot("automation-stack/access.txt");
 });
 
+it.each(["GetSecretValue", "CreateSecret"])(
+  "first-start may call %s for a secret that does not exist, with or without a suffix",
+  async (action) => {
+    const role = ROLES.find(({ title }) => title.startsWith("Automation/FirstStart"));
+    const ask = (name) =>
+      decide(role, `secretsmanager:${action}`, arn("secretsmanager", `secret:${name}`));
+    const tokens = [config.nomad.tokenSecret, config.consul.tokenSecret];
+    for (const name of [...Object.values(clusterSecrets(config.name)), ...tokens]) {
+      const answers = await Promise.all([name, `${name}-AbCdEf`, `${name}-2`].map(ask));
+      expect(answers, name).toEqual(["allowed", "allowed", "denied"]);
+    }
+  },
+);
+
 /** The line of a role in access.txt, if it has one. */
 async function accessOf(role: (typeof ROLES)[number], action: string, resource: string) {
   const named = role.allowing.filter((each) =>
