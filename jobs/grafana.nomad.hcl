@@ -8,6 +8,11 @@ variable "pool" {
   type = string
 }
 
+variable "deployment" {
+  description = "Whose metrics the dashboard Drover shows."
+  default     = ""
+}
+
 variable "files" {
   description = "Dashboards: those in jobs/grafana/."
   type        = map(string)
@@ -149,7 +154,7 @@ EOT
         for_each = var.files
         content {
           destination = "local/dashboards/${template.key}"
-          data        = template.value
+          data        = replace(template.value, "YOUR-DEPLOYMENT", var.deployment)
           # The braces in the dashboards are for Grafana.
           left_delimiter = "{{nomad"
         }

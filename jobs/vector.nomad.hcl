@@ -1,8 +1,10 @@
 # Sends the output of every Docker task to CloudWatch Logs or S3. See docs/logs.md.
 
+# Vector does not negotiate the version of Docker's API, and Docker 25 accepts 1.44 at most. This release has bollard
+# 0.20.2, which sends no version. Bollard 0.22 sends 1.53, so read Vector's Cargo.lock before you raise this.
 variable "image" {
   type    = string
-  default = "ghcr.io/vectordotdev/vector:0.59.0-distroless-static"
+  default = "ghcr.io/vectordotdev/vector:0.57.0-distroless-static"
 }
 
 variable "to" {

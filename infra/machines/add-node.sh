@@ -17,7 +17,7 @@ write() { install -D --mode 644 /dev/stdin "$root$1"; }
 check_machine() {
   local program missing=
   [ "$(id -u)" = 0 ] || fail "run this script as root"
-  for program in aws curl flock ip jq openssl python3 systemctl $PROGRAMS; do
+  for program in aws curl flock gpg ip jq openssl python3 systemctl $PROGRAMS; do
     command -v "$program" >/dev/null || missing+=" $program"
   done
   [ -z "$missing" ] || fail "install these programs first:$missing"

@@ -78,11 +78,12 @@ export class Metrics extends Construct {
   }
 
   #grafana(workspace: CfnWorkspace | undefined): void {
-    const { region, platform } = this.#platform.config;
+    const { name, region, platform } = this.#platform.config;
     const { pool, grafana } = this.#metrics;
     this.#platform.grantToNodes(readMetrics(workspace), [pool]);
     this.#platform.runJob("grafana", {
       region,
+      deployment: name,
       pool,
       ...(grafana === "ingress" && { domain: platform?.ingress?.domain }),
       ...(workspace && { workspace_url: workspace.attrPrometheusEndpoint }),

@@ -71,7 +71,7 @@ async function setUp(deployed = {}, Status = "Success") {
     drover(["node", ...args, "--config", join(folder, "drover.yaml")], environment);
 
   write("etc/hosts", "127.0.0.1 localhost\n10.0.0.9 servers.drover.internal # drover");
-  for (const name of ["systemctl", "flock", "openssl"]) play(name);
+  for (const name of ["systemctl", "flock", "gpg", "openssl"]) play(name);
   play("id", "echo 0");
   play("ip", "echo 192.0.2.7");
   play("aws", "[ $1 = s3 ] || printf '10.0.0.1\\t10.0.0.2\\n'");
@@ -86,8 +86,13 @@ async function setUp(deployed = {}, Status = "Success") {
     `touch {nomad,consul}-site.json; cp ${folder}/bin/install.sh ${REPOSITORY}/infra/machines/find-servers.sh .`,
   );
   const env = { PATH: `${folder}/bin:${process.env.PATH}`, DESTDIR: folder };
-  const add = async () =>
-    spawnSync("bash", { input: (await node("add")).stdout, env, encoding: "utf8" });
+  /** @param prelude a file that the shell reads before the script. */
+  const add = async (prelude = "none") =>
+    spawnSync("bash", {
+      input: `${read(prelude)}\n${(await node("add")).stdout}`,
+      env,
+      encoding: "utf8",
+    });
   return { node, add, asked, answers, read, write, play, environment };
 }
 
@@ -119,6 +124,14 @@ it.each([
   const { add, read, write } = await setUp();
   write(emptyFile, "");
   expect(await add()).toMatchObject({ status: 1, stderr: expect.stringContaining(message) });
+  expect(read("calls")).not.toContain("ssm-setup-cli");
+});
+
+it("it names a missing gpg, without which AWS's installer would stop", async () => {
+  const { add, read, write } = await setUp();
+  write("without-gpg", 'command() { [ "$2" != gpg ] && builtin command "$@"; }');
+  const stderr = expect.stringContaining("install these programs first: gpg");
+  expect(await add("without-gpg")).toMatchObject({ status: 1, stderr });
   expect(read("calls")).not.toContain("ssm-setup-cli");
 });
 

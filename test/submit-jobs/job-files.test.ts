@@ -2,6 +2,7 @@ import { globSync, readFileSync } from "node:fs";
 import { basename } from "node:path";
 import { parse } from "@cdktf/hcl2json";
 import { expect, it } from "vitest";
+import { FUNCTION_NAMES } from "../../core/contracts/functions.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { JobFile } from "./job-schema.ts";
 
@@ -37,4 +38,19 @@ it("the dashboard Drover shows metrics that Drover writes", () => {
   const shown = matches(read("jobs/grafana/drover.json"), /\\"(\w+)\\"/g);
   expect(shown).toContain(METRICS.hookCompleted);
   expect(Object.values(METRICS)).toEqual(expect.arrayContaining(shown));
+});
+
+it("the dashboard Drover searches the functions of one deployment, within CloudWatch's limit", () => {
+  const longestName = "n".repeat(31);
+  for (const { targets } of JSON.parse(read("jobs/grafana/drover.json")).panels) {
+    const search = targets[0].expression.replaceAll(/\$\{name\}/g, longestName);
+    expect(matches(search, new RegExp(`"${longestName}-(.+?)"`, "g"))).toEqual(FUNCTION_NAMES);
+    expect(search.length).toBeLessThanOrEqual(1_024);
+  }
+});
+
+it("the dashboards leave out Consul's gauge without a CPU, which is always 0", () => {
+  expect(matches(read("jobs/grafana/nodes.json"), /consul_host_cpu_idle\{(.*?),/g)).toEqual([
+    'cpu!=\\"\\"',
+  ]);
 });

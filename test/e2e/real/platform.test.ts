@@ -44,7 +44,7 @@ const cluster = await startBootedCluster();
 const start = new FirstStart(cluster);
 const onLoopback = {
   traefik: { pool: "general", memory: 256 },
-  grafana: { pool: "general", workspace_url: "" },
+  grafana: { pool: "general", deployment: "shop", workspace_url: "" },
   prometheus: {
     pool: "general",
     disk_megabytes: 500,
@@ -267,6 +267,9 @@ test("Grafana's task gets its password, Prometheus's address and the dashboards"
     expect.objectContaining({ isDefault: true, url: await prometheus() }),
   );
   expect(read("local/dashboards/jobs.json")).toBe(readFileSync("jobs/grafana/jobs.json", "utf8"));
+  expect(JSON.parse(read("local/dashboards/drover.json")).templating.list).toContainEqual(
+    expect.objectContaining({ name: "name", query: "shop" }),
+  );
 });
 
 test("an operator's change is kept, also when it comes between Drover's read and its write", async () => {
