@@ -7,7 +7,9 @@ import type { Config } from "../../core/contracts/config/index.ts";
 import type { Pool } from "../../core/contracts/config/pools.ts";
 import { UserError } from "../../views/errors.ts";
 import { printError } from "../output.ts";
-import { property, resourcesOf, type Stack } from "./assembly.ts";
+import { property, resourcesOf, type Stack, type StackTemplate } from "./assembly.ts";
+import { attempt, type Obstacle } from "./attempt.ts";
+import { checkEbsKey, checkPublicBuckets } from "./settings.ts";
 
 /**
  * Compares the account's quotas with what a new deployment needs, and warns of those that are tight. A quota that can't
@@ -22,9 +24,40 @@ export async function checkQuotas(
     checkConcurrency(stacks, region),
     cluster ? checkVcpus(cluster, region) : [],
   ]);
-  const shortages = found.flat();
-  for (const { text, isFatal } of shortages) if (!isFatal) printError(`warning: ${text}`);
-  const fatal = shortages.flatMap(({ text, isFatal }) => (isFatal ? text : []));
+  report(found.flat());
+}
+
+/**
+ * Reads the account's settings that would refuse what this deployment adds. A setting that can't be read stops nothing.
+ * @throws {UserError} if instances would not launch, or the keys of jobs could not be published.
+ */
+export async function checkSettings(
+  stacks: { readonly deployed: readonly StackTemplate[]; readonly wanted: readonly Stack[] },
+  config: Config,
+): Promise<void> {
+  const isAdded = (has: (stacks: readonly StackTemplate[]) => boolean): boolean =>
+    has(stacks.wanted) && !has(stacks.deployed);
+  const found = await Promise.all([
+    isAdded(hasGroups) ? checkEbsKey(config) : [],
+    isAdded(hasPublicBucket) ? checkPublicBuckets(config) : [],
+  ]);
+  report(found.flat());
+}
+
+function hasGroups(stacks: readonly StackTemplate[]): boolean {
+  return resourcesOf(stacks, "AutoScaling::AutoScalingGroup").length > 0;
+}
+
+function hasPublicBucket(stacks: readonly StackTemplate[]): boolean {
+  return resourcesOf(stacks, "S3::Bucket").some((bucket) => {
+    const block = property(bucket, "PublicAccessBlockConfiguration");
+    return block && !Object(block).BlockPublicPolicy;
+  });
+}
+
+function report(obstacles: readonly Obstacle[]): void {
+  for (const { text, isFatal } of obstacles) if (!isFatal) printError(`warning: ${text}`);
+  const fatal = obstacles.flatMap(({ text, isFatal }) => (isFatal ? text : []));
   if (fatal.length > 0) throw new UserError(fatal.join("\n"));
 }
 
@@ -40,13 +73,7 @@ export async function createServiceLinkedRole({ region, cluster }: Config): Prom
   await attempt((options) => new IAMClient({ region }).send(command, options));
 }
 
-interface Shortage {
-  readonly text: string;
-  /** A stack would fail. */
-  readonly isFatal: boolean;
-}
-
-async function checkConcurrency(stacks: readonly Stack[], region: string): Promise<Shortage[]> {
+async function checkConcurrency(stacks: readonly Stack[], region: string): Promise<Obstacle[]> {
   const needed = resourcesOf(stacks, "Lambda::EventSourceMapping").reduce(
     (sum, each) => sum + Number(property(each, "ScalingConfig.MaximumConcurrency") ?? 0),
     0,
@@ -70,7 +97,7 @@ const STANDARD = /^(?!dl|hpc|inf|mac|trn)[acdhimrtz]/;
 
 type Machines = Pick<Pool, "instanceTypes" | "attributes" | "minSize" | "spotPercent">;
 
-async function checkVcpus({ servers, pools }: ClusterConfig, region: string): Promise<Shortage[]> {
+async function checkVcpus({ servers, pools }: ClusterConfig, region: string): Promise<Obstacle[]> {
   const all: readonly Machines[] = [
     { instanceTypes: [servers.instanceType], minSize: servers.count, spotPercent: 0 },
     ...pools,
@@ -78,7 +105,7 @@ async function checkVcpus({ servers, pools }: ClusterConfig, region: string): Pr
   const groups = await Promise.all(
     all.map(async (group) => ({ ...group, vcpus: await readVcpus(group, region) })),
   );
-  const shortages: Shortage[] = [];
+  const shortages: Obstacle[] = [];
   for (const { market, code } of VCPU_QUOTAS) {
     const isSpot = market === "Spot";
     const using = groups.filter(({ spotPercent }) => spotPercent !== (isSpot ? 0 : 100));
@@ -122,13 +149,4 @@ async function readVcpus(
 
 function howToRaise(region: string, service: string, code: string, value: number): string {
   return `To raise it:\n  aws service-quotas request-service-quota-increase --region ${region} --service-code ${service} --quota-code ${code} --desired-value ${value}`;
-}
-
-const TIMEOUT_MILLISECONDS = 5_000;
-
-/** @returns undefined if the call is denied, fails or gets no answer. */
-function attempt<Answer>(
-  call: (options: { abortSignal: AbortSignal }) => Promise<Answer>,
-): Promise<Answer | undefined> {
-  return call({ abortSignal: AbortSignal.timeout(TIMEOUT_MILLISECONDS) }).catch(() => undefined);
 }

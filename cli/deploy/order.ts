@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from "node:util";
 import { isServersGroup, serversGroup } from "../../core/contracts/config/cluster.ts";
 import type { Plan } from "../plan/plan.ts";
 import type { Step } from "../steps.ts";
-import { checkQuotas, createServiceLinkedRole } from "./account.ts";
+import { checkQuotas, checkSettings, createServiceLinkedRole } from "./account.ts";
 import { isEmpty, type Stack, type StackTemplate } from "./assembly.ts";
 import { awaitJobsRemoved, checkMayRun, emptyGroup, groupsOf, rollGroup } from "./cluster.ts";
 import { bootstrap, deployStack, fillBucket, importResources, type Job } from "./stacks.ts";
@@ -21,7 +21,7 @@ export function stepsOf(job: Job, plan: Plan, route: Route): Step[] {
   const { groups = [], removesJobs } = plan.transition ?? {};
   const rolls = job.roll ? groupsOf(job.config) : [];
   const steps = [
-    step("Bootstrap the account, if it is not", () => prepareAccount(job, plan, route.wanted)),
+    step("Bootstrap the account, if it is not", () => prepareAccount(job, plan, route)),
     (groups.length > 0 || plan.isUpgrade) &&
       step("Check the right to start and follow runbooks", () => checkMayRun(job)),
     plan.needsSnapshot &&
@@ -50,9 +50,11 @@ function rollStep(job: Job, group: string): Step {
   return step(`Roll ${group}, if it is outdated`, () => rollGroup(job, group));
 }
 
-async function prepareAccount(job: Job, { isNew }: Plan, stacks: readonly Stack[]): Promise<void> {
-  if (isNew) await checkQuotas(stacks, job.config);
-  if (stacks[0]) await bootstrap(job, stacks[0]);
+async function prepareAccount(job: Job, { isNew }: Plan, route: Route): Promise<void> {
+  const { wanted } = route;
+  if (isNew) await checkQuotas(wanted, job.config);
+  await checkSettings(route, job.config);
+  if (wanted[0]) await bootstrap(job, wanted[0]);
   if (isNew) await createServiceLinkedRole(job.config);
 }
 

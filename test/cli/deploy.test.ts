@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 import { CloudFormationClient } from "@aws-sdk/client-cloudformation";
 import { afterAll, describe, expect, it, vi } from "vitest";
 import { copySoftware, readParameter } from "../../cli/commands/software.ts";
-import { checkQuotas } from "../../cli/deploy/account.ts";
+import { checkQuotas, checkSettings } from "../../cli/deploy/account.ts";
 import { readDeployed } from "../../cli/plan/deployed.ts";
 import { withToolkit } from "../../cli/toolkit.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
@@ -163,8 +163,11 @@ describe("drover deploy", () => {
     },
   );
 
-  it("checks the quotas before the first stack", async () => {
-    vi.mocked(checkQuotas).mockRejectedValueOnce(new Error("too few vCPUs"));
+  it.each([
+    ["quotas", checkQuotas],
+    ["settings", checkSettings],
+  ])("checks the account's %s before the first stack", async (_, check) => {
+    vi.mocked(check).mockRejectedValueOnce(new Error("the account is not ready"));
     expect(await deploy(["--yes"])).toMatchObject({ done: [], code: 1 });
   });
 

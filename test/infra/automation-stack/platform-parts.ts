@@ -1,4 +1,6 @@
-import { describe, expect, it } from "vitest";
+import { S3ControlClient } from "@aws-sdk/client-s3-control";
+import { describe, expect, it, vi } from "vitest";
+import { checkSettings } from "../../../cli/deploy/account.ts";
 import { parseWritten } from "../../../core/contracts/config/index.ts";
 import { issuerOf } from "../../../core/contracts/config/platform-parts.ts";
 import { InstanceId } from "../../../core/contracts/ids.ts";
@@ -46,6 +48,21 @@ describe("the parts of the platform", () => {
     expect(await isAllowed(put, [everywhere("s3:*")], PolicyDocument)).toBe(false);
   });
 
+  it("an account that blocks public buckets stops the deployment, unless it has an issuer of its own", async () => {
+    vi.spyOn(S3ControlClient.prototype, "send").mockResolvedValue({
+      PublicAccessBlockConfiguration: { BlockPublicPolicy: true },
+    });
+    const check = (parts) => {
+      const Properties = parts.find("S3::Bucket", "Issuer");
+      const resources = { issuer: { Type: "AWS::S3::Bucket", Properties } };
+      return checkSettings({ deployed: [], wanted: [{ resources }] }, config);
+    };
+    await expect(check({ find })).rejects.toThrow("platform.issuer");
+    await expect(
+      check(synthesizeParts({ issuer: "https://oidc.example.com" })),
+    ).resolves.toBeUndefined();
+  });
+
   it("Vector writes logs and can't read them", async () => {
     const own = [find("IAM::Policy", "vector").PolicyDocument];
     const resource = `arn:aws:s3:::drover-logs-${config.account}/jobs/default/hello/a.log.gz`;
@@ -76,6 +93,28 @@ describe("the parts of the platform", () => {
     expect(
       await isAllowed({ ...detach, context: { "aws:ResourceTag/drover-volumes": "drover" } }, own),
     ).toBe(true);
+  });
+
+  it.each([
+    ["CreateVolume", { "aws:ResourceTag/drover-volumes": "drover" }, true],
+    ["CreateVolume", {}, false],
+    ["CreateVolume", { "aws:ResourceTag/drover:final-snapshot": "drover" }, false],
+    ["CreateVolume", { "aws:ResourceTag/drover-volumes": "other" }, false],
+    ["EnableFastSnapshotRestores", {}, false],
+    ["DeleteSnapshot", { "aws:ResourceTag/drover-volumes": "drover" }, true],
+    ["DeleteSnapshot", { "aws:ResourceTag/drover-volumes": "other" }, false],
+    ["LockSnapshot", {}, false],
+    ["DeleteTags", {}, false],
+  ])("the EBS controller may do %s on a snapshot with %j: %s", async (name, context, expected) => {
+    const own = [find("IAM::Policy", "ebscontroller").PolicyDocument, everywhere("ec2:*")];
+    const resource = `arn:aws:ec2:${config.region}::snapshot/snap-1`;
+    expect(await isAllowed({ action: `ec2:${name}`, resource, context }, own)).toBe(expected);
+  });
+
+  it("the EBS controller can create a volume, which has no tag yet", async () => {
+    const own = [find("IAM::Policy", "ebscontroller").PolicyDocument, everywhere("ec2:*")];
+    const resource = arn("ec2", "volume/vol-1");
+    expect(await isAllowed({ action: "ec2:CreateVolume", resource }, own)).toBe(true);
   });
 
   it("AWS Backup keeps daily backups of the volumes that the EBS controller tags", () => {

@@ -1,0 +1,15 @@
+/** What a check of the account has found. */
+export interface Obstacle {
+  readonly text: string;
+  /** The deployment would fail. */
+  readonly isFatal: boolean;
+}
+
+const TIMEOUT_MILLISECONDS = 5_000;
+
+/** @returns undefined if the call is denied, fails or gets no answer. */
+export function attempt<Answer>(
+  call: (options: { abortSignal: AbortSignal }) => Promise<Answer>,
+): Promise<Answer | undefined> {
+  return call({ abortSignal: AbortSignal.timeout(TIMEOUT_MILLISECONDS) }).catch(() => undefined);
+}

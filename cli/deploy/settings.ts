@@ -1,0 +1,94 @@
+import { matchesGlob } from "node:path";
+import { EC2Client, GetEbsDefaultKmsKeyIdCommand } from "@aws-sdk/client-ec2";
+import {
+  DescribeKeyCommand,
+  GetKeyPolicyCommand,
+  KMSClient,
+  ListGrantsCommand,
+} from "@aws-sdk/client-kms";
+import { GetPublicAccessBlockCommand, S3ControlClient } from "@aws-sdk/client-s3-control";
+import * as z from "zod";
+import { parseQuietly } from "../../core/clients/aws/secrets-manager.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { attempt, type Obstacle } from "./attempt.ts";
+
+/** Whether the account lets the bucket with the keys of jobs be public. */
+export async function checkPublicBuckets({ account, region }: Config): Promise<Obstacle[]> {
+  const command = new GetPublicAccessBlockCommand({ AccountId: account });
+  // An account without a block answers with an error, too.
+  const answer = await attempt((options) => new S3ControlClient({ region }).send(command, options));
+  const block = answer?.PublicAccessBlockConfiguration;
+  const active = (["BlockPublicPolicy", "RestrictPublicBuckets"] as const).filter(
+    (setting) => block?.[setting],
+  );
+  if (active.length === 0) return [];
+  const text = `The account blocks public buckets (${active.join(", ")}), but IAM reads the keys of jobs with a role from a public bucket. Set platform.issuer: see "Without a public bucket" in drover docs job-roles.`;
+  return [{ text, isFatal: true }];
+}
+
+const AUTO_SCALING_ROLE =
+  "role/aws-service-role/autoscaling.amazonaws.com/AWSServiceRoleForAutoScaling";
+/** No launch works without these. AWS's guide grants more. */
+const LAUNCH_ACTIONS = ["kms:CreateGrant", "kms:GenerateDataKeyWithoutPlaintext"];
+const SEE = `See "The default key for EBS" in drover docs cluster.`;
+
+/** Whether Auto Scaling may use the Region's default key, with which EC2 encrypts the machines' disks. */
+export async function checkEbsKey({ account, region }: Config): Promise<Obstacle[]> {
+  const { KmsKeyId: id } =
+    (await attempt((options) =>
+      new EC2Client({ region }).send(new GetEbsDefaultKmsKeyIdCommand({}), options),
+    )) ?? {};
+  if (!id || id.endsWith("alias/aws/ebs")) return [];
+  const kms = new KMSClient({ region });
+  const { KeyMetadata: key } =
+    (await attempt((options) => kms.send(new DescribeKeyCommand({ KeyId: id }), options))) ?? {};
+  if (key?.KeyManager === "AWS") return [];
+  const subject = `The default key for EBS in ${region}, ${id},`;
+  if (key?.Enabled === false)
+    return [{ text: `${subject} is not enabled, so no instance can launch.`, isFatal: true }];
+
+  const KeyId = key?.Arn ?? id;
+  const role = `arn:${/^arn:([^:]+)/.exec(KeyId)?.[1] ?? "aws"}:iam::${account}:${AUTO_SCALING_ROLE}`;
+  const [policy, grants] = await Promise.all([
+    attempt((options) => kms.send(new GetKeyPolicyCommand({ KeyId }), options)),
+    attempt((options) =>
+      kms.send(new ListGrantsCommand({ KeyId, GranteePrincipal: role }), options),
+    ),
+  ]);
+  const statements = KeyPolicy.safeParse(parseQuietly(policy?.Policy ?? "")).data?.Statement;
+  if (grants?.Grants?.length || (statements && admits(statements, role))) return [];
+  const isFatal = Boolean(statements && grants && !grants.Truncated);
+  const finding = isFatal ? "does not admit" : "can't be checked. It has to admit";
+  const text = `${subject} ${finding} ${role}, which launches the instances. ${SEE}`;
+  return [{ text, isFatal }];
+}
+
+const oneOrMore = <Item extends z.ZodType>(item: Item) =>
+  z.preprocess((value) => [value].flat(), z.array(item));
+
+/** A policy with other forms, such as `NotAction`, is not judged. */
+const KeyPolicy = z.object({
+  Statement: oneOrMore(
+    z.object({
+      Effect: z.string(),
+      Action: oneOrMore(z.string()),
+      Principal: z.union([
+        z.literal("*").transform((anybody) => [anybody]),
+        z.object({ AWS: oneOrMore(z.string()).default([]) }).transform(({ AWS }) => AWS),
+      ]),
+    }),
+  ),
+});
+
+/**
+ * Conditions count as met, so that no working key is refused. A statement for the account does not count: the role's own
+ * policy has no access to keys.
+ */
+function admits(statements: z.infer<typeof KeyPolicy>["Statement"], role: string): boolean {
+  const allowed = statements.flatMap(({ Effect, Principal, Action }) =>
+    Effect === "Allow" && Principal.some((each) => each === role || each === "*") ? Action : [],
+  );
+  return LAUNCH_ACTIONS.every((action) =>
+    allowed.some((pattern) => matchesGlob(action.toLowerCase(), pattern.toLowerCase())),
+  );
+}
