@@ -15,8 +15,16 @@ export interface AgentApi {
 /** A server that hangs must not use up the time of a pass. The next pass asks again. */
 const ANSWER_SECONDS = 2;
 
-/** The calls about raft to one server. @param open connects at the first call. */
-export function createServerAgent(product: Product, open: () => Promise<AgentApi>): ServerAgent {
+/**
+ * The calls about raft to one server.
+ * @param open connects at the first call.
+ * @param nomadRegion ends the names of Nomad's servers in its gossip.
+ */
+export function createServerAgent(
+  product: Product,
+  open: () => Promise<AgentApi>,
+  nomadRegion: string,
+): ServerAgent {
   return {
     state: async () => readState(product, (await open()).anonymous),
     haMode: async () => readHaMode((await open()).anonymous),
@@ -64,7 +72,7 @@ export function createServerAgent(product: Product, open: () => Promise<AgentApi
       );
       if (product !== "nomad") return "done";
       // Nomad's gossip calls a dead server alive for 40 s, in which the leader could add it again.
-      const query = { node: `${name}.global` };
+      const query = { node: `${name}.${nomadRegion}` };
       await http.send({ method: "POST", path: "/v1/agent/force-leave", query });
       return "done";
     },

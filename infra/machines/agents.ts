@@ -3,16 +3,18 @@ import {
   type ClusterDeployment,
   introductionSeconds,
   nomadDatacenter,
+  nomadRegion,
   sealKeyAlias,
   serversName,
 } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { issuerOf, registryHost, type Site } from "../../core/contracts/config/platform-parts.ts";
-import { nodePoolOf, type Pool, volumePath } from "../../core/contracts/config/pools.ts";
+import { nodePoolOf, type Pool } from "../../core/contracts/config/pools.ts";
 import { SERVERS_TAG } from "../../core/contracts/names.ts";
 import { compareVersions } from "../../core/contracts/versions.ts";
 import { installedVersions } from "./software.ts";
 import { VOLUME_CLAIM_GC } from "./volume-claims.ts";
+import { volumePath } from "./volume-path.ts";
 
 /** What the configuration of the agents is made from. */
 export type Deployment = ClusterDeployment & Pick<Config, "account" | "platform">;
@@ -178,7 +180,7 @@ function consulClient(deployment: Deployment) {
 function nomadAgent(deployment: Deployment, pool?: ClientSettings) {
   const { ca, certificate, key } = tlsFiles("nomad");
   return {
-    region: "global",
+    region: nomadRegion(deployment),
     datacenter: nomadDatacenter(deployment, pool),
     data_dir: "/opt/nomad/data",
     bind_addr: "0.0.0.0",

@@ -186,7 +186,7 @@ mount_volumes() {
     # Without -f, mkfs.xfs refuses a disk that has a file system.
     blkid "$device" >/dev/null || mkfs.xfs -q "$device"
     mkdir -p "$root$path"
-    grep --quiet --no-messages " $path " "$root/etc/fstab" ||
+    grep --quiet --no-messages --fixed-strings " $path " "$root/etc/fstab" ||
       echo "$device $path xfs noatime,nodev,nosuid 0 0" >>"$root/etc/fstab"
     mountpoint --quiet "$path" || mount "$path"
     # Tasks run as any user.

@@ -56,11 +56,12 @@ has_lasted() { # name, command
 }
 
 # Prints "yes", "no", or nothing if that client's own agent is away. A client passes /v1/status/leader on to a server.
+# Every certificate has the name localhost, whatever the region.
 reaches_servers() { # address
   local ask=(curl --silent --output /dev/null --max-time 3 --cacert "$root/etc/nomad.d/tls/ca.pem" --connect-to "::$1:")
-  if "${ask[@]}" --fail https://client.global.nomad:4646/v1/status/leader; then
+  if "${ask[@]}" --fail https://localhost:4646/v1/status/leader; then
     echo yes
-  elif "${ask[@]}" https://client.global.nomad:4646/v1/agent/health; then
+  elif "${ask[@]}" https://localhost:4646/v1/agent/health; then
     echo no
   fi
 }

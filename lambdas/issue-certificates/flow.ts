@@ -153,19 +153,16 @@ function readKey(pem: string): KeyObject | undefined {
  * The names that a machine may have. Whoever has a server's names can join raft and read everything, so they depend on
  * the tag with the instance's group, which only Auto Scaling can set.
  */
-function subjectOf(
-  { id, instance, isOutside }: Machine,
-  { name, region, groups }: Config,
-): Subject | undefined {
-  const ofClients = ["client.global.nomad", `client.${region}.consul`, "localhost"];
+function subjectOf({ id, instance, isOutside }: Machine, config: Config): Subject | undefined {
+  const ofClients = certificateNames(config, "client");
   // Only the machine itself says which address it has.
   if (isOutside) return { id, hosts: ofClients, addresses: ["127.0.0.1"] };
   if (instance?.state !== "running" || !instance.privateIpAddress) return undefined;
   const addresses = [instance.privateIpAddress, "127.0.0.1"];
-  if (instance.group === serversGroup({ name })) {
-    return { id, hosts: certificateNames(name, region), addresses };
+  if (instance.group === serversGroup(config)) {
+    return { id, hosts: certificateNames(config, "server"), addresses };
   }
-  const isClient = groups.some((group) => group.name === instance.group);
+  const isClient = config.groups.some((group) => group.name === instance.group);
   return isClient ? { id, hosts: ofClients, addresses } : undefined;
 }
 

@@ -10,7 +10,7 @@ import { openApi } from "../../core/clients/http/api.ts";
 import { NOMAD } from "../../core/clients/nomad/index.ts";
 import { type AgentApi, createServerAgent } from "../../core/clients/raft.ts";
 import type { ServerAgent, Servers } from "../../core/cluster/ports/servers.ts";
-import { serversGroup } from "../../core/contracts/config/cluster.ts";
+import { nomadRegion, serversGroup } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { ENVIRONMENT, retireDocument } from "../../core/contracts/names.ts";
 import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
@@ -42,7 +42,7 @@ export async function connectServerFlow(wiring: Wiring): Promise<Connections> {
     agent(product, address) {
       const key = `${product} ${address}`;
       const open = once(() => openAgent(product, address, { ...config, nomad }, wiring));
-      const agent = agents.get(key) ?? createServerAgent(product, open);
+      const agent = agents.get(key) ?? createServerAgent(product, open, nomadRegion(config));
       agents.set(key, agent);
       return agent;
     },

@@ -18,6 +18,8 @@ it.for([
   [team({ name: "platform" }), "Drover's own jobs"],
   [team({ hostVolumes: ["*"] }), "one volume"],
   [team({ hostVolumes: ["docker-socket"] }), "root on every node"],
+  [team({ hostVolumes: ["docker_socket"] }), "root on every node"],
+  [team({ hostVolumes: ["_"] }), "root on every node"],
   [{ teams: [{ name: "shop" }, { name: "shop" }] }, "same name"],
   [team({ groups: ["shop"] }), "oidc: is missing"],
   [{ oidc, administrators: ["Ops"], readers: ["ops"] }, "Ops and ops"],

@@ -39,6 +39,12 @@ export class Certificates {
   readonly counted = new Map<MetricName, number>();
   readonly logged: string[] = [];
 
+  readonly deployment: typeof DEPLOYMENT;
+
+  constructor(nomadRegion?: string) {
+    this.deployment = { ...DEPLOYMENT, cluster: Cluster.parse({ pools, nomadRegion }) };
+  }
+
   get ca(): string {
     return this.aws.parameters.get(caParameter(DEPLOYMENT.name)).value;
   }
@@ -71,9 +77,15 @@ export class Certificates {
     const note = (text: string) => void this.logged.push(text);
     const issuer = composeIssuer(
       { metrics: countIn(this.counted), log: { info: note, warn: note } },
-      testConfig({
-        groups: [{ name: "test-general" }, { name: "test-office", site: { cidr: "10.9.0.0/24" } }],
-      }),
+      {
+        ...testConfig({
+          groups: [
+            { name: "test-general" },
+            { name: "test-office", site: { cidr: "10.9.0.0/24" } },
+          ],
+        }),
+        cluster: this.deployment.cluster,
+      },
       model,
     );
     const body = JSON.stringify({ ...sampleEvent("scheduled-event"), ...event });

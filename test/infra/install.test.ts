@@ -167,6 +167,13 @@ it("a volume is formatted once, and mounted at every boot", () => {
   expect(machine.read("etc/fstab")).toMatch(/^\/dev\/sdf \/srv\/volumes\/scratch xfs .*\n$/);
 });
 
+it("a dot in a volume's name matches no other volume", () => {
+  const machine = newMachine(["consul.json", "nomad.json"]);
+  machine.write("machine/volumes", "/dev/sdf /srv/volumes/a-b\n/dev/sdg /srv/volumes/a.b\n");
+  expect(machine.install()).toMatchObject({ status: 0, stderr: "" });
+  expect(machine.read("etc/fstab").match(/^\S+/gm)).toEqual(["/dev/sdf", "/dev/sdg"]);
+});
+
 it.each(["consul", "nomad", "vault"])(
   "a machine does not join if %s refuses its configuration",
   (agent) => {

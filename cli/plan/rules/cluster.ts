@@ -1,4 +1,5 @@
 import { vpcRangeOf } from "../../../core/contracts/config/cidr.ts";
+import { nomadRegion } from "../../../core/contracts/config/cluster.ts";
 import { confirm, type Rules, refused, safe, warning } from "../change.ts";
 import { OF_CONNECTION } from "./connections.ts";
 import {
@@ -76,6 +77,12 @@ export const CLUSTER: Rules = {
   "cluster.network.endpoints": ifDropped((apis) =>
     warning(`Jobs reach ${apis} only through a NAT gateway.`),
   ),
+  "cluster.nomadRegion": ({ before, after }) =>
+    nomadRegion(before) === nomadRegion(after)
+      ? undefined
+      : refused(
+          `Servers and clients of another region would not join the running ones. ${NEW_CLUSTER}`,
+        ),
   "cluster.nomadDatacenter": datacenter,
   "cluster.multiRegionSealKey": ({ from = false, to = false }) =>
     from === to

@@ -79,6 +79,16 @@ export const Cluster = z.strictObject({
   network: Network.optional().describe(
     "A new network. Without it, the cluster is in the one that `vpc` describes.",
   ),
+  nomadRegion: z
+    .string()
+    .regex(
+      /^[a-z0-9][a-z0-9-]{0,62}$/,
+      "must be lower case letters, digits and hyphens, at most 63",
+    )
+    .optional()
+    .describe(
+      "The [region](../getting-started/bring-your-jobs.md#the-region) that jobs name in `region`. Without it, `global`. It can't be changed after the first deployment.",
+    ),
   nomadDatacenter: Datacenter.optional().describe(
     "The [datacenter](../getting-started/bring-your-jobs.md#datacenters) that jobs name in `datacenters`. Without it, the Region. Consul's is always the Region.",
   ),
@@ -128,9 +138,22 @@ export function serversName(deployment: string): string {
   return `servers.${zoneName(deployment)}`;
 }
 
-/** The names in the certificate of a server, beside its own address. Agents expect the others' of their own kind. */
-export function certificateNames(name: string, region: string): readonly string[] {
-  return [serversName(name), "server.global.nomad", `server.${region}.consul`, "localhost"];
+/** Nomad's region in a cluster that Drover creates. */
+export function nomadRegion({ cluster }: { readonly cluster?: ClusterConfig | undefined }): string {
+  return cluster?.nomadRegion ?? "global";
+}
+
+/** The names in the certificate of a machine, beside its own address. Agents expect the others' of their own kind. */
+export function certificateNames(
+  deployment: Omit<ClusterDeployment, "cluster"> & Parameters<typeof nomadRegion>[0],
+  role: "server" | "client",
+): readonly string[] {
+  return [
+    ...(role === "server" ? [serversName(deployment.name)] : []),
+    `${role}.${nomadRegion(deployment)}.nomad`,
+    `${role}.${deployment.region}.consul`,
+    "localhost",
+  ];
 }
 
 /** The ports of the servers' APIs, all with TLS. */
@@ -197,7 +220,11 @@ export function expandCluster({ name, region, cluster }: ClusterDeployment) {
     tls: { caParameter: caParameter(name) },
   });
   return {
-    nomad: { ...server(API_PORTS.nomad), tokenSecret: `${name}/nomad-token` },
+    nomad: {
+      ...server(API_PORTS.nomad),
+      ...(cluster.nomadRegion && { region: cluster.nomadRegion }),
+      tokenSecret: `${name}/nomad-token`,
+    },
     consul: {
       ...server(API_PORTS.consul),
       datacenter: region,

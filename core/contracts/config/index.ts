@@ -5,6 +5,7 @@ import { describeIssues } from "../util/issues.ts";
 import { Cluster, expandCluster } from "./cluster.ts";
 import { Arn, LogDays, Text, TopicArn } from "./fields.ts";
 import { checkGroups, Group } from "./groups.ts";
+import { checkHostVolumes } from "./host-volumes.ts";
 import { checkIngressAndMetrics } from "./ingress-and-metrics.ts";
 import { checkLifetimes, ExternalNodes, Introduction } from "./introduction.ts";
 import { checkMinting } from "./minting.ts";
@@ -224,6 +225,7 @@ export const Config = Fields.superRefine(checkConnections)
   .superRefine(checkIngressAndMetrics)
   .superRefine(checkSites)
   .superRefine(checkStorage)
+  .superRefine(checkHostVolumes)
   .refine(({ introduction, vault }) => !introduction?.vault || vault, {
     path: ["introduction", "vault"],
     error: "needs the section vault: Drover has to log in to make secret ids",

@@ -1,5 +1,6 @@
 import * as z from "zod";
 import { SecretName, seconds } from "./fields.ts";
+import { alsoGrants, HostVolumeName } from "./host-volumes.ts";
 
 /** Nomad's selectors have it in backticks. Who writes a `*` expects a pattern. */
 const GroupName = z
@@ -87,13 +88,15 @@ const Team = z.strictObject({
     .describe("Those of `platform.images.repositories` that its pipelines may push to."),
   hostVolumes: z
     .array(
-      z
-        .string()
-        .regex(/^[a-zA-Z0-9-]+$/, "must be the name of one volume")
-        .refine((name) => name !== "docker-socket", "would give the team root on every node"),
+      HostVolumeName.regex(/^[^*]+$/, "must be the name of one volume").refine(
+        (name) => !alsoGrants(name, "docker-socket"),
+        "would grant docker-socket, and so root on every node",
+      ),
     )
     .default([])
-    .describe("The host volumes that its jobs may mount."),
+    .describe(
+      "The [host volumes](../getting-started/bring-your-jobs.md#host-volumes) that its jobs may mount.",
+    ),
 });
 export type Team = z.infer<typeof Team>;
 

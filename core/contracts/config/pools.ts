@@ -1,6 +1,7 @@
 import * as z from "zod";
 import { seconds, withAliases } from "./fields.ts";
 import { Group, JoinPolicy } from "./groups.ts";
+import { HostVolumeName } from "./host-volumes.ts";
 
 export const InstanceType = z
   .string()
@@ -39,7 +40,7 @@ const Attributes = z.strictObject({
 });
 
 const Volume = z.strictObject({
-  name: Name.describe("The name of the host volume in Nomad."),
+  name: HostVolumeName.describe("The name of the host volume in Nomad."),
   gigabytes: z.number().int().min(1).max(16_384).describe("Its size."),
   ephemeral: z
     .boolean()
@@ -226,9 +227,4 @@ export function architectureOf({
 /** Graviton families have a `g` after their generation, except the first. */
 function isGraviton(instanceType: string): boolean {
   return /^(a1|[a-z]+\d+g[a-z-]*)\./.test(instanceType);
-}
-
-/** Where the disk of a pool's volume is mounted. */
-export function volumePath(name: string): string {
-  return `/srv/volumes/${name}`;
 }

@@ -1,6 +1,7 @@
 import * as z from "zod";
 import type { ApiHttp } from "../../../core/clients/http/api.ts";
 import { API_PORTS } from "../../../core/contracts/config/cluster.ts";
+import { aclPattern } from "../../../core/contracts/config/host-volumes.ts";
 import { type Logins, type Provider, providersOf } from "../../../core/contracts/config/logins.ts";
 import {
   authMethod,
@@ -122,7 +123,7 @@ async function removeRule(http: ApiHttp, path: string): Promise<void> {
 
 function rulesOf({ role, team }: Grant, { policy }: Options): string {
   const volumes = (team?.hostVolumes ?? []).map(
-    (name) => `\nhost_volume "${name}" {\n  policy = "write"\n}\n`,
+    (name) => `\nhost_volume "${aclPattern(name)}" {\n  policy = "write"\n}\n`,
   );
   return policy(`nomad-${role}`).replaceAll("TEAM", team?.name ?? "") + volumes.join("");
 }

@@ -21,6 +21,7 @@ it.each([
   ["cluster.network.zones", ["b", "a", "c"], "refused", "at the end"],
   ["cluster.network.nat", "none", "warning", "public images"],
   ["cluster.multiRegionSealKey", true, "refused", "under another name"],
+  ["cluster.nomadRegion", "europe", "refused", "under another name"],
   ["cluster.nomadDatacenter", "fra", "warning", "names only dc1"],
   ["cluster.servers.count", 1, "warning", "no failure"],
   ["cluster.servers.count", 5, "safe", "autopilot"],
@@ -64,7 +65,11 @@ it.each([
 
 it("defaults that are written out, and the order of the pools, are no change", () => {
   const after = shop(
-    set({ "cluster.pools.db.nodePool": "db", "cluster.multiRegionSealKey": false }),
+    set({
+      "cluster.pools.db.nodePool": "db",
+      "cluster.multiRegionSealKey": false,
+      "cluster.nomadRegion": "global",
+    }),
   );
   after.cluster.pools.reverse();
   expect(compare(shop(), after).changes).toEqual([]);

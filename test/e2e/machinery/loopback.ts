@@ -199,7 +199,7 @@ export async function startMachines(
     const write = (file: string, text: string) => writeFile(join(folder, file), text);
     await mkdir(join(folder, "tls"), { recursive: true });
     await mkdir(join(home, "opt", kind, "data"), { recursive: true });
-    const hosts = certificateNames(name, region);
+    const hosts = certificateNames({ name, region }, "server");
     const names = { commonName: serversName(name), hosts, addresses: [address], uris: [] };
     const { certificate, privateKey } = await issueBy(authority, names, life);
     await write("tls/ca.pem", authority.certificate);

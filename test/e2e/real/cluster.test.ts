@@ -1,4 +1,7 @@
+import { once } from "node:events";
+import { connect } from "node:tls";
 import { expect, test } from "vitest";
+import { API_PORTS } from "../../../core/contracts/config/cluster.ts";
 import { METRICS } from "../../../core/contracts/names.ts";
 import { readServerVersions } from "../../../lambdas/run-runbook/clients/versions.ts";
 import { ask, firstStartContract } from "../../contract-suites/first-start.ts";
@@ -7,9 +10,12 @@ import { eventually } from "../machinery/loopback.ts";
 import { startBootedCluster } from "../world/booted-cluster.ts";
 
 const NAMESPACES = ["default", "prod"];
+/** The other suites have the default, `global`. */
+const REGION = "europe-1";
+const start = () => startBootedCluster(REGION);
 
 // One story: each test begins with the cluster as the one before has left it.
-firstStartContract("machines with real Consul, Nomad and OpenBao", startBootedCluster, (world) => {
+firstStartContract("machines with real Consul, Nomad and OpenBao", start, (world) => {
   /** Asks the servers as an operator. @throws unless they agree. */
   async function api(server: "consul" | "nomad" | "vault", path: string, body?: object) {
     const secret = world.start.secret(
@@ -69,6 +75,19 @@ firstStartContract("machines with real Consul, Nomad and OpenBao", startBootedCl
     ]);
     await until("client in Consul", () => providers("nomad-client"), [id]);
     expect(await (await fetch(`http://${address}:8500/v1/catalog/services`)).json()).toEqual({});
+  });
+
+  test("the agents are in the configured region, and have its names in their certificates", async () => {
+    expect(await api("nomad", "regions")).toEqual([REGION]);
+    const { ca } = world.servers.certificates;
+    for (const [index, { address: host }] of world.servers.machines.entries()) {
+      const role = index < 3 ? "server" : "client";
+      // watch-servers.sh asks for the second.
+      for (const servername of [`${role}.${REGION}.nomad`, "localhost"]) {
+        const socket = connect({ host, port: API_PORTS.nomad, ca, servername });
+        await once(socket, "secureConnect").finally(() => socket.destroy());
+      }
+    }
   });
 
   test("a job reads its own secret, and not that of a job with its name in another namespace", async () => {
@@ -161,6 +180,8 @@ function webJob(namespace: string): object {
   return {
     ID: "web",
     Namespace: namespace,
+    // Nomad's command line sends `global` for a job file that names no region.
+    Region: namespace === "default" ? "global" : REGION,
     NodePool: "general",
     TaskGroups: [{ Name: "web", Tasks: [task] }],
   };

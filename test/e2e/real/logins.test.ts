@@ -76,7 +76,7 @@ beforeAll(async () => {
           { provider: "gitlab", repository: "acme/web/shop", branch: "main" },
         ],
       },
-      { name: "blog", groups: ["/teams/blog"], hostVolumes: ["cache"] },
+      { name: "blog", groups: ["/teams/blog"], hostVolumes: ["cache", "mail_data"] },
     ],
     github: { issuer: `${issuer.address}/github`, ca },
     gitlab: { issuer: `${issuer.address}/gitlab`, ca },
@@ -284,6 +284,17 @@ test.for([
   ["ada", "platform", ALL],
 ])("%s in %s may: %j", async ([who, namespace, rights]) => {
   expect(await rightsOf(who, namespace)).toEqual(rights);
+});
+
+test.for([
+  ["cache", 200],
+  ["mail_data", 200],
+  ["mail_logs", 403],
+])("a team's job with the host volume %s gets %i", async ([Source, status]) => {
+  const Tasks = [{ Name: "mail", Driver: "raw_exec", Config: { command: "true" } }];
+  const group = { Name: "mail", Count: 0, Volumes: { v: { Type: "host", Source } }, Tasks };
+  const Job = { ID: "mail", Namespace: "blog", TaskGroups: [group] };
+  expect(await statusOf("bob", "nomad", "jobs", { Job })).toBe(status);
 });
 
 test("only administrators manage the cluster, and a reader gets no logs", async () => {

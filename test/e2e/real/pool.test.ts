@@ -7,16 +7,18 @@ import { expect, it, onTestFinished } from "vitest";
 import { Cluster } from "../../../core/contracts/config/cluster.ts";
 import { Pool } from "../../../core/contracts/config/pools.ts";
 import { clientAgents } from "../../../infra/machines/agents.ts";
+import { volumePath } from "../../../infra/machines/volume-path.ts";
 import { freePorts } from "../../../local/stack/consul-agents.ts";
 import { ACCOUNT, harmless, LOGS, Processes, REGION, REPOSITORY } from "../machinery/processes.ts";
 import { program } from "../machinery/programs.ts";
 
 const PATIENCE = { timeout: 120_000, interval: 1_000 };
+const NAMES = ["cache", "mail_data", "Mail.v2", "db[0]", '../a "b"/$c', "größe", "path"];
 
 it("a job is placed on a pool's volume, and its reservation is reported for target tracking", async () => {
   const folder = mkdtempSync(join(tmpdir(), "drover-pool-"));
-  const volumes = ["cache", "scratch"].map((name) => ({ name, gigabytes: 1 }));
-  for (const { name } of volumes) mkdirSync(join(folder, name));
+  const volumes = NAMES.map((name) => ({ name, gigabytes: 1 }));
+  for (const name of NAMES) mkdirSync(volumePath(name).replace("/srv/volumes", folder));
   const pool = Pool.parse({
     name: "default",
     instanceTypes: ["m7g.large"],
@@ -74,7 +76,7 @@ it("a job is placed on a pool's volume, and its reservation is reported for targ
   };
   const group = {
     Name: "web",
-    Volumes: { data: { Type: "host", Source: "scratch" } },
+    Volumes: Object.fromEntries(NAMES.map((Source, at) => [`v${at}`, { Type: "host", Source }])),
     Tasks: [task],
   };
   const body = JSON.stringify({ Job: { ID: "web", TaskGroups: [group] } });

@@ -50,9 +50,9 @@ export function keysIn(aws: AwsModel) {
  * certificate from issue-certificates, and starts real agents with the rendered configuration. Three servers boot as
  * soon as first-start has stored their keys.
  */
-export async function startBootedCluster() {
+export async function startBootedCluster(nomadRegion?: string) {
   const folder = await mkdtemp(join(tmpdir(), "drover-"));
-  const certificates = new Certificates();
+  const certificates = new Certificates(nomadRegion);
   await certificates.check();
   const tls = { ca: certificates.ca, serverName: serversName(DEPLOYMENT.name) };
   const machines: Awaited<ReturnType<typeof newMachine>>[] = [];
@@ -91,7 +91,7 @@ export async function startBootedCluster() {
   const at = (kind: Agent["kind"]) => ({ address: `https://${HOST}:${API_PORTS[kind]}`, tls });
   const servers: OwnNewServers = {
     config: {
-      nomad: { ...at("nomad"), tokenSecret: "test/nomad-token" },
+      nomad: { ...at("nomad"), region: nomadRegion, tokenSecret: "test/nomad-token" },
       consul: { ...at("consul"), tokenSecret: "test/consul-token" },
       vault: { ...at("vault"), login: { method: "approle", secret: "test/vault-login" } },
     },
@@ -130,8 +130,9 @@ async function newMachine(
 ) {
   const id = await certificates.launch(groupName(DEPLOYMENT.name, poolName), address);
   const home = join(folder, address);
-  const pool = DEPLOYMENT.cluster.pools.find(({ name }) => name === poolName);
-  const rendered = pool ? clientAgents(DEPLOYMENT, pool) : serverAgents(DEPLOYMENT);
+  const { deployment } = certificates;
+  const pool = deployment.cluster.pools.find(({ name }) => name === poolName);
+  const rendered = pool ? clientAgents(deployment, pool) : serverAgents(deployment);
   const units = new Map<string, { child: ChildProcess } & ReturnType<typeof watchProcess>>();
 
   async function start({ kind, command, adapt, adaptOwn }: Agent) {

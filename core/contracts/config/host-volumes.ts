@@ -1,0 +1,42 @@
+import * as z from "zod";
+
+/** Nomad's clients take any name. An ACL policy can't name a longer one. */
+export const HostVolumeName = z
+  .string()
+  .regex(/^\P{C}{1,128}$/u, "must be 1 to 128 characters, without control characters");
+
+/** How an ACL policy names a volume. Nomad allows only letters, digits, hyphens and the wildcard there. */
+export function aclPattern(name: string): string {
+  return name.replaceAll(/[^a-zA-Z0-9-]+/g, "*");
+}
+
+/** Whether the policy that grants one volume also grants another. */
+export function alsoGrants(granted: string, other: string): boolean {
+  return new RegExp(`^${aclPattern(granted).replaceAll("*", ".*")}$`, "s").test(other);
+}
+
+interface WithVolumes {
+  readonly pools: readonly { readonly volumes: readonly { readonly name: string }[] }[];
+  readonly logins?:
+    | { readonly teams: readonly { readonly hostVolumes: readonly string[] }[] }
+    | undefined;
+}
+
+/** No wildcard may give a team a pool's volume that is not in its list. */
+export function checkHostVolumes(
+  { cluster }: { readonly cluster?: WithVolumes | undefined },
+  context: z.RefinementCtx,
+): void {
+  const all = cluster?.pools.flatMap(({ volumes }) => volumes.map(({ name }) => name)) ?? [];
+  for (const [index, { hostVolumes }] of (cluster?.logins?.teams ?? []).entries()) {
+    for (const granted of hostVolumes) {
+      const other = all.find((name) => !hostVolumes.includes(name) && alsoGrants(granted, name));
+      if (other === undefined) continue;
+      context.addIssue({
+        code: "custom",
+        path: ["cluster", "logins", "teams", index, "hostVolumes"],
+        message: `would also grant ${other}, since Nomad's policies can name ${granted} only as ${aclPattern(granted)}: rename one of them, or list both`,
+      });
+    }
+  }
+}
