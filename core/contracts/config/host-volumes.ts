@@ -3,7 +3,11 @@ import * as z from "zod";
 /** Nomad's clients take any name. An ACL policy can't name a longer one. */
 export const HostVolumeName = z
   .string()
-  .regex(/^\P{C}{1,128}$/u, "must be 1 to 128 characters, without control characters");
+  // Not `regex`: some readers of the JSON schema don't know Unicode's classes.
+  .refine(
+    (name) => /^\P{C}{1,128}$/u.test(name),
+    "must be 1 to 128 characters, without control characters",
+  );
 
 /** How an ACL policy names a volume. Nomad allows only letters, digits, hyphens and the wildcard there. */
 export function aclPattern(name: string): string {
