@@ -25,7 +25,7 @@ const LONG = [
   // Servers, a local stack, a boot or a bundle for each case.
   "test/clients/contract.test.ts",
   "test/cli/{demo-stories,doctor,drain,input}.test.ts",
-  "test/cli/plan/cluster.test.ts",
+  "test/cli/plan/{cluster,files}.test.ts",
   "test/infra/{bundle,cluster-machine,configuration,install,user-data}.test.ts",
 ];
 

@@ -50,6 +50,7 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
     doctor: ["check the deployment, and show how to repair it", async () => (await import("./commands/doctor.ts")).doctorCommand()],
     recover: ["recover a cluster from its surviving servers", async () => (await import("./commands/recover.ts")).recoverCommand()],
     restore: ["recover a cluster from its snapshots", async () => (await import("./commands/restore.ts")).restoreCommand()],
+    unlock: ["break the lease of a deploy, destroy or restore", async () => (await import("./commands/unlock.ts")).unlockCommand()],
     "put-event": ["replay an event, or announce a node", async () => (await import("./commands/put-event.ts")).putEventCommand()],
   },
   "Help:": {

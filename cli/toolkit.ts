@@ -21,6 +21,8 @@ interface RunOptions {
   readonly variables?: NodeJS.ProcessEnv;
   /** Shows its output only if it fails. */
   readonly isQuiet?: boolean;
+  /** Ends it. */
+  readonly signal?: AbortSignal | undefined;
 }
 
 /**
@@ -56,7 +58,7 @@ const PATH_VARIABLES = [
 async function run(
   cwd: string,
   args: readonly string[],
-  { variables, isQuiet }: RunOptions = {},
+  { variables, isQuiet, signal }: RunOptions = {},
 ): Promise<number> {
   const env: NodeJS.ProcessEnv = {
     CDK_DISABLE_CLI_TELEMETRY: "true",
@@ -77,7 +79,9 @@ async function run(
   for (const stream of [child.stdout, child.stderr])
     stream?.on("data", (data) => output.push(data));
   // This process ends after the toolkit, so that none goes on deploying unseen.
-  const pass = (signal: NodeJS.Signals) => child.kill(signal);
+  const pass = (name: NodeJS.Signals) => child.kill(name);
+  const abort = () => child.kill();
+  signal?.addEventListener("abort", abort);
   process.on("SIGINT", pass).on("SIGTERM", pass);
   try {
     const [code] = await once(child, "close");
@@ -85,5 +89,6 @@ async function run(
     return code ?? 1;
   } finally {
     process.off("SIGINT", pass).off("SIGTERM", pass);
+    signal?.removeEventListener("abort", abort);
   }
 }

@@ -1,28 +1,28 @@
-import { writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { Command, Option } from "commander";
+import { RELEASE } from "../../core/contracts/stored/formats.ts";
 import { UserError } from "../../views/errors.ts";
 import { findAccount } from "../caller.ts";
 import {
-  isEmpty,
   readAssembledConfig,
+  readFindings,
   readStacks,
-  readWarnings,
   type Stack,
-  type StackTemplate,
   synthesize,
 } from "../deploy/assembly.ts";
 import { findDueRolls, groupsOf } from "../deploy/cluster.ts";
-import { stepsOf } from "../deploy/order.ts";
-import { readStatus } from "../deploy/stack-status.ts";
+import { checkNotLeased, type Lease, withLease } from "../deploy/lease.ts";
+import { type Route, stepsOf } from "../deploy/order.ts";
+import { type Agreed, createRecheck, whyBusy } from "../deploy/recheck.ts";
+import { findRoute, neededStacks } from "../deploy/route.ts";
 import type { Job } from "../deploy/stacks.ts";
 import { summarize } from "../deploy/summary.ts";
 import { configOption, findConfigured, withConfig } from "../deployment.ts";
 import { print, printError } from "../output.ts";
 import { readDeployed } from "../plan/deployed.ts";
+import { findPending } from "../plan/pending.ts";
 import { makePlan, type Plan } from "../plan/plan.ts";
 import { checkNotRefused, confirmLosses, formatPlan } from "../plan/report.ts";
-import type { Transition } from "../plan/transition.ts";
 import { printSteps, runSteps } from "../steps.ts";
 import { withToolkit } from "../toolkit.ts";
 
@@ -57,7 +57,8 @@ export function deployCommand(): Command {
       `
 It first prints the estimated monthly cost, what will outlive the stacks, and the plan of "drover plan". Then it
 bootstraps the account for the CDK if necessary, and deploys the stacks: additions first, and removals after their
-nodes are drained. --yes confirms no loss. After a failure, correct the cause and run the command again.`,
+nodes are drained. --yes confirms no loss. A lease keeps out a second deployment.
+After a failure, correct the cause and run the command again.`,
     )
     .action(deploy);
 }
@@ -73,7 +74,7 @@ async function deploy(path: string | undefined, options: Options): Promise<void>
       await synthesize(toolkit, file, assembly);
     }
     const stacks = readStacks(assembly, deployment.config);
-    for (const warning of readWarnings(assembly)) printError(`warning: ${warning}`);
+    for (const warning of readFindings(assembly, "warning")) printError(`warning: ${warning}`);
     // The file may have changed since --out.
     const config = (options.app && readAssembledConfig(assembly)) || deployment.config;
     await planAndDeploy(
@@ -91,64 +92,75 @@ async function planAndDeploy(
 ): Promise<void> {
   const { config, file } = job;
   const isOffline = Boolean(dryRun) && (await findAccount()) !== config.account;
+  if (!dryRun) await checkNotLeased(config);
   const deployed = isOffline ? { stacks: [], facts: {} } : await readDeployed(job, stacks);
-  if (!dryRun) checkNotInProgress(deployed.stacks);
+  const busy = !dryRun && whyBusy(deployed.stacks);
+  if (busy)
+    throw new UserError(
+      `nothing was changed: ${busy}. Wait until that has ended, and run the command again`,
+    );
   const plan = makePlan(deployed, { config, stacks });
   const wanted = await neededStacks(stacks, isOffline);
   print(`\n${summarize(wanted, config)}\n`);
   if (!plan.isNew || plan.changes.length > 0) print(`${formatPlan(plan)}\n`);
   checkNotRefused(plan);
-  const first = plan.transition ? await synthesizeTransition(job, plan.transition) : wanted;
-  const steps = stepsOf(job, plan, { deployed: deployed.stacks, first, wanted });
+  const route = { deployed: deployed.stacks, ...(await findRoute(job, plan, wanted)) };
   if (dryRun) {
     if (isOffline)
       printError("Without credentials for the account, this assumes a new deployment.");
     print(`Nothing was changed. In account ${config.account}, ${config.region}, the steps are:`);
-    return printSteps(steps);
+    return printSteps(stepsOf(job, plan, route));
   }
-  if (plan.isUpgrade && !job.roll) {
+  if (plan.isUpgrade && !job.roll && !route.ofPools) {
     throw new UserError(
-      "nothing was changed: the servers have to run the new versions before the pools get them. Pass --roll",
+      "nothing was changed: the pools can't keep their versions until the servers are upgraded, since join.nomadVersion excludes them or an interrupted deployment has replaced their checksums. Pass --roll",
     );
   }
   await confirmLosses(plan, confirm);
-  print(`Deploying ${config.name} to account ${config.account}, ${config.region}.`);
-  await runSteps(steps);
+  await withLease(config, "deploy", (lease) =>
+    carryOut(job, { plan, deployed, stacks }, route, lease),
+  );
   print(`\n${config.name} is deployed.`);
-  if (!plan.isNew) await printDueRolls(job, plan);
+  if (route.ofPools) printDueUpgrade(job);
+  else if (!plan.isNew) await printDueRolls(job, plan);
   print(`\nNext: ${withConfig("drover verify", file)}`);
 }
 
-/** A plan is only valid for stacks at rest: an update in progress may still be rolled back. */
-function checkNotInProgress(deployed: readonly StackTemplate[]): void {
-  const busy = deployed.find(({ status }) => status?.endsWith("_IN_PROGRESS"));
-  if (!busy) return;
-  throw new UserError(
-    `nothing was changed: the stack ${busy.id} is in ${busy.status}, so another deployment is running or was interrupted. Wait until that has ended, and run the command again`,
+/** Before each step it renews the lease and records what remains. Before each stack it checks the plan again. */
+async function carryOut(job: Job, agreed: Agreed, route: Route, lease: Lease): Promise<void> {
+  const { name, account, region } = job.config;
+  const steps = stepsOf({ ...job, signal: lease.signal }, agreed.plan, route);
+  const recheck = createRecheck(job, agreed);
+  // An upgrade without rolls leaves the clients' stacks behind the file.
+  const deferred = findPending(route.wanted, agreed.stacks);
+  const recordBefore = (index: number): Promise<void> => {
+    const ahead = steps.slice(index).flatMap(({ stack }) => stack?.id ?? []);
+    const remaining = [...new Set([...ahead, ...deferred])];
+    const isFinished = index === steps.length && deferred.length === 0;
+    return lease.renew({
+      last: { by: lease.holder, at: new Date(), release: RELEASE, isFinished, remaining },
+    });
+  };
+  print(`Deploying ${name} to account ${account}, ${region}.`);
+  await runSteps(
+    steps.map(({ title, stack, run }, index) => ({
+      title,
+      async run() {
+        await recordBefore(index);
+        // The check can take longer than the lease lasts.
+        if (stack) await recheck(stack).then(() => lease.renew());
+        await run();
+      },
+    })),
   );
+  await recordBefore(steps.length);
 }
 
-/** Leaves out the empty stacks, except those that may exist and so have to be emptied. */
-async function neededStacks(stacks: readonly Stack[], isOffline = false): Promise<Stack[]> {
-  const needed = await Promise.all(
-    stacks.map((stack) => !isEmpty(stack) || (!isOffline && readStatus(stack.name))),
+function printDueUpgrade({ config, file }: Job): void {
+  const [servers, ...pools] = groupsOf(config);
+  print(
+    `The pools keep their versions until all servers run the new ones. These rolls are due: ${servers}, and then ${pools.join(", ")}. To take a snapshot and run them: ${withConfig("drover deploy --roll", file)}`,
   );
-  return stacks.filter((_stack, index) => needed[index]);
-}
-
-async function synthesizeTransition(
-  { toolkit, config }: Job,
-  { written }: Transition,
-): Promise<Stack[]> {
-  const [file, assembly] = [
-    join(toolkit.folder, "transition.json"),
-    join(toolkit.folder, "transition.out"),
-  ];
-  writeFileSync(file, JSON.stringify(written, null, 2));
-  await withToolkit(file, (own) =>
-    synthesize(own, "the configuration with both the additions and what is removed", assembly),
-  );
-  return neededStacks(readStacks(assembly, config));
 }
 
 /** Only Auto Scaling knows of a new AMI. The plan serves where the credentials may not ask. */

@@ -2,6 +2,7 @@ import { Command } from "commander";
 import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { UserError } from "../../views/errors.ts";
+import { checkNotLeased, withLease } from "../deploy/lease.ts";
 import { checkAccount, configOption, findConfigured, withConfig } from "../deployment.ts";
 import {
   countData,
@@ -63,6 +64,7 @@ async function destroy(path: string | undefined, options: Options): Promise<void
       `nothing was changed: STS does not confirm that this is account ${account}`,
     );
   }
+  if (!options.dryRun) await checkNotLeased(config);
   const { steps, notes } = await plan(config, file);
   const isDoomed = (item: Item): boolean =>
     Boolean(options.deleteData) && isDeletable(item, config);
@@ -86,15 +88,23 @@ async function destroy(path: string | undefined, options: Options): Promise<void
   if (kept.length > 0) print(`\nThis data is kept: ${countData(kept)}.`);
   if (options.dryRun) return print("\nNothing was changed.");
   const hasAsked = await confirm(name, options);
-  if (hasAsked) await checkPlan(steps, config, file);
-  await runSteps(steps);
-  // The functions may have created more until their last moment.
-  const remaining = await findData(config);
-  if (options.deleteData) print("");
-  // A person agrees to the list that was shown, and a script's flags to all of the deployment's data.
-  const left = await deleteData(remaining.filter(isDoomed), config, hasAsked ? doomed : undefined);
+  const left = await withLease(config, "destroy", async (lease) => {
+    if (hasAsked) await checkPlan(steps, config, file);
+    await runSteps(steps.map((step) => ({ ...step, run: () => lease.renew().then(step.run) })));
+    await lease.renew({ last: undefined });
+    // The functions may have created more until their last moment.
+    const remaining = await findData(config);
+    if (options.deleteData) print("");
+    // A person agrees to the list that was shown, and a script's flags to all of the deployment's data.
+    const undeleted = await deleteData(
+      remaining.filter(isDoomed),
+      config,
+      hasAsked ? doomed : undefined,
+    );
+    return [...undeleted, ...remaining.filter((item) => !isDoomed(item))];
+  });
   print(`\n${name} is removed.`);
-  printLeft([...left, ...remaining.filter((item) => !isDoomed(item))], config, file);
+  printLeft(left, config, file);
   if (left.some(({ error }) => error)) {
     throw new UserError("some data is not deleted: correct the cause, and run the command again");
   }

@@ -1,13 +1,11 @@
 import { join } from "node:path";
 import { Command } from "commander";
-import { readConfigFile } from "../../core/contracts/config/file.ts";
-import type { Config } from "../../core/contracts/config/index.ts";
+import { readEarlierConfigFile } from "../../core/contracts/config/file.ts";
 import { UserError } from "../../views/errors.ts";
-import { readStacks, readWarnings, type Stack, synthesize } from "../deploy/assembly.ts";
-import { checkAccount, configOption, findConfigured } from "../deployment.ts";
+import { readFindings, readStacks, synthesize } from "../deploy/assembly.ts";
+import { type Configured, checkAccount, configOption, findConfigured } from "../deployment.ts";
 import { print, printError } from "../output.ts";
-import { readDeployed } from "../plan/deployed.ts";
-import { makePlan } from "../plan/plan.ts";
+import { type Deployed, makePlan, type Revision } from "../plan/plan.ts";
 import { checkNotRefused, formatPlan } from "../plan/report.ts";
 import { withToolkit } from "../toolkit.ts";
 
@@ -15,6 +13,7 @@ interface Options {
   readonly config?: string;
   readonly from?: string;
   readonly json?: boolean;
+  readonly detailedExitcode?: boolean;
 }
 
 /** `drover plan`: what `drover deploy` would do to machines, services, data and cost. */
@@ -28,6 +27,10 @@ export function planCommand(): Command {
       "compare with this file instead of the deployment; needs no credentials",
     )
     .option("--json", "print the plan as JSON")
+    .option(
+      "--detailed-exitcode",
+      "exit with 2 if a deployment would change something, and with 0 if not",
+    )
     .addHelpText(
       "after",
       `
@@ -43,40 +46,50 @@ Example:
     .action(plan);
 }
 
-async function plan(path: string | undefined, { from, json, ...options }: Options): Promise<void> {
+async function plan(path: string | undefined, options: Options): Promise<void> {
   const deployment = await findConfigured({ config: path ?? options.config }, "read");
+  const [deployed, wanted] =
+    options.from === undefined
+      ? await readAccount(deployment)
+      : (await import("../plan/files.ts")).synthesizeBoth(
+          readEarlierConfigFile(options.from),
+          deployment.config,
+        );
+  const result = makePlan(deployed, wanted);
+  const { verdict, changes, warnings, pending, isNew, isUpgrade, rolls, cost = null } = result;
+  for (const warning of warnings) printError(`warning: ${warning}`);
+  print(
+    options.json
+      ? JSON.stringify(
+          { verdict, changes, warnings, pending, isNew, isUpgrade, rolls, cost },
+          null,
+          2,
+        )
+      : formatPlan(result),
+  );
+  checkNotRefused(result);
+  if (options.detailedExitcode && changes.length + pending.length > 0) process.exitCode = 2;
+}
+
+async function readAccount(deployment: Configured): Promise<[Deployed, Revision]> {
   const { config, file } = deployment;
-  if (from === undefined && !(await checkAccount(config, file))) {
+  if (!(await checkAccount(config, file))) {
     throw new UserError(
       "AWS does not confirm your credentials: log in, or compare two files with --from",
     );
   }
-  const [old, wanted] = await Promise.all([
-    from === undefined ? undefined : readRevision(from, readConfigFile(from)),
-    readRevision(file, config),
-  ]);
-  const deployed = old
-    ? { ...old, facts: {}, unread: undefined }
-    : await readDeployed(deployment, wanted.stacks);
-  if (deployed.unread) throw new UserError(`the deployment can't be read: ${deployed.unread}`);
-  for (const warning of wanted.warnings) printError(`warning: ${warning}`);
-  const result = makePlan(deployed, wanted);
-  const { verdict, changes, isNew, isUpgrade, rolls, cost = null } = result;
-  print(
-    json
-      ? JSON.stringify({ verdict, changes, isNew, isUpgrade, rolls, cost }, null, 2)
-      : formatPlan(result),
-  );
-  checkNotRefused(result);
-}
-
-function readRevision(
-  file: string,
-  config: Config,
-): Promise<{ config: Config; stacks: Stack[]; warnings: string[] }> {
-  return withToolkit(file, async (toolkit) => {
+  const wanted = await withToolkit(file, async (toolkit) => {
     const assembly = join(toolkit.folder, "cdk.out");
     await synthesize(toolkit, file, assembly);
-    return { config, stacks: readStacks(assembly, config), warnings: readWarnings(assembly) };
+    return {
+      config,
+      stacks: readStacks(assembly, config),
+      warnings: readFindings(assembly, "warning"),
+    };
   });
+  // A plan of two files need not wait for the clients of AWS to load.
+  const { readDeployed } = await import("../plan/deployed.ts");
+  const deployed = await readDeployed(deployment, wanted.stacks);
+  if (deployed.unread) throw new UserError(`the deployment can't be read: ${deployed.unread}`);
+  return [deployed, wanted];
 }

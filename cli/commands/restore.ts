@@ -23,6 +23,7 @@ import { formatDuration } from "../../views/format.ts";
 import { readServerHealth, whyMajorityLost } from "../../views/servers.ts";
 import { firstStartJournal } from "../../views/sources/journals.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
+import { withLease } from "../deploy/lease.ts";
 import { configOption, findConfigured, tableOption } from "../deployment.ts";
 import { formatTable } from "../format-table.ts";
 import { readPastTime } from "../input.ts";
@@ -38,6 +39,8 @@ interface Options {
   readonly replaceServers?: boolean;
   readonly save?: boolean;
   readonly follow?: boolean;
+  /** Aborted when the command has lost its lease. */
+  readonly signal?: AbortSignal;
 }
 
 /** Snapshots of each product that `--list` shows: three hours. */
@@ -80,7 +83,14 @@ Examples:
         throw new UserError(
           `${file} has no section cluster: Drover takes snapshots only of servers that it creates`,
         );
-      await restore(config, options, await table());
+      const connection = await table();
+      if (!options.replaceServers) return restore(config, options, connection);
+      await withLease(
+        config,
+        "restore",
+        ({ signal }) => restore(config, { ...options, signal }, connection),
+        { isUrgent: true },
+      );
     });
 }
 
@@ -132,6 +142,7 @@ export async function restore(
   }
   await requireModeAct(config, table, now);
   if (options.save !== false) await saveDisks(config.name, servers, surroundings);
+  options.signal?.throwIfAborted();
   const journal = firstStartJournal(table);
   await journal.read();
   await choose(table, { notAfter: notAfter ?? now, askedAt: surroundings.now() });

@@ -24,6 +24,8 @@ import {
   unplacedJobs,
 } from "../../views/unplaced.ts";
 import { type StatusRow, statusRow, typeOf } from "../../views/work.ts";
+import { currentLease, describeLease } from "../deploy/lease.ts";
+import { type DeploymentRecord, readRecord } from "../deploy/record.ts";
 import {
   configOption,
   type Deployment,
@@ -90,7 +92,10 @@ const COLUMNS: Columns<StatusRow> = {
 const NO_NODES = "No node is in progress.";
 
 /** A part that can't be read says so, and hides no other. Without the records there is no answer at all. */
-async function readBlocks({ config }: Deployment, connection: TableConnection): Promise<Block[]> {
+async function readBlocks(
+  { config, named }: Deployment,
+  connection: TableConnection,
+): Promise<Block[]> {
   const now = new Date();
   const deployment = { config, table: async () => connection };
   const services = openServices(deployment, process.env)();
@@ -143,6 +148,10 @@ async function readBlocks({ config }: Deployment, connection: TableConnection): 
         .filter(({ finished, asked }) => !finished && !asked?.dryRun)
         .map((run) => `${run.id} (${run.runbook}): ${progressOf(run)}`),
     ),
+    // A table that is named by itself, as that of the local stack, need not have stacks.
+    block("Deployment", "", async () =>
+      config && !named.table ? deploymentLines(await readRecord(config)) : [],
+    ),
   ]);
   const isActing = mode.items.join() === "act";
   const nodes = records
@@ -155,6 +164,16 @@ async function readBlocks({ config }: Deployment, connection: TableConnection): 
       ? { title: "In progress", items: nodes, command: "drover status --all, drover history NODE" }
       : { title: "In progress", items: [NO_NODES] },
   ];
+}
+
+function deploymentLines(record: DeploymentRecord): string[] {
+  const { last } = record;
+  const lease = currentLease(record);
+  const running = lease ? [`In progress: ${describeLease(lease)} (lease ${lease.id})`] : [];
+  if (!last || lease?.command === "deploy") return running;
+  const when = `${formatTime(last.at)} by ${last.by}, with Drover ${last.release}`;
+  const left = last.remaining.join(", ") || "its drains or rolls";
+  return [...running, last.isFinished ? when : `Unfinished: ${when}. It has left ${left}.`];
 }
 
 async function dataLines(

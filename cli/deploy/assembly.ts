@@ -29,7 +29,7 @@ export type Resource = z.output<typeof Resource>;
 
 const Template = z.object({
   Resources: z.record(z.string(), Resource).default({}),
-  Outputs: z.record(z.string(), z.unknown()).default({}),
+  Outputs: z.record(z.string(), z.object({ Value: z.unknown().optional() })).default({}),
   Parameters: z.record(z.string(), z.object({ Default: z.unknown().optional() })).default({}),
 });
 
@@ -44,6 +44,8 @@ export interface StackTemplate {
   /** By logical id. */
   readonly resources: Readonly<Record<string, Resource>>;
   readonly outputs: readonly string[];
+  /** Of the outputs, by name. */
+  readonly values?: Readonly<Record<string, unknown>>;
   /** The defaults of its parameters. */
   readonly parameters: readonly unknown[];
 }
@@ -80,6 +82,9 @@ export function parseTemplate(value: unknown): Omit<StackTemplate, "id"> | undef
     data && {
       resources: data.Resources,
       outputs: Object.keys(data.Outputs),
+      values: Object.fromEntries(
+        Object.entries(data.Outputs).map(([name, { Value }]) => [name, Value]),
+      ),
       parameters: Object.values(data.Parameters).map(({ Default }) => Default),
     }
   );
@@ -128,7 +133,7 @@ export function readStacks(assembly: string, { name, account, region }: Config):
 }
 
 /** Whether a stack has only the placeholder that `finishStack` gives it. */
-export function isEmpty({ resources }: Stack): boolean {
+export function isEmpty({ resources }: StackTemplate): boolean {
   return Object.values(resources).every(
     ({ Type }) => Type === "AWS::CloudFormation::WaitConditionHandle",
   );
@@ -151,13 +156,13 @@ const ValidationReport = z.object({
   pluginReports: z.array(z.object({ violations: z.array(Violation) })),
 });
 
-/** The warnings of the synthesis: Drover's own, the CDK's and cdk-nag's. */
-export function readWarnings(assembly: string): string[] {
+/** The findings of the synthesis with one of these severities: Drover's own, the CDK's and cdk-nag's. */
+export function readFindings(assembly: string, ...severities: readonly string[]): string[] {
   const { data } = ValidationReport.safeParse(readJson(assembly, "validation-report.json"));
-  const warnings = (data?.pluginReports ?? [])
+  const findings = (data?.pluginReports ?? [])
     .flatMap(({ violations }) => violations)
-    .filter(({ severity }) => severity === "warning");
-  return [...new Set(warnings.map(({ description }) => description.trim()))];
+    .filter(({ severity }) => severities.includes(severity));
+  return [...new Set(findings.map(({ description }) => description.trim()))];
 }
 
 /** @returns undefined if there is no such file. */

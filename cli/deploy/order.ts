@@ -14,26 +14,38 @@ export interface Route {
   /** Of the plan's transition, or without one, the wanted stacks. */
   readonly first: readonly Stack[];
   readonly wanted: readonly Stack[];
+  /** For an upgrade without rolls: the configuration with the versions that the clients keep. */
+  readonly ofPools?: Pick<Job, "config" | "file"> | undefined;
+}
+
+/** A step of a deployment. */
+export interface DeployStep extends Step {
+  /** The stack that it changes. */
+  readonly stack?: Stack;
 }
 
 /** The steps that carry out a plan: additions first, then what has to leave the cluster, removals, and rolls. */
-export function stepsOf(job: Job, plan: Plan, route: Route): Step[] {
+export function stepsOf(job: Job, plan: Plan, route: Route): DeployStep[] {
   const { groups = [], removesJobs } = plan.transition ?? {};
   const rolls = job.roll ? groupsOf(job.config) : [];
   const steps = [
     step("Bootstrap the account, if it is not", () => prepareAccount(job, plan, route.wanted)),
-    (groups.length > 0 || plan.isUpgrade) &&
+    (groups.length > 0 || (plan.isUpgrade && job.roll)) &&
       step("Check the right to start and follow runbooks", () => checkMayRun(job)),
     plan.needsSnapshot &&
       job.roll &&
       step("Take snapshots of the servers", () => takeSnapshot(job)),
-    ...withDetachmentsFirst(route).flatMap((stack) => stepsOfStack(job, plan, stack)),
+    ...withDetachmentsFirst(route).flatMap((stack) => stepsOfStack(job, plan, route, stack)),
     removesJobs && step("Wait until the platform's jobs are removed", () => awaitJobsRemoved(job)),
     ...groups.map((group) =>
       step(`Drain and terminate the nodes of ${group}`, () => emptyGroup(job, group)),
     ),
     ...removalsOf(route).map((stack) =>
-      step(`Finish the removal in ${stack.id} (${stack.name})`, () => deployStack(job, stack)),
+      step(
+        `Finish the removal in ${stack.id} (${stack.name})`,
+        () => deployStack(job, stack),
+        stack,
+      ),
     ),
     ...rolls
       .filter((group) => !isServersGroup(job.config, group))
@@ -42,8 +54,8 @@ export function stepsOf(job: Job, plan: Plan, route: Route): Step[] {
   return steps.flatMap((each) => each || []);
 }
 
-function step(title: string, run: Step["run"]): Step {
-  return { title, run };
+function step(title: string, run: Step["run"], stack?: Stack): DeployStep {
+  return { title, run, ...(stack && { stack }) };
 }
 
 function rollStep(job: Job, group: string): Step {
@@ -56,15 +68,31 @@ async function prepareAccount(job: Job, { isNew }: Plan, stacks: readonly Stack[
   if (isNew) await createServiceLinkedRole(job.config);
 }
 
-function stepsOfStack(job: Job, plan: Plan, stack: Stack): (Step | false | undefined)[] {
+function stepsOfStack(
+  job: Job,
+  plan: Plan,
+  { ofPools }: Route,
+  stack: Stack,
+): (DeployStep | false | undefined)[] {
   const { id, name } = stack;
   const retained = plan.retained.filter((each) => each.stack === id);
   return [
     retained.length > 0 &&
-      step(`Import the retained resources of ${id}`, () => importResources(job, stack, retained)),
-    step(`${isEmpty(stack) ? "Empty" : "Deploy"} ${id} (${name})`, () => deployStack(job, stack)),
+      step(
+        `Import the retained resources of ${id}`,
+        () => importResources(job, stack, retained),
+        stack,
+      ),
+    step(
+      `${isEmpty(stack) ? "Empty" : "Deploy"} ${id} (${name})`,
+      () => deployStack(job, stack),
+      stack,
+    ),
     // Foundation has the bucket, and every stack with machines needs the software.
     id === "Foundation" && step("Copy the software, if it is missing", () => fillBucket(job)),
+    id === "Foundation" &&
+      ofPools &&
+      step("Copy the software that the pools keep, if it is missing", () => fillBucket(ofPools)),
     // A client that is launched meanwhile must not be newer than the servers.
     id === "Servers" && job.roll && rollStep(job, serversGroup(job.config)),
   ];

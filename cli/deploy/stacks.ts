@@ -16,6 +16,8 @@ export interface Job extends Configured {
   readonly toolkit: Toolkit;
   readonly yes: boolean | undefined;
   readonly roll: boolean | undefined;
+  /** Aborted when the deployment has lost its lease. */
+  readonly signal?: AbortSignal;
 }
 
 export async function bootstrap(job: Job, stack: Stack): Promise<void> {
@@ -32,7 +34,7 @@ export async function bootstrap(job: Job, stack: Stack): Promise<void> {
   await runToolkit(job, stack, "bootstrap", `aws://${account}/${region}`);
 }
 
-export async function fillBucket({ config, file }: Job): Promise<void> {
+export async function fillBucket({ config, file }: Pick<Job, "config" | "file">): Promise<void> {
   const { bucket, copied } = softwareParameters(config.name, archivesOf(config));
   const [name, filled] = await Promise.all(
     [bucket, copied].map((parameter) => readParameter(parameter, config.region)),
@@ -95,11 +97,13 @@ export async function deployStack(job: Job, stack: Stack): Promise<void> {
 }
 
 async function runToolkit(
-  { toolkit, yes }: Job,
+  { toolkit, yes, signal }: Job,
   { assembly }: Stack,
   ...args: string[]
 ): Promise<void> {
-  if ((await toolkit.run([...args, "--app", assembly])) === 0) return;
+  signal?.throwIfAborted();
+  if ((await toolkit.run([...args, "--app", assembly], { signal })) === 0) return;
+  signal?.throwIfAborted();
   const hint = yes || process.stdin.isTTY ? "" : ". Without a terminal, --yes gives the approval";
   throw new UserError(`cdk ${args.join(" ")} has failed: see above${hint}`);
 }

@@ -1,6 +1,7 @@
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { ServiceRow } from "../../core/contracts/stored/services.ts";
 import type { RunningVersions } from "../../core/contracts/versions.ts";
+import type { DeploymentRecord } from "../deploy/record.ts";
 
 /** From the best to the worst. */
 export const VERDICTS = ["safe", "warning", "confirm", "refused"] as const;
@@ -11,6 +12,8 @@ export interface Effect {
   readonly verdict: Verdict;
   /** Whole sentences. A refusal ends with the way that works. */
   readonly effect: string;
+  /** How many instances Auto Scaling ends for a maximum. */
+  readonly terminates?: number;
 }
 
 export interface Change extends Effect {
@@ -33,10 +36,24 @@ export function worstOf(effects: readonly Effect[]): Verdict {
   return VERDICTS.findLast((each) => effects.some(({ verdict }) => verdict === each)) ?? "safe";
 }
 
+/** An Auto Scaling group as it is now, whatever its template says. */
+export interface RunningGroup {
+  readonly minSize: number;
+  readonly maxSize: number;
+  readonly desired: number;
+  readonly instances: readonly { readonly id: string; readonly state: string }[];
+  /** Whether all its instances have the launch template's current version. */
+  readonly isRolled: boolean;
+}
+
 /** What the account says about a deployment. Where a fact is missing, a plan assumes the worst. */
 export interface Facts {
-  /** The number of instances of each Auto Scaling group that exists. */
+  /** For each Auto Scaling group that exists: its instances in every state, or its desired capacity if that is more. */
   readonly sizes?: ReadonlyMap<string, number> | undefined;
+  readonly groups?: ReadonlyMap<string, RunningGroup> | undefined;
+  /** The release of the deployed functions. */
+  readonly release?: string | undefined;
+  readonly last?: DeploymentRecord["last"];
   readonly services?: readonly ServiceRow[] | undefined;
   readonly running?: RunningVersions | undefined;
   /** The ARNs of all resources with the deployment's tag. */

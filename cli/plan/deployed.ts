@@ -1,4 +1,4 @@
-import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
+import { AutoScalingClient, type AutoScalingGroup } from "@aws-sdk/client-auto-scaling";
 import {
   CloudFormationClient,
   GetTemplateCommand,
@@ -6,7 +6,6 @@ import {
 } from "@aws-sdk/client-cloudformation";
 import { GetRoleCommand, IAMClient } from "@aws-sdk/client-iam";
 import { GetFunctionCommand, LambdaClient } from "@aws-sdk/client-lambda";
-import { AssumeRoleCommand, STSClient } from "@aws-sdk/client-sts";
 import { strFromU8, unzipSync } from "fflate";
 import { parse as parseYaml } from "yaml";
 import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
@@ -16,6 +15,7 @@ import { type Config, ConfigError, parseConfig } from "../../core/contracts/conf
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { openServices } from "../../views/services.ts";
+import { readSweepReport } from "../../views/sources/table.ts";
 import {
   parseTemplate,
   property,
@@ -23,23 +23,16 @@ import {
   type Stack,
   type StackTemplate,
 } from "../deploy/assembly.ts";
+import { assumeRole, type Identity, partitionOf } from "../deploy/cdk-roles.ts";
+import { readRecord } from "../deploy/record.ts";
 import { describeStack, isDenied } from "../deploy/stack-status.ts";
 import { readRunningVersions } from "../deploy/upgrade.ts";
 import type { Configured } from "../deployment.ts";
 import { allOf, unlessGone } from "../destroy/aws.ts";
 import { listTagged } from "../destroy/data.ts";
 import { findLogGroups } from "../destroy/kinds.ts";
-import type { Facts } from "./change.ts";
+import type { Facts, RunningGroup } from "./change.ts";
 import type { Deployed } from "./plan.ts";
-
-/** The options of an AWS client. Without credentials it uses those of the shell. */
-interface Reader {
-  readonly credentials?: {
-    readonly accessKeyId: string;
-    readonly secretAccessKey: string;
-    readonly sessionToken: string;
-  };
-}
 
 /**
  * Reads what is deployed, by whatever release. Credentials that may not do that, as a pipeline's, use the CDK's lookup role.
@@ -63,27 +56,17 @@ export async function readDeployed(
   return best ?? { stacks: [], facts: {}, unread: denial };
 }
 
-async function assumeLookupRole(config: Config, [stack]: readonly Stack[]): Promise<Reader> {
+async function assumeLookupRole(config: Config, [stack]: readonly Stack[]): Promise<Identity> {
   if (!stack?.lookupRole) return {};
 
   const RoleArn = stack.lookupRole.replace(/\$\{AWS::Partition\}/, partitionOf(config));
-  const { Credentials } = await new STSClient({}).send(
-    new AssumeRoleCommand({ RoleArn, RoleSessionName: "drover-plan" }),
-  );
-  const { AccessKeyId = "", SecretAccessKey = "", SessionToken = "" } = Credentials ?? {};
-  return {
-    credentials: {
-      accessKeyId: AccessKeyId,
-      secretAccessKey: SecretAccessKey,
-      sessionToken: SessionToken,
-    },
-  };
+  return assumeRole(RoleArn, "drover-plan");
 }
 
 async function read(
   deployment: Configured,
   wanted: readonly Stack[],
-  reader: Reader,
+  reader: Identity,
 ): Promise<Deployed> {
   const { name } = deployment.config;
   const found = await Promise.all(wanted.map((stack) => readStack(stack, reader)));
@@ -106,7 +89,7 @@ const NEVER_CREATED = ["REVIEW_IN_PROGRESS", "ROLLBACK_COMPLETE", "DELETE_COMPLE
 
 async function readStack(
   { id, name: StackName }: Stack,
-  reader: Reader,
+  reader: Identity,
 ): Promise<StackTemplate | undefined> {
   const client = new CloudFormationClient(reader);
   const { StackStatus, StackId: arn } = (await describeStack(StackName, client)) ?? {};
@@ -120,7 +103,7 @@ async function readStack(
 const DOWNLOAD_SECONDS = 120;
 
 /** Every release has this function, and keeps the configuration beside its code. @returns undefined until it is created. */
-async function readConfig(deployment: string, reader: Reader): Promise<Config | undefined> {
+async function readConfig(deployment: string, reader: Identity): Promise<Config | undefined> {
   const FunctionName = `${deployment}-drain-client`;
   const found = await new LambdaClient(reader)
     .send(new GetFunctionCommand({ FunctionName }))
@@ -145,12 +128,16 @@ async function readConfig(deployment: string, reader: Reader): Promise<Config | 
 }
 
 /** The table only adds detail to a plan, so a deployment that is meant to repair it does not depend on it. */
-async function readFacts(deployment: Configured, deployed: Config, reader: Reader): Promise<Facts> {
+async function readFacts(
+  deployment: Configured,
+  deployed: Config,
+  reader: Identity,
+): Promise<Facts> {
   const names = [
     serversGroup(deployed),
     ...[...deployed.groups, ...deployment.config.groups].map(({ name }) => name),
   ];
-  const [groups, tagged, list, running] = await Promise.all([
+  const [groups, tagged, list, running, sweep, record] = await Promise.all([
     deployed.cluster
       ? listGroups(new AutoScalingClient(reader), names).catch(unlessDeniedOrGone)
       : [],
@@ -158,21 +145,53 @@ async function readFacts(deployment: Configured, deployed: Config, reader: Reade
     // Without the shell's variables, which may lead to the Nomad of another cluster.
     openServices(deployment, {})().catch(() => undefined),
     readRunningVersions(deployment).catch(() => undefined),
+    deployment
+      .table()
+      .then(readSweepReport)
+      .catch(() => undefined),
+    readRecord(deployed).catch(() => undefined),
   ]);
-  const sizes = groups?.map(
-    ({ AutoScalingGroupName = "", DesiredCapacity = 0 }) =>
-      [AutoScalingGroupName, DesiredCapacity] as const,
+  const all = groups?.map(
+    (group) => [group.AutoScalingGroupName ?? "", toRunningGroup(group)] as const,
   );
+  const { last } = record ?? {};
   return {
-    sizes: sizes && new Map(sizes),
+    groups: all && new Map(all),
+    sizes:
+      all &&
+      new Map(
+        all.map(([name, { desired, instances }]) => [name, Math.max(desired, instances.length)]),
+      ),
+    release: sweep
+      ? (sweep.release ?? "0.3.0 or older")
+      : last?.isFinished
+        ? last.release
+        : undefined,
+    last,
     tagged,
     running,
     services: list?.isCurrent ? list.services : undefined,
   };
 }
 
+function toRunningGroup(group: AutoScalingGroup): RunningGroup {
+  const { MinSize = 0, MaxSize = 0, DesiredCapacity = 0, Instances = [], LaunchTemplate } = group;
+  return {
+    minSize: MinSize,
+    maxSize: MaxSize,
+    desired: DesiredCapacity,
+    instances: Instances.map(({ InstanceId = "", LifecycleState = "" }) => ({
+      id: InstanceId,
+      state: LifecycleState,
+    })),
+    isRolled: Instances.every(
+      (each) => LaunchTemplate && each.LaunchTemplate?.Version === LaunchTemplate.Version,
+    ),
+  };
+}
+
 /** Log groups are found as `drover destroy` finds them. */
-async function readTagged(config: Config, reader: Reader): Promise<string[]> {
+async function readTagged(config: Config, reader: Identity): Promise<string[]> {
   const [arns, logGroups] = await Promise.all([
     listTagged(config, reader),
     findLogGroups({ config }, reader),
@@ -184,12 +203,8 @@ async function readTagged(config: Config, reader: Reader): Promise<string[]> {
   ];
 }
 
-function partitionOf({ region }: Config): string {
-  return region.startsWith("cn-") ? "aws-cn" : region.startsWith("us-gov-") ? "aws-us-gov" : "aws";
-}
-
 /** Whether a file that seems new is an edit of `name` or `region`. A first deployment needs no permission for it. */
-async function readSurroundings(wanted: readonly Stack[], reader: Reader): Promise<Facts> {
+async function readSurroundings(wanted: readonly Stack[], reader: Identity): Promise<Facts> {
   const automation = wanted.filter(({ id }) => id === "Automation");
   const RoleName = resourcesOf(automation, "IAM::Role")
     .map((role) => property(role, "RoleName"))

@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { groupName } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import type { Software } from "../../core/contracts/config/software.ts";
 import { withSoftware } from "../../infra/machines/software.ts";
 import { property, resourcesOf, type StackTemplate } from "../deploy/assembly.ts";
 import { estimateCost, totalOf } from "../deploy/cost.ts";
@@ -14,19 +15,29 @@ import {
   worstOf,
 } from "./change.ts";
 import { compareFields } from "./fields.ts";
+import { explainPending, findPending } from "./pending.ts";
 import { removedPools, withDeployedLimits } from "./pools.ts";
 import { compareResources } from "./resources.ts";
 import { findRetained, type Retained } from "./retained.ts";
 import { anotherDeployment } from "./rules/index.ts";
+import { compareSizes } from "./sizes.ts";
 import { withDeployedPlugins } from "./storage.ts";
 import { planTransition, type Transition } from "./transition.ts";
-import { beginsUpgrade, compareSoftware, isUpgrade } from "./versions.ts";
+import {
+  beginsUpgrade,
+  compareSoftware,
+  guessRunning,
+  isUpgrade,
+  releasesToKeep,
+} from "./versions.ts";
 import { withNewWarnings } from "./warnings.ts";
 
 /** A configuration and its stacks. */
 export interface Revision {
   readonly config: Config;
   readonly stacks: readonly StackTemplate[];
+  /** Of its synthesis. */
+  readonly warnings?: readonly string[];
 }
 
 /** What is deployed. A new deployment has no configuration, and after a failure it can have its first stacks. */
@@ -35,6 +46,8 @@ export interface Deployed {
   readonly stacks: readonly StackTemplate[];
   /** Why the configuration of an existing deployment is not known. */
   readonly unread?: string | undefined;
+  /** Why an old file has no stacks. */
+  readonly unsynthesized?: string;
   readonly facts: Facts;
 }
 
@@ -44,6 +57,10 @@ export interface Plan {
   /** The worst first. */
   readonly changes: readonly Change[];
   readonly isNew: boolean;
+  /** All warnings of the wanted configuration. A new one is also among the changes. */
+  readonly warnings: readonly string[];
+  /** The stacks that are created or updated. */
+  readonly pending: readonly string[];
   /** The Auto Scaling groups whose launch template changes. */
   readonly rolls: readonly string[];
   /** The estimate for an idle month, in US dollars. */
@@ -52,6 +69,8 @@ export interface Plan {
   readonly needsSnapshot?: boolean;
   /** The servers have to be rolled before the pools get their versions. */
   readonly isUpgrade: boolean;
+  /** For an upgrade without rolls: the releases that the pools keep. Undefined if they can't. */
+  readonly poolsKeep?: Software | undefined;
   readonly transition?: Transition | undefined;
   /** What stacks take over again. */
   readonly retained: readonly Retained[];
@@ -59,17 +78,45 @@ export interface Plan {
 
 /** Judges each difference between a deployment and what is wanted. It reads and changes nothing. */
 export function makePlan(deployed: Deployed, wanted: Revision): Plan {
-  const { config, stacks, facts } = deployed;
+  const { config, stacks, unsynthesized } = deployed;
+  const pending = unsynthesized ? [] : findPending(stacks, wanted.stacks);
+  const plan = config
+    ? compare({ ...deployed, config }, wanted, pending)
+    : withoutConfig(deployed, wanted);
+  return { ...plan, pending, warnings: wanted.warnings ?? [] };
+}
+
+type Verdicts = Omit<Plan, "pending" | "warnings">;
+
+function compare(
+  deployed: Deployed & Revision,
+  wanted: Revision,
+  pending: readonly string[],
+): Verdicts {
+  const { config, stacks, unsynthesized } = deployed;
   const after = withSoftware(wanted.config);
-  if (!config) return withoutConfig(deployed, wanted);
   const before = withDeployedPlugins(withDeployedLimits(withSoftware(config), stacks), stacks);
+  const facts = {
+    ...deployed.facts,
+    running: deployed.facts.running ?? guessRunning(before, stacks, deployed.facts),
+  };
   const comparison = { before, after, facts };
   const fields = compareFields(comparison);
   const moved = fields.filter(({ path }) => ["name", "account", "region"].includes(path));
   if (moved.length > 0) return { ...planOf(moved), isNew: true };
-  const changes = withNewWarnings([...fields, ...compareSoftware(comparison)], comparison);
+  const changes = withNewWarnings(
+    [...fields, ...compareSizes(comparison), ...compareSoftware(comparison)],
+    comparison,
+  );
   // What a refused change would do to resources is no help.
   if (worstOf(changes) === "refused") return planOf(changes);
+  if (unsynthesized) {
+    const effect = warning(
+      `Resources, rolls and cost are not compared, since today's rules refuse the old file: ${unsynthesized}`,
+    );
+    changes.push({ path: "deployment", edit: "unknown", ...effect });
+  }
+  const isInAccount = stacks.some(({ status }) => status);
   const retained = findRetained(stacks, wanted.stacks, facts.tagged ?? []);
   const removed = removedPools(comparison).map(({ name }) => groupName(after.name, name));
   return {
@@ -77,17 +124,21 @@ export function makePlan(deployed: Deployed, wanted: Revision): Plan {
       ...changes,
       ...compareResources(stacks, wanted.stacks, removed),
       ...retained.map(({ change }) => change),
+      ...(isInAccount
+        ? explainPending({ ...comparison, before: withSoftware(config) }, pending)
+        : []),
     ]),
     rolls: findRolls(stacks, wanted.stacks),
-    cost: { before: costOf({ config, stacks }), after: costOf(wanted) },
+    cost: unsynthesized ? undefined : { before: costOf({ config, stacks }), after: costOf(wanted) },
     needsSnapshot: beginsUpgrade(comparison),
     isUpgrade: isUpgrade(comparison, stacks),
+    poolsKeep: releasesToKeep(comparison, stacks),
     transition: planTransition(comparison),
     retained,
   };
 }
 
-function planOf(changes: readonly Change[]): Plan {
+function planOf(changes: readonly Change[]): Verdicts {
   const rank = ({ verdict }: Change): number => VERDICTS.indexOf(verdict);
   const sorted = changes.toSorted((a, b) => rank(b) - rank(a));
   return {
@@ -100,7 +151,7 @@ function planOf(changes: readonly Change[]): Plan {
   };
 }
 
-function withoutConfig({ stacks, unread, facts }: Deployed, wanted: Revision): Plan {
+function withoutConfig({ stacks, unread, facts }: Deployed, wanted: Revision): Verdicts {
   const { neighbours = [], takenRole } = facts;
   const { name, region } = wanted.config;
   // The network of a new deployment has no machines yet, and a wrong zone may be why it has failed.

@@ -11,15 +11,19 @@ const TEXT_WIDTH = 100;
 
 /** A plan for people. */
 export function formatPlan(plan: Plan): string {
-  const { changes, rolls, cost, isNew, verdict } = plan;
+  const { changes, rolls, cost, isNew, verdict, pending } = plan;
   const lines = changes.map(
     ({ verdict, path, edit, effect }) =>
       `${verdict.padEnd(INDENT.length)}${path}: ${edit}\n${wrap(effect, TEXT_WIDTH).replace(/^/gm, INDENT)}`,
   );
-  const flags = [plan.isUpgrade && "--roll", confirmFlags(withVerdict(plan, "confirm"))]
+  const flags = [
+    plan.isUpgrade && !plan.poolsKeep && "--roll",
+    confirmFlags(withVerdict(plan, "confirm")),
+  ]
     .filter(Boolean)
     .join(" ");
   const summary = [
+    pending.length > 0 && `Stacks that change: ${pending.join(", ")}`,
     rolls.length > 0 && `Groups that need a roll: ${rolls.join(", ")}`,
     cost &&
       cost.before !== cost.after &&

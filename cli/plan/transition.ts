@@ -26,7 +26,7 @@ export function planTransition(comparison: Comparison): Transition | undefined {
   if (removed.length === 0 && !removesJobs) return undefined;
   const pools = [
     ...kept.map((pool) => withCapacityFor(removed, pool, comparison)),
-    ...removed.map(withoutGrowth),
+    ...removed.map((pool) => withoutGrowth(pool, comparison)),
   ];
   // The function that removes the jobs exists only with this section.
   const { nomadTokenSecret, clientSecurityGroupIds } = before.platform ?? {};
@@ -58,6 +58,10 @@ function withCapacityFor(removed: readonly Pool[], pool: Pool, comparison: Compa
   return { ...pool, minSize: Math.max(pool.minSize, Math.min(pool.maxSize, Math.ceil(instances))) };
 }
 
-function withoutGrowth({ capacity, scaling, patching, ...pool }: Pool): Pool {
-  return { ...pool, minSize: 0, warmPool: 0 };
+/** The group keeps a maximum that has been raised, since the file's would end instances before their voluntary drains. */
+function withoutGrowth(old: Pool, comparison: Comparison): Pool {
+  const { capacity, scaling, patching, ...pool } = old;
+  const group = comparison.facts.groups?.get(groupName(comparison.before.name, pool.name));
+  const maxSize = Math.max(group?.maxSize ?? pool.maxSize, sizeOf(old, comparison), 1);
+  return { ...pool, minSize: 0, maxSize, warmPool: 0 };
 }

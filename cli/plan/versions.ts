@@ -1,5 +1,6 @@
 import { serversGroup } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { Software } from "../../core/contracts/config/software.ts";
 import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
 import {
   checkVersions,
@@ -9,9 +10,22 @@ import {
   type RunningVersions,
   versionsOf,
 } from "../../core/contracts/versions.ts";
-import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
+import {
+  archivesOf,
+  RELEASES_OUTPUT,
+  softwareParameters,
+  versionsIn,
+} from "../../infra/machines/software.ts";
 import type { StackTemplate } from "../deploy/assembly.ts";
-import { type Change, type Comparison, confirm, refused, safe, warning } from "./change.ts";
+import {
+  type Change,
+  type Comparison,
+  confirm,
+  type Facts,
+  refused,
+  safe,
+  warning,
+} from "./change.ts";
 import { poolNamed, poolsOf } from "./pools.ts";
 import { describeValues } from "./values.ts";
 
@@ -19,7 +33,7 @@ import { describeValues } from "./values.ts";
 type Versioned = Omit<Comparison, "before"> & Partial<Comparison>;
 
 const UPGRADE =
-  "drover deploy --roll takes a snapshot, and rolls the servers and then the pools. Servers can't be downgraded afterwards.";
+  "drover deploy --roll takes a snapshot, and rolls the servers and then the pools. Without --roll, new servers get the version and the pools keep theirs. Servers can't be downgraded afterwards.";
 
 /** Judges the wanted versions by those that run, or without that fact, by those that are deployed. */
 export function compareSoftware(comparison: Versioned): Change[] {
@@ -69,6 +83,36 @@ export function isUpgrade(comparison: Comparison, deployed: readonly StackTempla
   const { copied } = softwareParameters(after.name, archivesOf(after));
   const pools = deployed.find(({ id }) => id === "Pools");
   return hasOlderServers(comparison) && !pools?.parameters.includes(copied);
+}
+
+/** The releases that the pools have, if no server is behind them and each pool admits them. */
+export function releasesToKeep(
+  comparison: Comparison,
+  deployed: readonly StackTemplate[],
+): Software | undefined {
+  const { before, after } = comparison;
+  const stored = deployed.find(({ id }) => id === "Pools")?.values?.[RELEASES_OUTPUT];
+  // Up to 0.5.0, only the functions' configuration has the checksums.
+  const software =
+    typeof stored === "string" ? Software.parse(JSON.parse(stored)) : before.cluster?.software;
+  if (!software || !after.cluster) return undefined;
+  const kept = { ...after, cluster: { ...after.cluster, software } };
+  const isPossible =
+    !hasOlderServers({ ...comparison, after: kept }) &&
+    compareExpectedVersions({ after: kept, facts: {} }).length === 0;
+  return isPossible ? software : undefined;
+}
+
+/** For credentials that may not read the table: while the pools are behind the file, a server that is not rolled may be too. */
+export function guessRunning(
+  before: Config,
+  stacks: readonly StackTemplate[],
+  facts: Facts,
+): RunningVersions | undefined {
+  const files = stacks.find(({ id }) => id === "Pools")?.values?.Software;
+  if (typeof files !== "string" || facts.groups?.get(serversGroup(before))?.isRolled)
+    return undefined;
+  return { servers: [versionsIn(files.split(" ")), versionsOf(before.cluster?.software)] };
 }
 
 /** Whether a wanted version is on no server yet. A later snapshot would be no way back. */

@@ -48,12 +48,17 @@ export function checksumsOf(config: Installing): string {
 
 /** The versions of those archives. */
 export function installedVersions(config: Installing): Versions {
-  const releases = archivesOf(config).map(({ file }) => RELEASE.exec(file)?.slice(1, 3));
+  return versionsIn(archivesOf(config).map(({ file }) => file));
+}
+
+/** The versions in the names of archives. */
+export function versionsIn(files: readonly string[]): Versions {
+  const releases = files.map((file) => RELEASE.exec(file)?.slice(1, 3));
   return Object.fromEntries(releases.filter((each) => each !== undefined));
 }
 
 /** The configuration with all releases in `cluster.software`, for functions, which don't have software.sha256. */
-export function withSoftware(config: Config): Config {
+export function withSoftware<Whole extends Installing>(config: Whole): Whole {
   if (!config.cluster) return config;
   const releases: Record<string, { version: string; sha256: object }> = {};
   for (const { file, sha256 } of archivesOf(config)) {
@@ -66,6 +71,9 @@ export function withSoftware(config: Config): Config {
   }
   return { ...config, cluster: { ...config.cluster, software: Software.parse(releases) } };
 }
+
+/** The output of the stack Pools with `cluster.software` as JSON. The pools keep these releases until the servers are upgraded. */
+export const RELEASES_OUTPUT = "SoftwareReleases";
 
 /** The parameters through which the stacks and `drover software` work together. */
 export function softwareParameters(deployment: string, archives = DEFAULTS) {

@@ -1,4 +1,4 @@
-import { Stack, type StackProps } from "aws-cdk-lib";
+import { CfnOutput, Stack, type StackProps } from "aws-cdk-lib";
 import { type IRole, ManagedPolicy, Role } from "aws-cdk-lib/aws-iam";
 import type { Construct } from "constructs";
 import { groupName } from "../../core/contracts/config/cluster.ts";
@@ -8,6 +8,7 @@ import { SERVERS_TAG } from "../../core/contracts/names.ts";
 import { SERVER_HOOK_SECONDS } from "../../core/contracts/util/time.ts";
 import { MachineGroup } from "../constructs/machine-group.ts";
 import { clientAgents, type Deployment, serverAgents } from "../machines/agents.ts";
+import { RELEASES_OUTPUT, withSoftware } from "../machines/software.ts";
 import { allow } from "../permissions/statements.ts";
 import type { Platform } from "../platform/platform.ts";
 import type { FoundationStack } from "./foundation-stack.ts";
@@ -69,6 +70,10 @@ export class PoolsStack extends Stack {
       roles.set(name, role);
     }
     allowPatching(this, config, roles);
+    new CfnOutput(this, RELEASES_OUTPUT, {
+      value: JSON.stringify(withSoftware(config).cluster?.software),
+      description: "The versions and checksums that the pools install",
+    });
   }
 }
 

@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { CloudFormationClient } from "@aws-sdk/client-cloudformation";
+import { S3Client } from "@aws-sdk/client-s3";
 import { afterAll, describe, expect, it, vi } from "vitest";
 import { copySoftware, readParameter } from "../../cli/commands/software.ts";
 import { checkQuotas } from "../../cli/deploy/account.ts";
@@ -13,7 +14,7 @@ import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { softwareParameters } from "../../infra/machines/software.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 import { drover } from "./in-process.ts";
-import { release } from "./plan/shop.ts";
+import { AssetBucket } from "./plan/asset-bucket.ts";
 
 // What is decided before the toolkit runs. test/e2e/real/templates.test.ts deploys with the real one.
 vi.mock("../../cli/toolkit.ts", () => ({ withToolkit: vi.fn() }));
@@ -26,7 +27,11 @@ vi.mock("../../cli/deploy/account.ts");
 vi.mock("../../views/outdated.ts", () => ({
   readOutdatedOf: async (groups) => [{ group: groups[0], ids: ["i-1"] }],
 }));
-vi.mock("../../cli/caller.ts", () => ({ findAccount: async () => {}, findRegion: async () => {} }));
+vi.mock("../../cli/caller.ts", () => ({
+  findAccount: async () => {},
+  readCaller: async () => "a pipeline",
+  findRegion: async () => {},
+}));
 
 const FILE = join(REPOSITORY, "examples/small.yaml");
 const { name, account, region } = readConfigFile(FILE);
@@ -68,7 +73,7 @@ function writeAssembly(to: string, deployment = name, hasEmptyStack = false) {
     writeFileSync(join(to, `${file}.json`), JSON.stringify(content));
 }
 
-/** @returns also what was done after the synthesis, in its order. */
+/** @param later what is deployed after the first stack. @returns also what was done after the synthesis, and the record. */
 async function deploy(
   args,
   {
@@ -77,11 +82,19 @@ async function deploy(
     failing = "",
     isDenied = false,
     deployed = {},
+    later = deployed,
     repairedBy = "--exclusively",
   } = {},
 ) {
-  vi.mocked(readDeployed).mockResolvedValue({ stacks: [], facts: {}, ...deployed });
   const done: string[] = [];
+  vi.mocked(readDeployed).mockImplementation(async () => ({
+    stacks: [],
+    facts: {},
+    ...deployed,
+    ...(done.length > 0 && later),
+  }));
+  const assets = new AssetBucket();
+  vi.spyOn(S3Client.prototype, "send").mockImplementation((call) => assets.answer(call));
   const run = async ([command, ...rest]) => {
     if (command === "synth") writeAssembly(rest.at(-1));
     else done.push([command, ...rest.slice(0, -2)].join(" ").replace(" --exclusively", ""));
@@ -100,7 +113,7 @@ async function deploy(
     if (StackStatus) return { Stacks: [{ StackStatus }] };
     throw isDenied ? DENIED : new Error(`Stack with id ${input.StackName} does not exist`);
   });
-  return { done, ...(await drover(["deploy", "--config", FILE, ...args])) };
+  return { done, ...(await drover(["deploy", "--config", FILE, ...args])), ...assets.record };
 }
 
 describe("drover deploy", () => {
@@ -139,10 +152,15 @@ describe("drover deploy", () => {
   });
 
   it("stops at a stack that fails", async () => {
-    const { done, code, stderr } = await deploy([], {
+    const { done, code, stderr, last, lease } = await deploy([], {
       parameters: COMPLETE,
       failing: "Automation",
     });
+    expect([last.isFinished, last.remaining, lease]).toEqual([
+      false,
+      ["Automation", "Servers"],
+      undefined,
+    ]);
     expect(done).toHaveLength(2);
     expect([code, stderr]).toEqual([1, expect.stringContaining("you can run the command again")]);
   });
@@ -190,17 +208,78 @@ describe("drover deploy", () => {
       ["--confirm", "cluster.network.cidr"],
       "refuses",
     ],
-    [
-      "an upgrade without --roll",
-      (cluster) => Object.assign(cluster, { software: { nomad: release("2.0.0") } }),
-      [],
-      "--roll",
-    ],
   ])("touches no stack for %s", async (_name, earlier, args, message) => {
     expect(await redeploy(earlier, args)).toMatchObject({
       done: [],
       code: 1,
       stderr: expect.stringContaining(message),
+    });
+  });
+
+  it("needs --roll for an upgrade if the pools can't keep their versions", async () => {
+    const running = { servers: [{ nomad: "2.0.0" }] };
+    const deployed = { config: readConfigFile(FILE), facts: { running } };
+    expect(await deploy([], { parameters: COMPLETE, deployed })).toMatchObject({
+      done: [],
+      code: 1,
+      stderr: expect.stringContaining("Pass --roll"),
+    });
+  });
+
+  describe("checks the plan before each stack", () => {
+    const config = readConfigFile(FILE);
+    const [{ name: pool, maxSize }] = config.cluster.pools;
+    const stack = (id, resources = {}) => ({ id, resources, outputs: [], parameters: [] });
+    const withGroup = (group, desired, ...states) => ({
+      sizes: new Map([[`${name}-${group}`, desired]]),
+      groups: new Map([
+        [`${name}-${group}`, { desired, instances: states.map((state) => ({ id: "i-1", state })) }],
+      ]),
+    });
+    const Group = {
+      Type: "AWS::AutoScaling::AutoScalingGroup",
+      DeletionPolicy: "Delete",
+      Properties: { AutoScalingGroupName: `${name}-queue` },
+    };
+    const deployed = {
+      config,
+      stacks: [stack("Servers", { Group })],
+      facts: withGroup(pool, maxSize + 1),
+    };
+    const confirmed = ["--confirm", MAX_SIZE, "--confirm", "Servers/Group"];
+
+    it.each([
+      ["another deployment has changed the stack Servers", { stacks: [stack("Servers")] }, 1],
+      [
+        "another deployment is running",
+        { stacks: [{ ...deployed.stacks[0], status: "UPDATE_IN_PROGRESS" }] },
+        1,
+      ],
+      ["terminates 2 instances", { facts: withGroup(pool, maxSize + 2) }, 1],
+      ["can't be read any more", { unread: "not authorized" }, 1],
+      ["queue would be deleted, and is not empty", { facts: withGroup("queue", 0, "Standby") }, 2],
+    ])("and stops: %s", async (why, later, count) => {
+      const { done, code, stderr } = await deploy(confirmed, {
+        parameters: COMPLETE,
+        deployed,
+        later,
+      });
+      expect([done.length, code, stderr]).toEqual([count, 1, expect.stringContaining(why)]);
+    });
+
+    it.each([
+      ["for a loss that was confirmed", deployed, {}],
+      [
+        "for an instance that is terminating",
+        deployed,
+        { facts: withGroup("queue", 0, "Terminating") },
+      ],
+      ["if it may not read the deployment that it creates", {}, { unread: "not authorized" }],
+    ])("and goes on %s", async (_why, deployed, later) => {
+      expect(await deploy(confirmed, { parameters: COMPLETE, deployed, later })).toMatchObject({
+        code: 0,
+        last: { by: expect.stringContaining("a pipeline"), isFinished: true },
+      });
     });
   });
 

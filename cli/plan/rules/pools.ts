@@ -2,7 +2,7 @@ import { matchesGlob } from "node:path";
 import { jobName } from "../../../core/cluster/job-names.ts";
 import { groupName } from "../../../core/contracts/config/cluster.ts";
 import { nodePoolOf, type Pool } from "../../../core/contracts/config/pools.ts";
-import { counted, listed } from "../../../core/contracts/util/text.ts";
+import { listed } from "../../../core/contracts/util/text.ts";
 import { isVersion } from "../../../core/contracts/versions.ts";
 import {
   confirm,
@@ -14,6 +14,7 @@ import {
   warning,
 } from "../change.ts";
 import { lostVolumes, poolNamed, replacementsOf, sizeOf } from "../pools.ts";
+import { aboveMaximum, mayScaleIn } from "../sizes.ts";
 import { AFTER_ROLL, dropped, each, ifDropped, OF_FUNCTIONS, together, under } from "./kinds.ts";
 import { isAsLarge, MACHINES, otherArchitecture } from "./machines.ts";
 import { POLICIES } from "./policies.ts";
@@ -79,14 +80,9 @@ const nodePool = ofPool((old, pool) =>
       ),
 );
 
-const maxSize = ofPool((old, pool, edit) => {
-  const surplus = sizeOf(old, edit) - pool.maxSize;
-  if (surplus <= 0) return NO_TERMINATION;
-  const instances = `${edit.facts.sizes ? "" : "up to "}${counted(surplus, "instance")}`;
-  return confirm(
-    `Auto Scaling terminates ${instances} of its choice, with forced drains.${lostVolumes(old)}`,
-  );
-});
+const maxSize = ofPool(
+  (old, pool, edit) => aboveMaximum(old, pool.maxSize, edit) ?? NO_TERMINATION,
+);
 
 const spotPercent = ofPool((old, _pool, edit) =>
   sizeOf(old, edit) === 0
@@ -107,13 +103,6 @@ const scaling = ofPool((old, pool) => {
 const minSize = ofPool((old, pool) =>
   pool.scaling && pool.minSize < old.minSize ? mayScaleIn(old) : NO_TERMINATION,
 );
-
-function mayScaleIn(pool: Pool): Effect {
-  const loss = lostVolumes(pool);
-  return (loss ? confirm : warning)(
-    `Target tracking may terminate instances, with forced drains.${loss}`,
-  );
-}
 
 const machines = ofPool((old, pool) => {
   const risks = otherArchitecture(old, pool) + (isAsLarge(old, pool) ? "" : SMALLER);

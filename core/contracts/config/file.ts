@@ -20,6 +20,17 @@ export function readConfigFile(path: string): Config {
 }
 
 /**
+ * Reads a file that an earlier release may have deployed, without the checks that a deployed configuration need not pass.
+ * @throws {ConfigError} like `readConfigFile`.
+ */
+export function readEarlierConfigFile(path: string): Config {
+  const text = readText(path, "configuration file");
+  return checkYaml(text, path, (written) =>
+    withCas(parseWithHints(written, path), path, dirname(path)),
+  );
+}
+
+/**
  * Checks a configuration as somebody has written it.
  * @param from what errors call it.
  * @param folder what `tls.caFile` is relative to.
@@ -29,6 +40,10 @@ export function checkWritten(written: unknown, from: string, folder: string): Co
   const wrong = wrongInTriggers(config.runbooks?.on ?? []).map((each) => `runbooks.on: ${each}`);
   wrong.push(...mistakesIn(config));
   if (wrong.length > 0) throw new ConfigError(`${from} can't be used:\n  ${wrong.join("\n  ")}`);
+  return withCas(config, from, folder);
+}
+
+function withCas(config: Config, from: string, folder: string): Config {
   const read = SERVERS.map((name) => [name, withCa(config[name], name, folder)] as const);
   const of = config.rotate?.of.map((each) =>
     "server" in each

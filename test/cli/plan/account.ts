@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import childProcess from "node:child_process";
 import { EventEmitter } from "node:events";
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -14,7 +14,12 @@ import { introductionsPath } from "../../../core/contracts/config/cluster.ts";
 import { readConfigFile } from "../../../core/contracts/config/file.ts";
 import { ENVIRONMENT } from "../../../core/contracts/names.ts";
 import { versionsOf } from "../../../core/contracts/versions.ts";
-import { archivesOf, softwareParameters } from "../../../infra/machines/software.ts";
+import {
+  archivesOf,
+  RELEASES_OUTPUT,
+  softwareParameters,
+  withSoftware,
+} from "../../../infra/machines/software.ts";
 import { inProcessClients } from "../../../local/aws/clients.ts";
 import { answerLambda } from "../../../local/aws/lambda.ts";
 import { callerIdentity } from "../../../local/aws/wire.ts";
@@ -24,6 +29,7 @@ import { LOCAL_BUS, LOCAL_TABLE } from "../../../local/stack/stack.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK } from "../../helpers/launches.ts";
 import { Servers } from "../../helpers/servers.ts";
 import { drover } from "../in-process.ts";
+import { AssetBucket } from "./asset-bucket.ts";
 import { release } from "./shop.ts";
 
 export const [SERVERS, POOL] = ["local-servers", "local-default"];
@@ -42,9 +48,14 @@ export class Account extends Servers {
   readonly done: string[] = [];
   /** Of the stacks that are not `UPDATE_COMPLETE`, by name. */
   readonly statuses = {};
+  readonly bucket = new AssetBucket();
+  /** Called with each stack that is deployed. */
+  onDeployed = (_id: string): unknown => undefined;
   readonly #file = join(mkdtempSync(join(tmpdir(), "drover-account-")), "drover.json");
   /** The configuration with which each stack was deployed, by the stack's name. */
   readonly #deployed = {};
+  /** By the folder of the assembly. */
+  readonly #synthesized = {};
   readonly #command = new AsyncLocalStorage();
 
   static async deployed(): Promise<Account> {
@@ -124,7 +135,10 @@ export class Account extends Servers {
     replace(
       Object.getPrototypeOf(AutoScalingClient.prototype),
       "send",
-      async (call) => this.#answers[call.constructor.name]?.(call.input) ?? send(call),
+      async (call) =>
+        this.bucket.answer(call) ??
+        this.#answers[call.constructor.name]?.(call.input) ??
+        send(call),
     );
     replace(globalThis, "fetch", async (url) => {
       const config = strToU8(JSON.stringify(this.#deployed[nameOf("Automation")]));
@@ -132,9 +146,10 @@ export class Account extends Servers {
         url === "code:" ? zipSync({ "drover.json": config }) : callerIdentity(this.aws).body,
       );
     });
-    replace(childProcess, "spawn", (_node, [_cdk, action, ...args]) => {
-      if (action === "synth") this.#synthesize(args.at(-1));
-      else this.#deploy(args[0]);
+    replace(childProcess, "spawn", (_node, [_cdk, action, ...args], { cwd }) => {
+      const { context } = JSON.parse(readFileSync(join(cwd, "cdk.json"), "utf8"));
+      if (action === "synth") this.#synthesize(readConfigFile(context.config), args.at(-1));
+      else this.#deploy(args[0], this.#synthesized[args.at(-1)]);
       const child = new EventEmitter();
       setImmediate(() => child.emit("close", 0));
       return child;
@@ -164,7 +179,8 @@ export class Account extends Servers {
       ),
   };
 
-  #synthesize(folder: string): void {
+  #synthesize(config, folder: string): void {
+    this.#synthesized[folder] = config;
     const artifactOf = (id) => ({
       type: "aws:cloudformation:stack",
       environment: `aws://${this.aws.account}/${this.aws.region}`,
@@ -177,16 +193,16 @@ export class Account extends Servers {
     const artifacts = Object.fromEntries(STACKS.map((id) => [id, artifactOf(id)]));
     mkdirSync(folder);
     writeFileSync(join(folder, "manifest.json"), JSON.stringify({ artifacts }));
-    writeFileSync(join(folder, "template.json"), templateOf(readConfigFile(this.#file)));
+    writeFileSync(join(folder, "template.json"), templateOf(config));
   }
 
-  #deploy(id: string): void {
-    const config = readConfigFile(this.#file);
+  #deploy(id: string, config): void {
     const group = { Servers: SERVERS, Pools: POOL }[id];
     if (group && templateOf(config) !== templateOf(this.#deployed[nameOf(id)]))
       deployVersions(this.aws.autoScaling.group(group), versionsOf(config.cluster.software));
     this.#deployed[nameOf(id)] = config;
     this.done.push(id);
+    this.onDeployed(id);
   }
 }
 
@@ -196,6 +212,14 @@ function templateOf(config): string {
   return JSON.stringify({
     Parameters: {
       Software: { Default: softwareParameters(config.name, archivesOf(config)).copied },
+    },
+    Outputs: {
+      Software: {
+        Value: archivesOf(config)
+          .map(({ file }) => file)
+          .join(" "),
+      },
+      [RELEASES_OUTPUT]: { Value: JSON.stringify(withSoftware(config).cluster.software) },
     },
     Resources: { Topic: { Type: "AWS::SNS::Topic" } },
   });

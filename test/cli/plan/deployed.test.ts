@@ -4,11 +4,13 @@ import { CloudWatchLogsClient } from "@aws-sdk/client-cloudwatch-logs";
 import { IAMClient } from "@aws-sdk/client-iam";
 import { LambdaClient } from "@aws-sdk/client-lambda";
 import { ResourceGroupsTaggingAPIClient } from "@aws-sdk/client-resource-groups-tagging-api";
+import { S3Client } from "@aws-sdk/client-s3";
 import { STSClient } from "@aws-sdk/client-sts";
 import { strToU8, zipSync } from "fflate";
 import { expect, it, vi } from "vitest";
 import { readDeployed } from "../../../cli/plan/deployed.ts";
-import { shop } from "./shop.ts";
+import { makePlan } from "../../../cli/plan/plan.ts";
+import { set, shop } from "./shop.ts";
 
 const config = shop();
 const CLIENTS = [
@@ -18,6 +20,7 @@ const CLIENTS = [
   IAMClient,
   LambdaClient,
   ResourceGroupsTaggingAPIClient,
+  S3Client,
   STSClient,
 ];
 const fail = (name: string, message = name) =>
@@ -34,6 +37,7 @@ function read({ allows = (_key, _call) => true, deployed = config, ...others } =
     }),
     GetResources: () => ({}),
     DescribeLogGroups: () => ({}),
+    GetObject: () => fail("NoSuchKey"),
     GetRole: () => ({ Role: {} }),
     AssumeRole: ({ RoleArn }) => ({ Credentials: { AccessKeyId: RoleArn } }),
     ...others,
@@ -81,6 +85,20 @@ it("a fact that nobody may read leaves the configuration to compare with", async
   });
   expect([deployed.config, deployed.facts.sizes]).toEqual([config, undefined]);
 });
+
+it.each(["Standby", "InService", "Terminating:Retained"])(
+  "a removed pool with no desired capacity and an instance in %s is not empty",
+  async (LifecycleState) => {
+    const Instances = [{ InstanceId: "i-1", LifecycleState }];
+    const AutoScalingGroups = [{ AutoScalingGroupName: "shop-db", DesiredCapacity: 0, Instances }];
+    const deployed = await read({ DescribeAutoScalingGroups: () => ({ AutoScalingGroups }) });
+    const wanted = { config: shop(set({ "cluster.pools.db": undefined })), stacks: [] };
+    expect(makePlan(deployed, wanted)).toMatchObject({
+      verdict: "confirm",
+      transition: { groups: ["shop-db"] },
+    });
+  },
+);
 
 it("an outage of AWS is an error", async () => {
   await expect(read({ GetFunction: () => fail("ServiceException") })).rejects.toThrow(

@@ -39,7 +39,6 @@ it("deploy --roll stops at a failed roll, and the next attempt takes a snapshot,
     ...failure("you can run the command again"),
     done: ["snapshot", ...UP_TO_SERVERS, "roll stopped"],
   });
-  expect(await account.drover("deploy")).toMatchObject(failure("Pass --roll"));
 
   account.servers.broken = [];
   expect(await deploy(account)).toMatchObject({
@@ -48,6 +47,48 @@ it("deploy --roll stops at a failed roll, and the next attempt takes a snapshot,
   });
   expectUpgraded(account);
   expect(await deploy(account)).toMatchObject({ code: 0, done: [...UP_TO_SERVERS, "Pools"] });
+});
+
+it("without --roll only new servers get the versions, however often it runs, until deploy --roll ends the upgrade", async () => {
+  const account = await beforeUpgrade();
+  const launchedBy = (group) => account.aws.autoScaling.group(group).template.tags?.[VERSIONS_TAG];
+  const ofPool = launchedBy(POOL);
+  for (const _ of ["first", "again"]) {
+    expect(await account.drover("deploy")).toMatchObject({
+      code: 0,
+      stdout: expect.stringContaining(`These rolls are due: ${SERVERS}, and then ${POOL}.`),
+    });
+    expect([SERVERS, POOL].map(launchedBy)).toEqual([formatVersionsTag(NEW), ofPool]);
+    expect(account.bucket.record.last).toMatchObject({ isFinished: false, remaining: ["Pools"] });
+  }
+  expect(await account.drover("plan", "--detailed-exitcode")).toMatchObject({ code: 2 });
+  expect(await deploy(account)).toMatchObject({
+    code: 0,
+    done: ["snapshot", ...UP_TO_SERVERS, "roll done", "Pools", "roll done"],
+  });
+  expectUpgraded(account);
+  expect(await account.drover("plan", "--detailed-exitcode")).toMatchObject({ code: 0 });
+});
+
+it.each([["deploy"], ["destroy", "--confirm", "local"], ["restore", "--replace-servers"]])(
+  "%s changes nothing under another command's lease, until that is broken",
+  async (...args) => {
+    const account = await Account.deployed();
+    const [since, expiresAt] = [new Date(), new Date(Date.now() + 3_600_000)];
+    const lease = { id: "1a2b", holder: "a pipeline", command: "deploy", since, expiresAt };
+    account.bucket.text = JSON.stringify({ lease });
+    expect(await account.drover(...args)).toMatchObject(failure("drover unlock 1a2b"));
+    expect(account.done).toEqual([]);
+    expect(await account.drover("unlock", "1a2b")).toMatchObject({ code: 0 });
+    expect(await account.drover("deploy")).toMatchObject({ code: 0 });
+  },
+);
+
+it("deploy stops before the next stack when its lease is broken", async () => {
+  const account = await Account.deployed();
+  account.onDeployed = () => Object.assign(account.bucket, { text: undefined });
+  expect(await account.drover("deploy")).toMatchObject(failure("has lost its lease"));
+  expect(account.done).toEqual(["Foundation"]);
 });
 
 it("deploy --roll ends if run-runbook fails during a roll, and the next attempt follows that roll", async () => {
@@ -96,5 +137,5 @@ it("deploy changes nothing while a stack is in progress", async () => {
   expect(await account.drover("deploy", "--dry-run")).toMatchObject({ code: 0 });
   // A change set that nobody has executed leaves this state for good.
   account.statuses["local-pools"] = "REVIEW_IN_PROGRESS";
-  expect(await account.drover("deploy")).toMatchObject(failure("Pass --roll"));
+  expect(await account.drover("deploy")).toMatchObject({ code: 0 });
 });

@@ -1,0 +1,157 @@
+import { randomBytes } from "node:crypto";
+import { hostname } from "node:os";
+import { oneLine } from "../../core/contracts/util/text.ts";
+import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
+import { explain, UserError } from "../../views/errors.ts";
+import { readCaller } from "../caller.ts";
+import { printError } from "../output.ts";
+import { changeRecord, type DeploymentRecord, type Place, readRecord } from "./record.ts";
+import { isDenied } from "./stack-status.ts";
+
+/** A lease outlives a crashed command for so long. */
+const LEASE_SECONDS = 120;
+const RENEW_SECONDS = 30;
+
+type Held = NonNullable<DeploymentRecord["lease"]>;
+type Progress = Pick<DeploymentRecord, "last">;
+
+/** Another command has the lease, or has had it meanwhile. */
+class LeaseError extends UserError {}
+
+/** The exclusive right to change a deployment. */
+export interface Lease {
+  readonly holder: string;
+  /** Aborted when the lease is found to be lost. */
+  readonly signal: AbortSignal;
+  /** Renews the lease, and stores how far the command has come. @throws {UserError} if the lease is lost. */
+  renew(progress?: Progress): Promise<void>;
+}
+
+/**
+ * Runs `work` while no other deploy, destroy or restore can. Credentials that may not take the lease go ahead with a
+ * warning. In an account that is not bootstrapped, the first renewal after the bootstrap takes it.
+ * @param isUrgent also goes ahead if S3 fails.
+ * @throws {UserError} if another command holds the lease.
+ */
+export async function withLease<Result>(
+  place: Place,
+  command: string,
+  work: (lease: Lease) => Promise<Result>,
+  { isUrgent = false } = {},
+): Promise<Result> {
+  const caller = await readCaller().catch(() => "an unknown caller");
+  const own = {
+    id: randomBytes(4).toString("hex"),
+    holder: `${caller} on ${hostname()}`,
+    command,
+    since: new Date(),
+  };
+  const lost = new AbortController();
+  let state: "wanted" | "held" | "over" = "wanted";
+  // A renewal must not overtake the release.
+  let queue = Promise.resolve();
+  const inTurn = (action: () => Promise<void>): Promise<void> => {
+    queue = queue.then(action, action);
+    return queue;
+  };
+
+  async function write(progress: Progress): Promise<void> {
+    if (state === "over") return;
+    try {
+      const isStored = await changeRecord(place, (record) => {
+        if (record.lease?.id !== own.id) {
+          if (state === "held") throw lostTo(record);
+          checkFree(place, record);
+        }
+        return {
+          ...record,
+          ...progress,
+          lease: { ...own, expiresAt: addSeconds(new Date(), LEASE_SECONDS) },
+        };
+      });
+      if (isStored) state = "held";
+    } catch (error) {
+      if (error instanceof LeaseError) lost.abort(error);
+      if (error instanceof LeaseError || state === "held" || !(isUrgent || isDenied(error)))
+        throw error;
+      state = "over";
+      printError(
+        `warning: without the lease, nothing keeps out a second deployment: ${explain(error as Error)}`,
+      );
+    }
+  }
+  async function release(): Promise<void> {
+    const wasHeld = state === "held";
+    state = "over";
+    if (!wasHeld) return;
+    await changeRecord(place, (record) =>
+      record.lease?.id === own.id ? { ...record, lease: undefined } : record,
+    ).catch((error: Error) =>
+      printError(`warning: the lease ends only in ${LEASE_SECONDS} seconds: ${explain(error)}`),
+    );
+  }
+  const renew = (progress: Progress = {}): Promise<void> => inTurn(() => write(progress));
+
+  await renew();
+  // The renewal before the next step reports a failure that lasts.
+  const timer = setInterval(() => void renew().catch(() => {}), RENEW_SECONDS * 1_000);
+  const stopListening = beforeInterruption(() => inTurn(release));
+  try {
+    return await work({ holder: own.holder, signal: lost.signal, renew });
+  } finally {
+    clearInterval(timer);
+    await inTurn(release);
+    stopListening();
+  }
+}
+
+/** Spares a person a plan and its questions. @throws {UserError} if another command holds the lease. */
+export async function checkNotLeased(place: Place): Promise<void> {
+  checkFree(place, await readRecord(place).catch(() => ({})));
+}
+
+/** Ends a lease, whose holder stops before its next step. @throws {UserError} if another lease has taken its place. */
+export async function breakLease(place: Place, id: string): Promise<Held | undefined> {
+  let broken: Held | undefined;
+  await changeRecord(place, (record) => {
+    if (record.lease?.id !== id) checkFree(place, record);
+    else broken = record.lease;
+    return { ...record, lease: undefined };
+  });
+  return broken;
+}
+
+/** @returns undefined if the lease has expired. */
+export function currentLease({ lease }: DeploymentRecord): Held | undefined {
+  return lease && lease.expiresAt > new Date() ? lease : undefined;
+}
+
+export function describeLease({ holder, command, since }: Held): string {
+  return oneLine(`drover ${command} by ${holder}, since ${formatTime(since)}`, 300);
+}
+
+function checkFree({ name }: Place, record: DeploymentRecord): void {
+  const lease = currentLease(record);
+  if (!lease) return;
+  throw new LeaseError(
+    `nothing was changed: ${name} is locked for ${describeLease(lease)}. If that command has crashed, its lease ends at ${formatTime(lease.expiresAt)}. To break it now: drover unlock ${lease.id}`,
+  );
+}
+
+function lostTo({ lease }: DeploymentRecord): LeaseError {
+  const next = lease ? `, and is now held for ${describeLease(lease)}` : "";
+  return new LeaseError(`this command has lost its lease, which was broken or has expired${next}`);
+}
+
+/** Delays the end by Ctrl-C until `cleanUp` is done. Another listener, as the toolkit's, ends the work in its own way. */
+function beforeInterruption(cleanUp: () => Promise<void>): () => void {
+  const stop = (): void => void process.off("SIGINT", listener).off("SIGTERM", listener);
+  const listener = async (signal: NodeJS.Signals): Promise<void> => {
+    if (process.listenerCount(signal) > 1) return;
+    stop();
+    await cleanUp();
+    process.kill(process.pid, signal);
+  };
+  process.on("SIGINT", listener).on("SIGTERM", listener);
+  return stop;
+}

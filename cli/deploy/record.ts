@@ -1,0 +1,135 @@
+import {
+  DeleteObjectCommand,
+  GetObjectCommand,
+  PutObjectCommand,
+  S3Client,
+} from "@aws-sdk/client-s3";
+import * as z from "zod";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { UserError } from "../../views/errors.ts";
+import { assumeRole, partitionOf } from "./cdk-roles.ts";
+import { isDenied } from "./stack-status.ts";
+
+const DeploymentRecord = z.looseObject({
+  lease: z
+    .looseObject({
+      id: z.string(),
+      holder: z.string(),
+      command: z.string(),
+      since: z.coerce.date(),
+      expiresAt: z.coerce.date(),
+    })
+    .optional(),
+  last: z
+    .looseObject({
+      by: z.string(),
+      at: z.coerce.date(),
+      release: z.string(),
+      isFinished: z.boolean(),
+      /** The stacks that it has not deployed. */
+      remaining: z.array(z.string()),
+    })
+    .optional(),
+});
+/** Who is changing a deployment, and who deployed it last. */
+export type DeploymentRecord = z.output<typeof DeploymentRecord>;
+
+/** A deployment, as far as the place of its record depends on it. */
+export type Place = Pick<Config, "name" | "account" | "region">;
+
+/** The CDK's default, which Drover's stacks use. */
+const QUALIFIER = "hnb659fds";
+const MAX_ATTEMPTS = 5;
+/** S3's answers to a conditional write that another write has overtaken. */
+const CONFLICTS = ["PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey"];
+const TIMEOUT = { connectionTimeout: 5_000, requestTimeout: 10_000, throwOnRequestTimeout: true };
+
+/** @returns an empty record in an account that is not bootstrapped. */
+export async function readRecord(place: Place): Promise<DeploymentRecord> {
+  return (await withAccess(place, (s3) => read(s3, place)))?.record ?? {};
+}
+
+/**
+ * Stores what `change` makes of the current record, by a conditional write.
+ * @returns false in an account that is not bootstrapped.
+ */
+export function changeRecord(
+  place: Place,
+  change: (record: DeploymentRecord) => DeploymentRecord,
+): Promise<boolean> {
+  return withAccess(place, async (s3) => {
+    for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
+      const current = await read(s3, place);
+      if (!current) return false;
+      const Body = JSON.stringify(change(current.record));
+      const object = {
+        ...objectOf(place),
+        ...(current.etag ? { IfMatch: current.etag } : { IfNoneMatch: "*" }),
+      };
+      try {
+        if (Body !== "{}") await s3.send(new PutObjectCommand({ ...object, Body }));
+        else if (current.etag) await s3.send(new DeleteObjectCommand(object));
+        return true;
+      } catch (error) {
+        if (!CONFLICTS.includes((error as Error).name)) throw error;
+      }
+    }
+    throw new UserError(`others keep changing the lease of ${place.name}: run the command again`);
+  });
+}
+
+/** The CDK's bucket for assets exists before the first stack and after the last, and whoever may deploy can write to it. */
+function objectOf({ name, account, region }: Place): {
+  Bucket: string;
+  Key: string;
+  ExpectedBucketOwner: string;
+} {
+  return {
+    Bucket: `cdk-${QUALIFIER}-assets-${account}-${region}`,
+    Key: `drover/${name}/deployment.json`,
+    ExpectedBucketOwner: account,
+  };
+}
+
+/** With the shell's credentials, or else with the role that uploads assets. Its session would not outlast a roll, so none is kept. */
+async function withAccess<Result>(
+  place: Place,
+  work: (s3: S3Client) => Promise<Result>,
+): Promise<Result> {
+  const { account, region } = place;
+  const options = { region, requestHandler: TIMEOUT };
+  try {
+    return await work(new S3Client(options));
+  } catch (error) {
+    if (!isDenied(error)) throw error;
+    const role = `arn:${partitionOf(place)}:iam::${account}:role/cdk-${QUALIFIER}-file-publishing-role-${account}-${region}`;
+    const identity = await assumeRole(role, "drover-lease").catch((refusal: unknown) =>
+      Promise.reject(isDenied(refusal) ? error : refusal),
+    );
+    return work(new S3Client({ ...options, ...identity }));
+  }
+}
+
+async function read(
+  s3: S3Client,
+  place: Place,
+): Promise<{ record: DeploymentRecord; etag?: string | undefined } | undefined> {
+  const object = objectOf(place);
+  let answer: { text: string; etag: string | undefined };
+  try {
+    const { Body, ETag } = await s3.send(new GetObjectCommand(object));
+    answer = { text: (await Body?.transformToString()) ?? "", etag: ETag };
+  } catch (error) {
+    if ((error as Error).name === "NoSuchBucket") return undefined;
+    if ((error as Error).name === "NoSuchKey") return { record: {} };
+    throw error;
+  }
+  try {
+    return { record: DeploymentRecord.parse(JSON.parse(answer.text)), etag: answer.etag };
+  } catch (cause) {
+    throw new UserError(
+      `s3://${object.Bucket}/${object.Key} is no record of a deployment: delete it while nobody deploys`,
+      { cause },
+    );
+  }
+}

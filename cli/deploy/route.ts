@@ -1,0 +1,68 @@
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { asWritten } from "../plan/fields.ts";
+import type { Plan } from "../plan/plan.ts";
+import { withToolkit } from "../toolkit.ts";
+import { isEmpty, readStacks, type Stack, synthesize } from "./assembly.ts";
+import type { Route } from "./order.ts";
+import { readStatus } from "./stack-status.ts";
+import type { Job } from "./stacks.ts";
+
+/** Platform has the install scripts of the machines at sites. */
+const CLIENT_STACKS = ["Platform", "Pools"];
+
+/** Synthesizes what a deployment goes through beside the wanted stacks: a transition, and pools with their old versions. */
+export async function findRoute(
+  job: Job,
+  plan: Plan,
+  wanted: readonly Stack[],
+): Promise<Omit<Route, "deployed">> {
+  const { transition, poolsKeep: software } = plan;
+  const first = transition
+    ? (await synthesizeAlso(job, "transition", transition.written)).stacks
+    : wanted;
+  if (!plan.isUpgrade || job.roll || !software) return { first, wanted };
+
+  const keepVersions = async (name: string, written: object, stacks: readonly Stack[]) => {
+    const cluster = { ...Object(written).cluster, software };
+    const { file, stacks: kept } = await synthesizeAlso(job, name, { ...written, cluster });
+    const ofClients = kept.filter(({ id }) => CLIENT_STACKS.includes(id));
+    return {
+      file,
+      stacks: stacks.map((stack) => ofClients.find(({ id }) => id === stack.id) ?? stack),
+    };
+  };
+  const { file, stacks } = await keepVersions("old-versions", asWritten(job.config), wanted);
+  return {
+    first: transition
+      ? (await keepVersions("transition-old-versions", transition.written, first)).stacks
+      : stacks,
+    wanted: stacks,
+    ofPools: { file, config: readConfigFile(file) },
+  };
+}
+
+/** Leaves out the empty stacks, except those that may exist and so have to be emptied. */
+export async function neededStacks(stacks: readonly Stack[], isOffline = false): Promise<Stack[]> {
+  const needed = await Promise.all(
+    stacks.map((stack) => !isEmpty(stack) || (!isOffline && readStatus(stack.name))),
+  );
+  return stacks.filter((_stack, index) => needed[index]);
+}
+
+async function synthesizeAlso(
+  { toolkit, config }: Job,
+  name: string,
+  written: object,
+): Promise<{ file: string; stacks: Stack[] }> {
+  const [file, assembly] = [
+    join(toolkit.folder, `${name}.json`),
+    join(toolkit.folder, `${name}.out`),
+  ];
+  writeFileSync(file, JSON.stringify(written, null, 2));
+  await withToolkit(file, (own) =>
+    synthesize(own, `the intermediate configuration "${name}"`, assembly),
+  );
+  return { file, stacks: await neededStacks(readStacks(assembly, config)) };
+}

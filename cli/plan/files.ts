@@ -1,0 +1,97 @@
+import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { App } from "aws-cdk-lib";
+import cdk from "../../cdk.json" with { type: "json" };
+import { vpcRangeOf } from "../../core/contracts/config/cidr.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { oneLine } from "../../core/contracts/util/text.ts";
+import { buildApp } from "../../infra/build-app.ts";
+import { UserError } from "../../views/errors.ts";
+import { readFindings, readStacks, type Stack } from "../deploy/assembly.ts";
+import { findPending } from "./pending.ts";
+import type { Deployed, Revision } from "./plan.ts";
+
+/**
+ * Synthesizes two configurations for a plan, in this process and without the functions' code, which is the same in both.
+ * CloudFormation's own rules take most of a synthesis, so they check only the new file, and only if a template changes.
+ * @throws {UserError} if the new configuration can't be synthesized.
+ */
+export function synthesizeBoth(before: Config, after: Config): [Deployed, Revision] {
+  const wanted = synthesize(after, "cdk-nag");
+  let old: Deployed;
+  try {
+    old = { ...synthesize(withRealRange(before), "none"), config: before, facts: {} };
+  } catch (error) {
+    old = {
+      config: before,
+      stacks: [],
+      facts: {},
+      unsynthesized: oneLine((error as Error).message, 300),
+    };
+  }
+  const isChanged =
+    findPending(old.stacks.map(withoutCode), wanted.stacks.map(withoutCode)).length > 0;
+  return [old, isChanged ? synthesize(after, "all") : wanted];
+}
+
+const CONTEXT = {
+  ...cdk.context,
+  "aws:cdk:disable-creation-stack-traces": true,
+  "aws:cdk:disable-logicalId-metadata": true,
+  "@aws-cdk/core:enableAdditionalMetadataCollection": false,
+  // The findings are read from the assembly.
+  "@aws-cdk/core:failSynthOnValidationErrors": false,
+};
+
+function synthesize(
+  config: Config,
+  checks: "none" | "cdk-nag" | "all",
+): Revision & { stacks: Stack[] } {
+  const folder = mkdtempSync(join(tmpdir(), "drover-plan-"));
+  try {
+    const [outdir, code] = [join(folder, "cdk.out"), join(folder, "code")];
+    mkdirSync(code);
+    const app = new App({
+      context: CONTEXT,
+      outdir,
+      treeMetadata: false,
+      stackTraces: false,
+      builtinCloudFormationValidation: checks === "all",
+    });
+    buildApp(app, config, { code: () => code });
+    app.synth();
+    const errors = checks === "none" ? [] : readFindings(outdir, "error", "fatal");
+    if (errors.length > 0)
+      throw new UserError(`${config.name} can't be synthesized:\n  ${errors.join("\n  ")}`);
+    return {
+      config,
+      stacks: readStacks(outdir, config),
+      warnings: readFindings(outdir, "warning"),
+    };
+  } finally {
+    rmSync(folder, { recursive: true, force: true });
+  }
+}
+
+/** Up to 0.4.0, a range could begin between two networks. The VPC then got the next one. */
+function withRealRange(config: Config): Config {
+  const { cluster } = config;
+  if (!cluster?.network) return config;
+  const network = { ...cluster.network, cidr: vpcRangeOf(cluster.network.cidr) };
+  return { ...config, cluster: { ...cluster, network } };
+}
+
+/** Each edit changes the code of the functions, which has the configuration beside it. */
+function withoutCode<Template extends Deployed["stacks"][number]>(stack: Template): Template {
+  const resources = Object.entries(stack.resources).map(
+    ([
+      id,
+      {
+        Properties: { Code, ...Properties },
+        ...resource
+      },
+    ]) => [id, { ...resource, Properties }],
+  );
+  return { ...stack, resources: Object.fromEntries(resources) };
+}

@@ -1,0 +1,69 @@
+import { isDeepStrictEqual } from "node:util";
+import { RELEASE } from "../../core/contracts/stored/formats.ts";
+import { oneLine } from "../../core/contracts/util/text.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
+import { isEmpty, type StackTemplate } from "../deploy/assembly.ts";
+import { type Change, type Comparison, warning } from "./change.ts";
+import { asWritten } from "./fields.ts";
+
+/** The stacks that a deployment would create or update, in its order. */
+export function findPending(
+  deployed: readonly StackTemplate[],
+  wanted: readonly StackTemplate[],
+): string[] {
+  return wanted.flatMap((stack) => {
+    const old = deployed.find(({ id }) => id === stack.id);
+    const isPending = old
+      ? old.status?.endsWith("_FAILED") || !isSameTemplate(old, stack)
+      : !isEmpty(stack);
+    return isPending ? stack.id : [];
+  });
+}
+
+export function isSameTemplate(a: StackTemplate, b: StackTemplate): boolean {
+  // GetTemplate answers with a question mark for what is not ASCII.
+  const comparable = ({ resources, outputs, parameters }: StackTemplate): unknown =>
+    JSON.parse(
+      JSON.stringify([resources, outputs.toSorted(), parameters.toSorted()]).replace(
+        /[^ -~]+|\?+/g,
+        "?",
+      ),
+    );
+  return isDeepStrictEqual(comparable(a), comparable(b));
+}
+
+/** Why stacks are pending, beside the edits of the file: another release of Drover, or an unfinished deployment. */
+export function explainPending(
+  { before, after, facts }: Comparison,
+  pending: readonly string[],
+): Change[] {
+  const { release, last } = facts;
+  const isEdited = !isDeepStrictEqual(asWritten(before), asWritten(after));
+  // That stack has the code of the functions, and the file.
+  const hasNewFunctions = pending.includes("Automation");
+  const changes: Change[] = [];
+  if (hasNewFunctions && (!isEdited || (release && release !== RELEASE))) {
+    const effect = warning(
+      `${release === RELEASE ? "Another build" : "Another release"} of Drover is deployed, with its own functions and templates. Read drover docs changelog first.`,
+    );
+    changes.push({
+      path: "release",
+      edit: `${release ?? "unknown"} → ${RELEASE}`,
+      from: release,
+      to: RELEASE,
+      ...effect,
+    });
+  }
+  const left =
+    hasNewFunctions || isEdited ? pending.filter((id) => last?.remaining.includes(id)) : pending;
+  if (left.length > 0) {
+    const whose = last?.remaining.length
+      ? `, by ${oneLine(last.by, 200)} at ${formatTime(last.at)},`
+      : "";
+    const effect = warning(
+      `The last deployment${whose} is unfinished. These stacks remain: ${left.join(", ")}. An edit that has reached the stack Automation is not listed again.`,
+    );
+    changes.push({ path: "deployment", edit: "unfinished", ...effect });
+  }
+  return changes;
+}

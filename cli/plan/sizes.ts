@@ -1,0 +1,74 @@
+import { groupName, serversGroup } from "../../core/contracts/config/cluster.ts";
+import type { Pool } from "../../core/contracts/config/pools.ts";
+import { counted, listed } from "../../core/contracts/util/text.ts";
+import { type Change, type Comparison, confirm, type Effect, warning } from "./change.ts";
+import { lostVolumes, poolNamed, poolsOf, sizeOf } from "./pools.ts";
+
+/**
+ * What is lost where a person or a roll has raised a group's size, and the file has the deployed value. Any update of a
+ * group writes the template's sizes again, and a new AMI is enough for an update.
+ */
+export function compareSizes(comparison: Comparison): Change[] {
+  const { before, after, facts } = comparison;
+  const ofPools = poolsOf(after).flatMap((pool) => {
+    const old = poolNamed(before, pool.name);
+    if (!old) return [];
+    const group = facts.groups?.get(groupName(after.name, pool.name));
+    const path = `cluster.pools.${pool.name}`;
+    const lost = old.maxSize === pool.maxSize && aboveMaximum(old, pool.maxSize, comparison);
+    const isLowered =
+      pool.scaling && old.minSize <= pool.minSize && group && group.minSize > pool.minSize;
+    return [
+      ...(lost
+        ? [reset(`${path}.maxSize`, group?.maxSize ?? sizeOf(old, comparison), pool.maxSize, lost)]
+        : []),
+      ...(isLowered
+        ? [reset(`${path}.minSize`, group.minSize, pool.minSize, mayScaleIn(old))]
+        : []),
+    ];
+  });
+  const count = after.cluster?.servers.count ?? 0;
+  const servers = facts.groups?.get(serversGroup(after))?.desired ?? 0;
+  if (servers <= count || count !== before.cluster?.servers.count) return ofPools;
+  const leave = warning(
+    `Auto Scaling terminates ${counted(servers - count, "server")}, one at a time.`,
+  );
+  return [...ofPools, reset("cluster.servers.count", servers, count, leave)];
+}
+
+function reset(path: string, from: number, to: number, effect: Effect): Change {
+  const cause = `The group has been raised to ${from}, and a deployment sets it back. To keep that size, put it into the file.`;
+  return {
+    path,
+    edit: `${from} → ${to}`,
+    from,
+    to,
+    ...effect,
+    effect: `${cause} ${effect.effect}`,
+  };
+}
+
+/** @returns undefined if the pool's instances fit below the maximum. */
+export function aboveMaximum(
+  pool: Pool,
+  maxSize: number,
+  comparison: Comparison,
+): Effect | undefined {
+  const { sizes, groups } = comparison.facts;
+  const group = groups?.get(groupName(comparison.before.name, pool.name));
+  // A maximum lowers only the desired capacity, which leaves out instances in standby and those that are being replaced.
+  const terminates = (group?.desired ?? sizeOf(pool, comparison)) - maxSize;
+  if (terminates <= 0) return undefined;
+  const ids = listed(group?.instances.map(({ id }) => id) ?? []);
+  const effect = confirm(
+    `Auto Scaling terminates ${sizes ? "" : "up to "}${counted(terminates, "instance")} of its choice${ids && ` among ${ids}`}, with forced drains.${lostVolumes(pool)}`,
+  );
+  return { ...effect, terminates };
+}
+
+export function mayScaleIn(pool: Pool): Effect {
+  const loss = lostVolumes(pool);
+  return (loss ? confirm : warning)(
+    `Target tracking may terminate instances, with forced drains.${loss}`,
+  );
+}

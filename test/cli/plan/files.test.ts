@@ -1,0 +1,55 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, expect, it } from "vitest";
+import { REPOSITORY } from "../../helpers/samples.ts";
+import { drover } from "../in-process.ts";
+
+/** 0.4.0 has deployed it. Today's rules refuse its range. */
+const RELEASED = join(REPOSITORY, "test/fixtures/edits/released.yaml");
+const ALIGNED = readFileSync(RELEASED, "utf8").replace("10.20.8.0", "10.20.16.0");
+const folder = mkdtempSync(join(tmpdir(), "drover-plan-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+
+async function planOf(...texts: [string, string]) {
+  const files = texts.map((text, index) => {
+    writeFileSync(join(folder, `${index}.yaml`), text);
+    return join(folder, `${index}.yaml`);
+  });
+  const { code, stdout } = await drover([
+    "plan",
+    "--json",
+    "--detailed-exitcode",
+    "--from",
+    ...files,
+  ]);
+  return { code, ...JSON.parse(stdout) };
+}
+
+it("plan --from takes an old file whose range has to be aligned, and calls the repair safe", async () => {
+  expect(await planOf(readFileSync(RELEASED, "utf8"), ALIGNED)).toMatchObject({
+    code: 2,
+    verdict: "safe",
+    changes: [{ path: "cluster.network.cidr", from: "10.20.8.0/20", to: "10.20.16.0/20" }],
+    pending: [],
+  });
+});
+
+it("plan --from compares the fields of an old file that can't be synthesized", async () => {
+  const withRole = (job) =>
+    `${ALIGNED}platform: { jobRoles: [{ job: ${job}, policyArns: ["arn:aws:iam::aws:policy/ReadOnlyAccess"] }] }`;
+  const { verdict, changes, cost } = await planOf(withRole("a".repeat(60)), withRole("a"));
+  expect([verdict, cost]).toEqual(["warning", null]);
+  expect(changes.map(({ path }) => path)).toEqual(
+    expect.arrayContaining(["deployment", "platform.jobRoles.default/a"]),
+  );
+});
+
+it("plan --from finds nothing pending in an unchanged file, and lists its warnings", async () => {
+  const small = ALIGNED.replace("instanceType: t4g.medium", "instanceType: t4g.nano");
+  expect(await planOf(small, small)).toMatchObject({
+    code: 0,
+    changes: [],
+    warnings: expect.arrayContaining([expect.stringContaining("cluster.servers")]),
+  });
+});

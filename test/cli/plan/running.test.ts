@@ -1,0 +1,87 @@
+import { describe, expect, it } from "vitest";
+import { makePlan } from "../../../cli/plan/plan.ts";
+import { RELEASE } from "../../../core/contracts/stored/formats.ts";
+import { set, shop, sizes } from "./shop.ts";
+
+describe("a group that has been raised", () => {
+  function planOf(pool, group, edit = {}, deployed = {}) {
+    const instances = Array.from({ length: group.desired }, (_, n) => ({ id: `i-${n}` }));
+    const facts = {
+      sizes: sizes({ [pool]: group.desired }),
+      groups: new Map([[`shop-${pool}`, { minSize: 3, instances, ...group }]]),
+    };
+    return makePlan(
+      { config: shop(set(deployed)), stacks: [], facts },
+      { config: shop(set({ ...deployed, ...edit })), stacks: [] },
+    );
+  }
+
+  it("needs a confirmation under an unchanged file, which names its instances and volumes", () => {
+    expect(planOf("db", { maxSize: 6, desired: 6 }).changes).toMatchObject([
+      {
+        verdict: "confirm",
+        path: "cluster.pools.db.maxSize",
+        edit: "6 → 3",
+        terminates: 3,
+        effect: expect.stringMatching(/i-0, .*pg \(500 GB\)/),
+      },
+    ]);
+  });
+
+  it.each([
+    ["has shrunk again", "db", { maxSize: 6, desired: 3 }, {}, "safe"],
+    ["gets that size in the file", "db", { maxSize: 6, desired: 6 }, { maxSize: 6 }, "safe"],
+    ["gets less in the file", "db", { maxSize: 6, desired: 6 }, { maxSize: 5 }, "confirm"],
+    ["has the servers", "servers", { maxSize: 5, desired: 5 }, {}, "warning"],
+  ])("and %s", (_what, pool, group, { maxSize = 3 }, verdict) => {
+    expect(planOf(pool, group, { "cluster.pools.db.maxSize": maxSize }).verdict).toBe(verdict);
+  });
+
+  it("may lose instances to target tracking when its minimum is set back", () => {
+    const tracks = { "cluster.pools.default.scaling": {} };
+    const { changes } = planOf("default", { minSize: 9, maxSize: 30, desired: 9 }, {}, tracks);
+    expect(changes).toMatchObject([{ verdict: "warning", edit: "9 → 3" }]);
+  });
+
+  it("keeps its maximum until it is drained, if its pool is removed", () => {
+    const { transition } = planOf(
+      "db",
+      { maxSize: 6, desired: 6 },
+      { "cluster.pools.db": undefined },
+    );
+    expect(transition.written.cluster.pools.at(-1)).toMatchObject({ name: "db", maxSize: 6 });
+  });
+});
+
+describe("pending stacks", () => {
+  const stacksWith = (changed, status) =>
+    ["Automation", "Backup", "Pools"].map((id) => ({
+      id,
+      status,
+      resources: {
+        Topic: { Type: "AWS::SNS::Topic", Properties: { Changed: changed.includes(id) } },
+      },
+      outputs: [],
+      parameters: [],
+    }));
+  const EDIT = { "journal.retentionDays": 400 };
+  const last = { by: "a pipeline", at: new Date(0), remaining: ["Backup", "Pools"] };
+
+  it.each([
+    [[], {}, { release: RELEASE }, /^$/],
+    [["Automation", "Pools"], EDIT, { release: RELEASE }, /^$/],
+    [["Automation"], EDIT, { release: "0.4.0" }, /^release: 0.4.0 → \d/],
+    [["Automation"], {}, {}, /^release: unknown → \d/],
+    [["Backup", "Pools"], {}, {}, /^deployment: unfinished .* remain: Backup, Pools\./],
+    [["Automation", "Pools"], EDIT, { last }, /^deployment: .*by a pipeline.* remain: Pools\./],
+  ])("%j with the edit %j and the facts %j warn of %s", (pending, edit, facts, expected) => {
+    const plan = makePlan(
+      { config: shop(), stacks: stacksWith([], "UPDATE_COMPLETE"), facts },
+      { config: shop(set(edit)), stacks: stacksWith(pending, undefined) },
+    );
+    const warnings = plan.changes.flatMap(({ verdict, path, edit, effect }) =>
+      verdict === "warning" ? `${path}: ${edit} ${effect}` : [],
+    );
+    expect([plan.pending, warnings.join("\n")]).toEqual([pending, expect.stringMatching(expected)]);
+  });
+});
