@@ -19,6 +19,7 @@ import { pathToFileURL } from "node:url";
 import { afterAll, describe, expect, it } from "vitest";
 import { FUNCTION_NAMES } from "../../../core/contracts/functions.ts";
 import { ACCOUNT, harmless, REGION, REPOSITORY } from "../machinery/processes.ts";
+import { itDeploysAsPlanned } from "./deployments.ts";
 import { copyRepository, npm, OF_NPM, pack, run } from "./tarball.ts";
 import { itCanBeUndone } from "./trial.ts";
 
@@ -207,3 +208,4 @@ describe.concurrent("the package", () => {
 });
 
 itCanBeUndone(installs.get(WAYS[0][0]).bin, join(root, "trials"), SHELL.PATH);
+itDeploysAsPlanned(installs.get(WAYS[0][0]).bin, join(root, "deployments"), SHELL.PATH);

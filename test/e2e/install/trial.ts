@@ -16,7 +16,7 @@ import {
 } from "@aws-sdk/client-s3";
 import { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import { PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
-import { expect, it, vi } from "vitest";
+import { expect, it, type TestContext, vi } from "vitest";
 import { copySoftware } from "../../../cli/commands/software.ts";
 import { listGroups } from "../../../core/clients/aws/auto-scaling.ts";
 import { caParameter } from "../../../core/contracts/stored/certificates.ts";
@@ -39,17 +39,7 @@ const OFFLINE = `const { fetch } = globalThis;
 /** Adds the test in which an installed `drover` creates a cluster in MiniStack, removes it, creates it again, and changes it. */
 export function itCanBeUndone(bin: string, root: string, PATH: string): void {
   it("a trial leaves nothing behind, leaves the cluster beside it alone, and can be changed", async (test) => {
-    mkdirSync(root);
-    const logs = mkdtempSync(join(LOGS, "trial-"));
-    const processes = new Processes(logs, new AbortController().signal);
-    test.onTestFinished(() => processes.stopAll());
-    const [port = 0] = await freePorts(1);
-    const emulator = await startMiniStack(processes, { port, folder: root });
-    for (const name of Object.keys({ ...process.env, ...emulator }))
-      vi.stubEnv(name, emulator[name]);
-    writeFileSync(join(root, "offline.mjs"), `${OFFLINE}\n${ADAPT_TEMPORARY_ASSEMBLIES}`);
-    const NODE_OPTIONS = `--import ${pathToFileURL(join(root, "offline.mjs"))}`;
-    const env = { ...emulator, PATH, NODE_OPTIONS, CDK_VALIDATION: "false" };
+    const env = await openAccount(test, root, PATH);
     // Every name of the second begins like those of the first.
     const [trial, other] = await Promise.all(
       ["trial", "trial-2"].map((name) => initialize(name, join(root, name), bin, env)),
@@ -90,6 +80,20 @@ export function itCanBeUndone(bin: string, root: string, PATH: string): void {
     ]);
     await expectSafeChanges(trial);
   });
+}
+
+/** Starts an empty MiniStack for one test. @returns the environment of a command that uses it. */
+export async function openAccount(test: TestContext, root: string, PATH: string) {
+  mkdirSync(root);
+  const logs = mkdtempSync(join(LOGS, "trial-"));
+  const processes = new Processes(logs, new AbortController().signal);
+  test.onTestFinished(() => processes.stopAll());
+  const [port = 0] = await freePorts(1);
+  const emulator = await startMiniStack(processes, { port, folder: root });
+  for (const name of Object.keys({ ...process.env, ...emulator })) vi.stubEnv(name, emulator[name]);
+  writeFileSync(join(root, "offline.mjs"), `${OFFLINE}\n${ADAPT_TEMPORARY_ASSEMBLIES}`);
+  const NODE_OPTIONS = `--import ${pathToFileURL(join(root, "offline.mjs"))}`;
+  return { ...emulator, PATH, NODE_OPTIONS, CDK_VALIDATION: "false" };
 }
 
 /** Writes a configuration, and synthesizes it for MiniStack. */

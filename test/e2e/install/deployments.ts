@@ -1,0 +1,157 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { AutoScaling } from "@aws-sdk/client-auto-scaling";
+import { CloudFormation } from "@aws-sdk/client-cloudformation";
+import { SSM } from "@aws-sdk/client-ssm";
+import { expect, it, onTestFinished } from "vitest";
+import { parse, stringify } from "yaml";
+import { readRecord } from "../../../cli/deploy/record.ts";
+import { listGroups } from "../../../core/clients/aws/auto-scaling.ts";
+import { readConfigFile } from "../../../core/contracts/config/file.ts";
+import { archivesOf, softwareParameters } from "../../../infra/machines/software.ts";
+import { release } from "../../cli/plan/shop.ts";
+import { REPOSITORY } from "../machinery/processes.ts";
+import { openAccount } from "./trial.ts";
+
+/** A file that 0.4.0 has deployed. Today's rules refuse its range. */
+const RELEASED = parse(readFileSync(join(REPOSITORY, "test/fixtures/edits/released.yaml"), "utf8"));
+const edited = (file, cluster) => ({ ...file, cluster: { ...file.cluster, ...cluster } });
+const FIRST = edited(RELEASED, { network: { ...RELEASED.cluster.network, cidr: "10.20.16.0/20" } });
+const MINE = edited(FIRST, { backup: { retentionDays: 7 } });
+const [, DB] = MINE.cluster.pools;
+const COLLEAGUE = edited(MINE, { pools: [...MINE.cluster.pools, { ...DB, name: "queue" }] });
+const UPGRADE = edited(COLLEAGUE, { software: { nomad: release("2.1.9") } });
+const FILES = {
+  released: RELEASED,
+  first: FIRST,
+  mine: MINE,
+  colleague: COLLEAGUE,
+  upgrade: UPGRADE,
+};
+
+/** Adds the test in which two people change one cluster in MiniStack with an installed `drover`. */
+export function itDeploysAsPlanned(bin: string, root: string, PATH: string): void {
+  it("a deployment does what it has planned: after an interruption, a drift, and beside another", async (test) => {
+    const env = await openAccount(test, root, PATH);
+    for (const [name, file] of Object.entries(FILES))
+      writeFileSync(join(root, `${name}.yaml`), stringify(file));
+    const start = (line: string) => startCommand(bin, line.split(" "), { cwd: root, env });
+    const shell = { start, drover: (line: string) => start(line).ended, root };
+
+    expect(await shell.drover("deploy first.yaml --yes")).toEqual(exit(1, /can't download/));
+    await markSoftwareCopied(join(root, "first.yaml"));
+    expect(await shell.drover("deploy first.yaml --yes")).toEqual(exit(0, /shop is deployed/));
+    expect(await shell.drover("plan --from released.yaml mine.yaml")).toEqual(
+      exit(0, /safe +cluster.network.cidr/),
+    );
+    await expectInterruptionNamed(shell);
+    await expectDriftConfirmed(shell);
+    await expectOneAtATime(shell);
+    await expectUpgradeWithoutRolls(shell);
+  });
+}
+
+async function expectInterruptionNamed({ start, drover }) {
+  const interrupted = start("deploy mine.yaml --yes --confirm cluster.backup.retentionDays");
+  await interrupted.prints(/Deploy Backup/);
+  await expect
+    .poll(async () => (await readRecord(MINE)).last.remaining[0], { timeout: 60_000 })
+    .toBe("Backup");
+  interrupted.child.kill("SIGINT");
+  expect((await interrupted.ended).code).not.toBe(0);
+  expect(await drover("status --config mine.yaml")).toEqual(exit(0, /Unfinished: .* left Backup/));
+  expect(await drover("plan mine.yaml --detailed-exitcode")).toEqual(
+    exit(2, /is unfinished. These stacks remain: Backup.* Verdict: warning/),
+  );
+  expect(await drover("deploy mine.yaml --yes")).toEqual(exit(0, /is unfinished.*is deployed/));
+  expect(await drover("plan mine.yaml --detailed-exitcode")).toEqual(exit(0, /Verdict: safe/));
+  expect(await drover("status --config mine.yaml")).toEqual(
+    exit(0, /Deployment:? \d[^A-Z]+UTC by arn:aws:/),
+  );
+}
+
+async function expectDriftConfirmed({ drover }) {
+  const groups = new AutoScaling({});
+  const resize = (size) =>
+    groups.updateAutoScalingGroup({
+      AutoScalingGroupName: "shop-db",
+      MaxSize: size,
+      DesiredCapacity: size,
+    });
+  await resize(6);
+  expect(await drover("deploy colleague.yaml --yes")).toEqual(
+    exit(1, /6 → 3.*terminates 3 instances.*pg \(500 GB\).*--confirm cluster.pools.db.maxSize/),
+  );
+  expect(await listGroups(groups, ["shop-db"])).toMatchObject([{ DesiredCapacity: 6 }]);
+  await resize(3);
+}
+
+async function expectOneAtATime({ start, drover }) {
+  const mine = start("deploy mine.yaml --yes");
+  await mine.prints(/Deploying shop/);
+  mine.child.kill("SIGSTOP");
+  const locked = exit(1, /shop is locked for drover deploy by arn:aws:/);
+  expect(await drover("destroy mine.yaml --confirm shop")).toEqual(locked);
+  const refused = await drover("deploy colleague.yaml --yes");
+  expect(refused).toEqual(locked);
+
+  const [unlock] = /unlock \w+/.exec(refused.text);
+  expect(await drover(`${unlock} --config mine.yaml`)).toEqual(exit(0, /The lease is broken/));
+  expect(await drover("deploy colleague.yaml --yes")).toEqual(exit(0, /is deployed/));
+  mine.child.kill("SIGCONT");
+  expect(await mine.ended).toEqual(exit(1, /has lost its lease|the plan is out of date/));
+  expect(await listGroups(new AutoScaling({}), ["shop-queue"])).toHaveLength(1);
+}
+
+async function expectUpgradeWithoutRolls({ drover, root }) {
+  await markSoftwareCopied(join(root, "upgrade.yaml"));
+  expect(await drover("deploy upgrade.yaml --yes")).toEqual(
+    exit(0, /These rolls are due: shop-servers, and then shop-default, shop-db, shop-queue/),
+  );
+  const hasNewVersion = async (StackName) => {
+    const { Stacks } = await new CloudFormation({}).describeStacks({ StackName });
+    const software = Stacks[0].Outputs.find(({ OutputKey }) => OutputKey === "Software");
+    return software.OutputValue.includes("nomad_2.1.9");
+  };
+  expect(await Promise.all(["shop-servers", "shop-pools"].map(hasNewVersion))).toEqual([
+    true,
+    false,
+  ]);
+  expect(await drover("plan upgrade.yaml --detailed-exitcode")).toEqual(
+    exit(2, /These stacks remain: Pools\./),
+  );
+}
+
+const exit = (code: number, text: RegExp) => ({ code, text: expect.stringMatching(text) });
+
+/** Its text is both outputs in one line. */
+function startCommand(bin: string, args: string[], options) {
+  const child = spawn(bin, args, { ...options, stdio: ["ignore", "pipe", "pipe"] });
+  onTestFinished(() => void child.kill("SIGKILL"));
+  let output = "";
+  for (const stream of [child.stdout, child.stderr])
+    stream.setEncoding("utf8").on("data", (data) => {
+      output += data;
+    });
+  const ended = once(child, "close").then(([code]) => ({
+    code,
+    text: output.replace(/\s+/g, " "),
+  }));
+  async function prints(text: RegExp) {
+    while (!text.test(output)) {
+      const { code } = await Promise.race([once(child.stdout, "data"), ended]);
+      if (code !== undefined) expect(output).toMatch(text);
+    }
+  }
+  return { child, ended, prints };
+}
+
+/** As `drover software` does after its downloads. */
+async function markSoftwareCopied(file: string): Promise<void> {
+  const { bucket, copied } = softwareParameters("shop", archivesOf(readConfigFile(file)));
+  const ssm = new SSM({});
+  const { Parameter } = await ssm.getParameter({ Name: bucket });
+  await ssm.putParameter({ Name: copied, Value: Parameter.Value, Type: "String", Overwrite: true });
+}
