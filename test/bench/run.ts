@@ -40,6 +40,7 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   services: async () => (await import("./services.ts")).services(),
   console: async () => (await import("./console.ts")).consoleLoad(),
   bundle: async () => (await import("./bundle.ts")).bundleSizes(),
+  plan: async () => (await import("./plan.ts")).planTime(),
   help: async () => (await import("./help.ts")).helpTime(),
 };
 
