@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { isEmpty, readStacks, readWarnings } from "../../../cli/deploy/assembly.ts";
+import { isEmpty, readFindings, readStacks } from "../../../cli/deploy/assembly.ts";
 import { estimateCost, totalOf } from "../../../cli/deploy/cost.ts";
 import { HOURS_A_MONTH, instancePrice } from "../../../cli/deploy/prices.ts";
 import { summarize } from "../../../cli/deploy/summary.ts";
@@ -23,7 +23,7 @@ it("drover deploy names the snapshots' lock, and warns only of one that nobody c
   expect(summaryOf(production)).toContain("14 days in compliance mode: nobody can");
   expect(summaryOf(attach)).not.toMatch(/locked|Termination protection/);
   const warns = ({ assembly }) =>
-    readWarnings(assembly.directory).join().includes("objectLock: compliance");
+    readFindings(assembly.directory, "warning").join().includes("objectLock: compliance");
   expect([ISOLATED, small, production].map(warns)).toEqual([true, false, false]);
 });
 
