@@ -57,6 +57,10 @@ it.each(["", "a\nb", "n".repeat(129)])("the volume %j is refused", (name) => {
   expect(() => withVolumes([name])).toThrow("must be 1 to 128 characters");
 });
 
+it.each(["pg\u00a0", "“pg”", "mail–data"])("the pasted volume %j is refused", (name) => {
+  expect(() => withVolumes([name])).toThrow("must have no typographic");
+});
+
 it("a team gets no other volume of the pools through a wildcard", () => {
   const names = ["mail_data", "mail-admin-data"];
   expect(() => withVolumes(names, ["mail_data"])).toThrow("would also grant mail-admin-data");

@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { pastedIn } from "../util/text.ts";
 
 /** Nomad's clients take any name. An ACL policy can't name a longer one. */
 export const HostVolumeName = z
@@ -7,7 +8,9 @@ export const HostVolumeName = z
   .refine(
     (name) => /^\P{C}{1,128}$/u.test(name),
     "must be 1 to 128 characters, without control characters",
-  );
+  )
+  // A pasted name looks like the one in the job, and would not match it.
+  .refine((name) => !pastedIn(name), "must have no typographic space, quote or dash");
 
 /** How an ACL policy names a volume. Nomad allows only letters, digits, hyphens and the wildcard there. */
 export function aclPattern(name: string): string {
