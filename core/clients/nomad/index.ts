@@ -157,6 +157,7 @@ export const VARIABLE_PATH = "/v1/var/";
 /** The permissions for the calls of token rotation. */
 const ROTATION_RULES: readonly (readonly [pathStart: string, needs: string])[] = [
   ["/v1/acl/token", "to be a management token, for only those may read and make others"],
+  ["/v1/acl/policy/drover-grants-", "to be a management token, to keep the grants of a rotation"],
   [
     VARIABLE_PATH,
     `variables { path "…" { capabilities = ["read", "write"] } } in the variable's namespace`,

@@ -45,7 +45,7 @@ export function consulAclTokenContract(cluster: () => ConsulCluster): void {
         by.mint(newAttempt(), before, await by.choose?.(newAttempt()));
       const lost = await mint(own, { token: current });
       const { Type, Policies, Roles } = await asOperator(lost.accessor);
-      const borrowed = { token: cluster().managementToken };
+      const borrowed = { token: await cluster().createToken("reader") };
       await expect(own.saveGrants(borrowed)).rejects.toThrow(/grants are not those/);
       await expect(mint(own, borrowed)).rejects.toThrow(/grants are not those/);
       await own.revoke(lost.accessor);
@@ -124,8 +124,11 @@ export function consulAclTokenContract(cluster: () => ConsulCluster): void {
       await expectDeadAfterAMinute(brief, minted, cluster().until);
     });
 
-    test("can't be made after one that is dead, for what it may do is unknown", async () => {
-      await expect(mintAfter(kind, UNKNOWN)).rejects.toMatchObject({
+    test("can't be made after a dead one without saved grants, or after none", async () => {
+      const session = sessionOf(cluster(), await cluster().createToken("rotate"));
+      await expect(
+        mintAfter(tokenKind(session, { name: "unsaved" }), UNKNOWN),
+      ).rejects.toMatchObject({
         system: "consul",
         kind: "invalid",
         message: expect.stringContaining("put one into it that lives"),
@@ -151,12 +154,14 @@ export function consulAclTokenContract(cluster: () => ConsulCluster): void {
     });
 
     test("works when it reads what it is to read", async () => {
-      const reads = tokenKind(sessionOf(cluster(), await cluster().createToken("rotate")), {
-        testPath: AGENT_PATH,
-      });
+      const session = sessionOf(cluster(), await cluster().createToken("rotate"));
+      const reads = tokenKind(session, { testPath: AGENT_PATH });
       const { value } = await mintAfter(reads, current);
       expect(await reads.test(value)).toEqual({ works: true });
-      const poor = await mintAfter(reads, await cluster().createToken("nothing"));
+      const poor = await mintAfter(
+        tokenKind(session, { name: "poor" }),
+        await cluster().createToken("nothing"),
+      );
       const trial = await reads.test(poor.value);
       expect(trial).toMatchObject({
         works: false,
@@ -182,7 +187,7 @@ export function consulAclTokenContract(cluster: () => ConsulCluster): void {
     test("that is Drover's own is revoked with the one that follows it", async () => {
       let own = await cluster().createToken("rotate");
       const first = sessionOf(cluster(), own);
-      const second = await mintAfter(tokenKind(first), own);
+      const second = await mintAfter(tokenKind(first, { name: "drover" }), own);
       const before = await tokenKind(first).identify({ token: own });
       await expect(tokenKind(first).revoke(before?.accessor ?? "")).rejects.toMatchObject(denied);
       own = second.value.token ?? "";
@@ -352,7 +357,13 @@ const sessionOf = oneAToken((address, token) =>
 /** Drover's strategy for ACL tokens. */
 function tokenKind(
   session: AclSession,
-  settings: { testPath?: string; ttlSeconds?: number; catalogOnly?: true } = {},
+  settings: {
+    name?: string;
+    secret?: string;
+    testPath?: string;
+    ttlSeconds?: number;
+    catalogOnly?: true;
+  } = {},
 ): Kind {
   const rotation = { ...rotationOf("consul-token", { name: "consul-token" }), ...settings };
   return consulTokenKind({ deployment: "test", session, rotation });

@@ -81,8 +81,10 @@ export function nomadAclTokenContract(cluster: () => Cluster): void {
     });
 
     test("manages if the current one does", async () => {
-      const { value } = await kind.mint(newAttempt(), { token: cluster().managementToken });
-      const own = tokenKind(cluster(), {}, sessionOf(cluster(), value.token));
+      const rotation = { name: "manager" };
+      const first = { token: cluster().managementToken };
+      const { value } = await tokenKind(cluster(), rotation).mint(newAttempt(), first);
+      const own = tokenKind(cluster(), rotation, sessionOf(cluster(), value.token));
       const next = await own.mint(newAttempt(), value);
       // One token may end itself.
       await own.revoke(value.accessor ?? "");
@@ -118,8 +120,9 @@ export function nomadAclTokenContract(cluster: () => Cluster): void {
       await expect(own.lookUp(accessor)).rejects.toMatchObject(denied);
     });
 
-    test("can't be made after one that is dead, or none", async () => {
-      await expect(kind.mint(newAttempt(), { token: UNKNOWN })).rejects.toMatchObject({
+    test("can't be made after a dead one without saved grants, or after none", async () => {
+      const unsaved = tokenKind(cluster(), { name: "unsaved" });
+      await expect(unsaved.mint(newAttempt(), { token: UNKNOWN })).rejects.toMatchObject({
         system: "nomad",
         kind: "invalid",
         message: expect.stringContaining("put one into it that lives"),
@@ -354,7 +357,7 @@ const sessionOf = oneAToken((address, token) =>
 /** Drover's strategy for ACL tokens. */
 function tokenKind(
   cluster: Cluster,
-  settings: { readonly testPath?: string; readonly ttlSeconds?: number } = {},
+  settings: { name?: string; secret?: string; testPath?: string; ttlSeconds?: number } = {},
   session = sessionOf(cluster),
 ): Kind {
   const rotation = { ...rotationOf("nomad-token", { name: "nomad-token" }), ...settings };
