@@ -155,6 +155,7 @@ async function readFacts(
     (group) => [group.AutoScalingGroupName ?? "", toRunningGroup(group)] as const,
   );
   const { last } = record ?? {};
+  const recorded = last?.remaining.includes("Automation") ? undefined : last?.release;
   return {
     groups: all && new Map(all),
     sizes:
@@ -162,11 +163,7 @@ async function readFacts(
       new Map(
         all.map(([name, { desired, instances }]) => [name, Math.max(desired, instances.length)]),
       ),
-    release: sweep
-      ? (sweep.release ?? "0.3.0 or older")
-      : last?.isFinished
-        ? last.release
-        : undefined,
+    release: sweep ? (sweep.release ?? "0.3.0 or older") : recorded,
     last,
     tagged,
     running,

@@ -42,9 +42,10 @@ export function explainPending(
   // That stack has the code of the functions, and the file.
   const hasNewFunctions = pending.includes("Automation");
   const changes: Change[] = [];
-  if (hasNewFunctions && (!isEdited || (release && release !== RELEASE))) {
+  if (hasNewFunctions && (!isEdited || release !== RELEASE)) {
+    const verb = release || !isEdited ? "is" : "may be";
     const effect = warning(
-      `${release === RELEASE ? "Another build" : "Another release"} of Drover is deployed, with its own functions and templates. Read drover docs changelog first.`,
+      `${release === RELEASE ? "Another build" : "Another release"} of Drover ${verb} deployed, with its own functions and templates. Read drover docs changelog first.`,
     );
     changes.push({
       path: "release",

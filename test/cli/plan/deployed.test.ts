@@ -100,6 +100,19 @@ it.each(["Standby", "InService", "Terminating:Retained"])(
   },
 );
 
+it.each([
+  [[], "0.6.0"],
+  [["Pools"], "0.6.0"],
+  [["Automation", "Pools"], undefined],
+])(
+  "without the table, a deployment that has left %j gives the release %s",
+  async (remaining, release) => {
+    const last = { by: "ci", at: 0, release: "0.6.0", isFinished: !remaining[0], remaining };
+    const Body = { transformToString: async () => JSON.stringify({ last }) };
+    expect((await read({ GetObject: () => ({ Body }) })).facts.release).toBe(release);
+  },
+);
+
 it("an outage of AWS is an error", async () => {
   await expect(read({ GetFunction: () => fail("ServiceException") })).rejects.toThrow(
     "ServiceException",

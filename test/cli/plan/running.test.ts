@@ -72,8 +72,14 @@ describe("pending stacks", () => {
     [["Automation", "Pools"], EDIT, { release: RELEASE }, /^$/],
     [["Automation"], EDIT, { release: "0.4.0" }, /^release: 0.4.0 → \d/],
     [["Automation"], {}, {}, /^release: unknown → \d/],
+    [["Automation"], EDIT, {}, /^release: unknown → .* may be deployed/],
     [["Backup", "Pools"], {}, {}, /^deployment: unfinished .* remain: Backup, Pools\./],
-    [["Automation", "Pools"], EDIT, { last }, /^deployment: .*by a pipeline.* remain: Pools\./],
+    [
+      ["Automation", "Pools"],
+      EDIT,
+      { last, release: RELEASE },
+      /^deployment: .*by a pipeline.* remain: Pools\./,
+    ],
   ])("%j with the edit %j and the facts %j warn of %s", (pending, edit, facts, expected) => {
     const plan = makePlan(
       { config: shop(), stacks: stacksWith([], "UPDATE_COMPLETE"), facts },
