@@ -1,6 +1,7 @@
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { ServiceRow } from "../../core/contracts/stored/services.ts";
 import type { RunningVersions } from "../../core/contracts/versions.ts";
+import type { DeploymentRecord } from "../deploy/record.ts";
 
 /** From the best to the worst. */
 export const VERDICTS = ["safe", "warning", "confirm", "refused"] as const;
@@ -11,13 +12,19 @@ export interface Effect {
   readonly verdict: Verdict;
   /** Whole sentences. A refusal ends with the way that works. */
   readonly effect: string;
+  /** How many instances Auto Scaling ends for a maximum. */
+  readonly terminates?: number;
 }
 
 export interface Change extends Effect {
   /** A field such as `cluster.pools.db.maxSize`, or a resource such as `Platform/Files`. `--confirm` takes it. */
   readonly path: string;
-  /** `added`, `removed`, `changed`, or the two values, as in `3 → 1`. */
+  /** The two values, as in `3 → 1`. For a resource: `removed`, `replaced` or `imported`. */
   readonly edit: string;
+  /** The old value of a field, if it has one. */
+  readonly from?: unknown;
+  /** The new value of a field, if it has one. */
+  readonly to?: unknown;
 }
 
 export const safe = (effect: string): Effect => ({ verdict: "safe", effect });
@@ -29,10 +36,24 @@ export function worstOf(effects: readonly Effect[]): Verdict {
   return VERDICTS.findLast((each) => effects.some(({ verdict }) => verdict === each)) ?? "safe";
 }
 
+/** An Auto Scaling group as it is now, whatever its template says. */
+export interface RunningGroup {
+  readonly minSize: number;
+  readonly maxSize: number;
+  readonly desired: number;
+  readonly instances: readonly { readonly id: string; readonly state: string }[];
+  /** Whether all its instances have the launch template's current version. */
+  readonly isRolled: boolean;
+}
+
 /** What the account says about a deployment. Where a fact is missing, a plan assumes the worst. */
 export interface Facts {
-  /** The number of instances of each Auto Scaling group that exists. */
+  /** For each Auto Scaling group that exists: its instances in every state, or its desired capacity if that is more. */
   readonly sizes?: ReadonlyMap<string, number> | undefined;
+  readonly groups?: ReadonlyMap<string, RunningGroup> | undefined;
+  /** The release of the deployed functions. */
+  readonly release?: string | undefined;
+  readonly last?: DeploymentRecord["last"];
   readonly services?: readonly ServiceRow[] | undefined;
   readonly running?: RunningVersions | undefined;
   /** The ARNs of all resources with the deployment's tag. */
@@ -54,9 +75,16 @@ export interface Comparison {
 export interface Edit extends Comparison {
   readonly from: unknown;
   readonly to: unknown;
-  /** The pool, group or site to which the field belongs. */
+  /** The name of the list's entry to which the field belongs, such as a pool or a team. */
   readonly entry: string;
 }
 
 /** @returns undefined if the edit changes nothing, such as a default that is now written out. */
-export type Rule = (edit: Edit) => Effect | undefined;
+export interface Rule {
+  (edit: Edit): Effect | undefined;
+  /** The fields of a section that this rule judges together. */
+  readonly fields?: readonly string[];
+}
+
+/** By the paths of the fields. An effect stands for a rule whose answer holds for all valid values. */
+export type Rules = Readonly<Record<string, Effect | Rule>>;

@@ -8,6 +8,7 @@ import {
 import { isHybrid } from "../../core/contracts/ids.ts";
 import { isLaunching, lifecycleOf } from "../../core/contracts/lifecycle.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
+import { isVersion } from "../../core/contracts/versions.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { findingsOf } from "../../core/health/conditions.ts";
 import { signsInNomad } from "../../core/health/signs.ts";
@@ -178,12 +179,6 @@ function problemInNomad(pass: Pass, node: NomadNode): string | undefined {
     return `the Nomad agent is ${node.version ?? "of no known version"} and has to be ${nomadVersion}`;
   }
   return findingsOf(signsInNomad(node, drivers))[0]?.why;
-}
-
-// `2.0` means 2.0.3 but not 2.01.
-function isVersion(version: string | null, wanted: string): boolean {
-  if (!version?.startsWith(wanted)) return false;
-  return !/^\d/.test(version.slice(wanted.length));
 }
 
 /** Waits until the instance's Consul agent is alive and no check of the node is critical. */
