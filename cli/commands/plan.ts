@@ -29,7 +29,7 @@ export function planCommand(): Command {
     .option("--json", "print the plan as JSON")
     .option(
       "--detailed-exitcode",
-      "exit with 2 if a deployment would change something, and with 0 if not",
+      "exit with 2 if the plan has a change or a pending stack, and with 0 if not",
     )
     .addHelpText(
       "after",

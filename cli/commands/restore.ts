@@ -39,8 +39,8 @@ interface Options {
   readonly replaceServers?: boolean;
   readonly save?: boolean;
   readonly follow?: boolean;
-  /** Aborted when the command has lost its lease. */
-  readonly signal?: AbortSignal;
+  /** @throws {UserError} if the command has lost its lease. */
+  readonly renewLease?: () => Promise<void>;
 }
 
 /** Snapshots of each product that `--list` shows: three hours. */
@@ -88,7 +88,7 @@ Examples:
       await withLease(
         config,
         "restore",
-        ({ signal }) => restore(config, { ...options, signal }, connection),
+        ({ renew }) => restore(config, { ...options, renewLease: renew }, connection),
         { isUrgent: true },
       );
     });
@@ -142,7 +142,7 @@ export async function restore(
   }
   await requireModeAct(config, table, now);
   if (options.save !== false) await saveDisks(config.name, servers, surroundings);
-  options.signal?.throwIfAborted();
+  await options.renewLease?.();
   const journal = firstStartJournal(table);
   await journal.read();
   await choose(table, { notAfter: notAfter ?? now, askedAt: surroundings.now() });

@@ -175,3 +175,10 @@ function readJson(folder: string, file: string): unknown {
     throw new UserError(`${path} can't be read: ${cause}`, { cause });
   }
 }
+
+/** The names of the Auto Scaling groups in these templates. */
+export function groupNamesIn(stacks: readonly StackTemplate[]): string[] {
+  return resourcesOf(stacks, "AutoScaling::AutoScalingGroup")
+    .map((group) => property(group, "AutoScalingGroupName"))
+    .filter((name) => typeof name === "string");
+}

@@ -13,6 +13,9 @@ import type { Configured } from "../deployment.ts";
 import { print, printError } from "../output.ts";
 import { requestRun } from "../runbooks.ts";
 
+/** `signal` is aborted when the command has lost its lease. */
+type Leased = Configured & { readonly signal?: AbortSignal };
+
 /** The Auto Scaling groups in the order of their rolls. */
 export function groupsOf(config: Config): string[] {
   const clients = config.groups.filter(({ site }) => !site).map(({ name }) => name);
@@ -42,7 +45,7 @@ export async function checkMayRun(deployment: Configured): Promise<void> {
 }
 
 /** @throws {UserError} if an outdated instance stays. */
-export async function rollGroup(deployment: Configured, group: string): Promise<void> {
+export async function rollGroup(deployment: Leased, group: string): Promise<void> {
   await followUnfinished(deployment, "Roll Group", group);
   if ((await findDueRolls([group])).length === 0) return print("No instance is outdated.");
   await startRun(
@@ -54,7 +57,7 @@ export async function rollGroup(deployment: Configured, group: string): Promise<
 }
 
 /** @throws {UserError} if an instance stays. */
-export async function emptyGroup(deployment: Configured, group: string): Promise<void> {
+export async function emptyGroup(deployment: Leased, group: string): Promise<void> {
   try {
     await followUnfinished(deployment, "Empty Group", group);
     const [{ DesiredCapacity = 0, Instances = [] } = {}] = await listGroups(
@@ -77,11 +80,7 @@ export async function emptyGroup(deployment: Configured, group: string): Promise
 }
 
 /** A run outlives the command that has started it. */
-async function followUnfinished(
-  deployment: Configured,
-  runbook: string,
-  group: string,
-): Promise<void> {
+async function followUnfinished(deployment: Leased, runbook: string, group: string): Promise<void> {
   const run = (await readRuns(await deployment.table())).find(
     (each) =>
       each.runbook === runbook &&
@@ -90,6 +89,7 @@ async function followUnfinished(
       !each.finished,
   );
   if (run) await followRun(deployment, run.id, {});
+  deployment.signal?.throwIfAborted();
 }
 
 /** submit-jobs runs every minute. */

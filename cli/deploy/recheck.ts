@@ -3,7 +3,7 @@ import type { Configured } from "../deployment.ts";
 import { readDeployed } from "../plan/deployed.ts";
 import { isSameTemplate } from "../plan/pending.ts";
 import { type Deployed, makePlan, type Plan } from "../plan/plan.ts";
-import { property, resourcesOf, type Stack, type StackTemplate } from "./assembly.ts";
+import { groupNamesIn, type Stack, type StackTemplate } from "./assembly.ts";
 
 /** A plan, and what it was made from. */
 export interface Agreed {
@@ -69,7 +69,7 @@ function whyMoreIsLost(
   const facts = { ...now.facts, tagged: deployed.facts.tagged };
   const unplanned = makePlan({ ...deployed, facts }, { config, stacks }).changes.find(
     ({ path, verdict, terminates = 0 }) =>
-      ["confirm", "refused"].includes(verdict) &&
+      (terminates > 0 || ["confirm", "refused"].includes(verdict)) &&
       !plan.changes.some(
         (each) =>
           each.path === path && each.verdict === verdict && (each.terminates ?? 0) >= terminates,
@@ -83,13 +83,9 @@ const LEAVING = /^Terminat(?!ing:Retained)/;
 
 /** CloudFormation deletes a group with its instances, and without a drain. */
 function whyNotEmpty(next: Stack, { stacks, facts }: Deployed): string | undefined {
-  const namesIn = (all: readonly StackTemplate[]): unknown[] =>
-    resourcesOf(all, "AutoScaling::AutoScalingGroup").map((group) =>
-      property(group, "AutoScalingGroupName"),
-    );
-  const deployed = namesIn(stacks.filter(({ id }) => id === next.id));
+  const deployed = groupNamesIn(stacks.filter(({ id }) => id === next.id));
   for (const [name, { desired, instances }] of facts.groups ?? []) {
-    if (!deployed.includes(name) || namesIn([next]).includes(name)) continue;
+    if (!deployed.includes(name) || groupNamesIn([next]).includes(name)) continue;
     if (desired > 0 || instances.some(({ state }) => !LEAVING.test(state)))
       return `${name} would be deleted, and is not empty`;
   }

@@ -17,6 +17,7 @@ import { UserError } from "../../views/errors.ts";
 import { openServices } from "../../views/services.ts";
 import { readSweepReport } from "../../views/sources/table.ts";
 import {
+  groupNamesIn,
   parseTemplate,
   property,
   resourcesOf,
@@ -75,7 +76,11 @@ async function read(
     return { stacks, facts: await readSurroundings(wanted, reader) };
   try {
     const config = await readConfig(name, reader);
-    return { config, stacks, facts: config ? await readFacts(deployment, config, reader) : {} };
+    return {
+      config,
+      stacks,
+      facts: config ? await readFacts(deployment, config, stacks, reader) : {},
+    };
   } catch (error) {
     // A later release has settings that this one does not know.
     if (error instanceof ConfigError)
@@ -131,15 +136,18 @@ async function readConfig(deployment: string, reader: Identity): Promise<Config 
 async function readFacts(
   deployment: Configured,
   deployed: Config,
+  stacks: readonly StackTemplate[],
   reader: Identity,
 ): Promise<Facts> {
-  const names = [
+  const names = new Set([
     serversGroup(deployed),
     ...[...deployed.groups, ...deployment.config.groups].map(({ name }) => name),
-  ];
+    // A removed pool leaves the functions' configuration before its stack deletes the group.
+    ...groupNamesIn(stacks),
+  ]);
   const [groups, tagged, list, running, sweep, record] = await Promise.all([
     deployed.cluster
-      ? listGroups(new AutoScalingClient(reader), names).catch(unlessDeniedOrGone)
+      ? listGroups(new AutoScalingClient(reader), [...names]).catch(unlessDeniedOrGone)
       : [],
     readTagged(deployed, reader).catch(unlessDeniedOrGone),
     // Without the shell's variables, which may lead to the Nomad of another cluster.

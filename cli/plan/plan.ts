@@ -20,7 +20,7 @@ import { removedPools, withDeployedLimits } from "./pools.ts";
 import { compareResources } from "./resources.ts";
 import { findRetained, type Retained } from "./retained.ts";
 import { anotherDeployment } from "./rules/index.ts";
-import { compareSizes } from "./sizes.ts";
+import { compareSizes, warnOfUnreadSizes } from "./sizes.ts";
 import { withDeployedPlugins } from "./storage.ts";
 import { planTransition, type Transition } from "./transition.ts";
 import {
@@ -124,6 +124,7 @@ function compare(
       ...changes,
       ...compareResources(stacks, wanted.stacks, removed),
       ...retained.map(({ change }) => change),
+      ...(isInAccount && pending.length > 0 ? warnOfUnreadSizes(comparison) : []),
       ...(isInAccount
         ? explainPending({ ...comparison, before: withSoftware(config) }, pending)
         : []),

@@ -29,11 +29,21 @@ export function compareSizes(comparison: Comparison): Change[] {
   });
   const count = after.cluster?.servers.count ?? 0;
   const servers = facts.groups?.get(serversGroup(after))?.desired ?? 0;
-  if (servers <= count || count !== before.cluster?.servers.count) return ofPools;
+  if (servers <= Math.max(count, before.cluster?.servers.count ?? 0)) return ofPools;
   const leave = warning(
     `Auto Scaling terminates ${counted(servers - count, "server")}, one at a time.`,
   );
-  return [...ofPools, reset("cluster.servers.count", servers, count, leave)];
+  const terminates = servers - count;
+  return [...ofPools, reset("cluster.servers.count", servers, count, { ...leave, terminates })];
+}
+
+/** For a plan of a deployment in an account. */
+export function warnOfUnreadSizes({ before, facts }: Comparison): Change[] {
+  if (!before.cluster || facts.groups) return [];
+  const effect = warning(
+    "These credentials may not describe the Auto Scaling groups. If a group has been raised, the deployment sets it back.",
+  );
+  return [{ path: "sizes", edit: "unknown", ...effect }];
 }
 
 function reset(path: string, from: number, to: number, effect: Effect): Change {

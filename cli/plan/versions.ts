@@ -109,10 +109,12 @@ export function guessRunning(
   stacks: readonly StackTemplate[],
   facts: Facts,
 ): RunningVersions | undefined {
-  const files = stacks.find(({ id }) => id === "Pools")?.values?.Software;
-  if (typeof files !== "string" || facts.groups?.get(serversGroup(before))?.isRolled)
-    return undefined;
-  return { servers: [versionsIn(files.split(" ")), versionsOf(before.cluster?.software)] };
+  const isRolled = facts.groups?.get(serversGroup(before))?.isRolled;
+  // After an interruption, the servers' stack may be behind the functions' configuration.
+  const files = stacks.find(({ id }) => id === (isRolled ? "Servers" : "Pools"))?.values?.Software;
+  if (typeof files !== "string") return undefined;
+  const installed = versionsIn(files.split(" "));
+  return { servers: isRolled ? [installed] : [installed, versionsOf(before.cluster?.software)] };
 }
 
 /** Whether a wanted version is on no server yet. A later snapshot would be no way back. */

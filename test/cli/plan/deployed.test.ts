@@ -10,7 +10,8 @@ import { strToU8, zipSync } from "fflate";
 import { expect, it, vi } from "vitest";
 import { readDeployed } from "../../../cli/plan/deployed.ts";
 import { makePlan } from "../../../cli/plan/plan.ts";
-import { set, shop } from "./shop.ts";
+import { archivesOf } from "../../../infra/machines/software.ts";
+import { release, set, shop } from "./shop.ts";
 
 const config = shop();
 const CLIENTS = [
@@ -84,6 +85,45 @@ it("a fact that nobody may read leaves the configuration to compare with", async
     allows: (_key, call) => !["DescribeAutoScalingGroups", "AssumeRole"].includes(call),
   });
   expect([deployed.config, deployed.facts.sizes]).toEqual([config, undefined]);
+});
+
+it("a group that only a deployed template still has is counted", async () => {
+  const Group = {
+    Type: "AWS::AutoScaling::AutoScalingGroup",
+    Properties: { AutoScalingGroupName: "shop-removed" },
+  };
+  const { facts } = await read({
+    GetTemplate: () => ({ TemplateBody: JSON.stringify({ Resources: { Group } }) }),
+    DescribeAutoScalingGroups: ({ AutoScalingGroupNames: names }) => ({
+      AutoScalingGroups: names.map((name) => ({ AutoScalingGroupName: name, DesiredCapacity: 1 })),
+    }),
+  });
+  expect(facts.groups.get("shop-removed")).toMatchObject({ desired: 1 });
+});
+
+it("a plan with a pending stack says when it can't count instances", async () => {
+  const deployed = await read({ allows: (_key, call) => call !== "DescribeAutoScalingGroups" });
+  const stacks = [{ ...deployed.stacks[0], outputs: ["New"] }];
+  expect(makePlan(deployed, { config, stacks }).changes).toContainEqual(
+    expect.objectContaining({ path: "sizes", verdict: "warning" }),
+  );
+});
+
+it("servers that are rolled to the template of an interrupted upgrade keep the pools back", () => {
+  const upgraded = shop(set({ "cluster.software.nomad": release("9.0.0") }));
+  const Software = archivesOf(config)
+    .map(({ file }) => file)
+    .join(" ");
+  const stacks = ["Servers", "Pools"].map((id) => ({
+    id,
+    resources: {},
+    outputs: [],
+    parameters: [],
+    values: { Software },
+  }));
+  const facts = { groups: new Map([["shop-servers", { desired: 3, isRolled: true }]]) };
+  const plan = makePlan({ config: upgraded, stacks, facts }, { config: upgraded, stacks });
+  expect(plan.isUpgrade).toBe(true);
 });
 
 it.each(["Standby", "InService", "Terminating:Retained"])(

@@ -37,6 +37,13 @@ describe("a group that has been raised", () => {
     expect(planOf(pool, group, { "cluster.pools.db.maxSize": maxSize }).verdict).toBe(verdict);
   });
 
+  it("loses servers although the file's count rises", () => {
+    const { changes } = planOf("servers", { desired: 7 }, { "cluster.servers.count": 5 });
+    expect(changes).toContainEqual(
+      expect.objectContaining({ verdict: "warning", edit: "7 → 5", terminates: 2 }),
+    );
+  });
+
   it("may lose instances to target tracking when its minimum is set back", () => {
     const tracks = { "cluster.pools.default.scaling": {} };
     const { changes } = planOf("default", { minSize: 9, maxSize: 30, desired: 9 }, {}, tracks);
@@ -82,7 +89,11 @@ describe("pending stacks", () => {
     ],
   ])("%j with the edit %j and the facts %j warn of %s", (pending, edit, facts, expected) => {
     const plan = makePlan(
-      { config: shop(), stacks: stacksWith([], "UPDATE_COMPLETE"), facts },
+      {
+        config: shop(),
+        stacks: stacksWith([], "UPDATE_COMPLETE"),
+        facts: { groups: new Map(), ...facts },
+      },
       { config: shop(set(edit)), stacks: stacksWith(pending, undefined) },
     );
     const warnings = plan.changes.flatMap(({ verdict, path, edit, effect }) =>
