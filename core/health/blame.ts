@@ -33,7 +33,9 @@ export function blame(
   now: Date,
 ): Suspect | undefined {
   const working = all.filter((each) => works(each, now));
-  const recent = working.filter(({ state, createdAt }) => state === "live" || createdAt >= since);
+  const recent = working.filter(
+    ({ state, changedAt }) => state === "live" || (state === "finished" && changedAt >= since),
+  );
   const busyNodes = new Set(recent.filter((each) => !isSystem(each)).map((each) => each.nodeId));
   const startedHere = working.filter((each) => each.nodeId === nodeId);
   const evidence = all
@@ -119,14 +121,20 @@ function isSystem({ jobType }: TaskOutcome): boolean {
   return jobType === "system";
 }
 
-/** Whether a node works again: one of the jobs that had failed there has started since. */
+/**
+ * Whether a node works again: one of the jobs that had failed there has started since, or other starts refute the failures.
+ * A start counts only after two minutes, which may be after the verdict.
+ */
 export function hasRecovered(
   own: readonly TaskOutcome[],
   { jobs, since }: { readonly jobs: readonly string[]; readonly since: Date },
   now: Date,
 ): boolean {
-  return own.some(
-    (each) =>
-      works(each, now) && (each.startedAt ?? since) > since && jobs.includes(familyOf(each)),
+  const isBlamed = (each: TaskOutcome): boolean => jobs.includes(familyOf(each));
+  const working = own.filter((each) => works(each, now));
+  if (working.some((each) => isBlamed(each) && (each.startedAt ?? since) > since)) return true;
+  const failures = own.filter((each) => isBlamed(each) && failsToStart(each));
+  return (
+    failures.length > 0 && failures.every((failed) => working.some((each) => refutes(each, failed)))
   );
 }

@@ -14,7 +14,8 @@ const SAME_TIME_SECONDS = 120;
 
 /**
  * The allocations on new nodes that count against their image, also those that Nomad has rescheduled since.
- * @param all as `readOutcomes` gives them for the new nodes.
+ * @param newNodes those that have the image.
+ * @param all as `readOutcomes` gives them for some of the new nodes.
  * @param since earlier allocations are no evidence.
  */
 export function failuresOfImage(
@@ -24,8 +25,10 @@ export function failuresOfImage(
   now: Date,
 ): TaskOutcome[] {
   const isNew = ({ nodeId }: TaskOutcome): boolean => newNodes.includes(nodeId);
+  const established = establishedNodes(all, since, now);
   const failures = all.filter(
-    (each) => isNew(each) && failsToStart(each) && each.createdAt >= since,
+    (each) =>
+      isNew(each) && !established.has(each.nodeId) && failsToStart(each) && each.createdAt >= since,
   );
   return failures.filter((failed) => {
     const peers = all.filter((each) => isSameTask(each, failed) && each.version === failed.version);
@@ -39,6 +42,18 @@ export function failuresOfImage(
       now,
     );
   });
+}
+
+/** The nodes that ran services or batch jobs before a time. A failure there is a matter for healing. */
+export function establishedNodes(
+  all: readonly TaskOutcome[],
+  before: Date,
+  now: Date,
+): Set<NomadNodeId> {
+  const earlier = all.filter(
+    ({ jobType, createdAt }) => jobType !== "system" && createdAt < before,
+  );
+  return new Set(earlier.filter((each) => works(each, now)).map(({ nodeId }) => nodeId));
 }
 
 /** Whether one of these allocations has worked, and none has failed from `at` on without a later one that works. */

@@ -122,7 +122,7 @@ const VERDICT_SECONDS = 90;
 /** Stops a roll whose new nodes fail tasks, or whose drains have harmed a job. */
 function stopIfFailing(pass: RunPass, tasks: NewTasks, isServers: boolean): RunResult | undefined {
   if (tasks.failure) {
-    evacuateAtEnd(pass, tasks.failure.toEvacuate);
+    evacuateAtEnd(pass, tasks.failure);
     return pass.stop(tasks.failure.why, tasks.failure.instance);
   }
   // What has kept one server from being replaced would keep the next one, too.

@@ -193,8 +193,11 @@ function willDecrement(node: RunNode): boolean {
 }
 
 /** Has these new instances drained before the run ends, so that their services return to the old nodes. */
-export function evacuateAtEnd(pass: RunPass, evacuate: readonly InstanceId[]): void {
-  if (evacuate.length > 0) update(pass, { evacuate });
+export function evacuateAtEnd(
+  pass: RunPass,
+  { evacuate, avoid }: Required<Pick<Surge, "evacuate" | "avoid">>,
+): void {
+  if (evacuate?.length) update(pass, { evacuate, avoid });
 }
 
 /** For each instance of the surge. */
@@ -286,7 +289,7 @@ async function followSurplus(pass: RunPass, asks: Asks): Promise<RunResult | und
 async function askToRemove(pass: RunPass, group: SizedGroup): Promise<RunResult | undefined> {
   const { now } = pass;
   const { stopped, stayed = [] } = pass.record;
-  const { count, surplus = [], evacuate = [] } = surgeOf(pass);
+  const { count, surplus = [], evacuate = [], avoid = [] } = surgeOf(pass);
   const serving = group.members.filter(isInService);
   const untried = (members: readonly GroupMember[]): InstanceId[] =>
     members
@@ -308,9 +311,7 @@ async function askToRemove(pass: RunPass, group: SizedGroup): Promise<RunResult 
   // A run may have stopped because of its new nodes, so their services may return to the old ones.
   if (cordon !== "none" && !stopped && !stayed.includes(nodeId)) await planCordon(pass, outdated);
   const isEvacuated = evacuate.includes(nodeId);
-  const otherNew = serving.filter(
-    ({ instanceId: id }) => id !== nodeId && [...newestFirst, ...evacuate].includes(id),
-  );
+  const otherNew = serving.filter(({ instanceId: id }) => id !== nodeId && avoid.includes(id));
   if (cordon !== "none" && isEvacuated) await planCordon(pass, otherNew);
   const attempt = { number: 1, at: now, firstAt: now };
   update(pass, { surplus: [...surplus, { nodeId, group: group.name, attempt, decrement }] });

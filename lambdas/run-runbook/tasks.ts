@@ -5,12 +5,19 @@ import type { InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.t
 import type { Replacement } from "../../core/contracts/stored/run-item.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
-import { awaitedSystemJobs, failuresOfImage, isUndecided } from "../../core/health/image.ts";
+import {
+  awaitedSystemJobs,
+  establishedNodes,
+  failuresOfImage,
+  isUndecided,
+} from "../../core/health/image.ts";
 import { describeFailure, readOutcomes } from "../../core/health/outcomes.ts";
 import type { GroupToRoll, RunPass } from "./run.ts";
 
 /** The latest replacements tell as much about their image as all. */
 const MAX_WATCHED = 20;
+/** Before a roll stops, so many current instances are told from the old nodes. */
+const MAX_COMPARED = 500;
 /** So many old nodes show which system jobs the group runs. */
 const MAX_SAMPLED = 3;
 
@@ -20,8 +27,10 @@ export interface NewTasks {
   readonly failure?: {
     readonly why: string;
     readonly instance: InstanceId;
-    /** The new instances with failing replicas of services, which Nomad does not move by itself. */
-    readonly toEvacuate: readonly InstanceId[];
+    /** The new instances with replicas of services that are not healthy, which Nomad does not move by itself. */
+    readonly evacuate: readonly InstanceId[];
+    /** The new instances that those replicas must not move to. */
+    readonly avoid: readonly InstanceId[];
   };
   /** Tasks have been placed there, and none has proved to work yet. */
   readonly isUndecided?: boolean;
@@ -42,9 +51,9 @@ export async function readNewTasks(
   const newest = replacements
     .toSorted((a, b) => b.since.getTime() - a.since.getTime())
     .flatMap(({ id }) => id ?? []);
-  const current = members.flatMap(({ instanceId: id }) => (outdated.has(id) ? [] : id));
-  const ids = [...new Set([...newest, ...current])].slice(0, MAX_WATCHED);
-  return (await unlessRefused(pass, judgeTasks(pass, ids))) ?? {};
+  const all = new Set([...newest, ...members.map(({ instanceId }) => instanceId)]);
+  const current = [...all].filter((id) => !outdated.has(id));
+  return (await unlessRefused(pass, judgeTasks(pass, current))) ?? {};
 }
 
 /** An attached cluster need not let run-runbook log in. A roll then goes by the agents alone, and its outcome says so. */
@@ -63,22 +72,34 @@ async function unlessRefused<Value>(
   }
 }
 
-async function judgeTasks(pass: RunPass, ids: readonly InstanceId[]): Promise<NewTasks> {
-  const instances = await byNomadNode(pass, ids);
-  if (instances.size === 0) return {};
-  const { askedAt, continuedAt: since = askedAt } = pass.record;
-  const nodes = [...instances.keys()];
+async function judgeTasks(pass: RunPass, current: readonly InstanceId[]): Promise<NewTasks> {
+  const { now, record } = pass;
+  const watched = await byNomadNode(pass, current.slice(0, MAX_WATCHED));
+  if (watched.size === 0) return {};
+  const { askedAt, continuedAt: since = askedAt } = record;
+  const nodes = [...watched.keys()];
   const all = await readOutcomes(await pass.ports.nomad(), nodes, since);
-  const failures = failuresOfImage(nodes, all, since, pass.now);
-  const [first] = failures;
-  const instance = first && instances.get(first.nodeId);
-  const onNew = all.filter(({ nodeId }) => instances.has(nodeId));
-  const awaitsVerdict = onNew.some((each) => isReplica(each) && each.healthy === undefined);
-  if (!instance) return { isUndecided: isUndecided(onNew, pass.now), awaitsVerdict };
+  const onWatched = all.filter(({ nodeId }) => watched.has(nodeId));
+  const isSuspected = failuresOfImage(nodes, all, since, now).length > 0;
+  const others = await byNomadNode(
+    pass,
+    isSuspected ? current.slice(MAX_WATCHED, MAX_COMPARED) : [],
+  );
+  const failures = failuresOfImage([...nodes, ...others.keys()], all, since, now);
+  const first = failures.find(({ nodeId }) => watched.has(nodeId));
+  const instance = first && watched.get(first.nodeId);
+  const replicas = onWatched.filter(isReplica);
+  if (!instance) {
+    const awaitsVerdict = replicas.some(({ healthy }) => healthy === undefined);
+    return { isUndecided: isUndecided(onWatched, now), awaitsVerdict };
+  }
   const why = `on the new node ${instance}, ${describeFailure(first)}, but it works on the old nodes`;
-  const stuck = failures.filter(isReplica);
-  const toEvacuate = [...new Set(stuck.flatMap(({ nodeId }) => instances.get(nodeId) ?? []))];
-  return { failure: { why, instance, toEvacuate } };
+  const established = establishedNodes(all, since, now);
+  const suspects = [...watched].filter(([node]) => !established.has(node));
+  const evacuate = suspects.flatMap(([node, id]) =>
+    replicas.some(({ nodeId, healthy }) => nodeId === node && !healthy) ? id : [],
+  );
+  return { failure: { why, instance, evacuate, avoid: suspects.map(([, id]) => id) } };
 }
 
 /**

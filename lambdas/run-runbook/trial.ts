@@ -135,10 +135,11 @@ const MAX_JUDGED = 20;
 async function judge(pass: RunPass, { fleet }: PatchState): Promise<string | undefined> {
   const { patch: { image, previous, verdict, beganAt = pass.now } = {}, stopped } = pass.record;
   if (!previous || verdict === "rejected" || pass.asked.dryRun) return undefined;
-  const tried = fleet.machines.filter((each) => each.image === image && each.launchedAt >= beganAt);
+  const ofImage = fleet.machines.filter((each) => each.image === image);
+  const tried = ofImage.filter(({ launchedAt }) => launchedAt >= beganAt);
   const judged = verdict ? [] : tried.slice(-MAX_JUDGED);
   const failures = await Promise.all(judged.map((machine) => whyFailed(machine, pass)));
-  const hasStopped = tried.some(({ id }) => id === stopped?.failedInstance);
+  const hasStopped = ofImage.some(({ id }) => id === stopped?.failedInstance);
   const cause = failures.find(Boolean) ?? (hasStopped && stopped?.why);
   if (!cause) return undefined;
   const why = `image ${image} is rejected, since ${cause}`;

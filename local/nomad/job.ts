@@ -32,9 +32,10 @@ interface Disk {
 
 /**
  * How a task fails. `setup`: its allocation's network can't be made. `driver`: the driver can't start it. `pull`: its
- * image can't be fetched. `crash`: it exits after each start. `check`: it runs, and never serves.
+ * image can't be fetched. `login`: its registry's credentials can't be fetched. `crash`: it exits after each start. `check`:
+ * it runs, and never serves.
  */
-export type TaskFault = "setup" | "driver" | "pull" | "crash" | "check";
+export type TaskFault = "setup" | "driver" | "pull" | "login" | "crash" | "check";
 
 /** Nomad's `reschedule` block. */
 interface Reschedule {

@@ -39,4 +39,8 @@ export const START_FAILURES: Readonly<Partial<Record<TaskFault, readonly NewEven
   ],
   driver: [{ type: "Driver Failure", message: "failed to create container" }, UNRECOVERABLE],
   pull: [{ type: "Driver Failure", message: "Failed to pull `image`: not found" }, UNRECOVERABLE],
+  login: [
+    { type: "Driver Failure", message: 'Failed to find docker auth for repo "image"' },
+    UNRECOVERABLE,
+  ],
 };

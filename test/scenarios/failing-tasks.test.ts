@@ -178,14 +178,17 @@ describe("no node is touched", () => {
     await expectUntouched(cluster);
   });
 
-  it("by a registry's outage, which only the node without the images notices", async () => {
-    const cluster = await watched(...SINGLES.map((id) => ({ id, count: 4 })));
-    const { world, nomad } = cluster;
-    nomad.setFault(world.node().id, { how: "pull" });
-    for (const allocation of world.running()) nomad.stopAllocation(allocation);
-    for (const id of ["one", "two"]) nomad.registerJob({ id, count: 4 });
-    await expectUntouched(cluster);
-  });
+  it.each(["pull", "login"])(
+    "by a registry's outage at the %s, which only the node without the images notices",
+    async (how) => {
+      const cluster = await watched(...SINGLES.map((id) => ({ id, count: 4 })));
+      const { world, nomad } = cluster;
+      nomad.setFault(world.node().id, { how });
+      for (const allocation of world.running()) nomad.stopAllocation(allocation);
+      for (const id of ["one", "two"]) nomad.registerJob({ id, count: 4 });
+      await expectUntouched(cluster);
+    },
+  );
 
   it("by one job that needs something that the node lacks", async () => {
     const cluster = await watched();

@@ -35,6 +35,7 @@ function outcomeOf(body: WithTasks): TaskOutcome {
   const started = events.findLast(({ Type }) => Type === "Started");
   return {
     ...{ id, namespace, jobId, group, jobType, version, nodeId, createdAt, healthy },
+    changedAt: status.changedAt,
     startedAt: started && timeOf(started.Time),
     state: stateOf(body),
     failure: failureOf(status, events),
@@ -48,7 +49,7 @@ function stateOf({ ClientStatus, DesiredStatus }: WithTasks): TaskOutcome["state
 }
 
 /** What a start needs from outside the node. Nomad's events name the hook or the step that has failed. */
-const DEPENDENCY = /pull|artifact|vault|consul|template|identity|csi|volume/i;
+const DEPENDENCY = /pull|docker auth|artifact|vault|consul|template|identity|csi|volume/i;
 /** Two exits that are further apart are no crash loop. */
 const LOOP_SECONDS = 120;
 const MAX_MESSAGE_LENGTH = 200;

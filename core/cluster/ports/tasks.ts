@@ -25,6 +25,7 @@ export interface TaskOutcome extends JobRef {
   readonly version: number;
   readonly nodeId: NomadNodeId;
   readonly createdAt: Date;
+  readonly changedAt: Date;
   /** When a task last started; undefined if none has. */
   readonly startedAt: Date | undefined;
   /** `live`: Nomad wants it to run. `finished`: a batch task has ended by itself, without an error. */

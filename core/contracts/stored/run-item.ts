@@ -167,6 +167,8 @@ export const RunItem = WorkItem.extend({
       ending: z.object({ outcome: z.enum(RUN_OUTCOMES), why: z.string(), at: Instant }).optional(),
       /** New instances on which services fail. They are removed first, also if the size is not raised. */
       evacuate: z.array(InstanceId).readonly().optional(),
+      /** All new instances. They are cordoned meanwhile. */
+      avoid: z.array(InstanceId).readonly().optional(),
       /** The nodes that it has asked to remove for that. */
       surplus: z.array(RunNode).readonly().optional(),
       protection: Protection.optional(),
