@@ -125,3 +125,14 @@ export class Scaling extends Launches {
     return all.filter(({ job, clientStatus }) => job.id === id && clientStatus === status).length;
   }
 }
+
+/** The options for a pool in three zones, with the policies that `drover init` writes. */
+export function poolFromInit(maxSize: number, policies = {}) {
+  const zones = ["eu-central-1a", "eu-central-1b", "eu-central-1c"];
+  const disruption = { singleReplica: "auto", finalSnapshot: { keepDays: 14 }, rebalance: true };
+  return {
+    group: { zones, minSize: 1, maxSize, launchesFirst: true },
+    policies: { disruption, ...policies },
+    config: { introduction: {} },
+  };
+}

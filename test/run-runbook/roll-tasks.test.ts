@@ -8,7 +8,7 @@ import {
 } from "../helpers/launches.ts";
 import { NEW, OLD, Patched } from "../helpers/patching.ts";
 import { ask, Runbooks, startRunbooks } from "../helpers/runbooks.ts";
-import { NODE, Scaling } from "../helpers/scaling.ts";
+import { NODE, poolFromInit, Scaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
 const WEB = { id: "web", count: 3, check: true };
@@ -98,16 +98,8 @@ describe("services", () => {
     async (how) => {
       const world = new Scaling({
         instances: 3,
-        group: {
-          zones: ["eu-central-1a", "eu-central-1b", "eu-central-1c"],
-          minSize: 1,
-          maxSize: 12,
-          launchesFirst: true,
-        },
-        policies: {
-          disruption: { singleReplica: "auto", finalSnapshot: { keepDays: 14 }, rebalance: true },
-        },
-        config: { introduction: {} },
+        ...poolFromInit(12),
+
         aws: { binPacking: true },
       });
       const { clock, cluster } = world;

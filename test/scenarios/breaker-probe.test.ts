@@ -1,7 +1,7 @@
 // What a breaker's trial costs, and what it proves.
 import { expect, it } from "vitest";
 import { HealWorld, startSettledSweeping } from "../helpers/launches.ts";
-import { Scaling } from "../helpers/scaling.ts";
+import { poolFromInit, Scaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
 it("a pool that is only cut off loses one node, whose replacement stays the probe", async () => {
@@ -27,17 +27,8 @@ it("a pool that is only cut off loses one node, whose replacement stays the prob
 it("a pool whose clients are all down is repaired once a new instance works, in any zone", async () => {
   const world = new Scaling({
     instances: 6,
-    group: {
-      zones: ["eu-central-1a", "eu-central-1b", "eu-central-1c"],
-      minSize: 1,
-      maxSize: 9,
-      launchesFirst: true,
-    },
+    ...poolFromInit(9),
     image: { bootSeconds: 75 },
-    policies: {
-      disruption: { singleReplica: "auto", finalSnapshot: { keepDays: 14 }, rebalance: true },
-    },
-    config: { introduction: {} },
   });
   const counts = { web: 8, api: 8, shop: 6 };
   for (const [id, count] of Object.entries(counts)) world.run({ id, count });

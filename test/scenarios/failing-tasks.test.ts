@@ -4,7 +4,7 @@ import { serviceLines } from "../../cli/summary.ts";
 import { failingNodes } from "../../views/failing-nodes.ts";
 import { HealWorld, startSettledSweeping } from "../helpers/launches.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";
-import { Scaling } from "../helpers/scaling.ts";
+import { poolFromInit, Scaling } from "../helpers/scaling.ts";
 
 const HOUR = 3_600;
 const SINGLES = ["shop", "wiki"];
@@ -13,17 +13,7 @@ const SINGLES = ["shop", "wiki"];
 async function withFreeNode(heal = {}) {
   const world = new Scaling({
     instances: 3,
-    group: {
-      zones: ["eu-central-1a", "eu-central-1b", "eu-central-1c"],
-      minSize: 1,
-      maxSize: 12,
-      launchesFirst: true,
-    },
-    policies: {
-      disruption: { singleReplica: "auto", finalSnapshot: { keepDays: 14 }, rebalance: true },
-      heal,
-    },
-    config: { introduction: {} },
+    ...poolFromInit(12, { heal }),
   });
   const { nomad } = world.cluster;
   startRunbooks(world);
