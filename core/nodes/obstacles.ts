@@ -110,8 +110,11 @@ async function poolOutage(pass: Pass): Promise<Obstacle | undefined> {
   const most = nodesOf(pass.policies.heal.breaker.unhealthy, roster.size);
   const unjoined = all > most ? await findUnjoined(pass, roster, unhealthy) : [];
   const count = all - unjoined.length;
-  if (count <= most) return undefined;
-  const healthy = roster.nodes.filter((node) => !unhealthy.includes(node)).map(roster.instanceOf);
+  const others = roster.nodes.filter((node) => !unhealthy.includes(node));
+  // Where no node works and new ones don't join, a replacement would only end the last tasks.
+  const isCutOff = count > 0 && unjoined.length > 0 && others.every(roster.isPassing);
+  if (count <= most && !isCutOff) return undefined;
+  const healthy = others.map(roster.instanceOf);
   const members = roster.groups.flatMap((group) => group.members);
   const failed = members.filter(
     (each) => isInService(each) && ![...healthy, ...unjoined].includes(each.instanceId),
@@ -122,7 +125,7 @@ async function poolOutage(pass: Pass): Promise<Obstacle | undefined> {
     ?.members.find((each) => isLaunching(each) || unjoined.includes(each.instanceId));
   return {
     why: `too much of pool ${pool} is unhealthy at once: it is the network or the servers, not the nodes`,
-    detail: `${count} of ${roster.size} nodes, and at most ${most} may be`,
+    detail: `${count > most ? count : all} of ${roster.size} nodes, and at most ${most} may be`,
     isOutage: true,
     inferred: { zone: otherZones.length === 0 ? zone : undefined, probe: probe?.instanceId },
   };

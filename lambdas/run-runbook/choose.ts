@@ -10,13 +10,15 @@ import { inProgress } from "./window.ts";
 
 /**
  * Chooses a roll's next nodes among those that were tried least often. Unwell nodes go first, since they use up the
- * budget while they stay. The others come from the zone in which most are left, and share as few services as possible
- * with the nodes in progress, for whose drains they would have to wait.
+ * budget while they stay. So do those that a failed roll has left, before services move onto them. The others come from
+ * the zone in which most are left, and share as few services as possible with the nodes in progress, for whose drains they
+ * would have to wait.
  */
 export async function choose(
   pass: RunPass,
   left: readonly GroupMember[],
   count: number,
+  leftOver: readonly NodeId[] = [],
 ): Promise<GroupMember[]> {
   const attempts = left.map(({ instanceId }) => pass.node(instanceId)?.attempt?.number ?? 0);
   const fewest = Math.min(...attempts);
@@ -26,7 +28,10 @@ export async function choose(
   const well = due.filter((_member, index) => !unwell[index]);
   if (isServersGroup(pass.config, String(pass.asked.group)))
     return [...chosen, ...(await leadersLast(pass, well))].slice(0, count);
-  const zones = [...Map.groupBy(well, ({ zone }) => zone).values()];
+  const first = well.filter(({ instanceId }) => leftOver.includes(instanceId));
+  chosen.push(...first.slice(0, count - chosen.length));
+  const others = well.filter((each) => !first.includes(each));
+  const zones = [...Map.groupBy(others, ({ zone }) => zone).values()];
   const open = inProgress(pass).map(({ nodeId }) => nodeId);
   const mayCollide = due.length > count && open.length + count > 1 && !pass.asked.dryRun;
   const servicesOn = mayCollide ? await readServices(pass) : () => [];

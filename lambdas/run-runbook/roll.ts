@@ -203,7 +203,7 @@ async function beginNodes(
   const outdated = outdatedIn(group);
   if (cordons && outdated.length > 1 && (await planCordon(pass, outdated)) === "not yet")
     return undefined;
-  const chosen = await choose(pass, left, count);
+  const chosen = await choose(pass, left, count, group.leftOver);
   const ids = chosen.map(({ instanceId }) => instanceId);
   pass.saw(`${dryRun ? "checking" : "next:"} ${ids.join(", ")}`);
   const later = left.filter(

@@ -41,6 +41,8 @@ export interface Runs extends Records<RunId, RunRecord> {
 /** A group as it is now, and those of its instances that it would not launch like that any more. */
 export interface GroupToRoll extends ScalingGroup {
   readonly outdated: ReadonlySet<InstanceId>;
+  /** The outdated instances that a failed roll may have left behind. */
+  readonly leftOver: readonly InstanceId[];
 }
 
 /** An instance of a group, or of its warm pool, as EC2 knows it. */

@@ -121,7 +121,8 @@ function toRoll({ record }: RunPass, state: PatchState | undefined): GroupToRoll
   const old = state?.fleet.machines.filter(
     (machine) => machine.launchedAt < limit || (image && machine.image !== image),
   );
-  return state && { ...state.fleet, outdated: new Set(old?.map(({ id }) => id)) };
+  const leftOver = old?.flatMap((each) => (state?.isRejected(each.image) ? each.id : [])) ?? [];
+  return state && { ...state.fleet, outdated: new Set(old?.map(({ id }) => id)), leftOver };
 }
 
 /** The first machines of a large scale-out tell as much as all. */

@@ -207,3 +207,15 @@ it("patching rejects an image on which a job fails, and takes it back", async ()
   expect(run.finished?.why).toContain("ingress has crashed");
   expect(world.launches()).toBe(OLD);
 });
+
+it("a corrected roll begins with the node that the failed roll has left", async () => {
+  const world = await pool({}, WEB, INGRESS);
+  await world.ended(roll(world, { how: "check", jobs: ["ingress"] }));
+  const [leftOver] = world.cluster.aws.autoScaling
+    .group(GROUP)
+    .members.keys()
+    .filter((id) => !world.instances.includes(id));
+  const id = roll(world);
+  await world.until(() => world.run(id)?.nodes?.length > 0);
+  expect(world.run(id).nodes[0].nodeId).toBe(leftOver);
+});

@@ -4,24 +4,27 @@ import { HealWorld, startSettledSweeping } from "../helpers/launches.ts";
 import { poolFromInit, Scaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
-it("a pool that is only cut off loses one node, whose replacement stays the probe", async () => {
-  const world = new HealWorld({
-    instances: 4,
-    restartHelps: false,
-    heal: { pollSeconds: 60 },
-    join: { timeoutSeconds: 120, pollSeconds: 60 },
-  });
-  const disconnect = { lostAfterSeconds: 259_200 };
-  world.cluster.nomad.registerJob({ id: "web", count: 4, distinctHosts: true, disconnect });
-  await startSettledSweeping(world);
-  world.cluster.machines.setImage(GROUP, { failure: { kind: "no-nomad" } });
-  for (const id of world.instances) world.stop(id, "nomad");
-  for (const hours of [1.25, 5.25]) {
-    await world.clock.advance(hours * 3_600);
-    expect(world.instances.filter((id) => world.letGoAt(id))).toHaveLength(1);
-  }
-  expect(world.outcomes("join-client")).not.toContain("joined");
-});
+it.each([4, 2])(
+  "a pool of %i that is only cut off loses one node, whose replacement stays the probe",
+  async (count) => {
+    const world = new HealWorld({
+      instances: count,
+      restartHelps: false,
+      heal: { pollSeconds: 60 },
+      join: { timeoutSeconds: 120, pollSeconds: 60 },
+    });
+    const disconnect = { lostAfterSeconds: 259_200 };
+    world.cluster.nomad.registerJob({ id: "web", count, distinctHosts: true, disconnect });
+    await startSettledSweeping(world);
+    world.cluster.machines.setImage(GROUP, { failure: { kind: "no-nomad" } });
+    for (const id of world.instances) world.stop(id, "nomad");
+    for (const hours of [1.25, 5.25]) {
+      await world.clock.advance(hours * 3_600);
+      expect(world.instances.filter((id) => world.letGoAt(id))).toHaveLength(1);
+    }
+    expect(world.outcomes("join-client")).not.toContain("joined");
+  },
+);
 
 // As in hashicorp/nomad#27763.
 it("a pool whose clients are all down is repaired once a new instance works, in any zone", async () => {

@@ -98,8 +98,10 @@ export function busiestNode(world: World): string | undefined {
 export function poolIsCutOff(seconds: number): Happening {
   return (world) => {
     const { nomad } = world.cluster;
-    if (Object.hasOwn(nomad, "startAgent")) return undefined;
-    const ids = world.members().filter((id) => world.findNode(id));
+    const ids = world.members();
+    // A machine that is booting has its image already, and would reach the servers.
+    if (Object.hasOwn(nomad, "startAgent") || !ids.every((id) => world.findNode(id)))
+      return undefined;
     const nodes = new Set(ids.map((id) => world.findNode(id).id));
     for (const id of ids) {
       if (world.isServing(id) && world.allowedAction(id) === "ignore") world.cutOff.add(id);

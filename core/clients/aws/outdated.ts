@@ -26,9 +26,22 @@ export function createGroups(autoScaling: AutoScalingClient, ec2: EC2Client) {
       const outdated = launchedBefore
         ? await findOlder(ec2, name, launchedBefore)
         : await findOutdated(ec2, group);
-      return { ...readScalingGroup(group), outdated };
+      return { ...readScalingGroup(group), outdated, leftOver: ofLaterVersions(group, outdated) };
     },
   };
+}
+
+/** The outdated instances of a later template version than the oldest. The roll to that version has not been completed. */
+function ofLaterVersions(
+  { Instances = [] }: AutoScalingGroup,
+  outdated: ReadonlySet<string>,
+): InstanceId[] {
+  const old = Instances.filter(({ InstanceId: id = "" }) => outdated.has(id));
+  const versions = old.map(({ LaunchTemplate }) => Number(LaunchTemplate?.Version));
+  const oldest = Math.min(...versions);
+  return old
+    .filter((_each, index) => Number(versions[index]) > oldest)
+    .map((each) => InstanceId.parse(each.InstanceId));
 }
 
 /** Many passes ask about the same group, so answers are cached. */
