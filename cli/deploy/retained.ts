@@ -22,7 +22,7 @@ export function describeRetained(stacks: readonly Stack[], config: Config): stri
     has("ImageBuilder::ImagePipeline") && "AMIs",
     has("ECR::PullThroughCacheRule") && "cached container images",
     config.platform?.storage?.ebs && "the EBS volumes of jobs",
-    hasFinalSnapshots(config) && "final EBS snapshots",
+    (hasFinalSnapshots(config) || config.cluster?.servers.count === 1) && "final EBS snapshots",
   ].filter(Boolean);
   return [
     retained.join(", "),

@@ -148,6 +148,12 @@ export function isAbandoned(record: NodeRecord | undefined): boolean {
   return record?.progress.join?.verdict?.abandon === true || record?.after?.outcome === "abandoned";
 }
 
+/** The server of a cluster of one, unless its replacement is in service already. */
+export function onlyServer({ wanted, servers }: Quorum): Server | undefined {
+  const [only, second] = servers.filter(({ hasData }) => hasData);
+  return wanted === 1 && !second ? only : undefined;
+}
+
 /** A server's entry in a raft cluster. */
 export function peerOf({ peers }: Raft, id: string): RaftPeer | undefined {
   return peers.find(({ name }) => name === id);

@@ -14,6 +14,11 @@ export function takeFinalSnapshots(scope: Construct, config: Config): may.Permis
   const names = config.groups.flatMap(({ name, disruption }) =>
     disruption.finalSnapshot ? name : [],
   );
+  return saveDisks(scope, config, names);
+}
+
+/** Taking snapshots with the deployment's tag of the instances of these groups. */
+export function saveDisks(scope: Construct, config: Config, names: string[]): may.Permissions {
   const create = ["ec2:CreateSnapshots"];
   return may.combine(
     may.describe("ec2:DescribeSnapshots"),

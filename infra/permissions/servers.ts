@@ -3,6 +3,8 @@ import type { Construct } from "constructs";
 import { serversGroup } from "../../core/contracts/config/cluster.ts";
 import { retireDocument } from "../../core/contracts/names.ts";
 import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
+import { saveDisks } from "./final-snapshots.ts";
+import { listSnapshots } from "./snapshots.ts";
 import type { Deployment, Permissions } from "./statements.ts";
 import * as may from "./statements.ts";
 
@@ -18,13 +20,23 @@ export function joinServerPermissions(scope: Construct, deployment: Deployment):
   );
 }
 
-/** What drain-server may do. It can't end an instance: only Auto Scaling does. */
+/** What drain-server may do. Only in a cluster of one server can it end an instance without Auto Scaling. */
 export function drainServerPermissions(scope: Construct, deployment: Deployment): Permissions {
   const { config } = deployment;
   return may.combine(
     shared(scope, deployment, "autoscaling:SetInstanceHealth"),
     may.describe("ec2:DescribeInstanceStatus"),
     may.removeIntroductions(scope, config),
+    config.cluster?.servers.count === 1 ? replaceFailedHost(scope, deployment) : may.NOTHING,
+  );
+}
+
+function replaceFailedHost(scope: Construct, { config }: Deployment): Permissions {
+  const name = serversGroup(config);
+  return may.combine(
+    listSnapshots(scope, config),
+    saveDisks(scope, config, [name]),
+    may.onInstances(scope, { groups: [{ name }] }, "ec2:TerminateInstances"),
   );
 }
 

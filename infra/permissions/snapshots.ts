@@ -23,7 +23,7 @@ export function takeSnapshots(scope: Construct, { config, table }: Deployment): 
 /** Finding snapshots and clients, reading the snapshots, and having the clients' agents and the servers' Vault restarted. */
 export function restoreSnapshots(scope: Construct, config: Config): Permissions {
   return may.combine(
-    may.allow(["s3:ListBucketVersions"], [bucketArn(scope, config)]),
+    listSnapshots(scope, config),
     useSnapshots(scope, config, "s3:GetObjectVersion", "kms:Decrypt"),
     may.describe("ec2:DescribeInstances"),
     may.sendToGroups(scope, restartDocument(config.name), [
@@ -31,6 +31,11 @@ export function restoreSnapshots(scope: Construct, config: Config): Permissions 
       serversGroup(config),
     ]),
   );
+}
+
+/** Seeing which snapshots there are, and when they were taken. */
+export function listSnapshots(scope: Construct, config: Config): Permissions {
+  return may.allow(["s3:ListBucketVersions"], [bucketArn(scope, config)]);
 }
 
 /** One action on the snapshots, and the one that S3 then needs on their key. */

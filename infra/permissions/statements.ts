@@ -205,14 +205,16 @@ export function publishKeys(scope: Construct, config: Config): Permissions {
 }
 
 /** Reading the console output of instances of the configured groups. */
-export function readConsoles(
-  scope: Construct,
-  { groups }: { readonly groups: readonly { readonly name: string }[] },
-): Permissions {
+export function readConsoles(scope: Construct, groups: Groups): Permissions {
+  return onInstances(scope, groups, "ec2:GetConsoleOutput");
+}
+
+/** An action of EC2 on the instances of these groups. */
+export function onInstances(scope: Construct, { groups }: Groups, action: string): Permissions {
   const names = groups.map(({ name }) => name);
   const conditions = { StringEquals: { "aws:ResourceTag/aws:autoscaling:groupName": names } };
   const because = IDS_UNKNOWN;
-  return allow(["ec2:GetConsoleOutput"], [anyInstance(scope)], { conditions, because });
+  return allow([action], [anyInstance(scope)], { conditions, because });
 }
 
 /** Reading what is needed to use some servers: their secrets and their CA. */

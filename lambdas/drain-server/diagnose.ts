@@ -7,6 +7,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { isFull } from "../../core/health/signs.ts";
 import {
   mayRestart,
+  onlyServer,
   peerOf,
   type Quorum,
   type Server,
@@ -45,12 +46,14 @@ export async function diagnose(server: Server, quorum: Quorum, ports: Ports): Pr
     hasWedgedVault(server, quorum, ports),
   ]);
   const failing = quorum.rafts.filter((raft) => whyNoVoter(server, [raft]));
+  const hung = hungAgents(server, quorum).map((product) => whyNotWorking(server, product));
   const found: readonly [Fault["verdict"], string | false | undefined][] = [
     ["impaired", status && whyImpaired(status)],
     ["disk-full", disk && isFull(disk) && `its disk is full (${disk.freeMegabytes} MB free)`],
     ["retirement", status && whyRetired(status)],
     ["agent-failed", isWedged && "its Vault is the active one, and can't serve requests"],
     ["agent-failed", failing.map((raft) => whyNoVoter(server, [raft])).join(", ")],
+    ["agent-failed", hung.join(", ")],
   ];
   const [fault] = found.flatMap(([verdict, why]) => (why ? [{ verdict, why }] : []));
   return { fault, unread };
@@ -65,7 +68,18 @@ export async function restartableAgents(
   const failing = quorum.rafts
     .filter((raft) => whyNoVoter(server, [raft]) && mayRestart(quorum, raft, server.instanceId))
     .map(({ product }) => product);
-  return (await hasWedgedVault(server, quorum, ports)) ? [...failing, "vault"] : failing;
+  if (await hasWedgedVault(server, quorum, ports)) failing.push("vault");
+  return [...failing, ...hungAgents(server, quorum)];
+}
+
+/**
+ * The failing agents of a cluster's only server. Their products have no leader that could confirm the fault, so another
+ * agent has to answer: otherwise the fault is in the machine or the network, or an operator has stopped them all.
+ */
+function hungAgents(server: Server, quorum: Quorum): Product[] {
+  const isSilent = Object.values(server.agents).every((state) => state === "silent");
+  if (server !== onlyServer(quorum) || isSilent) return [];
+  return PRODUCTS.filter((product) => whyNotWorking(server, product));
 }
 
 /**
@@ -83,7 +97,7 @@ async function hasWedgedVault(server: Server, quorum: Quorum, ports: Ports): Pro
   return standbys.length > Math.max(quorum.wanted, voters.length) / 2;
 }
 
-function whyImpaired({ system, instance, attachedEbs }: InstanceStatus): string | undefined {
+export function whyImpaired({ system, instance, attachedEbs }: InstanceStatus): string | undefined {
   const checks = Object.entries({ system, instance, "attached EBS": attachedEbs });
   const [name] = checks.find(([, status]) => status === "impaired") ?? [];
   return name && `EC2's ${name} status check fails`;

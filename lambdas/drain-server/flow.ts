@@ -3,10 +3,11 @@ import { eventsOf } from "../../core/contracts/events/events.ts";
 import { isInService, isTerminating } from "../../core/contracts/lifecycle.ts";
 import { TITLES } from "../../core/contracts/stored/snapshots.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
-import { again, finish, next } from "../../core/engine/engine.ts";
+import { again, type Finish, finish, next } from "../../core/engine/engine.ts";
 import { cleanUp, waitUntilTerminated } from "../../core/nodes/clean-up.ts";
 import { completeHooks } from "../../core/nodes/node.ts";
 import type { Flow, Pass, Step, StepResult } from "../../core/nodes/pass.ts";
+import type { Outcome } from "../../core/nodes/record.ts";
 import {
   healthyServers,
   isAbandoned,
@@ -28,6 +29,7 @@ import {
 } from "../../core/servers/steps.ts";
 import { olderVoters, whyActiveVaultStays } from "../../core/servers/versions.ts";
 import { checkServers } from "./check.ts";
+import { replaceFailedHost } from "./failed-host.ts";
 import { endRepair, heal } from "./heal.ts";
 import { replaceAsAsked } from "./replace.ts";
 import { restartFailingAgents } from "./restart.ts";
@@ -43,6 +45,7 @@ export const drainServer: Flow = {
     { name: "remove the dead peer", run: removeDeadPeer },
     keepName,
     whileHeld("restart failing agents", restartFailingAgents),
+    whileHeld("replace a failed host", replaceFailedHost),
     { name: "is it leaving", run: isLeaving },
     whileHeld("wait for its turn", waitForTurn),
     whileHeld("transfer leadership", transferLeadership),
@@ -50,16 +53,23 @@ export const drainServer: Flow = {
     completeHooks,
     { name: "wait until it is out of raft", run: waitUntilRemoved },
     endTurn,
-    cleanUp(waitUntilTerminated, ({ record }) =>
-      record.progress.retiredAt
-        ? finish("drained", "the server has left Consul, Nomad and Vault")
-        : finish("instance-gone", "the server has ended without a handover"),
-    ),
+    cleanUp(waitUntilTerminated, endingOf),
   ],
   whileWaiting: whileServerWaits,
   atEnd: [endTurn, { ...endTurn, run: (pass) => endRepair(pass).then(() => next) }],
   onSchedule: checkServers,
 };
+
+function endingOf({ record, healing }: Pass): Finish<Outcome> {
+  const savedAs = healing.hostFailure?.savedAs?.join(", ");
+  if (savedAs) {
+    const why = `the only server's host has failed, and the cluster returns to its last snapshots; later changes are only in ${savedAs}`;
+    return finish("instance-gone", why);
+  }
+  return record.progress.retiredAt
+    ? finish("drained", "the server has left Consul, Nomad and Vault")
+    : finish("instance-gone", "the server has ended without a handover");
+}
 
 /** Skips a step for a server that is gone, released or given up, and for all when the group is to have none. */
 function whileHeld(name: string, run: Step["run"]): Step {

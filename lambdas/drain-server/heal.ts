@@ -111,7 +111,7 @@ async function whyJoinComesFirst(pass: Pass): Promise<string | undefined> {
 }
 
 /** Each server can be replaced once within the window. If their replacements fail too, the cause lies elsewhere. */
-async function askBreaker(pass: Pass): Promise<string | undefined> {
+export async function askBreaker(pass: Pass): Promise<string | undefined> {
   const { ports, config, instanceId } = pass;
   const limit = { most: quorumOf(pass).wanted, windowSeconds: BREAKER_SECONDS };
   const answer = await ports.breaker.ask("replace", serversGroup(config), instanceId, limit);

@@ -1,3 +1,5 @@
+import { EC2Client } from "@aws-sdk/client-ec2";
+import { createFinalSnapshots } from "../../core/clients/aws/final-snapshots.ts";
 import { createBreaker, createBudget } from "../../core/clients/aws/records.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
 import { connectServerFlow } from "../runtime/connect-servers.ts";
@@ -10,9 +12,10 @@ export const handler = queueHandler((observability) =>
 );
 
 export async function connectDrainServer(wiring: Wiring): Promise<Connections> {
-  const { documents, table, clock } = wiring;
+  const { documents, table, clock, config, openClient } = wiring;
   return {
     ...(await connectServerFlow(wiring)),
+    snapshots: createFinalSnapshots(openClient(EC2Client), config.name),
     breaker: createBreaker(documents, table, clock),
     budget: createBudget(documents, table, clock),
   };

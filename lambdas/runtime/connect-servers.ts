@@ -1,9 +1,13 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
+import { EC2Client } from "@aws-sdk/client-ec2";
+import { S3Client } from "@aws-sdk/client-s3";
 import { ServiceDiscoveryClient } from "@aws-sdk/client-servicediscovery";
 import { listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
 import { createServersName } from "../../core/clients/aws/cloud-map.ts";
+import { terminateInstances } from "../../core/clients/aws/ec2.ts";
 import { sendCommand } from "../../core/clients/aws/run-command.ts";
 import { putServerHealth } from "../../core/clients/aws/server-health.ts";
+import { SnapshotStore } from "../../core/clients/aws/snapshots.ts";
 import { once } from "../../core/clients/cache.ts";
 import { CONSUL } from "../../core/clients/consul/api.ts";
 import { openApi } from "../../core/clients/http/api.ts";
@@ -33,6 +37,8 @@ export async function connectServerFlow(wiring: Wiring): Promise<Connections> {
   const nomad = { ...config.nomad, tokenSecret: clusterSecrets(config.name).nomadManagementToken };
   const autoScaling = openClient(AutoScalingClient);
   const systemsManager = connectSystemsManager(wiring);
+  const ec2 = openClient(EC2Client);
+  const snapshots = new SnapshotStore(openClient(S3Client), config);
   const agents = new Map<string, ServerAgent>();
   const servers: Servers = {
     async group() {
@@ -51,6 +57,8 @@ export async function connectServerFlow(wiring: Wiring): Promise<Connections> {
       const command = { DocumentName: retireDocument(config.name), InstanceIds: [id], Parameters };
       return (await sendCommand(systemsManager, command)) ? "done" : "unreachable";
     },
+    terminate: (id) => terminateInstances(ec2, [id]).then(() => "done"),
+    newestSnapshot: (product) => snapshots.newest(product),
     name: createServersName(openClient(ServiceDiscoveryClient), serversService),
     report: (health) => putServerHealth(wiring.documents, wiring.table, health),
   };

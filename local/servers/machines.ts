@@ -7,6 +7,7 @@ import {
 import type { RaftPeer } from "../../core/cluster/ports/servers.ts";
 import { isServersGroup } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { FUNCTIONS } from "../../core/contracts/functions.ts";
 import { recoverDocument, restartDocument } from "../../core/contracts/names.ts";
 import { PRODUCTS, type Product } from "../../core/contracts/stored/snapshots.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
@@ -29,6 +30,8 @@ export class ServerMachines {
   broken: readonly Product[] = [];
   /** Until first-start has set up or restored the cluster, the servers refuse Drover's tokens. */
   isSetUp = true;
+  /** Stands for snapshot-servers: the bucket has a recent, empty snapshot of each product that has a leader. */
+  takesSnapshots = true;
   /** The servers whose Vault is unsealed, but can't forward requests to the active one. */
   readonly cutOff = new Set<string>();
   /** The servers whose Vault keeps raft's leadership, but fails all requests, forwarded ones too, until its restart. */
@@ -54,6 +57,8 @@ export class ServerMachines {
     this.#count = config.cluster?.servers.count ?? 3;
     const raft = (product: Product) => new RaftModel(product, aws.clock, this.#count);
     this.rafts = { consul: raft("consul"), nomad: raft("nomad"), vault: raft("vault") };
+    for (const product of PRODUCTS) this.rafts[product].onNews(() => this.#snapshot(product));
+    this.#scheduleSnapshots();
     aws.ec2.onStateChange(({ id, state }) => {
       if (state === "running") this.#powerOn(id);
       if (state === "stopping") this.#powerOff(id);
@@ -71,6 +76,22 @@ export class ServerMachines {
       if (documentName === recoverDocument(config.name)) return this.#recover(id, told, Peers?.[0]);
       return { exitStatus: this.#obey(id, Action?.[0], told) ? 0 : 1, output: "" };
     };
+  }
+
+  #scheduleSnapshots(): void {
+    this.#aws.clock.in(60 * FUNCTIONS["snapshot-servers"].everyMinutes, () => {
+      for (const product of PRODUCTS) this.#snapshot(product);
+      this.#scheduleSnapshots();
+    });
+  }
+
+  #snapshot(product: Product): void {
+    if (!this.takesSnapshots || !this.rafts[product].leader) return;
+    const { objects, clock } = this.#aws;
+    const Key = `${product}.snap`;
+    const others = objects.filter((each) => each.Key !== Key);
+    const taken = { Key, VersionId: "stand-in", LastModified: clock.now(), content: Buffer.of() };
+    objects.splice(0, objects.length, taken, ...others);
   }
 
   /** recover-server.sh. @param peers undefined in its first step. */
@@ -110,6 +131,8 @@ export class ServerMachines {
   #restart(id: string, told: readonly Product[]): boolean {
     for (const product of told.filter((each) => this.#agents.get(id)?.includes(each))) {
       const raft = this.rafts[product];
+      // The only Vault has no service to lose while it fails all requests.
+      if (product === "vault" && this.wedged.has(id) && raft.voters.length === 1) raft.stop(id);
       this.#byDrover(`an agent of ${id} was restarted`, () => raft.stop(id));
       if (product === "vault") this.wedged.delete(id);
       if (!this.damaged.has(id)) raft.start(id, this.#count);

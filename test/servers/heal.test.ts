@@ -345,12 +345,12 @@ describe("the limits of healing", () => {
     expect(restarts(world)).toContain(`${id} ${PRODUCTS.filter((p) => p !== product).join(" ")}`);
   });
 
-  it.each([1, 3])("does not restart an active Vault that a quorum of %i needs", async (count) => {
-    const world = await Servers.started({ count });
+  it("does not restart an active Vault that the quorum needs", async () => {
+    const world = await Servers.started();
     const { vault } = world.servers.rafts;
     const old = world.members();
     world.servers.wedged.set(vault.leader, "answers 500");
-    if (count > 1) vault.stop(old.find((id) => id !== vault.leader));
+    vault.stop(old.find((id) => id !== vault.leader));
     await world.clock.advance(720);
     expect([world.members(), restarts(world)]).toEqual([old, []]);
   });

@@ -8,6 +8,7 @@ import {
   paginateDescribeInstanceStatus,
   type Instance as SdkInstance,
   type InstanceStatus as SdkStatus,
+  TerminateInstancesCommand,
 } from "@aws-sdk/client-ec2";
 import * as z from "zod";
 import type { Compute, Instance, InstanceStatus, ScheduledEvent } from "../../cluster/ports/aws.ts";
@@ -70,6 +71,13 @@ async function describeInstances(client: EC2Client, ids: readonly InstanceId[]) 
     const found = new Map(all?.map((each) => [each.id, each]));
     return ids.map((id) => found.get(id));
   });
+}
+
+/** For their Auto Scaling groups this is a crash: no lifecycle hook holds them. */
+export async function terminateInstances(client: EC2Client, ids: readonly string[]): Promise<void> {
+  await sdkCall(SYSTEM, "ec2:TerminateInstances", () =>
+    client.send(new TerminateInstancesCommand({ InstanceIds: [...ids] })),
+  );
 }
 
 /** The private addresses of a few running instances of these groups. */

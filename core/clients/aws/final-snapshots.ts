@@ -25,7 +25,7 @@ export function createFinalSnapshots(client: EC2Client, deployment: string): Fin
         { Key: SNAPSHOT_TAGS.deployment, Value: deployment },
         { Key: SNAPSHOT_TAGS.instance, Value: id },
         { Key: SNAPSHOT_TAGS.key, Value: key },
-        { Key: SNAPSHOT_TAGS.expiresAt, Value: expiresAt.toISOString() },
+        ...(expiresAt ? [{ Key: SNAPSHOT_TAGS.expiresAt, Value: expiresAt.toISOString() }] : []),
       ];
       const command = new CreateSnapshotsCommand({
         Description: `Final snapshot of ${id}, by Drover deployment ${deployment}`,

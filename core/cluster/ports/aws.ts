@@ -171,8 +171,11 @@ export interface DiskSnapshot {
 export interface FinalSnapshots {
   /** Those that were created with this key. New ones may be missing. */
   find(key: string): Promise<DiskSnapshot[]>;
-  /** Starts a snapshot of the root volume, and of each volume that ends with the instance. It is not idempotent. */
-  create(id: InstanceId, key: string, expiresAt: Date): Promise<DiskSnapshot[]>;
+  /**
+   * Starts a snapshot of the root volume, and of each volume that ends with the instance. It is not idempotent.
+   * @param expiresAt when the sweep deletes them. @default never
+   */
+  create(id: InstanceId, key: string, expiresAt?: Date): Promise<DiskSnapshot[]>;
 }
 
 /** The same snapshots, for the sweep. */

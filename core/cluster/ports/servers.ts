@@ -1,6 +1,6 @@
 import type { InstanceId } from "../../contracts/ids.ts";
 import type { ServerHealth } from "../../contracts/stored/server-health.ts";
-import type { Product } from "../../contracts/stored/snapshots.ts";
+import type { Product, Snapshot } from "../../contracts/stored/snapshots.ts";
 import type { ScalingGroup } from "./aws.ts";
 import type { NodeDisk } from "./cluster.ts";
 
@@ -54,6 +54,10 @@ export interface Servers {
     action: "stop" | "start" | "restart",
     agents: readonly Product[],
   ): Promise<"done" | "unreachable">;
+  /** Terminates an instance in EC2, past Auto Scaling's hooks. Only drain-server may, and only in a cluster of one server. */
+  terminate(id: InstanceId): Promise<"done">;
+  /** What a restore would use. Only drain-server may ask, and only in a cluster of one server. */
+  newestSnapshot(product: Product): Promise<Snapshot | undefined>;
   readonly name: ServersName;
   /** Replaces the stored health of the servers. */
   report(health: ServerHealth): Promise<void>;

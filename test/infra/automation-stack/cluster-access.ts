@@ -203,3 +203,17 @@ it.each([
     );
   expect([await write(functionNamed(name)), await write(developer)]).toEqual(["allowed", "denied"]);
 });
+
+it.each([
+  ["small", "TerminateInstances", "servers", "allowed"],
+  ["small", "CreateSnapshots", "servers", "allowed"],
+  ["small", "TerminateInstances", "default", "denied"],
+  ["production", "TerminateInstances", "servers", "denied"],
+])("in %s, drain-server's %s in the group %s is %s", async (name, action, group, answer) => {
+  const { may, role } = accessIn(EXAMPLES[name]);
+  const context = {
+    "aws:ResourceTag/aws:autoscaling:groupName": `${EXAMPLES[name].config.name}-${group}`,
+  };
+  const instance = arn("ec2", "instance/i-own");
+  expect(await may(role("DrainServer"), `ec2:${action}`, instance, context)).toBe(answer);
+});

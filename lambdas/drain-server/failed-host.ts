@@ -1,0 +1,86 @@
+import { PRODUCTS, TITLES } from "../../core/contracts/stored/snapshots.ts";
+import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { again, next } from "../../core/engine/engine.ts";
+import { type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
+import { onlyServer, type Server } from "../../core/servers/quorum.ts";
+import { quorumOf } from "../../core/servers/steps.ts";
+import { whyImpaired } from "./diagnose.ts";
+import { askBreaker } from "./heal.ts";
+
+const POLL_SECONDS = 30;
+/** How long a host gets to return with its data. A stopped instance may be an operator's work. */
+const TOLERANCE_SECONDS = { impaired: 600, stopped: 3_600 };
+/** At the time of the failure. A restore from older snapshots loses too much to be Drover's decision. */
+const MAX_SNAPSHOT_AGE_SECONDS = 3_600;
+
+/**
+ * Saves the disk of a cluster's only server whose host has failed, and terminates the instance. No replacement can join
+ * such a server, and Auto Scaling keeps it until one has. Once it is gone, first-start restores the snapshots.
+ */
+export async function replaceFailedHost(pass: Pass): Promise<StepResult> {
+  const { instanceId, ports, now } = pass;
+  const server = onlyServer(quorumOf(pass));
+  const failure = server?.instanceId === instanceId && (await findFailure(pass, server));
+  const known = pass.healing.hostFailure;
+  if (!failure) {
+    if (known) pass.heal({ hostFailure: undefined });
+    return next;
+  }
+  const { why, toleranceSeconds } = failure;
+  const since = known?.since ?? now;
+  if (!known) pass.heal({ hostFailure: { since } });
+  if (secondsBetween(since, now) < toleranceSeconds)
+    return again(POLL_SECONDS, `${why}; the only server has time to recover`);
+  const obstacle =
+    (server.protectedFromScaleIn ? "it is protected from scale-in" : undefined) ??
+    (await whyNotRestorable(pass, since)) ??
+    (await askBreaker(pass));
+  if (obstacle) return again(POLL_SECONDS, `${why}; it is not replaced while ${obstacle}`);
+  if (!known?.savedAs) return saveDisk(pass, since);
+  await pass.act("terminated the instance, so that its replacement is restored", () =>
+    ports.servers.terminate(instanceId),
+  );
+  return again(2, "EC2 has not ended the instance yet");
+}
+
+/** Two sources have to agree: EC2, and the server's agents. */
+async function findFailure({ ports }: Pass, { instanceId, address, agents }: Server) {
+  if (Object.values(agents).includes("works")) return undefined;
+  if (address) {
+    const status = await ports.compute.status(instanceId);
+    const why = status && whyImpaired(status);
+    return why && { why, toleranceSeconds: TOLERANCE_SECONDS.impaired };
+  }
+  const { state } = (await ports.compute.instance(instanceId)) ?? {};
+  if (state !== "stopping" && state !== "stopped") return undefined;
+  return { why: "its instance is stopped", toleranceSeconds: TOLERANCE_SECONDS.stopped };
+}
+
+async function whyNotRestorable({ ports }: Pass, failedAt: Date): Promise<string | undefined> {
+  for (const product of PRODUCTS) {
+    const snapshot = await ports.servers.newestSnapshot(product);
+    if (!snapshot) return `there is no snapshot of ${TITLES[product]}`;
+    if (secondsBetween(snapshot.at, failedAt) > MAX_SNAPSHOT_AGE_SECONDS)
+      return `the newest snapshot of ${TITLES[product]} is from ${formatTime(snapshot.at)}`;
+  }
+  return undefined;
+}
+
+/** The disk has the only copy of the latest writes, so its snapshot has no expiry. The key finds that of a pass that died. */
+async function saveDisk(pass: Pass, since: Date): Promise<StepResult> {
+  const { instanceId, ports } = pass;
+  const key = `failed-host/${instanceId}/${since.toISOString()}`;
+  const found = await ports.snapshots.find(key);
+  if (found.length === 0) {
+    await pass.act("started a snapshot of the instance's disk", () =>
+      ports.snapshots.create(instanceId, key).then(() => "done"),
+    );
+  }
+  const idsIn = (state: string) => found.flatMap((each) => (each.state === state ? each.id : []));
+  const [failed] = idsIn("error");
+  if (failed) return again(POLL_SECONDS, `its disk can't be saved: ${failed} has failed`);
+  if (found.length === 0 || idsIn("pending").length > 0)
+    return again(POLL_SECONDS, "the snapshot of its disk is not complete");
+  pass.heal({ hostFailure: { since, savedAs: idsIn("completed") } });
+  return again(1, WRITTEN_DOWN_FIRST);
+}
