@@ -220,6 +220,8 @@ function nomadServer(deployment: Deployment) {
       server_join: { retry_join: [findServers(deployment)], retry_interval: "5s" },
       // A surge makes two versions. With the default of 6, three would push out the release to revert to.
       job_tracked_versions: 50,
+      // A client with an expired identity can return only while the servers have its node. Drover purges ended instances.
+      node_gc_threshold: "720h",
       ...VOLUME_CLAIM_GC,
       oidc_issuer: issuerOf(deployment),
       client_introduction: {

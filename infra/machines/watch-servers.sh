@@ -7,6 +7,8 @@ set -euo pipefail
 # Longer than clients differ in finding the servers again after an outage.
 PATIENCE_SECONDS=45
 PEERS_TO_ASK=9
+# A node's identity has 8 to 24 hours left when an outage begins, unless its node pool sets a shorter one.
+LONG_OUTAGE_SECONDS=3600
 # The load balancer's health check, as in jobs/traefik.nomad.hcl, and Consul's gossip.
 FENCE=(
   "INPUT ! --in-interface lo --protocol tcp --dport 8082"
@@ -34,9 +36,8 @@ freeze_names() {
 }
 
 # A partitioned client has stale routes and names, and Consul does not notice: gossip reaches it through the others.
-fence_if_partitioned() {
-  local own others=
-  own=$(reaches_servers 127.0.0.1)
+fence_if_partitioned() { # what reaches_servers says of this client
+  local own=$1 others=
   [ "$own" != no ] || others=$(peers_reach_servers)
   if has_lasted partitioned [ "$others" = most ]; then
     block fenced "this client is partitioned from the servers, and leaves the load balancer and Consul" "${FENCE[@]}"
@@ -47,13 +48,28 @@ fence_if_partitioned() {
   [ "$own" != yes ] || remember_peers
 }
 
+# The servers deny the heartbeats of a client whose identity has expired, and the client only repeats them. It gets a new
+# identity when it registers, which it does at its start. Tasks survive that, and a new leader waits five minutes for it.
+register_after_long_outage() { # what reaches_servers says of this client
+  local since=$state/unreached-since
+  [ "$1" != no ] || [ -e "$since" ] || touch "$since"
+  [ "$1" = yes ] && [ -e "$since" ] || return 0
+  if is_older "$since" $LONG_OUTAGE_SECONDS; then
+    echo "drover: the servers are back after a long outage, and Nomad restarts to renew its identity"
+    systemctl try-restart --no-block nomad
+  fi
+  rm "$since"
+}
+
 # Whether a condition has held in every run for PATIENCE_SECONDS.
 has_lasted() { # name, command
   local since=$state/$1-since
   "${@:2}" || { rm --force "$since" && return 1; }
   [ -e "$since" ] || touch "$since"
-  [ -n "$(find "$since" ! -newermt "$PATIENCE_SECONDS seconds ago")" ]
+  is_older "$since" $PATIENCE_SECONDS
 }
+
+is_older() { [ -n "$(find "$1" ! -newermt "$2 seconds ago")" ]; } # file, seconds
 
 # Prints "yes", "no", or nothing if that client's own agent is away. A client passes /v1/status/leader on to a server.
 # Every certificate has the name localhost, whatever the region.
@@ -107,4 +123,6 @@ reject() { iptables --wait "$1" $2 --match comment --comment drover --jump REJEC
 
 mkdir --parents "${peers%/*}" "$state"
 freeze_names
-fence_if_partitioned
+reached=$(reaches_servers 127.0.0.1)
+fence_if_partitioned "$reached"
+register_after_long_outage "$reached"

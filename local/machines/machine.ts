@@ -1,5 +1,6 @@
 import { NoAnswer } from "../../core/clients/http/transport.ts";
 import type { IntroductionParameter } from "../../core/contracts/stored/introduction.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Ec2Instance } from "../aws/ec2/instances.ts";
 import type { Execution } from "../aws/run-command.ts";
 import type { NodeInput } from "../nomad/state.ts";
@@ -18,6 +19,9 @@ export type Host = Pick<Ec2Instance, "id" | "zone" | "privateIpAddress">;
 
 /** From one agent's start to the next one's. */
 const UNIT_SECONDS = 1;
+/** Of watch-servers.sh: how often it runs, and after what outage it restarts Nomad. */
+const WATCH_SECONDS = 5;
+const LONG_OUTAGE_SECONDS = 3_600;
 
 /**
  * What runs on an instance: it boots, waits for its introduction, proves to Vault who it is, and
@@ -69,6 +73,15 @@ export class Machine {
     this.units = new Units({
       nomad: { isActive: () => this.nomad.runs, restart: () => this.nomad.restart() },
       consul: { isActive: () => this.consul.runs, restart: () => this.consul.restart() },
+    });
+    if (image.watchesServers) world.nomad?.onServersReturn((since) => this.#serversReturn(since));
+  }
+
+  /** `register_after_long_outage` in watch-servers.sh. */
+  #serversReturn(leaderlessSince: Date): void {
+    if (secondsBetween(leaderlessSince, this.#world.clock.now()) < LONG_OUTAGE_SECONDS) return;
+    this.#program.in(WATCH_SECONDS, () => {
+      if (this.nomad.runs) this.nomad.restart();
     });
   }
 

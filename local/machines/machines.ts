@@ -185,6 +185,7 @@ export function modelMachineNomad(nomad: NomadModel): MachineNomad {
     startedLongAgo: (input) => nomad.addNode(input).id,
     stop: (nodeId) => nomad.stopAgent(nodeId),
     resume: (nodeId) => nomad.startAgent(nodeId),
+    onServersReturn: nomad.servers.onReturn,
   };
 }
 

@@ -57,6 +57,8 @@ export interface MachineNomad {
   startedLongAgo(input: NodeInput): string;
   stop(nodeId: string): void;
   resume(nodeId: string): void;
+  /** Calls a listener when the servers have a leader again. */
+  onServersReturn(listener: (leaderlessSince: Date) => void): void;
 }
 
 /** What is around a machine. */
@@ -114,6 +116,8 @@ export interface MachineImage {
   readonly resources?: NodeInput["resources"];
   /** All that its Nomad client is started with. @default what its introduction and this image say */
   readonly client?: NodeInput;
+  /** Whether it runs watch-servers.sh, as the clients of a cluster that Drover creates do. @default false */
+  readonly watchesServers?: boolean;
   /** Whether it has a Consul agent. @default true */
   readonly consul?: boolean;
   /** What goes wrong, on all machines or on some: `number` counts them from 1. @default nothing */

@@ -155,6 +155,11 @@ export class Clients {
     return this.#agents.get(nodeId)?.running ?? false;
   }
 
+  /** Whether its agent runs and has registered, so that it only sends heartbeats. */
+  isConnected(nodeId: string): boolean {
+    return this.#agents.get(nodeId)?.connected ?? false;
+  }
+
   /** Whether its tasks run, whatever the servers know of it. */
   runs(allocation: ModelAllocation): boolean {
     return this.#running.has(allocation);

@@ -4,6 +4,7 @@ import { Access, type TokenInput } from "./access.ts";
 import { Clients } from "./clients.ts";
 import { Drainer } from "./drainer.ts";
 import { type DownAfter, Heartbeats } from "./heartbeats.ts";
+import { Identities } from "./identities.ts";
 import { changeJob, type JobInput, jobKey, type ModelJob, newJob } from "./job.ts";
 import type { Misfit } from "./placement.ts";
 import { type ClientIntroduction, Introductions, Registrations } from "./registrations.ts";
@@ -42,6 +43,7 @@ export class NomadModel {
   readonly variables = new Variables();
   /** Undefined for servers older than 1.11. */
   readonly introductions: Introductions | undefined;
+  readonly identities: Identities;
   /** The secret of a token that may do everything; empty for new servers. */
   readonly managementToken: string;
   readonly #scheduler: Scheduler;
@@ -64,8 +66,25 @@ export class NomadModel {
     this.servers = new Servers(state, this.#heartbeats, servers, gossipKey);
     if (clientIntroduction !== false)
       this.introductions = new Introductions(state, clientIntroduction);
-    const { introductions } = this;
-    this.#registrations = new Registrations(state, this.#clients, this.#scheduler, introductions);
+    this.identities = new Identities(state);
+    this.#registrations = new Registrations(
+      state,
+      this.#clients,
+      this.#scheduler,
+      this.introductions,
+      this.identities,
+    );
+    if (this.introductions) this.servers.onReturn((since) => this.#denyExpiredIdentities(since));
+  }
+
+  /** The servers deny such a client's heartbeats, so it is silent for them until its agent restarts. */
+  #denyExpiredIdentities(leaderlessSince: Date): void {
+    for (const { id, nodePool } of this.state.nodes.values()) {
+      this.identities.unheard(id, leaderlessSince);
+      if (!this.#clients.isConnected(id)) continue;
+      if (this.identities.hasExpired(id, nodePool)) this.stopAgent(id);
+      else this.identities.renew(id);
+    }
   }
 
   /**
@@ -156,6 +175,7 @@ export class NomadModel {
   stopAgent(nodeId: string): void {
     if (!this.#clients.isRunning(nodeId)) return;
     this.#clients.silence(nodeId);
+    this.identities.unheard(nodeId);
     this.#heartbeats.silent(nodeId);
   }
 

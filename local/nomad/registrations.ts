@@ -1,4 +1,5 @@
 import type { Clients } from "./clients.ts";
+import type { Identities } from "./identities.ts";
 import type { Scheduler } from "./scheduler.ts";
 import { type ModelNode, type NodeInput, nodeName, type State, takesWork } from "./state.ts";
 
@@ -17,6 +18,7 @@ export class Registrations {
   readonly #scheduler: Scheduler;
   /** Undefined: they let everybody in. */
   readonly #introductions: Introductions | undefined;
+  readonly #identities: Identities;
   /** Clients that have an identity of this cluster's in their data directory. */
   readonly #known = new Set<string>();
   readonly #logs = new Map<string, (line: string) => void>();
@@ -26,7 +28,9 @@ export class Registrations {
     clients: Clients,
     scheduler: Scheduler,
     introductions: Introductions | undefined,
+    identities: Identities,
   ) {
+    this.#identities = identities;
     this.#state = state;
     this.#clients = clients;
     this.#scheduler = scheduler;
@@ -106,6 +110,11 @@ export class Registrations {
     const input = this.#clients.input(nodeId);
     if (!input || !this.#clients.isRunning(nodeId)) return;
     const node = this.#state.nodes.get(nodeId);
+    // Without its node, nothing vouches for a client whose identity has expired.
+    if (!node && this.#known.has(nodeId) && this.#identities.hasExpired(nodeId, input.nodePool)) {
+      if (this.#introductions?.enforcement === "strict") return;
+    }
+    this.#identities.renew(nodeId);
     if (!node) {
       if (this.#known.has(nodeId)) this.register(nodeId, input, eligible);
       else this.#introduce(nodeId, input);
@@ -158,12 +167,12 @@ const IDENTITY_SECONDS = { usual: 300, most: 1_800 };
 /** Makes and checks client introduction tokens (`nomad/node_endpoint.go`, newRegistrationAllowed). */
 export class Introductions {
   readonly #state: State;
-  readonly #enforcement: ClientIntroduction["enforcement"];
+  readonly enforcement: ClientIntroduction["enforcement"];
   readonly #issued = new Map<string, { exp: number; name: string; nodePool: string }>();
 
   constructor(state: State, { enforcement = "warn" }: ClientIntroduction = {}) {
     this.#state = state;
-    this.#enforcement = enforcement;
+    this.enforcement = enforcement;
   }
 
   /**
@@ -186,8 +195,8 @@ export class Introductions {
   /** Whether a client that has no identity in this cluster yet may register. */
   admits(id: string, input: NodeInput): boolean {
     const { introductionToken: token, nodePool = "default" } = input;
-    if (this.#enforcement === "none") return true;
-    if (token === undefined) return this.#enforcement === "warn";
+    if (this.enforcement === "none") return true;
+    if (token === undefined) return this.enforcement === "warn";
     const issued = this.#issued.get(token);
     if (!issued || issued.exp * 1_000 < this.#state.now().getTime()) return false;
     return ["", nodeName(id, input)].includes(issued.name) && issued.nodePool === nodePool;

@@ -1,5 +1,6 @@
 import { generateKeyPairSync, type KeyPairKeyObjectResult, sign } from "node:crypto";
 import type { ModelClock } from "../clock.ts";
+import { Listeners } from "../listeners.ts";
 import { type GossipMember, KeyRing, TimeAndChance } from "../server-model.ts";
 import type { Heartbeats } from "./heartbeats.ts";
 import type { State } from "./state.ts";
@@ -26,6 +27,10 @@ export class Servers {
   /** Raft's term: each leader has one of its own, also one that leads again. */
   term = 2;
   #electing = false;
+  #leaderlessSince: Date | undefined;
+  readonly #returns = new Listeners<[leaderlessSince: Date]>();
+  /** Calls a listener when the servers have a leader again. */
+  readonly onReturn = this.#returns.add;
 
   /**
    * @param count all of them voters; the first one leads.
@@ -103,6 +108,7 @@ export class Servers {
 
   #loseLeader(): void {
     this.leader = undefined;
+    this.#leaderlessSince ??= this.#state.now();
     this.#state.leadership.isLed = false;
     this.#heartbeats.leaderLost();
     this.#electSoon();
@@ -120,6 +126,8 @@ export class Servers {
   #lead(server: ModelServer | undefined): void {
     this.leader = server;
     this.term++;
+    if (this.#leaderlessSince) this.#returns.tell(this.#leaderlessSince);
+    this.#leaderlessSince = undefined;
     this.#heartbeats.leaderChanged();
     this.#state.leadership.gain();
     for (const server of this.all) if (!server.running) this.#noticeLater(server);

@@ -84,7 +84,9 @@ export function nodePools({ model: { state, access }, token }: Call): Reply {
 
 export function putNodePool(call: Call): Reply {
   requireManagement(call);
-  call.model.state.nodePools.add(String(bodyOf(call).name));
+  const { name, nodeidentityttl: nanoseconds } = bodyOf(call);
+  call.model.state.nodePools.add(String(name));
+  if (nanoseconds) call.model.identities.ttlSeconds.set(String(name), Number(nanoseconds) / 1e9);
   return { value: undefined };
 }
 

@@ -6,6 +6,7 @@ import {
   startOwnCluster,
   useCluster,
 } from "../contract-suites/nomad/clusters.ts";
+import { identityContract } from "../contract-suites/nomad/identity.ts";
 import { nomadContract } from "../contract-suites/nomad/index.ts";
 import { vaultContract } from "../contract-suites/vault/index.ts";
 import { startModelVault } from "../contract-suites/vault/model.ts";
@@ -15,6 +16,7 @@ import { startOpenBao } from "../contract-suites/vault/openbao.ts";
 const { NOMAD_BIN, TEST_NOMAD_ADDR, TEST_NOMAD_TOKEN } = process.env;
 
 nomadContract("the model's HTTP face", startModelCluster);
+identityContract("the model's HTTP face", startModelCluster);
 
 if (NOMAD_BIN) {
   nomadContract(`a real Nomad (${NOMAD_BIN})`, () => startOwnCluster(NOMAD_BIN));

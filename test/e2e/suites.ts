@@ -16,7 +16,7 @@ const without = (files: string[]): string[] => files.map((file) => `--exclude=${
 
 const POOLS = real("pools");
 const HANDS_OFF = real("hands-off");
-const SERVERS = real("servers");
+const SERVERS = real("servers", "long-outage");
 const BACKUP = real("backup");
 const BOOTED = real("cluster", "platform");
 const TOOLS = real("console", "destroy", "templates");

@@ -74,6 +74,7 @@ export class WholeCluster extends Servers {
       introductionPath: introductionsPath(name),
       datacenter: nomadDatacenter(this.config, written),
       nodePool: pool,
+      watchesServers: true,
       ...image,
     });
   }

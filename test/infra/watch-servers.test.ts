@@ -54,6 +54,8 @@ function newClient(consul = "ready") {
       --delete) grep -vxF -- "$rule" rules >rest; mv rest rules ;;
     esac`,
   );
+  write("restarts", "");
+  write("bin/systemctl", `#!/bin/bash\necho "$*" >>${root}/restarts`);
   const client = {
     /** @param states whether this client and each peer reach the servers: yes, no, or away. */
     check(states: string, CONSUL = "ready") {
@@ -69,14 +71,16 @@ function newClient(consul = "ready") {
       return result.stdout;
     },
     /** Checks twice, a minute apart. */
-    checkForAMinute(states: string) {
+    checkForAMinute: (states: string) => client.checkFor(60, states),
+    checkFor(seconds: number, states: string) {
       client.check(states);
-      const before = new Date(Date.now() - 60_000);
+      const before = new Date(Date.now() - seconds * 1_000);
       for (const file of globSync(join(root, "run/drover/watch-servers/*-since"))) {
         utimesSync(file, before, before);
       }
       return client.check(states);
     },
+    restarts: () => readFileSync(join(root, "restarts"), "utf8"),
     rejectedPorts: () => readFileSync(join(root, "rules"), "utf8").match(/(?<=port )\d+/g) ?? [],
     peers: () => readFileSync(join(root, "var/lib/drover/peers"), "utf8").trim().split("\n").sort(),
   };
@@ -133,6 +137,23 @@ it("the last client to find the servers after an outage has its time to do so", 
   client.check("no yes yes yes");
   client.check("no yes yes yes");
   expect(client.rejectedPorts()).toEqual([]);
+});
+
+it("Nomad is restarted once, when the servers are back after a long outage", () => {
+  const client = newClient();
+  client.checkFor(2 * 3_600, "no no no no");
+  client.check("away no no no");
+  expect(client.restarts()).toBe("");
+  expect(client.check("yes no no no")).toContain("Nomad restarts to renew its identity");
+  client.check("yes yes yes yes");
+  expect(client.restarts()).toBe("try-restart --no-block nomad\n");
+});
+
+it("Nomad is not restarted after a short outage", () => {
+  const client = newClient();
+  client.checkFor(50 * 60, "no no no no");
+  client.check("yes yes yes yes");
+  expect(client.restarts()).toBe("");
 });
 
 it("names are frozen from the loss of Consul's leader until a new one has replayed its log", () => {

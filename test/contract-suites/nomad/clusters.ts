@@ -57,6 +57,15 @@ export interface Cluster {
   stop(): Promise<void>;
 }
 
+/** What can be done to a cluster whose agents the tests have started. */
+export interface OwnAgents {
+  addNodeTo(nodePool: string): Promise<ContractNode>;
+  /** Kills the only server, and starts it again after this time. Returns when it leads. */
+  stopServer(seconds: number): Promise<void>;
+  /** Restarts a client's agent. Its tasks run on. */
+  restartAgent(node: ContractNode): Promise<void>;
+}
+
 export const operator = operatorOf("X-Nomad-Token");
 
 /** The allocations of one job on a node. */
@@ -85,16 +94,16 @@ const TOKENS: Record<TokenKind, TokenInput> = {
 };
 
 /** The model behind its HTTP face, in virtual time. */
-export async function startModelCluster(): Promise<Cluster> {
+export async function startModelCluster(): Promise<Cluster & OwnAgents> {
   const clock = new VirtualClock();
   const model = new NomadModel(clock, { gossipKey: FIRST_GOSSIP_KEY, binPacking: true });
   // The real servers have VOLUME_CLAIM_GC.
   model.state.claimGcSeconds = 30;
   const face = await startNomadFace(model);
-  const node = (instanceId: string, zone: string, gc = {}) => {
+  const node = (instanceId: string, zone: string, gc = {}, nodePool = "default") => {
     const attributes = { [ZONE_ATTRIBUTE]: zone };
     const { meta } = gcLimits(gc);
-    const id = NomadNodeId.parse(model.addNode({ instanceId, attributes, gc, meta }).id);
+    const id = NomadNodeId.parse(model.addNode({ instanceId, attributes, gc, meta, nodePool }).id);
     return { id, instanceId, zone };
   };
   const nodes = [
@@ -116,6 +125,17 @@ export async function startModelCluster(): Promise<Cluster> {
     now: () => clock.now(),
     killClient: async (index) => model.stopAgent(nodes[index]?.id ?? ""),
     addNode: async (limits) => node(newInstanceId(), "eu-central-1a", limits),
+    addNodeTo: async (nodePool) => node(newInstanceId(), "eu-central-1a", {}, nodePool),
+    async stopServer(seconds) {
+      model.servers.kill("server-0.global");
+      await clock.advance(seconds);
+      model.servers.start("server-0.global");
+      await clock.until(() => model.servers.leader !== undefined, 30);
+    },
+    async restartAgent({ id }) {
+      model.stopAgent(id);
+      model.startAgent(id);
+    },
     async hasDirectory(id) {
       const allocation = model.state.allocations.get(id);
       return allocation !== undefined && !model.isCollected(allocation);
@@ -158,7 +178,9 @@ const INSTANCES = [
 ] as const;
 
 /** One whose agents can be started, too. */
-export type OwnCluster = Cluster & Pick<RealNomad, "killClient" | "startClient" | "addClient">;
+export type OwnCluster = Cluster &
+  OwnAgents &
+  Pick<RealNomad, "killClient" | "startClient" | "addClient">;
 
 /** Starts a Nomad of its own, by default with two clients. */
 export async function startOwnCluster(
@@ -170,11 +192,17 @@ export async function startOwnCluster(
   const { address, managementToken, killClient, startClient, addClient, stop } = nomad;
   const cluster = realCluster(address, managementToken, atLeastTwo(nodes));
   const gossipKey = FIRST_GOSSIP_KEY;
-  const addNode = async (limits: Record<string, number>) => {
+  const add = async (client: Record<string, unknown>) => {
     const on = { instanceId: newInstanceId(), zone: "eu-central-1a" };
-    return nodeOf(await addClient({ ...on, client: gcLimits(limits) }), on);
+    return nodeOf(await addClient({ ...on, client }), on);
   };
-  return { ...cluster, gossipKey, killClient, startClient, addClient, addNode, stop };
+  return {
+    ...{ ...cluster, gossipKey, killClient, startClient, addClient, stop },
+    addNode: (limits) => add(gcLimits(limits)),
+    addNodeTo: (node_pool) => add({ node_pool }),
+    stopServer: nomad.stopServer,
+    restartAgent: ({ instanceId }) => nomad.restartAgent(instanceId),
+  };
 }
 
 /**

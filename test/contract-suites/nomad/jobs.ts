@@ -24,6 +24,7 @@ export interface TestJob {
   /** So long its task may go on without being heard of, and is not replaced. */
   readonly lostAfterSeconds?: number;
   readonly memoryMb?: number;
+  readonly nodePool?: string;
   /** A version with another one replaces the allocations. */
   readonly image?: string;
   /** More for its `update` block. */
@@ -54,6 +55,7 @@ export function jobBody(job: TestJob): object {
       Name: job.id,
       Type: type,
       Datacenters: ["*"],
+      NodePool: job.nodePool,
       Meta: {
         model_stop_seconds: `${stop}`,
         ...(runsSeconds !== undefined && { model_run_seconds: `${runsSeconds}` }),

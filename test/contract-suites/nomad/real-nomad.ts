@@ -20,6 +20,10 @@ export interface RealNomad {
   killClient(index: number): Promise<void>;
   /** Starts a killed client agent again, with its data directory and so with its node id. */
   startClient(index: number): Promise<void>;
+  /** Restarts the agent of an instance's client, whose tasks run on. */
+  restartAgent(instanceId: string): Promise<void>;
+  /** Kills the server, and starts it again after this time. Returns when it leads. */
+  stopServer(seconds: number): Promise<void>;
   /** Starts one more client. @returns its node id, once it is ready. */
   addClient(client: Identity): Promise<string>;
   /** Ends all agents and every task they started. */
@@ -102,6 +106,21 @@ export async function startRealNomad(options: {
         if (!client) throw new Error(`there is no client ${index}`);
         await startUntilReady(index, client.identity, client.imdsAddress);
       },
+      async restartAgent(instanceId) {
+        const agent = clients.find(({ identity }) => identity.instanceId === instanceId)?.agent;
+        if (!agent) throw new Error(`there is no client on ${instanceId}`);
+        await agent.kill();
+        agent.launch();
+      },
+      async stopServer(seconds) {
+        await server.kill();
+        await pause(seconds * 1_000);
+        server.launch();
+        await eventually(server, "a leader", async () => {
+          const headers = { "X-Nomad-Token": managementToken };
+          return (await fetch(`${server.address}/v1/nodes`, { headers })).ok || undefined;
+        });
+      },
       addClient,
     };
   } catch (cause) {
@@ -169,6 +188,8 @@ interface Agent extends ReturnType<typeof watchProcess> {
   readonly name: string;
   readonly address: string;
   readonly rpcPort: number;
+  /** Starts it again after `kill`, with its ports and its data. */
+  launch(): void;
 }
 
 /** A server with ACLs. */
@@ -287,13 +308,18 @@ async function startAgent(
   await writeFile(file, JSON.stringify({ ...base, ...config }));
   // A CA bundle of the AWS SDK's makes Nomad's EC2 fingerprint fail at start.
   const { AWS_CA_BUNDLE: _bundle, ...own } = process.env;
-  const child = spawn(bin, ["agent", "-config", file], {
-    cwd: home,
-    env: { ...own, ...environment },
-    stdio: ["ignore", "pipe", "pipe"],
-  });
+  const run = () =>
+    watchProcess(
+      spawn(bin, ["agent", "-config", file], {
+        cwd: home,
+        env: { ...own, ...environment },
+        stdio: ["ignore", "pipe", "pipe"],
+      }),
+    );
   const address = `http://127.0.0.1:${http}`;
-  return { ...watchProcess(child), name, address, rpcPort: rpc ?? 0 };
+  const launch = () => void Object.assign(agent, run());
+  const agent: Agent = { ...run(), name, address, rpcPort: rpc ?? 0, launch };
+  return agent;
 }
 
 /** Unmounts the tasks' secrets directories, which a killed agent leaves mounted. */

@@ -1,0 +1,41 @@
+import { expect, onTestFinished, test } from "vitest";
+import { allocationsOf, type Cluster, type OwnAgents, operator } from "./clusters.ts";
+import { clientOf, jobBody, runOn } from "./jobs.ts";
+
+const POOL = "short-lived";
+const TTL_SECONDS = 10;
+/** Longer than the identity and the servers' leeway of a minute. */
+const OUTAGE_SECONDS = 75;
+
+/** What becomes of clients whose identity expires while the servers are down. On a real Nomad it takes three minutes. */
+export function identityContract(name: string, setup: () => Promise<Cluster & OwnAgents>): void {
+  test(`Nomad contract: ${name}: a client with an expired identity is denied until its agent restarts`, async () => {
+    const cluster = await setup();
+    onTestFinished(() => cluster.stop());
+    const nomad = clientOf(cluster);
+    const pool = { Name: POOL, NodeIdentityTTL: TTL_SECONDS * 1e9 };
+    await operator(cluster, "PUT", "/v1/node/pools", pool);
+    const node = await cluster.addNodeTo(POOL);
+    await runOn(cluster, node, [{ id: "before", nodePool: POOL }]);
+    const statusOf = async (job: string) =>
+      (await allocationsOf(nomad, node, job)).map(({ clientStatus }) => clientStatus).join();
+    const wait = (seconds: number) => {
+      const end = cluster.now().getTime() + seconds * 1_000;
+      return cluster.until(async () => cluster.now().getTime() >= end, seconds + 1);
+    };
+
+    // A client that has just started registers again for its late fingerprints, and that would renew its identity.
+    await wait(15);
+    await cluster.stopServer(OUTAGE_SECONDS);
+    await operator(cluster, "POST", "/v1/jobs", jobBody({ id: "after", nodePool: POOL }));
+    // Longer than the pause between two attempts of a client.
+    await wait(45);
+    expect(await statusOf("after")).toBe("pending");
+
+    await cluster.restartAgent(node);
+    await cluster.until(async () => (await statusOf("after")) === "running", 30);
+    expect(await statusOf("before")).toBe("running");
+    const stubs = await operator(cluster, "GET", "/v1/job/before/allocations");
+    expect(stubs).toMatchObject([{ TaskStates: { t: { Restarts: 0 } } }]);
+  }, 400_000);
+}
