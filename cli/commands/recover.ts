@@ -135,7 +135,8 @@ function planRecovery(
   if (isOutdated) throw refusal("the last check is older than the loss. Try again in a minute");
   if (survivors.length === 0)
     throw refusal("no server has survived. Drover restores the snapshots by itself");
-  if (survivors.length >= wanted)
+  // While the only server is replaced, the cluster has a second voter to lose.
+  if (survivors.length >= Math.max(wanted, 2))
     throw refusal(
       "no server is missing. Start their agents, and terminate in EC2 the servers that are lost for good",
     );

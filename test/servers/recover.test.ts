@@ -57,6 +57,19 @@ it.each([3, 5])(
   },
 );
 
+it("recovers the only server, if its replacement is lost as a second voter", async () => {
+  const world = await Servers.started({ count: 1 });
+  const { rafts } = world.servers;
+  world.aws.autoScaling.terminateInstance(world.leader, false);
+  await world.clock.until(() => rafts.vault.voters.length === 2, 600);
+  world.aws.ec2.terminate(world.members("Pending")[0]);
+  await world.clock.advance(600);
+  expect(rafts.vault.hasQuorum).toBe(false);
+  await drover(world);
+  await world.settle();
+  expect(Object.values(rafts).map(({ foundings }) => foundings)).toEqual([1, 1, 1]);
+});
+
 it("writes no peers while a survivor can't be reached, and can be run again", async () => {
   const { world, survivors } = await withoutMajority(5);
   world.aws.managedNodes.stopAgent(survivors[1]);

@@ -157,8 +157,14 @@ export async function simulateServers(seed: number, sabotage?: (world: Servers) 
   const isHealed = () => !faulty.get(world)?.some((id) => runs(world, id));
   const limit = () =>
     HEALING_MINUTES + (world.counted.has(METRICS.healBreakerOpen) ? BREAKER_MINUTES : 0);
-  for (let minutes = 0; minutes < limit() && !(world.isSettled && isHealed()); minutes++)
+  for (let minutes = 0; minutes < limit() && !(world.isSettled && isHealed()); minutes++) {
     await clock.advance(60);
+    const stuck = count === 1 && findStuckVoter(world);
+    if (!stuck) continue;
+    tell(`${stuck}: an operator answers server-held-up, and makes space on its disk`);
+    fullDisks.delete(stuck);
+    faulty.set(world, faulty.get(world)?.filter((id) => id !== stuck) ?? []);
+  }
   if (!isHealed()) broken.add(SERVER_INVARIANTS.healed);
   if (!world.isSettled) broken.add(SERVER_INVARIANTS.complete);
   if (world.servers.lostByDrover.length > 0) broken.add(SERVER_INVARIANTS.quorum);
@@ -171,6 +177,13 @@ export async function simulateServers(seed: number, sabotage?: (world: Servers) 
     .map(({ at, text }) => `${at.toISOString().slice(11, 19)} ${text}`);
   const breaches = [...broken, ...world.servers.lostByDrover].map((each) => `BROKEN: ${each}`);
   return { broken: [...broken], lines: [JSON.stringify(setting), ...timeline, ...breaches] };
+}
+
+/** Of two voters, one can leave only by a command, and none runs on a full disk. docs/tasks/servers.md leaves that to a person. */
+function findStuckVoter(world: Servers): string | undefined {
+  if (!world.counted.has(METRICS.serverHeldUp)) return undefined;
+  const isLeaving = (id: string) => world.record(id)?.waiting?.why.includes("have not left raft");
+  return world.members().find((id) => world.servers.fullDisks.has(id) && isLeaving(id));
 }
 
 /** Calls back when a server of the cluster is told to leave while another one that was told still runs. */

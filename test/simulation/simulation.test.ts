@@ -285,6 +285,12 @@ it.each(rowsToTry([1, 2, 3]))(
   },
 );
 
+it("a second voter with a full disk leaves a cluster of one once an operator has made space", async () => {
+  const { broken, lines } = await simulateServers(300_223);
+  expect(lines.join("\n")).toContain("makes space on its disk");
+  expect(broken).toEqual([]);
+});
+
 it("notices when all servers are told to leave at once, and no successor comes", async () => {
   // The story of this seed has three servers.
   const { broken } = await simulateServers(7, (world) => {

@@ -1,5 +1,7 @@
 import { writeFile } from "node:fs/promises";
 import { setTimeout as pause } from "node:timers/promises";
+import { CreateAliasCommand, CreateKeyCommand, KMSClient } from "@aws-sdk/client-kms";
+import { sealKeyAlias } from "../../../core/contracts/config/cluster.ts";
 import { setUpRotationOverHttp } from "../../../local/vault/set-up.ts";
 import {
   makeDroverToken,
@@ -100,4 +102,13 @@ async function untilReady(endpoint: string): Promise<void> {
     await pause(200);
   }
   throw new Error(`MiniStack was not ready on ${endpoint} within a minute`);
+}
+
+/** Creates a deployment's seal key in the MiniStack at this port. */
+export async function createSealKey(port: number, deployment: string): Promise<void> {
+  const credentials = { accessKeyId: "test", secretAccessKey: "test" };
+  const kms = new KMSClient({ endpoint: `http://127.0.0.1:${port}`, region: REGION, credentials });
+  const { KeyMetadata } = await kms.send(new CreateKeyCommand());
+  const alias = { AliasName: sealKeyAlias(deployment), TargetKeyId: KeyMetadata?.KeyId };
+  await kms.send(new CreateAliasCommand(alias));
 }

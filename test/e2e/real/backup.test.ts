@@ -6,7 +6,6 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
-import { CreateAliasCommand, CreateKeyCommand, KMSClient } from "@aws-sdk/client-kms";
 import { CreateBucketCommand, PutBucketVersioningCommand, S3Client } from "@aws-sdk/client-s3";
 import { CreateSecretCommand, SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import {
@@ -53,7 +52,7 @@ import {
 } from "../machinery/loopback.ts";
 import { harmless, Processes, REGION, REPOSITORY } from "../machinery/processes.ts";
 import { program } from "../machinery/programs.ts";
-import { startMiniStack } from "../machinery/servers.ts";
+import { createSealKey, startMiniStack } from "../machinery/servers.ts";
 
 // Three servers each of real Consul, Vault and Nomad, with MiniStack's KMS and S3. The tests build on each other.
 
@@ -259,11 +258,7 @@ function runRestoreTest(more: NodeJS.ProcessEnv = {}) {
 beforeAll(async () => {
   await startMiniStack(processes, { port, folder });
   ({ QueueUrl } = await sqs.send(new CreateQueueCommand({ QueueName: "snapshot-servers" })));
-  const kms = new KMSClient(aws);
-  const { KeyMetadata } = await kms.send(new CreateKeyCommand());
-  await kms.send(
-    new CreateAliasCommand({ AliasName: sealKeyAlias("test"), TargetKeyId: KeyMetadata?.KeyId }),
-  );
+  await createSealKey(port, "test");
   const Bucket = snapshotBucket(deployment);
   await s3.send(new CreateBucketCommand({ Bucket }));
   await s3.send(

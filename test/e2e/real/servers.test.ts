@@ -1,11 +1,17 @@
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { type TestContext, test, vi } from "vitest";
+import { freePorts } from "../../../local/stack/consul-agents.ts";
+import { Processes } from "../machinery/processes.ts";
+import { createSealKey, startMiniStack } from "../machinery/servers.ts";
 import { ServerGroup } from "../world/server-group.ts";
 
 vi.setConfig({ testTimeout: 600_000 });
 
 /** Starts a cluster, and writes a value into each product. */
-async function start(count: number, { onTestFinished }: TestContext): Promise<ServerGroup> {
-  const group = new ServerGroup(count);
+async function start(count: number, { onTestFinished }: TestContext, kmsPort?: number) {
+  const group = new ServerGroup(count, kmsPort);
   onTestFinished(() => group.stop());
   await group.start();
   await group.until("writes", async () => {
@@ -79,4 +85,35 @@ test("a single real server is replaced with its data, though its agents first st
   context
     .expect(group.journal.map(({ text }) => text).join("\n"))
     .toMatch(/nomad.* to start again/);
+});
+
+test("the only server's host fails for good, and the cluster returns with its jobs and secrets", async (context) => {
+  const { expect, onTestFinished } = context;
+  const folder = await mkdtemp(join(tmpdir(), "drover-kms-"));
+  const processes = new Processes(folder, new AbortController().signal);
+  onTestFinished(() => processes.stopAll().then(() => rm(folder, { recursive: true })));
+  const [port = 0] = await freePorts(1);
+  await startMiniStack(processes, { port, folder });
+  await createSealKey(port, "local");
+  const group = await start(1, context, port);
+  const { ec2, cloudMap } = group.aws;
+  const [id = ""] = group.inService;
+  const Tasks = [{ Name: "web", Driver: "raw_exec", Config: { command: "/bin/true" } }];
+  await group.ask("nomad", "jobs", { Job: { ID: "web", TaskGroups: [{ Name: "web", Tasks }] } });
+  await group.takeSnapshots();
+
+  ec2.snapshots.takesSeconds = 5;
+  await group.failHost(id);
+  await group.backdateHostFailure(id, 600);
+  await group.until("termination", async () => ec2.get(id).state === "terminated", 3);
+  expect(ec2.snapshots.of(id)).toMatchObject([{ State: "completed" }]);
+  const [, address] = await group.until("replacement", async () =>
+    [...cloudMap.records].find(([each]) => each !== id),
+  );
+  await group.firstStart(address);
+  await group.until("server in service", async () => group.inService.length === 1);
+
+  expect(group.inService).not.toContain(id);
+  expect(await group.until("values", () => readValues(group))).toEqual(["kept", "kept", "kept"]);
+  expect(await group.ask("nomad", "jobs")).toMatchObject([{ ID: "web" }]);
 });

@@ -1,14 +1,24 @@
+import { S3Client } from "@aws-sdk/client-s3";
+import { createNodes } from "../../../core/clients/aws/records.ts";
+import { SnapshotStore, withTemporaryFile } from "../../../core/clients/aws/snapshots.ts";
 import { createNodeTransport } from "../../../core/clients/http/transport.ts";
 import { Cluster, serversName } from "../../../core/contracts/config/cluster.ts";
+import { NodeId } from "../../../core/contracts/ids.ts";
 import { caParameter } from "../../../core/contracts/stored/certificates.ts";
 import { clusterSecrets } from "../../../core/contracts/stored/first-start.ts";
 import { NodeItem } from "../../../core/contracts/stored/node-item.ts";
-import { PRODUCTS, type Product } from "../../../core/contracts/stored/snapshots.ts";
+import {
+  PRODUCTS,
+  type Product,
+  SNAPSHOT_PATHS,
+} from "../../../core/contracts/stored/snapshots.ts";
 import { JournalItem } from "../../../core/contracts/stored/table.ts";
+import { addSeconds } from "../../../core/contracts/util/time.ts";
 import { serverAgents } from "../../../infra/machines/agents.ts";
 import { lookAtCluster } from "../../../lambdas/first-start/flow.ts";
 import { composeStarter } from "../../../lambdas/first-start/index.ts";
 import { DEPLOYED, type Surroundings } from "../../../lambdas/runtime/compose.ts";
+import { verifyArchive } from "../../../lambdas/snapshot-servers/clients/archive.ts";
 import { inProcessClients } from "../../../local/aws/clients.ts";
 import { AwsModel } from "../../../local/aws/model.ts";
 import { MemoryTable } from "../../../local/aws/table.ts";
@@ -32,6 +42,7 @@ import {
   OPENBAO,
   type Running,
   startMachines,
+  withKms,
 } from "../machinery/loopback.ts";
 import { program } from "../machinery/programs.ts";
 
@@ -58,7 +69,11 @@ export class ServerGroup {
   readonly #commands: Promise<void>[] = [];
   #stopFunctions: (() => Promise<unknown>) | undefined;
 
-  constructor(count: number) {
+  readonly #kmsPort: number | undefined;
+
+  /** @param kmsPort of an emulator with the seal key. With it Vault itself runs, and a restore can decrypt the data. */
+  constructor(count: number, kmsPort?: number) {
+    this.#kmsPort = kmsPort;
     this.#config = clusterConfig(this.aws, count);
     // Clusters of different sizes share no address.
     this.#addresses = ADDRESSES.map((address) => address.replace("127.1.", `127.${10 + count}.`));
@@ -70,8 +85,9 @@ export class ServerGroup {
     const deployment = { ...this.#config, cluster: Cluster.parse(this.#config.cluster) };
     const rendered = { server: serverAgents(deployment), client: {} };
     for (const product of PRODUCTS) {
-      const bin = program(product === "vault" ? "openbao" : product);
-      const agent = this.#introduced(AGENTS[product]);
+      const port = product === "consul" ? undefined : this.#kmsPort;
+      const bin = program(product === "vault" && !port ? "openbao" : product);
+      const agent = this.#introduced(port ? withKms(AGENTS[product], port) : AGENTS[product]);
       this.#products.set(product, await startMachines(deployment, agent, bin, rendered));
     }
     const value = this.#products.get("nomad")?.ca ?? "";
@@ -81,8 +97,8 @@ export class ServerGroup {
       if (state === "running") void this.#boot(id, privateIpAddress ?? "");
       if (state === "shutting-down") for (const each of this.#agentsOf(id)) void each.kill();
     });
-    aws.runCommand.execute = ({ instanceId, parameters: { Action, Units } }) => {
-      this.#commands.push(this.#retire(instanceId, Action?.[0], Units?.[0]?.split(" ") ?? []));
+    aws.runCommand.execute = ({ instanceId, parameters: { Action = ["restart"], Units } }) => {
+      this.#commands.push(this.#retire(instanceId, Action[0], Units?.[0]?.split(" ") ?? []));
       return { exitStatus: 0, output: "" };
     };
     const hosting = { ...UNHEARD, surroundings: this.#surroundings() };
@@ -95,7 +111,8 @@ export class ServerGroup {
       },
     };
     createServersGroup(aws, this.#config, { template });
-    await this.#firstStart();
+    await this.firstStart();
+    await this.#createLogin();
     await this.until("servers in service", async () => {
       const joined = this.journal.filter(({ outcome }) => outcome === "joined");
       return joined.length === deployment.cluster.servers.count;
@@ -140,6 +157,40 @@ export class ServerGroup {
   get journal(): JournalItem[] {
     const lines = linesIn(this.#table.items(), JournalItem);
     return lines.sort((a, b) => a.at.getTime() - b.at.getTime());
+  }
+
+  /** Stores a snapshot of each product. snapshot-servers would need Vault's login for AWS roles. */
+  async takeSnapshots(): Promise<void> {
+    const { openClient, transportTo } = this.#surroundings();
+    const store = new SnapshotStore(openClient(S3Client), this.#config);
+    for (const [product, { token }] of this.#products) {
+      const transport = transportTo(product, this.#config[product].address);
+      const headers = { [AGENTS[product].tokenHeader]: token };
+      const take = async (answerFile: string) => {
+        await transport.send({ method: "GET", path: SNAPSHOT_PATHS[product], headers, answerFile });
+        await store.put(product, answerFile, await verifyArchive(product, answerFile));
+      };
+      await this.until("snapshot", () => withTemporaryFile(take).then(() => true));
+    }
+  }
+
+  /** A server's host fails for good, while EC2 calls its instance running. */
+  async failHost(id: string): Promise<void> {
+    this.aws.ec2.impair(id, "system");
+    this.aws.managedNodes.stopAgent(id);
+    await Promise.all(this.#agentsOf(id).map((each) => each.kill()));
+  }
+
+  /** Spares a test the time that Drover gives a failed host to return. */
+  async backdateHostFailure(id: string, seconds: number): Promise<void> {
+    const nodes = createNodes(this.#table.open(), LOCAL_TABLE);
+    await this.until("host failure", async () => {
+      const record = await nodes.get(NodeId.parse(id));
+      const { since } = record?.progress.heal?.hostFailure ?? {};
+      if (!since || record.lease) return false;
+      const heal = { ...record.progress.heal, hostFailure: { since: addSeconds(since, -seconds) } };
+      return nodes.put({ ...record, progress: { ...record.progress, heal } });
+    });
   }
 
   /** Whether a server has the slot that lets one server leave at a time. */
@@ -237,26 +288,28 @@ export class ServerGroup {
     };
   }
 
-  async #firstStart(): Promise<void> {
-    // Consul and OpenBao fetch Nomad's signing keys, and can't resolve the servers' name here.
-    const nomad = { ...this.#config.nomad, address: `https://${this.#addresses[0]}:4646` };
+  /** Runs first-start until it has set the servers up, or has restored them. */
+  async firstStart(address = this.#addresses[0]): Promise<void> {
+    // Consul and Vault fetch Nomad's signing keys, and can't resolve the servers' name here.
+    const nomad = { ...this.#config.nomad, address: `https://${address}:4646` };
     const environment = { config: { ...this.#config, nomad }, table: LOCAL_TABLE };
     const lookUp = async () => [...this.aws.cloudMap.records.values()];
     const starter = await composeStarter(UNHEARD, environment, this.#surroundings(), lookUp);
     const { record, secrets } = starter.ports;
-    await this.until("first start", async () => {
+    const beganAt = new Date();
+    const look = async () => {
       await lookAtCluster({ kind: "scheduled" }, starter);
       const { completedAt, waiting } = (await record.get("first-start")) ?? {};
-      if (completedAt) return true;
+      if (completedAt && completedAt >= beganAt) return true;
       throw new Error(waiting?.why);
-    });
+    };
+    await this.until("first start", look, 4);
     const names = clusterSecrets(this.#config.name);
     for (const [product, machines] of this.#products) {
       const name = product === "vault" ? names.vaultKeys : names[`${product}ManagementToken`];
       const { token, rootToken } = (await secrets.read(name)) ?? {};
       machines.token = token ?? rootToken;
     }
-    await this.#createLogin();
   }
 
   /** Stands for Vault's login for AWS roles, with the same policy. */
