@@ -1,7 +1,6 @@
-import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
-import { signQuery } from "../core/clients/aws/signed-query.ts";
 import { placeholderOperator } from "../core/contracts/config/runbooks.ts";
 import { UserError } from "../views/errors.ts";
+import { sendQuery } from "./aws-query.ts";
 import { printError } from "./output.ts";
 
 /** @throws {UserError} unless each is the ARN of one role or user. */
@@ -45,20 +44,8 @@ const IAM: Readonly<Record<string, { readonly hostname: string; readonly region:
 async function readRoleArn(partition: string, RoleName: string): Promise<string> {
   const iam = IAM[partition];
   if (!iam) throw new Error(`its endpoint in ${partition} is not known`);
-  const { url, headers, body } = await signQuery({
-    ...iam,
-    service: "iam",
-    body: `${new URLSearchParams({ Action: "GetRole", Version: "2010-05-08", RoleName })}`,
-    credentials: await new EventBridgeClient({}).config.credentials(),
-    clock: { now: () => new Date() },
-  });
-  const endpoint = process.env.AWS_ENDPOINT_URL_IAM ?? process.env.AWS_ENDPOINT_URL ?? url;
-  const answer = await fetch(endpoint, {
-    method: "POST",
-    headers,
-    body,
-    signal: AbortSignal.timeout(5_000),
-  });
+  const fields = { Action: "GetRole", Version: "2010-05-08", RoleName };
+  const answer = await sendQuery({ ...iam, service: "iam" }, fields);
   const arn = /<Arn>(.*?)<\/Arn>/.exec(await answer.text())?.[1];
   if (!arn) throw new Error(`it answered ${answer.status}`);
   return arn;

@@ -8,6 +8,7 @@ import { conclude, look, printFinding, type Subject } from "../doctor/finding.ts
 import { checkItems } from "../doctor/items.ts";
 import { checkLogins } from "../doctor/logins.ts";
 import { checkScaling } from "../doctor/scaling.ts";
+import { checkSubscriptions } from "../doctor/subscriptions.ts";
 import { checkAgents, checkGroup, checkNetwork, checkSecrets } from "../doctor/surroundings.ts";
 import { print } from "../output.ts";
 
@@ -57,6 +58,7 @@ async function doctor(options: Options): Promise<void> {
     ["logins", () => checkLogins(config, table)],
     ["network", () => checkNetwork(config)],
     ["secrets", () => checkSecrets(config)],
+    ...checkSubscriptions(config),
     ...config.groups.flatMap((group): Subject[] => {
       if (group.site) return [];
       const about = `group ${group.name}`;

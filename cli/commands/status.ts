@@ -101,6 +101,7 @@ async function readBlocks(
   const deployment = { config, table: async () => connection };
   const services = openServices(deployment, process.env)();
   const runs = readRuns(connection);
+  const report = readSweepReport(connection);
   const unfinished = readUnfinished(connection);
   const block = async (
     title: string,
@@ -118,7 +119,7 @@ async function readBlocks(
     block("Servers", "drover doctor", async () => {
       const [health, sweep, start] = await Promise.all([
         readServerHealth(connection),
-        readSweepReport(connection),
+        report,
         startLines(connection),
       ]);
       if (!health) return [...start, ...sweepLines(sweep, now)];
@@ -135,6 +136,11 @@ async function readBlocks(
       const [groups, all] = await Promise.all([config ? readOutdated(config) : [], runs]);
       return groups.flatMap((group) => outdatedLines(group, all));
     }),
+    block("Ageing", "drover doctor", async () =>
+      ((await report.catch(() => undefined))?.ageing ?? []).map(
+        ({ text, fix }) => `${text}: ${fix}`,
+      ),
+    ),
     block("Services", "drover services", async () =>
       serviceLines(await services, now, failingNodes(await unfinished)),
     ),

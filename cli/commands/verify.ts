@@ -16,8 +16,10 @@ import {
   look,
   printFinding,
   type Result,
+  unknown,
   unsure,
 } from "../doctor/finding.ts";
+import { checkSubscriptions } from "../doctor/subscriptions.ts";
 import { ask } from "../input.ts";
 import { printError } from "../output.ts";
 import { checkPlacement, checksOf } from "../verify/checks.ts";
@@ -78,6 +80,7 @@ async function verify(given: Omit<Options, "config"> & DeploymentOptions): Promi
   for (const signal of SIGNALS) process.on(signal, interrupt);
   try {
     await runChecks(run, report);
+    if (!run.signal.aborted) report(await findUnreachedPeople(config));
   } finally {
     report(await look(["clean-up", () => run.cleanUp()]));
     for (const signal of SIGNALS) process.off(signal, interrupt);
@@ -107,6 +110,14 @@ async function runChecks(run: Verification, report: (found: Finding[]) => void):
       report(found);
     }
   }
+}
+
+/** The other checks can do without AWS's credentials, so a topic that can't be read does not change the exit code. */
+async function findUnreachedPeople(config: Config): Promise<Finding[]> {
+  const found = (await Promise.all(checkSubscriptions(config).map(look))).flat();
+  for (const { about, text } of found.filter(({ state }) => state === unknown))
+    printError(`the subscriptions of the ${about} were not checked: ${text}`);
+  return found.filter(({ state }) => state !== unknown);
 }
 
 function choosePool(config: Config, { nodePool }: Options): string {

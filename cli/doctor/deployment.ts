@@ -119,6 +119,7 @@ export function checkDeployment(
   return [
     ["sweep", async () => judgeSweep(config, await readSweepReport(table), new Date())],
     ["release", async () => judgeRelease(await readSweepReport(table), file)],
+    ["age", async () => judgeAge(await readSweepReport(table))],
     ["work", () => checkWork(table)],
     ["credentials", () => checkCredentials(table, config)],
     ["functions", () => checkFunctions(config)],
@@ -151,6 +152,12 @@ export function judgeRelease(report: SweepReport | undefined, file: string): Res
   const deployed = report.release ?? "0.3.0 or older";
   const fix = `to deploy ${RELEASE}, read drover docs upgrading, and run ${withConfig("drover deploy", file)}`;
   return [ok(`the functions are ${deployed}, and this command is ${RELEASE}`, fix)];
+}
+
+/** What the sweep has found to be getting old. It is wrong once it raises an alarm. */
+function judgeAge(report: SweepReport | undefined): Result[] {
+  const { ageing = [] } = report ?? {};
+  return ageing.map(({ text, fix, isOverdue }) => (isOverdue ? wrong : ok)(text, fix));
 }
 
 async function checkWork(table: TableConnection): Promise<Result[]> {

@@ -117,6 +117,7 @@ export const METRICS = {
   /** The longest time that a job has now been waiting for a place; 0 if none waits. */
   jobWaitSeconds: "JobWaitSeconds",
   imageTooOld: "ImagesTooOld",
+  softwareTooOld: "SoftwareTooOld",
   imageRejected: "ImagesRejected",
   patchingOverdue: "PatchingOverdue",
   rotationTakenBack: "RotationsTakenBack",
@@ -226,3 +227,8 @@ export function recoverDocument(deployment: string): string {
 
 /** The pattern of a server in that document: its instance, its address, and its raft ids in Consul and Nomad. */
 export const RAFT_PEER = "i-[0-9a-f]+,[0-9.]+,[0-9a-f-]{36},[0-9a-f-]{36}";
+
+/** The topic that Drover creates for `alarms.emails`. */
+export function alarmTopicName(deployment: string): string {
+  return `${deployment}-alarms`;
+}

@@ -17,6 +17,7 @@ import { patchedGroups } from "../../core/contracts/config/patching.ts";
 import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
 import {
   ALL_FLOWS,
+  alarmTopicName,
   FLOW_NAMES,
   failedBuildsRule,
   METRICS,
@@ -40,7 +41,7 @@ export function alarmTopic(
   emails: readonly string[],
 ): ITopic {
   const topic = new Topic(scope, "AlarmTopic", {
-    topicName: `${deployment}-alarms`,
+    topicName: alarmTopicName(deployment),
     enforceSSL: true,
   });
   // The policy for TLS replaces the default one, which would have allowed this.
@@ -94,7 +95,7 @@ export class FunctionAlarms extends Construct {
 export function alarmsOf(name: FunctionName, config?: Config): readonly AlarmName[] {
   return ALARM_NAMES.filter((alarm) => {
     const { of, isNeeded }: AlarmEntry = ALARMS[alarm];
-    return of.includes(name) && (!isNeeded || (config && isNeeded(config)));
+    return of.includes(name) && (!isNeeded || (config && isNeeded(config, name)));
   });
 }
 
@@ -124,7 +125,7 @@ interface AlarmEntry {
   /** The functions that write the metric. */
   readonly of: readonly FunctionName[];
   /** @default every deployment with one of these functions has the alarm */
-  readonly isNeeded?: (config: Config) => boolean;
+  readonly isNeeded?: (config: Config, of: FunctionName) => boolean;
   /** For a level that is written several times a minute. @default the sum */
   readonly statistic?: "Maximum";
   /** One of Drover's own metrics, or one that AWS measures. */
@@ -503,8 +504,20 @@ export const ALARMS = {
   },
   "image-too-old": {
     ...OF_PATCHING,
+    // The sweep watches the groups of a cluster that have no `patching`.
+    of: ["run-runbook", "sweep"],
+    isNeeded: (config: Config, of: FunctionName) =>
+      of === "sweep" ? config.cluster !== undefined : OF_PATCHING.isNeeded(config),
     metric: METRICS.imageTooOld,
     means: "A group launches or runs an image that is older than its limit.",
+    commands: [...OF_PATCHING.commands, CHECKS],
+  },
+  "software-too-old": {
+    of: ["sweep"],
+    metric: METRICS.softwareTooOld,
+    ...IN_A_LOOK,
+    means: "A program is a year old, or AWS will soon stop patching what Drover runs on.",
+    commands: [CHECKS],
   },
   "patching-overdue": {
     ...OF_PATCHING,

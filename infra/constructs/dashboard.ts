@@ -38,6 +38,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   rotationLookSeconds: "seconds",
   jobWaitSeconds: "seconds",
   imageTooOld: "late",
+  softwareTooOld: "late",
   imageRejected: "late",
   patchingOverdue: "late",
   deadlinePassed: "late",

@@ -122,6 +122,7 @@ export const FUNCTION_PERMISSIONS: Readonly<
         "ec2:DescribeSpotInstanceRequests",
         "ssm:DescribeInstanceInformation",
       ),
+      config.cluster ? may.describe("ec2:DescribeImages") : may.NOTHING,
       expireFinalSnapshots(scope, config),
       may.surveyTable(table),
       may.tellOutcomes(bus),

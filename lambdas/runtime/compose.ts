@@ -142,6 +142,7 @@ const Environment = z.object({
   [ENVIRONMENT.deadLetters]: Json.pipe(z.partialRecord(z.enum(FUNCTION_NAMES), z.string())),
   [ENVIRONMENT.serversService]: z.string().optional(),
   LAMBDA_TASK_ROOT: z.string().optional(),
+  AWS_EXECUTION_ENV: z.string().optional(),
 });
 
 /** What a function is told by its environment, read once. */
@@ -157,8 +158,10 @@ export function readEnvironment(variables: NodeJS.ProcessEnv) {
   const file = data[ENVIRONMENT.configFile];
   const path = resolve(data.LAMBDA_TASK_ROOT ?? ".", file);
   const serversService = data[ENVIRONMENT.serversService];
+  const runtime = data.AWS_EXECUTION_ENV?.replace("AWS_Lambda_", "");
   return {
     ...(serversService && { serversService }),
+    ...(runtime && { runtime }),
     config: parseConfig(parseDeployed(readFileSync(path, "utf8"), variables), file),
     table: data[ENVIRONMENT.table],
     queueUrl: data[ENVIRONMENT.queueUrl],

@@ -22,7 +22,12 @@ import {
   observe,
   type QueueHandler,
 } from "../runtime/handler.ts";
-import { createAgentSurvey, createGroupSurvey, createInstanceSurvey } from "./clients/aws.ts";
+import {
+  createAgentSurvey,
+  createGroupSurvey,
+  createImageSurvey,
+  createInstanceSurvey,
+} from "./clients/aws.ts";
 import { createConsulSurvey, createNomadSurvey } from "./clients/cluster.ts";
 import { createFlowTicks, createRecordSurvey, createSweepRuns } from "./clients/table.ts";
 import { startSweep } from "./sweep.ts";
@@ -55,7 +60,7 @@ export async function composeSweep(
   environment = readEnvironment(process.env),
   surroundings = DEPLOYED,
 ): Promise<Sweeper> {
-  const { config, table, hintQueues, bus } = environment;
+  const { config, table, hintQueues, bus, runtime } = environment;
   const wiring = wire(environment, surroundings);
   const { clock, documents, openClient, within, newId } = wiring;
   const queues = openClient(SQSClient);
@@ -67,6 +72,7 @@ export async function composeSweep(
     consul: consul && createConsulSurvey(consul),
     groups: createGroupSurvey(openClient(AutoScalingClient)),
     instances: createInstanceSurvey(ec2),
+    images: createImageSurvey(ec2, clock),
     snapshots: createExpiringSnapshots(ec2, config.name),
     control: createControl(documents, table, clock, config.mode),
     sites: createSites(connectSystemsManager(wiring), config.groups, clock),
@@ -86,5 +92,5 @@ export async function composeSweep(
     within,
     newId,
   };
-  return { ports, config, told: new RecentlyTold(), hosts: new KnownHosts() };
+  return { ports, config, runtime, told: new RecentlyTold(), hosts: new KnownHosts() };
 }

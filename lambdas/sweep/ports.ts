@@ -131,6 +131,8 @@ export interface SweepLog {
 export interface SweepPorts {
   readonly groups: GroupSurvey;
   readonly instances: InstanceSurvey;
+  /** The oldest image that a group's instances run. Errors are a `PortError` of system `ec2`. */
+  readonly images: { oldestIn(group: GroupName): Promise<{ id: string; date: Date } | undefined> };
   /** The machines outside AWS. Errors are a `PortError` of system `ssm`. */
   readonly sites: { machines(): Promise<(Instance & GroupInstance)[]> };
   /** The machines whose SSM agent no longer reports. Errors are a `PortError` of system `ssm`. */

@@ -12,6 +12,7 @@ import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import type { SweepReport } from "../../core/contracts/stored/table.ts";
 import { addSeconds, secondsBetween, TIMINGS } from "../../core/contracts/util/time.ts";
 import { secondsLeft } from "../../core/engine/ports/deadline.ts";
+import { findAgeing } from "./ageing.ts";
 import { expireSnapshots } from "./final-snapshots.ts";
 import { findFailingTasks } from "./health.ts";
 import { sendHints } from "./hints.ts";
@@ -81,11 +82,13 @@ async function sweep(sweeper: Sweeper): Promise<void> {
   const report = { at: begunAt, unread: [], mode: sweeper.config.mode, release: RELEASE };
   const look = looking(ports, after(seconds - AFTER_SOURCES_SECONDS), report.unread);
   const lookAtRecords = looking(ports, after(seconds - AFTER_RECORDS_SECONDS));
+  const ageing = findAgeing(sweeper, look);
   await allDone([
+    ageing,
     resendTicks(ports, lookAtRecords),
     expireSnapshots(sweeper, look),
-    findProblems(sweeper, memory, { look, lookAtRecords }, (then, seen) =>
-      runs.end(owner, { ...then, report: { ...report, ...seen } }),
+    findProblems(sweeper, memory, { look, lookAtRecords }, async (then, seen) =>
+      runs.end(owner, { ...then, report: { ...report, ...seen, ageing: await ageing } }),
     ),
   ]);
   metrics.seconds(METRICS.sweepSeconds, secondsBetween(begunAt, clock.now()));

@@ -13,6 +13,8 @@ import type { SweepPorts } from "./ports.ts";
 export interface Sweeper {
   readonly ports: SweepPorts;
   readonly config: Config;
+  /** Such as `nodejs24.x`. Undefined outside Lambda. */
+  readonly runtime?: string | undefined;
   readonly told: RecentlyTold;
   readonly hosts: KnownHosts;
 }

@@ -6,6 +6,7 @@ import { AwsError } from "./context.ts";
 import { createDynamoDb } from "./dynamodb.ts";
 import { answerLambda } from "./lambda.ts";
 import type { AwsModel } from "./model.ts";
+import { listSubscriptions } from "./sns.ts";
 import {
   type AwsAnswer,
   type AwsRequest,
@@ -45,6 +46,8 @@ export async function startAwsFace(
     }
     const lambda = answerLambda(model, request.url ?? "/");
     if (lambda) return write(response, lambda);
+    if (body.includes("Action=ListSubscriptionsByTopic"))
+      return write(response, listSubscriptions(model, body));
     const isWhoAmI = body.includes("Action=GetCallerIdentity");
     const answer = isWhoAmI ? callerIdentity(model) : answerRequest(operations, { target, body });
     write(response, await answer);

@@ -48,6 +48,8 @@ export class AwsModel {
     content: Buffer;
     Metadata?: Record<string, string> | undefined;
   }[] = [];
+  /** The subscriptions of SNS topics, by the topic's ARN. */
+  readonly topics = new Map<string, { SubscriptionArn: string; Endpoint: string }[]>();
   /** AWS Health. */
   readonly health: Health;
   readonly cloudMap: CloudMapModel;

@@ -1,11 +1,16 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
-import { DeleteCommand, DynamoDBDocumentClient, PutCommand } from "@aws-sdk/lib-dynamodb";
+import {
+  DeleteCommand,
+  DynamoDBDocumentClient,
+  GetCommand,
+  PutCommand,
+} from "@aws-sdk/lib-dynamodb";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { judgeRelease } from "../../cli/doctor/deployment.ts";
 import type { Finding } from "../../cli/doctor/finding.ts";
 import { ENVIRONMENT } from "../../core/contracts/names.ts";
-import { CONTROL_ITEM } from "../../core/contracts/stored/table.ts";
+import { CONTROL_ITEM, SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
 import { ISOLATED_SUBNET, PUBLIC_SUBNET } from "../../local/aws/ec2/network.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
@@ -102,6 +107,26 @@ it("tells the deployed release from its own, which is that of --version", async 
   );
   const [older] = judgeRelease({ at: new Date(), unread: [] }, "drover.yaml");
   expect(older.text).toBe(`the functions are 0.3.0 or older, and this command is ${version}`);
+});
+
+it("names what is getting old with its command, as status does", async () => {
+  const Key = SWEEP_ITEM;
+  const TableName = stack.environment[ENVIRONMENT.table];
+  const { Item } = await documents.send(new GetCommand({ TableName, Key }));
+  const ageing = [
+    { text: "Nomad is old", fix: "upgrade Nomad", isOverdue: true },
+    { text: "Vault ages", fix: "upgrade Vault", isOverdue: false },
+  ];
+  await documents.send(
+    new PutCommand({ TableName, Item: { ...Item, report: { ...Item.report, ageing } } }),
+  );
+  expect((await examine()).findings.filter(({ about }) => about === "age")).toMatchObject([
+    { state: "wrong", fix: "upgrade Nomad" },
+    { state: "ok", fix: "upgrade Vault" },
+  ]);
+  const { stdout } = await drover(["status"], stack.environment);
+  expect(stdout).toMatch(/^Ageing +Nomad is old: upgrade Nomad$/m);
+  await sweep();
 });
 
 it("never calls ok what it may not look at, and checks the rest", async () => {

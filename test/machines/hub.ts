@@ -59,6 +59,8 @@ await createNodeTable(new DynamoDBClient(), environment[ENVIRONMENT.table]);
 for (const { Name, Value } of resources("SSM::Parameter")) {
   aws.parameters.put({ name: Name, value: Value, type: "String" });
 }
+const topic = `arn:aws:sns:${region}:${account}:${name}-alarms`;
+aws.topics.set(topic, [{ SubscriptionArn: `${topic}:1`, Endpoint: config.alarms.emails[0] }]);
 startFunctions(aws, name);
 // The stacks of the machines are deployed after that of the functions.
 while (!aws.secrets.has(clusterSecrets(name).vaultKeys)) await pause(250);

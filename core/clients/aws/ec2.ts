@@ -1,4 +1,5 @@
 import {
+  DescribeImagesCommand,
   DescribeInstanceStatusCommand,
   DescribeInstancesCommand,
   type EC2Client,
@@ -19,7 +20,7 @@ import { inBatches, Remembered, type WhenToSend } from "../cache.ts";
 import { isNamed, sdkCall, sdkCallOr, toPortError } from "./sdk.ts";
 
 const SYSTEM = "ec2";
-const INSTANCES_A_FILTER = 200;
+const VALUES_A_FILTER = 200;
 /** Auto Scaling's own tag on the instances it launches. */
 export const GROUP_TAG = "aws:autoscaling:groupName";
 
@@ -60,7 +61,7 @@ export function createInstanceReader(
   whenToSend?: WhenToSend,
 ): Compute["instance"] {
   const describe = (ids: readonly InstanceId[]) => describeInstances(client, ids);
-  return inBatches(INSTANCES_A_FILTER, describe, whenToSend);
+  return inBatches(VALUES_A_FILTER, describe, whenToSend);
 }
 
 async function describeInstances(client: EC2Client, ids: readonly InstanceId[]) {
@@ -71,6 +72,22 @@ async function describeInstances(client: EC2Client, ids: readonly InstanceId[]) 
     const found = new Map(all?.map((each) => [each.id, each]));
     return ids.map((id) => found.get(id));
   });
+}
+
+/** When images were created. Asked for by its id, one image that is no longer registered would fail the call for all. */
+export async function readImageDates(
+  ec2: EC2Client,
+  ids: ReadonlySet<string>,
+): Promise<Map<string, Date>> {
+  if (ids.size === 0) return new Map();
+  const Filters = [{ Name: "image-id", Values: [...ids].slice(0, VALUES_A_FILTER) }];
+  const { Images = [] } = await sdkCall(SYSTEM, "ec2:DescribeImages", () =>
+    ec2.send(new DescribeImagesCommand({ Filters, IncludeDeprecated: true })),
+  );
+  const available = Images.filter(({ State }) => State === "available");
+  return new Map(
+    available.map(({ ImageId = "", CreationDate = "" }) => [ImageId, new Date(CreationDate)]),
+  );
 }
 
 /** For their Auto Scaling groups this is a crash: no lifecycle hook holds them. */

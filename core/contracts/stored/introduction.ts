@@ -74,7 +74,7 @@ export function instanceArn(
   return `arn:${partitionOf(region)}:${service}:${region}:${account}:${type}/${id}`;
 }
 
-function partitionOf(region: string): string {
+export function partitionOf(region: string): string {
   if (region.startsWith("cn-")) return "aws-cn";
   return region.startsWith("us-gov-") ? "aws-us-gov" : "aws";
 }

@@ -45,6 +45,10 @@ export const CONTROL_ITEM = { pk: "control", sk: "mode" } as const;
 /** The item with the sweep's lease and what a sweep remembers for the next one. */
 export const SWEEP_ITEM = { pk: "control", sk: "sweep" } as const;
 
+/** An image, a program or a runtime that is getting old. One that `isOverdue` raises an alarm. */
+const Ageing = z.object({ text: z.string(), fix: z.string(), isOverdue: z.boolean() });
+export type Ageing = z.output<typeof Ageing>;
+
 /** What a sweep tells about itself in that item. `drover doctor` reads it. */
 export const SweepReport = z.object({
   /** When the sweep began. */
@@ -57,6 +61,7 @@ export const SweepReport = z.object({
   mode: Mode.optional(),
   /** Whether Drover's Nomad token has `scale-job` in every namespace. */
   mayScale: z.boolean().optional(),
+  ageing: z.array(Ageing).readonly().optional(),
   /** Nomad's servers, for a console that can't reach them. */
   servers: z
     .array(

@@ -6,13 +6,12 @@ import {
 } from "@aws-sdk/client-auto-scaling";
 import {
   CreateLaunchTemplateVersionCommand,
-  DescribeImagesCommand,
   DescribeLaunchTemplateVersionsCommand,
   type EC2Client,
-  TerminateInstancesCommand,
 } from "@aws-sdk/client-ec2";
 import { GetParametersCommand, type SSMClient } from "@aws-sdk/client-ssm";
 import { listGroups, readScalingGroup } from "../../../core/clients/aws/auto-scaling.ts";
+import { readImageDates, terminateInstances } from "../../../core/clients/aws/ec2.ts";
 import { listInstances } from "../../../core/clients/aws/outdated.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { InstanceId } from "../../../core/contracts/ids.ts";
@@ -43,7 +42,7 @@ export function createImages(
         }))
         .sort((a, b) => b.launchedAt.getTime() - a.launchedAt.getTime());
       const ids = [launched, newest, ...machines.map(({ image }) => image)];
-      const createdAt = await readDates(ec2, new Set(ids.flatMap((id) => id || [])));
+      const createdAt = await readImageDates(ec2, new Set(ids.flatMap((id) => id || [])));
       return { ...readScalingGroup(group), machines, launched, newest, createdAt };
     },
 
@@ -74,11 +73,7 @@ export function createImages(
       );
     },
 
-    async terminate(ids) {
-      await sdkCall("ec2", "ec2:TerminateInstances", () =>
-        ec2.send(new TerminateInstancesCommand({ InstanceIds: [...ids] })),
-      );
-    },
+    terminate: (ids) => terminateInstances(ec2, ids),
   };
 }
 
@@ -104,20 +99,4 @@ async function readParameter(ssm: SSMClient, name: string): Promise<string | und
     ssm.send(new GetParametersCommand({ Names: [name] })),
   );
   return found.Parameters?.[0]?.Value;
-}
-
-/** EC2 takes no more values in a filter. */
-const MAX_FILTER_VALUES = 200;
-
-/** Asked for by its id, one image that is no longer registered would fail the call for all. */
-async function readDates(ec2: EC2Client, ids: ReadonlySet<string>): Promise<Map<string, Date>> {
-  if (ids.size === 0) return new Map();
-  const Filters = [{ Name: "image-id", Values: [...ids].slice(0, MAX_FILTER_VALUES) }];
-  const { Images = [] } = await sdkCall("ec2", "ec2:DescribeImages", () =>
-    ec2.send(new DescribeImagesCommand({ Filters, IncludeDeprecated: true })),
-  );
-  const available = Images.filter(({ State }) => State === "available");
-  return new Map(
-    available.map(({ ImageId = "", CreationDate = "" }) => [ImageId, new Date(CreationDate)]),
-  );
 }

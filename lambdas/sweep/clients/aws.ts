@@ -17,12 +17,15 @@ import {
   GROUP_TAG,
   IMPAIRED,
   listStatuses,
+  readImageDates,
   readInstance,
   readStatus,
 } from "../../../core/clients/aws/ec2.ts";
 import { chunksOf, sdkCall } from "../../../core/clients/aws/sdk.ts";
+import { Remembered } from "../../../core/clients/cache.ts";
 import type { GroupInstance } from "../../../core/cluster/ports/aws.ts";
 import { GroupName, InstanceId } from "../../../core/contracts/ids.ts";
+import type { Clock } from "../../../core/engine/ports/index.ts";
 import type {
   GroupSurvey,
   InstanceSurvey,
@@ -73,6 +76,27 @@ function readMember(
   { InstanceId: id, LifecycleState }: SdkMember,
 ): GroupInstance {
   return { instanceId: InstanceId.parse(id), group, lifecycleState: LifecycleState ?? "unknown" };
+}
+
+/** Images age by the day. */
+const IMAGES_REMEMBERED_SECONDS = 900;
+
+/** The images of instances. One that was deleted is at least as old as its instance. */
+export function createImageSurvey(client: EC2Client, clock: Clock): SweepPorts["images"] {
+  const oldest = new Remembered(clock, IMAGES_REMEMBERED_SECONDS, async (group) => {
+    const states = [{ Name: "instance-state-name", Values: UP }];
+    const instances = await listInstances(client, `tag:${GROUP_TAG}`, [group], states, (it) => it);
+    const dates = await readImageDates(
+      client,
+      new Set(instances.flatMap((it) => it.ImageId ?? [])),
+    );
+    const images = instances.map(({ ImageId: id = "", LaunchTime = clock.now() }) => ({
+      id,
+      date: dates.get(id) ?? LaunchTime,
+    }));
+    return images.sort((a, b) => a.date.getTime() - b.date.getTime())[0];
+  });
+  return { oldestIn: (group) => oldest.get(group) };
 }
 
 /** A call takes 200 filter values in all, including those for the states. */

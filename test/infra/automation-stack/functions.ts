@@ -7,6 +7,7 @@ import { AwsSolutionsChecks } from "cdk-nag";
 import fc from "fast-check";
 import { describe, expect, expectTypeOf, it, vi } from "vitest";
 import { Group } from "../../../core/contracts/config/groups.ts";
+import { SUPPORTED_UNTIL } from "../../../core/contracts/dates.ts";
 import { CORE_FUNCTIONS, FUNCTIONS, type FunctionName } from "../../../core/contracts/functions.ts";
 import { ENVIRONMENT, FLOW_NAMES, isServerFlow, METRICS } from "../../../core/contracts/names.ts";
 import { TIMINGS } from "../../../core/contracts/util/time.ts";
@@ -436,4 +437,10 @@ describe("cdk-nag", () => {
     Validations.of(tooWide).addPlugins(new AwsSolutionsChecks(tooWide));
     expect(() => tooWide.synth()).toThrow(/AwsSolutions-IAM5\[Action::s3:\*\]/);
   });
+});
+
+it("the functions' runtime has a recorded end of support", () => {
+  const runtimes = Object.values(template.findResources("AWS::Lambda::Function"));
+  const names = runtimes.map(({ Properties }) => `Lambda's runtime ${Properties.Runtime}`);
+  expect(Object.keys(SUPPORTED_UNTIL)).toEqual(expect.arrayContaining([...new Set(names)]));
 });

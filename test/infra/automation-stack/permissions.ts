@@ -81,7 +81,8 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
   // It logs in to Consul through Vault. Only a token of Consul's own stands in a secret.
   "register-node": ["secretsmanager:GetSecretValue", CA_OF_SERVERS],
   "rotate-tokens": [CA_OF_SERVERS],
-  sweep: [CA_OF_SERVERS],
+  // Only in a cluster that Drover creates.
+  sweep: [CA_OF_SERVERS, "ec2:DescribeImages"],
   "scale-pools": [CA_OF_SERVERS],
   "heal-node": [
     CA_OF_SERVERS,

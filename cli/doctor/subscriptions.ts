@@ -1,0 +1,83 @@
+import { XMLParser } from "fast-xml-parser";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { alarmTopicName } from "../../core/contracts/names.ts";
+import { partitionOf } from "../../core/contracts/stored/introduction.ts";
+import { counted, oneLine } from "../../core/contracts/util/text.ts";
+import { sendQuery } from "../aws-query.ts";
+import { quoted } from "../output.ts";
+import { ok, type Result, type Subject, wrong } from "./finding.ts";
+
+/** Whether somebody gets what is sent to the SNS topics of alarms and notifications. */
+export function checkSubscriptions(config: Config): Subject[] {
+  const { name, account, region, alarms, notifications } = config;
+  const subjects: Subject[] = [];
+  if ("emails" in alarms) {
+    const topic = `arn:${partitionOf(region)}:sns:${region}:${account}:${alarmTopicName(name)}`;
+    subjects.push(["alarms", () => checkTopic(topic, alarms.emails)]);
+  }
+  for (const [about, section] of Object.entries({ alarms, notifications })) {
+    const topic = section && "topicArn" in section ? section.topicArn : undefined;
+    // Only a topic's own account can list its subscriptions.
+    if (topic?.split(":")[4] === account) subjects.push([about, () => checkTopic(topic, [])]);
+  }
+  return subjects;
+}
+
+interface Subscription {
+  /** In place of an ARN, SNS has `PendingConfirmation` or `Deleted`. */
+  readonly SubscriptionArn: string;
+  /** That of a webhook can hold a secret, so none is printed. */
+  readonly Endpoint: string;
+}
+
+/** @param emails the addresses that have to be among the subscribers. */
+async function checkTopic(topic: string, emails: readonly string[]): Promise<Result[]> {
+  const all = await listSubscriptions(topic);
+  if (!all) {
+    const fix = emails.length > 0 ? "drover deploy" : "correct the field topicArn";
+    return [wrong(`there is no topic ${topic}`, fix)];
+  }
+  const confirmed = all.filter(({ SubscriptionArn }) => SubscriptionArn.startsWith("arn:"));
+  const pending = all.filter(({ SubscriptionArn }) => SubscriptionArn === "PendingConfirmation");
+  const has = (some: readonly Subscription[], email: string) =>
+    some.some(({ Endpoint }) => Endpoint.toLowerCase() === email.toLowerCase());
+  const subscribe = (email: string) =>
+    `aws sns subscribe --region ${topic.split(":")[3]} --topic-arn ${topic} --protocol email --notification-endpoint ${quoted(email)}`;
+  const unreached = [...new Set(emails)].filter((email) => !has(confirmed, email));
+  if (unreached.length > 0) {
+    // CloudFormation does not notice a lost subscription, so a deployment would not repair it.
+    return unreached.map((email) =>
+      has(pending, email)
+        ? wrong(
+            `${email} has not confirmed its subscription, and gets nothing`,
+            `open the link in the mail from AWS Notifications, or have it sent again: ${subscribe(email)}`,
+          )
+        : wrong(`${email} is not subscribed any more, and gets nothing`, subscribe(email)),
+    );
+  }
+  const unconfirmed = pending.length > 0 ? `, and ${pending.length} unconfirmed` : "";
+  const text = `${topic} has ${counted(confirmed.length, "confirmed subscription")}${unconfirmed}`;
+  return [confirmed.length > 0 ? ok(text) : wrong(text, subscribe("ADDRESS"))];
+}
+
+const parser = new XMLParser({ parseTagValue: false, isArray: (name) => name === "member" });
+
+/** @returns undefined if the topic does not exist. */
+async function listSubscriptions(TopicArn: string): Promise<Subscription[] | undefined> {
+  const target = { service: "sns", region: TopicArn.split(":")[3] ?? "" };
+  const fields = { Action: "ListSubscriptionsByTopic", Version: "2010-03-31", TopicArn };
+  const all: Subscription[] = [];
+  let NextToken: string | undefined;
+  do {
+    const answer = await sendQuery(target, { ...fields, ...(NextToken && { NextToken }) });
+    const { ListSubscriptionsByTopicResponse, ErrorResponse } = parser.parse(await answer.text());
+    const { Code, Message = "" } = ErrorResponse?.Error ?? {};
+    if (Code === "NotFound") return undefined;
+    const result = ListSubscriptionsByTopicResponse?.ListSubscriptionsByTopicResult;
+    if (!answer.ok || result === undefined)
+      throw new Error(`sns:ListSubscriptionsByTopic: ${answer.status} ${oneLine(Message, 300)}`);
+    all.push(...(result.Subscriptions?.member ?? []));
+    NextToken = result.NextToken;
+  } while (NextToken);
+  return all;
+}

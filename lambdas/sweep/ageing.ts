@@ -1,0 +1,106 @@
+import { groupName } from "../../core/contracts/config/cluster.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import {
+  CNI_PLUGINS_VERSION,
+  PLATFORM_IMAGES,
+  RELEASED_BY,
+  SUPPORTED_UNTIL,
+} from "../../core/contracts/dates.ts";
+import { GroupName } from "../../core/contracts/ids.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { PRODUCTS, TITLES } from "../../core/contracts/stored/snapshots.ts";
+import type { Ageing } from "../../core/contracts/stored/table.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import type { Look, Sweeper } from "./sweeper.ts";
+
+/** In days: from when `drover status` and the doctor name something, and from when it raises an alarm. */
+const LIMITS = {
+  image: { named: 60, alarm: 90 },
+  release: { named: 180, alarm: 365 },
+  // Before the end of its support.
+  support: { named: -180, alarm: -90 },
+};
+
+/** Something that only a person renews, and the day from which its age counts. */
+interface Dated {
+  readonly kind: keyof typeof LIMITS;
+  readonly date: Date;
+  readonly text: string;
+  readonly fix: string;
+}
+
+const UPGRADE = 'install a newer Drover, and run "drover deploy --roll"';
+
+/** Finds the images, programs and runtimes that are getting old, and counts those that raise an alarm. */
+export async function findAgeing(sweeper: Sweeper, look: Look): Promise<Ageing[]> {
+  const { ports, config, runtime } = sweeper;
+  const now = ports.clock.now();
+  const images = await readImages(sweeper, look);
+  const all = [...images, ...releasesOf(config), ...endsOfSupport(config, runtime)];
+  const found = all.flatMap(({ kind, date, text, fix }) => {
+    const days = secondsBetween(date, now) / 86_400;
+    const isOverdue = days >= LIMITS[kind].alarm;
+    if (isOverdue)
+      ports.metrics.count(METRICS[kind === "image" ? "imageTooOld" : "softwareTooOld"]);
+    return days >= LIMITS[kind].named ? { text, fix, isOverdue } : [];
+  });
+  return found.sort((a, b) => Number(b.isOverdue) - Number(a.isOverdue));
+}
+
+/** The oldest image in each group of a cluster that has no `patching`. run-runbook watches the other groups. */
+async function readImages({ ports, config }: Sweeper, look: Look): Promise<Dated[]> {
+  const groups = machinesOf(config).filter(({ patching }) => !patching);
+  const images = groups.map(async ({ name, imageId }): Promise<Dated[]> => {
+    const group = GroupName.parse(groupName(config.name, name));
+    const oldest = await look(`the images of ${group}`, () => ports.images.oldestIn(group));
+    if (!oldest) return [];
+    const { id, date } = oldest;
+    const text = `${group} has no patching, and runs the image ${id} of ${date.toISOString().slice(0, 10)}`;
+    const fix = imageId
+      ? 'set a newer imageId, and run "drover deploy --roll"'
+      : 'run "drover deploy --roll", or give the group patching';
+    return [{ kind: "image", date, text, fix }];
+  });
+  return (await Promise.all(images)).flat();
+}
+
+function machinesOf({ cluster }: Config) {
+  return cluster ? [{ ...cluster.servers, name: "servers" }, ...cluster.pools] : [];
+}
+
+/** The configured programs and platform images, as far as their dates are known. */
+function releasesOf({ cluster, platform }: Config): Dated[] {
+  const dated = (release: string, fix: string): Dated[] => {
+    const day = RELEASED_BY[release];
+    if (!day) return [];
+    return [
+      { kind: "release", date: new Date(day), text: `${release} is from ${day} or earlier`, fix },
+    ];
+  };
+  const programs = PRODUCTS.flatMap((product) =>
+    dated(
+      `${TITLES[product]} ${cluster?.software?.[product]?.version}`,
+      `set a newer cluster.software.${product}, and run "drover deploy --roll"`,
+    ),
+  );
+  const images = PLATFORM_IMAGES.flatMap(({ title, job, variable = "image", version, isUsed }) => {
+    if (!platform || !isUsed(platform)) return [];
+    const own = platform.variables[job]?.[variable];
+    return dated(
+      `${title} ${own ? /:v?(\d+\.\d+\.\d+)/.exec(String(own))?.[1] : version}`,
+      `set a newer platform.variables.${job}.${variable} or install a newer Drover, and run "drover deploy"`,
+    );
+  });
+  const plugins = cluster ? dated(`CNI plugins ${CNI_PLUGINS_VERSION}`, UPGRADE) : [];
+  return [...programs, ...plugins, ...images];
+}
+
+function endsOfSupport(config: Config, runtime: string | undefined): Dated[] {
+  const hasAmazonLinux = machinesOf(config).some(({ imageId }) => !imageId);
+  const used = [`Lambda's runtime ${runtime}`, ...(hasAmazonLinux ? ["Amazon Linux 2023"] : [])];
+  return used.flatMap((name) => {
+    const day = SUPPORTED_UNTIL[name];
+    const text = `${name} gets no security patches after ${day}`;
+    return day ? { kind: "support" as const, date: new Date(day), text, fix: UPGRADE } : [];
+  });
+}

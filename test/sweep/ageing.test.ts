@@ -1,0 +1,116 @@
+// All of these stories run in virtual time, so the day on which they run makes no difference.
+import { readFileSync } from "node:fs";
+import { expect, it } from "vitest";
+import { parseWritten } from "../../core/contracts/config/index.ts";
+import { PLATFORM_IMAGES, RELEASED_BY } from "../../core/contracts/dates.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { archivesOf, withSoftware } from "../../infra/machines/software.ts";
+import { findAgeing } from "../../lambdas/sweep/ageing.ts";
+import { DEFAULT_IMAGE } from "../../local/aws/ec2/launch-template.ts";
+import { LOCAL_TABLE } from "../../local/stack/stack.ts";
+import { readSweepReport } from "../../views/sources/table.ts";
+import { Servers } from "../helpers/servers.ts";
+
+const DAY = 86_400_000;
+
+async function withImageOf(days: number, cluster = {}, isDeleted = false) {
+  const functions = () => ["join-server", "drain-server", "sweep"];
+  const world = new Servers({ count: 1, cluster, functions });
+  const then = new Date(world.clock.now().getTime() - days * DAY);
+  world.aws.ec2.images.set(DEFAULT_IMAGE, { createdAt: then });
+  if (isDeleted) {
+    world.aws.ec2.images.clear();
+    for (const instance of world.aws.ec2.list()) Object.assign(instance, { launchedAt: then });
+  }
+  await world.clock.advance(180);
+  const { ageing } = await readSweepReport({ documents: world.table.open(), table: LOCAL_TABLE });
+  return { ageing, isAlarm: world.counted.has(METRICS.imageTooOld) };
+}
+
+it.each([
+  [59, false, []],
+  [61, false, [{ isOverdue: false, fix: expect.stringContaining("drover deploy --roll") }]],
+  [
+    365,
+    true,
+    [{ isOverdue: true, text: expect.stringContaining("local-servers has no patching") }],
+  ],
+])("without patching, an image of %i days raises an alarm: %s", async (days, isAlarm, ageing) => {
+  expect(await withImageOf(days)).toMatchObject({ isAlarm, ageing });
+});
+
+it("a deleted image is as old as its instance", async () => {
+  expect((await withImageOf(100, {}, true)).isAlarm).toBe(true);
+});
+
+it("the image of a group with patching is left to that", async () => {
+  const servers = { count: 1, patching: { maxAgeDays: 365 } };
+  expect(await withImageOf(200, { servers })).toEqual({ ageing: [], isAlarm: false });
+});
+
+const pools = [{ name: "default", instanceTypes: ["m7g.large"], minSize: 1, maxSize: 1 }];
+
+/** What a deployment with all of the platform's jobs reports on a day. */
+async function reportOn(day: string | number, { cluster = {}, variables = {} } = {}) {
+  const written = {
+    ...{ name: "shop", account: "111111111111", region: "eu-central-1" },
+    cluster: { network: {}, pools, ...cluster },
+    platform: { metrics: {}, logs: {}, variables },
+    alarms: { emails: ["operations@example.com"] },
+  };
+  const config = withSoftware(parseWritten(written, "the file"));
+  const counted = new Set();
+  const ports = {
+    clock: { now: () => new Date(day) },
+    images: { oldestIn: async () => undefined },
+    metrics: { count: (name) => counted.add(name) },
+  };
+  const found = await findAgeing({ ports, config, runtime: "nodejs24.x" }, (_, read) => read());
+  const lines = found.map(({ text, fix, isOverdue }) => `${isOverdue ? "!" : ""}${text}: ${fix}`);
+  return { text: lines.join("\n"), counted: [...counted], config };
+}
+
+it("a pinned program is named after half a year, and raises an alarm after a year", async () => {
+  const { config, ...atFirst } = await reportOn("2020-01-01");
+  expect(atFirst).toEqual({ text: "", counted: [] });
+  const released = Date.parse(RELEASED_BY[`Nomad ${config.cluster.software.nomad.version}`]);
+  expect((await reportOn(released + 179 * DAY)).text).not.toContain("Nomad");
+  expect((await reportOn(released + 181 * DAY)).text).toMatch(/^Nomad .*cluster.software.nomad/m);
+  const { text, counted } = await reportOn(released + 366 * DAY);
+  expect([text, counted]).toEqual([expect.stringMatching(/^!Nomad /m), [METRICS.softwareTooOld]]);
+});
+
+it("only what the deployment runs is reported", async () => {
+  const variables = {
+    grafana: { image: "grafana/grafana:99.0.0" },
+    vector: { image: "mirror.example.com:5000/vector:0.57.0-alpine" },
+  };
+  const imageId = "ami-0123456789abcdef0";
+  const cluster = { servers: { imageId }, pools: [{ ...pools[0], imageId }] };
+  const { text } = await reportOn("2040-01-01", { variables, cluster });
+  expect(text).toMatch(/Prometheus.*Vector 0.57.0/s);
+  expect(text).not.toMatch(/Grafana|Traefik|CSI|Amazon Linux/);
+});
+
+it.each([
+  ["2027-10-01", /^(?!.*nodejs24)/s],
+  ["2027-12-01", /^Lambda's runtime nodejs24.x .* 2028-04-30: install a newer Drover/m],
+  ["2028-02-15", /^!Lambda's runtime/m],
+  ["2029-04-15", /^!Amazon Linux 2023 .* 2029-06-30/m],
+])("the end of support is reported before it comes: %s", async (day, expected) => {
+  expect((await reportOn(day)).text).toMatch(expected);
+});
+
+it("each pinned program and platform image has a date", async () => {
+  const { text } = await reportOn("2099-01-01");
+  for (const { file } of archivesOf({ name: "shop" })) {
+    const [, name, version] = /^([a-z]+)\D.*?(\d+\.\d+\.\d+)/.exec(file);
+    expect(text).toMatch(new RegExp(`^!${name}\\D+${version} `, "im"));
+  }
+  for (const { title, job, variable = "image", version } of PLATFORM_IMAGES) {
+    const file = readFileSync(new URL(`../../jobs/${job}.nomad.hcl`, import.meta.url), "utf8");
+    const [, image] = new RegExp(`variable "${variable}".*?default += "(.+?)"`, "s").exec(file);
+    expect(image).toMatch(new RegExp(`:v?${version}(-|$)`));
+    expect(RELEASED_BY).toHaveProperty([`${title} ${version}`]);
+  }
+});
