@@ -53,14 +53,29 @@ export function simulatePlacement(
   hosts: readonly Host[],
   options: PlacementOptions = {},
 ): Placement {
-  const packed = fill(demands, hosts, options, "packed");
-  if (!options.origin || demands.length < 2 || packed.unplaced.length > 0) return packed;
+  if (!options.origin) return fill(demands, hosts, options, "packed");
+  const singles = oneByOne(demands);
+  const packed = fill(singles, hosts, options, "packed");
+  if (singles.length < 2 || packed.unplaced.length > 0) return packed;
   for (const order of ["to-fullest", "to-emptiest"] as const) {
-    const { unplaced } = fill(demands, hosts, options, order);
+    const { unplaced } = fill(singles, hosts, options, order);
     if (unplaced.length > 0) return { ...packed, unplaced };
   }
   return packed;
 }
+
+/**
+ * The verdict on a drain must not depend on how its demands and the hosts are listed: a drain that finds no capacity
+ * would wait for ever if scale-pools found enough.
+ */
+function oneByOne(demands: readonly Demand[]): Demand[] {
+  const keyOf = ({ group, name }: Demand): string => `${group.namespace}/${name}`;
+  return demands
+    .flatMap((demand) => Array<Demand>(demand.count ?? 1).fill({ ...demand, count: 1 }))
+    .sort((a, b) => compare(keyOf(a), keyOf(b)));
+}
+
+const compare = (a = "", b = ""): number => (a < b ? -1 : Number(a > b));
 
 /** With more nodes to try, the placement is left to Nomad. */
 export const MAX_HOSTS = 200;
@@ -87,6 +102,8 @@ function fill(
 ): Placement {
   const bins = hosts.map((host) => ({ host, memory: free(host, "memory") }));
   const sorted = [...bins];
+  const idOf = ({ host }: Bin): string | undefined => host.properties.get("node.unique.id");
+  if (options.origin) sorted.sort((a, b) => compare(idOf(a), idOf(b)));
   const unplaced: Placement["unplaced"][number][] = [];
   const unverified: Placement["unverified"][number][] = [];
   for (const demand of inOrder(demands, hosts, order)) {

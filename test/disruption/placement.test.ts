@@ -277,3 +277,30 @@ test.each([
   const asking = demand({ Networks: [{ DynamicPorts: [{ HostNetwork }] }] });
   expect(simulatePlacement([asking], [{ ...host(), properties }]).unplaced[0]?.why).toBe(why);
 });
+
+test("the verdict on a drain does not depend on how its allocations are listed", () => {
+  const sized = (name, size, count = 1) => ({
+    ...demand({ Name: name, Tasks: [task(size)] }),
+    name,
+    count,
+  });
+  const node = (id, memory) => ({
+    ...host(),
+    properties: new Map([...host().properties, ["node.unique.id", id]]),
+    capacity: { cpu: 9_000, memory, disk: 9_000 },
+  });
+  const hosts = [node("a", 6_444), node("b", 795), node("c", 585)];
+  const [api, shop, wiki] = ["api", "shop", "wiki"].map((name) => sized(name, 627));
+  const others = [
+    sized("grafana", 768),
+    sized("prometheus", 1_152),
+    sized("web", 837, 3),
+    api,
+    wiki,
+  ];
+  const fits = (demands, on = hosts) =>
+    simulatePlacement(demands, on, { origin: host() }).unplaced.length === 0;
+  const verdict = fits([...others, shop, shop]);
+  expect(fits([...others, { ...shop, count: 2 }])).toBe(verdict);
+  expect(fits([shop, ...others.toReversed(), shop], hosts.toReversed())).toBe(verdict);
+});
