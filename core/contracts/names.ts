@@ -107,6 +107,7 @@ export const METRICS = {
   serversDegraded: "ServersDegraded",
   serverHeldUp: "ServersHeldUp",
   refreshFailed: "InstanceRefreshesFailed",
+  groupShort: "GroupsShort",
   sweepBlind: "SweepSourcesUnread",
   /** The sweep sent an overdue tick again. */
   tickOverdue: "TicksOverdue",

@@ -278,7 +278,10 @@ export const ALARMS = {
   "join-abandoned": {
     of: ["join-client", "join-server"],
     metric: METRICS.joinAbandoned,
-    means: "A new instance did not come up in time and is replaced.",
+    // Auto Scaling replaces one that fails, and a trial takes a bad image back within two launches.
+    atLeast: 3,
+    withinMinutes: 60,
+    means: "Within an hour, three new instances did not come up in time.",
     commands: [IN_WORK, ENDED],
   },
   "join-breaker-open": {
@@ -397,6 +400,15 @@ export const ALARMS = {
     means: "An instance refresh failed or was rolled back.",
     commands: [ENDED],
   },
+  "group-short": {
+    of: ["sweep"],
+    metric: METRICS.groupShort,
+    // It stays on when a sweep is late.
+    withinMinutes: 5,
+    means:
+      "A group stays below its desired capacity, and drover history capacity has Auto Scaling's reason.",
+    commands: ["drover nodes"],
+  },
   "sweep-source-unread": {
     of: ["sweep"],
     metric: METRICS.sweepBlind,
@@ -463,8 +475,9 @@ export const ALARMS = {
   "rotation-unwatched": {
     of: ["rotate-tokens"],
     metric: METRICS.rotationUnwatched,
-    atLeast: 3,
-    withinMinutes: 3 * LOOK,
+    // An outage of the servers has its own alarms, and a restore ends it sooner.
+    atLeast: 6,
+    withinMinutes: 6 * LOOK,
     means: "Drover can't see the state of some rotations.",
     commands: [ROTATIONS],
   },

@@ -47,6 +47,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   tickOverdue: "late",
   joinAbandoned: "late",
   refreshFailed: "late",
+  groupShort: "late",
   heldOff: "late",
   leftBehind: "late",
   leftOver: "late",

@@ -116,6 +116,7 @@ export const FUNCTION_PERMISSIONS: Readonly<
       may.describe(
         "autoscaling:DescribeAutoScalingGroups",
         "autoscaling:DescribeLifecycleHooks",
+        "autoscaling:DescribeScalingActivities",
         "autoscaling:DescribeWarmPool",
         "ec2:DescribeInstanceStatus",
         "ec2:DescribeInstances",

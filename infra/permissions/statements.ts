@@ -91,11 +91,11 @@ export function useTable({ tableArn }: ITable, ...more: readonly string[]): Perm
   return allow(actions, [tableArn]);
 }
 
-/** Finding overdue records, reading many records at once, and writing the sweep's own item. */
-export function surveyTable({ tableArn }: ITable): Permissions {
+/** Finding overdue records, reading many records at once, and writing the sweep's own item and history. */
+export function surveyTable(table: ITable): Permissions {
   return combine(
-    allow(["dynamodb:Query"], [`${tableArn}/index/${TABLE.overdueIndex}`]),
-    allow(["dynamodb:BatchGetItem", "dynamodb:GetItem", "dynamodb:PutItem"], [tableArn]),
+    allow(["dynamodb:Query"], [`${table.tableArn}/index/${TABLE.overdueIndex}`]),
+    useTable(table, "dynamodb:BatchGetItem"),
   );
 }
 

@@ -2,6 +2,7 @@ import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { SQSClient } from "@aws-sdk/client-sqs";
+import { createCapacityJournal } from "../../core/clients/aws/capacity.ts";
 import { createOutcomes } from "../../core/clients/aws/event-bridge.ts";
 import { createExpiringSnapshots } from "../../core/clients/aws/final-snapshots.ts";
 import { createDataInventory } from "../../core/clients/aws/local-data.ts";
@@ -78,6 +79,11 @@ export async function composeSweep(
     sites: createSites(connectSystemsManager(wiring), config.groups, clock),
     agents: createAgentSurvey(connectSystemsManager(wiring)),
     records: createRecordSurvey(documents, table),
+    journal: createCapacityJournal(documents, {
+      table,
+      retentionDays: config.journal.retentionDays,
+      writerId: newId().slice(0, 8),
+    }),
     inventory: createDataInventory(documents, table),
     runs: createSweepRuns(documents, table, clock),
     ticks: createFlowTicks(queues, hintQueues),

@@ -20,6 +20,7 @@ import type { Tick } from "../../core/contracts/events/messages.ts";
 import type { GroupName, InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
 import type { FlowName } from "../../core/contracts/names.ts";
 import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
+import type { LineItem } from "../../core/contracts/stored/table.ts";
 import type { Clock, Metrics, Within } from "../../core/engine/ports/index.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
 
@@ -27,6 +28,9 @@ import type { NodeRecord } from "../../core/nodes/record.ts";
 export interface SurveyedGroup {
   readonly name: GroupName;
   readonly members: readonly GroupInstance[];
+  /** Its desired capacity, and how much of that is healthy and in service: instances, or their weights. */
+  readonly desired: number;
+  readonly serving: number;
 }
 
 /** Auto Scaling. Errors are a `PortError` of system `auto-scaling`. */
@@ -35,6 +39,8 @@ export interface GroupSurvey {
   groups(names: readonly GroupName[]): Promise<SurveyedGroup[]>;
   /** The hooks of a group; empty when it is gone. */
   hooks(group: GroupName): Promise<LifecycleHook[]>;
+  /** What Auto Scaling says about its latest launch that has failed since a time, or that it reports none. */
+  whyNotLaunched(group: GroupName, since: Date): Promise<string>;
 }
 
 /** A Spot instance that EC2 is about to take back. */
@@ -141,6 +147,8 @@ export interface SweepPorts {
   /** Undefined when no Consul is configured. */
   readonly consul: ConsulSurvey | undefined;
   readonly records: RecordSurvey;
+  /** The history `capacity`, which the sweep shares with scale-pools. */
+  readonly journal: { write(lines: readonly LineItem[]): Promise<void> };
   readonly inventory: DataInventory;
   readonly snapshots: ExpiringSnapshots;
   readonly control: Pick<Control, "mode" | "modes">;

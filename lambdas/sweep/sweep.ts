@@ -19,6 +19,7 @@ import { sendHints } from "./hints.ts";
 import { takeInventory } from "./local-data.ts";
 import type { OverdueTick, RecordSurvey, SweepPorts } from "./ports.ts";
 import { RULES } from "./rules.ts";
+import { checkShortGroups } from "./short-groups.ts";
 import { isConfigured, type Survey } from "./survey.ts";
 import { allDone, type Look, looking, type Sweeper } from "./sweeper.ts";
 import { rescheduleSystemJobs } from "./system-jobs.ts";
@@ -103,13 +104,16 @@ async function findProblems(
   remember: (memory: SweepMemory, seen: Partial<SweepReport>) => Promise<void>,
 ): Promise<void> {
   const { ports } = sweeper;
-  const { survey, servers, memory } = await takeSurvey(sweeper, before, look);
+  const { survey, groups, servers, memory } = await takeSurvey(sweeper, before, look);
   const loneVoters = await checkVoters(servers, before.loneVoters, ports, look);
   const mayScale =
     servers && (await look("Nomad's permission to scale jobs", () => ports.nomad.mayScale()));
   const findings = RULES.flatMap((rule) => rule(survey));
-  const after = { ...memory, loneVoters };
+  let after = { ...memory, loneVoters };
   await allDone([
+    checkShortGroups(groups, before.shortGroups ?? [], sweeper, look).then((short) => {
+      after = { ...after, shortGroups: short.length > 0 ? short : undefined };
+    }),
     sendHints(findings, sweeper, lookAtRecords),
     checkAllocations(survey, sweeper, { look, lookAtRecords }),
     rescheduleSystemJobs(survey, ports, look),

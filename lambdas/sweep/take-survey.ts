@@ -100,7 +100,7 @@ export async function takeSurvey(
     isConsulSettled: isSettled(consulLeader, now),
   };
   const after = { ...memory, nomadLeader, consulLeader, absences, tokenHolders };
-  return { survey, servers: seen.servers, memory: after };
+  return { survey, groups: seen.groups, servers: seen.servers, memory: after };
 }
 
 async function readSources(ports: SweepPorts, config: Config, look: Look) {

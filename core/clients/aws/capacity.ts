@@ -9,9 +9,11 @@ import {
   RestartsItem,
 } from "../../contracts/stored/capacity.ts";
 import { encode } from "../../contracts/stored/codec.ts";
+import { LineItem, TABLE } from "../../contracts/stored/table.ts";
 import { addSeconds, secondsBetween } from "../../contracts/util/time.ts";
 import type { Clock, Records } from "../../engine/ports/index.ts";
 import { createSharedItems, createVersionedRecords } from "./dynamodb.ts";
+import { createLines, type JournalOptions } from "./records.ts";
 
 /** The record of scale-pools: the jobs that wait, and the nodes that are unneeded. */
 export function createCapacityRecord(
@@ -24,6 +26,17 @@ export function createCapacityRecord(
     toItem: (record) => ({ ...encode(CapacityItem, record), ...CAPACITY_ITEM }),
     schema: CapacityItem,
   });
+}
+
+/** The history `capacity`. */
+export function createCapacityJournal(
+  client: DynamoDBDocumentClient,
+  options: JournalOptions,
+): ReturnType<typeof createLines<LineItem>> {
+  return createLines(client, options, (line) => ({
+    ...encode(LineItem, line),
+    [TABLE.partitionKey]: CAPACITY_ITEM.pk,
+  }));
 }
 
 /** An item holds 400 KB. The oldest restarts are dropped first. */

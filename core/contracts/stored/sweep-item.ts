@@ -1,11 +1,21 @@
 import * as z from "zod";
-import { InstanceId } from "../ids.ts";
+import { GroupName, InstanceId } from "../ids.ts";
 import { Instant } from "../util/time.ts";
 import { SweepReport } from "./table.ts";
 
 /** Which server leads (its address and, for Nomad, its term), and since when. */
 const KnownLeader = z.object({ who: z.string(), since: Instant });
 export type KnownLeader = z.output<typeof KnownLeader>;
+
+/** A group below its desired capacity: what it has in service, and since when that has not risen. */
+const ShortGroup = z.object({
+  group: GroupName,
+  serving: z.number(),
+  since: Instant,
+  /** Identifies the reason that the history has. */
+  cause: z.string().optional(),
+});
+export type ShortGroup = z.output<typeof ShortGroup>;
 
 /** What one sweep stores for the next. */
 export const SweepMemory = z.object({
@@ -19,6 +29,7 @@ export const SweepMemory = z.object({
     .readonly(),
   /** The instances of an attached cluster whose Consul token a sweep has seen. */
   tokenHolders: z.array(InstanceId).readonly().optional(),
+  shortGroups: z.array(ShortGroup).readonly().optional(),
   /** For people: no sweep reads it. */
   report: SweepReport.optional(),
 });

@@ -1,6 +1,7 @@
 import {
   type AutoScalingClient,
   type AutoScalingGroup,
+  DescribeScalingActivitiesCommand,
   paginateDescribeWarmPool,
   type Instance as SdkMember,
 } from "@aws-sdk/client-auto-scaling";
@@ -26,6 +27,8 @@ import { Remembered } from "../../../core/clients/cache.ts";
 import type { GroupInstance } from "../../../core/cluster/ports/aws.ts";
 import { GroupName, InstanceId } from "../../../core/contracts/ids.ts";
 import type { Clock } from "../../../core/engine/ports/index.ts";
+import { isInService } from "../../../core/contracts/lifecycle.ts";
+import { oneLine } from "../../../core/contracts/util/text.ts";
 import type {
   GroupSurvey,
   InstanceSurvey,
@@ -45,12 +48,42 @@ export function createGroupSurvey(client: AutoScalingClient): GroupSurvey {
       return groups;
     },
     hooks: (group) => describeHooks(client, group),
+    whyNotLaunched: (group, since) => whyNotLaunched(client, group, since),
   };
+}
+
+/** Auto Scaling lists the activities in progress first, and then the newest. */
+async function whyNotLaunched(
+  client: AutoScalingClient,
+  group: GroupName,
+  since: Date,
+): Promise<string> {
+  const command = new DescribeScalingActivitiesCommand({
+    AutoScalingGroupName: group,
+    MaxRecords: 20,
+  });
+  const { Activities = [] } = await sdkCall(
+    "auto-scaling",
+    "autoscaling:DescribeScalingActivities",
+    () => client.send(command),
+  );
+  const failed = Activities.find(
+    ({ StatusCode, StatusMessage, StartTime = since, EndTime = StartTime }) =>
+      (StatusCode === "Failed" || StatusCode === "Cancelled") && StatusMessage && EndTime >= since,
+  );
+  return failed?.StatusMessage
+    ? `Auto Scaling says: ${oneLine(failed.StatusMessage, 600)}`
+    : "Auto Scaling reports no failed launch. Check the group's suspended processes and its lifecycle hooks";
 }
 
 async function readGroup(
   client: AutoScalingClient,
-  { AutoScalingGroupName, Instances = [], WarmPoolConfiguration: warmPool }: AutoScalingGroup,
+  {
+    AutoScalingGroupName,
+    DesiredCapacity: desired = 0,
+    Instances = [],
+    WarmPoolConfiguration: warmPool,
+  }: AutoScalingGroup,
 ): Promise<SurveyedGroup> {
   const name = GroupName.parse(AutoScalingGroupName);
   const pooled = warmPool ? await readWarmPool(client, name) : [];
@@ -61,7 +94,10 @@ async function readGroup(
       return [member.instanceId, member];
     }),
   );
-  return { name, members: [...members.values()] };
+  const serving = Instances.filter(
+    (each) => isInService(readMember(name, each)) && each.HealthStatus !== "Unhealthy",
+  ).reduce((sum, { WeightedCapacity = "1" }) => sum + Number(WeightedCapacity), 0);
+  return { name, members: [...members.values()], desired, serving };
 }
 
 async function readWarmPool(client: AutoScalingClient, name: GroupName): Promise<SdkMember[]> {

@@ -7,6 +7,7 @@ import {
   DescribeInstanceRefreshesCommand,
   DescribeLifecycleHooksCommand,
   DescribePoliciesCommand,
+  DescribeScalingActivitiesCommand,
   DescribeScheduledActionsCommand,
   DescribeWarmPoolCommand,
   PutLifecycleHookCommand,
@@ -23,6 +24,7 @@ import { subnetsIn } from "../ec2/network.ts";
 import type { AwsModel } from "../model.ts";
 import { type Api, type Operation, operation, pageOf } from "../operations.ts";
 import {
+  capacity,
   type Group,
   type HookResult,
   type Member,
@@ -147,6 +149,19 @@ function groupOperations(model: AwsModel): readonly Operation[] {
     operation(DescribePoliciesCommand, ({ AutoScalingGroupName = "" }) => ({
       ScalingPolicies: autoScaling.group(AutoScalingGroupName).policies,
     })),
+    // Only the latest of the launches that fail for lack of capacity: the group keeps trying.
+    operation(DescribeScalingActivitiesCommand, ({ AutoScalingGroupName = "" }) => {
+      const group = autoScaling.group(AutoScalingGroupName);
+      const isFailing = group.lacksCapacity && capacity(group).length < group.desiredCapacity;
+      const failed = {
+        ...{ ActivityId: crypto.randomUUID(), AutoScalingGroupName, StartTime: model.clock.now() },
+        Cause:
+          "An instance was started in response to a difference between desired and actual capacity.",
+        StatusCode: "Failed",
+        StatusMessage: `We currently do not have sufficient capacity in the Availability Zone you requested (${group.zones[0]}). Launching EC2 instance failed.`,
+      } as const;
+      return { Activities: isFailing ? [failed] : [] };
+    }),
     operation(DescribeScheduledActionsCommand, ({ AutoScalingGroupName = "" }) => ({
       ScheduledUpdateGroupActions: autoScaling.group(AutoScalingGroupName).scheduledActions,
     })),
