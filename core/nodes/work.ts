@@ -417,8 +417,10 @@ async function reportOutcome(
   const seen = progress.join?.verdict?.seen ?? [];
   const restarts = flow === "drain-client" ? progress.restarts : undefined;
   const snapshots = progress.finalSnapshot?.ids;
+  const run = record.intents.findLast(({ asked }) => asked)?.asked?.run;
+  const detail = { nodeId, group, flow, outcome, why, seen, restarts, snapshots, run, at };
   try {
-    await ports.outcomes.tell({ nodeId, group, flow, outcome, why, seen, restarts, snapshots, at });
+    await ports.outcomes.tell(detail);
   } catch (error) {
     if (!(error instanceof PortError)) throw error;
     const isOutage = error.kind === "unavailable" || error.kind === "throttled";

@@ -1,6 +1,6 @@
 import type * as z from "zod";
 import type { Notifications } from "../../core/contracts/config/notifications.ts";
-import { type DroverEvent, newsOf } from "../../core/contracts/events/news.ts";
+import { type DroverEvent, isEssential, newsOf } from "../../core/contracts/events/news.ts";
 import type { NotificationItem } from "../../core/contracts/stored/notification-item.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
@@ -20,10 +20,10 @@ export interface Telling
 
 /** @returns undefined when nobody wants to hear of the event. */
 export function tellingOf(event: DroverEvent, about: Notifications["about"]): Telling | undefined {
-  const { says, meanwhile, needsYou } = newsOf(event);
+  const { says, meanwhile } = newsOf(event);
   const isRun = event["detail-type"] === "Run";
   if (isRun && event.detail.dryRun) return undefined;
-  if (about === "essentials" && !isRun && !needsYou) return undefined;
+  if (about === "essentials" && !isEssential(event)) return undefined;
   const telling = describe(event);
   return {
     ...telling,

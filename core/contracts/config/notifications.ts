@@ -8,7 +8,7 @@ export const Notifications = z
       .enum(["essentials", "everything"])
       .default("essentials")
       .describe(
-        "`essentials`: problems that need a person, and the start and end of runs. `everything`: [all other outcomes](../tasks/notifications.md#outcomes), too.",
+        "`essentials`: what needs a person or has harmed a service, and the start and end of the runs that people ask for. `everything`: [all other outcomes](../tasks/notifications.md#outcomes), too.",
       ),
     topicArn: TopicArn.optional().describe(
       "The ARN of an [SNS topic](../tasks/notifications.md#sns) in the same Region, for example with e-mail addresses.",

@@ -27,6 +27,8 @@ export interface News {
   readonly meanwhile: string;
   /** Somebody has to do something about it. */
   readonly needsYou?: true;
+  /** It is worth a look, but only its repetition needs somebody, and that has a message of its own. */
+  readonly isRetried?: true;
 }
 
 const FINISHED = "Nothing is left to do.";
@@ -55,6 +57,7 @@ export const NEWS = {
       says: "did not come up",
       meanwhile: "Auto Scaling ends the instance and launches another one.",
       needsYou: true,
+      isRetried: true,
     },
     "let-in-unproven": {
       says: "did not come up, like others before",
@@ -177,4 +180,21 @@ export function newsOf({ "detail-type": type, detail }: DroverEvent): News {
   const outcome = "finding" in detail ? detail.finding : detail.outcome;
   const news: Readonly<Record<string, News>> = NEWS[type];
   return news[outcome] as News;
+}
+
+/**
+ * Whether `essentials` sends an event: it needs somebody, has harmed a service, or belongs to a run that somebody waits
+ * for. Nobody waits for patching, whose runs speak for their nodes in one message at most.
+ */
+export function isEssential(event: DroverEvent): boolean {
+  const { needsYou, isRetried } = newsOf(event);
+  const {
+    run,
+    restarts = [],
+  }: { run?: string | undefined; restarts?: readonly unknown[] | undefined; at: Date } =
+    event.detail;
+  const isPatching = /^(patch|revert):/.test(run ?? "");
+  const isUrgent = Boolean(needsYou && !isRetried);
+  if (event["detail-type"] === "Run") return !isPatching || isUrgent || restarts.length > 0;
+  return run ? isUrgent && !isPatching : isUrgent || restarts.length > 0;
 }

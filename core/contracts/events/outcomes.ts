@@ -34,6 +34,8 @@ export const OutcomeDetail = z.object({
   seen: z.array(z.string()).readonly(),
   /** The services that a drain has restarted. */
   restarts: z.array(RestartItem).readonly().optional(),
+  /** The run that has asked for the operation. */
+  run: RunId.optional(),
   /** The ids of the instance's final EBS snapshots. */
   snapshots: z.array(z.string()).readonly().optional(),
   at: Instant,
