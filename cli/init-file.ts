@@ -1,24 +1,28 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { dirname, relative, resolve } from "node:path";
 import { DescribeInstanceTypeOfferingsCommand, EC2Client } from "@aws-sdk/client-ec2";
-import { type Document, parseDocument } from "yaml";
-import { parseWritten } from "../core/contracts/config/index.ts";
+import { type Document, parseDocument, type YAMLMap } from "yaml";
+import * as z from "zod";
+import { type ConfigInput, parseWritten } from "../core/contracts/config/index.ts";
 import { withSoftware } from "../infra/machines/software.ts";
+import { UserError } from "../views/errors.ts";
 import { findRegion, readCaller } from "./caller.ts";
 import { findOperator, orPlaceholder } from "./init-operators.ts";
+import { askOptional } from "./input.ts";
 import { print, printError } from "./output.ts";
 
-/** What is known about a new cluster. The rest comes from the example of a small one. */
+/** What is known about a new cluster. The rest comes from an example. */
 interface NewCluster {
   readonly name: string;
   readonly account?: string | undefined;
   readonly region?: string | undefined;
   readonly zones?: readonly string[] | undefined;
+  readonly production?: boolean | undefined;
   readonly alarmTopic?: string | undefined;
+  readonly alarmEmail?: readonly string[] | undefined;
   readonly operator?: readonly string[] | undefined;
 }
 
-const EXAMPLE = resolve(import.meta.dirname, "../examples/small.yaml");
 const SCHEMA = resolve(import.meta.dirname, "../docs/configuration.schema.json");
 
 /** Writes a configuration, never over a file that exists. */
@@ -39,6 +43,14 @@ const DISRUPTION = ` In a voluntary drain of a node, a service with one replica 
  with an empty allocation folder. Before an instance with such data ends, Drover takes EBS snapshots of it,
  which are charged by size: "drover docs local-data".`;
 
+/** The section `alarms`; undefined if the user has named nobody. */
+export function alarmsOf({
+  alarmTopic,
+  alarmEmail,
+}: Pick<NewCluster, "alarmTopic" | "alarmEmail">): ConfigInput["alarms"] | undefined {
+  return alarmTopic ? { topicArn: alarmTopic } : alarmEmail && { emails: [...alarmEmail] };
+}
+
 /** With this line, editors complete and explain the fields. */
 function withSchema(text: string, folder: string): string {
   return `# yaml-language-server: $schema=${relative(folder, SCHEMA)}\n${text}`;
@@ -48,23 +60,65 @@ function withSchema(text: string, folder: string): string {
 export function printNewCluster(given: NewCluster): void {
   const region = process.env.AWS_REGION ?? process.env.AWS_DEFAULT_REGION;
   print(withSchema(describe({ ...given, region }), "").trimEnd());
+  nameGaps(given);
 }
 
 /** Writes the configuration of a new cluster. Unless an account is given, it is for the user's credentials. */
 export async function writeNewCluster(given: NewCluster, output: string): Promise<void> {
   const region = (await findRegion()) ?? process.env.AWS_DEFAULT_REGION;
-  const small = parseDocument(readFileSync(EXAMPLE, "utf8"));
-  const example = String(small.get("region"));
+  const base = readExample(given.production);
+  const example = String(base.get("region"));
   if (!region) printError(`No Region is set, so the file names ${example}.`);
   process.env.AWS_REGION = region ?? example;
   const caller = given.account ? undefined : await readCaller().catch(() => undefined);
   const ofCaller = caller && {
     account: caller.split(":")[4],
     operator: given.operator ?? [(await findOperator(caller)) ?? []].flat(),
-    zones: await findZones(small),
+    zones: await findZones(base),
   };
-  writeConfig(output, describe({ ...given, region, ...ofCaller }));
-  print(`wrote ${output}: a small cluster for trials in ${region ?? example}, with one server`);
+  const alarmEmail = given.alarmEmail ?? (given.alarmTopic ? undefined : await askForEmail());
+  const known = { ...given, region, alarmEmail, ...ofCaller };
+  writeConfig(output, describe(known));
+  nameGaps(known);
+  const what = given.production
+    ? `a cluster for production in ${region ?? example}, with three servers`
+    : `a small cluster for trials in ${region ?? example}, with one server`;
+  print(`wrote ${output}: ${what}`);
+}
+
+/** Says what the user still has to fill in. */
+function nameGaps(given: NewCluster): void {
+  if (!given.account) printError("Put your AWS account into the file before you deploy it.");
+  if (!alarmsOf(given))
+    printError("Alarms reach nobody: put an address into alarms.emails, or pass --alarm-email.");
+  if (given.production) printError("Put your domain and its hosted zone into platform.ingress.");
+}
+
+/** @returns undefined without a terminal, or without an answer. */
+async function askForEmail(): Promise<string[] | undefined> {
+  const answer = await askOptional("An e-mail address for alarms (Enter for none)");
+  return answer ? readEmails([answer]) : undefined;
+}
+
+/**
+ * Splits lists of e-mail addresses.
+ * @throws {UserError} unless each item is one.
+ */
+export function readEmails(lists: readonly string[]): string[] {
+  const emails = lists.flatMap((list) => list.split(/[\s,;]+/)).filter(Boolean);
+  const wrong = emails.length > 0 ? emails.find((each) => !z.email().safeParse(each).success) : "";
+  if (wrong === undefined) return emails;
+  throw new UserError(`"${wrong}" is no e-mail address: pass --alarm-email NAME@DOMAIN`);
+}
+
+/** The example without its heading. Its references to the manual become commands, since the user has no checkout. */
+function readExample(production = false): Document {
+  const file = resolve(
+    import.meta.dirname,
+    `../examples/${production ? "production" : "small"}.yaml`,
+  );
+  const text = readFileSync(file, "utf8").replace(/^(#.*\n)+|^ *# multiRegionSealKey.*\n/gm, "");
+  return parseDocument(text.replace(/docs\/tasks\/([\w-]+)\.md/g, '"drover docs $1"'));
 }
 
 /** The letters of three zones that offer the example's instance type; undefined if EC2 does not say. */
@@ -82,45 +136,51 @@ async function findZones(example: Document): Promise<string[] | undefined> {
 }
 
 /** The text of a new cluster's configuration. */
-export function describe({
-  name,
-  account,
-  region,
-  zones,
-  alarmTopic,
-  operator = [],
-}: NewCluster): string {
-  const file = parseDocument(readFileSync(EXAMPLE, "utf8").replace(/^(#.*\n)+/, ""));
-  const alarms = alarmTopic && { topicArn: alarmTopic };
+export function describe(given: NewCluster): string {
+  const { name, account, region, zones, production, operator = [] } = given;
+  const file = readExample(production);
+  const alarms = alarmsOf(given);
   for (const [field, value] of Object.entries({ name, account, region, alarms })) {
     if (value) file.set(field, value);
   }
   if (zones) file.setIn(["cluster", "network", "zones"], file.createNode(zones, { flow: true }));
-  const explain = (
-    path: readonly (string | number)[],
-    value: string | boolean,
-    comment: string,
-  ): void =>
-    file.setIn(
-      ["cluster", ...path],
-      Object.assign(file.createNode(value), { comment: ` ${comment}` }),
-    );
-  explain(["nomadDatacenter"], "dc1", "what your jobs name in `datacenters`");
-  explain(["multiRegionSealKey"], true, "can't be changed after the first deployment");
-  file.setIn(["cluster", "pools", 0, "capacity"], file.createNode({}, { flow: true }));
-  addDisruption(file, ["cluster", "pools", 0]);
+  explain(file, ["nomadDatacenter"], "dc1", "what your jobs name in `datacenters`");
+  explain(file, ["multiRegionSealKey"], true, "can't be changed after the first deployment");
+  if (!production) addPolicies(file);
+  file.setIn(["runbooks", "principals"], orPlaceholder(operator, String(file.get("account"))));
+  const config = withSoftware(parseWritten(file.toJS(), "what drover init was told"));
+  const software = file.createNode(config.cluster?.software);
+  software.commentBefore = " Pinned, so that another release of Drover changes none of them.";
+  file.setIn(["cluster", "software"], software);
+  const what = production ? "a cluster for production" : "a cheap cluster for trials";
+  const head = `# Written by drover init: ${what}. "drover docs configuration" describes every field.\n`;
+  return `${head}${file.toString({ flowCollectionPadding: false, lineWidth: 0 })}`;
+}
+
+/** Gives the small example the policies with which the one for production needs no person. */
+function addPolicies(file: Document): void {
+  const pool = ["pools", 0];
+  const production = readExample(true);
+  file.setIn(["cluster", ...pool, "capacity"], production.getIn(["cluster", ...pool, "capacity"]));
+  addDisruption(file, ["cluster", ...pool]);
   explain(
-    ["pools", 0, "disruption", "rebalance"],
+    file,
+    [...pool, "disruption", "rebalance"],
     true,
     "moves a replica when all of a service's are on one node or in one zone",
   );
-  file.setIn(["runbooks", "principals"], orPlaceholder(operator, String(file.get("account"))));
-  const { cluster } = withSoftware(parseWritten(file.toJS(), "what drover init was told"));
-  const software = file.createNode(cluster?.software);
-  software.commentBefore = " Pinned, so that another release of Drover changes none of them.";
-  file.setIn(["cluster", "software"], software);
-  if (!account) printError("Put your AWS account into the file before you deploy it.");
-  return `${HEAD}${file.toString({ flowCollectionPadding: false })}`;
+  const patching = production.getIn(["cluster", "servers", "patching"]) as YAMLMap;
+  file.setIn(["cluster", "servers", "patching"], patching);
+  file.setIn(["cluster", ...pool, "patching"], file.createAlias(patching));
 }
 
-const HEAD = `# Written by drover init: a cheap cluster for trials. "drover docs configuration" describes every field.\n`;
+/** Sets a field of the section `cluster`, with a comment. */
+function explain(
+  file: Document,
+  path: readonly (string | number)[],
+  value: string | boolean,
+  comment: string,
+): void {
+  const node = Object.assign(file.createNode(value), { comment: ` ${comment}` });
+  file.setIn(["cluster", ...path], node);
+}

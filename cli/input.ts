@@ -56,8 +56,14 @@ export function readTokenFile(path: string): string {
 /** Asks a question. @throws {UserError} naming the option when nobody is there to answer. */
 export async function ask(question: string, option: string): Promise<string> {
   if (!process.stdin.isTTY) throw new UserError(`pass ${option}: there is no terminal to ask in`);
-  const terminal = createInterface({ input: process.stdin, output: process.stdout });
-  const answer = await terminal.question(`${question}: `).finally(() => terminal.close());
-  if (answer.trim()) return answer.trim();
+  const answer = await askOptional(question);
+  if (answer) return answer;
   throw new UserError(`there was no answer: pass ${option}`);
+}
+
+/** Asks a question that needs no answer. @returns an empty text without a terminal. */
+export async function askOptional(question: string): Promise<string> {
+  if (!process.stdin.isTTY) return "";
+  const terminal = createInterface({ input: process.stdin, output: process.stdout });
+  return (await terminal.question(`${question}: `).finally(() => terminal.close())).trim();
 }

@@ -23,10 +23,24 @@ export function configWarnings(config: Config): string[] {
     ),
     ...unusedVariables(config),
     ...(config.cluster ? clusterWarnings(config.cluster) : []),
+    ...nobodyIsReached(config),
   ];
 }
 
-function clusterWarnings({ network, servers, pools, logins }: ClusterConfig): string[] {
+/** RFC 2606 reserves these domains, and the examples use them. */
+const PLACEHOLDER_EMAIL = /@example\.(com|net|org)$/i;
+
+function nobodyIsReached({ alarms, notifications }: Config): string[] {
+  if (notifications || "topicArn" in alarms) return [];
+  const emails = "emails" in alarms ? alarms.emails : [];
+  if (emails.some((email) => !PLACEHOLDER_EMAIL.test(email))) return [];
+  const why = "off" in alarms ? "are off" : "have no real address";
+  return [
+    `alarms: they ${why}, so nobody is told when Drover can't repair something. Set "alarms: { emails: [ADDRESS] }"`,
+  ];
+}
+
+function clusterWarnings({ network, servers, pools, logins, images }: ClusterConfig): string[] {
   const types = Object.values(_InstanceType);
   const warnings = [
     ...unknown("cluster.servers.instanceType", servers.instanceType, types),
@@ -53,6 +67,11 @@ function clusterWarnings({ network, servers, pools, logins }: ClusterConfig): st
   if (!pools.some((pool) => nodePoolOf(pool) === "default")) {
     warnings.push(
       'cluster.pools: none is in the node pool "default", so jobs without a node_pool are never placed. Give one "nodePool: default"',
+    );
+  }
+  if (images && !images.keepDays) {
+    warnings.push(
+      "cluster.images: every built image is kept, and its snapshot is charged for ever. Set keepDays",
     );
   }
   const [, bridge] = BRIDGES.find(([range]) => range.test(network?.cidr ?? "")) ?? [];

@@ -32,7 +32,14 @@ import { UserError } from "../../views/errors.ts";
 import { readCaller } from "../caller.ts";
 import { DEFAULT_FILE, withConfig } from "../deployment.ts";
 import { putHookCommand, readRouteTables, wayOut } from "../doctor/surroundings.ts";
-import { addDisruption, printNewCluster, writeConfig, writeNewCluster } from "../init-file.ts";
+import {
+  addDisruption,
+  alarmsOf,
+  printNewCluster,
+  readEmails,
+  writeConfig,
+  writeNewCluster,
+} from "../init-file.ts";
 import { checkOperators, findOperator, orPlaceholder } from "../init-operators.ts";
 import { ask, readTokenFile } from "../input.ts";
 import { print, printError } from "../output.ts";
@@ -43,6 +50,8 @@ interface Options {
   readonly tokenFile?: string;
   readonly secret?: string;
   readonly alarmTopic?: string;
+  readonly alarmEmail?: readonly string[] | undefined;
+  readonly production?: boolean;
   readonly operator?: string[];
   readonly name: string;
   readonly output?: string;
@@ -65,7 +74,10 @@ export function initCommand(): Command {
       "--secret <name>",
       "the secret with that token (default: drover/nomad-token if there is a file, else no token)",
     )
-    .option("--alarm-topic <arn>", "the SNS topic for alarms (default: no alarms)")
+    .option("--alarm-email <address...>", "who gets the alarms (default: no alarms)")
+    .addOption(
+      new Option("--alarm-topic <arn>", "an SNS topic for alarms instead").conflicts("alarmEmail"),
+    )
     .option(
       "--operator <arn...>",
       "the roles or users that may start runbooks and replay events (default: yours)",
@@ -75,6 +87,11 @@ export function initCommand(): Command {
     .addOption(new Option("--config <file>", "the same as --output").conflicts("output"))
     .option("--yes", "create the terminate hooks and the secret without asking")
     .option("--new", "a new cluster, with servers, clients and network")
+    .addOption(
+      new Option("--production", "a new cluster with three servers, three pools and the platform")
+        .implies({ new: true })
+        .conflicts(["group", "nomad", "tokenFile", "secret"]),
+    )
     .option("--account <id>", "with --new: the AWS account (default: that of your credentials)")
     .addHelpText(
       "after",
@@ -90,13 +107,15 @@ writes into the history what it would do. "drover docs deploy" says how to go on
 
 Examples:
   drover init
+  drover init --production --alarm-email operations@your-domain.com
   drover init --new --account 111122223333 --operator arn:aws:iam::111122223333:role/admin --output cluster.yaml
   drover init --group nomad-clients --nomad https://nomad.example.internal:4646 --token-file token.txt`,
     )
     .action(init);
 }
 
-async function init(options: Options): Promise<void> {
+async function init(given: Options): Promise<void> {
+  const options = { ...given, alarmEmail: given.alarmEmail && readEmails(given.alarmEmail) };
   checkOperators(options.operator);
   const named = options.output ?? options.config;
   if (options.new && !named && !process.stdout.isTTY) return printNewCluster(options);
@@ -155,9 +174,10 @@ async function attach(
     rotate: {},
     runbooks: { principals: orPlaceholder(operators, account) },
     replay: { principals: operators },
-    alarms: options.alarmTopic
-      ? { topicArn: options.alarmTopic }
-      : { off: true, because: "drover init was given no SNS topic: name one to get alarms." },
+    alarms: alarmsOf(options) ?? {
+      off: true,
+      because: "drover init was given no address and no SNS topic: name one to get alarms.",
+    },
   } satisfies ConfigInput;
   const checked = parseConfig(config, "what drover init was told");
   const [mistake] = [...mistakesIn(checked), ...tokensAsNames(checked)];

@@ -250,7 +250,7 @@ function warnAbout(scope: Construct, { config, operators }: Checked): void {
     if (!isLeftToGrants) warn(field, text);
   }
   for (const text of configWarnings(config))
-    warn(/^\w+\.address:/.test(text) ? "address" : "config", text);
+    warn(/^(?:\w+\.(?=address))?(address|alarms):/.exec(text)?.[1] ?? "config", text);
 }
 
 /** `drain-client` → `DrainClient`, for the ids of constructs and outputs. */

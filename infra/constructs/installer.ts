@@ -61,7 +61,7 @@ export class Installer extends Construct {
       "Role",
       props.role ?? { assumedBy: new ServicePrincipal("ec2.amazonaws.com") },
     );
-    this.addAwsPolicy("AmazonSSMManagedInstanceCore");
+    addAwsPolicy(this.role, "AmazonSSMManagedInstanceCore");
     const downloads = [
       this.files.bucket.arnForObjects(this.files.s3ObjectKey),
       ...archivesOf(props.config).flatMap(({ file }) => props.software?.arnForObjects(file) ?? []),
@@ -76,15 +76,6 @@ export class Installer extends Construct {
     });
     acknowledgeWildcards(policy, wildcards);
     if (props.software) requireSoftware(Stack.of(this), props.config);
-  }
-
-  /** Adds the policy that AWS manages for one of its agents to the role. */
-  addAwsPolicy(name: string): void {
-    this.role.addManagedPolicy(ManagedPolicy.fromAwsManagedPolicyName(name));
-    Validations.of(this.role).acknowledge({
-      id: `AwsSolutions::AwsSolutions-IAM4[Policy::arn:<AWS::Partition>:iam::aws:policy/${name}]`,
-      reason: "AWS keeps this policy up to date with what its agent needs.",
-    });
   }
 
   /** Shell commands that download the script and run it with some more arguments. */
@@ -156,5 +147,14 @@ function requireSoftware(stack: Stack, config: Installing): void {
   const { copied } = softwareParameters(config.name, archives);
   new CfnOutput(stack, "SoftwareCopiedTo", {
     value: StringParameter.valueForStringParameter(stack, copied),
+  });
+}
+
+/** Gives a role a policy that AWS manages. */
+export function addAwsPolicy(role: Role, name: string): void {
+  role.addManagedPolicy(ManagedPolicy.fromAwsManagedPolicyName(name));
+  Validations.of(role).acknowledge({
+    id: `AwsSolutions::AwsSolutions-IAM4[Policy::arn:<AWS::Partition>:iam::aws:policy/${name}]`,
+    reason: "AWS keeps this policy up to date with what its agent or service needs.",
   });
 }

@@ -3,20 +3,21 @@ import { CfnOutput, Duration, Stack, type StackProps, Validations } from "aws-cd
 import { SecurityGroup } from "aws-cdk-lib/aws-ec2";
 import { Match, Rule } from "aws-cdk-lib/aws-events";
 import { SqsQueue } from "aws-cdk-lib/aws-events-targets";
-import { InstanceProfile } from "aws-cdk-lib/aws-iam";
+import { InstanceProfile, Role, ServicePrincipal } from "aws-cdk-lib/aws-iam";
 import {
   CfnComponent,
   CfnDistributionConfiguration,
   CfnImagePipeline,
   CfnImageRecipe,
   CfnInfrastructureConfiguration,
+  CfnLifecyclePolicy,
 } from "aws-cdk-lib/aws-imagebuilder";
 import { Queue } from "aws-cdk-lib/aws-sqs";
 import { Construct } from "constructs";
 import { type ClusterDeployment, imageParameter } from "../../core/contracts/config/cluster.ts";
 import { type Architecture, architectureOf } from "../../core/contracts/config/pools.ts";
 import { failedBuildsRule } from "../../core/contracts/names.ts";
-import { Installer } from "../constructs/installer.ts";
+import { addAwsPolicy, Installer } from "../constructs/installer.ts";
 import { onlyOwnParameters } from "../constructs/instance-access.ts";
 import type { FoundationStack } from "./foundation-stack.ts";
 
@@ -36,7 +37,7 @@ export class ImagesStack extends Stack {
       software,
       permissions: onlyOwnParameters(this),
     });
-    installer.addAwsPolicy("EC2InstanceProfileForImageBuilder");
+    addAwsPolicy(installer.role, "EC2InstanceProfileForImageBuilder");
     const builder = {
       config,
       component: installComponent(this, config.name, installer),
@@ -48,7 +49,35 @@ export class ImagesStack extends Stack {
     const architectures = [...new Set(groups.map(architectureOf))];
     for (const architecture of architectures) new ImagePipeline(this, architecture, builder);
     keepFailedBuilds(this, config.name, architectures);
+    const { keepDays } = config.cluster.images ?? {};
+    if (keepDays) expireImages(this, config.name, keepDays);
   }
+}
+
+/** Selects a deployment's images for their expiry. A selection by recipe would miss those of earlier recipes. */
+const EXPIRY_TAG = "drover:expiring-image-of";
+
+/** Deletes old images with their snapshots, except the newest and those from which machines still start. */
+function expireImages(stack: Stack, deployment: string, keepDays: number): void {
+  const role = new Role(stack, "ExpiryRole", {
+    assumedBy: new ServicePrincipal("imagebuilder.amazonaws.com"),
+  });
+  addAwsPolicy(role, "service-role/EC2ImageBuilderLifecycleExecutionPolicy");
+  const age = { value: keepDays, unit: "DAYS" };
+  new CfnLifecyclePolicy(stack, "Expiry", {
+    name: deployment,
+    executionRole: role.roleArn,
+    resourceType: "AMI_IMAGE",
+    resourceSelection: { tagMap: { [EXPIRY_TAG]: deployment } },
+    policyDetails: [
+      {
+        action: { type: "DELETE", includeResources: { amis: true, snapshots: true } },
+        // The newest image of each architecture has to survive a series of failed builds.
+        filter: { type: "AGE", ...age, retainAtLeast: 4 },
+        exclusionRules: { amis: { lastLaunched: age, tagMap: { "drover:keep": "true" } } },
+      },
+    ],
+  });
 }
 
 /** The alarm `image-build-failed` counts the matches of this rule. The queue keeps the events, which say why. */
@@ -161,6 +190,7 @@ class ImagePipeline extends Construct {
       imageRecipeArn: recipe.attrArn,
       infrastructureConfigurationArn: machine.attrArn,
       distributionConfigurationArn: distribution.attrArn,
+      ...(config.cluster.images?.keepDays && { imageTags: { [EXPIRY_TAG]: config.name } }),
       schedule: {
         scheduleExpression: config.cluster.images?.schedule,
         pipelineExecutionStartCondition: "EXPRESSION_MATCH_ONLY",

@@ -122,6 +122,41 @@ it.each([
   expect(operators()).toEqual([[arn], []]);
 });
 
+it.each([
+  [["--new", "--alarm-email", "a@shop.test, b@shop.test", "c@shop.test"], 1],
+  [["--production", "--alarm-email", "a@shop.test;b@shop.test c@shop.test"], 3],
+])("%j writes a cluster that is patched and reaches somebody", async (args, count) => {
+  const { stdout, stderr } = await run("init", "--account", "111111111111", ...args);
+  writeFileSync(output(), stdout);
+  const patching = { maxAgeDays: 21 };
+  expect(readConfigFile(output())).toMatchObject({
+    alarms: { emails: ["a@shop.test", "b@shop.test", "c@shop.test"] },
+    cluster: { multiRegionSealKey: true, servers: { count, patching } },
+    groups: expect.arrayContaining([
+      expect.objectContaining({ patching: expect.objectContaining(patching) }),
+    ]),
+  });
+  expect(stderr).not.toContain("nobody");
+});
+
+it.each([
+  [["--new", "--alarm-email", "operations"], '"operations" is no e-mail address'],
+  [["--new", "--alarm-email", ""], "is no e-mail address"],
+  [["--new", "--alarm-email", "a@shop.test", "--alarm-topic", "arn"], "cannot be used with"],
+  [["--production", "--group", GROUP], "cannot be used with"],
+])("refuses %j", async (args, message) => {
+  expect(await run("init", ...args)).toMatchObject({
+    code: 1,
+    stdout: "",
+    stderr: expect.stringContaining(message),
+  });
+});
+
+it("writes the address for alarms beside an existing cluster, too", async () => {
+  await run("init", "--output", output(), "--group", GROUP, "--alarm-email", "a@shop.test");
+  expect(readConfigFile(output()).alarms).toMatchObject({ emails: ["a@shop.test"] });
+});
+
 it("writes a new cluster for the credentials, in an account without groups", async () => {
   const empty = await startCliWorld();
   const home = process.cwd();
@@ -130,7 +165,7 @@ it("writes a new cluster for the credentials, in an account without groups", asy
     process.chdir(home);
     return empty.stop();
   });
-  expect([code, stderr]).toEqual([0, ""]);
+  expect([code, stderr]).toEqual([0, expect.stringMatching(/^Alarms reach nobody.*\n$/)]);
   expect(stdout).toMatch(/Next:\n {2}drover deploy\n {2}drover verify\n$/);
   expect(readConfigFile(output())).toMatchObject({
     account: "123456789012",

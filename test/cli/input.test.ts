@@ -68,6 +68,9 @@ describe("a token file", () => {
   );
 });
 
+/** The small example and the samples have their alarms off. */
+const NO_ALARMS = expect.stringMatching(/^alarms: they are off/);
+
 describe("the small example, as people change it,", () => {
   const small = readFileSync(join(import.meta.dirname, "../../examples/small.yaml"), "utf8");
   const VOLUME = "maxSize: 3\n      volumes: [{name: data, gigabytes: 1}]\n      ";
@@ -141,7 +144,7 @@ describe("the small example, as people change it,", () => {
       /gitlab.issuer: has a port/,
     ],
   ])("gets a warning: %#", (from, to, warning) => {
-    expect(configWarnings(read(from, to))).toEqual([expect.stringMatching(warning)]);
+    expect(configWarnings(read(from, to))).toEqual([expect.stringMatching(warning), NO_ALARMS]);
   });
   const many = Array.from({ length: 9_000 }, (_, n) => `key${n}: 1`);
   const long = "k".repeat(250_000);
@@ -156,9 +159,9 @@ describe("the small example, as people change it,", () => {
       /^\S+ (can't be used|is neither).{1,2500}$/s,
     );
   });
-  it("is read without a warning although it ends with ---", () => {
+  it("is read without another warning although it ends with ---", () => {
     const config = read("a trial.\n", "a \u201ctrial\u201d.\n---\n# the end\n");
-    expect(configWarnings(config)).toEqual([]);
+    expect(configWarnings(config)).toEqual([NO_ALARMS]);
   });
 });
 
@@ -191,9 +194,10 @@ describe("a configuration", () => {
     ["token-as-secret-name", [/^nomad.tokenSecret: is a token\D+$/]],
     ["bool-no", []],
   ])("gets its warnings: %s", (name, warnings) => {
-    expect(configWarnings(readConfigFile(sample(`${name}.yaml`)))).toEqual(
-      warnings.map((each) => expect.stringMatching(each)),
-    );
+    expect(configWarnings(readConfigFile(sample(`${name}.yaml`)))).toEqual([
+      ...warnings.map((each) => expect.stringMatching(each)),
+      NO_ALARMS,
+    ]);
   });
 
   const pool = readFileSync(sample("min-max.yaml"), "utf8");

@@ -3,15 +3,23 @@ import { parse } from "yaml";
 import { describe } from "../../cli/init-file.ts";
 import { introductionsPath, nomadDatacenter } from "../../core/contracts/config/cluster.ts";
 import { functionsOf } from "../../core/contracts/config/index.ts";
+import { nodePoolOf } from "../../core/contracts/config/pools.ts";
 import type { MachineImage } from "../../local/machines/world.ts";
-import type { ServerClusterOptions } from "../../local/servers/cluster.ts";
+import type { ServerCluster, ServerClusterOptions } from "../../local/servers/cluster.ts";
 import { SlackModel } from "../../local/slack.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK } from "./launches.ts";
 import { Servers } from "./servers.ts";
 
 /** The files that Drover ships, as their owner has them. */
 export const SHIPPED = {
-  init: () => describe({ name: "shop", account: "111111111111", region: "eu-central-1" }),
+  init: () =>
+    describe({
+      name: "shop",
+      account: "111111111111",
+      region: "eu-central-1",
+      alarmEmail: ["operations@shop.test"],
+      operator: ["arn:aws:iam::111111111111:role/operators"],
+    }),
   production: () =>
     readFileSync(new URL("../../examples/production.yaml", import.meta.url), "utf8"),
 };
@@ -50,17 +58,8 @@ export class WholeCluster extends Servers {
   static async deployed(...parts: ConstructorParameters<typeof WholeCluster>) {
     const world = new WholeCluster(...parts);
     await world.settle();
-    for (const { name, minSize, maxSize, spotPercent } of world.config.cluster.pools) {
-      world.setImage(name);
-      const { launchTemplate } = world.aws.autoScaling.createGroup({
-        ...{ name: `${world.config.name}-${name}`, zones: world.group.zones },
-        ...{ minSize, maxSize, desiredCapacity: minSize, launchesFirst: true },
-        template: { spot: spotPercent === 100 },
-        hooks: [LAUNCH_HOOK, TERMINATE_HOOK],
-      });
-      // CloudFormation names a version.
-      launchTemplate.pinned = 1;
-    }
+    for (const { name } of world.config.cluster.pools) world.setImage(name);
+    createPools(world);
     // Until the sweep trusts Nomad's leader.
     await world.clock.advance(480);
     return world;
@@ -68,15 +67,7 @@ export class WholeCluster extends Servers {
 
   /** Sets what a pool's next instances boot from. */
   setImage(pool: string, image: MachineImage = {}): void {
-    const { name, cluster } = this.config;
-    const written = cluster.pools.find((each) => each.name === pool);
-    this.machines.setImage(`${name}-${pool}`, {
-      introductionPath: introductionsPath(name),
-      datacenter: nomadDatacenter(this.config, written),
-      nodePool: pool,
-      watchesServers: true,
-      ...image,
-    });
+    setPoolImage(this, pool, image);
   }
 
   pool(name = "default") {
@@ -89,5 +80,35 @@ export class WholeCluster extends Servers {
       const node = lifecycleState === "InService" && this.nomad.node(this.nodeId(instanceId));
       return node && node.status === "ready" && node.eligible ? instanceId : [];
     });
+  }
+}
+
+/** Sets what a pool's next instances boot from. */
+export function setPoolImage(
+  { config, machines }: ServerCluster,
+  pool: string,
+  image: MachineImage,
+): void {
+  const written = config.cluster.pools.find((each) => each.name === pool);
+  machines.setImage(`${config.name}-${pool}`, {
+    introductionPath: introductionsPath(config.name),
+    datacenter: nomadDatacenter(config, written),
+    nodePool: nodePoolOf(written),
+    watchesServers: true,
+    ...image,
+  });
+}
+
+/** Creates the pools' Auto Scaling groups as their stack does. */
+export function createPools({ config, aws, group }: ServerCluster): void {
+  for (const { name, minSize, maxSize, spotPercent } of config.cluster.pools) {
+    const { launchTemplate } = aws.autoScaling.createGroup({
+      ...{ name: `${config.name}-${name}`, zones: group.zones },
+      ...{ minSize, maxSize, desiredCapacity: minSize, launchesFirst: true },
+      template: { spot: spotPercent === 100 },
+      hooks: [LAUNCH_HOOK, TERMINATE_HOOK],
+    });
+    // CloudFormation names a version.
+    launchTemplate.pinned = 1;
   }
 }

@@ -47,7 +47,11 @@ const INIT = describe({
   account: "111111111111",
   operator: ["arn:aws:iam::111111111111:root"],
 });
-const [{ name: _name, ...INIT_POLICIES }] = parseWritten(parse(INIT), "drover init").groups;
+// These stories roll on request. A season plays the file's patching.
+const [{ name: _name, patching: _patching, ...INIT_POLICIES }] = parseWritten(
+  parse(INIT),
+  "drover init",
+).groups;
 
 /** Maintenance windows, and when they open. Things begin to happen on a Thursday at 00:08. */
 export const WINDOWS = {

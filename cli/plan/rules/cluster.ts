@@ -130,6 +130,10 @@ export const CLUSTER: Rules = {
   },
   "cluster.images.use": ({ to }) => (to ? UNBUILT_IMAGE : AFTER_ROLL),
   "cluster.images.schedule": IN_PLACE,
+  "cluster.images.keepDays": ({ from = Number.POSITIVE_INFINITY, to }) =>
+    to && Number(to) < Number(from)
+      ? confirm(`Image Builder deletes the images that no machine has started from for ${to} days.`)
+      : IN_PLACE,
   "cluster.logRetentionDays": retention("The machines' logs and Vault's audit log"),
   "cluster.terminationProtection": ({ to }) =>
     to ? IN_PLACE : warning("The stacks can be deleted by accident."),

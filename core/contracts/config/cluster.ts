@@ -72,6 +72,15 @@ const Images = z.strictObject({
     .describe(
       "Whether machines start from these images. Set it when the first build has finished.",
     ),
+  keepDays: z
+    .number()
+    .int()
+    .min(30)
+    .max(365)
+    .optional()
+    .describe(
+      "An image [is deleted](../getting-started/cluster.md#machine-images) when it is this old, and no machine has started from it for as long. Without it, all are kept.",
+    ),
 });
 
 /** A cluster that Drover creates. The sections that lead to its servers and groups follow from it. */
@@ -127,6 +136,12 @@ export const Cluster = z.strictObject({
     ),
 });
 export type ClusterConfig = z.infer<typeof Cluster>;
+
+/** Whether a group launches a built image that can expire, while no patching gives it a newer one. */
+export function couldLoseImage({ images, servers, pools }: ClusterConfig): boolean {
+  if (!images?.use || !images.keepDays) return false;
+  return [servers, ...pools].some(({ patching, imageId }) => !patching && !imageId);
+}
 
 /** The private zone of a cluster in Route 53. */
 export function zoneName(deployment: string): string {

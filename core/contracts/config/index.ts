@@ -2,7 +2,7 @@ import * as z from "zod";
 import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../functions.ts";
 import { clusterSecrets } from "../stored/first-start.ts";
 import { describeIssues } from "../util/issues.ts";
-import { Cluster, expandCluster } from "./cluster.ts";
+import { Cluster, couldLoseImage, expandCluster } from "./cluster.ts";
 import { Arn, LogDays, Text, TopicArn } from "./fields.ts";
 import { checkGroups, Group } from "./groups.ts";
 import { checkHostVolumes } from "./host-volumes.ts";
@@ -226,6 +226,11 @@ export const Config = Fields.superRefine(checkConnections)
   .superRefine(checkSites)
   .superRefine(checkStorage)
   .superRefine(checkHostVolumes)
+  .refine(({ cluster }) => !cluster || !couldLoseImage(cluster), {
+    path: ["cluster", "images", "keepDays"],
+    error:
+      "needs patching for the servers and for every pool without imageId: otherwise a group could be left with a deleted image, and launch nothing",
+  })
   .refine(({ introduction, vault }) => !introduction?.vault || vault, {
     path: ["introduction", "vault"],
     error: "needs the section vault: Drover has to log in to make secret ids",

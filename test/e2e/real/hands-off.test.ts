@@ -18,13 +18,21 @@ const NEVER_DOWN = ["web-pair", "lone-canary"];
 
 const init = await poolOfInit();
 const pools = await Pools.start({
-  patched: { ...init, nodes: 3, capacity: { ...init.capacity, shrinkAfterSeconds: 10 } },
+  patched: {
+    ...init,
+    nodes: 3,
+    capacity: { ...init.capacity, shrinkAfterSeconds: 10, restarts: "daily" },
+  },
   allowed: {
     ...init,
     nodes: 3,
     disruption: { ...init.disruption, rules: [{ job: "lone-*", leaveData: true }] },
   },
-  peak: { ...init, nodes: 2, capacity: { ...init.capacity, shrinkAfterSeconds: 10 } },
+  peak: {
+    ...init,
+    nodes: 2,
+    capacity: { ...init.capacity, shrinkAfterSeconds: 10, restarts: "daily" },
+  },
   "bad-image": { ...init, nodes: 2, capacity: { ...init.capacity, shrink: "never" } },
 });
 afterAll(() => pools.stop());

@@ -26,12 +26,16 @@ it("the diagram and the costs in docs/getting-started/cluster.md are those of th
 });
 
 /** Each stack with the constructs at its top, and arrows in the order of their deployment. */
-function diagramOf({ app }: Example): string {
+function diagramOf({ app, assembly, config }: Example): string {
+  const empty = readStacks(assembly.directory, config)
+    .filter(isEmpty)
+    .map(({ id }) => id);
   const minor = /^AWS::(IAM::|Events::Rule|SSM::|EC2::SecurityGroup|CloudWatch::Alarm)/;
   const needs = (stack: Stack): Stack[] =>
     stack.dependencies.flatMap((each) => [each, ...needs(each)]);
   const lines = app.node.children.filter(Stack.isStack).flatMap((stack) => {
     const { id, children } = stack.node;
+    if (empty.includes(id)) return [];
     const parts = children
       .flatMap((child) => ([id, "Default"].includes(child.node.id) ? child.node.children : [child]))
       .filter(({ node }) => !node.id.startsWith("Custom::"))

@@ -5,6 +5,7 @@ import { describe, expect, it } from "vitest";
 import { parse } from "yaml";
 import { introductionsPath } from "../../../core/contracts/config/cluster.ts";
 import { parseWritten } from "../../../core/contracts/config/index.ts";
+import { newestImageParameter } from "../../../core/contracts/config/patching.ts";
 import { parseMessage } from "../../../core/contracts/events/messages.ts";
 import { isAlarmOf } from "../../../core/contracts/functions.ts";
 import { certificatePaths } from "../../../core/contracts/stored/certificates.ts";
@@ -139,6 +140,8 @@ it("machines start from the images that the pipelines publish, once the configur
   expect(images(isolated.Images)).toHaveLength(2);
   expect(images(isolated.Servers, isolated.Pools)).toEqual(images(isolated.Images));
   expect(images(production.Servers, production.Pools)).toBeUndefined();
+  const unused = { name: "blue", cluster: { images: { use: false } } };
+  expect(newestImageParameter(unused, { instanceTypes: ["t4g.small"] })).toContain("amazon-linux");
 });
 
 describe.each(Object.entries({ small, production }))(

@@ -15,7 +15,11 @@ it("the stacks that a configuration does not need count as empty", () => {
       .filter(isEmpty)
       .map(({ id }) => id)
       .sort();
-  expect([small, production, attach].map(emptyOf)).toEqual([["Images", "Platform"], [], []]);
+  expect([small, production, attach].map(emptyOf)).toEqual([
+    ["Images", "Platform"],
+    ["Images"],
+    [],
+  ]);
 });
 
 it("drover deploy names the snapshots' lock, and warns only of one that nobody chose for several servers", () => {

@@ -1,7 +1,7 @@
 import { expect, it, vi } from "vitest";
 import { Platform } from "../../../core/contracts/config/platform.ts";
 import { queueHandler } from "../../../lambdas/runtime/handler.ts";
-import { EXAMPLES } from "./examples.ts";
+import { EXAMPLES, ISOLATED } from "./examples.ts";
 import { synthesize } from "./sample-stack.ts";
 
 const { small, production, attach } = EXAMPLES;
@@ -50,7 +50,7 @@ it("the statements of the bus's policy are written one after the other", () => {
 it.each(["Servers", "Pools", "Images"])(
   "%s is refused until drover software has run, by a parameter that has to exist",
   (id) => {
-    const { Rules, Parameters, Outputs } = production.assembly.getStackArtifact(id).template;
+    const { Rules, Parameters, Outputs } = ISOLATED.assembly.getStackArtifact(id).template;
     expect(Parameters[Outputs.SoftwareCopiedTo.Value.Ref]).toEqual({
       Type: "AWS::SSM::Parameter::Value<String>",
       Default: expect.stringContaining("/run-drover-software-first/"),
