@@ -131,7 +131,10 @@ export class NewModels {
       if (!role) return answer(403, { errors: ["permission denied"] });
       return answer(200, {
         auth: {
-          client_token: vault.createToken({ policies: ["default", ...role.token_policies] }),
+          client_token: vault.createToken({
+            policies: ["default", ...role.token_policies],
+            ttlSeconds: 900,
+          }),
           lease_duration: 900,
         },
       });

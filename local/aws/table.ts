@@ -66,6 +66,18 @@ export class MemoryTable {
     else this.#indexed.set(name, stored);
   }
 
+  /** Deletes the items whose time to live has ended, which DynamoDB does within days. */
+  expire(now: Date): void {
+    for (const [partition, items] of this.#partitions) {
+      for (const [sort, { expiresAt }] of items) {
+        if (!(Number(expiresAt) * 1_000 < now.getTime())) continue;
+        items.delete(sort);
+        this.#indexed.delete(JSON.stringify([partition, sort]));
+      }
+      if (items.size === 0) this.#partitions.delete(partition);
+    }
+  }
+
   /** The commands of the SDK, each with its IAM action. */
   readonly #commands: Readonly<Record<string, readonly [string, (input: never) => unknown]>> = {
     GetCommand: ["GetItem", ({ Key }: { Key: Key }) => ({ Item: this.get(Key) })],

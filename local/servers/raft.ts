@@ -46,6 +46,8 @@ export class RaftModel {
   readonly #product: Product;
   readonly #clock: ModelClock;
   #ledAt = new Date(0);
+  /** An agent has started since autopilot last looked. */
+  #hasNewAgent = false;
 
   constructor(product: Product, clock: ModelClock, count: number) {
     this.#product = product;
@@ -72,6 +74,7 @@ export class RaftModel {
     const isAlone = bootstrapExpect === 1 && this.peers.size > 0 && this.#product !== "vault";
     const agent = this.#agents.get(id) ?? { bootstrapExpect, isApart: isAlone };
     this.#agents.set(id, { ...agent, isUp: true, since: this.#clock.now() });
+    this.#hasNewAgent = true;
   }
 
   /** An agent stops without telling the others. */
@@ -122,6 +125,8 @@ export class RaftModel {
 
   #look(): void {
     this.#clock.in(LOOK_SECONDS, () => this.#look());
+    if (this.#isAtRest()) return;
+    this.#hasNewAgent = false;
     if (!this.voters.some((id) => this.isUp(id))) this.#found();
     if (!this.leader && this.#age(this.#ledAt) >= ELECTION_SECONDS && this.hasQuorum)
       this.transfer();
@@ -136,6 +141,16 @@ export class RaftModel {
       const healthy = isUp || this.#age(since) < DEATH[this.#product].noticed;
       return [{ id, name: id, address: id, voter, healthy, leader: id === this.leader }];
     });
+  }
+
+  /** Whether a look would change nothing. A year has millions of them. */
+  #isAtRest(): boolean {
+    const { shown, peers, leader } = this;
+    if (this.#hasNewAgent || !leader || shown.length !== peers.size) return false;
+    return shown.every(
+      ({ id, voter, healthy, leader: leads }) =>
+        voter && healthy && leads === (id === leader) && peers.get(id) && this.isUp(id),
+    );
   }
 
   /** New servers that reach no voter start a cluster. Vault does so only when first-start asks it to. */

@@ -1,10 +1,13 @@
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 import { isMainThread, parentPort, Worker, workerData } from "node:worker_threads";
+import { parseYaml, readTextFile } from "../../core/contracts/util/text-file.ts";
 import type { Played, StoryKind } from "./simulate.ts";
 
 const HELP = `npm run simulate -- --seeds N [--from K]   plays N stories, from seed K on (1)
 npm run simulate -- --seed K               plays one again, and prints it with Drover's journal
+npm run simulate -- --life FILE --days N   plays the life of the cluster in a file; --story prints what has happened,
+                                           and --no-skip plays the scheduled runs of idle time, too
 
 --no-servers and --no-clients leave out each seed's story about them, and --no-shorten the search for the shortest story.
 Every tenth seed has a story about a pool that follows its jobs. Every twentieth has one about convergence, with all
@@ -15,6 +18,7 @@ such stories, for every seed.`;
 Object.assign(process.env, {
   POWERTOOLS_LOG_LEVEL: "SILENT",
   POWERTOOLS_METRICS_DISABLED: "true",
+  CDK_VALIDATION: "false",
 });
 // Calls are repeated after random pauses, which could let concurrent passes overtake each other in one run only.
 Math.random = () => 0.5;
@@ -57,8 +61,13 @@ async function main(): Promise<boolean> {
     capacity: { ...on, default: false },
     convergence: { ...on, default: false },
     rotation: { ...on, default: false },
-  };
+    life: { type: "string" },
+    days: number,
+    story: { ...on, default: false },
+    skip: on,
+  } as const;
   const { values } = parseArgs({ options, allowNegative: true });
+  if (values.life && /^[1-9]\d*$/.test(values.days ?? "")) return live(values.life, values);
   const [seeds, from, seed] = [values.seeds, values.from ?? "1", values.seed].map(Number) as [
     number,
     number,
@@ -94,6 +103,23 @@ async function main(): Promise<boolean> {
   }
   console.log(`\n${seeds} seeds, ${broken.size} invariants broken`);
   return broken.size === 0;
+}
+
+/** Plays a season, and prints its figures as a line of JSON. All else goes to standard error. */
+async function live(
+  file: string,
+  given: { days?: string; story: boolean; skip: boolean },
+): Promise<boolean> {
+  const { playSeason } = await import("./season/season.ts");
+  const written = parseYaml(readTextFile(file), file) as object;
+  const { figures, breaches, story } = await playSeason(written, {
+    days: Number(given.days),
+    skips: given.skip,
+  });
+  if (given.story || breaches.size > 0) console.error(story.join("\n"));
+  for (const [invariant, how] of breaches) console.error(`broken: ${invariant}: ${how}`);
+  console.log(JSON.stringify(figures));
+  return breaches.size === 0;
 }
 
 function kindsToPlay(seed: number, which: Pick<Seeds, "clients" | "only">): readonly StoryKind[] {

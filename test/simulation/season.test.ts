@@ -1,0 +1,69 @@
+import { expect, it } from "vitest";
+import { parse } from "yaml";
+import { SHIPPED } from "../helpers/whole-cluster.ts";
+import { Alarms } from "./season/alarms.ts";
+import { FAULTS } from "./season/faults.ts";
+import { falseAlarms, unreportedHarms } from "./season/harm.ts";
+import { playSeason } from "./season/season.ts";
+import { growing } from "./season/wear.ts";
+
+// These show that a season can fail. `.ci/run season` plays whole ones.
+
+const onFirstDay = (name: string) => ({ days: 1, faults: { [name]: { ...FAULTS[name], day: 0 } } });
+
+it("the only server's host fails, and the cluster is restored from its snapshots", async () => {
+  const { figures, breaches, story } = await playSeason(
+    parse(SHIPPED.init()),
+    onFirstDay("a server's host fails"),
+  );
+  expect(breaches, story.join("\n")).toEqual(new Map());
+  expect(figures).toMatchObject({ days: 1, faults: 1, neededPerson: 0, falseAlarms: 0 });
+  expect(story).toContainEqual(expect.stringContaining("the servers are empty"));
+});
+
+it("a season ends when a failed server is never released", async () => {
+  const { figures, breaches } = await playSeason(parse(SHIPPED.init()), {
+    ...onFirstDay("a server's host fails"),
+    prepare: ({ aws, group }) => aws.autoScaling.suspendProcesses(group.name, ["Terminate"]),
+  });
+  expect(figures).toMatchObject({ days: 0, neededPerson: 1 });
+  expect(breaches.get("no fault needs a person")).toContain("the servers don't serve");
+});
+
+const ALARM = {
+  ...{ AlarmName: "shop-sweep-it", MetricName: "It", Statistic: "Sum", Period: 60 },
+  ...{ EvaluationPeriods: 1, Threshold: 1, ComparisonOperator: "GreaterThanOrEqualToThreshold" },
+};
+const SILENCE = { ComparisonOperator: "LessThanThreshold", TreatMissingData: "breaching" };
+it.each([
+  ["one minute", {}, [2], [[2, 3]]],
+  [
+    "three minutes of five",
+    { EvaluationPeriods: 5, DatapointsToAlarm: 3 },
+    [0, 1, 5, 7, 8],
+    [[8, 10]],
+  ],
+  ["a sum over a period", { Period: 180, Threshold: 2 }, [0, 3, 4], [[4, 6]]],
+  ["silence", { ...SILENCE, EvaluationPeriods: 3 }, [0, 1, 2, 8, 9, 10], [[5, 8]]],
+])("an alarm on %s", (_, alarm, minutes, expected) => {
+  const alarms = new Alarms("shop", [{ ...ALARM, ...alarm }], 12);
+  for (const minute of minutes) alarms.put("sweep", "It", 1, minute);
+  expect(alarms.episodes(12).map(({ from, to }) => [from, to])).toEqual(expected);
+});
+
+it("an alarm needs a harm of its kind that lasts, and such a harm needs an alarm", () => {
+  const alarm = { name: "sweep/group-short", from: 105, to: 110 };
+  const harm = (name, minutes) => ({ name, from: 100, to: 100 + minutes });
+  expect(falseAlarms([alarm], [harm("group: a", 60)])).toEqual([]);
+  expect(falseAlarms([alarm], [harm("group: a", 6), harm("outage: a", 60)])).toEqual([alarm]);
+  expect(unreportedHarms([alarm], [harm("group: a", 60), harm("outage: a", 60)])).toEqual([
+    harm("outage: a", 60),
+  ]);
+});
+
+it("one token more each week is growth, and a peak is not", () => {
+  const days = (count) =>
+    new Map([["Consul tokens", Array.from({ length: 45 }, (_, day) => count(day))]]);
+  expect(growing(days((day) => 9 + Math.floor(day / 7)))).toHaveLength(1);
+  expect(growing(days((day) => (day > 40 ? 12 : 9)))).toEqual([]);
+});

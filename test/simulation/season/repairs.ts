@@ -1,0 +1,98 @@
+import { PLATFORM_NAMESPACE } from "../../../core/contracts/config/platform.ts";
+import type { Alarms } from "./alarms.ts";
+import { DAY, HOUR, MINUTE, type SeasonCluster } from "./cluster.ts";
+import { CYCLE_DAYS, type Fault, victimIn } from "./faults.ts";
+import type { Functions } from "./functions.ts";
+import { Harms, harmsOf, softwareAgesAt } from "./harm.ts";
+
+/** After so long a fault counts as needing a person. */
+const REPAIR_MINUTES = 180;
+/** A cluster is repaired when it has had no harm for so long. */
+const STABLE_MINUTES = 5;
+
+/** Strikes the faults, looks at the cluster each minute, and measures how long each repair takes. */
+export class Repairs {
+  readonly harms = new Harms();
+  /** For each fault that is repaired, from its end. */
+  readonly minutes: number[] = [];
+  /** What has not been repaired in time. */
+  needsPerson: string | undefined;
+  readonly #world: SeasonCluster;
+  readonly #functions: Functions;
+  #open:
+    | { name: string; endsAt: number; wholeFrom: number; id: string; mustEnd: boolean }
+    | undefined;
+
+  constructor(
+    world: SeasonCluster,
+    functions: Functions,
+    alarms: Alarms,
+    faults: Readonly<Record<string, Fault>>,
+  ) {
+    this.#world = world;
+    this.#functions = functions;
+    for (const [name, fault] of Object.entries(faults)) {
+      const at = fault.day * DAY + (fault.hour ?? 15) * HOUR;
+      // The newest snapshot is then as old as in a real cluster.
+      world.repeat(at - 20 * MINUTE, CYCLE_DAYS * DAY, () => functions.wake("all", 20));
+      world.repeat(at + 10, CYCLE_DAYS * DAY, () => this.#strike(name, fault));
+    }
+    const tried = new Set<string>();
+    const agesAt = softwareAgesAt(world);
+    let targets = 0;
+    world.repeat(30, MINUTE, () => {
+      const { minute, badImages, newestImage, nomad } = world;
+      // Whatever changes the cluster wakes the functions.
+      if (functions.isAwake()) {
+        this.#look(minute);
+        targets = nomad.serving("traefik", PLATFORM_NAMESPACE).length;
+      }
+      if (world.clock.now() >= agesAt) this.harms.see("software: a release is a year old", minute);
+      alarms.put("platform", "HealthyHostCount", targets, minute);
+      if (badImages.has(newestImage) && tried.has(newestImage))
+        this.harms.see("image: the newest does not boot", minute);
+    });
+    world.aws.ec2.onStateChange(({ imageId }) => tried.add(imageId));
+  }
+
+  /** The fault of a machine that is not repaired yet. */
+  faultOf(id: string): string | undefined {
+    return this.#open?.id === id ? `fault ${this.minutes.length + 1}` : undefined;
+  }
+
+  #strike(name: string, { pool: poolOf, strike, endsMachine, lastsSeconds = 0 }: Fault): unknown {
+    const world = this.#world;
+    const pool = poolOf(world);
+    if (!pool) return;
+    const id = victimIn(world, pool);
+    if (!id) throw new Error(`${name}: ${pool} has no machine`);
+    world.tell(`fault: ${name} (${id})`);
+    const endsAt = world.minute + lastsSeconds / MINUTE;
+    this.#open = { name, endsAt, wholeFrom: endsAt, id, mustEnd: Boolean(endsMachine) };
+    this.#functions.wake("all");
+    return strike(world, id);
+  }
+
+  #look(minute: number): void {
+    const world = this.#world;
+    const open = this.#open;
+    const harms = harmsOf(world);
+    for (const harm of harms) {
+      if (this.harms.see(harm, minute) > REPAIR_MINUTES && !open) this.needsPerson ??= harm;
+      this.#functions.wake("clients", 1);
+    }
+    if (!open) return;
+    this.#functions.wake("all");
+    const stays = open.mustEnd && world.poolOf(open.id) ? [`${open.id} is still there`] : [];
+    const left = [...harms, ...stays];
+    if (left.length > 0) open.wholeFrom = Math.max(open.endsAt, minute + 1);
+    const minutes = open.wholeFrom - open.endsAt;
+    if (minutes > REPAIR_MINUTES)
+      this.needsPerson ??= `${open.name}, and three hours later: ${left.join(", ")}`;
+    else if (minute >= open.wholeFrom + STABLE_MINUTES) {
+      world.tell(`repaired after ${minutes} minutes`, open.wholeFrom);
+      this.minutes.push(minutes);
+      this.#open = undefined;
+    }
+  }
+}

@@ -1,0 +1,108 @@
+import { parseWritten } from "../../../core/contracts/config/index.ts";
+import { Alarms, type Episode } from "./alarms.ts";
+import { HOUR, MINUTE, SeasonCluster } from "./cluster.ts";
+import { CYCLE_DAYS, FAULTS, type Fault, publishImages } from "./faults.ts";
+import { Functions } from "./functions.ts";
+import { falseAlarms, unreportedHarms } from "./harm.ts";
+import { startOwner } from "./owner.ts";
+import { Repairs } from "./repairs.ts";
+import { startStandIns } from "./stand-ins.ts";
+import { resourcesOf } from "./template.ts";
+import { growing, watchAges, watchRestarts, watchStocks } from "./wear.ts";
+
+interface SeasonOptions {
+  readonly days: number;
+  /** @default true: scheduled runs are skipped while nothing happens */
+  readonly skips?: boolean;
+  readonly faults?: Readonly<Record<string, Fault>>;
+  /** Gets the cluster before it is deployed. */
+  readonly prepare?: (world: SeasonCluster) => void;
+}
+
+/**
+ * Plays the life of a cluster from its owner's file. It ends early when a person is needed.
+ * @returns the figures, the invariants that are broken with their first examples, and what has happened.
+ */
+export async function playSeason(written: object, options: SeasonOptions) {
+  const { days, skips = true, faults = FAULTS, prepare } = options;
+  const config = parseWritten(written, "the file");
+  if (!config.cluster) throw new Error("a season needs a file with the section cluster");
+  const resources = resourcesOf(config);
+  const alarms = new Alarms(config.name, resources("CloudWatch::Alarm"), days * 1_440 + 1);
+  const world = new SeasonCluster(written);
+  const functions = new Functions(world, alarms, skips);
+  const breaches = new Map<string, string>();
+  const broken = (invariant: string, how: string) => {
+    if (!breaches.has(invariant))
+      breaches.set(invariant, `day ${Math.floor(world.minute / 1_440)}: ${how}`);
+  };
+  prepare?.(world);
+  startStandIns(world);
+  await world.deploy();
+  startOwner(world);
+  publishImages(world);
+  const repairs = new Repairs(world, functions, alarms, faults);
+  const oldest = watchAges(world, broken);
+  const restarts = watchRestarts(world, (id) => repairs.faultOf(id), broken);
+  const stocks = watchStocks(world);
+  let notifications = 0;
+  world.slack.onMessage(({ lines, changes }) => {
+    if (changes > 0) return;
+    notifications += 1;
+    world.tell(`notification: ${lines.join(" | ")}`);
+  });
+
+  while (world.minute < days * 1_440 && !repairs.needsPerson)
+    await world.clock.advance(Math.min(HOUR, (days * 1_440 - world.minute) * MINUTE));
+
+  const raised = alarms.episodes(world.minute);
+  const harms = repairs.harms.episodes;
+  const needless = falseAlarms(raised, harms);
+  const describe = ({ name, from, to }: Episode) => `${name}, for ${to - from} minutes`;
+  for (const each of raised)
+    world.tell(`${needless.includes(each) ? "false " : ""}alarm: ${describe(each)}`, each.from);
+  for (const each of harms)
+    if (each.to - each.from >= 5) world.tell(`harm: ${describe(each)}`, each.from);
+  // Image Builder has no model, so its policy is judged.
+  const keepsAllImages =
+    resources("ImageBuilder::ImagePipeline").length > 0 &&
+    resources("ImageBuilder::LifecyclePolicy").length === 0;
+  const atEnd = {
+    "no fault needs a person": repairs.needsPerson ? [repairs.needsPerson] : [],
+    "no alarm fires for what Drover has handled alone": needless.map(describe),
+    "every lasting harm raises an alarm": unreportedHarms(raised, harms).map(describe),
+    "nothing keeps growing": [
+      ...growing(stocks),
+      ...(keepsAllImages ? ["images: none is ever deleted"] : []),
+    ],
+    // A short season has all of a cycle's faults in half of its time.
+    "at most one notification a week":
+      days >= 2 * CYCLE_DAYS && notifications > days / 7
+        ? [`${notifications} in ${days} days`]
+        : [],
+    "no function fails": functions.failures,
+    "Drover costs the servers no quorum": world.servers.lostByDrover,
+  };
+  for (const [invariant, found] of Object.entries(atEnd))
+    if (found.length > 0) breaches.set(invariant, found.slice(0, 5).join("; "));
+  const { played, skipped } = functions.scheduled;
+  const figures = {
+    days: Math.floor(world.minute / 1_440),
+    neededPerson: repairs.needsPerson ? 1 : 0,
+    falseAlarms: needless.length,
+    notifications,
+    restarts: restarts.count,
+    oldestMachineDays: oldest.days,
+    alarms: raised.length,
+    faults: repairs.minutes.length,
+    longestRepairMinutes: Math.max(0, ...repairs.minutes),
+    skippedPercent: Math.round((100 * skipped) / (played + skipped)),
+    counts: Object.fromEntries([...stocks].map(([name, counts]) => [name, counts.at(-1)])),
+  };
+  return {
+    figures,
+    breaches,
+    story: world.story.toSorted((a, b) => a.slice(0, 13).localeCompare(b.slice(0, 13))),
+    world,
+  };
+}
