@@ -90,7 +90,15 @@ export function reboots() {
   });
 
   step("drover verify passes afterwards", async () => {
-    const checks = ["placement", "secret", "Consul token", "Consul name", "ingress", "metrics"];
+    const checks = [
+      "placement",
+      "secret",
+      "Consul token",
+      "Consul name",
+      "ingress",
+      "metrics",
+      "alarms",
+    ];
     expect(await verify()).toEqual(expect.arrayContaining(checks));
     await awaitServices();
   });
