@@ -26,9 +26,9 @@ import { chunksOf, sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { Remembered } from "../../../core/clients/cache.ts";
 import type { GroupInstance } from "../../../core/cluster/ports/aws.ts";
 import { GroupName, InstanceId } from "../../../core/contracts/ids.ts";
-import type { Clock } from "../../../core/engine/ports/index.ts";
 import { isInService } from "../../../core/contracts/lifecycle.ts";
 import { oneLine } from "../../../core/contracts/util/text.ts";
+import type { Clock } from "../../../core/engine/ports/index.ts";
 import type {
   GroupSurvey,
   InstanceSurvey,
