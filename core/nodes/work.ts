@@ -416,7 +416,7 @@ async function reportOutcome(
   const { nodeId, group, flow, progress } = record;
   const seen = progress.join?.verdict?.seen ?? [];
   const restarts = flow === "drain-client" ? progress.restarts : undefined;
-  const snapshots = progress.finalSnapshot?.ids;
+  const snapshots = progress.finalSnapshot?.ids ?? progress.heal?.hostFailure?.savedAs;
   const run = record.intents.findLast(({ asked }) => asked)?.asked?.run;
   const detail = { nodeId, group, flow, outcome, why, seen, restarts, snapshots, run, at };
   try {

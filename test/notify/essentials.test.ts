@@ -18,6 +18,11 @@ const PATCH = "patch:nomad-clients:2026-01-01T06:00";
 it.each([
   ["a drain that harms nothing", [node("drained")], 0],
   ["a drain that restarts a service", [node("drained", restarted)], 1],
+  [
+    "an instance whose data is left in a snapshot",
+    [node("instance-gone", { snapshots: ["snap-1"] })],
+    1,
+  ],
   ["a launch that Auto Scaling repeats", [node("abandoned")], 0],
   ["launches that keep failing", [node("abandoned"), node("let-in-unproven")], 1],
   [

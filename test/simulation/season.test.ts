@@ -19,6 +19,9 @@ it("the only server's host fails, and the cluster is restored from its snapshots
   expect(breaches, story.join("\n")).toEqual(new Map());
   expect(figures).toMatchObject({ days: 1, faults: 1, neededPerson: 0, falseAlarms: 0 });
   expect(story).toContainEqual(expect.stringContaining("the servers are empty"));
+  expect(story).toContainEqual(
+    expect.stringMatching(/notification: .*later changes are only in snap-/),
+  );
 });
 
 it("a season ends when a failed server is never released", async () => {

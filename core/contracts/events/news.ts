@@ -188,13 +188,21 @@ export function newsOf({ "detail-type": type, detail }: DroverEvent): News {
  */
 export function isEssential(event: DroverEvent): boolean {
   const { needsYou, isRetried } = newsOf(event);
-  const {
-    run,
-    restarts = [],
-  }: { run?: string | undefined; restarts?: readonly unknown[] | undefined; at: Date } =
-    event.detail;
-  const isPatching = /^(patch|revert):/.test(run ?? "");
   const isUrgent = Boolean(needsYou && !isRetried);
-  if (event["detail-type"] === "Run") return !isPatching || isUrgent || restarts.length > 0;
-  return run ? isUrgent && !isPatching : isUrgent || restarts.length > 0;
+  switch (event["detail-type"]) {
+    case "Run":
+      return !isPatching(event.detail.run) || isUrgent || Boolean(event.detail.restarts?.length);
+    case "Outcome": {
+      const { run, restarts, snapshots } = event.detail;
+      if (isPatching(run)) return false;
+      // Data that is left only in a snapshot is harm, too. The end of a run names its restarts.
+      return isUrgent || Boolean(snapshots?.length || (!run && restarts?.length));
+    }
+    default:
+      return isUrgent;
+  }
+}
+
+function isPatching(run = ""): boolean {
+  return /^(patch|revert):/.test(run);
 }

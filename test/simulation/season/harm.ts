@@ -21,7 +21,7 @@ const TOLD_BY: Readonly<Record<string, RegExp>> = {
   group: /\/group-short$/,
   "degraded servers": /\/servers-degraded$/,
   outage:
-    /\/(servers-without-leader|servers-degraded|(nomad|consul|vault)-unavailable|sweep-source-unread|snapshot-too-old)$/,
+    /\/(servers-without-leader|servers-degraded|(nomad|consul|vault)-unavailable|sweep-source-unread|snapshot-too-old|(start|server)-held-up)$/,
   software: /\/software-too-old$/,
   image: /\/image-rejected$/,
 };
