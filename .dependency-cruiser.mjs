@@ -1,7 +1,15 @@
 // Imports go one way: functions → runtime → core, and within core toward the engine and the contracts.
 // On the user's machine: cli, console → views → clients, cluster.
 /** The libraries, from the lowest to the highest. */
-const CORE = ["contracts", "engine", "cluster", "health", "disruption", "nodes|servers", "clients"];
+const CORE = [
+  "contracts",
+  "engine",
+  "cluster",
+  "health|data",
+  "disruption",
+  "nodes|servers",
+  "clients",
+];
 const OUTSIDE = "^(infra|local|bin|cli|console|views|test)/";
 /** A function's own folder; its name is the first group. */
 const FUNCTION = "^lambdas/(?!runtime/)([^/]+)/";

@@ -14,13 +14,13 @@ import type { NomadNodeId } from "../contracts/ids.ts";
 import type { HeldData } from "../contracts/stored/local-data.ts";
 import type { PlannedMove } from "../contracts/stored/table.ts";
 import { redact } from "../contracts/util/text.ts";
+import { hasData } from "../data/task-group.ts";
 import { pinOf } from "./pinning.ts";
 import type { Demand, Placement } from "./placement.ts";
 import {
   type Blocked,
   type Blocker,
   localDataBlocker,
-  localDataOf,
   migrationBlocker,
   ruleThatAllows,
   type Strategy,
@@ -115,8 +115,7 @@ export function isGuarded(allocation: Allocation, poolSize: number): boolean {
   if (isPlatformJob(allocation, "traefik")) return poolSize > 1 && isLive(allocation);
   // A replica that has failed still has its data here, until Nomad has replaced it. One that was only disconnected
   // can go on in place of its replacement.
-  const mayHaveData = outline.localData.length !== 0 || outline.disk === "migrate";
-  const ownsData = (!nextId || clientStatus === "unknown") && mayHaveData;
+  const ownsData = (!nextId || clientStatus === "unknown") && hasData(outline);
   return jobType === "service" && (isLive(allocation) || ownsData);
 }
 
@@ -253,10 +252,6 @@ export function isDegraded(nodeId: NomadNodeId, { group, replicas, healthy }: Se
     !replica.isCanary &&
     (healthy.includes(replica) || replica.healthy !== false);
   return healthy.length < group.count && replicas.some(matters);
-}
-
-export function hasData(group: TaskGroup, policy: DisruptionPolicy): boolean {
-  return group.disk === "migrate" || localDataOf(group, policy).length > 0;
 }
 
 /** The placements that a service needs elsewhere. A replica that does not serve needs one only for its data. */

@@ -1,12 +1,7 @@
-import type { GroupOutline, JobRef, TaskGroup } from "../cluster/ports/workloads.ts";
-import type { DisruptionPolicy, SingleReplica } from "../contracts/config/disruption.ts";
-
-/** What the disruption policy and the job's `meta` together say about a task group. */
-export interface Rules {
-  readonly singleReplica: SingleReplica;
-  readonly leaveData: boolean;
-  readonly keepNode: boolean;
-}
+import { rulesFor } from "../cluster/job-rules.ts";
+import type { JobRef, TaskGroup } from "../cluster/ports/workloads.ts";
+import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
+import { localDataOf } from "../data/task-group.ts";
 
 export type Strategy = { readonly how: "migrate" | "surge" | "restart" } | Blocked;
 
@@ -27,56 +22,6 @@ export interface Blocked {
   readonly cause?: string | undefined;
   /** A rule of the disruption policy would lift it. */
   readonly isByPolicy?: boolean;
-}
-
-/** The `meta` of a task group or its job counts most, then the first rule that has the setting, then the policy. */
-export function rulesFor(
-  { namespace, jobId, overrides }: JobRef & Pick<GroupOutline, "overrides">,
-  policy: DisruptionPolicy,
-): Rules {
-  const sources = [overrides, ...matchingRules({ namespace, jobId }, policy)];
-  const first = <Key extends keyof Rules>(key: Key): (typeof overrides)[Key] =>
-    sources.find((source) => source[key] !== undefined)?.[key];
-  return {
-    singleReplica: first("singleReplica") ?? policy.singleReplica,
-    leaveData: first("leaveData") ?? false,
-    keepNode: first("keepNode") ?? false,
-  };
-}
-
-function matchingRules(
-  { namespace, jobId }: JobRef,
-  { rules }: DisruptionPolicy,
-): DisruptionPolicy["rules"] {
-  return rules.filter((rule) => matches(rule.namespace, namespace) && matches(rule.job, jobId));
-}
-
-/** `*` is any text. A regular expression could take for ever on a long name. */
-function matches(pattern: string, name: string): boolean {
-  const [head = "", ...parts] = pattern.split("*");
-  const tail = parts.pop();
-  if (tail === undefined) return name === head;
-  let position = head.length;
-  for (const part of parts) {
-    const found = name.indexOf(part, position);
-    if (found < 0) return false;
-    position = found + part.length;
-  }
-  return name.startsWith(head) && name.slice(position).endsWith(tail);
-}
-
-/** The data of a task group that would be lost with its node, and that nobody has given up. */
-export function localDataOf(
-  group: JobRef & Pick<GroupOutline, "overrides" | "localData">,
-  policy: DisruptionPolicy,
-): readonly string[] {
-  if (rulesFor(group, policy).leaveData) return [];
-  if (group.overrides.leaveData === false) return group.localData;
-  const patterns = matchingRules(group, policy).flatMap(({ leavePaths = [] }) => leavePaths);
-  return group.localData.filter((data) => {
-    const source = /^\w+ (?:path|volume) (.+)$/s.exec(data)?.[1];
-    return !source || !patterns.some((pattern) => matches(pattern, source));
-  });
 }
 
 /** Nomad accepts `migrate { max_parallel = 0 }`, and then stops the allocations only at a drain's deadline. */

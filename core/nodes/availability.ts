@@ -19,11 +19,11 @@ import { needsChange } from "../contracts/stored/run-item.ts";
 import { CODES } from "../contracts/stored/table.ts";
 import { listed, redact } from "../contracts/util/text.ts";
 import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
+import { hasData } from "../data/task-group.ts";
 import {
   demandOf,
   demandsOf,
   describeBlocker,
-  hasData,
   isDegraded,
   isGuarded,
   leftDataOf,
@@ -50,11 +50,11 @@ import { singleReplicaStrategy } from "../disruption/strategy.ts";
 import { hasCsiVolumes } from "../disruption/volumes.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import { isAccepted, remember, shortId } from "./harm.ts";
-import { readKeptData } from "./local-data.ts";
 import { readAllocations } from "./node.ts";
 import type { Obstacle } from "./obstacles.ts";
 import { FAILED_CALL, orUnread, type Pass } from "./pass.ts";
 import type { Neighbours } from "./slots.ts";
+import { readStakeAfterDrain } from "./stake.ts";
 
 interface Options {
   /** Healing has given the node up. */
@@ -80,25 +80,17 @@ export async function checkAvailability(
     const obstacle = await dataOutOfReach(pass, node);
     if (obstacle) return obstacle;
   }
-  if (!node || isSilent(node)) {
-    // The node may only be rebooting. Healing has given it time for that.
-    const kept = isFailing || keepsInstance ? [] : await readKeptData(pass);
+  const isDown = !node || isSilent(node);
+  // A node that is down may only be rebooting. Healing has given it time for that.
+  if (isDown && (isFailing || keepsInstance)) return void pass.progress({ checkedAt: pass.now });
+  const stake = await readStakeAfterDrain(pass);
+  if (stake.kind === "unreadable") return { why: stake.why };
+  const kept = keepsInstance ? [] : stake.items;
+  if (isDown) {
     const left = leftDataOf(kept, { services: [], isFailing });
     return left.length > 0 ? noteBlockers(pass, left) : void pass.progress({ checkedAt: pass.now });
   }
-  const [hidden] = await Promise.all([
-    pass.ports.nomad.hiddenNamespaces(),
-    readAllocations(pass, node.id),
-  ]);
-  if (hidden) {
-    return {
-      why: `the Nomad token lacks read-job in ${hidden}: services on the node may be hidden`,
-    };
-  }
-  const [snapshot, kept] = await Promise.all([
-    takeSnapshot(pass, node, neighbours, isFailing),
-    keepsInstance ? [] : readKeptData(pass),
-  ]);
+  const snapshot = await takeSnapshot(pass, node, neighbours, isFailing);
   const moves = review(movesOf(snapshot, pass.policies.disruption));
   const obstacle = noteBlockers(pass, [...moves, ...leftDataOf(kept, snapshot)]);
   if (!obstacle) notePassed(pass, snapshot, moves);

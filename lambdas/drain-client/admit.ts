@@ -1,11 +1,11 @@
 import { jobName } from "../../core/cluster/job-names.ts";
+import { rulesFor } from "../../core/cluster/job-rules.ts";
 import { KEEP_META_KEY } from "../../core/cluster/ports/workloads.ts";
 import { isRunning, isSameGroup, refOf } from "../../core/cluster/services.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Move } from "../../core/disruption/moves.ts";
 import { canWait, drains, isLastMoment } from "../../core/disruption/plan.ts";
-import { rulesFor } from "../../core/disruption/strategy.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import {
   checkAvailability,

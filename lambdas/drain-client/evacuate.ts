@@ -10,7 +10,6 @@ import { mayServe } from "../../core/disruption/moves.ts";
 import { again, next, waitFor } from "../../core/engine/engine.ts";
 import { waitUntilTerminated } from "../../core/nodes/clean-up.ts";
 import { isAccepted, isListed, noteHarm } from "../../core/nodes/harm.ts";
-import { readKeptData } from "../../core/nodes/local-data.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
 import {
   giveUp,
@@ -19,6 +18,7 @@ import {
   type StepResult,
   WRITTEN_DOWN_FIRST,
 } from "../../core/nodes/pass.ts";
+import { readStakeAfterDrain } from "../../core/nodes/stake.ts";
 import { forceDrain } from "./drain.ts";
 import {
   follow,
@@ -165,11 +165,11 @@ export async function awaitEnd(pass: Pass): Promise<StepResult> {
 }
 
 /** Notes the local data that ends with the instance, also that of earlier allocations. No hook waits for the answer. */
-async function noteKeptData(pass: DrainPass): Promise<JobRef[]> {
+async function noteKeptData(pass: DrainPass): Promise<readonly JobRef[]> {
   const isForced = pass.plan.class === "forced";
   if (!isForced && pass.plan.action !== "replace") return [];
-  const reading = readKeptData(pass);
-  const kept = (await (isForced ? orUnread(pass, reading) : reading)) ?? [];
+  const reading = readStakeAfterDrain(pass);
+  const kept = (await (isForced ? orUnread(pass, reading) : reading))?.items ?? [];
   for (const each of kept) noteHarm(pass, "disk-lost", each);
   return kept;
 }

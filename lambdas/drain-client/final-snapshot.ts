@@ -1,10 +1,8 @@
-import { mayPause } from "../../core/cluster/job-names.ts";
 import { isHybrid } from "../../core/contracts/ids.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import { limitedTo } from "../../core/engine/ports/deadline.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import { readAllocations } from "../../core/nodes/node.ts";
 import {
   countFailure,
   orUnread,
@@ -13,6 +11,7 @@ import {
   type StepResult,
 } from "../../core/nodes/pass.ts";
 import type { Progress } from "../../core/nodes/record.ts";
+import { readStake } from "../../core/nodes/stake.ts";
 
 type FinalSnapshot = NonNullable<Progress["finalSnapshot"]>;
 
@@ -150,26 +149,14 @@ async function request(pass: Pass, snapshot: FinalSnapshot): Promise<FinalSnapsh
 
 /** Data that a rule or a request has given up counts, too. So does a source that can't be read. */
 async function mayHoldData(pass: Pass): Promise<boolean> {
-  const { ports, node, record, instanceId } = pass;
+  const { ports, node, record, instanceEnds } = pass;
   const { harm = [], arrivedAt, neverJoined } = record.progress;
   if (harm.some(({ kind }) => kind === "disk-lost")) return true;
-  if (!node && !neverJoined && !arrivedAt && !pass.instanceEnds) return true;
+  if (!node && !neverJoined && !arrivedAt && !instanceEnds) return true;
+  // No disk migrates from a node that is down.
+  const isDrained = arrivedAt !== undefined && (node?.status === "ready" || instanceEnds);
   const reading = limitedTo(CALL_SECONDS, ports.clock, () =>
-    Promise.all([ports.inventory.read(), node ? readAllocations(pass, node.id) : []]),
+    readStake(pass, { isDrained, withEnded: true }),
   );
-  const [inventory, allocations] = (await orUnread(pass, reading)) ?? [];
-  if (!inventory || !allocations) return true;
-  const outlines = allocations
-    .filter((each) => each.jobType === "service" && !mayPause(each))
-    .map(({ outline }) => outline);
-  if (!arrivedAt && outlines.some(({ disk }) => disk === "migrate")) return true;
-  const held = inventory.get(instanceId) ?? [];
-  // No disk migrates from a node that is down, and Nomad may have collected its lost allocations.
-  if (
-    node?.status !== "ready" &&
-    !pass.instanceEnds &&
-    held.some(({ hasMigratingDisk }) => hasMigratingDisk)
-  )
-    return true;
-  return [...held, ...outlines].some(({ localData }) => localData.length > 0);
+  return (await orUnread(pass, reading))?.kind !== "none";
 }

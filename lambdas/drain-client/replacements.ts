@@ -1,5 +1,6 @@
 import { isSilent } from "../../core/cluster/identity.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
+import { rulesFor } from "../../core/cluster/job-rules.ts";
 import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts";
 import type { Replica } from "../../core/cluster/ports/workloads.ts";
 import {
@@ -9,7 +10,7 @@ import {
   standInsOf,
 } from "../../core/cluster/services.ts";
 import { addSeconds, earlier, secondsBetween } from "../../core/contracts/util/time.ts";
-import { localDataOf, rulesFor } from "../../core/disruption/strategy.ts";
+import { localDataOf } from "../../core/data/task-group.ts";
 import { isListed, noteHarm, remember } from "../../core/nodes/harm.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
 import { FAILED_CALL, orUnread, type Pass } from "../../core/nodes/pass.ts";

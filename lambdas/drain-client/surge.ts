@@ -1,4 +1,5 @@
 import { jobName } from "../../core/cluster/job-names.ts";
+import { rulesFor } from "../../core/cluster/job-rules.ts";
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
 import type { JobRef, Replica } from "../../core/cluster/ports/workloads.ts";
 import {
@@ -16,7 +17,7 @@ import {
 import { listed } from "../../core/contracts/util/text.ts";
 import { demandsOf } from "../../core/disruption/moves.ts";
 import { canWait } from "../../core/disruption/plan.ts";
-import { rulesFor, singleReplicaStrategy } from "../../core/disruption/strategy.ts";
+import { singleReplicaStrategy } from "../../core/disruption/strategy.ts";
 import { type Again, waitFor } from "../../core/engine/engine.ts";
 import { readPlacement } from "../../core/nodes/availability.ts";
 import { isAccepted, noteHarm } from "../../core/nodes/harm.ts";

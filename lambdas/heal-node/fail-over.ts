@@ -1,8 +1,9 @@
 import type { Allocation } from "../../core/cluster/ports/cluster.ts";
 import { isLive } from "../../core/cluster/services.ts";
-import { localDataOf } from "../../core/disruption/strategy.ts";
 import { again, next } from "../../core/engine/engine.ts";
-import type { Pass, Step } from "../../core/nodes/pass.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
+import type { Step } from "../../core/nodes/pass.ts";
+import { readStake } from "../../core/nodes/stake.ts";
 import { verdictIn } from "./diagnose.ts";
 
 /**
@@ -18,11 +19,11 @@ export const failOver: Step = {
     const { nomad } = pass.ports;
     if (node?.status !== "ready" || !verdictIn(pass).isDead || !policies.heal.enabled) return next;
     // A purge would forget an operator's cordon.
-    if (!node.eligible || (await nomad.hiddenNamespaces())) return next;
-    const allocations = (await nomad.allocations(node.id)).filter(
-      (each) => isLive(each) && each.jobType !== "system",
-    );
-    if (allocations.some((each) => waitsForItsNode(each, pass))) return next;
+    if (!node.eligible) return next;
+    // Data that no allocation uses stays on the machine.
+    const { kind, items } = await readStake(pass);
+    if (kind === "unreadable" || items.some(({ state }) => state === "in-use")) return next;
+    if ((await readAllocations(pass, node.id)).some(waitsForItsNode)) return next;
     const text = `purged Nomad node ${node.name} (${node.id}), so that its allocations are replaced now`;
     const purged = await pass.act(text, () => nomad.purge(node.id));
     if (purged !== "done") return next;
@@ -31,11 +32,9 @@ export const failOver: Step = {
   },
 };
 
-/** A purge ignores `disconnect`, and a replacement must not start without its data or beside a writer. */
-function waitsForItsNode({ outline }: Allocation, { policies }: Pass): boolean {
-  return (
-    outline.hasDisconnect ||
-    outline.volumes.some(({ isExclusive }) => isExclusive) ||
-    localDataOf(outline, policies.disruption).length > 0
-  );
+/** A purge ignores `disconnect`, and a replacement must not start beside a writer. */
+function waitsForItsNode(allocation: Allocation): boolean {
+  const { hasDisconnect, volumes } = allocation.outline;
+  if (!isLive(allocation) || allocation.jobType === "system") return false;
+  return hasDisconnect || volumes.some(({ isExclusive }) => isExclusive);
 }

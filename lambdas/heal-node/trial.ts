@@ -1,10 +1,10 @@
 import { jobName } from "../../core/cluster/job-names.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
-import { keptData } from "../../core/disruption/local-data.ts";
-import { readHeldData } from "../../core/nodes/local-data.ts";
+import type { Stake } from "../../core/data/stake.ts";
 import { type Obstacle, obstacleInGroup, outage } from "../../core/nodes/obstacles.ts";
 import type { Pass } from "../../core/nodes/pass.ts";
+import { readStake } from "../../core/nodes/stake.ts";
 
 // Many unhealthy nodes suggest an outage, but may as well be broken themselves. So the breaker lets one node through from
 // time to time. If a restart heals that node, or a new instance joins, the others follow.
@@ -20,10 +20,7 @@ export async function obstacleToRestart(pass: Pass): Promise<Obstacle | undefine
 export async function obstacleToReplacement(pass: Pass): Promise<Obstacle | undefined> {
   const obstacle = await outage(pass);
   if (!obstacle?.inferred) return obstacle ?? obstacleInGroup(pass);
-  const held = await readHeldData(pass);
-  const owner =
-    keptData(held, pass.policies.disruption)[0] ?? held.find((each) => each.hasMigratingDisk);
-  const data = owner && `the node may come back with the data of ${jobName(owner)}`;
+  const data = whyKept(await readStake(pass));
   const needsProbe = !(await isClosed(pass));
   const probe = needsProbe && obstacle.inferred.probe;
   // A new instance that does not join tests the network as well as another one would, and costs no node that runs tasks.
@@ -38,6 +35,11 @@ export async function obstacleToReplacement(pass: Pass): Promise<Obstacle | unde
     return refuse("the breaker waits for the group's next instance to join");
   pass.heal({ isLetThrough: true });
   return undefined;
+}
+
+function whyKept(stake: Stake): string | undefined {
+  if (stake.kind === "unreadable") return stake.why;
+  return stake.items[0] && `the node may come back with the data of ${jobName(stake.items[0])}`;
 }
 
 /** Whether a new or restarted node has worked since this node became unhealthy. */

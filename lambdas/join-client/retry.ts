@@ -8,6 +8,7 @@ import { obstacleInGroup } from "../../core/nodes/obstacles.ts";
 import type { Pass, StepResult } from "../../core/nodes/pass.ts";
 import type { JoinProgress } from "../../core/nodes/record.ts";
 import { mayHaveUnknownNode } from "../../core/nodes/roster.ts";
+import { readStake } from "../../core/nodes/stake.ts";
 import { isLate, isOwnCordon } from "./cordon.ts";
 
 /** How often an instance is checked that went into service without joining. */
@@ -62,12 +63,7 @@ async function isDisposable(pass: Pass): Promise<boolean> {
     if (node.eligible || !isOwnCordon(pass, node)) return false;
     const allocations = await ports.nomad.allocations(node.id);
     const jobs = allocations.filter(({ jobId }) => jobId !== pass.joining.smokeRun);
-    if (
-      jobs.some(
-        (each) => each.jobType === "service" || (each.jobType === "batch" && isRunning(each)),
-      )
-    )
-      return false;
+    if (jobs.some((each) => !each.jobType.startsWith("sys") && isRunning(each))) return false;
   }
-  return true;
+  return (await readStake(pass)).kind === "none";
 }

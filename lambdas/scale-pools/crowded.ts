@@ -1,3 +1,4 @@
+import { rulesFor } from "../../core/cluster/job-rules.ts";
 import {
   type ClusterNode,
   isSchedulable,
@@ -7,9 +8,8 @@ import type { TaskGroup } from "../../core/cluster/ports/workloads.ts";
 import { jobKey } from "../../core/cluster/services.ts";
 import type { Rebalancing } from "../../core/contracts/stored/capacity.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import { hasData } from "../../core/disruption/moves.ts";
+import { hasData } from "../../core/data/task-group.ts";
 import { simulatePlacement } from "../../core/disruption/placement.ts";
-import { rulesFor } from "../../core/disruption/strategy.ts";
 import { type NodeGroup, zonesOf } from "./node-group.ts";
 import type { Survey } from "./survey.ts";
 

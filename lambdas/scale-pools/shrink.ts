@@ -1,5 +1,6 @@
 import { withoutDomain } from "../../core/cluster/identity.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
+import { rulesFor } from "../../core/cluster/job-rules.ts";
 import type { ClusterNode } from "../../core/cluster/picture.ts";
 import type { GroupMember } from "../../core/cluster/ports/aws.ts";
 import { rosterOf } from "../../core/cluster/roster.ts";
@@ -16,12 +17,12 @@ import {
 import { isLasting } from "../../core/contracts/stored/run-item.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
+import { describeData } from "../../core/data/advice.ts";
+import { keptData } from "../../core/data/stake.ts";
 import { countUnavailable } from "../../core/disruption/budget.ts";
 import { forecastMove } from "../../core/disruption/forecast.ts";
-import { describeData, keptData } from "../../core/disruption/local-data.ts";
 import { describeBlocker } from "../../core/disruption/moves.ts";
 import { free } from "../../core/disruption/placement.ts";
-import { rulesFor } from "../../core/disruption/strategy.ts";
 import { countsTowardsSize } from "../../core/nodes/group-size.ts";
 import { Consolidation } from "./consolidation.ts";
 import { isEmpty, isSystem, type NodeGroup } from "./node-group.ts";

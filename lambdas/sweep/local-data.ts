@@ -1,4 +1,3 @@
-import { groupKey, heldData } from "../../core/cluster/local-data.ts";
 import type { ServiceAllocations } from "../../core/cluster/ports/cluster.ts";
 import { isLive } from "../../core/cluster/services.ts";
 import { policiesOf } from "../../core/contracts/config/groups.ts";
@@ -6,7 +5,9 @@ import type { InstanceId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import type { HeldData, Inventory } from "../../core/contracts/stored/local-data.ts";
 import { redact } from "../../core/contracts/util/text.ts";
-import { dataWarning, keptData } from "../../core/disruption/local-data.ts";
+import { dataWarning } from "../../core/data/advice.ts";
+import { groupKey, heldData } from "../../core/data/inventory.ts";
+import { keptData } from "../../core/data/stake.ts";
 import type { SweepPorts } from "./ports.ts";
 import { isReady, type Survey } from "./survey.ts";
 import type { Look } from "./sweeper.ts";

@@ -1,8 +1,9 @@
 import { describe, expect, it } from "vitest";
+import { rulesFor } from "../../core/cluster/job-rules.ts";
 import { DisruptionPolicy } from "../../core/contracts/config/disruption.ts";
 import { forecastMove } from "../../core/disruption/forecast.ts";
 import { demandsOf, describeBlocker, leftDataOf, movesOf } from "../../core/disruption/moves.ts";
-import { rulesFor, ruleThatAllows } from "../../core/disruption/strategy.ts";
+import { ruleThatAllows } from "../../core/disruption/strategy.ts";
 
 const GROUP = {
   namespace: "default",

@@ -13,7 +13,7 @@ import {
   LocalDataEntries,
   LocalDataItem,
 } from "../../contracts/stored/local-data.ts";
-import { dataWarning } from "../../disruption/local-data.ts";
+import { dataWarning } from "../../data/advice.ts";
 import { PortError } from "../../engine/ports/index.ts";
 import { createSharedItems } from "./dynamodb.ts";
 

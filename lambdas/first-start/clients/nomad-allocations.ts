@@ -6,6 +6,7 @@ import { createWorkloads } from "../../../core/clients/nomad/workloads.ts";
 import type { Allocation } from "../../../core/cluster/ports/cluster.ts";
 import { isLive } from "../../../core/cluster/services.ts";
 import { NomadNodeId } from "../../../core/contracts/ids.ts";
+import { hasData } from "../../../core/data/task-group.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
 import type { NomadServers } from "../ports.ts";
 
@@ -53,9 +54,6 @@ export async function stopEndedAllocations(
 /** A batch job must not run twice, collecting an allocation deletes its sticky disk, and a replacement may leave local data behind. */
 function isReplaceable(allocation: Allocation): boolean {
   return (
-    isLive(allocation) &&
-    !allocation.jobType.endsWith("batch") &&
-    allocation.outline.disk === "plain" &&
-    allocation.outline.localData.length === 0
+    isLive(allocation) && !allocation.jobType.endsWith("batch") && !hasData(allocation.outline)
   );
 }

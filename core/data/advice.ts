@@ -3,14 +3,7 @@ import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { HeldData } from "../contracts/stored/local-data.ts";
 import { listed } from "../contracts/util/text.ts";
 import { formatTime } from "../contracts/util/time.ts";
-import { localDataOf } from "./strategy.ts";
-
-/** The part of an instance's local data that no rule and no `meta` gives up. */
-export function keptData(held: readonly HeldData[], policy: DisruptionPolicy): HeldData[] {
-  return held
-    .map((each) => ({ ...each, localData: localDataOf({ ...each, overrides: each }, policy) }))
-    .filter(({ localData }) => localData.length > 0);
-}
+import { keptData } from "./stake.ts";
 
 /** Such as "the data of notes in host path /srv/notes". */
 export function describeData(held: readonly HeldData[]): string {

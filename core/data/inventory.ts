@@ -1,19 +1,23 @@
+import { mayPause } from "../cluster/job-names.ts";
+import type { Allocation } from "../cluster/ports/cluster.ts";
+import { STICKY_DISK } from "../cluster/ports/workloads.ts";
+import { type GroupRef, isRunning, jobKey } from "../cluster/services.ts";
 import type { HeldData } from "../contracts/stored/local-data.ts";
-import { mayPause } from "./job-names.ts";
-import type { Allocation } from "./ports/cluster.ts";
-import { STICKY_DISK } from "./ports/workloads.ts";
-import { type GroupRef, isRunning, jobKey } from "./services.ts";
+import { hasData } from "./task-group.ts";
 
 /**
  * The data that an instance holds: what is known of it, and what its allocations show, ended ones included. Host paths and
  * volumes outlive their allocations. An ephemeral disk does not, since the client collects it.
  * @param isDown its Nomad client is down or missing, so lost allocations may still run.
+ * @param withEnded the ephemeral disks of ended allocations count, too: a drain has just stopped them.
  */
 export function heldData(
   known: readonly HeldData[],
   allocations: readonly Allocation[],
   isDown: boolean,
+  withEnded = false,
 ): HeldData[] {
+  const writesData = ({ outline }: Allocation): boolean => hasData(outline);
   const services = allocations.filter((each) => each.jobType === "service" && !mayPause(each));
   if (known.length === 0 && !services.some(writesData)) return [];
   const byGroup = Map.groupBy(services, groupKey);
@@ -25,7 +29,7 @@ export function heldData(
       (a, b) => b.changedAt.getTime() - a.changedAt.getTime(),
     );
     const present = own.filter(
-      (each) => isRunning(each) || (isDown && each.clientStatus === "lost"),
+      (each) => withEnded || isRunning(each) || (isDown && each.clientStatus === "lost"),
     );
     const isUnreachable = isDown && before?.state === "in-use";
     const isInUse = present.some(writesData) || isUnreachable;
@@ -53,10 +57,6 @@ export function heldData(
       scheduledAt: before?.scheduledAt,
     };
   });
-}
-
-function writesData({ outline }: Allocation): boolean {
-  return outline.localData.length > 0 || outline.disk === "migrate";
 }
 
 export function groupKey(ref: GroupRef): string {
