@@ -8,6 +8,7 @@ const CORE = [
   "health|data",
   "disruption",
   "nodes|servers",
+  "rolls",
   "clients",
 ];
 const OUTSIDE = "^(infra|local|bin|cli|console|views|test)/";

@@ -1,11 +1,17 @@
 import { plain } from "../core/contracts/util/text.ts";
 import { wrap } from "./format-table.ts";
 
+/** A text with a command to paste. The command has a line of its own, and is never wrapped or cut. */
+export interface Advice {
+  readonly text: string;
+  readonly command?: string | undefined;
+}
+
 /** A part of a screen. */
 export interface Block {
   readonly title: string;
   /** The most important first. */
-  readonly items: readonly string[];
+  readonly items: readonly (string | Advice)[];
   /** The command that has the details. */
   readonly command?: string;
 }
@@ -58,9 +64,13 @@ function linesOf({ items, command }: Block, limit: number): string[] {
 }
 
 /** Further lines of a text are indented, so that none looks like another item. */
-function cut(text: string, count: number): string[] {
+function cut(item: string | Advice, count: number): string[] {
+  if (typeof item !== "string") {
+    const { text, command } = item;
+    return command && count > 1 ? [...cut(text, count - 1), `  ${command}`] : cut(text, count);
+  }
   const width = COLUMNS - TITLE_COLUMNS - 4;
-  const all = wrap(plain(text).replace(/\s+/g, " "), width).split("\n");
+  const all = wrap(plain(item).replace(/\s+/g, " "), width).split("\n");
   return all.slice(0, count).map((line, index) => {
     const isCut = index === count - 1 && all.length > count;
     return `${index > 0 ? "  " : ""}${line}${isCut ? " …" : ""}`;

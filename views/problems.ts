@@ -118,8 +118,10 @@ function* serverHealthProblems({ sources }: Cluster, now: Date): Iterable<Proble
 }
 
 function* dataProblems({ sources }: Cluster): Iterable<Problem> {
-  for (const { instanceId: id, why } of sources.control.value?.data ?? [])
+  for (const { instanceId: id, why: text, command } of sources.control.value?.data ?? []) {
+    const why = command ? `${text}: ${command}` : text;
     yield { tone: "warn", title: `${id} holds local data`, why, subject: { kind: "nodes", id } };
+  }
 }
 
 function* jobProblems({ sources }: Cluster): Iterable<Problem> {

@@ -2,6 +2,7 @@ import { Command } from "commander";
 import { readDataWarnings } from "../../core/clients/aws/local-data.ts";
 import { createFirstStartRecord } from "../../core/clients/aws/records.ts";
 import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
+import type { RunItem } from "../../core/contracts/stored/run-item.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { plain } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
@@ -37,7 +38,7 @@ import {
 import { formatRows } from "../format-table.ts";
 import { readModes } from "../modes.ts";
 import { print } from "../output.ts";
-import { type Block, formatScreen } from "../screen.ts";
+import { type Advice, type Block, formatScreen } from "../screen.ts";
 import { modeLines, poolLines, serverLines, serviceLines, sweepLines } from "../summary.ts";
 
 interface Options extends DeploymentOptions {
@@ -76,7 +77,12 @@ async function status(options: Options): Promise<void> {
   for (const line of await startLines(connection)) print(line);
   const rows = records.map((record) => statusRow(record, new Date()));
   print(rows.length > 0 ? formatRows(COLUMNS, rows) : NO_NODES);
-  for (const line of await dataLines(connection, deployment.config)) print(line);
+  for (const { text, command } of await dataItems(
+    connection,
+    readRuns(connection),
+    deployment.config,
+  ))
+    print(command ? `${text}:\n  ${command}` : text);
   await printJobs(connection, options);
 }
 
@@ -106,7 +112,7 @@ async function readBlocks(
   const block = async (
     title: string,
     command: string,
-    read: () => Promise<readonly string[]>,
+    read: () => Promise<Block["items"]>,
   ): Promise<Block> => {
     const items = await read().catch((error: Error) => [`Not known: ${explain(error)}`]);
     return { title, command, items };
@@ -144,7 +150,7 @@ async function readBlocks(
     block("Services", "drover services", async () =>
       serviceLines(await services, now, failingNodes(await unfinished)),
     ),
-    block("Local data", "drover status --all", () => dataLines(connection, config)),
+    block("Local data", "drover status --all", () => dataItems(connection, runs, config)),
     block("Unplaced", "drover status --jobs", async () => {
       const { rows, note } = unplacedJobs(await readCapacity(connection), now);
       const lines = rows.map(
@@ -186,12 +192,17 @@ function deploymentLines(record: DeploymentRecord): string[] {
   return [...running, last.isFinished ? when : `Unfinished: ${when}. It has left ${left}.`];
 }
 
-async function dataLines(
+async function dataItems(
   connection: TableConnection,
+  runs: Promise<readonly RunItem[]>,
   config: Deployment["config"],
-): Promise<string[]> {
-  const warnings = await readDataWarnings(connection, config);
-  return warnings.map(({ instanceId, why }) => `${instanceId}: ${plain(why).replace(/\s/g, " ")}`);
+): Promise<Advice[]> {
+  const warnings = await readDataWarnings(connection, await runs, config);
+  const oneLine = (text: string): string => plain(text).replace(/\s/g, " ");
+  return warnings.map(({ instanceId, why, command }) => ({
+    text: `${instanceId}: ${oneLine(why)}`,
+    command: command && oneLine(command),
+  }));
 }
 
 function isForced(record: NodeItem): number {
@@ -218,7 +229,7 @@ async function printJobs(connection: TableConnection, { jobs, json }: Options): 
   const { rows, isCurrent, note } = unplacedJobs(item, new Date());
   if (json) {
     const { checkedAt = null, moreJobs = 0, jobs: all = [] } = item ?? {};
-    const shown = all.map(({ version, fitsSince, tried, refusedBy, ...job }) => job);
+    const shown = all.map(({ version, fitsSince, tried, refusedBy, refusedAt, ...job }) => job);
     return print(JSON.stringify({ checkedAt, isCurrent, jobs: shown, moreJobs }, null, 2));
   }
   if (rows.length > 0)

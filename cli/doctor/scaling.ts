@@ -1,9 +1,6 @@
-import {
-  AutoScalingClient,
-  paginateDescribePolicies,
-  paginateDescribeScheduledActions,
-} from "@aws-sdk/client-auto-scaling";
+import { AutoScalingClient, paginateDescribeScheduledActions } from "@aws-sdk/client-auto-scaling";
 import { hasWeights, listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { readScalingPolicies } from "../../core/clients/aws/group-sizes.ts";
 import { sdkCall } from "../../core/clients/aws/sdk.ts";
 import type { Group } from "../../core/contracts/config/groups.ts";
 import { quoted } from "../output.ts";
@@ -25,9 +22,7 @@ export async function checkScaling({ name, capacity }: Group): Promise<Result[]>
     ];
   }
   const input = { AutoScalingGroupName: name };
-  const policies = await sdkCall("auto-scaling", "autoscaling:DescribePolicies", () =>
-    Array.fromAsync(paginateDescribePolicies(config, input)),
-  );
+  const policies = await readScalingPolicies(config.client, name);
   const actions = await sdkCall("auto-scaling", "autoscaling:DescribeScheduledActions", () =>
     Array.fromAsync(paginateDescribeScheduledActions(config, input)),
   );
@@ -37,14 +32,7 @@ export async function checkScaling({ name, capacity }: Group): Promise<Result[]>
       `aws autoscaling delete-${what} --auto-scaling-group-name ${quoted(name)} --${what}-name ${quoted(id)}`,
     );
   const results = [
-    ...policies
-      .flatMap(({ ScalingPolicies = [] }) => ScalingPolicies)
-      .filter(({ Enabled }) => Enabled !== false)
-      .filter(
-        ({ PredictiveScalingConfiguration: forecast }) =>
-          !forecast || forecast.Mode === "ForecastAndScale",
-      )
-      .map(({ PolicyName }) => conflict("policy", PolicyName)),
+    ...policies.map((id) => conflict("policy", id)),
     ...actions
       .flatMap(({ ScheduledUpdateGroupActions = [] }) => ScheduledUpdateGroupActions)
       .filter(({ DesiredCapacity }) => DesiredCapacity !== undefined)

@@ -6,6 +6,14 @@ export function mayPause(job: JobRef): boolean {
   return isPlatformJob(job, "prometheus", "grafana", "ebs-controller");
 }
 
+/** DNS, HTTP and HTTPS, their usual alternatives, and the default of Fabio. */
+const INGRESS_PORTS = [53, 80, 443, 8080, 8443, 9999];
+
+/** Whether a system job with these static ports takes the cluster's requests, and does not just serve its own node. */
+export function isIngress(job: JobRef, ports: readonly number[]): boolean {
+  return isPlatformJob(job, "traefik") || ports.some((port) => INGRESS_PORTS.includes(port));
+}
+
 /** The job, or for a dispatched or periodic run its parent. */
 export function parentOf(jobId: string): string {
   return jobId.replace(/\/(dispatch|periodic)-[^/]+$/, "");

@@ -50,6 +50,12 @@ export interface BlockedEvaluation extends JobRef {
   readonly failures: ReadonlyMap<string, Failure>;
 }
 
+/** Whether the job may run in the node pool, as far as its evaluation says. */
+export function waitsIn(nodePool: string, { failures }: BlockedEvaluation): boolean {
+  const pool = [...failures.values()][0]?.nodePool ?? "all";
+  return [pool, nodePool].includes("all") || pool === nodePool;
+}
+
 export interface Failure {
   readonly reason: string;
   /** `full`: a node would do if it had capacity. `filtered`: there are nodes, and none meets the constraints. */

@@ -233,3 +233,6 @@ export const RAFT_PEER = "i-[0-9a-f]+,[0-9.]+,[0-9a-f-]{36},[0-9a-f-]{36}";
 export function alarmTopicName(deployment: string): string {
   return `${deployment}-alarms`;
 }
+
+/** The tag of a group with its deployed maximum. A roll that has raised the maximum recognizes a deployment by it. */
+export const MAX_SIZE_TAG = "drover-max-size";

@@ -1,6 +1,7 @@
-import { jobName } from "../cluster/job-names.ts";
+import { isAmong, jobName } from "../cluster/job-names.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { HeldData } from "../contracts/stored/local-data.ts";
+import type { RunItem } from "../contracts/stored/run-item.ts";
 import { listed } from "../contracts/util/text.ts";
 import { formatTime } from "../contracts/util/time.ts";
 import { keptData } from "./stake.ts";
@@ -10,23 +11,53 @@ export function describeData(held: readonly HeldData[]): string {
   return `the data of ${listed(held.map((each) => `${jobName(each)} in ${each.localData.join(" and ")}`))}`;
 }
 
+export interface DataWarning {
+  readonly why: string;
+  /** Deletes the data with the instance. */
+  readonly command?: string;
+}
+
+/** A warning as one text, which ends with its command. */
+export function warningText({ why, command }: DataWarning): string {
+  return command ? `${why}: ${command}` : why;
+}
+
 /** What a person has to know about an instance's data; undefined while its jobs use it, and nothing threatens it. */
 export function dataWarning(
   instanceId: string,
   held: readonly HeldData[],
   policy: DisruptionPolicy,
-): string | undefined {
+): DataWarning | undefined {
   const kept = keptData(held, policy);
   const scheduledAt = kept[0]?.scheduledAt;
   if (scheduledAt) {
-    return `AWS has scheduled an event for ${formatTime(scheduledAt)}. Auto Scaling replaces the instance then or earlier, which deletes ${describeData(kept)}. Move it to EBS or EFS now`;
+    const why = `AWS has scheduled an event for ${formatTime(scheduledAt)}. Auto Scaling replaces the instance then or earlier, which deletes ${describeData(kept)}. Move it to EBS or EFS now`;
+    return { why };
   }
   const left = kept.filter(({ state }) => state !== "in-use");
   if (left.length === 0) return undefined;
   const moved = [...new Set(left.filter(({ state }) => state === "moved").map(jobName))];
   const elsewhere = moved.length > 0 ? ` Now running elsewhere without it: ${listed(moved)}.` : "";
   const jobs = shellWord([...new Set(left.map(jobName))].join());
-  return `Drover keeps the instance for ${describeData(left)}.${elsewhere} Copy the data to EBS or EFS. Then delete it with the instance: drover run replace-nodes ${instanceId} --accept-downtime ${jobs} --reason "data copied"`;
+  return {
+    why: `Drover keeps the instance for ${describeData(left)}.${elsewhere} Copy the data to EBS or EFS. Then delete it with the instance`,
+    command: `drover run replace-nodes ${instanceId} --accept-downtime ${jobs} --reason "data copied"`,
+  };
+}
+
+/** The data of an instance, without that for which somebody has followed the advice: a run deletes it, or has done so. */
+export function notGivenUp(
+  id: string,
+  held: readonly HeldData[],
+  runs: readonly RunItem[],
+): HeldData[] {
+  const accepted = runs.flatMap(({ runbook, asked, nodes, finished }) => {
+    const node = nodes?.find(({ nodeId }) => nodeId === id);
+    const isReplaced = node && !node.hasFailed && (node.isOver || !finished);
+    const isFollowed = runbook === "Replace Nodes" && !asked?.dryRun && isReplaced;
+    return isFollowed ? ((asked?.acceptDowntime ?? []) as string[]) : [];
+  });
+  return held.filter((each) => !isAmong(each, accepted));
 }
 
 /** A job's author chooses its name, and an operator pastes it into a shell. */

@@ -68,7 +68,9 @@ export function forecastDrains(
       if (group.count === 1 && forecasts.has(group)) note(group, "restart");
       continue;
     }
-    const guarded = allocations.filter((one) => isGuarded(one, poolSizes.get(one.nodeId) ?? 0));
+    const guarded = allocations.filter((one) =>
+      isGuarded(one, (poolSizes.get(one.nodeId) ?? 0) <= 1),
+    );
     const seenFrom = guarded.length > 0 && serviceOf(each);
     for (const [id, own] of Map.groupBy(guarded, ({ nodeId }) => nodeId)) {
       if (seenFrom) onNode.get(id)?.push(seenFrom(id, own));

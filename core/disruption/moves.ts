@@ -1,4 +1,4 @@
-import { groupName, isPlatformJob, jobName } from "../cluster/job-names.ts";
+import { groupName, isIngress, jobName } from "../cluster/job-names.ts";
 import type { Allocation } from "../cluster/ports/cluster.ts";
 import type { JobRef, Replica, TaskGroup } from "../cluster/ports/workloads.ts";
 import {
@@ -107,12 +107,16 @@ export function leftDataOf(
   });
 }
 
-/** Whether the disruption check is about this allocation, unless its job may be harmed. */
-export function isGuarded(allocation: Allocation, poolSize: number): boolean {
+/**
+ * Whether the disruption check is about this allocation, unless its job may be harmed.
+ * @param isOnlyNode the node is its pool's only one, and gets a replacement. Its ingress can't survive that.
+ */
+export function isGuarded(allocation: Allocation, isOnlyNode: boolean): boolean {
   const { jobType, clientStatus, desiredStatus, nextId, outline } = allocation;
   if (desiredStatus !== "run") return false;
-  // A new node joins even if Traefik can't start on it, so a roll could end all ingress.
-  if (isPlatformJob(allocation, "traefik")) return poolSize > 1 && isLive(allocation);
+  // A new node joins even if the ingress can't start on it, so a roll could end all of its replicas.
+  if (jobType === "system")
+    return isIngress(allocation, outline.staticPorts) && !isOnlyNode && isLive(allocation);
   // A replica that has failed still has its data here, until Nomad has replaced it. One that was only disconnected
   // can go on in place of its replacement.
   const ownsData = (!nextId || clientStatus === "unknown") && hasData(outline);

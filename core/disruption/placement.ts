@@ -294,6 +294,17 @@ export function unverifiable(
   ];
 }
 
+/** Whether the job's affinities and spread targets favour the host as much as the origin. What only Nomad can judge must be equal. */
+export function isAsPreferred({ preferences = [] }: TaskGroup, host: Host, origin: Host): boolean {
+  let gain = 0;
+  for (const each of preferences) {
+    const [there, here] = [meets(each, host), meets(each, origin)];
+    if (there !== undefined && here !== undefined) gain += each.weight * (+there - +here);
+    else if (resolve(each.attribute, host) !== resolve(each.attribute, origin)) return false;
+  }
+  return gain >= 0;
+}
+
 /** @returns undefined where only Nomad can tell. That includes most regular expressions: they could take for ever. */
 function meets({ attribute, operator, value }: Constraint, host: Host): boolean | undefined {
   const [left, right] = [resolve(attribute, host), resolve(value, host)];

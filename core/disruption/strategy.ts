@@ -44,8 +44,8 @@ export function singleReplicaStrategy(group: TaskGroup, policy: DisruptionPolicy
   const cause = whyNoSurge(group);
   switch (rulesFor(group, policy).singleReplica) {
     case "auto":
-      // An autoscaler would remove the second replica just when the drain begins.
-      if (group.isAutoscaled) return { how: "restart" };
+      // An autoscaler would remove the second replica just when the drain begins, and `canary_tags` ask for one live replica.
+      if (group.isAutoscaled || group.hasCanaryTags) return { how: "restart" };
       return { how: group.hasCanary && !cause && !group.localData.length ? "surge" : "restart" };
     case "surge":
       return cause ? byPolicy("last-replica", cause) : { how: "surge" };

@@ -98,7 +98,7 @@ export abstract class WorkPass<Stored extends WorkRecord> {
 
   /** How long the passes before this one have ended with this code, without a break; 0 if the last one did not. */
   secondsWaitedFor(code: string): number {
-    return secondsBetween(codeSince(this.record, code) ?? this.now, this.now);
+    return secondsWaitedFor(this.record, code, this.now);
   }
 
   /** Whether every pass of the last minute has run out of time, so that none has got to its last step. */
@@ -148,6 +148,11 @@ export abstract class WorkPass<Stored extends WorkRecord> {
       tookMilliseconds,
     });
   }
+}
+
+/** As `WorkPass.secondsWaitedFor`. */
+export function secondsWaitedFor(record: WorkRecord, code: string, now: Date): number {
+  return secondsBetween(codeSince(record, code) ?? now, now);
 }
 
 function codeSince({ waiting }: WorkRecord, code: string): Date | undefined {

@@ -203,8 +203,9 @@ async function takeSnapshot(
   const { nomad } = pass.ports;
   const policy = pass.policies.disruption;
   const allocations = await readAllocations(pass, node.id);
+  const isRemoved = pass.record.intents.some(({ scaleIn, asked }) => scaleIn || asked?.decrement);
   const guarded = allocations.filter(
-    (each) => !isAccepted(pass, each) && isGuarded(each, poolSize),
+    (each) => !isAccepted(pass, each) && isGuarded(each, poolSize <= 1 && !isRemoved),
   );
   known.services ??= await readGuarded(pass, node.id, guarded, isFailing);
   const found = known.services;

@@ -15,6 +15,8 @@ export interface GroupSizes {
 
 export interface SizedGroup extends ScalingGroup {
   readonly maxSize: number;
+  /** The maximum of its latest deployment, if its tag says. */
+  readonly deployedMaxSize?: number | undefined;
   readonly zones: readonly string[];
   /** A digest of its launch template and instance types. */
   readonly launch: string;

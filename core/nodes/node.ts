@@ -118,21 +118,6 @@ export async function bestNode(pass: Pass): Promise<NomadNode | undefined> {
   return found ?? known;
 }
 
-/**
- * Makes a node eligible for new tasks, and ends its drain if it has one. Nobody would notice a node that stays cordoned,
- * so "not found" has to be said twice.
- * @returns undefined when the node has just left Nomad.
- */
-export function uncordon(
-  pass: Pass,
-  { id, drain }: NomadNode,
-): Promise<"done" | "held back" | undefined> {
-  const { nomad } = pass.ports;
-  const send = () => (drain ? nomad.endDrain(id) : nomad.setEligibility(id, true));
-  const text = `${drain ? "ended the drain and " : ""}made the node eligible again`;
-  return pass.undo(text, async () => (await send()) ?? send());
-}
-
 /** The allocations of the node and of the clients that are drained with it, read once in a pass. */
 export async function readAllocations(pass: Pass, id: NomadNodeId): Promise<readonly Allocation[]> {
   const ids = [id, ...(pass.record.progress.otherNodes ?? [])];

@@ -160,7 +160,7 @@ export class Pass extends WorkPass<NodeRecord> {
    * Makes a change and writes it to the journal. In observe mode it only writes, once, what it would do.
    * @param text the action in the past tense, as in "marked the node ineligible".
    * @returns what `action` returned, or "held back" in observe mode.
-   * @throws {ModeChanged} which ends the pass.
+   * @throws {Suspended} if the mode has changed, since the steps so far have counted on acting.
    */
   async act<T>(text: string, action: () => Promise<"done" | T>): Promise<"done" | "held back" | T> {
     if (this.mode === "act") {
@@ -180,7 +180,7 @@ export class Pass extends WorkPass<NodeRecord> {
     if (secondsBetween(this.#modeReadAt, this.now) < 1) return;
     this.#modeOf = await this.ports.control.modes();
     this.#modeReadAt = this.now;
-    if (this.mode !== "act") throw new ModeChanged(`the mode has changed to ${this.mode}`);
+    if (this.mode !== "act") throw new Suspended(again(1, `the mode has changed to ${this.mode}`));
   }
 
   /** Like `act`, for a change that takes back one of Drover's own: neither a pause nor `observe` holds it up. */
@@ -247,8 +247,15 @@ export class Pass extends WorkPass<NodeRecord> {
   }
 }
 
-/** The steps so far have counted on acting, so the pass can't go on in the new mode. */
-class ModeChanged extends Error {}
+/** Ends a pass with a wait, from within an action that may not be carried out now. */
+export class Suspended extends Error {
+  readonly wait: Again;
+
+  constructor(wait: Again) {
+    super(wait.why);
+    this.wait = wait;
+  }
+}
 
 /** The result of a step of a flow. */
 export type StepResult = Result<Outcome>;
@@ -358,7 +365,7 @@ export async function attempt(step: Step, pass: Pass): Promise<StepResult> {
   try {
     return await reserving(ON_ERROR_SECONDS, () => step.run(pass));
   } catch (error) {
-    if (error instanceof ModeChanged) return again(1, error.message);
+    if (error instanceof Suspended) return error.wait;
     if (!(error instanceof PortError)) throw error;
     return handleFailure(error, step, pass);
   }

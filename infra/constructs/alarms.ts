@@ -328,9 +328,10 @@ export const ALARMS = {
     commands: [CHECKS],
   },
   "work-held-off": {
-    of: [...FLOW_NAMES, "drain-server"],
+    of: [...FLOW_NAMES, "drain-server", "run-runbook", "scale-pools"],
     metric: METRICS.heldOff,
-    means: "An operation on a node was blocked for too long, and Drover cancelled it.",
+    means:
+      "An operation on a node was blocked for too long and cancelled, or a system job's failed update keeps a node cordoned.",
     commands: [ENDED],
   },
   "heal-breaker-open": {

@@ -14,7 +14,7 @@ import { Construct } from "constructs";
 import { type ClusterDeployment, introductionsPath } from "../../core/contracts/config/cluster.ts";
 import { newestImageParameter } from "../../core/contracts/config/patching.ts";
 import type { Pool } from "../../core/contracts/config/pools.ts";
-import { HOOKS } from "../../core/contracts/names.ts";
+import { HOOKS, MAX_SIZE_TAG } from "../../core/contracts/names.ts";
 import { formatVersionsTag, VERSIONS_TAG } from "../../core/contracts/versions.ts";
 import { shipLogs } from "../machines/logs.ts";
 import { installedVersions } from "../machines/software.ts";
@@ -94,11 +94,14 @@ export class MachineGroup extends Construct {
           defaultResult: "CONTINUE",
         },
       ],
-      tags: Object.entries({ ...tags, [VERSIONS_TAG]: versions }).map(([key, value]) => ({
-        key,
-        value,
-        propagateAtLaunch: true,
-      })),
+      tags: [
+        ...Object.entries({ ...tags, [VERSIONS_TAG]: versions }).map(([key, value]) => ({
+          key,
+          value,
+          propagateAtLaunch: true,
+        })),
+        { key: MAX_SIZE_TAG, value: String(most), propagateAtLaunch: false },
+      ],
     });
     Validations.of(group).acknowledge(
       {

@@ -133,7 +133,10 @@ export const FUNCTION_PERMISSIONS: Readonly<
   "scale-pools": (scope, { config, table }) =>
     may.combine(
       may.describe("autoscaling:DescribeAutoScalingGroups", "ec2:DescribeLaunchTemplates"),
-      resizeGroups(scope, config),
+      resizeGroups(
+        scope,
+        config.groups.filter(({ capacity }) => capacity),
+      ),
       // It reads which nodes the flows work on, and which groups are rolled.
       may.useTable(table, "dynamodb:BatchGetItem", "dynamodb:Query"),
       may.allow(["dynamodb:Query"], [`${table.tableArn}/index/${TABLE.overdueIndex}`]),
@@ -183,12 +186,13 @@ export const FUNCTION_PERMISSIONS: Readonly<
       may.describe(
         "autoscaling:DescribeAutoScalingGroups",
         "autoscaling:DescribeAutoScalingInstances",
+        "autoscaling:DescribePolicies",
         "ec2:DescribeInstances",
         "ec2:DescribeLaunchTemplates",
       ),
       may.listSites(config),
       patchGroups(scope, config),
-      resizeGroups(scope, config),
+      resizeGroups(scope, config.groups),
       may.setMaximum(scope, { groups: config.groups.filter(({ capacity }) => capacity) }),
       // It reads its own journal, and which runs are unfinished.
       may.useTable(table, "dynamodb:Query"),
@@ -212,10 +216,10 @@ export const FUNCTION_PERMISSIONS: Readonly<
 };
 
 /** Drover owns the size of the groups with `capacity`. It protects their instances while it lowers that. */
-function resizeGroups(scope: Construct, { groups }: Deployment["config"]): Permissions {
+function resizeGroups(scope: Construct, groups: Deployment["config"]["groups"]): Permissions {
   return may.onGroups(
     scope,
-    { groups: groups.filter(({ capacity }) => capacity) },
+    { groups },
     "autoscaling:SetDesiredCapacity",
     "autoscaling:SetInstanceProtection",
   );

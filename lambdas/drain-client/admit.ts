@@ -6,12 +6,14 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Move } from "../../core/disruption/moves.ts";
 import { canWait, drains, isLastMoment } from "../../core/disruption/plan.ts";
+import { holdOnDisruption, systemJobsIn } from "../../core/disruption/system-updates.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import {
   checkAvailability,
   checkFailingNode,
   checkRunningDrains,
 } from "../../core/nodes/availability.ts";
+import { isAccepted } from "../../core/nodes/harm.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
 import { type Obstacle, obstacleTo } from "../../core/nodes/obstacles.ts";
 import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
@@ -68,7 +70,7 @@ export async function readmit(pass: DrainPass): Promise<StepResult | undefined> 
 
 async function checkAdmission(pass: DrainPass, known?: Obstacle): Promise<StepResult | undefined> {
   const inCluster = drains(pass.plan) ? (known ?? (await obstacleTo(pass))) : undefined;
-  if (!inCluster && planSlot(pass)) return again(1, WRITTEN_DOWN_FIRST);
+  if (!inCluster && planSlot(pass)) return again(0, WRITTEN_DOWN_FIRST);
   // A dry run shows the moves of the services whatever else blocks the node.
   const refusal =
     inCluster && !pass.isDryRun
@@ -93,11 +95,21 @@ async function checkAdmission(pass: DrainPass, known?: Obstacle): Promise<StepRe
 async function checkServices(pass: DrainPass, others: Neighbours): Promise<Obstacle | undefined> {
   // heal-node has already given the services their time.
   if (pass.plan.class === "repair") return checkFailingNode(pass, others, () => true);
-  const [own, ofOthers] = await Promise.all([
+  const [update, own, ofOthers] = await Promise.all([
+    drains(pass.plan) ? checkSystemUpdates(pass) : undefined,
     drains(pass.plan) ? checkOwnServices(pass, others) : undefined,
     checkRunningDrains(pass, others),
   ]);
-  return own ?? ofOthers;
+  return own ?? update ?? ofOthers;
+}
+
+/** The replacement's join, or the end of a cancelled drain, would advance the update. */
+async function checkSystemUpdates(pass: DrainPass): Promise<Obstacle | undefined> {
+  const pool = pass.node?.nodePool ?? pass.joinPolicy.nodePool;
+  const jobs = systemJobsIn(pool, await pass.ports.nomad.systemJobs());
+  const guarded = jobs.filter((each) => !isAccepted(pass, each));
+  const hold = holdOnDisruption(guarded, pass.now);
+  return hold && { why: hold.why };
 }
 
 async function checkOwnServices(

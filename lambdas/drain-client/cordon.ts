@@ -4,6 +4,7 @@ import { isHeldForDrain, isInService } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, finish, next, waitFor } from "../../core/engine/engine.ts";
+import { cordonNode } from "../../core/nodes/cordons.ts";
 import { bestNode } from "../../core/nodes/node.ts";
 import { giveUp, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { mayHaveUnknownNode } from "../../core/nodes/roster.ts";
@@ -127,8 +128,8 @@ export const cordon: DrainStep = {
     const { ineligibleAt, replacedAt } = pass.record.progress;
     if (!node || isOver(pass)) return next;
     if (!ineligibleAt) {
-      if (node.eligible || (await wasCordonedByRoll(pass, node)))
-        return markIneligible(pass, node.id);
+      if (node.eligible) return markIneligible(pass, node.id);
+      if (await wasCordonedByRoll(pass, node)) return markIneligible(pass, node.id, true);
       pass.saw("the node was already ineligible");
       advance(pass, { ineligibleAt: pass.now });
       if (isStoredFirst(pass)) return again(0, WRITTEN_DOWN_FIRST);
@@ -170,20 +171,25 @@ function isStoredFirst({ mode, plan }: DrainPass): boolean {
   return mode === "act" && plan.class !== "forced";
 }
 
-async function markIneligible(pass: DrainPass, id: NomadNodeId): Promise<StepResult> {
+/** @param isBatchCordoned a roll has cordoned all nodes that leave with this one. */
+async function markIneligible(
+  pass: DrainPass,
+  id: NomadNodeId,
+  isBatchCordoned = false,
+): Promise<StepResult> {
   if (pass.mode === "act" && !pass.record.progress.cordoned) {
     pass.progress({ cordoned: true });
     if (isStoredFirst(pass)) return again(0, WRITTEN_DOWN_FIRST);
   }
-  const done = await pass.act("marked the node ineligible", () =>
-    pass.ports.nomad.setEligibility(id, false),
-  );
+  const done = await cordonNode(pass, id);
   if (done === "held back") return next;
   if (!done) return again(1, "the node has just left Nomad");
   advance(pass, { ineligibleAt: pass.now });
   pass.ports.metrics.seconds(METRICS.ineligibleAfterSeconds, pass.secondsSinceEvent);
   pass.node &&= { ...pass.node, eligible: false, isAsRegistered: false };
-  return (await leavesAlone(pass)) ? next : again(pauseSeconds(pass, pass.now), OTHERS_FIRST);
+  return isBatchCordoned || (await leavesAlone(pass))
+    ? next
+    : again(pauseSeconds(pass, pass.now), OTHERS_FIRST);
 }
 
 /**

@@ -8,6 +8,7 @@ import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/uti
 import { again, finish, next, waitFor } from "../../core/engine/engine.ts";
 import { limitedTo } from "../../core/engine/ports/deadline.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { uncordon } from "../../core/nodes/cordons.ts";
 import { isWell, readConsul } from "../../core/nodes/health.ts";
 import {
   bestNode,
@@ -17,7 +18,6 @@ import {
   ownNodes,
   rememberState,
   SETTLE_SECONDS,
-  uncordon,
 } from "../../core/nodes/node.ts";
 import {
   countFailure,
@@ -296,7 +296,7 @@ async function refuse(
 /** An agent with `drain_on_shutdown` leaves its node ineligible when the instance is stopped. */
 async function undoShutdownDrain(pass: Pass, kept: readonly Intent[]): Promise<void> {
   const node = kept.some(({ asked }) => asked) ? undefined : await bestNode(pass);
-  if (node?.hasDrainedItself && !node.eligible) await uncordon(pass, node);
+  if (node?.hasDrainedItself && !node.eligible) await uncordon(pass, node, "needed");
 }
 
 /** Auto Scaling ends the instance, and its event is still to come: the time of a drain counts from here. */

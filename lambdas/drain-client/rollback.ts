@@ -3,7 +3,8 @@ import { isWithdrawal } from "../../core/contracts/stored/run-item.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { canWait, drains, isIgnored } from "../../core/disruption/plan.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
-import { bestNode, isOwnDrain, PAUSED, uncordon } from "../../core/nodes/node.ts";
+import { uncordon } from "../../core/nodes/cordons.ts";
+import { bestNode, isOwnDrain, PAUSED } from "../../core/nodes/node.ts";
 import {
   FAILED_CALL,
   type Pass,
@@ -179,11 +180,16 @@ export async function undoCordon(pass: DrainPass): Promise<void> {
   for (const id of [nomadNodeId, ...(progress.otherNodes ?? [])]) {
     const node = (await pass.ports.nomad.node(id)) ?? (await pass.ports.nomad.node(id));
     const isOthers = node?.drain && !isOwnDrain(pass, node);
-    if (node && mayBeCordoned(pass, node) && !isOthers) await uncordon(pass, node);
+    if (node && mayBeCordoned(pass, node) && !isOthers) await uncordon(pass, node, causeOf(pass));
   }
   if (pass.isDryRun) return;
   pass.progress({ cordoned: undefined });
   if (isIn(pass, "cordoned")) reset(pass, "pending");
+}
+
+/** A replacement that found no other node needs this one. */
+function causeOf({ record }: Pass): "choice" | "needed" {
+  return record.progress.harm?.some(({ kind }) => kind === "unplaced") ? "needed" : "choice";
 }
 
 /** Cancels the drains that this work has started, and leaves the nodes ineligible. */
@@ -211,7 +217,8 @@ export const release: DrainStep = {
       const others = await Promise.all(otherNodes.map(pass.ports.nomad.node));
       for (const node of [await bestNode(pass), ...others]) {
         if (!node || !(node.drain || mayBeCordoned(pass, node))) continue;
-        if (!(await uncordon(pass, node))) return again(1, "the node has just left Nomad");
+        if (!(await uncordon(pass, node, isWithdrawn ? causeOf(pass) : "needed")))
+          return again(1, "the node has just left Nomad");
       }
     } else await cancelOwnDrain(pass);
     const node = await bestNode(pass);

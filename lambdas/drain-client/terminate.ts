@@ -3,7 +3,8 @@ import { isInService } from "../../core/contracts/lifecycle.ts";
 import { KEEP_META_KEY, METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
-import { bestNode, uncordon } from "../../core/nodes/node.ts";
+import { uncordon } from "../../core/nodes/cordons.ts";
+import { bestNode } from "../../core/nodes/node.ts";
 import { type Obstacle, obstacleInGroup } from "../../core/nodes/obstacles.ts";
 import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import type { Outcome } from "../../core/nodes/record.ts";
@@ -57,7 +58,7 @@ export const reportLeftOver: DrainStep = {
     if (record.after?.outcome === "warmed") {
       // An instance whose agent went on running in the warm pool comes back with a drained node.
       const node = await bestNode(pass);
-      if (node && !node.eligible && !node.drain) await uncordon(pass, node);
+      if (node && !node.eligible && !node.drain) await uncordon(pass, node, "needed");
       return finish("cancelled", "the instance is back from the warm pool");
     }
     if (!record.progress.ineligibleAt) pass.ports.metrics.count(METRICS.leftOver);

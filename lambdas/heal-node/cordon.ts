@@ -1,6 +1,7 @@
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
 import { again, next } from "../../core/engine/engine.ts";
-import { bestNode, uncordon } from "../../core/nodes/node.ts";
+import { cordonNode, uncordon } from "../../core/nodes/cordons.ts";
+import { bestNode } from "../../core/nodes/node.ts";
 import { outage } from "../../core/nodes/obstacles.ts";
 import { type Pass, type Step, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { readRoster } from "../../core/nodes/roster.ts";
@@ -30,8 +31,10 @@ export const cordon: Step = {
       pass.progress({ cordoned: true });
       return again(0, WRITTEN_DOWN_FIRST);
     }
-    const done = await pass.act("cordoned the node, so that no more tasks fail on it", () =>
-      pass.ports.nomad.setEligibility(node.id, false),
+    const done = await cordonNode(
+      pass,
+      node.id,
+      "cordoned the node, so that no more tasks fail on it",
     );
     return done === "done" ? again(1, "Nomad has to show the cordon") : next;
   },
@@ -64,7 +67,7 @@ export function liftingCordon(step: Step): Step {
       if (result.kind !== "finish" || result.outcome === "to-be-replaced") return result;
       if (pass.record.progress.cordoned && !pass.instanceEnds) {
         const node = await bestNode(pass);
-        if (node && hasOwnCordon(pass, node)) await uncordon(pass, node);
+        if (node && hasOwnCordon(pass, node)) await uncordon(pass, node, "choice");
       }
       pass.progress({ cordoned: undefined });
       // An eligible node gets new tasks, which show whether it works.

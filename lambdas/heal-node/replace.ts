@@ -3,8 +3,9 @@ import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/uti
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { conditionNamed, type Verdict, type Weight } from "../../core/health/conditions.ts";
 import { checkFailingNode } from "../../core/nodes/availability.ts";
+import { uncordon } from "../../core/nodes/cordons.ts";
 import { recentRecoveries } from "../../core/nodes/health.ts";
-import { readZone, uncordon } from "../../core/nodes/node.ts";
+import { readZone } from "../../core/nodes/node.ts";
 import { type Obstacle, outage } from "../../core/nodes/obstacles.ts";
 import {
   orUnread,
@@ -226,7 +227,7 @@ async function undoOwnDrain(pass: Pass): Promise<StepResult | undefined> {
   if (!healing.wasEligible || !node?.hasDrainedItself || node.eligible) return undefined;
   const why = "the restart of its agents has left the node ineligible";
   if (pass.pastDeadline) return finish("reported", why);
-  if (!node.drain) await uncordon(pass, node);
+  if (!node.drain) await uncordon(pass, node, "needed");
   return again(policies.heal.pollSeconds, why);
 }
 

@@ -13,6 +13,7 @@ import { again, finish, next } from "../../core/engine/engine.ts";
 import { findingsOf } from "../../core/health/conditions.ts";
 import { signsInNomad } from "../../core/health/signs.ts";
 import { endSmokeRun } from "../../core/nodes/clean-up.ts";
+import { admitNode } from "../../core/nodes/cordons.ts";
 import {
   bestNode,
   foreignAccount,
@@ -148,7 +149,12 @@ export const nomadReady: Step = {
     const node = await bestNode(pass);
     if (!node) return missing(pass, "Nomad has no node of this instance");
     const problem = problemInNomad(pass, node);
-    if (problem) return missing(pass, problem);
+    if (problem) {
+      const wait = missing(pass, problem);
+      // A client is ready with its first heartbeat, which follows within seconds.
+      const isSoon = wait.kind === "again" && node.status === "initializing";
+      return isSoon ? { ...wait, afterSeconds: Math.min(wait.afterSeconds, 2) } : wait;
+    }
     if (isLate(pass) && !node.eligible && !claimCordon(pass, node))
       return finish("not-pending", OTHERS_CORDON);
     pass.node = node;
@@ -287,12 +293,10 @@ export const smokeCheck: Step = {
   name: "smoke check",
   async run(pass) {
     const { smokeJob } = pass.joinPolicy;
-    const { node, joining, ports } = pass;
+    const { node, joining } = pass;
     if (!smokeJob || !node || joining.smokePassedAt || pass.isInService) return next;
     if (!node.eligible) {
-      const done = await pass.act("made the node eligible for its smoke job", () =>
-        ports.nomad.setEligibility(node.id, true),
-      );
+      const done = await admitNode(pass, node.id, "made the node eligible for its smoke job");
       if (done === "held back") return next;
       return missing(pass, "the node has to be eligible for its smoke job");
     }
@@ -345,13 +349,11 @@ async function checkSmokeRun(
 export const makeEligible: Step = {
   name: "make eligible",
   async run(pass) {
-    const { node, ports, joining } = pass;
+    const { node, joining } = pass;
     // Of an instance in service that Drover has not introduced, an operator decides.
     const isOthers = pass.isInService && !joining.introduced;
     if (!node || node.eligible || isOthers) return next;
-    const done = await pass.act("made the node eligible", () =>
-      ports.nomad.setEligibility(node.id, true),
-    );
+    const done = await admitNode(pass, node.id);
     return done === undefined ? missing(pass, "the node has just left Nomad") : next;
   },
 };

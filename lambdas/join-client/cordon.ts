@@ -1,5 +1,6 @@
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
 import { again, next } from "../../core/engine/engine.ts";
+import { cordonNode } from "../../core/nodes/cordons.ts";
 import { hasJoinCordon, hasOwnName, ownNodes } from "../../core/nodes/node.ts";
 import { type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 
@@ -19,9 +20,7 @@ export async function cordon(pass: Pass): Promise<StepResult> {
     pass.progress({ joinCordon: {} });
     return again(1, WRITTEN_DOWN_FIRST);
   }
-  await pass.act("marked the node ineligible", () =>
-    pass.ports.nomad.setEligibility(node.id, false),
-  );
+  await cordonNode(pass, node.id);
   return next;
 }
 

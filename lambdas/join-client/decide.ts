@@ -9,6 +9,7 @@ import {
   withdrawalParts,
 } from "../../core/nodes/clean-up.ts";
 import { describeConsole, orReason } from "../../core/nodes/console.ts";
+import { admitNode } from "../../core/nodes/cordons.ts";
 import { readZone } from "../../core/nodes/node.ts";
 import {
   attempt,
@@ -172,7 +173,7 @@ async function watch(
   const { node } = pass;
   if (node && (await isProven(pass))) {
     if (!node.eligible && !isOwnCordon(pass, node)) return finish("not-pending", OTHERS_CORDON);
-    await pass.act("made the node eligible", () => pass.ports.nomad.setEligibility(node.id, true));
+    await admitNode(pass, node.id);
     return joined(pass);
   }
   const retry = await retryLaunch(pass, verdict);

@@ -5,25 +5,15 @@ import { TickId } from "../../core/contracts/ids.ts";
 import { DEFAULT_PAUSE } from "../../core/contracts/stored/mode.ts";
 import { addSeconds, formatTime, secondsOf } from "../../core/contracts/util/time.ts";
 import { again, finish } from "../../core/engine/engine.ts";
-import { keepCordon } from "./cordon.ts";
-import { emptyGroup } from "./empty.ts";
-import { askFlow } from "./nodes.ts";
-import { rollGroup } from "./roll.ts";
-import type { RunPass, RunRecord, RunResult } from "./run.ts";
-import { withSizeRestored } from "./surge.ts";
-import { patchGroup } from "./trial.ts";
+import type { RunResult } from "../../core/rolls/roll.ts";
+import type { RunRecord } from "../../core/rolls/view.ts";
+import { workOnNodes } from "./nodes.ts";
+import type { RunPass } from "./run.ts";
 
 /** Does what a run was asked for, as far as it can be done now. It is called again until it says that this was all. */
-export async function doAsAsked(pass: RunPass): Promise<RunResult> {
+export async function runAction(pass: RunPass): Promise<RunResult> {
   const { runbook } = pass.record;
-  const asks = runbookOf(runbook)?.asks;
-  if (asks && runbook === "Roll Group") {
-    await keepCordon(pass, (pass.asked as AskedBy<"Roll Group">).group);
-    const roll = pass.record.patch ? patchGroup : rollGroup;
-    return withSizeRestored(pass, asks, () => roll(pass, asks));
-  }
-  if (asks && runbook === "Empty Group") return emptyGroup(pass, asks);
-  if (asks) return askFlow(pass, asks);
+  if (runbookOf(runbook)?.asks) return workOnNodes(pass);
   if (pass.record.stopped) return finish("stopped", pass.record.stopped.why);
   const name = runbook as OwnRunbook;
   // TypeScript can't see that the request belongs to the runbook.

@@ -5,7 +5,8 @@ import { SQSClient, StartMessageMoveTaskCommand } from "@aws-sdk/client-sqs";
 import { SSMClient } from "@aws-sdk/client-ssm";
 import { createAutoScaling } from "../../core/clients/aws/auto-scaling.ts";
 import { putEvent } from "../../core/clients/aws/event-bridge.ts";
-import { createGroupSizes } from "../../core/clients/aws/group-sizes.ts";
+import { createGroupSizes, readScalingPolicies } from "../../core/clients/aws/group-sizes.ts";
+import { createDataInventory } from "../../core/clients/aws/local-data.ts";
 import { createGroups } from "../../core/clients/aws/outdated.ts";
 import { createControl, createNodes } from "../../core/clients/aws/records.ts";
 import { sdkCall } from "../../core/clients/aws/sdk.ts";
@@ -84,7 +85,12 @@ export async function composeRunner(
     nodes: createNodes(documents, table),
     autoScaling: groupsWithSites(createAutoScaling(autoScaling, clock, whenToSend), sites),
     groups: createGroups(autoScaling, ec2),
-    sizes: { ...createGroupSizes(autoScaling), setMaximum: createSetMaximum(autoScaling) },
+    sizes: {
+      ...createGroupSizes(autoScaling),
+      setMaximum: createSetMaximum(autoScaling),
+      policies: (name: string) => readScalingPolicies(autoScaling, name),
+    },
+    inventory: createDataInventory(documents, table),
     images: createImages(autoScaling, ec2, ssm),
     nomad: once(async () => createRollNomad(await nomad())),
     async serverVersions(product: "nomad" | "consul") {

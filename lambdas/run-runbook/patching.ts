@@ -1,13 +1,14 @@
 import { createHash } from "node:crypto";
 import { isServersGroup } from "../../core/contracts/config/cluster.ts";
 import { dayName } from "../../core/contracts/config/groups.ts";
-import { type PatchedGroup, patchedGroups } from "../../core/contracts/config/patching.ts";
+import { patchedGroups } from "../../core/contracts/config/patching.ts";
 import { periodsOf } from "../../core/contracts/config/windows.ts";
 import { readAsked, runIdOf } from "../../core/contracts/events/runbooks.ts";
-import { isInService } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
-import type { Fleet, Machine, Runner, RunRecord } from "./run.ts";
+import { type Machine, PatchState } from "../../core/rolls/images.ts";
+import type { RunRecord } from "../../core/rolls/view.ts";
+import type { Runner } from "./run.ts";
 
 const DAY_SECONDS = 86_400;
 
@@ -38,111 +39,6 @@ export async function checkAges(
     }
   }
   if (errors.length > 0) throw errors[0];
-}
-
-/** What follows from a group's machines, and from the trials of images that runs have recorded. */
-export class PatchState {
-  readonly group: PatchedGroup;
-  readonly fleet: Fleet;
-  /** The machines in service, the youngest first. */
-  readonly serving: readonly Machine[];
-  /** The runs that Drover has begun for this group, without dry runs. */
-  readonly ownRuns: readonly RunRecord[];
-  readonly #runs: readonly RunRecord[];
-
-  constructor(group: PatchedGroup, fleet: Fleet, runs: readonly RunRecord[]) {
-    this.group = group;
-    this.fleet = fleet;
-    this.#runs = runs.filter(({ patch, asked }) => patch && !asked?.dryRun);
-    this.ownRuns = this.#runs.filter(({ asked }) => asked?.group === group.name);
-    const inService = fleet.members.filter(isInService);
-    const ids = new Set(inService.map(({ instanceId }) => instanceId));
-    this.serving = fleet.machines.filter(({ id }) => ids.has(id));
-  }
-
-  /** An image that one group has rejected is tried by no other. A group in which it worked before keeps it. */
-  isRejected(image: string | undefined): boolean {
-    const [run] = withVerdict(this.#runs, image, "rejected");
-    if (!run || !this.group.parameter) return false;
-    if (withVerdict(this.ownRuns, image, "rejected").length > 0) return true;
-    const hasServed = this.serving.some((it) => it.image === image && it.launchedAt < run.askedAt);
-    return !hasServed && !this.hasPassedHere(image);
-  }
-
-  hasPassedHere(image: string | undefined): boolean {
-    return withVerdict(this.ownRuns, image, "passed").length > 0;
-  }
-
-  /** The image that the group is to launch. Without a machine there is no trial, so another group's has to do. */
-  get wanted(): string | undefined {
-    const { newest, launched } = this.fleet;
-    const isTested =
-      this.serving.length > 0 || withVerdict(this.#runs, newest, "passed").length > 0;
-    if (isTested && this.isUsable(newest)) return newest;
-    return this.whyUnusable ? this.fallback : launched;
-  }
-
-  /** What is wrong with the image that the group launches. A clean-up of old images may have deregistered it. */
-  get whyUnusable(): "was rejected" | "no longer exists" | undefined {
-    const { launched, createdAt } = this.fleet;
-    if (this.isRejected(launched)) return "was rejected";
-    return launched && !createdAt.has(launched) ? "no longer exists" : undefined;
-  }
-
-  /** What the group launches instead of an unusable image: what its machines run, what it launched before, or the newest. */
-  get fallback(): string | undefined {
-    const rejected = withVerdict(this.#runs, this.fleet.launched, "rejected");
-    const running = this.serving.map(({ image }) => image).find((each) => this.isUsable(each));
-    const former = rejected.map(({ patch }) => patch?.previous);
-    const newest = this.isUsable(this.fleet.newest) ? this.fleet.newest : undefined;
-    return running ?? former.find((each) => each && !this.isRejected(each)) ?? newest;
-  }
-
-  /** The instances in the warm pool that have a rejected image. A group does not list them among its members. */
-  get rejectedWarm(): Machine[] {
-    const members = new Set(this.fleet.members.map(({ instanceId }) => instanceId));
-    const warm = this.fleet.machines.filter(({ id, isEnding }) => !isEnding && !members.has(id));
-    return this.group.hasWarmPool ? warm.filter(({ image }) => this.isRejected(image)) : [];
-  }
-
-  /** The image to go back to, if a run has set the one that the group launches and has no verdict on it. */
-  beforeTrial({ patch }: RunRecord): string | undefined {
-    const { image, found, previous, verdict } = patch ?? {};
-    const isSet = this.fleet.launched === image && found !== image;
-    return isSet && !verdict && !this.isRejected(previous) ? previous : undefined;
-  }
-
-  /** Why the group has to be rolled, if it has to. @param limit what was launched or built earlier is too old. */
-  whyDue(limit: Date): string | undefined {
-    const { serving, wanted, fleet } = this;
-    const tooOld = `would be older than ${this.group.maxAgeDays} days at the next window`;
-    const oldest = serving.at(-1);
-    if (oldest && oldest.launchedAt < limit) return `${oldest.id} ${tooOld}`;
-    if (!wanted) return undefined;
-    const bad = serving.find(({ image }) => this.isRejected(image));
-    if (bad) return `${bad.id} has the rejected image ${bad.image}`;
-    const stale = this.imagesBuiltBefore(limit).find((image) => image !== wanted);
-    return stale && wanted === fleet.newest ? `image ${stale} ${tooOld}` : undefined;
-  }
-
-  /** Of the images that the group launches or runs. */
-  imagesBuiltBefore(limit: Date): string[] {
-    const { launched = [], createdAt } = this.fleet;
-    const images = [launched, this.serving.map(({ image }) => image)].flat();
-    return images.filter((image) => (createdAt.get(image) ?? limit) < limit);
-  }
-
-  isUsable(image: string | undefined): boolean {
-    return image !== undefined && this.fleet.createdAt.has(image) && !this.isRejected(image);
-  }
-}
-
-function withVerdict(
-  runs: readonly RunRecord[],
-  image: string | undefined,
-  verdict: "passed" | "rejected",
-): RunRecord[] {
-  return runs.filter(({ patch }) => image && patch?.image === image && patch.verdict === verdict);
 }
 
 /** A roll may take its window, and a new Amazon Linux can take some weeks. */

@@ -1,6 +1,7 @@
-import type { AutoScaling, ScalingGroup } from "../../core/cluster/ports/aws.ts";
+import type { ClusterReader } from "../../core/cluster/picture.ts";
+import type { AutoScaling } from "../../core/cluster/ports/aws.ts";
 import type { Nomad } from "../../core/cluster/ports/cluster.ts";
-import type { Control, Hints, Nodes } from "../../core/cluster/ports/index.ts";
+import type { Control, DataInventory, Hints, Nodes } from "../../core/cluster/ports/index.ts";
 import type { TaskOutcomes } from "../../core/cluster/ports/tasks.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { PatchedGroup } from "../../core/contracts/config/patching.ts";
@@ -15,53 +16,23 @@ import type {
   NomadNodeId,
   RunId,
 } from "../../core/contracts/ids.ts";
-import type { RunItem, RunLine, RunNode } from "../../core/contracts/stored/run-item.ts";
+import type { RunLine } from "../../core/contracts/stored/run-item.ts";
 import type { Versions } from "../../core/contracts/versions.ts";
-import { again, type Result, WorkPass } from "../../core/engine/engine.ts";
+import { WorkPass } from "../../core/engine/engine.ts";
 import type { Clock, Metrics, Records } from "../../core/engine/ports/index.ts";
+import type { CordonNomad } from "../../core/nodes/cordons.ts";
 import type { GroupSizes } from "../../core/nodes/group-size.ts";
-
-/** What Drover stores about a run. `RunItem` explains the fields. */
-export type RunRecord = Readonly<RunItem>;
-export type RunOutcome = NonNullable<RunRecord["finished"]>["outcome"];
-export type RunResult = Exclude<Result<RunOutcome>, { kind: "next" }>;
+import type { Fleet } from "../../core/rolls/images.ts";
+import type { GroupToRoll, RunRecord } from "../../core/rolls/view.ts";
 
 /** The records and the journal of runs. Errors are a `PortError` of system `dynamodb`. */
 export interface Runs extends Records<RunId, RunRecord> {
   all(): Promise<RunRecord[]>;
-  /** Those that are not finished. */
-  unfinished(): Promise<RunRecord[]>;
   write(lines: readonly RunLine[]): Promise<void>;
   /** The journal of a run, in order. */
   journal(id: RunId): Promise<RunLine[]>;
   /** Why a node was given up at its launch, by its own journal. */
   whyAbandoned(id: NodeId): Promise<string | undefined>;
-}
-
-/** A group as it is now, and those of its instances that it would not launch like that any more. */
-export interface GroupToRoll extends ScalingGroup {
-  readonly outdated: ReadonlySet<InstanceId>;
-  /** The outdated instances that a failed roll may have left behind. */
-  readonly leftOver: readonly InstanceId[];
-}
-
-/** An instance of a group, or of its warm pool, as EC2 knows it. */
-export interface Machine {
-  readonly id: InstanceId;
-  readonly image: string;
-  readonly launchedAt: Date;
-  readonly isEnding: boolean;
-}
-
-/** A group with its images. */
-export interface Fleet extends ScalingGroup {
-  /** The youngest first. EC2 lists those that have ended for about an hour. */
-  readonly machines: readonly Machine[];
-  /** The image in its launch template and the one in its parameter, if Drover may change its image. */
-  readonly launched: string | undefined;
-  readonly newest: string | undefined;
-  /** When each of these images was built. One that can't be launched is missing. */
-  readonly createdAt: ReadonlyMap<string, Date>;
 }
 
 /** Errors are a `PortError`. */
@@ -76,7 +47,9 @@ export interface Images {
 
 /** Errors are as those of `Nomad`. */
 export interface RollNomad
-  extends Pick<Nomad, "findNodes" | "node" | "setEligibility" | "blockedJobs">,
+  extends Pick<Nomad, "findNodes" | "allocations">,
+    Pick<ClusterReader, "blocked">,
+    CordonNomad,
     TaskOutcomes {
   /** A key for each task group of a service that these nodes run, or have run until a drain, by the Nomad node's id. */
   servicesByNode(ids: readonly NomadNodeId[]): Promise<ReadonlyMap<string, readonly string[]>>;
@@ -97,7 +70,12 @@ export interface RunPorts {
      */
     toRoll(name: GroupName, launchedBefore?: Date): Promise<GroupToRoll | undefined>;
   };
-  readonly sizes: GroupSizes & { setMaximum(name: GroupName, maxSize: number): Promise<void> };
+  readonly sizes: GroupSizes & {
+    setMaximum(name: GroupName, maxSize: number): Promise<void>;
+    /** The scaling policies that set the group's size. */
+    policies(name: GroupName): Promise<readonly string[]>;
+  };
+  readonly inventory: Pick<DataInventory, "read">;
   readonly images: Images;
   /** Connects at the first call: only rolls need Nomad, and a pause has to work without it. */
   readonly nomad: () => Promise<RollNomad>;
@@ -125,7 +103,7 @@ export interface Runner {
   readonly config: Config;
 }
 
-/** One look at a run. */
+/** One pass over a run. */
 export class RunPass extends WorkPass<RunRecord> {
   readonly ports: RunPorts;
   readonly config: Config;
@@ -142,27 +120,8 @@ export class RunPass extends WorkPass<RunRecord> {
     return this.record.asked as Asked;
   }
 
-  get nodes(): readonly RunNode[] {
-    return this.record.nodes ?? [];
-  }
-
-  set nodes(nodes: readonly RunNode[]) {
-    this.record = { ...this.record, nodes };
-  }
-
-  node(id: NodeId): RunNode | undefined {
-    return this.nodes.find(({ nodeId }) => nodeId === id);
-  }
-
-  /** Stores how far the patching of a group is. */
-  patch(change: NonNullable<RunRecord["patch"]>): void {
-    this.record = { ...this.record, patch: { ...this.record.patch, ...change } };
-  }
-
-  /** Stores first that the run stops: the nodes that wait for their turn are then let go. */
-  stop(why: string, failedInstance?: InstanceId): RunResult {
-    this.record = { ...this.record, stopped: { why, at: this.now, failedInstance } };
-    return again(1, `it stops: ${why}`);
+  update(change: Partial<RunRecord>): void {
+    this.record = { ...this.record, ...change };
   }
 
   did(text: string): void {

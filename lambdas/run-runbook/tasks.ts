@@ -1,8 +1,5 @@
 import type { TaskOutcome } from "../../core/cluster/ports/tasks.ts";
-import { isServersGroup } from "../../core/contracts/config/cluster.ts";
-import type { AskedBy } from "../../core/contracts/events/runbooks.ts";
 import type { InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
-import type { Replacement } from "../../core/contracts/stored/run-item.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import {
@@ -12,7 +9,11 @@ import {
   isUndecided,
 } from "../../core/health/image.ts";
 import { describeFailure, readOutcomes } from "../../core/health/outcomes.ts";
-import type { GroupToRoll, RunPass } from "./run.ts";
+import { groupOf } from "../../core/rolls/group.ts";
+import type { Roll } from "../../core/rolls/roll.ts";
+import { proven, replacementsOf } from "../../core/rolls/slots.ts";
+import type { NewTasks } from "../../core/rolls/view.ts";
+import type { RunPass } from "./run.ts";
 
 /** The latest replacements tell as much about their image as all. */
 const MAX_WATCHED = 20;
@@ -21,34 +22,14 @@ const MAX_COMPARED = 500;
 /** So many old nodes show which system jobs the group runs. */
 const MAX_SAMPLED = 3;
 
-/** What the tasks on a roll's new nodes say about their image. */
-export interface NewTasks {
-  /** Tasks that work on the old nodes fail on a new one. */
-  readonly failure?: {
-    readonly why: string;
-    readonly instance: InstanceId;
-    /** The new instances with replicas of services that are not healthy, which Nomad does not move by itself. */
-    readonly evacuate: readonly InstanceId[];
-    /** The new instances that those replicas must not move to. */
-    readonly avoid: readonly InstanceId[];
-  };
-  /** Tasks have been placed there, and none has proved to work yet. */
-  readonly isUndecided?: boolean;
-  /** Nomad has not judged the health of every replica there yet. */
-  readonly awaitsVerdict?: boolean;
-}
-
 /**
  * Reads the tasks on the newest replacements, and on the group's other current instances, such as one that scale-pools has
  * added for a drain. Unless a task has failed, that is one request to Nomad.
  */
-export async function readNewTasks(
-  pass: RunPass,
-  { members, outdated }: GroupToRoll,
-  replacements: readonly Replacement[],
-): Promise<NewTasks> {
-  if (!hasTasks(pass) || pass.asked.dryRun) return {};
-  const newest = replacements
+export async function readNewTasks(roll: Roll, pass: RunPass): Promise<NewTasks> {
+  if (roll.isServers || roll.asked.dryRun) return {};
+  const { members, outdated } = groupOf(roll);
+  const newest = replacementsOf(roll.record)
     .toSorted((a, b) => b.since.getTime() - a.since.getTime())
     .flatMap(({ id }) => id ?? []);
   const all = new Set([...newest, ...members.map(({ instanceId }) => instanceId)]);
@@ -67,7 +48,7 @@ async function unlessRefused<Value>(
     if (!(error instanceof PortError) || error.kind !== "denied") throw error;
     if (!pass.record.tasksUnread)
       pass.saw(`the tasks on new nodes can't be read: ${error.message}`);
-    pass.record = { ...pass.record, tasksUnread: true };
+    pass.update({ tasksUnread: true });
     return undefined;
   }
 }
@@ -102,34 +83,25 @@ async function judgeTasks(pass: RunPass, current: readonly InstanceId[]): Promis
   return { failure: { why, instance, evacuate, avoid: suspects.map(([, id]) => id) } };
 }
 
-/**
- * The system jobs for which a new instance has to wait before it counts as healthy.
- * @param isFirst no replacement has proved yet that Nomad can place those jobs on the new image.
- */
-export async function systemJobsAwaitedOn(
-  id: InstanceId,
-  { members, outdated }: GroupToRoll,
-  pass: RunPass,
-  isFirst: boolean,
-): Promise<string[]> {
-  if (!hasTasks(pass)) return [];
+/** The system jobs for which a new instance has to wait before it counts as healthy. */
+export async function readAwaitedJobs(id: NodeId, roll: Roll, pass: RunPass): Promise<string[]> {
+  if (roll.isServers) return [];
+  const group = groupOf(roll);
+  const { members, outdated } = group;
   const present = members.map(({ instanceId }) => instanceId).filter((each) => outdated.has(each));
-  const old = new Set<NodeId>([...present, ...pass.nodes.map(({ nodeId }) => nodeId).reverse()]);
+  const old = new Set<NodeId>([...present, ...roll.nodes.map(({ nodeId }) => nodeId).reverse()]);
   const reads = [[id], [...old].slice(0, MAX_SAMPLED)].map(async (ids) => {
     const nodes = await byNomadNode(pass, ids);
     return (await pass.ports.nomad()).outcomesOn([...nodes.keys()]);
   });
   const [onNew = [], onOld = []] = (await unlessRefused(pass, Promise.all(reads))) ?? [];
-  const { acceptDowntime: accepted = [] } = pass.asked as AskedBy<"Roll Group">;
-  return awaitedSystemJobs(onNew, onOld, isFirst ? accepted : ["*"]);
+  // The first replacement has to prove that Nomad can place those jobs on the new image.
+  const isFirst = proven(roll.record, group).length === 0;
+  return awaitedSystemJobs(onNew, onOld, isFirst ? (roll.asked.acceptDowntime ?? []) : ["*"]);
 }
 
 function isReplica({ state, jobType }: TaskOutcome): boolean {
   return state === "live" && jobType === "service";
-}
-
-function hasTasks({ config, asked }: RunPass): boolean {
-  return !isServersGroup(config, (asked as AskedBy<"Roll Group">).group);
 }
 
 /** Instances without a Nomad node are left out. */

@@ -25,10 +25,14 @@ import {
   type Work,
 } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import { doAsAsked } from "./does.ts";
-import { detailsOf } from "./outcome.ts";
+import { CORDON_POLL_SECONDS } from "../../core/rolls/cordon.ts";
+import { detailsOf } from "../../core/rolls/outcome.ts";
+import type { RunOutcome } from "../../core/rolls/roll.ts";
+import type { RunRecord } from "../../core/rolls/view.ts";
+import { runAction } from "./does.ts";
+import { giveMaximaBack } from "./maximum.ts";
 import { checkAges } from "./patching.ts";
-import { type Runner, type RunOutcome, RunPass, type RunRecord } from "./run.ts";
+import { type Runner, RunPass } from "./run.ts";
 
 /**
  * Handles one message of the queue of run-runbook: somebody asks for a runbook, a run goes on, or it is time to look
@@ -39,11 +43,14 @@ export async function workOnMessage(message: Message, runner: Runner): Promise<v
   switch (message.kind) {
     case "test-notification":
       return;
-    case "scheduled":
-      await resume(runner);
-      return checkAges(runner, (record) =>
+    case "scheduled": {
+      const runs = await runner.ports.runs.all();
+      await resume(runs, runner);
+      await checkAges(runner, (record) =>
         workOn(record.id, (stored) => begin(record, stored, runner), runner),
       );
+      return giveMaximaBack(runs, runner.ports);
+    }
     case "runbook": {
       const record = requested(message.event, runner);
       return workOn(record.id, (stored) => begin(record, stored, runner), runner);
@@ -114,10 +121,10 @@ function goOn(
 const LOST_SECONDS = 60;
 
 /** Continues the runs whose next message was lost. */
-async function resume(runner: Runner): Promise<void> {
-  const { runs, clock } = runner.ports;
+async function resume(runs: readonly RunRecord[], runner: Runner): Promise<void> {
+  const { clock } = runner.ports;
   const before = addSeconds(clock.now(), -LOST_SECONDS);
-  for (const { id } of await runs.unfinished()) {
+  for (const { id } of runs.filter(({ finished }) => !finished)) {
     const isLost = ({ tick }: RunRecord) => !tick || tick.at < before;
     await workOn(id, (stored) => goOn(stored, isLost, runner), runner);
   }
@@ -165,12 +172,13 @@ function workOf(id: RunId, runner: Runner): Work<RunRecord, RunPass, RunOutcome>
       if (tick) await ticks.send({ run: id, tickId: tick.id }, secondsBetween(now, tick.at));
     },
     // Others only stop it.
-    merge: (stored, { nodes, total, known, cordon, surge, patch }) => ({
+    merge: (stored, { nodes, total, known, cordon, uncordonedAt, surge, patch }) => ({
       ...stored,
       ...(nodes && { nodes }),
       total,
       known,
       cordon,
+      uncordonedAt,
       surge,
       patch,
     }),
@@ -181,7 +189,7 @@ async function attempt(pass: RunPass) {
   const { wrong } = pass.record;
   if (wrong) return finish("refused", wrong);
   const before = runProgress(pass.record)?.text;
-  const result = await doAsAsked(pass);
+  const result = await runAction(pass);
   if (result.kind === "finish") return result;
   const progress = runProgress(pass.record)?.text;
   if (progress && progress !== before && !pass.asked.dryRun) pass.saw(progress, CODES.progress);
@@ -209,10 +217,14 @@ function waitOut(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
   ].filter(Boolean);
   const patience = leftovers.length > 0 ? UNDO_PATIENCE_SECONDS : PATIENCE_SECONDS;
   const isOver = secondsBetween(since, pass.now) > patience;
+  // Jobs may be waiting for the cordoned nodes.
+  const isFresh = secondsBetween(since, pass.now) < TROUBLE_SECONDS;
   const message = [error.message, ...leftovers].join("; ");
   return {
     step: TROUBLE,
-    result: isOver ? finish("incomplete", message) : again(TROUBLE_SECONDS, message),
+    result: isOver
+      ? finish("incomplete", message)
+      : again(cordon && isFresh ? CORDON_POLL_SECONDS : TROUBLE_SECONDS, message),
   };
 }
 

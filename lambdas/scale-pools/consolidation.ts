@@ -1,4 +1,4 @@
-import { jobName } from "../../core/cluster/job-names.ts";
+import { isIngress, jobName } from "../../core/cluster/job-names.ts";
 import type { ClusterNode } from "../../core/cluster/picture.ts";
 import { isSchedulable } from "../../core/cluster/picture.ts";
 import type { Host } from "../../core/cluster/ports/hosts.ts";
@@ -14,7 +14,7 @@ import {
 } from "../../core/disruption/placement.ts";
 import { recentMoves } from "./crowded.ts";
 import { demandsOn } from "./grow.ts";
-import { isEmpty, type NodeGroup, zonesOf } from "./node-group.ts";
+import { isEmpty, isSystem, type NodeGroup, zonesOf } from "./node-group.ts";
 import { allocatable, DIMENSIONS, SpareCapacity, spareOf } from "./spare.ts";
 import type { ShrinkSurvey } from "./survey.ts";
 
@@ -67,7 +67,9 @@ export class Consolidation {
         (this.#total[what] - allocatable(node, what)) * (100 - headroomPercent),
     );
     if (short) return `less than ${headroomPercent}% of the pool's ${short} would be free`;
-    if (this.#isSpare(node)) return "needed for capacity.spare";
+    if (this.#isSpare(node, headroomPercent)) return "needed for capacity.spare";
+    const ingress = this.#lastIngressOn(node);
+    if (ingress) return `it has the last replica of ingress ${jobName(ingress)}`;
     if (!isEmpty(node)) {
       if (this.#attempts++ >= MAX_ATTEMPTS)
         return `Drover tries the ${MAX_ATTEMPTS} emptiest nodes only`;
@@ -96,12 +98,23 @@ export class Consolidation {
       this.#evacuate(node, nodeGroup);
   }
 
-  /** Any group of the pool would grow again for its spare capacity. */
-  #isSpare(node: ClusterNode): boolean {
+  #lastIngressOn(node: ClusterNode): JobRef | undefined {
+    const others = this.#survey.nodes.filter(
+      (each) => each !== node && (this.#hosts.has(each) || each.nodePool !== node.nodePool),
+    );
+    return node.allocations
+      .filter((each) => isSystem(each) && isIngress(each, each.ports))
+      .find((own) => !others.some((each) => each.allocations.some((it) => isSameGroup(it, own))));
+  }
+
+  /** Any group of the pool would grow again for its spare capacity, now or as soon as jobs take the headroom. */
+  #isSpare(node: ClusterNode, headroomPercent: number): boolean {
     this.#spare.count(node, -1);
     const isNeeded = this.#survey.nodeGroups.some((each) => {
       const spare = each.config.join.nodePool === node.nodePool && spareOf(each);
-      return spare && DIMENSIONS.some((what) => this.#spare.shortfall(spare, what) > 0);
+      return (
+        spare && DIMENSIONS.some((what) => this.#spare.shortfall(spare, what, headroomPercent) > 0)
+      );
     });
     this.#spare.count(node, 1);
     return isNeeded;
@@ -131,13 +144,21 @@ export class Consolidation {
     return demand && `all replicas of job ${jobName(demand.group)} could be in one zone`;
   }
 
-  /** Nomad chooses the placement, so a current node stays while any outdated node could take one of its services. */
+  /**
+   * Nomad chooses the placement, so a current node stays while any outdated node could take one of its services. So does
+   * an outdated node whose single replica could go to a current one, and would otherwise restart again in the next roll.
+   */
   #whyBackwards(node: ClusterNode, nodeGroup: NodeGroup): string | undefined {
     const { outdated } = this.#survey;
-    if (outdated.has(node)) return undefined;
-    const hosts = [...outdated].filter(isSchedulable);
-    const demand = demandsOn(node, nodeGroup, this.#survey).find((each) =>
-      hosts.some((host) => !whyInfeasible(each, host)),
+    const { old = [], current = [] } = Object.groupBy(
+      this.#survey.nodes.filter((each) => each !== node && isSchedulable(each)),
+      (each) => (outdated.has(each) ? "old" : "current"),
+    );
+    const fits = (demand: Demand, hosts: readonly Host[]): boolean =>
+      hosts.some((host) => !whyInfeasible(demand, host));
+    const demand = demandsOn(node, nodeGroup, this.#survey).find(
+      (each) =>
+        fits(each, old) && (!outdated.has(node) || (each.group.count === 1 && fits(each, current))),
     );
     return demand && `job ${jobName(demand.group)} could move to an outdated node`;
   }

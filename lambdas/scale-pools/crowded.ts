@@ -43,7 +43,10 @@ export function findCrowded(nodeGroups: readonly NodeGroup[], survey: Survey): C
     ({ allocation }) => `${allocation.group} ${jobKey(allocation)}`,
   );
   return [...services.values()].flatMap((all) => {
-    const [first, second] = all;
+    // A deployment replaces the lowest index first. If that is the replica that moves, the others keep serving.
+    const [first, second] = all.toSorted((a, b) =>
+      a.allocation.name.localeCompare(b.allocation.name, "en", { numeric: true }),
+    );
     const nodeGroup = first && groups.get(first.node);
     if (
       !second ||

@@ -96,8 +96,10 @@ function assumingPlugins(host: Host): Host {
 
 /** Nomad places allocations within a second of finding capacity. If it has not after this time, it knows an obstacle that Drover does not. */
 const PLACEMENT_SECONDS = 30;
-/** The same for a job with CSI volumes, whose node plugin and controller may have to start first. */
-const CSI_PLACEMENT_SECONDS = 600;
+/** The same for a job with CSI volumes or devices, whose plugins and drivers may have to start first. */
+const LATE_PLACEMENT_SECONDS = 600;
+/** A group whose node has shown no device is tried again after this time, or once the job's wait has doubled. */
+const RETRY_SECONDS = 3_600;
 
 function planJob(
   queued: Queued,
@@ -127,11 +129,12 @@ function planJob(
   job.fitsSince = fits ? (job.fitsSince ?? survey.now) : undefined;
   const isUnexplained =
     secondsBetween(job.fitsSince ?? survey.now, survey.now) >=
-    (hasCsiVolumes(group) ? CSI_PLACEMENT_SECONDS : PLACEMENT_SECONDS);
+    (hasCsiVolumes(group) || group.hasOtherResources ? LATE_PLACEMENT_SECONDS : PLACEMENT_SECONDS);
   for (const { nodeGroup } of ofPool) {
     const isOpen = job.tried.includes(nodeGroup.name) && !job.refusedBy.includes(nodeGroup.name);
-    if (isOpen && hasTakenNothing(nodeGroup, demand, survey, isUnexplained))
-      job.refusedBy.push(nodeGroup.name);
+    if (!isOpen || !hasTakenNothing(nodeGroup, demand, survey, isUnexplained)) continue;
+    job.refusedBy.push(nodeGroup.name);
+    job.refusedAt = survey.now;
   }
 
   const judged = ofPool.map((scaleUp) => ({
@@ -188,7 +191,8 @@ function rememberedOf(
   const known = before.jobs.find(
     (each) => familyOf(each) === familyOf(group) && each.taskGroup === group.name,
   );
-  const same = known?.version === version && count >= known.count ? known : undefined;
+  const isSame = known?.version === version && count >= known.count;
+  const same = isSame && !(group.hasOtherResources && isRetryDue(known, now)) ? known : undefined;
   const launchesTheSame = (name: string): boolean =>
     nodeGroups.some((nodeGroup) => nodeGroup.name === name && nodeGroup.memory.template);
   return {
@@ -205,7 +209,13 @@ function rememberedOf(
     fitsSince: same?.fitsSince,
     tried: same?.tried ?? [],
     refusedBy: same?.refusedBy.filter(launchesTheSame) ?? [],
+    refusedAt: same?.refusedAt,
   };
+}
+
+function isRetryDue({ since, refusedBy, refusedAt = since }: WaitingJob, now: Date): boolean {
+  const seconds = Math.max(RETRY_SECONDS, secondsBetween(since, refusedAt));
+  return refusedBy.length > 0 && secondsBetween(refusedAt, now) >= seconds;
 }
 
 function isInPool({ config }: NodeGroup, { nodePool }: Pick<TaskGroup, "nodePool">): boolean {

@@ -36,7 +36,7 @@ export interface ScalePorts
   readonly journal: { write(lines: readonly Line[]): Promise<void> };
   /** The records of those of these nodes on which a flow is working. */
   workOn(ids: ReadonlySet<NodeId>): Promise<NodeRecord[]>;
-  /** The groups that a run of Roll Group is working on. */
+  /** The groups that a run is rolling. */
   rolling(): Promise<ReadonlySet<unknown>>;
   /** Sends scale-pools a check that arrives after this time. */
   checkIn(seconds: number): Promise<void>;

@@ -10,9 +10,11 @@ import {
 } from "../../core/cluster/services.ts";
 import type { Rebalancing } from "../../core/contracts/stored/capacity.ts";
 import { isLasting } from "../../core/contracts/stored/run-item.ts";
+import { counted } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import { allEnded } from "../../core/engine/ports/index.ts";
-import { liftCordonOf } from "../../core/nodes/lift-cordon.ts";
+import { isAsPreferred } from "../../core/disruption/placement.ts";
+import { isPartlyUpdated, systemJobsIn } from "../../core/disruption/system-updates.ts";
+import { cordonNodes, liftCordons } from "../../core/nodes/cordons.ts";
 import { type Crowded, canMove, findCrowded, recentMoves } from "./crowded.ts";
 import type { NodeGroup } from "./node-group.ts";
 import type { ScalePass } from "./pass.ts";
@@ -57,7 +59,9 @@ export async function rebalance(pass: ScalePass, survey: Survey): Promise<void> 
       pass.logOnce(crowded.nodeGroup, "would", `would have ${text}`);
     return;
   }
-  if (!cordon) return update(pass, { cordon: { ...ref, allocationId, nodes, at: pass.now } });
+  const { nodePool } = crowded.node;
+  if (!cordon)
+    return update(pass, { cordon: { ...ref, allocationId, nodes, nodePool, at: pass.now } });
   const isStored = nodes.every(({ nomadNodeId }) =>
     cordon.nodes.some((each) => each.nomadNodeId === nomadNodeId),
   );
@@ -68,13 +72,13 @@ export async function rebalance(pass: ScalePass, survey: Survey): Promise<void> 
     moved: [...recent, { ...ref, at: pass.now }],
   });
   const { nomad } = await pass.ports.servers();
-  await allEnded(nodes.map(({ nomadNodeId }) => nomad.setEligibility(nomadNodeId, false)));
+  await cordonNodes(nodes, nomad);
   if (await nomad.stopAllocation(ref, allocationId)) pass.did(text);
   update(pass, { cordon: { ...cordon, nodes, endedAt: pass.ports.clock.now() } });
 }
 
 /**
- * Uncordons the nodes of a move that has ended, in every mode.
+ * Uncordons the nodes of a move that has ended, in every mode. Those that a system job holds stay in the record.
  * @returns false while Nomad may still be placing the replica.
  */
 export async function uncordon(pass: ScalePass): Promise<boolean> {
@@ -84,11 +88,12 @@ export async function uncordon(pass: ScalePass): Promise<boolean> {
   if (!cordon || !endedAt) return true;
   if (secondsBetween(endedAt, pass.now) < PLACEMENT_SECONDS) return false;
   const { nomad } = await pass.ports.servers();
-  const ports = { nomad, nodes: pass.ports.nodes };
-  await allEnded(
-    cordon.nodes.map((node) => liftCordonOf({ ...node, since: cordon.at }, ports, pass.now)),
-  );
-  update(pass, { cordon: undefined });
+  const { nodePool = "default", at, nodes } = cordon;
+  const terms = { nodePool, sinceOf: () => at };
+  const { left, hold } = await liftCordons([nodes], terms, { ...pass.ports, nomad }, pass.now);
+  if (hold && hold.why !== cordon.heldBy)
+    pass.saw(`${counted(left.length, "node")} of a move stay cordoned, since ${hold.why}`);
+  update(pass, { cordon: hold && { ...cordon, nodes: [...left], endedAt, heldBy: hold.why } });
   return true;
 }
 
@@ -142,11 +147,12 @@ async function findMove(
     );
     if (!service || !replica || !isHealthy(service)) continue;
     // These throw unless the replacement can start.
-    const { consul, pingVault } = await pass.ports.servers();
+    const { nomad, consul, pingVault } = await pass.ports.servers();
     if (service.group.needs.includes("consul")) await consul?.checks(crowded.node.name);
     if (service.group.needs.includes("vault")) await pingVault?.();
     const nodes = toCordon(crowded, survey);
-    if (!nodes) continue;
+    const jobs = systemJobsIn(crowded.node.nodePool, await nomad.systemJobs());
+    if (!nodes || jobs.some(isPartlyUpdated)) continue;
     return { service, crowded, allocationId: replica.id, nodes };
   }
   return undefined;
@@ -171,7 +177,7 @@ function isCalm({ config }: NodeGroup, { record }: ScalePass, survey: Survey): b
   );
 }
 
-/** No replica moves during a roll, or from a current node to an outdated one. */
+/** No replica moves during a roll, from a current node to an outdated one, or against its job's preferences. */
 async function onlyMovable(
   found: readonly Crowded[],
   { ports }: ScalePass,
@@ -190,9 +196,11 @@ async function onlyMovable(
   );
   return found.flatMap((each) => {
     const group = taskGroupsIn(jobOf)(each.allocation);
-    const targets = each.targets.filter((node) => outdated.has(each.node) || !outdated.has(node));
-    const crowded = { ...each, targets };
     if (typeof group === "string" || rolled.includes(each.node.nodePool)) return [];
+    const targets = each.targets
+      .filter((node) => outdated.has(each.node) || !outdated.has(node))
+      .filter((node) => isAsPreferred(group, node, each.node));
+    const crowded = { ...each, targets };
     return toCordon(crowded, survey) && canMove(crowded, group, survey) ? crowded : [];
   });
 }

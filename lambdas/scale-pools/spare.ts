@@ -40,12 +40,20 @@ export class SpareCapacity {
     this.#byZone.set(zone, total);
   }
 
-  /** How much capacity is missing. Zero or less if there is enough. */
-  shortfall(spare: NonNullable<CapacityPolicy["spare"]>, what: Dimension): number {
+  /**
+   * How much capacity is missing. Zero or less if there is enough.
+   * @param headroomPercent is needed on top. Shrinking asks for it, so that a small job does not make the pool grow again.
+   */
+  shortfall(
+    spare: NonNullable<CapacityPolicy["spare"]>,
+    what: Dimension,
+    headroomPercent = 0,
+  ): number {
+    const used = (this.#used[what] * 100) / (100 - headroomPercent);
     const zones = [...this.#byZone.values()].map((each) => each[what]);
     const total = zones.reduce((sum, each) => sum + each, 0);
-    if (spare === "zone") return this.#used[what] - (total - Math.max(0, ...zones));
-    return (this.#used[what] * 100) / (100 - Number.parseInt(spare, 10)) - total;
+    if (spare === "zone") return used - (total - Math.max(0, ...zones));
+    return (used * 100) / (100 - Number.parseInt(spare, 10)) - total;
   }
 }
 

@@ -5,7 +5,7 @@ import type { InstanceId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import type { HeldData, Inventory } from "../../core/contracts/stored/local-data.ts";
 import { redact } from "../../core/contracts/util/text.ts";
-import { dataWarning } from "../../core/data/advice.ts";
+import { dataWarning, warningText } from "../../core/data/advice.ts";
 import { groupKey, heldData } from "../../core/data/inventory.ts";
 import { keptData } from "../../core/data/stake.ts";
 import type { SweepPorts } from "./ports.ts";
@@ -79,11 +79,11 @@ async function warn(
     const isNew = keptData(held, disruption)
       .flatMap(marksOf)
       .some((mark) => !reported.includes(mark));
-    const why = isNew && dataWarning(nodeId, held, disruption);
-    if (!why) return;
+    const warning = isNew && dataWarning(nodeId, held, disruption);
+    if (!warning) return;
     const outcome = { nodeId, group, flow: "heal-node", outcome: "reported", seen: [] } as const;
     const isSent = await look("Drover's bus", async () => {
-      await outcomes.tell({ ...outcome, why: redact(why), at: clock.now() });
+      await outcomes.tell({ ...outcome, why: redact(warningText(warning)), at: clock.now() });
       return true;
     });
     if (!isSent) after.set(nodeId, held.map(withoutMarks));

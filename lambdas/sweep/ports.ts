@@ -14,8 +14,8 @@ import type {
   ServiceAllocations,
 } from "../../core/cluster/ports/cluster.ts";
 import type { Control, DataInventory, Hints, Outcomes } from "../../core/cluster/ports/index.ts";
+import type { SystemJobs } from "../../core/cluster/ports/system-jobs.ts";
 import type { TaskOutcomes } from "../../core/cluster/ports/tasks.ts";
-import type { SystemJobs } from "../../core/cluster/ports/workloads.ts";
 import type { Tick } from "../../core/contracts/events/messages.ts";
 import type { GroupName, InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
 import type { FlowName } from "../../core/contracts/names.ts";

@@ -1,8 +1,9 @@
 import type { ModeOf } from "../../core/cluster/ports/index.ts";
-import type { SystemAllocation } from "../../core/cluster/ports/workloads.ts";
+import type { SystemAllocation } from "../../core/cluster/ports/system-jobs.ts";
 import { jobKey } from "../../core/cluster/services.ts";
 import { policiesOf } from "../../core/contracts/config/groups.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { holdOnDisruption, systemJobsIn } from "../../core/disruption/system-updates.ts";
 import type { SweepPorts } from "./ports.ts";
 import { inService, isReady, type PlacedNode, type Survey } from "./survey.ts";
 import { inTurn, type Look } from "./sweeper.ts";
@@ -30,13 +31,9 @@ export async function rescheduleSystemJobs(
     const [node] = inTurn(nodes, 1, clock.now());
     if (!node) return;
     const details = { nodeId: node.instanceId, jobs: byNode.get(node.id)?.map(jobKey) };
-    // Each evaluation also takes a system job's update to the next node, even after its deployment has failed
-    // (`evictAndPlace` in Nomad's system scheduler).
-    const outdated = (await nomad.systemAllocations("live")).find((each) => each.isOutdated);
-    if (outdated) {
-      const text = "a failed system job is not rescheduled while a system job is partly updated";
-      return log.warn(text, { ...details, partlyUpdated: jobKey(outdated) });
-    }
+    const pool = policiesOf(survey.config, inService(survey, node.instanceId)?.group).join.nodePool;
+    const hold = holdOnDisruption(systemJobsIn(pool, await nomad.systemJobs()), clock.now());
+    if (hold) return log.warn(`a failed system job is not rescheduled: ${hold.why}`, details);
     await nomad.evaluate(node.id);
     log.info("Nomad was asked to reschedule a failed system job", details);
   });

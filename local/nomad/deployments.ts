@@ -62,16 +62,27 @@ export class Deployments {
     );
     if (superseded.length > 0) this.#evaluate(jobKey(job));
     if (superseded.length > 0 || healthy < current.length) return superseded;
-    return outdated.filter((old) => old.job.image !== job.image).slice(0, 1);
+    const due = outdated.filter((old) => old.job.image !== job.image);
+    return due.sort((a, b) => a.number - b.number).slice(0, 1);
   }
 
-  /** Each evaluation replaces one outdated allocation, whatever became of the last. */
+  /**
+   * An evaluation stops the job on all cordoned nodes that have an earlier version. It replaces one more outdated
+   * allocation unless the last one awaits its verdict, and so also if that has failed.
+   */
   #advanceSystemJob(job: ModelJob): ModelAllocation[] {
-    const { same = [], outdated = [] } = Object.groupBy(this.#live(job), (each) =>
-      each.job.image === job.image ? "same" : "outdated",
-    );
+    const {
+      cordoned = [],
+      same = [],
+      outdated = [],
+    } = Object.groupBy(this.#live(job), (each) => {
+      const isCordoned = this.#state.nodes.get(each.nodeId)?.eligible === false;
+      if (isCordoned && each.job !== job) return "cordoned";
+      return each.job.image === job.image ? "same" : "outdated";
+    });
     for (const each of same) if (each.job !== job) this.#state.update(each, { job });
-    return outdated.slice(0, 1);
+    const isWaiting = same.some(({ inDeployment, health }) => inDeployment && health === null);
+    return [...cordoned, ...outdated.slice(0, isWaiting ? 0 : 1)];
   }
 
   /**

@@ -231,11 +231,13 @@ function groupJson(job: ModelJob, own: readonly object[]): object {
     MinHealthyTime: job.updateMinHealthySeconds * 1e9,
     ProgressDeadline: job.progressDeadlineSeconds * 1e9,
   };
+  const CanaryTags = job.canaryTags.length > 0 ? job.canaryTags : null;
   const services = [
-    ...(job.check ? [{ Checks: [{ Type: "http" }], Provider: "nomad" }] : []),
+    ...(job.check ? [{ CanaryTags, Checks: [{ Type: "http" }], Provider: "nomad" }] : []),
     ...(job.needs.includes("consul") ? [{ Checks: null, Provider: "consul" }] : []),
   ];
   return {
+    ...job.preferences,
     Constraints: constraints.length > 0 ? constraints : null,
     Count: job.count,
     Disconnect: job.disconnect && {

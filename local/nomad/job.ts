@@ -101,6 +101,10 @@ export interface ModelJob {
   /** What its tasks run. A version with another one replaces a service's allocations. */
   readonly image: string;
   readonly canaries: number;
+  /** Of its service with a check. */
+  readonly canaryTags: readonly string[];
+  /** Its `affinity` and `spread` blocks in Nomad's JSON. The model's placement ignores them. */
+  readonly preferences: { readonly Affinities?: object[]; readonly Spreads?: object[] };
   readonly progressDeadlineSeconds: number;
   /** It has a service of the provider `nomad`, with a check. */
   readonly check: boolean;
@@ -174,6 +178,8 @@ const DEFAULTS = {
   scalingPolicy: null,
   image: "1",
   canaries: 0,
+  canaryTags: [],
+  preferences: {},
   progressDeadlineSeconds: 600,
   check: false,
   needs: [],

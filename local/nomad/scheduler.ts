@@ -85,9 +85,13 @@ export class Scheduler {
    */
   nodeTakesWork(): void {
     this.#unblock();
-    for (const job of this.#state.jobs.values()) {
-      if (job.type === "system") this.evaluate(jobKey(job));
-    }
+    // Each node causes its own evaluations, and each of them advances an update.
+    this.#state.clock.in(0, () =>
+      this.#state.leadership.whenLed(() => {
+        for (const job of this.#state.jobs.values())
+          if (job.type === "system") this.#reconcileJob(job);
+      }),
+    );
   }
 
   /** A job is no longer in the state: what still runs of it has to stop. */

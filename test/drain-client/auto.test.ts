@@ -15,6 +15,7 @@ it.each([
   ["only one other node has its port", PORT, {}],
   ["the pool is at its maximum", PORT, { group: { instances: 2, maxSize: 2 }, policies: GROWING }],
   ["an autoscaler owns its count", { maxCount: 5, scalingPolicy: { cooldown: "1m" } }, {}],
+  ["its second replica would get the live tags", { check: true, canaryTags: ["held-back"] }, {}],
   ["the token may not scale", {}, { nomadToken: NO_SCALING }],
 ])("a job that can't surge is restarted, as planned: %s", async (_, job, options) => {
   const world = await Services.atWork({ ...TWO, ...options }, { ...SHOP, ...job });

@@ -169,3 +169,20 @@ it("the sweep deletes only its own snapshots, after keepDays", async () => {
   await world.clock.advance(1_860);
   expect([...ec2.snapshots.all.keys()]).toEqual([own.SnapshotId, "foreign", "kept"]);
 });
+
+const DB = { id: "db", namespace: "prod", dockerVolumes: ["/srv/db:/data"] };
+
+// Drover's token lacks read-job in one namespace, so Nomad leaves that job out of the node's allocations.
+// Drover knows that it can't see everything, and the manual promises a snapshot of "a node that can't be read".
+it.each([
+  ["control: in a namespace that Drover reads", "*"],
+  ["in a hidden namespace", "default"],
+])("a scale-in takes a final snapshot of data %s", async (_, readable) => {
+  const nomadToken = { node: "write", operator: "read", namespaces: { [readable]: ["read-job"] } };
+  const policies = { disruption: { finalSnapshot: {} } };
+  const world = await Services.atWork({ nomadToken, policies, drain: { timeoutSeconds: 120 } }, DB);
+  const [holder] = world.hostsOf("db");
+  await world.finished(world.scaleIn(holder));
+  const { finished } = await world.record(holder);
+  expect(world.cluster.aws.ec2.snapshots.of(holder), finished.why).toHaveLength(1);
+});

@@ -82,3 +82,35 @@ it("replaces the instance of a purged node without waiting for the drain's deadl
   expect((await world.history()).join()).toContain("so that its allocations are replaced now");
   expect(await world.finished(world.first, 300)).toBe("drained");
 });
+
+// A node is unreachable for two minutes, just when Nomad elects a leader, which would wait five minutes for it.
+// Drover leaves such a node alone for a sticky disk. A disk with `migrate = true` is data, too: it can't be copied from a
+// purged node, so the job starts on an empty folder, and the returning client deletes the old one.
+it.each([
+  ["control: a sticky disk", { sticky: true }],
+  ["a migrating disk", { sticky: true, migrate: true }],
+])("%s survives a short failure of its node", async (_, disk) => {
+  const world = new HealWorld({ instances: 3 });
+  const { nomad, aws } = world.cluster;
+  nomad.registerJob({ id: "db", count: 1, disk });
+  await world.clock.advance(60);
+  const [holder] = world.hostsOf("db");
+  const [{ id }] = nomad.serving("db");
+
+  world.stop(holder, "nomad", "consul");
+  aws.ec2.impair(holder, "system");
+  nomad.changeLeader();
+  await world.clock.advance(60);
+  world.hint(holder);
+  await world.clock.advance(60);
+  aws.ec2.recover(holder);
+  world.start(holder, "nomad", "consul");
+  await world.clock.advance(120);
+
+  const history = (await world.history(holder)).join("\n");
+  expect(
+    nomad.disksLeftBehind().map(({ job }) => job.id),
+    history,
+  ).toEqual([]);
+  expect(nomad.serving("db").map((each) => each.id)).toEqual([id]);
+});

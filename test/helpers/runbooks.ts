@@ -21,7 +21,7 @@ import {
 } from "../../local/stack/queues.ts";
 import { Crash } from "./crash.ts";
 import { linesIn } from "./model-ports.ts";
-import { BUS, Scenario, type ScenarioOptions } from "./scenario.ts";
+import { BUS, GROUP, Scenario, type ScenarioOptions } from "./scenario.ts";
 
 const RESUME_SECONDS = 300;
 
@@ -90,6 +90,11 @@ export class Runbooks extends Scenario {
       if (run.success) this.told.push(run.data.detail);
     });
     for (const trigger of this.config.runbooks?.on ?? []) putTrigger(aws, trigger, this.runQueues);
+  }
+
+  /** Gives the group a scaling policy, so that a roll does not raise its size, and drains first. */
+  autoscale(): void {
+    this.cluster.aws.autoScaling.group(GROUP).policies.push({ PolicyName: "cpu" });
   }
 
   /** Asks for a runbook. @returns the id of the run. */

@@ -1,5 +1,7 @@
 import { expect, it } from "vitest";
+import { TRAEFIK } from "../../local/ingress.ts";
 import { RealLimits } from "../helpers/real-limits.ts";
+import { Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import { Services } from "../helpers/services.ts";
 
@@ -93,4 +95,32 @@ it("the drains begin without a cordon if Nomad is too slow to plan one in a pass
   world.ask("Empty Group", { group: GROUP });
   await world.wait(() => world.run?.waiting, 60);
   expect([world.run.nodes.length, world.run.cordon]).toEqual([6, undefined]);
+});
+
+// The ingress pool is removed, and the other pool of its node pool has no instance. A service would keep its last node.
+// Traefik's last node is unguarded, since a roll brings a replacement. Empty Group brings none.
+it.each([
+  ["Traefik", 2, TRAEFIK, "done"],
+  ["Traefik", 0, TRAEFIK, "incomplete"],
+  ["another ingress", 0, { id: "haproxy", type: "system", staticPort: 443 }, "incomplete"],
+])("%s still runs if the other group has %i instances", async (_, instances, job, expected) => {
+  const groups = [{ name: GROUP }, { name: "spare" }];
+  const world = await Runbooks.atWork({ group: { instances: 2 }, config: { groups } }, job);
+  const { aws, nomad } = world.cluster;
+  aws.autoScaling.updateGroup(GROUP, { min: 0 });
+  world.cluster.addGroup({ name: "spare", instances, hooks: [] });
+  await world.clock.advance(60);
+
+  const { outcome, why } = await world.ended(world.ask("Empty Group", { group: GROUP }), 4 * 3_600);
+  const running = [...nomad.state.allocations.values()].filter(
+    ({ clientStatus }) => clientStatus === "running",
+  );
+  expect(running.length, `${outcome}: ${why}`).toBeGreaterThan(0);
+  expect(outcome).toBe(expected);
+});
+
+it("a system job that only serves its node does not keep the last one", async () => {
+  const exporter = { id: "node-exporter", type: "system", staticPort: 9100 };
+  const world = await Runbooks.atWork({ group: { instances: 2, minSize: 0 } }, exporter);
+  expect(await empty(world)).toMatchObject({ outcome: "done" });
 });

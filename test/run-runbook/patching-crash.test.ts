@@ -11,7 +11,9 @@ describe.each(CALLS)("run-runbook dies %i changes after it has made a version", 
     ["of a bad image", BAD, 2, OLD],
     ["that takes a bad image back", BAD, 3, OLD],
   ])("%s", async (_what, image, version, kept) => {
-    const world = new Patched({ pools: { default: { size: 1, join: { timeoutSeconds: 120 } } } });
+    const world = new Patched({
+      pools: { default: { size: 1, join: { timeoutSeconds: 120 } } },
+    });
     const { launchTemplate } = world.groupOf("default");
     const addVersion = launchTemplate.addVersion.bind(launchTemplate);
     launchTemplate.addVersion = (imageId) => {

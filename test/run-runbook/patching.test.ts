@@ -108,7 +108,7 @@ describe("a bad image", () => {
   });
 
   it("is not blamed if EC2 launches no machine", async () => {
-    const world = new Patched();
+    const world = new Patched({ pools: { default: { size: 3 } } });
     world.publish(NEW);
     await world.clock.until(() => world.runsOf()[0]?.patch?.verdict === "passed", 2 * HOUR);
     world.machines.setImage("local-default", { failure: { kind: "no-nomad" } });
@@ -123,7 +123,9 @@ describe("a bad image", () => {
       { from: "00:10", to: "01:05" },
       { from: "01:20", to: "02:15" },
     ];
-    const world = new Patched({ pools: { default: { patching: { maxAgeDays: 21, windows } } } });
+    const world = new Patched({
+      pools: { default: { size: 3, patching: { maxAgeDays: 21, windows } } },
+    });
     const image = { introductionPath: "/drover/local/nodes", datacenter: world.aws.region };
     const broken = { ...image, failure: { kind: "no-nomad" } } as const;
     world.publish(NEW);

@@ -35,3 +35,25 @@ it.each([0, 1, 3])(
     ).toBeLessThan(60);
   },
 );
+
+// Local data blocks every node, as the dry run knows within seconds.
+// Right: the roll launches no instance and cordons no node.
+it("a roll that can replace nothing changes nothing", async () => {
+  const world = await Runbooks.atWork(
+    {
+      group: { instances: 5, maxSize: 8, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] },
+      policies: { capacity: { shrink: "never" }, disruption: { singleReplica: "auto" } },
+      config: WHOLE_CLUSTER,
+    },
+    { id: "db", count: 5, distinctHosts: true, dockerVolumes: ["/srv/db:/data"] },
+  );
+  world.cluster.releaseImage(GROUP, {});
+  const id = world.ask("Roll Group", { group: GROUP });
+  await world.ended(id);
+
+  const count = (text: string) => world.said(id).filter((line) => line.includes(text)).length;
+  expect({ launches: count("raised the size"), cordons: count("nodes ineligible") }).toEqual({
+    launches: 0,
+    cordons: 0,
+  });
+});

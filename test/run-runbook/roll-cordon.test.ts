@@ -25,6 +25,7 @@ async function rolling(
     stopTakesSeconds: 20,
   }));
   const scenario = await Runbooks.atWork({ group, config: WHOLE_CLUSTER, ...options }, ...jobs);
+  scenario.autoscale();
   scenario.cluster.releaseImage(GROUP, {});
   const id = scenario.ask("Roll Group", { group: GROUP, settle: "1m", ...detail });
   const moves = () => scenario.cluster.nomad.state.allocations.size - 3 * size.jobs;
@@ -82,11 +83,32 @@ it("rolls all the same when run-runbook can't use Nomad", async () => {
   expect(scenario.said(id)).toContainEqual(expect.stringContaining("unknown role"));
 });
 
-it("outdated nodes are eligible while the roll waits for a successor", async () => {
-  const { scenario, others, eligible } = await cordoned();
-  await scenario.until(() => scenario.running(scenario.instances[1]).length === 0);
-  await scenario.clock.advance(12);
-  expect(eligible()).toEqual(others);
+it.each([
+  ["stay cordoned", false],
+  ["are eligible if another node is being healed", true],
+])("while the roll waits for a replacement, outdated nodes %s", async (_, isHealing) => {
+  const { scenario, id, others, eligible } = await cordoned();
+  const replacement = scenario.run(id).nodes[0].successor.id;
+  if (isHealing) {
+    await scenario.cluster.breakAgent(replacement, "consul");
+    scenario.ask("Restart Agents", { nodes: [replacement] });
+  }
+  await scenario.until(() => scenario.run(id).nodes[1].phase === "empty");
+  await scenario.clock.advance(6);
+  expect(eligible()).toEqual(isHealing ? others : []);
+});
+
+it("outdated nodes are eligible during the trial", async () => {
+  const group = { instances: 3, maxSize: 4, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] };
+  const scenario = await Runbooks.atWork({ group, config: WHOLE_CLUSTER }, { id: "web", count: 3 });
+  scenario.cluster.releaseImage(GROUP, {});
+  const id = scenario.ask("Roll Group", { group: GROUP });
+  await scenario.until(() => scenario.run(id)?.cordon?.isSet === true, 1_200);
+  await scenario.clock.advance(120);
+  expect(scenario.instances.slice(1).map((each) => scenario.node(each).eligible)).toEqual([
+    true,
+    true,
+  ]);
 });
 
 it("a job that fits only on an outdated node is placed within seconds", async () => {
@@ -221,10 +243,11 @@ it("lifts the cordon of a node that was drained just before it, if Nomad's clock
   const { scenario, id } = await rolling({}, { aws: { nomadAheadSeconds: 100 } });
   await scenario.until(() => scenario.run(id)?.nodes?.[0]?.successor?.state === "healthy", 1_200);
   const last = scenario.instances.at(-1);
+  scenario.cluster.aws.autoScaling.protectInstances(GROUP, [last]);
   const startedAt = scenario.cluster.nomad.state.now();
   const lastDrain = { status: "complete", startedAt, updatedAt: startedAt, meta: {} };
   scenario.cluster.nomad.state.updateNode(scenario.node(last), { lastDrain });
   await scenario.until(() => !scenario.node(last).eligible, 100);
-  await scenario.until(() => !scenario.run(id)?.cordon, 600);
+  await scenario.until(() => !scenario.run(id)?.cordon, 1_200);
   expect(scenario.node(last).eligible).toBe(true);
 });

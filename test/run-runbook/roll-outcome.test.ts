@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { effectsOf, withFewRestarts } from "../../lambdas/run-runbook/outcome.ts";
+import { effectsOf, withFewRestarts } from "../../core/rolls/outcome.ts";
 import { LAUNCH_HOOK, startSweeping, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
@@ -83,13 +83,13 @@ it("a dry run names the restarts, and makes none", async () => {
   expect(stopped(world)).toEqual([]);
 });
 
-it("the record of a large roll keeps the restarts that its outcome names, and counts the others", () => {
+it("the record of a large roll keeps the restarts that its table shows, and counts the others", () => {
   const restarts = Array(30).fill({ job: "wiki", group: "g" });
   const all = Array(100).fill({ isOver: true, restarts });
   const kept = withFewRestarts(all);
   expect(kept.flatMap((node) => node.restarts ?? [])).toHaveLength(210);
   expect(effectsOf(kept)).toBe(effectsOf(all));
-  expect(effectsOf(kept)).toMatch(/, and 2800 more$/);
+  expect(effectsOf(kept)).toMatch(/, and 2995 more$/);
 });
 
 // Somebody has protected it in order to look at it (kubernetes/kops#11367).

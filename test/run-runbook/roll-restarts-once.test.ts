@@ -1,6 +1,8 @@
 // The manual says that a roll moves allocations to new nodes, so that they don't have to move a second time. That also
 // has to hold when the nodes in progress share a service, and so wait for each other.
+
 import { expect, it } from "vitest";
+import { NEW, Patched } from "../helpers/patching.ts";
 import { RealLimits } from "../helpers/real-limits.ts";
 
 it.each([1, 3])("a roll with a budget of %i restarts each single replica once", async (pool) => {
@@ -22,4 +24,24 @@ it.each([1, 3])("a roll with a budget of %i restarts each single replica once", 
   expect(world.oldInstances).toEqual([]);
   expect(new Set(placed.values()).size).toBe(30);
   expect(placed.size).toBe(30);
+});
+
+// One patching run should restart a service with one replica once. Nomad packs it onto another outdated node when the
+// trial's node is drained, so it is restarted again after the trial.
+it("a single replica is restarted once in a patching run", async () => {
+  const disruption = { singleReplica: "auto" };
+  const world = new Patched({ pools: { default: { size: 3, disruption } } });
+  const jobs = ["wiki", "notes", "git"];
+  for (const id of jobs) world.nomad.registerJob({ id, count: 1 });
+  const restarts: string[] = [];
+  const seen = new Set<string>();
+  world.nomad.onAllocationChange(({ id, job, migrate }) => {
+    if (migrate && !seen.has(id)) restarts.push(job.id);
+    if (migrate) seen.add(id);
+  });
+  world.publish(NEW);
+
+  const run = await world.ended();
+  expect(world.imagesOf()).toEqual([NEW, NEW, NEW]);
+  expect(restarts.toSorted(), run.finished?.why).toEqual(jobs.toSorted());
 });

@@ -49,6 +49,7 @@ const whole = (size) => ({ size, members: size, protected: 0, killed: [] });
 
 it.each([
   ["two clients", { group: {} }, 2],
+  ["two clients without the setting capacity", { group: {}, policies: { capacity: undefined } }, 2],
   ["two clients in two zones", { group: { zones: ZONES } }, 2],
   ["two clients at their minimum", { group: { minSize: 2 } }, 2],
   [
@@ -73,10 +74,15 @@ it.each([
 
 it.each([
   ["is at its maximum", { group: { maxSize: 2 } }],
-  ["lacks the setting capacity", { policies: { capacity: undefined } }],
-])("old nodes drain first if the group %s", async (_, options) => {
+  ["has a scaling policy", { policies: { capacity: undefined } }, (world) => world.autoscale()],
+  [
+    "lacks capacity, and no cordon is wanted",
+    { policies: { capacity: undefined } },
+    () => ({ cordon: "none" }),
+  ],
+])("old nodes drain first if the group %s", async (_, options, prepare = () => {}) => {
   const world = await outdated(options);
-  expect(await world.ended(world.roll())).toMatchObject({ outcome: "done" });
+  expect(await world.ended(world.roll(prepare(world)))).toMatchObject({ outcome: "done" });
   expect(world.state()).toMatchObject({ ...whole(2), old: 0, launched: 2 });
   expect(world.seen.fewestHosts).toBe(1);
 });
@@ -132,8 +138,11 @@ async function withBusySurplus(group, jobs = (_kept) => [], detail = {}) {
   const world = await outdated({ group, policies: { disruption: { singleReplica: "restart" } } });
   const { nomad } = world.cluster;
   const kept = world.cluster.nodeId(world.instances.at(-1));
-  await world.startWork({ id: "db", disk: { sticky: true }, onlyNodeId: kept }, ...jobs(kept));
+  await world.startWork(...jobs(kept));
   const id = world.roll(detail);
+  // The data comes when the roll has begun: for a single node with data it would launch nothing.
+  await world.clock.advance(5);
+  nomad.registerJob({ id: "db", disk: { sticky: true }, onlyNodeId: kept });
   await world.until(() => world.run(id)?.surge?.ending);
   const others = [...nomad.state.nodes.values()].slice(0, -1).filter(({ eligible }) => eligible);
   for (const node of others) nomad.state.updateNode(node, { eligible: false });

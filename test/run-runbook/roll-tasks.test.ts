@@ -49,6 +49,7 @@ describe("a system job", () => {
 
   it("that fails on new nodes costs one node where the group can't grow", async () => {
     const world = await pool({}, INGRESS, WEB);
+    world.autoscale();
     const finished = await world.ended(roll(world, { how: "check", jobs: ["ingress"] }));
     expect([finished?.outcome, oldNodesLeft(world)]).toEqual(["stopped", 2]);
   });
@@ -210,6 +211,7 @@ it("patching rejects an image on which a job fails, and takes it back", async ()
 
 it("a corrected roll begins with the node that the failed roll has left", async () => {
   const world = await pool({}, WEB, INGRESS);
+  world.autoscale();
   await world.ended(roll(world, { how: "check", jobs: ["ingress"] }));
   const [leftOver] = world.cluster.aws.autoScaling
     .group(GROUP)

@@ -12,7 +12,7 @@ const DAY = 86_400;
 const THREE = { group: { instances: 3 } };
 const FIVE = { group: { instances: 5 } };
 
-/** Two instances, or as many as the options say, whose group then gets another image. */
+/** Two instances, or as many as the options say, whose group then gets another image. Its nodes drain first. */
 async function withNewImage(image: MachineImage, options: RunbookOptions = {}): Promise<Runbooks> {
   const { policies, ...others } = options;
   const { instances = 2 } = options.group ?? {};
@@ -25,6 +25,7 @@ async function withNewImage(image: MachineImage, options: RunbookOptions = {}): 
     },
     { id: "web", count: instances + 1, stopTakesSeconds: 3 },
   );
+  scenario.autoscale();
   scenario.cluster.releaseImage(GROUP, image);
   return scenario;
 }
@@ -306,3 +307,21 @@ it("refuses a group that Drover does not have", async () => {
   const end = await scenario.runToEnd("Roll Group", { group: "webb" });
   expect(end).toMatchObject({ outcome: "refused", why: expect.stringContaining("webb") });
 });
+
+it.each(["Roll Group", "Empty Group"])(
+  "%s waits for a roll of the group, and does what is left",
+  async (runbook) => {
+    const scenario = await withNewImage({}, { group: { instances: 3, minSize: 0 } });
+    const first = scenario.ask("Roll Group", { group: GROUP, settle: "5m" });
+    await scenario.clock.advance(1);
+    const second = scenario.ask(runbook, { group: GROUP, acceptDowntime: ["web"] });
+    await scenario.clock.advance(300);
+    expect(progressOf(scenario.run(second))).toContain(`run ${first} is rolling the group`);
+    expect(scenario.run(second).nodes).toEqual([]);
+    expect((await scenario.ended(first)).why).toMatch(/^3 instances were replaced/);
+    expect(await scenario.ended(second)).toMatchObject({
+      outcome: "done",
+      why: expect.stringMatching(runbook === "Roll Group" ? /^0 instances/ : /^3 instances/),
+    });
+  },
+);

@@ -9,7 +9,7 @@ import {
   withSoftware,
 } from "../../infra/machines/software.ts";
 import { readServerVersions } from "../../lambdas/run-runbook/clients/versions.ts";
-import { refuseVersions } from "../../lambdas/run-runbook/versions.ts";
+import { whyNotVersions } from "../../lambdas/run-runbook/versions.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const read = (path) => readFileSync(`${REPOSITORY}/${path}`, "utf8");
@@ -47,8 +47,8 @@ function check(name, versions) {
       transport: { send, close() {} },
     });
   };
-  return refuseVersions(
-    { config: withSoftware(chosen), nodes: [], ports: { serverVersions } },
+  return whyNotVersions(
+    { config: withSoftware(chosen), ports: { serverVersions } },
     { name, versions: versions.launched },
   );
 }
@@ -62,14 +62,14 @@ it.each([
   [["2.10.1"], ["1.8.7"], /Consul .* run 1.8.7/],
 ])("a roll of clients, with servers of Nomad %j and Consul %j", async (nomad, consul, why) => {
   expect(await check("small-default", { nomad, consul })).toEqual(
-    why && expect.objectContaining({ outcome: "refused", why: expect.stringMatching(why) }),
+    why && expect.stringMatching(why),
   );
   expect(await check("small-servers", { nomad, consul })).toBeUndefined();
 });
 
 it("servers that tell no version are not taken for new enough", async () => {
-  expect(await check("small-default", { nomad: [""], consul: CONSUL })).toMatchObject({
-    kind: "again",
+  await expect(check("small-default", { nomad: [""], consul: CONSUL })).rejects.toMatchObject({
+    kind: "unavailable",
   });
 });
 

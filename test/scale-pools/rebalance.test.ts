@@ -49,6 +49,16 @@ async function crowded(jobs: object[] = [{}], options: ScalingOptions = {}) {
   return world;
 }
 
+const ZONE = `\${attr.platform.aws.placement.availability-zone}`;
+const affinity = (RTarget, Weight) => ({
+  preferences: { Affinities: [{ LTarget: ZONE, Operand: "=", RTarget, Weight }] },
+});
+const spread = (Percent) => ({
+  preferences: {
+    Spreads: [{ Attribute: ZONE, Weight: 50, SpreadTarget: [{ Value: ZONES[0], Percent }] }],
+  },
+});
+
 function outdateOtherZone(world: Scaling) {
   for (const member of world.staying()) if (member.zone === ZONES[1]) member.templateVersion = 0;
 }
@@ -82,6 +92,9 @@ it.each([
   ["the setting is missing", {}, { policies: {} }, () => {}],
   ["the mode is observe", {}, { config: { mode: "observe" } }, () => {}],
   ["it has a sticky disk", { disk: { sticky: true } }, {}, () => {}],
+  ["it has an affinity for its zone", affinity(ZONES[0], 100), {}, () => {}],
+  ["it avoids the other zone", affinity(ZONES[1], -50), {}, () => {}],
+  ["its spread wants all replicas there", spread(100), {}, () => {}],
   ["it forbids migrations", { migrate: { maxParallel: 0 } }, {}, () => {}],
   [
     "a replica fails its check",
@@ -111,6 +124,55 @@ it.each([
   happen(world);
   await world.clock.advance(300);
   expect([zonesOf(world, "web"), moves(world), cordoned(world)]).toEqual([1, [], []]);
+});
+
+it.each([
+  ["an affinity for the other zone", affinity(ZONES[1], 100)],
+  ["a spread target of half", spread(50)],
+])("moves a replica of a service with %s", async (_, job) => {
+  const world = await crowded([job]);
+  await world.clock.advance(300);
+  expect(zonesOf(world, "web")).toBe(2);
+});
+
+it("a deployment that arrives during a move finds a healthy replica", async () => {
+  const web = { id: "web", count: 2, memoryMb: 1_000, check: true, warmUpSeconds: 15 };
+  // The first node that the pass lists must not have the first replica.
+  const world = await crowded([web]);
+  const { nomad } = world.cluster;
+  const [first, second] = nomad.serving("web");
+  [first.number, second.number] = [second.number, first.number];
+  await world.until(() => moves(world).length === 1, 120);
+  await world.clock.advance(3);
+  let fewest = 2;
+  nomad.onChange(() => {
+    fewest = Math.min(fewest, nomad.serving("web").length);
+  });
+  world.run({ ...web, image: "2" });
+  await world.clock.advance(180);
+  expect([fewest, nomad.serving("web").map(({ job }) => job.image)]).toEqual([1, ["2", "2"]]);
+});
+
+it("keeps its cordon while a system job's update that has come meanwhile is failing", async () => {
+  const router = { id: "router", type: "system", check: true, memoryMb: 100, cpu: 10 };
+  const world = await crowded([{}], { instances: 8 });
+  const { nomad } = world.cluster;
+  world.run(router);
+  await world.until(() => cordoned(world).length === 4, 120);
+  world.run({ ...router, image: "broken", fault: "setup" });
+  await world.clock.advance(900);
+  expect([nomad.serving("router").length, cordoned(world).length]).toEqual([2, 4]);
+  world.run({ ...router, image: "corrected" });
+  await world.clock.advance(600);
+  expect([nomad.serving("router").length, cordoned(world)]).toEqual([8, []]);
+});
+
+it("keeps the last replica of an ingress in a pool that may shrink to zero", async () => {
+  const world = new Scaling({ instances: 2, group: { minSize: 0 } });
+  world.run({ id: "haproxy", type: "system", staticPort: 443, memoryMb: 100 });
+  await world.clock.advance(3_600);
+  expect(world.size()).toBe(1);
+  expect(world.decisions().join()).toContain("the last replica of ingress haproxy");
 });
 
 it.each(["is refused", "kills the function"])("uncordons the nodes if the stop %s", async (how) => {

@@ -6,6 +6,7 @@ import type { JobInput } from "../../local/nomad/job.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import { CAPACITY_INVARIANTS, CAPACITY_OPERATIONS, NODE_MB } from "./capacity.ts";
+import { DEPLOYMENT_INVARIANTS } from "./deployments.ts";
 import { INVARIANTS } from "./invariants.ts";
 import { type Happening, OPERATIONS } from "./operations.ts";
 import { hasLocalData } from "./policy.ts";
@@ -188,19 +189,27 @@ export const CONVERGENCE_INVARIANTS: Readonly<Record<string, Invariant>> = {
     "in the end no job waits that a node would help",
     "in the end no instance is protected from scale-in",
   ),
-  "in the end every Consul agent runs": {
-    atEnd: (world) => world.members().filter((id) => !world.cluster.machines.find(id)?.consul.runs),
+  // Nomad may place a job with local data on the node before healing cordons it. Only a person gives that data up.
+  "in the end every Consul agent runs, unless its node holds data": {
+    atEnd: (world) =>
+      world
+        .members()
+        .filter((id) => !world.cluster.machines.find(id)?.consul.runs && !holdsData(world, id)),
   },
   "in the end no instance is needless": { atEnd: needless },
-  "in the end the group has its owner's maximum": {
+  // An instance that jobs have filled can only be given back by stopping them. `needless` judges whether it is.
+  "in the end the group has its owner's maximum, unless jobs need the instance above it": {
     atEnd: ({ group, setting }) =>
-      group.maxSize === setting.capacity?.maxSize ? [] : [`it is ${group.maxSize}`],
+      group.maxSize === Math.max(setting.capacity?.maxSize ?? 0, group.desiredCapacity)
+        ? []
+        : [`it is ${group.maxSize}`],
   },
   "no service is moved from a current node to an outdated one": { watch: movedBackwards },
   "a lasting fault causes a bounded rate of launches": { watch: launchesTooOften },
   "a lasting fault causes a bounded rate of terminations": { watch: terminationsTooOften },
   "a cut costs one node at most": { watch: cutCostsNodes },
   ...TASK_INVARIANTS,
+  ...DEPLOYMENT_INVARIANTS,
 };
 
 /** Calls back when an instance is launched or ends, an allocation is evicted, or agents are restarted. */
@@ -294,7 +303,9 @@ function terminationsTooOften(world: World, broken: Broken): void {
 /** A roll or a scale-in may end a node that is cut off, but healing needs only one for its trial. */
 function cutCostsNodes(world: World, broken: Broken): void {
   const lost = new Set<string>();
-  world.between.add((carryOut, name, [, hints]) => {
+  world.between.add((carryOut, name, [id, hints]) => {
+    // A node whose replacement never came is taken back, and so was not lost.
+    if (name === "autoScaling.setHealthy") lost.delete(String(id));
     for (const { nodeId, hint } of name === "hints.send" ? (hints as Hint[]) : []) {
       if (hint.key.startsWith("replace/") && world.cutOff.has(nodeId)) lost.add(nodeId);
     }

@@ -14,6 +14,7 @@ import {
   onDisturbance,
   STABLE_SECONDS,
 } from "./convergence.ts";
+import { DEPLOYMENTS } from "./deployments.ts";
 import { FAULTS } from "./faults.ts";
 import { INVARIANTS } from "./invariants.ts";
 import { JOB_OPERATIONS } from "./jobs.ts";
@@ -108,13 +109,24 @@ const convergenceStory: fc.Arbitrary<Story> = fc
     scenes: [...changes, ...faults.map((each) => ({ ...each, isFault: true }))],
   }));
 
+/** The same cluster, whose jobs are deployed while Drover cordons nodes and moves replicas. */
+const deploymentStory: fc.Arbitrary<Story> = fc
+  .tuple(scenes(DEPLOYMENTS, 2, 1), scenes(CHANGES, 3, 1), convergenceSetting)
+  .map(([deployments, changes, setting]) => ({ setting, scenes: [...deployments, ...changes] }));
+
 /** Every seed has a story of the first kind, and some have one of the others. */
-const STORIES = { nodes: story, capacity: capacityStory, convergence: convergenceStory } as const;
+const STORIES = {
+  nodes: story,
+  capacity: capacityStory,
+  convergence: convergenceStory,
+  deployments: deploymentStory,
+} as const;
 export type StoryKind = keyof typeof STORIES;
 
 /** The other kinds take two or three times as long as the first. */
 export function kindsOf(seed: number): readonly StoryKind[] {
   if (seed % 20 === 5) return ["nodes", "convergence"];
+  if (seed % 40 === 15) return ["nodes", "deployments"];
   return seed % 10 === 0 ? ["nodes", "capacity"] : ["nodes"];
 }
 

@@ -2,6 +2,7 @@ import fc from "fast-check";
 import type { Hint } from "../../core/contracts/events/messages.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { TaskFault } from "../../local/nomad/job.ts";
+import { terminal } from "../../local/nomad/state.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import type { Happening } from "./operations.ts";
@@ -72,12 +73,28 @@ export const TASK_INVARIANTS: Readonly<Record<string, Invariant>> = {
         const { nomad } = world.cluster;
         const job = nomad.job(id);
         const { length } = nomad.serving(id);
-        return length < job.count && !nomad.blockedBy(job)
+        return length + stuckAlone(world, id) < job.count && !nomad.blockedBy(job)
           ? `${id} has ${length} of ${job.count}`
           : [];
       }),
   },
 };
+
+/**
+ * The replicas of a job that fail their checks on a node where no other job fails, and others work. That can't be told from
+ * a fault of the job, and `drover services` reports it: docs/tasks/heal.md, "Limits".
+ */
+function stuckAlone({ cluster: { nomad } }: World, id: string): number {
+  const stuck = nomad.state
+    .ofJob(`default/${id}`)
+    .filter((each) => !terminal(each) && each.health === false);
+  return stuck.filter(({ nodeId }) => {
+    const others = nomad
+      .runningOn(nodeId)
+      .filter(({ job }) => job.id !== id && job.type === "service");
+    return others.length > 0 && others.every((each) => nomad.serves(each));
+  }).length;
+}
 
 /** Any other happening may take the old nodes or their capacity away, so only a bad image by itself is judged. */
 function downForLong(world: World, broken: Broken): void {

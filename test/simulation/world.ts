@@ -1,7 +1,7 @@
 import type { Mode } from "../../core/cluster/ports/index.ts";
 import type { NodeAction } from "../../core/contracts/config/groups.ts";
 import type { Hint } from "../../core/contracts/events/messages.ts";
-import { DRAIN_META_KEY } from "../../core/contracts/names.ts";
+import { DRAIN_META_KEY, MAX_SIZE_TAG } from "../../core/contracts/names.ts";
 import type { RunItem } from "../../core/contracts/stored/run-item.ts";
 import { RUNS_PARTITION } from "../../core/contracts/stored/table.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
@@ -171,6 +171,7 @@ export class World extends Launches {
       invoke: crashes.invoke,
     });
     this.setting = setting;
+    if (setting.capacity) this.group.tags[MAX_SIZE_TAG] = `${setting.capacity.maxSize}`;
     this.image = image;
     this.ports.limitBy(this.lambda, this.network);
     if (!setting.latency) Object.assign(this.network.milliseconds, NO_LATENCY);

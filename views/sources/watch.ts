@@ -164,7 +164,7 @@ export function watchCluster(deployment: Deployment) {
     control: polled("Drover's state", 5, async () => ({
       mode: await readMode(table),
       sweep: await readSweepReport(table),
-      data: await readDataWarnings(table, config),
+      data: await readDataWarnings(table, runs.value ?? [], config),
       capacity: await readCapacity(table),
       start:
         config.cluster &&

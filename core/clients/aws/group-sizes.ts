@@ -1,9 +1,11 @@
 import { hash } from "node:crypto";
 import {
   type AutoScalingClient,
+  paginateDescribePolicies,
   SetDesiredCapacityCommand,
   SetInstanceProtectionCommand,
 } from "@aws-sdk/client-auto-scaling";
+import { MAX_SIZE_TAG } from "../../contracts/names.ts";
 import type { GroupSizes } from "../../nodes/group-size.ts";
 import { hasWeights, listGroups, readScalingGroup } from "./auto-scaling.ts";
 import { chunksOf, sdkCall } from "./sdk.ts";
@@ -21,6 +23,8 @@ export function createGroupSizes(client: AutoScalingClient): GroupSizes {
         return {
           ...readScalingGroup(group),
           maxSize: group.MaxSize ?? 0,
+          deployedMaxSize:
+            Number(group.Tags?.find(({ Key }) => Key === MAX_SIZE_TAG)?.Value) || undefined,
           zones: group.AvailabilityZones ?? [],
           launch: hash("sha1", JSON.stringify(launch)),
           hasWeights: hasWeights(group),
@@ -39,4 +43,22 @@ export function createGroupSizes(client: AutoScalingClient): GroupSizes {
       }
     },
   };
+}
+
+/** The names of the scaling policies that set a group's size. */
+export async function readScalingPolicies(
+  client: AutoScalingClient,
+  name: string,
+): Promise<string[]> {
+  const pages = await sdkCall("auto-scaling", "autoscaling:DescribePolicies", () =>
+    Array.fromAsync(paginateDescribePolicies({ client }, { AutoScalingGroupName: name })),
+  );
+  return pages
+    .flatMap(({ ScalingPolicies = [] }) => ScalingPolicies)
+    .filter(({ Enabled }) => Enabled !== false)
+    .filter(
+      ({ PredictiveScalingConfiguration: forecast }) =>
+        !forecast || forecast.Mode === "ForecastAndScale",
+    )
+    .map(({ PolicyName = "" }) => PolicyName);
 }

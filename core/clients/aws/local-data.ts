@@ -13,7 +13,8 @@ import {
   LocalDataEntries,
   LocalDataItem,
 } from "../../contracts/stored/local-data.ts";
-import { dataWarning } from "../../data/advice.ts";
+import type { RunItem } from "../../contracts/stored/run-item.ts";
+import { dataWarning, notGivenUp } from "../../data/advice.ts";
 import { PortError } from "../../engine/ports/index.ts";
 import { createSharedItems } from "./dynamodb.ts";
 
@@ -56,16 +57,20 @@ export function createDataInventory(client: DynamoDBDocumentClient, table: strin
   };
 }
 
-/** The instances whose local data needs a person. Without a configuration, no rule gives data up. */
+/**
+ * The instances whose local data needs a person. Without a configuration, no rule gives data up.
+ * @param runs an instance that one of them replaces needs nobody any more.
+ */
 export async function readDataWarnings(
   { documents, table }: { readonly documents: DynamoDBDocumentClient; readonly table: string },
+  runs: readonly RunItem[],
   config: Pick<Config, "groups"> = { groups: [] },
-): Promise<{ instanceId: InstanceId; why: string }[]> {
+): Promise<{ instanceId: InstanceId; why: string; command?: string }[]> {
   const inventory = await createDataInventory(documents, table).read();
   return [...inventory].flatMap(([instanceId, held]) => {
     const { disruption } = policiesOf(config, held[0]?.instanceGroup);
-    const why = dataWarning(instanceId, held, disruption);
-    return why ? { instanceId, why } : [];
+    const warning = dataWarning(instanceId, notGivenUp(instanceId, held, runs), disruption);
+    return warning ? { instanceId, ...warning } : [];
   });
 }
 

@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { waitsIn } from "../../cluster/picture.ts";
 import type { Nomad, NomadServer } from "../../cluster/ports/cluster.ts";
 import type { NomadNodeId } from "../../contracts/ids.ts";
 import { PortError } from "../../engine/ports/index.ts";
@@ -19,6 +20,7 @@ import { createClusterReader } from "./cluster.ts";
 import { createDiskCollection, readDisk } from "./disk.ts";
 import { createFindEligible } from "./find-eligible.ts";
 import { createFindNodes, createPool, readNode } from "./nodes.ts";
+import { createSystemJobs } from "./system-jobs.ts";
 import { createTaskOutcomes } from "./task-outcomes.ts";
 import { createWorkloads } from "./workloads.ts";
 
@@ -42,6 +44,7 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
   const { pool, anonymous } = createPool(http);
   const allocations = createAllocations(http, now);
   const { blocked } = createClusterReader(http);
+  const workloads = createWorkloads(http, now);
   const servers = () => readServers(http);
 
   async function write(id: NomadNodeId, what: string, body: unknown, repeatable = false) {
@@ -75,13 +78,11 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
     pool,
     recentPool: cachedFor(RECENT_SECONDS, now, pool),
     anonymous,
-    ...createWorkloads(http, now),
+    ...workloads,
+    systemJobs: createSystemJobs(http, workloads).systemJobs,
     async blockedJobs(nodePool = "all") {
-      return (await blocked()).flatMap(({ namespace, jobId, failures }) => {
-        const pool = [...failures.values()][0]?.nodePool ?? "all";
-        const mayUseIt = [pool, nodePool].includes("all") || pool === nodePool;
-        return mayUseIt ? `${namespace}/${jobId}` : [];
-      });
+      const waiting = (await blocked()).filter((each) => waitsIn(nodePool, each));
+      return waiting.map(({ namespace, jobId }) => `${namespace}/${jobId}`);
     },
     servers,
     recentServers: cachedFor(RECENT_SECONDS, now, servers),

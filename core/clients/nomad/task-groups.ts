@@ -1,5 +1,5 @@
 import * as z from "zod";
-import type { Constraint, DistinctProperty } from "../../cluster/ports/hosts.ts";
+import type { Constraint, DistinctProperty, Preference } from "../../cluster/ports/hosts.ts";
 import type { GroupOutline, Job, JobRef, TaskGroup } from "../../cluster/ports/workloads.ts";
 import {
   KEEP_META_KEY,
@@ -34,14 +34,24 @@ const Flag = z.boolean().default(false);
 const Text = z.string().default("");
 const Amount = z.number().default(0);
 
-const Constraints = listOf(
-  z.object({ LTarget: Text, Operand: Text, RTarget: Text }).transform(
-    (each): Constraint => ({
-      attribute: each.LTarget,
-      operator: each.Operand,
-      value: each.RTarget,
-    }),
+const Condition = z.object({ LTarget: Text, Operand: Text, RTarget: Text });
+
+function constraintOf({ LTarget, Operand, RTarget }: z.infer<typeof Condition>): Constraint {
+  return { attribute: LTarget, operator: Operand, value: RTarget };
+}
+
+const Constraints = listOf(Condition.transform(constraintOf));
+const Affinities = listOf(
+  Condition.extend({ Weight: Amount }).transform(
+    (each): Preference => ({ ...constraintOf(each), weight: each.Weight }),
   ),
+);
+const Spreads = listOf(
+  z.object({
+    Attribute: Text,
+    Weight: Amount,
+    SpreadTarget: listOf(z.object({ Value: Text, Percent: Amount })),
+  }),
 );
 const Services = listOf(
   z.object({
@@ -49,6 +59,7 @@ const Services = listOf(
     Provider: Text,
     Identity: z.object({}).nullish(),
     Checks: listOf(z.unknown()),
+    CanaryTags: listOf(z.unknown()),
   }),
 );
 
@@ -63,6 +74,7 @@ const Task = z.object({
   CSIPluginConfig: z.object({}).nullish(),
   Leader: z.boolean().nullish(),
   Constraints,
+  Affinities,
   Services,
   Vault: z.object({}).nullish(),
   Consul: z.object({}).nullish(),
@@ -145,6 +157,8 @@ function flagOf(value: string | undefined): boolean | undefined {
 
 export const Group = OutlineBody.extend({
   Constraints,
+  Affinities,
+  Spreads,
   Services,
   Migrate: z.object({ MaxParallel: z.number(), HealthyDeadline: Amount }).nullish(),
   Update: z.object({ Canary: Amount, AutoRevert: Flag }).nullish(),
@@ -175,6 +189,8 @@ export const JobBody = z.object({
   Meta: Texts,
   Datacenters: listOf(z.string()),
   Constraints,
+  Affinities,
+  Spreads,
   TaskGroups: listOf(Group),
 });
 type JobBody = z.infer<typeof JobBody>;
@@ -207,6 +223,10 @@ export function groupOf(
   ])
     .map((port) => port.HostNetwork)
     .filter((name) => name && name !== "default");
+  const preferences = [
+    ...[job, group, ...tasks].flatMap((each) => each.Affinities),
+    ...[...job.Spreads, ...group.Spreads].flatMap((each) => targetsOf(each, group.Count)),
+  ];
   return {
     namespace,
     jobId,
@@ -220,6 +240,7 @@ export function groupOf(
     maxParallel: group.Migrate?.MaxParallel ?? 1,
     healthyDeadlineSeconds: (group.Migrate?.HealthyDeadline || DEFAULT_HEALTHY_NANOSECONDS) / 1e9,
     hasCanary: Boolean(group.Update?.Canary),
+    ...(services.some(({ CanaryTags }) => CanaryTags.length > 0) && { hasCanaryTags: true }),
     autoRevert: group.Update?.AutoRevert ?? false,
     needs: needsOf(group),
     checkedBy: checked && (checked.Provider === "nomad" ? "nomad" : "consul"),
@@ -229,6 +250,7 @@ export function groupOf(
     constraints: [job, group, ...tasks]
       .flatMap((each) => each.Constraints)
       .filter(({ operator }) => operator !== DISTINCT_HOSTS && operator !== DISTINCT_PROPERTY),
+    ...(preferences.length > 0 && { preferences }),
     distinctProperties: [
       ...distinctPropertiesOf(job.Constraints, "job"),
       ...distinctPropertiesOf(group.Constraints, "group"),
@@ -263,6 +285,23 @@ export function groupOf(
     ...(hostNetworks.length > 0 && { hostNetworks }),
     hasOtherResources: tasks.some(({ Resources }) => Resources?.Cores || Resources?.Devices.length),
   };
+}
+
+/** A spread's targets as preferences: a value whose share rounds to no replica is avoided. Those not named share the rest. */
+function targetsOf(
+  { Attribute: attribute, Weight: weight, SpreadTarget: targets }: z.infer<typeof Spreads>[number],
+  count: number,
+): Preference[] {
+  const getsReplica = (percent: number): boolean => Math.round((percent * count) / 100) > 0;
+  const rest = 100 - targets.reduce((sum, { Percent }) => sum + Percent, 0);
+  return targets
+    .filter(({ Percent }) => getsReplica(Percent) !== getsReplica(rest))
+    .map(({ Value: value }) => ({
+      attribute,
+      operator: "=",
+      value,
+      weight: getsReplica(rest) ? -weight : weight,
+    }));
 }
 
 /** A template function that reads from Consul, as the first word of an action or of a part of one. */

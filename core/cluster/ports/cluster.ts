@@ -1,4 +1,5 @@
 import type { InstanceId, NodeId, NomadNodeId } from "../../contracts/ids.ts";
+import type { SystemJobs } from "./system-jobs.ts";
 import type { TaskOutcomes } from "./tasks.ts";
 import type { TaskGroup, Workloads } from "./workloads.ts";
 
@@ -144,7 +145,7 @@ export interface DrainRequest {
  * Nomad. Errors are a `PortError` of system `nomad`, also for 403 (`denied`), 429 (`throttled`), 5xx and
  * silence (`unavailable`): they never mean that something does not exist.
  */
-export interface Nomad extends Workloads, TaskOutcomes {
+export interface Nomad extends Workloads, TaskOutcomes, Pick<SystemJobs, "systemJobs"> {
   /**
    * The nodes of an EC2 instance, best first: on its host before elsewhere, heard before silent, newer before older. They
    * have one of the host's names or addresses, or are named after the instance, whatever their domain. If there are

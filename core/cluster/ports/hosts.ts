@@ -8,6 +8,11 @@ export interface Constraint {
   readonly value: string;
 }
 
+/** Nomad prefers the nodes that meet it, or avoids them if its weight is negative. */
+export interface Preference extends Constraint {
+  readonly weight: number;
+}
+
 /** A `distinct_property` constraint: at most `limit` allocations run on nodes with the same value of `attribute`. */
 export interface DistinctProperty {
   readonly attribute: string;

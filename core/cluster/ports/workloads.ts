@@ -1,6 +1,13 @@
 import type { SingleReplica } from "../../contracts/config/disruption.ts";
 import type { NodeId, NomadNodeId } from "../../contracts/ids.ts";
-import type { Constraint, DistinctProperty, Host, Resources, Topology } from "./hosts.ts";
+import type {
+  Constraint,
+  DistinctProperty,
+  Host,
+  Preference,
+  Resources,
+  Topology,
+} from "./hosts.ts";
 
 // The keys in the `meta` of a job or task group that override the disruption policy.
 export const SINGLE_REPLICA_META_KEY = "drover_single_replica";
@@ -65,6 +72,8 @@ export interface TaskGroup extends JobRef, GroupOutline {
   readonly healthyDeadlineSeconds: number;
   /** From its `update` block. A canary runs beside the replicas, so the job shows that two may run. */
   readonly hasCanary: boolean;
+  /** A service has `canary_tags`. A surge replica would get the live tags, which the job withholds from a second version. */
+  readonly hasCanaryTags?: true;
   readonly autoRevert: boolean;
   /** The servers without which a new allocation does not start. */
   readonly needs: readonly ("consul" | "vault")[];
@@ -76,6 +85,8 @@ export interface TaskGroup extends JobRef, GroupOutline {
   readonly datacenters: readonly string[];
   /** Without `distinct_hosts` and `distinct_property`. */
   readonly constraints: readonly Constraint[];
+  /** Its `affinity` blocks, and the targets of its `spread` blocks. */
+  readonly preferences?: readonly Preference[];
   /** Which allocations may not share a node. */
   readonly distinctHosts: "job" | "group" | undefined;
   readonly distinctProperties: readonly DistinctProperty[];
@@ -157,21 +168,4 @@ export interface Workloads {
   stopAllocation(job: JobRef, allocationId: string): Promise<"done" | undefined>;
   /** The latest first. Nomad keeps twenty for each task group. */
   scalings(job: JobRef): Promise<Scaling[]>;
-}
-
-export interface SystemAllocation extends JobRef {
-  readonly name: string;
-  readonly nodeId: string;
-  /** Its job has a newer version. */
-  readonly isOutdated: boolean;
-  readonly isReplaced: boolean;
-  readonly changedAt: Date;
-}
-
-/** Errors are a `PortError` of system `nomad`. */
-export interface SystemJobs {
-  /** The allocations of system jobs that nobody has stopped. */
-  systemAllocations(status: "failed" | "live"): Promise<SystemAllocation[]>;
-  /** Has the scheduler reconcile a node's jobs and all system jobs that may run there, as when the node joins. */
-  evaluate(id: NomadNodeId): Promise<void>;
 }

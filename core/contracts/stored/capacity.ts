@@ -45,6 +45,8 @@ const WaitingJob = z.object({
   tried: z.array(GroupName),
   /** Those whose new node has taken nothing of it. */
   refusedBy: z.array(GroupName),
+  /** When the latest of them was added. */
+  refusedAt: Instant.optional(),
 });
 export type WaitingJob = z.output<typeof WaitingJob>;
 
@@ -116,9 +118,12 @@ const Rebalancing = z.object({
   cordon: Service.extend({
     allocationId: z.string(),
     nodes: z.array(z.object({ nodeId: NodeId, nomadNodeId: NomadNodeId })),
+    nodePool: z.string().optional(),
     at: Instant,
     /** When the replica was stopped, or that was tried. */
     endedAt: Instant.optional(),
+    /** Why the nodes are still cordoned after that. */
+    heldBy: z.string().optional(),
   }).optional(),
   /** The services of which a replica was moved within the last day, the latest last. */
   moved: z.array(Service.extend({ at: Instant })),

@@ -129,7 +129,10 @@ export const RunItem = WorkItem.extend({
   nodes: z.array(RunNode).readonly().optional(),
   /** How many instances a roll has replaced or has yet to replace, when it last read its group. */
   total: z.number().optional(),
-  /** The instances of a rolled group when the latest nodes were chosen. Their replacements are not among them. */
+  /**
+   * The instances of a rolled group when the latest nodes were chosen. Their replacements are not among them. Replace
+   * Nodes has them only if it takes the steps of a roll.
+   */
   known: z.array(InstanceId).readonly().optional(),
   /** The outdated nodes that a roll keeps ineligible while allocations move. It is stored before they are changed. */
   cordon: z
@@ -147,9 +150,20 @@ export const RunItem = WorkItem.extend({
         .readonly(),
       /** The jobs that Nomad could not place before. */
       blockedJobs: z.array(z.string()).readonly(),
+      /** The pool's system jobs with their versions at that time, and whether one of them is an ingress. */
+      systemJobs: z.array(z.string()).readonly().optional(),
+      hasIngress: z.boolean().optional(),
       isSet: z.boolean().optional(),
+      /** Why it is being lifted. `nodes` then has those that are left. */
+      endedBy: z.string().optional(),
+      /** Why those have to wait. */
+      heldBy: z.string().optional(),
     })
     .optional(),
+  /** When the last cordon was lifted, or none could be set. */
+  uncordonedAt: Instant.optional(),
+  /** When a roll last read the tasks on its new nodes, and whether none of them had proved to work. */
+  watched: z.object({ at: Instant, isUndecided: z.boolean().optional() }).optional(),
   /** The instances that a roll adds to its group, so that new nodes join before old ones drain. */
   surge: z
     .object({
@@ -159,8 +173,10 @@ export const RunItem = WorkItem.extend({
       size: z.number(),
       /** The desired capacity that is about to be set. It is stored first. */
       raiseTo: z.number().optional(),
-      /** The group's own maximum, and the highest that the roll has set. It is stored first. */
-      maximum: z.object({ from: z.number(), to: z.number() }).optional(),
+      /** The group's own maximum, the highest that the roll has set, and the deployed one at that time. It is stored first. */
+      maximum: z
+        .object({ from: z.number(), to: z.number(), deployed: z.number().optional() })
+        .optional(),
       /** One for each instance that was ever added. */
       added: z.array(Replacement).readonly(),
       /** How the roll has ended, while it restores the desired capacity. */
@@ -212,6 +228,13 @@ export const RunItem = WorkItem.extend({
   finished: z.object({ outcome: z.enum(RUN_OUTCOMES), why: z.string(), at: Instant }).optional(),
 });
 export type RunItem = z.output<typeof RunItem>;
+
+/** The group that a run rolls or empties. */
+export function groupOfRun({ runbook, asked, nodes, known }: RunItem): GroupName | undefined {
+  if (runbook === "Replace Nodes") return known && nodes?.[0]?.group;
+  const isOfGroup = runbook === "Roll Group" || runbook === "Empty Group";
+  return isOfGroup ? (asked?.group as GroupName | undefined) : undefined;
+}
 
 /** By this key a node's record knows what a run asks for, however often that arrives. */
 export function requestKey(

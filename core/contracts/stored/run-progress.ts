@@ -44,9 +44,10 @@ function stageOf(
   isRoll: boolean,
 ): (typeof OPEN_STAGES)[number] | "done" | "waiting" {
   const { successor: replacement, phase, isOver, hasFailed } = node;
+  if (!isRoll && isOver && !hasFailed) return "done";
   if (replacement) return replacement.state === "awaited" ? "awaiting a replacement" : "done";
   if (isBlocked(node)) return "blocked";
   if (hasFailed) return phase === "waiting" ? "waiting" : "failed";
-  if (isOver) return isRoll ? "awaiting a replacement" : "done";
+  if (isOver) return "awaiting a replacement";
   return phase === "moving" || phase === "empty" ? "draining" : "waiting";
 }

@@ -1,4 +1,5 @@
 import { openApi } from "../../../core/clients/http/api.ts";
+import { createClusterReader } from "../../../core/clients/nomad/cluster.ts";
 import { Placed } from "../../../core/clients/nomad/hosts.ts";
 import { createNomad, NOMAD, type NomadOptions } from "../../../core/clients/nomad/index.ts";
 import { listAll } from "../../../core/clients/nomad/lists.ts";
@@ -10,6 +11,7 @@ export function createRollNomad(options: NomadOptions): RollNomad {
   const { http } = openApi(NOMAD, options, { ...(region && { query: { region } }) });
   return {
     ...createNomad(options),
+    blocked: createClusterReader(http).blocked,
     async servicesByNode(ids) {
       const filter = `NodeID matches "^(${ids.map((id) => id.slice(0, 8)).join("|")})"`;
       const query = { namespace: "*", task_states: "false", filter };

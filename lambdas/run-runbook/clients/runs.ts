@@ -14,7 +14,8 @@ import {
   TABLE,
 } from "../../../core/contracts/stored/table.ts";
 import { allReadable } from "../../../core/engine/stored.ts";
-import type { RunRecord, Runs } from "../run.ts";
+import type { RunRecord } from "../../../core/rolls/view.ts";
+import type { Runs } from "../run.ts";
 
 /** The record of a run is all that remembers a rejected image. */
 const REJECTION_DAYS = 365;
@@ -71,7 +72,6 @@ export function createRuns(client: DynamoDBDocumentClient, options: JournalOptio
     ...records,
     write,
     all,
-    unfinished: async () => (await all()).filter(({ finished }) => !finished),
     journal: async (id) => allReadable(RunLine, await readLines(runPartition(id))),
     async whyAbandoned(id) {
       const lines = allReadable(LineItem, await readLines(nodePartition(id)));

@@ -14,7 +14,7 @@ import { CAPACITY_ITEM } from "../../../core/contracts/stored/capacity.ts";
 import { encode } from "../../../core/contracts/stored/codec.ts";
 import type { Raw } from "../../../core/contracts/stored/formats.ts";
 import { NodeItem } from "../../../core/contracts/stored/node-item.ts";
-import { RunItem } from "../../../core/contracts/stored/run-item.ts";
+import { groupOfRun, RunItem } from "../../../core/contracts/stored/run-item.ts";
 import {
   LineItem,
   RUNS_PARTITION,
@@ -70,9 +70,9 @@ export function createTablePorts(
       const runs = allReadable(RunItem, await query(TABLE.partitionKey, RUNS_PARTITION));
       const rolls = runs.filter(
         ({ runbook, finished, stopped, surge }) =>
-          runbook === "Roll Group" && !finished && (!stopped || surge),
+          runbook !== "Empty Group" && !finished && (!stopped || surge),
       );
-      return new Set(rolls.map(({ asked }) => asked?.group));
+      return new Set(rolls.flatMap((run) => groupOfRun(run) ?? []));
     },
   };
 }

@@ -21,11 +21,11 @@ import {
   readNode,
   readPlace,
 } from "../../../core/clients/nomad/nodes.ts";
+import { createSystemJobs } from "../../../core/clients/nomad/system-jobs.ts";
 import { createTaskOutcomes } from "../../../core/clients/nomad/task-outcomes.ts";
 import { timeOf } from "../../../core/clients/nomad/task-states.ts";
 import { isSilent } from "../../../core/cluster/identity.ts";
 import type { ConsulSurvey, NomadSurvey } from "../ports.ts";
-import { createSystemJobs } from "./system-jobs.ts";
 
 /** Those of services come with `serviceAllocations`. */
 const FAILED_ALLOCATIONS = {

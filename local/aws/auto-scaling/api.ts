@@ -213,7 +213,7 @@ function describeGroup(place: Place, group: Group) {
     HealthCheckType: "EC2",
     CreatedTime: undefined,
     LaunchTemplate: group.launchTemplate.specification,
-    Tags: Object.entries(group.template.tags ?? {}).map(([Key, Value]) => ({
+    Tags: Object.entries({ ...group.template.tags, ...group.tags }).map(([Key, Value]) => ({
       Key,
       Value,
       PropagateAtLaunch: true,

@@ -66,6 +66,8 @@ export interface Group {
   readonly suspended: Set<ScalingProcess>;
   /** They are only listed: the model does not follow them. */
   readonly policies: ScalingPolicy[];
+  /** Those that its instances do not get. */
+  readonly tags: Record<string, string>;
   readonly scheduledActions: ScheduledUpdateGroupAction[];
   readonly hooks: Map<string, Hook>;
   readonly members: Map<string, Member>;
@@ -147,6 +149,7 @@ export function makeGroup({ region }: Place, input: GroupInput): Group {
     launchesFirst: input.launchesFirst ?? false,
     suspended: new Set(),
     policies: [],
+    tags: {},
     scheduledActions: [],
     hooks: new Map((input.hooks ?? []).map((hook) => [hook.name, makeHook(hook)])),
     members: new Map(),

@@ -33,6 +33,18 @@ export function rollingContract(cluster: () => Cluster): void {
       await job.deployed(1);
     });
 
+    test("an update begins with the lowest index, also if that replica is the youngest", async () => {
+      const job = jobOf({ id: "contract-lowest-index", count: 2 });
+      await job.runOnFirst();
+      const [first, second] = (await job.copies()).sort((a, b) => a.name.localeCompare(b.name));
+      await nomad().stopAllocation(job.ref, first.id);
+      await until(async () => (await job.copies()).filter(({ id }) => id !== first.id).length === 2);
+      await job.register({ image: "2", update: { MinHealthyTime: 6e9 } });
+      await until(async () => (await job.copies()).some(({ version }) => version === 1));
+      const old = (await job.copies()).filter(({ version }) => version === 0);
+      expect(ids(old)).toEqual([second.id]);
+    });
+
     test("an update whose first copy is unhealthy fails, and leaves the other one", async () => {
       const job = jobOf({ id: "contract-bad-update", count: 2 });
       await job.runOnFirst();
@@ -72,7 +84,7 @@ export function rollingContract(cluster: () => Cluster): void {
       const token = await cluster().createToken("drover");
       const roll = createRollNomad({ address: cluster().address, token: async () => token });
       const job = jobOf({ id: `contract-cordon-${isInTime}`, group: MIGRATING });
-      const isBlocked = async () => (await roll.blockedJobs()).includes(`default/${job.ref.jobId}`);
+      const isBlocked = async () => (await roll.blocked()).some(({ jobId }) => jobId === job.ref.jobId);
       await job.runOnFirst();
       const before = await job.copies();
       const [from, to] = cluster().nodes;
@@ -84,8 +96,8 @@ export function rollingContract(cluster: () => Cluster): void {
       await nomad().drain(from.id, NO_DEADLINE);
       if (!isInTime) {
         await until(isBlocked);
-        expect(await roll.blockedJobs("default")).toContain(`default/${job.ref.jobId}`);
-        expect(await roll.blockedJobs("other")).toEqual([]);
+        expect(await nomad().blockedJobs("default")).toContain(`default/${job.ref.jobId}`);
+        expect(await nomad().blockedJobs("other")).toEqual([]);
         await roll.setEligibility(to.id, true);
       }
       await until(async () => (await job.copies())[0]?.nodeId === to.id && !(await isBlocked()));

@@ -8,7 +8,7 @@ const NO_DEPLOYMENT = { Update: { MaxParallel: 0 } };
 
 /** What an evaluation does to a system job whose allocation has failed. */
 export function systemJobsContract(cluster: () => Cluster): void {
-  const { until, jobOf, tidy } = jobsIn(cluster);
+  const { nomad, until, jobOf, tidy } = jobsIn(cluster);
 
   async function systemJob(id: string) {
     const token = await cluster().createToken("everywhere");
@@ -19,6 +19,7 @@ export function systemJobsContract(cluster: () => Cluster): void {
     return {
       register: jobOf({ id, type: "system" }).register,
       list,
+      updates: async () => (await survey.systemJobs()).filter(({ jobId }) => jobId === id),
       has: (count, status) => until(async () => (await list(status)).length === count),
       evaluate: () => survey.evaluate(cluster().nodes[0].id),
     };
@@ -57,6 +58,29 @@ export function systemJobsContract(cluster: () => Cluster): void {
       await job.register({ image: "new", group: { Update } });
       await until(async () => (await outdated()).includes(false));
       expect(await outdated()).toEqual([false, true]);
+      expect(await job.updates()).toMatchObject([
+        { nodePool: "default", outdated: [{ eligible: true }], current: [{}], isHalted: false },
+      ]);
+      // The first one has no verdict yet.
+      await job.evaluate();
+      await settle();
+      expect(await outdated()).toEqual([false, true]);
+    });
+
+    test("an update stops the job on a cordoned node, which gets it back when it is eligible", async () => {
+      const Update = { MaxParallel: 1, MinHealthyTime: 120e9, HealthCheck: "task_states" };
+      const job = await systemJob("contract-system-cordon");
+      const [first, second] = cluster().nodes;
+      const nodes = async () => (await job.list("live")).map(({ nodeId }) => nodeId);
+      await job.register({ group: NO_DEPLOYMENT });
+      await job.has(2, "live");
+      await nomad().setEligibility(second.id, false);
+      await job.register({ image: "new", group: { Update } });
+      await job.has(1, "live");
+      await settle();
+      expect(await nodes()).toEqual([first.id]);
+      await nomad().setEligibility(second.id, true);
+      await job.has(2, "live");
     });
 
     test.each([

@@ -1,17 +1,41 @@
-import type { RunDetail } from "../../core/contracts/events/outcomes.ts";
-import type { RunNode } from "../../core/contracts/stored/run-item.ts";
-import type { RunRecord } from "./run.ts";
+import type { RunDetail } from "../contracts/events/outcomes.ts";
+import type { RunNode } from "../contracts/stored/run-item.ts";
+import type { RunRecord } from "./view.ts";
 
 /** The record and the outcome's event have to stay small. */
 const MAX_NAMED = 200;
 
+/** The outcome's text names so many of a kind. The table of `drover runs ID` and the event have the others. */
+const MAX_LISTED = 5;
+
 /** Joins the items of a list in an outcome, and says how many are left off. */
 export function named(items: readonly string[], separator = ", ", unnamed = 0): string {
-  const more = unnamed + Math.max(0, items.length - MAX_NAMED);
-  return [...items.slice(0, MAX_NAMED), ...(more > 0 ? [`and ${more} more`] : [])].join(separator);
+  const more = unnamed + Math.max(0, items.length - MAX_LISTED);
+  return [...items.slice(0, MAX_LISTED), ...(more > 0 ? [`and ${more} more`] : [])].join(separator);
 }
 
-/** Of the restarts that no outcome would name, finished nodes keep only the number. */
+/** Names each reason once, after the nodes that it applies to. */
+export function byReason(
+  reasons: readonly (readonly [id: string, why: string | undefined])[],
+): string {
+  const groups = [...Map.groupBy(reasons, ([, why]) => why)];
+  const parts = groups.map(([why, all]) => {
+    const ids = named(all.map(([id]) => id));
+    return all.length > 1 ? `each of ${ids}: ${why}` : `${ids} ${why}`;
+  });
+  return named(parts, "; ");
+}
+
+export function statesOf(nodes: readonly RunNode[]): string {
+  return byReason(nodes.map((node) => [node.nodeId, describe(node) ?? "asked"]));
+}
+
+/** A node's state, or all that blocks it: each blocker names its job, and the rule that would lift it. */
+export function describe({ state, phase, blockers }: RunNode): string | undefined {
+  return phase === "blocked" && blockers ? blockers.map(({ why }) => why).join(", and ") : state;
+}
+
+/** Of the restarts that no table would show, finished nodes keep only the number. */
 export function withFewRestarts(nodes: readonly RunNode[]): RunNode[] {
   let count = 0;
   return nodes.map((node) => {

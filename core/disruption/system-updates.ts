@@ -1,0 +1,92 @@
+import { jobName } from "../cluster/job-names.ts";
+import type { SystemJob } from "../cluster/ports/system-jobs.ts";
+import type { NomadNodeId } from "../contracts/ids.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+
+/*
+ * Nomad evaluates a pool's system jobs whenever one of its nodes joins or becomes eligible. Each evaluation takes an update
+ * to further eligible nodes, also after the deployment has failed, and before 1.11 without waiting for the previous ones
+ * (`evictAndPlace` in Nomad's system scheduler).
+ *
+ * Since 1.11 an update also stops the job on all cordoned nodes at once (`computeForNode`). Earlier versions leave it running.
+ */
+
+/** The update of a system job that an evaluation must not advance now. */
+export interface Hold {
+  readonly why: string;
+  /** Only a person or `auto_revert` ends it. */
+  readonly hasFailed: boolean;
+}
+
+/** The system jobs that the nodes of a pool evaluate. */
+export function systemJobsIn(nodePool: string, jobs: readonly SystemJob[]): SystemJob[] {
+  return jobs.filter((each) => each.nodePool === "all" || each.nodePool === nodePool);
+}
+
+export function isPartlyUpdated({ outdated }: SystemJob): boolean {
+  return outdated.length > 0;
+}
+
+/** The update for which voluntary work waits: that work would launch a node, or cordon one. */
+export function holdOnDisruption(jobs: readonly SystemJob[], now: Date): Hold | undefined {
+  const holds = jobs.filter(isPartlyUpdated).flatMap((job) => {
+    const hold = holdOf(job, now);
+    return hold && (hold.hasFailed || isExposed(job)) ? hold : [];
+  });
+  return holds.find(({ hasFailed }) => hasFailed) ?? holds[0];
+}
+
+/**
+ * The cordoned nodes that may become eligible now: those that do not have to wait for an update, and one more if every
+ * update is healthy so far.
+ * @returns with `hold` if others have to wait.
+ */
+export function liftableOf(
+  cordoned: readonly NomadNodeId[],
+  jobs: readonly SystemJob[],
+  now: Date,
+): { readonly nodes: readonly NomadNodeId[]; readonly hold?: Hold } {
+  const affected = jobs.filter((job) => cordoned.some((id) => hasToWait(id, job, now)));
+  const { free = [], paced = [] } = Object.groupBy(cordoned, (id) =>
+    affected.some((job) => hasToWait(id, job, now)) ? "paced" : "free",
+  );
+  const hold = affected.map((job) => holdOf(job, now)).find(Boolean);
+  if (hold) return { nodes: free, hold };
+  const [job] = affected;
+  const nodes = [...free, ...paced.slice(0, 1)];
+  return { nodes, ...(job && paced.length > 1 && { hold: inProgress(job) }) };
+}
+
+/** A node on which Nomad has stopped the job needs it back at once, unless the new version fails anyway. */
+function hasToWait(id: NomadNodeId, job: SystemJob, now: Date): boolean {
+  if (job.outdated.some(({ nodeId }) => nodeId === id)) return true;
+  return isExposed(job) && holdOf(job, now)?.hasFailed === true;
+}
+
+/** Whether any evaluation would update a node. */
+function isExposed({ outdated }: SystemJob): boolean {
+  return outdated.some(({ eligible }) => eligible);
+}
+
+/** Nomad's default `healthy_deadline`. An allocation that has no verdict by then gets none. */
+const VERDICT_SECONDS = 300;
+
+function holdOf(job: SystemJob, now: Date): Hold | undefined {
+  const { current, isHalted } = job;
+  // A deployment may also have failed at its progress deadline because only cordoned nodes were left.
+  if (current.some(({ healthy }) => healthy === false) || (isHalted && isExposed(job))) {
+    const why = `the update of system job ${jobName(job)} has failed or is paused: revert or correct the job`;
+    return { why, hasFailed: true };
+  }
+  const isOpen = current.some(
+    ({ isPending, isCanary, healthy, createdAt }) =>
+      isPending ||
+      isCanary ||
+      (healthy === undefined && secondsBetween(createdAt, now) < VERDICT_SECONDS),
+  );
+  return isOpen ? inProgress(job) : undefined;
+}
+
+function inProgress(job: SystemJob): Hold {
+  return { why: `system job ${jobName(job)} is being updated`, hasFailed: false };
+}

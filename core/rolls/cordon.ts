@@ -1,0 +1,246 @@
+import { isDeepStrictEqual } from "node:util";
+import { isIngress, jobName } from "../cluster/job-names.ts";
+import { hasReached } from "../cluster/phase.ts";
+import type { BlockedEvaluation } from "../cluster/picture.ts";
+import type { GroupMember } from "../cluster/ports/aws.ts";
+import type { SystemJob } from "../cluster/ports/system-jobs.ts";
+import type { NodeId } from "../contracts/ids.ts";
+import { isHeldForDrain, isInService } from "../contracts/lifecycle.ts";
+import type { RunNode } from "../contracts/stored/run-item.ts";
+import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import { hasForcedReason } from "../disruption/plan.ts";
+import { isPartlyUpdated } from "../disruption/system-updates.ts";
+import { again } from "../engine/engine.ts";
+import { PortError } from "../engine/ports/index.ts";
+import type { NodeRecord } from "../nodes/record.ts";
+import { groupOf, instanceIdsOf, outdatedIn } from "./group.ts";
+import { guardedSystemJobs, isWatchDue } from "./guards.ts";
+import { orError, type Roll, type RunResult } from "./roll.ts";
+import { awaitedOf } from "./slots.ts";
+import { hasCapacity } from "./surge.ts";
+import type { RunRecord } from "./view.ts";
+import {
+  hasLastingBlocker,
+  inProgress,
+  isPastTrial,
+  lacksCapacity,
+  secondsSinceAdvance,
+  surplusOf,
+} from "./window.ts";
+
+/*
+ * Nomad would move the allocations of a drained node to outdated nodes, too, from where they have to move again. So a roll
+ * cordons those while it advances, and no job lacks capacity. If Nomad can't be used, the roll does without. The nodes that
+ * the roll has asked for are among them, until their drains take the cordon over.
+ *
+ * The cordon is brief, and covers only the moves, during the trial, while other work waits for the budget, and in a pool
+ * with an ingress: an update of that job would stop it on all cordoned nodes.
+ */
+
+type Cordon = NonNullable<RunRecord["cordon"]>;
+
+/** How soon a roll notices that an allocation lacks capacity. */
+export const CORDON_POLL_SECONDS = 3;
+/** The limit of a brief cordon, since the roll last asked for a node. Also the pause before a cordon is renewed. */
+const BRIEF_SECONDS = 300;
+/** A node that has not begun to drain by then waits for something else. */
+const BEGIN_SECONDS = 45;
+/** How long a batch job may wait for a new node, while outdated nodes could take it. */
+const GROWTH_SECONDS = 600;
+/** One pass has to be able to change all of them. */
+const MAX_NODES = 200;
+
+/**
+ * Cordons the nodes of these instances, unless the request or a system job rules that out.
+ * @returns "not yet" while drains that have begun without a cordon may count on the capacity of these nodes.
+ */
+export function planCordon(roll: Roll, members: readonly GroupMember[]): "not yet" | undefined {
+  const { record, asked } = roll;
+  if (record.cordon || asked.cordon === "none" || asked.dryRun) return undefined;
+  if (members.length === 0 || members.length > MAX_NODES) return undefined;
+  const isMoving = inProgress(roll).some(({ phase, attempt }) => attempt && phase !== "empty");
+  if (isMoving && secondsSinceAdvance(roll) < BRIEF_SECONDS) return "not yet";
+  const cordon = orError(() => findCordon(roll, instanceIdsOf(members)));
+  if (cordon instanceof PortError) {
+    const why = `Nomad can't be used: ${cordon.message}`;
+    roll.notes.push(`allocations may move to outdated nodes, since ${why}`);
+  } else if (cordon && cordon.nodes.length > 0) {
+    roll.update({ cordon });
+    roll.actions.push({ kind: "cordon" });
+  }
+  return undefined;
+}
+
+/** @returns undefined while a system job is partly updated, or an instance of the pool needs the capacity. */
+function findCordon(roll: Roll, ids: readonly NodeId[]): Cordon | undefined {
+  const jobs = guardedSystemJobs(roll);
+  if (jobs.some(isPartlyUpdated) || findLeaving(roll)) return undefined;
+  const blockedJobs = roll.read("blocked").map(nameOf);
+  const records = roll.readEach("record", ids);
+  const nodes = roll.readEach("nomadNode", ids).flatMap((node, index) => {
+    const record = records[index];
+    const isFree = typeof record !== "object" || record.finished;
+    if (node?.status !== "ready" || !node.eligible || !isFree) return [];
+    const lastDrainAt = node.lastDrain?.startedAt ?? new Date(0);
+    return { nodeId: ids[index] as NodeId, nomadNodeId: node.id, lastDrainAt };
+  });
+  const hasIngress = jobs.some((job) => isIngress(job, job.staticPorts));
+  return { at: roll.now, nodes, blockedJobs, systemJobs: jobs.map(versionOf), hasIngress };
+}
+
+/** While a long drain waits for its batch jobs, the other outdated nodes must not take new ones. */
+export function renewCordon(roll: Roll): undefined {
+  const { cordon, uncordonedAt } = roll.record;
+  if (cordon || !inProgress(roll).some(({ phase }) => phase === "moving")) return;
+  const pause = Math.min(
+    secondsSinceAdvance(roll),
+    secondsBetween(uncordonedAt ?? new Date(0), roll.now),
+  );
+  if (pause < BRIEF_SECONDS || isBrief(roll)) return;
+  roll.update({ uncordonedAt: roll.now });
+  if (guardedSystemJobs(roll).some((job) => isIngress(job, job.staticPorts))) return;
+  planCordon(roll, outdatedIn(groupOf(roll)));
+}
+
+/** Sets a stored cordon that a pass has failed to set, and lifts one whose reason is over. */
+export function keepCordon(roll: Roll): RunResult | undefined {
+  const { cordon } = roll.record;
+  if (!cordon) return undefined;
+  if (cordon.endedBy) return void roll.actions.push({ kind: "uncordon", why: cordon.endedBy });
+  const reason = orError(() => whyLift(roll, cordon));
+  if (reason) {
+    lift(roll, reason instanceof PortError ? reason.message : reason);
+    // Jobs may be waiting, so no further read delays it.
+    return again(1, WRITTEN_DOWN_FIRST);
+  }
+  if (!cordon.isSet) roll.actions.push({ kind: "cordon" });
+  return undefined;
+}
+
+export function endCordon(roll: Roll): undefined {
+  lift(roll, "the run ends");
+}
+
+function lift(roll: Roll, why: string): void {
+  const { cordon } = roll.record;
+  if (!cordon || cordon.endedBy) return;
+  roll.update({ cordon: { ...cordon, endedBy: why } });
+  roll.actions.push({ kind: "uncordon", why });
+}
+
+function whyLift(roll: Roll, cordon: Cordon): string | undefined {
+  const { stopped } = roll.record;
+  if (stopped && stopped.at >= cordon.at) return "the run stops";
+  const mode = roll.read("mode");
+  if (mode !== "act") return `the mode of the group is ${mode}`;
+  const leaving = findLeaving(roll);
+  if (leaving) return `${leaving} has to leave, and its allocations may need them`;
+  const brief = cordon.hasIngress || isBrief(roll);
+  if (brief && secondsSinceAdvance(roll) >= BRIEF_SECONDS) return "the drains take long";
+  if (!isMoving(roll) && (brief || !isBetweenMoves(roll))) return "no allocations are moving";
+  const job = roll
+    .read("blocked")
+    .filter((each) => !cordon.blockedJobs.includes(nameOf(each)))
+    .find((each) => brief || !awaitsGrowth(each, roll));
+  if (job) return `job ${nameOf(job)} needs capacity`;
+  return hasSystemJobChanged(roll, cordon) ? "a system job has changed" : undefined;
+}
+
+/** Nomad stops a changed system job on all cordoned nodes, and places a new one on none. Only the former is urgent. */
+function hasSystemJobChanged(roll: Roll, { systemJobs }: Cordon): boolean {
+  if (!systemJobs || (systemJobs.length === 0 && !isWatchDue(roll))) return false;
+  return !isDeepStrictEqual(new Set(guardedSystemJobs(roll).map(versionOf)), new Set(systemJobs));
+}
+
+function versionOf(job: SystemJob): string {
+  return `${jobName(job)} ${job.index}`;
+}
+
+/** As releases have stored it. */
+function nameOf({ namespace, jobId }: BlockedEvaluation): string {
+  return `${namespace}/${jobId}`;
+}
+
+/** Cordoned nodes count against the disruption budget of all other work. */
+function isBrief(roll: Roll): boolean {
+  if (roll.surge.ending || !isPastTrial(roll, { outdated: new Set() })) return true;
+  return othersWork(roll).some(
+    ({ flow, progress }) => flow !== "join-client" && !progress.keptUntil && !progress.blockers,
+  );
+}
+
+function isMoving(roll: Roll): boolean {
+  return (
+    inProgress(roll).some((node) => isAboutToMove(node, roll)) ||
+    surplusOf(roll).some((node) => surplusNeedsCordon(node, roll))
+  );
+}
+
+/** Whether the next nodes only wait for a termination, or for a replacement to join. */
+function isBetweenMoves(roll: Roll): boolean {
+  const open = inProgress(roll);
+  if (open.some(({ phase }) => phase === "empty") || awaitedOf(roll.record).length > 0) return true;
+  // The steps that follow ask for the next nodes, or end the run.
+  return open.length === 0 && !roll.record.watched?.isUndecided;
+}
+
+/** Whether the node's allocations move, or will as soon as the drains before it are over. */
+function isAboutToMove(node: RunNode, roll: Roll): boolean {
+  const { phase = "waiting", blockers } = node;
+  if (phase === "moving" || phase === "empty") return phase === "moving";
+  const isByNeighbours = blockers?.every(({ blocker }) =>
+    ["degraded", "last-replica"].includes(blocker),
+  );
+  if (blockers) return isByNeighbours === true && !hasLastingBlocker(node);
+  const isNext = inProgress(roll).some((each) => each.phase === "empty");
+  return isNext || secondsSinceAdvance(roll) < BEGIN_SECONDS;
+}
+
+/** The services of a surplus node get the capacity of outdated nodes only to bring the group back to its owner's maximum. */
+function surplusNeedsCordon(node: RunNode, { surge }: Roll): boolean {
+  if (node.isOver || node.phase === "empty" || hasLastingBlocker(node)) return false;
+  return !(lacksCapacity(node) && surge.maximum);
+}
+
+/** A batch job on an outdated node would delay its drain by the job's whole run, and scale-pools adds a current node for it. */
+function awaitsGrowth({ isBatch, createdAt }: BlockedEvaluation, roll: Roll): boolean {
+  if (!isBatch || !hasCapacity(roll) || secondsBetween(createdAt, roll.now) >= GROWTH_SECONDS)
+    return false;
+  const { members = [], maxSize = 0 } = roll.read("size") ?? {};
+  return members.filter(isInService).length < maxSize;
+}
+
+/**
+ * An instance of the pool that drains for another reason than the roll. Waiting for a blocked evaluation would be too
+ * late: an allocation that is placed late gets no migrating disk.
+ */
+function findLeaving(roll: Roll): NodeId | undefined {
+  const ending = roll
+    .read("pool")
+    .find((each) => isHeldForDrain(each) && !isRolled(each.instanceId, roll));
+  if (ending) return ending.instanceId;
+  // Auto Scaling shows neither a Spot warning nor a voluntary drain.
+  return othersWork(roll).find((record) => {
+    if (record.flow !== "drain-client") return false;
+    const { keptUntil, checkedAt, ineligibleAt } = record.progress;
+    return hasForcedReason(record) || (!keptUntil && (checkedAt ?? ineligibleAt));
+  })?.nodeId;
+}
+
+/** The unfinished work on the pool's nodes, except the roll's own drains: only they have looked for capacity with the cordon in place. */
+function othersWork(roll: Roll): NodeRecord[] {
+  const members = roll.read("pool").filter((each) => isInService(each) || isHeldForDrain(each));
+  return roll
+    .readEach("record", instanceIdsOf(members.slice(0, MAX_NODES)))
+    .filter((record) => typeof record === "object")
+    .filter(({ finished }) => !finished)
+    .filter(
+      ({ nodeId, intents }) => !isRolled(nodeId, roll) || !intents.every(({ asked }) => asked),
+    )
+    .filter(({ progress }) => !hasReached(progress, "empty"));
+}
+
+function isRolled(id: NodeId, roll: Roll): boolean {
+  return [...roll.nodes, ...surplusOf(roll)].some(({ nodeId, isOver }) => nodeId === id && !isOver);
+}

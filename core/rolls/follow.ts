@@ -1,0 +1,136 @@
+import { isServersGroup } from "../contracts/config/cluster.ts";
+import type { Config } from "../contracts/config/index.ts";
+import { runbookOf } from "../contracts/events/runbooks.ts";
+import { groupOfRun, isReplaced, type RunNode, requestKey } from "../contracts/stored/run-item.ts";
+import { runProgress } from "../contracts/stored/run-progress.ts";
+import { CODES, WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
+import { type Again, finish, waitFor } from "../engine/engine.ts";
+import { type Asks, followed, isUnheard, movesOf, secondsWaited } from "./drains.ts";
+import { effectsOf, statesOf } from "./outcome.ts";
+import type { Roll, RunResult } from "./roll.ts";
+import type { RunRecord } from "./view.ts";
+
+/** The servers have a flow of their own. */
+export function asksOf(run: RunRecord, config: Config): Asks {
+  const asks = runbookOf(run.runbook)?.asks as Asks;
+  return isServersGroup(config, groupOfRun(run) ?? "") ? { ...asks, flow: "drain-server" } : asks;
+}
+
+/** Updates the nodes that the run has asked for from their records, and repeats the requests that no flow has heard. */
+export function followNodes(roll: Roll): undefined {
+  if (roll.record.stopped || isPreparing(roll.record)) return;
+  const nodes = followAll(roll, roll.nodes);
+  for (const [index, { nodeId, state }] of nodes.entries()) {
+    const isNew = state && state !== roll.nodes[index]?.state && state !== WRITTEN_DOWN_FIRST;
+    if (isNew) roll.notes.push(`${nodeId}: ${state}`);
+  }
+  roll.update({ nodes });
+  repeatRequests(roll, nodes);
+}
+
+/** Replace Nodes asks for its nodes only when their replacements have joined. */
+export function isPreparing({ runbook, known, nodes = [] }: RunRecord): boolean {
+  const isUnasked = nodes.some(({ attempt, isOver }) => !attempt && !isOver);
+  return runbook === "Replace Nodes" && known !== undefined && isUnasked;
+}
+
+export function followAll(roll: Roll, nodes: readonly RunNode[]): RunNode[] {
+  const { record, config, now } = roll;
+  const open = nodes.filter(({ isOver }) => !isOver);
+  const records = roll.readEach("record", idsOf(open));
+  return nodes.map((node) =>
+    node.isOver
+      ? node
+      : followed(node, records[open.indexOf(node)], record, asksOf(record, config), now),
+  );
+}
+
+export function repeatRequests(roll: Roll, nodes: readonly RunNode[]): void {
+  const unheard = nodes.filter(
+    ({ isOver, state, attempt }) => !isOver && (!state || attempt?.withdrawnAt),
+  );
+  if (unheard.length > 0) roll.actions.push({ kind: "ask", nodes: unheard });
+}
+
+/** How many nodes the progress of a run names. */
+const MAX_SHOWN = 3;
+
+/** @returns undefined if the work on all nodes is over. The pause grows from 3 s to a minute. */
+export function awaitNodes({ record, nodes, now }: Roll): Again | undefined {
+  const open = nodes.filter(({ isOver }) => !isOver);
+  if (open.length === 0) return undefined;
+  const blocked = open.filter(({ phase }) => phase === "blocked");
+  return waitFor(
+    CODES.progress,
+    Math.min(60, Math.max(3, Math.ceil(secondsWaited(record, now) / 10))),
+    runProgress(record)?.text ?? "",
+    statesOf((blocked.length > 0 ? blocked : open).slice(0, MAX_SHOWN)),
+  );
+}
+
+/** Ends a run that is stopped, and takes its request back where nothing has been done yet. */
+export function stopIfAsked(roll: Roll): RunResult | undefined {
+  const { record: run, nodes } = roll;
+  if (!run.stopped) return undefined;
+  const asks = asksOf(run, roll.config);
+  const open = nodes.filter(({ isOver }) => !isOver);
+  const records = roll
+    .readEach("record", idsOf(open))
+    .map((each) => (each === "unreadable" ? undefined : each));
+  const waiting = open.filter((_node, index) => !records[index]?.progress.ineligibleAt);
+  if (asks.flow !== "heal-node") roll.actions.push({ kind: "ask", nodes: waiting });
+  const blocked = statesOf(nodes.filter((node) => node.phase === "blocked" && !isReplaced(node)));
+  const why = `${run.stopped.why}; not begun: ${idsOf(waiting).join(", ") || "no node"}`;
+  roll.update({
+    nodes: nodes.map((node) => {
+      const record = records[open.indexOf(node)];
+      const key = requestKey({ ...run, stopped: undefined }, node);
+      return record ? { ...node, ...movesOf(record, key, asks) } : node;
+    }),
+  });
+  return finish("stopped", `${why}${blocked && `; blocked: ${blocked}`}${effectsOf(roll.nodes)}`);
+}
+
+/** The outcome of a request that names its nodes. */
+export function concludeNodes({ nodes, asked, record, config }: Roll): RunResult {
+  const failed = nodes.filter(({ hasFailed }) => hasFailed);
+  const count = `${nodes.length - failed.length} of ${nodes.length} nodes`;
+  if (failed.length > 0)
+    return finish("incomplete", `${count}; ${statesOf(failed)}${effectsOf(nodes)}`);
+  // heal-node answers a dry run with its diagnosis.
+  if (!asked.dryRun || asksOf(record, config).flow === "heal-node")
+    return finish("done", `${count}${effectsOf(nodes)}`);
+  const blocked = nodes.filter(({ phase }) => phase === "blocked");
+  if (blocked.length === 0) return finish("done", `${count} would go ahead`);
+  return finish("done", `${blocked.length} of ${nodes.length} nodes would be blocked`);
+}
+
+/** In a dry run or a diagnosis, a flow writes what it would do into the run's journal, and then that this was all. */
+export function followDryRuns(roll: Roll): undefined {
+  const { record, config, now } = roll;
+  if (record.stopped) return;
+  const lines = roll.read("journal");
+  const nodes = roll.nodes.map(({ nodeId, group }): RunNode => {
+    const lineOf = (code: string) =>
+      lines.find((line) => line.nodeId === nodeId && line.code === code);
+    const [blocked, restarts] = [lineOf(CODES.dryRunBlocked), lineOf(CODES.restarts)];
+    const verdict = blocked
+      ? { phase: "blocked" as const, state: blocked.text }
+      : restarts && { state: restarts.text };
+    if (lineOf(CODES.dryRunFinished)) return { nodeId, group, isOver: true, ...verdict };
+    if (!isUnheard(record, now)) return { nodeId, group };
+    const state = `${asksOf(record, config).flow} has not answered`;
+    return { nodeId, group, state, isOver: true, hasFailed: true };
+  });
+  roll.update({ nodes });
+  repeatRequests(roll, nodes);
+}
+
+/** Whether the run's flow only shows what it would do. */
+export function isDryRun({ asked, runbook }: RunRecord): boolean {
+  return Boolean(asked?.dryRun) || runbookOf(runbook)?.asks?.action === "diagnose";
+}
+
+export function idsOf(nodes: readonly RunNode[]): RunNode["nodeId"][] {
+  return nodes.map(({ nodeId }) => nodeId);
+}

@@ -1,0 +1,36 @@
+import { isAmong, mayPause } from "../cluster/job-names.ts";
+import type { JobRef } from "../cluster/ports/workloads.ts";
+import { isLive, isSameGroup } from "../cluster/services.ts";
+import type { InstanceId } from "../contracts/ids.ts";
+import { needsChange } from "../contracts/stored/run-item.ts";
+import { stakeOf } from "../data/stake.ts";
+import { forecastMove } from "../disruption/forecast.ts";
+import { pinOf } from "../disruption/pinning.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { orError, type Roll } from "./roll.ts";
+
+/**
+ * What a drain of the node is going to find, so that the roll launches and cordons nothing in vain.
+ * @returns `blocked` if only a change of a job or of the policy lets the node go, and `idle` if it runs no service.
+ */
+export function forecastOf(roll: Roll, id: InstanceId): "blocked" | "idle" | "moves" | "unknown" {
+  const forecast = orError(() => {
+    const { disruption: policy } = roll.policies;
+    const isAccepted = (job: JobRef): boolean =>
+      mayPause(job) || isAmong(job, roll.asked.acceptDowntime ?? []);
+    const held = roll.read("inventory").get(id) ?? [];
+    if (stakeOf(held, { policy, isAccepted, isDrained: true }).kind === "data") return "blocked";
+    const [node] = roll.readEach("nomadNode", [id]);
+    const [allocations = []] = roll.readEach("allocations", [id]);
+    const services = allocations.filter((each) => each.jobType === "service" && isLive(each));
+    const isBlocked = services.some((own) => {
+      const replicas = services.filter((each) => isSameGroup(each, own));
+      const move = forecastMove(own.outline, replicas.length, policy);
+      const pin = pinOf(own.outline, node && { nodeId: node.id, nodeName: node.name });
+      return !isAccepted(own) && (pin || (move.how === "blocked" && needsChange(move)));
+    });
+    if (isBlocked) return "blocked";
+    return services.length > 0 && node?.status === "ready" ? "moves" : "idle";
+  });
+  return forecast instanceof PortError ? "unknown" : forecast;
+}

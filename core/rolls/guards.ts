@@ -1,0 +1,165 @@
+import { isAmong } from "../cluster/job-names.ts";
+import type { SystemJob } from "../cluster/ports/system-jobs.ts";
+import { groupOfRun, isReplaced } from "../contracts/stored/run-item.ts";
+import { CODES } from "../contracts/stored/table.ts";
+import { addSeconds, formatTime, secondsBetween, secondsOf } from "../contracts/util/time.ts";
+import { holdOnDisruption } from "../disruption/system-updates.ts";
+import { again, finish, secondsWaitedFor, waitFor } from "../engine/engine.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { awaitNodes } from "./follow.ts";
+import { findGroup } from "./group.ts";
+import { orError, type Roll, type RunResult } from "./roll.ts";
+import { replacementsOf, restartWaits } from "./slots.ts";
+import type { RunRecord } from "./view.ts";
+
+/* The steps that stop a roll, or keep it from going on. */
+
+const POLL_SECONDS = 60;
+
+export function refuseUnknownGroup(roll: Roll): RunResult | undefined {
+  const { groupName: name, config, record } = roll;
+  if (record.patch) return undefined;
+  if (!roll.isServers && !config.groups.some((group) => group.name === name))
+    return finish("refused", `group ${name} is not in the configuration`);
+  return findGroup(roll) ? undefined : finish("refused", `Auto Scaling has no group ${name}`);
+}
+
+/** Ends a run that may not go on. One that has changed nothing yet is refused. */
+export function refuseOrStop(roll: Roll, why: string): RunResult {
+  return roll.nodes.length > 0 ? roll.stop(why) : finish("refused", why);
+}
+
+const TURN_POLL_SECONDS = 15;
+
+/** A group has one roll at a time. A second one joins the first: it waits for its end, and does what is left then. */
+export function awaitTurn(roll: Roll): RunResult | undefined {
+  if (hasBegun(roll.record) || roll.asked.dryRun) return undefined;
+  const ahead = runAhead(roll);
+  const why = `run ${ahead?.id} is rolling the group, and this one continues when that has ended`;
+  return ahead && (stopIfLate(roll) ?? again(TURN_POLL_SECONDS, why));
+}
+
+/** The run on the same group that has begun, or else is first in line. An operator goes before patching. */
+export function runAhead(roll: Roll): RunRecord | undefined {
+  const { record } = roll;
+  const isEarlier = ({ patch, askedAt, id }: RunRecord): boolean => {
+    if (patch || record.patch) return !patch;
+    return +askedAt === +record.askedAt ? id < record.id : askedAt < record.askedAt;
+  };
+  return roll
+    .read("runs")
+    .filter((run) => !run.finished && !run.asked?.dryRun && groupOfRun(run) === roll.groupName)
+    .find((run) => hasBegun(run) || isEarlier(run));
+}
+
+function hasBegun({ nodes = [], surge, patch }: RunRecord): boolean {
+  return nodes.length > 0 || surge !== undefined || patch?.beganAt !== undefined;
+}
+
+export function stopIfLate(roll: Roll): RunResult | undefined {
+  const end = endOf(roll);
+  return roll.now >= end ? roll.stop(`it was to end by ${formatTime(end)}`) : undefined;
+}
+
+export function endOf({ record: { askedAt, continuedAt = askedAt }, asked }: Roll): Date {
+  return addSeconds(continuedAt, secondsOf(asked.within ?? "1d"));
+}
+
+export function stopIfLateAfterTrial(roll: Roll): RunResult | undefined {
+  return isOnTrial(roll) ? undefined : stopIfLate(roll);
+}
+
+/** The trial of an image that has begun goes on after the window. In a short one, no image could pass otherwise. */
+export function isOnTrial(roll: Roll): boolean {
+  const { patch } = roll.record;
+  const isUnderWay =
+    replacementsOf(roll.record).some(({ state }) => state !== "not-needed") ||
+    roll.nodes.some(
+      (node) => !isReplaced(node) && (node.phase === "moving" || node.phase === "empty"),
+    );
+  return patch?.image !== undefined && !patch.verdict && isUnderWay;
+}
+
+/** How often the new nodes are judged while no node is about to begin. */
+const WATCH_SECONDS = 15;
+
+/** Whether the tasks on the new nodes are due to be read again. */
+export function isWatchDue({ record: { watched }, now }: Roll): boolean {
+  return !watched || secondsBetween(watched.at, now) >= WATCH_SECONDS;
+}
+
+export function watchNewNodes(roll: Roll): RunResult | undefined {
+  const isDue =
+    isWatchDue(roll) ||
+    roll.nodes.some((node) => node.hasHarmed || (node.hasFailed && roll.isServers));
+  return isDue ? stopIfFailing(roll) : undefined;
+}
+
+/** A drain gives a replica up shortly before Nomad's verdict, which tells whether the image is the cause. */
+const VERDICT_SECONDS = 90;
+
+/** Stops a roll whose new nodes fail tasks, or whose drains have harmed a job. */
+export function stopIfFailing(roll: Roll): RunResult | undefined {
+  const { failure, isUndecided, awaitsVerdict } = roll.read("tasks");
+  roll.update({ watched: { at: roll.now, isUndecided } });
+  if (failure) {
+    const { why, instance, evacuate, avoid } = failure;
+    if (evacuate.length > 0) roll.updateSurge({ evacuate, avoid });
+    return roll.stop(why, instance);
+  }
+  // What has kept one server from being replaced would keep the next one, too.
+  const failed = roll.nodes.find(
+    ({ hasHarmed, hasFailed }) => hasHarmed || (roll.isServers && hasFailed),
+  );
+  if (!failed) return undefined;
+  return awaitsVerdict && secondsWaitedFor(roll.record, CODES.verdict, roll.now) < VERDICT_SECONDS
+    ? waitFor(CODES.verdict, 5, "Nomad has to judge the replicas on the new nodes")
+    : roll.stop(`${failed.nodeId} ${failed.state}`);
+}
+
+/** Servers are replaced one at a time, and each to its end. */
+export function awaitServer(roll: Roll): RunResult | undefined {
+  return roll.isServers ? awaitNodes(roll) : undefined;
+}
+
+export function awaitMode(roll: Roll): RunResult | undefined {
+  const why = whyHeld(roll);
+  if (!why) return undefined;
+  restartWaits(roll);
+  return again(POLL_SECONDS, why);
+}
+
+export function whyHeld(roll: Roll): string | undefined {
+  const mode = roll.asked.dryRun ? "act" : roll.read("mode");
+  return mode === "act" ? undefined : `the mode of the group is ${mode}`;
+}
+
+/**
+ * Each node that joins, and each cordon that is lifted, advances the update of a system job. So the roll waits for one
+ * that is in progress, and stops for one that has failed.
+ */
+export function awaitSystemUpdates(roll: Roll): RunResult | undefined {
+  const hold = roll.asked.dryRun ? undefined : holdOnDisruption(guardedSystemJobs(roll), roll.now);
+  return hold && (hold.hasFailed ? roll.stop(hold.why) : again(WATCH_SECONDS, hold.why));
+}
+
+/** An attached cluster need not let run-runbook log in. The drains then check by themselves. */
+export function guardedSystemJobs(roll: Roll): SystemJob[] {
+  const jobs = roll.isServers ? [] : orError(() => roll.read("systemJobs"));
+  if (!(jobs instanceof PortError))
+    return jobs.filter((each) => !isAmong(each, roll.asked.acceptDowntime ?? []));
+  if (jobs.kind === "denied") return [];
+  throw jobs;
+}
+
+/** Asked before each drain, since a deployment can change the versions. */
+export function refuseVersions(roll: Roll): RunResult | undefined {
+  const refusal = orError(() => roll.read("versions"));
+  if (!(refusal instanceof PortError)) return refusal ? refuseOrStop(roll, refusal) : undefined;
+  const why = `the servers' versions can't be read: ${refusal.message}`;
+  if (refusal.kind === "unavailable" || refusal.kind === "throttled")
+    return again(POLL_SECONDS, why);
+  // An existing Vault may not know this function's role.
+  roll.notes.push(why);
+  return undefined;
+}

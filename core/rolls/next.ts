@@ -1,0 +1,184 @@
+import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
+import { again, type Finish } from "../engine/engine.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { HOLD_POLL_SECONDS } from "../nodes/cordons.ts";
+import { CORDON_POLL_SECONDS, endCordon, keepCordon, renewCordon } from "./cordon.ts";
+import { beginEmptying, concludeEmptying, refuseEmptying } from "./empty.ts";
+import {
+  awaitNodes,
+  concludeNodes,
+  followDryRuns,
+  followNodes,
+  isDryRun,
+  stopIfAsked,
+} from "./follow.ts";
+import {
+  awaitMode,
+  awaitServer,
+  awaitTurn,
+  refuseUnknownGroup,
+  stopIfLate,
+  stopIfLateAfterTrial,
+  watchNewNodes,
+} from "./guards.ts";
+import { named } from "./outcome.ts";
+import { chooseImage, keepImage, revertOnly, settleImage } from "./patching.ts";
+import { beginNamedNodes, planReplacing } from "./replace.ts";
+import { awaitTrial, stopIfUnhealthy, trackReplacements } from "./replacements.ts";
+import { RESTORE } from "./restore.ts";
+import {
+  Roll,
+  type RollAction,
+  type RollStep,
+  type RunOutcome,
+  type RunResult,
+  Unread,
+} from "./roll.ts";
+import { trackSurge } from "./surge.ts";
+import type { Need, RollView, RunRecord } from "./view.ts";
+import { beginWave, concludeRoll, countInstances, stayedOf, withdrawBlocked } from "./waves.ts";
+
+/** Replaces the outdated instances of a group: first one, as a trial, and then as many at a time as the budget allows. */
+const ROLL: readonly RollStep[] = [
+  followNodes,
+  keepCordon,
+  trackSurge,
+  stopIfAsked,
+  refuseUnknownGroup,
+  awaitTurn,
+  chooseImage,
+  keepImage,
+  stopIfLateAfterTrial,
+  watchNewNodes,
+  awaitServer,
+  awaitMode,
+  countInstances,
+  withdrawBlocked,
+  trackReplacements,
+  stopIfUnhealthy,
+  awaitTrial,
+  beginWave,
+  renewCordon,
+  concludeRoll,
+];
+
+/** A roll of all instances without replacements. */
+const EMPTY: readonly RollStep[] = [
+  followNodes,
+  keepCordon,
+  stopIfAsked,
+  refuseEmptying,
+  awaitTurn,
+  stopIfLate,
+  awaitMode,
+  countInstances,
+  withdrawBlocked,
+  beginEmptying,
+  renewCordon,
+  concludeEmptying,
+];
+
+/** A roll of the outdated instances that a request names, without a trial. */
+const REPLACE: readonly RollStep[] = [
+  followNodes,
+  keepCordon,
+  trackSurge,
+  stopIfAsked,
+  trackReplacements,
+  beginNamedNodes,
+  awaitNodes,
+  concludeNodes,
+];
+
+/** Any other request for nodes. Their flow keeps to the budget and to all other limits. */
+const NODES: readonly RollStep[] = [followNodes, stopIfAsked, awaitNodes, concludeNodes];
+const DRY_RUN: readonly RollStep[] = [followDryRuns, stopIfAsked, awaitNodes, concludeNodes];
+
+/** When one of the lists above has finished, before `RESTORE`. */
+const CONCLUDE: readonly RollStep[] = [endCordon, settleImage];
+
+/** What a pass does next. With `need`, it reads that part and asks again. */
+export type Next = {
+  readonly record: RunRecord;
+  readonly actions: readonly RollAction[];
+  /** For the journal. */
+  readonly notes: readonly string[];
+} & (
+  | { readonly need: Need }
+  /** An error is that of a part without which the remaining steps can't decide. */
+  | { readonly need?: undefined; readonly result: RunResult | PortError }
+);
+
+/**
+ * Decides what a run on nodes does next: a roll, patching, Empty Group, or a request that names its nodes. It is pure: a
+ * pass reads the view, calls this, stores the record, and carries the actions out.
+ */
+export function nextOf(view: RollView, record: RunRecord, now: Date): Next {
+  const roll = new Roll(view, { nodes: [], ...record }, now);
+  const decided = (): Pick<Next, "record" | "actions" | "notes"> => {
+    const { record, actions, notes } = roll;
+    return { record, actions, notes };
+  };
+  try {
+    const result = paced(decide(roll), roll);
+    return { ...decided(), result };
+  } catch (error) {
+    if (error instanceof Unread) return { ...decided(), need: error.need };
+    if (error instanceof PortError) return { ...decided(), result: error };
+    throw error;
+  }
+}
+
+function decide(roll: Roll): RunResult {
+  if (roll.surge.ending) return firstResult(RESTORE, roll) as RunResult;
+  const result = firstResult(stepsOf(roll.record), roll) as RunResult;
+  if (result.kind === "again") return result;
+  return firstResult(CONCLUDE, roll) ?? end(roll, withStayed(roll, result));
+}
+
+function stepsOf(record: RunRecord): readonly RollStep[] {
+  const { runbook, patch, nodes = [], known } = record;
+  if (patch && !patch.limit) return [revertOnly];
+  if (isDryRun(record) && nodes.length > 0) return DRY_RUN;
+  if (runbook === "Roll Group") return ROLL;
+  if (runbook === "Empty Group") return EMPTY;
+  if (runbook === "Replace Nodes") return known ? REPLACE : [planReplacing, ...NODES];
+  return NODES;
+}
+
+function firstResult(steps: readonly RollStep[], roll: Roll): RunResult | undefined {
+  for (const step of steps) {
+    const result = step(roll);
+    if (result) return result;
+  }
+  return undefined;
+}
+
+/** Records which outdated instances a roll has left. */
+function withStayed(roll: Roll, result: Finish<RunOutcome>): Finish<RunOutcome> {
+  const { runbook, patch, total } = roll.record;
+  const isStopped = result.outcome === "stopped";
+  const hasRolled =
+    isStopped || (total !== undefined && !roll.asked.dryRun && result.outcome !== "refused");
+  if (runbook !== "Roll Group" || (patch && !patch.limit) || !hasRolled) return result;
+  const stayed = stayedOf(roll);
+  roll.update({ stayed });
+  if (!isStopped || !stayed?.length) return result;
+  return { ...result, why: `${result.why}; still outdated: ${named(stayed)}` };
+}
+
+/** A run does not finish before its cordon is lifted, and the group has its former size. */
+function end(roll: Roll, result: Finish<RunOutcome>): RunResult {
+  if (!roll.record.surge && !roll.record.cordon) return result;
+  roll.updateSurge({ ending: { outcome: result.outcome, why: result.why, at: roll.now } });
+  return again(1, WRITTEN_DOWN_FIRST);
+}
+
+const POLL_SECONDS = 60;
+
+function paced(result: RunResult, { record: { cordon } }: Roll): RunResult {
+  if (result.kind === "finish") return result;
+  const whileCordoned = cordon?.endedBy ? HOLD_POLL_SECONDS : CORDON_POLL_SECONDS;
+  const maxSeconds = cordon ? whileCordoned : POLL_SECONDS;
+  return { ...result, afterSeconds: Math.min(result.afterSeconds, maxSeconds) };
+}

@@ -1,0 +1,162 @@
+import { isServersGroup } from "../contracts/config/cluster.ts";
+import { patchedGroups } from "../contracts/config/patching.ts";
+import { groupOfRun } from "../contracts/stored/run-item.ts";
+import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import { again, finish } from "../engine/engine.ts";
+import { stopIfLate, whyHeld } from "./guards.ts";
+import { type Machine, PatchState } from "./images.ts";
+import type { Roll, RunResult } from "./roll.ts";
+import type { RunRecord } from "./view.ts";
+
+/*
+ * The steps of a roll that Drover has begun because of the group's maximum age. It has the group launch the newest image,
+ * whose trial is the roll's first replacement. Unless that stays healthy, the group gets its former image back.
+ */
+
+const POLL_SECONDS = 60;
+
+/** Undefined if the group is no longer patched. */
+function stateOf(roll: Roll): PatchState | undefined {
+  const group = patchedGroups(roll.config).find(({ name }) => name === roll.groupName);
+  const fleet = group && roll.read("fleet");
+  return group && fleet && new PatchState(group, fleet, [...roll.read("runs"), roll.record]);
+}
+
+/** Waits for the trials of other groups, and chooses the image then: they may have rejected one meanwhile. */
+export function chooseImage(roll: Roll): RunResult | undefined {
+  const { limit, beganAt } = roll.record.patch ?? {};
+  if (!limit) return undefined;
+  const state = stateOf(roll);
+  if (!state) return roll.stop("the group, or its setting patching, is gone");
+  if (beganAt) return undefined;
+  const { wanted: image, serving, fleet } = state;
+  const why = roll.asked.dryRun ? undefined : (whyWait(roll, state) ?? whyHeld(roll));
+  if (why) return stopIfLate(roll) ?? again(POLL_SECONDS, why);
+  if (state.isRejected(fleet.newest))
+    roll.notes.push(`the newest image, ${fleet.newest}, was rejected`);
+  if (!state.whyDue(limit)) return finish("done", "there is nothing to replace");
+  roll.updatePatch({ beganAt: roll.now });
+  if (!image) return again(1, WRITTEN_DOWN_FIRST);
+  const { launched: found } = fleet;
+  const running = serving.map((each) => each.image);
+  const isNew = found !== image || !state.hasPassedHere(image);
+  // An image is on trial only if there is another to go back to.
+  const usable = [found, ...running].filter((each) => state.isUsable(each));
+  const previous = [...usable, state.fallback].find((each) => each && each !== image);
+  roll.updatePatch({
+    image,
+    found,
+    ...(isNew && previous && { previous }),
+    ...(running.every((each) => each === image) && { verdict: "passed" }),
+  });
+  return again(1, WRITTEN_DOWN_FIRST);
+}
+
+/** A trial that has no result by then waits for a node, and no longer holds up other groups. */
+const TRIAL_SECONDS = 3_600;
+
+/** The servers go first, and then one group at a time tries an image. */
+function whyWait(roll: Roll, { wanted }: PatchState): string | undefined {
+  const { config, record, now } = roll;
+  const isAhead = (run: RunRecord): boolean => {
+    const { finished, runbook, asked, patch } = run;
+    const group = groupOfRun(run) ?? "";
+    if (finished || runbook !== record.runbook || asked?.dryRun || group === roll.groupName)
+      return false;
+    const isOnTrial = wanted !== undefined && patch?.image === wanted && !patch.verdict;
+    return (
+      isServersGroup(config, group) ||
+      (isOnTrial && secondsBetween(patch.beganAt ?? now, now) < TRIAL_SECONDS)
+    );
+  };
+  const ahead = roll.read("runs").find(isAhead);
+  return ahead && `run ${ahead.id} goes first`;
+}
+
+/** How long Auto Scaling may still describe the version before. */
+const STALE_SECONDS = 60;
+const NOT_SHOWN = "Auto Scaling has to show the new version of the launch template";
+
+/** Has the group launch the run's image. The run stops if that is rejected, or somebody else sets another one. */
+export function keepImage(roll: Roll): RunResult | undefined {
+  const { image, found, setAt } = roll.record.patch ?? {};
+  const state = image && stateOf(roll);
+  if (!image || !state) return undefined;
+  const { launched } = state.fleet;
+  const failure = judgeImage(roll, state);
+  if (failure || state.isRejected(image)) return roll.stop(failure ?? `${image} was rejected`);
+  if (launched === image || (setAt && roll.asked.dryRun)) return undefined;
+  if (setAt && secondsBetween(setAt, roll.now) < STALE_SECONDS) return again(5, NOT_SHOWN);
+  if (setAt || launched !== found)
+    return roll.stop("somebody else has changed the image of the group");
+  const held = whyHeld(roll);
+  if (held) return stopIfLate(roll) ?? again(POLL_SECONDS, held);
+  const text = `had the group launch ${image} instead of ${launched}`;
+  roll.actions.push({ kind: "try-image", image, text });
+  return again(1, NOT_SHOWN);
+}
+
+/** The first machines of a large scale-out tell as much as all. */
+const MAX_JUDGED = 20;
+
+/**
+ * Rejects a new image if a machine from it did not come up during the trial, or the roll has stopped because of
+ * one. If no replacement was launched at all, the cause lies elsewhere.
+ * @returns why it is rejected now.
+ */
+function judgeImage(roll: Roll, { fleet }: PatchState): string | undefined {
+  const { patch: { image, previous, verdict, beganAt = roll.now } = {}, stopped } = roll.record;
+  if (!previous || verdict === "rejected" || roll.asked.dryRun) return undefined;
+  const ofImage = fleet.machines.filter((each) => each.image === image);
+  const tried = ofImage.filter(({ launchedAt }) => launchedAt >= beganAt);
+  const hasStopped = ofImage.some(({ id }) => id === stopped?.failedInstance);
+  const cause =
+    whyFailed(roll, verdict ? [] : tried.slice(-MAX_JUDGED)) ?? (hasStopped && stopped?.why);
+  if (!cause) return undefined;
+  const why = `image ${image} is rejected, since ${cause}`;
+  roll.updatePatch({ verdict: "rejected" });
+  roll.notes.push(why);
+  return why;
+}
+
+function whyFailed(roll: Roll, machines: readonly Machine[]): string | undefined {
+  const records = roll.readEach(
+    "record",
+    machines.map(({ id }) => id),
+  );
+  for (const [index, { id, isEnding }] of machines.entries()) {
+    const record = records[index];
+    const verdict = typeof record === "object" ? record.progress.join?.verdict : undefined;
+    // The work on its end replaces the record of its join, for a server within seconds.
+    const why = verdict?.why ?? (isEnding && roll.readEach("abandoned", [id])[0]);
+    if (why) return `${id} did not come up: ${why}`;
+  }
+  return undefined;
+}
+
+/** Judges the image for the last time, and takes it back if it is rejected or deleted, or this run has set and not proved it. */
+export function settleImage(roll: Roll): RunResult | undefined {
+  const { patch, stopped } = roll.record;
+  if (!patch || roll.asked.dryRun || (!patch.limit && stopped)) return undefined;
+  const before = stateOf(roll);
+  if (before && patch.limit) judgeImage(roll, before);
+  const state = stateOf(roll);
+  if (!state) return undefined;
+  const { whyUnusable, fleet } = state;
+  const image = whyUnusable ? state.fallback : state.beforeTrial(roll.record);
+  const ids = state.rejectedWarm.map(({ id }) => id);
+  if (!image && ids.length === 0) return undefined;
+  const held = whyHeld(roll);
+  if (held) return again(POLL_SECONDS, `an image has to be taken back, but ${held}`);
+  const why = `${fleet.launched} ${whyUnusable ?? "has not finished its trial"}`;
+  const text = `had the group launch ${image}${image === fleet.newest ? "" : " again"}, since ${why}`;
+  if (image) roll.actions.push({ kind: "revert-image", image, text });
+  if (ids.length > 0) roll.actions.push({ kind: "terminate", ids });
+  return undefined;
+}
+
+/** A deployment gives every group the newest image, rejected or not. A run that only takes it back leaves that to `settleImage`. */
+export function revertOnly({ record: { stopped } }: Roll): RunResult {
+  return stopped ? finish("stopped", stopped.why) : finish("done", "no machine was replaced");
+}

@@ -1,0 +1,70 @@
+import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import { isPartlyUpdated } from "../disruption/system-updates.ts";
+import { again } from "../engine/engine.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { planCordon } from "./cordon.ts";
+import { idsOf, isPreparing } from "./follow.ts";
+import { forecastOf } from "./forecast.ts";
+import { findGroup, instanceIdsOf, outdatedIn } from "./group.ts";
+import { guardedSystemJobs, runAhead, whyHeld } from "./guards.ts";
+import { awaitJoins } from "./replacements.ts";
+import { orError, type Roll, type RunResult } from "./roll.ts";
+import { awaitedOf } from "./slots.ts";
+import { raiseSize, toDecrement } from "./surge.ts";
+import type { GroupToRoll } from "./view.ts";
+import { beginNodes } from "./waves.ts";
+
+/*
+ * The services of an outdated node that Replace Nodes takes away would go to other outdated nodes, and move again in the
+ * next roll. So the run surges and cordons as a roll does. Unlike a roll, it replaces its nodes even if that fails.
+ */
+
+/** Decides in the run's first pass whether it takes the steps of a roll. The record's `known` marks that. */
+export function planReplacing(roll: Roll): RunResult | undefined {
+  const { record, nodes } = roll;
+  const isFirstPass = !record.waiting && !record.continued && !record.stopped;
+  if (!isFirstPass || nodes.some(({ group }) => group !== roll.groupName)) return undefined;
+  const group = orError(() => (isWorthRolling(roll) ? findGroup(roll) : undefined));
+  if (!group || group instanceof PortError) return undefined;
+  roll.update({ known: instanceIdsOf(group.members) });
+  return again(1, WRITTEN_DOWN_FIRST);
+}
+
+function isWorthRolling(roll: Roll): boolean {
+  const group = findGroup(roll);
+  if (!group || outdatedIn(group).length < 2 || whyHeld(roll)) return false;
+  return (
+    toSurge(roll, group) > 0 && !runAhead(roll) && !guardedSystemJobs(roll).some(isPartlyUpdated)
+  );
+}
+
+/** How many of the named nodes are outdated, and have services that can move. */
+function toSurge(roll: Roll, group: GroupToRoll): number {
+  const named = instanceIdsOf(outdatedIn(group)).filter((id) => roll.node(id));
+  return named.filter((id) => forecastOf(roll, id) === "moves").length;
+}
+
+/** Adds an instance for each node, waits for them to join, cordons the outdated nodes, and asks for all drains. */
+export function beginNamedNodes(roll: Roll): RunResult | undefined {
+  const group = findGroup(roll);
+  if (!isPreparing(roll.record)) return undefined;
+  if (group && !whyHeld(roll)) {
+    const isRaised = roll.surge.added.length > 0;
+    const wait =
+      (isRaised ? undefined : raiseSize(roll, toSurge(roll, group))) ?? awaitNewNodes(roll);
+    if (wait) return wait;
+    const current = group.members.some(({ instanceId }) => !group.outdated.has(instanceId));
+    if (current && awaitedOf(roll.record).length === 0) planCordon(roll, outdatedIn(group));
+  }
+  const open = idsOf(roll.nodes.filter(({ isOver }) => !isOver));
+  return beginNodes(roll, open, toDecrement(roll, open, 0));
+}
+
+/** A replacement that does not come in time is no reason to keep a node that an operator wants gone. */
+function awaitNewNodes(roll: Roll): RunResult | undefined {
+  const isInTime = awaitedOf(roll.record).some(
+    ({ since }) => secondsBetween(since, roll.now) < roll.policies.join.timeoutSeconds,
+  );
+  return isInTime ? awaitJoins(roll) : undefined;
+}

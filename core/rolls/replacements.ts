@@ -1,0 +1,185 @@
+import type { GroupMember } from "../cluster/ports/aws.ts";
+import type { InstanceId } from "../contracts/ids.ts";
+import { isInService, isTerminating } from "../contracts/lifecycle.ts";
+import { isReplaced } from "../contracts/stored/run-item.ts";
+import { CODES } from "../contracts/stored/table.ts";
+import { listed } from "../contracts/util/text.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import { type Again, waitFor } from "../engine/engine.ts";
+import { countsTowardsSize } from "../nodes/group-size.ts";
+import type { Outcome } from "../nodes/record.ts";
+import { findGroup, groupOf } from "./group.ts";
+import { endOf, isOnTrial, stopIfFailing } from "./guards.ts";
+import type { Roll, RunResult } from "./roll.ts";
+import {
+  hasSettled,
+  proven,
+  replacementsOf,
+  type Slot,
+  settleSeconds,
+  slotsOf,
+  updateSlots,
+} from "./slots.ts";
+import type { GroupToRoll, NodeParts } from "./view.ts";
+
+const POLL_SECONDS = { joining: 5, settling: 15 };
+
+/** Names a replacement for each instance that is terminated or added, and follows it until it is healthy. */
+export function trackReplacements(roll: Roll): undefined {
+  const group = findGroup(roll);
+  if (!group) return;
+  nameReplacements(roll, group);
+  const troubles = troublesOf(roll, group);
+  updateSlots(roll, ({ replacement }, index) => {
+    if (!replacement || replacement.state === "not-needed") return replacement;
+    const state = troubles[index] ? "awaited" : "healthy";
+    return state === replacement.state ? replacement : { ...replacement, state, since: roll.now };
+  });
+}
+
+/**
+ * Stops the roll if a replacement takes too long, or the first one has to be healed: what the group launches now does not
+ * work. While a later one is healed, no further node begins. Other instances do not count.
+ */
+export function stopIfUnhealthy(roll: Roll): RunResult | undefined {
+  const group = groupOf(roll);
+  const isProven = proven(roll.record, group).length > 0;
+  const limit = roll.policies.join.timeoutSeconds + settleSeconds(roll);
+  const troubles = troublesOf(roll, group).filter((each) => each !== undefined);
+  const failed = troubles.find(
+    ({ since, isIll }) => (isIll && !isProven) || secondsBetween(since, roll.now) > limit,
+  );
+  if (failed) return roll.stop(`no healthy replacement has come: ${failed.why}`, failed.id);
+  return troubles.some(({ isIll }) => isIll) ? awaitJoins(roll) : undefined;
+}
+
+/** @returns undefined when all replacements are healthy. */
+export function awaitJoins(roll: Roll): Again | undefined {
+  const trouble = troublesOf(roll, groupOf(roll)).find(Boolean);
+  const why = "the new instances have to become healthy";
+  return trouble && waitFor(CODES.replacements, POLL_SECONDS.joining, why, trouble.why);
+}
+
+/** How much longer than `settle` a roll waits for the first task on its new nodes to work. */
+const UNDECIDED_SECONDS = 600;
+
+/**
+ * Waits until one healthy replacement, if there is any, has settled, and a task that was placed there works. The first node
+ * drains as soon as it can, or a short window would replace none.
+ */
+export function awaitTrial(roll: Roll): RunResult | undefined {
+  if (!roll.nodes.some(isReplaced) && roll.now < endOf(roll)) return undefined;
+  const group = groupOf(roll);
+  const [first] = proven(roll.record, group);
+  if (!first) return undefined;
+  const wait = (why: string): Again =>
+    waitFor(CODES.settling, POLL_SECONDS.settling, why, first.id);
+  if (!hasSettled(roll, group))
+    return wait("the first replacement has to stay healthy for some time");
+  const failing = isOnTrial(roll) && stopIfFailing(roll);
+  if (failing) return failing;
+  if (roll.record.watched?.isUndecided && !hasSettled(roll, group, UNDECIDED_SECONDS))
+    return wait("a task on the new nodes has to prove that it works");
+  if (isOnTrial(roll)) {
+    roll.updatePatch({ verdict: "passed" });
+    roll.notes.push(`image ${roll.record.patch?.image} has passed its trial on ${first.id}`);
+  }
+  return undefined;
+}
+
+/** Auto Scaling does not say which instance replaces which. Any that is new since the latest drain began will do. */
+function nameReplacements(roll: Roll, { members, outdated, desiredCapacity }: GroupToRoll): void {
+  const { now, record } = roll;
+  // Auto Scaling lists a terminated instance for a while, and one that launches first keeps an unhealthy one in service.
+  const present = members.filter((each) => !isTerminating(each));
+  const staying = new Set(present.filter(isStaying).map(({ instanceId }) => instanceId));
+  const known = new Set(record.known ?? outdated);
+  const named = new Set(replacementsOf(record).map(({ id }) => id));
+  const unnamed = [...staying].filter((id) => !known.has(id) && !named.has(id));
+
+  updateSlots(roll, ({ nodeId, replacement }) => {
+    const old = present.find(({ instanceId }) => instanceId === nodeId);
+    if (!replacement && old?.healthy) return undefined;
+    const { id, state = "awaited", since = now } = replacement ?? {};
+    if (state === "not-needed" || (id && staying.has(id))) return replacement;
+    // The roll has gone on since, and AWS has taken the replacement away.
+    if (state === "healthy" && id && known.has(id)) return { state: "not-needed", since };
+    const next = unnamed.shift();
+    if (!next && !old && staying.size >= desiredCapacity) return { state: "not-needed", since };
+    if (next)
+      roll.notes.push(nodeId ? `${next} replaces ${nodeId}` : `${next} is a surge instance`);
+    return { id: next, state: "awaited", since: state === "healthy" ? now : since };
+  });
+}
+
+function isStaying(member: GroupMember): boolean {
+  return member.healthy && countsTowardsSize(member);
+}
+
+/** Why a replacement is not healthy. */
+interface Trouble {
+  readonly id?: InstanceId | undefined;
+  readonly since: Date;
+  readonly why: string;
+  /** It has failed, and is not just slow. */
+  readonly isIll?: boolean;
+}
+
+/** One entry for each slot. */
+function troublesOf(roll: Roll, group: GroupToRoll): (Trouble | undefined)[] {
+  const slots = slotsOf(roll.record);
+  const members = new Map(group.members.map((member) => [member.instanceId, member]));
+  const serving = slots.flatMap(({ replacement: { id, state } = {} }) => {
+    const member = id && members.get(id);
+    return id && member && isInService(member) ? { id, state } : [];
+  });
+  const records = roll.readEach(
+    "record",
+    serving.map(({ id }) => id),
+  );
+  const health = new Map(serving.map(({ id }, index) => [id, healthOf(records[index], roll.now)]));
+  const joined = serving.flatMap(({ id, state }) =>
+    state === "awaited" && health.get(id) === "well" ? id : [],
+  );
+  const awaitedJobs = roll.readEach("awaitedJobs", joined);
+
+  return slots.map(({ nodeId, replacement }: Slot) => {
+    if (!replacement || replacement.state === "not-needed") return undefined;
+    const { id, since } = replacement;
+    const member = id && members.get(id);
+    if (!id || !member) {
+      const what = nodeId ? `a replacement for ${nodeId}` : "a surge instance";
+      const why = `Auto Scaling has not launched ${what}: see the group's scaling activities`;
+      return { id, since, why };
+    }
+    const more = `drover history ${id} says more`;
+    if (!isInService(member))
+      return { id, since, why: `${id} is ${member.lifecycleState}: ${more}` };
+    if (health.get(id) !== "well")
+      return { id, since, why: `${id} is not healthy: ${more}`, isIll: health.get(id) === "ill" };
+    const jobs = awaitedJobs[joined.indexOf(id)] ?? [];
+    const why = `on ${id}, these system jobs are not healthy: ${listed(jobs)}`;
+    return jobs.length > 0 ? { id, since, why } : undefined;
+  });
+}
+
+/** What has been said of a node that was not well. */
+const UNWELL: ReadonlySet<Outcome> = new Set<Outcome>([
+  "let-in-unproven",
+  "reported",
+  "held-off",
+  "to-be-replaced",
+]);
+/** The sweep repeats within an hour what is still true. */
+const OLD_SECONDS = 7_200;
+
+/** `joining`: the node has not passed its checks yet. `ill`: it has failed them, or is being healed. */
+export function healthOf(record: NodeParts["record"], now: Date): "well" | "joining" | "ill" {
+  if (record === "unreadable") return "ill";
+  const { flow, finished, intents = [] } = record ?? {};
+  if (!finished && intents.some(({ reason }) => reason === "replace")) return "ill";
+  if (flow !== "join-client" && flow !== "heal-node") return "well";
+  if (!finished) return flow === "heal-node" ? "ill" : "joining";
+  const isRecent = secondsBetween(finished.at, now) < OLD_SECONDS;
+  return UNWELL.has(finished.outcome) && isRecent ? "ill" : "well";
+}

@@ -1,0 +1,196 @@
+import type { GroupMember } from "../cluster/ports/aws.ts";
+import type { InstanceId } from "../contracts/ids.ts";
+import { isInService } from "../contracts/lifecycle.ts";
+import type { RunNode } from "../contracts/stored/run-item.ts";
+import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import { again, finish } from "../engine/engine.ts";
+import { HOLD_POLL_SECONDS } from "../nodes/cordons.ts";
+import { inFullestZones } from "../nodes/group-size.ts";
+import { endCordon, keepCordon, planCordon } from "./cordon.ts";
+import { followAll, idsOf, repeatRequests } from "./follow.ts";
+import { instanceIdsOf } from "./group.ts";
+import { isRaisedBy } from "./maximum.ts";
+import { describe, effectsOf, named } from "./outcome.ts";
+import type { Roll, RollStep, RunResult, Surge } from "./roll.ts";
+import { replacementsOf } from "./slots.ts";
+import { trackSurge } from "./surge.ts";
+import { lacksCapacity, surplusOf } from "./window.ts";
+
+/**
+ * The end of a roll that has its outcome: it gives the surge back, returns the services from new nodes on which they fail,
+ * and lifts its cordon.
+ */
+export const RESTORE: readonly RollStep[] = [
+  followSurplus,
+  keepCordon,
+  trackProgress,
+  lowerByMissing,
+  awaitMode,
+  awaitDrains,
+  removeSurplus,
+  endCordon,
+  awaitUncordon,
+  concludeRestoring,
+];
+
+const POLL_SECONDS = 5;
+/** For each instance of the surge. */
+const RESTORE_SECONDS = 3_600;
+/** A node that has not begun to drain by then gives way to another. */
+const BEGIN_SECONDS = 180;
+const MAX_FAILURES = 3;
+/** How long a run waits for a system job before it leaves its cordon to a person. */
+const UNCORDON_SECONDS = 86_400;
+
+function endingOf({ surge }: Roll): NonNullable<Surge["ending"]> {
+  return surge.ending as NonNullable<Surge["ending"]>;
+}
+
+function followSurplus(roll: Roll): undefined {
+  const surplus = followAll(roll, surplusOf(roll)).map((node) => withdrawIfStuck(node, roll));
+  roll.updateSurge({ surplus });
+  repeatRequests(roll, surplus);
+}
+
+function withdrawIfStuck(node: RunNode, { record, surge, now }: Roll): RunNode {
+  const { attempt, isOver, phase } = node;
+  if (!attempt || attempt.withdrawnAt || isOver || phase === "moving" || phase === "empty")
+    return node;
+  // Shrinking, too, keeps a current node rather than move its services to outdated nodes.
+  const isNeeded = record.cordon && lacksCapacity(node) && !surge.maximum;
+  const isStuck = isNeeded || secondsBetween(attempt.at, now) >= BEGIN_SECONDS;
+  return isStuck ? { ...node, attempt: { ...attempt, withdrawnAt: now } } : node;
+}
+
+/** The time for the next instance begins when one is given back, and a pause does not count. */
+function trackProgress(roll: Roll): undefined {
+  // A drain may lower the size at any moment, so the group is read after the drains.
+  findDraining(roll);
+  const before = roll.surge.count;
+  trackSurge(roll);
+  if (roll.surge.count < before || roll.read("mode") === "pause")
+    roll.updateSurge({ ending: { ...endingOf(roll), at: roll.now } });
+}
+
+function isDue(roll: Roll): boolean {
+  const { count, evacuate = [] } = roll.surge;
+  const isInTime = secondsBetween(endingOf(roll).at, roll.now) <= RESTORE_SECONDS;
+  return (count > 0 || evacuate.length > 0) && isInTime;
+}
+
+/** The surplus node that is being removed, or a drain that had begun when the run stopped. */
+function findDraining(roll: Roll): RunResult | undefined {
+  const surplus = surplusOf(roll).find(({ isOver }) => !isOver);
+  const state = `${surplus?.nodeId} ${surplus?.state ?? "asked"}`;
+  if (surplus) return again(POLL_SECONDS, "the surge instances have to be removed", state);
+  const busy = roll
+    .readEach("record", idsOf(roll.nodes.filter(({ isOver }) => !isOver)))
+    .filter((record) => typeof record === "object")
+    .find(({ flow, finished }) => flow === "drain-client" && !finished);
+  return busy && again(POLL_SECONDS, "the drains that have begun have to end", busy.nodeId);
+}
+
+/** Takes back as much of the surge as is not in service. Nothing else may lower the size meanwhile. */
+function lowerByMissing(roll: Roll): RunResult | undefined {
+  const { count, protection } = roll.surge;
+  const group = roll.read("size");
+  if (!group) return undefined;
+  const { desiredCapacity: from, minSize, members } = group;
+  const to = Math.max(minSize, from - count, members.filter(isInService).length);
+  const isWanted = to < from && isDue(roll) && roll.read("mode") === "act" && !findDraining(roll);
+  if (!isWanted && !protection) return undefined;
+  roll.actions.push({ kind: "lower-size", to: isWanted ? to : undefined });
+  return again(POLL_SECONDS, "Auto Scaling has to give up the instances that are not in service");
+}
+
+function awaitMode(roll: Roll): RunResult | undefined {
+  const mode = roll.read("mode");
+  if (!isDue(roll) || mode === "act") return undefined;
+  return again(60, `the size is to be restored, but the mode is ${mode}`);
+}
+
+function awaitDrains(roll: Roll): RunResult | undefined {
+  const isOpen = surplusOf(roll).some(({ isOver }) => !isOver);
+  return isDue(roll) || isOpen ? findDraining(roll) : undefined;
+}
+
+/** Has the newest node drained and terminated with a decrement, but first those on which services fail. */
+function removeSurplus(roll: Roll): RunResult | undefined {
+  const { now, record } = roll;
+  const { stopped, stayed = [] } = record;
+  const { count, surplus = [], evacuate = [], avoid = [] } = roll.surge;
+  const group = roll.read("size");
+  const failures = surplus.filter(({ hasFailed }) => hasFailed).length;
+  if (!group || !isDue(roll) || failures >= MAX_FAILURES) return undefined;
+  const serving = group.members.filter(isInService);
+  const untried = (members: readonly GroupMember[]): InstanceId[] =>
+    instanceIdsOf(members.filter(({ protectedFromScaleIn }) => !protectedFromScaleIn)).filter(
+      (id) => !surplus.some(({ nodeId }) => nodeId === id),
+    );
+  const decrement = count > 0 && group.desiredCapacity > group.minSize;
+  const removable = decrement ? untried(inFullestZones(serving)) : [];
+  const replacements = replacementsOf(record)
+    .sort((a, b) => b.since.getTime() - a.since.getTime())
+    .flatMap(({ id }) => id ?? []);
+  // Auto Scaling may have replaced a failed surge instance since the run has stopped.
+  const later = removable.filter((id) => ![...replacements, ...(record.known ?? [id])].includes(id));
+  const newestFirst = [...later, ...replacements];
+  const nodeId =
+    untried(serving).find((id) => evacuate.includes(id)) ??
+    [stopped?.failedInstance, ...newestFirst].find((id) => id && removable.includes(id));
+  if (!nodeId) return undefined;
+  const isEvacuated = evacuate.includes(nodeId);
+  // A run may have stopped because of its new nodes, so their services may return to the old ones.
+  const avoided = isEvacuated ? avoid : stopped || stayed.includes(nodeId) ? [] : stayed;
+  planCordon(
+    roll,
+    serving.filter(({ instanceId: id }) => id !== nodeId && avoided.includes(id)),
+  );
+  const node = {
+    nodeId,
+    group: group.name,
+    attempt: { number: 1, at: now, firstAt: now },
+    decrement,
+  };
+  roll.updateSurge({ surplus: [...surplus, node] });
+  roll.update({ waiting: undefined });
+  const purpose = isEvacuated ? "so that its services return to old nodes" : "to restore the size";
+  roll.notes.push(`${nodeId} is removed, ${purpose}`);
+  repeatRequests(roll, [node]);
+  return again(2, WRITTEN_DOWN_FIRST);
+}
+
+function awaitUncordon(roll: Roll): RunResult | undefined {
+  const { cordon } = roll.record;
+  if (!cordon || secondsBetween(endingOf(roll).at, roll.now) > UNCORDON_SECONDS) return undefined;
+  return cordon.heldBy
+    ? again(HOLD_POLL_SECONDS, `outdated nodes stay cordoned, since ${cordon.heldBy}`)
+    : again(1, WRITTEN_DOWN_FIRST);
+}
+
+/** The outcome, with whatever could not be restored. */
+function concludeRestoring(roll: Roll): RunResult {
+  const { outcome, why } = endingOf(roll);
+  const { count, surplus = [], evacuate = [] } = roll.surge;
+  const { cordon } = roll.record;
+  const group = roll.read("size");
+  if (roll.actions.some(({ kind }) => kind === "lower-maximum"))
+    return again(1, "Auto Scaling has to show the maximum");
+  const maximum = group && isRaisedBy(roll.surge.maximum, group) ? roll.surge.maximum : undefined;
+  roll.updateSurge({ maximum });
+  const serving = instanceIdsOf(group?.members.filter(isInService) ?? []);
+  const stuck = evacuate.filter((id) => serving.includes(id));
+  const last = surplus.at(-1);
+  const cause = last ? `: ${last.nodeId} ${describe(last) ?? "was not removed"}` : "";
+  const ids = cordon?.nodes.map(({ nodeId }) => nodeId).join(" ");
+  const left = [
+    maximum && `; the maximum stays above ${maximum.from}`,
+    count > 0 && `; the size stays raised by ${count}${cause}`,
+    cordon &&
+      `; nodes stay cordoned, since ${cordon.heldBy}. Then: drover run release-nodes ${ids} --reason "updated"`,
+  ].filter(Boolean);
+  const failing = stuck.length > 0 ? `; services may still fail on ${named(stuck)}` : "";
+  const text = `${why}${effectsOf(surplus)}${failing}${left.join("")}`;
+  return finish(outcome === "done" && left.length > 0 ? "incomplete" : outcome, text);
+}

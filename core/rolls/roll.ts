@@ -1,0 +1,133 @@
+import { isServersGroup } from "../contracts/config/cluster.ts";
+import { type Policies, policiesOf } from "../contracts/config/groups.ts";
+import type { Config } from "../contracts/config/index.ts";
+import type { AskedBy } from "../contracts/events/runbooks.ts";
+import type { GroupName, InstanceId, NodeId } from "../contracts/ids.ts";
+import { groupOfRun, type RunNode } from "../contracts/stored/run-item.ts";
+import { again, type Result } from "../engine/engine.ts";
+import { PortError } from "../engine/ports/index.ts";
+import type { Need, NodeParts, Parts, RollView, RunRecord } from "./view.ts";
+
+export type RunOutcome = NonNullable<RunRecord["finished"]>["outcome"];
+export type RunResult = Exclude<Result<RunOutcome>, { kind: "next" }>;
+export type Surge = NonNullable<RunRecord["surge"]>;
+
+/** A change that a pass makes. Each can be repeated, and the next pass finds out whether it has to be. */
+export type RollAction =
+  /** Tells the nodes' flow what the record now asks for them. */
+  | { readonly kind: "ask"; readonly nodes: readonly RunNode[] }
+  /** Sets the cordon of the record. */
+  | { readonly kind: "cordon" }
+  | { readonly kind: "uncordon"; readonly why: string }
+  | { readonly kind: "raise-maximum" | "lower-maximum"; readonly from: number; readonly to: number }
+  | { readonly kind: "raise-size"; readonly from: number; readonly to: number }
+  /** Takes the next step of `lowerSize`. */
+  | { readonly kind: "lower-size"; readonly to: number | undefined }
+  /** Has the group launch an image. */
+  | { readonly kind: "try-image" | "revert-image"; readonly image: string; readonly text: string }
+  /** Ends instances of the warm pool. */
+  | { readonly kind: "terminate"; readonly ids: readonly InstanceId[] };
+
+/** A step of a roll. It reads the view, and changes only the `Roll`. @returns undefined to go on with the next step. */
+export type RollStep = (roll: Roll) => RunResult | undefined;
+
+/** A step needs a part that the view lacks. */
+export class Unread extends Error {
+  readonly need: Need;
+
+  constructor(need: Need) {
+    super(`${need.part} was not read`);
+    this.need = need;
+  }
+}
+
+/** One decision about a roll: the record as it is to be, the actions, and the lines for the journal. */
+export class Roll {
+  record: RunRecord;
+  readonly actions: RollAction[] = [];
+  readonly notes: string[] = [];
+  readonly now: Date;
+  readonly config: Config;
+  readonly #view: RollView;
+
+  constructor(view: RollView, record: RunRecord, now: Date) {
+    this.#view = view;
+    this.config = view.config;
+    this.record = record;
+    this.now = now;
+  }
+
+  /** @throws {Unread} or the `PortError` of the part, here and in `readEach`. */
+  read<Name extends keyof Parts>(part: Name): Parts[Name] {
+    if (!(part in this.#view.parts)) throw new Unread({ part });
+    const value: unknown = this.#view.parts[part];
+    if (value instanceof PortError) throw value;
+    return value as Parts[Name];
+  }
+
+  /** @returns a value for each id, in their order. */
+  readEach<Name extends keyof NodeParts>(part: Name, ids: readonly NodeId[]): NodeParts[Name][] {
+    const known = this.#view.byNode[part] as Map<NodeId, NodeParts[Name]> | PortError | undefined;
+    if (known instanceof PortError) throw known;
+    const missing = ids.filter((id) => !known?.has(id));
+    if (missing.length > 0) throw new Unread({ part, ids: missing });
+    return ids.map((id) => known?.get(id) as NodeParts[Name]);
+  }
+
+  /** Empty Group and Replace Nodes have only some of these fields. */
+  get asked(): Partial<AskedBy<"Roll Group">> {
+    return this.record.asked ?? {};
+  }
+
+  get groupName(): GroupName {
+    return (groupOfRun(this.record) ?? this.nodes[0]?.group) as GroupName;
+  }
+
+  get isServers(): boolean {
+    return isServersGroup(this.config, this.groupName);
+  }
+
+  get policies(): Policies {
+    return policiesOf(this.config, this.groupName);
+  }
+
+  get nodes(): readonly RunNode[] {
+    return this.record.nodes ?? [];
+  }
+
+  node(id: NodeId): RunNode | undefined {
+    return this.nodes.find(({ nodeId }) => nodeId === id);
+  }
+
+  get surge(): Surge {
+    return this.record.surge ?? { count: 0, size: 0, added: [] };
+  }
+
+  update(change: Partial<RunRecord>): void {
+    this.record = { ...this.record, ...change };
+  }
+
+  updateSurge(change: Partial<Surge>): void {
+    this.update({ surge: { ...this.surge, ...change } });
+  }
+
+  updatePatch(change: NonNullable<RunRecord["patch"]>): void {
+    this.update({ patch: { ...this.record.patch, ...change } });
+  }
+
+  /** Stores first that the run stops: the nodes that wait for their turn are then let go. */
+  stop(why: string, failedInstance?: InstanceId): RunResult {
+    this.update({ stopped: { why, at: this.now, failedInstance } });
+    return again(1, `it stops: ${why}`);
+  }
+}
+
+/** For a part that a step can do without. */
+export function orError<Value>(read: () => Value): Value | PortError {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof PortError) return error;
+    throw error;
+  }
+}

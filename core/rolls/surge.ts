@@ -1,0 +1,147 @@
+import type { InstanceId, NodeId } from "../contracts/ids.ts";
+import { isReplaced, type RunNode } from "../contracts/stored/run-item.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import { namesVolumeZone } from "../disruption/volumes.ts";
+import { again } from "../engine/engine.ts";
+import { countsTowardsSize, inFullestZones, type SizedGroup } from "../nodes/group-size.ts";
+import { findGroup, instanceIdsOf } from "./group.ts";
+import { isRaisedBy, lowerMaximumTo } from "./maximum.ts";
+import type { Roll, RunResult } from "./roll.ts";
+import { replacementsOf } from "./slots.ts";
+import { inProgress, lacksCapacity } from "./window.ts";
+
+/*
+ * A roll raises its group's size by the width of its window, so that new nodes join before old ones drain. The last old
+ * nodes are terminated with a decrement. What is left of the surge at the end is removed by restore.ts.
+ */
+
+/** Finds out how much of the surge is left. Whoever has lowered the size has ended that much of it. */
+export function trackSurge(roll: Roll): undefined {
+  const { surge } = roll.record;
+  if (!surge) return;
+  const group = roll.read("size");
+  const size = group?.desiredCapacity ?? 0;
+  const { count, raiseTo = Number.POSITIVE_INFINITY, maximum, ending } = surge;
+  const to = group && (surge.raiseTo === undefined || ending) && lowerMaximumTo(maximum, group);
+  if (group && to) roll.actions.push({ kind: "lower-maximum", from: group.maxSize, to });
+  if (size === surge.size) return;
+  const raised = size >= raiseTo ? raiseTo - surge.size : 0;
+  const awaited = { state: "awaited", since: roll.now } as const;
+  roll.updateSurge({
+    size,
+    count: Math.max(0, count + raised + Math.min(0, size - surge.size)),
+    added: [...surge.added, ...Array.from({ length: raised }, () => awaited)],
+    raiseTo: undefined,
+  });
+}
+
+/** A blocked drain checks again within this time, and then sees a node that has joined. */
+const RECHECK_SECONDS = 75;
+
+/**
+ * The surge that a full group at its maximum needs before any node can drain; otherwise 0. Jobs that wait for capacity may
+ * fill the first instance, and then keep it. So there is one more than `wanted`, but only if an operator has asked.
+ * For a CSI volume, instances are added one by one until its zone has one.
+ */
+export function surgeForCapacity(roll: Roll, wanted: number): number {
+  const { record, now } = roll;
+  const { count, maximum } = roll.surge;
+  const open = inProgress(roll);
+  const isStuck = open.length > 0 && open.every(lacksCapacity) && !record.cordon;
+  const isStale = replacementsOf(record).some(
+    ({ since }) => secondsBetween(since, now) < RECHECK_SECONDS,
+  );
+  if (!isStuck || isStale || !hasCapacity(roll)) return 0;
+  const zonal = open.filter(({ blockers }) => blockers?.some(({ why }) => namesVolumeZone(why)));
+  if (count > wanted && zonal.length === 0) return 0;
+  const group = roll.read("size");
+  if (!group || group.desiredCapacity < (isRaisedBy(maximum, group) ? maximum.from : group.maxSize))
+    return 0;
+  // If an earlier roll could not restore the maximum, each further one would add to it.
+  const earlier = roll
+    .read("runs")
+    .filter((run) => run.finished && run.asked?.group === group.name);
+  if (earlier.some(({ surge }) => isRaisedBy(surge?.maximum, group))) return 0;
+  if (!record.patch && count <= wanted) return count + 1;
+  // Auto Scaling launches in the emptiest zone, so each other zone may get two instances before a volume's has its turn.
+  const limit = zonal.some((node) => hasMissedZone(node, group, roll))
+    ? 2 * group.zones.length - 1
+    : 1;
+  return roll.read("blocked").length === 0 && count < limit ? count + 1 : 0;
+}
+
+/** Whether the latest surge instance has landed in another zone than the node's. */
+function hasMissedZone({ nodeId }: RunNode, { members }: SizedGroup, { surge }: Roll): boolean {
+  const zoneOf = (id: string | undefined): string | undefined =>
+    members.find(({ instanceId }) => instanceId === id)?.zone;
+  const latest = surge.added.at(-1);
+  return latest?.state !== "awaited" && zoneOf(latest?.id) !== zoneOf(nodeId);
+}
+
+/** Whether the group has the setting `capacity`, so that Drover owns its size. */
+export function hasCapacity({ config, groupName }: Roll): boolean {
+  return config.groups.some(({ name, capacity }) => name === groupName && capacity);
+}
+
+/**
+ * Without `capacity`, a surge only gives the services a current node. A scaling policy would take it back, and end an
+ * instance of its own choice.
+ */
+function maySurge(roll: Roll): boolean {
+  if (hasCapacity(roll)) return true;
+  return !roll.isServers && roll.asked.cordon !== "none" && !roll.read("isAutoscaled");
+}
+
+/**
+ * Raises the group's size until the surge is as `wanted`, as far as its maximum allows.
+ * @param needed the surge for which the maximum is raised, too.
+ * @returns undefined when nodes may begin.
+ */
+export function raiseSize(roll: Roll, wanted: number, needed = 0): RunResult | undefined {
+  const { count, maximum } = roll.surge;
+  // Auto Scaling has no conditional write, and such a drain may lower the size at any moment.
+  const isFalling = roll.nodes.some((node) => willDecrement(node) && node.phase !== "blocked");
+  if (isFalling || count >= Math.max(wanted, needed) || !maySurge(roll)) return undefined;
+  const group = roll.read("size");
+  if (!group || group.hasWeights || group.suspendedProcesses.includes("Launch")) return undefined;
+  const { desiredCapacity: size, maxSize, deployedMaxSize: deployed } = group;
+  const to = Math.max(Math.min(maxSize, size + wanted - count), size + needed - count);
+  if (to <= size) {
+    if (roll.nodes.length === 0)
+      roll.notes.push(`the group is at its maximum of ${maxSize}, so old nodes drain first`);
+    return undefined;
+  }
+  roll.update({ known: instanceIdsOf(group.members) });
+  roll.updateSurge({ size, raiseTo: to });
+  if (to > maxSize) {
+    const from = isRaisedBy(maximum, group) ? maximum.from : maxSize;
+    roll.updateSurge({ maximum: { from, to, deployed } });
+    roll.actions.push({ kind: "raise-maximum", from: maxSize, to });
+  }
+  roll.actions.push({ kind: "raise-size", from: size, to });
+  return again(2, "Auto Scaling has to show the new size");
+}
+
+/**
+ * The chosen members that need no replacement of their own, since surge instances take their places.
+ * @param later how many outdated nodes are left after these, and need the surge, too.
+ */
+export function toDecrement(roll: Roll, next: readonly NodeId[], later: number): InstanceId[] {
+  const leaving = roll.nodes.filter(willDecrement);
+  const spare = roll.surge.count - leaving.length - later;
+  let staying = (findGroup(roll)?.members ?? []).filter(
+    (each) => countsTowardsSize(each) && !leaving.some(({ nodeId }) => nodeId === each.instanceId),
+  );
+  const chosen: InstanceId[] = [];
+  while (chosen.length < spare) {
+    const member = inFullestZones(staying).find(({ instanceId }) => next.includes(instanceId));
+    if (!member) break;
+    chosen.push(member.instanceId);
+    staying = staying.filter((each) => each !== member);
+  }
+  return chosen;
+}
+
+function willDecrement(node: RunNode): boolean {
+  return Boolean(node.decrement) && !node.isOver && !isReplaced(node);
+}

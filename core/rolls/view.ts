@@ -1,0 +1,98 @@
+import type { BlockedEvaluation } from "../cluster/picture.ts";
+import type { GroupMember, ScalingGroup } from "../cluster/ports/aws.ts";
+import type { Allocation, NomadNode } from "../cluster/ports/cluster.ts";
+import type { Mode } from "../cluster/ports/index.ts";
+import type { SystemJob } from "../cluster/ports/system-jobs.ts";
+import type { Config } from "../contracts/config/index.ts";
+import type { InstanceId, NodeId } from "../contracts/ids.ts";
+import type { Inventory } from "../contracts/stored/local-data.ts";
+import type { RunItem, RunLine } from "../contracts/stored/run-item.ts";
+import type { ServerHealth } from "../contracts/stored/server-health.ts";
+import type { PortError } from "../engine/ports/index.ts";
+import type { SizedGroup } from "../nodes/group-size.ts";
+import type { NodeRecord } from "../nodes/record.ts";
+import type { Fleet } from "./images.ts";
+
+/** What Drover stores about a run. `RunItem` explains the fields. */
+export type RunRecord = Readonly<RunItem>;
+
+/**
+ * What one pass of a roll has read. Most passes need little, so a part is only read when a step asks for it. A part that
+ * could not be read is its error.
+ */
+export interface RollView {
+  readonly config: Config;
+  readonly parts: { readonly [Name in keyof Parts]?: Parts[Name] | PortError };
+  readonly byNode: {
+    readonly [Name in keyof NodeParts]?: ReadonlyMap<NodeId, NodeParts[Name]> | PortError;
+  };
+}
+
+/** A part that the view lacks. */
+export type Need =
+  | { readonly part: keyof Parts }
+  | { readonly part: keyof NodeParts; readonly ids: readonly NodeId[] };
+
+export interface Parts {
+  /** Undefined when Auto Scaling has no such group, here and below. */
+  readonly group: GroupToRoll | undefined;
+  /** The same group with its limits. It is read after the drains, which may lower the size. */
+  readonly size: SizedGroup | undefined;
+  /** The same group with its images. Undefined also if it is not patched. */
+  readonly fleet: Fleet | undefined;
+  /** A scaling policy sets the group's size. */
+  readonly isAutoscaled: boolean;
+  readonly mode: Mode;
+  /** All other runs, also finished ones. */
+  readonly runs: readonly RunRecord[];
+  /** The members of all groups of the node pool. */
+  readonly pool: readonly GroupMember[];
+  /** What Nomad can't place in the node pool. */
+  readonly blocked: readonly BlockedEvaluation[];
+  /** Of the node pool. */
+  readonly systemJobs: readonly SystemJob[];
+  readonly tasks: NewTasks;
+  /** Why new instances would break the rule for versions. */
+  readonly versions: string | undefined;
+  readonly servers: ServerHealth | undefined;
+  readonly inventory: Inventory;
+  /** Of this run. */
+  readonly journal: readonly RunLine[];
+}
+
+/** What is read for single instances. */
+export interface NodeParts {
+  readonly record: NodeRecord | "unreadable" | undefined;
+  readonly nomadNode: NomadNode | undefined;
+  readonly allocations: readonly Allocation[];
+  /** A key for each task group of a service that it runs, or has run until a drain. */
+  readonly services: readonly string[];
+  /** The system jobs for which a new instance has to wait before it counts as healthy. */
+  readonly awaitedJobs: readonly string[];
+  /** Why it was given up at its launch, by its own journal. */
+  readonly abandoned: string | undefined;
+}
+
+/** A group as it is now, and those of its instances that have to go. */
+export interface GroupToRoll extends ScalingGroup {
+  readonly outdated: ReadonlySet<InstanceId>;
+  /** The outdated instances that a failed roll may have left behind. */
+  readonly leftOver: readonly InstanceId[];
+}
+
+/** What the tasks on a roll's new nodes say about their image. */
+export interface NewTasks {
+  /** Tasks that work on the old nodes fail on a new one. */
+  readonly failure?: {
+    readonly why: string;
+    readonly instance: InstanceId;
+    /** The new instances with replicas of services that are not healthy, which Nomad does not move by itself. */
+    readonly evacuate: readonly InstanceId[];
+    /** The new instances that those replicas must not move to. */
+    readonly avoid: readonly InstanceId[];
+  };
+  /** Tasks have been placed there, and none has proved to work yet. */
+  readonly isUndecided?: boolean;
+  /** Nomad has not judged the health of every replica there yet. */
+  readonly awaitsVerdict?: boolean;
+}

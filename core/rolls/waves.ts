@@ -1,0 +1,154 @@
+import type { GroupMember } from "../cluster/ports/aws.ts";
+import type { InstanceId, NodeId } from "../contracts/ids.ts";
+import { isInService } from "../contracts/lifecycle.ts";
+import { isReplaced, type RunNode } from "../contracts/stored/run-item.ts";
+import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
+import { again, finish } from "../engine/engine.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { choose } from "./choose.ts";
+import { planCordon } from "./cordon.ts";
+import { awaitNodes, repeatRequests } from "./follow.ts";
+import { forecastOf } from "./forecast.ts";
+import { findGroup, groupOf, instanceIdsOf, outdatedIn } from "./group.ts";
+import { awaitSystemUpdates, refuseVersions, stopIfFailing, stopIfLate } from "./guards.ts";
+import { byReason, describe, effectsOf, withFewRestarts } from "./outcome.ts";
+import { awaitJoins, awaitTrial } from "./replacements.ts";
+import { orError, type Roll, type RunResult } from "./roll.ts";
+import { awaitedOf, proven } from "./slots.ts";
+import { raiseSize, surgeForCapacity, toDecrement } from "./surge.ts";
+import { isKept, isTriedAgain, isTurnOver, windowOf } from "./window.ts";
+
+/** An instance counts from when it is outdated, unless it leaves before the roll has come to it. */
+export function countInstances(roll: Roll): undefined {
+  const untried = outdatedIn(groupOf(roll)).filter(({ instanceId }) => !roll.node(instanceId));
+  roll.update({ total: roll.nodes.length + untried.length });
+}
+
+/**
+ * Takes back the requests for nodes that do not begin, so that others get their slots. If they stayed, all of them could
+ * begin at once, before any replacement has proved the image.
+ */
+export function withdrawBlocked(roll: Roll): RunResult | undefined {
+  const { now, record } = roll;
+  const areOthersLeft = record.runbook === "Empty Group" || leftOf(roll).length > 0;
+  const nodes = roll.nodes.map((node) => {
+    const { phase, isOver, attempt = { number: 1, at: now, firstAt: now } } = node;
+    if (isOver || isReplaced(node) || attempt.withdrawnAt) return node;
+    const hasBegun = phase === "moving" || phase === "empty";
+    const isDue = isKept(node, roll) || (areOthersLeft && !hasBegun && isTurnOver(node, roll));
+    if (!isDue) return { ...node, attempt };
+    const isLast = isKept(node, roll) && attempt.number > 1;
+    roll.notes.push(`${node.nodeId} ${isLast ? "is kept" : "is tried again after the others"}`);
+    return { ...node, attempt: { ...attempt, withdrawnAt: now } };
+  });
+  roll.update({ nodes });
+  return nodes.some(({ attempt }) => attempt?.withdrawnAt === now)
+    ? again(1, WRITTEN_DOWN_FIRST)
+    : undefined;
+}
+
+/** Fills the free slots of the window: checks again, raises the size, cordons the outdated nodes, and asks for drains. */
+export function beginWave(roll: Roll): RunResult | undefined {
+  const group = groupOf(roll);
+  const left = leftOf(roll);
+  const tried = left.map(({ instanceId }) => roll.node(instanceId));
+  const { free, surge } = windowOf(roll, group, tried);
+  const needed = awaitedOf(roll.record).length > 0 ? 0 : surgeForCapacity(roll, surge);
+  if (free <= 0 && needed === 0) return undefined;
+  const obstacle =
+    stopIfLate(roll) ??
+    stopIfFailing(roll) ??
+    awaitTrial(roll) ??
+    awaitSystemUpdates(roll) ??
+    refuseVersions(roll);
+  if (obstacle) return obstacle;
+  const mayLeave = !tried.every((each) => isKept(each, roll)) && mayNextLeave(roll, left, free);
+  const raising = raiseSize(roll, mayLeave ? surge : 0, needed);
+  if (raising || free <= 0) return raising;
+  const outdated = outdatedIn(group);
+  const hasTarget = proven(roll.record, group).length > 0 && !roll.isServers;
+  if (mayLeave && hasTarget && outdated.length > 1 && planCordon(roll, outdated) === "not yet")
+    return undefined;
+  const chosen = instanceIdsOf(choose(roll, left, free));
+  const later = instanceIdsOf(left).filter(
+    (id) => !chosen.includes(id) && !isKept(roll.node(id), roll),
+  );
+  return beginNodes(roll, chosen, toDecrement(roll, chosen, later.length));
+}
+
+/** The roll launches its first instance only for a node that can leave. The drain has the last word on the others. */
+function mayNextLeave(roll: Roll, left: readonly GroupMember[], free: number): boolean {
+  const { asked, record, isServers } = roll;
+  if (record.surge?.added.length || free <= 0 || isServers) return true;
+  if (asked.dryRun || asked.blocked === "wait") return true;
+  return instanceIdsOf(choose(roll, left, free)).some((id) => forecastOf(roll, id) !== "blocked");
+}
+
+/** Asks for the drains of these nodes. @param decrements those that get no replacement. */
+export function beginNodes(
+  roll: Roll,
+  ids: readonly NodeId[],
+  decrements: readonly NodeId[],
+): RunResult {
+  const { now, groupName: group } = roll;
+  roll.notes.push(`${roll.asked.dryRun ? "checking" : "next:"} ${ids.join(", ")}`);
+  const added = ids.map((nodeId): RunNode => {
+    const { number = 0, firstAt = now } = roll.node(nodeId)?.attempt ?? {};
+    const attempt = { number: number + 1, at: now, firstAt };
+    return { nodeId, group, attempt, ...(decrements.includes(nodeId) && { decrement: true }) };
+  });
+  const others = roll.nodes.filter(({ nodeId }) => !ids.includes(nodeId));
+  roll.update({
+    nodes: [...withFewRestarts(others.map(shorten)), ...added],
+    known: instanceIdsOf(findGroup(roll)?.members ?? []),
+    // Pauses are short again, and the time in which a flow has to take the nodes up begins now.
+    waiting: undefined,
+  });
+  repeatRequests(roll, added);
+  return again(2, WRITTEN_DOWN_FIRST);
+}
+
+/** All nodes of a large group have to fit into one item of the table. */
+function shorten(node: RunNode): RunNode {
+  const { nodeId, group, isOver, hasFailed, harm, successor, restarts, unnamedRestarts } = node;
+  if (!isOver || hasFailed || harm || !successor) return node;
+  return { nodeId, group, isOver, successor, state: "replaced", restarts, unnamedRestarts };
+}
+
+/** The outdated members that wait for their turn. */
+export function leftOf(roll: Roll): GroupMember[] {
+  return outdatedIn(groupOf(roll)).filter((member) => !whySkipped(member, roll));
+}
+
+function whySkipped(member: GroupMember, roll: Roll): string | undefined {
+  const { instanceId, lifecycleState, protectedFromScaleIn } = member;
+  const tried = roll.node(instanceId);
+  if (tried && !isTriedAgain(tried, roll)) return describe(tried) ?? "is still there";
+  if (protectedFromScaleIn) return "is protected from scale-in";
+  return isInService(member) ? undefined : `is ${lifecycleState}`;
+}
+
+/** The outdated members that the run has left, with their reasons. Empty if there are none. */
+export function describeSkipped(roll: Roll): string {
+  return byReason(
+    outdatedIn(groupOf(roll)).map((each) => [each.instanceId, whySkipped(each, roll)]),
+  );
+}
+
+/** Waits for the nodes and their replacements, and judges the new nodes for the last time. */
+export function concludeRoll(roll: Roll): RunResult {
+  const wait = awaitJoins(roll) ?? awaitNodes(roll) ?? stopIfFailing(roll) ?? awaitTrial(roll);
+  if (wait) return wait;
+  const count = `${roll.nodes.filter(isReplaced).length} instances were replaced`;
+  const unread = roll.record.tasksUnread ? "; the tasks on the new nodes could not be read" : "";
+  const effects = `${effectsOf(roll.nodes)}${unread}`;
+  const skipped = describeSkipped(roll);
+  if (!skipped) return finish("done", `${count}, and none is outdated${effects}`);
+  return finish("incomplete", `${count}; skipped: ${skipped}${effects}`);
+}
+
+/** A run can be stopped while Auto Scaling does not answer, and then does not know what has stayed. */
+export function stayedOf(roll: Roll): InstanceId[] | undefined {
+  const group = orError(() => findGroup(roll));
+  return group && !(group instanceof PortError) ? instanceIdsOf(outdatedIn(group)) : undefined;
+}

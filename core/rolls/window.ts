@@ -1,0 +1,112 @@
+import { nodesOf } from "../contracts/config/groups.ts";
+import { isReplaced, type RunNode } from "../contracts/stored/run-item.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import type { Roll } from "./roll.ts";
+import { awaitedOf, hasSettled } from "./slots.ts";
+import type { GroupToRoll } from "./view.ts";
+
+/*
+ * A roll is a sliding window. A node enters it when the roll asks for its drain. Its slot is free again when the instance
+ * that is launched for it is healthy, or when the request is withdrawn.
+ */
+
+/** Each node of a dry run costs a disruption check. */
+export const MAX_CHECKED = 100;
+/** A node that a job blocks gives up its first turn after this time. */
+const BLOCKED_SECONDS = 120;
+/** After this time the others no longer wait for a node, whatever keeps it. */
+const TURN_SECONDS = 900;
+
+/** @param left the latest attempt, if any, of each node that waits for its turn. */
+export function windowOf(
+  roll: Roll,
+  group: GroupToRoll,
+  left: readonly (RunNode | undefined)[],
+): {
+  /** How many of them may begin now. */
+  readonly free: number;
+  /** How many instances the group needs beyond its size. */
+  readonly surge: number;
+} {
+  if (roll.asked.dryRun) return { free: Math.min(left.length, MAX_CHECKED), surge: 0 };
+  const width = widthOf(roll, group);
+  const open = inProgress(roll);
+  const surge = Math.min(width, [...left, ...open].filter((each) => !isKept(each, roll)).length);
+  const raised = roll.surge.count;
+  const capacity = (raised > 0 ? Math.max(raised, surge) : width) - awaitedOf(roll.record).length;
+  return { free: Math.min(left.length, Math.min(width, capacity) - open.length), surge };
+}
+
+/** One node until the trial is over, and then the disruption budget. */
+function widthOf(roll: Roll, group: GroupToRoll): number {
+  if (roll.isServers || !isPastTrial(roll, group)) return 1;
+  return nodesOf(roll.policies.budget.pool, group.desiredCapacity - roll.surge.count);
+}
+
+/** Only Roll Group has a trial. */
+export function isPastTrial(roll: Roll, group: Pick<GroupToRoll, "outdated">): boolean {
+  if (roll.record.runbook !== "Roll Group") return true;
+  const isSlow = inProgress(roll).some((node) => ageOf(node, roll) >= TURN_SECONDS);
+  return (roll.nodes.some(isReplaced) || isSlow) && hasSettled(roll, group);
+}
+
+/** The nodes that the roll has asked for, until they are empty and terminated. Their clean-up holds nothing up. */
+export function inProgress({ nodes }: Roll): RunNode[] {
+  return nodes.filter((node) => !node.isOver && !(isReplaced(node) && node.phase === "empty"));
+}
+
+/** The new nodes that the roll has asked to remove, to restore the group's size. */
+export function surplusOf({ surge }: Roll): readonly RunNode[] {
+  return surge.surplus ?? [];
+}
+
+/** The seconds since the roll last asked for a node. */
+export function secondsSinceAdvance(roll: Roll): number {
+  const asked = [...roll.nodes, ...surplusOf(roll)];
+  return Math.min(...asked.map((node) => (node.attempt ? ageOf(node, roll) : Infinity)));
+}
+
+function ageOf({ attempt }: RunNode, { now }: Roll): number {
+  return secondsBetween(attempt?.at ?? now, now);
+}
+
+export function hasLastingBlocker({ phase, blockers = [] }: RunNode): boolean {
+  return phase === "blocked" && blockers.some(({ isLasting }) => isLasting);
+}
+
+/** Whether more nodes would let it drain. */
+export function lacksCapacity(node: RunNode): boolean {
+  const isShort = node.blockers?.some(({ blocker }) => blocker === "no-capacity") ?? false;
+  return node.phase === "blocked" && isShort && !hasLastingBlocker(node);
+}
+
+/** Whether the roll expects the node to stay, and so neither waits for it nor launches an instance for it. */
+export function isKept(node: RunNode | undefined, { asked }: Roll): boolean {
+  return node !== undefined && hasLastingBlocker(node) && asked.blocked !== "wait";
+}
+
+/**
+ * A node that is kept gets one more check after the others, since its job may have changed meanwhile. Any other is
+ * tried for as long as voluntary work may wait, except by Empty Group: a deployment waits for that.
+ */
+export function isTriedAgain(node: RunNode, roll: Roll): boolean {
+  const { isOver, attempt } = node;
+  if (!isOver || !attempt?.withdrawnAt || isReplaced(node)) return false;
+  if (isKept(node, roll) || roll.record.runbook === "Empty Group") return attempt.number === 1;
+  return (
+    secondsBetween(attempt.firstAt, attempt.withdrawnAt) < roll.policies.events.patienceSeconds
+  );
+}
+
+/** Whether a node that has not begun has to give its slot to another. */
+export function isTurnOver(node: RunNode, roll: Roll): boolean {
+  const { phase, attempt, blockers = [] } = node;
+  if (ageOf(node, roll) >= TURN_SECONDS) return true;
+  if (phase !== "blocked" || attempt?.number !== 1) return false;
+  if (hasLastingBlocker(node)) return true;
+  // Nodes that share a service take turns, since each drain degrades it for a moment.
+  const mayWaitForOthers =
+    blockers.some(({ blocker }) => blocker === "degraded") &&
+    roll.nodes.some((each) => !each.isOver && (each.phase === "moving" || each.phase === "empty"));
+  return !mayWaitForOthers && ageOf(node, roll) >= BLOCKED_SECONDS;
+}

@@ -1,0 +1,159 @@
+import { policiesOf } from "../../core/contracts/config/groups.ts";
+import type { GroupName } from "../../core/contracts/ids.ts";
+import {
+  groupOfRun,
+  isReplaced,
+  type RunNode,
+  requestKey,
+} from "../../core/contracts/stored/run-item.ts";
+import { cordonNodes, liftCordons } from "../../core/nodes/cordons.ts";
+import { lowerSize, type SizedGroup } from "../../core/nodes/group-size.ts";
+import { asksOf, isDryRun } from "../../core/rolls/follow.ts";
+import type { RollAction } from "../../core/rolls/roll.ts";
+import type { RollView, RunRecord } from "../../core/rolls/view.ts";
+import type { RunPass } from "./run.ts";
+
+/** Whether the record has to be stored before the action: a flow reads the request there, and a later pass undoes the change by it. */
+export function needsRecord(action: RollAction, record: RunRecord, stored: RunRecord): boolean {
+  if (action.kind !== "ask") return ["cordon", "raise-maximum", "raise-size"].includes(action.kind);
+  const known = [...(stored.nodes ?? []), ...(stored.surge?.surplus ?? [])];
+  return action.nodes.some(
+    (node) =>
+      node.attempt &&
+      !known.some(
+        (each) =>
+          each.nodeId === node.nodeId &&
+          each.attempt &&
+          requestKey(stored, each) === requestKey(record, node),
+      ),
+  );
+}
+
+/** Carries an action out, and notes its result in the record and the journal. @throws {PortError} */
+export async function carryOut(
+  action: RollAction,
+  pass: RunPass,
+  view: RollView,
+): Promise<unknown> {
+  const { sizes, images } = pass.ports;
+  const group = groupOfRun(pass.record) as GroupName;
+  switch (action.kind) {
+    case "ask":
+      return ask(pass, action.nodes);
+    case "cordon":
+      return cordon(pass);
+    case "uncordon":
+      return uncordon(pass, group, action.why);
+    case "raise-maximum":
+      return pass.act(
+        `raised the maximum from ${action.from} to ${action.to}, since the pool is full`,
+        () => sizes.setMaximum(group, action.to),
+      );
+    case "lower-maximum":
+      return pass.act(`lowered the maximum from ${action.from} to ${action.to} again`, () =>
+        sizes.setMaximum(group, action.to),
+      );
+    case "raise-size":
+      return raiseSize(pass, group, action);
+    case "lower-size":
+      return lower(pass, view.parts.size as SizedGroup, action.to);
+    case "try-image":
+    case "revert-image": {
+      await pass.act(action.text, () =>
+        images.launch(group, action.image, `Drover's run ${pass.record.id}`),
+      );
+      const setAt = action.kind === "try-image" ? pass.now : undefined;
+      return pass.update({ patch: { ...pass.record.patch, setAt } });
+    }
+    case "terminate": {
+      const text = `terminated ${action.ids.join(", ")} in the warm pool, since their image was rejected`;
+      return pass.act(text, () => images.terminate(action.ids));
+    }
+  }
+}
+
+/** Tells the flow of the run's request for these nodes. */
+async function ask(
+  { record, asked, config, ports, now }: RunPass,
+  nodes: readonly RunNode[],
+): Promise<void> {
+  const { flow } = asksOf(record, config);
+  const hints = nodes.map(({ nodeId, group, attempt }) => ({
+    nodeId,
+    hint: {
+      key: requestKey(record, { nodeId, attempt }),
+      reason: flow === "heal-node" ? "asked-to-heal" : "asked",
+      group,
+      occurredAt: now,
+      why: `${record.runbook} (run ${record.id}), for ${asked.by ?? "somebody"}: ${asked.why}`,
+      run: record.id,
+      ...(isDryRun(record) && !record.stopped && { dryRun: true as const }),
+    } as const,
+  }));
+  await ports.hints.send(flow, hints);
+}
+
+async function cordon(pass: RunPass): Promise<void> {
+  const { cordon } = pass.record;
+  if (!cordon) return;
+  const nomad = await pass.ports.nomad();
+  const text = `made ${cordon.nodes.length} outdated nodes ineligible, so that allocations move to new ones`;
+  await pass.act(text, () => cordonNodes(cordon.nodes, nomad));
+  pass.update({ cordon: { ...cordon, isSet: true } });
+}
+
+/** The nodes that a system job holds stay in the record, and so do all if Nomad fails. */
+async function uncordon(pass: RunPass, group: GroupName, why: string): Promise<void> {
+  const { cordon, nodes = [] } = pass.record;
+  if (!cordon) return;
+  // A drain may take its node over at any moment, so those writes must not queue behind all the others.
+  const { asked = [], others = [] } = Object.groupBy(cordon.nodes, ({ nodeId }) => {
+    const node = nodes.find((each) => each.nodeId === nodeId);
+    if (node?.isOver && (isReplaced(node) || (node.decrement && !node.hasFailed))) return "gone";
+    return node && !node.isOver ? "asked" : "others";
+  });
+  const { nodePool } = policiesOf(pass.config, group).join;
+  const { left, hold, drained } = await liftCordons(
+    [asked, others],
+    { nodePool, sinceOf: ({ lastDrainAt }) => lastDrainAt ?? cordon.at },
+    { ...pass.ports, nomad: await pass.ports.nomad() },
+    pass.now,
+  );
+  for (const id of drained) pass.saw(`${id} stays ineligible: somebody has drained it`);
+  if (hold && hold.why !== cordon.heldBy)
+    pass.saw(`outdated nodes stay cordoned, since ${hold.why}`);
+  if (!hold) pass.did(`made the outdated nodes eligible again: ${why}`);
+  pass.update({
+    cordon: hold && { ...cordon, nodes: left, heldBy: hold.why },
+    uncordonedAt: pass.now,
+  });
+}
+
+/** Auto Scaling has no conditional write, and scale-pools may have changed the size since it was read. */
+async function raiseSize(
+  pass: RunPass,
+  group: GroupName,
+  { from, to }: { readonly from: number; readonly to: number },
+): Promise<void> {
+  const { sizes } = pass.ports;
+  const [fresh] = await sizes.read([group]);
+  const { surge } = pass.record;
+  if (fresh?.desiredCapacity !== from)
+    return pass.update({ surge: surge && { ...surge, raiseTo: undefined } });
+  await pass.act(`raised the size from ${from} to ${to}, so that new nodes join first`, () =>
+    sizes.setSize(group, to),
+  );
+}
+
+async function lower(pass: RunPass, group: SizedGroup, to: number | undefined): Promise<void> {
+  const { surge } = pass.record;
+  const { protection, isLowered } = await lowerSize(
+    pass.ports.sizes,
+    group,
+    to,
+    surge?.protection,
+    pass.now,
+  );
+  pass.update({ surge: surge && { ...surge, protection } });
+  if (isLowered) pass.did(`lowered the size from ${group.desiredCapacity} to ${to} again`);
+}

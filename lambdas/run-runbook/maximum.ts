@@ -1,0 +1,27 @@
+import { groupOfRun } from "../../core/contracts/stored/run-item.ts";
+import { isRaisedBy, lowerMaximumTo } from "../../core/rolls/maximum.ts";
+import type { RunRecord } from "../../core/rolls/view.ts";
+import type { RunPorts } from "./run.ts";
+
+/**
+ * Jobs may fill the instance that a roll has added above a group's maximum. That maximum is given back when the group
+ * has shrunk, unless the group has no tag by which a later deployment would show.
+ */
+export async function giveMaximaBack(runs: readonly RunRecord[], ports: RunPorts): Promise<void> {
+  for (const run of runs) {
+    const { id, finished, surge } = run;
+    const name = groupOfRun(run);
+    if (!finished || !name || surge?.maximum?.deployed === undefined) continue;
+    const [group] = await ports.sizes.read([name]);
+    const to = group && lowerMaximumTo(surge.maximum, group);
+    if (to) {
+      await ports.sizes.setMaximum(name, to);
+      const text = `lowered the maximum from ${group.maxSize} to ${to} again`;
+      await ports.runs.write([
+        { run: id, at: ports.clock.now(), step: run.runbook, kind: "did", text },
+      ]);
+    } else if (!group || !isRaisedBy(surge.maximum, group)) {
+      await ports.runs.put({ ...run, surge: { ...surge, maximum: undefined } });
+    }
+  }
+}

@@ -1,0 +1,143 @@
+import { waitsIn } from "../../core/cluster/picture.ts";
+import { patchedGroups } from "../../core/contracts/config/patching.ts";
+import type { NodeId } from "../../core/contracts/ids.ts";
+import { systemJobsIn } from "../../core/disruption/system-updates.ts";
+import { reserving } from "../../core/engine/ports/deadline.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
+import { groupOf } from "../../core/rolls/group.ts";
+import { Roll, Unread } from "../../core/rolls/roll.ts";
+import type { Need, NodeParts, Parts, RollView, RunRecord } from "../../core/rolls/view.ts";
+import type { RunPass } from "./run.ts";
+import { readAwaitedJobs, readNewTasks } from "./tasks.ts";
+import { whyNotVersions } from "./versions.ts";
+
+/**
+ * Reads one more part of a roll's view.
+ * @param record as far as the steps have changed it.
+ */
+export async function withPart(
+  view: RollView,
+  need: Need,
+  record: RunRecord,
+  pass: RunPass,
+): Promise<RollView> {
+  const roll = new Roll(view, record, pass.now);
+  try {
+    return "ids" in need
+      ? await readNodePart(view, need, roll, pass)
+      : await readPart(view, need.part, roll, pass);
+  } catch (error) {
+    // One part can depend on another.
+    if (error instanceof Unread) return withPart(view, error.need, record, pass);
+    throw error;
+  }
+}
+
+async function readPart(
+  view: RollView,
+  part: keyof Parts,
+  roll: Roll,
+  pass: RunPass,
+): Promise<RollView> {
+  const value = await PARTS[part](roll, pass).catch(asValue);
+  return { ...view, parts: { ...view.parts, [part]: value } };
+}
+
+async function readNodePart(
+  view: RollView,
+  { part, ids }: Extract<Need, { ids: unknown }>,
+  roll: Roll,
+  pass: RunPass,
+): Promise<RollView> {
+  const values = await NODE_PARTS[part](ids, roll, pass).catch(asValue);
+  const known = (view.byNode[part] ?? []) as Iterable<[NodeId, unknown]>;
+  const byNode =
+    values instanceof PortError
+      ? values
+      : new Map([...known, ...ids.map((id, index) => [id, values[index]] as const)]);
+  return { ...view, byNode: { ...view.byNode, [part]: byNode } };
+}
+
+function asValue(error: unknown): PortError {
+  if (error instanceof PortError) return error;
+  throw error;
+}
+
+const PARTS: {
+  readonly [Name in keyof Parts]: (roll: Roll, pass: RunPass) => Promise<Parts[Name]>;
+} = {
+  group: ({ groupName, asked, record }, { ports }) =>
+    ports.groups.toRoll(groupName, asked.instances === "all" ? record.askedAt : undefined),
+  size: async ({ groupName }, { ports }) => (await ports.sizes.read([groupName]))[0],
+  async fleet({ config, groupName }, { ports }) {
+    const group = patchedGroups(config).find(({ name }) => name === groupName);
+    return group && ports.images.fleet(group);
+  },
+  isAutoscaled: async ({ groupName }, { ports }) =>
+    (await ports.sizes.policies(groupName)).length > 0,
+  mode: async ({ groupName }, { ports }) => (await ports.control.modes())(groupName),
+  runs: async ({ record }, { ports }) =>
+    (await ports.runs.all()).filter(({ id }) => id !== record.id),
+  async pool(roll, { ports }) {
+    const ofPool = roll.config.groups.filter(({ join }) => join.nodePool === poolOf(roll));
+    const groups = await Promise.all(
+      ofPool.map(({ name }) => ports.autoScaling.group(name, "fresh")),
+    );
+    return groups.flatMap((each) => each?.members ?? []);
+  },
+  blocked: async (roll, { ports }) =>
+    (await (await ports.nomad()).blocked()).filter((each) => waitsIn(poolOf(roll), each)),
+  systemJobs: async (roll, { ports }) =>
+    systemJobsIn(poolOf(roll), await (await ports.nomad()).systemJobs()),
+  tasks: readNewTasks,
+  versions: async (roll, pass) => whyNotVersions(pass, groupOf(roll)),
+  servers: (_roll, { ports }) => ports.control.serverHealth(),
+  inventory: (_roll, { ports }) => ports.inventory.read(),
+  journal: ({ record }, { ports }) => ports.runs.journal(record.id),
+};
+
+/** The end of a pass is kept for choosing nodes. If Nomad is too slow to plan a cordon before, the drains do without. */
+const CHOICE_SECONDS = 10;
+
+const NODE_PARTS: {
+  readonly [Name in keyof NodeParts]: (
+    ids: readonly NodeId[],
+    roll: Roll,
+    pass: RunPass,
+  ) => Promise<NodeParts[Name][]>;
+} = {
+  record: (ids, _roll, { ports }) =>
+    Promise.all(ids.map((id) => ports.nodes.get(id).catch(ifUnreadable("unreadable" as const)))),
+  nomadNode: (ids, _roll, { ports }) =>
+    reserving(CHOICE_SECONDS, async () => {
+      const nomad = await ports.nomad();
+      return Promise.all(ids.map(async (id) => (await nomad.findNodes(id, []))[0]));
+    }),
+  async allocations(ids, roll, { ports }) {
+    const nomad = await ports.nomad();
+    return Promise.all(
+      roll.readEach("nomadNode", ids).map((node) => (node ? nomad.allocations(node.id) : [])),
+    );
+  },
+  async services(ids, { record }, { ports }) {
+    const cordoned = new Map(record.cordon?.nodes.map((each) => [each.nodeId, each.nomadNodeId]));
+    const nodes = await Promise.all(
+      ids.map(
+        async (id) =>
+          cordoned.get(id) ??
+          (await ports.nodes.get(id).catch(ifUnreadable(undefined)))?.nomadNodeId,
+      ),
+    );
+    const byNode = await (await ports.nomad()).servicesByNode(
+      nodes.filter((id) => id !== undefined),
+    );
+    return nodes.map((id) => byNode.get(id ?? "") ?? []);
+  },
+  awaitedJobs: (ids, roll, pass) => Promise.all(ids.map((id) => readAwaitedJobs(id, roll, pass))),
+  abandoned: (ids, _roll, { ports }) => Promise.all(ids.map(ports.runs.whyAbandoned)),
+};
+
+function poolOf({ policies }: Roll): string {
+  return policies.join.nodePool;
+}
