@@ -70,6 +70,8 @@ function isExposed({ outdated }: SystemJob): boolean {
 
 /** Nomad's default `healthy_deadline`. An allocation that has no verdict by then gets none. */
 const VERDICT_SECONDS = 300;
+/** Canaries that have waited for so long wait for a person. */
+const PROMOTION_SECONDS = 3_600;
 
 function holdOf(job: SystemJob, now: Date): Hold | undefined {
   const { current, isHalted } = job;
@@ -78,6 +80,10 @@ function holdOf(job: SystemJob, now: Date): Hold | undefined {
     const why = `the update of system job ${jobName(job)} has failed or is paused: revert or correct the job`;
     return { why, hasFailed: true };
   }
+  const isLate = ({ isCanary, createdAt }: SystemJob["current"][number]): boolean =>
+    isCanary === true && secondsBetween(createdAt, now) >= PROMOTION_SECONDS;
+  if (current.some(isLate))
+    return { why: `the canaries of system job ${jobName(job)} await promotion`, hasFailed: true };
   const isOpen = current.some(
     ({ isPending, isCanary, healthy, createdAt }) =>
       isPending ||

@@ -8,6 +8,7 @@ import { allEnded, PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import { type Pass, Suspended } from "./pass.ts";
 import type { NodeRecord } from "./record.ts";
+import { releaseSlot } from "./slots.ts";
 
 /*
  * The only module that changes a node's eligibility. A cordon has one owner: the node's record (a drain, a join or healing),
@@ -42,6 +43,7 @@ export async function uncordon(pass: Pass, node: NomadNode, cause: "choice" | "n
   const { hold } = mayWait ? await readLiftable([id], nodePool, pass.ports, pass.now) : {};
   if (hold) {
     if (drain) await pass.undo("cancelled the drain", () => nomad.cancelDrain(id));
+    await releaseSlot.run(pass);
     throw new Suspended(again(HOLD_POLL_SECONDS, `the node stays cordoned, since ${hold.why}`));
   }
   const send = () => (drain ? nomad.endDrain(id) : nomad.setEligibility(id, true));
@@ -56,7 +58,10 @@ export interface Steered {
   readonly nomadNodeId: NomadNodeId;
 }
 
-export type CordonNomad = Pick<Nomad, "node" | "setEligibility" | "systemJobs">;
+export type CordonNomad = Pick<
+  Nomad,
+  "hasBlockedService" | "node" | "setEligibility" | "systemJobs"
+>;
 
 interface CordonPorts extends Pick<Ports, "nodes" | "metrics"> {
   readonly nomad: CordonNomad;
@@ -75,21 +80,32 @@ export interface Lifted<Node> {
   readonly drained: readonly NodeId[];
 }
 
+interface Terms<Node> {
+  readonly nodePool: string;
+  /** When the cordon was set. */
+  readonly at: Date;
+  /** A drain that began after this time is somebody else's. @default at */
+  readonly sinceOf?: (node: Node) => Date;
+}
+
 /**
  * Makes nodes eligible again as far as the system jobs allow, or hands them to the drains that have begun meanwhile.
+ * For a service that has found no capacity since the cordon was set, each call lifts one node whatever holds it.
  * @param batches are lifted in this order.
- * @param sinceOf a drain that began after this time is somebody else's.
  * @throws {PortError} also while drain-client is working on a node's record.
  */
 export async function liftCordons<Node extends Steered>(
   batches: readonly (readonly Node[])[],
-  { nodePool, sinceOf }: { readonly nodePool: string; readonly sinceOf: (node: Node) => Date },
+  { nodePool, at, sinceOf = () => at }: Terms<Node>,
   ports: CordonPorts,
   now: Date,
 ): Promise<Lifted<Node>> {
   const ids = batches.flat().map(({ nomadNodeId }) => nomadNodeId);
   const { nodes, hold } = await readLiftable(ids, nodePool, ports, now);
-  const isDue = ({ nomadNodeId }: Node): boolean => nodes.includes(nomadNodeId);
+  const isNeeded =
+    hold && nodes.length === 0 && (await ports.nomad.hasBlockedService(nodePool, at));
+  const due = isNeeded ? ids.slice(-1) : nodes;
+  const isDue = ({ nomadNodeId }: Node): boolean => due.includes(nomadNodeId);
   const drained: NodeId[] = [];
   const liftOne = async (node: Node): Promise<void> => {
     if (await lift(node, sinceOf(node), ports, now)) drained.push(node.nodeId);
@@ -98,7 +114,8 @@ export async function liftCordons<Node extends Steered>(
     (before, batch) => before.finally(() => allEnded(batch.filter(isDue).map(liftOne))),
     Promise.resolve(),
   );
-  return { left: batches.flat().filter((node) => !isDue(node)), hold, drained };
+  const left = batches.flat().filter((node) => !isDue(node));
+  return { left, hold: left.length > 0 ? hold : undefined, drained };
 }
 
 /** A failed update needs a person, so it raises the alarm `work-held-off`. */

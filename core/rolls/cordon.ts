@@ -15,7 +15,7 @@ import { again } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { NodeRecord } from "../nodes/record.ts";
 import { groupOf, instanceIdsOf, outdatedIn } from "./group.ts";
-import { guardedSystemJobs, isWatchDue } from "./guards.ts";
+import { isWatchDue, systemJobsOf } from "./guards.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
 import { awaitedOf } from "./slots.ts";
 import { hasCapacity } from "./surge.ts";
@@ -74,7 +74,7 @@ export function planCordon(roll: Roll, members: readonly GroupMember[]): "not ye
 
 /** @returns undefined while a system job is partly updated, or an instance of the pool needs the capacity. */
 function findCordon(roll: Roll, ids: readonly NodeId[]): Cordon | undefined {
-  const jobs = guardedSystemJobs(roll);
+  const jobs = systemJobsOf(roll);
   if (jobs.some(isPartlyUpdated) || findLeaving(roll)) return undefined;
   const blockedJobs = roll.read("blocked").map(nameOf);
   const records = roll.readEach("record", ids);
@@ -99,7 +99,7 @@ export function renewCordon(roll: Roll): undefined {
   );
   if (pause < BRIEF_SECONDS || isBrief(roll)) return;
   roll.update({ uncordonedAt: roll.now });
-  if (guardedSystemJobs(roll).some((job) => isIngress(job, job.staticPorts))) return;
+  if (systemJobsOf(roll).some((job) => isIngress(job, job.staticPorts))) return;
   planCordon(roll, outdatedIn(groupOf(roll)));
 }
 
@@ -139,9 +139,11 @@ function whyLift(roll: Roll, cordon: Cordon): string | undefined {
   const brief = cordon.hasIngress || isBrief(roll);
   if (brief && secondsSinceAdvance(roll) >= BRIEF_SECONDS) return "the drains take long";
   if (!isMoving(roll) && (brief || !isBetweenMoves(roll))) return "no allocations are moving";
+  // A job that waited before the cordon may need more capacity by now.
+  const known = secondsBetween(cordon.at, roll.now) < BRIEF_SECONDS ? cordon.blockedJobs : [];
   const job = roll
     .read("blocked")
-    .filter((each) => !cordon.blockedJobs.includes(nameOf(each)))
+    .filter((each) => !known.includes(nameOf(each)))
     .find((each) => brief || !awaitsGrowth(each, roll));
   if (job) return `job ${nameOf(job)} needs capacity`;
   return hasSystemJobChanged(roll, cordon) ? "a system job has changed" : undefined;
@@ -150,7 +152,7 @@ function whyLift(roll: Roll, cordon: Cordon): string | undefined {
 /** Nomad stops a changed system job on all cordoned nodes, and places a new one on none. Only the former is urgent. */
 function hasSystemJobChanged(roll: Roll, { systemJobs }: Cordon): boolean {
   if (!systemJobs || (systemJobs.length === 0 && !isWatchDue(roll))) return false;
-  return !isDeepStrictEqual(new Set(guardedSystemJobs(roll).map(versionOf)), new Set(systemJobs));
+  return !isDeepStrictEqual(new Set(systemJobsOf(roll).map(versionOf)), new Set(systemJobs));
 }
 
 function versionOf(job: SystemJob): string {

@@ -53,7 +53,8 @@ export function runAhead(roll: Roll): RunRecord | undefined {
 }
 
 function hasBegun({ nodes = [], surge, patch }: RunRecord): boolean {
-  return nodes.length > 0 || surge !== undefined || patch?.beganAt !== undefined;
+  const isRaised = surge?.raiseTo !== undefined || Boolean(surge?.added.length);
+  return nodes.length > 0 || isRaised || patch?.beganAt !== undefined;
 }
 
 export function stopIfLate(roll: Roll): RunResult | undefined {
@@ -139,15 +140,16 @@ export function whyHeld(roll: Roll): string | undefined {
  * that is in progress, and stops for one that has failed.
  */
 export function awaitSystemUpdates(roll: Roll): RunResult | undefined {
-  const hold = roll.asked.dryRun ? undefined : holdOnDisruption(guardedSystemJobs(roll), roll.now);
+  if (roll.asked.dryRun) return undefined;
+  const jobs = systemJobsOf(roll).filter((each) => !isAmong(each, roll.asked.acceptDowntime ?? []));
+  const hold = holdOnDisruption(jobs, roll.now);
   return hold && (hold.hasFailed ? roll.stop(hold.why) : again(WATCH_SECONDS, hold.why));
 }
 
 /** An attached cluster need not let run-runbook log in. The drains then check by themselves. */
-export function guardedSystemJobs(roll: Roll): SystemJob[] {
+export function systemJobsOf(roll: Roll): readonly SystemJob[] {
   const jobs = roll.isServers ? [] : orError(() => roll.read("systemJobs"));
-  if (!(jobs instanceof PortError))
-    return jobs.filter((each) => !isAmong(each, roll.asked.acceptDowntime ?? []));
+  if (!(jobs instanceof PortError)) return jobs;
   if (jobs.kind === "denied") return [];
   throw jobs;
 }

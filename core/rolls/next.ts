@@ -23,7 +23,7 @@ import {
 } from "./guards.ts";
 import { named } from "./outcome.ts";
 import { chooseImage, keepImage, revertOnly, settleImage } from "./patching.ts";
-import { beginNamedNodes, planReplacing } from "./replace.ts";
+import { awaitNewNodes, beginNamedNodes, planReplacing } from "./replace.ts";
 import { awaitTrial, stopIfUnhealthy, trackReplacements } from "./replacements.ts";
 import { RESTORE } from "./restore.ts";
 import {
@@ -87,6 +87,7 @@ const REPLACE: readonly RollStep[] = [
   trackReplacements,
   beginNamedNodes,
   awaitNodes,
+  awaitNewNodes,
   concludeNodes,
 ];
 

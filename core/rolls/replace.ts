@@ -7,7 +7,7 @@ import { planCordon } from "./cordon.ts";
 import { idsOf, isPreparing } from "./follow.ts";
 import { forecastOf } from "./forecast.ts";
 import { findGroup, instanceIdsOf, outdatedIn } from "./group.ts";
-import { guardedSystemJobs, runAhead, whyHeld } from "./guards.ts";
+import { runAhead, systemJobsOf, whyHeld } from "./guards.ts";
 import { awaitJoins } from "./replacements.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
 import { awaitedOf } from "./slots.ts";
@@ -34,9 +34,7 @@ export function planReplacing(roll: Roll): RunResult | undefined {
 function isWorthRolling(roll: Roll): boolean {
   const group = findGroup(roll);
   if (!group || outdatedIn(group).length < 2 || whyHeld(roll)) return false;
-  return (
-    toSurge(roll, group) > 0 && !runAhead(roll) && !guardedSystemJobs(roll).some(isPartlyUpdated)
-  );
+  return toSurge(roll, group) > 0 && !runAhead(roll) && !systemJobsOf(roll).some(isPartlyUpdated);
 }
 
 /** How many of the named nodes are outdated, and have services that can move. */
@@ -62,7 +60,7 @@ export function beginNamedNodes(roll: Roll): RunResult | undefined {
 }
 
 /** A replacement that does not come in time is no reason to keep a node that an operator wants gone. */
-function awaitNewNodes(roll: Roll): RunResult | undefined {
+export function awaitNewNodes(roll: Roll): RunResult | undefined {
   const isInTime = awaitedOf(roll.record).some(
     ({ since }) => secondsBetween(since, roll.now) < roll.policies.join.timeoutSeconds,
   );

@@ -5,7 +5,7 @@ import type { RunNode } from "../contracts/stored/run-item.ts";
 import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { again, finish } from "../engine/engine.ts";
-import { HOLD_POLL_SECONDS } from "../nodes/cordons.ts";
+import { HOLD_POLL_SECONDS, type Steered } from "../nodes/cordons.ts";
 import { inFullestZones } from "../nodes/group-size.ts";
 import { endCordon, keepCordon, planCordon } from "./cordon.ts";
 import { followAll, idsOf, repeatRequests } from "./follow.ts";
@@ -134,7 +134,9 @@ function removeSurplus(roll: Roll): RunResult | undefined {
     .sort((a, b) => b.since.getTime() - a.since.getTime())
     .flatMap(({ id }) => id ?? []);
   // Auto Scaling may have replaced a failed surge instance since the run has stopped.
-  const later = removable.filter((id) => ![...replacements, ...(record.known ?? [id])].includes(id));
+  const later = removable.filter(
+    (id) => ![...replacements, ...(record.known ?? [id])].includes(id),
+  );
   const newestFirst = [...later, ...replacements];
   const nodeId =
     untried(serving).find((id) => evacuate.includes(id)) ??
@@ -162,8 +164,10 @@ function removeSurplus(roll: Roll): RunResult | undefined {
 }
 
 function awaitUncordon(roll: Roll): RunResult | undefined {
-  const { cordon } = roll.record;
-  if (!cordon || secondsBetween(endingOf(roll).at, roll.now) > UNCORDON_SECONDS) return undefined;
+  const { cordon, stopped } = roll.record;
+  const { at } = endingOf(roll);
+  if (!cordon || secondsBetween(at, roll.now) > UNCORDON_SECONDS) return undefined;
+  if (cordon.heldBy && stopped && stopped.at > at) return undefined;
   return cordon.heldBy
     ? again(HOLD_POLL_SECONDS, `outdated nodes stay cordoned, since ${cordon.heldBy}`)
     : again(1, WRITTEN_DOWN_FIRST);
@@ -183,14 +187,24 @@ function concludeRestoring(roll: Roll): RunResult {
   const stuck = evacuate.filter((id) => serving.includes(id));
   const last = surplus.at(-1);
   const cause = last ? `: ${last.nodeId} ${describe(last) ?? "was not removed"}` : "";
-  const ids = cordon?.nodes.map(({ nodeId }) => nodeId).join(" ");
   const left = [
     maximum && `; the maximum stays above ${maximum.from}`,
     count > 0 && `; the size stays raised by ${count}${cause}`,
     cordon &&
-      `; nodes stay cordoned, since ${cordon.heldBy}. Then: drover run release-nodes ${ids} --reason "updated"`,
+      `; nodes stay cordoned, since ${cordon.heldBy}. Then: ${releaseCommand(roll, cordon.nodes)}`,
   ].filter(Boolean);
   const failing = stuck.length > 0 ? `; services may still fail on ${named(stuck)}` : "";
   const text = `${why}${effectsOf(surplus)}${failing}${left.join("")}`;
   return finish(outcome === "done" && left.length > 0 ? "incomplete" : outcome, text);
+}
+
+/** One request may name only so many nodes. */
+function releaseCommand({ config }: Roll, nodes: readonly Steered[]): string {
+  const most = config.runbooks?.maxNodes ?? nodes.length;
+  return [...Map.groupBy(nodes, (_node, index) => Math.floor(index / most)).values()]
+    .map(
+      (some) =>
+        `drover run release-nodes ${some.map(({ nodeId }) => nodeId).join(" ")} --reason "updated"`,
+    )
+    .join(" && ");
 }

@@ -115,7 +115,7 @@ async function uncordon(pass: RunPass, group: GroupName, why: string): Promise<v
   const { nodePool } = policiesOf(pass.config, group).join;
   const { left, hold, drained } = await liftCordons(
     [asked, others],
-    { nodePool, sinceOf: ({ lastDrainAt }) => lastDrainAt ?? cordon.at },
+    { nodePool, at: cordon.at, sinceOf: ({ lastDrainAt }) => lastDrainAt ?? cordon.at },
     { ...pass.ports, nomad: await pass.ports.nomad() },
     pass.now,
   );
@@ -138,6 +138,8 @@ async function raiseSize(
   const { sizes } = pass.ports;
   const [fresh] = await sizes.read([group]);
   const { surge } = pass.record;
+  // An earlier pass has raised it, and the view was stale.
+  if (fresh && fresh.desiredCapacity >= to) return;
   if (fresh?.desiredCapacity !== from)
     return pass.update({ surge: surge && { ...surge, raiseTo: undefined } });
   await pass.act(`raised the size from ${from} to ${to}, so that new nodes join first`, () =>

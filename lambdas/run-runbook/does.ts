@@ -88,11 +88,13 @@ async function continueRun(
     // It chooses its image anew, too, and so gives a rejected one another trial.
     const patch =
       run.patch?.verdict === "passed" ? run.patch : run.patch && { limit: run.patch.limit };
+    const { maximum } = run.surge ?? {};
     return {
       ...run,
       ...(nodes && { nodes }),
       patch,
-      surge: undefined,
+      // A maximum that stayed raised is still to be given back.
+      surge: maximum && { count: 0, size: 0, added: [], maximum },
       stayed: undefined,
       continued,
       continuedAt: pass.now,

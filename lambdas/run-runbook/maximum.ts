@@ -1,3 +1,4 @@
+import type { Config } from "../../core/contracts/config/index.ts";
 import { groupOfRun } from "../../core/contracts/stored/run-item.ts";
 import { isRaisedBy, lowerMaximumTo } from "../../core/rolls/maximum.ts";
 import type { RunRecord } from "../../core/rolls/view.ts";
@@ -7,11 +8,17 @@ import type { RunPorts } from "./run.ts";
  * Jobs may fill the instance that a roll has added above a group's maximum. That maximum is given back when the group
  * has shrunk, unless the group has no tag by which a later deployment would show.
  */
-export async function giveMaximaBack(runs: readonly RunRecord[], ports: RunPorts): Promise<void> {
+export async function giveMaximaBack(
+  runs: readonly RunRecord[],
+  ports: RunPorts,
+  config: Config,
+): Promise<void> {
   for (const run of runs) {
     const { id, finished, surge } = run;
     const name = groupOfRun(run);
     if (!finished || !name || surge?.maximum?.deployed === undefined) continue;
+    // Without `capacity`, Drover may not change the group's maximum.
+    if (!config.groups.some((each) => each.name === name && each.capacity)) continue;
     const [group] = await ports.sizes.read([name]);
     const to = group && lowerMaximumTo(surge.maximum, group);
     if (to) {

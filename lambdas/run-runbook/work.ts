@@ -49,7 +49,7 @@ export async function workOnMessage(message: Message, runner: Runner): Promise<v
       await checkAges(runner, (record) =>
         workOn(record.id, (stored) => begin(record, stored, runner), runner),
       );
-      return giveMaximaBack(runs, runner.ports);
+      return giveMaximaBack(runs, runner.ports, runner.config);
     }
     case "runbook": {
       const record = requested(message.event, runner);

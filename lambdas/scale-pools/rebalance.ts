@@ -89,8 +89,12 @@ export async function uncordon(pass: ScalePass): Promise<boolean> {
   if (secondsBetween(endedAt, pass.now) < PLACEMENT_SECONDS) return false;
   const { nomad } = await pass.ports.servers();
   const { nodePool = "default", at, nodes } = cordon;
-  const terms = { nodePool, sinceOf: () => at };
-  const { left, hold } = await liftCordons([nodes], terms, { ...pass.ports, nomad }, pass.now);
+  const { left, hold } = await liftCordons(
+    [nodes],
+    { nodePool, at },
+    { ...pass.ports, nomad },
+    pass.now,
+  );
   if (hold && hold.why !== cordon.heldBy)
     pass.saw(`${counted(left.length, "node")} of a move stay cordoned, since ${hold.why}`);
   update(pass, { cordon: hold && { ...cordon, nodes: [...left], endedAt, heldBy: hold.why } });

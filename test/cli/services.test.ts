@@ -341,7 +341,11 @@ it("status names an instance with left data, and a command that is safe to paste
       ]),
   );
   onTestFinished(() => inventory.update(async () => new Map()));
-  expect((await run(["status"])).stdout).toContain(`Local data   ${ID}: Drover keeps`);
+  const screen = (await run(["status"])).stdout;
+  expect(screen).toContain(`Local data   ${ID}: Drover keeps`);
+  expect(screen).toMatch(
+    /^ +drover run replace-nodes \S+ --accept-downtime '.*' --reason "data copied"$/m,
+  );
   const { stdout } = await run(["status", "--all"]);
   expect(stdout).toContain(`replace-nodes ${ID} --accept-downtime 'a;b`);
   expect(stdout).not.toContain(`${OTHER}: Drover keeps`);

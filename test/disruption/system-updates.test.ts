@@ -16,6 +16,7 @@ it.each([
   ["has just started", ago(20), ["c"], false],
   ["is pending", { isPending: true, ...ago(400) }, ["c"], false],
   ["is a canary", { isCanary: true, healthy: true, ...ago(400) }, ["c"], false],
+  ["has been a canary for an hour", { isCanary: true, ...ago(3_600) }, ["c"], true],
   ["has failed", { healthy: false, ...ago(20) }, ["c"], true],
 ])(
   "outdated nodes get their turn by the latest allocation, which %s",

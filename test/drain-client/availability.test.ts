@@ -276,6 +276,7 @@ describe("a voluntary drain", () => {
       { drain: { timeoutSeconds: 1_200 } },
       { ...PAIR, count: 6 },
     );
+    world.autoscale();
     world.nomad.setFailing(world.nomad.serving("shop")[0]);
     world.ask("Roll Group", { group: GROUP, instances: "all" });
     await world.clock.advance(1_800);

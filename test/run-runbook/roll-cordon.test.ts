@@ -121,6 +121,22 @@ it("a job that fits only on an outdated node is placed within seconds", async ()
   expect(scenario.hostsOf("urgent")).toEqual([others[0]]);
 });
 
+it("a job that waited before the cordon gets the outdated nodes within minutes, too", async () => {
+  const { scenario, id } = await rolling({}, {}, { instances: 8, jobs: 4 });
+  const { nomad } = scenario.cluster;
+  const job = { id: "picky", onlyNodeId: scenario.node(scenario.instances.at(-1)).id };
+  nomad.registerJob({
+    id: "report",
+    type: "batch",
+    onlyNodeId: scenario.node(scenario.instances[1]).id,
+  });
+  nomad.registerJob({ ...job, memoryMb: 1e6 });
+  await scenario.until(() => scenario.run(id)?.nodes?.[1]?.phase === "moving", 1_200);
+  nomad.registerJob(job);
+  await scenario.clock.advance(330);
+  expect(nomad.serving("picky")).toHaveLength(1);
+});
+
 it("a job that waits in another node pool leaves them cordoned", async () => {
   const { scenario, eligible } = await cordoned();
   scenario.cluster.nomad.registerJob({ id: "elsewhere", nodePool: "batch" });

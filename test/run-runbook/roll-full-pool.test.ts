@@ -82,3 +82,20 @@ it("a maximum that jobs have filled is given back when they are gone, and only o
   await world.clock.advance(900);
   expect(maximum()).toBe(4);
 });
+
+it("a roll that is stopped and continued still gives its maximum back", async () => {
+  const { world, maximum } = await raised();
+  const { id } = runOf(world.ports.table.partition(RUNS_PARTITION)[0]);
+  const isOver = () => runOf(world.ports.table.get({ pk: RUNS_PARTITION, sk: id })).finished;
+  world.run({ id: "late", count: 4 });
+  await world.until(() => world.count("late") === 4, 900);
+  ask(world, "Stop Run", { run: id });
+  await world.until(isOver, 4 * 3_600);
+  ask(world, "Continue Run", { run: id });
+  await world.clock.advance(60);
+  expect(maximum()).toBeGreaterThan(3);
+  world.cluster.nomad.stopJob("late");
+  world.run({ id: "web", count: 8 });
+  await world.clock.advance(4 * 3_600);
+  expect(maximum()).toBe(3);
+});

@@ -101,6 +101,29 @@ it.each([
   expect([world.autoScaling.group(GROUP).maxSize, world.seen.fewestHosts]).toEqual([2, 2]);
 });
 
+it("a stale answer about the size adds no second surge instance", async () => {
+  let before: unknown;
+  let stale: unknown;
+  const runPorts = (ports) => ({
+    ...ports,
+    sizes: {
+      ...ports.sizes,
+      async read(names) {
+        const answer = stale ?? (await ports.sizes.read(names));
+        [before, stale] = [answer, undefined];
+        return answer;
+      },
+      async setSize(name, size) {
+        stale = size === 3 ? before : undefined;
+        return ports.sizes.setSize(name, size);
+      },
+    },
+  });
+  const world = await outdated({ runPorts });
+  expect(await world.ended(world.roll())).toMatchObject({ outcome: "done" });
+  expect(world.state()).toMatchObject({ ...whole(2), launched: 2 });
+});
+
 it("a dry run adds no instance", async () => {
   const world = await outdated();
   expect(await world.ended(world.roll({ dryRun: true }))).toMatchObject({ outcome: "done" });

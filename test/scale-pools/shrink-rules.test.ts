@@ -82,6 +82,13 @@ test.each([
     { nodes: [[web], [pin], { jobs: [pin], isOutdated: true }] },
   ],
   [
+    "job wiki could move to an outdated node",
+    {
+      nodes: [{ jobs: [wiki], isOutdated: true }, [pin], { jobs: [pin], isOutdated: true }],
+      policies: restart,
+    },
+  ],
+  [
     "less than 80% of the pool's memory",
     pair([web], { policies: capacity({ headroomPercent: 80 }) }),
   ],

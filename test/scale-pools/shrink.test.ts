@@ -202,9 +202,15 @@ it("keeps a node on which short batch jobs come and go between two passes", asyn
 });
 
 it("keeps a node that gets a batch job just before it is made ineligible", async () => {
-  const world = new Scaling({ instances: 1 });
-  await world.until(() => capacityOf(world)?.unneeded[0]?.askedAt !== undefined);
-  world.run({ id: "late", type: "batch", runsSeconds: 100 });
+  const send = (hints) => async (flow, each) => {
+    if (world.count("late", "complete") === 0 && each.length > 0)
+      world.run({ id: "late", type: "batch", runsSeconds: 100 });
+    return hints.send(flow, each);
+  };
+  const world = new Scaling({
+    instances: 1,
+    scalePorts: (ports) => ({ ...ports, hints: { ...ports.hints, send: send(ports.hints) } }),
+  });
   expect(await world.finished()).toBe("cancelled");
   expect((await world.history()).at(-1)).toContain("job late has come to the node");
   expect(world.node()?.eligible).toBe(true);

@@ -65,9 +65,21 @@ describe("instances that never joined", () => {
       },
       (world) => expect(world.cluster.nomad.serving("web")).toHaveLength(6),
     ],
+    [
+      "while they hold data that a stopped job has left",
+      {
+        kind: "no-consul",
+        defaultIneligible: false,
+        job: { id: "db", count: 6, distinctHosts: true, dockerVolumes: ["/srv/db:/data"] },
+      },
+      async (world) => {
+        await startSettledSweeping(world);
+        world.cluster.nomad.stopJob("db");
+      },
+    ],
   ])("stay %s", async (_, options, happen) => {
     const { world, launches } = await withUnjoined(options);
-    happen(world);
+    await happen(world);
     await world.clock.advance(1_200);
     expect(launches).toEqual([]);
   });

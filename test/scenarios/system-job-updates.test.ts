@@ -10,6 +10,7 @@ import { REPOSITORY } from "../helpers/samples.ts";
 import { Scaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
+const RUNBOOKS = { principals: ["arn:aws:iam::111111111111:root"] };
 const ZONES = ["eu-central-1a", "eu-central-1b"];
 const ROUTER = {
   namespace: "platform",
@@ -133,11 +134,11 @@ it("a roll waits for an update in progress, and stops for one that has failed", 
 });
 
 /** Empty Group has cordoned three nodes beside five others when an update arrives that fails at once. */
-async function heldByUpdate() {
+async function heldByUpdate(config = {}) {
   const groups = [{ name: GROUP }, { name: "apps" }];
   const web = { id: "web", count: 3, check: true, warmUpSeconds: 40 };
   const world = await Runbooks.atWork(
-    { group: { instances: 3, minSize: 0 }, config: { groups } },
+    { group: { instances: 3, minSize: 0 }, config: { groups, ...config } },
     ROUTER,
     web,
   );
@@ -160,6 +161,38 @@ it("a run's cordon stays for a failed update until the job is corrected", async 
   nomad.registerJob({ ...ROUTER, image: "traefik:corrected" });
   expect(await world.ended(id)).toMatchObject({ outcome: "stopped" });
   expect(cordoned()).toEqual([]);
+});
+
+it("a held cordon gives way to a service that has no other node, one node at a time", async () => {
+  const { world, nomad, cordoned } = await heldByUpdate();
+  const onlyNodeId = world.node(cordoned()[1]).id;
+  nomad.registerJob({ id: "report", type: "batch", onlyNodeId });
+  await world.clock.advance(120);
+  expect(cordoned()).toHaveLength(2);
+  nomad.registerJob({ id: "shop", onlyNodeId });
+  await world.clock.advance(120);
+  expect([nomad.serving("shop").length, cordoned().length]).toEqual([1, 1]);
+});
+
+it("Stop Run ends the wait for a held cordon, with a command that Drover accepts", async () => {
+  const { world, id, cordoned } = await heldByUpdate({ runbooks: { ...RUNBOOKS, maxNodes: 1 } });
+  world.ask("Stop Run", { run: id });
+  const { why } = await world.ended(id, 120);
+  const commands = cordoned().map((each) => `drover run release-nodes ${each} --reason "updated"`);
+  expect(why).toContain(commands.join(" && "));
+});
+
+it("a roll that accepts a failed job's downtime sets no cordon that it could not lift", async () => {
+  const world = await Runbooks.atWork({ group: { instances: 4, minSize: 0 } }, ROUTER, {
+    id: "web",
+    count: 4,
+  });
+  world.cluster.nomad.registerJob(BROKEN);
+  await world.clock.advance(600);
+  const id = world.ask("Empty Group", { group: GROUP, acceptDowntime: ["platform/traefik"] });
+  await world.clock.advance(600);
+  expect(world.said(id).join()).toContain("next: ");
+  expect(world.said(id).join()).not.toContain("outdated nodes ineligible");
 });
 
 it("after a day the run ends, and names the command that lifts its cordon", async () => {
@@ -197,6 +230,7 @@ it("a drain that is cancelled during an update keeps its cordon until that may g
   await world.until(() => !world.node(last).drain, 30 * 3_600);
   await world.clock.advance(600);
   expect([onGoodVersion(world), world.node(last).eligible]).toEqual([2, false]);
+  expect((await world.record(last)).progress.slot).toBeUndefined();
   await world.runToEnd("Release Nodes", { nodes: [last] });
   expect(world.node(last).eligible).toBe(true);
 });

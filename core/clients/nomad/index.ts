@@ -84,6 +84,11 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
       const waiting = (await blocked()).filter((each) => waitsIn(nodePool, each));
       return waiting.map(({ namespace, jobId }) => `${namespace}/${jobId}`);
     },
+    hasBlockedService: async (nodePool, since) =>
+      (await blocked()).some(
+        (each) =>
+          !each.isSystem && !each.isBatch && each.createdAt >= since && waitsIn(nodePool, each),
+      ),
     servers,
     recentServers: cachedFor(RECENT_SECONDS, now, servers),
     close,

@@ -211,6 +211,8 @@ export interface Nomad extends Workloads, TaskOutcomes, Pick<SystemJobs, "system
   anonymous(nodePool: string): Promise<PooledNode[]>;
   /** The jobs with an allocation that fits nowhere, as `namespace/job`. @param nodePool only those that may run in it. */
   blockedJobs(nodePool?: string): Promise<string[]>;
+  /** Whether a service that may run in the pool has found no capacity since then, and still waits. */
+  hasBlockedService(nodePool: string, since: Date): Promise<boolean>;
   /**
    * The servers according to autopilot, which notices a dead one after up to 40 s. `unavailable` without a
    * leader.

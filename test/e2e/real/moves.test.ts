@@ -27,8 +27,8 @@ beforeAll(async () => {
 
 afterAll(() => pools?.stop());
 
-/** A job `router` on every node, or a service with two replicas. Each release replaces the allocations, one at a time. */
-function jobIn(pool: string, id: string) {
+/** A job `router` on every node, or a service. Each release replaces the allocations, one at a time. */
+function jobIn(pool: string, id: string, count = 2) {
   const ask = (method, path, body?) =>
     operator(pools.nomad, method, `${path}namespace=${pool}`, body);
   const isSystem = id === "router";
@@ -38,7 +38,7 @@ function jobIn(pool: string, id: string) {
       const Checks = [{ Type: "http", Path: "/", Interval: 2e9, Timeout: 2e9 }];
       const group = {
         Name: "g",
-        ...(!isSystem && { Count: 2, Migrate: { MinHealthyTime: 10e9 } }),
+        ...(!isSystem && { Count: count, Migrate: { MinHealthyTime: 10e9 } }),
         Update: {
           MaxParallel: 1,
           MinHealthyTime: 2e9,
@@ -52,6 +52,8 @@ function jobIn(pool: string, id: string) {
             Driver: "raw_exec",
             Config: { command: "/usr/bin/perl", args: ["-MIO::Socket::INET", "-e", SERVER] },
             Env: { WARM: `${warm}`, STATUS: `${status}`, RELEASE: `${release++}` },
+            // A drain then lasts long enough for an update to arrive.
+            ShutdownDelay: isSystem ? 0 : 8e9,
             Resources: { CPU: 20, MemoryMB: 32 },
           },
         ],
@@ -141,7 +143,7 @@ it.concurrent(
   "a roll waits for an update in progress, and lifts its cordon for one that arrives",
   () =>
     pools.use("rolled", async ([_first, ...others]) => {
-      const [router, web] = [jobIn("rolled", "router"), jobIn("rolled", "web")];
+      const [router, web] = [jobIn("rolled", "router"), jobIn("rolled", "web", 4)];
       await Promise.all([router.run(), web.run()]);
       await Promise.all([router.deployed(), web.deployed()]);
       const onOthers = async () => (await router.answering()).filter(([id]) => others.includes(id));
