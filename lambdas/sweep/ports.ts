@@ -16,6 +16,7 @@ import type {
 import type { Control, DataInventory, Hints, Outcomes } from "../../core/cluster/ports/index.ts";
 import type { SystemJobs } from "../../core/cluster/ports/system-jobs.ts";
 import type { TaskOutcomes } from "../../core/cluster/ports/tasks.ts";
+import type { JobRef } from "../../core/cluster/ports/workloads.ts";
 import type { Tick } from "../../core/contracts/events/messages.ts";
 import type { GroupName, InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
 import type { FlowName } from "../../core/contracts/names.ts";
@@ -66,8 +67,18 @@ export interface InstanceSurvey {
 /** A Nomad client as the list of nodes shows it. */
 export type SurveyedNode = Omit<ListedNode, "draining" | "drained">;
 
+export interface FailedDeployment extends JobRef {
+  /** Of its job. */
+  readonly version: number;
+}
+
 /** Nomad's servers. Errors are a `PortError` of system `nomad`. */
-export interface NomadSurvey extends Pick<Nomad, "disk">, SystemJobs, TaskOutcomes {
+export interface NomadSurvey
+  extends Pick<Nomad, "copies" | "disk" | "job" | "scale" | "scalings">,
+    SystemJobs,
+    TaskOutcomes {
+  /** The latest failed one of each job, until Nomad collects it. */
+  failedDeployments(): Promise<FailedDeployment[]>;
   nodes(): Promise<SurveyedNode[]>;
   /** Which instance and zone a node is on; undefined when Nomad does not know it. */
   place(id: NomadNodeId): Promise<NodePlace | undefined>;

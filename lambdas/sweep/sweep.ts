@@ -19,6 +19,7 @@ import { sendHints } from "./hints.ts";
 import { takeInventory } from "./local-data.ts";
 import type { OverdueTick, RecordSurvey, SweepPorts } from "./ports.ts";
 import { RULES } from "./rules.ts";
+import { redeployScaledJobs } from "./scaled-jobs.ts";
 import { checkShortGroups } from "./short-groups.ts";
 import { isConfigured, type Survey } from "./survey.ts";
 import { allDone, type Look, looking, type Sweeper } from "./sweeper.ts";
@@ -132,6 +133,7 @@ async function checkAllocations(
   if (!allocations) return;
   await allDone([
     takeInventory(survey, allocations, ports, look),
+    redeployScaledJobs(sweeper, look),
     findFailingTasks(survey, allocations, ports, look).then((findings) =>
       sendHints(findings, sweeper, lookAtRecords),
     ),

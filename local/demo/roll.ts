@@ -21,7 +21,7 @@ const ROLL = "new-image";
 export const roll: Story = {
   opening: `
 1  A group of three gets a new image, and an operator asks Drover to roll it. The image has a fault: its
-   Nomad client does not start. So the first replacement never goes into service, and Drover stops.
+   Nomad client does not start. So the surge instance never goes into service, and Drover stops.
 `,
   stage: {
     instances: 3,
@@ -45,10 +45,10 @@ export const roll: Story = {
       { name: "Roll Group", group: GROUP, settle: "10s", id: ROLL },
       "stopped",
     );
-    if (old.filter(isThere).length !== 2) throw new Error("the roll has cost more than one node");
+    if (old.filter(isThere).length !== 3) throw new Error("the roll has cost a node");
     await narrator.next(
       `\n2  "${stopped.why}"\n` +
-        "   The other two instances are as they were. The image is repaired, and the operator continues the run.\n",
+        "   The three old instances are as they were. The image is repaired, and the operator continues the run.\n",
     );
     cluster.releaseImage(GROUP, { bootSeconds: 2 });
     const isWhole = () => {
@@ -70,7 +70,7 @@ export const roll: Story = {
           ...subjects.map((subject) => subject.times(["ineligible", "terminated"])),
         ),
       },
-      moral: `${why}. No task was killed, and the fault in the image has cost one instance for a while.`,
+      moral: `${why}. No task was killed, and the fault in the image has cost no capacity.`,
     };
   },
 };

@@ -1,7 +1,7 @@
 import * as z from "zod";
 import { permissionDenied, Refusal } from "../face.ts";
 import { stubJson } from "./allocation-routes.ts";
-import { bodyOf, type Call, type Reply } from "./call.ts";
+import { bodyOf, type Call, filterOf, type Reply } from "./call.ts";
 import { groupsOf, jobKey, type ModelJob } from "./job.ts";
 import { Job, jobJson } from "./job-json.ts";
 import type { Misfit } from "./placement.ts";
@@ -125,9 +125,10 @@ function blockedEvaluations(
 /** The latest of each job: the model keeps no others. What the token may not see is left out. */
 export function listDeployments(call: Call): Reply {
   const { model } = call;
+  const matches = filterOf<string>(call, { Status: (status) => status });
   const value = visibleJobs(call).flatMap((job) => {
     const Status = model.deploymentOf(job);
-    if (!Status) return [];
+    if (!Status || !matches(Status)) return [];
     const TaskGroups = byGroup(groupsOf(job), (group) => {
       const own = model.state.ofGroup(group).filter((each) => each.job === group);
       return {

@@ -131,6 +131,7 @@ it.each(["skip", "wait"])(
 describe("the progress of a run", () => {
   it("counts the instances of the whole roll, and leaves the engine out of the journal", async () => {
     const world = await outdated(3, { id: "ledger" }, { id: "web", count: 3 });
+    world.autoscale();
     const id = world.ask("Roll Group", { group: GROUP, settle: "10s" });
     await world.until(() => world.run(id)?.nodes?.some(({ phase }) => phase === "moving"));
     expect(progressOf(world.run(id))).toMatch(/^0 of 3 replaced, 1 draining, 1 blocked: i-/);

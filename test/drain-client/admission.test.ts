@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { expect, it } from "vitest";
 import { aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Delays } from "../helpers/delays.ts";
@@ -26,14 +27,14 @@ it("does not count an admission that was only a dry run in observe", async () =>
 it("admits a drain within a function's time limit if each request to Nomad takes 3 s", async () => {
   const invocations = new Crashes();
   const beganAt = new WeakMap();
-  let requests = 0;
+  const current = new AsyncLocalStorage();
   let longestSeconds = 0;
   const slowly = async (carryOut, _args, name) => {
     const since = beganAt.get(invocations.current) ?? world.clock.now();
     beganAt.set(invocations.current, since);
-    const before = requests;
-    const answer = await carryOut();
-    if (name.startsWith("nomad.") && requests > before) await delays.sleep(3);
+    const call = { hasRequest: false };
+    const answer = await current.run(call, carryOut);
+    if (name.startsWith("nomad.") && call.hasRequest) await delays.sleep(3);
     longestSeconds = Math.max(longestSeconds, (world.clock.now() - since) / 1_000);
     return answer;
   };
@@ -41,7 +42,7 @@ it("admits a drain within a function's time limit if each request to Nomad takes
     invoke: invocations.invoke,
     ports: (ports) => aroundPortCalls(ports, slowly),
     onCall(system) {
-      if (system === "nomad") requests += 1;
+      if (system === "nomad" && current.getStore()) current.getStore().hasRequest = true;
     },
   });
   const delays = new Delays(world.clock);

@@ -249,7 +249,7 @@ describe("what no event told is found within a minute", () => {
     scenario.cluster.aws.ec2.schedule(scenario.first, { code: "instance-retirement", notBefore });
 
     expect(await untilNoticed(scenario)).toBeLessThanOrEqual(60);
-    expect((await scenario.record())?.deadlineAt).toEqual(notBefore);
+    expect((await scenario.record())?.intents).toMatchObject([{ deadlineAt: notBefore }]);
     await scenario.until(async () => (await scenario.record())?.finished !== undefined, 7_200);
     expect((await scenario.record())?.finished?.outcome).toBe("drained");
     expect(scenario.cluster.killed).toEqual([]);

@@ -71,6 +71,6 @@ describe("a failed allocation of a system job", () => {
     await world.clock.advance(900);
     // Nomad's own deployment takes a broken version to two nodes.
     expect(allocations("running")).toHaveLength(1);
-    expect(sweeping.log.join()).toContain("partlyUpdated");
+    expect(sweeping.log.join()).toContain("is not rescheduled: the update of system job");
   });
 });

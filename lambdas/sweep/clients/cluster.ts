@@ -24,7 +24,9 @@ import {
 import { createSystemJobs } from "../../../core/clients/nomad/system-jobs.ts";
 import { createTaskOutcomes } from "../../../core/clients/nomad/task-outcomes.ts";
 import { timeOf } from "../../../core/clients/nomad/task-states.ts";
+import { createWorkloads } from "../../../core/clients/nomad/workloads.ts";
 import { isSilent } from "../../../core/cluster/identity.ts";
+import { jobKey } from "../../../core/cluster/services.ts";
 import type { ConsulSurvey, NomadSurvey } from "../ports.ts";
 
 /** Those of services come with `serviceAllocations`. */
@@ -37,6 +39,14 @@ const FailedAllocation = z
   .object({ NodeID: z.string(), ModifyTime: z.number() })
   .transform(({ NodeID, ModifyTime }) => ({ nodeId: NodeID, changedAt: timeOf(ModifyTime) }));
 
+const FailedDeployment = z
+  .object({ Namespace: z.string(), JobID: z.string(), JobVersion: z.number() })
+  .transform((body) => ({
+    namespace: body.Namespace,
+    jobId: body.JobID,
+    version: body.JobVersion,
+  }));
+
 const NODES_A_PAGE = 1_000;
 /** No node has this id. Nomad checks the token before it looks for the node. */
 const NO_NODE = "00000000-0000-0000-0000-000000000000";
@@ -46,14 +56,22 @@ export function createNomadSurvey(options: NomadOptions): NomadSurvey & { close(
   const { region } = options;
   const { http, close } = openApi(NOMAD, options, { ...(region && { query: { region } }) });
   const findNodes = createFindNodes(http, (id) => readNode(http, id));
+  const workloads = createWorkloads(http);
   return {
+    ...workloads,
+    async failedDeployments() {
+      const query = { namespace: "*", filter: 'Status == "failed"' };
+      const all = await listAll(http, "/v1/deployments", query, FailedDeployment);
+      all.sort((a, b) => a.version - b.version);
+      return [...new Map(all.map((each) => [jobKey(each), each])).values()];
+    },
     nodes: () => allNodes(http, NodeStub, { perPage: NODES_A_PAGE }),
     place: (id) => readPlace(http, id),
     disk: (id) => readDisk(http, id),
     hasNodeOn: async (id, hostNames) =>
       (await findNodes(id, hostNames)).some((node) => !isSilent(node)),
     serviceAllocations: createServiceAllocations(http, options.now),
-    ...createSystemJobs(http),
+    ...createSystemJobs(http, workloads),
     ...createTaskOutcomes(http),
     failedAllocations: () => listAll(http, "/v1/allocations", FAILED_ALLOCATIONS, FailedAllocation),
     servers: () => readServers(http),

@@ -5,7 +5,7 @@ import { jobsIn, MIGRATING, NO_DEADLINE } from "./jobs.ts";
 
 /** How Nomad rolls out a new version of a job, and what a roll's cordon does to placements. */
 export function rollingContract(cluster: () => Cluster): void {
-  const { nomad, until, jobOf, tidy } = jobsIn(cluster);
+  const { nomad, until, get, jobOf, tidy } = jobsIn(cluster);
   const ids = (copies) => copies.map(({ id }) => id).sort();
 
   describe("updates and cordons", () => {
@@ -38,7 +38,9 @@ export function rollingContract(cluster: () => Cluster): void {
       await job.runOnFirst();
       const [first, second] = (await job.copies()).sort((a, b) => a.name.localeCompare(b.name));
       await nomad().stopAllocation(job.ref, first.id);
-      await until(async () => (await job.copies()).filter(({ id }) => id !== first.id).length === 2);
+      await until(
+        async () => (await job.copies()).filter(({ id }) => id !== first.id).length === 2,
+      );
       await job.register({ image: "2", update: { MinHealthyTime: 6e9 } });
       await until(async () => (await job.copies()).some(({ version }) => version === 1));
       const old = (await job.copies()).filter(({ version }) => version === 0);
@@ -55,6 +57,35 @@ export function rollingContract(cluster: () => Cluster): void {
       const healthy = (await job.copies()).filter((each) => each.healthy);
       expect(healthy).toHaveLength(1);
       expect(before).toContainEqual(healthy[0]);
+    });
+
+    test("a failed deployment replaces no allocation, until scaling to the same count begins another", async () => {
+      const id = "contract-stays-down";
+      const job = jobOf({
+        id,
+        fault: "driver",
+        killTimeoutSeconds: 1,
+        update: { HealthyDeadline: 2e9, ProgressDeadline: 3e9 },
+        group: {
+          RestartPolicy: { Attempts: 0, Mode: "fail" },
+          ReschedulePolicy: { Delay: 5e9, DelayFunction: "constant", Unlimited: true },
+        },
+      });
+      await job.register();
+      await job.deployed(0, "failed");
+      const failedAt = +cluster().now();
+      await until(async () => cluster().now() - failedAt > 7_000);
+      expect(await get(`/v1/job/${id}/allocations`)).toMatchObject([{ ClientStatus: "failed" }]);
+      const failed = await get(
+        `/v1/deployments?filter=${encodeURIComponent('Status == "failed"')}`,
+      );
+      expect(failed).toContainEqual(expect.objectContaining({ JobID: id, JobVersion: 0 }));
+
+      const { index } = await nomad().job(job.ref);
+      await nomad().scale(job.ref, { group: "g", count: 1, index, drainId: "a-drain" });
+      await until(async () => (await get(`/v1/job/${id}/allocations`)).length > 1);
+      const [scaled, [last]] = await Promise.all([nomad().job(job.ref), nomad().scalings(job.ref)]);
+      expect([scaled.version, last.index > scaled.index]).toEqual([1, true]);
     });
 
     test("a promoted canary becomes an ordinary copy, and the update goes on", async () => {
@@ -84,7 +115,8 @@ export function rollingContract(cluster: () => Cluster): void {
       const token = await cluster().createToken("drover");
       const roll = createRollNomad({ address: cluster().address, token: async () => token });
       const job = jobOf({ id: `contract-cordon-${isInTime}`, group: MIGRATING });
-      const isBlocked = async () => (await roll.blocked()).some(({ jobId }) => jobId === job.ref.jobId);
+      const isBlocked = async () =>
+        (await roll.blocked()).some(({ jobId }) => jobId === job.ref.jobId);
       await job.runOnFirst();
       const before = await job.copies();
       const [from, to] = cluster().nodes;

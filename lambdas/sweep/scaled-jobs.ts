@@ -1,0 +1,50 @@
+import { jobName } from "../../core/cluster/job-names.ts";
+import type { ModeOf } from "../../core/cluster/ports/index.ts";
+import type { TaskGroup } from "../../core/cluster/ports/workloads.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import type { FailedDeployment, SweepPorts } from "./ports.ts";
+import { inTurn, type Look, type Sweeper } from "./sweeper.ts";
+
+/** Each attempt adds a version to the job's history. */
+const EVERY_MINUTES = 5;
+const MAX_EXAMINED = 5;
+
+/**
+ * Scaling a job begins a deployment, and Nomad replaces no allocation of a deployment that has failed. So a job whose
+ * surge ended in a bad moment would stay down until its owner submits it again. Scaling to the same count begins a new one.
+ */
+export async function redeployScaledJobs({ ports, config }: Sweeper, look: Look): Promise<void> {
+  const now = ports.clock.now();
+  if (now.getUTCMinutes() % EVERY_MINUTES !== 0) return;
+  await look("Nomad's failed deployments", async () => {
+    const failed = inTurn(await ports.nomad.failedDeployments(), MAX_EXAMINED, now);
+    await Promise.all(failed.map((each) => redeploy(each, ports, config)));
+  });
+}
+
+async function redeploy(
+  failed: FailedDeployment,
+  { nomad, control, log }: SweepPorts,
+  config: Config,
+): Promise<void> {
+  const [job, [last]] = await Promise.all([nomad.job(failed), nomad.scalings(failed)]);
+  if (job?.version !== failed.version || !last?.drainId || last.index < job.index) return;
+  // The drain has yet to scale back, and a deployment would keep it from that.
+  if (last.count !== 1) return;
+  const [replicas, modeOf] = await Promise.all([nomad.copies(failed), control.modes()]);
+  const short = job.groups.find(
+    ({ name, count }) => replicas.filter(({ group }) => group === name).length < count,
+  );
+  if (!short || !isHealed(short, config, modeOf) || !(await nomad.mayScale())) return;
+  if (await nomad.scale(failed, { ...last, index: job.index }))
+    log.info("a job is deployed again, since the deployment of its surge has failed", {
+      job: jobName(failed),
+    });
+}
+
+function isHealed({ nodePool }: TaskGroup, { groups }: Config, modeOf: ModeOf): boolean {
+  return groups.some(
+    ({ name, join, heal }) =>
+      [join.nodePool, "all"].includes(nodePool) && heal.enabled && modeOf(name) === "act",
+  );
+}
