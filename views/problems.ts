@@ -6,7 +6,6 @@ import { modeOf } from "../core/contracts/stored/mode.ts";
 import { CODES } from "../core/contracts/stored/table.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { secondsBetween } from "../core/contracts/util/time.ts";
-import { warningText } from "../core/data/advice.ts";
 import { causeOf, failingNodes } from "./failing-nodes.ts";
 import type { DescribedNode } from "./node-states.ts";
 import { rotationRow } from "./rotations.ts";
@@ -119,8 +118,8 @@ function* serverHealthProblems({ sources }: Cluster, now: Date): Iterable<Proble
 }
 
 function* dataProblems({ sources }: Cluster): Iterable<Problem> {
-  for (const { instanceId: id, ...warning } of sources.control.value?.data ?? []) {
-    const why = warningText(warning);
+  for (const { instanceId: id, why: text, command } of sources.control.value?.data ?? []) {
+    const why = command ? `${text}: ${command}` : text;
     yield { tone: "warn", title: `${id} holds local data`, why, subject: { kind: "nodes", id } };
   }
 }
