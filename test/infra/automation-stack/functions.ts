@@ -227,7 +227,7 @@ describe("alarms that are on", () => {
     expect(functionsWith("drain-deadline-passed")).toEqual(["drain-client"]);
     expect(functionsWith("join-breaker-open")).toEqual(["join-client"]);
     expect(functionsWith("nomad-unavailable")).toEqual(FLOW_NAMES);
-    expect(functionsWith("work-held-off")).toEqual(FLOW_NAMES);
+    expect(functionsWith("work-held-off")).toEqual([...FLOW_NAMES, "scale-pools", "run-runbook"]);
     expect(functionsWith("heal-breaker-open")).toEqual(["drain-client", "heal-node"]);
     expect(functionsWith("sweep-source-unread")).toEqual(["sweep"]);
     expect(functionsWith("dlq-not-empty")).toEqual(CORE_FUNCTIONS);
