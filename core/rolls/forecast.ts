@@ -34,3 +34,14 @@ export function forecastOf(roll: Roll, id: InstanceId): "blocked" | "idle" | "mo
   });
   return forecast instanceof PortError ? "unknown" : forecast;
 }
+
+/** Whether a drain of the node is known to restart a service with one replica. */
+export function wouldRestart(roll: Roll, id: InstanceId): boolean {
+  const found = orError(() => {
+    const [allocations = []] = roll.readEach("allocations", [id]);
+    return allocations
+      .filter((each) => each.jobType === "service" && isLive(each))
+      .some(({ outline }) => forecastMove(outline, 1, roll.policies.disruption).how === "restart");
+  });
+  return found === true;
+}

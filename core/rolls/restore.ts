@@ -9,6 +9,7 @@ import { HOLD_POLL_SECONDS, type Steered } from "../nodes/cordons.ts";
 import { inFullestZones } from "../nodes/group-size.ts";
 import { endCordon, keepCordon, planCordon } from "./cordon.ts";
 import { followAll, idsOf, repeatRequests } from "./follow.ts";
+import { wouldRestart } from "./forecast.ts";
 import { instanceIdsOf } from "./group.ts";
 import { isRaisedBy } from "./maximum.ts";
 import { describe, effectsOf, named } from "./outcome.ts";
@@ -138,10 +139,18 @@ function removeSurplus(roll: Roll): RunResult | undefined {
     (id) => ![...replacements, ...(record.known ?? [id])].includes(id),
   );
   const newestFirst = [...later, ...replacements];
+  const candidates = [stopped?.failedInstance ?? [], newestFirst]
+    .flat()
+    .filter((id) => removable.includes(id));
   const nodeId =
     untried(serving).find((id) => evacuate.includes(id)) ??
-    [stopped?.failedInstance, ...newestFirst].find((id) => id && removable.includes(id));
-  if (!nodeId) return undefined;
+    candidates.find((id) => !isLeftToShrinking(roll, id));
+  if (!nodeId) {
+    if (candidates.length === 0) return undefined;
+    roll.updateSurge({ count: 0 });
+    roll.notes.push("the surge is left to shrinking, since its removal would restart a service");
+    return undefined;
+  }
   const isEvacuated = evacuate.includes(nodeId);
   // A run may have stopped because of its new nodes, so their services may return to the old ones.
   const avoided = isEvacuated ? avoid : stopped || stayed.includes(nodeId) ? [] : stayed;
@@ -161,6 +170,15 @@ function removeSurplus(roll: Roll): RunResult | undefined {
   roll.notes.push(`${nodeId} is removed, ${purpose}`);
   repeatRequests(roll, [node]);
   return again(2, WRITTEN_DOWN_FIRST);
+}
+
+/** The roll has just restarted the services of its new nodes, and shrinking knows when that may happen again. */
+function isLeftToShrinking(roll: Roll, id: InstanceId): boolean {
+  const group = roll.config.groups.find(({ name }) => name === roll.groupName);
+  const { shrink = "never" } = group?.capacity ?? {};
+  return (
+    shrink !== "never" && !roll.record.stopped && !roll.surge.maximum && wouldRestart(roll, id)
+  );
 }
 
 function awaitUncordon(roll: Roll): RunResult | undefined {

@@ -288,3 +288,35 @@ it.each([
     expect(world.state()).toMatchObject({ ...whole(2), launched: lacksCapacity ? 0 : 2 });
   }),
 );
+
+it.each([
+  ["removes another new node", ["wiki"], 2],
+  ["leaves the surge to shrinking", ["wiki", "blog"], 3],
+])("rather than restart a service on a new node, a roll %s", async (_, singles, size) => {
+  const world = await outdated({
+    policies: { capacity: {}, disruption: { singleReplica: "restart" } },
+  });
+  const { nomad } = world.cluster;
+  const kept = world.cluster.nodeId(world.instances.at(-1));
+  const id = world.roll({ settle: "2m" });
+  await world.clock.advance(5);
+  nomad.registerJob({ id: "db", disk: { sticky: true }, onlyNodeId: kept });
+  const fresh = () =>
+    [...nomad.state.nodes.values()].filter(
+      (node) => node.eligible && !world.instances.includes(node.name),
+    );
+  await world.until(() => fresh().length === 2);
+  const newestFirst = fresh().reverse();
+  for (const [index, job] of singles.entries()) {
+    const others = [...nomad.state.nodes.values()].filter(
+      (node) => node.eligible && node !== newestFirst[index],
+    );
+    for (const node of others) nomad.state.updateNode(node, { eligible: false });
+    nomad.registerJob({ id: job });
+    await world.clock.advance(0.5);
+    for (const node of others) nomad.state.updateNode(node, { eligible: true });
+  }
+  const { why } = await world.ended(id);
+  expect(why).not.toMatch(/restarted|stays raised/);
+  expect(world.state()).toMatchObject({ ...whole(size), old: 1 });
+});
