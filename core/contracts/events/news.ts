@@ -154,7 +154,7 @@ export const NEWS = {
     },
     done: {
       says: "done",
-      meanwhile: "If it was asked for some time, it ends by itself.",
+      meanwhile: "Nothing is left to do. A cordon or a mode with a duration ends by itself.",
     },
     incomplete: {
       says: "ended, but some of it is not done",
