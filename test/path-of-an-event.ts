@@ -3,7 +3,7 @@ import { type Profiler, Session } from "node:inspector/promises";
 import { fileURLToPath } from "node:url";
 import { Scenario } from "./helpers/scenario.ts";
 
-// docs/reference/architecture.md lists the files to read to follow a terminate event. This script plays a scale-in,
+// docs/contributing/architecture.md lists the files to read to follow a terminate event. This script plays a scale-in,
 // finds the files of core/ and lambdas/ that worked on it, and fails if the list names others or is too long.
 // With --write it corrects the list.
 
@@ -13,7 +13,7 @@ Object.assign(process.env, {
 });
 
 const ROOT = new URL("../", import.meta.url);
-const PAGE = new URL("docs/reference/architecture.md", ROOT);
+const PAGE = new URL("docs/contributing/architecture.md", ROOT);
 const MOST_FILES = 27;
 
 /** They only declare things, so that none of their functions runs: the rule, the handler, the steps. */
@@ -93,11 +93,11 @@ if (process.argv.includes("--write")) {
     ),
     ...(files.size > MOST_FILES ? [`${files.size} files are more than ${MOST_FILES}`] : []),
   ];
-  for (const fault of faults) console.error(`docs/reference/architecture.md: ${fault}`);
+  for (const fault of faults) console.error(`docs/contributing/architecture.md: ${fault}`);
   if (faults.length > 0) console.error("npm run path -- --write corrects the list");
   else
     console.log(
-      `a terminate event takes ${files.size} files, as docs/reference/architecture.md lists them`,
+      `a terminate event takes ${files.size} files, as docs/contributing/architecture.md lists them`,
     );
   process.exitCode = faults.length > 0 ? 1 : 0;
 }

@@ -8,7 +8,7 @@ import {
 } from "../contracts/stored/node-item.ts";
 import { addSeconds, earlier, later } from "../contracts/util/time.ts";
 
-/** What Drover does with a node. docs/reference/architecture.md has the diagram. */
+/** What Drover does with a node. docs/contributing/architecture.md has the diagram. */
 export interface Plan {
   /**
    * - `forced`: AWS ends the instance.
