@@ -1,6 +1,6 @@
 import { METRICS } from "../../core/contracts/names.ts";
 import { isWithdrawal } from "../../core/contracts/stored/run-item.ts";
-import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { earlier, secondsBetween } from "../../core/contracts/util/time.ts";
 import { canWait, drains, isIgnored } from "../../core/disruption/plan.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { uncordon } from "../../core/nodes/cordons.ts";
@@ -198,7 +198,11 @@ export async function cancelOwnDrain(pass: Pass): Promise<void> {
   const { nomadNodeId, progress } = pass.record;
   for (const id of nomadNodeId ? [nomadNodeId, ...(progress.otherNodes ?? [])] : []) {
     const node = await nomad.node(id);
-    if (!node?.drain || !isOwnDrain(pass, node)) continue;
+    if (!node || !isOwnDrain(pass, node)) continue;
+    // A drain that was never read back has its time from Drover's clock, and allocations have theirs from Nomad's.
+    const [known, startedAt] = [pass.record.progress.movingSince, node.lastDrain?.startedAt];
+    if (known && startedAt) pass.progress({ movingSince: earlier(known, startedAt) });
+    if (!node.drain) continue;
     await pass.undo("cancelled the drain; the node stays ineligible", () => nomad.cancelDrain(id));
   }
 }

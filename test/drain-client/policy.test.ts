@@ -1,4 +1,6 @@
 import { describe, expect, it } from "vitest";
+import { PortError } from "../../core/engine/ports/index.ts";
+import { aroundPortCalls } from "../helpers/crash.ts";
 import { WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { Services } from "../helpers/services.ts";
 
@@ -187,6 +189,30 @@ it("a voluntary drain is taken back while AWS can't say whether its reason holds
   world.cluster.aws.faults.throttle("autoscaling:DescribeAutoScalingInstances");
   await world.clock.advance(900);
   expect([fewest(), world.node().drain]).toEqual([1, null]);
+});
+
+it("names the restart of a drain that was taken back unseen, although Nomad's clock is behind", async () => {
+  let isOver = false;
+  const blind = (carryOut, _args, name) =>
+    name === "nomad.node" && world.node().lastDrain && !isOver
+      ? Promise.reject(new PortError("nomad", "unavailable", "no answer"))
+      : carryOut();
+  const world = await Services.atWork(
+    {
+      policies: { disruption: { singleReplica: "restart" } },
+      aws: { nomadAheadSeconds: -100 },
+      ports: (ports) => aroundPortCalls(ports, blind),
+    },
+    WIKI,
+  );
+  const run = world.askFor("Replace");
+  await world.until(() => world.node().drain !== null);
+  await world.until(
+    async () =>
+      !(await world.record()).progress.drain && (await world.record()).progress.movingSince,
+  );
+  isOver = true;
+  expect((await world.ended(run)).why).toContain("restarted: wiki");
 });
 
 describe("a job that changes during its surge", () => {
