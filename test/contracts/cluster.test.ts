@@ -99,7 +99,7 @@ describe("the section cluster", () => {
     ],
     [
       { capacity: {}, volumes: [{ name: "data", gigabytes: 10 }] },
-      "capacity: would delete volume data with a node whose job has stopped: set `shrink: never`, or `ephemeral: true` on the volume",
+      "capacity: would delete what batch and system jobs keep in volume data with their node: set `shrink: never`, or `ephemeral: true` on the volume",
     ],
     [{ name: "servers" }, "name: must not be `servers` or `all`: these names are taken"],
     [{ join: { nodePool: "x" } }, 'join: there is no field "nodePool": check the spelling'],

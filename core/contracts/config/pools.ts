@@ -46,7 +46,7 @@ const Volume = z.strictObject({
     .boolean()
     .optional()
     .describe(
-      "Whether its data may be lost: `capacity` then removes a node on which no job uses it now.",
+      "Whether its data may be lost: `capacity` may then shrink the pool. The data of a service keeps its node in either case.",
     ),
 });
 
@@ -194,7 +194,7 @@ export const Pool = withAliases(Fields, ALIASES).superRefine((pool, context) => 
   if (lasting && pool.capacity && pool.capacity.shrink !== "never") {
     refuse(
       "capacity",
-      `would delete volume ${lasting.name} with a node whose job has stopped: set \`shrink: never\`, or \`ephemeral: true\` on the volume`,
+      `would delete what batch and system jobs keep in volume ${lasting.name} with their node: set \`shrink: never\`, or \`ephemeral: true\` on the volume`,
     );
   }
   if (pool.scaling && pool.capacity) {
