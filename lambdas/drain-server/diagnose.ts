@@ -46,7 +46,9 @@ export async function diagnose(server: Server, quorum: Quorum, ports: Ports): Pr
     hasWedgedVault(server, quorum, ports),
   ]);
   const failing = quorum.rafts.filter((raft) => whyNoVoter(server, [raft]));
-  const hung = hungAgents(server, quorum).map((product) => whyNotWorking(server, product));
+  const hung = (await hungAgents(server, quorum, ports)).map((product) =>
+    whyNotWorking(server, product),
+  );
   const found: readonly [Fault["verdict"], string | false | undefined][] = [
     ["impaired", status && whyImpaired(status)],
     ["disk-full", disk && isFull(disk) && `its disk is full (${disk.freeMegabytes} MB free)`],
@@ -69,17 +71,23 @@ export async function restartableAgents(
     .filter((raft) => whyNoVoter(server, [raft]) && mayRestart(quorum, raft, server.instanceId))
     .map(({ product }) => product);
   if (await hasWedgedVault(server, quorum, ports)) failing.push("vault");
-  return [...failing, ...hungAgents(server, quorum)];
+  return [...failing, ...(await hungAgents(server, quorum, ports))];
 }
 
 /**
  * The failing agents of a cluster's only server. Their products have no leader that could confirm the fault, so another
  * agent has to answer: otherwise the fault is in the machine or the network, or an operator has stopped them all.
  */
-function hungAgents(server: Server, quorum: Quorum): Product[] {
+async function hungAgents(server: Server, quorum: Quorum, ports: Ports): Promise<Product[]> {
   const isSilent = Object.values(server.agents).every((state) => state === "silent");
   if (server !== onlyServer(quorum) || isSilent) return [];
-  return PRODUCTS.filter((product) => whyNotWorking(server, product));
+  const { address, agents } = server;
+  // A restart would unseal a Vault that an operator has sealed in an emergency.
+  const isSealed =
+    address && agents.vault === "waits" && !(await ports.servers.agent("vault", address).haMode());
+  return PRODUCTS.filter(
+    (product) => whyNotWorking(server, product) && !(product === "vault" && isSealed),
+  );
 }
 
 /**

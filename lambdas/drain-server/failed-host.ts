@@ -8,8 +8,10 @@ import { whyImpaired } from "./diagnose.ts";
 import { askBreaker } from "./heal.ts";
 
 const POLL_SECONDS = 30;
-/** How long a host gets to return with its data. A stopped instance may be an operator's work. */
-const TOLERANCE_SECONDS = { impaired: 600, stopped: 3_600 };
+/** How long a host gets to return with its data. */
+const TOLERANCE_SECONDS = 600;
+/** After a longer pause the server may have worked in between, and its saved disk would lack those writes. */
+const UNWATCHED_SECONDS = 600;
 /** At the time of the failure. A restore from older snapshots loses too much to be Drover's decision. */
 const MAX_SNAPSHOT_AGE_SECONDS = 3_600;
 
@@ -20,16 +22,17 @@ const MAX_SNAPSHOT_AGE_SECONDS = 3_600;
 export async function replaceFailedHost(pass: Pass): Promise<StepResult> {
   const { instanceId, ports, now } = pass;
   const server = onlyServer(quorumOf(pass));
-  const failure = server?.instanceId === instanceId && (await findFailure(pass, server));
-  const known = pass.healing.hostFailure;
-  if (!failure) {
-    if (known) pass.heal({ hostFailure: undefined });
+  const why = server?.instanceId === instanceId && (await findFailure(pass, server));
+  const stored = pass.healing.hostFailure;
+  if (!why) {
+    if (stored) pass.heal({ hostFailure: undefined });
     return next;
   }
-  const { why, toleranceSeconds } = failure;
+  const isWatched = secondsBetween(stored?.seenAt ?? now, now) < UNWATCHED_SECONDS;
+  const known = isWatched ? stored : undefined;
   const since = known?.since ?? now;
-  if (!known) pass.heal({ hostFailure: { since } });
-  if (secondsBetween(since, now) < toleranceSeconds)
+  pass.heal({ hostFailure: { ...known, since, seenAt: now } });
+  if (secondsBetween(since, now) < TOLERANCE_SECONDS)
     return again(POLL_SECONDS, `${why}; the only server has time to recover`);
   const obstacle =
     (server.protectedFromScaleIn ? "it is protected from scale-in" : undefined) ??
@@ -43,17 +46,14 @@ export async function replaceFailedHost(pass: Pass): Promise<StepResult> {
   return again(2, "EC2 has not ended the instance yet");
 }
 
-/** Two sources have to agree: EC2, and the server's agents. */
-async function findFailure({ ports }: Pass, { instanceId, address, agents }: Server) {
-  if (Object.values(agents).includes("works")) return undefined;
-  if (address) {
-    const status = await ports.compute.status(instanceId);
-    const why = status && whyImpaired(status);
-    return why && { why, toleranceSeconds: TOLERANCE_SECONDS.impaired };
-  }
-  const { state } = (await ports.compute.instance(instanceId)) ?? {};
-  if (state !== "stopping" && state !== "stopped") return undefined;
-  return { why: "its instance is stopped", toleranceSeconds: TOLERANCE_SECONDS.stopped };
+/** Two sources have to agree: EC2, and the server's agents. A stopped instance has no address, and is its operator's decision. */
+async function findFailure(
+  { ports }: Pass,
+  { instanceId, address, agents }: Server,
+): Promise<string | undefined> {
+  if (!address || Object.values(agents).includes("works")) return undefined;
+  const status = await ports.compute.status(instanceId);
+  return status && whyImpaired(status);
 }
 
 async function whyNotRestorable({ ports }: Pass, failedAt: Date): Promise<string | undefined> {
@@ -81,6 +81,6 @@ async function saveDisk(pass: Pass, since: Date): Promise<StepResult> {
   if (failed) return again(POLL_SECONDS, `its disk can't be saved: ${failed} has failed`);
   if (found.length === 0 || idsIn("pending").length > 0)
     return again(POLL_SECONDS, "the snapshot of its disk is not complete");
-  pass.heal({ hostFailure: { since, savedAs: idsIn("completed") } });
+  pass.heal({ hostFailure: { since, seenAt: pass.now, savedAs: idsIn("completed") } });
   return again(1, WRITTEN_DOWN_FIRST);
 }

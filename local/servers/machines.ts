@@ -32,6 +32,8 @@ export class ServerMachines {
   isSetUp = true;
   /** Stands for snapshot-servers: the bucket has a recent, empty snapshot of each product that has a leader. */
   takesSnapshots = true;
+  /** The servers whose Vault an operator has sealed. */
+  readonly sealed = new Set<string>();
   /** The servers whose Vault is unsealed, but can't forward requests to the active one. */
   readonly cutOff = new Set<string>();
   /** The servers whose Vault keeps raft's leadership, but fails all requests, forwarded ones too, until its restart. */
@@ -249,7 +251,8 @@ export class ServerMachines {
     const leader = raft.peers.has(id) ? raft.leader : undefined;
     if (pathname === "/v1/status/leader") return json(leader ?? "");
     if (pathname === "/v1/agent/host") return json({ Disk: this.fullDisks.has(id) ? FULL : HALF });
-    if (product === "vault" && !raft.peers.has(id)) return json("Vault is sealed", 503);
+    if (product === "vault" && (!raft.peers.has(id) || this.sealed.has(id)))
+      return json("Vault is sealed", 503);
     if (pathname === "/v1/sys/leader") {
       const active = this.fullDisks.has(id) ? undefined : leader;
       return json({ ha_enabled: true, is_self: active === id, leader_address: active ?? "" });

@@ -39,6 +39,13 @@ describe("the agents of the only server", () => {
     expect([world.servers.wedged.size, world.servers.lostByDrover]).toEqual([0, []]);
   });
 
+  it("a sealed Vault stays sealed", async () => {
+    const { world, id } = await onlyServer();
+    world.servers.sealed.add(id);
+    await world.clock.advance(HOUR / 2);
+    expect([world.members(), world.aws.runCommand.list()]).toEqual([[id], []]);
+  });
+
   it("are left alone while none can be reached, and EC2 sees no fault", async () => {
     const { world, id } = await onlyServer();
     world.servers.unreachable.add(id);
@@ -48,14 +55,29 @@ describe("the agents of the only server", () => {
 });
 
 describe("the host of the only server", () => {
-  it.each([
-    ["fails", failHost, 15 * 60],
-    ["stays stopped", ({ aws }, id) => aws.ec2.stop(id), HOUR + 5 * 60],
-  ])("%s: its disk is saved for good, and a new server is restored", async (_, fail, seconds) => {
+  it("stays as it is when an operator has stopped it", async () => {
     const { world, id } = await onlyServer();
-    fail(world, id);
+    world.aws.ec2.stop(id);
+    await world.clock.advance(3 * HOUR);
+    expect([stateOf(world, id), world.aws.ec2.snapshots.of(id)]).toEqual(["stopped", []]);
+  });
+
+  it("has its disk saved again after a pause, since it may have worked meanwhile", async () => {
+    const { world, id } = await onlyServer();
+    failHost(world, id);
+    await world.clock.until(() => world.aws.ec2.snapshots.of(id).length > 0, HOUR);
+    world.turn("pause");
+    await world.clock.advance(HOUR / 3);
+    world.turn("act");
+    await world.clock.until(() => stateOf(world, id) === "terminated", HOUR);
+    expect(world.aws.ec2.snapshots.of(id)).toHaveLength(2);
+  });
+
+  it("fails: its disk is saved for good, and a new server is restored", async () => {
+    const { world, id } = await onlyServer();
+    failHost(world, id);
     world.servers.isSetUp = false;
-    await world.clock.advance(seconds);
+    await world.clock.advance(15 * 60);
     expect(stateOf(world, id), world.history().join("\n")).toBe("terminated");
     const [saved, ...more] = world.aws.ec2.snapshots.of(id);
     expect([saved.State, more]).toEqual(["completed", []]);

@@ -177,7 +177,11 @@ const HealItem = z.object({
     .optional(),
   /** Since when the host of a cluster's only server has been down, and the complete EBS snapshots of its disk. */
   hostFailure: z
-    .object({ since: Instant, savedAs: z.array(z.string()).readonly().optional() })
+    .object({
+      since: Instant,
+      seenAt: Instant.optional(),
+      savedAs: z.array(z.string()).readonly().optional(),
+    })
     .optional(),
   /** The restart of its agents. It is written down first, so that a crash does not cause a second one. */
   restart: z
