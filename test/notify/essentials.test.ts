@@ -44,6 +44,11 @@ it.each([
     [run(PATCH, "started"), node("held-off", { run: PATCH }), run(PATCH, "incomplete")],
     1,
   ],
+  [
+    "patching that leaves data in a snapshot",
+    [node("drained", { run: PATCH, snapshots: ["snap-1"] }), run(PATCH, "done")],
+    1,
+  ],
   ["the return to a former image", [run("revert:nomad-clients:1", "done")], 0],
   [
     "an operator's roll",

@@ -194,9 +194,9 @@ export function isEssential(event: DroverEvent): boolean {
       return !isPatching(event.detail.run) || isUrgent || Boolean(event.detail.restarts?.length);
     case "Outcome": {
       const { run, restarts, snapshots } = event.detail;
-      if (isPatching(run)) return false;
-      // Data that is left only in a snapshot is harm, too. The end of a run names its restarts.
-      return isUrgent || Boolean(snapshots?.length || (!run && restarts?.length));
+      // Data that is left only in a snapshot is harm, too. The end of a run names its restarts, but no snapshot.
+      if (snapshots?.length) return true;
+      return !isPatching(run) && (isUrgent || Boolean(!run && restarts?.length));
     }
     default:
       return isUrgent;
