@@ -21,6 +21,8 @@ interface NewCluster {
   readonly alarmTopic?: string | undefined;
   readonly alarmEmail?: readonly string[] | undefined;
   readonly operator?: readonly string[] | undefined;
+  /** Nothing is asked. */
+  readonly yes?: boolean | undefined;
 }
 
 const SCHEMA = resolve(import.meta.dirname, "../docs/configuration.schema.json");
@@ -76,7 +78,9 @@ export async function writeNewCluster(given: NewCluster, output: string): Promis
     operator: given.operator ?? [(await findOperator(caller)) ?? []].flat(),
     zones: await findZones(base),
   };
-  const alarmEmail = given.alarmEmail ?? (given.alarmTopic ? undefined : await askForEmail());
+  // A script may have a terminal, too.
+  const mayAsk = !given.alarmTopic && !given.yes && !given.account;
+  const alarmEmail = given.alarmEmail ?? (mayAsk ? await askForEmail() : undefined);
   const known = { ...given, region, alarmEmail, ...ofCaller };
   writeConfig(output, describe(known));
   nameGaps(known);

@@ -85,7 +85,7 @@ export function initCommand(): Command {
     .option("--name <name>", "the name of this deployment", "drover")
     .option("--output <file>", `where to write the configuration (default: ${DEFAULT_FILE})`)
     .addOption(new Option("--config <file>", "the same as --output").conflicts("output"))
-    .option("--yes", "create the terminate hooks and the secret without asking")
+    .option("--yes", "ask nothing, and create the terminate hooks and the secret")
     .option("--new", "a new cluster, with servers, clients and network")
     .addOption(
       new Option("--production", "a new cluster with three servers, three pools and the platform")

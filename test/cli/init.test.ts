@@ -152,6 +152,18 @@ it.each([
   });
 });
 
+it.each([["--yes"], ["--account", "111111111111"]])(
+  "asks nothing in a terminal with %s",
+  async (...args) => {
+    const { isTTY } = process.stdin;
+    process.stdin.isTTY = true;
+    const ended = await run("init", "--new", "--output", output(), ...args).finally(() => {
+      process.stdin.isTTY = isTTY;
+    });
+    expect(ended).toMatchObject({ code: 0, stderr: expect.stringContaining("reach nobody") });
+  },
+);
+
 it("writes the address for alarms beside an existing cluster, too", async () => {
   await run("init", "--output", output(), "--group", GROUP, "--alarm-email", "a@shop.test");
   expect(readConfigFile(output()).alarms).toMatchObject({ emails: ["a@shop.test"] });
