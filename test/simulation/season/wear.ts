@@ -7,6 +7,9 @@ import { DAY, HOUR, type SeasonCluster } from "./cluster.ts";
 
 export type Broken = (invariant: string, how: string) => void;
 
+/** The limit of a group that is not patched. */
+const UNPATCHED_DAYS = 30;
+
 /** None of the season's jobs has data that can't move, so no machine has an excuse. */
 export function watchAges(world: SeasonCluster, broken: Broken): { days: number } {
   const limits = new Map(patchedGroups(world.config).map((each) => [each.name, each.maxAgeDays]));
@@ -15,7 +18,7 @@ export function watchAges(world: SeasonCluster, broken: Broken): { days: number 
     for (const { instanceId, group, launchedAt } of world.aws.autoScaling.members()) {
       const days = Math.floor(secondsBetween(launchedAt, world.clock.now()) / DAY);
       oldest.days = Math.max(oldest.days, days);
-      if (days > limits.get(group))
+      if (days > (limits.get(group) ?? UNPATCHED_DAYS))
         broken("no machine is older than its limit", `${instanceId} of ${group}`);
     }
   });
