@@ -6,6 +6,7 @@ import {
   type PlacedAllocation,
 } from "../cluster/ports/hosts.ts";
 import type { TaskGroup } from "../cluster/ports/workloads.ts";
+import { compareVersions } from "../contracts/versions.ts";
 import { isUnique, matchesNames } from "./pinning.ts";
 import { missingVolume, unverifiableVolumes } from "./volumes.ts";
 
@@ -305,6 +306,11 @@ export function isAsPreferred({ preferences = [] }: TaskGroup, host: Host, origi
   return gain >= 0;
 }
 
+/** Whether a move from the origin to the host leaves the job's spread as it is. */
+export function keepsSpread({ spreadOver = [] }: TaskGroup, host: Host, origin: Host): boolean {
+  return spreadOver.every((attribute) => resolve(attribute, host) === resolve(attribute, origin));
+}
+
 /** @returns undefined where only Nomad can tell. That includes most regular expressions: they could take for ever. */
 function meets({ attribute, operator, value }: Constraint, host: Host): boolean | undefined {
   const [left, right] = [resolve(attribute, host), resolve(value, host)];
@@ -327,9 +333,18 @@ function meets({ attribute, operator, value }: Constraint, host: Host): boolean 
       return items(right).some(isContained);
     case "regexp":
       return isUnique(attribute) ? matchesNames(right, left) : undefined;
+    case "semver":
+      return isAtLeast(left, right);
     default:
       return undefined;
   }
+}
+
+/** Only for releases, and the form of the constraints that Nomad adds to jobs by itself, such as `>= 1.7.0-a`. */
+function isAtLeast(version: string, constraint: string): boolean | undefined {
+  const [, least] = /^>= ?(\d+\.\d+\.\d+)(-\w+)?$/.exec(constraint) ?? [];
+  const isRelease = /^\d+\.\d+\.\d+(\+\w+)?$/.test(version);
+  return least && isRelease ? compareVersions(version, least) >= 0 : undefined;
 }
 
 function resolve(target: string, { properties }: Host): string | undefined {

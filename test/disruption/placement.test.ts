@@ -28,6 +28,7 @@ const host = (rack = "a,b") => ({
     ["node.pool", "default"],
     ["node.datacenter", "eu-1"],
     ["meta.rack", rack],
+    ["attr.nomad.version", "1.11.2"],
   ]),
   drivers: ["docker"],
   volumes: [
@@ -51,6 +52,7 @@ test.each([
   ["sticky host volume", volume("data[1]", { Sticky: true }), {}],
   ["= c", {}, where("meta.rack", "=", "c")],
   ["set_contains a,c", { Tasks: [task(1, where("meta.rack", "set_contains", "a,c"))] }, {}],
+  ["semver >= 2.0.0", where("attr.nomad.version", "semver", ">= 2.0.0"), {}],
   ["version >= 1", where("attr.vault.version", "version", ">= 1"), {}],
 ])("an allocation fits nowhere: %s", (why, group, job) => {
   expect(simulatePlacement([demand(group, job)], [host()]).unplaced[0].why).toContain(why);
@@ -62,6 +64,7 @@ test.each([
   [volume("data", { PerAlloc: true })],
   [volume("certs", { ReadOnly: true })],
   [where("meta.missing", "!=", "a")],
+  [where("attr.nomad.version", "semver", ">= 1.7.0-a")],
   [where("meta.rack", "set_contains_any", "b, c")],
 ])("an allocation fits: %j", (group) => {
   expect(simulatePlacement([demand(group)], [host()])).toMatchObject({

@@ -162,7 +162,7 @@ export const Group = OutlineBody.extend({
   Services,
   Migrate: z.object({ MaxParallel: z.number(), HealthyDeadline: Amount }).nullish(),
   Update: z.object({ Canary: Amount, AutoRevert: Flag }).nullish(),
-  Disconnect: z.object({}).nullish(),
+  Disconnect: z.object({ Replace: z.boolean().nullish() }).nullish(),
   MaxClientDisconnect: z.number().nullish(),
   StopAfterClientDisconnect: z.number().nullish(),
   Scaling: z.object({ Max: z.number(), Enabled: Flag, Policy: entriesOf(z.unknown()) }).nullish(),
@@ -223,9 +223,13 @@ export function groupOf(
   ])
     .map((port) => port.HostNetwork)
     .filter((name) => name && name !== "default");
+  const spreads = [...job.Spreads, ...group.Spreads];
+  const spreadOver = spreads
+    .filter(({ SpreadTarget }) => SpreadTarget.every(({ Percent }) => Percent < 100))
+    .flatMap(({ Attribute }) => (Attribute.includes(".unique.") ? [] : Attribute));
   const preferences = [
     ...[job, group, ...tasks].flatMap((each) => each.Affinities),
-    ...[...job.Spreads, ...group.Spreads].flatMap((each) => targetsOf(each, group.Count)),
+    ...spreads.flatMap((each) => targetsOf(each, group.Count)),
   ];
   return {
     namespace,
@@ -237,6 +241,7 @@ export function groupOf(
     ...(Boolean(
       group.Disconnect || group.MaxClientDisconnect || group.StopAfterClientDisconnect,
     ) && { hasDisconnect: true }),
+    ...(group.Disconnect?.Replace === false && { isNeverReplaced: true }),
     maxParallel: group.Migrate?.MaxParallel ?? 1,
     healthyDeadlineSeconds: (group.Migrate?.HealthyDeadline || DEFAULT_HEALTHY_NANOSECONDS) / 1e9,
     hasCanary: Boolean(group.Update?.Canary),
@@ -251,6 +256,7 @@ export function groupOf(
       .flatMap((each) => each.Constraints)
       .filter(({ operator }) => operator !== DISTINCT_HOSTS && operator !== DISTINCT_PROPERTY),
     ...(preferences.length > 0 && { preferences }),
+    ...(spreadOver.length > 0 && { spreadOver }),
     distinctProperties: [
       ...distinctPropertiesOf(job.Constraints, "job"),
       ...distinctPropertiesOf(group.Constraints, "group"),

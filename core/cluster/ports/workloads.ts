@@ -67,6 +67,8 @@ export interface TaskGroup extends JobRef, GroupOutline {
   readonly isAutoscaled?: true;
   /** Its `disconnect` block, or a setting from before Nomad 1.8, says when a lost allocation is replaced. */
   readonly hasDisconnect?: true;
+  /** That block has `replace = false`. */
+  readonly isNeverReplaced?: true;
   /** From its `migrate` block. */
   readonly maxParallel: number;
   readonly healthyDeadlineSeconds: number;
@@ -87,6 +89,8 @@ export interface TaskGroup extends JobRef, GroupOutline {
   readonly constraints: readonly Constraint[];
   /** Its `affinity` blocks, and the targets of its `spread` blocks. */
   readonly preferences?: readonly Preference[];
+  /** The attributes of its `spread` blocks, except those that are unique to a node or have a target of 100%. */
+  readonly spreadOver?: readonly string[];
   /** Which allocations may not share a node. */
   readonly distinctHosts: "job" | "group" | undefined;
   readonly distinctProperties: readonly DistinctProperty[];
