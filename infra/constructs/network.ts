@@ -11,6 +11,7 @@ import {
 import { Construct } from "constructs";
 import { type Config, ConfigError } from "../../core/contracts/config/index.ts";
 import { providersOf } from "../../core/contracts/config/logins.ts";
+import { SITE_PORTS } from "../../core/contracts/config/platform-parts.ts";
 import { agentPort } from "../../core/contracts/config/rotation.ts";
 import { withoutTokens } from "./tokens.ts";
 
@@ -53,6 +54,10 @@ export class Network extends Construct {
       for (const port of serverPorts(config).keys()) {
         servers.addIngressRule(group, Port.tcp(port), `Functions of ${config.name}`);
       }
+    }
+    for (const site of config.groups.flatMap((each) => each.site ?? [])) {
+      for (const port of Object.values(SITE_PORTS))
+        group.addEgressRule(Peer.ipv4(site.cidr), Port.tcp(port), "Probes of a site");
     }
     group.addEgressRule(Peer.anyIpv4(), Port.tcp(HTTPS_PORT), "AWS APIs");
     const issuerPorts = providersOf(config.cluster?.logins).map(({ issuer }) => portOf(issuer));

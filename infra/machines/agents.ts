@@ -62,24 +62,22 @@ type ClientSettings = Pick<
 >;
 
 /** The same for a machine outside AWS. In an existing cluster it has only the two files that describe its site. */
-export function siteAgents(config: Config, { name, cidr, drain }: Site): Agents {
+export function siteAgents(config: Config, site: Site): Agents {
+  const { name, cidr, drain, nodePool = name } = site;
   const own = (what: string) =>
     `{{ GetAllInterfaces | include "network" "${cidr}" | limit 1 | attr "${what}" }}`;
   const address = own("address");
   const { cluster } = config;
-  const pool = { name, drain, docker: { privileged: false, hostPaths: false }, volumes: [] };
+  const docker = { privileged: false, hostPaths: false };
+  const pool = { name, nodePool, drain, docker, volumes: [] };
   return {
     // Only root has AWS credentials there, so Consul could not find the servers by their tag.
     ...(cluster && clientAgents({ ...config, cluster }, pool, serversName(config.name))),
-    // It has no resolver that keeps answers while there is no leader.
-    "consul-site": {
-      advertise_addr: address,
-      ...(cluster && { dns_config: { allow_stale: true } }),
-    },
+    "consul-site": { advertise_addr: address },
     "nomad-site": {
       datacenter: name,
       advertise: { http: address, rpc: address, serf: address },
-      client: { node_pool: name, network_interface: own("name") },
+      client: { node_pool: nodePool, network_interface: own("name") },
     },
   };
 }

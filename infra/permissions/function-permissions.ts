@@ -65,6 +65,8 @@ export const FUNCTION_PERMISSIONS: Readonly<
       may.useTable(table, "dynamodb:UpdateItem"),
       may.tellOutcomes(bus),
       may.writeIntroductions(scope, config),
+      // A machine that returns to its site has stopped looking for an introduction.
+      may.sendToSites(scope, restartDocument(config.name), config),
       may.readAll(scope, config.cluster ? [clusterSecrets(config.name).consulGossipKey] : []),
       may.readSecrets(scope, config, ["nomad", "consul", "vault"]),
     ),
@@ -100,7 +102,7 @@ export const FUNCTION_PERMISSIONS: Readonly<
       ),
       // A machine with a full disk writes to its console which allocation is the largest.
       may.readConsoles(scope, config),
-      may.sendToSites(scope, config),
+      may.sendToSites(scope, restartDocument(config.name), config),
       may.sendToGroups(
         scope,
         restartDocument(config.name),

@@ -170,9 +170,8 @@ export function sendToGroups(
   documentName: string,
   groups: readonly string[],
 ): Permissions {
-  const document = { service: "ssm", resource: "document", resourceName: documentName };
   return combine(
-    allow(["ssm:SendCommand"], [Stack.of(scope).formatArn(document)]),
+    sendDocument(scope, documentName),
     allow(["ssm:SendCommand"], [anyInstance(scope)], {
       conditions: {
         StringEquals: { "ssm:resourceTag/aws:autoscaling:groupName": [...groups] },
@@ -182,19 +181,28 @@ export function sendToGroups(
   );
 }
 
+function sendDocument(scope: Construct, resourceName: string): Permissions {
+  const document = { service: "ssm", resource: "document", resourceName };
+  return allow(["ssm:SendCommand"], [Stack.of(scope).formatArn(document)]);
+}
+
 /** Listing the machines outside AWS, if there are sites. */
 export function listSites({ groups }: Config): Permissions {
   return groups.some(({ site }) => site) ? describe("ssm:DescribeInstanceInformation") : NOTHING;
 }
 
-/** Sending those machines the documents that `sendToGroups` allows. They have the tag from their activation. */
-export function sendToSites(scope: Construct, { groups }: Config): Permissions {
-  const names = groups.filter(({ site }) => site).map(({ name }) => name);
+/** Sending those machines one of Drover's documents. They have the tag from their activation. */
+export function sendToSites(scope: Construct, documentName: string, config: Config): Permissions {
+  const names = config.groups.filter(({ site }) => site).map(({ name }) => name);
+  if (names.length === 0) return NOTHING;
   const any = Stack.of(scope).formatArn({ service: "ssm", resource: "managed-instance/*" });
-  return allow(["ssm:SendCommand"], names.length > 0 ? [any] : [], {
-    conditions: { StringEquals: { [`ssm:resourceTag/${SITE_TAG}`]: names } },
-    because: "Machines get their ids when they register; the condition keeps to the sites.",
-  });
+  return combine(
+    sendDocument(scope, documentName),
+    allow(["ssm:SendCommand"], [any], {
+      conditions: { StringEquals: { [`ssm:resourceTag/${SITE_TAG}`]: names } },
+      because: "Machines get their ids when they register; the condition keeps to the sites.",
+    }),
+  );
 }
 
 /** Writing the two documents from which IAM learns Nomad's signing keys, if jobs have roles. */

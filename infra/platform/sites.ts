@@ -17,9 +17,11 @@ import { Construct } from "constructs";
 import { API_PORTS, groupName, serversName } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { awsDomain, type Site, siteParameter } from "../../core/contracts/config/platform-parts.ts";
+import { formatVersionsTag } from "../../core/contracts/versions.ts";
 import { Installer } from "../constructs/installer.ts";
 import { hybridAccess } from "../constructs/instance-access.ts";
 import { siteAgents } from "../machines/agents.ts";
+import { installedVersions } from "../machines/software.ts";
 import { combine, describe, NOTHING } from "../permissions/statements.ts";
 import type { Platform } from "./platform.ts";
 
@@ -56,7 +58,7 @@ export class Sites extends Construct {
 
   #prepareMachines(scope: Construct, site: Site, software: IBucket | undefined): void {
     const { config } = this.#platform;
-    const { name, account, region, introduction, platform } = config;
+    const { name, account, region, introduction, platform, cluster } = config;
     if (!introduction) throw new Error("a configuration with sites has the section introduction");
     const conditions = { StringEquals: { "aws:SourceAccount": account } };
     const { role, files } = new Installer(scope, "Installer", {
@@ -72,13 +74,13 @@ export class Sites extends Construct {
         software ? describe("ec2:DescribeInstances") : NOTHING,
       ),
     });
-    const { policy } = this.#platform.attachmentsOf(site.name);
+    const { policy } = this.#platform.attachmentsOf(site.nodePool ?? site.name);
     if (policy) role.addManagedPolicy(policy);
-    const programs = software ? ["docker"] : ["nomad", "consul", "drover-join"];
+    const programs = software ? ["docker", "iptables"] : ["nomad", "consul", "drover-join"];
     if (platform?.images) programs.push("docker-credential-ecr-login");
     new StringParameter(scope, "Script", {
       parameterName: siteParameter(name, site.name),
-      description: "The variables of the script that drover node add prints",
+      description: "The variables of the scripts of drover node",
       stringValue: Stack.of(this).toJsonString({
         AWS_REGION: region,
         CIDR: site.cidr,
@@ -89,6 +91,7 @@ export class Sites extends Construct {
         SERVERS: serversName(name),
         SOFTWARE: software?.bucketName ?? "",
         SSM_DOWNLOADS: `https://amazon-ssm-${region}.s3.${region}.${awsDomain(region)}`,
+        VERSIONS: cluster ? formatVersionsTag(installedVersions({ ...config, cluster })) : "",
       }),
     });
   }

@@ -84,6 +84,7 @@ export const RULES: Rules = {
   ...under("groups.*", {
     ...POLICIES,
     ...each("site site.cidr", warning("Drover admits only machines with these addresses.")),
+    "site.returnAfterSeconds": OF_FUNCTIONS,
     ...each(
       "terminateHooks launchHooks",
       warning(

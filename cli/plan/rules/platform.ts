@@ -128,6 +128,13 @@ export const PLATFORM: Rules = {
     "platform.sites.*.cidr platform.sites.*.vpn",
     confirm("The site's machines lose the cluster until its network agrees."),
   ),
+  "platform.sites.*.nodePool": ({ entry, from = entry, to = entry }) =>
+    from === to
+      ? warning("It decides whether the pool's services overflow into AWS and return.")
+      : confirm(
+          `Its machines belong in node pool ${to}. Run drover node remove for each first, and add them again afterwards.`,
+        ),
+  "platform.sites.*.returnAfterSeconds": IN_PLACE,
   ...under("platform.sites.*", DRAINING),
 };
 

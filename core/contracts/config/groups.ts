@@ -261,7 +261,14 @@ export const Group = z.strictObject({
       "must be the name of one group, without *, ? or $, which mean something else in a policy: list each group by itself",
   }).describe("The Auto Scaling group. Drover's permissions are limited to these groups."),
   site: z
-    .strictObject({ cidr: z.cidrv4().describe("The addresses of its machines.") })
+    .strictObject({
+      cidr: z.cidrv4().describe("The addresses of its machines."),
+      returnAfterSeconds: seconds(30, 604_800)
+        .default(600)
+        .describe(
+          "In a shared node pool: how long its machines have to be well before jobs return from AWS.",
+        ),
+    })
     .optional()
     .describe(
       "Marks a group of [machines outside AWS](../tasks/sites.md). `platform.sites` sets it.",
@@ -322,6 +329,12 @@ export function isOurHook(
 ): boolean {
   const ours = transition === "launching" ? group?.launchHooks : group?.terminateHooks;
   return ours?.includes(name) ?? true;
+}
+
+/** The sites whose node pool also has a group in AWS. */
+export function sharingSites(groups: readonly Group[]): Group[] {
+  const inAws = groups.filter(({ site }) => !site).map(({ join }) => join.nodePool);
+  return groups.filter(({ site, join }) => site && inAws.includes(join.nodePool));
 }
 
 /** The policies for the nodes of a group. */

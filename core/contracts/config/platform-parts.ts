@@ -152,7 +152,7 @@ export const Site = z.strictObject({
     .string()
     .regex(/^[a-z][a-z0-9-]{0,30}$/, "must be lower case letters, digits and hyphens, at most 31")
     .refine((name) => !["all", "default", "servers"].includes(name), "is taken: choose another")
-    .describe("The name of its node pool and its datacenter in Nomad."),
+    .describe("The name of its datacenter in Nomad, and by default of its node pool."),
   cidr: z.cidrv4().describe("The addresses of its machines. The cluster's firewall admits them."),
   vpn: z
     .ipv4()
@@ -160,6 +160,10 @@ export const Site = z.strictObject({
     .describe(
       "The public address of its router, to which Drover creates a Site-to-Site VPN from `cluster.network`. Without it, you [connect the networks](../tasks/sites.md#the-network).",
     ),
+  nodePool: Text.optional().describe(
+    "A node pool in AWS that it [shares](../tasks/sites.md#there-first-and-in-aws-when-needed). The pool's jobs fill the site first, and overflow into AWS.",
+  ),
+  returnAfterSeconds: Group.shape.site.unwrap().shape.returnAfterSeconds,
   budget: Group.shape.budget,
   disruption: Group.shape.disruption,
   drain: Group.shape.drain,
@@ -167,18 +171,22 @@ export const Site = z.strictObject({
 export type Site = z.infer<typeof Site>;
 
 /** The entry of `groups` for a site. The IAM role of its machines has the same name. */
-export function siteGroup(deployment: string, { name, cidr, budget, disruption, drain }: Site) {
+export function siteGroup(deployment: string, site: Site) {
+  const { name, cidr, nodePool = name, returnAfterSeconds, budget, disruption, drain } = site;
   return {
     name: groupName(deployment, name),
-    site: { cidr },
+    site: { cidr, returnAfterSeconds },
     budget,
     disruption,
     drain,
-    join: { nodePool: name, datacenter: name, timeoutSeconds: 900 },
+    join: { nodePool, datacenter: name, timeoutSeconds: 900 },
     heal: { replace: false },
     events: { leftOver: "report" },
   };
 }
+
+/** The TCP ports at which the VPC has to reach a site's machine. `tasks` is the first of Nomad's dynamic ports. */
+export const SITE_PORTS = { nomad: 4_646, consul: 8_301, tasks: 20_000 } as const;
 
 /** The tag on a machine outside AWS, with the name of its group. */
 export const SITE_TAG = "drover:group";
@@ -198,6 +206,7 @@ interface Checked {
     readonly clientSecurityGroupIds: readonly string[];
     readonly storage?: z.infer<typeof Storage>;
     readonly ingress?: { readonly pool: string };
+    readonly metrics?: { readonly pool: string };
     readonly sites: readonly Site[];
   };
 }
@@ -221,19 +230,37 @@ export function checkStorage(config: Checked, context: z.RefinementCtx): void {
   }
 }
 
-/** A site needs introductions, and a pool and addresses of its own. */
+/** A site needs introductions, addresses of its own, and a pool whose jobs are meant to leave AWS. */
 export function checkSites(config: Checked, context: z.RefinementCtx): void {
   const { platform, cluster, introduction, vpc = cluster?.network } = config;
-  for (const [index, { name, cidr, vpn }] of (platform?.sites ?? []).entries()) {
+  for (const [index, { name, cidr, vpn, nodePool }] of (platform?.sites ?? []).entries()) {
     const wrong = (message: string, ...field: string[]) =>
       context.addIssue({ code: "custom", path: ["platform", "sites", index, ...field], message });
     if (!introduction) wrong("needs the section introduction");
-    if (poolsInAws(config).includes(name)) wrong("is the name of a node pool in AWS", "name");
-    if (platform?.ingress?.pool === name) wrong("can't be the pool of the ingress", "name");
+    const unfit = nodePool && whyNotShared(config, name, nodePool);
+    if (unfit) wrong(unfit, "nodePool");
+    if (!nodePool && poolsInAws(config).includes(name))
+      wrong("is the name of a node pool in AWS: choose another, or share it with nodePool", "name");
+    if (!nodePool && platform?.ingress?.pool === name)
+      wrong("can't be the pool of the ingress", "name");
     if (vpc && overlap(cidr, vpc.cidr)) wrong(`overlaps the VPC, which has ${vpc.cidr}`, "cidr");
     if (vpn && !cluster?.network)
       wrong("needs cluster.network: Drover changes no other VPC", "vpn");
   }
+}
+
+function whyNotShared(config: Checked, datacenter: string, pool: string): string | undefined {
+  const { ingress, metrics, storage } = config.platform ?? {};
+  const inAws = config.groups.filter(({ site, join }) => !site && join.nodePool === pool);
+  const [part] =
+    Object.entries({ ingress, metrics, storage }).find(([, each]) => each?.pool === pool) ?? [];
+  if (inAws.length === 0) return `must be a node pool in AWS: ${poolsInAws(config).join(", ")}`;
+  if (pool === "default")
+    return "would let every job without a node_pool leave AWS: share another pool";
+  if (part) return `is platform.${part}.pool, whose jobs have to stay in AWS: share another pool`;
+  if (inAws.some(({ join }) => join.datacenter === datacenter))
+    return `has the datacenter ${datacenter} in AWS, too: give the site another name`;
+  return undefined;
 }
 
 function overlap(a: string, b: string): boolean {
