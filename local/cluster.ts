@@ -90,6 +90,19 @@ export class ModelCluster {
     return ids;
   }
 
+  /** Adds a machine that has been at a site for long. @returns its id. */
+  addAtSite(group: string, address: string, image: MachineImage): string {
+    const id = this.machines.register(group, address, image);
+    this.#startMachine(id, image);
+    return id;
+  }
+
+  /** Cuts the link of a site, or mends it. */
+  async setLink(group: string, isUp: boolean): Promise<void> {
+    for (const machine of this.machines.atSite(group))
+      await (isUp ? machine.mend() : machine.cut());
+  }
+
   /** Gives a group's launch template a new version with another image. */
   releaseImage(group: string, image: MachineImage): void {
     this.machines.setImage(group, image);

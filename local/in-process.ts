@@ -189,6 +189,7 @@ export function modelSurroundings(
     openTable: table.open,
     // To gather calls for some real milliseconds is worth nothing where a call costs none.
     whenToSend: queueMicrotask,
+    probe: aws.siteNetwork.probe,
     transportTo(server, address) {
       if (server === "consul-agent" && consul) return inProcessConsulAgent(consul, address);
       const transport = server !== "consul-agent" && transports[server];

@@ -25,6 +25,8 @@ export interface Roster {
   readonly isPassing: (node: PooledNode) => boolean;
   /** The pool's size when all nodes are there. */
   readonly size: number;
+  /** The part with these groups, and with the nodes of these names. */
+  readonly only: (groups: readonly ScalingGroup[], has: (name: string) => boolean) => Roster;
 }
 
 /** Matches the nodes of a pool with the instances of its groups. */
@@ -60,6 +62,13 @@ export function rosterOf(
     absent: Math.max(0, serving.size - there),
     isPassing,
     size: Math.max(nodes.length, serving.size),
+    only: (some, has) =>
+      rosterOf(
+        listed.filter(({ name }) => has(name)),
+        some,
+        hosts,
+        zone,
+      ),
   };
 }
 

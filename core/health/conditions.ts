@@ -99,6 +99,19 @@ const CONDITIONS = [
     why: "Nomad has a new leader, which needs 300 s to notice clients that are down: there is no diagnosis until then",
   },
   {
+    name: "unreachable",
+    weight: "hard",
+    holds: ({ isUnreachable }) => isUnreachable,
+    why: ({ ssm, nomad }) =>
+      nomad === "ready"
+        ? "the VPC does not reach it, although Nomad gets its heartbeats: check its firewall and the route to its site"
+        : ssm === "online"
+          ? "the VPC does not reach it, although Systems Manager does: the link to its site is cut"
+          : "neither the VPC nor Systems Manager reaches it: it is off, or its site is cut off",
+    finding: { key: "unreachable", why: "the VPC reaches none of its ports" },
+    isProvisional: true,
+  },
+  {
     name: "unstable",
     weight: "hard",
     holds: ({ recoversTooOften }) => recoversTooOften,

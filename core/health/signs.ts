@@ -14,6 +14,8 @@ export interface Signs {
   readonly attachedEbs: CheckStatus | Unknown;
   /** Whether Systems Manager reaches the machine; `none`: its agent has never reported. */
   readonly ssm: "online" | "silent" | "none" | Unknown;
+  /** It is outside AWS, and the VPC reaches none of its ports. */
+  readonly isUnreachable: boolean;
   readonly nomad: NomadNodeStatus | "missing" | Unknown;
   /** Task drivers of its Nomad node that are not healthy. */
   readonly drivers: readonly string[];
@@ -42,6 +44,7 @@ export const NO_SIGNS: Signs = {
   instance: "ok",
   attachedEbs: "ok",
   ssm: "none",
+  isUnreachable: false,
   nomad: "ready",
   drivers: [],
   disk: "none",

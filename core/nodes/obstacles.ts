@@ -10,7 +10,7 @@ import { ifUnreadable } from "../engine/stored.ts";
 import { conditionsOf } from "../health/conditions.ts";
 import { type Signs, signsInNomad, signsOfChecks } from "../health/signs.ts";
 import { orUnread, type Pass } from "./pass.ts";
-import { agentNames, readRoster } from "./roster.ts";
+import { agentNames, locationIn, readRoster } from "./roster.ts";
 
 /** If one of these is suspended, Auto Scaling does not replace an instance completely. */
 const NEEDED_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];
@@ -99,7 +99,7 @@ async function poolOutage(pass: Pass): Promise<Obstacle | undefined> {
   const isRepair = pass.record.intents.some(({ reason }) => reason === "replace");
   if (isRepair && pass.healing.isLetThrough) return undefined;
   const pool = pass.node?.nodePool ?? pass.joinPolicy.nodePool;
-  const roster = await readRoster(pass, pool, true);
+  const { name: where, roster } = locationIn(await readRoster(pass, pool, true), pool, pass);
   const signsOf = await readSigns(pass, roster);
   // An instance that starts, ends or has ended says nothing about the others.
   const unhealthy = roster.nodes.filter(
@@ -124,7 +124,7 @@ async function poolOutage(pass: Pass): Promise<Obstacle | undefined> {
     .find(({ name }) => name === pass.record.group)
     ?.members.find((each) => isLaunching(each) || unjoined.includes(each.instanceId));
   return {
-    why: `too much of pool ${pool} is unhealthy at once: it is the network or the servers, not the nodes`,
+    why: `too much of ${where} is unhealthy at once: it is the network or the servers, not the nodes`,
     detail: `${count > most ? count : all} of ${roster.size} nodes, and at most ${most} may be`,
     isOutage: true,
     inferred: { zone: otherZones.length === 0 ? zone : undefined, probe: probe?.instanceId },

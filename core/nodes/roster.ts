@@ -2,7 +2,7 @@ import { type HostIndex, indexHosts, withoutDomain } from "../cluster/identity.t
 import type { ScalingGroup } from "../cluster/ports/aws.ts";
 import type { PooledNode } from "../cluster/ports/cluster.ts";
 import { isIn, onePerName, type Roster, rosterOf } from "../cluster/roster.ts";
-import type { InstanceId } from "../contracts/ids.ts";
+import { type InstanceId, isHybrid } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import type { Pass } from "./pass.ts";
 
@@ -31,6 +31,27 @@ export async function readRoster(
   return rosterOf(listed, groups, names, zone);
 }
 
+/** A pool's part at one site, or in AWS. Budget and breaker count each by itself: a cut link says nothing about AWS. */
+export interface Location {
+  /** Such as `pool web`, or `pool web in AWS` if a site shares it. */
+  readonly name: string;
+  readonly roster: Roster;
+  readonly has: (nodeId: string) => boolean;
+}
+
+/** The location of the node of a pass. */
+export function locationIn(whole: Roster, pool: string, { config, record }: Pass): Location {
+  const siteOf = (group: string | undefined): string | undefined =>
+    config.groups.find(({ name, site }) => site && name === group)?.join.datacenter;
+  const site = siteOf(record.group);
+  const groups = whole.groups.filter(({ name }) => siteOf(name) === site);
+  if (groups.length === whole.groups.length)
+    return { name: `pool ${pool}`, roster: whole, has: () => true };
+  const members = new Set<string>(groups.flatMap((each) => each.members).map((m) => m.instanceId));
+  const has = (id: string): boolean => (site ? members.has(id) : !isHybrid(id));
+  return { name: `pool ${pool} in ${site ?? "AWS"}`, roster: whole.only(groups, has), has };
+}
+
 /**
  * Whether one of the pool's living nodes may be this instance's, although nothing identifies it: there are more of them
  * than other instances in service. Where nodes have the names of their instances, those do not count that say on which
@@ -38,7 +59,8 @@ export async function readRoster(
  */
 export async function mayHaveUnknownNode(pass: Pass): Promise<boolean> {
   const { nodePool } = pass.joinPolicy;
-  const { listed, serving, isPassing, instanceOf } = await readRoster(pass, nodePool, false);
+  const { roster } = locationIn(await readRoster(pass, nodePool, false), nodePool, pass);
+  const { listed, serving, isPassing, instanceOf } = roster;
   const isLiving = (node: PooledNode) => node.status !== "down" && !isPassing(node);
   const others = serving.size - (serving.has(pass.instanceId) ? 1 : 0);
   if (onePerName(listed).filter(isLiving).length <= others) return false;

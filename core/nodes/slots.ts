@@ -13,7 +13,7 @@ import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import type { Obstacle } from "./obstacles.ts";
 import type { Pass, Step } from "./pass.ts";
-import { readRoster } from "./roster.ts";
+import { locationIn, readRoster } from "./roster.ts";
 
 /** A slot that is never released becomes free this long after the drain should have ended. */
 const AFTER_DEADLINE_SECONDS = 3_600;
@@ -153,10 +153,11 @@ async function readUsage(pass: Pass, pool: string, isRecentEnough: boolean): Pro
   const own = record.group && (await pass.ports.autoScaling.group(record.group));
   const member = own?.members.find(({ instanceId }) => instanceId === record.nodeId);
   const zone = member?.zone ?? (await pass.ports.compute.instance(pass.instanceId))?.zone;
-  const read = async (where?: string): Promise<Roster> =>
-    stillServing(cordoned, await readRoster(pass, pool, isRecentEnough, where));
+  const read = (where?: string): Promise<Roster> => readRoster(pass, pool, isRecentEnough, where);
   // Side by side, here and in the check: all of an admission has to fit into one pass, also if Nomad is slow.
-  const [roster, there] = await Promise.all([read(), zone ? read(zone) : undefined]);
+  const [whole, there] = await Promise.all([read(), zone ? read(zone) : undefined]);
+  const roster = stillServing(cordoned, whole);
+  const location = locationIn(whole, pool, pass);
   if (!own || !roster.groups.some(({ name }) => name === own.name))
     throw new PortError("auto-scaling", "unavailable", "the node's group can't be read");
   const isBroken = pass.healing.tasks ?? pass.healing.cordon;
@@ -166,13 +167,16 @@ async function readUsage(pass: Pass, pool: string, isRecentEnough: boolean): Pro
   const ended = new Set(emptied.filter((id) => !roster.serving.has(id)));
   return {
     whyFull(holders) {
-      const { held = [], gone = [] } = Object.groupBy(holders, ({ nodeId }) =>
-        ended.has(nodeId) ? "gone" : "held",
+      const { held = [], gone = [] } = Object.groupBy(
+        holders.filter(({ nodeId }) => location.has(nodeId)),
+        ({ nodeId }) => (ended.has(nodeId) ? "gone" : "held"),
       );
-      const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined =>
-        whyFull(where, countUnavailable(without(gone, part), held, self), part.size, share);
+      const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined => {
+        const away = countUnavailable(without(gone, stillServing(cordoned, part)), held, self);
+        return whyFull(where, away, part.size, share);
+      };
       return (
-        whyFullIn(`pool ${pool}`, roster, policies.budget.pool) ??
+        whyFullIn(location.name, location.roster, policies.budget.pool) ??
         (there && whyFullIn(`zone ${zone}`, there, policies.budget.zone))
       );
     },

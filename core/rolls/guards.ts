@@ -21,6 +21,8 @@ export function refuseUnknownGroup(roll: Roll): RunResult | undefined {
   if (record.patch) return undefined;
   if (!roll.isServers && !config.groups.some((group) => group.name === name))
     return finish("refused", `group ${name} is not in the configuration`);
+  if (config.groups.some((group) => group.name === name && group.site))
+    return finish("refused", `group ${name} is outside AWS: use drover node update`);
   return findGroup(roll) ? undefined : finish("refused", `Auto Scaling has no group ${name}`);
 }
 

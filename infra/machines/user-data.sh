@@ -5,8 +5,8 @@
 # It needs bash, curl, jq, the AWS CLI and flock, and runs as root at each boot: infra/machines/drover-join.service
 # is the unit. It can be run again whenever it failed, and goes on where it was. At a later boot the enabled
 # agents start by themselves; the script looks whether there is another introduction, which an instance gets
-# each time it comes out of a warm pool, and otherwise does nothing. It exits with 99 when the secret id may
-# be in other hands.
+# each time it comes out of a warm pool, and a machine outside AWS after a long absence. Otherwise it does nothing.
+# It exits with 99 when the secret id may be in other hands.
 #
 # No secret is ever an argument of a command, in the environment or in the output: each travels from
 # file to file in memory. So don't run it with `bash -x` where others read the console. What is left on the
@@ -255,7 +255,7 @@ configure_for_cluster() { # introduction
     # Nomad's server is not root.
     chown --reference "$NOMAD_DATA" "$NOMAD_DATA/client"
   elif [ -e "$kept/restart-consul" ]; then
-    # Consul prefers this file to the configured key, and has missed all rotations while it was in a warm pool.
+    # Consul prefers this file to the configured key, and has missed all rotations while it was away.
     systemctl stop consul
     rm --force "$CONSUL_DATA/serf/local.keyring"
   fi
@@ -271,6 +271,22 @@ start_agents() {
     [ ! -e "$kept/restart-$agent" ] || systemctl try-restart "$agent"
   done
   systemctl enable --now "${agents[@]}"
+}
+
+# Nomad uses an introduction token only if it has never registered, or has been denied without one. So a machine whose node
+# the servers have collected starts without the token first. It keeps its node id, its tasks and its host volumes.
+start_agents_again() { # introduction
+  local until=$((SECONDS + 120))
+  rm --force "$NOMAD_DATA/client/intro_token.jwt"
+  start_agents
+  while [ "$SECONDS" -lt "$until" ]; do
+    journalctl --output cat "_SYSTEMD_INVOCATION_ID=$(systemctl show --value --property InvocationID nomad)" >"$work/log"
+    if grep --quiet 'node registration complete' "$work/log"; then return; fi
+    if grep --quiet 'error registering.*Permission denied' "$work/log"; then break; fi
+    sleep 1
+  done
+  configure_nomad "$1"
+  systemctl restart nomad
 }
 
 if [ -n "${NODE_ID:-}" ]; then
@@ -310,7 +326,7 @@ configure_nomad "$work/introduction"
 if jq --exit-status .cluster "$work/introduction" >/dev/null; then
   configure_for_cluster "$work/introduction"
 fi
-start_agents
+if [[ $instance = mi-* && $used ]]; then start_agents_again "$work/introduction"; else start_agents; fi
 cp "$work/introduced" "$STATE_FOLDER/introduced.new"
 mv "$STATE_FOLDER/introduced.new" "$STATE_FOLDER/introduced"
 rm --recursive --force "$kept"

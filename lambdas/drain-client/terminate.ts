@@ -1,4 +1,5 @@
 import { type Evacuated, stateOf } from "../../core/cluster/phase.ts";
+import { isHybrid } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { KEEP_META_KEY, METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
@@ -81,6 +82,8 @@ function handOver(pass: DrainPass, outcome: Outcome, why: string): Promise<StepR
 
 /** Looks at a node that is held are rare: nothing is waited for but the time. */
 const HOLD_PAUSE_SECONDS = 240;
+/** No event tells that `drover node remove` has deregistered a machine outside AWS. */
+const SITE_PAUSE_SECONDS = 15;
 
 /** @returns undefined if no operator has asked to keep the node cordoned. */
 function hold(pass: DrainPass): StepResult | undefined {
@@ -92,7 +95,8 @@ function hold(pass: DrainPass): StepResult | undefined {
       `nothing was changed: it would be cordoned until ${formatTime(holdUntil)}`,
     );
   advance(pass, { keptUntil: holdUntil });
-  const seconds = Math.min(secondsBetween(pass.now, holdUntil), HOLD_PAUSE_SECONDS);
+  const pause = isHybrid(pass.record.nodeId) ? SITE_PAUSE_SECONDS : HOLD_PAUSE_SECONDS;
+  const seconds = Math.min(secondsBetween(pass.now, holdUntil), pause);
   return again(
     seconds,
     `${pass.plan.action === "drain" && isIn(pass, "evacuated") ? "drained" : "cordoned"} on request; eligible again at ${formatTime(holdUntil)}`,

@@ -4,7 +4,7 @@ import { cordonNode, uncordon } from "../../core/nodes/cordons.ts";
 import { bestNode } from "../../core/nodes/node.ts";
 import { outage } from "../../core/nodes/obstacles.ts";
 import { type Pass, type Step, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
-import { readRoster } from "../../core/nodes/roster.ts";
+import { locationIn, readRoster } from "../../core/nodes/roster.ts";
 import { verdictIn } from "./diagnose.ts";
 
 /**
@@ -45,10 +45,8 @@ const UNLISTED_SECONDS = 30;
 
 /** If tasks seem to fail on most nodes, the nodes are not the cause, and the pool needs their capacity. */
 async function mayCordon(pass: Pass, { nodePool }: NomadNode): Promise<boolean> {
-  const [obstacle, { nodes, isPassing }] = await Promise.all([
-    outage(pass),
-    readRoster(pass, nodePool, false),
-  ]);
+  const [obstacle, whole] = await Promise.all([outage(pass), readRoster(pass, nodePool, false)]);
+  const { nodes, isPassing } = locationIn(whole, nodePool, pass).roster;
   const staying = nodes.filter((each) => !isPassing(each));
   const most = Math.ceil(staying.length / 2) - staying.filter(({ eligible }) => !eligible).length;
   const { group, nodeId } = pass.record;

@@ -5,6 +5,7 @@ import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { type Verdict, verdictOf } from "../../core/health/conditions.ts";
+import { isUnreachable } from "../../core/health/reach.ts";
 import type { Signs } from "../../core/health/signs.ts";
 import {
   driversToHeal,
@@ -20,6 +21,7 @@ import {
 } from "../../core/nodes/health.ts";
 import { bestNode } from "../../core/nodes/node.ts";
 import type { Pass, Step } from "../../core/nodes/pass.ts";
+import { addressToProbe } from "../../core/nodes/reach.ts";
 import { mayHaveUnknownNode } from "../../core/nodes/roster.ts";
 
 /** The verdict of each pass. */
@@ -61,11 +63,13 @@ async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly ta
     readSource(pass, readNomad, { nomad: no, drivers: [], hasNewLeader: false }),
     readSource(pass, readConsul, { consul: no, checks: [], requiredChecks: [] }),
   ]);
-  const [disk, tasks] = await Promise.all([
+  const [link, disk, tasks] = await Promise.all([
+    readSource(pass, readLink, { isUnreachable: false }),
     readDiskSpace(pass, pass.node),
     readSource(pass, () => readTasks(pass, pass.node), { tasks: no, failingJobs: [] }),
   ]);
   const signs: Signs = {
+    ...link.signs,
     ...disk.signs,
     ...tasks.signs,
     ...machine.signs,
@@ -76,7 +80,7 @@ async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly ta
     recoversTooOften: recoversTooOften(pass),
   };
   const table = Object.entries({
-    ...(!isHybrid(pass.instanceId) && { EC2: machine, "status checks": checks }),
+    ...(isHybrid(pass.instanceId) ? { link } : { EC2: machine, "status checks": checks }),
     "SSM agent": ssm,
     Nomad: nomad,
     disk,
@@ -87,6 +91,14 @@ async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly ta
     .map(([source, { said }]) => `  ${source.padEnd(NAME_WIDTH)} ${said}`)
     .join("\n");
   return { signs, table };
+}
+
+async function readLink(pass: Pass): Promise<Reading<Pick<Signs, "isUnreachable">>> {
+  const address = await addressToProbe(pass, pass.node);
+  if (!address) return { signs: { isUnreachable: false }, said: "its address is not known" };
+  const isCut = await isUnreachable(pass.ports.probe, address);
+  const said = `the VPC ${isCut ? "does not reach" : "reaches"} ${address}`;
+  return { signs: { isUnreachable: isCut }, said };
 }
 
 /** What join-client has learnt from Vault. This function has no login there: it changes nothing that Vault knows. */

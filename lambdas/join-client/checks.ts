@@ -33,6 +33,7 @@ import {
   WRITTEN_DOWN_FIRST,
 } from "../../core/nodes/pass.ts";
 import { claimCordon, isLate, isOwnCordon } from "./cordon.ts";
+import { isStray } from "./stray.ts";
 
 /** Checks with Auto Scaling and EC2 that the instance is one of Drover's and still on its way into service. */
 export const isJoining: Step = {
@@ -90,6 +91,7 @@ async function whyNotLate(pass: Pass, node?: NomadNode): Promise<string | undefi
   const { record, ports } = pass;
   const report = await ports.introductions?.report(record.nodeId);
   if (report && "intercepted" in report) return "somebody else may have used its secret id";
+  if (ports.introductions && (await isStray(pass, node))) return undefined;
   const hasJoined = node
     ? node.eligible || node.status !== "ready" || !isOwnCordon(pass, node)
     : (record.nodeName ?? record.nomadNodeId ?? report);

@@ -1,3 +1,4 @@
+import { isHybrid } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, type Finish, finish, next } from "../../core/engine/engine.ts";
@@ -24,6 +25,7 @@ import type { JoinProgress, Outcome } from "../../core/nodes/record.ts";
 import { consulAlive, MODE_SECONDS, nomadReady, OTHERS_CORDON } from "./checks.ts";
 import { cordon, isLate, isOwnCordon } from "./cordon.ts";
 import { vaultProven } from "./introduce.ts";
+import { reachable } from "./reachable.ts";
 import { retryLaunch, WATCH_PAUSE_SECONDS, WATCHING } from "./retry.ts";
 
 const NAME = "decide";
@@ -178,7 +180,8 @@ async function watch(
   }
   const retry = await retryLaunch(pass, verdict);
   if (retry) return retry;
-  if (secondsBetween(verdict.at, pass.now) <= WATCH_SECONDS)
+  // Nobody else would tell the owner of a machine outside AWS what it lacks.
+  if (!isHybrid(pass.instanceId) && secondsBetween(verdict.at, pass.now) <= WATCH_SECONDS)
     return again(WATCH_PAUSE_SECONDS, WATCHING);
   const { introduced, vaultProvenAt } = pass.joining;
   const lacksLogin = introduced && pass.config.introduction?.vault && !vaultProvenAt;
@@ -194,7 +197,7 @@ function mayBeProven({ joining, joinPolicy }: Pass): boolean {
 
 async function isProven(pass: Pass): Promise<boolean> {
   if (!mayBeProven(pass)) return false;
-  for (const check of [vaultProven, nomadReady, consulAlive]) {
+  for (const check of [vaultProven, nomadReady, reachable, consulAlive]) {
     if ((await attempt({ ...check, name: NAME }, pass)).kind !== "next") return false;
   }
   return !pass.joining.intercepted;

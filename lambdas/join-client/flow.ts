@@ -13,7 +13,8 @@ import {
   warmUp,
 } from "./checks.ts";
 import { conclude, decide } from "./decide.ts";
-import { introduce, vaultProven } from "./introduce.ts";
+import { introduce, vaultProven, wake } from "./introduce.ts";
+import { reachable } from "./reachable.ts";
 import { versionsFit } from "./versions.ts";
 
 /** Checks a new instance and lets it into the cluster, or has it replaced. */
@@ -26,9 +27,12 @@ export const joinClient: Flow = {
     keepWithinHook,
     warmUp,
     unlessOver(versionsFit),
+    unlessOver(reachable),
     unlessOver(introduce),
+    unlessOver(wake),
     unlessOver(vaultProven),
     unlessOver(nomadReady),
+    unlessOver(reachable),
     unlessOver(consulAlive),
     unlessOver(smokeCheck),
     unlessOver(describeInConsul),

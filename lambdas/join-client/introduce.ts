@@ -1,5 +1,6 @@
 import type { Introductions } from "../../core/cluster/ports/aws.ts";
 import type { WrappedSecretId } from "../../core/cluster/ports/cluster.ts";
+import { isHybrid } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import type { IntroductionParameter } from "../../core/contracts/stored/introduction.ts";
 import { quote } from "../../core/contracts/util/text.ts";
@@ -11,6 +12,7 @@ import { bestNode, nodeName } from "../../core/nodes/node.ts";
 import { giveUp, type Pass, type Step, type StepResult } from "../../core/nodes/pass.ts";
 import { missing } from "./checks.ts";
 import { isLate } from "./cordon.ts";
+import { isStray } from "./stray.ts";
 
 /**
  * Gives the instance the credentials that its agents join with, in one parameter, so that they are there
@@ -22,7 +24,8 @@ export const introduce: Step = {
     const { introductions } = pass.ports;
     if (!introductions || pass.joining.introduced || pass.isInService) return next;
     // The agents of an instance that joins late may run with credentials of their own.
-    if (isLate(pass) && (await bestNode(pass))) return next;
+    const node = isLate(pass) && (await bestNode(pass));
+    if (node && !(await isStray(pass, node))) return next;
     const name = await nodeName(pass);
     if (!name) return missing(pass, "EC2 does not show the instance's host name yet");
     const wait = await waitForTurn(pass, introductions);
@@ -34,6 +37,28 @@ export const introduce: Step = {
     if (done === "found") pass.saw("the instance already has its credentials");
     pass.record = { ...pass.record, nodeName: name };
     pass.join({ introduced: { at: pass.now }, making: undefined });
+    return next;
+  },
+};
+
+/** The script looks for an introduction every few seconds, and must not be interrupted while it unwraps a secret id. */
+const UNWRAP_SECONDS = 20;
+
+/** Has a machine outside AWS fetch its introduction. One that has had another looks for it only after a boot. */
+export const wake: Step = {
+  name: "introduce",
+  async run(pass) {
+    const { joining, instanceId, config, ports, now } = pass;
+    if (!isHybrid(instanceId) || !joining.introduced || joining.isWoken) return next;
+    const left = UNWRAP_SECONDS - secondsBetween(joining.introduced.at, now);
+    if (config.introduction?.vault && left > 0)
+      return again(left, "the machine may fetch its introduction by itself");
+    const done = await pass.act(
+      "ordered a restart of drover-join through Systems Manager",
+      async () =>
+        (await ports.commands.restart(instanceId, ["drover-join"])) ? "done" : "offline",
+    );
+    if (done === "done") pass.join({ isWoken: true });
     return next;
   },
 };

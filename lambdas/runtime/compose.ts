@@ -22,7 +22,8 @@ import { gatherCalls, type WhenToSend } from "../../core/clients/cache.ts";
 import type { RetryOptions } from "../../core/clients/http/api.ts";
 import type { Transport } from "../../core/clients/http/transport.ts";
 import type { ServerKind } from "../../core/clients/http/variables.ts";
-import type { Ports } from "../../core/cluster/ports/index.ts";
+import { probeTcp } from "../../core/clients/probe.ts";
+import type { Ports, Probe } from "../../core/cluster/ports/index.ts";
 import { parseDeployed } from "../../core/contracts/config/deployed.ts";
 import { type Config, parseConfig } from "../../core/contracts/config/index.ts";
 import { FUNCTION_NAMES, type FunctionName } from "../../core/contracts/functions.ts";
@@ -103,6 +104,7 @@ export async function composeWorker(
     templates: notUsed<Ports["templates"]>("templates", flow.name),
     budget: notUsed<Ports["budget"]>("budget", flow.name),
     ...(await connect({ ...wiring, serversService: environment.serversService })),
+    probe: wiring.probe,
     metrics,
     clock,
     newId,
@@ -183,6 +185,7 @@ export interface Surroundings {
   readonly openTable: () => DynamoDBDocumentClient;
   /** When calls go out that were gathered into one. */
   readonly whenToSend: WhenToSend;
+  readonly probe: Probe;
   /** How a server is reached. @default over the network */
   readonly transportTo?: (server: ServerKind | "consul-agent", address: string) => Transport;
   /** How calls through `transportTo` are repeated. @default never, since the pauses would pass in real time */
@@ -197,6 +200,7 @@ export const DEPLOYED: Surroundings = {
   openClient: openAwsClient,
   openTable: () => createDocumentClient(openAwsClient(DynamoDBClient)),
   whenToSend: gatherCalls,
+  probe: probeTcp,
 };
 
 /** What the connections of a function are made from. */

@@ -18,6 +18,7 @@ const READERS: readonly ((survey: Survey) => Seen[])[] = [
   // First, since heal-node reads that key.
   ({ lostTokens, isConsulSettled }) =>
     isConsulSettled ? lostTokens.map((id) => [id, { consul: "tokenless" }]) : [],
+  ({ sites }) => sites.unreachable.map((id) => [id, { isUnreachable: true }]),
   inNomad,
   ({ fullDisks }) => fullDisks.map((id) => [id, { disk: "full" }]),
   (survey) =>

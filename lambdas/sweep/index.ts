@@ -77,6 +77,7 @@ export async function composeSweep(
     snapshots: createExpiringSnapshots(ec2, config.name),
     control: createControl(documents, table, clock, config.mode),
     sites: createSites(connectSystemsManager(wiring), config.groups, clock),
+    probe: wiring.probe,
     agents: createAgentSurvey(connectSystemsManager(wiring)),
     records: createRecordSurvey(documents, table),
     journal: createCapacityJournal(documents, {

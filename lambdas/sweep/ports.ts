@@ -13,7 +13,13 @@ import type {
   NomadServer,
   ServiceAllocations,
 } from "../../core/cluster/ports/cluster.ts";
-import type { Control, DataInventory, Hints, Outcomes } from "../../core/cluster/ports/index.ts";
+import type {
+  Control,
+  DataInventory,
+  Hints,
+  Outcomes,
+  Probe,
+} from "../../core/cluster/ports/index.ts";
 import type { SystemJobs } from "../../core/cluster/ports/system-jobs.ts";
 import type { TaskOutcomes } from "../../core/cluster/ports/tasks.ts";
 import type { JobRef } from "../../core/cluster/ports/workloads.ts";
@@ -152,6 +158,7 @@ export interface SweepPorts {
   readonly images: { oldestIn(group: GroupName): Promise<{ id: string; date: Date } | undefined> };
   /** The machines outside AWS. Errors are a `PortError` of system `ssm`. */
   readonly sites: { machines(): Promise<(Instance & GroupInstance)[]> };
+  readonly probe: Probe;
   /** The machines whose SSM agent no longer reports. Errors are a `PortError` of system `ssm`. */
   readonly agents: { silent(): Promise<InstanceId[]> };
   readonly nomad: NomadSurvey;

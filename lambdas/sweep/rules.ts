@@ -10,6 +10,7 @@ import { conditionsOf } from "../../core/health/conditions.ts";
 import { signsInNomad } from "../../core/health/signs.ts";
 import { SPOT_SECONDS } from "../../core/nodes/intents.ts";
 import { unhealthyNodes } from "./health.ts";
+import { removedFromSites, straysAtSites } from "./sites.ts";
 import {
   describedGroup,
   droverDrain,
@@ -54,6 +55,7 @@ export const RULES: readonly ((survey: Survey) => Finding[])[] = [
   instanceEnds,
   waitingAtHook,
   unjoined,
+  straysAtSites,
   cordonLapsed,
   unhealthyNodes,
   scheduledChange,
@@ -61,6 +63,7 @@ export const RULES: readonly ((survey: Survey) => Finding[])[] = [
   leftOver,
   nodeGone,
   consulGone,
+  removedFromSites,
 ];
 
 /** Spot instances that EC2 is about to interrupt. */
@@ -151,7 +154,8 @@ function unjoined(survey: Survey): Finding[] {
     const hasHook = hooks.some(
       (hook) => hook.transition === transition && isOurHook(group, transition, hook.name),
     );
-    if (!group || !(hasHook || group.site)) return [];
+    const isStray = survey.sites.strays.some((each) => each.instanceId === instanceId);
+    if (!group || !(hasHook || group.site) || isStray) return [];
     const why = group.site
       ? "the machine has registered with Systems Manager and has not joined yet"
       : "it is in service and does not seem to have passed a launch hook";
@@ -159,7 +163,9 @@ function unjoined(survey: Survey): Finding[] {
     // A client that loses its data registers as another node each time.
     const node = survey.nodes?.get(instanceId)?.find(({ isUndecided }) => isUndecided);
     if (node && !mayPassChecks(survey, node, group.name)) return [];
-    const about = node ? `${reason}/${node.id}` : reason;
+    // A machine outside AWS keeps its node's id when Nomad collects that.
+    const hour = group.site ? `/${survey.at.toISOString().slice(0, 13)}` : "";
+    const about = node ? `${reason}/${node.id}${hour}` : reason;
     return [{ instanceId, flow, reason, group: group.name, about, once: true, why }];
   });
 }
@@ -184,7 +190,9 @@ function cordonLapsed(survey: Survey): Finding[] {
 }
 
 /** A join that can't succeed would only keep heal-node from the node. */
-function mayPassChecks({ config, entries }: Survey, node: PlacedNode, group: GroupName): boolean {
+function mayPassChecks(survey: Survey, node: PlacedNode, group: GroupName): boolean {
+  const { config, entries, sites } = survey;
+  if ([...sites.unreachable, ...sites.firewalled].includes(node.instanceId)) return false;
   const { drivers } = policiesOf(config, group).join;
   if (conditionsOf(signsInNomad(node, drivers)).length > 0) return false;
   if (!entries) return !config.consul;

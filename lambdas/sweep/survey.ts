@@ -11,6 +11,8 @@ import type { HintReason } from "../../core/contracts/events/messages.ts";
 import type { GroupName, InstanceId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { DRAIN_META_KEY, type FlowName } from "../../core/contracts/names.ts";
+import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
+import type { SiteReport } from "../../core/contracts/stored/table.ts";
 import type { MarkedInstance, SurveyedNode } from "./ports.ts";
 
 /** A Nomad node and the instance it is on. */
@@ -42,6 +44,7 @@ export interface PlacedEntry {
  * concluded from that.
  */
 export interface Survey {
+  readonly at: Date;
   readonly config: Config;
   readonly members: ReadonlyMap<InstanceId, GroupInstance> | undefined;
   /** Only of groups with an instance that waits at a hook, or in `unjoined`. */
@@ -65,6 +68,20 @@ export interface Survey {
   readonly lostTokens: readonly InstanceId[];
   readonly entries: readonly PlacedEntry[] | undefined;
   readonly isConsulSettled: boolean;
+  readonly sites: SitesSurvey;
+}
+
+/** What the sweep knows of the machines outside AWS. */
+export interface SitesSurvey {
+  /** The VPC reaches none of their ports. */
+  readonly unreachable: readonly InstanceId[];
+  /** Their nodes are ineligible, and the VPC does not reach all of their ports. */
+  readonly firewalled: readonly InstanceId[];
+  /** They run and are reachable, but have no Nomad node or no Consul agent. */
+  readonly strays: NonNullable<SweepMemory["strays"]>;
+  /** They had no Nomad node at the last sweep, and have been deregistered since. */
+  readonly removed: readonly InstanceId[];
+  readonly report: readonly SiteReport[] | undefined;
 }
 
 /** The instance as a member in service; undefined if it is not, or if Auto Scaling did not answer. */

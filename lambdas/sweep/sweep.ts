@@ -118,7 +118,9 @@ async function findProblems(
     sendHints(findings, sweeper, lookAtRecords),
     checkAllocations(survey, sweeper, { look, lookAtRecords }),
     rescheduleSystemJobs(survey, ports, look),
-  ]).finally(() => remember(after, servers ? { servers, mayScale } : {}));
+  ]).finally(() =>
+    remember(after, { ...(servers && { servers, mayScale }), sites: survey.sites.report }),
+  );
 }
 
 /** The list of allocations is the longest, so no other finding waits for it. */

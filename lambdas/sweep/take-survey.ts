@@ -26,6 +26,7 @@ import type {
   SweepPorts,
 } from "./ports.ts";
 import { WAITING } from "./rules.ts";
+import { surveySites } from "./sites.ts";
 import { droverDrain, isReady, type PlacedEntry, type PlacedNode, type Survey } from "./survey.ts";
 import { type Host, inTurn, type Look, type Sweeper } from "./sweeper.ts";
 import { findLostTokens } from "./tokens.ts";
@@ -77,12 +78,20 @@ export async function takeSurvey(
     ? rememberLeader(memory.nomadLeader, leadOf(seen.servers), now)
     : memory.nomadLeader;
   const consulLeader = rememberLeader(memory.consulLeader, seen.consulLeader, now);
-  const [lateHooks, fullDisks, { lostTokens, tokenHolders }] = await Promise.all([
+  const [sites, lateHooks, fullDisks, { lostTokens, tokenHolders }] = await Promise.all([
+    surveySites(
+      seen.outside,
+      { at: now, nodes, entries, silent: seen.silent },
+      memory,
+      { config, ports },
+      look,
+    ),
     readHooks(late, ports, look),
     findFullDisks(seenNodes, ports, look),
     findLostTokens({ members, entries }, memory, { config, ports }, look),
   ]);
   const survey: Survey = {
+    at: now,
     config,
     members,
     hooks: new Map([...(await hooks), ...lateHooks]),
@@ -98,8 +107,10 @@ export async function takeSurvey(
     lostTokens,
     entries,
     isConsulSettled: isSettled(consulLeader, now),
+    sites,
   };
-  const after = { ...memory, nomadLeader, consulLeader, absences, tokenHolders };
+  const strays = sites.strays.length > 0 ? sites.strays : undefined;
+  const after = { ...memory, nomadLeader, consulLeader, absences, tokenHolders, strays };
   return { survey, groups: seen.groups, servers: seen.servers, memory: after };
 }
 

@@ -14,6 +14,7 @@ import { LambdaModel } from "./lambda.ts";
 import { type Parameter, ParameterStore, type WriteRate } from "./parameter-store.ts";
 import { ManagedNodes, RunCommand } from "./run-command.ts";
 import { SecretsManagerModel } from "./secrets-manager.ts";
+import { SiteNetwork } from "./site-network.ts";
 import { SqsModel } from "./sqs.ts";
 
 export interface AwsModelSettings {
@@ -39,6 +40,7 @@ export class AwsModel {
   readonly sqs: SqsModel;
   readonly eventBridge: EventBridgeModel;
   readonly kms = new KmsModel();
+  readonly siteNetwork = new SiteNetwork();
   readonly lambda = new LambdaModel();
   /** The versions of the objects in S3, the newest first. */
   readonly objects: {
@@ -124,6 +126,8 @@ export class AwsModel {
 
   /** What CloudFormation calls the role of a group `<deployment>-<pool>`. The pool's name must have no hyphen. */
   #roleName(instanceId: string): string {
+    const ofActivation = this.managedNodes.find(instanceId)?.role;
+    if (ofActivation) return ofActivation;
     const group = this.ec2.find(instanceId)?.tags[GROUP_TAG] ?? "";
     const [, deployment, pool] = /^(.+)-(\w+)$/.exec(group) ?? [];
     if (!pool) return "machine";

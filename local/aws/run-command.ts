@@ -1,5 +1,7 @@
 import {
   type CommandFilter,
+  CreateActivationCommand,
+  DeregisterManagedInstanceCommand,
   DescribeInstanceInformationCommand,
   GetCommandInvocationCommand,
   type InstanceInformationStringFilter as InstanceFilter,
@@ -191,6 +193,8 @@ export class ManagedNodes {
   readonly #context: AwsContext;
   readonly #agents = new Map<string, Agent>();
   readonly #registrations = new Map<string, Registration>();
+  /** The role and the end of each unused activation, by its id and code. */
+  readonly #activations = new Map<string, { role: string; expiresAt: Date }>();
   readonly #starts = new Listeners<[id: string]>();
   /** Calls a listener when the agent of a machine starts. */
   readonly onStart = this.#starts.add;
@@ -223,6 +227,25 @@ export class ManagedNodes {
     if (registration) this.#registrations.set(id, registration);
     this.startAgent(id);
     return id;
+  }
+
+  /** An activation for one machine. */
+  createActivation(role: string, expiresAt: Date) {
+    const { ids } = this.#context;
+    const [ActivationId, ActivationCode] = [ids.uuid(), ids.uuid()];
+    this.#activations.set(`${ActivationId} ${ActivationCode}`, { role, expiresAt });
+    return { ActivationId, ActivationCode };
+  }
+
+  /** A machine uses an activation up. @returns its id. */
+  register(activationId: string, code: string, address: string): string {
+    const key = `${activationId} ${code}`;
+    const found = this.#activations.get(key);
+    if (!found || found.expiresAt < this.#context.clock.now()) {
+      throw new AwsError("InvalidActivation", activationId);
+    }
+    this.#activations.delete(key);
+    return this.activate({ role: found.role, address });
   }
 
   /** Systems Manager forgets a machine outside EC2. */
@@ -277,6 +300,13 @@ export function ssmApi(
     operations: [
       ...parameterOperations(model),
       ...commandOperations(model.runCommand, model.ec2),
+      operation(CreateActivationCommand, ({ IamRole, ExpirationDate = new Date(8e15) }) =>
+        model.managedNodes.createActivation(IamRole, ExpirationDate),
+      ),
+      operation(DeregisterManagedInstanceCommand, ({ InstanceId }) => {
+        model.managedNodes.deregister(InstanceId);
+        return {};
+      }),
       operation(DescribeInstanceInformationCommand, (input) => {
         const { Filters = [], MaxResults = 50, NextToken } = input;
         checkBounds("MaxResults", MaxResults, [5, 50]);

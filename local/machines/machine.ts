@@ -1,4 +1,5 @@
 import { NoAnswer } from "../../core/clients/http/transport.ts";
+import { isHybrid } from "../../core/contracts/ids.ts";
 import type { IntroductionParameter } from "../../core/contracts/stored/introduction.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Ec2Instance } from "../aws/ec2/instances.ts";
@@ -40,6 +41,8 @@ export class Machine {
   /** On the disk, so that it is there after a stop, too. */
   #introduction: IntroductionParameter | undefined;
   readonly #userData: UserData;
+  #isOn = false;
+  #isCut = false;
 
   constructor(
     instance: Host,
@@ -70,9 +73,17 @@ export class Machine {
         this.#startAgents(introduction);
       },
     });
+    const unit = (agent: NomadClient | ConsulAgent): Unit => ({
+      isActive: () => agent.runs || this.#isCut,
+      restart: () => (this.#isCut ? undefined : agent.restart()),
+    });
     this.units = new Units({
-      nomad: { isActive: () => this.nomad.runs, restart: () => this.nomad.restart() },
-      consul: { isActive: () => this.consul.runs, restart: () => this.consul.restart() },
+      nomad: unit(this.nomad),
+      consul: unit(this.consul),
+      "drover-join": {
+        isActive: () => true,
+        restart: () => this.#userData.start(this.#introduction !== undefined),
+      },
     });
     if (image.watchesServers) world.nomad?.onServersReturn((since) => this.#serversReturn(since));
   }
@@ -85,8 +96,28 @@ export class Machine {
     });
   }
 
+  /** Whether anything in the VPC could reach it. */
+  get isLinked(): boolean {
+    return this.#isOn && !this.#isCut;
+  }
+
+  /** The link of its site is cut: to the servers its agents are dead. Its tasks run on, and it still reaches AWS's APIs. */
+  async cut(): Promise<void> {
+    this.#isCut = true;
+    this.nomad.stop();
+    await this.consul.stop();
+  }
+
+  /** The link is back. */
+  mend(): void {
+    if (!this.#isCut) return;
+    this.#isCut = false;
+    if (this.#introduction) this.#startAgents(this.#introduction);
+  }
+
   /** EC2 has started it, for the first time or again. */
   powerOn(): void {
+    this.#isOn = true;
     this.#program.powerOn();
     this.#write("kernel: Booting Linux");
     if (this.#failure?.kind === "never-boots") {
@@ -98,6 +129,7 @@ export class Machine {
 
   /** EC2 ends it, or it hangs: nothing on it says another word. */
   async powerOff(): Promise<void> {
+    this.#isOn = false;
     this.#program.powerOff();
     this.nomad.stop();
     try {
@@ -137,6 +169,7 @@ export class Machine {
    * @param consulToken fetches the one it has. @default its Consul agents were started by others
    */
   hasBeenUp(introduction: IntroductionParameter, consulToken?: () => Promise<string>): void {
+    this.#isOn = true;
     this.#program.powerOn();
     this.#introduction = introduction;
     this.#world.startSsmAgent();
@@ -172,12 +205,15 @@ export class Machine {
   /** Or starts them anew, those that run with what has changed. */
   #startAgents(introduction: IntroductionParameter): void {
     this.#program.in(UNIT_SECONDS, () => this.#startConsul());
-    this.#program.in(2 * UNIT_SECONDS, () => this.nomad.start(introduction));
+    this.#program.in(2 * UNIT_SECONDS, () => {
+      if (!this.#isCut) this.nomad.start(introduction);
+    });
   }
 
   // With what there is by then: a try that failed must not bring an older token back.
   async #startConsul(): Promise<void> {
-    if (this.#introduction) await this.consul.start(this.#consulAgent(this.#introduction));
+    if (this.#introduction && !this.#isCut)
+      await this.consul.start(this.#consulAgent(this.#introduction));
   }
 
   #consulAgent({ nodeName: name, consulToken: token }: IntroductionParameter): MachineAgent {
@@ -225,7 +261,10 @@ class NomadClient {
     this.stop();
     this.runs = true;
     this.#machine.write("nomad: agent started");
-    if (this.nodeId) this.#nomad.resume(this.nodeId);
+    const isIntroduced = tokenBefore !== introduction.nomadIntroductionToken;
+    // `start_agents_again` in user-data.sh.
+    const again = isIntroduced && isHybrid(this.#machine.instance.id);
+    if (this.nodeId) this.#nomad.resume(this.nodeId, again ? this.#input(introduction) : undefined);
     else {
       const input = this.#input(introduction);
       this.nodeId = this.#nomad.start(input, (line) => this.#machine.write(`nomad: ${line}`));

@@ -59,9 +59,23 @@ export class Machines {
 
   /** A machine outside AWS runs the script of `drover node add`. @returns its id. */
   addOutside(role: string, address: string, image: MachineImage): string {
-    const id = this.#aws.managedNodes.activate({ role, address });
-    this.#machineOf({ id, zone: "", privateIpAddress: address }, image)?.powerOn();
+    const id = this.register(role, address, image);
+    this.find(id)?.powerOn();
     return id;
+  }
+
+  /** The same for a machine on which nothing runs yet. */
+  register(role: string, address: string, image: MachineImage): string {
+    const id = this.#aws.managedNodes.activate({ role, address });
+    const machine = this.#machineOf({ id, zone: "", privateIpAddress: address }, image);
+    this.#aws.siteNetwork.add(address, () => machine?.isLinked ?? false);
+    return id;
+  }
+
+  /** The registered machines of a site's group. */
+  atSite(role: string): Machine[] {
+    const registered = this.#aws.managedNodes.list().filter((each) => each.role === role);
+    return registered.flatMap(({ id }) => this.#machines.get(id) ?? []);
   }
 
   /** Makes the machine of an instance that has been running for long. */
@@ -70,7 +84,7 @@ export class Machines {
     introduction: IntroductionParameter,
     consulToken: () => Promise<string>,
   ): void {
-    const machine = this.#machineOf(this.#aws.ec2.get(instanceId));
+    const machine = this.find(instanceId) ?? this.#machineOf(this.#aws.ec2.get(instanceId));
     machine?.hasBeenUp(introduction, consulToken);
   }
 
@@ -184,7 +198,7 @@ export function modelMachineNomad(nomad: NomadModel): MachineNomad {
     start: (input, log) => nomad.startClient(input, log),
     startedLongAgo: (input) => nomad.addNode(input).id,
     stop: (nodeId) => nomad.stopAgent(nodeId),
-    resume: (nodeId) => nomad.startAgent(nodeId),
+    resume: (nodeId, introduced) => nomad.startAgent(nodeId, introduced),
     onServersReturn: nomad.servers.onReturn,
   };
 }

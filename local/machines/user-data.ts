@@ -39,6 +39,8 @@ export class UserData {
   /** On the disk: the parameter that was used once is used no second time. */
   #used: string | undefined;
   #isKnown = false;
+  /** A restart of its unit ends the run before. */
+  #run = 0;
 
   constructor(options: UserDataOptions) {
     this.#options = options;
@@ -48,7 +50,8 @@ export class UserData {
   start(isKnown: boolean): void {
     this.#isKnown = isKnown;
     const patienceSeconds = isKnown ? RETURN_SECONDS : PATIENCE_SECONDS;
-    this.#options.program.in(0, () => this.#look(patienceSeconds));
+    const run = ++this.#run;
+    this.#options.program.in(0, () => this.#look(patienceSeconds, run));
   }
 
   /** There is nothing of it on the disk. */
@@ -56,7 +59,8 @@ export class UserData {
     this.#used = undefined;
   }
 
-  async #look(patienceSeconds: number): Promise<void> {
+  async #look(patienceSeconds: number, run: number): Promise<void> {
+    if (run !== this.#run) return;
     const { instanceId, path, world, program, write } = this.#options;
     const names = introductionNames(path, NodeId.parse(instanceId));
     // In a warm pool it waits for its turn, however long that takes.
@@ -70,12 +74,12 @@ export class UserData {
     const left = isItsTurn ? patienceSeconds - POLL_SECONDS : PATIENCE_SECONDS;
     const why = this.#used ? "it has been introduced already" : "there is no introduction";
     if (left > 0) {
-      program.in(POLL_SECONDS, () => this.#look(left));
+      program.in(POLL_SECONDS, () => this.#look(left, run));
       return;
     }
     write(`drover: ${why}`);
     // It has failed, so systemd starts it again.
-    if (!this.#isKnown) program.in(RESTART_SECONDS, () => this.#look(PATIENCE_SECONDS));
+    if (!this.#isKnown) program.in(RESTART_SECONDS, () => this.#look(PATIENCE_SECONDS, run));
   }
 
   #introduce(text: string, reportName: string): void {

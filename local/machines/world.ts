@@ -56,7 +56,8 @@ export interface MachineNomad {
   /** One that was started long ago: its node is there and ready. @returns its id. */
   startedLongAgo(input: NodeInput): string;
   stop(nodeId: string): void;
-  resume(nodeId: string): void;
+  /** @param introduced with a new introduction token, which it uses if the servers have forgotten it. */
+  resume(nodeId: string, introduced?: NodeInput): void;
   /** Calls a listener when the servers have a leader again. */
   onServersReturn(listener: (leaderlessSince: Date) => void): void;
 }

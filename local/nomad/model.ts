@@ -183,12 +183,14 @@ export class NomadModel {
    * The agent is heard again, with the same node id: a `down` node is `ready` after a second, a
    * `disconnected` one is `initializing` before. Tasks that still run are reported as running, and
    * are stopped when they were given up meanwhile.
+   * @param introduced has a new introduction token, with which it registers if the servers have forgotten it.
    */
-  startAgent(nodeId: string): void {
+  startAgent(nodeId: string, introduced?: NodeInput): void {
     if (this.#clients.isRunning(nodeId)) return;
     this.#heartbeats.heard(nodeId);
     this.#clients.resume(nodeId);
     this.state.clock.in(REGISTER_SECONDS, () => this.#registrations.heard(nodeId));
+    if (introduced) this.#registrations.beginAgain(nodeId, introduced);
   }
 
   /** A client's machine goes off: nothing on it serves until its agent is back. */

@@ -43,6 +43,14 @@ export class Registrations {
     this.#state.clock.in(START_SECONDS, () => this.#introduce(id, input));
   }
 
+  /** A client that has been denied without a token uses one again. */
+  beginAgain(id: string, input: NodeInput): void {
+    if (this.#state.nodes.has(id)) return;
+    this.#known.delete(id);
+    this.#identities.renew(id);
+    this.#introduce(id, input);
+  }
+
   #introduce(id: string, input: NodeInput): void {
     this.#state.leadership.whenLed(() => this.#tryToRegister(id, input));
   }

@@ -96,7 +96,12 @@ export function startFunctions(
   seconds: { readonly sweep: number; readonly rotations: number },
   slack: SlackModel,
 ): Functions {
-  const surroundings = { ...DEPLOYED, openClient: openClientWith(secrets), slack };
+  const surroundings = {
+    ...DEPLOYED,
+    openClient: openClientWith(secrets),
+    slack,
+    probe: aws.siteNetwork.probe,
+  };
   const started = functionsOf(config).map((name) =>
     start(aws, endpoint, environment, name, surroundings),
   );

@@ -44,3 +44,21 @@ describe.skipIf(missing)("the user data, without Vault", () => {
     expect(late.commands.match(/^aws ssm get-parameter/gm)).toHaveLength(2);
   });
 });
+
+it.skipIf(missing).each([
+  ["node registration complete", undefined],
+  ['error registering: error="rpc error: Permission denied"', "second"],
+])(
+  "a machine outside AWS that is introduced again starts without a token, and then reads: %s",
+  async (line, token) => {
+    const nodeName = "mi-0123456789abcdef0";
+    const machine = new Machine({ nodeName, nomadIntroductionToken: "first" });
+    const boot = () => machine.boot({ isInEc2: false, nodeId: nodeName });
+    await boot();
+    machine.introduce({ nodeName, nomadIntroductionToken: "second" });
+    machine.write("journal", line);
+    expect(await boot()).toMatchObject({ status: 0 });
+    expect(machine.read("data/client/intro_token.jwt")).toBe(token);
+    expect(machine.told.includes("restart nomad")).toBe(token !== undefined);
+  },
+);

@@ -45,6 +45,7 @@ export interface Ports {
   readonly compute: Compute;
   readonly snapshots: FinalSnapshots;
   readonly commands: Commands;
+  readonly probe: Probe;
   readonly breaker: Breaker;
   readonly trials: Trials;
   readonly templates: LaunchTemplates;
@@ -62,6 +63,9 @@ export interface Ports {
   readonly clock: Clock;
   readonly newId: () => string;
 }
+
+/** Tries a TCP port of a site's machine from the VPC. `refused`: something answered, and nothing listens. */
+export type Probe = (address: string, port: number) => Promise<"open" | "refused" | "blocked">;
 
 export type Nodes = Records<NodeId, Readonly<NodeItem>>;
 

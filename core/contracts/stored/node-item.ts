@@ -113,6 +113,8 @@ const JoinItem = z.object({
   /** When it began to join although it was in service. */
   lateSince: Instant.optional(),
   introduced: z.object({ at: Instant }).optional(),
+  /** A machine outside AWS has been told to fetch its introduction. */
+  isWoken: z.boolean().optional(),
   /** A server that is to join others, not to start a cluster. */
   isSuccessor: z.boolean().optional(),
   /** When its parameters may be written: Parameter Store allows few writes a second. */

@@ -17,12 +17,16 @@ const ShortGroup = z.object({
 });
 export type ShortGroup = z.output<typeof ShortGroup>;
 
+const Absences = z.array(z.object({ instanceId: InstanceId, since: Instant })).readonly();
+
 /** What one sweep stores for the next. */
 export const SweepMemory = z.object({
   nomadLeader: KnownLeader.optional(),
   consulLeader: KnownLeader.optional(),
   /** Instances in service that have no Nomad node, and since when. */
-  absences: z.array(z.object({ instanceId: InstanceId, since: Instant })).readonly(),
+  absences: Absences,
+  /** Machines outside AWS that run and are reachable, but have no Nomad node or no Consul agent. */
+  strays: Absences.optional(),
   /** Voting Nomad servers whose address no running instance has, since when, and whether they were reported. */
   loneVoters: z
     .array(z.object({ address: z.string(), since: Instant.optional(), told: z.boolean() }))

@@ -49,6 +49,19 @@ export const SWEEP_ITEM = { pk: "control", sk: "sweep" } as const;
 const Ageing = z.object({ text: z.string(), fix: z.string(), isOverdue: z.boolean() });
 export type Ageing = z.output<typeof Ageing>;
 
+/** How many machines a site has, and in which state. */
+const SiteReport = z.object({
+  name: z.string(),
+  machines: z.number(),
+  /** Ready, eligible and reachable. */
+  inService: z.number(),
+  /** The VPC reaches none of their ports. */
+  unreachable: z.number(),
+  /** Systems Manager does not reach them. */
+  offline: z.number(),
+});
+export type SiteReport = z.output<typeof SiteReport>;
+
 /** What a sweep tells about itself in that item. `drover doctor` reads it. */
 export const SweepReport = z.object({
   /** When the sweep began. */
@@ -62,6 +75,7 @@ export const SweepReport = z.object({
   /** Whether Drover's Nomad token has `scale-job` in every namespace. */
   mayScale: z.boolean().optional(),
   ageing: z.array(Ageing).readonly().optional(),
+  sites: z.array(SiteReport).readonly().optional(),
   /** Nomad's servers, for a console that can't reach them. */
   servers: z
     .array(

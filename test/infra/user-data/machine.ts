@@ -39,6 +39,8 @@ type Fails = "get-parameter" | "put-parameter" | "systemctl";
 
 interface BootOptions {
   readonly vaultAddress?: string;
+  /** What it is told outside EC2. @default the instance's id */
+  readonly nodeId?: string;
   /** @default 600 */
   readonly patienceSeconds?: number;
   /** @default 0 */
@@ -75,6 +77,7 @@ export class Machine {
       esac`,
     );
     this.#command("systemctl", failing("systemctl"));
+    this.#command("journalctl", `cat ${this.file("journal")}`);
     this.#command("jq", cachedJq());
   }
 
@@ -163,7 +166,10 @@ export class Machine {
       env: {
         PATH: `${this.file("bin")}:${process.env.PATH}`,
         IMDS: imds.address,
-        ...(options.isInEc2 === false && { NODE_ID: INSTANCE, AWS_REGION: "eu-central-1" }),
+        ...(options.isInEc2 === false && {
+          NODE_ID: options.nodeId ?? INSTANCE,
+          AWS_REGION: "eu-central-1",
+        }),
         VAULT_ADDR: vaultAddress,
         VAULT_CREATION_PATH: `auth/approle/role/${NODE_ROLE}/custom-secret-id`,
         PAUSE_SECONDS: "0",

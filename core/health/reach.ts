@@ -1,0 +1,49 @@
+import type { Probe } from "../cluster/ports/index.ts";
+import type { Group } from "../contracts/config/groups.ts";
+import { SITE_PORTS } from "../contracts/config/platform-parts.ts";
+import { networksOf } from "../contracts/events/event-schemas.ts";
+
+/*
+ * Whether the VPC reaches a machine outside AWS. Its heartbeats can't show that: the machine opens their connection itself.
+ */
+
+/** The first of a machine's addresses that is in its site. It reports them itself, so no other is ever probed. */
+export function addressAt(
+  group: Pick<Group, "site"> | undefined,
+  claimed: readonly (string | null | undefined)[],
+): string | undefined {
+  const network = group?.site && networksOf([group.site.cidr]);
+  return claimed.find((each): each is string => Boolean(each && network?.has(each)));
+}
+
+/** Whether no port answers. The agents' ports are tried last, since they log each connection that sends nothing. */
+export async function isUnreachable(probe: Probe, address: string): Promise<boolean> {
+  const { tasks, ...agents } = SITE_PORTS;
+  if ((await probe(address, tasks)) !== "blocked") return false;
+  const results = await Promise.all(Object.values(agents).map((port) => probe(address, port)));
+  return results.every((result) => result === "blocked");
+}
+
+/** The ports as a firewall has to open them. */
+export const PORT_NAMES: Readonly<Record<keyof typeof SITE_PORTS, string>> = {
+  nomad: `${SITE_PORTS.nomad} (Nomad)`,
+  consul: `${SITE_PORTS.consul} (Consul)`,
+  tasks: `${SITE_PORTS.tasks} to 32000 (tasks)`,
+};
+
+/**
+ * The names of the ports that don't answer.
+ * @param agentsListen the agents are known to run on their usual ports, so only a firewall would refuse those.
+ */
+export async function blockedPorts(
+  probe: Probe,
+  address: string,
+  agentsListen: boolean,
+): Promise<string[]> {
+  const found = (["nomad", "consul", "tasks"] as const).map(async (name) => {
+    const result = await probe(address, SITE_PORTS[name]);
+    const isRejected = result === "refused" && agentsListen && name !== "tasks";
+    return result === "blocked" || isRejected ? [PORT_NAMES[name]] : [];
+  });
+  return (await Promise.all(found)).flat();
+}

@@ -1,0 +1,26 @@
+import { next } from "../../core/engine/engine.ts";
+import { blockedPorts } from "../../core/health/reach.ts";
+import type { Step } from "../../core/nodes/pass.ts";
+import { addressToProbe } from "../../core/nodes/reach.ts";
+import { missing } from "./checks.ts";
+import { cordon } from "./cordon.ts";
+
+/**
+ * Waits until the VPC reaches a machine outside AWS. Before its introduction that finds a firewall that drops packets. One
+ * that rejects them shows only once the agents listen.
+ */
+export const reachable: Step = {
+  name: "reachable",
+  async run(pass) {
+    const { node, config, ports, joining } = pass;
+    const address = node || !joining.introduced ? await addressToProbe(pass, node) : undefined;
+    if (!address) return next;
+    const blocked = await blockedPorts(ports.probe, address, Boolean(node && config.cluster));
+    if (blocked.length === 0) return next;
+    // Before 2.0.3, Nomad's clients register as eligible.
+    const cordoned = node?.eligible ? await cordon(pass) : next;
+    if (cordoned.kind !== "next") return cordoned;
+    const why = `the VPC does not reach ${address} on TCP ${blocked.join(", ")}`;
+    return missing(pass, `${why}: check its firewall and the route to its site`);
+  },
+};

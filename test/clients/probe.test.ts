@@ -1,0 +1,13 @@
+import { once } from "node:events";
+import { createServer } from "node:net";
+import { expect, it } from "vitest";
+import { probeTcp } from "../../core/clients/probe.ts";
+
+it("a probe tells a port that listens from one that does not", async () => {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address();
+  expect(await probeTcp("127.0.0.1", port)).toBe("open");
+  await once(server.close(), "close");
+  expect(await probeTcp("127.0.0.1", port)).toBe("refused");
+});
