@@ -4,6 +4,7 @@ import { isSchedulable } from "../../core/cluster/picture.ts";
 import type { Host } from "../../core/cluster/ports/hosts.ts";
 import type { JobRef } from "../../core/cluster/ports/workloads.ts";
 import { isSameGroup, refOf } from "../../core/cluster/services.ts";
+import { datacenterOf } from "../../core/cluster/sites.ts";
 import type { CapacityPolicy } from "../../core/contracts/config/capacity.ts";
 import {
   type Demand,
@@ -15,8 +16,9 @@ import {
 import { recentMoves } from "./crowded.ts";
 import { demandsOn } from "./grow.ts";
 import { isEmpty, isSystem, type NodeGroup, zonesOf } from "./node-group.ts";
+import { type SharingSite, sitesIn, staysInAws } from "./sites.ts";
 import { allocatable, DIMENSIONS, SpareCapacity, spareOf } from "./spare.ts";
-import type { ShrinkSurvey } from "./survey.ts";
+import type { Drain, ShrinkSurvey } from "./survey.ts";
 
 /** Each attempt to empty a node looks at all other nodes. */
 const MAX_ATTEMPTS = 30;
@@ -34,6 +36,7 @@ export class Consolidation {
   readonly #used = { cpu: 0, memory: 0 };
   readonly #zones: ReadonlyMap<ClusterNode, string>;
   readonly #spare: SpareCapacity;
+  readonly #sites: readonly SharingSite[];
   #attempts = 0;
   /** A job on a leaving node that was not read, and may need any of the capacity. */
   #unread: JobRef | undefined;
@@ -42,6 +45,7 @@ export class Consolidation {
     this.#survey = survey;
     this.#zones = zonesOf(survey.nodeGroups);
     this.#spare = new SpareCapacity(survey, nodePool);
+    this.#sites = sitesIn(nodePool, survey.sites);
     const nodes = survey.nodes.filter((each) => each.nodePool === nodePool && isSchedulable(each));
     for (const node of nodes) {
       this.#plan(node, node);
@@ -71,6 +75,9 @@ export class Consolidation {
     const ingress = this.#lastIngressOn(node);
     if (ingress) return `it has the last replica of ingress ${jobName(ingress)}`;
     if (!isEmpty(node)) {
+      const site = this.#sites.find(({ isUnsettled }) => isUnsettled)?.config.join.datacenter;
+      if (site)
+        return `its services could move to ${site}, which has not been well for long enough`;
       if (this.#attempts++ >= MAX_ATTEMPTS)
         return `Drover tries the ${MAX_ATTEMPTS} emptiest nodes only`;
       const why =
@@ -86,7 +93,7 @@ export class Consolidation {
   }
 
   /** Keeps the capacity that the services of these nodes are going to need: drains wait for them, or have begun. */
-  reserve(leaving: readonly { readonly node: ClusterNode; readonly nodeGroup: NodeGroup }[]): void {
+  reserve(leaving: readonly Pick<Drain, "node" | "nodeGroup">[]): void {
     this.#unread = leaving
       .flatMap(({ node }) => node.allocations)
       .find((each) => each.jobType === "service" && this.#survey.taskGroupOf(each) === "unread");
@@ -164,8 +171,10 @@ export class Consolidation {
   }
 
   /** Plans all services of the node on the others, or none. @returns why not. */
-  #evacuate(node: ClusterNode, nodeGroup: NodeGroup): string | undefined {
-    const demands = demandsOn(node, nodeGroup, this.#survey);
+  #evacuate(node: ClusterNode, nodeGroup: Drain["nodeGroup"]): string | undefined {
+    const demands = demandsOn(node, nodeGroup, this.#survey).map((each) =>
+      this.#keptInAws(each, node),
+    );
     const targets = [...this.#hosts].filter(([each]) => each !== node);
     const hosts = targets.map(([, host]) => host);
     const otherNodes = this.#survey.nodes.filter(
@@ -183,6 +192,15 @@ export class Consolidation {
     }
     this.#removed.add(node);
     return undefined;
+  }
+
+  /** A replica with a reason to be in AWS needs its capacity there. */
+  #keptInAws(demand: Demand, origin: ClusterNode): Demand {
+    const { group } = demand;
+    const stays = (site: SharingSite): boolean => staysInAws(group, origin, site, this.#survey);
+    if (this.#sites.length === 0 || !this.#zones.has(origin) || !this.#sites.every(stays))
+      return demand;
+    return { ...demand, group: { ...group, datacenters: [datacenterOf(origin)] } };
   }
 
   #plan(node: ClusterNode, host: Host): void {

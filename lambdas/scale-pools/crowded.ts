@@ -6,14 +6,16 @@ import {
 } from "../../core/cluster/picture.ts";
 import type { TaskGroup } from "../../core/cluster/ports/workloads.ts";
 import { jobKey } from "../../core/cluster/services.ts";
+import { isHybrid } from "../../core/contracts/ids.ts";
 import type { Rebalancing } from "../../core/contracts/stored/capacity.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { hasData } from "../../core/data/task-group.ts";
 import { simulatePlacement } from "../../core/disruption/placement.ts";
 import { type NodeGroup, zonesOf } from "./node-group.ts";
+import type { SharingSite } from "./sites.ts";
 import type { Survey } from "./survey.ts";
 
-/** A service whose replicas would all be lost with one zone or one node. */
+/** A service whose replicas would all be lost with one zone or one node, or that has overflowed from a site. */
 export interface Crowded {
   /** The replica to move, its node, and that node's group. */
   readonly allocation: RunningAllocation;
@@ -24,39 +26,22 @@ export interface Crowded {
   readonly where: string;
   /** The schedulable nodes of the pool outside that failure domain. */
   readonly targets: readonly ClusterNode[];
+  /** The site to which the replica returns. */
+  readonly site?: SharingSite;
 }
 
 /** Finds the crowded services on the nodes of these groups. One on a single node is listed for its zone first. */
 export function findCrowded(nodeGroups: readonly NodeGroup[], survey: Survey): Crowded[] {
   const zones = zonesOf(survey.nodeGroups);
-  const groups = new Map(
-    nodeGroups.flatMap((group) => [...group.nodes.values()].map((node) => [node, group] as const)),
-  );
+  const groups = groupsByNode(nodeGroups);
   const pools = Map.groupBy(survey.nodes.filter(isSchedulable), ({ nodePool }) => nodePool);
-  const replicas = survey.nodes.flatMap((node) =>
-    node.allocations.flatMap((allocation) =>
-      allocation.jobType === "service" ? { allocation, node } : [],
-    ),
-  );
-  const services = Map.groupBy(
-    replicas,
-    ({ allocation }) => `${allocation.group} ${jobKey(allocation)}`,
-  );
-  return [...services.values()].flatMap((all) => {
-    // A deployment replaces the lowest index first. If that is the replica that moves, the others keep serving.
-    const [first, second] = all.toSorted((a, b) =>
-      a.allocation.name.localeCompare(b.allocation.name, "en", { numeric: true }),
-    );
+  return steadyServices(survey).flatMap((all) => {
+    const [first, second] = all;
     const nodeGroup = first && groups.get(first.node);
-    if (
-      !second ||
-      !nodeGroup ||
-      all.some((each) => each.allocation.isStopping || !isSchedulable(each.node))
-    )
-      return [];
+    if (!second || !nodeGroup) return [];
     const zone = zones.get(first.node);
     const domains: [string, (node: ClusterNode) => boolean][] = [
-      [`in zone ${zone}`, (node) => (zones.get(node) ?? zone) === zone],
+      [`in zone ${zone}`, (node) => !isHybrid(node.name) && (zones.get(node) ?? zone) === zone],
       [`on node ${first.node.name}`, (node) => node === first.node],
     ];
     return domains.flatMap(([where, contains]) => {
@@ -65,6 +50,37 @@ export function findCrowded(nodeGroups: readonly NodeGroup[], survey: Survey): C
       return targets.length > 0 ? { ...first, nodeGroup, count: all.length, where, targets } : [];
     });
   });
+}
+
+export function groupsByNode(nodeGroups: readonly NodeGroup[]): Map<ClusterNode, NodeGroup> {
+  return new Map(
+    nodeGroups.flatMap((group) => [...group.nodes.values()].map((node) => [node, group] as const)),
+  );
+}
+
+/**
+ * The replicas of each service of which none is leaving, by their index. A deployment replaces the lowest first. If that is
+ * the replica that moves, the others keep serving.
+ */
+export function steadyServices({ nodes }: Survey): Pick<Crowded, "allocation" | "node">[][] {
+  const replicas = nodes.flatMap((node) =>
+    node.allocations.flatMap((allocation) =>
+      allocation.jobType === "service" ? { allocation, node } : [],
+    ),
+  );
+  const services = Map.groupBy(
+    replicas,
+    ({ allocation }) => `${allocation.group} ${jobKey(allocation)}`,
+  );
+  return [...services.values()]
+    .filter((all) =>
+      all.every(({ allocation, node }) => !allocation.isStopping && isSchedulable(node)),
+    )
+    .map((all) =>
+      all.toSorted((a, b) =>
+        a.allocation.name.localeCompare(b.allocation.name, "en", { numeric: true }),
+      ),
+    );
 }
 
 /** Whether the replica leaves no data behind, and is sure to fit on one of the targets. */

@@ -22,8 +22,10 @@ import { asPortError, ScalePass } from "./pass.ts";
 import type { Scaler } from "./ports.ts";
 import { isMoving, rebalance, uncordon } from "./rebalance.ts";
 import { resize } from "./resize.ts";
+import { isReturning, withJudgedMoves } from "./returning.ts";
 import { scaleIn } from "./scale-in.ts";
 import { type Candidate, dueAt } from "./shrink.ts";
+import { sitesIn } from "./sites.ts";
 import { readForShrinking, readSurvey, type ShrinkSurvey, type Survey } from "./survey.ts";
 
 /** From one check for waiting jobs to the next, if a group has `capacity`. */
@@ -115,7 +117,7 @@ async function run(
   // The cordons would look like a lack of capacity.
   if ((await uncordon(pass).catch(noteFailure)) === false)
     return { step: "watch", result: again(1, WATCHING) };
-  const survey = await readSurvey(scaler, pass.record, blocked);
+  const survey = withJudgedMoves(pass, await readSurvey(scaler, pass.record, blocked));
   const managed = survey.nodeGroups.filter(({ config }) => config.capacity);
   for (const { memory } of survey.nodeGroups) memory.would = undefined;
   const growth = planGrowth(survey);
@@ -143,8 +145,13 @@ async function run(
     drains: growth.drains.length > 0 ? growth.drains : undefined,
     moreJobs: survey.moreJobs,
     groups: survey.nodeGroups.flatMap(({ config, memory }) =>
-      config.capacity || config.disruption.rebalance ? memory : [],
+      config.capacity ||
+      config.disruption.rebalance ||
+      sitesIn(config.join.nodePool, survey.sites)[0]
+        ? memory
+        : [],
     ),
+    sites: survey.sites.length > 0 ? survey.sites.map(({ memory }) => memory) : undefined,
     unneeded: unneeded.map(({ instanceId, since, isEmpty, askedAt, restarts }) => ({
       instanceId,
       since,
@@ -161,7 +168,10 @@ async function run(
   const why = cause ? `no pool shrinks: ${cause}` : WATCHING;
   return {
     step: "watch",
-    result: again(isMoving(pass) ? 1 : pauseSeconds(growth, unneeded, survey.now), why),
+    result: again(
+      isMoving(pass) || isReturning(pass) ? 1 : pauseSeconds(growth, unneeded, survey.now),
+      why,
+    ),
   };
 }
 

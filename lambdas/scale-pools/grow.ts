@@ -459,7 +459,7 @@ function provideFor(
 /** The placements that the services of a node need elsewhere, one by one. */
 export function demandsOn(
   { allocations }: ClusterNode,
-  { config }: NodeGroup,
+  { config }: Pick<NodeGroup, "config">,
   { taskGroupOf }: Survey,
 ): Demand[] {
   return allocations.flatMap((allocation) => {

@@ -86,6 +86,7 @@ export async function composeScaler(
     control: createControl(documents, table, clock, config.mode),
     hints: createHints(queues, hintQueues),
     checkIn: (seconds: number) => sendDelayed(queues, queueUrl, check, seconds),
+    probe: wiring.probe,
     metrics,
     clock,
     newId,

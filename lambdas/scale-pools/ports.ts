@@ -25,7 +25,10 @@ export interface ServicesPorts {
 }
 
 export interface ScalePorts
-  extends Pick<Ports, "control" | "hints" | "inventory" | "metrics" | "nodes" | "clock" | "newId"> {
+  extends Pick<
+    Ports,
+    "control" | "hints" | "inventory" | "metrics" | "nodes" | "probe" | "clock" | "newId"
+  > {
   readonly nomad: PoolsNomad;
   /** For rebalancing. It connects at the first call. */
   servers(): Promise<Pick<Ports, "nomad" | "consul" | "pingVault">>;

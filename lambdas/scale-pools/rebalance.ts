@@ -8,6 +8,8 @@ import {
   type Service,
   whyNotScalable,
 } from "../../core/cluster/services.ts";
+import type { Group } from "../../core/contracts/config/groups.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
 import type { Rebalancing } from "../../core/contracts/stored/capacity.ts";
 import { isLasting } from "../../core/contracts/stored/run-item.ts";
 import { counted } from "../../core/contracts/util/text.ts";
@@ -18,10 +20,12 @@ import { cordonNodes, liftCordons } from "../../core/nodes/cordons.ts";
 import { type Crowded, canMove, findCrowded, recentMoves } from "./crowded.ts";
 import type { NodeGroup } from "./node-group.ts";
 import type { ScalePass } from "./pass.ts";
+import { findReturning, mayReturn } from "./returning.ts";
+import { sitesIn } from "./sites.ts";
 import { readOutdated, type Survey, taskGroupsIn } from "./survey.ts";
 
 /*
- * Nomad never moves a replica to a node or a zone that has come back. Drover does, in three passes within seconds: it
+ * Nomad never moves a replica to a node, a zone or a site that has come back. Drover does, in three passes within seconds: it
  * stores which nodes it will cordon; it cordons them and stops one replica, which Nomad places elsewhere; it uncordons them.
  */
 
@@ -53,7 +57,11 @@ export async function rebalance(pass: ScalePass, survey: Survey): Promise<void> 
   if (!move) return;
   const { service, crowded, allocationId, nodes } = move;
   const ref = refOf(service.group);
-  const text = `moved a replica of ${groupName(service.group)}, since all ${crowded.count} were ${crowded.where}`;
+  const { site, count, where, allocation } = crowded;
+  const why = site
+    ? ` from AWS to ${site.config.join.datacenter}`
+    : `, since all ${count} were ${where}`;
+  const text = `moved a replica of ${groupName(service.group)}${why}`;
   if (crowded.nodeGroup.mode !== "act") {
     if (!crowded.nodeGroup.memory.would)
       pass.logOnce(crowded.nodeGroup, "would", `would have ${text}`);
@@ -69,8 +77,12 @@ export async function rebalance(pass: ScalePass, survey: Survey): Promise<void> 
   // Whatever happens from here on, the next pass uncordons the nodes.
   update(pass, {
     cordon: { ...cordon, nodes, endedAt: pass.now },
-    moved: [...recent, { ...ref, at: pass.now }],
+    moved: [...recent, { ...ref, at: pass.now, ...(site && { returned: allocation.name }) }],
   });
+  if (count === 1) {
+    const restarted = [...(pass.record.restarted ?? []), { ...ref, at: pass.now }];
+    pass.record = { ...pass.record, restarted };
+  }
   const { nomad } = await pass.ports.servers();
   await cordonNodes(nodes, nomad);
   if (await nomad.stopAllocation(ref, allocationId)) pass.did(text);
@@ -124,15 +136,19 @@ async function findMove(
   recent: Rebalancing["moved"],
   planned: GroupRef | undefined,
 ): Promise<Move | undefined> {
-  const calm = survey.nodeGroups.filter(
-    (each) =>
-      each.config.disruption.rebalance && each.mode !== "pause" && isCalm(each, pass, survey),
-  );
-  if (calm.length === 0) return undefined;
-  const found = findCrowded(calm, survey).filter(({ allocation }) =>
+  const calm = (isWanted: (config: Group) => unknown): NodeGroup[] =>
+    survey.nodeGroups.filter(
+      (each) => isWanted(each.config) && each.mode !== "pause" && isCalm(each, pass, survey),
+    );
+  const shared = calm(({ join }) => sitesIn(join.nodePool, survey.sites).length);
+  const balanced = calm(({ disruption }) => disruption.rebalance);
+  const found = [
+    ...(shared.length > 0 ? findReturning(shared, survey) : []),
+    ...(balanced.length > 0 ? findCrowded(balanced, survey) : []),
+  ].filter(({ allocation, site }) =>
     planned
       ? isSameGroup(planned, allocation)
-      : !recent.some((each) => isSameGroup(each, allocation)),
+      : site || !recent.some((each) => isSameGroup(each, allocation)),
   );
   const movable = found.length > 0 ? await onlyMovable(found, pass, survey) : [];
   if (movable.length === 0 || (await isRecovering(recent.at(-1), pass))) return undefined;
@@ -162,7 +178,7 @@ async function findMove(
   return undefined;
 }
 
-/** Whether no drain, repair or job counts on the capacity of the group's pool. */
+/** Whether no drain, repair or job counts on the capacity of the group's pool, and its sites are well. */
 function isCalm({ config }: NodeGroup, { record }: ScalePass, survey: Survey): boolean {
   const pool = config.join.nodePool;
   const isBusy = (instanceId: string): boolean => {
@@ -174,6 +190,7 @@ function isCalm({ config }: NodeGroup, { record }: ScalePass, survey: Survey): b
     .flatMap((each) => [...each.nodes])
     .filter(([, node]) => node.nodePool === pool);
   return (
+    !sitesIn(pool, survey.sites).some(({ isUnsettled }) => isUnsettled) &&
     !nodes.some(([id, node]) => node.status === "ready" && isBusy(id)) &&
     !survey.drains.some(({ node, record }) => node.nodePool === pool && isBusy(record.nodeId)) &&
     !survey.nodes.some((node) => node.nodePool === pool && node.draining) &&
@@ -201,6 +218,7 @@ async function onlyMovable(
   return found.flatMap((each) => {
     const group = taskGroupsIn(jobOf)(each.allocation);
     if (typeof group === "string" || rolled.includes(each.node.nodePool)) return [];
+    if (each.site && !mayReturn(each, group, survey)) return [];
     const targets = each.targets
       .filter((node) => outdated.has(each.node) || !outdated.has(node))
       .filter((node) => isAsPreferred(group, node, each.node));
@@ -220,14 +238,11 @@ function toCordon(
       (each) => each.nodePool === node.nodePool && isSchedulable(each) && !open.has(each),
     ),
   );
-  const own = survey.nodeGroups
+  const own = [...survey.nodeGroups, ...survey.sites]
     .filter(({ mode }) => mode === nodeGroup.mode)
-    .flatMap(({ members, nodes }) =>
-      members.flatMap(({ instanceId: nodeId }) => {
-        const found = nodes.get(nodeId);
-        return found && closed.has(found) ? { nodeId, nomadNodeId: found.id } : [];
-      }),
-    );
+    .flatMap(({ nodes }) => [...nodes])
+    .filter(([, found]) => closed.has(found))
+    .map(([id, found]) => ({ nodeId: NodeId.parse(id), nomadNodeId: found.id }));
   return own.length === closed.size && own.length <= MAX_CORDONED ? own : undefined;
 }
 

@@ -6,7 +6,7 @@ import type { GroupMember } from "../../core/cluster/ports/aws.ts";
 import { rosterOf } from "../../core/cluster/roster.ts";
 import { isSameGroup, refOf } from "../../core/cluster/services.ts";
 import { nodesOf } from "../../core/contracts/config/groups.ts";
-import type { InstanceId } from "../../core/contracts/ids.ts";
+import { type InstanceId, isHybrid } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import {
   type CapacityItem,
@@ -277,7 +277,9 @@ function dueOf(nodePool: string, unneeded: readonly Candidate[], survey: Survey)
   const names = nodeGroups.flatMap(({ members, nodes }) =>
     members.map(({ instanceId: id }) => [withoutDomain(nodes.get(id)?.name ?? id), id] as const),
   );
-  const nodes = survey.nodes.map((node) => ({ ...node, drivers: {} }));
+  const nodes = survey.nodes.flatMap((node) =>
+    isHybrid(node.name) ? [] : { ...node, drivers: {} },
+  );
   const roster = rosterOf(nodes, nodeGroups, new Map(names));
   const asked = unneeded.filter(({ askedAt }) => askedAt);
   const held = asked.map(({ instanceId, node }) => ({ nodeId: instanceId, nomadNodeId: node.id }));

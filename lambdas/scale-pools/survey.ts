@@ -6,7 +6,8 @@ import type {
   RunningAllocation,
 } from "../../core/cluster/picture.ts";
 import type { JobLookup, TaskGroup } from "../../core/cluster/ports/workloads.ts";
-import type { NodeId } from "../../core/contracts/ids.ts";
+import { sharingSites } from "../../core/contracts/config/groups.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
 import { isLaunching } from "../../core/contracts/lifecycle.ts";
 import type { CapacityItem, Restart } from "../../core/contracts/stored/capacity.ts";
 import type { Inventory } from "../../core/contracts/stored/local-data.ts";
@@ -14,6 +15,7 @@ import { CODES } from "../../core/contracts/stored/table.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
 import { type NodeGroup, nodeGroupOf } from "./node-group.ts";
 import type { PoolsNomad, ScalePorts, Scaler } from "./ports.ts";
+import { readSites, type SharingSite } from "./sites.ts";
 
 /** All that a decision is made from. */
 export interface Survey {
@@ -25,9 +27,10 @@ export interface Survey {
   readonly moreJobs: number;
   /** In the order of the configuration. */
   readonly nodeGroups: readonly NodeGroup[];
+  readonly sites: readonly SharingSite[];
   /** The nodes of their pools, also those of no group. */
   readonly nodes: readonly ClusterNode[];
-  /** The unfinished work on the instances of groups with `capacity` or `disruption.rebalance`. */
+  /** The unfinished work on the machines of pools with `capacity`, `disruption.rebalance` or a site. */
   readonly work: ReadonlyMap<string, NodeRecord>;
   readonly drains: readonly Drain[];
   /** `stopped` is also a task group that its job no longer has. */
@@ -38,7 +41,7 @@ export interface Survey {
 export interface Drain {
   readonly record: NodeRecord;
   readonly node: ClusterNode;
-  readonly nodeGroup: NodeGroup;
+  readonly nodeGroup: NodeGroup | SharingSite;
 }
 
 /** What shrinking needs besides. */
@@ -74,9 +77,10 @@ export async function readSurvey(
   const now = ports.clock.now();
   const families = [...Map.groupBy(blocked, familyOf).values()];
   const looked = families.slice(0, MAX_JOBS);
-  const managedPools = config.groups.flatMap(({ capacity, disruption, join }) =>
-    capacity || disruption.rebalance ? join.nodePool : [],
-  );
+  const managedPools = [
+    ...config.groups.filter(({ capacity, disruption }) => capacity || disruption.rebalance),
+    ...sharingSites(config.groups),
+  ].map(({ join }) => join.nodePool);
   const isManaged = managedPools.length > 0;
   const configured = config.groups.filter(
     ({ site, join }) => !site && (looked.length > 0 || managedPools.includes(join.nodePool)),
@@ -85,7 +89,9 @@ export async function readSurvey(
   const pools = new Set(configured.map(({ join }) => join.nodePool));
   const nodes = pools.size > 0 ? await nomad.nodes(pools, isManaged) : [];
   const members = groups.flatMap((group) => group.members.filter((each) => !isLaunching(each)));
-  const ids = new Set<NodeId>(members.map(({ instanceId }) => instanceId));
+  const sites = await readSites({ config, ports }, { nodes, before, now });
+  const atSites = sites.flatMap((site) => [...site.nodes.keys()].map((id) => NodeId.parse(id)));
+  const ids = new Set<NodeId>([...members.map(({ instanceId }) => instanceId), ...atSites]);
   const records = isManaged ? await ports.workOn(ids) : [];
   const work = new Map(records.map((each) => [each.nodeId, each]));
 
@@ -118,12 +124,14 @@ export async function readSurvey(
     queue,
     moreJobs,
     nodeGroups,
+    sites,
     nodes,
     work,
     drains: drains.flatMap((drain) => {
-      const nodeGroup = nodeGroups.find(({ members }) =>
-        members.some(({ instanceId }) => instanceId === drain.record.nodeId),
-      );
+      const { nodeId } = drain.record;
+      const nodeGroup =
+        nodeGroups.find(({ members }) => members.some(({ instanceId }) => instanceId === nodeId)) ??
+        sites.find((site) => site.nodes.has(nodeId));
       return nodeGroup ? { ...drain, nodeGroup } : [];
     }),
     taskGroupOf: taskGroupsIn(jobOf),

@@ -126,7 +126,15 @@ const Rebalancing = z.object({
     heldBy: z.string().optional(),
   }).optional(),
   /** The services of which a replica was moved within the last day, the latest last. */
-  moved: z.array(Service.extend({ at: Instant })),
+  moved: z.array(
+    Service.extend({
+      at: Instant,
+      /** The name of the replica, if it was returned to a site. */
+      returned: z.string().optional(),
+      /** It was in AWS again soon afterwards. */
+      isBack: z.boolean().optional(),
+    }),
+  ),
 });
 export type Rebalancing = z.output<typeof Rebalancing>;
 
@@ -149,5 +157,7 @@ export const CapacityItem = WorkItem.extend({
   /** The services that shrinking has asked to restart within the last day. */
   restarted: z.array(Service.extend({ at: Instant })).optional(),
   rebalancing: Rebalancing.optional(),
+  /** The sites in shared pools: a digest of their ready nodes, and since when these have been well. */
+  sites: z.array(z.object({ name: GroupName, nodes: z.string(), since: Instant })).optional(),
 });
 export type CapacityItem = z.output<typeof CapacityItem>;

@@ -1,0 +1,85 @@
+import { hash } from "node:crypto";
+import type { ClusterNode } from "../../core/cluster/picture.ts";
+import type { Mode } from "../../core/cluster/ports/index.ts";
+import type { TaskGroup } from "../../core/cluster/ports/workloads.ts";
+import { isSameGroup, refOf } from "../../core/cluster/services.ts";
+import { siteOf } from "../../core/cluster/sites.ts";
+import { type Group, sharingSites } from "../../core/contracts/config/groups.ts";
+import type { CapacityItem } from "../../core/contracts/stored/capacity.ts";
+import { addSeconds } from "../../core/contracts/util/time.ts";
+import { isAsPreferred, keepsSpread } from "../../core/disruption/placement.ts";
+import { addressAt, isUnreachable } from "../../core/health/reach.ts";
+import { isEmpty } from "./node-group.ts";
+import type { Scaler } from "./ports.ts";
+
+/** A site that shares its node pool with groups in AWS. */
+export interface SharingSite {
+  readonly config: Group;
+  readonly mode: Mode;
+  /** Its ready nodes, by the ids of their machines. */
+  readonly nodes: ReadonlyMap<string, ClusterNode>;
+  readonly memory: NonNullable<CapacityItem["sites"]>[number];
+  /** Nomad could place tasks there, but they may not last: no service is moved by choice in its pool. */
+  readonly isUnsettled: boolean;
+}
+
+interface Known {
+  readonly nodes: readonly ClusterNode[];
+  readonly before: CapacityItem;
+  readonly now: Date;
+}
+
+/** A site is well while the same nodes are ready, and the VPC reaches them. */
+export async function readSites(
+  { config: { groups }, ports }: Scaler,
+  { nodes: all, before, now }: Known,
+): Promise<SharingSite[]> {
+  const read = async (config: Group): Promise<SharingSite> => {
+    const { name, site, join } = config;
+    const pool = all.filter(
+      ({ nodePool, status }) => nodePool === join.nodePool && status === "ready",
+    );
+    const nodes = pool.filter((node) => siteOf(node, groups) === config);
+    const hasOverflow = pool.some((node) => !siteOf(node, groups) && !isEmpty(node));
+    const addresses = hasOverflow
+      ? nodes.flatMap((node) => addressAt(config, [node.address]) ?? [])
+      : [];
+    const cut = await Promise.all(addresses.map((each) => isUnreachable(ports.probe, each)));
+    const digest = hash("sha1", `${nodes.map(({ id }) => id).sort()}`);
+    const known = before.sites?.find((each) => each.name === name && each.nodes === digest);
+    const memory = known && !cut.includes(true) ? known : { name, nodes: digest, since: now };
+    const mode = (await ports.control.modes())(name);
+    const isWell = now >= addSeconds(memory.since, site?.returnAfterSeconds ?? 0);
+    const isUnsettled = nodes.length > 0 && (!isWell || mode === "pause");
+    return {
+      config,
+      mode,
+      nodes: new Map(nodes.map((node) => [node.name, node])),
+      memory,
+      isUnsettled,
+    };
+  };
+  return Promise.all(sharingSites(groups).map(read));
+}
+
+export function sitesIn(nodePool: string, sites: readonly SharingSite[]): SharingSite[] {
+  return sites.filter(({ config }) => config.join.nodePool === nodePool);
+}
+
+/**
+ * Whether a replica in AWS has a reason not to run at a site's node: its job prefers AWS or spreads over both, or it has
+ * not lasted there since the site has been well.
+ */
+export function staysInAws(
+  group: TaskGroup,
+  origin: ClusterNode,
+  { nodes, memory }: SharingSite,
+  { before }: Pick<Known, "before">,
+): boolean {
+  const hasFailed = before.rebalancing?.moved.some(
+    (move) => move.isBack && move.at >= memory.since && isSameGroup(move, refOf(group)),
+  );
+  const suits = (node: ClusterNode): boolean =>
+    isAsPreferred(group, node, origin) && keepsSpread(group, node, origin);
+  return hasFailed || ![...nodes.values()].some(suits);
+}
