@@ -14,6 +14,7 @@ import { causeOf, type FailingNode } from "../views/failing-nodes.ts";
 import { formatDuration } from "../views/format.ts";
 import { describeVersions, serverProblems, whyStale } from "../views/servers.ts";
 import { faultsOf, type Services, summaryOf } from "../views/services.ts";
+import { siteStateOf } from "../views/sites.ts";
 import { whyOverdue } from "../views/sweep.ts";
 import { describeMode, type Modes } from "./modes.ts";
 
@@ -70,6 +71,12 @@ export function sweepLines(sweep: SweepReport | undefined, now: Date): string[] 
     voters &&
       `Nomad: ${healthy} of ${counted(voters.length, "voter")} healthy, ${leader ? `leader ${leader}` : "NO LEADER"}`,
   ].flatMap((line) => line || []);
+}
+
+/** A line for each site, unless the sweep is too old to tell. */
+export function siteLines(sweep: SweepReport | undefined, now: Date): string[] {
+  const sites = sweep && !whyOverdue(sweep, now) ? (sweep.sites ?? []) : [];
+  return sites.map((site) => `site ${site.name}: ${siteStateOf(site).text}`);
 }
 
 /** A line for each node pool, those that lack nodes first. @param nodes Nomad's counts, if they are known. */

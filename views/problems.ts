@@ -11,6 +11,7 @@ import type { DescribedNode } from "./node-states.ts";
 import { rotationRow } from "./rotations.ts";
 import { KINDS, NO_LEADER, quorumOf, serverProblems, startTitle } from "./servers.ts";
 import { faultsOf, URGENT } from "./services.ts";
+import { siteStateOf } from "./sites.ts";
 import { type Cluster, sweepInstead } from "./sources/watch.ts";
 import { sweepProblems } from "./sweep.ts";
 import { isStuck } from "./work.ts";
@@ -167,6 +168,10 @@ function* deploymentProblems(
       title: "Drover can't check the whole cluster",
       why: `${text}. "drover doctor" says how to repair it.`,
     };
+  }
+  for (const site of control.sweep?.sites ?? []) {
+    const { kind, text: why } = siteStateOf(site);
+    if (kind === "cut") yield { tone: "bad", title: `Site ${site.name} is cut off`, why };
   }
   const paused = [undefined, ...groupNames].filter(
     (group) => modeOf(control.mode, group, now, config.mode) === "pause",

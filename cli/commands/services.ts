@@ -136,8 +136,11 @@ function jsonOf(all: Services, rows: readonly ServiceRow[], more: More | undefin
   return { source, at, isCurrent, omitted, hidden, services: rows, ...ofJob };
 }
 
+const SITE_LOSS: Readonly<Record<string, string>> = { survives: "yes", down: "no" };
+
 /** The sentences stand below the table, where a rule can be copied in one piece. */
 function printRows(rows: readonly ServiceRow[]): void {
+  const hasSites = rows.some(({ siteLoss }) => siteLoss);
   const head = [
     "job",
     "group",
@@ -145,6 +148,7 @@ function printRows(rows: readonly ServiceRow[]): void {
     "restarts",
     "survives node",
     "zone",
+    ...(hasSites ? ["site"] : []),
     "drain",
     "problems",
   ];
@@ -154,6 +158,7 @@ function printRows(rows: readonly ServiceRow[]): void {
     `${row.healthy}/${row.desired}`,
     restartsOf(row),
     ...survivalOf(row),
+    ...(hasSites ? [SITE_LOSS[row.siteLoss ?? ""] ?? row.siteLoss ?? "-"] : []),
     row.drain ?? "-",
     [...new Set(row.problems.map(({ code }) => code))].join(", ") || "-",
   ]);

@@ -39,7 +39,14 @@ import { formatRows } from "../format-table.ts";
 import { readModes } from "../modes.ts";
 import { print } from "../output.ts";
 import { type Advice, type Block, formatScreen } from "../screen.ts";
-import { modeLines, poolLines, serverLines, serviceLines, sweepLines } from "../summary.ts";
+import {
+  modeLines,
+  poolLines,
+  serverLines,
+  serviceLines,
+  siteLines,
+  sweepLines,
+} from "../summary.ts";
 
 interface Options extends DeploymentOptions {
   readonly all?: boolean;
@@ -136,7 +143,8 @@ async function readBlocks(
     block("Nodes", "drover nodes", async () => {
       const list = await services.catch(() => undefined);
       if (!config) return ["Not known: no configuration names the groups. Pass --config."];
-      return poolLines(config, list?.isCurrent ? list.nodes : []);
+      const sites = siteLines(await report.catch(() => undefined), now);
+      return [...sites, ...(await poolLines(config, list?.isCurrent ? list.nodes : []))];
     }),
     block("Outdated", "drover run roll-group GROUP --dry-run", async () => {
       const [groups, all] = await Promise.all([config ? readOutdated(config) : [], runs]);

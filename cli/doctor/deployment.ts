@@ -19,6 +19,7 @@ import type { SweepReport } from "../../core/contracts/stored/table.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { formatDuration } from "../../views/format.ts";
+import { siteStateOf } from "../../views/sites.ts";
 import {
   type FunctionQueue,
   findQueues,
@@ -116,10 +117,17 @@ export function checkDeployment(
   bus: string,
   file: string,
 ): Subject[] {
+  const sites = config.groups.flatMap(({ site, join }) => (site && join.datacenter) || []);
   return [
     ["sweep", async () => judgeSweep(config, await readSweepReport(table), new Date())],
     ["release", async () => judgeRelease(await readSweepReport(table), file)],
     ["age", async () => judgeAge(await readSweepReport(table))],
+    ...sites.map(
+      (name): Subject => [
+        `site ${name}`,
+        async () => [judgeSite(name, await readSweepReport(table), new Date())],
+      ],
+    ),
     ["work", () => checkWork(table)],
     ["credentials", () => checkCredentials(table, config)],
     ["functions", () => checkFunctions(config)],
@@ -158,6 +166,16 @@ export function judgeRelease(report: SweepReport | undefined, file: string): Res
 function judgeAge(report: SweepReport | undefined): Result[] {
   const { ageing = [] } = report ?? {};
   return ageing.map(({ text, fix, isOverdue }) => (isOverdue ? wrong : ok)(text, fix));
+}
+
+/** Only the sweep can probe a site, since it runs in the VPC. */
+export function judgeSite(name: string, report: SweepReport | undefined, now: Date): Result {
+  const site =
+    report && !whyOverdue(report, now) && report.sites?.find((each) => each.name === name);
+  if (!site) return unsure("no recent sweep has probed it");
+  const { kind, text } = siteStateOf(site);
+  if (kind === "well") return ok(text, site.machines === 0 ? `drover node add ${name}` : undefined);
+  return wrong(text, kind === "cut" ? "see drover docs sites a-cut-link" : "drover status --all");
 }
 
 async function checkWork(table: TableConnection): Promise<Result[]> {

@@ -5,6 +5,7 @@ import { isSchedulable } from "../cluster/picture.ts";
 import type { Allocation } from "../cluster/ports/cluster.ts";
 import type { Replica, TaskGroup } from "../cluster/ports/workloads.ts";
 import { healthOf, isLive } from "../cluster/services.ts";
+import { siteOf } from "../cluster/sites.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { Group } from "../contracts/config/groups.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
@@ -80,8 +81,13 @@ export function forecastDrains(
   const hosts = emptiestFirst(nodes);
   for (const [pool, members] of pools) {
     const mayGrow = configured.some(({ join, capacity }) => capacity && join.nodePool === pool);
-    for (const policy of policiesOf(pool, configured)) {
-      for (const node of members.filter((each) => !isSilent(each))) {
+    const inAws = policiesOf(
+      pool,
+      configured.filter(({ site }) => !site),
+    );
+    for (const node of members.filter((each) => !isSilent(each))) {
+      const site = siteOf(node, configured);
+      for (const policy of site ? [site.disruption] : inAws) {
         const own = onNode.get(node.id) ?? [];
         const placed = (
           services: readonly ServiceSnapshot[],

@@ -5,7 +5,7 @@ import { isSchedulable } from "../cluster/picture.ts";
 import type { TaskGroup } from "../cluster/ports/workloads.ts";
 import { isLive } from "../cluster/services.ts";
 import type { Group } from "../contracts/config/groups.ts";
-import { InstanceId } from "../contracts/ids.ts";
+import { InstanceId, isHybrid } from "../contracts/ids.ts";
 import {
   PROBLEMS,
   type ServiceList,
@@ -17,6 +17,7 @@ import { addSeconds } from "../contracts/util/time.ts";
 import { describeAlternatives } from "./alternatives.ts";
 import { type DrainForecast, forecastDrains } from "./forecast.ts";
 import { whyInfeasible } from "./placement.ts";
+import { siteLossOf } from "./site-loss.ts";
 import { hasCsiVolumes } from "./volumes.ts";
 
 /** Restarts and out-of-memory kills are counted for this long. */
@@ -43,7 +44,7 @@ export function overviewOf(picture: Picture, policies: readonly Group[]): Servic
         ? { ...each, unplaced: each.unplaced ?? whyNoNode(each, picture.nodes) }
         : each,
     )
-    .map((each) => rowOf(each, nodes, drains.get(each.group), at))
+    .map((each) => rowOf(each, nodes, drains.get(each.group), policies, at))
     .map((row) => ({ row, key: sortKey(row) }))
     .sort((a, b) => (a.key < b.key ? -1 : 1))
     .map(({ row }) => row);
@@ -91,6 +92,7 @@ function rowOf(
   service: ServiceStatus,
   nodes: Nodes,
   drain: DrainForecast | undefined,
+  policies: readonly Group[],
   now: Date,
 ): ServiceRow {
   const { group, type, allocations, unplaced, stuck } = service;
@@ -101,6 +103,8 @@ function rowOf(
   const nodeIds = new Set(healthy.map(({ nodeId }) => nodeId));
   const zones = new Set([...nodeIds].map((id) => nodes.get(id)?.zone));
   const isZoneUnknown = zones.delete(undefined) && nodeIds.size > 1;
+  const siteLoss = siteLossOf(service, healthy, nodes, policies);
+  const isAtSite = healthy.some(({ nodeName }) => isHybrid(nodeName));
   const isUnread = group.checkedBy && started.some((each) => each.passesChecks === undefined);
   const since = addSeconds(now, -COUNTED_SECONDS);
   const replicas = `${healthy.length} of ${desired} replicas are healthy`;
@@ -119,6 +123,7 @@ function rowOf(
       healthy.length > 1 &&
       nodeIds.size === 1 &&
       `all ${healthy.length} healthy replicas are on node ${healthy[0]?.nodeName}`,
+    "cut-link": siteLoss?.advice,
   };
   const problems = [
     ...PROBLEMS.flatMap((code) => (found[code] ? { code, text: found[code] } : [])),
@@ -141,7 +146,8 @@ function rowOf(
       ({ exits }) => exits.filter(({ at, isOutOfMemory }) => isOutOfMemory && at > since).length,
     ),
     survivesNodeLoss: nodeIds.size > 1,
-    survivesZoneLoss: zones.size > 1 || (isZoneUnknown ? null : false),
+    survivesZoneLoss: isAtSite || zones.size > 1 || (isZoneUnknown ? null : false),
+    ...(siteLoss && { siteLoss: siteLoss.outcome }),
     drain: drain?.how ?? null,
     problems: problems.map(({ code, text }) => ({ code, text: oneLine(text, 1_000) })),
   };

@@ -13,6 +13,7 @@ import { answerNomad } from "../../local/nomad/http.ts";
 import { NomadModel } from "../../local/nomad/model.ts";
 import { testConfig } from "../helpers/samples.ts";
 import { Scaling } from "../helpers/scaling.ts";
+import { siteNamed } from "../helpers/sites.ts";
 
 /** A Nomad with a node of 1,000 MB in each of these zones, and a reader of its services. */
 function clusterIn(zones, groups = [{ name: "clients" }]) {
@@ -284,4 +285,27 @@ describe("scale-pools", () => {
     expect(list.omitted === 0).toBe(isWhole);
     expect(list.services).toEqual(services.slice(0, length - list.omitted));
   });
+});
+
+const KEPT = { lostAfterSeconds: 3_600, replace: false };
+const APART = [{ attribute: "node.datacenter", operator: "distinct_property", value: "1" }];
+
+it.each([
+  ["on both sides", { count: 2, constraints: APART }, "survives", undefined],
+  ["that may run in AWS", {}, "moves", undefined],
+  ["with data", { disk: { sticky: true } }, "moves", "starts it again without its data"],
+  ["only for the site", { datacenters: ["berlin"] }, "down", "Nomad restarts them afterwards"],
+  ["that is not replaced", { disconnect: KEPT }, "down", undefined],
+])("the loss of a site, for a service %s", async (_, job, siteLoss, advice) => {
+  const disruption = { singleReplica: "restart" };
+  const groups = [{ name: "clients" }, siteNamed("berlin", { nodePool: "default", disruption })];
+  const { nomad, row } = clusterIn([], groups);
+  nomad.addNode({ name: "mi-0123456789abcdef0", datacenter: "berlin" });
+  nomad.registerJob({ id: "web", count: 1, ...job });
+  await row();
+  nomad.addNode({ instanceId: "i-00000000" });
+  const { problems, ...found } = await row();
+  expect(found).toMatchObject({ siteLoss, survivesZoneLoss: true });
+  const text = problems.find(({ code }) => code === "cut-link")?.text;
+  expect(text).toEqual(advice && expect.stringMatching(`${advice}: add disconnect`));
 });

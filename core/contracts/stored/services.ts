@@ -28,7 +28,7 @@ export const FAULTS = [
   "degraded",
 ] as const;
 /** The faults, a mistake in the job, and then what only matters when a node is lost or drained. */
-export const PROBLEMS = [...FAULTS, "service-name", "one-node", "blocked"] as const;
+export const PROBLEMS = [...FAULTS, "service-name", "one-node", "cut-link", "blocked"] as const;
 
 const Problem = z.object({
   /** One of `PROBLEMS`. It is text here, so that a later release can add one. */
@@ -62,6 +62,8 @@ const ServiceRow = z.object({
   survivesNodeLoss: z.boolean(),
   /** The same for a zone; null if the zones of its nodes are not known. */
   survivesZoneLoss: z.boolean().nullable(),
+  /** If it runs at a site, what the loss of that or of its link does: `survives`, `moves` to AWS, or `down`. */
+  siteLoss: z.string().optional(),
   /** `migrate`, `surge`, `restart` or `blocked`, and `stop` for a system job; null if it is on no node. */
   drain: z.string().nullable(),
   /** The worst first. */
