@@ -1,4 +1,3 @@
-import { readFileSync } from "node:fs";
 import {
   CreateActivationCommand,
   DeregisterManagedInstanceCommand,
@@ -6,20 +5,19 @@ import {
   waitUntilCommandExecuted,
 } from "@aws-sdk/client-ssm";
 import { Command } from "commander";
-import * as z from "zod";
-import { readParameter } from "../../core/clients/aws/parameter-store.ts";
 import { sendCommand } from "../../core/clients/aws/run-command.ts";
 import { createSites } from "../../core/clients/aws/sites.ts";
 import { groupName } from "../../core/contracts/config/cluster.ts";
-import { SITE_TAG, siteParameter } from "../../core/contracts/config/platform-parts.ts";
+import { SITE_TAG } from "../../core/contracts/config/platform-parts.ts";
 import { InstanceId } from "../../core/contracts/ids.ts";
 import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
-import { configOption, findConfigured } from "../deployment.ts";
+import { type Configured, configOption, findConfigured } from "../deployment.ts";
 import { print, printError } from "../output.ts";
+import { describeSkipped, readVariables, scriptOf, updateMachines } from "../sites.ts";
 import { startRun } from "./run.ts";
 
-/** `drover node`: adds and removes machines outside AWS. */
+/** `drover node`: adds, updates and removes machines outside AWS. */
 export function nodeCommand(): Command {
   const add = new Command("add")
     .description("print the script that makes a machine outside AWS a node")
@@ -34,6 +32,16 @@ Example:
   drover node add berlin | ssh admin@192.168.10.7 sudo -H bash`,
     )
     .action(addNode);
+  const update = new Command("update")
+    .description("give machines outside AWS the deployed versions and files, while their tasks run")
+    .argument("[site-or-node]", "only this site, or this machine (default: all)")
+    .addOption(configOption())
+    .addHelpText(
+      "after",
+      `
+It updates one machine at a time, and stops at the first that is not healthy again. drover deploy --roll includes it.`,
+    )
+    .action(updateNodes);
   const remove = new Command("remove")
     .description("drain a machine outside AWS, stop its agents, and take its credentials away")
     .argument("<node>", "its id, such as mi-0123456789abcdef0")
@@ -44,8 +52,9 @@ Example:
     .addOption(configOption())
     .action(removeNode);
   return new Command("node")
-    .description("add or remove a machine outside AWS")
+    .description("add, update or remove machines outside AWS")
     .addCommand(add)
+    .addCommand(update)
     .addCommand(remove);
 }
 
@@ -55,41 +64,44 @@ interface Options {
 }
 
 const ACTIVATION_SECONDS = 3_600;
-const SCRIPT = new URL("../../infra/machines/add-node.sh", import.meta.url);
-const Variables = z.record(z.string().regex(/^[A-Z_]+$/), z.string());
 
 async function addNode(named: string | undefined, options: Options): Promise<void> {
-  const { config, file } = await findConfigured(options, "change");
-  const { name, region, platform } = config;
-  const sites = (platform?.sites ?? []).map((site) => site.name);
-  if (sites.length === 0) throw new UserError(`${file} has no site: add platform.sites and deploy`);
+  const deployment = await findConfigured(options, "change");
+  const { name, region } = deployment.config;
+  const sites = requireSites(deployment);
   const site = named ?? (sites.length === 1 ? sites[0] : undefined);
   if (!site || !sites.includes(site))
     throw new UserError(`name one of these sites: ${sites.join(", ")}`);
 
   const client = new SSMClient({ region });
-  const deployed = JSON.parse(await readParameter(client, siteParameter(name, site)));
+  const deployed = await readVariables(client, name, site);
   const group = groupName(name, site);
   const expiresAt = addSeconds(new Date(), ACTIVATION_SECONDS);
-  const { ActivationId, ActivationCode } = await client.send(
-    new CreateActivationCommand({
-      Description: `A node of ${group}`,
-      IamRole: group,
-      RegistrationLimit: 1,
-      ExpirationDate: expiresAt,
-      Tags: [{ Key: SITE_TAG, Value: group }],
-    }),
-  );
-  const variables = Variables.parse({
-    ...deployed,
-    ACTIVATION_ID: ActivationId,
-    ACTIVATION_CODE: ActivationCode,
-  });
-  const lines = Object.entries(variables).map(
-    ([key, value]) => `${key}='${value.replaceAll("'", "'\\''")}'`,
-  );
-  print(["#!/usr/bin/env bash", ...lines, "", readFileSync(SCRIPT, "utf8")].join("\n"));
+  const { ActivationId: ACTIVATION_ID = "", ActivationCode: ACTIVATION_CODE = "" } =
+    await client.send(
+      new CreateActivationCommand({
+        Description: `A node of ${group}`,
+        IamRole: group,
+        RegistrationLimit: 1,
+        ExpirationDate: expiresAt,
+        Tags: [{ Key: SITE_TAG, Value: group }],
+      }),
+    );
+  print(scriptOf("add-node.sh", { ...deployed, ACTIVATION_ID, ACTIVATION_CODE }));
   printError(`Run this script as root on one machine in ${site}, before ${formatTime(expiresAt)}.`);
+}
+
+async function updateNodes(only: string | undefined, options: Options): Promise<void> {
+  const deployment = await findConfigured(options, "change");
+  requireSites(deployment);
+  const skipped = await updateMachines(deployment, only);
+  if (skipped.length > 0) throw new UserError(describeSkipped(skipped));
+}
+
+function requireSites({ config, file }: Configured): string[] {
+  const sites = (config.platform?.sites ?? []).map((site) => site.name);
+  if (sites.length === 0) throw new UserError(`${file} has no site: add platform.sites and deploy`);
+  return sites;
 }
 
 async function removeNode(node: string, options: Options): Promise<void> {
@@ -123,10 +135,13 @@ async function removeNode(node: string, options: Options): Promise<void> {
   print(`deregistered ${id}. Drover now removes it from Nomad and Consul: drover history ${id}`);
 }
 
-/** The timers exist only in a cluster that Drover has created. */
+/** The watcher and the timers exist only in a cluster that Drover has created. The resolver stays, since Docker names it. */
 const STOP_AGENTS = [
+  "systemctl disable --now drover-watch-servers || true",
   "systemctl disable --now drover-certificate.timer drover-find-servers.timer || true",
-  "systemctl disable --now drover-join nomad consul",
+  "systemctl disable --now drover-join nomad consul || exit",
+  // With its identity and the gossip key, agents that somebody starts would join again.
+  "rm -rf /opt/nomad/data/client /opt/consul/serf /etc/consul.d/90-drover.json",
 ];
 
 /** @returns why they may still run; undefined if they have stopped. */

@@ -1,6 +1,8 @@
 import { isDeepStrictEqual } from "node:util";
 import { isServersGroup, serversGroup } from "../../core/contracts/config/cluster.ts";
+import { printError } from "../output.ts";
 import type { Plan } from "../plan/plan.ts";
+import { describeSkipped, updateMachines } from "../sites.ts";
 import type { Step } from "../steps.ts";
 import { checkQuotas, checkSettings, createServiceLinkedRole } from "./account.ts";
 import { isEmpty, type Stack, type StackTemplate } from "./assembly.ts";
@@ -50,6 +52,9 @@ export function stepsOf(job: Job, plan: Plan, route: Route): DeployStep[] {
     ...rolls
       .filter((group) => !isServersGroup(job.config, group))
       .map((group) => rollStep(job, group)),
+    job.roll &&
+      job.config.groups.some(({ site }) => site) &&
+      step("Update the machines outside AWS", () => updateSites(job)),
   ];
   return steps.flatMap((each) => each || []);
 }
@@ -60,6 +65,12 @@ function step(title: string, run: Step["run"], stack?: Stack): DeployStep {
 
 function rollStep(job: Job, group: string): Step {
   return step(`Roll ${group}, if it is outdated`, () => rollGroup(job, group));
+}
+
+/** A machine that is switched off must not fail every deployment. */
+async function updateSites(job: Job): Promise<void> {
+  const skipped = await updateMachines(job);
+  if (skipped.length > 0) printError(`Warning: ${describeSkipped(skipped)}.`);
 }
 
 async function prepareAccount(job: Job, { isNew }: Plan, route: Route): Promise<void> {

@@ -23,13 +23,16 @@ ExecStartPre=-/usr/local/sbin/drover-prepare-client wait_for_consul
 [Install]
 WantedBy=docker.service"
   reserve_memory
-  # Outside AWS, Docker's settings and the resolver belong to the owner of the machine.
-  if [ -z "${NODE_ID:-}" ]; then
+  if [ -z "${NODE_ID:-}" ] || command -v unbound >/dev/null; then
     install_dns
-    configure_docker
-    watch_servers
-    report_disk
+    configure_docker "{\"live-restore\": true, \"dns\": [\"$DNS_ADDRESS\"]}"
+  else
+    echo "drover: containers here resolve no .consul names until you install unbound, and run drover node update" >&2
+    configure_docker '{"live-restore": true}'
   fi
+  watch_servers
+  # Only EC2 lets Drover read the console.
+  if [ -z "${NODE_ID:-}" ]; then report_disk; fi
   start_docker
   prepare_reboots
   build_pause_image
@@ -52,7 +55,8 @@ server:
   interface: $DNS_ADDRESS
   access-control: 0.0.0.0/0 allow
   chroot: ""
-  pidfile: /run/drover-dns.pid
+  # The AppArmor profile of Debian and Ubuntu would deny one.
+  pidfile: ""
   # It only forwards, so that it answers as Consul and the VPC's resolver do.
   module-config: iterator
   do-not-query-localhost: no
@@ -81,7 +85,7 @@ forward-zone:
   forward-addr: 127.0.0.1@8600
 forward-zone:
   name: .
-$(awk '$1 == "nameserver" { print "  forward-addr: " $2 }' "$root/etc/resolv.conf")
+$(other_resolvers | sed 's/^/  forward-addr: /')
 EOF
   write /etc/systemd/system/drover-dns.service <<EOF
 [Unit]
@@ -94,7 +98,6 @@ StartLimitIntervalSec=0
 [Service]
 # It forks when it listens, so a resolver that does not start fails the installation.
 Type=forking
-PIDFile=/run/drover-dns.pid
 ExecStartPre=ip address replace $DNS_ADDRESS/32 dev lo scope host
 ExecStart=unbound -c /etc/unbound/drover.conf
 Restart=always
@@ -107,15 +110,25 @@ EOF
   systemctl enable --now drover-dns
 }
 
+# Outside AWS, the resolvers that the owner had given Docker keep answering for all other names.
+other_resolvers() {
+  local owners kept=/var/lib/drover/docker-dns
+  if [ -n "${NODE_ID:-}" ] && [ -s "$root/etc/docker/daemon.json" ]; then
+    owners=$(jq --raw-output --arg own "$DNS_ADDRESS" '.dns[]? | select(. != $own)' "$root/etc/docker/daemon.json")
+    [ -z "$owners" ] || write "$kept" <<<"$owners"
+  fi
+  if [ -s "$root$kept" ]; then cat "$root$kept"; else awk '$1 == "nameserver" { print $2 }' "$root/etc/resolv.conf"; fi
+}
+
 watch_servers() {
   install -D --mode 755 "$files/watch-servers.sh" "$root/usr/local/sbin/drover-watch-servers"
   write /etc/systemd/system/drover-watch-servers.service <<EOF
 [Unit]
-Description=Keeps names through an outage of the servers, and fences this client in a partition
+Description=Carries this client through an outage of the servers, and through a partition
 
 [Service]
 # One process, since systemd would log each start.
-ExecStart=sh -c 'while sleep 5; do /usr/local/sbin/drover-watch-servers; done'
+ExecStart=sh -c 'while sleep 5; do /usr/local/sbin/drover-watch-servers${SERVERS:+ $SERVERS}; done'
 SyslogIdentifier=drover-watch-servers
 Restart=always
 TimeoutStopSec=2
@@ -145,16 +158,36 @@ EOF
   systemctl enable --now drover-report-disk
 }
 
-# What an image of your own has set is kept.
-configure_docker() {
+# All other settings are kept. An image of your own may override these, too.
+configure_docker() { # settings
   local file=/etc/docker/daemon.json
   # Nomad sends no heartbeat while it waits for a Docker that hangs.
   write /etc/systemd/system/docker.service.d/drover.conf <<<$'[Service]\nTimeoutStopSec=5'
   [ -s "$root$file" ] || write "$file" <<<'{}'
-  jq --arg dns "$DNS_ADDRESS" '{"live-restore": true, dns: [$dns]} + .' "$root$file" >daemon.json
-  if cmp --silent daemon.json "$root$file"; then return; fi
-  write "$file" <daemon.json
-  systemctl try-restart docker
+  cp "$root$file" before.json
+  jq --argjson own "$1" --arg site "${NODE_ID:-}" 'if $site == "" then $own + . else . + $own end' before.json >daemon.json
+  if cmp --silent daemon.json before.json; then return; fi
+  cat daemon.json >"$root$file"
+  if [ -z "${NODE_ID:-}" ]; then
+    systemctl try-restart docker
+  elif systemctl is-active --quiet docker && ! restart_docker_live; then
+    cat before.json >"$root$file"
+    systemctl reset-failed docker
+    systemctl start docker
+    echo "drover: Docker does not accept $1, so $file is as it was: see journalctl --unit docker" >&2
+    exit 1
+  fi
+}
+
+# A machine outside AWS may run containers already. A reload turns live-restore on, and only then do they survive a restart.
+restart_docker_live() {
+  local until=$((SECONDS + 5))
+  systemctl reload docker || return
+  until [ "$(docker info --format '{{.LiveRestoreEnabled}}')" = true ]; do
+    [ "$SECONDS" -lt "$until" ] || return 1
+    sleep 1
+  done
+  systemctl restart docker
 }
 
 start_docker() {

@@ -33,7 +33,7 @@ esac
 write() { install -D --mode 644 /dev/stdin "$root$1"; }
 
 install_packages() { # names
-  # Outside AWS the owner of the machine installs them, and add-node.sh has checked that.
+  # Outside AWS the owner of the machine installs them, and site-machine.sh has checked that.
   [ -z "${NODE_ID:-}" ] || return 0
   rpm --query --quiet "$@" || dnf install --assumeyes --quiet "$@"
 }

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # What a client does when it does not reach the servers. It runs every few seconds, and docs/tasks/outages.md explains it.
 #
-#   watch-servers.sh
+#   watch-servers.sh           on an instance
+#   watch-servers.sh SERVERS   on a machine outside AWS, with the name of the servers
 set -euo pipefail
 
 # Longer than clients differ in finding the servers again after an outage.
@@ -16,22 +17,43 @@ FENCE=(
 )
 # The address at which the resolver asks Consul.
 FREEZE=("OUTPUT --protocol "{tcp,udp}" --"{"destination 127.0.0.2 --dport","source 127.0.0.2 --sport"}" 8600")
+# Nomad's connection to its servers.
+HOLD=("OUTPUT --protocol tcp --dport 4647")
 
 root=${DESTDIR:-} # for tests
+consul=http://127.0.0.1:8500/v1
 peers=$root/var/lib/drover/peers
 state=$root/run/drover/watch-servers
 
 # A leader that has just started answers from the past until it has replayed its log, and DNS has no consistent reads.
 # So from the loss of the leader until such a read succeeds, the resolver gets no answers, and keeps the ones it has.
 freeze_names() {
-  local ask=(curl --silent --fail --max-time 2) consul=http://127.0.0.1:8500/v1
   if [ -e "$state/frozen" ]; then
-    "${ask[@]}" --output /dev/null "$consul/catalog/node/none?consistent" || return 0
+    consul_serves || return 0
     lift frozen "Consul has a leader again, and names follow it" "${FREEZE[@]}"
-  elif [[ $("${ask[@]}" "$consul/status/leader") = *:* ]]; then
+  elif [[ $(curl --silent --fail --max-time 2 "$consul/status/leader") = *:* ]]; then
     touch "$state/has-had-leader"
   elif [ -e "$state/has-had-leader" ]; then
     block frozen "this client sees no Consul leader, and keeps the last answers for .consul names" "${FREEZE[@]}"
+  fi
+}
+
+consul_serves() { curl --silent --fail --max-time 2 --output /dev/null "$consul/catalog/node/none?consistent"; }
+
+# When a site's link returns, Nomad would be back before Consul, and its new allocations would fail to log in there. So once
+# Consul has given up its servers in a cut, Nomad waits for it. A restart makes Consul join at once, also with new servers.
+hold_nomad_in_cut() { # what reaches_servers says of this client, the servers' name
+  [ "$1" != yes ] || [ -e "$state/held" ] || return 0
+  if ! curl --silent --output /dev/null --max-time 3 --cacert "$root/etc/nomad.d/tls/ca.pem" "https://$2:4646/v1/status/leader"; then
+    rm --force "$state/linked-since"
+    [[ $(curl --silent --max-time 2 "$consul/status/leader") = *"No known Consul servers"* ]] || return 0
+    block held "the link to the servers is cut, and Nomad will return after Consul" "${HOLD[@]}"
+  elif [ -e "$state/held" ]; then
+    [ -e "$state/linked-since" ] || consul_serves || systemctl try-restart --no-block consul
+    consul_serves || has_lasted linked true || return 0
+    # Now, since a restart after the return could meet allocations that are starting.
+    register_after_long_outage yes
+    lift held "the link to the servers is back, and Nomad returns" "${HOLD[@]}"
   fi
 }
 
@@ -88,7 +110,7 @@ remember_peers() {
   local own=$root/etc/consul.d/90-drover.json
   [ -z "$(find "$peers" -mmin -1 2>/dev/null)" ] || return 0
   jq --raw-output '"X-Consul-Token: " + .acl.tokens.agent' "$own" |
-    curl --silent --fail --max-time 3 --header @- http://127.0.0.1:8500/v1/agent/members |
+    curl --silent --fail --max-time 3 --header @- "$consul/agent/members" |
     jq --exit-status --raw-output --arg name "$(jq --raw-output .node_name "$own")" \
       '.[] | select(.Tags.role == "node" and .Status == 1 and .Name != $name) | .Addr' |
     shuf >"$peers.new" || return 0
@@ -124,5 +146,6 @@ reject() { iptables --wait "$1" $2 --match comment --comment drover --jump REJEC
 mkdir --parents "${peers%/*}" "$state"
 freeze_names
 reached=$(reaches_servers 127.0.0.1)
-fence_if_partitioned "$reached"
+# A fence would keep Consul from returning, while Nomad waits for it.
+if [ $# = 0 ]; then fence_if_partitioned "$reached"; else hold_nomad_in_cut "$reached" "$1"; fi
 register_after_long_outage "$reached"

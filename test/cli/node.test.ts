@@ -48,8 +48,10 @@ async function setUp(deployed = {}, Status = "Success") {
     GetCommandInvocation: { Status },
   };
   const asked = new Map<string, unknown>();
+  const actions: string[] = [];
   const ssm = await startScriptedServer(({ headers, body }, response) => {
     const action = String(headers["x-amz-target"]).replace("AmazonSSM.", "");
+    actions.push(action);
     asked.set(action, JSON.parse(body));
     reply(response, 200, answers[action] ?? {});
   });
@@ -86,14 +88,10 @@ async function setUp(deployed = {}, Status = "Success") {
     `touch {nomad,consul}-site.json; cp ${folder}/bin/install.sh ${REPOSITORY}/infra/machines/find-servers.sh .`,
   );
   const env = { PATH: `${folder}/bin:${process.env.PATH}`, DESTDIR: folder };
+  const shell = (input: string) => spawnSync("bash", { input, env, cwd: folder, encoding: "utf8" });
   /** @param prelude a file that the shell reads before the script. */
-  const add = async (prelude = "none") =>
-    spawnSync("bash", {
-      input: `${read(prelude)}\n${(await node("add")).stdout}`,
-      env,
-      encoding: "utf8",
-    });
-  return { node, add, asked, answers, read, write, play, environment };
+  const add = async (prelude = "none") => shell(`${read(prelude)}\n${(await node("add")).stdout}`);
+  return { node, add, shell, asked, actions, answers, read, write, play, environment };
 }
 
 it("the script registers one machine, finds the servers and installs; a second run registers nothing", async () => {
@@ -140,6 +138,83 @@ it("the servers' addresses stay when EC2 lists none", async () => {
   play("aws");
   expect((await add()).stderr).toContain("no running server");
   expect(read("etc/hosts")).toContain("10.0.0.9");
+});
+
+const OTHER = "mi-0123456789abcdef1";
+
+it.each([
+  ["Success", 0, "Online", 0, 2, /updating mi-\w+0 .*\n {2}fine\nupdating mi-\w+1/],
+  [
+    "Failed",
+    1,
+    "Online",
+    1,
+    1,
+    /fine\nmi-\w+0 was not updated.*the machines after it are unchanged/,
+  ],
+  ["Failed", 75, "Online", 1, 2, /skipped: fine.*were not reached/s],
+  ["Undeliverable", -1, "Online", 1, 2, /skipped: Systems Manager does not reach it/],
+  ["Success", 0, "ConnectionLost", 1, 0, /were not reached, and are unchanged: mi-\w+0, mi-\w+1/],
+])(
+  "node update after %s with status %i, of machines that are %s",
+  async (Status, ResponseCode, PingStatus, exit, sent, text) => {
+    const { node, answers, actions } = await setUp();
+    answers.DescribeInstanceInformation = {
+      InstanceInformationList: [OTHER, ID].map((InstanceId) => ({ InstanceId, PingStatus })),
+    };
+    answers.GetCommandInvocation = {
+      Status,
+      ResponseCode,
+      StandardOutputContent: "noise\ndrover: fine",
+    };
+    const { code, stdout, stderr } = await node("update");
+    expect([code, actions.filter((each) => each === "SendCommand").length]).toEqual([exit, sent]);
+    expect(stdout + stderr).toMatch(text);
+  },
+);
+
+it("node update refuses a name that is no site and no machine", async () => {
+  const { node } = await setUp();
+  expect((await node("update", "paris")).stderr).toContain("nor one of these sites: berlin");
+});
+
+it("the update restarts the agents whose files have changed, and fails if one does not come back", async () => {
+  const { node, add, asked, answers, read, write, play, shell } = await setUp({ SOFTWARE: "" });
+  answers.DescribeInstanceInformation = {
+    InstanceInformationList: [{ InstanceId: ID, PingStatus: "Online" }],
+  };
+  play("systemctl", '[ "$1" != is-active ]');
+  await add();
+  await node("update");
+  const update = () =>
+    shell(
+      `export PATIENCE_SECONDS=0 SETTLE_SECONDS=0\n${asked.get("SendCommand").Parameters.commands}`,
+    );
+  play("systemctl");
+  expect(update()).toMatchObject({ status: 0, stdout: "drover: it is up to date\n" });
+  write("etc/nomad.d/10-cluster.json", "{}");
+  play("systemctl", '[ "$*" != "is-active --quiet nomad" ]');
+  play("journalctl", "echo bad key");
+  expect(update()).toMatchObject({
+    status: 1,
+    stderr: expect.stringMatching(/nomad is not healthy.*bad key/s),
+  });
+  play("systemctl");
+  expect(update().stdout).toContain("has restarted nomad");
+  expect(read("calls")).not.toContain("restart consul");
+});
+
+it("the update changes nothing on a machine whose link is cut", async () => {
+  const { node, add, asked, answers, read, write, play, shell } = await setUp();
+  answers.DescribeInstanceInformation = {
+    InstanceInformationList: [{ InstanceId: ID, PingStatus: "Online" }],
+  };
+  await add();
+  await node("update");
+  play("curl", "exit 28");
+  write("calls", "");
+  expect(shell(`${asked.get("SendCommand").Parameters.commands}`).status).toBe(75);
+  expect(read("calls")).not.toMatch(/aws|systemctl/);
 });
 
 it("node remove touches neither a stranger nor a machine that it can't drain", async () => {

@@ -28,7 +28,7 @@ it.each([
   expect(clientAgents(config, config.cluster.pools[0]).nomad.region).toBe(region);
   expect(certificateNames(config, "server")).toContain(`server.${region}.nomad`);
   const script = readFileSync("infra/machines/watch-servers.sh", "utf8");
-  const [, host] = /https:\/\/(.+?):4646/.exec(script);
+  const [, host] = /https:\/\/([\w.]+):4646/.exec(script);
   expect(certificateNames(config, "client")).toEqual(
     expect.arrayContaining([`client.${region}.nomad`, host]),
   );

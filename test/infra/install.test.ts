@@ -232,11 +232,45 @@ it("Docker keeps the settings of the image, and is restarted only for new ones",
   expect(machine.calls().match(/restart docker/g)).toHaveLength(1);
 });
 
-it("a machine outside AWS keeps its packages, its resolver and Docker's settings", () => {
+/** A machine at a site, whose owner has set Docker up. */
+function atSite(liveRestore = true) {
   const machine = newMachine(["consul.json", "nomad.json"]);
-  expect(machine.install(undefined, { NODE_ID: "mi-1" })).toMatchObject({ status: 0, stderr: "" });
-  expect(machine.has("etc/docker/daemon.json")).toBe(false);
-  expect(machine.calls()).not.toMatch(/^dnf|drover-dns|drover-watch-servers|restart docker/m);
+  machine.write("root/etc/docker/daemon.json", '{"dns": ["192.0.2.53"], "mtu": 1400}');
+  machine.play("docker", `[ $1 != info ] || echo ${liveRestore}`);
+  const install = () =>
+    machine.install(undefined, { NODE_ID: "mi-1", SERVERS: "servers.internal" });
+  return {
+    ...machine,
+    install,
+    settings: () => JSON.parse(machine.read("etc/docker/daemon.json")),
+  };
+}
+
+it("a machine outside AWS keeps its packages, its owner's resolvers and Docker's other settings", () => {
+  const machine = atSite();
+  machine.play("unbound");
+  for (const _run of [1, 2]) expect(machine.install()).toMatchObject({ status: 0, stderr: "" });
+  expect(machine.settings()).toEqual({ dns: ["169.254.0.53"], "live-restore": true, mtu: 1_400 });
+  expect(machine.read("etc/unbound/drover.conf")).toContain(
+    "name: .\n  forward-addr: 192.0.2.53\n",
+  );
+  expect(machine.calls().match(/^dnf|re\w+ docker$/gm)).toEqual([
+    "reload docker",
+    "restart docker",
+  ]);
+  expect(machine.read("etc/systemd/system/drover-watch-servers.service")).toContain(
+    "drover-watch-servers servers.internal;",
+  );
+});
+
+it("Docker is not restarted at a site unless its containers would survive that", () => {
+  const machine = atSite(false);
+  expect(machine.install()).toMatchObject({
+    status: 1,
+    stderr: expect.stringContaining("is as it was"),
+  });
+  expect(machine.settings()).toEqual({ dns: ["192.0.2.53"], mtu: 1_400 });
+  expect(machine.calls()).not.toContain("restart docker");
 });
 
 it("logs are shipped before a program is installed, and a machine that can't ship them joins all the same", () => {

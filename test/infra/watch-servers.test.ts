@@ -26,7 +26,7 @@ const MEMBERS = [
 ];
 
 /** A client with three peers, whose curl and iptables are played. It has been in good order once. */
-function newClient(consul = "ready") {
+function newClient(consul = "ready", ...servers: string[]) {
   const root = mkdtempSync(join(tmpdir(), "drover-watch-"));
   onTestFinished(() => rmSync(root, { recursive: true }));
   const write = (name: string, text: string) => {
@@ -40,6 +40,8 @@ function newClient(consul = "ready") {
     `#!/bin/bash
     if [[ $* = *members ]]; then grep -qx 'X-Consul-Token: t' && echo '${JSON.stringify(MEMBERS)}'; exit; fi
     if [[ $* = *consistent ]]; then [ $CONSUL = ready ]; exit; fi
+    if [[ $* = *8500* && $CONSUL = alone ]]; then echo No known Consul servers; exit; fi
+    if [[ $* = *servers.internal* ]]; then [[ $STATES != *cut ]]; exit; fi
     if [[ $* = *8500* ]]; then [ $CONSUL = leaderless ] && echo '""' || echo '"10.0.0.9:8300"'; exit; fi
     [[ $* =~ \\.([0-9]+): ]] && states=($STATES) && state=\${states[BASH_REMATCH[1] - 1]:-yes}
     [[ $state = yes || $state = no && $* = *health ]]`,
@@ -66,19 +68,19 @@ function newClient(consul = "ready") {
         CONSUL,
       };
       const script = join(REPOSITORY, "infra/machines/watch-servers.sh");
-      const result = spawnSync("bash", ["--norc", script], { env, encoding: "utf8" });
+      const result = spawnSync("bash", ["--norc", script, ...servers], { env, encoding: "utf8" });
       expect(result).toMatchObject({ status: 0, stderr: "" });
       return result.stdout;
     },
     /** Checks twice, a minute apart. */
     checkForAMinute: (states: string) => client.checkFor(60, states),
-    checkFor(seconds: number, states: string) {
-      client.check(states);
+    checkFor(seconds: number, states: string, consul?: string) {
+      client.check(states, consul);
       const before = new Date(Date.now() - seconds * 1_000);
       for (const file of globSync(join(root, "run/drover/watch-servers/*-since"))) {
         utimesSync(file, before, before);
       }
-      return client.check(states);
+      return client.check(states, consul);
     },
     restarts: () => readFileSync(join(root, "restarts"), "utf8"),
     rejectedPorts: () => readFileSync(join(root, "rules"), "utf8").match(/(?<=port )\d+/g) ?? [],
@@ -167,4 +169,34 @@ it("names are frozen from the loss of Consul's leader until a new one has replay
 
 it("a client that boots has no names to freeze", () => {
   expect(newClient("leaderless").rejectedPorts()).toEqual([]);
+});
+
+const atSite = () => newClient("ready", "servers.internal");
+
+it("after a cut, Nomad at a site returns only when Consul has", () => {
+  const client = atSite();
+  client.check("no cut", "leaderless");
+  expect(client.rejectedPorts()).not.toContain("4647");
+  expect(client.check("no cut", "alone")).toContain("Nomad will return after Consul");
+  for (const _check of [1, 2]) client.check("no", "alone");
+  expect([client.restarts(), client.rejectedPorts().includes("4647")]).toEqual([
+    "try-restart --no-block consul\n",
+    true,
+  ]);
+  expect(client.check("no")).toContain("Nomad returns");
+  expect(client.rejectedPorts()).toEqual([]);
+});
+
+it("it returns without a Consul that stays away, and restarts after a long cut", () => {
+  const client = atSite();
+  client.checkFor(2 * 3_600, "no cut", "alone");
+  client.checkFor(2 * 3_600, "no", "alone");
+  expect(client.rejectedPorts()).not.toContain("4647");
+  expect(client.restarts().match(/\w+$/gm)).toEqual(["consul", "nomad"]);
+});
+
+it("a machine at a site never fences itself", () => {
+  const client = atSite();
+  client.checkForAMinute("no yes yes yes");
+  expect(client.rejectedPorts()).toEqual([]);
 });

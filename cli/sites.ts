@@ -1,0 +1,147 @@
+import { readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { GetCommandInvocationCommand, SSMClient } from "@aws-sdk/client-ssm";
+import * as z from "zod";
+import { readParameter } from "../core/clients/aws/parameter-store.ts";
+import { createCommands, readResult, sendCommand } from "../core/clients/aws/run-command.ts";
+import { isNamed } from "../core/clients/aws/sdk.ts";
+import { createSites } from "../core/clients/aws/sites.ts";
+import { groupName } from "../core/contracts/config/cluster.ts";
+import { siteParameter } from "../core/contracts/config/platform-parts.ts";
+import type { InstanceId } from "../core/contracts/ids.ts";
+import { listed } from "../core/contracts/util/text.ts";
+import { readVersionsTag, VERSIONS_TAG, whyRefused } from "../core/contracts/versions.ts";
+import { UserError } from "../views/errors.ts";
+import { readRunningVersions } from "./deploy/upgrade.ts";
+import type { Configured } from "./deployment.ts";
+import { print } from "./output.ts";
+
+/* The scripts that run on the machines outside AWS. */
+
+const Variables = z.record(z.string().regex(/^[A-Z_]+$/), z.string());
+type Variables = z.infer<typeof Variables>;
+
+/** What the deployment has stored for the scripts of a site. */
+export async function readVariables(
+  client: SSMClient,
+  deployment: string,
+  site: string,
+): Promise<Variables> {
+  return Variables.parse(JSON.parse(await readParameter(client, siteParameter(deployment, site))));
+}
+
+/** A file of infra/machines, after its variables and the functions that it uses. */
+export function scriptOf(name: "add-node.sh" | "update-node.sh", variables: Variables): string {
+  const lines = Object.entries(variables).map(
+    ([key, value]) => `${key}='${value.replaceAll("'", "'\\''")}'`,
+  );
+  const files = ["site-machine.sh", name].map((each) =>
+    readFileSync(new URL(`../infra/machines/${each}`, import.meta.url), "utf8"),
+  );
+  return ["#!/usr/bin/env bash", ...lines, "", ...files].join("\n");
+}
+
+/**
+ * Updates machines one at a time, with their tasks running.
+ * @param only the name of a site, or the id of a machine. @default all
+ * @returns the machines that it has skipped, since they are off or their link is cut.
+ * @throws {UserError} at the first machine that is not healthy again.
+ */
+export async function updateMachines(
+  deployment: Configured & { readonly signal?: AbortSignal },
+  only?: string,
+): Promise<InstanceId[]> {
+  const { name, region, groups, platform } = deployment.config;
+  const client = new SSMClient({ region });
+  const all = await createSites(client, groups, { now: () => new Date() }).machines();
+  const sites = (platform?.sites ?? []).map((site) => site.name);
+  if (only && !sites.includes(only) && !all.some(({ id }) => id === only))
+    throw new UserError(
+      `${only} is neither a machine of a site, nor one of these sites: ${listed(sites)}`,
+    );
+  const skipped: InstanceId[] = [];
+  for (const site of sites) {
+    const machines = all.filter(
+      ({ id, group }) => group === groupName(name, site) && [undefined, site, id].includes(only),
+    );
+    if (machines.length === 0) continue;
+    const variables = await readVariables(client, name, site);
+    await requireServersAhead(deployment, variables);
+    for (const id of machines.map((each) => each.id).sort()) {
+      deployment.signal?.throwIfAborted();
+      print(`updating ${id} in ${site}`);
+      const isOnline = (await createCommands(client, name).agent(id))?.pingStatus === "Online";
+      const ended = isOnline
+        ? await runScript(client, id, scriptOf("update-node.sh", variables))
+        : undefined;
+      const { code, output } = ended ?? {
+        code: UNCHANGED,
+        output: "Systems Manager does not reach it",
+      };
+      if (code !== 0 && code !== UNCHANGED) {
+        throw new UserError(
+          `${output}\n${id} was not updated, or is not healthy again, so the machines after it are unchanged. Correct that, and run drover node update again`,
+        );
+      }
+      if (code === UNCHANGED) skipped.push(id);
+      print(`  ${code === 0 ? "" : "skipped: "}${summaryOf(output)}`);
+    }
+  }
+  return skipped;
+}
+
+/** What is left to do after an update. */
+export function describeSkipped(ids: readonly InstanceId[]): string {
+  return `these machines were not reached, and are unchanged: ${listed(ids)}. When they are back, run drover node update`;
+}
+
+async function requireServersAhead(
+  deployment: Configured,
+  { VERSIONS: Value }: Variables,
+): Promise<void> {
+  const wanted = readVersionsTag([{ Key: VERSIONS_TAG, Value }]);
+  const running = wanted && (await readRunningVersions(deployment));
+  const why = running && whyRefused({ running, wanted, role: "clients" });
+  if (why) throw new UserError(why);
+}
+
+/** The exit status of update-node.sh if it has changed nothing, since the link is cut. */
+const UNCHANGED = 75;
+/** Most of it is for downloads over a slow link. */
+const TIMEOUT_SECONDS = 1_800;
+const POLL_SECONDS = 2;
+
+/** @returns undefined if the machine has not fetched it. */
+async function runScript(
+  client: SSMClient,
+  InstanceId: InstanceId,
+  script: string,
+): Promise<{ code: number; output: string } | undefined> {
+  const CommandId = await sendCommand(client, {
+    DocumentName: "AWS-RunShellScript",
+    InstanceIds: [InstanceId],
+    Parameters: {
+      commands: [`bash <<'END_OF_SCRIPT'\n${script}\nEND_OF_SCRIPT`],
+      executionTimeout: [String(TIMEOUT_SECONDS)],
+    },
+    Comment: "drover node update",
+  });
+  if (!CommandId) return undefined;
+  for (;;) {
+    const invocation = await client
+      .send(new GetCommandInvocationCommand({ CommandId, InstanceId }))
+      .catch((error: unknown) =>
+        isNamed(error, "InvocationDoesNotExist") ? undefined : Promise.reject(error),
+      );
+    const { status = "pending", output = "" } = invocation ? readResult(invocation) : {};
+    if (status === "undeliverable") return undefined;
+    if (status !== "pending")
+      return { code: status === "success" ? 0 : invocation?.ResponseCode || 1, output };
+    await sleep(POLL_SECONDS * 1_000);
+  }
+}
+
+/** The script's own sentences, without what its programs have written. */
+function summaryOf(output: string): string {
+  return output.match(/(?<=^drover: ).*/gm)?.join("; ") ?? output;
+}
