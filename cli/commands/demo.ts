@@ -43,6 +43,7 @@ const STORIES: Readonly<Record<StoryName, string>> = {
   scale:
     "a pool grows from zero for a batch job, reports a task that is too large, and returns to zero (2 minutes)",
   server: "a server is lost, its raft peers are removed, and its replacement becomes a voter",
+  site: "a service fills a data centre, overflows into AWS, fails over in a cut, and returns (4 minutes)",
   rotate: "a Vault token is rotated while a consumer uses it every second",
 };
 

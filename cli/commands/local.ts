@@ -51,6 +51,8 @@ What Drover would tell people in Slack is printed here.
       join: { timeoutSeconds: 120 }     # likewise
       machines: { bootSeconds: 5, failure: no-nomad }          # for instances launched later
 
+  site: { name: berlin, machines: 2 }   # optional; also nodePool and returnAfterSeconds (drover docs sites)
+
   rotate:                               # optional
     lookSeconds: 300                    # time between two checks of all credentials
     of:                                 # the same fields as in Drover's configuration (drover docs rotate)
@@ -135,12 +137,15 @@ async function announceWrites(real: RealServers, { rotate }: LocalConfig): Promi
 /** Runs until it is interrupted. */
 async function serveLocal(options: LocalOptions): Promise<void> {
   // Imported here, since the models are slow to load and the other commands do not need them.
-  const { DEFAULT_LOCAL_CONFIG, readLocalConfig } = await import("../../local/stack/config.ts");
+  const { DEFAULT_LOCAL_CONFIG, SAMPLE_CONFIG, readLocalConfig } = await import(
+    "../../local/stack/config.ts"
+  );
   const { readRealServers } = await import("../../local/stack/real-servers.ts");
   const { startLocalStack } = await import("../../local/stack/stack.ts");
   const { registerSampleJobs } = await import("../../local/stack/sample-jobs.ts");
   const real = readRealServers(options.real ?? [], process.env);
-  const config = options.config ? readLocalConfig(options.config) : DEFAULT_LOCAL_CONFIG;
+  const usual = options.real ? DEFAULT_LOCAL_CONFIG : SAMPLE_CONFIG;
+  const config = options.config ? readLocalConfig(options.config) : usual;
   await announceWrites(real, config);
   const stack = await startLocalStack({ config, port: options.port, real });
   if (!real.nomad) registerSampleJobs(stack.cluster);

@@ -50,6 +50,7 @@ interface StageInput {
   readonly instances?: number;
   /** What the group's configuration says beyond that. */
   readonly group?: Omit<LocalConfigInput["groups"][number], "name" | "instances">;
+  readonly site?: LocalConfigInput["site"];
   readonly jobs: readonly JobInput[];
   /** What is rotated. @default nothing */
   readonly rotate?: LocalConfigInput["rotate"];
@@ -82,7 +83,7 @@ export function instance(number: number): NodeId {
 
 /** Starts the local stack with a story's group and its work. */
 export async function openStage(input: StageInput): Promise<LocalStack> {
-  const { instances = 3, group, rotate, sweepSeconds = 60 } = input;
+  const { instances = 3, group, site, rotate, sweepSeconds = 60 } = input;
   const config = LocalConfig.parse({
     groups: [
       {
@@ -93,6 +94,7 @@ export async function openStage(input: StageInput): Promise<LocalStack> {
         ...group,
       },
     ],
+    site,
     rotate,
   });
   const stack = await startLocalStack({ config, timings: TIMINGS, sweepSeconds });

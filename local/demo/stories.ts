@@ -9,6 +9,7 @@ import { roll } from "./roll.ts";
 import { rotate } from "./rotate.ts";
 import { scale } from "./scale.ts";
 import { server } from "./server.ts";
+import { site } from "./site.ts";
 import { GROUP, instance, PACE, type Story } from "./stage.ts";
 import { watch } from "./watch.ts";
 
@@ -296,6 +297,7 @@ export const STORIES = {
   roll,
   scale,
   server,
+  site,
   rotate,
 } as const satisfies Record<string, Story>;
 

@@ -1,7 +1,7 @@
 import * as z from "zod";
 import { CapacityPolicy } from "../../core/contracts/config/capacity.ts";
 import { DisruptionPolicy } from "../../core/contracts/config/disruption.ts";
-import { PatchingPolicy } from "../../core/contracts/config/groups.ts";
+import { Group, PatchingPolicy } from "../../core/contracts/config/groups.ts";
 import {
   BudgetPolicy,
   type Config,
@@ -14,6 +14,7 @@ import {
   parseConfig,
 } from "../../core/contracts/config/index.ts";
 import { checkYaml } from "../../core/contracts/config/locate.ts";
+import { Site, siteGroup } from "../../core/contracts/config/platform-parts.ts";
 import { Rotate, type Rotation } from "../../core/contracts/config/rotation.ts";
 import { Triggers } from "../../core/contracts/config/runbooks.ts";
 import { respell } from "../../core/contracts/config/spellings.ts";
@@ -81,9 +82,23 @@ export const LocalRotate = z.strictObject({
   }),
 });
 
+/** A site outside AWS, whose machines are in service from the start. */
+const LocalSite = Site.pick({ name: true, nodePool: true, returnAfterSeconds: true }).extend({
+  machines: z.int().min(1).max(50).default(2),
+});
+type LocalSite = z.infer<typeof LocalSite>;
+
+/** The addresses of a site's machines begin so. */
+export const SITE_PREFIX = "198.51.100.";
+
+export function groupOfSite({ machines: _, ...site }: LocalSite): Group {
+  return Group.parse(siteGroup("local", Site.parse({ ...site, cidr: `${SITE_PREFIX}0/24` })));
+}
+
 /** What the local stack's Auto Scaling is made of. */
 export const LocalConfig = z.strictObject({
   groups: z.array(LocalGroup).min(1),
+  site: LocalSite.optional(),
   /** What is rotated, and how. @default nothing */
   rotate: LocalRotate.optional(),
   /** Which events start a runbook. @default none */
@@ -102,6 +117,12 @@ export const DEFAULT_LOCAL_CONFIG: LocalConfig = LocalConfig.parse({
     },
   ],
 });
+
+/** The same with a site, which needs the models: real servers would have to reach its machines. */
+export const SAMPLE_CONFIG: LocalConfig = {
+  ...DEFAULT_LOCAL_CONFIG,
+  site: LocalSite.parse({ name: "berlin" }),
+};
 
 /** @throws {ConfigError} naming the file and the fields that are wrong. */
 export function readLocalConfig(path: string): LocalConfig {
@@ -150,7 +171,10 @@ export const SLACK_SECRET = "local/slack-token";
 export const LOCAL_ACCOUNT = "123456789012";
 
 /** The configuration of the functions. */
-export function functionConfig({ groups, runbooks }: LocalConfig, servers: ServerSections): Config {
+export function functionConfig(
+  { groups, site, runbooks }: LocalConfig,
+  servers: ServerSections,
+): Config {
   const config = {
     name: "local",
     account: LOCAL_ACCOUNT,
@@ -162,9 +186,12 @@ export function functionConfig({ groups, runbooks }: LocalConfig, servers: Serve
       cidr: "10.0.0.0/16",
     },
     ...servers,
-    groups: groups.map(
-      ({ instances, zones, spot, heartbeatTimeoutSeconds, machines, ...group }) => group,
-    ),
+    groups: [
+      ...groups.map(
+        ({ instances, zones, spot, heartbeatTimeoutSeconds, machines, ...group }) => group,
+      ),
+      ...(site ? [groupOfSite(site)] : []),
+    ],
     runbooks: { principals: [`arn:aws:iam::${LOCAL_ACCOUNT}:root`], ...runbooks },
     // The provider and the address of the sample event.
     externalNodes: { networks: { "datacenter-frankfurt": ["192.0.2.0/24"] } },

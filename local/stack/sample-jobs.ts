@@ -1,3 +1,4 @@
+import { isHybrid } from "../../core/contracts/ids.ts";
 import type { ModelCluster } from "../cluster.ts";
 import type { JobInput } from "../nomad/job.ts";
 
@@ -26,6 +27,8 @@ export function registerSampleJobs(cluster: ModelCluster): void {
     healthyDeadlineSeconds: 10,
     logs: { stdout: ["loading the catalog into memory"], stderr: ["heap is at 298 of 300 MB"] },
   });
+  const atSite = [...nomad.state.nodes.values()].find(({ name }) => isHybrid(name));
+  if (atSite) run({ ...web, id: "kiosk", count: 2, nodePool: atSite.nodePool });
   const notes = { id: "notes", group: "db", meta, dockerVolumes: ["/srv/notes:/data"] };
   for (const job of [{ ...web, id: "api", count: 2 }, notes]) {
     run({ ...job, onlyNodeId: last?.id });

@@ -12,7 +12,14 @@ import { RealClock } from "../clock.ts";
 import { ModelCluster } from "../cluster.ts";
 import type { NomadModelOptions } from "../nomad/model.ts";
 import { SlackModel } from "../slack.ts";
-import { functionConfig, LOCAL_ACCOUNT, type LocalConfig, SLACK_SECRET } from "./config.ts";
+import {
+  functionConfig,
+  groupOfSite,
+  LOCAL_ACCOUNT,
+  type LocalConfig,
+  SITE_PREFIX,
+  SLACK_SECRET,
+} from "./config.ts";
 import { type Functions, startFunctions } from "./functions.ts";
 import type { OwnSecrets, RealServers } from "./real-servers.ts";
 import { assertRotatable, connectRealSide, startServers } from "./servers.ts";
@@ -100,6 +107,7 @@ export async function startLocalStack(options: LocalStackOptions): Promise<Local
     slack,
   );
   addGroups(cluster, config);
+  addSite(cluster, config);
   return {
     cluster,
     slack,
@@ -189,4 +197,11 @@ function addGroups(cluster: ModelCluster, { groups }: LocalConfig): void {
       },
     });
   }
+}
+
+function addSite(cluster: ModelCluster, { site }: LocalConfig): void {
+  if (!site) return;
+  const { name, join } = groupOfSite(site);
+  const image = { nodePool: join.nodePool, datacenter: site.name };
+  for (let n = 1; n <= site.machines; n++) cluster.addAtSite(name, `${SITE_PREFIX}${n}`, image);
 }
