@@ -11,8 +11,8 @@ npm run simulate -- --life FILE --days N   plays the life of the cluster in a fi
 
 --no-servers and --no-clients leave out each seed's story about them, and --no-shorten the search for the shortest story.
 Every tenth seed has a story about a pool that follows its jobs. Every twentieth has one about convergence, with all
-functions and lasting faults, every fortieth one about deployments during cordons and moves, and every fourth one about a
-rotation. --capacity, --convergence, --deployments and --rotation play only such stories, for every seed.`;
+functions and lasting faults, every fortieth one about deployments during cordons and moves, as many one about a site, and
+every fourth one about a rotation. --capacity, --convergence, --deployments, --sites and --rotation play only such stories, for every seed.`;
 
 // Set before anything reads them: the handlers' own logs and metrics are no part of a story.
 Object.assign(process.env, {
@@ -42,7 +42,7 @@ interface Seeds {
 }
 
 /** Each has a flag, and is named after an invariant that it breaks. */
-const OTHER_KINDS = ["capacity", "convergence", "deployments", "rotation"] as const;
+const OTHER_KINDS = ["capacity", "convergence", "deployments", "sites", "rotation"] as const;
 
 if (isMainThread) process.exit((await main()) ? 0 : 1);
 else await work(workerData as Seeds);
@@ -61,6 +61,7 @@ async function main(): Promise<boolean> {
     capacity: { ...on, default: false },
     convergence: { ...on, default: false },
     deployments: { ...on, default: false },
+    sites: { ...on, default: false },
     rotation: { ...on, default: false },
     life: { type: "string" },
     days: number,

@@ -6,6 +6,7 @@ import type { NodeAction } from "../../core/contracts/config/groups.ts";
 import { parseWritten } from "../../core/contracts/config/index.ts";
 import type { JobInput } from "../../local/nomad/state.ts";
 import type { GroupInput } from "../helpers/scenario.ts";
+import { siteNamed } from "../helpers/sites.ts";
 
 /** What a story's cluster is like. What is left out has Drover's default. */
 export interface Setting {
@@ -40,7 +41,11 @@ export interface Setting {
   readonly capacity?: { readonly minSize: number; readonly maxSize: number };
   /** The group spans three zones, and has the policies that `drover init` writes. The fields above only describe them. */
   readonly isFromInit?: true;
+  /** How many machines a site has that shares the group's pool. @default there is no site */
+  readonly siteMachines?: number;
 }
+
+export const SITE = siteNamed("berlin", { nodePool: "default" });
 
 const INIT = describe({
   name: "small",

@@ -21,6 +21,7 @@ import { JOB_OPERATIONS } from "./jobs.ts";
 import { type Happening, OPERATIONS } from "./operations.ts";
 import { RUNBOOK_OPERATIONS } from "./runbooks.ts";
 import { type Setting, setting } from "./setting.ts";
+import { SITE_FAULTS, SITE_INVARIANTS } from "./sites.ts";
 import { type Broken, type Invariant, World } from "./world.ts";
 
 /** A happening of a story, and when. */
@@ -114,12 +115,26 @@ const deploymentStory: fc.Arbitrary<Story> = fc
   .tuple(scenes(DEPLOYMENTS, 2, 1), scenes(CHANGES, 3, 1), convergenceSetting)
   .map(([deployments, changes, setting]) => ({ setting, scenes: [...deployments, ...changes] }));
 
+/** The same cluster with a site in its pool, whose link fails. */
+const siteStory: fc.Arbitrary<Story> = fc
+  .tuple(
+    scenes(SITE_FAULTS, 2, 1),
+    scenes(CHANGES, 2),
+    convergenceSetting,
+    fc.integer({ min: 1, max: 3 }),
+  )
+  .map(([faults, changes, setting, siteMachines]) => ({
+    setting: { ...setting, siteMachines, instances: 1, capacity: { minSize: 0, maxSize: 6 } },
+    scenes: [...changes, ...faults.map((each) => ({ ...each, isFault: true }))],
+  }));
+
 /** Every seed has a story of the first kind, and some have one of the others. */
 const STORIES = {
   nodes: story,
   capacity: capacityStory,
   convergence: convergenceStory,
   deployments: deploymentStory,
+  sites: siteStory,
 } as const;
 export type StoryKind = keyof typeof STORIES;
 
@@ -127,6 +142,7 @@ export type StoryKind = keyof typeof STORIES;
 export function kindsOf(seed: number): readonly StoryKind[] {
   if (seed % 20 === 5) return ["nodes", "convergence"];
   if (seed % 40 === 15) return ["nodes", "deployments"];
+  if (seed % 40 === 35) return ["nodes", "sites"];
   return seed % 10 === 0 ? ["nodes", "capacity"] : ["nodes"];
 }
 
@@ -246,7 +262,11 @@ async function converge(
 }
 
 function invariantsOf({ setting }: World): [string, Invariant][] {
-  if (setting.isFromInit) return Object.entries(CONVERGENCE_INVARIANTS);
+  if (setting.isFromInit)
+    return Object.entries({
+      ...CONVERGENCE_INVARIANTS,
+      ...(setting.siteMachines && SITE_INVARIANTS),
+    });
   return Object.entries({ ...INVARIANTS, ...(setting.capacity && CAPACITY_INVARIANTS) });
 }
 

@@ -20,7 +20,7 @@ import { runOf, startRunbooks } from "../helpers/runbooks.ts";
 import { startScaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import { Maintenance } from "./maintenance.ts";
-import { policiesFor, type Setting } from "./setting.ts";
+import { policiesFor, type Setting, SITE } from "./setting.ts";
 
 /** From the weakest to the strongest. */
 export const ACTIONS: readonly NodeAction[] = ["ignore", "cordon", "drain", "replace"];
@@ -167,10 +167,15 @@ export class World extends Launches {
       },
       aws: { nomadAheadSeconds: setting.nomadAheadSeconds, binPacking: setting.binPacking },
       policies: policiesFor(setting),
+      ...(setting.siteMachines && {
+        config: { groups: [{ name: GROUP, ...policiesFor(setting) }, SITE] },
+      }),
       ports: (ports) => aroundPortCalls(ports, around),
       invoke: crashes.invoke,
     });
     this.setting = setting;
+    for (let n = 1; n <= (setting.siteMachines ?? 0); n++)
+      this.cluster.addAtSite(SITE.name, `192.0.2.${n}`, { datacenter: "berlin" });
     if (setting.capacity) this.group.tags[MAX_SIZE_TAG] = `${setting.capacity.maxSize}`;
     this.image = image;
     this.ports.limitBy(this.lambda, this.network);
