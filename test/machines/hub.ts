@@ -28,9 +28,10 @@ import { startLoadBalancer } from "./aws/load-balancer.ts";
 import { answerPull } from "./aws/registry.ts";
 import { answerS3, isForS3 } from "./aws/s3.ts";
 import { type Answer, answerApi, answerInstance } from "./aws/services.ts";
+import { startSite } from "./aws/site.ts";
 import { versionsUnderTest } from "./differences.ts";
 import { cutPower, runHost, runOn } from "./hosts/hosts.ts";
-import { CONFIG_FILE, FOLDER, HUB } from "./settings.ts";
+import { CONFIG_FILE, FOLDER, HUB, IS_SITE } from "./settings.ts";
 
 const config = readConfigFile(CONFIG_FILE);
 const { name, account, region } = config;
@@ -76,15 +77,19 @@ async function serveNetwork(): Promise<void> {
   const hosts = [
     ...[`*.${region}.amazonaws.com`, `*.${region}.api.aws`, `api.ecr.${region}.amazonaws.com`],
     ...[environment.REGISTRY, "public.ecr.aws", "quay.io", `*.${domain}`],
+    `*.s3.${region}.amazonaws.com`,
   ];
-  startDns((asked) => {
-    if (asked === serversName(name)) return [...aws.cloudMap.records.values()];
-    return hosts.includes(asked) || hosts.includes(asked.replace(/[^.]+/, "*")) ? [HUB] : [];
-  });
+  const inPublic = (asked: string) =>
+    hosts.includes(asked) || hosts.includes(asked.replace(/[^.]+/, "*")) ? [HUB] : [];
+  startDns((asked) =>
+    asked === serversName(name) ? [...aws.cloudMap.records.values()] : inPublic(asked),
+  );
+  const answerSite = IS_SITE && startSite(aws, inPublic);
   const forward = startLoadBalancer(aws);
   const listener = listenerOf((request) => {
     const { url = "", headers } = request;
     if (headers.host?.endsWith(domain)) return forward(request);
+    if (answerSite && /^\/site\/|ssm-setup-cli$/.test(url)) return answerSite(request);
     if (url.startsWith("/spot-warning/")) {
       aws.ec2.interruptSpot(basename(url));
       return { body: "" };
@@ -136,6 +141,8 @@ function connectHosts(): void {
     if (state === "shutting-down") void cutPower(id);
   });
   aws.runCommand.execute = ({ instanceId, documentName, parameters }) => {
+    if (documentName === "AWS-RunShellScript")
+      return runOn(instanceId, parameters.commands?.join("\n") ?? "");
     const { Content } = resources("SSM::Document").find(({ Name }) => Name === documentName);
     const script: string = Content.mainSteps[0].inputs.runCommand.join("\n");
     const fill = (_: string, key: string) =>
@@ -152,7 +159,9 @@ function createGroups(): void {
     tags: Object.fromEntries(
       Tags.filter((tag) => tag.PropagateAtLaunch).map(({ Key, Value }) => [
         Key,
-        Key === VERSIONS_TAG ? formatVersionsTag(versionsUnderTest()) : Value,
+        Key === VERSIONS_TAG
+          ? formatVersionsTag(versionsUnderTest(IS_SITE ? "new" : "old"))
+          : Value,
       ]),
     ),
     get privateIpAddress() {
@@ -164,7 +173,7 @@ function createGroups(): void {
       name: group.AutoScalingGroupName,
       minSize: Number(group.MinSize),
       maxSize: Number(group.MaxSize),
-      desiredCapacity: Number(group.DesiredCapacity ?? 2 * group.MinSize),
+      desiredCapacity: Number(group.DesiredCapacity ?? Math.min(2 * group.MinSize, group.MaxSize)),
       launchesFirst: group.InstanceMaintenancePolicy?.MinHealthyPercentage === 100,
       template: templateOf(group),
       hooks: group.LifecycleHookSpecificationList.map((hook) => ({

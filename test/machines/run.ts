@@ -16,7 +16,9 @@ const USAGE = `npm run test:machines -- [COMMAND]
   run COMMAND...       runs nomad, consul, vault, drover, curl or a shell as its operator
   on ID COMMAND...     runs a command on one of its machines
   deploy               synthesizes again: machines that are launched later get the new files
-  disk                 only builds the hosts' disk`;
+  disk                 only builds the hosts' disk
+
+With MACHINES_STORY=site, all of these are about a smaller cluster with a site outside AWS.`;
 
 const OPERATOR = join(import.meta.dirname, "operator.ts");
 const HUB_PID = join(FOLDER, "pid");
@@ -32,6 +34,7 @@ const ENVIRONMENT = {
   TERM: process.env.TERM,
   NO_COLOR: process.stdout.isTTY ? undefined : "1",
   MACHINES_FOLDER: process.env.MACHINES_FOLDER,
+  MACHINES_STORY: process.env.MACHINES_STORY,
   TEST_GATE: process.env.TEST_GATE,
   OUTAGE_MINUTES: process.env.OUTAGE_MINUTES,
   AWS_EC2_METADATA_DISABLED: "true",

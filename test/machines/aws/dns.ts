@@ -2,8 +2,8 @@ import { RCODE, serveDns, TYPE } from "../dns-server.ts";
 import { HUB } from "../settings.ts";
 
 /** The VPC's resolver. It has A records only, and asks nobody else. */
-export function startDns(addressesOf: (name: string) => readonly string[]): void {
-  serveDns(HUB, 53, (name, type) => {
+export function startDns(addressesOf: (name: string) => readonly string[], at = HUB): void {
+  serveDns(at, 53, (name, type) => {
     const known = addressesOf(name);
     if (known.length === 0) return { rcode: RCODE.nxdomain };
     if (type !== TYPE.a) return {};

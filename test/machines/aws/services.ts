@@ -4,12 +4,14 @@ import { basename, join } from "node:path";
 import type { Readable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { zipSync } from "fflate";
+import { isHybrid } from "../../../core/contracts/ids.ts";
+import { SERVERS_TAG } from "../../../core/contracts/names.ts";
 import { clusterSecrets } from "../../../core/contracts/stored/first-start.ts";
 import { readVersionsTag, VERSIONS_TAG } from "../../../core/contracts/versions.ts";
 import { operationsOf } from "../../../local/aws/clients.ts";
 import type { AwsModel } from "../../../local/aws/model.ts";
 import { answerRequest } from "../../../local/aws/wire.ts";
-import { adapt, checksumsFor } from "../differences.ts";
+import { adapt, checksumsFor, versionsUnderTest } from "../differences.ts";
 import { FOLDER } from "../settings.ts";
 import { assetFiles } from "./assembly.ts";
 
@@ -18,6 +20,9 @@ export interface Answer {
   readonly headers?: IncomingMessage["headers"];
   readonly body: string | Uint8Array | Readable;
 }
+
+/** Which versions the files of the site name, as of its last deployment. */
+export const site = { age: "old" as "old" | "new" };
 
 export const largeFile = (path: string) => createReadStream(path, { highWaterMark: 2 ** 21 });
 
@@ -68,7 +73,11 @@ export async function answerInstance(
   request: IncomingMessage,
 ): Promise<Answer> {
   const address = request.socket.remoteAddress;
-  const id = aws.ec2.list().find((each) => each.privateIpAddress === address)?.id ?? "";
+  const id =
+    aws.ec2.list().find((each) => each.privateIpAddress === address)?.id ??
+    aws.managedNodes.list().findLast((each) => each.address === address)?.id;
+  // A machine outside AWS has no metadata service, and credentials only while it is registered.
+  if (!id || (isHybrid(id) && request.url !== "/cli")) return { status: 403, body: "" };
   if (request.url !== "/cli") {
     const body = {
       token: "token",
@@ -85,6 +94,12 @@ export async function answerInstance(
   switch (words.slice(0, 2).join(" ")) {
     case "s3 cp":
       return { body: download(aws, deployment, id, basename(words.at(-2) ?? "")) };
+    case "ec2 describe-instances": {
+      const servers = aws.ec2
+        .list()
+        .filter(({ tags, state }) => tags[SERVERS_TAG] === deployment && state === "running");
+      return { body: `${servers.map((each) => each.privateIpAddress).join("\t")}\n` };
+    }
     case "kms get-public-key":
       return { body: aws.kms.publicKey.export({ type: "spki", format: "der" }).toString("base64") };
     case "ssm get-parameter":
@@ -107,7 +122,9 @@ function download(aws: AwsModel, deployment: string, id: string, key: string): A
   const read = (name: string) => JSON.parse(aws.secrets.get(name, {}).value ?? "");
   const values = {
     checksums: checksumsFor(
-      readVersionsTag([{ Key: VERSIONS_TAG, Value: aws.ec2.get(id).tags[VERSIONS_TAG] }]),
+      isHybrid(id)
+        ? versionsUnderTest(site.age)
+        : readVersionsTag([{ Key: VERSIONS_TAG, Value: aws.ec2.get(id).tags[VERSIONS_TAG] }]),
     ),
     // Empty servers get the temporary token of the restore, if there is a snapshot.
     consulManagementToken:

@@ -31,7 +31,7 @@ start() { # disk, address, logs, link
   echo $$ >"$home/pid"
   join_cgroups
   ip link add eth0 address "02:77:00:00:00:$(printf %02x "${2##*.}")" type veth peer name "$4" netns 1
-  nsenter --net --target 1 ip link set "$4" master bridge0 up
+  nsenter --net --target 1 ip link set "$4" master "$([[ $2 = 10.* ]] && echo bridge0 || echo bridge1)" up
   mkdir -p "$home"/{work,root,docker}
   mount -t tmpfs none /run
   mount -t overlay none -o "lowerdir=$disk,upperdir=$home/disk,workdir=$home/work" "$home/root"

@@ -1,11 +1,18 @@
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { appendFileSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  appendFileSync,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { dirname, join } from "node:path";
 import type { Ec2Instance } from "../../../local/aws/ec2/instances.ts";
 import type { AwsModel } from "../../../local/aws/model.ts";
 import { addedFiles } from "../differences.ts";
-import { FOLDER, HOST_SCRIPT, HUB, MACHINE_LOGS } from "../settings.ts";
+import { FOLDER, HOST_SCRIPT, HUB, MACHINE_LOGS, SITE_ROUTER } from "../settings.ts";
 import { DISK } from "./disk.ts";
 
 /** How systemd-nspawn ends after `reboot`. */
@@ -50,8 +57,35 @@ export async function runHost(aws: AwsModel, instance: Ec2Instance, userData: st
   aws.ec2.impair(id, "system");
 }
 
+/**
+ * Boots a plain machine of the site: Debian with Docker switched on, no metadata service, and no AWS credentials but those
+ * that the agent of Systems Manager writes.
+ */
+export async function runSiteHost(id: string, address: string, onPower: (isOn: boolean) => void) {
+  if (!existsSync(join(FOLDER, id))) {
+    await control(id, "format");
+    writeImage(
+      { id, privateIpAddress: address },
+      "#!/bin/sh\nsystemctl enable --now docker",
+      SITE_ROUTER,
+    );
+    const manager = join(FOLDER, id, "disk/etc/systemd/system.conf.d/test.conf");
+    writeFileSync(manager, readFileSync(manager, "utf8").replace(/.*AWS_ACCESS_KEY_ID.*/, ""));
+  }
+  const args = [join(FOLDER, id), "boot", DISK, address, MACHINE_LOGS];
+  const host = spawn(HOST_SCRIPT, args, { stdio: ["ignore", "pipe", "inherit"] });
+  host.stdout.on("data", (text) => appendFileSync(join(MACHINE_LOGS, `${id}.console`), text));
+  onPower(true);
+  await once(host, "exit");
+  onPower(false);
+}
+
 /** Adds to the disk what an instance gets from Amazon Linux, DHCP and cloud-init. */
-function writeImage({ id, privateIpAddress }: Ec2Instance, userData: string): void {
+function writeImage(
+  { id, privateIpAddress }: Pick<Ec2Instance, "id" | "privateIpAddress">,
+  userData: string,
+  router = HUB,
+): void {
   const place = (path: string) => {
     const file = join(FOLDER, id, "disk", path);
     mkdirSync(dirname(file), { recursive: true });
@@ -69,9 +103,9 @@ function writeImage({ id, privateIpAddress }: Ec2Instance, userData: string): vo
     "/etc/machine-id": crypto.randomUUID().replaceAll("-", ""),
     "/etc/hosts": "127.0.0.1 localhost",
     "/etc/ssl/certs/ca-certificates.crt": readFileSync(join(FOLDER, "public-ca.pem"), "utf8"),
-    // Agents choose their address by the default route. The hub forwards nothing.
+    // Agents choose their address by the default route. The hub has no route out.
     "/etc/systemd/network/10-eth0.network": `[Match]\nName=eth0
-      [Network]\nAddress=${privateIpAddress}/24\nGateway=${HUB}\nDNS=${HUB}\nLinkLocalAddressing=no`,
+      [Network]\nAddress=${privateIpAddress}/24\nGateway=${router}\nDNS=${router}\nLinkLocalAddressing=no`,
     "/usr/lib/systemd/resolved.conf.d/resolved-disable-stub-listener.conf":
       "[Resolve]\nDNSStubListener=no",
     ...addedFiles(),
