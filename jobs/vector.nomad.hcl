@@ -24,6 +24,12 @@ variable "role_arn" {
   type = string
 }
 
+variable "datacenters" {
+  description = "Only those of the sites, if Docker ships the logs of the other nodes."
+  type        = list(string)
+  default     = ["*"]
+}
+
 variable "files" {
   type = map(string)
 }
@@ -71,10 +77,11 @@ locals {
 }
 
 job "vector" {
-  namespace = "platform"
-  type      = "system"
-  node_pool = "all"
-  priority  = 80
+  namespace   = "platform"
+  type        = "system"
+  node_pool   = "all"
+  datacenters = var.datacenters
+  priority    = 80
 
   group "vector" {
     volume "docker" {

@@ -1,14 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { gunzipSync } from "node:zlib";
-import { CloudWatchLogsClient, paginateFilterLogEvents } from "@aws-sdk/client-cloudwatch-logs";
-import { GetObjectCommand, paginateListObjectsV2, S3Client } from "@aws-sdk/client-s3";
 import { Command } from "commander";
-import * as z from "zod";
-import { parseQuietly } from "../../core/clients/aws/secrets-manager.ts";
 import type { ApiHttp } from "../../core/clients/http/api.ts";
 import { type JobAllocation, readLog } from "../../core/clients/nomad/job-details.ts";
-import type { Config } from "../../core/contracts/config/index.ts";
-import { logBucketName, logGroupName } from "../../core/contracts/config/platform-parts.ts";
 import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { ask } from "../../views/sources/answer.ts";
@@ -20,7 +13,9 @@ import {
   type TaskLog,
   tailOf,
   titleOf,
+  whyUnread,
 } from "../../views/sources/logs.ts";
+import { openStoredLogs, type StoredLine, sourceOf } from "../../views/sources/stored-logs.ts";
 import { checkAccount, configOption, findConfigured } from "../deployment.ts";
 import { readPastTime } from "../input.ts";
 import { print, printError } from "../output.ts";
@@ -59,18 +54,6 @@ Example:
     .action(printLogs);
 }
 
-/** A line as `jobs/vector/describe.vrl` has it stored. */
-const Line = z.looseObject({
-  time: z.coerce.date(),
-  message: z.string(),
-  namespace: z.string(),
-  job: z.string(),
-  group: z.string(),
-  task: z.string(),
-  allocation: z.string(),
-});
-type Line = z.infer<typeof Line>;
-
 const POLL_MILLISECONDS = 2_000;
 /** Nodes send their lines at different times, so each look goes back this far. */
 const OVERLAP_SECONDS = 120;
@@ -79,13 +62,11 @@ async function printLogs(job: string, options: Options): Promise<void> {
   const { config, file } = await findConfigured(options, "read");
   if (!config.platform?.logs) return printFromNomad(job, options, file);
   await checkAccount(config, file).catch(({ message }: Error) => printError(`warning: ${message}`));
-  const read = openLogs(config, options.namespace, job);
+  const stored = openStoredLogs(config, { namespace: options.namespace, job }, (text) =>
+    printError(`skipped a line in an unknown format: ${text.slice(0, 200)}`),
+  );
   const since = readPastTime("--since", options.since);
-  const isOfJob = (line: Line): boolean =>
-    (line.job === job || line.job.startsWith(`${job}/`)) &&
-    line.namespace === options.namespace &&
-    line.time >= since;
-  const isWanted = ({ group, task }: Line): boolean =>
+  const isWanted = ({ group, task }: StoredLine): boolean =>
     group === (options.group ?? group) && task === (options.task ?? task);
 
   const groups = new Set<string>();
@@ -98,13 +79,12 @@ async function printLogs(job: string, options: Options): Promise<void> {
       return !before.has(id);
     };
     let count = 0;
-    for await (const texts of read(from, isNew)) {
-      const ofJob = texts.flatMap(parseLine).filter(isOfJob);
-      for (const { group } of ofJob) groups.add(group);
-      const lines = ofJob.filter(isWanted);
-      lines.sort((a, b) => a.time.getTime() - b.time.getTime());
-      for (const line of lines) print(options.json ? JSON.stringify(line) : format(line));
-      count += lines.length;
+    for await (const line of stored.read(from, isNew)) {
+      if (line.time < since) continue;
+      groups.add(line.group);
+      if (!isWanted(line)) continue;
+      print(options.json ? JSON.stringify(line) : format(line));
+      count += 1;
     }
     return count;
   };
@@ -160,7 +140,7 @@ async function readFromNomad(
   const report = (log: TaskLog, error: Error): void => {
     if (isDenied(error)) throw error;
     process.exitCode = 1;
-    printError(`drover: ${titleOf(log)}: ${explain(error)}`);
+    printError(`drover: ${titleOf(log)}: ${whyUnread(error) ?? explain(error)}`);
   };
 
   const first = await find();
@@ -208,73 +188,6 @@ async function readFromNomad(
   }
 }
 
-function parseLine(text: string): Line[] {
-  const { data } = Line.safeParse(parseQuietly(text));
-  if (!data) printError(`skipped a line in an unknown format: ${text.slice(0, 200)}`);
-  return data ? [data] : [];
-}
-
-function format({ time, allocation, group, task, message }: Line): string {
-  return `${formatTime(time)}  ${allocation.slice(0, 8)} ${group}/${task}  ${message}`;
-}
-
-/**
- * Reads stored lines in batches, the oldest batch first.
- * @param isNew is asked about the id of each event or object. The others are left out.
- */
-type Reader = (from: Date, isNew: (id: string) => boolean) => AsyncGenerator<string[]>;
-
-/** Opens the stored lines of a job, wherever `platform.logs` sends them. */
-export function openLogs(config: Config, namespace: string, job: string): Reader {
-  const folder = job.replace(/\/(periodic|dispatch)-.*/, "").replace(/[^\w-]/gu, "_");
-  const open = config.platform?.logs?.to === "s3" ? fromS3 : fromCloudWatch;
-  return open(config, `jobs/${namespace}/${folder}/`);
-}
-
-function fromCloudWatch(config: Config, logStreamNamePrefix: string): Reader {
-  const client = new CloudWatchLogsClient({ region: config.region });
-  const where = { logGroupName: logGroupName(config), logStreamNamePrefix };
-  return async function* (from, isNew) {
-    const pages = paginateFilterLogEvents({ client }, { ...where, startTime: from.getTime() });
-    try {
-      for await (const { events = [] } of pages) {
-        yield events.flatMap(({ message = "", eventId = message }) =>
-          isNew(eventId) ? [message] : [],
-        );
-      }
-    } catch (cause) {
-      if ((cause as Error).name !== "ResourceNotFoundException") throw cause;
-      const text = `there is no log group ${where.logGroupName}: check the account, and deploy the platform stack`;
-      throw new UserError(text, { cause });
-    }
-  };
-}
-
-const OBJECTS_AT_ONCE = 20;
-
-/** The objects of all nodes are in one folder for each hour. Each hour is one batch. */
-function fromS3(config: Config, Prefix: string): Reader {
-  const client = new S3Client({ region: config.region });
-  const Bucket = logBucketName(config);
-  const download = async (Key: string) => {
-    const { Body } = await client.send(new GetObjectCommand({ Bucket, Key }));
-    const text = Body ? gunzipSync(await Body.transformToByteArray()).toString() : "";
-    return text.split("\n").filter(Boolean);
-  };
-  return async function* (from, isNew) {
-    const StartAfter = Prefix + from.toISOString().slice(0, "2027-01-01T00".length);
-    const pages = await Array.fromAsync(
-      paginateListObjectsV2({ client }, { Bucket, Prefix, StartAfter }),
-    );
-    const keys = pages.flatMap(({ Contents = [] }) => Contents.flatMap(({ Key }) => Key ?? []));
-    for (const hour of Map.groupBy(keys.filter(isNew), (key) =>
-      key.slice(0, StartAfter.length),
-    ).values()) {
-      const objects: string[][] = [];
-      while (hour.length > 0) {
-        objects.push(...(await Promise.all(hour.splice(0, OBJECTS_AT_ONCE).map(download))));
-      }
-      yield objects.flat();
-    }
-  };
+function format(line: StoredLine): string {
+  return `${formatTime(line.time)}  ${sourceOf(line)}  ${line.message}`;
 }

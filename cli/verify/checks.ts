@@ -1,10 +1,11 @@
 import { randomUUID } from "node:crypto";
 import { createNodeTransport, NoAnswer } from "../../core/clients/http/transport.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { usesAwslogs } from "../../core/contracts/config/logs.ts";
 import { nodePoolOf } from "../../core/contracts/config/pools.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
-import { openLogs } from "../commands/logs.ts";
+import { openStoredLogs } from "../../views/sources/stored-logs.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
 import { CALL, COPIES, type Job, PASSED, probeJob, serviceJob, template } from "./jobs.ts";
 import { describe, isHealthy, listAllocations, readOutput, submit, whyUnplaced } from "./nomad.ts";
@@ -135,12 +136,14 @@ echo "$answer" | grep -q "$SERVICE" || { echo "Prometheus has not scraped the se
 }
 
 function checkLogs(run: Verification): Promise<Result> {
-  const read = openLogs(run.config, run.options.namespace, run.id);
+  const stored = openStoredLogs(run.config, { namespace: run.options.namespace, job: run.id });
   const since = addSeconds(new Date(), -3_600);
+  const fix = usesAwslogs(run.config.platform)
+    ? "roll the pool if its nodes are outdated; otherwise see drover docs logs when-lines-are-missing"
+    : "drover jobs shows whether Vector runs; see drover docs logs what-the-nodes-need";
   return run.until(async () => {
-    const lines = (await Array.fromAsync(read(since, () => true))).flat();
+    const lines = await Array.fromAsync(stored.read(since));
     if (lines.length > 0) return ok("drover logs finds what the service has written");
-    const fix = "drover jobs shows whether Vector runs; see drover docs logs what-the-nodes-need";
     return wrong("no line of the service has arrived", fix);
   });
 }

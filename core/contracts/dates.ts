@@ -1,3 +1,5 @@
+import { runsGrafana } from "./config/ingress-and-metrics.ts";
+import { usesVector } from "./config/logs.ts";
 import type { PlatformConfig } from "./config/platform.ts";
 
 /**
@@ -52,9 +54,9 @@ export const PLATFORM_IMAGES: readonly PlatformImage[] = [
     title: "Grafana",
     job: "grafana",
     version: "13.3.1",
-    isUsed: ({ metrics }) => metrics?.grafana === "private" || metrics?.grafana === "ingress",
+    isUsed: runsGrafana,
   },
-  { title: "Vector", job: "vector", version: "0.57.0", isUsed: ({ logs }) => logs },
+  { title: "Vector", job: "vector", version: "0.57.0", isUsed: usesVector },
   {
     title: "EBS CSI driver",
     job: "ebs-node",

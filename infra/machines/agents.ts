@@ -8,8 +8,15 @@ import {
   serversName,
 } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
-import { issuerOf, registryHost, type Site } from "../../core/contracts/config/platform-parts.ts";
+import { usesAwslogs } from "../../core/contracts/config/logs.ts";
+import {
+  issuerOf,
+  logGroupName,
+  registryHost,
+  type Site,
+} from "../../core/contracts/config/platform-parts.ts";
 import { nodePoolOf, type Pool } from "../../core/contracts/config/pools.ts";
+import { AWSLOGS_STREAM } from "../../core/contracts/log-streams.ts";
 import { SERVERS_TAG } from "../../core/contracts/names.ts";
 import { compareVersions } from "../../core/contracts/versions.ts";
 import { installedVersions } from "./software.ts";
@@ -59,7 +66,7 @@ type ClientSettings = Pick<
   | "drain"
   | "docker"
   | "volumes"
->;
+> & { readonly isOutsideAws?: boolean };
 
 /** The same for a machine outside AWS. In an existing cluster it has only the two files that describe its site. */
 export function siteAgents(config: Config, site: Site): Agents {
@@ -69,7 +76,7 @@ export function siteAgents(config: Config, site: Site): Agents {
   const address = own("address");
   const { cluster } = config;
   const docker = { privileged: false, hostPaths: false };
-  const pool = { name, nodePool, drain, docker, volumes: [] };
+  const pool = { name, nodePool, drain, docker, volumes: [], isOutsideAws: true };
   return {
     // Only root has AWS credentials there, so Consul could not find the servers by their tag.
     ...(cluster && clientAgents({ ...config, cluster }, pool, serversName(config.name))),
@@ -283,11 +290,14 @@ const HOST_NETWORKS = {
 function nomadClient(deployment: Deployment, pool: ClientSettings, servers: string) {
   const { nodeClass, drain, docker, volumes } = pool;
   const { logs, storage } = deployment.platform ?? {};
+  const isAwslogs = usesAwslogs(deployment.platform) && !pool.isOutsideAws;
   // Nomad's API does not show the limits, so Drover reads them from there.
   const meta = Object.entries({ ...pool.meta, ...GC_LIMITS });
   const hostVolumes = [
     ...volumes.map(({ name }) => ({ [name]: [{ path: volumePath(name) }] })),
-    ...(logs ? [{ "docker-socket": [{ path: "/var/run/docker.sock", read_only: true }] }] : []),
+    ...(logs && !isAwslogs
+      ? [{ "docker-socket": [{ path: "/var/run/docker.sock", read_only: true }] }]
+      : []),
   ];
   const hostNetworks = Object.entries(pool.hostNetworks ?? {}).map(([name, address]) => ({
     [name]: [HOST_NETWORKS[address]],
@@ -325,6 +335,7 @@ function nomadClient(deployment: Deployment, pool: ClientSettings, servers: stri
           infra_image: "localhost/drover-pause:1",
           volumes: { enabled: docker.hostPaths },
           extra_labels: ["job_name", "task_group_name", "task_name", "namespace", "node_name"],
+          ...(isAwslogs && { logging: awslogs(deployment) }),
         },
       },
     },
@@ -333,6 +344,23 @@ function nomadClient(deployment: Deployment, pool: ClientSettings, servers: stri
       address: `https://${serversName(deployment.name)}:${API_PORTS.vault}`,
       ca_file: tlsFiles("nomad").ca,
       jwt_auth_backend_path: "jwt-nomad",
+    },
+  };
+}
+
+/** The default of all Docker tasks. Docker also keeps a local copy, from which `nomad alloc logs` is served. */
+function awslogs(deployment: Deployment) {
+  return {
+    type: "awslogs",
+    config: {
+      "awslogs-region": deployment.region,
+      "awslogs-group": logGroupName(deployment),
+      tag: AWSLOGS_STREAM,
+      // Otherwise a task's start and its writes would wait for CloudWatch.
+      mode: "non-blocking",
+      // Two queues in a row, both in memory. Docker 20.10 drops what exceeds the second, which has 4,096 lines by default.
+      "max-buffer-size": "10m",
+      "awslogs-max-buffered-events": "100000",
     },
   };
 }

@@ -2,35 +2,45 @@ import { Duration, RemovalPolicy, Validations } from "aws-cdk-lib";
 import { LogGroup } from "aws-cdk-lib/aws-logs";
 import { BlockPublicAccess, Bucket } from "aws-cdk-lib/aws-s3";
 import { Construct } from "constructs";
+import { usesAwslogs, usesVector } from "../../core/contracts/config/logs.ts";
 import { PLATFORM_NAMESPACE, type PlatformConfig } from "../../core/contracts/config/platform.ts";
 import { logBucketName, logGroupName } from "../../core/contracts/config/platform-parts.ts";
+import { nodePoolOf } from "../../core/contracts/config/pools.ts";
 import { allow, type Permissions } from "../permissions/statements.ts";
 import type { JobRoles } from "./job-roles.ts";
 import type { Platform } from "./platform.ts";
 
 const removalPolicy = RemovalPolicy.RETAIN_ON_UPDATE_OR_DELETE;
+const WRITE = ["logs:CreateLogStream", "logs:PutLogEvents"];
 
-/** Vector on every node, and the log group or bucket to which it may write. It can't read there. */
+/** The log group or bucket for the jobs' logs, and who may write there: the nodes, Vector, or both. Neither can read. */
 export class Logs extends Construct {
-  constructor(platform: Platform, roles: JobRoles, logs: NonNullable<PlatformConfig["logs"]>) {
+  /** @param roles exists wherever Vector runs. */
+  constructor(platform: Platform, logs: NonNullable<PlatformConfig["logs"]>, roles?: JobRoles) {
     super(platform, "Logs");
     const { config } = platform;
     const { to, retentionDays } = logs;
     const destination = to === "s3" ? logBucketName(config) : logGroupName(config);
+    const group = to === "s3" ? undefined : this.#group(destination, retentionDays);
+    const isAwslogs = usesAwslogs(config.platform);
+    if (group && isAwslogs) {
+      const pools = new Set(config.cluster?.pools.map(nodePoolOf));
+      platform.grantToNodes(allow(WRITE, [group.logGroupArn]), [...pools]);
+    }
+    if (!roles || !usesVector(config.platform)) return;
     const role = roles.add(
       { namespace: PLATFORM_NAMESPACE, job: "vector", policyArns: [] },
-      to === "s3"
-        ? this.#bucket(destination, retentionDays)
-        : this.#group(destination, retentionDays),
+      group
+        ? allow([...WRITE, "logs:DescribeLogStreams"].sort(), [group.logGroupArn])
+        : this.#bucket(destination, retentionDays),
     );
-    const variables = { to, destination, region: config.region, role_arn: role.roleArn };
+    const sites = isAwslogs && { datacenters: config.platform?.sites.map(({ name }) => name) };
+    const variables = { to, destination, region: config.region, role_arn: role.roleArn, ...sites };
     platform.runJob("vector", variables).node.addDependency(role);
   }
 
-  #group(logGroupName: string, retention: number): Permissions {
-    const group = new LogGroup(this, "Group", { logGroupName, retention, removalPolicy });
-    const actions = ["logs:CreateLogStream", "logs:DescribeLogStreams", "logs:PutLogEvents"];
-    return allow(actions, [group.logGroupArn]);
+  #group(logGroupName: string, retention: number): LogGroup {
+    return new LogGroup(this, "Group", { logGroupName, retention, removalPolicy });
   }
 
   #bucket(bucketName: string, retentionDays: number): Permissions {

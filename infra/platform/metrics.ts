@@ -9,15 +9,13 @@ import type { Config } from "../../core/contracts/config/index.ts";
 import {
   GRAFANA_PORT,
   type MetricsConfig,
+  PROMETHEUS_PORT,
 } from "../../core/contracts/config/ingress-and-metrics.ts";
 import type { ServerConfig } from "../../core/contracts/config/servers.ts";
 import { acknowledgeWildcards } from "../constructs/function-role.ts";
 import { allow, combine, describe, type Permissions } from "../permissions/statements.ts";
 import { TRAEFIK_PORTS } from "./ingress.ts";
 import type { Platform } from "./platform.ts";
-
-/** As in jobs/prometheus.nomad.hcl. */
-const PROMETHEUS_PORT = 9090;
 
 /**
  * Prometheus and Grafana. Prometheus is a job with the managed services, too: it finds the targets in Consul, evaluates

@@ -22,7 +22,7 @@ export class PlatformStack extends Stack {
     if (ingress) new Ingress(platform, ingress);
     if (metrics) new Metrics(platform, metrics);
     const roles = hasJobRoles(config) && new JobRoles(platform, props.submitterArn);
-    if (roles && logs) new Logs(platform, roles, logs);
+    if (logs) new Logs(platform, logs, roles || undefined);
     if (images) new Images(platform, images);
     if (roles && storage?.ebs) new BlockVolumes(platform, roles, storage.pool);
     if (storage?.ebsBackupDays) new BlockVolumeBackups(platform, storage.ebsBackupDays);

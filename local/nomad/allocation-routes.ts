@@ -38,6 +38,8 @@ function onClient(
   const allocation = model.state.allocations.get(id);
   if (!allocation) throw new Refusal(404, `Unknown allocation "${id}"`);
   if (!model.access.may(token, capability, allocation.job.namespace)) throw refusal();
+  if (!model.state.nodes.has(allocation.nodeId))
+    throw new Refusal(400, `Unknown node "${allocation.nodeId}"`);
   if (!model.reaches(allocation.nodeId)) throw new Refusal(404, "No path to node");
   return allocation;
 }

@@ -34,3 +34,43 @@ it("does not blame the group when --task leaves no line", async () => {
   const { code, stderr } = await logs("hello", "--group", "web", "--task", "quiet");
   expect([code, stderr]).toEqual([0, expect.stringMatching(/no lines of job hello .* UTC\n/)]);
 });
+
+it("merges Docker's lines with Vector's by their time, also where their streams have different prefixes", async () => {
+  const allocation = crypto.randomUUID();
+  const at = (second: number) => Date.now() - 60_000 + second * 1_000;
+  const origin = { namespace: "default", job: "v1.2*~", group: "web", task: "t", allocation };
+  const ofVector = (second: number) => ({
+    logStreamName: "jobs/default/v1_2__/node",
+    message: JSON.stringify({ ...origin, time: new Date(at(second)), message: `${second}` }),
+  });
+  const ofDocker = (second: number, job = "v1.2%2A~") => ({
+    logStreamName: `jobs/default/${job}/a%2Fb+c/t/${allocation}/node`,
+    timestamp: at(second),
+    // What a task prints says nothing about where the line is from.
+    message: second === 4 ? ofVector(0).message : `${second}`,
+  });
+  const pages = {
+    "jobs/default/v1_2__/": [[ofVector(1)], [], [ofVector(3), ofVector(5)]],
+    "jobs/default/v1.2%2A~/": [[ofDocker(2), ofDocker(4)], [ofDocker(6, "v1.2%2A~/periodic-1")]],
+  };
+  vi.spyOn(globalThis, "fetch").mockRejectedValue(new Error("STS does not answer"));
+  vi.spyOn(CloudWatchLogsClient.prototype, "send").mockImplementation(async ({ input }) => {
+    const rest = pages[input.logStreamNamePrefix];
+    return { events: rest.shift(), nextToken: rest.length > 0 ? `${rest.length}` : undefined };
+  });
+  const config = join(REPOSITORY, "examples/production.yaml");
+  const { stdout } = await drover(["logs", origin.job, "--json", "--config", config]);
+  expect(
+    stdout
+      .trim()
+      .split("\n")
+      .map((line) => JSON.parse(line)),
+  ).toMatchObject([
+    { message: "1", group: "web" },
+    { message: "2", group: "a/b c", job: origin.job, allocation, node: "node" },
+    { message: "3" },
+    { message: expect.stringContaining('"message":"0"'), group: "a/b c" },
+    { message: "5" },
+    { message: "6", job: `${origin.job}/periodic-1` },
+  ]);
+});

@@ -1,4 +1,5 @@
 import { spawn } from "node:child_process";
+import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -49,6 +50,10 @@ export function runCli(
   const child = spawn(process.execPath, [DROVER, ...args], {
     env: { NODE_COMPILE_CACHE, ...process.env, NO_COLOR: "1", ...environment },
   });
+  return outputOf(child, input);
+}
+
+function outputOf(child, input: string): Promise<CliRun> {
   const output = { stdout: "", stderr: "" };
   child.stdout.on("data", (chunk) => {
     output.stdout += chunk;
@@ -190,4 +195,26 @@ export function marks(heard: Heard): Record<string, string[]> {
   return Object.fromEntries(
     nodes.map(({ node, disagreements }) => [node, disagreements.map(({ kind }) => kind)]),
   );
+}
+
+/** Runs `drover ARGS > FILE`. Its `stdout` is what the file has then. */
+export async function runRedirected(
+  args: readonly string[],
+  environment: Readonly<Record<string, string | undefined>> = {},
+): Promise<CliRun> {
+  const script = 'drover "$@" >redirected; code=$?; cat redirected; exit $code';
+  return runScript(script, environment, ...args);
+}
+
+/** Runs a shell script that has the command `drover`, in an empty folder and without a terminal. */
+export async function runScript(
+  script: string,
+  environment: Readonly<Record<string, string | undefined>> = {},
+  ...args: readonly string[]
+): Promise<CliRun> {
+  const cwd = mkdtempSync(join(tmpdir(), "drover-script-"));
+  const drover = `drover() { "${process.execPath}" "${DROVER}" "$@"; }`;
+  const env = { NODE_COMPILE_CACHE, ...process.env, NO_COLOR: "1", ...environment };
+  const child = spawn("bash", ["-c", `${drover}; ${script}`, "bash", ...args], { cwd, env });
+  return outputOf(child, "").finally(() => rmSync(cwd, { recursive: true }));
 }

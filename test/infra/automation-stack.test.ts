@@ -8,6 +8,7 @@ import "./automation-stack/roles.ts";
 import "./automation-stack/functions.ts";
 import "./automation-stack/ingress-and-metrics.ts";
 import "./automation-stack/init-and-tags.ts";
+import "./automation-stack/logs.ts";
 import "./automation-stack/network.ts";
 import "./automation-stack/patching.ts";
 import "./automation-stack/made-secrets.ts";

@@ -63,3 +63,12 @@ export function titleOf({ allocation, group, task, stream }: TaskLog): string {
 export function isDenied(error: Error): boolean {
   return "kind" in error && error.kind === "denied";
 }
+
+/** Says what Nomad's error means, if the allocation's node is gone or down. */
+export function whyUnread({ message }: Error): string | undefined {
+  if (message.includes("Unknown node"))
+    return "its node is gone, and its logs with it. platform.logs keeps them (drover docs logs)";
+  return message.includes("No path to node")
+    ? "its node is down or disconnected, and the logs are only there. platform.logs stores them in AWS (drover docs logs)"
+    : undefined;
+}

@@ -1,4 +1,5 @@
 import { jobName } from "../../../core/cluster/job-names.ts";
+import { usesAwslogs } from "../../../core/contracts/config/logs.ts";
 import { UNKNOWN_PLUGIN } from "../../../core/contracts/stored/services.ts";
 import { listed } from "../../../core/contracts/util/text.ts";
 import { confirm, type Edit, type Effect, type Rules, refused, safe, warning } from "../change.ts";
@@ -81,6 +82,12 @@ export const PLATFORM: Rules = {
   "platform.logs": ifRemoved(
     warning("The jobs' logs are no longer collected. Stored logs stay until they expire."),
   ),
+  "platform.logs.driver": ({ before, after }) =>
+    usesAwslogs(before.platform) === usesAwslogs(after.platform)
+      ? safe("Vector is the default.")
+      : warning(
+          "Running nodes in AWS store no logs until they are replaced: deploy with --roll. Stored logs stay readable.",
+        ),
   "platform.logs.to": warning(
     "Stored logs stay where they are, and drover logs no longer reads them.",
   ),

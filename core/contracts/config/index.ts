@@ -8,6 +8,7 @@ import { checkGroups, Group } from "./groups.ts";
 import { checkHostVolumes } from "./host-volumes.ts";
 import { checkIngressAndMetrics } from "./ingress-and-metrics.ts";
 import { checkLifetimes, ExternalNodes, Introduction } from "./introduction.ts";
+import { checkLogs } from "./logs.ts";
 import { checkMinting } from "./minting.ts";
 import { Notifications } from "./notifications.ts";
 import { Platform } from "./platform.ts";
@@ -225,6 +226,7 @@ export const Config = Fields.superRefine(checkConnections)
   .superRefine(checkIngressAndMetrics)
   .superRefine(checkSites)
   .superRefine(checkStorage)
+  .superRefine(checkLogs)
   .superRefine(checkHostVolumes)
   .refine(({ cluster }) => !cluster || !couldLoseImage(cluster), {
     path: ["cluster", "images", "keepDays"],

@@ -53,6 +53,9 @@ export type IngressConfig = z.infer<typeof Ingress>;
 /** The static port in jobs/grafana.nomad.hcl. */
 export const GRAFANA_PORT = 3000;
 
+/** The same in jobs/prometheus.nomad.hcl. */
+export const PROMETHEUS_PORT = 9090;
+
 /** Prometheus, Alertmanager and Grafana. */
 export const Metrics = z.strictObject({
   pool: Text.default("default").describe("The node pool that runs Prometheus and Grafana."),
@@ -77,6 +80,11 @@ export const Metrics = z.strictObject({
     ),
 });
 export type MetricsConfig = z.infer<typeof Metrics>;
+
+/** Whether Grafana is one of the platform's jobs. */
+export function runsGrafana(platform: { readonly metrics?: MetricsConfig } | undefined): boolean {
+  return platform?.metrics?.grafana === "private" || platform?.metrics?.grafana === "ingress";
+}
 
 /** The times that let Traefik stop without a failed request. */
 export const INGRESS_TIMINGS = {

@@ -1,8 +1,9 @@
 import * as z from "zod";
 import { networksOf } from "../events/event-schemas.ts";
 import { groupName } from "./cluster.ts";
-import { Arn, LogDays, Text } from "./fields.ts";
+import { Arn, Text } from "./fields.ts";
 import { Group } from "./groups.ts";
+import { usesVector, type WithLogs } from "./logs.ts";
 
 /** What the names of the platform's resources are made from. */
 interface Place {
@@ -12,11 +13,6 @@ interface Place {
 }
 
 const areUnique = (names: readonly string[]) => new Set(names).size === names.length;
-
-export const Logs = z.strictObject({
-  to: z.enum(["cloudwatch", "s3"]).default("cloudwatch").describe("Where the lines are stored."),
-  retentionDays: LogDays.default(30).describe("How long they are kept."),
-});
 
 /** The log group with the output of all jobs. */
 export function logGroupName({ name }: Place): string {
@@ -109,18 +105,17 @@ export const JobRoles = z
 
 interface WithIdentity {
   readonly platform?:
-    | {
+    | (WithLogs & {
         readonly issuer?: string | undefined;
         readonly jobRoles: readonly unknown[];
-        readonly logs?: unknown;
         readonly storage?: { readonly ebs: boolean } | undefined;
-      }
+      })
     | undefined;
 }
 
 /** Whether any job assumes an IAM role: one of the user's, or one of the platform's. */
 export function hasJobRoles({ platform }: WithIdentity): boolean {
-  return Boolean(platform?.jobRoles.length || platform?.logs || platform?.storage?.ebs);
+  return Boolean(platform?.jobRoles.length || usesVector(platform) || platform?.storage?.ebs);
 }
 
 /** The bucket from which IAM reads the public keys of Nomad. */

@@ -2,7 +2,8 @@ import * as z from "zod";
 import type { ClusterConfig } from "./cluster.ts";
 import { SecretName } from "./fields.ts";
 import { Ingress, Metrics } from "./ingress-and-metrics.ts";
-import { Images, JobRoles, Logs, Site, Storage } from "./platform-parts.ts";
+import { Logs } from "./logs.ts";
+import { Images, JobRoles, Site, Storage } from "./platform-parts.ts";
 
 /** The services that Drover runs on top of a cluster. Each part is off until its field is set. */
 export const Platform = z.strictObject({

@@ -50,6 +50,8 @@ it.each([
   ["platform.ingress", undefined, "confirm", "load balancer"],
   ["platform.ingress.pool", "default", "confirm", "requests fail"],
   ["platform.logs", undefined, "warning", "Stored logs stay"],
+  ["platform.logs.driver", "awslogs", "warning", "store no logs until they are replaced"],
+  ["platform.logs.driver", "vector", "safe", "the default"],
   ["platform.logs.retentionDays", 7, "confirm", "older than 7 days"],
   ["platform.metrics", undefined, "warning", "keeps the history"],
   ["platform.images.repositories", ["web"], "warning", "api stay"],

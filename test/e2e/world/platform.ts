@@ -15,9 +15,10 @@ import { TargetHealth } from "../../../local/ingress.ts";
 import { sampleConfig } from "../../helpers/samples.ts";
 import { program } from "../machinery/programs.ts";
 
-/** The job parameters of examples/production.yaml, with storage. A reference to a resource becomes a URL. */
+/** The job parameters of examples/production.yaml, with storage and Vector. A reference to a resource becomes a URL. */
 export function productionParameters(name: string): { name: string; value: string }[] {
   const written = parse(readFileSync("examples/production.yaml", "utf8"));
+  written.platform.logs = {};
   written.platform.storage = { pool: "default" };
   written.platform.ingress.internal = true;
   written.cluster.pools[0].docker = { privileged: true };

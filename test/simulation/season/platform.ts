@@ -1,4 +1,5 @@
 import { createJobsRecord } from "../../../core/clients/aws/records.ts";
+import { usesVector } from "../../../core/contracts/config/logs.ts";
 import { PLATFORM_NAMESPACE } from "../../../core/contracts/config/platform.ts";
 import { nodePoolOf } from "../../../core/contracts/config/pools.ts";
 import type { Metrics } from "../../../core/engine/ports/index.ts";
@@ -83,7 +84,7 @@ function platformJobs({ config: { platform }, pools }: SeasonCluster): JobInput[
   return [
     ...(ingress ? [{ ...traefik, nodePool: nodePoolOf(ingress) }] : []),
     ...(platform.metrics ? metrics : []),
-    ...(platform.logs
+    ...(usesVector(platform)
       ? [{ id: "vector", type: "system", nodePool: "all", memoryMb: 256 } as const]
       : []),
   ];
