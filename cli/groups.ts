@@ -1,20 +1,57 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { listGroups } from "../core/clients/aws/auto-scaling.ts";
-import { serversGroup } from "../core/contracts/config/cluster.ts";
+import { groupName, serversGroup } from "../core/contracts/config/cluster.ts";
+import type { Config } from "../core/contracts/config/index.ts";
 import { UserError } from "../views/errors.ts";
 import type { Deployment } from "./deployment.ts";
+import { printError } from "./output.ts";
+
+/** The configured groups that a name stands for: a group, a node pool, a pool of `cluster`, or `servers`. */
+export function groupsNamed(config: Config | undefined, name: string): string[] {
+  if (!config) return [];
+  const all = namesOf(config);
+  if (all.includes(name)) return [name];
+  const ofPool = config.groups.filter(({ join }) => join.nodePool === name);
+  if (ofPool.length > 0) return ofPool.map((group) => group.name);
+  return all.filter((each) => each === groupName(config.name, name));
+}
+
+/**
+ * The one group that a name stands for. A group that only Auto Scaling has counts, too: the file may be ahead of the deployment.
+ * @throws {UserError} with the valid names.
+ */
+export async function findGroup({ config }: Deployment, name: string): Promise<string> {
+  const [group, ...others] = groupsNamed(config, name);
+  if (others.length > 0)
+    throw new UserError(
+      `node pool ${name} has several groups: choose from ${[group, ...others].join(", ")}`,
+    );
+  if (group && group !== name) printError(`${name} is the group ${group}`);
+  if (!group && config && (await isUnknownInAws(name))) throw noSuchGroup(config, name);
+  return group ?? name;
+}
 
 /** @throws {UserError} if the configuration has no such group, or without one, if Auto Scaling has none. */
 export async function checkGroup({ config }: Deployment, group: string): Promise<void> {
-  if (config) {
-    const names: string[] = config.groups.map(({ name }) => name);
-    if (config.cluster) names.push(serversGroup(config));
-    if (names.includes(group)) return;
-    throw new UserError(`there is no group ${group}, only: ${names.join(", ")}`);
-  }
-  // Whoever may not ask Auto Scaling can still use the right name.
-  const found = await listGroups(new AutoScalingClient({}), [group]).catch(() => undefined);
-  if (found?.length === 0) {
+  if (config && !namesOf(config).includes(group)) throw noSuchGroup(config, group);
+  if (!config && (await isUnknownInAws(group)))
     throw new UserError(`Auto Scaling has no group ${group}: check the name, or pass --config`);
-  }
+}
+
+/** The groups of the clients and of the servers. */
+export function namesOf(config: Config): string[] {
+  return [
+    ...config.groups.map(({ name }) => name),
+    ...(config.cluster ? [serversGroup(config)] : []),
+  ];
+}
+
+function noSuchGroup(config: Config, name: string): UserError {
+  return new UserError(`there is no group ${name}, only: ${namesOf(config).join(", ")}`);
+}
+
+/** Whoever may not ask Auto Scaling can still use the right name. */
+async function isUnknownInAws(group: string): Promise<boolean> {
+  const found = await listGroups(new AutoScalingClient({}), [group]).catch(() => undefined);
+  return found?.length === 0;
 }

@@ -65,29 +65,49 @@ export function printNewCluster(given: NewCluster): void {
   nameGaps(given);
 }
 
-/** Writes the configuration of a new cluster. Unless an account is given, it is for the user's credentials. */
+/** Writes the configuration of a new cluster. */
 export async function writeNewCluster(given: NewCluster, output: string): Promise<void> {
-  const region = (await findRegion()) ?? process.env.AWS_DEFAULT_REGION;
+  // A script may have a terminal, too.
+  const mayAsk = !given.alarmTopic && !given.yes && !given.account;
+  const email = given.alarmEmail ?? (mayAsk ? await askForEmail() : undefined);
+  const known = await complete({ ...given, alarmEmail: email });
+  writeConfig(output, describe(known));
+  nameGaps(known);
+  print(wrote(known, output));
+}
+
+/** Also prints it, and nothing else. Whoever only reads the output may be in a folder that can't be written. */
+export async function writeAndPrintNewCluster(given: NewCluster, output: string): Promise<void> {
+  const known = await complete(given);
+  printNewCluster(known);
+  try {
+    writeConfig(output, describe(known));
+    printError(wrote(known, output));
+  } catch (error) {
+    printError(`warning: ${output} was not written: ${(error as Error).message}`);
+  }
+}
+
+/** Adds the Region, and unless an account is given, what the user's credentials say. */
+async function complete(given: NewCluster): Promise<NewCluster> {
+  const found = (await findRegion()) ?? process.env.AWS_DEFAULT_REGION;
   const base = readExample(given.production);
-  const example = String(base.get("region"));
-  if (!region) printError(`No Region is set, so the file names ${example}.`);
-  process.env.AWS_REGION = region ?? example;
+  const region = found ?? String(base.get("region"));
+  if (!found) printError(`No Region is set, so the file names ${region}.`);
+  process.env.AWS_REGION = region;
   const caller = given.account ? undefined : await readCaller().catch(() => undefined);
   const ofCaller = caller && {
     account: caller.split(":")[4],
     operator: given.operator ?? [(await findOperator(caller)) ?? []].flat(),
     zones: await findZones(base),
   };
-  // A script may have a terminal, too.
-  const mayAsk = !given.alarmTopic && !given.yes && !given.account;
-  const alarmEmail = given.alarmEmail ?? (mayAsk ? await askForEmail() : undefined);
-  const known = { ...given, region, alarmEmail, ...ofCaller };
-  writeConfig(output, describe(known));
-  nameGaps(known);
-  const what = given.production
-    ? `a cluster for production in ${region ?? example}, with three servers`
-    : `a small cluster for trials in ${region ?? example}, with one server`;
-  print(`wrote ${output}: ${what}`);
+  return { ...given, region, ...ofCaller };
+}
+
+function wrote({ production, region }: NewCluster, output: string): string {
+  return production
+    ? `wrote ${output}: a cluster for production in ${region}, with three servers`
+    : `wrote ${output}: a small cluster for trials in ${region}, with one server`;
 }
 
 /** Says what the user still has to fill in. */

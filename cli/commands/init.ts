@@ -1,5 +1,5 @@
 import { lookup } from "node:dns/promises";
-import { existsSync } from "node:fs";
+import { existsSync, fstatSync } from "node:fs";
 import {
   AutoScalingClient,
   type AutoScalingGroup,
@@ -37,6 +37,7 @@ import {
   alarmsOf,
   printNewCluster,
   readEmails,
+  writeAndPrintNewCluster,
   writeConfig,
   writeNewCluster,
 } from "../init-file.ts";
@@ -99,8 +100,8 @@ export function initCommand(): Command {
 Asks for what no option says. Without a terminal it asks nothing: it fails if something is missing, and creates
 hooks and the secret only with --yes. In an account without Auto Scaling groups it describes a new cluster.
 
-With --new and without --output, a pipe or a redirection gets the configuration instead of drover.yaml. That needs
-no credentials, and leaves placeholders for what no option says.
+With --new and without --output, a redirection to a file gets the configuration instead of drover.yaml. That needs
+no credentials, and leaves placeholders for what no option says. A pipe or a script's log gets a copy of drover.yaml.
 
 In a cluster of your own Drover can at first only drain nodes, and in the mode observe it does not even do that: it
 writes into the history what it would do. "drover docs deploy" says how to go on.
@@ -118,7 +119,7 @@ async function init(given: Options): Promise<void> {
   const options = { ...given, alarmEmail: given.alarmEmail && readEmails(given.alarmEmail) };
   checkOperators(options.operator);
   const named = options.output ?? options.config;
-  if (options.new && !named && !process.stdout.isTTY) return printNewCluster(options);
+  if (options.new && !named && !process.stdout.isTTY) return initWithoutTerminal(options);
   const output = named ?? DEFAULT_FILE;
   if (existsSync(output)) {
     throw new UserError(`${output} exists already: name another file with --output`);
@@ -132,6 +133,21 @@ async function init(given: Options): Promise<void> {
   );
   if (groups.length > 0)
     print(`To deploy with Terraform instead: ${withConfig("drover package", output)}`);
+}
+
+/** A pipe can lead to a program that wants the configuration, or to the log of a script that deploys drover.yaml next. */
+async function initWithoutTerminal(options: Options): Promise<void> {
+  const [out, error] = [fstatSync(1), fstatSync(2)];
+  // A log has earlier lines, or gets the errors too.
+  const isRedirected = out.isFile() && out.size === 0 && out.ino !== error.ino;
+  if (!isRedirected && !existsSync(DEFAULT_FILE))
+    return writeAndPrintNewCluster(options, DEFAULT_FILE);
+  printNewCluster(options);
+  if (!existsSync(DEFAULT_FILE))
+    printError(
+      `The configuration went to standard output. --output ${DEFAULT_FILE} writes that file instead.`,
+    );
+  else if (!isRedirected) printError(`${DEFAULT_FILE} exists already, and was not changed.`);
 }
 
 /** Writes the configuration for groups that exist, and creates what they lack. */

@@ -13,7 +13,7 @@ import {
   findDeployment,
   tableOption,
 } from "../deployment.ts";
-import { checkGroup } from "../groups.ts";
+import { checkGroup, findGroup } from "../groups.ts";
 import { describeMode, type Modes, readModes } from "../modes.ts";
 import { print, printError } from "../output.ts";
 import { startRun, whyOption } from "./run.ts";
@@ -33,7 +33,7 @@ export function modeCommand(): Command {
     .description("show the operating mode, or set it: act, observe or pause")
     .addArgument(new Argument("[mode]", "the new mode").choices(MODES))
     .option("--for <duration>", "then the mode before it returns; a pause lasts 1h without it")
-    .option("--group <name>", "only for this Auto Scaling group")
+    .option("--group <name>", "only for this Auto Scaling group, or that of this node pool")
     .option("--reason <text>", "why, for the history")
     .addOption(whyOption())
     .option("--direct", "write the mode into the table, without a runbook")
@@ -57,8 +57,9 @@ Examples:
     .action(showOrSet);
 }
 
-async function showOrSet(mode: string | undefined, options: Options): Promise<void> {
-  const deployment = await findDeployment(options, mode ? "change" : "read");
+async function showOrSet(mode: string | undefined, given: Options): Promise<void> {
+  const deployment = await findDeployment(given, mode ? "change" : "read");
+  const options = { ...given, group: given.group && (await findGroup(deployment, given.group)) };
   if (mode) {
     const asked = { ...options, reason: options.reason ?? options.why ?? "set by drover mode" };
     if (!options.direct && (await setByRunbook(deployment, mode, asked))) return;

@@ -21,6 +21,7 @@ import {
   tableOption,
 } from "../deployment.ts";
 import { formatTable } from "../format-table.ts";
+import { groupsNamed, namesOf } from "../groups.ts";
 import { print, printError } from "../output.ts";
 
 interface Options extends DeploymentOptions {
@@ -33,7 +34,7 @@ interface Options extends DeploymentOptions {
 export function nodesCommand(): Command {
   return new Command("nodes")
     .description("compare what Auto Scaling, Nomad, Consul and Drover say about each node")
-    .option("--group <name...>", "only nodes of these Auto Scaling groups")
+    .option("--group <name...>", "only nodes of these Auto Scaling groups or node pools")
     .option("--disagreements", "only nodes about which the sources contradict each other")
     .addOption(configOption())
     .addOption(tableOption())
@@ -57,17 +58,28 @@ Example:
 }
 
 async function nodes(options: Options): Promise<void> {
-  const sources = await readSources(await findDeployment(options, "read"), process.env);
+  const deployment = await findDeployment(options, "read");
+  const { config } = deployment;
+  const sources = await readSources(deployment, process.env);
+  const inAws = new Set(answered(sources.autoScaling)?.map(({ group }) => group));
+  const groups = options.group?.flatMap((name) => {
+    const ofPool = inAws.has(name) ? [] : groupsNamed(config, name);
+    return ofPool.length > 0 ? ofPool : name;
+  });
   const comparison = compareNodes(sources, {
-    ...(options.group && { groups: options.group }),
+    ...(groups && { groups }),
     onlyDisagreements: options.disagreements ?? false,
   });
   if (options.json) print(JSON.stringify(nodesJson(comparison, sources), null, 2));
   else printComparison(comparison, sources);
   reportFailures(sources);
-  if (comparison.unknownGroups.length > 0) {
-    const names = comparison.unknownGroups.join(", ");
-    throw new UserError(`no node in ${names}: check the name, the account and the Region`);
+  // A pool can have a group that is empty.
+  const unknown = comparison.unknownGroups.filter((name) => options.group?.includes(name));
+  if (unknown.length > 0) {
+    const valid = config ? `. Drover's groups are ${namesOf(config).join(", ")}` : "";
+    throw new UserError(
+      `no node in ${unknown.join(", ")}: check the name, the account and the Region${valid}`,
+    );
   }
 }
 

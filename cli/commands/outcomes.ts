@@ -9,7 +9,7 @@ import {
   tableOption,
 } from "../deployment.ts";
 import { formatTable } from "../format-table.ts";
-import { checkGroup } from "../groups.ts";
+import { checkGroup, groupsNamed } from "../groups.ts";
 import { readPastTime } from "../input.ts";
 import { print } from "../output.ts";
 
@@ -29,7 +29,7 @@ export function outcomesCommand(): Command {
       "how far to look back, such as 90m, 24h or 7d, or a time in UTC",
       "24h",
     )
-    .option("--group <name>", "only nodes of this Auto Scaling group")
+    .option("--group <name>", "only nodes of this Auto Scaling group or node pool")
     .option("--all", "list everything that ended, not only what needs you")
     .addOption(configOption())
     .addOption(tableOption())
@@ -49,11 +49,12 @@ async function outcomes(options: Options): Promise<void> {
   const { since, group, all, json } = options;
   const from = readPastTime("--since", since);
   const deployment = await findDeployment(options, "read");
+  const ofPool = groupsNamed(deployment.config, group ?? "");
   const ends = (await readEnds(await deployment.table(), from)).filter(
-    (end) => !group || end.group === group,
+    (end) => !group || [group, ...ofPool].includes(end.group ?? ""),
   );
   // A group that was removed still has its history.
-  if (group && ends.length === 0) await checkGroup(deployment, group);
+  if (group && ends.length + ofPool.length === 0) await checkGroup(deployment, group);
   if (json) return print(JSON.stringify(ends, null, 2));
   if (ends.length === 0) return print(`nothing has ended since ${formatTime(from)}`);
   print(countTable(ends));

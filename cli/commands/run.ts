@@ -16,6 +16,7 @@ import {
   tableOption,
 } from "../deployment.ts";
 import { wrap } from "../format-table.ts";
+import { findGroup } from "../groups.ts";
 import { print, printError } from "../output.ts";
 import { commandOf, exampleOf, fieldsOf, flagOf, newRunId, requestRun } from "../runbooks.ts";
 import { checkAccepted, followRun, journalOption } from "./runs.ts";
@@ -50,7 +51,7 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
   const { summary, does, argument, example } = runbook;
   const command = new Command(commandOf(name)).description(summary);
   for (const { field, text, isList, isRequired, byDefault } of fieldsOf(runbook)) {
-    const about = field === "nodes" ? NODES : text;
+    const about = { nodes: NODES, group: `${text} ${POOL}` }[field] ?? text;
     const shown = byDefault === undefined ? about : `${about} (default: ${byDefault})`;
     if (field === "why") command.option("--reason <text>", shown).addOption(whyOption());
     else if (field !== argument && isList) {
@@ -81,13 +82,17 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
       const split = Array.isArray(value)
         ? value.flatMap((each) => each.match(/[^,\s]+/g) ?? [])
         : value;
-      const detail = argument && value !== undefined ? { [argument]: split } : {};
+      const detail: Record<string, unknown> =
+        argument && value !== undefined ? { [argument]: split } : {};
       const deployment = await findDeployment(options as Options, "change");
-      return startRun(deployment, name, detail, options as Options);
+      const { group = (options as Options).group } = detail;
+      const found = typeof group === "string" && { group: await findGroup(deployment, group) };
+      return startRun(deployment, name, { ...detail, ...found }, options as Options);
     });
 }
 
 const NODES = "The ids of the instances, or the ids or names of their Nomad nodes.";
+const POOL = "The name of its node pool works, too.";
 
 /** The older name of `--reason`. */
 export function whyOption(): Option {

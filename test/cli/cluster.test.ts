@@ -10,7 +10,7 @@ import { downloadVerified, releaseKey } from "../../cli/download.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { caParameter } from "../../core/contracts/stored/certificates.ts";
 import { softwareParameters } from "../../infra/machines/software.ts";
-import { startCliWorld } from "../helpers/cli.ts";
+import { runRedirected, startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
 
 const FILE = "examples/small.yaml";
@@ -23,7 +23,7 @@ afterAll(async () => {
 
 it("drover init --new prints a configuration, and nothing else", async () => {
   const args = ["init", "--new", "--name", "blue", "--account", "011122223333"];
-  const { stdout } = await drover(args, { AWS_REGION: "eu-west-1" });
+  const { stdout } = await runRedirected(args, { AWS_REGION: "eu-west-1" });
   writeFileSync(join(folder, "cluster.yaml"), stdout);
   expect(readConfigFile(join(folder, "cluster.yaml"))).toMatchObject({
     account: "011122223333",

@@ -12,7 +12,7 @@ import { serveAnswers } from "../../local/face.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { SlackModel } from "../../local/slack.ts";
 import { type Functions, startFunctions } from "../../local/stack/functions.ts";
-import { type CliWorld, startCliWorld } from "../helpers/cli.ts";
+import { type CliWorld, runRedirected, runScript, startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
 
 const GROUP = "nomad-clients";
@@ -117,7 +117,7 @@ it.each([
 ])("a new cluster with %j is not open to the account", async (args, arn) => {
   writeFileSync(
     output(),
-    (await run("init", "--new", "--account", "111111111111", ...args)).stdout,
+    (await runRedirected(["init", "--new", "--account", "111111111111", ...args])).stdout,
   );
   expect(operators()).toEqual([[arn], []]);
 });
@@ -126,7 +126,7 @@ it.each([
   [["--new", "--alarm-email", "a@shop.test, b@shop.test", "c@shop.test"], 1],
   [["--production", "--alarm-email", "a@shop.test;b@shop.test c@shop.test"], 3],
 ])("%j writes a cluster that is patched and reaches somebody", async (args, count) => {
-  const { stdout, stderr } = await run("init", "--account", "111111111111", ...args);
+  const { stdout, stderr } = await runRedirected(["init", "--account", "111111111111", ...args]);
   writeFileSync(output(), stdout);
   const patching = { maxAgeDays: 21 };
   expect(readConfigFile(output())).toMatchObject({
@@ -137,6 +137,24 @@ it.each([
     ]),
   });
   expect(stderr).not.toContain("nobody");
+});
+
+it.each([
+  ["drover init --new | grep -c ^cluster:", "1\ndrover.yaml"],
+  ["drover init --new >log 2>&1", "drover.yaml\nlog"],
+  ["{ echo begin; drover init --new; } >log", "drover.yaml\nlog"],
+  ["drover init --new >cluster.yaml", "cluster.yaml"],
+  ["echo mine >drover.yaml; drover init --new >/dev/null; cat drover.yaml", "mine\ndrover.yaml"],
+])("in a script, %s leaves the files that it should", async (line, printed) => {
+  const { code, stdout } = await runScript(`set -e; ${line}; ls`, world.environment);
+  expect([code, stdout]).toEqual([0, `${printed}\n`]);
+});
+
+it("in a script, drover.yaml is for the account of the credentials, as in a terminal", async () => {
+  const script = "drover init --new | cat >copy; cmp copy drover.yaml && cat drover.yaml";
+  writeFileSync(output(), (await runScript(script, world.environment)).stdout);
+  expect(readConfigFile(output()).account).toBe("111111111111");
+  expect(operators()).toEqual([[`${IAM}:user/local`], []]);
 });
 
 it.each([

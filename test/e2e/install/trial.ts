@@ -100,7 +100,7 @@ export async function openAccount(test: TestContext, root: string, PATH: string)
 async function initialize(name: string, folder: string, bin: string, env: NodeJS.ProcessEnv) {
   mkdirSync(folder);
   const drover = (...args: string[]) => run(folder, env, bin, ...args);
-  await drover("init", "--new", "--name", name, "--output", "drover.yaml");
+  await drover("init", "--new", "--name", name);
   await drover("deploy", "--dry-run", "--out", "out");
   // What MiniStack lacks. It also boots no machine and holds none at a hook.
   expect(await adaptAssembly(join(folder, "out"))).toEqual([

@@ -1,12 +1,12 @@
 import { parse } from "yaml";
 import { dayName } from "../../../core/contracts/config/groups.ts";
 import { parseWritten } from "../../../core/contracts/config/index.ts";
-import { runCli } from "../../helpers/cli.ts";
+import { runRedirected } from "../../helpers/cli.ts";
 import type { PoolInput } from "./pools.ts";
 
 /** The policies of the pool that `drover init --new` writes, with `patching` and a window that is open now. */
 export async function poolOfInit(): Promise<Omit<PoolInput, "nodes">> {
-  const { stdout } = await runCli(["init", "--new"]);
+  const { stdout } = await runRedirected(["init", "--new"]);
   const [group] = parseWritten(parse(stdout), "what drover init wrote").groups;
   if (!group) throw new Error(`drover init wrote no pool:\n${stdout}`);
   const { drain, events, budget, disruption, heal, capacity, join } = group;
