@@ -32,6 +32,11 @@ variable "image" {
   default = "grafana/grafana:13.3.1"
 }
 
+variable "plugin" {
+  description = "The data source for a workspace. Grafana downloads it when it starts."
+  default     = "grafana-amazonprometheus-datasource@3.3.5"
+}
+
 variable "memory" {
   description = "Since Grafana 13.2, each bundled data source is a process of its own."
   type        = number
@@ -91,7 +96,7 @@ job "grafana" {
         GF_SECURITY_COOKIE_SECURE      = var.domain != "" ? "true" : "false"
         GF_PATHS_DATA                  = "${NOMAD_ALLOC_DIR}/data"
         GF_PATHS_PROVISIONING          = "${NOMAD_SECRETS_DIR}/provisioning"
-        GF_PLUGINS_PREINSTALL_SYNC     = var.workspace_url != "" ? "grafana-amazonprometheus-datasource" : ""
+        GF_PLUGINS_PREINSTALL_SYNC     = var.workspace_url != "" ? var.plugin : ""
         GF_AUTH_SIGV4_AUTH_ENABLED     = "true"
         GF_ANALYTICS_REPORTING_ENABLED = "false"
         # Its own /metrics needs no login.

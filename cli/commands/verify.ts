@@ -1,5 +1,6 @@
 import { Command, InvalidArgumentError } from "commander";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { runsGrafana } from "../../core/contracts/config/ingress-and-metrics.ts";
 import { nodePoolsOf } from "../../core/contracts/config/platform.ts";
 import { Duration } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
@@ -25,6 +26,7 @@ import { printError } from "../output.ts";
 import { checkPlacement, checksOf } from "../verify/checks.ts";
 import { checkConnection } from "../verify/connection.ts";
 import { checkReplacement } from "../verify/disrupt.ts";
+import { checkGrafana } from "../verify/grafana.ts";
 import { type Check, type Options, Verification } from "../verify/verification.ts";
 
 const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
@@ -40,6 +42,11 @@ export function verifyCommand(): Command {
     .option("--namespace <name>", "its Nomad namespace", "default")
     .option("--image <name>", "a BusyBox image", "public.ecr.aws/docker/library/busybox:1.37")
     .option("--ingress <url>", "where to send requests (default: the service's own URL)", readUrl)
+    .option(
+      "--grafana <url>",
+      "where Grafana is (default: its ingress, or through Session Manager)",
+      readUrl,
+    )
     .option("--timeout <duration>", "how long each check may wait", readTimeout, "3m")
     .option("--disrupt", "also replace one client while the service gets requests")
     .option("--yes", "do not ask before --disrupt")
@@ -109,14 +116,28 @@ async function runChecks(run: Verification, report: (found: Finding[]) => void):
       for (const { about, state } of found) run.passed.set(about, state === "ok");
       report(found);
     }
+    // Before a replacement, which can move Grafana.
+    if ("metrics" in stage && !failed) report(await inspectGrafana(run));
   }
+}
+
+/** The other checks can do without the platform's namespace and Session Manager, so only `--grafana` insists on this one. */
+async function inspectGrafana(run: Verification): Promise<Finding[]> {
+  if (!runsGrafana(run.config.platform) || run.signal.aborted) return [];
+  const found = await look(["Grafana", async () => [await checkGrafana(run)]]);
+  return run.options.grafana ? found : withoutUnknown(found, () => "Grafana was");
 }
 
 /** The other checks can do without AWS's credentials, so a topic that can't be read does not change the exit code. */
 async function findUnreachedPeople(config: Config): Promise<Finding[]> {
   const found = (await Promise.all(checkSubscriptions(config).map(look))).flat();
+  return withoutUnknown(found, (about) => `the subscriptions of the ${about} were`);
+}
+
+/** Turns what could not be checked into warnings. */
+function withoutUnknown(found: readonly Finding[], subject: (about: string) => string): Finding[] {
   for (const { about, text } of found.filter(({ state }) => state === unknown))
-    printError(`the subscriptions of the ${about} were not checked: ${text}`);
+    printError(`${subject(about)} not checked: ${text}`);
   return found.filter(({ state }) => state !== unknown);
 }
 

@@ -2,12 +2,13 @@ import { spawn } from "node:child_process";
 import { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import * as z from "zod";
 import { fetchText, jsonIn, tokenIn } from "../../core/clients/aws/secrets-manager.ts";
-import { openApi } from "../../core/clients/http/api.ts";
+import { ApiHttp, openApi } from "../../core/clients/http/api.ts";
 import { type RealServer, readServer } from "../../core/clients/http/variables.ts";
 import { NOMAD } from "../../core/clients/nomad/index.ts";
 import { VAULT } from "../../core/clients/vault/session.ts";
 import { API_PORTS } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { PLATFORM_NAMESPACE } from "../../core/contracts/config/platform.ts";
 import { caParameter } from "../../core/contracts/stored/certificates.ts";
 import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
@@ -66,6 +67,9 @@ function open(run: Verification, product: Product, { address, token, tls }: Real
   const connection = openApi(api, options, everywhere);
   run.connections.push(connection);
   run.servers[product] = connection.http;
+  if (product !== "nomad") return;
+  const ofPlatform = { query: { ...everywhere.query, namespace: PLATFORM_NAMESPACE } };
+  run.servers.platform = new ApiHttp(api, connection.transport, options, ofPlatform);
 }
 
 /** @returns the instance id of the server. */
@@ -90,8 +94,8 @@ async function openThroughServer(run: Verification): Promise<string> {
   return server;
 }
 
-/** Forwards a free local port to the server. @returns that port, once Session Manager's plugin listens on it. */
-async function forward(run: Verification, server: string, port: number): Promise<number> {
+/** Forwards a free local port to an instance. @returns that port, once Session Manager's plugin listens on it. */
+export async function forward(run: Verification, server: string, port: number): Promise<number> {
   const { freePorts } = await import("../../local/stack/consul-agents.ts");
   const [local = 0] = await freePorts(1);
   // In a process group of its own, which Ctrl-C does not reach: the clean-up still needs it.

@@ -13,6 +13,7 @@ export interface Options {
   readonly namespace: string;
   readonly image: string;
   readonly ingress?: string;
+  readonly grafana?: string;
   readonly timeout: string;
   readonly disrupt?: boolean;
   readonly yes?: boolean;
@@ -43,7 +44,8 @@ export class Verification {
   readonly signal: AbortSignal;
   /** By the name of each check that has ended. */
   readonly passed = new Map<string, boolean>();
-  readonly servers: { nomad?: ApiHttp; vault?: ApiHttp } = {};
+  /** `platform` is Nomad, in the namespace of the platform's jobs. */
+  readonly servers: { nomad?: ApiHttp; platform?: ApiHttp; vault?: ApiHttp } = {};
   readonly connections: { close(): void }[] = [];
   readonly #created = new Map<string, Created>();
   #removed = 0;

@@ -145,10 +145,94 @@ it("reports an ingress without a route, and logs that do not arrive", async () =
 });
 
 it("finds the service's lines in CloudWatch Logs", async () => {
-  const logs = await startServers({ POST: [200, { events: [{ message: "{}" }] }] });
+  const logs = await startScriptedServer(({ body }, response) => {
+    const prefix = /"(jobs\/.*?)"/.exec(body)?.[1];
+    const logStreamName = `${prefix}verify/verify/${crypto.randomUUID()}/node-1`;
+    reply(response, 200, { events: [{ logStreamName, timestamp: Date.now(), message: "up" }] });
+  });
+  onTestFinished(logs.close);
   const args = ["--config", "examples/production.yaml", "--ingress", logs.address];
   expect((await verify({}, args, { AWS_ENDPOINT_URL: logs.address })).lines).toContain("ok logs");
   expect(logs.heard.find(({ body }) => body).body).toMatch(/"jobs\/default\/drover-verify-\w+\/"/);
+});
+
+// No registry has Grafana. These answers follow its documented API, and the source of its CloudWatch plugin.
+const GRAFANA = {
+  search: [
+    200,
+    ["cluster", "drover", "jobs", "nodes"].map((title) => ({ uid: `drover-${title}`, title })),
+  ],
+  "prometheus/health": [200, { status: "OK", message: "Successfully queried the Prometheus API." }],
+  "cloudwatch/health": [
+    400,
+    {
+      status: "ERROR",
+      message:
+        "1. Successfully queried the CloudWatch metrics API.\n2. CloudWatch logs query failed: denied",
+    },
+  ],
+};
+const WITH_GRAFANA = {
+  "var/nomad/jobs/grafana": [200, { Items: { GF_SECURITY_ADMIN_PASSWORD: "the-password" } }],
+  "grafana/allocations": [
+    200,
+    [
+      {
+        ...{ ID: "a", Name: "a", Namespace: "platform", JobID: "grafana", TaskGroup: "grafana" },
+        ...{ NodeID: crypto.randomUUID(), NodeName: "node-1", JobType: "service", JobVersion: 0 },
+        ...{ ClientStatus: "running", DesiredStatus: "run", CreateTime: 0, ModifyTime: 0 },
+      },
+    ],
+  ],
+};
+const WITH_METRICS = join(folder, "metrics.yaml");
+writeFileSync(
+  WITH_METRICS,
+  `${readFileSync("examples/small.yaml", "utf8")}platform: {metrics: {}}\n`,
+);
+
+it.each([
+  ["its dashboards and data sources", {}, 0, /ok Grafana: it has 4 dashboards/],
+  [
+    "a missing dashboard",
+    { search: [200, GRAFANA.search[1].slice(1)] },
+    1,
+    /wrong Grafana: .* missing: Cluster →/,
+  ],
+  [
+    "a missing plugin",
+    { "prometheus/health": [404, { message: "Plugin not registered" }] },
+    1,
+    /Prometheus fails: Plugin not/,
+  ],
+  [
+    "a role that may not read metrics",
+    { "cloudwatch/health": [400, { status: "ERROR", message: "metrics query failed" }] },
+    1,
+    /CloudWatch fails: metrics/,
+  ],
+  [
+    "a changed password",
+    { search: [401, {}] },
+    2,
+    /could not check Grafana: .*refuses the password/,
+  ],
+])("asks Grafana, and finds %s", async (_, change, code, line) => {
+  const { address, heard } = await startServers({ ...GRAFANA, ...change });
+  const result = await verify(WITH_GRAFANA, ["--config", WITH_METRICS, "--grafana", address]);
+  expect(result).toMatchObject({ code, lines: expect.stringMatching(line) });
+  expect(heard[0].headers.authorization).toBe(`Basic ${btoa("admin:the-password")}`);
+  // Grafana would lock its admin out.
+  if (code === 2) expect(heard).toHaveLength(1);
+});
+
+it("passes with a token that may not read Grafana's password, and says what it has left out", async () => {
+  const { address, heard } = await startServers({ "var/": [403, "Permission denied"] });
+  const environment = { NOMAD_ADDR: address, VAULT_ADDR: address };
+  const { code, stderr } = await drover(["verify", "--config", WITH_METRICS], environment);
+  expect([code, stderr]).toEqual([0, expect.stringMatching(/Grafana was not checked: .*403/)]);
+  const asked = heard.find(({ url }) => url.pathname.includes("/var/"));
+  expect(asked.url.searchParams.get("namespace")).toBe("platform");
 });
 
 it.each([

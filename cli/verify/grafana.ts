@@ -1,0 +1,100 @@
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import * as z from "zod";
+import { parseQuietly } from "../../core/clients/aws/secrets-manager.ts";
+import type { ApiHttp } from "../../core/clients/http/api.ts";
+import { createNodeTransport, type HttpAnswer } from "../../core/clients/http/transport.ts";
+import { readJobAllocations } from "../../core/clients/nomad/job-details.ts";
+import { GRAFANA_PORT } from "../../core/contracts/config/ingress-and-metrics.ts";
+import { PLATFORM_NAMESPACE } from "../../core/contracts/config/platform.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
+import { oneLine } from "../../core/contracts/util/text.ts";
+import { UserError } from "../../views/errors.ts";
+import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
+import { forward } from "./connection.ts";
+import type { Attempt, Verification } from "./verification.ts";
+
+const DASHBOARDS = join(import.meta.dirname, "../../jobs/grafana");
+const LOGS = `drover logs grafana --namespace ${PLATFORM_NAMESPACE}`;
+
+/** By their uids in jobs/grafana.nomad.hcl. */
+const DATA_SOURCES = { prometheus: "Prometheus", cloudwatch: "CloudWatch" };
+
+/** CloudWatch's health check also reads logs, which no dashboard does, and which Grafana's role does not allow. */
+const READS_METRICS = "Successfully queried the CloudWatch metrics API";
+
+const Dashboard = z.object({ uid: z.string(), title: z.string() });
+const Health = z.object({ status: z.string().optional(), message: z.string().default("") });
+const Variable = z.object({ Items: z.object({ GF_SECURITY_ADMIN_PASSWORD: z.string() }) });
+
+type Get = (path: string) => Promise<HttpAnswer>;
+
+/** Logs in to the platform's Grafana, which has to have Drover's dashboards, and to reach their data sources. */
+export async function checkGrafana(run: Verification): Promise<Result> {
+  const { platform: nomad } = run.servers;
+  if (!nomad) return unsure("it needs the connection");
+  const variable = await nomad.read(
+    { method: "GET", path: "/v1/var/nomad/jobs/grafana" },
+    Variable,
+  );
+  const password = variable?.value.Items.GF_SECURITY_ADMIN_PASSWORD;
+  const node = await findNode(nomad);
+  if (!password || !node) return wrong("Grafana does not run", "drover jobs says why");
+  const { address, host } = await findAddress(run, node);
+  const tls = host ? { serverName: host } : undefined;
+  const transport = createNodeTransport({ address, tls, requestTimeoutSeconds: 30, maxSockets: 1 });
+  run.connections.push(transport);
+  const authorization = `Basic ${Buffer.from(`admin:${password}`).toString("base64")}`;
+  const headers = { authorization, ...(host && { host }) };
+  return run.until(() => inspect((path) => transport.send({ method: "GET", path, headers })));
+}
+
+async function findNode(nomad: ApiHttp): Promise<string | undefined> {
+  const job = { namespace: PLATFORM_NAMESPACE, jobId: "grafana" };
+  return (await readJobAllocations(nomad, job)).find(({ status }) => status === "running")
+    ?.nodeName;
+}
+
+/** The password goes to no private address, which on a laptop may be somebody else's. */
+async function findAddress(
+  run: Verification,
+  node: string,
+): Promise<{ readonly address: string; readonly host?: string }> {
+  const { options, config } = run;
+  if (options.grafana) return { address: options.grafana };
+  if (config.platform?.metrics?.grafana === "ingress") {
+    const host = `grafana.${config.platform.ingress?.domain}`;
+    return { address: options.ingress ?? `https://${host}`, host };
+  }
+  if (!InstanceId.safeParse(node).success)
+    throw new UserError(`its node ${node} is not named after an instance: pass --grafana URL`);
+  return { address: `http://localhost:${await forward(run, node, GRAFANA_PORT)}` };
+}
+
+async function inspect(get: Get): Promise<Attempt> {
+  const { status, body } = await get("/api/search?type=dash-db&tag=drover");
+  // Grafana locks a user out after five wrong passwords.
+  if (status === 401)
+    return { ...unsure("Grafana refuses the password in its Nomad variable"), isFinal: true };
+  const found = z.array(Dashboard).safeParse(parseQuietly(body)).data;
+  if (!found) return wrong(`Grafana answered ${status} (${oneLine(body, 200)})`, LOGS);
+  const shipped = readdirSync(DASHBOARDS).map((file) =>
+    Dashboard.parse(JSON.parse(readFileSync(join(DASHBOARDS, file), "utf8"))),
+  );
+  const missing = shipped.filter(({ uid }) => !found.some((each) => each.uid === uid));
+  if (missing.length > 0)
+    return wrong(
+      `these dashboards are missing: ${missing.map(({ title }) => title).join(", ")}`,
+      LOGS,
+    );
+  for (const [uid, title] of Object.entries(DATA_SOURCES)) {
+    const answer = await get(`/api/datasources/uid/${uid}/health`);
+    const health = Health.safeParse(parseQuietly(answer.body)).data;
+    if (health?.status === "OK" || health?.message.includes(READS_METRICS)) continue;
+    return wrong(
+      `the data source ${title} fails: ${oneLine(health?.message || answer.body, 300)}`,
+      LOGS,
+    );
+  }
+  return ok(`it has ${shipped.length} dashboards of Drover's, and reads Prometheus and CloudWatch`);
+}
