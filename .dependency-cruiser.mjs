@@ -116,8 +116,8 @@ export default {
     layer(
       "page-sees-the-view",
       "^console/page/",
-      "^(?!console/(page/|server/view[.]ts)|views/types[.]ts|node_modules/(preact|htm)/)",
-      "The browser loads only its own files, preact and htm.",
+      "^(?!console/(page/|server/view[.]ts)|views/types[.]ts|node_modules/(preact|htm|uplot)/)",
+      "The browser loads only its own files, preact, htm and uPlot.",
     ),
     {
       name: "only-tests-and-cli-import-local",

@@ -54,6 +54,12 @@ variable "extra_args" {
   default = []
 }
 
+locals {
+  # In seconds. They include Traefik's own four, which queries may name. A second list would be appended to this one.
+  buckets     = "--metrics.prometheus.buckets=0.005,0.01,0.025,0.05,0.1,0.2,0.3,0.6,1.2,2.5,5,10"
+  own_buckets = [for arg in var.extra_args : arg if lower(substr(arg, 0, 28)) == "--metrics.prometheus.buckets"]
+}
+
 job "traefik" {
   namespace = "platform"
   type      = "system"
@@ -167,7 +173,7 @@ job "traefik" {
           "--providers.file.filename=${NOMAD_TASK_DIR}/middlewares.yaml",
           "--providers.file.watch=false",
           "--serverstransport.forwardingtimeouts.dialtimeout=1s",
-        ], var.extra_args)
+        ], length(local.own_buckets) > 0 ? [] : [local.buckets], var.extra_args)
       }
 
       resources {

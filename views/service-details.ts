@@ -133,9 +133,8 @@ function* actionsIn(
   }
   const moved = allocations.filter(({ isMigrated, nodeName }) => isMigrated && nodeName === node);
   if (drain?.by === "drover" && moved.length > 0) {
-    const reasons = [...new Set(intents.map(({ reason }) => reason))].join(", ");
     const ids = moved.map(({ id }) => id.slice(0, 8)).join(", ");
-    yield { at, node, text: `Drained the node (${reasons}), which stopped ${ids}.` };
+    yield { at, node, text: `Drained the node (${reasonsOf({ intents })}), which stopped ${ids}.` };
   }
   for (const { group, stoppedAt, gapSeconds } of restarts.filter(isNamed)) {
     const gap = gapSeconds === undefined ? "" : ` It was down for ${gapSeconds} s.`;
@@ -147,4 +146,9 @@ function* actionsIn(
   for (const { why } of finished ? [] : blockers.filter(isOwn)) {
     yield { at: waiting?.since ?? at, node, text: `Waiting to drain the node: ${why}.` };
   }
+}
+
+/** Why Drover works on a node, such as `scale-in`. */
+export function reasonsOf({ intents }: Pick<NodeItem, "intents">): string {
+  return [...new Set(intents.map(({ reason }) => reason))].join(", ");
 }

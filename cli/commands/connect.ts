@@ -7,7 +7,11 @@ import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { Command } from "commander";
 import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
 import { API_PORTS, groupName } from "../../core/contracts/config/cluster.ts";
-import { GRAFANA_PORT } from "../../core/contracts/config/ingress-and-metrics.ts";
+import {
+  GRAFANA_PORT,
+  PROMETHEUS_PORT,
+  runsGrafana,
+} from "../../core/contracts/config/ingress-and-metrics.ts";
 import { PLATFORM_NAMESPACE } from "../../core/contracts/config/platform.ts";
 import { NodeId } from "../../core/contracts/ids.ts";
 import { lifecycleOf } from "../../core/contracts/lifecycle.ts";
@@ -30,9 +34,7 @@ import { readParameter } from "./software.ts";
 /** `drover connect`: makes the APIs and web UIs of a cluster available on localhost. */
 export function connectCommand(): Command {
   return new Command("connect")
-    .description(
-      "reach a cluster's Nomad, Consul, Vault and Grafana on localhost, through Session Manager",
-    )
+    .description("reach a cluster's Nomad, Consul, Vault, Grafana and Prometheus on localhost")
     .argument("[config]", "the same as --config")
     .addOption(configOption())
     .option("--server <instance>", "the server to connect to (default: a healthy one)")
@@ -45,7 +47,7 @@ export function connectCommand(): Command {
       `
 It needs the AWS CLI with its Session Manager plugin, and runs until you press Ctrl-C. It prints the variables for
 the commands nomad and vault, and how to log in. Without cluster.logins.oidc it works as with --root. It reads no
-token itself. Grafana is forwarded if you may read Drover's table, and start sessions on its node.`,
+token itself. Grafana and Prometheus are forwarded if you may read Drover's table, and start sessions on their nodes.`,
     )
     .action(connect);
 }
@@ -77,7 +79,12 @@ async function connect(named: string | undefined, options: Options): Promise<voi
 export NOMAD_ADDR=https://localhost:${API_PORTS.nomad} NOMAD_CACERT=${caFile}
 export VAULT_ADDR=https://localhost:${API_PORTS.vault} VAULT_CACERT=${caFile}
 ${isRoot ? rootCredentials(name, region, caFile) : LOG_IN}`);
-  const grafana = await findGrafana(deployment);
+  const grafana =
+    runsGrafana(config.platform) && (await findInstance(deployment, "grafana", "Grafana"));
+  // The charts read a managed workspace directly.
+  const prometheus =
+    config.platform?.metrics?.storage === "node" &&
+    (await findInstance(deployment, "prometheus", "Prometheus"));
   const sessions = isRoot
     ? Object.entries(API_PORTS).map(([product, port]) =>
         forward(product, sessionArguments(server, region, port, port)),
@@ -85,6 +92,15 @@ ${isRoot ? rootCredentials(name, region, caFile) : LOG_IN}`);
     : SESSION_PRODUCTS.map((product) =>
         forward(product, startSession(server, region, sessionDocument(name, product))),
       );
+  if (prometheus) {
+    print(`
+For the charts of drover console and drover services:
+
+export PROMETHEUS_ADDR=http://localhost:${PROMETHEUS_PORT}`);
+    sessions.push(
+      forward("prometheus", sessionArguments(prometheus, region, PROMETHEUS_PORT, PROMETHEUS_PORT)),
+    );
+  }
   if (grafana) {
     print(`
 Grafana is at http://localhost:${GRAFANA_PORT}. The password of its user admin:
@@ -97,17 +113,19 @@ nomad var get -namespace ${PLATFORM_NAMESPACE} nomad/jobs/grafana`);
   await Promise.all(sessions);
 }
 
-/** The instance on which Drover's functions last saw the platform's Grafana. The servers are reached without it. */
-async function findGrafana({ config, table }: Configured): Promise<NodeId | undefined> {
-  const { grafana = "off" } = config.platform?.metrics ?? {};
-  if (grafana === "off" || grafana === "managed") return undefined;
+/** The instance on which Drover's functions last saw a job of the platform. The servers are reached without it. */
+async function findInstance(
+  { table }: Configured,
+  job: "grafana" | "prometheus",
+  title: string,
+): Promise<NodeId | undefined> {
   const said = await ask(async () => readStoredServices(await table()));
-  const instance = NodeId.safeParse(answered(said)?.list?.grafana).data;
+  const instance = NodeId.safeParse(answered(said)?.list?.[job]).data;
   const why =
     said.kind === "said"
       ? "Drover has not seen it run: see drover jobs."
       : whyUnanswered("Drover's table", said);
-  if (!instance) printError(`Grafana is not forwarded. ${why}`);
+  if (!instance) printError(`${title} is not forwarded. ${why}`);
   return instance;
 }
 

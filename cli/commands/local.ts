@@ -1,10 +1,13 @@
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { Command, InvalidArgumentError } from "commander";
-import type { ServerKind } from "../../core/clients/http/variables.ts";
+import type { ServerKind, Variables } from "../../core/clients/http/variables.ts";
+import { readRaft } from "../../core/clients/raft.ts";
 import type { LocalConfig } from "../../local/stack/config.ts";
 import type { RealServers } from "../../local/stack/real-servers.ts";
 import type { LocalStack } from "../../local/stack/stack.ts";
+import { answered } from "../../views/sources/answer.ts";
+import { askServer } from "../../views/sources/servers.ts";
 import { interrupted, print, printError, readPort } from "../output.ts";
 import { openConsole } from "./console.ts";
 
@@ -30,7 +33,8 @@ prints environment variables, with credentials for this run. Set them in another
     --instance-id i-0123456789abcdef0 --should-decrement-desired-capacity
   drover history i-0123456789abcdef0 --follow
   drover status
-  drover services            # some have faults to look at
+  drover services            # checkout and reports are broken on purpose
+  drover services web        # with made-up metrics
   drover logs checkout --follow
   drover nodes
   drover put-event rebalance --now   # about the first instance
@@ -85,6 +89,9 @@ instances and rotations are in the local AWS, for whoever has the credentials of
             key. Without it, each instance is written into the catalog with a serfHealth check.
   vault     VAULT_ADDR, VAULT_TOKEN, VAULT_NAMESPACE, VAULT_CACERT, VAULT_CLIENT_CERT, VAULT_CLIENT_KEY.
             Vault or OpenBao, with an operator's token.`;
+
+const SAMPLES = `Two of the sample services are broken on purpose: checkout runs out of memory, and reports fits on no node.
+The charts have made-up data.`;
 
 interface LocalOptions {
   readonly config?: string;
@@ -153,13 +160,12 @@ async function serveLocal(options: LocalOptions): Promise<void> {
   const ofReal = Object.entries(process.env).filter(([name]) =>
     options.real?.some((kind) => name.startsWith(`${kind.toUpperCase()}_`)),
   );
-  const served = await openConsole(
-    { act: true, json: options.json },
-    { ...Object.fromEntries(ofReal), ...stack.environment },
-  );
+  const variables = { ...Object.fromEntries(ofReal), ...stack.environment };
+  const served = await openConsole({ act: true, json: options.json }, variables);
+  const versions = await readVersions(variables);
   // Registered before the addresses are printed: a reader may interrupt at once.
   const ended = interrupted();
-  printAccess(stack, real, config, served.address(), options);
+  printAccess({ ...stack, versions }, real, config, served.address(), options);
   if (!options.json) {
     stack.slack.onMessage(({ lines }) => print(`\nDrover notifies:\n  ${lines.join("\n  ")}`));
   }
@@ -168,27 +174,47 @@ async function serveLocal(options: LocalOptions): Promise<void> {
   await stack.stop();
 }
 
+/** The version of each product's leader, if its token may read that. */
+async function readVersions(variables: Variables): Promise<Partial<Record<ServerKind, string>>> {
+  const versions = KINDS.map(async (kind) => {
+    const peers = await askServer(kind, variables, (http) => readRaft(kind, http), "raft");
+    return [kind, answered(peers)?.find(({ leader }) => leader)?.version];
+  });
+  return Object.fromEntries(await Promise.all(versions));
+}
+
 function printAccess(
-  stack: LocalStack,
+  stack: LocalStack & { readonly versions: Partial<Record<ServerKind, string>> },
   real: RealServers,
   { rotate }: LocalConfig,
   consoleAddress: string,
   { json }: LocalOptions,
 ): void {
-  const { awsEndpoint, addresses, environment, cluster } = stack;
+  const { awsEndpoint, addresses, environment, cluster, versions } = stack;
   const groups = cluster.aws.autoScaling
     .groups()
     .map(({ name, members }) => ({ name, instances: [...members.keys()] }));
   if (json) {
-    print(JSON.stringify({ awsEndpoint, addresses, environment, groups, console: consoleAddress }));
+    print(
+      JSON.stringify({
+        awsEndpoint,
+        addresses,
+        environment,
+        groups,
+        versions,
+        console: consoleAddress,
+      }),
+    );
     return;
   }
   print(`AWS endpoint  ${awsEndpoint}`);
   for (const kind of KINDS) {
-    print(`${SERVERS[kind].padEnd(13)} ${addresses[kind]} (${real[kind] ? "real" : "model"})`);
+    const about = [real[kind] ? "real" : "model", versions[kind] ?? []].flat().join(", ");
+    print(`${SERVERS[kind].padEnd(13)} ${addresses[kind]} (${about})`);
   }
   for (const { name, instances } of groups) print(`group         ${name}: ${instances}`);
   for (const { name, kind } of rotate?.of ?? []) print(`rotated       ${name}: a ${kind}`);
+  if (!real.nomad) print(`\n${SAMPLES}`);
   print("\nSet these variables in another shell:");
   print("unset AWS_PROFILE AWS_SESSION_TOKEN");
   for (const [name, value] of Object.entries(environment)) print(`export ${name}=${value}`);

@@ -1,9 +1,18 @@
-import { Command } from "commander";
+import { Command, Option } from "commander";
 import { jobName } from "../../core/cluster/job-names.ts";
 import type { ServiceRow } from "../../core/contracts/stored/services.ts";
 import { listed, plain } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
+import {
+  askJobMetrics,
+  chartsOf,
+  type JobChart,
+  type JobMetrics,
+  listMarks,
+  RANGES,
+  type Range,
+} from "../../views/job-metrics.ts";
 import {
   checksOf,
   type JobAction,
@@ -37,6 +46,7 @@ interface Options extends DeploymentOptions {
   readonly namespace?: string;
   readonly pool?: string;
   readonly problems?: boolean;
+  readonly range: Range;
   readonly json?: boolean;
 }
 
@@ -44,10 +54,18 @@ interface Options extends DeploymentOptions {
 export function servicesCommand(): Command {
   return new Command("services")
     .description("list the services: their health, what they survive, and how they move in a drain")
-    .argument("[job]", "show this job's allocations, task events, and what Drover did to it")
+    .argument(
+      "[job]",
+      "show this job's allocations, metrics, task events, and what Drover did to it",
+    )
     .option("-n, --namespace <name>", "only this namespace")
     .option("--pool <name>", "only jobs of this node pool")
     .option("--problems", "only task groups with a problem")
+    .addOption(
+      new Option("--range <range>", "how far back the job's metrics go")
+        .choices(Object.keys(RANGES))
+        .default("hour"),
+    )
     .addOption(configOption())
     .addOption(tableOption())
     .option("--json", "print JSON")
@@ -56,10 +74,11 @@ export function servicesCommand(): Command {
       `
 Nomad is asked if NOMAD_ADDR is set (see drover nodes --help), with a token that has read-job and node:read.
 Otherwise the list is the one that Drover's functions store every minute. "drover docs services" explains it.
+A job's metrics come from PROMETHEUS_ADDR, or from the managed workspace: "drover docs charts".
 
 Examples:
   drover services --problems
-  drover services shop/web`,
+  drover services shop/web --range day`,
     )
     .action(services);
 }
@@ -76,7 +95,7 @@ async function services(name: string | undefined, options: Options): Promise<voi
   const ofJob = name === undefined ? inScope : findJob(inScope, name);
   const rows = ofJob.filter(({ problems }) => !options.problems || problems.length > 0);
   const job = name === undefined ? undefined : ofJob[0];
-  const more = job && (await readMore(deployment, job));
+  const more = job && (await readMore(deployment, job, options.range));
   if (options.json) return print(JSON.stringify(jsonOf(all, rows, more), null, 2));
   if (rows.length > 0) printRows(rows);
   if (job && more) printJob(job, more);
@@ -115,24 +134,35 @@ function findJob(rows: readonly ServiceRow[], name: string): readonly ServiceRow
 interface More {
   readonly details: JobDetails | undefined;
   readonly actions: readonly JobAction[] | undefined;
+  readonly metrics: JobMetrics | undefined;
 }
 
 /** What can't be read is named, and the rest is shown. */
-async function readMore({ table }: Deployment, job: JobRef): Promise<More> {
-  const details = await askJobs(process.env, (http) => readJobDetails(http, job));
+async function readMore({ config, table }: Deployment, job: JobRef, range: Range): Promise<More> {
+  const [details, metrics] = await Promise.all([
+    askJobs(process.env, (http) => readJobDetails(http, job)),
+    askJobMetrics({ config, table, variables: process.env }, job, range),
+  ]);
   const actions = await ask(async () =>
     readActions(await table(), job, answered(details)?.all ?? []),
   );
   if (details.kind !== "said")
     printError(`No allocations are shown. ${whyUnanswered("Nomad", details)}`);
   if (actions.kind !== "said") printError(whyUnanswered("Drover's table", actions));
-  return { details: answered(details), actions: answered(actions) };
+  if (metrics.kind !== "said")
+    printError(`No metrics are shown. ${whyUnanswered("Prometheus", metrics)}`);
+  return { details: answered(details), actions: answered(actions), metrics: answered(metrics) };
 }
 
 function jsonOf(all: Services, rows: readonly ServiceRow[], more: More | undefined): object {
   const { source, at, isCurrent, omitted = 0, hidden = null } = all;
   const { allocations = null, events = null } = more?.details ?? {};
-  const ofJob = more && { allocations, events, actions: more.actions ?? null };
+  const ofJob = more && {
+    allocations,
+    events,
+    actions: more.actions ?? null,
+    metrics: more.metrics ?? null,
+  };
   return { source, at, isCurrent, omitted, hidden, services: rows, ...ofJob };
 }
 
@@ -178,7 +208,7 @@ function printRows(rows: readonly ServiceRow[]): void {
   }
 }
 
-function printJob(job: JobRef, { details, actions }: More): void {
+function printJob(job: JobRef, { details, actions, metrics }: More): void {
   const section = (title: string, head: string[], rows: string[][]): void =>
     print(
       `\n${title}${rows.length > 0 ? `\n${formatTable(head, rows, { isCompact: true })}` : ": none"}`,
@@ -211,10 +241,38 @@ function printJob(job: JobRef, { details, actions }: More): void {
       ]),
     );
   }
+  if (metrics) {
+    const rows = chartsOf(metrics).map((each) => [
+      each.title,
+      sparkline(each),
+      each.latest,
+      each.highest,
+    ]);
+    section(`The last ${metrics.range}`, ["metric", "oldest to latest", "latest", "highest"], rows);
+    for (const { at, text } of listMarks(metrics)) print(`${formatTime(at)}  ${text}`);
+    for (const note of metrics.notes) print(wrap(note, 120));
+  }
   if (actions) {
     const rows = actions.map(({ at, node, text }) => [formatTime(at), node, text]);
     section("Drover's recent actions", ["time", "node", "action"], rows);
   }
   print(`\nLogs: drover logs ${quoted(job.jobId)} --namespace ${quoted(job.namespace)}`);
   if (details) print(`In Nomad: ${nomadLink(process.env.NOMAD_ADDR, job)}`);
+}
+
+const BARS = "▁▂▃▄▅▆▇█";
+const STEPS_A_BAR = 3;
+
+/** Each bar has the highest value of its steps. A full bar is the reservation, or else the highest value of all. */
+function sparkline({ values, reserved = [] }: JobChart): string {
+  const top = Math.max(...[...values, ...reserved].map(Number)) || 1;
+  const bars = Array.from({ length: Math.ceil(values.length / STEPS_A_BAR) }, (_, bar) => {
+    const known = values
+      .slice(bar * STEPS_A_BAR, (bar + 1) * STEPS_A_BAR)
+      .filter((value) => value !== null);
+    return known.length > 0
+      ? BARS[Math.round((Math.max(...known) / top) * (BARS.length - 1))]
+      : "·";
+  });
+  return bars.join("");
 }

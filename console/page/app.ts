@@ -11,7 +11,9 @@ import { badge, button, heading, icon, iconButton, mark, type Open, relative } f
 import { RunbookDialog } from "./runbook.ts";
 
 function App() {
-  const [, first, second = ""] = useBrowser("hashchange", () => location.hash).split("/");
+  const [, first, second = "", range = ""] = useBrowser("hashchange", () => location.hash).split(
+    "/",
+  );
   const { list, title } = PAGES.find((each) => each.list === first) ?? PAGES[0];
   // Unlike decodeURIComponent, this does not throw for an address that was cut off.
   const id = new URLSearchParams(`id=${second}`).get("id") ?? "";
@@ -21,7 +23,7 @@ function App() {
   // The answer to a dialog that was closed must not count for the next one.
   const dryRunId = dryRun.of === action ? dryRun.id : "";
   const [open] = useState<Open>(() => (opened: Action) => setAction({ ...opened }));
-  const live = useLive(list, id, dryRunId);
+  const live = useLive(list, id, range, dryRunId);
   const { view } = live;
   const isLive = live.connection === "live";
   const needs = view?.status.needs.length ?? 0;

@@ -17,6 +17,7 @@ import {
   readable,
   section,
   table,
+  unbroken,
   useFirst,
 } from "./parts.ts";
 
@@ -56,7 +57,7 @@ export function Overview({
   return html`
     <div class="verdict ${status.tone}">
       ${mark(status.tone)}
-      <div><h1 aria-live="polite">${status.sentence}</h1><p>${status.detail}</p></div>
+      <div><h1 aria-live="polite">${status.sentence}</h1><p>${unbroken(status.detail)}</p></div>
     </div>
     ${needs[0] && card("Needs you", count(status.needs.length), html`<ul class="needs">${needs.map((each) => need(each, open))}</ul>${moreNeeds}`)}
     ${card("In progress", rows[0] && count(inWork.length), rows[0] ? [table(["Node", ...WORK_HEAD], rows), moreWork] : note(isWorkKnown ? "Nothing is in progress on any node." : "Not known at the moment."))}
@@ -70,7 +71,7 @@ const count = (number: number) => html`<span class="count">${number}</span>`;
 function need({ tone, title, why, href, action, key }: Need, open: Open) {
   return html`<li>
     ${mark(tone)}
-    <div><strong>${title}</strong><p>${readable(why)}</p></div>
+    <div><strong>${title}</strong><p>${unbroken(readable(why))}</p></div>
     ${action ? cell(action, open) : href && link(html`Open<span class="unseen">: ${title}</span>`, href, "button")}
     ${key && button(html`Dismiss<span class="unseen">: ${title}</span>`, () => dismiss(key))}
   </li>`;

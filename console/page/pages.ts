@@ -2,6 +2,7 @@ import { html } from "htm/preact";
 import { useState } from "preact/hooks";
 import type { NodeView } from "../../views/types.ts";
 import type { Page } from "../server/view.ts";
+import { chartsCard } from "./charts.ts";
 import { WORK_HEAD, workCells } from "./overview.ts";
 import {
   badge,
@@ -33,7 +34,7 @@ export function page({ title, about, node, actions, links, columns, sections }: 
     node?.work &&
       card("In progress", null, table(WORK_HEAD, [{ key: node.id, cells: workCells(node.work) }])),
     columns && html`<div class="columns">${columns.map((each) => section(each, open))}</div>`,
-    sections.map((each) => section(each, open)),
+    sections.map((each) => (each.ranges ? chartsCard(each, open) : section(each, open))),
   ];
 }
 

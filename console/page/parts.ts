@@ -67,12 +67,23 @@ export function duration(milliseconds: number): string {
 }
 
 /** In UTC, like the command line, the logs and AWS. */
-const utc = (at: number) => `${new Date(at).toISOString().slice(0, 19).replace("T", " ")} UTC`;
+export const utc = (at: number) =>
+  `${new Date(at).toISOString().slice(0, 19).replace("T", " ")} UTC`;
 
 /** A text of Drover's with its times shortened. Those of today have no date. */
 export function readable(text: string): string {
   const today = utc(Date.now()).slice(0, 11);
   return text.replace(/(\d{4}-\d\d-\d\d)T([\d:]{8})(\.\d+)?Z/g, "$1 $2 UTC").replaceAll(today, "");
+}
+
+/** A number with its unit, and the id of an instance. */
+const UNBROKEN = /(\b\d[\d.,]* (?:%|(?:ms|s|min|h|d|MHz|MB|GB|UTC)\b)|\bm?i-[0-9a-f]{8,17}\b)/;
+
+/** A text whose lines do not break inside those. Unlike a no-break space, this changes nothing that is copied. */
+export function unbroken(text: string): ComponentChildren {
+  const parts = text.split(UNBROKEN);
+  if (parts.length === 1) return text;
+  return parts.map((part, index) => (index % 2 ? html`<span class="whole">${part}</span>` : part));
 }
 
 export function relative(at: number) {
@@ -81,46 +92,52 @@ export function relative(at: number) {
 }
 
 export function cell(value: Cell, open: Open): ComponentChildren {
-  if (typeof value === "string") return value === "-" ? undefined : readable(value);
+  if (typeof value === "string") return value === "-" ? undefined : unbroken(readable(value));
   if ("at" in value) return relative(value.at);
   if ("runbook" in value) return button(value.label, () => open(value));
   if ("total" in value) {
     return html`<div class="progress">
-      <progress max=${value.total} value=${value.done} aria-label="Nodes done" />${readable(value.text)}
+      <progress max=${value.total} value=${value.done} aria-label="Nodes done" /><span>${unbroken(readable(value.text))}</span>
     </div>`;
   }
   if (value.tone) return badge(value.text, value.tone);
-  return value.href ? link(value.text, value.href) : value.text;
+  return value.href ? link(value.text, value.href) : unbroken(value.text);
 }
 
 export interface Row {
   readonly key: string | number;
   readonly cells: readonly ComponentChildren[];
+  /** Stands below the cells. */
+  readonly advice?: ComponentChildren;
 }
 
 /** A table. On a narrow screen each row becomes a list, with the headings as its labels. */
 export function table(head: readonly string[], rows: readonly Row[]) {
-  const row = ({ key, cells }: Row) =>
-    html`<tr key=${key}>${cells.map((each, column) => html`<td data-label=${head[column]}><div>${each}</div></td>`)}</tr>`;
+  const row = ({ key, cells, advice }: Row) => [
+    html`<tr key=${key}>${cells.map((each, column) => html`<td data-label=${head[column]}><div>${each}</div></td>`)}</tr>`,
+    advice &&
+      html`<tr key="${key} advice" class="advice"><td colspan=${head.length}>${advice}</td></tr>`,
+  ];
   return html`<table>
     <thead><tr>${head.map((name) => html`<th scope="col">${name}</th>`)}</tr></thead>
-    <tbody>${rows.map(row)}</tbody>
+    <tbody>${rows.flatMap(row)}</tbody>
   </table>`;
 }
 
-function tableOf({ head, rows }: Table, open: Open) {
-  // Counted from the end, since new rows come first.
+function tableOf({ head, rows, hasAdvice }: Table, open: Open) {
+  const columns = head.length - Number(hasAdvice ?? false);
   return table(
-    head,
-    rows.map((cells, index) => ({
-      key: rows.length - index,
-      cells: cells.map((each) => cell(each, open)),
-    })),
+    head.slice(0, columns),
+    rows.map((values, index) => {
+      const cells = values.map((each) => cell(each, open));
+      // Counted from the end, since new rows come first.
+      return { key: rows.length - index, cells: cells.slice(0, columns), advice: cells[columns] };
+    }),
   );
 }
 
 /** A long table. Its rows are found by any of their words. */
-function Searchable({ head, rows, title, open }: Table & { title: string; open: Open }) {
+function Searchable({ rows, title, open, ...shape }: Table & { title: string; open: Open }) {
   const [search, setSearch] = useState("");
   const words = search.toLowerCase().split(/\s+/);
   const textOf = (value: Cell) =>
@@ -134,12 +151,12 @@ function Searchable({ head, rows, title, open }: Table & { title: string; open: 
     <div class="filters">
       <input type="search" aria-label="Search ${title}" placeholder="Search by any column" onInput=${onValue(setSearch)} />
     </div>
-    ${shown[0] ? tableOf({ head, rows: shown }, open) : note("Nothing matches.")}${more}`;
+    ${shown[0] ? tableOf({ ...shape, rows: shown }, open) : note("Nothing matches.")}${more}`;
 }
 
 export function timeline(lines: readonly Line[]) {
   const line = ({ at, step, kind, text }: Line) => html`<li class=${kind}>
-    <time>${readable(utc(at))}</time><span class="text">${readable(text)}</span><span class="step">${step}</span>
+    <time>${readable(utc(at))}</time><span class="text">${unbroken(readable(text))}</span><span class="step">${step}</span>
   </li>`;
   return html`<ol class="timeline">${lines.map(line)}</ol>`;
 }
@@ -151,24 +168,33 @@ export function card(title: string, aside: ComponentChildren, body: ComponentChi
   </section>`;
 }
 
-export const note = (text: string) => html`<p class="note">${text}</p>`;
+export const note = (text: string) => html`<p class="note">${unbroken(text)}</p>`;
 
-/** A card as the server describes it. */
-export function section({ title, facts, lines, ...parts }: Section, open: Open) {
-  return card(title, parts.badge && cell(parts.badge, open), [
-    parts.note && note(parts.note),
-    facts?.[0] &&
-      html`<dl>${facts.map(([name, value]) => html`<div><dt>${name}</dt><dd>${cell(value, open)}</dd></div>`)}</dl>`,
-    parts.table?.rows[0] &&
-      (parts.isSearchable
-        ? h(Searchable, { ...parts.table, title, open })
-        : tableOf(parts.table, open)),
-    parts.logs?.map(
-      (log) =>
-        html`<figure class="log"><figcaption>${log.title}</figcaption><pre>${log.text}</pre></figure>`,
-    ),
-    lines?.[0] && timeline(lines),
-  ]);
+/** A card as the server describes it. @param more what the caller adds to its header and its body. */
+export function section(
+  { title, facts, lines, ...parts }: Section,
+  open: Open,
+  more: { readonly aside?: ComponentChildren; readonly body?: ComponentChildren } = {},
+) {
+  return card(
+    title,
+    [parts.badge && cell(parts.badge, open), more.aside],
+    [
+      parts.note && note(parts.note),
+      facts?.[0] &&
+        html`<dl>${facts.map(([name, value]) => html`<div><dt>${name}</dt><dd>${cell(value, open)}</dd></div>`)}</dl>`,
+      parts.table?.rows[0] &&
+        (parts.isSearchable
+          ? h(Searchable, { ...parts.table, title, open })
+          : tableOf(parts.table, open)),
+      parts.logs?.map(
+        (log) =>
+          html`<figure class="log"><figcaption>${log.title}</figcaption><pre>${log.text}</pre></figure>`,
+      ),
+      lines?.[0] && timeline(lines),
+      more.body,
+    ],
+  );
 }
 
 export function heading(title: ComponentChildren, about: string, actions?: ComponentChildren) {

@@ -60,7 +60,13 @@ const badge = (text: string): Text => ({ text, tone: TONES[text] ?? "idle" });
  */
 export function card(source: Source<unknown>, section: Section, ifNothing = ""): Section {
   const { state, why = "Reading …", asOf } = source.state;
-  const isEmpty = !(section.facts ?? section.lines ?? section.logs ?? section.table?.rows)?.length;
+  const isEmpty = !(
+    section.facts ??
+    section.lines ??
+    section.logs ??
+    section.charts?.charts ??
+    section.table?.rows
+  )?.length;
   if (state === "live") return isEmpty ? { ...section, note: ifNothing } : section;
   if (state === "not-asked") return { title: section.title, note: `Not asked, because ${why}.` };
   if (!asOf) return { title: section.title, note: why };
@@ -130,7 +136,7 @@ export function unplacedCard({ sources: { control } }: Cluster, now: Date): Sect
   return card(control, {
     title: "Jobs that Nomad can't place",
     note,
-    table: { head: titles, rows },
+    table: { head: titles, rows, hasAdvice: true },
   });
 }
 

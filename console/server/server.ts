@@ -141,6 +141,8 @@ function fail(response: ServerResponse, error: Error): void {
 
 const PAGE = new URL("../page/", import.meta.url);
 const LIBRARIES = ["preact", "preact/hooks", "htm", "htm/preact"];
+/** Only the page of a job loads the module, which is not the package's main file. */
+const UPLOT = { uplot: "uplot/dist/uPlot.esm.js", "uplot.css": "uplot/dist/uPlot.min.css" };
 const TYPES: Readonly<Record<string, string>> = {
   ".html": "text/html; charset=utf-8",
   ".css": "text/css",
@@ -153,7 +155,7 @@ const TYPES: Readonly<Record<string, string>> = {
 /** The page's files by their paths, and the headers of every answer. TypeScript only loses its types. */
 async function loadPage() {
   const imports = JSON.stringify({
-    imports: Object.fromEntries(LIBRARIES.map((name) => [name, `/lib/${name}`])),
+    imports: Object.fromEntries([...LIBRARIES, "uplot"].map((name) => [name, `/lib/${name}`])),
   });
   const places = [
     ...(await readdir(PAGE)).map((name) => [pathOf(name), new URL(name, PAGE)] as const),
@@ -163,6 +165,8 @@ async function loadPage() {
   const preloads = places
     .filter(([path]) => /^\/lib\/|\.ts$/.test(path))
     .map(([path]) => `<link rel="modulepreload" href="${path}">`);
+  for (const [name, file] of Object.entries(UPLOT))
+    places.push([`/lib/${name}`, new URL(import.meta.resolve(file))]);
   const files = new Map<string, { readonly type: string; readonly body: Buffer }>();
   for (const [path, place] of places) {
     const type = TYPES[extname(place.pathname)];

@@ -86,14 +86,20 @@ function serversCard(cluster: Cluster, kind: ServerKind): Section {
   };
 }
 
-function membersOf(peers: Peers): Pick<Section, "badge" | "table"> {
+function membersOf(
+  peers: readonly (Peers[number] & { readonly version?: string | undefined })[],
+): Pick<Section, "badge" | "table"> {
   const rows = peers
     .toSorted((a, b) => a.name.localeCompare(b.name))
-    .map(({ name, address, healthy, leader, voter }): Cell[] => [
+    .map(({ name, address, healthy, leader, voter, version = "-" }): Cell[] => [
       { text: name, href: InstanceId.safeParse(name).success ? pathOf("nodes", name) : undefined },
       healthy ? { text: "healthy", tone: "ok" } : { text: "unhealthy", tone: "bad" },
       leader ? { text: "leader", tone: "busy" } : voter ? "voter" : "non-voter",
+      version,
       address,
     ]);
-  return { badge: quorumOf(peers), table: { head: ["Server", "Health", "Role", "Address"], rows } };
+  return {
+    badge: quorumOf(peers),
+    table: { head: ["Server", "Health", "Role", "Version", "Address"], rows },
+  };
 }

@@ -3,6 +3,7 @@ import { plain } from "../../core/contracts/util/text.ts";
 import { describeNodes, poolsOf } from "../../views/node-states.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
 import { type Actions, FORMS, whyReadOnly } from "./actions.ts";
+import { jobPage } from "./job-page.ts";
 import { nodePage } from "./node-page.ts";
 import {
   deadLettersPage,
@@ -14,7 +15,7 @@ import {
   unplacedCard,
 } from "./pages.ts";
 import { serversPage } from "./servers.ts";
-import { servicePage, servicesPage } from "./services.ts";
+import { servicesPage } from "./services.ts";
 import { statusOf } from "./status.ts";
 import type { Setup, Update, View } from "./view.ts";
 
@@ -24,15 +25,15 @@ const PAUSE_MILLISECONDS = { least: 100, most: 500 };
 /**
  * The server-sent events of one browser: everything first, then what has changed. Sources are read only from here, so
  * nothing is read while nobody looks.
- * @param query `list` and `id` name the page, `dryRun` the dry run that its dialog shows, and `dismissed` the
- * keys of the needs that its user has dismissed.
+ * @param query `list` and `id` name the page, `range` that of its charts, `dryRun` the dry run that its dialog
+ * shows, and `dismissed` the keys of the needs that its user has dismissed.
  */
 export async function* streamUpdates(
   cluster: Cluster,
   actions: Actions,
   query: URLSearchParams,
 ): AsyncGenerator<string> {
-  const page = openPage(cluster, query.get("list") ?? "", query.get("id") ?? "");
+  const page = openPage(cluster, query);
   const dryRun = actions.resultOf(query.get("dryRun") ?? "");
   const sources = [...Object.values(cluster.sources), ...page.sources, ...(dryRun ? [dryRun] : [])];
   const [changedParts, changedNodes] = [changes(), changes()];
@@ -70,9 +71,10 @@ export async function* streamUpdates(
   }
 }
 
-function openPage(cluster: Cluster, list: string, id: string): OpenPage {
+function openPage(cluster: Cluster, query: URLSearchParams): OpenPage {
+  const [list, id = "", range = ""] = ["list", "id", "range"].map((name) => query.get(name) ?? "");
   if (list === "nodes" && id) return nodePage(cluster, id);
-  if (list === "services") return id ? servicePage(cluster, id) : servicesPage(cluster);
+  if (list === "services") return id ? jobPage(cluster, id, range) : servicesPage(cluster);
   if (list === "servers") return serversPage(cluster);
   if (list === "runs") return id ? runPage(cluster, id) : runsPage(cluster);
   if (list === "rotations") return rotationsPage(cluster, id);

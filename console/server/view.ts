@@ -92,6 +92,32 @@ export type Cell = string | Text | Action | Bar | { readonly at: number };
 export interface Table {
   readonly head: readonly string[];
   readonly rows: readonly (readonly Cell[])[];
+  /** The last column has sentences, which stand below their row in its whole width. */
+  readonly hasAdvice?: boolean;
+}
+
+/** A series, with its reservation if it has one. */
+export interface Chart {
+  readonly title: string;
+  readonly unit: string;
+  readonly values: readonly (number | null)[];
+  readonly reserved?: readonly (number | null)[] | undefined;
+  readonly latest: string;
+  readonly highest: string;
+}
+
+interface Mark {
+  readonly at: number;
+  readonly kind: "deployment" | "restart" | "drain";
+}
+
+/** Charts with the same times and marks. */
+export interface Charts {
+  readonly times: readonly number[];
+  readonly charts: readonly Chart[];
+  readonly marks: readonly Mark[];
+  /** The latest marks in words. */
+  readonly listed: readonly (Mark & { readonly text: string })[];
 }
 
 export interface Line {
@@ -113,6 +139,13 @@ export interface Section {
   /** What tasks have written. */
   readonly logs?: readonly { readonly title: string; readonly text: string }[];
   readonly lines?: readonly Line[];
+  readonly charts?: Charts;
+  /** Links that choose how far back the charts go. */
+  readonly ranges?: readonly {
+    readonly text: string;
+    readonly href: string;
+    readonly isCurrent: boolean;
+  }[];
 }
 
 export interface Page {

@@ -48,18 +48,22 @@ export function overviewOf(picture: Picture, policies: readonly Group[]): Servic
     .map((row) => ({ row, key: sortKey(row) }))
     .sort((a, b) => (a.key < b.key ? -1 : 1))
     .map(({ row }) => row);
-  const grafana = groups
-    .find(({ group }) => isPlatformJob(group, "grafana"))
-    ?.allocations.find((each) => isLive(each) && !each.isPending);
+  const instanceWith = (platformJob: string): string | undefined => {
+    const allocation = groups
+      .find(({ group }) => isPlatformJob(group, platformJob))
+      ?.allocations.find((each) => isLive(each) && !each.isPending);
+    const node = allocation && nodes.get(allocation.nodeId);
+    return node && InstanceId.safeParse(instanceOf(node)).data;
+  };
   const alike = Map.groupBy(picture.nodes, (node) => `${stateOf(node)} ${node.nodePool}`);
-  const grafanaNode = grafana && nodes.get(grafana.nodeId);
   return {
     at,
     services,
     nodes: [...alike.values()].flatMap(([first, ...others]) =>
       first ? { nodePool: first.nodePool, state: stateOf(first), count: others.length + 1 } : [],
     ),
-    grafana: grafanaNode && InstanceId.safeParse(instanceOf(grafanaNode)).data,
+    grafana: instanceWith("grafana"),
+    prometheus: instanceWith("prometheus"),
   };
 }
 

@@ -104,6 +104,7 @@ const ROUTES: readonly Route[] = [
   { path: /^\/v1\/jobs$/, methods: write(jobs.registerJob) },
   { path: /^\/v1\/job\/(.*)\/allocations$/, methods: { GET: jobs.readJobAllocations } },
   { path: /^\/v1\/job\/(.*)\/evaluations$/, methods: { GET: jobs.readEvaluations } },
+  { path: /^\/v1\/job\/(.*)\/versions$/, methods: { GET: jobs.readVersions } },
   { path: /^\/v1\/job\/(.*)\/summary$/, methods: { GET: jobs.readSummary } },
   { path: /^\/v1\/job\/(.*)\/deployment$/, methods: { GET: jobs.readDeployment } },
   { path: /^\/v1\/job\/(.*)\/scale$/, methods: { GET: jobs.readScaling, ...write(jobs.scaleJob) } },

@@ -232,8 +232,11 @@ function groupJson(job: ModelJob, own: readonly object[]): object {
     ProgressDeadline: job.progressDeadlineSeconds * 1e9,
   };
   const CanaryTags = job.canaryTags.length > 0 ? job.canaryTags : null;
+  const tagged = job.tags.length > 0 && { Name: job.id, Tags: job.tags };
   const services = [
-    ...(job.check ? [{ CanaryTags, Checks: [{ Type: "http" }], Provider: "nomad" }] : []),
+    ...(job.check
+      ? [{ CanaryTags, ...tagged, Checks: [{ Type: "http" }], Provider: "nomad" }]
+      : []),
     ...(job.needs.includes("consul") ? [{ Checks: null, Provider: "consul" }] : []),
   ];
   return {

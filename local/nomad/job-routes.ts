@@ -28,6 +28,18 @@ export function readJob(call: Call): Reply {
   return { value: jobJson(existingJob(call, "read-job")) };
 }
 
+export function readVersions(call: Call): Reply {
+  const { jobs, versions } = call.model.state;
+  const key = jobKey(jobOf(call, "read-job"));
+  if (!jobs.has(key)) throw new Refusal(404, "job versions not found");
+  const Versions = versions.get(key)?.map(({ job, at }) => ({
+    ...jobJson(job),
+    Name: job.id,
+    SubmitTime: at.getTime() * 1e6,
+  }));
+  return { value: { Versions } };
+}
+
 /** Of a job that there is not: an empty list. */
 export function readJobAllocations(call: Call): Reply {
   const allocations = call.model.state.ofJob(jobKey(jobOf(call, "read-job")));

@@ -103,6 +103,8 @@ export interface ModelJob {
   readonly canaries: number;
   /** Of its service with a check. */
   readonly canaryTags: readonly string[];
+  /** Of the same service, which has the job's id as its name. */
+  readonly tags: readonly string[];
   /** Its `affinity` and `spread` blocks in Nomad's JSON. The model's placement ignores them. */
   readonly preferences: { readonly Affinities?: object[]; readonly Spreads?: object[] };
   readonly progressDeadlineSeconds: number;
@@ -179,6 +181,7 @@ const DEFAULTS = {
   image: "1",
   canaries: 0,
   canaryTags: [],
+  tags: [],
   preferences: {},
   progressDeadlineSeconds: 600,
   check: false,

@@ -112,8 +112,8 @@ export class NomadModel {
   }
 
   /** Registers a job, or another version of it. A service is deployed; what runs of a batch job goes on as it is. */
-  registerJob(input: JobInput): ModelJob {
-    return this.#putVersion(newJob(input));
+  registerJob(input: JobInput, submittedAt?: Date): ModelJob {
+    return this.#putVersion(newJob(input), submittedAt);
   }
 
   /** Makes a version with another count of this task group, and a scaling event. Nomad keeps the last 20. */
@@ -144,10 +144,12 @@ export class NomadModel {
     if (job) this.#putVersion(changeJob(job, () => ({ stopped: true })));
   }
 
-  #putVersion(input: ModelJob): ModelJob {
+  #putVersion(input: ModelJob, at = this.state.now()): ModelJob {
     const version = (this.state.jobs.get(jobKey(input))?.version ?? -1) + 1;
     const modifyIndex = ++this.state.index;
     const job = changeJob(input, () => ({ version, modifyIndex }));
+    const earlier = version === 0 ? [] : (this.state.versions.get(jobKey(job)) ?? []);
+    this.state.versions.set(jobKey(job), [{ job, at }, ...earlier].slice(0, 6));
     this.state.jobs.set(jobKey(job), job);
     this.#scheduler.evaluate(jobKey(job));
     return job;

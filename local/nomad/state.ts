@@ -18,6 +18,8 @@ export class State extends TimeAndChance {
   readonly nodePools = new Set(["all", "default"]);
   readonly namespaces = new Set(["default"]);
   readonly jobs = new Map<string, ModelJob>();
+  /** The last six of each job, the newest first. */
+  readonly versions = new Map<string, readonly { readonly job: ModelJob; readonly at: Date }[]>();
   readonly volumes = new Map<string, ModelVolume>();
   /** The longest that a lost allocation keeps its claim: `csi_volume_claim_gc_threshold` plus the interval. */
   claimGcSeconds = 600;

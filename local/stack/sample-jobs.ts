@@ -1,4 +1,5 @@
 import { isHybrid } from "../../core/contracts/ids.ts";
+import { plusSeconds } from "../clock.ts";
 import type { ModelCluster } from "../cluster.ts";
 import type { JobInput } from "../nomad/job.ts";
 
@@ -10,12 +11,22 @@ export function registerSampleJobs(cluster: ModelCluster): void {
   const { nomad, aws } = cluster;
   const instance = [...(aws.autoScaling.groups()[0]?.members.keys() ?? [])].at(-1);
   const last = instance === undefined ? undefined : nomad.node(cluster.nodeId(instance));
-  const run = (job: JobInput) =>
-    nomad.registerJob({ nodePool: last?.nodePool ?? "default", ...job });
+  const run = (job: JobInput, minutesAgo = 0) =>
+    nomad.registerJob(
+      { nodePool: last?.nodePool ?? "default", ...job },
+      plusSeconds(nomad.state.now(), -60 * minutesAgo),
+    );
   const stdout = ["listening on :8080", "GET /health 200 1ms", "GET /cart 200 14ms"];
-  const web = { group: "app", check: true, stopTakesSeconds: 2, logs: { stdout } };
+  const web = {
+    group: "app",
+    check: true,
+    stopTakesSeconds: 2,
+    logs: { stdout },
+    tags: ["traefik.enable=true"],
+  };
   const meta = { drover_single_replica: "restart" };
-  run({ ...web, id: "web", count: 4 });
+  // Its charts show these deployments.
+  for (const minutesAgo of [6_000, 500, 35]) run({ ...web, id: "web", count: 4 }, minutesAgo);
   run({ id: "logs", group: "agent", type: "system", stopTakesSeconds: 2 });
   run({ id: "reports", group: "worker", memoryMb: 512_000 });
   run({

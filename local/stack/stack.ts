@@ -11,6 +11,7 @@ import type { AwsModelSettings } from "../aws/model.ts";
 import { RealClock } from "../clock.ts";
 import { ModelCluster } from "../cluster.ts";
 import type { NomadModelOptions } from "../nomad/model.ts";
+import { startPrometheusFace } from "../prometheus.ts";
 import { SlackModel } from "../slack.ts";
 import {
   functionConfig,
@@ -74,6 +75,7 @@ export async function startLocalStack(options: LocalStackOptions): Promise<Local
   const accessKeyId = randomBytes(16).toString("hex");
   const aws = await startAwsFace(cluster.aws, { port: options.port ?? 0, accessKeyId });
   const servers = await startServers(cluster, real, realSide, config);
+  const prometheus = real.nomad ? undefined : await startPrometheusFace(cluster.nomad);
   const slack = new SlackModel(clock);
   cluster.aws.secrets.create(SLACK_SECRET, slack.token);
   const folder = mkdtempSync(join(tmpdir(), "drover-"));
@@ -117,6 +119,7 @@ export async function startLocalStack(options: LocalStackOptions): Promise<Local
       ...environment,
       [ENVIRONMENT.configFile]: configFile,
       ...serverEnvironment(cluster, servers.addresses, real),
+      ...(prometheus && { PROMETHEUS_ADDR: prometheus.address }),
     },
     awsEndpoint: aws.endpoint,
     addresses: servers.addresses,
@@ -124,6 +127,7 @@ export async function startLocalStack(options: LocalStackOptions): Promise<Local
       await functions.stop();
       await aws.close();
       await servers.close();
+      await prometheus?.close();
       await realSide.close();
       rmSync(folder, { recursive: true, force: true });
     },
@@ -148,14 +152,15 @@ function awsEnvironment(endpoint: string, region: string, accessKeyId: string) {
 }
 
 /**
- * What leads `drover nodes`, and the command lines of Nomad and Consul, to the models, with tokens
+ * What leads `drover nodes`, and the command lines of Nomad, Consul and Vault, to the models, with tokens
  * that may read. Of real servers there is nothing in it: who has their variables has them already.
  */
 function serverEnvironment(
-  { nomad, consul }: ModelCluster,
+  { nomad, consul, vault }: ModelCluster,
   addresses: Readonly<Record<ServerKind, string>>,
   real: RealServers,
 ): Record<string, string> {
+  vault.putPolicy("reader", 'path "sys/storage/raft/autopilot/state" { capabilities = ["read"] }');
   return {
     ...(!real.nomad && {
       NOMAD_ADDR: addresses.nomad,
@@ -168,6 +173,10 @@ function serverEnvironment(
     ...(!real.consul && {
       CONSUL_HTTP_ADDR: addresses.consul,
       CONSUL_HTTP_TOKEN: consul.createToken({ nodePrefix: { "": "read" }, operator: "read" }),
+    }),
+    ...(!real.vault && {
+      VAULT_ADDR: addresses.vault,
+      VAULT_TOKEN: vault.createToken({ policies: ["reader"] }),
     }),
   };
 }

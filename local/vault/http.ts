@@ -145,6 +145,7 @@ const SUDO = { needsSudo: true };
 const ROUTES: readonly Route[] = [
   on("sys/health", { read: health }, OPEN),
   on("sys/leader", { read: () => ({ plain: { ha_enabled: false } }) }, OPEN),
+  on("sys/storage/raft/autopilot/state", { read: autopilotState }),
   on("sys/init", { read: setUp.readInit, update: setUp.initialise }, OPEN),
   on("sys/(mounts|auth|audit)", { read: setUp.listMounts }),
   on("sys/(mounts|auth|audit)/:path", { update: setUp.mount }),
@@ -194,6 +195,12 @@ function health({ model, query }: Call): Reply {
   if (!isInitialised) return { status: status("uninitcode", 501), plain };
   if (isSealed) return { status: status("sealedcode", 503), plain };
   return { status: isStandby && !query.has("standbyok") ? status("standbycode", 429) : 200, plain };
+}
+
+/** The model is one server. */
+function autopilotState(): Reply {
+  const server = { id: "server-1", address: "127.0.0.1:8201", version: "2.0.1" };
+  return { data: { servers: { [server.id]: { ...server, status: "leader", healthy: true } } } };
 }
 
 function keyStatus({ model }: Call): Reply {

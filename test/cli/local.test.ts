@@ -122,7 +122,12 @@ it("puts announced nodes into Consul's catalog", async () => {
 
 it("prints what leads to it, and writes to no server that variables name", async () => {
   const { process: child, lines } = startLocal(["--port", "0", "--json"]);
-  const { addresses, environment, console: page } = JSON.parse((await lines.next()).value ?? "");
+  const {
+    addresses,
+    environment,
+    versions,
+    console: page,
+  } = JSON.parse((await lines.next()).value ?? "");
   const html = await (await fetch(page)).text();
   child.kill("SIGINT");
   expect(await once(child, "close")).toEqual([0, null]);
@@ -133,7 +138,9 @@ it("prints what leads to it, and writes to no server that variables name", async
   expect(environment).toMatchObject({
     NOMAD_ADDR: addresses.nomad,
     CONSUL_HTTP_ADDR: addresses.consul,
+    VAULT_ADDR: addresses.vault,
   });
+  expect(Object.keys(versions)).toEqual(["nomad", "consul", "vault"]);
 });
 
 it("says what it writes to a real server before it does", async () => {

@@ -211,6 +211,21 @@ describe("drover logs without platform.logs", () => {
     });
   });
 
+  it("says that the logs have gone with their node", async () => {
+    const node = nomad.addNode({ nodePool: "brief" });
+    nomad.registerJob({ id: "brief", nodePool: "brief", type: "batch", runsSeconds: 0.1 });
+    await vi.waitUntil(
+      () => nomad.state.ofJob("default/brief")[0]?.clientStatus === "complete",
+      60_000,
+    );
+    nomad.stopAgent(node.id);
+    nomad.purge(node);
+    expect(await run(["logs", "brief"])).toMatchObject({
+      code: 1,
+      stderr: expect.stringMatching(/^drover: \w{8} g\/t std\w+: its node is gone.*platform\.logs/),
+    });
+  });
+
   it("follows a job that has yet to start, through its restarts, without escape codes", async () => {
     const child = spawn(
       process.execPath,
@@ -297,7 +312,7 @@ describe("drover status", () => {
   });
 });
 
-it("drover connect forwards Grafana from the instance in the stored list", async () => {
+it("drover connect forwards Grafana and Prometheus from the instances in the stored list", async () => {
   world.cluster.addGroup({ name: "small-servers", instances: ["i-0123456789abcdef9"] });
   world.cluster.aws.parameters.put({ name: caParameter("small"), value: "CA", type: "String" });
   writeFileSync(join(folder, "aws"), `#!/bin/sh\necho "$*" >>${folder}/calls`, { mode: 0o755 });
@@ -306,8 +321,13 @@ it("drover connect forwards Grafana from the instance in the stored list", async
     code: 0,
     stderr: expect.stringContaining("Grafana is not forwarded"),
   });
-  await store({ grafana: OTHER });
-  expect((await run(["connect"], { PATH: folder })).stdout).toContain("http://localhost:3000");
+  await store({ grafana: OTHER, prometheus: ID });
+  expect((await run(["connect"], { PATH: folder })).stdout).toMatch(
+    /export PROMETHEUS_ADDR=http:\/\/localhost:9090.*http:\/\/localhost:3000/s,
+  );
+  expect(readFileSync(join(folder, "calls"), "utf8")).toMatch(
+    new RegExp(`--target ${ID} .*=9090$`, "m"),
+  );
   expect(readFileSync(join(folder, "calls"), "utf8").match(/^.*3000$/gm)).toEqual([
     expect.stringContaining(`--target ${OTHER}`),
   ]);

@@ -15,6 +15,8 @@ interface Query {
   readonly region: string;
   /** @default the regional endpoint */
   readonly hostname?: string;
+  /** @default "/" */
+  readonly path?: string;
   /** The action and its parameters as form fields. */
   readonly body: string;
   readonly headers?: Readonly<Record<string, string>>;
@@ -30,6 +32,7 @@ export function hostOf(service: string, region: string): string {
 /** Signs a POST to one of AWS's query APIs, where the SDK's client can't send it. */
 export async function signQuery({ service, region, body, credentials, clock, ...query }: Query) {
   const hostname = query.hostname ?? hostOf(service, region);
+  const { path = "/" } = query;
   const signer = new SignatureV4({
     service,
     region,
@@ -41,7 +44,7 @@ export async function signQuery({ service, region, body, credentials, clock, ...
     method: "POST",
     protocol: "https:",
     hostname,
-    path: "/",
+    path,
     headers: {
       Host: hostname,
       "Content-Type": "application/x-www-form-urlencoded; charset=utf-8",
@@ -50,5 +53,5 @@ export async function signQuery({ service, region, body, credentials, clock, ...
     body,
   });
   const { headers } = await signer.sign(unsigned, { signingDate: clock.now() });
-  return { url: `https://${hostname}/`, headers, body };
+  return { url: `https://${hostname}${path}`, headers, body };
 }

@@ -207,7 +207,11 @@ const MEANINGS: readonly MeaningRow[] = [
   { status: 500, text: /was not found in the Raft configuration/, means: "absent" },
   // Drain, eligibility and purge say it with 500.
   { status: [404, 500], text: /node not found$/, means: "absent" },
-  { status: 404, text: /(job|alloc|volume|ACL token|ACL policy) not found$/, means: "absent" },
+  {
+    status: 404,
+    text: /(job|job versions|alloc|volume|ACL token|ACL policy) not found$/,
+    means: "absent",
+  },
   { status: 400, text: /ACL support disabled$/, means: "absent" },
   // Nomad before 1.11 has no such path and answers with an empty 404.
   { path: INTRODUCTION_PATH, status: 404, text: /^$/, means: "absent" },

@@ -84,6 +84,8 @@ export const ServiceList = z.object({
   nodes: z.array(z.object({ nodePool: z.string(), state: z.string(), count: z.number() })),
   /** The instance that runs the platform's Grafana. */
   grafana: z.string().optional(),
+  /** The same for Prometheus. */
+  prometheus: z.string().optional(),
 });
 export type ServiceList = z.output<typeof ServiceList>;
 

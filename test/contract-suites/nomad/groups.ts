@@ -40,6 +40,9 @@ export function groupsContract(cluster: () => Cluster): void {
         api: { Desired: 1, Events: null },
         worker: { Desired: 2, Events: [{ PreviousCount: 1 }] },
       });
+      const { Versions } = await get(`/v1/job/${id}/versions`);
+      expect(Versions).toMatchObject([1, 0].map((Version) => ({ Version, Name: id, Stop: false })));
+      expect(Versions[0].SubmitTime).toBeGreaterThan(Versions[1].SubmitTime);
 
       const { NodeID } = placed.find(({ TaskGroup }) => TaskGroup === "api");
       await nomad().drain(NodeID, NO_DEADLINE);

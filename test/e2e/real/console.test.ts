@@ -99,8 +99,8 @@ function occupy(node: string, id: string, count: number): void {
 }
 
 /** Takes screenshots at both widths in both themes, and has axe check each width and each theme. */
-async function inspect(name: string, shown = page): Promise<void> {
-  const fullPage = (await shown.locator("dialog").count()) === 0;
+async function inspect(name: string, shown = page, isWhole = true): Promise<void> {
+  const fullPage = isWhole && (await shown.locator("dialog").count()) === 0;
   for (const [screen, colorScheme] of [
     ["wide", "dark"],
     ["narrow", "light"],
@@ -109,6 +109,9 @@ async function inspect(name: string, shown = page): Promise<void> {
   ] as const) {
     await shown.setViewportSize(SCREENS[screen]);
     await shown.emulateMedia({ colorScheme });
+    // A chart follows its new width and theme in the next frames.
+    for (let frame = 0; frame < 3; frame++)
+      await shown.evaluate("new Promise(requestAnimationFrame)");
     const file = `${name}-${screen}-${colorScheme}.png`;
     await shown.screenshot({
       path: join(REPOSITORY, ".drover", "screenshots", file),
@@ -145,7 +148,9 @@ it("lists a healthy node's allocations, and dismisses a refused request", async 
   await inspect("allocations");
   stack.cluster.nomad.stopJob("invoices");
   await page.keyboard.type("go");
-  await runCli(["run", "roll-group", "typo", "--reason", "a typo"], stack.environment);
+  // With a configuration, the command itself would refuse.
+  const withoutFile = { ...stack.environment, DROVER_CONFIG_FILE: undefined };
+  await runCli(["run", "roll-group", "typo", "--reason", "a typo"], withoutFile);
   await sees(card("Needs you"), "refused");
   await inspect("refused");
   await page.getByRole("button", { name: "Dismiss" }).click();
@@ -168,7 +173,15 @@ it("lists services with faults first, and shows markup in names and logs as text
     page.locator(".heading"),
     "6 task groups: 2 in trouble, 1 with all replicas on one node, 1 would",
   );
+  const drainOf = (job: string) =>
+    page
+      .getByRole("row")
+      .filter({ has: page.getByRole("link", { name: job }) })
+      .locator("[data-label=Drain] .badge");
+  expect(await drainOf("checkout").getAttribute("class")).toBe("badge idle");
+  expect(await drainOf("web").getAttribute("class")).toBe("badge ok");
   await inspect("services");
+  await inspectCharts();
   const logs = { stdout: [`<script>alert(2)</script>${MARKUP}`], stderr: ["\u001b[31mred\u202e"] };
   nomad.registerJob({ id: `a/${MARKUP}`, group: "<b>g</b>", nodePool: "web", check: true, logs });
   await page.getByRole("searchbox").fill("onerror");
@@ -184,6 +197,29 @@ it("lists services with faults first, and shows markup in names and logs as text
   await sees(page.locator(".verdict"), /holds local data|Nomad can't place/);
   await sees(card("Needs you"), /replace-nodes \S+ --accept-downtime notes/);
 });
+
+/** From the list of services to the charts of one, and back. */
+async function inspectCharts() {
+  const charts = card("Charts");
+  const loaded =
+    "performance.getEntriesByType('resource').some(({ name }) => name.endsWith('/lib/uplot'))";
+  expect(await page.evaluate(loaded), "uPlot is loaded before it is needed").toBe(false);
+  await page.getByRole("link", { name: "web", exact: true }).click();
+  await sees(
+    charts,
+    /CPU\s+\d+ of 400 MHz.*of 1,200 MB.*req\/s.*%.* ms.*task restart.*Version 2 was deployed/s,
+  );
+  await expect.poll(() => charts.locator("canvas").count(), PATIENCE).toBe(5);
+  await sees(card("Last log lines"), "listening");
+  await inspect("charts", page, false);
+  await charts.getByRole("img", { name: "Chart of CPU" }).hover();
+  await sees(charts.locator("figcaption").last(), /Latency.* ms\s+[\d: -]+ UTC/s);
+  await charts.getByRole("link", { name: "week" }).click();
+  await sees(charts, /Version 2 was.*Version 1 was.*Version 0 was/s);
+  expect(await page.locator(":focus").getAttribute("aria-current")).toBe("true");
+  await inspect("charts-week");
+  await page.keyboard.type("gj");
+}
 
 it("starts a roll, which goes on during the next test", async () => {
   stack.cluster.releaseImage("batch-clients", { bootSeconds: 1, nodePool: "batch" });
@@ -300,6 +336,7 @@ it("lists what needs a person, and redrives dead letters", async () => {
   await sees(card("Nomad"), /2 of 3 voters healthy, none may fail.*leader/s);
   expect(await card("Nomad").innerText()).not.toContain("last sweep");
   await sees(card("Consul"), "leader");
+  await sees(card("Vault"), /leader\s+\d+\.\d+/);
   await inspect("servers");
   await page.keyboard.type("go");
   await square(STRANGE).click();

@@ -1,0 +1,98 @@
+import { isDeepStrictEqual } from "node:util";
+import * as z from "zod";
+import type { JobRef } from "../../cluster/ports/workloads.ts";
+import type { ApiHttp } from "../http/api.ts";
+import { jobPath } from "./allocations.ts";
+import { listOf } from "./task-groups.ts";
+import { timeOf } from "./task-states.ts";
+
+/** A version of a job that Nomad still has. */
+export interface JobVersion {
+  readonly version: number;
+  readonly submittedAt: Date;
+  /** Metrics and logs have this, not the id. By default the two are the same. */
+  readonly name: string;
+  readonly isStopped: boolean;
+  /** The replicas of all its task groups, if only their number has changed. */
+  readonly scaledTo: number | undefined;
+  readonly services: readonly JobService[];
+}
+
+export interface JobService {
+  readonly name: string;
+  readonly tags: readonly string[];
+  readonly provider: string;
+}
+
+const Services = listOf(
+  z.looseObject({
+    Name: z.string().default(""),
+    Tags: listOf(z.string()),
+    Provider: z.string().default("consul"),
+  }),
+);
+
+const Job = z.object({
+  Name: z.string(),
+  Version: z.number(),
+  SubmitTime: z.number(),
+  Stop: z.boolean(),
+  TaskGroups: listOf(
+    z.looseObject({
+      Name: z.string(),
+      Count: z.number(),
+      Services,
+      Tasks: listOf(z.looseObject({ Name: z.string(), Services })),
+    }),
+  ),
+});
+type Job = z.infer<typeof Job>;
+
+/** The versions of a job, the newest first; none if Nomad does not know it. */
+export async function readJobVersions(http: ApiHttp, job: JobRef): Promise<JobVersion[]> {
+  const call = { path: `${jobPath(job.jobId)}/versions`, query: { namespace: job.namespace } };
+  const found = await http.read({ method: "GET", ...call }, z.object({ Versions: listOf(Job) }));
+  return (found?.value.Versions ?? []).map((each, index, all) => ({
+    version: each.Version,
+    submittedAt: timeOf(each.SubmitTime),
+    name: each.Name,
+    isStopped: each.Stop,
+    scaledTo: isScaled(each, all[index + 1]) ? replicasOf(each) : undefined,
+    services: servicesOf(each, job),
+  }));
+}
+
+function replicasOf({ TaskGroups }: Job): number {
+  return TaskGroups.reduce((sum, { Count }) => sum + Count, 0);
+}
+
+function isScaled(job: Job, before: Job | undefined): boolean {
+  const specOf = ({ TaskGroups }: Job) => TaskGroups.map(({ Count: _count, ...spec }) => spec);
+  return (
+    before !== undefined &&
+    replicasOf(job) !== replicasOf(before) &&
+    isDeepStrictEqual(specOf(job), specOf(before))
+  );
+}
+
+/** Clients fill in the variables in names and tags. Those that are the same for all replicas are known here. */
+function servicesOf(job: Job, { namespace, jobId }: JobRef): JobService[] {
+  return job.TaskGroups.flatMap((group) =>
+    [{ Name: "", Services: group.Services }, ...group.Tasks].flatMap((task) => {
+      const known: Readonly<Record<string, string>> = {
+        NAMESPACE: namespace,
+        JOB_ID: jobId,
+        JOB_NAME: job.Name,
+        GROUP_NAME: group.Name,
+        TASK_NAME: task.Name,
+      };
+      const fill = (text: string): string =>
+        text.replace(/\$\{NOMAD_([A-Z_]+)\}/g, (whole, name: string) => known[name] ?? whole);
+      return task.Services.map(({ Name, Tags, Provider }) => ({
+        name: fill(Name),
+        tags: Tags.map(fill),
+        provider: Provider || "consul",
+      }));
+    }),
+  );
+}
