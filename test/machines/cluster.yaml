@@ -37,6 +37,7 @@ cluster:
 platform:
   ingress: {domain: apps.example.com, hostedZoneId: Z0123456789ABCDEFGHIJ, pool: default, retry: true}
   metrics: {grafana: "off"}
+  logs: {driver: awslogs}
   variables:
     prometheus: {nomad_namespaces: []} # Prometheus 2.34 can't discover Nomad's services
   images: {repositories: [hello]}

@@ -25,6 +25,7 @@ import { resources, userDataOf } from "./aws/assembly.ts";
 import { startDns } from "./aws/dns.ts";
 import { startFunctions } from "./aws/functions.ts";
 import { startLoadBalancer } from "./aws/load-balancer.ts";
+import { answerLogs, isForLogs, startLogs } from "./aws/logs.ts";
 import { answerPull } from "./aws/registry.ts";
 import { answerS3, isForS3 } from "./aws/s3.ts";
 import { type Answer, answerApi, answerInstance } from "./aws/services.ts";
@@ -45,6 +46,7 @@ const aws = new AwsModel({
 const environment = {
   AWS_ENDPOINT_URL: (await startAwsFace(aws)).endpoint,
   AWS_ENDPOINT_URL_S3: `http://${HUB}`,
+  AWS_ENDPOINT_URL_CLOUDWATCH_LOGS: `http://${HUB}`,
   AWS_REGION: region,
   AWS_ACCESS_KEY_ID: "operator",
   AWS_SECRET_ACCESS_KEY: "test",
@@ -55,7 +57,7 @@ const environment = {
 };
 Object.assign(process.env, environment);
 
-await serveNetwork();
+await Promise.all([serveNetwork(), startLogs()]);
 await createNodeTable(new DynamoDBClient(), environment[ENVIRONMENT.table]);
 for (const { Name, Value } of resources("SSM::Parameter")) {
   aws.parameters.put({ name: Name, value: Value, type: "String" });
@@ -100,6 +102,7 @@ async function serveNetwork(): Promise<void> {
       return { body: "" };
     }
     if (isForS3(request)) return answerS3(aws, request);
+    if (isForLogs(request)) return answerLogs(request);
     if (url.startsWith("/v2/")) return answerPull(request);
     if (/^\/(latest|cli)\b/.test(url)) return answerInstance(aws, name, request);
     return answerApi(aws, request);

@@ -1,9 +1,11 @@
 import { beforeAll, describe } from "vitest";
 import { outsideGate } from "../helpers/gate.ts";
+import { charts } from "./story/charts.ts";
 import { awaitCluster } from "./story/cluster.ts";
 import { configuration } from "./story/configuration.ts";
 import { faults } from "./story/faults.ts";
 import { jobFromElsewhere } from "./story/job-from-elsewhere.ts";
+import { storedLogs } from "./story/logs.ts";
 import { lostZone } from "./story/lost-zone.ts";
 import { lostServers, partition, stoppedServers } from "./story/outages.ts";
 import { replacements } from "./story/replacements.ts";
@@ -19,6 +21,8 @@ describe("configuration", configuration);
 describe("the resolver", resolver);
 describe("services", services);
 describe("restarts", restarts);
+outsideGate(() => describe("stored logs", storedLogs));
+outsideGate(() => describe("charts", charts));
 // Before any replacement, since Drover rebalances a service only once a day.
 outsideGate(() => describe("a lost zone", lostZone));
 describe("replacements", replacements);

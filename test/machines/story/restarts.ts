@@ -97,6 +97,7 @@ export function reboots() {
       "Consul name",
       "ingress",
       "metrics",
+      "logs",
       "alarms",
     ];
     expect(await verify()).toEqual(expect.arrayContaining(checks));
