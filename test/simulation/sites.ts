@@ -2,6 +2,7 @@ import fc from "fast-check";
 import { isHybrid } from "../../core/contracts/ids.ts";
 import { NODE_MB } from "./capacity.ts";
 import type { Happening } from "./operations.ts";
+import { hasLocalData } from "./policy.ts";
 import { SITE } from "./setting.ts";
 import type { Broken, Invariant, World } from "./world.ts";
 
@@ -102,6 +103,7 @@ function couldReturn(world: World): string[] {
     .members()
     .flatMap((id) => world.running(id))
     .filter(({ job }) => job.type === "service" && job.count > 1)
+    .filter(({ job }) => !job.meta.drover_keep_node && !hasLocalData(world, job))
     .filter(({ job }) => atSite.some((others) => fits(job, others)))
     .map(({ job, nodeName }) => `${job.id} is on ${nodeName}`);
 }
