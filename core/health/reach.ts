@@ -16,11 +16,14 @@ export function addressAt(
   return claimed.find((each): each is string => Boolean(each && network?.has(each)));
 }
 
-/** Whether no port answers. The agents' ports are tried last, since they log each connection that sends nothing. */
+/** Whether no request would reach its tasks, although its agents may answer. */
+export async function areTasksBlocked(probe: Probe, address: string): Promise<boolean> {
+  return (await probe(address, SITE_PORTS.tasks)) === "blocked";
+}
+
+/** Whether no port answers. Ask `areTasksBlocked` first, since the agents log each connection that sends nothing. */
 export async function isUnreachable(probe: Probe, address: string): Promise<boolean> {
-  const { tasks, ...agents } = SITE_PORTS;
-  if ((await probe(address, tasks)) !== "blocked") return false;
-  const results = await Promise.all(Object.values(agents).map((port) => probe(address, port)));
+  const results = await Promise.all(Object.values(SITE_PORTS).map((port) => probe(address, port)));
   return results.every((result) => result === "blocked");
 }
 

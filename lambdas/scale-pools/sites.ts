@@ -8,7 +8,7 @@ import { type Group, sharingSites } from "../../core/contracts/config/groups.ts"
 import type { CapacityItem } from "../../core/contracts/stored/capacity.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
 import { isAsPreferred, keepsSpread } from "../../core/disruption/placement.ts";
-import { addressAt, isUnreachable } from "../../core/health/reach.ts";
+import { addressAt, areTasksBlocked } from "../../core/health/reach.ts";
 import { isEmpty } from "./node-group.ts";
 import type { Scaler } from "./ports.ts";
 
@@ -29,7 +29,7 @@ interface Known {
   readonly now: Date;
 }
 
-/** A site is well while the same nodes are ready, and the VPC reaches them. */
+/** A site is well while the same nodes are ready, and the VPC reaches the tasks of those that are eligible. */
 export async function readSites(
   { config: { groups }, ports }: Scaler,
   { nodes: all, before, now }: Known,
@@ -42,9 +42,9 @@ export async function readSites(
     const nodes = pool.filter((node) => siteOf(node, groups) === config);
     const hasOverflow = pool.some((node) => !siteOf(node, groups) && !isEmpty(node));
     const addresses = hasOverflow
-      ? nodes.flatMap((node) => addressAt(config, [node.address]) ?? [])
+      ? nodes.flatMap((node) => (node.eligible && addressAt(config, [node.address])) || [])
       : [];
-    const cut = await Promise.all(addresses.map((each) => isUnreachable(ports.probe, each)));
+    const cut = await Promise.all(addresses.map((each) => areTasksBlocked(ports.probe, each)));
     const digest = hash("sha1", `${nodes.map(({ id }) => id).sort()}`);
     const known = before.sites?.find((each) => each.name === name && each.nodes === digest);
     const memory = known && !cut.includes(true) ? known : { name, nodes: digest, since: now };

@@ -3,7 +3,12 @@ import { type InstanceId, isHybrid } from "../../core/contracts/ids.ts";
 import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import type { SiteReport } from "../../core/contracts/stored/table.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import { addressAt, blockedPorts, isUnreachable } from "../../core/health/reach.ts";
+import {
+  addressAt,
+  areTasksBlocked,
+  blockedPorts,
+  isUnreachable,
+} from "../../core/health/reach.ts";
 import { type Finding, inService, isReady, type SitesSurvey, type Survey } from "./survey.ts";
 import { inTurn, type Look, type Sweeper } from "./sweeper.ts";
 
@@ -28,7 +33,8 @@ export async function surveySites(
     const address = addressAt(site, [...nodes.map((node) => node.address), privateIpAddress]);
     if (!address) return;
     const isCordoned = nodes.some((node) => isReady(node) && !node.eligible);
-    if (await isUnreachable(probe, address)) unreachable.push(id);
+    if (await areTasksBlocked(probe, address))
+      ((await isUnreachable(probe, address)) ? unreachable : firewalled).push(id);
     else if (isCordoned && (await blockedPorts(probe, address, Boolean(config.cluster))).length > 0)
       firewalled.push(id);
   };
@@ -58,7 +64,8 @@ export async function surveySites(
     return {
       name: join.datacenter ?? group,
       machines: ids.length,
-      inService: ids.filter((id) => isWorking(id) && !cut.includes(id)).length,
+      inService: ids.filter((id) => isWorking(id) && !cut.includes(id) && !firewalled.includes(id))
+        .length,
       unreachable: cut.length,
       offline: ids.filter((id) => seen.silent?.includes(id)).length,
     };

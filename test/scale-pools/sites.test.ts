@@ -61,6 +61,18 @@ it("nothing returns while the link comes and goes, or while the VPC does not rea
   expect(world.places()).toEqual([4, 0]);
 });
 
+it("nothing returns to a machine whose tasks the VPC does not reach, and a cordoned one holds up no other", async () => {
+  const world = await afterCut({ count: 2 });
+  world.cluster.aws.siteNetwork.setFirewall("192.0.2.2", { ports: [20_000] });
+  await world.clock.advance(1_800);
+  expect(world.places()).toEqual([0, 2]);
+  const { nomad } = world.cluster;
+  const node = [...nomad.state.nodes.values()].find(({ address }) => address === "192.0.2.2");
+  nomad.writes.setEligibility(node, false);
+  await world.clock.advance(1_200);
+  expect(world.places()).toEqual([2, 0]);
+});
+
 it("a job with one replica in each datacenter gets an instance, and keeps it", async () => {
   const world = new SharedPool();
   const constraints = [{ attribute: "node.datacenter", operator: "distinct_property", value: "1" }];

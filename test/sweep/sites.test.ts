@@ -58,3 +58,17 @@ it.each([
     ).toBe(expected);
   },
 );
+
+it("a machine whose tasks the VPC does not reach is not in service, although its agents answer", async () => {
+  const seen = { at: SINCE, nodes: new Map([[ID, [NODE]]]), entries: [], silent: [] };
+  const probe = async (_address, port) => (port === 20_000 ? "blocked" : "open");
+  const sweeper = { config: { groups: [SITE] }, ports: { probe } };
+  const { report } = await surveySites(
+    [MACHINE],
+    seen,
+    { absences: [] },
+    sweeper,
+    (_source, read) => read(),
+  );
+  expect(report).toMatchObject([{ machines: 1, inService: 0, unreachable: 0 }]);
+});
