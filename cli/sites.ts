@@ -72,7 +72,7 @@ export async function updateMachines(
       print(`updating ${id} in ${site}`);
       const isOnline = (await createCommands(client, name).agent(id))?.pingStatus === "Online";
       const ended = isOnline
-        ? await runScript(client, id, scriptOf("update-node.sh", variables))
+        ? await runScript(client, id, scriptOf("update-node.sh", variables), deployment.signal)
         : undefined;
       const { code, output } = ended ?? {
         code: UNCHANGED,
@@ -116,6 +116,7 @@ async function runScript(
   client: SSMClient,
   InstanceId: InstanceId,
   script: string,
+  signal: AbortSignal | undefined,
 ): Promise<{ code: number; output: string } | undefined> {
   const CommandId = await sendCommand(client, {
     DocumentName: "AWS-RunShellScript",
@@ -127,18 +128,24 @@ async function runScript(
     Comment: "drover node update",
   });
   if (!CommandId) return undefined;
-  for (;;) {
+  let hasBegun = false;
+  for (let seconds = 0; seconds < 2 * TIMEOUT_SECONDS; seconds += POLL_SECONDS) {
+    signal?.throwIfAborted();
     const invocation = await client
       .send(new GetCommandInvocationCommand({ CommandId, InstanceId }))
       .catch((error: unknown) =>
         isNamed(error, "InvocationDoesNotExist") ? undefined : Promise.reject(error),
       );
     const { status = "pending", output = "" } = invocation ? readResult(invocation) : {};
-    if (status === "undeliverable") return undefined;
+    hasBegun ||= invocation?.Status === "InProgress";
+    if (status === "undeliverable" && !hasBegun) return undefined;
+    if (status === "undeliverable") break;
     if (status !== "pending")
       return { code: status === "success" ? 0 : invocation?.ResponseCode || 1, output };
     await sleep(POLL_SECONDS * 1_000);
   }
+  // The update itself may have taken the machine off the network.
+  return { code: 1, output: "Systems Manager has not reported the end of the update" };
 }
 
 /** The script's own sentences, without what its programs have written. */

@@ -30,6 +30,7 @@ main() {
   check_machine
   enter_folder
   register
+  download_files
   set_up
   if ! systemctl is-active --quiet nomad; then for unit in "${UNITS[@]}"; do note_files_of "$unit"; done; fi
   if [ -z "$SOFTWARE" ]; then

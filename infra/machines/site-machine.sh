@@ -29,10 +29,9 @@ enter_folder() {
   cd "$folder"
 }
 
-# Installs the deployed programs and files. It restarts no agent.
+# Installs the programs and files that were downloaded. It restarts no agent.
 set_up() {
   node=$(jq --raw-output --exit-status .ManagedInstanceID "$registration")
-  download_files
   write /etc/nomad.d/50-site.json <nomad-site.json
   write /etc/consul.d/50-site.json <consul-site.json
   write /etc/systemd/system/drover-join.service.d/site.conf <<EOF

@@ -44,6 +44,20 @@ $(journalctl --unit "$1" --lines 10 --no-pager --output cat)"
   done
 }
 
+# Its tasks would have to be drained first.
+keep_node_pool() {
+  local old new
+  old=$(jq --raw-output .client.node_pool "$root/etc/nomad.d/50-site.json")
+  new=$(jq --raw-output .client.node_pool nomad-site.json)
+  [ "$old" = "$new" ] || fail "it is in the node pool $old, and its site now in $new: remove it with drover node remove, and add it again"
+}
+
+# Release 0.5.0 has left no notes, and a needless restart by the owner's own units may end tasks.
+note_owners_agents() {
+  local unit
+  for unit in "${UNITS[@]}"; do [ -e "$root/var/lib/drover/runs-with/$unit" ] || note_files_of "$unit"; done
+}
+
 main() {
   local unit before critical restarted=
   check_machine
@@ -55,6 +69,9 @@ main() {
   fi
   critical=$(count_critical_checks 2>/dev/null) || critical=
   enter_folder
+  download_files
+  keep_node_pool
+  [ -n "$SOFTWARE" ] || note_owners_agents
   set_up
   for unit in "${UNITS[@]}"; do
     systemctl is-enabled --quiet "$unit" 2>/dev/null || continue
@@ -68,7 +85,7 @@ main() {
   before=$(invocation_of consul nomad)
   [ -z "$restarted" ] || sleep "$SETTLE_SECONDS"
   [ "$(invocation_of consul nomad)" = "$before" ] || fail "an agent has ended again: see journalctl --unit consul --unit nomad"
-  [ -z "$SOFTWARE" ] || await_health consul
+  if [ -n "$SOFTWARE" ] && systemctl is-enabled --quiet consul; then await_health consul; fi
   say "it is up to date${restarted:+, and has restarted$restarted}"
 }
 main </dev/null

@@ -204,16 +204,60 @@ it("the update restarts the agents whose files have changed, and fails if one do
   expect(read("calls")).not.toContain("restart consul");
 });
 
-it("the update changes nothing on a machine whose link is cut", async () => {
-  const { node, add, asked, answers, read, write, play, shell } = await setUp();
-  answers.DescribeInstanceInformation = {
+/** A machine that was added, and the script of its update. */
+async function added(deployed = {}) {
+  const machine = await setUp(deployed);
+  machine.answers.DescribeInstanceInformation = {
     InstanceInformationList: [{ InstanceId: ID, PingStatus: "Online" }],
   };
-  await add();
-  await node("update");
+  await machine.add();
+  await machine.node("update");
+  const { commands } = machine.asked.get("SendCommand").Parameters;
+  const update = () => machine.shell(`export PATIENCE_SECONDS=0 SETTLE_SECONDS=0\n${commands}`);
+  return { ...machine, update };
+}
+
+it("the first update in an existing cluster restarts no agent whose files stay the same", async () => {
+  const { update, play, shell } = await added({ SOFTWARE: "" });
+  play("systemctl");
+  shell("rm -rf var/lib/drover/runs-with");
+  expect(update()).toMatchObject({ status: 0, stdout: "drover: it is up to date\n" });
+});
+
+it("the update refuses to move a machine to another node pool", async () => {
+  const { update, read, write } = await added();
+  write("etc/nomad.d/50-site.json", '{"client": {"node_pool": "old"}}');
+  expect(update()).toMatchObject({ status: 1, stderr: expect.stringContaining("add it again") });
+  expect(read("etc/nomad.d/50-site.json")).toContain("old");
+});
+
+it("the update of a machine that has not joined yet waits for no agent", async () => {
+  const { update, play } = await added();
+  play("systemctl", "[[ $1 != is-* ]]");
+  expect(update().status).toBe(0);
+});
+
+it("a machine that is lost during its update stops the others' update", async () => {
+  const { node, answers, actions } = await setUp();
+  answers.DescribeInstanceInformation = {
+    InstanceInformationList: [OTHER, ID].map((InstanceId) => ({
+      InstanceId,
+      PingStatus: "Online",
+    })),
+  };
+  const statuses = ["InProgress"];
+  Object.defineProperty(answers, "GetCommandInvocation", {
+    get: () => ({ Status: statuses.shift() ?? "Undeliverable" }),
+  });
+  expect((await node("update")).stderr).toContain("the machines after it are unchanged");
+  expect(actions.filter((each) => each === "SendCommand")).toHaveLength(1);
+});
+
+it("the update changes nothing on a machine whose link is cut", async () => {
+  const { update, read, write, play } = await added();
   play("curl", "exit 28");
   write("calls", "");
-  expect(shell(`${asked.get("SendCommand").Parameters.commands}`).status).toBe(75);
+  expect(update().status).toBe(75);
   expect(read("calls")).not.toMatch(/aws|systemctl/);
 });
 
