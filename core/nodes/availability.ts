@@ -50,11 +50,10 @@ import { singleReplicaStrategy } from "../disruption/strategy.ts";
 import { hasCsiVolumes } from "../disruption/volumes.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import { isAccepted, remember, shortId } from "./harm.ts";
-import { readAllocations } from "./node.ts";
+import { readAllocations, readStakeAfterDrain } from "./node.ts";
 import type { Obstacle } from "./obstacles.ts";
 import { FAILED_CALL, orUnread, type Pass } from "./pass.ts";
 import type { Neighbours } from "./slots.ts";
-import { readStakeAfterDrain } from "./stake.ts";
 
 interface Options {
   /** Healing has given the node up. */

@@ -13,9 +13,12 @@ import {
   METRICS,
 } from "../contracts/names.ts";
 import { addSeconds, earlier, secondsBetween } from "../contracts/util/time.ts";
+import { heldData } from "../data/inventory.ts";
+import { type Stake, stakeOf, type Terms } from "../data/stake.ts";
 import { again, next } from "../engine/engine.ts";
 import { limitedTo } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { isAccepted } from "./harm.ts";
 import { orUnread, type Pass, retrySeconds, type Step, type StepResult } from "./pass.ts";
 import type { HookIntent } from "./record.ts";
 
@@ -343,4 +346,33 @@ function isAtHook(
 /** The zone of the node's instance; undefined if EC2 does not know the instance. */
 export async function readZone({ ports, instanceId }: Pass): Promise<string | undefined> {
   return (await ports.compute.instance(instanceId))?.zone;
+}
+
+/**
+ * What would be lost with the node. The inventory can be a minute old, and Nomad collects ended allocations, so both count.
+ * @param terms by default, the group's policy and the request give data up. See `heldData` for `withEnded`.
+ * @throws {PortError}
+ */
+export async function readStake(
+  pass: Pass,
+  terms: Terms & { readonly withEnded?: boolean } = termsOf(pass),
+): Promise<Stake> {
+  const { node, ports, instanceId, record } = pass;
+  const [inventory, allocations, hidden] = await Promise.all([
+    ports.inventory.read(),
+    node ? readAllocations(pass, node.id) : [],
+    record.progress.neverJoined ? undefined : ports.nomad.hiddenNamespaces(),
+  ]);
+  const isDown = !node || isSilent(node);
+  const held = heldData(inventory.get(instanceId) ?? [], allocations, isDown, terms.withEnded);
+  return stakeOf(held, terms, hidden);
+}
+
+/** The same after a drain, which copies the migrating disks. */
+export function readStakeAfterDrain(pass: Pass): Promise<Stake> {
+  return readStake(pass, { ...termsOf(pass), isDrained: true });
+}
+
+function termsOf(pass: Pass): Terms {
+  return { policy: pass.policies.disruption, isAccepted: (job) => isAccepted(pass, job) };
 }

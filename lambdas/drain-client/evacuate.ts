@@ -10,7 +10,7 @@ import { mayServe } from "../../core/disruption/moves.ts";
 import { again, next, waitFor } from "../../core/engine/engine.ts";
 import { waitUntilTerminated } from "../../core/nodes/clean-up.ts";
 import { isAccepted, isListed, noteHarm } from "../../core/nodes/harm.ts";
-import { readAllocations } from "../../core/nodes/node.ts";
+import { readAllocations, readStakeAfterDrain } from "../../core/nodes/node.ts";
 import {
   giveUp,
   orUnread,
@@ -18,7 +18,6 @@ import {
   type StepResult,
   WRITTEN_DOWN_FIRST,
 } from "../../core/nodes/pass.ts";
-import { readStakeAfterDrain } from "../../core/nodes/stake.ts";
 import { forceDrain } from "./drain.ts";
 import {
   follow,

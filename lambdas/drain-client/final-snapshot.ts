@@ -3,6 +3,7 @@ import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import { limitedTo } from "../../core/engine/ports/deadline.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { readStake } from "../../core/nodes/node.ts";
 import {
   countFailure,
   orUnread,
@@ -11,7 +12,6 @@ import {
   type StepResult,
 } from "../../core/nodes/pass.ts";
 import type { Progress } from "../../core/nodes/record.ts";
-import { readStake } from "../../core/nodes/stake.ts";
 
 type FinalSnapshot = NonNullable<Progress["finalSnapshot"]>;
 

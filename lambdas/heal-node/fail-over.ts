@@ -1,9 +1,8 @@
 import type { Allocation } from "../../core/cluster/ports/cluster.ts";
 import { isLive } from "../../core/cluster/services.ts";
 import { again, next } from "../../core/engine/engine.ts";
-import { readAllocations } from "../../core/nodes/node.ts";
+import { readAllocations, readStake } from "../../core/nodes/node.ts";
 import type { Step } from "../../core/nodes/pass.ts";
-import { readStake } from "../../core/nodes/stake.ts";
 import { verdictIn } from "./diagnose.ts";
 
 /**

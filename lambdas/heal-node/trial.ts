@@ -2,9 +2,9 @@ import { jobName } from "../../core/cluster/job-names.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import type { Stake } from "../../core/data/stake.ts";
+import { readStake } from "../../core/nodes/node.ts";
 import { type Obstacle, obstacleInGroup, outage } from "../../core/nodes/obstacles.ts";
 import type { Pass } from "../../core/nodes/pass.ts";
-import { readStake } from "../../core/nodes/stake.ts";
 
 // Many unhealthy nodes suggest an outage, but may as well be broken themselves. So the breaker lets one node through from
 // time to time. If a restart heals that node, or a new instance joins, the others follow.

@@ -3,12 +3,11 @@ import { isHybrid } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { again } from "../../core/engine/engine.ts";
-import { ownNodes } from "../../core/nodes/node.ts";
+import { ownNodes, readStake } from "../../core/nodes/node.ts";
 import { obstacleInGroup } from "../../core/nodes/obstacles.ts";
 import type { Pass, StepResult } from "../../core/nodes/pass.ts";
 import type { JoinProgress } from "../../core/nodes/record.ts";
 import { mayHaveUnknownNode } from "../../core/nodes/roster.ts";
-import { readStake } from "../../core/nodes/stake.ts";
 import { isLate, isOwnCordon } from "./cordon.ts";
 
 /** How often an instance is checked that went into service without joining. */
