@@ -7,6 +7,9 @@ import { lostRoutes } from "./access.ts";
 import { ADDED, each, IN_PLACE, ifDropped, ifRemoved, ifSetTo, retention, under } from "./kinds.ts";
 import { DRAINING } from "./policies.ts";
 
+const KEEPS_AWSLOGS =
+  "Running nodes keep the driver awslogs and lose its permission, so Docker may hang when a task stops: deploy with --roll.";
+
 /** The services on top of the cluster. The roles of jobs are in access.ts. */
 export const PLATFORM: Rules = {
   platform: ifRemoved(
@@ -79,15 +82,19 @@ export const PLATFORM: Rules = {
         ? warning("Whoever can reach the load balancer can reach Grafana's login.")
         : ADDED
       : (from === "managed" ? confirm : warning)("Dashboards that were made by hand are lost."),
-  "platform.logs": ifRemoved(
-    warning("The jobs' logs are no longer collected. Stored logs stay until they expire."),
-  ),
+  "platform.logs": ({ before, to }) => {
+    if (to !== undefined) return ADDED;
+    const effect = "The jobs' logs are no longer collected. Stored logs stay until they expire.";
+    return usesAwslogs(before.platform) ? confirm(`${effect} ${KEEPS_AWSLOGS}`) : warning(effect);
+  },
   "platform.logs.driver": ({ before, after }) =>
     usesAwslogs(before.platform) === usesAwslogs(after.platform)
       ? safe("Vector is the default.")
-      : warning(
-          "Running nodes in AWS store no logs until they are replaced: deploy with --roll. Stored logs stay readable.",
-        ),
+      : usesAwslogs(before.platform)
+        ? confirm(KEEPS_AWSLOGS)
+        : warning(
+            "Running nodes in AWS store no logs until they are replaced: deploy with --roll. Stored logs stay readable.",
+          ),
   "platform.logs.to": warning(
     "Stored logs stay where they are, and drover logs no longer reads them.",
   ),

@@ -200,3 +200,11 @@ it.each(releases())(
     }
   },
 );
+
+it.each([undefined, { driver: "vector" }])(
+  "a change from awslogs to %j needs a confirmation",
+  (logs) => {
+    const before = shop(set({ "platform.logs": { driver: "awslogs" } }));
+    expect(compare(before, shop(set({ "platform.logs": logs }))).verdict).toBe("confirm");
+  },
+);
