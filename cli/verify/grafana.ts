@@ -24,6 +24,10 @@ const DATA_SOURCES = { prometheus: "Prometheus", cloudwatch: "CloudWatch" };
 const READS_METRICS = "Successfully queried the CloudWatch metrics API";
 
 const Dashboard = z.object({ uid: z.string(), title: z.string() });
+/** Users keep their own dashboards in the same folder. */
+const Shipped = Dashboard.extend({
+  tags: z.array(z.string()).refine((tags) => tags.includes("drover")),
+});
 const Health = z.object({ status: z.string().optional(), message: z.string().default("") });
 const Variable = z.object({ Items: z.object({ GF_SECURITY_ADMIN_PASSWORD: z.string() }) });
 
@@ -64,6 +68,8 @@ async function findAddress(
   if (options.grafana) return { address: options.grafana };
   if (config.platform?.metrics?.grafana === "ingress") {
     const host = `grafana.${config.platform.ingress?.domain}`;
+    if (options.ingress?.startsWith("http:"))
+      throw new UserError("--ingress would carry its password unencrypted: pass --grafana URL");
     return { address: options.ingress ?? `https://${host}`, host };
   }
   if (!InstanceId.safeParse(node).success)
@@ -78,8 +84,9 @@ async function inspect(get: Get): Promise<Attempt> {
     return { ...unsure("Grafana refuses the password in its Nomad variable"), isFinal: true };
   const found = z.array(Dashboard).safeParse(parseQuietly(body)).data;
   if (!found) return wrong(`Grafana answered ${status} (${oneLine(body, 200)})`, LOGS);
-  const shipped = readdirSync(DASHBOARDS).map((file) =>
-    Dashboard.parse(JSON.parse(readFileSync(join(DASHBOARDS, file), "utf8"))),
+  const shipped = readdirSync(DASHBOARDS).flatMap(
+    (file) =>
+      Shipped.safeParse(parseQuietly(readFileSync(join(DASHBOARDS, file), "utf8"))).data ?? [],
   );
   const missing = shipped.filter(({ uid }) => !found.some((each) => each.uid === uid));
   if (missing.length > 0)

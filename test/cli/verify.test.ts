@@ -1,10 +1,12 @@
 // How the command handles failures, against scripted answers. test/machines runs its jobs on a real cluster.
+
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { CreateSecretCommand, SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import { PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
 import { afterAll, expect, it, onTestFinished } from "vitest";
+import { parseDocument } from "yaml";
 import { caParameter } from "../../core/contracts/stored/certificates.ts";
 import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
 import { startCliWorld } from "../helpers/cli.ts";
@@ -185,6 +187,11 @@ const WITH_GRAFANA = {
     ],
   ],
 };
+const BEHIND_INGRESS = join(folder, "grafana.yaml");
+const production = parseDocument(readFileSync("examples/production.yaml", "utf8"));
+production.setIn(["platform", "metrics", "grafana"], "ingress");
+production.deleteIn(["platform", "logs"]);
+writeFileSync(BEHIND_INGRESS, `${production}`);
 const WITH_METRICS = join(folder, "metrics.yaml");
 writeFileSync(
   WITH_METRICS,
@@ -224,6 +231,13 @@ it.each([
   expect(heard[0].headers.authorization).toBe(`Basic ${btoa("admin:the-password")}`);
   // Grafana would lock its admin out.
   if (code === 2) expect(heard).toHaveLength(1);
+});
+
+it("does not send Grafana's password to an ingress without TLS", async () => {
+  const { address, heard } = await startServers(GRAFANA);
+  await verify(WITH_GRAFANA, ["--config", BEHIND_INGRESS, "--ingress", address]);
+  expect(heard.length).toBeGreaterThan(0);
+  expect(heard.filter(({ headers }) => headers.authorization)).toEqual([]);
 });
 
 it("passes with a token that may not read Grafana's password, and says what it has left out", async () => {
