@@ -76,10 +76,10 @@ export async function writeNewCluster(given: NewCluster, output: string): Promis
   print(wrote(known, output));
 }
 
-/** Also prints it, and nothing else. Whoever only reads the output may be in a folder that can't be written. */
+/** Also prints what a redirection would get, and nothing else. Whoever only reads the output may be in a folder that can't be written. */
 export async function writeAndPrintNewCluster(given: NewCluster, output: string): Promise<void> {
+  printNewCluster(given);
   const known = await complete(given);
-  printNewCluster(known);
   try {
     writeConfig(output, describe(known));
     printError(wrote(known, output));

@@ -101,7 +101,7 @@ Asks for what no option says. Without a terminal it asks nothing: it fails if so
 hooks and the secret only with --yes. In an account without Auto Scaling groups it describes a new cluster.
 
 With --new and without --output, a redirection to a file gets the configuration instead of drover.yaml. That needs
-no credentials, and leaves placeholders for what no option says. A pipe or a script's log gets a copy of drover.yaml.
+no credentials, and leaves placeholders for what no option says. A pipe or a script's log gets that text, too.
 
 In a cluster of your own Drover can at first only drain nodes, and in the mode observe it does not even do that: it
 writes into the history what it would do. "drover docs deploy" says how to go on.

@@ -151,7 +151,7 @@ it.each([
 });
 
 it("in a script, drover.yaml is for the account of the credentials, as in a terminal", async () => {
-  const script = "drover init --new | cat >copy; cmp copy drover.yaml && cat drover.yaml";
+  const script = "drover init --new >offline; drover init --new | cmp - offline && cat drover.yaml";
   writeFileSync(output(), (await runScript(script, world.environment)).stdout);
   expect(readConfigFile(output()).account).toBe("111111111111");
   expect(operators()).toEqual([[`${IAM}:user/local`], []]);
