@@ -84,16 +84,16 @@ async function readJobMetrics(
   const ofNomad = await askJobs(variables, (http) => readJobVersions(http, job));
   const versions = answered(ofNomad) ?? [];
   const measured = { namespace: job.namespace, name: versions[0]?.name ?? job.jobId };
+  const { stepSeconds, count } = RANGES[range];
+  // A service of a version that was replaced before the range may belong to another job by now.
+  const end = new Date(Math.floor(Date.now() / 1_000) * 1_000);
+  const start = addSeconds(end, -count * stepSeconds);
+  const inRange = versions.filter((_, at) => (versions[at - 1]?.submittedAt ?? start) >= start);
   const routed = routedServices(
-    versions.flatMap(({ services }) => services),
+    inRange.flatMap(({ services }) => services),
     job.namespace,
   );
-  const { stepSeconds, count } = RANGES[range];
-  const steps: Steps = {
-    end: new Date(Math.floor(Date.now() / 1_000) * 1_000),
-    stepSeconds,
-    count,
-  };
+  const steps: Steps = { end, stepSeconds, count };
   const times = Array.from({ length: count }, (_, step) =>
     addSeconds(steps.end, (step + 1 - count) * stepSeconds),
   );
@@ -111,7 +111,6 @@ async function readJobMetrics(
     query(nodesQuery(measured, stepSeconds), steps),
   ]);
   const drains = await ask(async () => readDrains(await table(), nodes, times));
-  const start = addSeconds(steps.end, -count * stepSeconds);
   const marks = [
     ...versions.map(markOf),
     ...restartMarks(restarts, times, stepSeconds),

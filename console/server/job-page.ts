@@ -174,17 +174,18 @@ const FROM_NOMAD = { count: 8, bytes: 8_192, lines: 12 };
 
 type LastLines = Pick<Section, "logs" | "note">;
 
-/** The stored lines, if there are any. Nomad also has those of other drivers, and of nodes that store none. */
+/** The stored lines, and then Nomad's. It also has those of other drivers, and of nodes that store none. */
 async function askLastLines(cluster: Cluster, job: JobRef): Promise<Answer<LastLines>> {
   const stored = cluster.config.platform?.logs && (await ask(() => readStoredLines(cluster, job)));
-  if (stored?.kind === "said" && stored.value.logs) return stored;
+  const { logs = [] } = (stored && answered(stored)) || {};
   const live = await askLogs(cluster.variables, (http) => readFromNomad(http, job));
-  if (live.kind !== "said") return stored && live.kind === "not-asked" ? stored : live;
+  if (live.kind !== "said")
+    return stored && (live.kind === "not-asked" || logs.length > 0) ? stored : live;
   const note =
     stored?.kind === "failed"
       ? `The stored logs can't be read: ${describe(stored.error)}.`
       : undefined;
-  return { kind: "said", value: { logs: live.value, note } };
+  return { kind: "said", value: { logs: [...logs, ...live.value], note } };
 }
 
 async function readStoredLines({ config, variables }: Cluster, job: JobRef): Promise<LastLines> {

@@ -63,6 +63,14 @@ describe("drover services JOB", () => {
     expect(Object.values(series).map(({ length }) => length)).toEqual(Array(7).fill(168));
   });
 
+  it("counts the requests of a service only while the job had it", async () => {
+    nomad.registerJob({ ...web, id: "shop" }, minutesAgo(300));
+    nomad.registerJob({ ...web, id: "shop", tags: [] }, minutesAgo(90));
+    const hasRequests = async (range) =>
+      "requestsPerSecond" in (await metricsOf(["shop", "--range", range])).series;
+    expect([await hasRequests("hour"), await hasRequests("day")]).toEqual([false, true]);
+  });
+
   it("marks the versions and the drains of its own nodes, within the range", async () => {
     const startedAt = minutesAgo(5).toISOString();
     const drain = { by: "drover", startedAt, forDeadlineAt: startedAt };
@@ -179,6 +187,16 @@ describe("the console's page of a job", () => {
     });
     expect(logs).toMatchObject([{ text: expect.stringMatching(/g\/t {2}first\n.*second$/) }]);
     expect(send.mock.calls[0][0].input).toMatchObject({ startFromHead: false });
+  });
+
+  it("has Nomad's lines beside the stored ones, which may be old", async () => {
+    const logStreamName = `jobs/default/web/g/t/${crypto.randomUUID()}/gone`;
+    store(async () => ({ events: [{ logStreamName, timestamp: Date.now(), message: "stored" }] }));
+    expect((await sectionOf("Last log lines")).logs).toMatchObject([
+      { text: expect.stringMatching(/stored$/) },
+      { text: "from Nomad" },
+      { text: "from Nomad" },
+    ]);
   });
 
   it.each([
