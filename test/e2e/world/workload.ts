@@ -90,7 +90,9 @@ export class Workload {
       const running = await this.running();
       if (running.length !== TaskGroups[0].Count) return false;
       if (Type !== "service") return true;
-      const { Status } = (await this.#get<{ Status: string }>(`/v1/job/${ID}/deployment`)) ?? {};
+      // Nomad may collect a deployment whose allocations have all moved.
+      const { Status = "successful" } =
+        (await this.#get<{ Status: string }>(`/v1/job/${ID}/deployment`)) ?? {};
       return Status === "successful" && running.every((each) => each.DeploymentStatus?.Healthy);
     }).catch(async (cause) => {
       throw new Error(`${ID} has not settled: ${JSON.stringify(await this.allocations())}`, {
