@@ -35,7 +35,13 @@ const template = block(
   },
   { destination: text, data: text },
 );
-const constraint = block({ attribute: text, operator: text, value: text, distinct_hosts: flag });
+const constraint = block({
+  attribute: text,
+  operator: text,
+  value: text,
+  distinct_hosts: flag,
+  distinct_property: text,
+});
 const pace = { max_parallel: number, min_healthy_time: duration, healthy_deadline: duration };
 const update = block({
   ...pace,
@@ -112,6 +118,8 @@ const group = block(
     restart,
     service,
     spread: block({ weight: number }, { attribute: text }),
+    affinity: block({ weight: number }, { attribute: text, value: text }),
+    disconnect: block({ lost_after: duration, replace: flag }),
     migrate: block(pace),
     network: block({ mode: text, port: labelled(block({ static: number, to: number })) }),
     ephemeral_disk: block({ size: number, sticky: flag, migrate: flag }),
