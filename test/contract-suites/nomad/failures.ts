@@ -41,7 +41,9 @@ export function failuresContract(cluster: () => Cluster): void {
       const [first] = await job.failed(1);
       expect(first.failure.kind, first.failure.message).toBe(fault);
       expect(first.startedAt !== undefined).toBe(fault === "crash");
-      expect(await nomad().outcomesOn([first.nodeId])).toContainEqual(first);
+      // Nomad changes a failed allocation again when it plans the replacement.
+      const changedAt = expect.toSatisfy((at) => at >= first.changedAt);
+      expect(await nomad().outcomesOn([first.nodeId])).toContainEqual({ ...first, changedAt });
       for (const { id } of cluster().nodes) expect((await nomad().node(id)).status).toBe("ready");
     });
 
