@@ -77,6 +77,11 @@ async function services(pool: string, ...args: string[]) {
   return list as { services: ServiceRow[] };
 }
 
+/** A busy Nomad may miss a command's timeout. The global `expect.poll` fails once a test beside this one has ended. */
+function eventually(check: () => Promise<void>) {
+  return vi.waitFor(check, { timeout: 120_000, interval: 1_000 });
+}
+
 /** Each fault is worse than the one before, so each comes first among the jobs of the pool. */
 async function showFaults(pool: string) {
   const submit = async (id: string, count: number, task: object, job: object = {}) => {
@@ -87,9 +92,6 @@ async function showFaults(pool: string) {
     const Job = { ID: id, Namespace: pool, NodePool: pool, TaskGroups, ...job };
     await operator(pools.nomad, "POST", "/v1/jobs", { Job });
   };
-  // The global `expect.poll` fails once a test beside this one has ended.
-  const eventually = (check: () => Promise<void>) =>
-    vi.waitFor(check, { timeout: 120_000, interval: 1_000 });
   const isFirst = (jobId: string, code: string) =>
     eventually(async () =>
       expect((await services(pool)).services[0]).toMatchObject({
@@ -153,9 +155,9 @@ async function patch(sample: Sample, pool: string) {
   const before = pools.instancesOf(pool);
   await placeShapes(sample, before);
   let forecast: ServiceRow[] = [];
-  await until(async () => {
+  await eventually(async () => {
     forecast = (await services(pool)).services.filter(({ type }) => type === "service");
-    return forecast.every(({ healthy, desired }) => healthy === desired);
+    expect(forecast.filter(({ healthy, desired }) => healthy !== desired)).toEqual([]);
   });
   await sample.startBatch();
   await setMode(pool, { mode: "act" });
@@ -174,7 +176,10 @@ async function patch(sample: Sample, pool: string) {
   expect(restarts.map(({ job, group }) => `${job}.${group}`).sort()).toEqual(
     happened.map((group) => `${pool}/${group}`).sort(),
   );
-  for (const { job } of restarts) expect(run.why).toContain(job);
+  // The outcome names the first five, and the table of the run has all.
+  for (const { job } of restarts.slice(0, 5)) expect(run.why).toContain(job);
+  const { stdout: table } = await runCli(["runs", run.id], withNomad());
+  for (const { job } of restarts) expect(table).toContain(job);
   for (const { gapSeconds } of restarts) expect(gapSeconds).toBeGreaterThanOrEqual(0);
   expect(before.filter((id) => run.why.includes(id))).toEqual(stayed);
   return { ...run, before, stayed };

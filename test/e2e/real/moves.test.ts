@@ -78,6 +78,13 @@ function jobIn(pool: string, id: string, count = 2) {
       const all = await ask("GET", `/v1/job/${id}/allocations?`);
       return all.some(({ DesiredStatus }) => DesiredStatus === "stop");
     },
+    /** After a failed deployment Nomad creates none for the next release, so only evaluations advance the update. */
+    evaluateUntilUpdated: () =>
+      until(async () => {
+        await ask("POST", `/v1/job/${id}/evaluate?`, { JobID: id });
+        const all = await ask("GET", `/v1/job/${id}/allocations?`);
+        return all.every((each) => each.DesiredStatus !== "run" || each.JobVersion === release - 1);
+      }),
     async deployed(status = "successful") {
       const read = () => ask("GET", `/v1/job/${id}/deployment?`);
       await until(async () => {
@@ -129,6 +136,7 @@ it.concurrent(
       expect([await router.answering(), await web.hasStopped()]).toEqual([before, false]);
 
       await router.run();
+      await router.evaluateUntilUpdated();
       await until(web.hasStopped);
       await pause(3_000);
       await web.run({ warm: 10 });

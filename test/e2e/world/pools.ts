@@ -210,7 +210,7 @@ export class Pools {
     const read = async () => (await this.#runs()).find((run) => run.id === id);
     await until(async () => (await read())?.finished !== undefined);
     const { finished, nodes = [] } = (await read()) ?? {};
-    return { ...finished, nodes, journal: await this.#journal(runPartition(id)) };
+    return { ...finished, id, nodes, journal: await this.#journal(runPartition(id)) };
   }
 
   /**

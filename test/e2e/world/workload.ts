@@ -90,7 +90,7 @@ export class Workload {
       const running = await this.running();
       if (running.length !== TaskGroups[0].Count) return false;
       if (Type !== "service") return true;
-      // Nomad may collect a deployment whose allocations have all moved.
+      // A successful deployment has the ModifyTime 0, so Nomad collects it soon after its allocations have moved.
       const { Status = "successful" } =
         (await this.#get<{ Status: string }>(`/v1/job/${ID}/deployment`)) ?? {};
       return Status === "successful" && running.every((each) => each.DeploymentStatus?.Healthy);
