@@ -1,6 +1,6 @@
 import { METRICS } from "../contracts/names.ts";
 import { PortError } from "../engine/ports/index.ts";
-import type { Allocation } from "./ports/cluster.ts";
+import type { Allocation, Consul, Nomad } from "./ports/cluster.ts";
 import type { Ports } from "./ports/index.ts";
 import type { Job, JobRef, Replica, TaskGroup } from "./ports/workloads.ts";
 
@@ -75,8 +75,14 @@ export function standInsOf(allocations: readonly Allocation[]): { readonly id: s
   );
 }
 
+/** What it takes to read a job's replicas and their checks. */
+export interface ServicePorts {
+  readonly nomad: Pick<Nomad, "copies" | "job" | "passesChecks">;
+  readonly consul?: Pick<Consul, "checks"> | undefined;
+}
+
 interface Reader {
-  readonly ports: Pick<Ports, "nomad" | "consul" | "metrics">;
+  readonly ports: ServicePorts & Pick<Ports, "metrics">;
 }
 
 /** Whether a replica's checks can change the caller's decision. Each costs a request. The others count by Nomad's verdict. */
@@ -133,7 +139,7 @@ export async function readService(
   const results = await Promise.all(
     sample.map((replica) =>
       needsChecks(replica, { group, own })
-        ? readChecks(reader, group, replica).catch(failed)
+        ? readChecks(reader.ports, group, replica).catch(failed)
         : undefined,
     ),
   );
@@ -184,8 +190,9 @@ export function contradiction(what: string): PortError {
   return new PortError("nomad", "unavailable", `Nomad's answers disagree: ${what}`);
 }
 
-async function readChecks(
-  { ports }: Reader,
+/** What the checks of a replica say now, whatever Nomad's verdict is. */
+export async function readChecks(
+  ports: ServicePorts,
   group: TaskGroup,
   { id, nodeName }: Replica,
 ): Promise<CheckResult> {

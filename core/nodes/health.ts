@@ -1,8 +1,9 @@
 import { type NomadNode, type NomadServer, SERF_HEALTH } from "../cluster/ports/cluster.ts";
 import { addSeconds, formatTime, secondsBetween } from "../contracts/util/time.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { blame, EVIDENCE_SECONDS, hasRecovered } from "../health/blame.ts";
+import { EVIDENCE_SECONDS, hasRecovered } from "../health/blame.ts";
 import { isSound, LOST_TOKEN } from "../health/conditions.ts";
+import { findSuspect, lateStarts } from "../health/late-starts.ts";
 import { describeFailure, readOutcomes } from "../health/outcomes.ts";
 import { brokenDrivers, isFull, type Signs, signsOfChecks, signsOfTasks } from "../health/signs.ts";
 import { bestNode, nodeName } from "./node.ts";
@@ -47,13 +48,15 @@ export async function readTasks(pass: Pass, node: NomadNode | undefined): Promis
   if (node?.status !== "ready") return tasksReading(undefined, "its Nomad node is not ready");
   const stored = healing.tasks;
   if (stored && (stored.isProven || record.flow === "drain-client")) {
-    if (!hasRecovered(await ports.nomad.outcomesOn([node.id]), stored, now))
+    const own = await ports.nomad.outcomesOn([node.id]);
+    if (!hasRecovered([...own, ...(await lateStarts(ports, own))], stored, now))
       return tasksReading(stored, `have failed since ${formatTime(stored.since)}`);
     pass.heal({ tasks: undefined });
     return tasksReading(undefined, "start again");
   }
   const from = addSeconds(stored?.since ?? now, -EVIDENCE_SECONDS);
-  const suspect = blame(node.id, await readOutcomes(ports.nomad, [node.id], from), from, now);
+  const all = await readOutcomes(ports.nomad, [node.id], from);
+  const suspect = await findSuspect(ports, node.id, all, from, now);
   const tasks = suspect && {
     since: stored?.since ?? now,
     jobs: suspect.jobs.slice(0, MAX_JOBS),

@@ -2,8 +2,9 @@ import type { ServiceAllocations } from "../../core/cluster/ports/cluster.ts";
 import { policiesOf } from "../../core/contracts/config/groups.ts";
 import type { InstanceId } from "../../core/contracts/ids.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
-import { blame, EVIDENCE_SECONDS } from "../../core/health/blame.ts";
+import { EVIDENCE_SECONDS } from "../../core/health/blame.ts";
 import { findingsOf } from "../../core/health/conditions.ts";
+import { findSuspect } from "../../core/health/late-starts.ts";
 import { readOutcomes } from "../../core/health/outcomes.ts";
 import { type Signs, signsInNomad, signsOfChecks, signsOfTasks } from "../../core/health/signs.ts";
 import type { SweepPorts } from "./ports.ts";
@@ -89,7 +90,7 @@ const MAX_JUDGED = 25;
 export async function findFailingTasks(
   survey: Survey,
   services: ServiceAllocations,
-  { nomad, clock }: Pick<SweepPorts, "nomad" | "clock">,
+  { nomad, consul, clock }: Pick<SweepPorts, "nomad" | "consul" | "clock">,
   look: Look,
 ): Promise<Finding[]> {
   const now = clock.now();
@@ -114,10 +115,11 @@ export async function findFailingTasks(
       judged.map(({ id }) => id),
       since,
     );
-    return judged.flatMap(({ id, instanceId }) => {
-      const suspect = blame(id, outcomes, since, now);
+    const found = judged.map(async ({ id, instanceId }) => {
+      const suspect = await findSuspect({ nomad, consul }, id, outcomes, since, now);
       return suspect ? unhealthy(survey, [instanceId, signsOfTasks(suspect)]) : [];
     });
+    return (await Promise.all(found)).flat();
   });
   return findings ?? [];
 }

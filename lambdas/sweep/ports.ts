@@ -80,7 +80,7 @@ export interface FailedDeployment extends JobRef {
 
 /** Nomad's servers. Errors are a `PortError` of system `nomad`. */
 export interface NomadSurvey
-  extends Pick<Nomad, "copies" | "disk" | "job" | "scale" | "scalings">,
+  extends Pick<Nomad, "copies" | "disk" | "job" | "passesChecks" | "scale" | "scalings">,
     SystemJobs,
     TaskOutcomes {
   /** The latest failed one of each job, until Nomad collects it. */
@@ -109,7 +109,7 @@ export interface SurveyedEntry {
 }
 
 /** Consul's servers. Errors are a `PortError` of system `consul`. */
-export interface ConsulSurvey extends Pick<Consul, "hasNodeToken" | "critical"> {
+export interface ConsulSurvey extends Pick<Consul, "checks" | "hasNodeToken" | "critical"> {
   entries(): Promise<SurveyedEntry[]>;
   /** The names of the nodes whose agent Serf calls failed. */
   failed(): Promise<ReadonlySet<string>>;

@@ -148,6 +148,42 @@ it("a single replica that runs and is unhealthy does not stay on a node that run
   expect([nomad.serving("web").length, lost()]).toEqual([4, [world.first]]);
 });
 
+describe("a replica that has missed its deadline", () => {
+  async function withSlowReplica(secondsUntilPassing) {
+    const found = await watched();
+    const { world, nomad } = found;
+    const end = nomad.onAllocationChange((replica) => {
+      if (replica.clientStatus !== "pending") return;
+      end();
+      nomad.setFailing(replica);
+      world.clock.in(secondsUntilPassing, () => nomad.setFailing(replica, false));
+    });
+    const others = world.instances.slice(1).map((id) => world.node(id));
+    for (const node of others) nomad.writes.setEligibility(node, false);
+    for (const allocation of world.running()) nomad.stopAllocation(allocation);
+    await world.clock.advance(10);
+    for (const node of others) nomad.writes.setEligibility(node, true);
+    // A replica that starts elsewhere proves the suspicion.
+    nomad.writes.setEligibility(world.node(), false);
+    for (const allocation of world.running(world.instances[1])) nomad.stopAllocation(allocation);
+    await world.clock.advance(10);
+    nomad.writes.setEligibility(world.node(), true);
+    found.cordons.clear();
+    await world.clock.advance(HOUR);
+    return found;
+  }
+
+  it("begins no healing if it serves by the next sweep", async () => {
+    const { world, cordons } = await withSlowReplica(305);
+    expect([[...cordons], await world.record(world.first)]).toEqual([[], undefined]);
+  });
+
+  it("gets its node back if it serves before the replacement", async () => {
+    const { world, cordons, lost } = await withSlowReplica(720);
+    expect([cordons.size, lost(), world.node().eligible]).toEqual([1, [], true]);
+  });
+});
+
 describe("no node is touched", () => {
   async function expectUntouched({ world, cordons, lost }) {
     await world.clock.advance(2 * HOUR);

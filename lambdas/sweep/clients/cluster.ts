@@ -1,6 +1,8 @@
 import * as z from "zod";
 import { CONSUL } from "../../../core/clients/consul/api.ts";
 import {
+  Catalog,
+  checkOf,
   EXTERNAL_NODE,
   leader,
   listCatalogNodes,
@@ -98,6 +100,7 @@ export function createConsulSurvey(options: ConsulOptions): ConsulSurvey & { clo
         return { name, meta, hasAgent: id !== null && meta[EXTERNAL_NODE] !== "true" };
       });
     },
+    checks: async (name) => (await new Catalog(http, datacenter).checks(name)).map(checkOf),
     failed: () => listFailing(http),
     critical: () => listCritical(http),
     leader: () => leader(http),
