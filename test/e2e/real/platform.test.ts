@@ -83,6 +83,8 @@ test.each(globSync("examples/**/*.nomad.hcl"))("Nomad accepts %s", async (path) 
   const required = [...JobHCL.matchAll(/^variable "(\w+)" \{(?![^}]*default)/gm)];
   const Variables = required.map(([, name]) => `${name} = "example"\n`).join("");
   const Job = await nomad("jobs/parse", { JobHCL, Variables });
+  // The pool that the examples of sites share with a group.
+  await nomad("node/pools", { Name: "shop" });
   expect(await nomad("validate/job", { Job })).toMatchObject({ Error: "" });
 });
 
