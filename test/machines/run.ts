@@ -63,12 +63,13 @@ async function main(args: string[]): Promise<unknown> {
   return isUp() ? test(args) : withCluster(() => test(args));
 }
 
-/** Runs the story. After a failure it shows the cluster's state, which is about to be removed. */
+/** Runs the story. After a failure it shows the cluster's state and failed placements, which are about to be removed. */
 async function test(args: string[]): Promise<void> {
   const vitest = ["node_modules/vitest/vitest.mjs", "run", "-c", "test/machines/vitest.config.ts"];
   await inHub("node", ...vitest, ...args);
   if (process.exitCode === 0) return;
   const show = `cd "$0"; tail -n 20 hub.log; drover status; nomad node status -allocs
+    nomad operator api '/v1/evaluations?namespace=*&reverse=true' | jq -c 'map(select(.FailedTGAllocs))[:5][] | {JobID, FailedTGAllocs}'
     for file in *.journal; do grep -aHE 'drover:|Task event' $file | tail -n 15; done`;
   await inHub("node", OPERATOR, "timeout", "60", "bash", "-c", show, MACHINE_LOGS);
   process.exitCode = 1;
