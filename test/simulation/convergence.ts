@@ -218,7 +218,9 @@ export function onDisturbance(world: World, look: (what: string) => void): void 
   aws.ec2.onStateChange(({ id, state }) => look(`${id} is ${state}`));
   nomad.onAllocationChange(({ job, migrate }) => migrate && look(`${job.id} is evicted`));
   world.between.add((carryOut, name, [id]) => {
-    if (name === "commands.restart") look(`the agents of ${id} are restarted`);
+    // A dead agent on a node that its data keeps is restarted every hour: no other repair is left, and no task stops.
+    const isRetry = () => !world.cluster.machines.find(id)?.consul.runs && holdsData(world, id);
+    if (name === "commands.restart" && !isRetry()) look(`the agents of ${id} are restarted`);
     return carryOut();
   });
 }
