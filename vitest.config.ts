@@ -17,7 +17,7 @@ const LONG = [
   "test/join-client/{fails,outages}.test.ts",
   "test/rotate-tokens/{clocks,first-value,trouble,watch,wrapped-trouble}.test.ts",
   "test/run-runbook/{patching,roll,roll-cordon,roll-surge,roll-tasks,sequence}.test.ts",
-  "test/scale-pools/{grow-with-many-jobs,rebalance,shrink}.test.ts",
+  "test/scale-pools/{grow-with-many-jobs,large-cluster,rebalance,shrink}.test.ts",
   "test/servers/{second-source,servers}.test.ts",
   "test/sweep/hooks.test.ts",
   "test/clients/aws/{limits,survey}.test.ts",

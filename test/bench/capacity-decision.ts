@@ -157,6 +157,9 @@ const ports: ScalePorts = {
     },
     protect: nothing,
   },
+  templates: { outdated: async () => new Set() },
+  restarts: { recent: async () => [] },
+  inventory: { read: async () => new Map() },
   record: {
     get: async () => stored,
     async put(record) {
