@@ -5,17 +5,17 @@ import { awaitHistory, awaitReplacement } from "./replacements.ts";
 import { step } from "./requests.ts";
 import { awaitReturn, spreadReplicas } from "./services.ts";
 
-/** Repairs wait most of the time, so several are in progress at once. */
 export function faults() {
+  // Repairs wait most of the time, so two are in progress at once.
   step(
-    "Drover starts a dead Docker again, says why an installation has failed, and keeps a rebooted node for its data",
-    async () =>
-      Promise.all([
-        stopDocker(),
-        launchMisconfiguredClient(),
-        rebootWithLocalData((await inService())[0]),
-      ]),
+    "Drover starts a dead Docker again, and says why an installation has failed",
+    () => Promise.all([stopDocker(), launchMisconfiguredClient()]),
     { failingSeconds: 20 },
+  );
+
+  // Alone, since Nomad has to move the job before Drover restarts the node's agents.
+  step("Drover keeps a rebooted node for its data", async () =>
+    rebootWithLocalData((await inService())[0]),
   );
 
   step(

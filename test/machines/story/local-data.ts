@@ -24,6 +24,11 @@ export async function rebootWithLocalData(other: string) {
     { LTarget: `\${node.unique.name}`, Operand: "regexp", RTarget: `${id}|${other}` },
   ];
   await submit({ NodePool: "all", Constraints });
+  await until(async () => {
+    const deployment = await api("nomad", "job/ledger/deployment");
+    expect(deployment).toMatchObject({ JobVersion: 1, Status: "successful" });
+  });
+  expect(await allocationOf("ledger")).toMatchObject({ NodeName: id });
 
   // A test host boots too fast for Nomad to miss its heartbeat.
   await on(id, "systemctl stop nomad");
