@@ -57,8 +57,8 @@ export const RUN_DETAIL_TYPE = "Run";
 export const METRICS_NAMESPACE = "Drover";
 
 /**
- * Drover's own metrics. Each is a count unless its name ends in a unit. `infra/constructs/alarms.ts` says what those
- * mean that have an alarm.
+ * Drover's own metrics. Each is a count unless its name ends in a unit. `infra/constructs/alarm-table.ts` says what
+ * those mean that have an alarm.
  */
 export const METRICS = {
   message: "Messages",

@@ -4,7 +4,7 @@
 import { Metrics } from "@aws-lambda-powertools/metrics";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { accessorOf } from "../../core/clients/consul/index.ts";
-import { ALARMS } from "../../infra/constructs/alarms.ts";
+import { ALARMS } from "../../infra/constructs/alarm-table.ts";
 import { operationsOf } from "../../local/aws/clients.ts";
 import { modelSurroundings } from "../../local/in-process.ts";
 import { handlerOf } from "../../local/stack/functions.ts";

@@ -11,12 +11,8 @@ import { SUPPORTED_UNTIL } from "../../../core/contracts/dates.ts";
 import { CORE_FUNCTIONS, FUNCTIONS, type FunctionName } from "../../../core/contracts/functions.ts";
 import { ENVIRONMENT, FLOW_NAMES, isServerFlow, METRICS } from "../../../core/contracts/names.ts";
 import { TIMINGS } from "../../../core/contracts/util/time.ts";
-import {
-  ALARM_NAMES,
-  type AlarmChoice,
-  type AlarmName,
-  alarmsOf,
-} from "../../../infra/constructs/alarms.ts";
+import { ALARM_NAMES, type AlarmName, alarmsOf } from "../../../infra/constructs/alarm-table.ts";
+import type { AlarmChoice } from "../../../infra/constructs/alarms.ts";
 import type { EventDrivenFunctionProps } from "../../../infra/constructs/event-driven-function.ts";
 import { readEnvironment } from "../../../lambdas/runtime/compose.ts";
 import { observe } from "../../../lambdas/runtime/handler.ts";
