@@ -268,7 +268,18 @@ export class World extends Launches {
     const isLeftOver = staysDrained && this.findNode(id)?.lastDrain?.meta?.[DRAIN_META_KEY];
     if (this.#hasFailedToJoin(id)) return "replace";
     if (!this.runs(id) || (isLeftOver && this.setting.leftOver === "replace")) return "replace";
-    return stronger(this.maintenance.allows(id), this.#allowed.get(id));
+    const allowed = stronger(this.maintenance.allows(id), this.#allowed.get(id));
+    return this.#isSuspect(id) ? stronger("cordon", allowed) : allowed;
+  }
+
+  /**
+   * Whether the node has work, and all of it stays unhealthy. A job's own fault looks like a bad node then, so a cordon is
+   * allowed, but no replacement: docs/tasks/heal.md, "Failing tasks".
+   */
+  #isSuspect(id: string): boolean {
+    const work = this.running(id).filter(({ job }) => job.type !== "system");
+    const { nomad } = this.cluster;
+    return work.length > 0 && work.every((each) => each.health === false && !nomad.serves(each));
   }
 
   /** Whether its node has never been eligible, although its time to join is over. */
