@@ -269,7 +269,14 @@ export class World extends Launches {
     if (this.#hasFailedToJoin(id)) return "replace";
     if (!this.runs(id) || (isLeftOver && this.setting.leftOver === "replace")) return "replace";
     const allowed = stronger(this.maintenance.allows(id), this.#allowed.get(id));
-    return this.#isSuspect(id) ? stronger("cordon", allowed) : allowed;
+    return this.#isSuspect(id) || this.#isAvoided(id) ? stronger("cordon", allowed) : allowed;
+  }
+
+  /** Whether a stopped roll keeps the services that return off this new node: docs/tasks/patching.md, "How services return". */
+  #isAvoided(id: string): boolean {
+    return this.unfinishedRuns().some(
+      ({ stopped, surge }) => stopped && surge?.avoid?.includes(id),
+    );
   }
 
   /**
