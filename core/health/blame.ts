@@ -58,8 +58,11 @@ export function blame(
 /** Whether a later start on the same node shows that the failure was not the node's. */
 function refutes(started: TaskOutcome, failed: TaskOutcome): boolean {
   if ((started.startedAt ?? started.createdAt) < failed.createdAt) return false;
-  // Tasks on the host's network still start on a node that can make no bridge.
-  return failed.failure?.kind !== "setup" || isSameTask(started, failed);
+  if (isSameTask(started, failed)) return true;
+  const kind = failed.failure?.kind;
+  // Tasks on the host's network still start on a node that can make no bridge, and tasks without checks on one that
+  // answers no check.
+  return kind !== "setup" && !(kind === "check" && started.isUnchecked);
 }
 
 /**

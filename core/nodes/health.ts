@@ -2,8 +2,8 @@ import { type NomadNode, type NomadServer, SERF_HEALTH } from "../cluster/ports/
 import { addSeconds, formatTime, secondsBetween } from "../contracts/util/time.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { EVIDENCE_SECONDS, hasRecovered } from "../health/blame.ts";
+import { findSuspect, withChecks } from "../health/checked-starts.ts";
 import { isSound, LOST_TOKEN } from "../health/conditions.ts";
-import { findSuspect, lateStarts } from "../health/late-starts.ts";
 import { describeFailure, readOutcomes } from "../health/outcomes.ts";
 import { brokenDrivers, isFull, type Signs, signsOfChecks, signsOfTasks } from "../health/signs.ts";
 import { bestNode, nodeName } from "./node.ts";
@@ -49,7 +49,7 @@ export async function readTasks(pass: Pass, node: NomadNode | undefined): Promis
   const stored = healing.tasks;
   if (stored && (stored.isProven || record.flow === "drain-client")) {
     const own = await ports.nomad.outcomesOn([node.id]);
-    if (!hasRecovered([...own, ...(await lateStarts(ports, own))], stored, now))
+    if (!hasRecovered(await withChecks(ports, own), stored, now))
       return tasksReading(stored, `have failed since ${formatTime(stored.since)}`);
     pass.heal({ tasks: undefined });
     return tasksReading(undefined, "start again");

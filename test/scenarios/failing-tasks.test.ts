@@ -50,6 +50,20 @@ describe("a node on which every task fails", () => {
     },
   );
 
+  it.each([
+    ["a batch job", { type: "batch", runsSeconds: 5 }],
+    ["a service", {}],
+  ])("its checks is replaced, although %s without checks has started there", async (_what, job) => {
+    const { world, id, serving, breakNode } = await withFreeNode();
+    breakNode("check");
+    await world.clock.advance(30);
+    world.run({ id: "unchecked", ...job, check: false, memoryMb: 100 });
+    await world.clock.advance(3);
+    expect(world.hostsOf("unchecked")).toEqual([id]);
+    await world.clock.advance(2 * HOUR);
+    expect([serving(), world.members().includes(id)]).toEqual([[8, 1, 1], false]);
+  });
+
   it("is what status and Diagnose Nodes name, and not the jobs", async () => {
     const { world, id, breakNode, cordoned } = await withFreeNode();
     breakNode("setup");
@@ -146,6 +160,20 @@ it("a single replica that runs and is unhealthy does not stay on a node that run
   for (const node of world.instances.slice(1)) nomad.writes.setEligibility(world.node(node), true);
   await world.clock.advance(HOUR);
   expect([nomad.serving("web").length, lost()]).toEqual([4, [world.first]]);
+});
+
+it("two unhealthy replicas begin no healing if a third service passes its checks there", async () => {
+  const { world, nomad, id } = await withFreeNode();
+  const end = nomad.onAllocationChange((replica) => {
+    if (replica.clientStatus === "pending") nomad.setFailing(replica);
+  });
+  for (const allocation of world.running(id)) nomad.stopAllocation(allocation);
+  await world.clock.advance(30);
+  end();
+  world.run({ id: "checked", check: true, memoryMb: 100 });
+  await world.clock.advance(HOUR);
+  expect(["checked", ...SINGLES].map((job) => world.hostsOf(job))).toEqual([[id], [id], [id]]);
+  expect([nomad.serving("wiki"), await world.record(id)]).toEqual([[], undefined]);
 });
 
 describe("a replica that has missed its deadline", () => {

@@ -33,6 +33,8 @@ export interface TaskOutcome extends JobRef {
   /** Nomad's verdict. Batch jobs get none, and before Nomad 1.11 neither do system jobs. */
   readonly healthy: boolean | undefined;
   readonly failure: TaskFailure | undefined;
+  /** No check has tested its start. Only the job tells that, so it is set only where it matters. */
+  readonly isUnchecked?: boolean;
 }
 
 /** Reads allocations with the events of their tasks, also the ended ones that Nomad has not collected yet. */
