@@ -1,4 +1,5 @@
 import type { ModelJob } from "../../local/nomad/job.ts";
+import type { ModelAllocation } from "../../local/nomad/state.ts";
 import { RULED_PREFIX } from "./setting.ts";
 import type { World } from "./world.ts";
 
@@ -21,11 +22,33 @@ function staysBehind({ disk, hostVolume, dockerVolumes }: ModelJob): boolean {
 /** Whether Drover may stop the only replica of a service, and have it start elsewhere. */
 export function mayRestart(world: World, { id }: ModelJob): boolean {
   const job = world.cluster.nomad.job(id);
-  if (job.type !== "service" || job.count !== 1 || job.meta.drover_surge) return false;
-  const choice =
-    job.meta.drover_single_replica ??
-    ruleFor(world, job)?.singleReplica ??
-    world.setting.singleReplica;
+  const choice = choiceFor(world, job);
   const twoMayRun = job.canaries > 0 && !job.disk.migrate && !staysBehind(job);
   return choice === "restart" || (choice === "auto" && !twoMayRun);
+}
+
+/**
+ * `auto` also restarts a service whose surge may not fit into a group that can't grow. Nomad places in any order, so the
+ * largest allocation may come last, and find the free memory split evenly.
+ */
+export function mayLackRoomForSurge(world: World, { job, nodeId }: ModelAllocation): boolean {
+  const { nomad } = world.cluster;
+  const { desiredCapacity, maxSize } = world.group;
+  if (choiceFor(world, nomad.job(job.id)) !== "auto" || desiredCapacity < maxSize) return false;
+  const sizesOn = (id: string) => nomad.runningOn(id).map((each) => each.job.memoryMb);
+  const sum = (sizes: number[]) => sizes.reduce((all, size) => all + size, 0);
+  const others = [...nomad.state.nodes.values()].filter((node) => node.eligible);
+  const free = sum(others.map(({ id, resources }) => resources.memoryMb - sum(sizesOn(id))));
+  const moving = [...sizesOn(nodeId), job.memoryMb];
+  return free - sum(moving) < (others.length - 1) * Math.max(...moving);
+}
+
+/** The setting `singleReplica` of a service with one replica, unless its job asks for a surge. */
+function choiceFor(world: World, job: ModelJob): string | undefined {
+  if (job.type !== "service" || job.count !== 1 || job.meta.drover_surge) return undefined;
+  return (
+    job.meta.drover_single_replica ??
+    ruleFor(world, job)?.singleReplica ??
+    world.setting.singleReplica
+  );
 }

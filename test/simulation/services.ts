@@ -5,7 +5,7 @@ import { jobKey } from "../../local/nomad/job.ts";
 import { misfit } from "../../local/nomad/placement.ts";
 import { type ModelAllocation, type ModelNode, terminal } from "../../local/nomad/state.ts";
 import { endsWithoutSnapshot } from "./final-snapshots.ts";
-import { hasLocalData, mayRestart } from "./policy.ts";
+import { hasLocalData, mayLackRoomForSurge, mayRestart } from "./policy.ts";
 import type { Broken, Invariant, World } from "./world.ts";
 
 /** What Drover promises to the jobs on a node. These go by what tasks really do, not by what Nomad says of them. */
@@ -60,7 +60,7 @@ function serviceDown(world: World, broken: Broken): void {
     const { job } = allocation;
     const serving = nomad.serving(job.id);
     const isLast = serving.includes(allocation) && serving.every(({ migrate }) => migrate);
-    if (mayRestart(world, job)) return;
+    if (mayRestart(world, job) || mayLackRoomForSurge(world, allocation)) return;
     if (job.type === "service" && isLast && !wasHitMeanwhile(world, allocation)) {
       broken(`the last copy of ${job.id} is stopped on ${id}`);
     }
