@@ -7,13 +7,17 @@ import { type Answer, ECR_LOGIN, largeFile } from "./services.ts";
 
 const TYPE = "application/vnd.docker";
 
-/** Any registry, for pulls. The last part of a repository's name chooses one of the packed images, whatever the tag. */
+/** Any registry, for pulls. The last part of a repository's name chooses one of the packed images, for any tag but `missing`. */
 export function answerPull({ url = "", headers }: IncomingMessage): Answer {
   if (headers.host === process.env.REGISTRY && headers.authorization !== `Basic ${ECR_LOGIN}`) {
     return { status: 401, headers: { "www-authenticate": 'Basic realm="ecr"' }, body: "" };
   }
   if (url === "/v2/") return { body: "{}" };
   const [name = "", kind, wanted] = url.split("/").slice(-3);
+  if (wanted === "missing") {
+    const body = JSON.stringify({ errors: [{ code: "MANIFEST_UNKNOWN", message: "no such tag" }] });
+    return { status: 404, headers: { "content-type": "application/json" }, body };
+  }
   const image = join(FOLDER, "images", name);
   const config = readFileSync(`${image}.json`, "utf8");
   const [digest] = JSON.parse(config).rootfs.diff_ids;

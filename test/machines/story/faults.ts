@@ -15,7 +15,7 @@ export function faults() {
 
   // Alone, since Nomad has to move the job before Drover restarts the node's agents.
   step("Drover keeps a rebooted node for its data", async () =>
-    rebootWithLocalData((await inService())[0]),
+    rebootWithLocalData((await clientsByData())[0]),
   );
 
   step(
@@ -23,6 +23,12 @@ export function faults() {
     loseBridge,
     { timeout: 1_500_000 },
   );
+}
+
+/** Both clients. The first is the one that the data of `notes` keeps, if that job has run. */
+async function clientsByData() {
+  const clients = await inService();
+  return (await on(clients[1], "ls /srv")).includes("notes") ? clients.reverse() : clients;
 }
 
 async function stopDocker() {
@@ -40,10 +46,18 @@ const BAD_JOBS = ["typo-1", "typo-2", "typo-3"];
 
 /** Running tasks keep their network. Only those that start later fail. */
 async function loseBridge() {
-  const [healthy, broken] = await inService();
+  const [healthy, broken] = await clientsByData();
   const historyBefore = await run("drover", "history", healthy);
   const image = `${process.env.REGISTRY}/test/hello`;
   for (const ID of BAD_JOBS) await submitSleeper(ID, `${image}:missing`, "host");
+  await until(async () => {
+    const allocations = await api("nomad", "allocations");
+    const failedPulls = allocations.filter(
+      ({ JobID, TaskStates }) =>
+        BAD_JOBS.includes(JobID) && /Failed to pull/.test(JSON.stringify(TaskStates)),
+    );
+    expect(failedPulls.map(({ NodeName }) => NodeName)).toContain(healthy);
+  });
   await on(broken, "rm /opt/cni/bin/bridge");
   const bridged = ["bridged-1", "bridged-2"];
   for (const ID of bridged) await submitSleeper(ID, `${image}:1`, "bridge");
