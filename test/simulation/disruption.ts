@@ -111,7 +111,10 @@ function staleCheck(world: World, broken: Broken): void {
     const { job } = replica;
     const all = nomad.state.ofJob(jobKey(job));
     const others = all.filter((each) => each !== replica && !terminal(each));
-    const elsewhere = others.filter(({ nodeId }) => nodeId !== replica.nodeId);
+    // An allocation whose replacement serves is not a replica of its own, as on a disconnected node.
+    const isReplaced = ({ nextId }: ModelAllocation) =>
+      all.some((each) => each.id === nextId && nomad.serves(each));
+    const elsewhere = others.filter((each) => each.nodeId !== replica.nodeId && !isReplaced(each));
     const isLeaving = ({ nodeId }: ModelAllocation) => {
       const { drain } = nomad.node(nodeId) ?? {};
       return drain && isKnown(drain.startedAt) && world.isForced(world.instanceOf(nodeId) ?? "");
