@@ -3,7 +3,7 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { finish } from "../../core/engine/engine.ts";
 import type { Pass, StepResult } from "../../core/nodes/pass.ts";
-import { type Quorum, whyNoVoter } from "../../core/servers/quorum.ts";
+import { healthyServers, type Quorum, whyNoVoter } from "../../core/servers/quorum.ts";
 import { quorumOf, wait } from "../../core/servers/steps.ts";
 import { whyActiveVaultStays, whyVersionsRefused } from "../../core/servers/versions.ts";
 
@@ -15,7 +15,7 @@ import { whyActiveVaultStays, whyVersionsRefused } from "../../core/servers/vers
 /** How long a roll waits for healthy servers, and how long any order waits for a replacement. */
 const ORDER_SECONDS = 1_500;
 
-/** Replaces a server for Roll Group, once all the others are healthy. */
+/** Replaces a server for Roll Group, once the others are healthy or wait for its replacement. */
 export async function replaceAsAsked(pass: Pass): Promise<StepResult> {
   const { instanceId, record, now } = pass;
   if (pass.request?.until !== undefined) {
@@ -29,15 +29,17 @@ export async function replaceAsAsked(pass: Pass): Promise<StepResult> {
   const why = whyNotRoll(quorum, instanceId);
   const askedAt = record.intents.find(({ asked }) => asked)?.receivedAt ?? now;
   if (secondsBetween(record.progress.replacedAt ?? askedAt, now) > ORDER_SECONDS)
-    return holdOff(pass, why ?? "Auto Scaling has not replaced it");
+    return why ? holdOff(pass, why) : failReplacement(pass, "Auto Scaling has not replaced it");
   return why ? wait(pass, why) : orderReplacement(pass);
 }
 
 function whyNotRoll(quorum: Quorum, id: string): string | undefined {
   const { servers, rafts, unread } = quorum;
+  const isFaulty = !healthyServers(quorum).some(({ instanceId }) => instanceId === id);
   for (const other of servers.filter(({ instanceId }) => instanceId !== id)) {
-    // It waits for this roll.
-    if (isTerminating(other) && whyActiveVaultStays(quorum, other.instanceId)) continue;
+    // A terminating server may itself wait for this replacement: for a healthy voter, or for a newer Vault.
+    const awaitsRoll = isFaulty || whyActiveVaultStays(quorum, other.instanceId);
+    if (isTerminating(other) && awaitsRoll) continue;
     const isServing = isInService(other) && other.healthy;
     const why = isServing ? whyNoVoter(other, rafts) : "it is joining or leaving";
     if (why) return `server ${other.instanceId} is not ready: ${why}`;
@@ -69,7 +71,7 @@ export async function awaitReplacement(pass: Pass): Promise<StepResult> {
   pass.progress({ replacedAt });
   if (secondsBetween(replacedAt, pass.now) <= ORDER_SECONDS) return wait(pass, NO_REPLACEMENT);
   await takeOrderBack(pass);
-  return holdOff(pass, NO_REPLACEMENT);
+  return failReplacement(pass, NO_REPLACEMENT);
 }
 
 export async function takeOrderBack(pass: Pass): Promise<void> {
@@ -79,8 +81,13 @@ export async function takeOrderBack(pass: Pass): Promise<void> {
   );
 }
 
-function holdOff(pass: Pass, why: string): StepResult {
+/** Ends the work, and pauses the server's repairs if an order has brought no replacement. */
+function failReplacement(pass: Pass, why: string): StepResult {
   if (pass.record.progress.replacedAt) pass.heal({ replacementFailedAt: pass.now });
+  return holdOff(pass, why);
+}
+
+function holdOff(pass: Pass, why: string): StepResult {
   pass.ports.metrics.count(METRICS.heldOff);
   return finish("held-off", why);
 }

@@ -395,6 +395,30 @@ describe("the limits of healing", () => {
     await expectReplaced(world, [id], 600);
   });
 
+  it("does not pause the repair of a server for a roll that took over before the order", async () => {
+    const world = await Servers.started({ count: 5 });
+    const [other, id] = world.members();
+    world.servers.fillDisk(id);
+    await world.clock.until(() => world.record(id)?.progress.replacedAt !== undefined, 300);
+    world.group.members.get(other).protectedFromScaleIn = true;
+    damage(world, other);
+    world.roll();
+    await world.clock.until(() => world.record(id)?.finished?.outcome === "held-off", 1_800);
+    expect(orders(world)).toEqual([]);
+    await world.clock.until(() => orders(world).length > 0, 300);
+    expect(orders(world)).toEqual([expect.stringContaining(id)]);
+  });
+
+  it("rolls a faulty server while a terminating one waits for its repair", async () => {
+    const world = await Servers.started({ count: 5 });
+    const [leaving, id] = world.members();
+    world.servers.fillDisk(id);
+    world.aws.autoScaling.terminateInstance(leaving, false);
+    await world.clock.advance(45);
+    world.roll();
+    await expectReplaced(world, [leaving, id], 900);
+  });
+
   it.each([
     [
       "is protected from scale-in",
