@@ -1,5 +1,7 @@
 import { expect, it } from "vitest";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { blame, hasRecovered } from "../../core/health/blame.ts";
+import { findSuspect } from "../../core/health/checked-starts.ts";
 import { failuresOfImage } from "../../core/health/image.ts";
 
 const at = (seconds: number) => new Date(seconds * 1_000);
@@ -56,4 +58,16 @@ it.each([
     running("wiki", "old", -600, { state: "ended" }),
   ];
   expect(failuresOfImage(["new"], all, SINCE, NOW)).toHaveLength(count);
+});
+
+it.each([
+  ["has no checks", async () => ({ groups: [{ name: "g" }] }), ["api", "web"]],
+  ["can't be read", () => Promise.reject(new PortError("nomad", "unavailable", "500")), undefined],
+])("after failed checks, the start of a job that %s", async (_what, job, blamed) => {
+  const all = [
+    ...["api", "web"].flatMap((id) => [failed(id, "n", 100, "check"), running(id, "other", 150)]),
+    running("later", "n", 200),
+  ];
+  const suspect = await findSuspect({ nomad: { job } }, "n", all, SINCE, NOW);
+  expect(suspect?.jobs).toEqual(blamed);
 });
