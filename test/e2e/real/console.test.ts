@@ -207,7 +207,7 @@ async function inspectCharts() {
   await page.getByRole("link", { name: "web", exact: true }).click();
   await sees(
     charts,
-    /CPU\s+\d+ of 400 MHz.*of 1,200 MB.*req\/s.*%.* ms.*task restart.*Version 2 was deployed/s,
+    /CPU\s+[\d.]+ of 400 MHz.*of 1,200 MB.*req\/s.*%.* ms.*task restart.*Version 2 was deployed/s,
   );
   await expect.poll(() => charts.locator("canvas").count(), PATIENCE).toBe(5);
   await sees(card("Last log lines"), "listening");
