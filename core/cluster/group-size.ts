@@ -1,8 +1,8 @@
-import type { GroupMember, ScalingGroup } from "../cluster/ports/aws.ts";
 import type { GroupName, InstanceId } from "../contracts/ids.ts";
 import { isInService, isLaunching } from "../contracts/lifecycle.ts";
 import type { Protection } from "../contracts/stored/capacity.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
+import type { GroupMember, ScalingGroup } from "./ports/aws.ts";
 
 /** The desired capacity of Auto Scaling groups. Nothing is cached, and errors are a `PortError`. */
 export interface GroupSizes {

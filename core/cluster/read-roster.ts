@@ -1,10 +1,10 @@
-import { type HostIndex, indexHosts, withoutDomain } from "../cluster/identity.ts";
-import type { ScalingGroup } from "../cluster/ports/aws.ts";
-import type { PooledNode } from "../cluster/ports/cluster.ts";
-import { isIn, onePerName, type Roster, rosterOf } from "../cluster/roster.ts";
 import { type InstanceId, isHybrid } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
-import type { Pass } from "./pass.ts";
+import { type HostIndex, indexHosts, withoutDomain } from "./identity.ts";
+import type { ScalingGroup } from "./ports/aws.ts";
+import type { PooledNode } from "./ports/cluster.ts";
+import { isIn, onePerName, type Roster, rosterOf } from "./roster.ts";
+import type { Subject } from "./subject.ts";
 
 /**
  * Reads the roster of a pool.
@@ -12,20 +12,20 @@ import type { Pass } from "./pass.ts";
  * @param zone to read only this part of the pool.
  */
 export async function readRoster(
-  pass: Pass,
+  subject: Subject,
   pool: string,
   isRecentEnough: boolean,
   zone?: string,
 ): Promise<Roster> {
-  const { nomad } = pass.ports;
+  const { nomad } = subject.ports;
   const listing = isRecentEnough ? nomad.recentPool(pool, zone) : nomad.pool(pool, zone);
-  const [found, groups] = await Promise.all([listing, groupsOf(pass, pool)]);
+  const [found, groups] = await Promise.all([listing, groupsOf(subject, pool)]);
   const members = groups.flatMap((group) => group.members).filter(isIn(zone));
   // Clients without EC2's fingerprint do not know their zone. Their names tell.
   const isBlind = zone !== undefined && found.length < members.filter(isInService).length;
   const all = isBlind ? await (isRecentEnough ? nomad.recentPool(pool) : nomad.pool(pool)) : found;
   const ids = members.map(({ instanceId }) => instanceId);
-  const names = await agentNames(pass, ids, all);
+  const names = await agentNames(subject, ids, all);
   const inZone = new Set(found.map(({ id }) => id));
   const listed = all.filter(({ id, name }) => inZone.has(id) || names.has(withoutDomain(name)));
   return rosterOf(listed, groups, names, zone);
@@ -39,11 +39,11 @@ export interface Location {
   readonly has: (nodeId: string) => boolean;
 }
 
-/** The location of the node of a pass. */
-export function locationIn(whole: Roster, pool: string, { config, record }: Pass): Location {
-  const siteOf = (group: string | undefined): string | undefined =>
-    config.groups.find(({ name, site }) => site && name === group)?.join.datacenter;
-  const site = siteOf(record.group);
+/** The node's location. */
+export function locationIn(whole: Roster, pool: string, { config, group }: Subject): Location {
+  const siteOf = (groupName: string | undefined): string | undefined =>
+    config.groups.find(({ name, site }) => site && name === groupName)?.join.datacenter;
+  const site = siteOf(group);
   const groups = whole.groups.filter(({ name }) => siteOf(name) === site);
   if (groups.length === whole.groups.length)
     return { name: `pool ${pool}`, roster: whole, has: () => true };
@@ -57,15 +57,15 @@ export function locationIn(whole: Roster, pool: string, { config, record }: Pass
  * than other instances in service. Where nodes have the names of their instances, those do not count that say on which
  * instance they are. Elsewhere nobody could tell whether this node alone is missing, or all of them.
  */
-export async function mayHaveUnknownNode(pass: Pass): Promise<boolean> {
-  const { nodePool } = pass.joinPolicy;
-  const { roster } = locationIn(await readRoster(pass, nodePool, false), nodePool, pass);
+export async function mayHaveUnknownNode(subject: Subject): Promise<boolean> {
+  const { nodePool } = subject.policies.join;
+  const { roster } = locationIn(await readRoster(subject, nodePool, false), nodePool, subject);
   const { listed, serving, isPassing, instanceOf } = roster;
   const isLiving = (node: PooledNode) => node.status !== "down" && !isPassing(node);
-  const others = serving.size - (serving.has(pass.instanceId) ? 1 : 0);
+  const others = serving.size - (serving.has(subject.instanceId) ? 1 : 0);
   if (onePerName(listed).filter(isLiving).length <= others) return false;
   if (!listed.some(instanceOf)) return true;
-  const anonymous = await pass.ports.nomad.anonymous(nodePool);
+  const anonymous = await subject.ports.nomad.anonymous(nodePool);
   return anonymous.some((node) => isLiving(node) && !instanceOf(node));
 }
 
@@ -75,7 +75,7 @@ export async function mayHaveUnknownNode(pass: Pass): Promise<boolean> {
  *   its host, so EC2 is asked about instances that no node is named after if there are nodes of other names.
  */
 export async function agentNames(
-  { config, ports }: Pass,
+  { config, ports }: Subject,
   ids: readonly InstanceId[],
   listed: readonly PooledNode[] = [],
 ): Promise<HostIndex> {
@@ -88,10 +88,13 @@ export async function agentNames(
   return indexHosts([...ids.map((id) => ({ id })), ...instances.flatMap((each) => each ?? [])]);
 }
 
-async function groupsOf({ ports, config, record }: Pass, pool: string): Promise<ScalingGroup[]> {
+async function groupsOf(
+  { ports, config, group: own }: Subject,
+  pool: string,
+): Promise<ScalingGroup[]> {
   const configured = config.groups.filter(({ join }) => join.nodePool === pool);
   const names = new Set(configured.map(({ name }) => name));
-  if (record.group) names.add(record.group);
+  if (own) names.add(own);
   const found = await Promise.all([...names].map((name) => ports.autoScaling.group(name)));
   return found.filter((group) => group !== undefined);
 }

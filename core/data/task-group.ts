@@ -1,6 +1,7 @@
 import { isLeftPath, rulesFor } from "../cluster/job-rules.ts";
 import type { GroupOutline, JobRef } from "../cluster/ports/workloads.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
+import { mountSourceOf } from "../contracts/stored/local-data.ts";
 
 type Writer = JobRef & Pick<GroupOutline, "overrides" | "localData">;
 
@@ -20,7 +21,7 @@ export function localDataOf(group: Writer, policy?: DisruptionPolicy): readonly 
   if (!policy || group.overrides.leaveData === false) return group.localData;
   if (rulesFor(group, policy).leaveData) return [];
   return group.localData.filter((data) => {
-    const source = /^\w+ (?:path|volume) (.+)$/s.exec(data)?.[1];
+    const source = mountSourceOf(data);
     return !source || !isLeftPath(group, source, policy);
   });
 }

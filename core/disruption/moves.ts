@@ -212,7 +212,8 @@ function missingCapacity(
     const count = unplaced.reduce((sum, demand) => sum + demand.count, 0);
     const some = count === 1 ? "1 allocation" : `${count} allocations`;
     const surge = how === "surge" ? "; its surge needs capacity for two" : "";
-    return blocked("no-capacity", `${some}: ${unplaced[0].why}${surge}`);
+    const { why, needsZone } = unplaced[0];
+    return { ...blocked("no-capacity", `${some}: ${why}${surge}`), needsZone };
   }
   // A replacement that is placed late, or in another node pool, does not get its disk.
   const doubt = placement.unverified.find((demand) => demand.group === group);

@@ -31,11 +31,18 @@ export interface PlacementOptions {
   readonly otherNodes?: readonly Host[];
 }
 
+interface LeftOver {
+  readonly count: number;
+  readonly why: string;
+  /** A host was ruled out because a CSI volume is in another zone. */
+  readonly needsZone?: true;
+}
+
 export interface Placement {
   /** The hosts in their order, with the new allocations. One that got none is the same object as before. */
   readonly hosts: readonly Host[];
   /** What fits nowhere, with the number that is left over and the reasons of the hosts. */
-  readonly unplaced: readonly (Demand & { readonly count: number; readonly why: string })[];
+  readonly unplaced: readonly (Demand & LeftOver)[];
   /** What was placed although only Nomad can judge `what`. */
   readonly unverified: readonly (Demand & { readonly what: string })[];
 }
@@ -156,7 +163,7 @@ function place(
   demand: Demand,
   bins: readonly Bin[],
   options: PlacementOptions,
-): { readonly left?: { count: number; why: string }; readonly doubts: readonly string[] } {
+): { readonly left?: LeftOver; readonly doubts: readonly string[] } {
   const { group, count = 1 } = demand;
   const { namespace, jobId, resources } = group;
   const allocation = { namespace, jobId, resources, group: group.name, ports: group.staticPorts };
@@ -180,7 +187,10 @@ function place(
   }
   if (left === 0) return { doubts: [...doubts] };
   const why = [...new Set(bins.map(whyNot))].sort().join(", ") || "no eligible node";
-  return { left: { count: left, why }, doubts: [...doubts] };
+  const needsZone = bins.some(
+    ({ host }) => !whyUnfit(group, host) && missingVolume(demand, host)?.isElsewhere,
+  );
+  return { left: { count: left, why, ...(needsZone && { needsZone }) }, doubts: [...doubts] };
 }
 
 /** A client may not read a node of another pool. The scheduler does not know that, and may pick any feasible node. */
@@ -214,7 +224,7 @@ function isSibling(other: PlacedAllocation, group: TaskGroup, scope: "job" | "gr
 /** Why the host can't take one more allocation, as far as the host alone tells; undefined if it can. */
 export function whyInfeasible(demand: Demand, host: Host): string | undefined {
   const { group } = demand;
-  return whyUnfit(group, host) ?? missingVolume(demand, host) ?? whyFull(group, host);
+  return whyUnfit(group, host) ?? missingVolume(demand, host)?.why ?? whyFull(group, host);
 }
 
 function whyUnfit(group: TaskGroup, host: Host): string | undefined {

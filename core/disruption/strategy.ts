@@ -22,6 +22,8 @@ export interface Blocked {
   readonly cause?: string | undefined;
   /** A rule of the disruption policy would lift it. */
   readonly isByPolicy?: boolean;
+  /** Nodes were ruled out because a CSI volume is in another zone. */
+  readonly needsZone?: boolean | undefined;
 }
 
 /** Nomad accepts `migrate { max_parallel = 0 }`, and then stops the allocations only at a drain's deadline. */

@@ -33,27 +33,39 @@ export function csiVolumeIdsOf(group: TaskGroup): Set<string> {
   return new Set(volumes.flat().map(({ source }) => source));
 }
 
+interface MissingVolume {
+  readonly why: string;
+  /** The volume is in another zone than the host. */
+  readonly isElsewhere?: true;
+}
+
 /** Why the host can't mount a volume of the allocation; undefined if it can, or if only Nomad can tell. */
-export function missingVolume(claimant: Claimant, host: Host): string | undefined {
+export function missingVolume(claimant: Claimant, host: Host): MissingVolume | undefined {
   if (claimant.group.volumes.length === 0) return undefined;
   for (const { source, readOnly, sticky } of volumesOf(claimant, "host")) {
-    if (sticky) return `sticky host volume ${source}`;
+    if (sticky) return { why: `sticky host volume ${source}` };
     const isThere = host.volumes.some(
       (each) => each.name === source && (readOnly || !each.readOnly),
     );
-    if (!isThere) return `no host volume ${source}`;
+    if (!isThere) return { why: `no host volume ${source}` };
   }
   for (const { source } of volumesOf(claimant, "csi")) {
     const volume = claimant.group.csiVolumes?.get(source);
-    const why = volume && whyInaccessible(volume, host);
-    if (why) return `CSI volume ${source} ${why}`;
+    const missing = volume && inaccessible(volume, host);
+    if (missing) return { ...missing, why: `CSI volume ${source} ${missing.why}` };
   }
   return undefined;
 }
 
-/** Whether a blocker's text has a reason of `missingVolume` that only a node in another zone lifts. */
-export function namesVolumeZone(why: string): boolean {
-  return /CSI volume \S+ is in /.test(why);
+/** Up to 0.6.0, a stored blocker said only in its text that a volume is in another zone. */
+const LEGACY_VOLUME_ZONE = /CSI volume \S+ is in /;
+
+/** Whether only a node in the zone of a CSI volume lifts a stored blocker. */
+export function needsVolumeZone(blocker: {
+  readonly why: string;
+  readonly needsZone?: boolean | undefined;
+}): boolean {
+  return blocker.needsZone ?? LEGACY_VOLUME_ZONE.test(blocker.why);
 }
 
 /** The volumes of which only Nomad can tell whether the host can mount them. */
@@ -70,8 +82,8 @@ export function unverifiableVolumes(claimant: Claimant, host: Host): string[] {
 }
 
 /** Follows Nomad's `CSIVolumeChecker`. A host whose plugins are yet to start is judged by its zone alone. */
-function whyInaccessible(volume: CsiVolume | "missing", host: Host): string | undefined {
-  if (volume === "missing") return "is not registered";
+function inaccessible(volume: CsiVolume | "missing", host: Host): MissingVolume | undefined {
+  if (volume === "missing") return { why: "is not registered" };
   const { pluginId, topologies, isSchedulable } = volume;
   const plugin = host.csiPlugins?.get(pluginId);
   const zone = host.properties.get(ZONE);
@@ -80,11 +92,12 @@ function whyInaccessible(volume: CsiVolume | "missing", host: Host): string | un
       plugin ? plugin.get(key) === value : !zone || !ZONE_SEGMENTS.has(key) || value === zone,
     );
   if (topologies.length > 0 && !topologies.some(isReached)) {
-    return `is in ${topologies.map((each) => [...new Set(each.values())].join("/")).join(" or ")}`;
+    const zones = topologies.map((each) => [...new Set(each.values())].join("/"));
+    return { why: `is in ${zones.join(" or ")}`, isElsewhere: true };
   }
   if (!host.csiPlugins) return undefined;
-  if (!plugin) return `needs a healthy node plugin ${pluginId}`;
-  return isSchedulable ? undefined : `needs a healthy controller ${pluginId}`;
+  if (!plugin) return { why: `needs a healthy node plugin ${pluginId}` };
+  return isSchedulable ? undefined : { why: `needs a healthy controller ${pluginId}` };
 }
 
 /** The keys under which the EBS driver reports an availability zone. */

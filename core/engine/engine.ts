@@ -61,6 +61,7 @@ export const finish = <Outcome extends string>(outcome: Outcome, why: string): F
 /** What ended a pass: which step, and with what. */
 export interface PassEnd<Outcome extends string> {
   readonly step: string;
+  readonly stepId?: string | undefined;
   readonly result: Again | Finish<Outcome>;
 }
 
@@ -178,7 +179,7 @@ const STUCK_SECONDS = 60;
  */
 export async function runSteps<
   Pass extends WorkPass<WorkRecord>,
-  Step extends { readonly name: string },
+  Step extends { readonly name: string; readonly id?: string },
   Outcome extends string,
 >(
   steps: Iterable<Step>,
@@ -188,13 +189,14 @@ export async function runSteps<
   const yieldAt = addSeconds(pass.now, YIELD_SECONDS);
   for (const step of steps) {
     const { name } = step;
+    const at = { step: name, ...(step.id && { stepId: step.id }) };
     const isLate = secondsLeft() < UPKEEP_SECONDS + STEP_SECONDS;
     if (isLate || (pass.now > yieldAt && !isUrgent())) {
-      return { step: name, result: waitFor(OUT_OF_TIME, 1, "the servers answer slowly") };
+      return { ...at, result: waitFor(OUT_OF_TIME, 1, "the servers answer slowly") };
     }
     pass.begin(name);
     const result = await reserving(UPKEEP_SECONDS, () => attempt(step));
-    if (result.kind !== "next") return { step: name, result };
+    if (result.kind !== "next") return { ...at, result };
   }
   throw new Error(`step ${pass.step} is the last one, and neither waited nor finished`);
 }
@@ -350,7 +352,7 @@ function leasedSeconds({ now, record }: WorkPass<WorkRecord>): number {
 
 function freed<Stored extends WorkRecord, Outcome extends string>(
   { record, now }: WorkPass<Stored>,
-  { step, result }: PassEnd<Outcome>,
+  { step, stepId, result }: PassEnd<Outcome>,
   followed: TickId | undefined,
   newId: () => string,
 ): Stored {
@@ -364,6 +366,7 @@ function freed<Stored extends WorkRecord, Outcome extends string>(
     lease: undefined,
     waiting: {
       step,
+      ...(stepId && { stepId }),
       why,
       since,
       ...(detail && { detail }),

@@ -1,7 +1,10 @@
+import type { NomadNode } from "../cluster/ports/cluster.ts";
 import type { Probe } from "../cluster/ports/index.ts";
+import type { Subject } from "../cluster/subject.ts";
 import type { Group } from "../contracts/config/groups.ts";
 import { SITE_PORTS } from "../contracts/config/platform-parts.ts";
 import { networksOf } from "../contracts/events/event-schemas.ts";
+import { isHybrid } from "../contracts/ids.ts";
 
 /*
  * Whether the VPC reaches a machine outside AWS. Its heartbeats can't show that: the machine opens their connection itself.
@@ -49,4 +52,16 @@ export async function blockedPorts(
     return result === "blocked" || isRejected ? [PORT_NAMES[name]] : [];
   });
   return (await Promise.all(found)).flat();
+}
+
+/** Where to probe a machine outside AWS. Undefined for an instance, and while the machine tells no address of its site. */
+export async function addressToProbe(
+  subject: Subject,
+  node?: NomadNode,
+): Promise<string | undefined> {
+  const { config, ports, instanceId } = subject;
+  if (!isHybrid(instanceId)) return undefined;
+  const group = config.groups.find(({ name }) => name === subject.group);
+  const machine = await ports.compute.instance(instanceId);
+  return addressAt(group, [...(node?.hosts ?? []), machine?.privateIpAddress]);
 }

@@ -11,6 +11,7 @@ import { type Again, again, type Finish, finish, next } from "../engine/engine.t
 import { nodeName, ownNodes } from "./node.ts";
 import { attempt, type Pass, type Step, type StepResult } from "./pass.ts";
 import type { Outcome } from "./record.ts";
+import { noteCleanedUp, noteGone, notePurged, noteSmokeRun } from "./state.ts";
 
 const NAME = "clean up";
 
@@ -43,7 +44,7 @@ export function cleanUp(
       const end = ending(pass);
       const gone = await isGone(pass);
       if (gone.kind === "again") return gone;
-      if (!pass.record.progress.goneAt) pass.progress({ goneAt: pass.now });
+      noteGone(pass);
       const waits: Again[] = [];
       let isOutage = false;
       const onError: Step["onError"] = ({ kind }) => {
@@ -130,7 +131,7 @@ async function deregister(pass: Pass, consul: Consul, node: ConsulNode): Promise
     return "done";
   });
   if (done === "held back") return next;
-  pass.progress({ consulLeft: { at: pass.now, alive } });
+  noteCleanedUp(pass, { consulLeft: { at: pass.now, alive } });
   const seconds = alive ? 15 : STAY_AWAY_SECONDS.failed;
   return again(seconds, "Drover checks that no living agent registers the node in Consul again");
 }
@@ -178,7 +179,7 @@ const forgetIntroduction: Step = {
     await pass.act("deleted its parameters", async () =>
       (await introductions.remove(pass.record.nodeId)) > 0 ? "done" : "none",
     );
-    if (pass.mode === "act") pass.progress({ forgottenAt: pass.now });
+    if (pass.mode === "act") noteCleanedUp(pass, { forgottenAt: pass.now });
     return next;
   },
 };
@@ -191,7 +192,7 @@ const revokeConsulToken: Step = {
     if (!consul || !introductions || !pass.config.introduction?.consul) return next;
     if (pass.record.progress.consulRevokedAt) return next;
     await pass.act("revoked its Consul token", () => consul.revokeNodeToken(pass.record.nodeId));
-    if (pass.mode === "act") pass.progress({ consulRevokedAt: pass.now });
+    if (pass.mode === "act") noteCleanedUp(pass, { consulRevokedAt: pass.now });
     return next;
   },
 };
@@ -234,13 +235,13 @@ export const endSmokeRun: Step = {
   name: "end the smoke run",
   async run(pass) {
     const { smokeJob } = pass.joinPolicy;
-    const { smokeRun } = pass.joining;
+    const smokeRun = pass.record.progress.join?.smokeRun;
     if (!smokeJob || !smokeRun) return next;
     await pass.act(`ended smoke run ${smokeRun}`, async () => {
       await pass.ports.nomad.endSmokeRun(smokeJob, smokeRun);
       return "done";
     });
-    pass.join({ smokeRun: undefined });
+    noteSmokeRun(pass, undefined);
     return next;
   },
 };
@@ -258,8 +259,7 @@ const purgeNodes: Step = {
         return again(5, "the instance is gone, but Nomad has not noticed yet");
       }
       await pass.act(`purged Nomad node ${node.name} (${node.id})`, () => {
-        const { purgedNodeIds = [] } = pass.record.progress;
-        pass.progress({ purgedNodeIds: [...new Set([...purgedNodeIds, node.id])] });
+        notePurged(pass, node.id);
         return nomad.purge(node.id);
       });
     }

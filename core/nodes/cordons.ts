@@ -2,11 +2,16 @@ import type { Nomad, NomadNode } from "../cluster/ports/cluster.ts";
 import type { Ports } from "../cluster/ports/index.ts";
 import type { NodeId, NomadNodeId } from "../contracts/ids.ts";
 import { METRICS } from "../contracts/names.ts";
+import type { Progress } from "../contracts/stored/node-item.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
 import { type Hold, liftableOf, systemJobsIn } from "../disruption/system-updates.ts";
 import { again, isLeased } from "../engine/engine.ts";
 import { allEnded, PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
+import { isLate, isOwnDrain } from "./node.ts";
 import { type Pass, Suspended } from "./pass.ts";
+import type { Writer } from "./progress.ts";
+import { writeProgress } from "./progress.ts";
 import type { NodeRecord } from "./record.ts";
 import { releaseSlot } from "./slots.ts";
 
@@ -15,6 +20,96 @@ import { releaseSlot } from "./slots.ts";
  * or the roll or rebalancing move that steers placements with it. A drain takes the latter kind over.
  * disruption/system-updates.ts says why lifting a cordon may have to wait.
  */
+
+const write: Writer<"core/nodes/cordons.ts"> = writeProgress;
+
+/**
+ * Whether the flow of this pass owns the node's cordon, and so may lift it. Nomad does not store who has cordoned a node.
+ * So a flow stores a claim before it cordons, and confirms the claim with the time of the cordon that Nomad then shows.
+ */
+export function ownsCordon(pass: Pass, node: NomadNode): boolean {
+  const claim = claimOf(pass);
+  const { joinCordon, heal } = pass.record.progress;
+  switch (pass.record.flow) {
+    case "join-client":
+      return node.isAsRegistered || claim === "open" || isSameCordon(joinCordon, node);
+    case "heal-node":
+      return (
+        !node.eligible && !node.drain && (claim === "open" || isSameCordon(heal?.cordon, node))
+      );
+    default:
+      return (
+        claim !== "none" && mayBeCordoned(pass, node) && (!node.drain || isOwnDrain(pass, node))
+      );
+  }
+}
+
+/** The claim of the pass's flow. An `open` claim covers whichever cordon Nomad shows. A drain never confirms its claim. */
+export function claimOf(pass: Pass): "none" | "open" | "confirmed" {
+  const { flow, progress } = pass.record;
+  const { joinCordon, heal, cordoned } = progress;
+  if (flow === "join-client") {
+    if (joinCordon?.since) return "confirmed";
+    // Nobody else cordons the node of an instance that is still launching.
+    return joinCordon || !isLate(pass) ? "open" : "none";
+  }
+  if (flow === "heal-node" && heal?.cordon?.since) return "confirmed";
+  return cordoned ? "open" : "none";
+}
+
+/** Opens a claim. Store the record before the cordon, or after a crash the cordon would count as an operator's. */
+export function claimCordon(pass: Pass): void {
+  write(pass, pass.record.flow === "join-client" ? { joinCordon: {} } : { cordoned: true });
+}
+
+/** Ties the claim of a join or of healing to the node's current cordon, so that a later cordon is somebody else's. */
+export function confirmClaim(pass: Pass, { eligibilitySince: since }: NomadNode): void {
+  const isJoin = pass.record.flow === "join-client";
+  write(pass, isJoin ? { joinCordon: { since } } : { heal: { cordon: { since } } });
+}
+
+/** Gives the flow's claim up, whether or not the node stays cordoned. */
+export function dropClaim(pass: Pass): void {
+  const { flow } = pass.record;
+  if (flow === "join-client") write(pass, { joinCordon: undefined });
+  else
+    write(pass, {
+      cordoned: undefined,
+      ...(flow === "heal-node" && { heal: { cordon: undefined } }),
+    });
+}
+
+/** Gives up the claims of all flows: from here on the cordon is the operator's to lift. */
+export function leaveCordonToOperator(pass: Pass): void {
+  write(pass, { cordoned: undefined, joinCordon: undefined });
+}
+
+/** A drain changes the time of a node's cordon. If the instance stays, join-client still has to recognize its own. */
+export function carryJoinClaim(pass: Pass, before: NomadNode, drained: NomadNode): void {
+  const awaitsJoin =
+    isSameCordon(pass.record.progress.joinCordon, before) ||
+    (before.isAsRegistered && !before.eligible);
+  if (awaitsJoin) write(pass, { joinCordon: { since: drained.eligibilitySince } });
+}
+
+function isSameCordon(claim: Progress["joinCordon"], { eligibilitySince }: NomadNode): boolean {
+  return claim?.since?.getTime() === eligibilitySince.getTime();
+}
+
+/** An answer of Nomad can be older than what Drover has just written. */
+export const STALE_SECONDS = 15;
+
+/** Whether the node is ineligible, or Drover has cordoned it so recently that Nomad's answer may not show that. */
+export function mayBeCordoned({ record, now }: Pass, { eligible }: NomadNode): boolean {
+  const { cordoned = false, ineligibleAt = now } = record.progress;
+  return !eligible || (cordoned && secondsBetween(ineligibleAt, now) < STALE_SECONDS);
+}
+
+/** Whether the roll that asks for this drain keeps the node ineligible. */
+export async function isCordonedByRoll({ request, ports, record }: Pass): Promise<boolean> {
+  const cordoned = request?.terminate ? await ports.requests.cordonedBy(request.run) : [];
+  return cordoned.some((id) => id === record.nomadNodeId);
+}
 
 type Done = Promise<"done" | "held back" | undefined>;
 
@@ -152,7 +247,8 @@ async function lift(
 /** drain-client has found the node ineligible. It undoes that at the end of its work only if the cordon is Drover's. */
 async function handOver(record: NodeRecord, nodes: Ports["nodes"], now: Date): Promise<undefined> {
   if (record.progress.cordoned) return;
-  const progress = { ...record.progress, cordoned: true };
-  if (!isLeased(record, now) && (await nodes.put({ ...record, progress }))) return;
+  const claimed = { record };
+  write(claimed, { cordoned: true });
+  if (!isLeased(record, now) && (await nodes.put(claimed.record))) return;
   throw new PortError("dynamodb", "unavailable", `drain-client is handling ${record.nodeId}`);
 }

@@ -3,7 +3,7 @@ import type { Config } from "../contracts/config/index.ts";
 import type { NodeId, RunId } from "../contracts/ids.ts";
 import { CODES } from "../contracts/stored/table.ts";
 import { type Again, again, type Finish, type Line } from "../engine/engine.ts";
-import { attempt, type Flow, Pass, stepsOf } from "./pass.ts";
+import { attempt, type Flow, type Pass } from "./pass.ts";
 import { type Intent, mergeIntent, type NodeRecord, type Outcome } from "./record.ts";
 
 /** The last line of a node's dry run. */
@@ -30,7 +30,7 @@ export async function playDryRun(
   const beginning = { nodeId, flow: flow.name, now: ports.clock.now(), newId: ports.newId };
   const merged = mergeIntent(stored, intent, beginning);
   const record = merged?.flow === flow.name ? merged : mergeIntent(undefined, intent, beginning);
-  const pass = new Pass(record as NodeRecord, ports, config, () => "observe");
+  const pass = new flow.passClass(record as NodeRecord, ports, config, () => "observe");
   pass.isDryRun = true;
   pass.begin("read the request");
   const isBusy = stored && !stored.finished && merged !== record;
@@ -63,7 +63,7 @@ async function runWithoutEffects(
   pass: Pass,
   stopsIfBlocked: boolean,
 ): Promise<Stop | undefined> {
-  for (const step of stepsOf(flow, pass)) {
+  for (const step of flow.steps(pass)) {
     const result = await attempt(step, pass);
     if (result.kind === "next") continue;
     // After the first change, the flow only waits for what a dry run has not done.

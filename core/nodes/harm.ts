@@ -1,12 +1,11 @@
-import { isAmong, jobName, mayPause } from "../cluster/job-names.ts";
+import { isAmong, mayPause } from "../cluster/job-names.ts";
 import type { JobRef } from "../cluster/ports/workloads.ts";
-import type { Pass } from "./pass.ts";
-import type { Progress } from "./record.ts";
+import type { NodeRecord, Progress } from "./record.ts";
 
 /** What a drain has done to a job. */
 export type Harm = NonNullable<Progress["harm"]>[number];
 
-const TEXTS: Readonly<Record<Harm["kind"], string>> = {
+export const HARM_TEXTS: Readonly<Record<Harm["kind"], string>> = {
   "batch-stopped": "a batch job was stopped before it had finished",
   "agent-silent": "the agent was down, so tasks could not be stopped gracefully",
   unplaced: "an allocation could not be placed",
@@ -20,7 +19,7 @@ const TEXTS: Readonly<Record<Harm["kind"], string>> = {
 export function describeHarm({ harm = [], restarts = [] }: Progress): string | undefined {
   const parts = [...Map.groupBy(harm, ({ kind }) => kind)].map(([kind, some]) => {
     const jobs = some.map(({ job, accepted }) => (accepted ? `${job} (accepted)` : job));
-    return `${TEXTS[kind]}: ${jobs.join(", ")}`;
+    return `${HARM_TEXTS[kind]}: ${jobs.join(", ")}`;
   });
   const restarted = restarts.map(({ job, group, gapSeconds }) => {
     const gap = gapSeconds === undefined ? "" : `, down for ${gapSeconds} s`;
@@ -35,23 +34,9 @@ export function hasUnacceptedHarm({ harm = [] }: Progress): boolean {
   return harm.some(({ accepted }) => !accepted);
 }
 
-/** The record and the outcome event have to stay small. */
-const MAX_HARMS = 50;
-
-/** Writes harm to a job into the record and the journal, once. */
-export function noteHarm(pass: Pass, kind: Harm["kind"], ref: JobRef): void {
-  const { harm = [] } = pass.record.progress;
-  const job = jobName(ref);
-  if (harm.some((each) => each.kind === kind && each.job === job)) return;
-  const added = { kind, job, ...(isAccepted(pass, ref) && { accepted: true }) };
-  const alike = harm.filter((each) => each.kind === kind && each.accepted === added.accepted);
-  if (alike.length < MAX_HARMS) pass.progress({ harm: [...harm, added] });
-  pass.saw(`${TEXTS[kind]}: ${job}`);
-}
-
 /** Whether the job may be harmed. */
-export function isAccepted(pass: Pass, job: JobRef): boolean {
-  const accepted = pass.record.intents.flatMap(({ acceptDowntime = [] }) => acceptDowntime);
+export function isAccepted({ record }: { readonly record: NodeRecord }, job: JobRef): boolean {
+  const accepted = record.intents.flatMap(({ acceptDowntime = [] }) => acceptDowntime);
   return mayPause(job) || isAmong(job, accepted);
 }
 
@@ -64,19 +49,9 @@ export function shortId({ id }: { readonly id: string }): string {
 type List = "settled" | "copying" | "copied";
 
 export function isListed(
-  { record }: Pass,
+  { record }: { readonly record: NodeRecord },
   list: List,
   allocation: { readonly id: string },
 ): boolean {
   return record.progress[list]?.includes(shortId(allocation)) ?? false;
-}
-
-export function remember(
-  pass: Pass,
-  list: List,
-  allocations: readonly { readonly id: string }[],
-): void {
-  if (allocations.length === 0) return;
-  const known = pass.record.progress[list] ?? [];
-  pass.progress({ [list]: [...new Set([...known, ...allocations.map(shortId)])] });
 }

@@ -1,3 +1,4 @@
+import { orUnread } from "../cluster/failed-calls.ts";
 import { type Host, hostNamesOf, isSilent, withoutDomain } from "../cluster/identity.ts";
 import type { GroupInstance } from "../cluster/ports/aws.ts";
 import type { Allocation, NomadNode } from "../cluster/ports/cluster.ts";
@@ -12,15 +13,16 @@ import {
   isServerFlow,
   METRICS,
 } from "../contracts/names.ts";
-import { addSeconds, earlier, secondsBetween } from "../contracts/util/time.ts";
+import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
 import { heldData } from "../data/inventory.ts";
 import { type Stake, stakeOf, type Terms } from "../data/stake.ts";
 import { again, next } from "../engine/engine.ts";
 import { limitedTo } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { isAccepted } from "./harm.ts";
-import { orUnread, type Pass, retrySeconds, type Step, type StepResult } from "./pass.ts";
+import { type Pass, retrySeconds, type Step, type StepResult } from "./pass.ts";
 import type { HookIntent } from "./record.ts";
+import { forgetLifecycle, noteHookEnd } from "./state.ts";
 
 /** How long Auto Scaling and EC2 may take to show what an event has already reported. */
 export const SETTLE_SECONDS = 60;
@@ -41,15 +43,13 @@ export function foreignGroup({ config }: Pass, group: GroupName | undefined): st
 }
 
 /**
- * Uses the lifecycle state of an earlier pass if it is recent enough: an instance waits for minutes, and the
+ * The lifecycle state of an earlier pass, if it is recent enough: an instance waits for minutes, and the
  * whole account shares a few calls a second.
- * @returns whether it did.
  */
-export function rememberState(pass: Pass): boolean {
+export function recentLifecycle(pass: Pass): Lifecycle | undefined {
   const remembered = pass.record.progress.lifecycle;
-  if (!remembered || pass.hookCompleted || !isFresh(remembered, pass)) return false;
-  pass.lifecycle = lifecycleOf(remembered.state);
-  return true;
+  if (!remembered || pass.hookCompleted || !isFresh(remembered, pass)) return undefined;
+  return lifecycleOf(remembered.state);
 }
 
 function isFresh({ state, at }: { state: string; at: Date }, pass: Pass): boolean {
@@ -135,9 +135,10 @@ export function isOwnDrain({ record }: Pass, { lastDrain }: NomadNode): boolean 
   return lastDrain?.meta[DRAIN_META_KEY] === record.drainId;
 }
 
-/** Whether the cordon that the record has from join-client is still the latest decision about the node. */
-export function hasJoinCordon({ record }: Pass, { eligibilitySince }: NomadNode): boolean {
-  return record.progress.joinCordon?.since?.getTime() === eligibilitySince.getTime();
+/** Whether the instance is in service without having passed a launch hook's checks, and joins now. */
+export function isLate({ record, lifecycle }: Pass): boolean {
+  const isAsked = record.intents.some(({ reason }) => reason === "late-join");
+  return isAsked && lifecycle?.stage === "in-service";
 }
 
 /** Whether the node is named after its instance, or need not be. */
@@ -177,7 +178,7 @@ async function complete(pass: Pass, hook: HookIntent): Promise<StepResult> {
   const { instanceId } = pass;
   const { group, name, token } = hook;
   const action = { group, hook: name, token, instanceId };
-  const { verdict } = pass.joining;
+  const verdict = pass.record.progress.join?.verdict;
   // Without a verdict, as in observe mode, an instance that did not come up would be abandoned.
   const isBad = verdict ? verdict.abandon : pass.record.progress.gaveUp !== undefined;
   const isAbandoned = isJoinFlow(pass.record.flow) && isBad;
@@ -205,10 +206,10 @@ async function checkRefusal(pass: Pass, hook: HookIntent): Promise<StepResult> {
   if (isAtHook(pass, lifecycle, "before")) {
     return again(2, `hook ${hook.name} can't be completed yet: the instance is ${state}`);
   }
-  if (isAtHook(pass, lifecycle, "waiting") && !isRefusedForLong(pass, hook)) {
+  if (isAtHook(pass, lifecycle, "waiting") && noteRefusal(pass, hook) < REFUSED_SECONDS) {
     // The token may be forged, or of an earlier wait. The next pass decides anew, and goes by the instance's id.
     pass.hook(hook, { token: undefined });
-    pass.progress({ lifecycle: undefined });
+    forgetLifecycle(pass);
     const why = `hook ${hook.name} can't be completed yet although the instance is ${state}`;
     return again(retrySeconds(pass), why);
   }
@@ -221,11 +222,11 @@ async function checkRefusal(pass: Pass, hook: HookIntent): Promise<StepResult> {
  */
 const REFUSED_SECONDS = 60;
 
-/** Notes a refusal. @returns whether the hook counts as over. */
-function isRefusedForLong(pass: Pass, hook: HookIntent): boolean {
+/** @returns for how many seconds Auto Scaling has refused calls about the hook. */
+function noteRefusal(pass: Pass, hook: HookIntent): number {
   const { refusedSince = pass.now } = hook;
   pass.hook(hook, { refusedSince });
-  return secondsBetween(refusedSince, pass.now) >= REFUSED_SECONDS;
+  return secondsBetween(refusedSince, pass.now);
 }
 
 function hookIsOver(pass: Pass, hook: HookIntent, state: string): StepResult {
@@ -302,7 +303,8 @@ async function heartbeat(pass: Pass, hook: HookIntent): Promise<void> {
   const isHeld = pass.mode === "pause" || (pass.mode === "observe" && isWaiting);
   const done = await (isHeld ? send() : pass.act(`sent a heartbeat to hook ${name}`, send));
   if (done === "done") pass.hook(hook, { heartbeatAt: pass.now, refusedSince: undefined });
-  if (done !== "no-active-action" || !pass.lifecycle || !isRefusedForLong(pass, hook)) return;
+  if (done !== "no-active-action" || !pass.lifecycle) return;
+  if (noteRefusal(pass, hook) < REFUSED_SECONDS) return;
   // Another hook holds the instance: this one has timed out or was completed by somebody else.
   pass.hook(hook, { over: { at: pass.now, by: "somebody-else" } });
   pass.saw(`hook ${name} is over although Drover did not complete it`);
@@ -325,7 +327,7 @@ export const keepWithinHook: Step = {
       const isOld = addSeconds(hook.since, cap) <= pass.record.createdAt;
       const since = isOld ? pass.record.createdAt : hook.since;
       const latest = addSeconds(since, cap - MARGIN_SECONDS);
-      pass.progress({ hookEndsAt: earlier(pass.record.progress.hookEndsAt ?? latest, latest) });
+      noteHookEnd(pass, latest);
       pass.setDeadline(pass.record.deadlineAt);
     }
     return next;

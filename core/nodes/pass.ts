@@ -1,12 +1,14 @@
-import type { Allocation, ConsulNode, NomadNode } from "../cluster/ports/cluster.ts";
+import { countFailure } from "../cluster/failed-calls.ts";
+import type { Allocation, NomadNode } from "../cluster/ports/cluster.ts";
 import type { Mode, ModeOf, Ports } from "../cluster/ports/index.ts";
+import type { Subject } from "../cluster/subject.ts";
 import { type Policies, policiesOf } from "../contracts/config/groups.ts";
 import type { Config, DrainPolicy, JoinPolicy } from "../contracts/config/index.ts";
 import type { NodeMessage } from "../contracts/events/messages.ts";
+import type { GroupName, NodeId } from "../contracts/ids.ts";
 import { InstanceId } from "../contracts/ids.ts";
 import type { Lifecycle } from "../contracts/lifecycle.ts";
 import { type FlowName, METRICS, type MetricName } from "../contracts/names.ts";
-import { BY_CHOICE } from "../contracts/stored/node-item.ts";
 import { addSeconds, earlier, later, secondsBetween } from "../contracts/util/time.ts";
 import {
   type Again,
@@ -22,20 +24,11 @@ import {
 } from "../engine/engine.ts";
 import { reserving } from "../engine/ports/deadline.ts";
 import { type JournalEntry, PortError } from "../engine/ports/index.ts";
-import { UnreadableItem } from "../engine/stored.ts";
-import type { Quorum } from "../servers/quorum.ts";
-import type {
-  HealProgress,
-  HookIntent,
-  Intent,
-  JoinProgress,
-  NodeRecord,
-  Outcome,
-  Progress,
-} from "./record.ts";
+import type { HookIntent, Intent, NodeRecord, Outcome } from "./record.ts";
+import { forgetHeldBack, noteGivenUp, noteHeldBack } from "./state.ts";
 
-/** One run of a flow's steps for a node: its record, what was read, and the journal. */
-export class Pass extends WorkPass<NodeRecord> {
+/** One run of a flow's steps for a node: its record, what was read, and the journal. A flow's subclass has the rest. */
+export class Pass extends WorkPass<NodeRecord> implements Subject {
   readonly ports: Ports;
   readonly config: Config;
   #modeOf: ModeOf;
@@ -48,15 +41,10 @@ export class Pass extends WorkPass<NodeRecord> {
   lifecycle: Lifecycle | undefined;
   /** The instance has passed its hooks and ends, or has ended. */
   instanceEnds = false;
-  /** It is in service although this work has not completed its launch hooks. */
-  isInService = false;
   /** EC2 has terminated the instance or does not know it any more. */
   instanceGone = false;
   /** The Nomad node, as read in this pass. */
   node: NomadNode | undefined;
-  /** The state of all servers, as a flow for servers has read it in this pass. */
-  quorum: Quorum | undefined;
-  consulEntry: ConsulNode | undefined;
   /** The node's allocations, read at most once in a pass. */
   allocations: readonly Allocation[] | undefined;
   constructor(record: NodeRecord, ports: Ports, config: Config, modeOf: ModeOf) {
@@ -75,6 +63,14 @@ export class Pass extends WorkPass<NodeRecord> {
   /** Whether an operator has paused the work on this node. Ask again when its group has become known. */
   isPaused(): boolean {
     return this.mode === "pause";
+  }
+
+  get nodeId(): NodeId {
+    return this.record.nodeId;
+  }
+
+  get group(): GroupName | undefined {
+    return this.record.group;
   }
 
   /** The node's EC2 instance. @throws for a node outside AWS. */
@@ -97,11 +93,6 @@ export class Pass extends WorkPass<NodeRecord> {
   /** What an operator has last asked for by a runbook. */
   get request(): Intent["asked"] {
     return this.record.intents.find(({ asked }) => asked)?.asked;
-  }
-
-  /** The progress of join-client. */
-  get joining(): JoinProgress {
-    return this.record.progress.join ?? {};
   }
 
   get pastDeadline(): boolean {
@@ -137,15 +128,6 @@ export class Pass extends WorkPass<NodeRecord> {
     return this.record.intents.flatMap(({ hook }) => (hook && !hook.over ? [hook] : []));
   }
 
-  /** Whether only Drover's own hooks stand between the instance and its end. */
-  get isHeldByHooks(): boolean {
-    const { intents } = this.record;
-    return (
-      this.openHooks.length > 0 &&
-      intents.every(({ hook, reason }) => hook || BY_CHOICE.has(reason))
-    );
-  }
-
   /** Whether all of the instance's hooks are completed or have run out. */
   get hookCompleted(): boolean {
     return this.record.intents.some(({ hook }) => hook) && this.openHooks.length === 0;
@@ -167,10 +149,9 @@ export class Pass extends WorkPass<NodeRecord> {
       await this.#confirmMode();
       return this.#do(text, action);
     }
-    const would = this.record.progress.would ?? [];
-    if (!would.includes(text)) {
+    if (!this.record.progress.would?.includes(text)) {
       this.note("would", `would have ${text}`);
-      this.progress({ would: [...would, text] });
+      noteHeldBack(this, text);
     }
     return "held back";
   }
@@ -199,7 +180,7 @@ export class Pass extends WorkPass<NodeRecord> {
   async #do<T>(text: string, action: () => Promise<"done" | T>): Promise<"done" | T> {
     const result = await action();
     if (result === "done") this.note("did", text);
-    if (this.record.progress.would) this.progress({ would: undefined });
+    if (this.record.progress.would) forgetHeldBack(this);
     return result;
   }
 
@@ -212,29 +193,6 @@ export class Pass extends WorkPass<NodeRecord> {
       return { ...intent, told: true };
     });
     this.record = { ...this.record, intents };
-  }
-
-  /** Stores progress that can't be read from other systems. */
-  progress(change: Partial<Progress>): void {
-    this.record = { ...this.record, progress: { ...this.record.progress, ...change } };
-  }
-
-  join(change: Partial<JoinProgress>): void {
-    this.progress({ join: { ...this.joining, ...change } });
-  }
-
-  /** The instance is in the warm pool or on its way into it. */
-  get isWarmed(): boolean {
-    return this.lifecycle?.isWarmed === true && this.lifecycle.stage !== "terminating";
-  }
-
-  /** The progress of heal-node. */
-  get healing(): HealProgress {
-    return this.record.progress.heal ?? {};
-  }
-
-  heal(change: Partial<HealProgress>): void {
-    this.progress({ heal: { ...this.healing, ...change } });
   }
 
   hook(hook: HookIntent, change: Partial<HookIntent>): void {
@@ -263,6 +221,8 @@ export type StepResult = Result<Outcome>;
 /** A step of a flow. It checks whether its result exists already before it acts. */
 export interface Step<Of extends Pass = Pass> {
   readonly name: string;
+  /** For code that asks at which step a record waits. It is stored, so it never changes. */
+  readonly id?: string;
   run(pass: Of): Promise<StepResult>;
   /** What becomes of a failed call. @returns undefined to try again. */
   onError?(error: PortError, pass: Of): Promise<StepResult | undefined> | StepResult | undefined;
@@ -273,26 +233,23 @@ export interface Step<Of extends Pass = Pass> {
 }
 
 /** An ordered list of steps; every pass starts at the first. */
-export interface Flow {
+export interface Flow<Of extends Pass = Pass> {
   readonly name: FlowName;
+  readonly passClass: new (...args: ConstructorParameters<typeof Pass>) => Of;
   readonly startedBy: readonly NodeMessage["kind"][];
   /** Counted when the flow gives up waiting at its deadline. */
   readonly deadlineMetric?: MetricName;
-  /** A function can choose the later steps by what the first ones have found. */
-  readonly steps: readonly Step[] | ((pass: Pass) => Iterable<Step>);
+  /** A generator can choose the later steps by what the first ones have found. */
+  steps(pass: Of): Iterable<Step<Of>>;
   /** Run whenever a pass ends with waiting or fails. Their `again` can shorten the pause. */
-  readonly whileWaiting: readonly Step[];
+  readonly whileWaiting: readonly Step<Of>[];
   /**
    * Run when the flow has finished, before its record is stored. Errors of other systems are ignored.
    * @default nothing
    */
-  readonly atEnd?: readonly Step[];
+  readonly atEnd?: readonly Step<Of>[];
   /** What the function does when its schedule starts it. @default it has none */
   readonly onSchedule?: (worker: { ports: Ports; config: Config }) => Promise<void>;
-}
-
-export function stepsOf({ steps }: Flow, pass: Pass): Iterable<Step> {
-  return typeof steps === "function" ? steps(pass) : steps;
 }
 
 export { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
@@ -308,7 +265,8 @@ export async function runFlow(flow: Flow, pass: Pass): Promise<PassEnd<Outcome>>
   const { metrics } = pass.ports;
   metrics.count(METRICS.pass);
   const wasGivenUp = pass.record.progress.gaveUp !== undefined;
-  const { step, result } = await runSteps(stepsOf(flow, pass), pass, (each) => attempt(each, pass));
+  const end = await runSteps(flow.steps(pass), pass, (each) => attempt(each, pass));
+  const { step, result } = end;
   const isGivenUp = pass.record.progress.gaveUp !== undefined && pass.pastDeadline;
   if (flow.deadlineMetric && isGivenUp && !wasGivenUp) metrics.count(flow.deadlineMetric);
   if (result.kind === "finish") return { step, result };
@@ -318,7 +276,7 @@ export async function runFlow(flow: Flow, pass: Pass): Promise<PassEnd<Outcome>>
     metrics.count(METRICS.heldOff);
     return { step, result: finish("gave-up", `Drover has waited for too long: ${result.why}`) };
   }
-  return { step, result: { ...result, afterSeconds: await pause(result, flow, pass) } };
+  return { ...end, result: { ...result, afterSeconds: await pause(result, flow, pass) } };
 }
 
 /** No step waits longer after the deadline: no hook can hold an instance for so long. */
@@ -349,18 +307,11 @@ export async function upkeep(flow: Flow, pass: Pass): Promise<number> {
   return seconds;
 }
 
-/** The metrics that count failures of the cluster's own servers. */
-const CLUSTER: Readonly<Record<string, MetricName>> = {
-  nomad: METRICS.nomadUnavailable,
-  consul: METRICS.consulUnavailable,
-  vault: METRICS.vaultUnavailable,
-};
-
 /**
  * Runs one step. If a system does not answer, the step waits.
  * @throws what the step threw, unless it is a port that may work again later.
  */
-export async function attempt(step: Step, pass: Pass): Promise<StepResult> {
+export async function attempt<Of extends Pass>(step: Step<Of>, pass: Of): Promise<StepResult> {
   pass.begin(step.name);
   try {
     return await reserving(ON_ERROR_SECONDS, () => step.run(pass));
@@ -388,37 +339,11 @@ async function handleFailure(error: PortError, step: Step, pass: Pass): Promise<
   return waitFor(FAILED_CALL, retrySeconds(pass), error.message);
 }
 
-/** @returns undefined if the call fails, for what a step can do without. */
-export async function orUnread<Value>(
-  pass: Pass,
-  reading: Promise<Value>,
-): Promise<Value | undefined> {
-  try {
-    return await reading;
-  } catch (error) {
-    if (!(error instanceof PortError)) throw error;
-    countFailure(error, pass);
-    return undefined;
-  }
-}
-
-/** Counts a failed call. @returns whether AWS refused it. */
-export function countFailure(error: PortError, { ports }: Pass): boolean {
-  // It has an alarm of its own.
-  if (error instanceof UnreadableItem) return false;
-  const { system, kind } = error;
-  const metric = CLUSTER[system];
-  const isRefused = !metric && (kind === "invalid" || kind === "denied");
-  if (metric) ports.metrics.count(metric);
-  if (isRefused) ports.metrics.count(METRICS.awsRefused);
-  return isRefused;
-}
-
 /** Notes, once, that Drover stops waiting, unless the node is evacuated or its hook is over. */
 export function giveUp(pass: Pass, why: string): void {
   const { gaveUp, arrivedAt } = pass.record.progress;
   if (gaveUp || arrivedAt || pass.hookCompleted) return;
-  pass.progress({ gaveUp: { at: pass.now, why } });
+  noteGivenUp(pass, why);
   const when = pass.pastDeadline ? "the deadline passed and " : "";
   pass.saw(`${when}Drover stopped waiting: ${why}`);
 }

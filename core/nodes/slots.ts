@@ -1,19 +1,13 @@
-import type { Allocation, PooledNode } from "../cluster/ports/cluster.ts";
 import type { SlotHolder } from "../cluster/ports/index.ts";
-import type { Roster } from "../cluster/roster.ts";
-import type { Service } from "../cluster/services.ts";
-import { nodesOf, type Share } from "../contracts/config/groups.ts";
-import type { NomadNodeId } from "../contracts/ids.ts";
+import { poolOf } from "../cluster/subject.ts";
 import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
-import { countUnavailable, isNodeOf, isTaken } from "../disruption/budget.ts";
-import { hasForcedReason } from "../disruption/plan.ts";
+import type { Obstacle } from "../disruption/obstacles.ts";
+import type { Applicant, Neighbours } from "../disruption/usage.ts";
+import { readUsage } from "../disruption/usage.ts";
 import { next } from "../engine/engine.ts";
 import { reserving } from "../engine/ports/deadline.ts";
-import { PortError } from "../engine/ports/index.ts";
-import { ifUnreadable } from "../engine/stored.ts";
-import type { Obstacle } from "./obstacles.ts";
 import type { Pass, Step } from "./pass.ts";
-import { locationIn, readRoster } from "./roster.ts";
+import { forgetSlot, noteSlot } from "./state.ts";
 
 /** A slot that is never released becomes free this long after the drain should have ended. */
 const AFTER_DEADLINE_SECONDS = 3_600;
@@ -30,24 +24,8 @@ const RELEASE_SECONDS = 1;
  */
 export function planSlot(pass: Pass): boolean {
   if (pass.mode !== "act" || pass.record.progress.slot) return false;
-  pass.progress({ slot: { pool: poolOf(pass) } });
+  noteSlot(pass, poolOf(pass));
   return true;
-}
-
-/** The other nodes of the pool at the moment when a slot is given. */
-export interface Neighbours {
-  /** Their allocations are about to go. */
-  readonly leaving: ReadonlySet<NomadNodeId>;
-  /** The nodes from which Nomad is moving allocations, or will in a moment. */
-  readonly draining: readonly NomadNodeId[];
-  readonly poolSize: number;
-  /** The roll that asks keeps some of them cordoned. */
-  readonly isRolling: boolean;
-  /** What the condition has read for this request, and need not read again when it is asked about more neighbours. */
-  readonly known: {
-    services?: Service[];
-    readonly allocations: Map<NomadNodeId, Promise<Allocation[]>>;
-  };
 }
 
 type Condition = (neighbours: Neighbours) => Promise<Obstacle | undefined>;
@@ -63,7 +41,7 @@ export async function takeSlot(pass: Pass, condition?: Condition): Promise<Obsta
   const holder = { nodeId: record.nodeId, nomadNodeId: node?.id };
   if (pass.isDryRun) {
     const held = await ports.budget.holders(pool, holder.nodeId);
-    const usage = await readUsage(pass, pool, false);
+    const usage = await readUsage(pass, applicantOf(pass), pool, false);
     const unmet = await condition?.(await usage.neighbours(held));
     return usage.whyFull(held) ?? unmet;
   }
@@ -72,7 +50,7 @@ export async function takeSlot(pass: Pass, condition?: Condition): Promise<Obsta
     async () => {
       const obstacle = await reserve(pass, pool, holder, condition);
       if (obstacle) await ports.budget.release(pool, holder.nodeId);
-      pass.progress({ slot: { pool, ...(!obstacle && { takenAt: takenAt ?? pass.now }) } });
+      noteSlot(pass, pool, obstacle ? undefined : (takenAt ?? pass.now));
       return obstacle ?? (takenAt ? "kept" : "done");
     },
   );
@@ -93,9 +71,9 @@ async function reserve(
   const before = await budget.holders(pool, holder.nodeId);
   // Many nodes may wait, so a refusal can rest on cached data. A slot is only given on current data.
   const isWaiting = !pass.record.progress.slot?.takenAt;
-  const full = isWaiting && (await readUsage(pass, pool, true)).whyFull(before);
+  const full = isWaiting && (await readUsage(pass, applicantOf(pass), pool, true)).whyFull(before);
   if (full) return full;
-  const usage = await readUsage(pass, pool, false);
+  const usage = await readUsage(pass, applicantOf(pass), pool, false);
   const obstacle = usage.whyFull(before) ?? (await condition?.(await usage.neighbours(before)));
   if (obstacle) return obstacle;
   const until = addSeconds(pass.now, pass.policy.timeoutSeconds + AFTER_DEADLINE_SECONDS);
@@ -130,126 +108,12 @@ export const releaseSlot: Step = {
     const { slot } = pass.record.progress;
     if (!slot || pass.isDryRun) return next;
     await pass.ports.budget.release(slot.pool, pass.record.nodeId);
-    pass.progress({ slot: undefined });
+    forgetSlot(pass);
     return next;
   },
 };
 
-function poolOf({ joinPolicy, node }: Pass): string {
-  return node?.nodePool ?? joinPolicy.nodePool;
-}
-
-/** A pool at one moment, to be judged with the other holders of its slots. */
-interface Usage {
-  whyFull(held: readonly SlotHolder[]): Obstacle | undefined;
-  neighbours(held: readonly SlotHolder[]): Promise<Neighbours>;
-}
-
-async function readUsage(pass: Pass, pool: string, isRecentEnough: boolean): Promise<Usage> {
-  const { record, policies } = pass;
-  const run = pass.request?.run;
-  const cordoned = run ? await pass.ports.requests.cordonedBy(run) : [];
-  const emptied = run && pass.request?.terminate ? await pass.ports.requests.emptiedBy(run) : [];
-  const own = record.group && (await pass.ports.autoScaling.group(record.group));
-  const member = own?.members.find(({ instanceId }) => instanceId === record.nodeId);
-  const zone = member?.zone ?? (await pass.ports.compute.instance(pass.instanceId))?.zone;
-  const read = (where?: string): Promise<Roster> => readRoster(pass, pool, isRecentEnough, where);
-  // Side by side, here and in the check: all of an admission has to fit into one pass, also if Nomad is slow.
-  const [whole, there] = await Promise.all([read(), zone ? read(zone) : undefined]);
-  const roster = stillServing(cordoned, whole);
-  const location = locationIn(whole, pool, pass);
-  if (!own || !roster.groups.some(({ name }) => name === own.name))
-    throw new PortError("auto-scaling", "unavailable", "the node's group can't be read");
-  const isBroken = pass.healing.tasks ?? pass.healing.cordon;
-  const self = { ...record, isReady: pass.node?.status === "ready" && !isBroken };
-  const known = { allocations: new Map() };
-  // What the roll has emptied and terminated counts only until its replacement is in service, not until its clean-up ends.
-  const ended = new Set(emptied.filter((id) => !roster.serving.has(id)));
-  return {
-    whyFull(holders) {
-      const { held = [], gone = [] } = Object.groupBy(
-        holders.filter(({ nodeId }) => location.has(nodeId)),
-        ({ nodeId }) => (ended.has(nodeId) ? "gone" : "held"),
-      );
-      const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined => {
-        const away = countUnavailable(without(gone, stillServing(cordoned, part)), held, self);
-        return whyFull(where, away, part.size, share);
-      };
-      return (
-        whyFullIn(location.name, location.roster, policies.budget.pool) ??
-        (there && whyFullIn(`zone ${zone}`, there, policies.budget.zone))
-      );
-    },
-    async neighbours(held) {
-      const [leaving, draining] = await Promise.all([
-        findLeaving(pass, roster, held),
-        findDraining(pass, roster, held),
-      ]);
-      return { leaving, draining, poolSize: roster.size, isRolling: cordoned.length > 0, known };
-    },
-  };
-}
-
-/**
- * An admitted drain counts, since its last check may just be over. So does a holder whose pass has not stored its slot
- * yet, and may be admitting a drain. Other holders of a slot are only cordoned.
- */
-async function findDraining(
-  { ports }: Pass,
-  { listed }: Roster,
-  held: readonly SlotHolder[],
-): Promise<NomadNodeId[]> {
-  const ready = listed.filter(({ status }) => status === "ready");
-  const found = ready.map(async (node) => {
-    if (node.draining) return [node.id];
-    const holder = held.find((each) => isNodeOf(node, each));
-    const work = holder && (await ports.nodes.get(holder.nodeId).catch(ifUnreadable(undefined)));
-    const { admittedAt, slot } = work?.progress ?? {};
-    return admittedAt || (slot && !slot.takenAt) ? [node.id] : [];
-  });
-  return (await Promise.all(found)).flat();
-}
-
-/** Each cordoned node costs a request. */
-const MAX_CORDONED = 50;
-
-/** The other nodes of a pool whose allocations are about to go. */
-export async function findLeaving(
-  { ports, record }: Pass,
-  { listed, isPassing, instanceOf }: Roster,
-  held: readonly SlotHolder[],
-): Promise<Set<NomadNodeId>> {
-  const others = listed.filter(({ id }) => id !== record.nomadNodeId);
-  const isGoing = (node: PooledNode): boolean =>
-    isTaken(node, held) || node.status !== "ready" || isPassing(node);
-  // Between the cordon and the drain, only its record shows that EC2 takes an instance back.
-  const cordoned = others.filter((node) => !node.eligible && !isGoing(node));
-  const forced = cordoned.slice(0, MAX_CORDONED).map(async (node) => {
-    const id = instanceOf(node);
-    const work = id && (await ports.nodes.get(id).catch(ifUnreadable(undefined)));
-    return work?.flow === "drain-client" && !work.finished && hasForcedReason(work) ? [node] : [];
-  });
-  const leaving = [...others.filter(isGoing), ...(await Promise.all(forced)).flat()];
-  return new Set(leaving.map(({ id }) => id));
-}
-
-/** The nodes that a roll has cordoned, so that allocations move only once, do not count against that roll. */
-function stillServing(cordoned: readonly NomadNodeId[], roster: Roster): Roster {
-  const restore = (node: PooledNode): PooledNode =>
-    cordoned.includes(node.id) && !node.draining
-      ? { ...node, eligible: true, drained: false }
-      : node;
-  return { ...roster, nodes: roster.nodes.map(restore), listed: roster.listed.map(restore) };
-}
-
-function without(gone: readonly SlotHolder[], roster: Roster): Roster {
-  const nodes = roster.nodes.filter((node) => !gone.some((each) => isNodeOf(node, each)));
-  return { ...roster, nodes };
-}
-
-function whyFull(where: string, away: number, size: number, share: Share): Obstacle | undefined {
-  const most = nodesOf(share, size);
-  if (away < most) return undefined;
-  const detail = `${away} of ${size} nodes are unavailable, and at most ${most} may be`;
-  return { why: `the disruption budget of ${where} is used up`, detail };
+function applicantOf({ record, request }: Pass): Applicant {
+  const { tasks, cordon } = record.progress.heal ?? {};
+  return { nomadNodeId: record.nomadNodeId, request, isBroken: Boolean(tasks ?? cordon) };
 }

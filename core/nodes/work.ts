@@ -32,7 +32,7 @@ import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable, UnreadableItem } from "../engine/stored.ts";
 import { playDryRun } from "./dry-run.ts";
 import { type Ask, asksOf, healthHints } from "./intents.ts";
-import { attempt, type Flow, Pass, retrySeconds, runFlow, upkeep } from "./pass.ts";
+import { attempt, type Flow, type Pass, retrySeconds, runFlow, upkeep } from "./pass.ts";
 import {
   addIntent,
   hintsToContinue,
@@ -166,7 +166,7 @@ function workOf(
     get: () => ports.nodes.get(nodeId),
     put: (record) => ports.nodes.put(record),
     async open(record) {
-      const pass = new Pass(record, ports, config, await ports.control.modes());
+      const pass = new flow.passClass(record, ports, config, await ports.control.modes());
       pass.isCrowded = isCrowded;
       pass.noteIntents();
       return pass;

@@ -1,4 +1,4 @@
-import type { SizedGroup } from "../nodes/group-size.ts";
+import type { SizedGroup } from "../cluster/group-size.ts";
 import type { Surge } from "./roll.ts";
 
 type Maximum = NonNullable<Surge["maximum"]>;

@@ -1,3 +1,4 @@
+import { countsTowardsSize } from "../cluster/group-size.ts";
 import type { GroupMember } from "../cluster/ports/aws.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { isInService, isTerminating } from "../contracts/lifecycle.ts";
@@ -6,7 +7,6 @@ import { CODES } from "../contracts/stored/table.ts";
 import { listed } from "../contracts/util/text.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { type Again, waitFor } from "../engine/engine.ts";
-import { countsTowardsSize } from "../nodes/group-size.ts";
 import type { Outcome } from "../nodes/record.ts";
 import { findGroup, groupOf } from "./group.ts";
 import { endOf, isOnTrial, stopIfFailing } from "./guards.ts";

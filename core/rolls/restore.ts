@@ -1,3 +1,4 @@
+import { inFullestZones } from "../cluster/group-size.ts";
 import type { GroupMember } from "../cluster/ports/aws.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
@@ -6,7 +7,6 @@ import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { again, finish } from "../engine/engine.ts";
 import { HOLD_POLL_SECONDS, type Steered } from "../nodes/cordons.ts";
-import { inFullestZones } from "../nodes/group-size.ts";
 import { endCordon, keepCordon, planCordon } from "./cordon.ts";
 import { followAll, idsOf, repeatRequests } from "./follow.ts";
 import { wouldRestart } from "./forecast.ts";

@@ -1,9 +1,10 @@
+import type { SizedGroup } from "../cluster/group-size.ts";
+import { countsTowardsSize, inFullestZones } from "../cluster/group-size.ts";
 import type { InstanceId, NodeId } from "../contracts/ids.ts";
 import { isReplaced, type RunNode } from "../contracts/stored/run-item.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
-import { namesVolumeZone } from "../disruption/volumes.ts";
+import { needsVolumeZone } from "../disruption/volumes.ts";
 import { again } from "../engine/engine.ts";
-import { countsTowardsSize, inFullestZones, type SizedGroup } from "../nodes/group-size.ts";
 import { findGroup, instanceIdsOf } from "./group.ts";
 import { isRaisedBy, lowerMaximumTo } from "./maximum.ts";
 import type { Roll, RunResult } from "./roll.ts";
@@ -52,7 +53,7 @@ export function surgeForCapacity(roll: Roll, wanted: number): number {
     ({ since }) => secondsBetween(since, now) < RECHECK_SECONDS,
   );
   if (!isStuck || isStale || !hasCapacity(roll)) return 0;
-  const zonal = open.filter(({ blockers }) => blockers?.some(({ why }) => namesVolumeZone(why)));
+  const zonal = open.filter(({ blockers }) => blockers?.some(needsVolumeZone));
   if (count > wanted && zonal.length === 0) return 0;
   const group = roll.read("size");
   if (!group || group.desiredCapacity < (isRaisedBy(maximum, group) ? maximum.from : group.maxSize))

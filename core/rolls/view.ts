@@ -1,3 +1,4 @@
+import type { SizedGroup } from "../cluster/group-size.ts";
 import type { BlockedEvaluation } from "../cluster/picture.ts";
 import type { GroupMember, ScalingGroup } from "../cluster/ports/aws.ts";
 import type { Allocation, NomadNode } from "../cluster/ports/cluster.ts";
@@ -9,7 +10,6 @@ import type { Inventory } from "../contracts/stored/local-data.ts";
 import type { RunItem, RunLine } from "../contracts/stored/run-item.ts";
 import type { ServerHealth } from "../contracts/stored/server-health.ts";
 import type { PortError } from "../engine/ports/index.ts";
-import type { SizedGroup } from "../nodes/group-size.ts";
 import type { NodeRecord } from "../nodes/record.ts";
 import type { Fleet } from "./images.ts";
 

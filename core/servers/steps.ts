@@ -7,8 +7,9 @@ import { secondsBetween } from "../contracts/util/time.ts";
 import { again, finish, next } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { heartbeatHooks } from "../nodes/node.ts";
-import type { Pass, Step, StepResult } from "../nodes/pass.ts";
+import type { StepResult } from "../nodes/pass.ts";
 import type { Outcome } from "../nodes/record.ts";
+import { noteLifecycle } from "../nodes/state.ts";
 import {
   blockingVaultPeers,
   isGone,
@@ -18,15 +19,17 @@ import {
   readQuorum,
   whyNeeded,
 } from "./quorum.ts";
+import type { ServerPass, ServerStep } from "./state.ts";
+import { noteRetirement } from "./state.ts";
 
 /** Looks at the servers again: after 5 s at first, and after 30 s when the step has waited for five minutes. */
-export function wait({ waitingSince, now }: Pass, why: string, detail?: string): StepResult {
+export function wait({ waitingSince, now }: ServerPass, why: string, detail?: string): StepResult {
   const waited = secondsBetween(waitingSince ?? now, now);
   return again(Math.min(30, Math.max(5, waited / 10)), why, detail);
 }
 
 /** The first step of join-server and drain-server. In every mode but `act` they only hold the server at its hook. */
-export const readServers: Step = {
+export const readServers: ServerStep = {
   name: "read the servers",
   async run(pass) {
     const { ports, config, instanceId } = pass;
@@ -43,7 +46,7 @@ export const readServers: Step = {
     pass.lifecycle = lifecycleOf(member?.lifecycleState);
     // Auto Scaling does not say later whether a terminating server has been in service.
     if (member && !isTerminating(member)) {
-      pass.progress({ lifecycle: { state: member.lifecycleState, at: pass.now } });
+      noteLifecycle(pass, member.lifecycleState);
     }
     pass.instanceEnds = isGone(instance, member);
     if (pass.mode === "act" || pass.isDryRun) return next;
@@ -52,13 +55,13 @@ export const readServers: Step = {
 };
 
 /** What `readServers` has read in this pass. */
-export function quorumOf({ quorum }: Pass): Quorum {
+export function quorumOf({ quorum }: ServerPass): Quorum {
   if (!quorum) throw new Error("the servers have not been read in this pass");
   return quorum;
 }
 
 /** Removing the peers of an instance that is gone is always safe: the server never votes again. A failure in one product does not hold up the others. */
-export async function removeDeadPeer(pass: Pass): Promise<StepResult> {
+export async function removeDeadPeer(pass: ServerPass): Promise<StepResult> {
   if (!pass.instanceEnds) return next;
   const removals = quorumOf(pass).rafts.map(async (raft) => {
     const peer = peerOf(raft, pass.instanceId);
@@ -71,7 +74,11 @@ export async function removeDeadPeer(pass: Pass): Promise<StepResult> {
 }
 
 /** Like `pass.act`, but a failure only goes into the journal: the next pass sees that the result is missing. */
-export function tryTo<Answer>(pass: Pass, text: string, deed: () => Promise<"done" | Answer>) {
+export function tryTo<Answer>(
+  pass: ServerPass,
+  text: string,
+  deed: () => Promise<"done" | Answer>,
+) {
   return pass.act(text, deed).catch((error: unknown) => {
     if (!(error instanceof PortError)) throw error;
     pass.saw(error.message);
@@ -80,7 +87,7 @@ export function tryTo<Answer>(pass: Pass, text: string, deed: () => Promise<"don
 }
 
 /** A failure does not hold the flow up: drain-server updates the name every minute, too. */
-export const keepName: Step = {
+export const keepName: ServerStep = {
   name: "update the servers' name",
   isOptional: true,
   async run(pass) {
@@ -103,7 +110,7 @@ export const keepName: Step = {
 const CONFIRM_SECONDS = 60;
 
 /** Ends work whose reason AWS does not confirm. A later wait at the same hook starts new work. */
-export function unconfirmed(pass: Pass, outcome: Outcome): StepResult {
+export function unconfirmed(pass: ServerPass, outcome: Outcome): StepResult {
   const why = `the instance is ${pass.lifecycle?.name}`;
   if (pass.secondsSinceMessage < CONFIRM_SECONDS) {
     return again(2, `AWS does not confirm the event yet: ${why}`);
@@ -126,7 +133,7 @@ const LEAVING = ["nomad", "consul"] as const;
  * a removed peer again, so their agents have to leave by themselves. If they do not, the server may still end as long
  * as the others are a majority. Of two voters, neither may.
  */
-export async function leaveRaft(pass: Pass): Promise<StepResult> {
+export async function leaveRaft(pass: ServerPass): Promise<StepResult> {
   const { instanceId, now } = pass;
   const quorum = quorumOf(pass);
   const { retiredAt } = pass.record.progress;
@@ -157,7 +164,7 @@ export async function leaveRaft(pass: Pass): Promise<StepResult> {
 }
 
 /** Vault never adds a removed peer again. */
-async function removeFromVault(pass: Pass): Promise<void> {
+async function removeFromVault(pass: ServerPass): Promise<void> {
   const vault = quorumOf(pass).rafts.find(({ product }) => product === "vault");
   const peer = vault && peerOf(vault, pass.instanceId);
   if (peer) await pass.act("removed its raft peer from Vault", () => vault.agent.removePeer(peer));
@@ -168,7 +175,7 @@ const RECOVERY_SECONDS = 300;
 const FAILED_PEER = "failed-vault-peer";
 
 /** Ends a deadlock: a failed server waits for a replacement, and a broken replacement can't leave while that server counts. */
-async function removeBlockingPeer(pass: Pass, peer: RaftPeer): Promise<void> {
+async function removeBlockingPeer(pass: ServerPass, peer: RaftPeer): Promise<void> {
   const vault = quorumOf(pass).rafts.find(({ product }) => product === "vault");
   if (!vault || pass.secondsWaitedFor(FAILED_PEER) < RECOVERY_SECONDS) return;
   const text = `removed the failed raft peer of terminating server ${peer.name} from Vault`;
@@ -176,7 +183,7 @@ async function removeBlockingPeer(pass: Pass, peer: RaftPeer): Promise<void> {
 }
 
 /** An agent that stopped during an election could not leave, and the others may need its vote. */
-async function callBack(pass: Pass, stopped: readonly Product[]): Promise<void> {
+async function callBack(pass: ServerPass, stopped: readonly Product[]): Promise<void> {
   const { servers } = quorumOf(pass);
   const missed = stopped.filter((each) => servers.every(({ agents }) => agents[each] !== "works"));
   if (missed.length === 0) return;
@@ -184,12 +191,12 @@ async function callBack(pass: Pass, stopped: readonly Product[]): Promise<void> 
 }
 
 async function command(
-  pass: Pass,
+  pass: ServerPass,
   action: "stop" | "start",
   agents: readonly Product[],
   deed: string,
 ): Promise<void> {
-  pass.progress({ retiredAt: pass.now });
+  noteRetirement(pass);
   const sent = await pass.act(deed, () =>
     pass.ports.servers.command(pass.instanceId, action, agents),
   );
@@ -200,7 +207,7 @@ async function command(
 const HELD_UP_SECONDS = 1_800;
 
 /** Holds the server at its hook, and raises an alarm when that lasts. Unlike a client, it is not released at a deadline. */
-export const whileServerWaits: readonly Step[] = [
+export const whileServerWaits: readonly ServerStep[] = [
   heartbeatHooks,
   {
     name: "report a long wait",

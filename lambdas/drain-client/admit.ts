@@ -2,29 +2,23 @@ import { jobName } from "../../core/cluster/job-names.ts";
 import { rulesFor } from "../../core/cluster/job-rules.ts";
 import { KEEP_META_KEY } from "../../core/cluster/ports/workloads.ts";
 import { isRunning, isSameGroup, refOf } from "../../core/cluster/services.ts";
+import { poolOf } from "../../core/cluster/subject.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { checkRunningDrains } from "../../core/disruption/capacity.ts";
 import type { Move } from "../../core/disruption/moves.ts";
+import type { Obstacle } from "../../core/disruption/obstacles.ts";
+import { obstacleTo } from "../../core/disruption/obstacles.ts";
 import { canWait, drains, isLastMoment } from "../../core/disruption/plan.ts";
 import { holdOnDisruption, systemJobsIn } from "../../core/disruption/system-updates.ts";
+import type { Neighbours } from "../../core/disruption/usage.ts";
 import { again, next } from "../../core/engine/engine.ts";
-import {
-  checkAvailability,
-  checkFailingNode,
-  checkRunningDrains,
-} from "../../core/nodes/availability.ts";
+import { checkAvailability, checkFailingNode } from "../../core/nodes/availability.ts";
+import { isCordonedByRoll } from "../../core/nodes/cordons.ts";
 import { isAccepted } from "../../core/nodes/harm.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
-import { type Obstacle, obstacleTo } from "../../core/nodes/obstacles.ts";
 import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
-import {
-  type Neighbours,
-  planSlot,
-  releaseSlot,
-  slotPauseSeconds,
-  takeSlot,
-} from "../../core/nodes/slots.ts";
-import { isCordonedByRoll } from "./cordon.ts";
+import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../../core/nodes/slots.ts";
 import { readUnneeded } from "./decide.ts";
 import { cancel, conclude, undoCordon } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn, reset } from "./state.ts";
@@ -39,6 +33,7 @@ const OBSTACLE_PAUSE_SECONDS = 30;
  */
 export const admit: DrainStep = {
   name: "wait for its turn",
+  needsNomad: true,
   async run(pass) {
     const { plan, record } = pass;
     const { admittedAt, slot } = record.progress;
@@ -69,7 +64,9 @@ export async function readmit(pass: DrainPass): Promise<StepResult | undefined> 
 }
 
 async function checkAdmission(pass: DrainPass, known?: Obstacle): Promise<StepResult | undefined> {
-  const inCluster = drains(pass.plan) ? (known ?? (await obstacleTo(pass))) : undefined;
+  const inCluster = drains(pass.plan)
+    ? (known ?? (await obstacleTo(pass, isBreakersTrial(pass))))
+    : undefined;
   if (!inCluster && planSlot(pass)) return again(0, WRITTEN_DOWN_FIRST);
   // A dry run shows the moves of the services whatever else blocks the node.
   const refusal =
@@ -92,9 +89,14 @@ async function checkAdmission(pass: DrainPass, known?: Obstacle): Promise<StepRe
   return waitFor(pass, obstacle, inCluster ? OBSTACLE_PAUSE_SECONDS : slotPauseSeconds(pass));
 }
 
+/** Whether the breaker has let healing's replacement through, although too much of the pool is unhealthy. */
+function isBreakersTrial({ record: { intents, progress } }: DrainPass): boolean {
+  return progress.heal?.isLetThrough === true && intents.some(({ reason }) => reason === "replace");
+}
+
 async function checkServices(pass: DrainPass, others: Neighbours): Promise<Obstacle | undefined> {
   // heal-node has already given the services their time.
-  if (pass.plan.class === "repair") return checkFailingNode(pass, others, () => true);
+  if (pass.plan.class === "repair") return checkFailingNode(pass, others, () => pass.now);
   const [update, own, ofOthers] = await Promise.all([
     drains(pass.plan) ? checkSystemUpdates(pass) : undefined,
     drains(pass.plan) ? checkOwnServices(pass, others) : undefined,
@@ -105,8 +107,7 @@ async function checkServices(pass: DrainPass, others: Neighbours): Promise<Obsta
 
 /** The replacement's join, or the end of a cancelled drain, would advance the update. */
 async function checkSystemUpdates(pass: DrainPass): Promise<Obstacle | undefined> {
-  const pool = pass.node?.nodePool ?? pass.joinPolicy.nodePool;
-  const jobs = systemJobsIn(pool, await pass.ports.nomad.systemJobs());
+  const jobs = systemJobsIn(poolOf(pass), await pass.ports.nomad.systemJobs());
   const guarded = jobs.filter((each) => !isAccepted(pass, each));
   const hold = holdOnDisruption(guarded, pass.now);
   return hold && { why: hold.why };

@@ -1,27 +1,50 @@
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import { mayHaveUnknownNode } from "../../core/cluster/read-roster.ts";
 import type { NomadNodeId } from "../../core/contracts/ids.ts";
 import { isHeldForDrain, isInService } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, finish, next, waitFor } from "../../core/engine/engine.ts";
-import { cordonNode } from "../../core/nodes/cordons.ts";
+import {
+  claimCordon,
+  claimOf,
+  cordonNode,
+  isCordonedByRoll,
+  STALE_SECONDS,
+} from "../../core/nodes/cordons.ts";
 import { bestNode } from "../../core/nodes/node.ts";
 import { giveUp, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
-import { mayHaveUnknownNode } from "../../core/nodes/roster.ts";
-import { advance, type DrainPass, type DrainStep, isIn, reset } from "./state.ts";
+import {
+  adoptNode,
+  advance,
+  type DrainPass,
+  type DrainStep,
+  isIn,
+  noteNeverJoined,
+  reset,
+} from "./state.ts";
 
 /** Finds the Nomad node of the instance. */
 export const findNode: DrainStep = {
   name: "find the node",
+  needsNomad: true,
   async run(pass) {
     const node = await bestNode(pass);
     pass.node = node;
     if (!node) return nodeIsMissing(pass);
     rememberNode(pass, node);
-    // An operator has made an empty node eligible, although its instance ends. New tasks need their time, too.
-    const isRefilled = node.eligible && pass.record.progress.emptyAt && !isOver(pass);
-    if (isRefilled && pass.plan.class === "forced" && pass.mode === "act") reset(pass, "cordoned");
     return next;
+  },
+};
+
+/** The same for an instance that ends. If an operator has made its empty node eligible, new tasks need their time, too. */
+export const findEndingNode: DrainStep = {
+  ...findNode,
+  async run(pass) {
+    const result = await findNode.run(pass);
+    const isRefilled = pass.node?.eligible && pass.record.progress.emptyAt && !isOver(pass);
+    if (isRefilled && pass.mode === "act") reset(pass, "cordoned");
+    return result;
   },
 };
 
@@ -30,7 +53,6 @@ function isOver({ hookCompleted, instanceEnds }: Pass): boolean {
   return hookCompleted || instanceEnds;
 }
 
-// What was done to another node, or to this one before it registered again, has to be repeated.
 function rememberNode(
   pass: DrainPass,
   { id, name, status, createIndex }: Pick<NomadNode, "id" | "name" | "status" | "createIndex">,
@@ -38,12 +60,7 @@ function rememberNode(
   const { nomadNodeId, progress } = pass.record;
   if (nomadNodeId === id && progress.nodeIndex === createIndex) return;
   pass.saw(`the Nomad node is ${name} (${id}), ${status}`);
-  if ((nomadNodeId ?? progress.neverJoined) && !pass.hookCompleted) {
-    reset(pass, "pending");
-    pass.progress({ otherNodes: undefined });
-  }
-  pass.progress({ nodeIndex: createIndex, neverJoined: false });
-  pass.record = { ...pass.record, nomadNodeId: id };
+  adoptNode(pass, id, createIndex);
 }
 
 /** A client that lives registers again with its next heartbeat, which comes within 20 s. */
@@ -67,12 +84,12 @@ async function nodeIsMissing(pass: DrainPass): Promise<StepResult> {
     }
     if (!isOver(pass) && (await mayHaveUnknownNode(pass))) return awaitNode(pass, UNKNOWN_NODE);
     pass.saw("Nomad has no node of this instance: there is nothing to drain");
-    pass.progress({ neverJoined: true });
+    noteNeverJoined(pass);
     return next;
   }
   if (isOver(pass)) return next;
   // Drover purges the nodes of terminated instances itself, sometimes before Auto Scaling's hook event arrives.
-  const isDead = pass.healing.purgedNodeId === nomadNodeId;
+  const isDead = progress.heal?.purgedNodeId === nomadNodeId;
   if (isDead || (await pass.ports.compute.instance(pass.instanceId))?.state === "terminated") {
     const fate = isDead ? "the machine is dead" : "EC2 has terminated the instance";
     pass.saw(`${fate} and its Nomad node is gone: nothing runs on it`);
@@ -107,79 +124,78 @@ export const cordonCrowd: DrainStep = {
     const node = address && (await ports.nomad.findEligible(instanceId, address));
     if (!node) return next;
     rememberNode(pass, { ...node, name: instanceId, status: "ready" });
-    return markIneligible(pass, node.id);
+    return markIneligible(pass, node.id, AT_ONCE);
   },
 };
 
-/** An answer of Nomad can be older than what Drover has just written. */
-const STALE_SECONDS = 15;
-
-/** Whether the node is ineligible, or Drover has cordoned it so recently that Nomad's answer may not show that. */
-export function mayBeCordoned({ record, now }: Pass, { eligible }: NomadNode): boolean {
-  const { cordoned = false, ineligibleAt = now } = record.progress;
-  return !eligible || (cordoned && secondsBetween(ineligibleAt, now) < STALE_SECONDS);
-}
-
-/** Makes the node ineligible. Unless AWS ends the instance, the work ends when an operator undoes that. */
+/**
+ * Cordons the node, and ends the operation when an operator undoes that. The record shows each step before the node is
+ * touched: a pass can die, or lose its record to a join or a repair, and the cordon would then look like an operator's.
+ */
 export const cordon: DrainStep = {
   name: "make ineligible",
+  needsNomad: true,
   async run(pass) {
-    const { node } = pass;
-    const { ineligibleAt, replacedAt } = pass.record.progress;
-    if (!node || isOver(pass)) return next;
-    if (!ineligibleAt) {
-      if (node.eligible) return markIneligible(pass, node.id);
-      if (await wasCordonedByRoll(pass, node)) return markIneligible(pass, node.id, true);
-      pass.saw("the node was already ineligible");
-      advance(pass, { ineligibleAt: pass.now });
-      if (isStoredFirst(pass)) return again(0, WRITTEN_DOWN_FIRST);
-    }
-    const since = ineligibleAt ?? pass.now;
-    const seconds = secondsBetween(since, pass.now);
-    if (!node.eligible) {
-      const isEarly =
-        pass.isCrowded && isIn(pass, "cordoned") && seconds < pauseSeconds(pass, since);
-      return isEarly ? again(1, OTHERS_FIRST) : next;
-    }
-    if (pass.plan.class === "forced") return next;
-    if (seconds < STALE_SECONDS)
-      return again(5, "Nomad does not show yet that the node is ineligible");
-    const then = replacedAt
-      ? "but Auto Scaling was told before to replace its instance"
-      : "so its instance stays";
-    return finish("cancelled", `an operator made the node eligible again, ${then}`);
+    return (await ensureCordon(pass, { storesFirst: true })) ?? yieldToOperator(pass);
   },
 };
 
-/** Whether the roll that asks for this drain keeps the node ineligible. */
-export async function isCordonedByRoll({ request, ports, record }: Pass): Promise<boolean> {
-  const cordoned = request?.terminate ? await ports.requests.cordonedBy(request.run) : [];
-  return cordoned.some((id) => id === record.nomadNodeId);
+/** Cordons the node of an instance that ends anyway. There is no time to store the record first. */
+export const cordonEndingNode: DrainStep = {
+  ...cordon,
+  run: async (pass) => (await ensureCordon(pass, AT_ONCE)) ?? next,
+};
+
+interface Terms {
+  readonly storesFirst: boolean;
 }
 
-/** The drain takes such a cordon over. The roll may also have lifted it since this pass read the node. */
+const AT_ONCE: Terms = { storesFirst: false };
+
+/** @returns undefined if Nomad shows the node as eligible although it was cordoned. */
+async function ensureCordon(pass: DrainPass, terms: Terms): Promise<StepResult | undefined> {
+  const { node } = pass;
+  const { ineligibleAt } = pass.record.progress;
+  if (!node || isOver(pass)) return next;
+  if (!ineligibleAt) {
+    if (node.eligible) return markIneligible(pass, node.id, terms);
+    if (await wasCordonedByRoll(pass, node)) return markIneligible(pass, node.id, terms, true);
+    pass.saw("the node was already ineligible");
+    advance(pass, { ineligibleAt: pass.now });
+    if (terms.storesFirst && pass.mode === "act") return again(0, WRITTEN_DOWN_FIRST);
+  }
+  if (node.eligible) return undefined;
+  const since = ineligibleAt ?? pass.now;
+  const isEarly = secondsBetween(since, pass.now) < pauseSeconds(pass, since);
+  return pass.isCrowded && isIn(pass, "cordoned") && isEarly ? again(1, OTHERS_FIRST) : next;
+}
+
+function yieldToOperator({ record, now }: DrainPass): StepResult {
+  const { ineligibleAt = now, replacedAt } = record.progress;
+  if (secondsBetween(ineligibleAt, now) < STALE_SECONDS)
+    return again(5, "Nomad does not show yet that the node is ineligible");
+  const then = replacedAt
+    ? "but Auto Scaling was told before to replace its instance"
+    : "so its instance stays";
+  return finish("cancelled", `an operator made the node eligible again, ${then}`);
+}
+
+/** The drain takes a roll's cordon over. The roll may also have lifted it since this pass read the node. */
 async function wasCordonedByRoll(pass: Pass, { id }: NomadNode): Promise<boolean> {
   if (!pass.request?.terminate) return false;
   return (await isCordonedByRoll(pass)) || (await pass.ports.nomad.node(id))?.eligible === true;
-}
-
-/**
- * Whether the record has to show that the work has begun before the node is touched. A pass can die, or lose its record
- * to a join or a repair, and what it did would then look like an operator's doing. A forced drain has no time for that.
- */
-function isStoredFirst({ mode, plan }: DrainPass): boolean {
-  return mode === "act" && plan.class !== "forced";
 }
 
 /** @param isBatchCordoned a roll has cordoned all nodes that leave with this one. */
 async function markIneligible(
   pass: DrainPass,
   id: NomadNodeId,
+  { storesFirst }: Terms,
   isBatchCordoned = false,
 ): Promise<StepResult> {
-  if (pass.mode === "act" && !pass.record.progress.cordoned) {
-    pass.progress({ cordoned: true });
-    if (isStoredFirst(pass)) return again(0, WRITTEN_DOWN_FIRST);
+  if (pass.mode === "act" && claimOf(pass) === "none") {
+    claimCordon(pass);
+    if (storesFirst) return again(0, WRITTEN_DOWN_FIRST);
   }
   const done = await cordonNode(pass, id);
   if (done === "held back") return next;

@@ -1,3 +1,4 @@
+import { countFailure } from "../../core/cluster/failed-calls.ts";
 import { isSilent } from "../../core/cluster/identity.ts";
 import type { GroupInstance, Instance } from "../../core/cluster/ports/aws.ts";
 import { type Lifecycle, lifecycleOf } from "../../core/contracts/lifecycle.ts";
@@ -9,25 +10,21 @@ import { again, finish, next, waitFor } from "../../core/engine/engine.ts";
 import { limitedTo } from "../../core/engine/ports/deadline.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { uncordon } from "../../core/nodes/cordons.ts";
-import { isWell, readConsul } from "../../core/nodes/health.ts";
+import { readConsul, recheckHealth } from "../../core/nodes/diagnosis.ts";
 import {
   bestNode,
   foreignAccount,
   foreignGroup,
   noteGroup,
   ownNodes,
-  rememberState,
+  recentLifecycle,
   SETTLE_SECONDS,
 } from "../../core/nodes/node.ts";
-import {
-  countFailure,
-  type Pass,
-  type StepResult,
-  WRITTEN_DOWN_FIRST,
-} from "../../core/nodes/pass.ts";
+import { type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import type { Intent } from "../../core/nodes/record.ts";
+import { forgetLifecycle, noteLifecycle } from "../../core/nodes/state.ts";
 import { cancel, waitForMode } from "./rollback.ts";
-import { type DrainPass, type DrainStep, isIn, replan } from "./state.ts";
+import { type DrainPass, type DrainStep, isIn, noteUnknownToEc2, replan } from "./state.ts";
 import {
   isCurrentSpotWarning,
   isEnding,
@@ -39,6 +36,7 @@ import {
 
 /** Asks the source of each intent whether it still holds, and makes the plan from those that do. */
 export const decide: DrainStep = {
+  id: "decide",
   name: "check the instance",
   async run(pass) {
     const { group } = pass.record;
@@ -90,8 +88,10 @@ async function observeWarned(pass: DrainPass): Promise<Observation | StepResult>
 /** @returns the result of the step if there is nothing to compare. */
 async function observe(pass: DrainPass): Promise<Observation | StepResult> {
   const { autoScaling, compute } = pass.ports;
-  if (mayUseLastAnswer(pass) && pass.lifecycle) {
-    return { lifecycle: pass.lifecycle, isUnneeded: await isUnneeded(pass) };
+  const recent = mayUseLastAnswer(pass) && recentLifecycle(pass);
+  if (recent) {
+    pass.lifecycle = recent;
+    return { lifecycle: recent, isUnneeded: await isUnneeded(pass) };
   }
   const member = await autoScaling.instance(pass.instanceId);
   const lifecycle = lifecycleOf(member?.lifecycleState);
@@ -139,7 +139,7 @@ function mayUseLastAnswer(pass: DrainPass): boolean {
   const isMoving =
     isIn(pass, "draining", "empty") || (isIn(pass, "cordoned") && progress.surges?.length);
   const isBusy = pass.plan.class === "forced" || Boolean(isMoving);
-  return isBusy && !intents.some(isUnconfirmed) && rememberState(pass);
+  return isBusy && !intents.some(isUnconfirmed);
 }
 
 function isUnconfirmed({ reason, confirmed }: Intent): boolean {
@@ -172,12 +172,13 @@ async function readSources(
     pass.record.intents.some((each) => each.reason === reason);
   const mayWait = pass.plan.class !== "forced" && !isEnding(lifecycle);
   pass.isVerified = true;
-  const [scheduledAt, isHealthy, isDrained, unneeded] = await Promise.all([
+  const [scheduledAt, health, isDrained, unneeded] = await Promise.all([
     has("health") ? readSchedule(pass, instance) : undefined,
-    mayWait && has("replace") ? isWell(pass) : undefined,
+    mayWait && has("replace") ? recheckHealth(pass) : undefined,
     mayWait && has("left-over") ? wasDrained(pass) : undefined,
     isUnneeded(pass),
   ]);
+  const isHealthy = health && health === "recovered";
   return { lifecycle, instance, scheduledAt, isHealthy, isDrained, isUnneeded: unneeded };
 }
 
@@ -225,7 +226,7 @@ async function instanceIsGone(pass: Pass, member: GroupInstance | undefined): Pr
   // Without an event that announced the end, one answer of EC2 is not enough to remove the node.
   if (intents.every(({ reason }) => reason === "gone") && !progress.goneAt) {
     if (!progress.goneSeenAt) {
-      pass.progress({ goneSeenAt: pass.now });
+      noteUnknownToEc2(pass);
       return again(
         SECOND_LOOK_SECONDS,
         "EC2 does not know the instance: Drover asks again to be sure",
@@ -238,7 +239,7 @@ async function instanceIsGone(pass: Pass, member: GroupInstance | undefined): Pr
       return finish("cancelled", why);
     }
   }
-  if (member) pass.progress({ lifecycle: undefined });
+  if (member) forgetLifecycle(pass);
   pass.instanceGone = true;
   pass.instanceEnds = true;
   return next;
@@ -253,8 +254,7 @@ async function apply(pass: DrainPass, seen: Observation): Promise<StepResult> {
   const { kept, dropped } = verdict;
   const refusal = !isEnding(seen.lifecycle) && (await refuse(pass, verdict, seen.lifecycle));
   if (refusal) return refusal;
-  if (pass.isVerified && pass.lifecycle)
-    pass.progress({ lifecycle: { state: seen.lifecycle.name, at: now } });
+  if (pass.isVerified && pass.lifecycle) noteLifecycle(pass, seen.lifecycle.name);
   for (const { intent, why } of kept.length > 0 ? dropped : []) {
     pass.saw(`${intent.reason} is no reason any more: ${why}`);
   }
@@ -267,7 +267,7 @@ async function apply(pass: DrainPass, seen: Observation): Promise<StepResult> {
   }
   // The sources of the remaining intents were not asked.
   if (plan.class === "forced" && pass.plan.class !== "forced") {
-    pass.progress({ lifecycle: undefined });
+    forgetLifecycle(pass);
     return again(0, WRITTEN_DOWN_FIRST);
   }
   return next;

@@ -1,3 +1,4 @@
+import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { isSilent } from "../../core/cluster/identity.ts";
 import type {
   Allocation,
@@ -12,14 +13,25 @@ import { listed } from "../../core/contracts/util/text.ts";
 import { addSeconds, earlier, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { beginsLate, canWait } from "../../core/disruption/plan.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
-import { hasJoinCordon, isOwnDrain, ownNodes, readAllocations } from "../../core/nodes/node.ts";
-import { orUnread, type Pass, type StepResult } from "../../core/nodes/pass.ts";
+import { carryJoinClaim } from "../../core/nodes/cordons.ts";
+import { isOwnDrain, ownNodes, readAllocations } from "../../core/nodes/node.ts";
+import type { Pass, StepResult } from "../../core/nodes/pass.ts";
 import { readmit } from "./admit.ts";
-import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";
+import {
+  advance,
+  type DrainPass,
+  type DrainStep,
+  isIn,
+  noteDiskRisk,
+  noteMovingSince,
+  noteOtherNodes,
+} from "./state.ts";
 
 /** Drains the node exactly once. A drain that already runs is adopted, and never extended. */
 export const drain: DrainStep = {
+  id: "drain",
   name: "drain",
+  needsNomad: true,
   async run(pass) {
     const { node } = pass;
     if (!node || pass.instanceGone || node.status === "down") return next;
@@ -31,7 +43,7 @@ export const drain: DrainStep = {
 
 async function ensureDrain(pass: DrainPass, node: NomadNode): Promise<StepResult> {
   const { drain, movingSince } = pass.record.progress;
-  if (drain && !movingSince) pass.progress({ movingSince: node.lastDrain?.startedAt });
+  if (drain) noteMovingSince(pass, node.lastDrain?.startedAt);
   if (node.drain) return pass.mode === "act" ? adopt(pass, node, node.drain) : next;
   // With `movingSince` and no drain, Drover has taken the last one back.
   if (drain ?? (!movingSince && isOwnDrain(pass, node))) return drainIsOver(pass, node);
@@ -84,7 +96,7 @@ function remember(
   const noDeadline = by === "drover" && isVoluntary;
   const { progress, deadlineAt } = pass.record;
   const forDeadlineAt = progress.drain ? deadlineAt : earlier(deadlineAt, endOfFullTime(pass));
-  pass.progress({ movingSince: progress.movingSince ?? lastDrain?.startedAt });
+  noteMovingSince(pass, lastDrain?.startedAt);
   advance(pass, {
     drain: {
       by,
@@ -137,7 +149,7 @@ async function startDrain(
   text: string,
   forceAt?: Date,
 ): Promise<StepResult> {
-  const { ports, policy, record } = pass;
+  const { ports, policy } = pass;
   const allocations = await orUnread(pass, readAllocations(pass, node.id));
   await noteDiskCollection(pass, node, allocations ?? []);
   // Nomad gets no deadline for a voluntary drain, so that nothing is forced even if Drover fails.
@@ -158,17 +170,15 @@ async function startDrain(
     ...(noDeadline && { noDeadline }),
   } as const;
   advance(pass, { drain: started, extendedUntil: undefined });
-  pass.progress({ otherNodes: undefined });
+  noteOtherNodes(pass, undefined);
   tellCutShort(pass, allocations ?? []);
   pass.node = await ports.nomad.node(node.id);
   if (!pass.node) return again(1, "the node has just left Nomad");
-  const { drain, lastDrain, eligibilitySince } = pass.node;
+  const { drain, lastDrain } = pass.node;
   if (drain?.forceAt) advance(pass, { drain: { ...started, forceAt: drain.forceAt } });
   if (isOwnDrain(pass, pass.node)) {
-    pass.progress({ movingSince: record.progress.movingSince ?? lastDrain?.startedAt });
-    // If the instance stays, join-client must not take this drain for somebody else's decision.
-    const awaitsJoin = hasJoinCordon(pass, node) || (node.isAsRegistered && !node.eligible);
-    if (awaitsJoin) pass.progress({ joinCordon: { since: eligibilitySince } });
+    noteMovingSince(pass, lastDrain?.startedAt);
+    carryJoinClaim(pass, node, pass.node);
   }
   return next;
 }
@@ -196,7 +206,7 @@ async function noteDiskCollection(
   if (!hasDisk || canWait(pass.plan)) return;
   const diskCollection = await orUnread(pass, pass.ports.nomad.diskCollection(node.id));
   if (!diskCollection) return;
-  pass.progress({ diskCollection });
+  noteDiskRisk(pass, { diskCollection });
   pass.saw(`migrating disks will be lost: ${diskCollection}`);
 }
 
@@ -235,7 +245,10 @@ async function drainOthers(pass: DrainPass, node: NomadNode): Promise<void> {
     const text = `drained ${name} (${id}), too, since it may be a client of the same instance`;
     await pass.act(text, () => pass.ports.nomad.drain(id, request));
   }
-  pass.progress({ otherNodes: others.map(({ id }) => id) });
+  noteOtherNodes(
+    pass,
+    others.map(({ id }) => id),
+  );
   if (others.length > 0) pass.allocations = undefined;
 }
 

@@ -16,7 +16,7 @@ import { readAllocations } from "../../core/nodes/node.ts";
 import { giveUp, type Pass, type StepResult } from "../../core/nodes/pass.ts";
 import { leavesAlone } from "./cordon.ts";
 import { deadlineNanoseconds } from "./drain.ts";
-import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";
+import { advance, type DrainPass, type DrainStep, isIn, noteRemaining } from "./state.ts";
 
 const TOO_NARROW =
   'so an empty list of allocations proves nothing: its policies need namespace "*" { capabilities = ["read-job"] }, and no narrower rule for another namespace';
@@ -36,6 +36,7 @@ const STILL_DRAINING = "nothing is left to migrate, but Nomad has not ended the 
  */
 export const awaitEmpty: DrainStep = {
   name: "wait until empty",
+  needsNomad: true,
   async run(pass) {
     const { node } = pass;
     const { neverJoined, movingSince, drain } = pass.record.progress;
@@ -106,7 +107,7 @@ async function checkAllocations(
 ): Promise<StepResult> {
   const remaining = allocations.filter((allocation) => isWaitedFor(allocation, pass));
   noteStopped(pass, allocations, remaining);
-  pass.progress({ remaining: remaining.map(shortId) });
+  noteRemaining(pass, remaining);
   const isAway = pass.node !== undefined && isSilent(pass.node);
   // Nomad waits for no allocation that it has given up.
   const isDrained = allocations.every((each) => isStoppedLast(each) || !isRunning(each));

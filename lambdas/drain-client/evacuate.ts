@@ -1,3 +1,4 @@
+import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { isSilent } from "../../core/cluster/identity.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
 import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts";
@@ -6,19 +7,15 @@ import { isRunning, isStoppedLast, readServices } from "../../core/cluster/servi
 import { METRICS } from "../../core/contracts/names.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
+import type { Stake } from "../../core/data/stake.ts";
 import { mayServe } from "../../core/disruption/moves.ts";
 import { again, next, waitFor } from "../../core/engine/engine.ts";
 import { waitUntilTerminated } from "../../core/nodes/clean-up.ts";
-import { isAccepted, isListed, noteHarm } from "../../core/nodes/harm.ts";
+import { isAccepted, isListed } from "../../core/nodes/harm.ts";
 import { readAllocations, readStakeAfterDrain } from "../../core/nodes/node.ts";
-import {
-  giveUp,
-  orUnread,
-  type Pass,
-  type StepResult,
-  WRITTEN_DOWN_FIRST,
-} from "../../core/nodes/pass.ts";
+import { giveUp, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { forceDrain } from "./drain.ts";
+import type { Scope } from "./replacements.ts";
 import {
   follow,
   hasMoved,
@@ -31,12 +28,13 @@ import {
   readLostReplacements,
 } from "./replacements.ts";
 import { abort } from "./rollback.ts";
-import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";
+import { advance, type DrainPass, type DrainStep, isIn, noteHarm } from "./state.ts";
 import { restoreCount, surgeOf } from "./surge.ts";
 
 /** Cancels a voluntary drain when a replacement is not placed or does not become healthy, or when time runs out. */
 export const supervise: DrainStep = {
   name: "watch the services",
+  needsNomad: true,
   async run(pass) {
     const { node } = pass;
     if (!node || !isIn(pass, "draining")) return next;
@@ -58,6 +56,7 @@ export const supervise: DrainStep = {
 /** Keeps the instance of a voluntary drain until all replacements have their disks and are healthy. */
 export const awaitReplacements: DrainStep = {
   name: "wait for the replacements",
+  needsNomad: true,
   async run(pass) {
     const { node } = pass;
     if (!node || !isIn(pass, "empty") || pass.mode !== "act") return next;
@@ -78,80 +77,124 @@ export const awaitReplacements: DrainStep = {
   },
 };
 
-/** A copy that breaks off shows only while it happens, so a drain with a deadline watches its disks and restarts, too. */
-export const watchDisks: DrainStep = {
-  name: "watch the disks",
-  isOptional: true,
-  async run(pass) {
-    const { node } = pass;
-    if (!node || !isIn(pass, "draining")) return next;
-    const allocations = await readCurrent(pass, node);
-    const watched = allocations.filter(
-      ({ outline }) =>
-        outline.disk === "migrate" || (outline.count === 1 && pass.plan.class !== "forced"),
-    );
-    if (watched.length === 0) return next;
-    await noteLostData(pass, node, watched);
-    if (allocations.some((each) => isRunning(each) && !isStoppedLast(each)))
-      await follow(pass, node, watched);
-    return next;
-  },
+/** A copy that breaks off shows only while it happens, so a drain with a deadline watches its moves, too. */
+export function watchMoves(scope: Exclude<Scope, "all">): DrainStep {
+  return {
+    name: "watch the disks",
+    isOptional: true,
+    async run(pass) {
+      const { node } = pass;
+      if (!node || !isIn(pass, "draining")) return next;
+      const allocations = await readCurrent(pass, node);
+      const watched = allocations.filter(
+        ({ outline }) =>
+          outline.disk === "migrate" || (outline.count === 1 && scope === "restarts"),
+      );
+      if (watched.length === 0) return next;
+      await noteLostData(pass, node, watched);
+      if (allocations.some((each) => isRunning(each) && !isStoppedLast(each)))
+        await follow(pass, node, watched, scope);
+      return next;
+    },
+  };
+}
+
+/** How the drains with a deadline differ once their node is empty. */
+export interface DiskTerms {
+  /** With `restarts` the instance also waits for single replicas, so that the outcome has their gaps. */
+  readonly scope: Exclude<Scope, "all">;
+  /** A disk may take until the plan's deadline, and not only until the drain's. */
+  readonly extendsForDisks: boolean;
+  /** Notes the local data that would end with the instance, also that of earlier allocations. */
+  noteKeptData(pass: DrainPass): Promise<readonly JobRef[]>;
+  /** The jobs whose data keeps the instance from being replaced. */
+  dataAtStake(found: DataLeft): readonly JobRef[];
+}
+
+interface DataLeft {
+  /** The moved allocations whose data has stayed behind. */
+  readonly left: readonly Allocation[];
+  readonly kept: readonly JobRef[];
+  /** The node is up, and its instance stays for now. */
+  readonly isReachable: boolean;
+}
+
+/** AWS ends the instance, so no hook waits for an answer about its data. */
+export const BEFORE_FORCED_END: DiskTerms = {
+  scope: "disks",
+  extendsForDisks: false,
+  noteKeptData: async (pass) => noteLost(pass, await orUnread(pass, readStakeAfterDrain(pass))),
+  dataAtStake: () => [],
 };
 
-/** Keeps the instance of a drain with a deadline until the migrating disks are copied, and notes the harm to jobs. */
-export const awaitDisks: DrainStep = {
-  name: "wait for the disks",
-  async run(pass) {
-    const { node, plan, record } = pass;
-    const { ineligibleAt, arrivedAt } = record.progress;
-    if (!node || arrivedAt || !ineligibleAt || pass.mode !== "act") return next;
-    const allocations = await readCurrent(pass, node);
-    await noteLostData(pass, node, allocations);
-    const { copied } = record.progress;
-    const open = await follow(pass, node, allocations);
-    // Once the instance is gone, nothing shows any more that a disk has arrived.
-    if (pass.record.progress.copied !== copied && !pass.pastDeadline)
-      return again(0, WRITTEN_DOWN_FIRST);
-    const isHeld = !pass.hookCompleted || outlastsHook(pass);
-    const isReachable = !pass.instanceEnds && isHeld && !isSilent(node);
-    const fetching = open.filter((each) => isReachable && isFetching(each));
-    if (fetching.length > 0 && isIn(pass, "empty")) {
-      // Nothing runs on a failing node any more, and nobody else ends it: a disk may take as long as Drover has patience.
-      if (plan.class === "repair") advance(pass, { extendedUntil: plan.deadlineAt });
-      if (!pass.pastDeadline || outlastsHook(pass)) return waitForReplacements(pass, fetching);
-    }
-    // Nothing hurries an instance that AWS does not end yet, so the outcome can have the gaps of its restarts.
-    const restarting = open.filter(
-      ({ from, state }) => state === "starting" && isRestarting(pass, from),
-    );
-    if (
-      plan.class !== "forced" &&
-      restarting.length > 0 &&
-      !pass.pastDeadline &&
-      isIn(pass, "empty")
-    ) {
-      return waitForReplacements(pass, restarting);
-    }
-    await noteFailedSurges(pass, allocations);
-    const kept = await noteKeptData(pass);
-    noteUnfinished(pass, open);
-    noteStopped(pass, allocations);
-    if (!isIn(pass, "empty")) return next;
-    // Healing has made sure that local data is only that of one replica among others.
-    const atStake: JobRef[] = allocations.filter(
-      (each) =>
-        isDataLeft(pass, each) && (plan.class !== "repair" || each.outline.disk === "migrate"),
-    );
-    if (plan.class === "maintenance") atStake.push(...kept);
-    // It has also given a node that is down its time. One that is only due for maintenance may be back in a moment.
-    const mayHaveData = isReachable || plan.class === "maintenance";
-    if (plan.action === "replace" && mayHaveData && atStake.length > 0) {
-      pass.ports.metrics.count(METRICS.heldOff);
-      giveUp(pass, `the data of ${namesOf(atStake)} is still on the node`);
-    } else advance(pass, { arrivedAt: pass.now });
-    return next;
-  },
+/** A node that is only due for maintenance may be back in a moment, so its data counts even while it is down. */
+export const BEFORE_MAINTENANCE: DiskTerms = {
+  scope: "restarts",
+  extendsForDisks: false,
+  noteKeptData: async (pass) =>
+    pass.plan.action === "replace" ? noteLost(pass, await readStakeAfterDrain(pass)) : [],
+  dataAtStake: ({ left, kept }) => [...left, ...kept],
 };
+
+/**
+ * Nothing runs on a failing node any more, and nobody else ends it. Healing has given a node that is down its time, and has
+ * made sure that local data is only that of one replica among others.
+ */
+export const BEFORE_REPAIR: DiskTerms = {
+  ...BEFORE_MAINTENANCE,
+  extendsForDisks: true,
+  dataAtStake: ({ left, isReachable }) =>
+    left.filter(({ outline }) => isReachable && outline.disk === "migrate"),
+};
+
+function noteLost(pass: Pass, stake: Stake | undefined): readonly JobRef[] {
+  const kept = stake?.items ?? [];
+  for (const each of kept) noteHarm(pass, "disk-lost", each);
+  return kept;
+}
+
+/** Keeps the instance of a drain with a deadline until the migrating disks are copied, and notes the harm to jobs. */
+export function awaitDisks(terms: DiskTerms): DrainStep {
+  return { name: "wait for the disks", needsNomad: true, run: (pass) => checkDisks(pass, terms) };
+}
+
+async function checkDisks(pass: DrainPass, terms: DiskTerms): Promise<StepResult> {
+  const { node, plan, record } = pass;
+  const { ineligibleAt, arrivedAt } = record.progress;
+  if (!node || arrivedAt || !ineligibleAt || pass.mode !== "act") return next;
+  const allocations = await readCurrent(pass, node);
+  await noteLostData(pass, node, allocations);
+  const { copied } = record.progress;
+  const open = await follow(pass, node, allocations, terms.scope);
+  // Once the instance is gone, nothing shows any more that a disk has arrived.
+  if (pass.record.progress.copied !== copied && !pass.pastDeadline)
+    return again(0, WRITTEN_DOWN_FIRST);
+  const isHeld = !pass.hookCompleted || outlastsHook(pass);
+  const isReachable = !pass.instanceEnds && isHeld && !isSilent(node);
+  const fetching = open.filter((each) => isReachable && isFetching(each));
+  if (fetching.length > 0 && isIn(pass, "empty")) {
+    if (terms.extendsForDisks) advance(pass, { extendedUntil: plan.deadlineAt });
+    if (!pass.pastDeadline || outlastsHook(pass)) return waitForReplacements(pass, fetching);
+  }
+  const restarting = open.filter(
+    ({ from, state }) =>
+      terms.scope === "restarts" && state === "starting" && isRestarting(pass, from),
+  );
+  if (restarting.length > 0 && !pass.pastDeadline && isIn(pass, "empty"))
+    return waitForReplacements(pass, restarting);
+  await noteFailedSurges(pass, allocations);
+  const kept = await terms.noteKeptData(pass);
+  noteUnfinished(pass, open);
+  noteStopped(pass, allocations);
+  if (!isIn(pass, "empty")) return next;
+  const left = allocations.filter((each) => isDataLeft(pass, each));
+  const atStake = terms.dataAtStake({ left, kept, isReachable });
+  if (plan.action === "replace" && atStake.length > 0) {
+    pass.ports.metrics.count(METRICS.heldOff);
+    giveUp(pass, `the data of ${namesOf(atStake)} is still on the node`);
+  } else advance(pass, { arrivedAt: pass.now });
+  return next;
+}
 
 /** Waits for the instance's end, and then looks at the replacements once more: the outcome names those that did not start. */
 export async function awaitEnd(pass: Pass): Promise<StepResult> {
@@ -161,16 +204,6 @@ export async function awaitEnd(pass: Pass): Promise<StepResult> {
   if (gone.kind === "next" && node && !goneAt && movingSince && pass.mode === "act")
     noteUnfinished(pass, (await orUnread(pass, readLostReplacements(pass, node))) ?? []);
   return gone;
-}
-
-/** Notes the local data that ends with the instance, also that of earlier allocations. No hook waits for the answer. */
-async function noteKeptData(pass: DrainPass): Promise<readonly JobRef[]> {
-  const isForced = pass.plan.class === "forced";
-  if (!isForced && pass.plan.action !== "replace") return [];
-  const reading = readStakeAfterDrain(pass);
-  const kept = (await (isForced ? orUnread(pass, reading) : reading))?.items ?? [];
-  for (const each of kept) noteHarm(pass, "disk-lost", each);
-  return kept;
 }
 
 /** The hook's deadline does not end an instance that its group retains. Its disks have as long as Drover has patience. */
@@ -190,7 +223,7 @@ async function checkReplacements(
   node: NomadNode,
   allocations: readonly Allocation[],
 ): Promise<Replacement[] | StepResult> {
-  const all = await follow(pass, node, allocations);
+  const all = await follow(pass, node, allocations, "all");
   // A node that Nomad has given up with its tasks has to be replaceable.
   const mayHaveData = (each: Allocation): boolean =>
     !isSilent(node) || (each.clientStatus === "complete" && isDiskUnderWay(pass, each));

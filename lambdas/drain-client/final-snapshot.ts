@@ -1,17 +1,13 @@
+import { countFailure, orUnread } from "../../core/cluster/failed-calls.ts";
 import { isHybrid } from "../../core/contracts/ids.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import { limitedTo } from "../../core/engine/ports/deadline.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { readStake } from "../../core/nodes/node.ts";
-import {
-  countFailure,
-  orUnread,
-  type Pass,
-  type Step,
-  type StepResult,
-} from "../../core/nodes/pass.ts";
+import type { Pass, Step, StepResult } from "../../core/nodes/pass.ts";
 import type { Progress } from "../../core/nodes/record.ts";
+import { noteFinalSnapshot } from "./state.ts";
 
 type FinalSnapshot = NonNullable<Progress["finalSnapshot"]>;
 
@@ -104,7 +100,7 @@ async function ensureSnapshot(pass: Pass): Promise<FinalSnapshot> {
       snapshot = { ...snapshot, failure: error.message };
     }
   }
-  pass.progress({ finalSnapshot: snapshot });
+  noteFinalSnapshot(pass, snapshot);
   return snapshot;
 }
 

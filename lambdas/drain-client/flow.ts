@@ -20,17 +20,27 @@ import {
 import type { Outcome } from "../../core/nodes/record.ts";
 import { releaseSlot } from "../../core/nodes/slots.ts";
 import { admit } from "./admit.ts";
-import { cordon, cordonCrowd, findNode } from "./cordon.ts";
+import { cordon, cordonCrowd, cordonEndingNode, findEndingNode, findNode } from "./cordon.ts";
 import { decide } from "./decide.ts";
 import { drain } from "./drain.ts";
 import { awaitEmpty } from "./empty.ts";
-import { awaitDisks, awaitEnd, awaitReplacements, supervise, watchDisks } from "./evacuate.ts";
+import type { DiskTerms } from "./evacuate.ts";
+import {
+  awaitDisks,
+  awaitEnd,
+  awaitReplacements,
+  BEFORE_FORCED_END,
+  BEFORE_MAINTENANCE,
+  BEFORE_REPAIR,
+  supervise,
+  watchMoves,
+} from "./evacuate.ts";
 import { awaitSnapshot, describeSnapshot, snapshotInTime } from "./final-snapshot.ts";
 import { followInstance, IN_THE_POOL } from "./instance.ts";
 import { prepare, surge } from "./prepare.ts";
 import { takeLastLook } from "./replacements.ts";
 import { abort, cancelOwnDrain, conclude, reconcile, release, suspend } from "./rollback.ts";
-import { advance, type DrainPass, type DrainStep, replan, reset } from "./state.ts";
+import { advance, DrainPass, type DrainStep, decideEnding, replan, reset } from "./state.ts";
 import { restoreCounts } from "./surge.ts";
 import { awaitTermination, finishAction, holdCordon, reportLeftOver } from "./terminate.ts";
 
@@ -49,12 +59,12 @@ const logRestarts: Step = {
  * Drains the node of an instance that ends, completes the hook, and removes what is left of the node. The instance ends
  * because of a terminate hook, because EC2 takes it back, or because Drover replaces it.
  */
-export const drainClient: Flow = {
+export const drainClient: Flow<DrainPass> = {
   name: "drain-client",
   startedBy: eventsOf("drain-client"),
   deadlineMetric: METRICS.deadlinePassed,
-  *steps(base) {
-    const pass = Object.assign(base, { isVerified: false }) as DrainPass;
+  passClass: DrainPass,
+  *steps(pass) {
     replan(pass);
     for (const step of DECIDE) yield bind(step, pass);
     for (const step of stepsFor(pass)) yield bind(step, pass);
@@ -87,31 +97,33 @@ const DECIDE = [suspend, decide, reconcile, abortIfStuck];
 
 const FORCED = [
   cordonCrowd,
-  findNode,
-  cordon,
+  findEndingNode,
+  cordonEndingNode,
   keepWithinHook,
   prepare,
   drain,
-  watchDisks,
+  watchMoves("disks"),
   awaitEmpty,
-  awaitDisks,
+  awaitDisks(BEFORE_FORCED_END),
   awaitSnapshot,
   completeHooks,
   followInstance,
   cleanUp(awaitEnd, forcedEnding),
 ];
 /** For maintenance and repair. Only the latter waits to be admitted. */
-const WITH_DEADLINE = [
+const withDeadline = (terms: DiskTerms): readonly DrainStep[] => [
   findNode,
   admit,
   cordon,
   prepare,
   drain,
-  watchDisks,
+  watchMoves("restarts"),
   awaitEmpty,
-  awaitDisks,
+  awaitDisks(terms),
   finishAction,
 ];
+const MAINTENANCE = withDeadline(BEFORE_MAINTENANCE);
+const REPAIR = withDeadline(BEFORE_REPAIR);
 const VOLUNTARY = [
   reportLeftOver,
   findNode,
@@ -135,28 +147,14 @@ function stepsFor({ plan, record }: DrainPass): readonly DrainStep[] {
   if (plan.action === "uncordon") return [release];
   if (plan.holdUntil && record.progress.keptUntil) return HOLD;
   if (plan.action === "cordon") return CORDON;
-  return plan.class === "voluntary" ? VOLUNTARY : WITH_DEADLINE;
+  return { voluntary: VOLUNTARY, maintenance: MAINTENANCE, repair: REPAIR }[plan.class];
 }
-
-/** The steps that depend on Nomad, and that a deadline ends. */
-const OF_THE_NODE: readonly DrainStep[] = [
-  findNode,
-  admit,
-  cordon,
-  surge,
-  drain,
-  supervise,
-  awaitEmpty,
-  awaitReplacements,
-  awaitDisks,
-];
 
 function bind(step: DrainStep, pass: DrainPass): Step {
   return {
     ...step,
     run: async () => wrapUp(pass, await step.run(pass)),
-    onError: (error) =>
-      OF_THE_NODE.includes(step) ? atDeadline(error, pass) : step.onError?.(error, pass),
+    onError: (error) => (step.needsNomad ? atDeadline(error, pass) : step.onError?.(error, pass)),
   };
 }
 
@@ -172,7 +170,7 @@ async function wrapUp(pass: DrainPass, result: StepResult): Promise<StepResult> 
   await takeLastLook(pass);
   const mayEvict = mayStillEvict(pass);
   if ((surges.length > 0 || mayEvict) && canWait(pass.plan) && !ending) {
-    pass.progress({ ending: { outcome: result.outcome, why: result.why, at: pass.now } });
+    decideEnding(pass, result.outcome, result.why);
     reset(pass, "pending");
   }
   const wait = (await restoreCounts(pass)) ?? (mayEvict ? LAST_EVICTIONS : undefined);
@@ -250,8 +248,8 @@ function holdLonger(pass: DrainPass): boolean {
 
 /** The outcome of a forced drain. An instance that join-client had given up is reported as abandoned. */
 function forcedEnding(pass: Pass): Finish<Outcome> {
-  const { record, lifecycle, joining, mode } = pass;
-  const { verdict } = joining;
+  const { record, lifecycle, mode } = pass;
+  const verdict = record.progress.join?.verdict;
   const { gaveUp, cutShort, neverJoined, ineligibleAt, emptyAt } = record.progress;
   if (gaveUp) return finish("gave-up", `Drover completed the hook at the deadline: ${gaveUp.why}`);
   if (cutShort) return finish("cut-short", `the instance ended too early: ${cutShort.why}`);

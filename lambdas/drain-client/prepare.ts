@@ -1,26 +1,26 @@
 import { isSilent } from "../../core/cluster/identity.ts";
 import { groupName } from "../../core/cluster/job-names.ts";
 import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts";
+import { readRoster } from "../../core/cluster/read-roster.ts";
 import { isRunning, readServices } from "../../core/cluster/services.ts";
 import { CAPACITY_VALID_SECONDS } from "../../core/contracts/stored/capacity.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { readPlacement } from "../../core/disruption/capacity.ts";
 import { demandsOf } from "../../core/disruption/moves.ts";
+import { findLeaving } from "../../core/disruption/usage.ts";
 import { next, OUT_OF_TIME, waitFor } from "../../core/engine/engine.ts";
-import { readPlacement } from "../../core/nodes/availability.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
 import { retrySeconds } from "../../core/nodes/pass.ts";
-import { readRoster } from "../../core/nodes/roster.ts";
-import { findLeaving } from "../../core/nodes/slots.ts";
-import { drain } from "./drain.ts";
 import { abort } from "./rollback.ts";
-import { type DrainPass, type DrainStep, isIn } from "./state.ts";
+import { type DrainPass, type DrainStep, isIn, waitsAt } from "./state.ts";
 import { raiseCounts } from "./surge.ts";
 
 /** Gives single replicas a second one where the policy says so. A voluntary drain does not begin without. */
 export const surge: DrainStep = {
   name: "surge",
+  needsNomad: true,
   async run(pass) {
     const node = nodeToPrepare(pass);
     const why = node && !isPrepared(pass) && (await raiseCounts(pass, node));
@@ -64,8 +64,8 @@ function nodeToPrepare(pass: DrainPass): NomadNode | undefined {
  * Whether the last pass had prepared the drain, and only lacked the time to begin it. Under a slow Nomad, a pass that
  * prepares it again would get no further either.
  */
-function isPrepared({ record: { waiting } }: DrainPass): boolean {
-  return waiting?.code === OUT_OF_TIME && waiting.step === drain.name;
+function isPrepared(pass: DrainPass): boolean {
+  return pass.record.waiting?.code === OUT_OF_TIME && waitsAt(pass, "drain");
 }
 
 const CAPACITY_PAUSE_SECONDS = 15;
@@ -118,7 +118,7 @@ async function awaitCapacity(
         isReserved: !mayGrow && !service.own.some(isFragile),
       })),
   );
-  const leaving = await findLeaving(pass, roster, []);
+  const leaving = await findLeaving(pass, pass.record.nomadNodeId, roster, []);
   const neighbours = roster.listed.filter(
     ({ id, status, drained }) => leaving.has(id) && status === "ready" && !drained,
   );

@@ -1,3 +1,4 @@
+import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { isSilent } from "../../core/cluster/identity.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
 import { rulesFor } from "../../core/cluster/job-rules.ts";
@@ -11,10 +12,20 @@ import {
 } from "../../core/cluster/services.ts";
 import { addSeconds, earlier, secondsBetween } from "../../core/contracts/util/time.ts";
 import { localDataOf } from "../../core/data/task-group.ts";
-import { isListed, noteHarm, remember } from "../../core/nodes/harm.ts";
+import { isListed } from "../../core/nodes/harm.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
-import { FAILED_CALL, orUnread, type Pass } from "../../core/nodes/pass.ts";
-import { type DrainPass, isIn } from "./state.ts";
+import { FAILED_CALL, type Pass } from "../../core/nodes/pass.ts";
+import { settle } from "../../core/nodes/state.ts";
+import type { Restart } from "./state.ts";
+import {
+  addRestart,
+  type DrainPass,
+  endRestart,
+  isIn,
+  noteDiskRisk,
+  noteDisks,
+  noteHarm,
+} from "./state.ts";
 import { surgeOf } from "./surge.ts";
 
 /** How far the replacement of an allocation that was told to stop has come. */
@@ -44,7 +55,7 @@ export function hasMoved({ record }: Pass, allocation: Allocation): boolean {
 /** The node's allocations, without those that were lost in an outage before the drain, and without links to stand-ins. */
 export async function readCurrent(pass: Pass, node: NomadNode): Promise<readonly Allocation[]> {
   const all = await readAllocations(pass, node.id);
-  remember(pass, "settled", standInsOf(all));
+  settle(pass, standInsOf(all));
   const { createdAt } = pass.record;
   return all
     .filter((each) => isSilent(node) || each.clientStatus !== "lost" || each.changedAt >= createdAt)
@@ -55,22 +66,24 @@ export async function readCurrent(pass: Pass, node: NomadNode): Promise<readonly
     );
 }
 
+/** Which placed replacements a drain follows: those with migrating `disks`, also those of `restarts`, or `all`. */
+export type Scope = "disks" | "restarts" | "all";
+
 /**
- * Follows what has left the node: notes which disks have arrived, which services were down, and for how long. Only a
- * voluntary drain follows replacements that are placed and have no disk.
+ * Follows what has left the node: notes which disks have arrived, which services were down, and for how long.
  * @returns the replacements that are not complete.
  */
 export async function follow(
   pass: DrainPass,
   node: NomadNode,
   allocations: readonly Allocation[],
+  scope: Scope,
 ): Promise<Replacement[]> {
   const moved = allocations.filter((each) => each.jobType === "service" && hasMoved(pass, each));
   noteRestarts(pass, moved);
   const followed = moved.filter((each) => {
     if (each.outline.disk === "migrate") return true;
-    const isOfInterest =
-      pass.plan.class === "voluntary" || (pass.plan.class !== "forced" && isRestarting(pass, each));
+    const isOfInterest = scope === "all" || (scope === "restarts" && isRestarting(pass, each));
     return !isListed(pass, "settled", each) && (isOfInterest || !each.nextId);
   });
   // An operator's drain or a new version of the job may have moved one before, and its disk is still being copied.
@@ -87,7 +100,7 @@ export async function follow(
   );
   for (const service of services) measureGap(pass, service, followed);
   const fetching = found.filter((each) => before.includes(each.from) && isFetching(each));
-  remember(
+  noteDisks(
     pass,
     "copying",
     fetching.map(({ from }) => from),
@@ -97,9 +110,8 @@ export async function follow(
     .map((each) => (isDiskUnderWay(pass, each.from) ? { ...each, needsDisk: true } : each))
     .filter((each) => !before.includes(each.from) || isFetching(each));
   const healthy = replacements.filter(({ state }) => state === "healthy");
-  remember(
+  settle(
     pass,
-    "settled",
     healthy.map(({ from }) => from),
   );
   return replacements.filter(
@@ -228,12 +240,12 @@ async function confirmCopies(
   const since = known ? addSeconds(known, pass.secondsWaitedFor(FAILED_CALL)) : pass.now;
   const answers = (await nomad.disk(node.id)) !== undefined;
   if (!answers && secondsBetween(since, pass.now) < MISSED_WITHIN_SECONDS) {
-    return pass.progress({ unansweredSince: since });
+    return noteDiskRisk(pass, { unansweredSince: since });
   }
   const collects = diskCollection ?? (answers ? await nomad.diskCollection(node.id) : undefined);
   if (collects) for (const each of started) noteHarm(pass, "disk-lost", each);
-  remember(pass, "copied", started);
-  pass.progress({ unansweredSince: undefined });
+  noteDisks(pass, "copied", started);
+  noteDiskRisk(pass, { unansweredSince: undefined });
 }
 
 /** Notes the data that the node keeps, or has lost, although its allocations have left. */
@@ -272,8 +284,6 @@ async function isWanted({ ports: { nomad } }: Pass, allocation: Allocation): Pro
   return job?.groups.some(({ name }) => name === allocation.group) ?? false;
 }
 
-type Restart = NonNullable<Pass["record"]["progress"]["restarts"]>[number];
-
 function restartOf({ record }: Pass, allocation: Allocation): Restart | undefined {
   const job = jobName(allocation);
   return record.progress.restarts?.find(
@@ -308,13 +318,9 @@ function noteRestarts(pass: Pass, allocations: readonly Allocation[]): void {
   }
 }
 
-/** The record and the outcome event have to stay small. */
-const MAX_RESTARTS = 100;
-
 /** Notes that a service has lost its only replica. Unless the policy allows that, it is harm. */
 function noteRestart(pass: Pass, from: Allocation, isDown = false): void {
   const { outline } = from;
-  const { restarts = [] } = pass.record.progress;
   const isOnly = outline.count === 1 && !surgeOf(pass, from);
   // One that did not serve before the drain is settled from the start.
   // A drain also marks a replica that a lower count has just stopped.
@@ -330,7 +336,7 @@ function noteRestart(pass: Pass, from: Allocation, isDown = false): void {
     group: from.group,
     stoppedAt: isOnly ? from.changedAt : pass.now,
   };
-  if (restarts.length < MAX_RESTARTS) pass.progress({ restarts: [...restarts, restart] });
+  addRestart(pass, restart);
 }
 
 /** Also finds the gap of a surge whose second replica is gone, for example because the job was submitted again. */
@@ -348,12 +354,5 @@ function measureGap(pass: Pass, service: Service, followed: readonly Allocation[
   const stoppedAt = surgeOf(pass, from)
     ? restart.stoppedAt
     : earlier(restart.stoppedAt, createdAt ?? restart.stoppedAt);
-  const measured = {
-    ...restart,
-    stoppedAt,
-    gapSeconds: Math.max(0, Math.ceil(secondsBetween(stoppedAt, pass.now))),
-  };
-  pass.progress({
-    restarts: pass.record.progress.restarts?.map((each) => (each === restart ? measured : each)),
-  });
+  endRestart(pass, restart, stoppedAt);
 }

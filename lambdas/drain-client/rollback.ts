@@ -1,9 +1,15 @@
 import { METRICS } from "../../core/contracts/names.ts";
 import { isWithdrawal } from "../../core/contracts/stored/run-item.ts";
-import { earlier, secondsBetween } from "../../core/contracts/util/time.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { canWait, drains, isIgnored } from "../../core/disruption/plan.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
-import { uncordon } from "../../core/nodes/cordons.ts";
+import {
+  claimOf,
+  dropClaim,
+  mayBeCordoned,
+  ownsCordon,
+  uncordon,
+} from "../../core/nodes/cordons.ts";
 import { bestNode, isOwnDrain, PAUSED } from "../../core/nodes/node.ts";
 import {
   FAILED_CALL,
@@ -13,9 +19,20 @@ import {
 } from "../../core/nodes/pass.ts";
 import type { Intent, Outcome } from "../../core/nodes/record.ts";
 import { releaseSlot } from "../../core/nodes/slots.ts";
-import { mayBeCordoned } from "./cordon.ts";
+import { forgetHeldBack } from "../../core/nodes/state.ts";
 import { takeLastLook } from "./replacements.ts";
-import { type DrainPass, type DrainStep, isIn, replan, reset } from "./state.ts";
+import {
+  adoptPlan,
+  cancelEnding,
+  correctMovingSince,
+  type DrainPass,
+  type DrainStep,
+  decideEnding,
+  isIn,
+  replan,
+  reset,
+  waitsAt,
+} from "./state.ts";
 import { restoreCounts } from "./surge.ts";
 
 /** Nomad goes on with a drain whether or not Drover watches it, and stops the next replica when one fails to come up. */
@@ -34,8 +51,8 @@ export const suspend: DrainStep = {
     if (!canWait(pass.plan)) return next;
     const isHeld = waitForMode(pass) !== undefined;
     const isUnverified =
-      waiting?.step === "check the instance" &&
-      secondsBetween(waiting.since, pass.now) >= UNVERIFIED_SECONDS;
+      waitsAt(pass, "decide") &&
+      secondsBetween(waiting?.since ?? pass.now, pass.now) >= UNVERIFIED_SECONDS;
     const isUnwatched = progress.drain && pass.secondsWaitedFor(FAILED_CALL) >= UNWATCHED_SECONDS;
     const isBlind = pass.plan.class === "voluntary" && (isUnverified || isUnwatched);
     const isMoving = isIn(pass, "cordoned", "draining") && progress.drain?.by !== "operator";
@@ -71,16 +88,16 @@ export const reconcile: DrainStep = {
     const { plan, record } = pass;
     const { ending, replacedAt, drain, movingSince } = record.progress;
     const isOutdated = isProgressOutdated(pass);
-    pass.progress({ planClass: plan.class });
+    adoptPlan(pass);
     if (replacedAt || pass.instanceEnds) return next;
     if (ending) {
       const hasNews = record.intents.some(({ receivedAt }) => receivedAt > ending.at);
       if (canWait(plan) && !hasNews) return endAsDecided(pass, ending);
-      pass.progress({ ending: undefined });
+      cancelEnding(pass);
     }
     // In `observe` nothing was admitted or moved: that a node was empty then, or that the time ran out, proves nothing.
     if (pass.mode === "act" && record.progress.would && plan.class !== "forced") {
-      pass.progress({ would: undefined });
+      forgetHeldBack(pass);
       if (!pass.hasBegun) reset(pass, "pending");
     }
     if (isOutdated || ending) reset(pass, "cordoned");
@@ -109,9 +126,7 @@ function isProgressOutdated({ plan, record }: DrainPass): boolean {
 /** Decides to end a voluntary drain. That is stored first: afterwards it would look like an operator's doing. */
 export function abort(pass: Pass, why: string): StepResult {
   pass.ports.metrics.count(METRICS.heldOff);
-  pass.progress({
-    ending: { outcome: "held-off", why: `Drover cancelled the drain: ${why}`, at: pass.now },
-  });
+  decideEnding(pass, "held-off", `Drover cancelled the drain: ${why}`);
   return again(1, WRITTEN_DOWN_FIRST);
 }
 
@@ -164,10 +179,7 @@ export async function conclude(
     `${[...new Set(done.map(({ reason }) => reason))].join(", ")} is over, ${outcome}: ${why}`,
   );
   const request = done.find(({ asked }) => asked);
-  pass.progress({
-    ending: undefined,
-    ...(request && { concluded: { key: request.key, outcome, why } }),
-  });
+  cancelEnding(pass, request && { key: request.key, outcome, why });
   replan(pass, rest);
   reset(pass, "pending");
   return again(1, "the node has other reasons to be drained");
@@ -176,15 +188,19 @@ export async function conclude(
 /** Makes the node eligible again if Drover has cordoned it, and ends Drover's drain. */
 export async function undoCordon(pass: DrainPass): Promise<void> {
   const { progress, nomadNodeId } = pass.record;
-  if (!progress.cordoned || progress.drain?.by === "operator" || !nomadNodeId) return;
+  if (!mayUndoCordon(pass) || !nomadNodeId) return;
   for (const id of [nomadNodeId, ...(progress.otherNodes ?? [])]) {
     const node = (await pass.ports.nomad.node(id)) ?? (await pass.ports.nomad.node(id));
-    const isOthers = node?.drain && !isOwnDrain(pass, node);
-    if (node && mayBeCordoned(pass, node) && !isOthers) await uncordon(pass, node, causeOf(pass));
+    if (node && ownsCordon(pass, node)) await uncordon(pass, node, causeOf(pass));
   }
   if (pass.isDryRun) return;
-  pass.progress({ cordoned: undefined });
+  dropClaim(pass);
   if (isIn(pass, "cordoned")) reset(pass, "pending");
+}
+
+/** An operator who drains the node has taken its cordon over. */
+function mayUndoCordon(pass: Pass): boolean {
+  return claimOf(pass) !== "none" && pass.record.progress.drain?.by !== "operator";
 }
 
 /** A replacement that found no other node needs this one. */
@@ -199,9 +215,7 @@ export async function cancelOwnDrain(pass: Pass): Promise<void> {
   for (const id of nomadNodeId ? [nomadNodeId, ...(progress.otherNodes ?? [])] : []) {
     const node = await nomad.node(id);
     if (!node || !isOwnDrain(pass, node)) continue;
-    // A drain that was never read back has its time from Drover's clock, and allocations have theirs from Nomad's.
-    const [known, startedAt] = [pass.record.progress.movingSince, node.lastDrain?.startedAt];
-    if (known && startedAt) pass.progress({ movingSince: earlier(known, startedAt) });
+    correctMovingSince(pass, node.lastDrain?.startedAt);
     if (!node.drain) continue;
     await pass.undo("cancelled the drain; the node stays ineligible", () => nomad.cancelDrain(id));
   }
@@ -215,9 +229,9 @@ export const release: DrainStep = {
     const isWithdrawn = pass.plan.intents.some(({ key }) => isWithdrawal(key));
     const lapse = isWithdrawn ? "the run has withdrawn its request" : "the requested time is over";
     const why = isAsked ? "an operator has released the node" : lapse;
-    const { cordoned, drain, otherNodes = [] } = pass.record.progress;
+    const { otherNodes = [] } = pass.record.progress;
     // Only a release undoes what somebody else has done.
-    if (isAsked || (cordoned && drain?.by !== "operator")) {
+    if (isAsked || mayUndoCordon(pass)) {
       const others = await Promise.all(otherNodes.map(pass.ports.nomad.node));
       for (const node of [await bestNode(pass), ...others]) {
         if (!node || !(node.drain || mayBeCordoned(pass, node))) continue;
@@ -227,7 +241,7 @@ export const release: DrainStep = {
     } else await cancelOwnDrain(pass);
     const node = await bestNode(pass);
     if (node?.eligible || pass.isDryRun) {
-      pass.progress({ cordoned: undefined });
+      dropClaim(pass);
       return conclude(pass, "released", why);
     }
     if (!node) return conclude(pass, "cancelled", `${why}, but Nomad has no such node`);

@@ -1,17 +1,45 @@
+import { jobName } from "../../core/cluster/job-names.ts";
 import { type DrainState, stateOf } from "../../core/cluster/phase.ts";
+import type { Allocation } from "../../core/cluster/ports/cluster.ts";
+import type { JobRef } from "../../core/cluster/ports/workloads.ts";
+import { isSameGroup } from "../../core/cluster/services.ts";
+import type { NomadNodeId } from "../../core/contracts/ids.ts";
+import { BY_CHOICE } from "../../core/contracts/stored/node-item.ts";
+import { earlier, secondsBetween } from "../../core/contracts/util/time.ts";
 import { deadlineOf, type Plan, planOf } from "../../core/disruption/plan.ts";
-import type { Pass, Step } from "../../core/nodes/pass.ts";
+import type { Harm } from "../../core/nodes/harm.ts";
+import { HARM_TEXTS, isAccepted, shortId } from "../../core/nodes/harm.ts";
+import { Pass, type Step } from "../../core/nodes/pass.ts";
+import type { Writer } from "../../core/nodes/progress.ts";
+import { writeProgress } from "../../core/nodes/progress.ts";
+import type { Outcome } from "../../core/nodes/record.ts";
 import { keysOf, type Progress } from "../../core/nodes/record.ts";
+import { forgetAttempt, forgetHookEnd } from "../../core/nodes/state.ts";
 import { isEnding as endsInstance } from "./verify.ts";
 
+const write: Writer<"lambdas/drain-client/state.ts"> = writeProgress;
+
 /** A pass of drain-client. Its plan says what the steps are to do. */
-export interface DrainPass extends Pass {
-  plan: Plan;
+export class DrainPass extends Pass {
+  /** `replan` makes it before the first step. */
+  declare plan: Plan;
   /** The intents were checked with AWS in this pass, and not only a few seconds ago. */
-  isVerified: boolean;
+  isVerified = false;
+
+  /** Whether only Drover's own hooks stand between the instance and its end. */
+  get isHeldByHooks(): boolean {
+    const { intents } = this.record;
+    return (
+      this.openHooks.length > 0 &&
+      intents.every(({ hook, reason }) => hook || BY_CHOICE.has(reason))
+    );
+  }
 }
 
-export type DrainStep = Step<DrainPass>;
+export interface DrainStep extends Step<DrainPass> {
+  /** The step fails without Nomad, so the plan's deadline ends its retries. */
+  readonly needsNomad?: true;
+}
 
 type Drain = NonNullable<Progress["drain"]>;
 
@@ -29,23 +57,22 @@ type Evidence =
 
 /** The way forward, apart from `giveUp`, which all flows share. */
 export function advance(pass: DrainPass, evidence: Evidence): void {
-  pass.progress(evidence);
+  write(pass, evidence);
   deriveDeadline(pass);
 }
 
 /** The only way back. The record keeps what was done to jobs, who has cordoned the node, and that a request is fulfilled. */
 export function reset(pass: DrainPass, to: "pending" | "cordoned"): void {
   const { drain, movingSince } = pass.record.progress;
-  pass.progress({
+  forgetAttempt(pass);
+  write(pass, {
     ...(to === "pending" && { ineligibleAt: undefined }),
     movingSince: movingSince ?? drain?.startedAt,
     admittedAt: undefined,
-    checkedAt: undefined,
     drain: undefined,
     extendedUntil: undefined,
     emptyAt: undefined,
     arrivedAt: undefined,
-    gaveUp: undefined,
     cutShort: undefined,
   });
   deriveDeadline(pass);
@@ -56,7 +83,7 @@ export function replan(pass: DrainPass, intents = pass.record.intents): void {
   const { record, policies, now, lifecycle } = pass;
   if (intents !== record.intents)
     pass.record = { ...record, intents, heard: keysOf(record, intents) };
-  if (!intents.some(({ hook }) => hook)) pass.progress({ hookEndsAt: undefined });
+  if (!intents.some(({ hook }) => hook)) forgetHookEnd(pass);
   const isEnding = pass.instanceEnds || (lifecycle !== undefined && endsInstance(lifecycle));
   pass.plan = planOf(intents, {
     policies,
@@ -75,4 +102,137 @@ function deriveDeadline(pass: DrainPass): void {
 /** Whether the drain is in one of these phases. */
 export function isIn({ record }: Pass, ...phases: readonly DrainState["phase"][]): boolean {
   return phases.includes(stateOf(record.progress).phase);
+}
+
+/** The ids of the steps that others ask about, with the display names that records of 0.6.0 and earlier have instead. */
+const LEGACY_STEP_NAMES = { decide: "check the instance", drain: "drain" } as const;
+
+/** Whether the last pass ended at this step. */
+export function waitsAt(
+  { record: { waiting } }: Pass,
+  id: keyof typeof LEGACY_STEP_NAMES,
+): boolean {
+  return waiting?.stepId ? waiting.stepId === id : waiting?.step === LEGACY_STEP_NAMES[id];
+}
+
+/** From here on, progress counts for the class of the current plan. */
+export function adoptPlan(pass: DrainPass): void {
+  write(pass, { planClass: pass.plan.class });
+}
+
+/** Notes the instance's Nomad node. What was done to another node, or before this one registered again, has to be repeated. */
+export function adoptNode(pass: DrainPass, id: NomadNodeId, createIndex: number): void {
+  const { nomadNodeId, progress } = pass.record;
+  if ((nomadNodeId ?? progress.neverJoined) && !pass.hookCompleted) {
+    reset(pass, "pending");
+    noteOtherNodes(pass, undefined);
+  }
+  write(pass, { nodeIndex: createIndex, neverJoined: false });
+  pass.record = { ...pass.record, nomadNodeId: id };
+}
+
+export function noteNeverJoined(pass: Pass): void {
+  write(pass, { neverJoined: true });
+}
+
+export function noteUnknownToEc2(pass: Pass): void {
+  write(pass, { goneSeenAt: pass.now });
+}
+
+/** @param otherNodes the other clients that are drained with the node; undefined until they are looked up again. */
+export function noteOtherNodes(pass: Pass, otherNodes: Progress["otherNodes"]): void {
+  write(pass, { otherNodes });
+}
+
+/** Notes when Nomad began a drain of this operation. The first drain counts. */
+export function noteMovingSince(pass: Pass, startedAt: Date | undefined): void {
+  write(pass, { movingSince: pass.record.progress.movingSince ?? startedAt });
+}
+
+/** A drain that was never read back has its time from Drover's clock, and allocations have theirs from Nomad's. */
+export function correctMovingSince(pass: Pass, startedAt: Date | undefined): void {
+  const { movingSince } = pass.record.progress;
+  if (movingSince && startedAt) write(pass, { movingSince: earlier(movingSince, startedAt) });
+}
+
+/** Notes the allocations that have not stopped yet. */
+export function noteRemaining(pass: Pass, allocations: readonly Allocation[]): void {
+  write(pass, { remaining: allocations.map(shortId) });
+}
+
+export type Surge = NonNullable<Progress["surges"]>[number];
+
+/** Notes a surge before its job is scaled. It replaces an earlier one of the task group. */
+export function planSurge(pass: Pass, surge: Surge): void {
+  const others = pass.record.progress.surges?.filter((each) => !isSameGroup(each, surge)) ?? [];
+  write(pass, { surges: [...others, surge] });
+}
+
+export function forgetSurge(pass: Pass, surge: Surge): void {
+  write(pass, { surges: pass.record.progress.surges?.filter((each) => each !== surge) });
+}
+
+/** Notes allocations whose migrating disks are being copied, or have arrived. */
+export function noteDisks(
+  pass: Pass,
+  state: "copying" | "copied",
+  allocations: readonly Allocation[],
+): void {
+  if (allocations.length === 0) return;
+  const ids = [...new Set([...(pass.record.progress[state] ?? []), ...allocations.map(shortId)])];
+  write(pass, state === "copying" ? { copying: ids } : { copied: ids });
+}
+
+/** Notes why a migrating disk may not have arrived although its replacement has started. */
+export function noteDiskRisk(
+  pass: Pass,
+  risk: Pick<Progress, "diskCollection" | "unansweredSince">,
+): void {
+  write(pass, risk);
+}
+
+/** The record and the outcome event have to stay small. */
+const MAX_HARMS = 50;
+
+/** Writes harm to a job into the record and the journal, once. */
+export function noteHarm(pass: Pass, kind: Harm["kind"], ref: JobRef): void {
+  const { harm = [] } = pass.record.progress;
+  const job = jobName(ref);
+  if (harm.some((each) => each.kind === kind && each.job === job)) return;
+  const added = { kind, job, ...(isAccepted(pass, ref) && { accepted: true }) };
+  const alike = harm.filter((each) => each.kind === kind && each.accepted === added.accepted);
+  if (alike.length < MAX_HARMS) write(pass, { harm: [...harm, added] });
+  pass.saw(`${HARM_TEXTS[kind]}: ${job}`);
+}
+
+export type Restart = NonNullable<Progress["restarts"]>[number];
+
+const MAX_RESTARTS = 100;
+
+export function addRestart(pass: Pass, restart: Restart): void {
+  const { restarts = [] } = pass.record.progress;
+  if (restarts.length < MAX_RESTARTS) write(pass, { restarts: [...restarts, restart] });
+}
+
+/** Notes how long a restarted service was down. */
+export function endRestart(pass: Pass, restart: Restart, stoppedAt: Date): void {
+  const gapSeconds = Math.max(0, Math.ceil(secondsBetween(stoppedAt, pass.now)));
+  const restarts = pass.record.progress.restarts?.map((each) =>
+    each === restart ? { ...restart, stoppedAt, gapSeconds } : each,
+  );
+  write(pass, { restarts });
+}
+
+export function noteFinalSnapshot(pass: Pass, finalSnapshot: Progress["finalSnapshot"]): void {
+  write(pass, { finalSnapshot });
+}
+
+/** Notes how the operation ends once the drain is taken back and the counts are restored. */
+export function decideEnding(pass: Pass, outcome: Outcome, why: string): void {
+  write(pass, { ending: { outcome, why, at: pass.now } });
+}
+
+/** The operation goes on after all. @param concluded how a request has ended, if other intents are left. */
+export function cancelEnding(pass: Pass, concluded?: Progress["concluded"]): void {
+  write(pass, { ending: undefined, ...(concluded && { concluded }) });
 }

@@ -15,18 +15,16 @@ import {
   whyNotScalable,
 } from "../../core/cluster/services.ts";
 import { listed } from "../../core/contracts/util/text.ts";
+import { readPlacement } from "../../core/disruption/capacity.ts";
 import { demandsOf } from "../../core/disruption/moves.ts";
 import { canWait } from "../../core/disruption/plan.ts";
 import { singleReplicaStrategy } from "../../core/disruption/strategy.ts";
 import { type Again, waitFor } from "../../core/engine/engine.ts";
-import { readPlacement } from "../../core/nodes/availability.ts";
-import { isAccepted, noteHarm } from "../../core/nodes/harm.ts";
+import { isAccepted } from "../../core/nodes/harm.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
 import { type Pass, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
-import type { Progress } from "../../core/nodes/record.ts";
-import type { DrainPass } from "./state.ts";
-
-type Surge = NonNullable<Progress["surges"]>[number];
+import type { DrainPass, Surge } from "./state.ts";
+import { forgetSurge, noteHarm, planSurge } from "./state.ts";
 
 /** The note that this work has made to raise the count of a task group. */
 export function surgeOf({ record }: Pass, ref: GroupRef): Surge | undefined {
@@ -86,10 +84,7 @@ async function raise(
     const why = deploying ?? (await whyNoSecondReplica(pass, node, service));
     if (why) return withoutSurge(pass, group, `${name} gets no second replica: ${why}`);
     if (pass.mode === "act") {
-      const others = pass.record.progress.surges?.filter((each) => each !== planned) ?? [];
-      pass.progress({
-        surges: [...others, { ...refOf(group), version: job.version, index: job.index }],
-      });
+      planSurge(pass, { ...refOf(group), version: job.version, index: job.index });
       return WRITTEN_DOWN_FIRST;
     }
   }
@@ -175,7 +170,7 @@ export async function restoreCount(
   const why = service && (await scaleBack(pass, surge, service));
   if (why && !isLastTry) return why;
   if (why && service.group.count !== 1) noteHarm(pass, "count-left", surge);
-  pass.progress({ surges: pass.record.progress.surges?.filter((each) => each !== surge) });
+  forgetSurge(pass, surge);
   return undefined;
 }
 

@@ -3,12 +3,14 @@ import { isHybrid } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { KEEP_META_KEY, METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import type { Obstacle } from "../../core/disruption/obstacles.ts";
+import { obstacleInGroup } from "../../core/disruption/obstacles.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
-import { uncordon } from "../../core/nodes/cordons.ts";
+import { leaveCordonToOperator, uncordon } from "../../core/nodes/cordons.ts";
 import { bestNode } from "../../core/nodes/node.ts";
-import { type Obstacle, obstacleInGroup } from "../../core/nodes/obstacles.ts";
 import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import type { Outcome } from "../../core/nodes/record.ts";
+import { forgetLifecycle } from "../../core/nodes/state.ts";
 import { snapshotBeforeTermination } from "./final-snapshot.ts";
 import { abort, cancel, conclude } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";
@@ -74,9 +76,8 @@ async function isKept(pass: DrainPass): Promise<boolean> {
   return (await bestNode(pass))?.lastDrain?.meta[KEEP_META_KEY] !== undefined;
 }
 
-/** From here on the cordon is the operator's to undo. */
 function handOver(pass: DrainPass, outcome: Outcome, why: string): Promise<StepResult> {
-  pass.progress({ cordoned: undefined, joinCordon: undefined });
+  leaveCordonToOperator(pass);
   return conclude(pass, outcome, why);
 }
 
@@ -125,7 +126,7 @@ const SCALED_IN = "told Auto Scaling to terminate the instance without a replace
 async function terminate(pass: DrainPass, _proof: Evacuated): Promise<StepResult> {
   const { plan, ports, record, instanceId } = pass;
   // The next pass reads the state of the instance again.
-  pass.progress({ lifecycle: undefined });
+  forgetLifecycle(pass);
   if (!pass.isVerified) return again(1, WRITTEN_DOWN_FIRST);
   const snapshot = await snapshotBeforeTermination(pass);
   if (snapshot.kind === "failed") return holdOff(pass, snapshot.why);

@@ -1,8 +1,10 @@
 import { PRODUCTS, TITLES } from "../../core/contracts/stored/snapshots.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, next } from "../../core/engine/engine.ts";
-import { type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
+import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { onlyServer, type Server } from "../../core/servers/quorum.ts";
+import type { ServerPass } from "../../core/servers/state.ts";
+import { noteServerFaults } from "../../core/servers/state.ts";
 import { quorumOf } from "../../core/servers/steps.ts";
 import { whyImpaired } from "./diagnose.ts";
 import { askBreaker } from "./heal.ts";
@@ -19,19 +21,19 @@ const MAX_SNAPSHOT_AGE_SECONDS = 3_600;
  * Saves the disk of a cluster's only server whose host has failed, and terminates the instance. No replacement can join
  * such a server, and Auto Scaling keeps it until one has. Once it is gone, first-start restores the snapshots.
  */
-export async function replaceFailedHost(pass: Pass): Promise<StepResult> {
+export async function replaceFailedHost(pass: ServerPass): Promise<StepResult> {
   const { instanceId, ports, now } = pass;
   const server = onlyServer(quorumOf(pass));
   const why = server?.instanceId === instanceId && (await findFailure(pass, server));
   const stored = pass.healing.hostFailure;
   if (!why) {
-    if (stored) pass.heal({ hostFailure: undefined });
+    if (stored) noteServerFaults(pass, { hostFailure: undefined });
     return next;
   }
   const isWatched = secondsBetween(stored?.seenAt ?? now, now) < UNWATCHED_SECONDS;
   const known = isWatched ? stored : undefined;
   const since = known?.since ?? now;
-  pass.heal({ hostFailure: { ...known, since, seenAt: now } });
+  noteServerFaults(pass, { hostFailure: { ...known, since, seenAt: now } });
   if (secondsBetween(since, now) < TOLERANCE_SECONDS)
     return again(POLL_SECONDS, `${why}; the only server has time to recover`);
   const obstacle =
@@ -48,7 +50,7 @@ export async function replaceFailedHost(pass: Pass): Promise<StepResult> {
 
 /** Two sources have to agree: EC2, and the server's agents. A stopped instance has no address, and is its operator's decision. */
 async function findFailure(
-  { ports }: Pass,
+  { ports }: ServerPass,
   { instanceId, address, agents }: Server,
 ): Promise<string | undefined> {
   if (!address || Object.values(agents).includes("works")) return undefined;
@@ -56,7 +58,10 @@ async function findFailure(
   return status && whyImpaired(status);
 }
 
-async function whyNotRestorable({ ports }: Pass, failedAt: Date): Promise<string | undefined> {
+async function whyNotRestorable(
+  { ports }: ServerPass,
+  failedAt: Date,
+): Promise<string | undefined> {
   for (const product of PRODUCTS) {
     const snapshot = await ports.servers.newestSnapshot(product);
     if (!snapshot) return `there is no snapshot of ${TITLES[product]}`;
@@ -67,7 +72,7 @@ async function whyNotRestorable({ ports }: Pass, failedAt: Date): Promise<string
 }
 
 /** The disk has the only copy of the latest writes, so its snapshot has no expiry. The key finds that of a pass that died. */
-async function saveDisk(pass: Pass, since: Date): Promise<StepResult> {
+async function saveDisk(pass: ServerPass, since: Date): Promise<StepResult> {
   const { instanceId, ports } = pass;
   const key = `failed-host/${instanceId}/${since.toISOString()}`;
   const found = await ports.snapshots.find(key);
@@ -81,6 +86,6 @@ async function saveDisk(pass: Pass, since: Date): Promise<StepResult> {
   if (failed) return again(POLL_SECONDS, `its disk can't be saved: ${failed} has failed`);
   if (found.length === 0 || idsIn("pending").length > 0)
     return again(POLL_SECONDS, "the snapshot of its disk is not complete");
-  pass.heal({ hostFailure: { since, seenAt: pass.now, savedAs: idsIn("completed") } });
+  noteServerFaults(pass, { hostFailure: { since, seenAt: pass.now, savedAs: idsIn("completed") } });
   return again(1, WRITTEN_DOWN_FIRST);
 }

@@ -6,8 +6,9 @@ import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, type Finish, finish, next } from "../../core/engine/engine.ts";
 import { cleanUp, waitUntilTerminated } from "../../core/nodes/clean-up.ts";
 import { completeHooks } from "../../core/nodes/node.ts";
-import type { Flow, Pass, Step, StepResult } from "../../core/nodes/pass.ts";
+import type { Flow, Pass, StepResult } from "../../core/nodes/pass.ts";
 import type { Outcome } from "../../core/nodes/record.ts";
+import { noteSlot } from "../../core/nodes/state.ts";
 import {
   healthyServers,
   isAbandoned,
@@ -16,6 +17,8 @@ import {
   type Raft,
   type Server,
 } from "../../core/servers/quorum.ts";
+import type { ServerStep } from "../../core/servers/state.ts";
+import { noteTransfer, ServerPass } from "../../core/servers/state.ts";
 import {
   keepName,
   leaveRaft,
@@ -34,19 +37,20 @@ import { endRepair, heal } from "./heal.ts";
 import { replaceAsAsked } from "./replace.ts";
 import { restartFailingAgents } from "./restart.ts";
 
-const endTurn: Step = { name: "let the next one go", run: releaseSlot };
+const endTurn: ServerStep = { name: "let the next one go", run: releaseSlot };
 
 /** Repairs a server, or lets it end when the others can do without it, and removes what is left of it. */
-export const drainServer: Flow = {
+export const drainServer: Flow<ServerPass> = {
   name: "drain-server",
   startedBy: eventsOf("drain-server"),
-  steps: [
+  passClass: ServerPass,
+  steps: () => [
     readServers,
     { name: "remove the dead peer", run: removeDeadPeer },
     keepName,
     whileHeld("restart failing agents", restartFailingAgents),
     whileHeld("replace a failed host", replaceFailedHost),
-    { name: "is it leaving", run: isLeaving },
+    { name: "is it leaving", run: checkInstance },
     whileHeld("wait for its turn", waitForTurn),
     whileHeld("transfer leadership", transferLeadership),
     whileHeld("leave raft", leaveRaft),
@@ -60,8 +64,8 @@ export const drainServer: Flow = {
   onSchedule: checkServers,
 };
 
-function endingOf({ record, healing }: Pass): Finish<Outcome> {
-  const savedAs = healing.hostFailure?.savedAs?.join(", ");
+function endingOf({ record }: Pass): Finish<Outcome> {
+  const savedAs = record.progress.heal?.hostFailure?.savedAs?.join(", ");
   if (savedAs) {
     const why = `the only server's host has failed, and the cluster returns to its last snapshots; later changes are only in ${savedAs}`;
     return finish("instance-gone", why);
@@ -72,7 +76,7 @@ function endingOf({ record, healing }: Pass): Finish<Outcome> {
 }
 
 /** Skips a step for a server that is gone, released or given up, and for all when the group is to have none. */
-function whileHeld(name: string, run: Step["run"]): Step {
+function whileHeld(name: string, run: ServerStep["run"]): ServerStep {
   return {
     name,
     async run(pass) {
@@ -83,7 +87,7 @@ function whileHeld(name: string, run: Step["run"]): Step {
 }
 
 /** A server in service goes on from here only when Auto Scaling ends it: for a roll, or as its repair. */
-async function isLeaving(pass: Pass): Promise<StepResult> {
+async function checkInstance(pass: ServerPass): Promise<StepResult> {
   const isRepair = pass.record.intents.some(({ reason }) =>
     ["unhealthy", "health"].includes(reason),
   );
@@ -105,7 +109,7 @@ const SLOT_SECONDS = 48 * 3_600;
 const SETTLE_SECONDS = 30;
 
 /** Waits until the cluster is complete without this server, and no other one is leaving. */
-async function waitForTurn(pass: Pass): Promise<StepResult> {
+async function waitForTurn(pass: ServerPass): Promise<StepResult> {
   const { instanceId: nodeId, now } = pass;
   const { slot, retiredAt } = pass.record.progress;
   if (retiredAt) return next;
@@ -126,13 +130,13 @@ async function waitForTurn(pass: Pass): Promise<StepResult> {
   const other = await pass.ports.budget.take(POOL, { nodeId }, until, async ([first]) => first);
   if (other) return wait(pass, `server ${other.nodeId} leaves first`);
   const takenAt = slot?.takenAt ?? now;
-  pass.progress({ slot: { pool: POOL, takenAt } });
+  noteSlot(pass, POOL, takenAt);
   const left = SETTLE_SECONDS - secondsBetween(takenAt, now);
   return left > 0 ? again(left, "clients get time to turn to the other servers") : next;
 }
 
 /** Asks the table, not the record: a pass may have died after it had taken the slot. */
-async function releaseSlot(pass: Pass): Promise<StepResult> {
+async function releaseSlot(pass: ServerPass): Promise<StepResult> {
   await pass.ports.budget.release(POOL, pass.instanceId);
   return next;
 }
@@ -140,14 +144,14 @@ async function releaseSlot(pass: Pass): Promise<StepResult> {
 /** After this time a leader leaves anyway, and the others hold an election. */
 const TRANSFER_SECONDS = 20;
 
-async function transferLeadership(pass: Pass): Promise<StepResult> {
+async function transferLeadership(pass: ServerPass): Promise<StepResult> {
   const { instanceId, now } = pass;
   const { retiredAt, transferAt = now } = pass.record.progress;
   const quorum = quorumOf(pass);
   const led = quorum.rafts.filter((raft) => peerOf(raft, instanceId)?.leader);
   const isLate = secondsBetween(transferAt, now) >= TRANSFER_SECONDS;
   if (retiredAt || isLate || led.length === 0) return next;
-  pass.progress({ transferAt });
+  noteTransfer(pass, transferAt);
   const transfers = led.map(async (raft) => {
     const peer = nextLeader(quorum, raft);
     const deed = `transferred the leadership of ${TITLES[raft.product]}`;
@@ -178,7 +182,7 @@ function nextLeader(quorum: Quorum, raft: Raft): RaftPeer | undefined {
 /** After this time the work ends. `checkServers` finds the peer when there is a leader again. */
 const REMOVE_SECONDS = 900;
 
-async function waitUntilRemoved(pass: Pass): Promise<StepResult> {
+async function waitUntilRemoved(pass: ServerPass): Promise<StepResult> {
   const { instanceId, now, waitingSince = now } = pass;
   if (!pass.instanceEnds) return again(2, "EC2 has not ended the instance yet");
   const { rafts, unread, wanted } = quorumOf(pass);

@@ -4,9 +4,16 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, finish } from "../../core/engine/engine.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
-import { recentRecoveries, recoversTooOften } from "../../core/nodes/health.ts";
-import { type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
+import { recentRecoveries, recoversTooOften } from "../../core/health/readers.ts";
+import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { type Server, whyNeeded } from "../../core/servers/quorum.ts";
+import type { ServerPass } from "../../core/servers/state.ts";
+import {
+  forgetReplacementOrder,
+  noteReplacementOrder,
+  noteServerFaults,
+  noteServerRecovery,
+} from "../../core/servers/state.ts";
 import { quorumOf } from "../../core/servers/steps.ts";
 import { whyVersionsRefused } from "../../core/servers/versions.ts";
 import { diagnose, type Fault } from "./diagnose.ts";
@@ -26,7 +33,7 @@ const TOLERANCE_SECONDS: Readonly<Record<Fault["verdict"], number>> = {
 const BREAKER_SECONDS = 6 * 3_600;
 
 /** Has a server in service replaced if its fault lasts. */
-export async function heal(pass: Pass, server: Server): Promise<StepResult> {
+export async function heal(pass: ServerPass, server: Server): Promise<StepResult> {
   const { now } = pass;
   const { unread, ...found } = await diagnose(server, quorumOf(pass), pass.ports);
   const fault = found.fault ?? (unread ? undefined : instabilityOf(pass));
@@ -44,31 +51,31 @@ export async function heal(pass: Pass, server: Server): Promise<StepResult> {
 }
 
 /** The fault of a flapping server while it looks healthy. An order costs a launch, so only a first recovery takes it back. */
-function instabilityOf(pass: Pass): Fault | undefined {
-  const isRelapse = pass.record.progress.replacedAt && recentRecoveries(pass).length > 0;
-  if (!isRelapse && !recoversTooOften(pass)) return undefined;
+function instabilityOf(pass: ServerPass): Fault | undefined {
+  const isRelapse =
+    pass.record.progress.replacedAt && recentRecoveries(pass.healing, pass.now).length > 0;
+  if (!isRelapse && !recoversTooOften(pass.healing, pass.now)) return undefined;
   return { verdict: "unstable", why: "it has failed and recovered repeatedly within a day" };
 }
 
-async function recovered(pass: Pass): Promise<StepResult> {
+async function recovered(pass: ServerPass): Promise<StepResult> {
   const { replacedAt } = pass.record.progress;
   if (replacedAt) await takeOrderBack(pass);
-  if (replacedAt || pass.healing.condition)
-    pass.heal({ recoveries: [...recentRecoveries(pass), pass.now] });
+  if (replacedAt || pass.healing.condition) noteServerRecovery(pass);
   return finish("recovered", "it is a healthy voter in Consul, Nomad and Vault");
 }
 
 /** @returns since when the server has had a fault without a break. An outage of all servers is a break. */
-function noteFault(pass: Pass, fault: Fault | undefined): Date {
+function noteFault(pass: ServerPass, fault: Fault | undefined): Date {
   const { now } = pass;
   const { since = now, verdict } = pass.healing.condition ?? {};
   if (fault?.verdict === verdict) return since;
   if (fault) pass.saw(`${fault.verdict}: ${fault.why}`);
-  pass.heal({ condition: fault && { verdict: fault.verdict, since, seenAt: now } });
+  noteServerFaults(pass, { condition: fault && { verdict: fault.verdict, since, seenAt: now } });
   return since;
 }
 
-async function replace(pass: Pass, server: Server, { why }: Fault): Promise<StepResult> {
+async function replace(pass: ServerPass, server: Server, { why }: Fault): Promise<StepResult> {
   const quorum = quorumOf(pass);
   const obstacle =
     whyNotReplace(pass, server) ??
@@ -79,7 +86,7 @@ async function replace(pass: Pass, server: Server, { why }: Fault): Promise<Step
   if (obstacle) return blocked(pass, `${why}; it is not replaced while ${obstacle}`);
   if (pass.record.progress.replacedAt) return orderReplacement(pass);
   // Only the record tells Drover's mark from an operator's.
-  pass.progress({ replacedAt: pass.now });
+  noteReplacementOrder(pass, pass.now);
   pass.ports.metrics.count(METRICS.healReplaced);
   return again(1, WRITTEN_DOWN_FIRST);
 }
@@ -88,7 +95,7 @@ async function replace(pass: Pass, server: Server, { why }: Fault): Promise<Step
  * Unlike a roll, this does not wait until the others are healthy: two servers with faults would wait for each other. A
  * replacement only adds a voter, and the terminate hook holds the server until the cluster is complete without it.
  */
-function whyNotReplace(pass: Pass, { protectedFromScaleIn }: Server): string | undefined {
+function whyNotReplace(pass: ServerPass, { protectedFromScaleIn }: Server): string | undefined {
   const { replacementFailedAt: failedAt } = pass.healing;
   if (protectedFromScaleIn) return "it is protected from scale-in";
   if (failedAt && secondsBetween(failedAt, pass.now) < BREAKER_SECONDS) {
@@ -99,7 +106,7 @@ function whyNotReplace(pass: Pass, { protectedFromScaleIn }: Server): string | u
 }
 
 /** A server that has failed to join, and stays only for its vote, can't leave before this repair. */
-async function whyJoinComesFirst(pass: Pass): Promise<string | undefined> {
+async function whyJoinComesFirst(pass: ServerPass): Promise<string | undefined> {
   const quorum = quorumOf(pass);
   for (const { instanceId } of quorum.servers.filter(isLaunching)) {
     const isStuck =
@@ -111,7 +118,7 @@ async function whyJoinComesFirst(pass: Pass): Promise<string | undefined> {
 }
 
 /** Each server can be replaced once within the window. If their replacements fail too, the cause lies elsewhere. */
-export async function askBreaker(pass: Pass): Promise<string | undefined> {
+export async function askBreaker(pass: ServerPass): Promise<string | undefined> {
   const { ports, config, instanceId } = pass;
   const limit = { most: quorumOf(pass).wanted, windowSeconds: BREAKER_SECONDS };
   const answer = await ports.breaker.ask("replace", serversGroup(config), instanceId, limit);
@@ -125,21 +132,25 @@ const POOL = "servers/repairs";
 const SLOT_SECONDS = 3_600;
 
 /** @returns why it is not this server's turn. */
-async function takeTurn({ ports, instanceId: nodeId, now }: Pass): Promise<string | undefined> {
+async function takeTurn({
+  ports,
+  instanceId: nodeId,
+  now,
+}: ServerPass): Promise<string | undefined> {
   const until = addSeconds(now, SLOT_SECONDS);
   const other = await ports.budget.take(POOL, { nodeId }, until, async ([first]) => first);
   return other && `server ${other.nodeId} is being repaired`;
 }
 
 /** Lets the repair of another server begin. */
-export function endRepair({ ports, instanceId }: Pass): Promise<void> {
+export function endRepair({ ports, instanceId }: ServerPass): Promise<void> {
   return ports.budget.release(POOL, instanceId);
 }
 
 /** When the work ends at its deadline, the next check of the servers begins it again. */
-async function blocked(pass: Pass, why: string): Promise<StepResult> {
+async function blocked(pass: ServerPass, why: string): Promise<StepResult> {
   await endRepair(pass);
-  if (!isOrdered(pass)) pass.progress({ replacedAt: undefined });
+  if (!isOrdered(pass)) forgetReplacementOrder(pass);
   if (!pass.pastDeadline) return again(3 * POLL_SECONDS, why);
   pass.ports.metrics.count(METRICS.heldOff);
   return finish("reported", why);

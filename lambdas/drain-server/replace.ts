@@ -2,8 +2,10 @@ import { isInService, isTerminating } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { finish } from "../../core/engine/engine.ts";
-import type { Pass, StepResult } from "../../core/nodes/pass.ts";
+import type { StepResult } from "../../core/nodes/pass.ts";
 import { healthyServers, type Quorum, whyNoVoter } from "../../core/servers/quorum.ts";
+import type { ServerPass } from "../../core/servers/state.ts";
+import { noteReplacementFailed, noteReplacementOrder } from "../../core/servers/state.ts";
 import { quorumOf, wait } from "../../core/servers/steps.ts";
 import { whyActiveVaultStays, whyVersionsRefused } from "../../core/servers/versions.ts";
 
@@ -16,7 +18,7 @@ import { whyActiveVaultStays, whyVersionsRefused } from "../../core/servers/vers
 const ORDER_SECONDS = 1_500;
 
 /** Replaces a server for Roll Group, once the others are healthy or wait for its replacement. */
-export async function replaceAsAsked(pass: Pass): Promise<StepResult> {
+export async function replaceAsAsked(pass: ServerPass): Promise<StepResult> {
   const { instanceId, record, now } = pass;
   if (pass.request?.until !== undefined) {
     await takeOrderBack(pass);
@@ -48,7 +50,7 @@ function whyNotRoll(quorum: Quorum, id: string): string | undefined {
 }
 
 /** Whether the server is marked as unhealthy, by whomever. */
-export function isOrdered(pass: Pass): boolean {
+export function isOrdered(pass: ServerPass): boolean {
   return quorumOf(pass).members.some(
     ({ instanceId, healthy }) => instanceId === pass.instanceId && !healthy,
   );
@@ -56,25 +58,25 @@ export function isOrdered(pass: Pass): boolean {
 
 const NO_REPLACEMENT = "its replacement is not in service";
 
-export async function orderReplacement(pass: Pass): Promise<StepResult> {
-  const { instanceId, record, ports, now } = pass;
+export async function orderReplacement(pass: ServerPass): Promise<StepResult> {
+  const { instanceId, ports, now } = pass;
   await pass.act("told Auto Scaling to replace it", () =>
     ports.autoScaling.setUnhealthy(instanceId, { respectGracePeriod: false }),
   );
-  pass.progress({ replacedAt: record.progress.replacedAt ?? now });
+  noteReplacementOrder(pass, now);
   return wait(pass, NO_REPLACEMENT);
 }
 
 /** Ends the work as `held-off`, and keeps the server, if no replacement comes. */
-export async function awaitReplacement(pass: Pass): Promise<StepResult> {
+export async function awaitReplacement(pass: ServerPass): Promise<StepResult> {
   const { replacedAt = pass.now } = pass.record.progress;
-  pass.progress({ replacedAt });
+  noteReplacementOrder(pass, replacedAt);
   if (secondsBetween(replacedAt, pass.now) <= ORDER_SECONDS) return wait(pass, NO_REPLACEMENT);
   await takeOrderBack(pass);
   return failReplacement(pass, NO_REPLACEMENT);
 }
 
-export async function takeOrderBack(pass: Pass): Promise<void> {
+export async function takeOrderBack(pass: ServerPass): Promise<void> {
   if (!isOrdered(pass)) return;
   await pass.act("told Auto Scaling to keep it", () =>
     pass.ports.autoScaling.setHealthy(pass.instanceId),
@@ -82,12 +84,12 @@ export async function takeOrderBack(pass: Pass): Promise<void> {
 }
 
 /** Ends the work, and pauses the server's repairs if an order has brought no replacement. */
-function failReplacement(pass: Pass, why: string): StepResult {
-  if (pass.record.progress.replacedAt) pass.heal({ replacementFailedAt: pass.now });
+function failReplacement(pass: ServerPass, why: string): StepResult {
+  if (pass.record.progress.replacedAt) noteReplacementFailed(pass);
   return holdOff(pass, why);
 }
 
-function holdOff(pass: Pass, why: string): StepResult {
+function holdOff(pass: ServerPass, why: string): StepResult {
   pass.ports.metrics.count(METRICS.heldOff);
   return finish("held-off", why);
 }

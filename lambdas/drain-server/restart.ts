@@ -2,7 +2,9 @@ import { METRICS } from "../../core/contracts/names.ts";
 import type { Product } from "../../core/contracts/stored/snapshots.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
 import { next } from "../../core/engine/engine.ts";
-import type { Pass, StepResult } from "../../core/nodes/pass.ts";
+import type { StepResult } from "../../core/nodes/pass.ts";
+import type { ServerPass } from "../../core/servers/state.ts";
+import { noteServerFaults } from "../../core/servers/state.ts";
 import { quorumOf, tryTo } from "../../core/servers/steps.ts";
 import { restartableAgents } from "./diagnose.ts";
 
@@ -18,7 +20,7 @@ const STALE_SECONDS = 120;
  * Restarts a server's failing agents, also while the server waits for a roll, a repair or its turn to leave: none of
  * these ends without a working Vault. No quorum needs the agents, so a restart takes no slot and can be repeated.
  */
-export async function restartFailingAgents(pass: Pass): Promise<StepResult> {
+export async function restartFailingAgents(pass: ServerPass): Promise<StepResult> {
   const { now, ports, instanceId } = pass;
   const quorum = quorumOf(pass);
   const server = quorum.servers.find((each) => each.instanceId === instanceId);
@@ -41,7 +43,7 @@ export async function restartFailingAgents(pass: Pass): Promise<StepResult> {
   const backingOff = known.filter(
     (each) => !failing.includes(each) && each.restarts > 0 && each.dueAt > now,
   );
-  pass.heal({
+  noteServerFaults(pass, {
     failingAgents: [...failing, ...backingOff].map((agent) => {
       if (!restarted.includes(agent.product)) return agent;
       const backoff = Math.min(BACKOFF_SECONDS * 2 ** agent.restarts, MAX_BACKOFF_SECONDS);
@@ -52,7 +54,7 @@ export async function restartFailingAgents(pass: Pass): Promise<StepResult> {
 }
 
 /** @returns false if the call to Systems Manager has failed. */
-async function restart(pass: Pass, agents: readonly Product[]): Promise<boolean> {
+async function restart(pass: ServerPass, agents: readonly Product[]): Promise<boolean> {
   const { ports, instanceId } = pass;
   const text = `ordered a restart of ${agents.join(", ")} through Systems Manager`;
   const result = await tryTo(pass, text, () =>

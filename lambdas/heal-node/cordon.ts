@@ -1,34 +1,43 @@
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import { locationIn, readRoster } from "../../core/cluster/read-roster.ts";
 import { again, next } from "../../core/engine/engine.ts";
-import { cordonNode, uncordon } from "../../core/nodes/cordons.ts";
+import { outage } from "../../core/health/outage.ts";
+import {
+  claimCordon,
+  claimOf,
+  confirmClaim,
+  cordonNode,
+  dropClaim,
+  ownsCordon,
+  uncordon,
+} from "../../core/nodes/cordons.ts";
 import { bestNode } from "../../core/nodes/node.ts";
-import { outage } from "../../core/nodes/obstacles.ts";
-import { type Pass, type Step, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
-import { locationIn, readRoster } from "../../core/nodes/roster.ts";
-import { verdictIn } from "./diagnose.ts";
+import { WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
+import { noteEvidence } from "../../core/nodes/state.ts";
+import type { HealPass, HealStep } from "./state.ts";
 
 /**
  * Cordons a node that Nomad takes for healthy although its tasks fail. Nomad then places them elsewhere, or the pool grows
  * for them. A node that an operator makes eligible again stays so.
  */
-export const cordon: Step = {
+export const cordon: HealStep = {
   name: "cordon",
   async run(pass) {
-    const { node, healing, policies, record } = pass;
+    const { node, policies } = pass;
     if (!node || !policies.heal.enabled) return next;
+    const claim = claimOf(pass);
     if (!node.eligible) {
-      const isClaimOpen = record.progress.cordoned && !healing.cordon?.since;
-      if (isClaimOpen) pass.heal({ cordon: { since: node.eligibilitySince } });
+      if (claim === "open") confirmClaim(pass, node);
       return next;
     }
-    if (healing.cordon?.since) return next;
-    if (!verdictIn(pass).cordons || !(await mayCordon(pass, node))) {
+    if (claim === "confirmed") return next;
+    if (!pass.verdict.cordons || !(await mayCordon(pass, node))) {
       // An open claim would take an operator's later cordon for Drover's.
-      if (record.progress.cordoned) pass.progress({ cordoned: undefined });
+      if (claim === "open") dropClaim(pass);
       return next;
     }
-    if (pass.mode === "act" && !record.progress.cordoned) {
-      pass.progress({ cordoned: true });
+    if (pass.mode === "act" && claim === "none") {
+      claimCordon(pass);
       return again(0, WRITTEN_DOWN_FIRST);
     }
     const done = await cordonNode(
@@ -44,7 +53,7 @@ export const cordon: Step = {
 const UNLISTED_SECONDS = 30;
 
 /** If tasks seem to fail on most nodes, the nodes are not the cause, and the pool needs their capacity. */
-async function mayCordon(pass: Pass, { nodePool }: NomadNode): Promise<boolean> {
+async function mayCordon(pass: HealPass, { nodePool }: NomadNode): Promise<boolean> {
   const [obstacle, whole] = await Promise.all([outage(pass), readRoster(pass, nodePool, false)]);
   const { nodes, isPassing } = locationIn(whole, nodePool, pass).roster;
   const staying = nodes.filter((each) => !isPassing(each));
@@ -57,28 +66,20 @@ async function mayCordon(pass: Pass, { nodePool }: NomadNode): Promise<boolean> 
 }
 
 /** Has a step lift healing's cordon before it ends the work. Only the drain that replaces the node takes the cordon over. */
-export function liftingCordon(step: Step): Step {
+export function liftingCordon(step: HealStep): HealStep {
   return {
     ...step,
     async run(pass) {
       const result = await step.run(pass);
       if (result.kind !== "finish" || result.outcome === "to-be-replaced") return result;
-      if (pass.record.progress.cordoned && !pass.instanceEnds) {
+      if (claimOf(pass) !== "none" && !pass.instanceEnds) {
         const node = await bestNode(pass);
-        if (node && hasOwnCordon(pass, node)) await uncordon(pass, node, "choice");
+        if (node && ownsCordon(pass, node)) await uncordon(pass, node, "choice");
       }
-      pass.progress({ cordoned: undefined });
+      dropClaim(pass);
       // An eligible node gets new tasks, which show whether it works.
-      pass.heal({ tasks: undefined, cordon: undefined });
+      noteEvidence(pass, { tasks: undefined });
       return result;
     },
   };
-}
-
-function hasOwnCordon(
-  { healing }: Pass,
-  { eligible, drain, eligibilitySince }: NomadNode,
-): boolean {
-  const since = healing.cordon?.since ?? eligibilitySince;
-  return !eligible && !drain && since.getTime() === eligibilitySince.getTime();
 }

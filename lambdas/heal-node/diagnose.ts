@@ -1,60 +1,49 @@
 import type { SsmAgent } from "../../core/cluster/ports/aws.ts";
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import { mayHaveUnknownNode } from "../../core/cluster/read-roster.ts";
 import { isHybrid } from "../../core/contracts/ids.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import { type Verdict, verdictOf } from "../../core/health/conditions.ts";
-import { isUnreachable } from "../../core/health/reach.ts";
-import type { Signs } from "../../core/health/signs.ts";
+import { verdictOf } from "../../core/health/conditions.ts";
+import { addressToProbe, isUnreachable } from "../../core/health/reach.ts";
+import type { Reading } from "../../core/health/readers.ts";
 import {
   driversToHeal,
   leadOf,
-  type Reading,
   readChecks,
-  readConsul,
   readDiskSpace,
   readMachine,
   readSource,
-  readTasks,
   recoversTooOften,
-} from "../../core/nodes/health.ts";
+} from "../../core/health/readers.ts";
+import type { Signs } from "../../core/health/signs.ts";
+import { readConsul, readTasks } from "../../core/nodes/diagnosis.ts";
 import { bestNode } from "../../core/nodes/node.ts";
-import type { Pass, Step } from "../../core/nodes/pass.ts";
-import { addressToProbe } from "../../core/nodes/reach.ts";
-import { mayHaveUnknownNode } from "../../core/nodes/roster.ts";
-
-/** The verdict of each pass. */
-const verdicts = new WeakMap<Pass, Verdict>();
+import type { HealPass, HealStep } from "./state.ts";
+import { noteLeader, noteLoggedVerdict, noteNode } from "./state.ts";
 
 /** How wide the names of the sources are in the table. */
 const NAME_WIDTH = 14;
 
 /** Asks every source, derives one verdict, and writes both to the journal when the verdict has changed. */
-export const diagnose: Step = {
+export const diagnose: HealStep = {
   name: "diagnose",
   async run(pass) {
     const { signs, table } = await examine(pass);
     const verdict = verdictOf(signs);
-    verdicts.set(pass, verdict);
+    pass.verdict = verdict;
     const { name, why, reach } = verdict;
     const told = reach ? `${name}: ${why}. ${reach}` : `${name}: ${why}`;
     if (pass.healing.told === told) return next;
     pass.saw(`${told}\n${table}`);
-    pass.heal({ told });
+    noteLoggedVerdict(pass, told);
     return next;
   },
 };
 
-/** What the diagnosis of this pass has found. @throws when there is none yet. */
-export function verdictIn(pass: Pass): Verdict {
-  const verdict = verdicts.get(pass);
-  if (!verdict) throw new Error("there is no diagnosis in this pass yet");
-  return verdict;
-}
-
 /** Asks every source. @returns what they say, also as a table with a line for each. */
-async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly table: string }> {
+async function examine(pass: HealPass): Promise<{ readonly signs: Signs; readonly table: string }> {
   const no = "unknown" as const;
   const [machine, checks, ssm, nomad, consul] = await Promise.all([
     readSource(pass, readMachine, { machine: no }),
@@ -65,7 +54,7 @@ async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly ta
   ]);
   const [link, disk, tasks] = await Promise.all([
     readSource(pass, readLink, { isUnreachable: false }),
-    readDiskSpace(pass, pass.node),
+    readDiskSpace(pass, pass.node, pass.healing),
     readSource(pass, () => readTasks(pass, pass.node), { tasks: no, failingJobs: [] }),
   ]);
   const signs: Signs = {
@@ -77,7 +66,7 @@ async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly ta
     ...ssm.signs,
     ...nomad.signs,
     ...consul.signs,
-    recoversTooOften: recoversTooOften(pass),
+    recoversTooOften: recoversTooOften(pass.healing, pass.now),
   };
   const table = Object.entries({
     ...(isHybrid(pass.instanceId) ? { link } : { EC2: machine, "status checks": checks }),
@@ -93,7 +82,7 @@ async function examine(pass: Pass): Promise<{ readonly signs: Signs; readonly ta
   return { signs, table };
 }
 
-async function readLink(pass: Pass): Promise<Reading<Pick<Signs, "isUnreachable">>> {
+async function readLink(pass: HealPass): Promise<Reading<Pick<Signs, "isUnreachable">>> {
   const address = await addressToProbe(pass, pass.node);
   if (!address) return { signs: { isUnreachable: false }, said: "its address is not known" };
   const isCut = await isUnreachable(pass.ports.probe, address);
@@ -102,13 +91,13 @@ async function readLink(pass: Pass): Promise<Reading<Pick<Signs, "isUnreachable"
 }
 
 /** What join-client has learnt from Vault. This function has no login there: it changes nothing that Vault knows. */
-function vaultLogin({ record }: Pass): string {
+function vaultLogin({ record }: HealPass): string {
   return record.vaultTokenAccessor ? "has issued a token to the instance" : "no login is known";
 }
 
 /** What is wrong with the node, since when, and whether a restart has helped. */
-export function findings(pass: Pass): string {
-  const { name, why, reach } = verdictIn(pass);
+export function findings(pass: HealPass): string {
+  const { name, why, reach } = pass.verdict;
   const since = pass.healing.condition?.since ?? pass.now;
   const told = `${name} since ${formatTime(since)}: ${why}`;
   if (wasRestarted(pass)) return `${told}, and a restart of its agents has not helped`;
@@ -116,7 +105,7 @@ export function findings(pass: Pass): string {
 }
 
 /** Whether the agents were restarted since the node became unhealthy. */
-export function wasRestarted({ healing: { restart, condition } }: Pass): boolean {
+export function wasRestarted({ healing: { restart, condition } }: HealPass): boolean {
   return Boolean(restart?.commandId && condition && restart.plannedAt >= condition.since);
 }
 
@@ -126,7 +115,7 @@ const NEW_LEADER_SECONDS = 300;
 type NomadReading = Reading<Pick<Signs, "nomad" | "drivers" | "hasNewLeader">>;
 
 /** The instance's Nomad node, and whether the leader is too new to know which clients are silent. */
-async function readNomad(pass: Pass): Promise<NomadReading> {
+async function readNomad(pass: HealPass): Promise<NomadReading> {
   // Side by side, or a slow Nomad leaves the pass no time to act on the diagnosis.
   const reads = [checkLeader(pass), bestNode(pass)] as const;
   await Promise.allSettled(reads);
@@ -145,10 +134,8 @@ async function readNomad(pass: Pass): Promise<NomadReading> {
     const signs = { nomad: "missing", drivers: [], hasNewLeader } as const;
     return { signs, said: `has no node of it${after}` };
   }
-  pass.record = { ...pass.record, nomadNodeId: node.id };
-  if (pass.healing.purgedNodeId) pass.heal({ purgedNodeId: undefined });
-  const drivers = driversToHeal(pass, node);
-  if (drivers.length > 0 || pass.healing.drivers) pass.heal({ drivers });
+  const drivers = driversToHeal(pass, node, pass.healing);
+  noteNode(pass, node, drivers);
   const broken = drivers.map((name) => `, task driver ${name} not healthy`).join("");
   const said = `${describeNode(node)}${broken}${after}`;
   return { signs: { nomad: node.status, drivers, hasNewLeader }, said };
@@ -158,15 +145,13 @@ async function readNomad(pass: Pass): Promise<NomadReading> {
  * Notes which server leads. If the servers do not answer they may be electing a new leader, which does not
  * know which clients are silent.
  */
-async function checkLeader(pass: Pass): Promise<void> {
+async function checkLeader(pass: HealPass): Promise<void> {
   let who: string | undefined;
   try {
     who = leadOf(await pass.ports.nomad.servers());
     if (!who) throw new PortError("nomad", "unavailable", "Nomad has no leader");
   } finally {
-    who ??= "nobody known";
-    const known = pass.healing.leader;
-    if (known?.who !== who) pass.heal({ leader: { who, ...(known && { changedAt: pass.now }) } });
+    noteLeader(pass, who ?? "nobody known");
   }
 }
 
@@ -181,7 +166,7 @@ type SsmReading = Reading<Pick<Signs, "ssm">>;
  * Whether Systems Manager reaches the machine. It calls an agent online for minutes after its last sign of
  * life: a command that was not fetched is better evidence.
  */
-async function readSsm(pass: Pass): Promise<SsmReading> {
+async function readSsm(pass: HealPass): Promise<SsmReading> {
   const agent = await pass.ports.commands.agent(pass.record.nodeId);
   if (!agent) return { signs: { ssm: "none" }, said: "has never reported" };
   const said = describeAgent(agent, pass.now);
@@ -194,7 +179,7 @@ async function readSsm(pass: Pass): Promise<SsmReading> {
 }
 
 // A later sign of life outweighs the command.
-function undelivered({ healing }: Pass, { lastPingAt }: SsmAgent): Date | undefined {
+function undelivered({ healing }: HealPass, { lastPingAt }: SsmAgent): Date | undefined {
   const { result, endedAt } = healing.restart ?? {};
   if (result !== "undeliverable" || !endedAt) return undefined;
   return lastPingAt && lastPingAt > endedAt ? undefined : endedAt;

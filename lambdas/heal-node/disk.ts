@@ -4,8 +4,8 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { next } from "../../core/engine/engine.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
-import type { Pass, Step } from "../../core/nodes/pass.ts";
-import { verdictIn } from "./diagnose.ts";
+import type { HealPass, HealStep } from "./state.ts";
+import { noteDiskExplained } from "./state.ts";
 
 /** What infra/machines/report-disk.sh writes to the console. Run Command does not work on a full disk. */
 const REPORT = /drover: the largest allocation is ([0-9a-f]{8}), with (\d{1,9}) of (\d{1,9}) MB/g;
@@ -17,12 +17,12 @@ const MIN_SHARE = 0.25;
 const REPEAT_SECONDS = 86_400;
 
 /** Names the allocation that takes the most of a full disk, and reports a job that has filled another node's before. */
-export const explainDisk: Step = {
+export const explainDisk: HealStep = {
   name: "explain the full disk",
   isOptional: true,
   async run(pass) {
     const { node, healing, ports, record } = pass;
-    if (verdictIn(pass).name !== "disk-full" || healing.isDiskExplained) return next;
+    if (pass.verdict.name !== "disk-full" || healing.isDiskExplained) return next;
     if (!node || isHybrid(record.nodeId)) return next;
     const output = (await ports.compute.consoleOutput(pass.instanceId)) ?? "";
     const [, id, megabytes, used] = [...output.matchAll(REPORT)].at(-1) ?? [];
@@ -33,12 +33,12 @@ export const explainDisk: Step = {
     const isCause = Number(megabytes) >= MIN_SHARE * Number(used);
     if (pass.mode === "act" && isCause) await reportRepetition(pass, job);
     pass.saw(`job ${job} has the largest allocation, ${id}: ${megabytes} of ${used} MB`);
-    pass.heal({ isDiskExplained: true });
+    noteDiskExplained(pass);
     return next;
   },
 };
 
-async function reportRepetition(pass: Pass, job: string): Promise<void> {
+async function reportRepetition(pass: HealPass, job: string): Promise<void> {
   const { ports, record, now } = pass;
   const { nodeId, group } = record;
   const nodes = (await ports.filledDisks?.add(job, nodeId, REPEAT_SECONDS)) ?? [];

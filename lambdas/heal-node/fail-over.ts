@@ -2,21 +2,21 @@ import type { Allocation } from "../../core/cluster/ports/cluster.ts";
 import { isLive } from "../../core/cluster/services.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import { readAllocations, readStake } from "../../core/nodes/node.ts";
-import type { Step } from "../../core/nodes/pass.ts";
-import { verdictIn } from "./diagnose.ts";
+import type { HealStep } from "./state.ts";
+import { noteFailOver } from "./state.ts";
 
 /**
  * Purges the node of a dead machine that Nomad still calls ready: a new leader waits five minutes for its heartbeat.
  * Stopping its allocations would not do, since a replacement waits until the dead client reports that its predecessor has
  * ended. A machine that returns registers again.
  */
-export const failOver: Step = {
+export const failOver: HealStep = {
   name: "fail over",
   isOptional: true,
   async run(pass) {
     const { node, policies } = pass;
     const { nomad } = pass.ports;
-    if (node?.status !== "ready" || !verdictIn(pass).isDead || !policies.heal.enabled) return next;
+    if (node?.status !== "ready" || !pass.verdict.isDead || !policies.heal.enabled) return next;
     // A purge would forget an operator's cordon.
     if (!node.eligible) return next;
     // Data that no allocation uses stays on the machine.
@@ -26,7 +26,7 @@ export const failOver: Step = {
     const text = `purged Nomad node ${node.name} (${node.id}), so that its allocations are replaced now`;
     const purged = await pass.act(text, () => nomad.purge(node.id));
     if (purged !== "done") return next;
-    pass.heal({ purgedNodeId: node.id });
+    noteFailOver(pass, node);
     return again(1, "Nomad replaces its allocations");
   },
 };

@@ -4,16 +4,18 @@ import { isInService, isTerminating } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { finish, next } from "../../core/engine/engine.ts";
 import { foreignAccount, foreignGroup, PAUSED } from "../../core/nodes/node.ts";
-import type { Flow, Pass, Step, StepResult } from "../../core/nodes/pass.ts";
+import type { Flow, StepResult } from "../../core/nodes/pass.ts";
 import { cordon, liftingCordon } from "./cordon.ts";
 import { diagnose } from "./diagnose.ts";
 import { explainDisk } from "./disk.ts";
 import { failOver } from "./fail-over.ts";
 import { conclude, confirm, releaseUnlessHandedOver, replace, waitForRecovery } from "./replace.ts";
 import { followRestart, restartAgents, restartAsAsked, verify } from "./restart.ts";
+import type { HealStep } from "./state.ts";
+import { HealPass } from "./state.ts";
 
 /** Checks that the node is on an instance in service of one of Drover's groups. */
-const checkInstance: Step = {
+const checkInstance: HealStep = {
   name: "check the instance",
   async run(pass) {
     const foreign = foreignAccount(pass);
@@ -29,7 +31,7 @@ const checkInstance: Step = {
 };
 
 /** If each pass runs out of time, none gets to the steps that mind the deadline. */
-const abortIfStuck: Step = {
+const abortIfStuck: HealStep = {
   name: "check the progress",
   async run(pass) {
     if (!pass.pastDeadline || !pass.isStuck) return next;
@@ -39,30 +41,32 @@ const abortIfStuck: Step = {
 };
 
 /** Restarts the agents of an unhealthy node, or has it drained and replaced. */
-export const healNode: Flow = {
+export const healNode: Flow<HealPass> = {
   name: "heal-node",
   startedBy: eventsOf("heal-node"),
-  steps: [
-    checkInstance,
-    abortIfStuck,
-    diagnose,
-    followRestart,
-    restartAsAsked,
-    conclude,
-    cordon,
-    explainDisk,
-    failOver,
-    confirm,
-    restartAgents,
-    verify,
-    waitForRecovery,
-    replace,
-  ].map(liftingCordon),
+  passClass: HealPass,
+  steps: () =>
+    [
+      checkInstance,
+      abortIfStuck,
+      diagnose,
+      followRestart,
+      restartAsAsked,
+      conclude,
+      cordon,
+      explainDisk,
+      failOver,
+      confirm,
+      restartAgents,
+      verify,
+      waitForRecovery,
+      replace,
+    ].map(liftingCordon),
   whileWaiting: [],
   atEnd: [releaseUnlessHandedOver],
 };
 
-async function readLifecycle(pass: Pass): Promise<StepResult> {
+async function readLifecycle(pass: HealPass): Promise<StepResult> {
   const member = await pass.ports.autoScaling.instance(pass.instanceId);
   if (!member) return finish("not-in-service", "no Auto Scaling group has the instance");
   const foreign = foreignGroup(pass, member.group);

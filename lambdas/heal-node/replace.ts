@@ -1,64 +1,55 @@
+import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import type { Obstacle } from "../../core/disruption/obstacles.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
-import { conditionNamed, type Verdict, type Weight } from "../../core/health/conditions.ts";
+import { conditionNamed, type Verdict } from "../../core/health/conditions.ts";
+import { outage } from "../../core/health/outage.ts";
 import { checkFailingNode } from "../../core/nodes/availability.ts";
 import { uncordon } from "../../core/nodes/cordons.ts";
-import { recentRecoveries } from "../../core/nodes/health.ts";
 import { readZone } from "../../core/nodes/node.ts";
-import { type Obstacle, outage } from "../../core/nodes/obstacles.ts";
-import {
-  orUnread,
-  type Pass,
-  type Step,
-  type StepResult,
-  WRITTEN_DOWN_FIRST,
-} from "../../core/nodes/pass.ts";
+import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../../core/nodes/slots.ts";
-import { findings, verdictIn, wasRestarted } from "./diagnose.ts";
+import { noteSlot } from "../../core/nodes/state.ts";
+import { findings, wasRestarted } from "./diagnose.ts";
+import type { HealPass, HealStep } from "./state.ts";
+import {
+  confirmCondition,
+  noteBlocked,
+  noteCondition,
+  noteHandOver,
+  noteRecovery,
+  unconfirmCondition,
+} from "./state.ts";
 import { obstacleToReplacement } from "./trial.ts";
 
 /** The shortest time between the first sign of a problem and its confirmation. */
 const SECOND_LOOK_SECONDS = 30;
 
-/** From least to most severe. */
-const SEVERITY: readonly (Weight | undefined)[] = ["reported", "soft", "hard"];
-
 /**
  * Notes since when the node is unhealthy, and waits for a second diagnosis before anything is done. When the
  * work is out of time it ends here.
  */
-export const confirm: Step = {
+export const confirm: HealStep = {
   name: "confirm",
   async run(pass) {
-    const verdict = verdictIn(pass);
-    noteCondition(pass, verdict);
-    return pass.pastDeadline ? tooLate(pass, verdict) : waitForSecondDiagnosis(pass);
+    noteCondition(pass);
+    return pass.pastDeadline ? tooLate(pass, pass.verdict) : waitForSecondDiagnosis(pass);
   },
 };
 
-// The time counts from when the node was first this unhealthy, or worse, without a break.
-function noteCondition(pass: Pass, { name, weight }: Verdict): void {
-  const { condition: before } = pass.healing;
-  if (before?.verdict === name) return;
-  const weightBefore = conditionNamed(before?.verdict)?.weight;
-  const isWorse = before && SEVERITY.indexOf(weight) > SEVERITY.indexOf(weightBefore);
-  const since = before && !isWorse ? before.since : pass.now;
-  pass.heal({ condition: { verdict: name, since, seenAt: pass.now } });
-}
-
-async function waitForSecondDiagnosis(pass: Pass): Promise<StepResult> {
+async function waitForSecondDiagnosis(pass: HealPass): Promise<StepResult> {
   const { condition } = pass.healing;
   if (!condition || condition.confirmedAt) return next;
   const left = SECOND_LOOK_SECONDS - secondsBetween(condition.seenAt, pass.now);
   if (left > 0) return again(left, "a second diagnosis has to confirm the problem");
-  const { weight, isProvisional } = verdictIn(pass);
+  const { weight, isProvisional } = pass.verdict;
   const isOwn = weight !== "reported" && !isProvisional && !(await outage(pass));
-  pass.heal({ condition: { ...condition, confirmedAt: pass.now, isOwn } });
+  confirmCondition(pass, isOwn);
   return next;
 }
 
-function tooLate(pass: Pass, verdict: Verdict): StepResult {
+function tooLate(pass: HealPass, verdict: Verdict): StepResult {
   if (!isReplaced(pass, verdict)) return finish("reported", findings(pass));
   pass.ports.metrics.count(METRICS.heldOff);
   const { waiting } = pass.record;
@@ -67,10 +58,10 @@ function tooLate(pass: Pass, verdict: Verdict): StepResult {
 }
 
 /** Gives the node its time to recover. After that, one that may not be replaced is reported. */
-export const waitForRecovery: Step = {
+export const waitForRecovery: HealStep = {
   name: "wait for recovery",
   async run(pass) {
-    const verdict = verdictIn(pass);
+    const { verdict } = pass;
     const { toleranceSeconds, softToleranceSeconds, pollSeconds } = pass.policies.heal;
     const since = pass.healing.condition?.since ?? pass.now;
     const seconds = verdict.weight === "hard" ? toleranceSeconds : softToleranceSeconds;
@@ -87,7 +78,7 @@ export const waitForRecovery: Step = {
 };
 
 /** Whether a node with this verdict may be replaced. */
-function isReplaced({ policies: { heal } }: Pass, { weight }: Verdict): boolean {
+function isReplaced({ policies: { heal } }: HealPass, { weight }: Verdict): boolean {
   return heal.enabled && heal.replace && weight !== "reported";
 }
 
@@ -98,7 +89,7 @@ const BREAKER_PAUSE_SECONDS = 60;
  * Hands a node that did not recover to drain-client once nothing blocks that, the breaker allows it, and its
  * pool's budget has a slot. The drain keeps the slot.
  */
-export const replace: Step = {
+export const replace: HealStep = {
   name: "replace",
   async run(pass) {
     const obstacle = await obstacleToReplacement(pass);
@@ -107,9 +98,9 @@ export const replace: Step = {
     if (open) return again(BREAKER_PAUSE_SECONDS, open);
     if (planSlot(pass)) return again(1, WRITTEN_DOWN_FIRST);
     if (pass.record.progress.slot?.takenAt) return handOver(pass);
-    const full = await takeSlot(pass, (neighbours) =>
-      checkFailingNode(pass, neighbours, () => isOverdue(pass)),
-    );
+    // Jobs may block the replacement for as long as a drain may take.
+    const beginDelay = (): Date => addSeconds(noteBlocked(pass), pass.policy.timeoutSeconds);
+    const full = await takeSlot(pass, (others) => checkFailingNode(pass, others, beginDelay));
     if (full) {
       // The code has scale-pools add the capacity that the node's services lack.
       return {
@@ -122,22 +113,15 @@ export const replace: Step = {
   },
 };
 
-/** Whether jobs have blocked the replacement for as long as a drain may take. The first call starts that time. */
-function isOverdue(pass: Pass): boolean {
-  const { blockedAt = pass.now } = pass.healing;
-  pass.heal({ blockedAt });
-  return secondsBetween(blockedAt, pass.now) >= pass.policy.timeoutSeconds;
-}
-
 /**
  * Releases the slot while something blocks the replacement. First the record must be stored without it, since
  * the pass may die in between.
  * @returns a wait if the record has to be stored now.
  */
-async function leaveSlot(pass: Pass): Promise<StepResult | undefined> {
+async function leaveSlot(pass: HealPass): Promise<StepResult | undefined> {
   const { slot } = pass.record.progress;
   if (slot?.takenAt) {
-    pass.progress({ slot: { pool: slot.pool } });
+    noteSlot(pass, slot.pool);
     return again(1, WRITTEN_DOWN_FIRST);
   }
   await releaseSlot.run(pass);
@@ -145,19 +129,19 @@ async function leaveSlot(pass: Pass): Promise<StepResult | undefined> {
 }
 
 /** Waits until the obstacle is gone. */
-export function waitForObstacle(pass: Pass, { why, detail, isOutage }: Obstacle): StepResult {
+export function waitForObstacle(pass: HealPass, { why, detail, isOutage }: Obstacle): StepResult {
   if (isOutage) pass.ports.metrics.count(METRICS.healBreakerOpen);
   return again(OBSTACLE_PAUSE_SECONDS, why, detail);
 }
 
 /** Gives the slot back, unless the drain keeps it. */
-export const releaseUnlessHandedOver: Step = {
+export const releaseUnlessHandedOver: HealStep = {
   ...releaseSlot,
   run: async (pass) => (pass.healing.handedOverAt ? next : releaseSlot.run(pass)),
 };
 
 // The breaker closes by itself when the replacements are older than the window.
-async function askBreaker(pass: Pass): Promise<string | undefined> {
+async function askBreaker(pass: HealPass): Promise<string | undefined> {
   const { ports, record, policies } = pass;
   const { group, nodeId } = record;
   if (!group) throw new Error("the node's group is not known");
@@ -172,7 +156,7 @@ async function askBreaker(pass: Pass): Promise<string | undefined> {
   return `the breaker of group ${group} is open: ${most} nodes were replaced within ${minutes} min, so the nodes may not be the cause`;
 }
 
-async function handOver(pass: Pass): Promise<StepResult> {
+async function handOver(pass: HealPass): Promise<StepResult> {
   const { ports, record, now } = pass;
   const why = findings(pass);
   const hint = {
@@ -187,16 +171,16 @@ async function handOver(pass: Pass): Promise<StepResult> {
     return "done";
   });
   if (done === "held back") return finish("reported", `${why}; nothing was changed`);
-  pass.heal({ handedOverAt: now });
+  noteHandOver(pass, now);
   ports.metrics.count(METRICS.healReplaced);
   return finish("to-be-replaced", why);
 }
 
 /** Ends the work if the node is healthy or another flow is responsible, and waits while there is no diagnosis. */
-export const conclude: Step = {
+export const conclude: HealStep = {
   name: "conclude",
   async run(pass) {
-    const verdict = verdictIn(pass);
+    const { verdict } = pass;
     switch (verdict.weight) {
       case "others":
         return finish("not-in-service", `${verdict.why}: another flow is responsible`);
@@ -213,7 +197,7 @@ export const conclude: Step = {
 };
 
 /** A roll that has stopped for this node removes it at once, and its services need not wait for the tolerance. */
-function isReplacedOnRequest({ record }: Pass): boolean {
+function isReplacedOnRequest({ record }: HealPass): boolean {
   return record.later?.some(({ asked }) => asked?.action === "replace") ?? false;
 }
 
@@ -222,7 +206,7 @@ function isReplacedOnRequest({ record }: Pass): boolean {
  * made it ineligible meanwhile, it stays so.
  * @returns undefined if there is nothing to undo.
  */
-async function undoOwnDrain(pass: Pass): Promise<StepResult | undefined> {
+async function undoOwnDrain(pass: HealPass): Promise<StepResult | undefined> {
   const { node, healing, policies } = pass;
   if (!healing.wasEligible || !node?.hasDrainedItself || node.eligible) return undefined;
   const why = "the restart of its agents has left the node ineligible";
@@ -231,7 +215,7 @@ async function undoOwnDrain(pass: Pass): Promise<StepResult | undefined> {
   return again(policies.heal.pollSeconds, why);
 }
 
-async function recovered(pass: Pass): Promise<StepResult> {
+async function recovered(pass: HealPass): Promise<StepResult> {
   const { condition } = pass.healing;
   if (!condition) return finish("recovered", "nothing is wrong with the node");
   const { verdict, since, isOwn } = condition;
@@ -241,19 +225,17 @@ async function recovered(pass: Pass): Promise<StepResult> {
       pass,
       pass.ports.trials.close(["outage"], group, () => readZone(pass)),
     );
-  if (isOwn) pass.heal({ recoveries: [...recentRecoveries(pass), pass.now] });
+  if (isOwn) noteRecovery(pass);
   if (conditionNamed(verdict)?.isProvisional)
     return finish("recovered", `${verdict} since ${formatTime(since)}: the node is not the cause`);
   const how = wasRestarted(pass) ? "after a restart of its agents" : "by itself";
   return finish("recovered", `${verdict} since ${formatTime(since)}: recovered ${how}`);
 }
 
-// The problem seen before may persist, but it has to be confirmed again before anything is done.
-function waitForDiagnosis(pass: Pass, { why }: Verdict): StepResult {
+function waitForDiagnosis(pass: HealPass, { why }: Verdict): StepResult {
   if (pass.pastDeadline) {
     return finish("reported", `there was no diagnosis until the deadline: ${why}`);
   }
-  const { verdict, since } = pass.healing.condition ?? {};
-  if (verdict && since) pass.heal({ condition: { verdict, since, seenAt: pass.now } });
+  unconfirmCondition(pass);
   return again(pass.policies.heal.pollSeconds, why);
 }

@@ -1,19 +1,15 @@
+import { countFailure } from "../../core/cluster/failed-calls.ts";
 import type { CommandResult } from "../../core/cluster/ports/aws.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { quote } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import {
-  countFailure,
-  type Pass,
-  type Step,
-  type StepResult,
-  WRITTEN_DOWN_FIRST,
-} from "../../core/nodes/pass.ts";
+import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import type { HealProgress } from "../../core/nodes/record.ts";
-import { verdictIn } from "./diagnose.ts";
 import { waitForObstacle } from "./replace.ts";
+import type { HealPass, HealStep } from "./state.ts";
+import { advanceRestart, planRestart } from "./state.ts";
 import { obstacleToRestart } from "./trial.ts";
 
 /** The journal's name for both steps of a restart. */
@@ -28,11 +24,11 @@ const UNCLEAR_SECONDS = 20;
  * Restarts the node's agents where that may help, once within the window. During an outage of the network or
  * the servers it restarts none, except as the breaker's trial.
  */
-export const restartAgents: Step = {
+export const restartAgents: HealStep = {
   name: RESTART,
   async run(pass) {
     const { enabled } = pass.policies.heal;
-    if (!enabled || !verdictIn(pass).isRestartable || wasRestartedRecently(pass)) {
+    if (!enabled || !pass.verdict.isRestartable || wasRestartedRecently(pass)) {
       return next;
     }
     return restart(pass);
@@ -40,7 +36,7 @@ export const restartAgents: Step = {
 };
 
 /** Restarts the agents because an operator has asked for it, once for each request, whatever the diagnosis is. */
-export const restartAsAsked: Step = {
+export const restartAsAsked: HealStep = {
   name: RESTART,
   async run(pass) {
     const request = pass.record.intents.findLast(({ asked }) => asked?.action === "restart");
@@ -52,11 +48,11 @@ export const restartAsAsked: Step = {
   },
 };
 
-async function restart(pass: Pass): Promise<StepResult> {
+async function restart(pass: HealPass): Promise<StepResult> {
   const obstacle = await obstacleToRestart(pass);
   if (obstacle) return waitForObstacle(pass, obstacle);
   if (pass.mode === "act" && !isPlanned(pass)) {
-    pass.heal({ restart: { plannedAt: pass.now }, wasEligible: pass.node?.eligible });
+    planRestart(pass);
     return again(1, WRITTEN_DOWN_FIRST);
   }
   try {
@@ -69,7 +65,7 @@ async function restart(pass: Pass): Promise<StepResult> {
 }
 
 // A Docker that works is left alone: without live restore, its restart ends every container.
-function unitsToRestart(pass: Pass): readonly string[] {
+function unitsToRestart(pass: HealPass): readonly string[] {
   const { units } = pass.policies.heal;
   // What Nomad says about the drivers of a silent node is old.
   const isDead = pass.node?.status === "ready" && pass.healing.drivers?.includes("docker");
@@ -81,7 +77,7 @@ function unitsToRestart(pass: Pass): readonly string[] {
 const REPEAT_SECONDS = 60;
 
 // A restart of earlier work counts, too.
-function wasRestartedRecently({ healing: { restart }, policies, now }: Pass): boolean {
+function wasRestartedRecently({ healing: { restart }, policies, now }: HealPass): boolean {
   if (!restart?.commandId && !restart?.endedAt) return false;
   const at = restart.endedAt ?? restart.plannedAt;
   const isDelivered = restart.result !== "undeliverable";
@@ -89,27 +85,27 @@ function wasRestartedRecently({ healing: { restart }, policies, now }: Pass): bo
   return secondsBetween(at, now) < seconds;
 }
 
-function isPlanned({ healing: { restart }, now }: Pass): boolean {
+function isPlanned({ healing: { restart }, now }: HealPass): boolean {
   if (!restart || restart.commandId || restart.endedAt) return false;
   return secondsBetween(restart.plannedAt, now) <= PLAN_SECONDS;
 }
 
-async function order(pass: Pass): Promise<"done" | "not known"> {
+async function order(pass: HealPass): Promise<"done" | "not known"> {
   const { ports, record, healing, now } = pass;
   const plannedAt = healing.restart?.plannedAt ?? now;
   const commandId = await ports.commands.restart(record.nodeId, unitsToRestart(pass));
   if (commandId) {
-    pass.heal({ restart: { plannedAt, commandId } });
+    advanceRestart(pass, { plannedAt, commandId });
     ports.metrics.count(METRICS.restarted);
     return "done";
   }
-  pass.heal({ restart: { plannedAt, result: "undeliverable", endedAt: now } });
+  advanceRestart(pass, { plannedAt, result: "undeliverable", endedAt: now });
   pass.saw("Systems Manager no longer knows the machine: nothing was restarted");
   return "not known";
 }
 
 // The order may have arrived: followRestart looks for it.
-function orderWasUnanswered(pass: Pass, error: unknown): StepResult {
+function orderWasUnanswered(pass: HealPass, error: unknown): StepResult {
   if (!(error instanceof PortError) || error.kind !== "unavailable") throw error;
   countFailure(error, pass);
   return again(
@@ -129,7 +125,7 @@ const OUTPUT_CHARACTERS = 2_000;
  * Waits for the end of a restart that was ordered, perhaps by a pass that died before it could note the
  * command's id.
  */
-export const followRestart: Step = {
+export const followRestart: HealStep = {
   name: RESTART,
   skippedAtDeadline: true,
   async run(pass) {
@@ -139,7 +135,7 @@ export const followRestart: Step = {
     const { nodeId } = pass.record;
     const commandId = restart.commandId ?? (await commands.findRestart(nodeId, restart.plannedAt));
     if (!commandId) return next;
-    pass.heal({ restart: { ...restart, commandId } });
+    advanceRestart(pass, { ...restart, commandId });
     const result = await commands.result(nodeId, commandId);
     const isOver = result && result.status !== "pending";
     const isTooLong = secondsBetween(restart.plannedAt, pass.now) > PATIENCE_SECONDS;
@@ -160,19 +156,19 @@ const ENDINGS: Readonly<Record<CommandResult["status"], string>> = {
 };
 
 function noteEnd(
-  pass: Pass,
+  pass: HealPass,
   { plannedAt }: Restart,
   commandId: string,
   { status, output }: CommandResult,
 ): void {
-  pass.heal({ restart: { plannedAt, commandId, result: status, endedAt: pass.now } });
+  advanceRestart(pass, { plannedAt, commandId, result: status, endedAt: pass.now });
   const end = quote(output, OUTPUT_CHARACTERS);
   const wrote = end === "" ? "" : `; it wrote:\n${end}`;
   pass.saw(`the restart of its agents ${ENDINGS[status]} (command ${commandId})${wrote}`);
 }
 
 /** Gives the agents time to come back after a restart. The next diagnosis tells whether they have. */
-export const verify: Step = {
+export const verify: HealStep = {
   name: "verify",
   async run(pass) {
     const { restart, condition } = pass.healing;

@@ -2,22 +2,26 @@ import { jobName } from "../../core/cluster/job-names.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import type { Stake } from "../../core/data/stake.ts";
+import type { Obstacle } from "../../core/disruption/obstacles.ts";
+import { obstacleInGroup } from "../../core/disruption/obstacles.ts";
+import type { Outage } from "../../core/health/outage.ts";
+import { outage } from "../../core/health/outage.ts";
 import { readStake } from "../../core/nodes/node.ts";
-import { type Obstacle, obstacleInGroup, outage } from "../../core/nodes/obstacles.ts";
-import type { Pass } from "../../core/nodes/pass.ts";
+import type { HealPass } from "./state.ts";
+import { noteLetThrough } from "./state.ts";
 
 // Many unhealthy nodes suggest an outage, but may as well be broken themselves. So the breaker lets one node through from
 // time to time. If a restart heals that node, or a new instance joins, the others follow.
 
 /** The outage that keeps the node's agents from being restarted. */
-export async function obstacleToRestart(pass: Pass): Promise<Obstacle | undefined> {
+export async function obstacleToRestart(pass: HealPass): Promise<Obstacle | undefined> {
   const obstacle = await outage(pass);
   if (!obstacle?.inferred) return obstacle;
   return askForTrial(pass, obstacle);
 }
 
 /** What keeps the node from being replaced. The record tells the drain if the breaker has let the node through. */
-export async function obstacleToReplacement(pass: Pass): Promise<Obstacle | undefined> {
+export async function obstacleToReplacement(pass: HealPass): Promise<Obstacle | undefined> {
   const obstacle = await outage(pass);
   if (!obstacle?.inferred) return obstacle ?? obstacleInGroup(pass);
   const data = whyKept(await readStake(pass));
@@ -33,7 +37,7 @@ export async function obstacleToReplacement(pass: Pass): Promise<Obstacle | unde
   if (refusal) return refusal;
   if (needsProbe && (await isShort(pass)))
     return refuse("the breaker waits for the group's next instance to join");
-  pass.heal({ isLetThrough: true });
+  noteLetThrough(pass);
   return undefined;
 }
 
@@ -43,19 +47,19 @@ function whyKept(stake: Stake): string | undefined {
 }
 
 /** Whether a new or restarted node has worked since this node became unhealthy. */
-async function isClosed({ ports, record: { group }, healing }: Pass): Promise<boolean> {
+async function isClosed({ ports, record: { group }, healing }: HealPass): Promise<boolean> {
   const since = healing.condition?.since;
   return group && since ? ports.trials.isClosed("outage", group, since) : false;
 }
 
 /** Whether the group has yet to launch an instance. A cached answer may still show a probe that has just been ended. */
-async function isShort({ ports, record: { group } }: Pass): Promise<boolean> {
+async function isShort({ ports, record: { group } }: HealPass): Promise<boolean> {
   const { members = [], desiredCapacity = 0 } =
     (group && (await ports.autoScaling.group(group, "fresh"))) || {};
   return members.filter(isInService).length < desiredCapacity;
 }
 
-async function askForTrial(pass: Pass, obstacle: Obstacle): Promise<Obstacle | undefined> {
+async function askForTrial(pass: HealPass, obstacle: Outage): Promise<Obstacle | undefined> {
   const { group, nodeId } = pass.record;
   const since = pass.healing.condition?.since;
   if (!group || !since || pass.mode !== "act") return obstacle;

@@ -13,30 +13,27 @@ import { again, finish, next } from "../../core/engine/engine.ts";
 import { findingsOf } from "../../core/health/conditions.ts";
 import { signsInNomad } from "../../core/health/signs.ts";
 import { endSmokeRun } from "../../core/nodes/clean-up.ts";
-import { admitNode } from "../../core/nodes/cordons.ts";
+import { admitNode, confirmClaim, ownsCordon } from "../../core/nodes/cordons.ts";
 import {
   bestNode,
   foreignAccount,
   foreignGroup,
   hasOwnName,
+  isLate,
   nodeName,
   noteGroup,
   PAUSED,
-  rememberState,
+  recentLifecycle,
   SETTLE_SECONDS,
 } from "../../core/nodes/node.ts";
-import {
-  giveUp,
-  type Pass,
-  type Step,
-  type StepResult,
-  WRITTEN_DOWN_FIRST,
-} from "../../core/nodes/pass.ts";
-import { claimCordon, isLate, isOwnCordon } from "./cordon.ts";
+import { giveUp, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
+import { forgetLifecycle, noteLifecycle, noteSmokeRun } from "../../core/nodes/state.ts";
+import type { JoinPass, JoinStep } from "./state.ts";
+import { beginLateJoin, notePassed } from "./state.ts";
 import { isStray } from "./stray.ts";
 
 /** Checks with Auto Scaling and EC2 that the instance is one of Drover's and still on its way into service. */
-export const isJoining: Step = {
+export const checkInstance: JoinStep = {
   name: "check the instance",
   async run(pass) {
     const foreign = foreignAccount(pass) ?? foreignGroup(pass, pass.record.group);
@@ -47,8 +44,12 @@ export const isJoining: Step = {
   },
 };
 
-async function readLifecycle(pass: Pass): Promise<StepResult> {
-  if (rememberState(pass)) return next;
+async function readLifecycle(pass: JoinPass): Promise<StepResult> {
+  const recent = recentLifecycle(pass);
+  if (recent) {
+    pass.lifecycle = recent;
+    return next;
+  }
   const member = await pass.ports.autoScaling.instance(pass.instanceId);
   if (!member) return readInstance(pass);
   const foreign = foreignGroup(pass, member.group);
@@ -57,7 +58,7 @@ async function readLifecycle(pass: Pass): Promise<StepResult> {
   const lifecycle = lifecycleOf(member.lifecycleState);
   const { name: state, stage, hooks } = lifecycle;
   pass.lifecycle = lifecycle;
-  pass.progress({ lifecycle: { state, at: pass.now } });
+  noteLifecycle(pass, state);
   // An instance with a new root volume has to join again although no hook holds it.
   const isRenewed = pass.record.intents.some(({ reason }) => reason === "new-root-volume");
   if (isLaunching(member) && hooks !== "passed") return next;
@@ -72,8 +73,7 @@ async function readLifecycle(pass: Pass): Promise<StepResult> {
 /** How often Drover looks whether it may act again. */
 export const MODE_SECONDS = 60;
 
-// Its time begins when Drover may act, since no hook runs out.
-async function beginLate(pass: Pass): Promise<StepResult> {
+async function beginLate(pass: JoinPass): Promise<StepResult> {
   const { lateSince } = pass.joining;
   const whyNot = lateSince ? undefined : await whyNotLate(pass, await bestNode(pass));
   if (whyNot) return finish("not-pending", whyNot);
@@ -81,25 +81,24 @@ async function beginLate(pass: Pass): Promise<StepResult> {
     return again(MODE_SECONDS, `the mode is ${pass.mode}: the instance joins when Drover may act`);
   }
   if (lateSince) return next;
-  pass.allow(pass.joinPolicy.timeoutSeconds);
-  pass.join({ lateSince: pass.now });
+  beginLateJoin(pass);
   return again(1, WRITTEN_DOWN_FIRST);
 }
 
 // The sweep can't tell why an instance has no node or an ineligible one, and what it has seen may have changed.
-async function whyNotLate(pass: Pass, node?: NomadNode): Promise<string | undefined> {
+async function whyNotLate(pass: JoinPass, node?: NomadNode): Promise<string | undefined> {
   const { record, ports } = pass;
   const report = await ports.introductions?.report(record.nodeId);
   if (report && "intercepted" in report) return "somebody else may have used its secret id";
   if (ports.introductions && (await isStray(pass, node))) return undefined;
   const hasJoined = node
-    ? node.eligible || node.status !== "ready" || !isOwnCordon(pass, node)
+    ? node.eligible || node.status !== "ready" || !ownsCordon(pass, node)
     : (record.nodeName ?? record.nomadNodeId ?? report);
   return hasJoined ? "the instance has joined before" : undefined;
 }
 
 /** In observe mode an instance goes into service at once, as it would without Drover. The checks follow. */
-export const letInObserved: Step = {
+export const letInObserved: JoinStep = {
   name: "let in",
   async run(pass) {
     const { ports, instanceId, lifecycle } = pass;
@@ -109,13 +108,13 @@ export const letInObserved: Step = {
       const done = await ports.autoScaling.complete({ group, hook, instanceId }, "CONTINUE");
       if (done === "done") pass.saw(`mode observe: hook ${hook} was completed before any check`);
     }
-    pass.progress({ lifecycle: undefined });
+    forgetLifecycle(pass);
     return next;
   },
 };
 
 /** A warm pool stops an instance as soon as the hook is completed, even in the middle of its user data. */
-export const warmUp: Step = {
+export const warmUp: JoinStep = {
   name: "warm up",
   skippedAtDeadline: true,
   async run({ lifecycle, record, joinPolicy, now }) {
@@ -125,7 +124,7 @@ export const warmUp: Step = {
   },
 };
 
-async function readInstance(pass: Pass): Promise<StepResult> {
+async function readInstance(pass: JoinPass): Promise<StepResult> {
   const instance = await pass.ports.compute.instance(pass.instanceId);
   const isSettled = pass.hookCompleted || pass.secondsSinceMessage >= SETTLE_SECONDS;
   const isUp = instance?.state === "pending" || instance?.state === "running";
@@ -145,7 +144,7 @@ async function readInstance(pass: Pass): Promise<StepResult> {
  * Waits until the instance's Nomad client is ready, in the right pool and datacenter, of the right version, and with
  * healthy task drivers.
  */
-export const nomadReady: Step = {
+export const nomadReady: JoinStep = {
   name: "Nomad ready",
   async run(pass) {
     const node = await bestNode(pass);
@@ -157,13 +156,15 @@ export const nomadReady: Step = {
       const isSoon = wait.kind === "again" && node.status === "initializing";
       return isSoon ? { ...wait, afterSeconds: Math.min(wait.afterSeconds, 2) } : wait;
     }
-    if (isLate(pass) && !node.eligible && !claimCordon(pass, node))
-      return finish("not-pending", OTHERS_CORDON);
+    if (isLate(pass) && !node.eligible) {
+      if (!ownsCordon(pass, node)) return finish("not-pending", OTHERS_CORDON);
+      confirmClaim(pass, node);
+    }
     pass.node = node;
     pass.record = { ...pass.record, nomadNodeId: node.id };
     if (!pass.joining.nomadReadyAt) {
       pass.saw(`the Nomad node is ready: ${node.name} (${node.id}), pool ${node.nodePool}`);
-      pass.join({ nomadReadyAt: pass.now });
+      notePassed(pass, "nomadReadyAt");
     }
     return next;
   },
@@ -171,7 +172,7 @@ export const nomadReady: Step = {
 
 export const OTHERS_CORDON = "somebody else has cordoned or drained its node, which stays so";
 
-function problemInNomad(pass: Pass, node: NomadNode): string | undefined {
+function problemInNomad(pass: JoinPass, node: NomadNode): string | undefined {
   const { nodePool, datacenter, nomadVersion, drivers } = pass.joinPolicy;
   if (pass.config.introduction && !hasOwnName(pass, node)) {
     const { nodeId } = pass.record;
@@ -190,7 +191,7 @@ function problemInNomad(pass: Pass, node: NomadNode): string | undefined {
 }
 
 /** Waits until the instance's Consul agent is alive and no check of the node is critical. */
-export const consulAlive: Step = {
+export const consulAlive: JoinStep = {
   name: "Consul alive",
   async run(pass) {
     const { consul } = pass.ports;
@@ -206,7 +207,7 @@ export const consulAlive: Step = {
   },
 };
 
-async function checkCatalog(pass: Pass, name: string) {
+async function checkCatalog(pass: JoinPass, name: string) {
   const node = await pass.ports.consul?.node(name);
   if (!node) return missing(pass, `Consul's catalog does not have node ${name} yet`);
   // The leader registers every member that is alive to Serf. Only the agent's own registration has metadata
@@ -222,7 +223,7 @@ async function checkCatalog(pass: Pass, name: string) {
   }
   pass.consulEntry = node;
   pass.record = { ...pass.record, consulNode: { name, id: node.id } };
-  pass.join({ consulAliveAt: pass.now });
+  notePassed(pass, "consulAliveAt");
   pass.saw(`the Consul agent is alive: ${name} (${node.id}), and none of its checks is critical`);
   return next;
 }
@@ -241,7 +242,7 @@ function problemInConsul(
 }
 
 /** Adds the instance, its zone, group and provider to its entry in Consul's catalog. */
-export const describeInConsul: Step = {
+export const describeInConsul: JoinStep = {
   name: "describe in Consul",
   // Useful to people and other tools, but no reason to hold an instance back.
   isOptional: true,
@@ -270,7 +271,7 @@ export const describeInConsul: Step = {
  * own configuration (`node_meta`).
  */
 async function addMissingMeta(
-  pass: Pass,
+  pass: JoinPass,
   node: ConsulNode,
   meta: Readonly<Record<string, string>>,
 ): Promise<void> {
@@ -291,7 +292,7 @@ async function addMissingMeta(
  * Waits until the configured smoke job has succeeded on the node. Nomad places nothing on an ineligible node,
  * so one that joined ineligible is made eligible first.
  */
-export const smokeCheck: Step = {
+export const smokeCheck: JoinStep = {
   name: "smoke check",
   async run(pass) {
     const { smokeJob } = pass.joinPolicy;
@@ -308,7 +309,7 @@ export const smokeCheck: Step = {
   },
 };
 
-async function startSmokeRun(pass: Pass, node: NomadNode, job: SmokeJob): Promise<StepResult> {
+async function startSmokeRun(pass: JoinPass, node: NomadNode, job: SmokeJob): Promise<StepResult> {
   let run: string | undefined;
   const done = await pass.act(`started smoke job ${job.id} on the node`, async () => {
     run = await pass.ports.nomad.smokeRun(job, node.id);
@@ -318,12 +319,12 @@ async function startSmokeRun(pass: Pass, node: NomadNode, job: SmokeJob): Promis
   if (!run) {
     return missing(pass, `there is no sysbatch or parameterised job ${job.id} in ${job.namespace}`);
   }
-  pass.join({ smokeRun: run });
+  noteSmokeRun(pass, run);
   return again(pass.joinPolicy.pollSeconds, "the smoke job runs");
 }
 
 async function checkSmokeRun(
-  pass: Pass,
+  pass: JoinPass,
   node: NomadNode,
   job: SmokeJob,
   run: string,
@@ -332,7 +333,7 @@ async function checkSmokeRun(
   const runs = all.filter(({ jobId, namespace }) => jobId === run && namespace === job.namespace);
   if (runs.some(({ clientStatus }) => clientStatus === "complete")) {
     pass.saw(`smoke job ${job.id} succeeded on the node`);
-    pass.join({ smokePassedAt: pass.now });
+    notePassed(pass, "smokePassedAt");
     return endSmokeRun.run(pass);
   }
   const states = runs.map(({ clientStatus }) => clientStatus).join(", ");
@@ -348,7 +349,7 @@ async function checkSmokeRun(
 }
 
 /** Makes a node eligible that joined ineligible (Nomad's `client.default_ineligible`). */
-export const makeEligible: Step = {
+export const makeEligible: JoinStep = {
   name: "make eligible",
   async run(pass) {
     const { node, joining } = pass;
@@ -364,7 +365,7 @@ export const makeEligible: Step = {
  * Waits for what is missing, and gives up at the deadline. An instance that is already in service is not held
  * back by any hook, so the work on it ends.
  */
-export function missing(pass: Pass, why: string, detail?: string): StepResult {
+export function missing(pass: JoinPass, why: string, detail?: string): StepResult {
   const whole = detail ? `${why}: ${detail}` : why;
   if (pass.isInService || pass.hookCompleted || pass.record.progress.gaveUp) {
     return finish("not-pending", `its hook ended without Drover; ${whole}`);

@@ -1,3 +1,4 @@
+import { countFailure, orUnread } from "../../core/cluster/failed-calls.ts";
 import { isHybrid } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
@@ -10,23 +11,18 @@ import {
   withdrawalParts,
 } from "../../core/nodes/clean-up.ts";
 import { describeConsole, orReason } from "../../core/nodes/console.ts";
-import { admitNode } from "../../core/nodes/cordons.ts";
-import { readZone } from "../../core/nodes/node.ts";
-import {
-  attempt,
-  countFailure,
-  orUnread,
-  type Pass,
-  type Step,
-  type StepResult,
-  WRITTEN_DOWN_FIRST,
-} from "../../core/nodes/pass.ts";
-import type { JoinProgress, Outcome } from "../../core/nodes/record.ts";
+import { admitNode, claimOf, dropClaim, ownsCordon } from "../../core/nodes/cordons.ts";
+import { isLate, readZone } from "../../core/nodes/node.ts";
+import type { Pass } from "../../core/nodes/pass.ts";
+import { attempt, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
+import type { Outcome } from "../../core/nodes/record.ts";
 import { consulAlive, MODE_SECONDS, nomadReady, OTHERS_CORDON } from "./checks.ts";
-import { cordon, isLate, isOwnCordon } from "./cordon.ts";
+import { cordon } from "./cordon.ts";
 import { vaultProven } from "./introduce.ts";
 import { reachable } from "./reachable.ts";
 import { retryLaunch, WATCH_PAUSE_SECONDS, WATCHING } from "./retry.ts";
+import type { JoinPass, JoinStep, JoinVerdict } from "./state.ts";
+import { noteVerdict } from "./state.ts";
 
 const NAME = "decide";
 /** How often Drover tries again to cancel an instance refresh. */
@@ -36,7 +32,7 @@ const HELD_SECONDS = 30;
  * Decides about an instance that did not come up in time: it is abandoned and so replaced, or let in
  * ineligible if too many were abandoned before it.
  */
-export const decide: Step = {
+export const decide: JoinStep = {
   name: NAME,
   async run(pass) {
     const { gaveUp } = pass.record.progress;
@@ -59,7 +55,7 @@ export const decide: Step = {
   },
 };
 
-async function askBreaker(pass: Pass, why: string): Promise<boolean> {
+async function askBreaker(pass: JoinPass, why: string): Promise<boolean> {
   const { ports, joinPolicy, record, now: at } = pass;
   const { group, nodeId } = record;
   if (!group) return false;
@@ -73,7 +69,7 @@ async function askBreaker(pass: Pass, why: string): Promise<boolean> {
   });
   if (asked === "held back" || asked === "done") return false;
   const abandon = asked !== "open";
-  pass.join({ verdict: { at, abandon, why, seen } });
+  noteVerdict(pass, { at, abandon, why, seen });
   // It was in service before, and an instance refresh may be what replaces it.
   if (isLate(pass)) return true;
   const allowed = `${most} within ${windowSeconds / 60} min`;
@@ -95,7 +91,7 @@ async function askBreaker(pass: Pass, why: string): Promise<boolean> {
  * for a good replacement, and would go on to end working instances.
  * @returns a wait while that is impossible: then no unproven instance may be let in.
  */
-async function cancelRefresh(pass: Pass): Promise<StepResult> {
+async function cancelRefresh(pass: JoinPass): Promise<StepResult> {
   const { ports, record } = pass;
   const { group } = record;
   if (!group) return next;
@@ -117,13 +113,13 @@ async function cancelRefresh(pass: Pass): Promise<StepResult> {
  * Reads what may explain why the instance did not come up while it still exists: the end of its console's
  * output and the state of its SSM agent. It goes into the journal and the notification.
  */
-async function readClues(pass: Pass): Promise<string[]> {
+async function readClues(pass: JoinPass): Promise<string[]> {
   const seen = [await orReason(ssmAgent(pass)), await orReason(describeConsole(pass))];
   for (const text of seen) pass.saw(text);
   return seen;
 }
 
-async function ssmAgent({ ports, record, now }: Pass): Promise<string> {
+async function ssmAgent({ ports, record, now }: JoinPass): Promise<string> {
   const agent = await ports.commands.agent(record.nodeId);
   if (!agent) return "its SSM agent has never reported to Systems Manager";
   const { pingStatus, lastPingAt, version } = agent;
@@ -138,7 +134,7 @@ const WATCH_SECONDS = 3_600;
 const removeRemains = cleanUp(waitUntilTerminated, lostEnding);
 
 /** Ends the work, and removes what is left of an instance that ended. */
-export const conclude: Step = {
+export const conclude: JoinStep = {
   name: removeRemains.name,
   async run(pass) {
     const { verdict } = pass.joining;
@@ -168,13 +164,10 @@ export const conclude: Step = {
  * The instance may still come up. Until it has passed the checks, its node stays ineligible. An instance that
  * may not be replaced is left to heal-node in the end, and the sweep has it checked again when its agents are healthy.
  */
-async function watch(
-  pass: Pass,
-  verdict: NonNullable<JoinProgress["verdict"]>,
-): Promise<StepResult> {
+async function watch(pass: JoinPass, verdict: JoinVerdict): Promise<StepResult> {
   const { node } = pass;
-  if (node && (await isProven(pass))) {
-    if (!node.eligible && !isOwnCordon(pass, node)) return finish("not-pending", OTHERS_CORDON);
+  if (node && (await repeatChecks(pass)) === "passed") {
+    if (!node.eligible && !ownsCordon(pass, node)) return finish("not-pending", OTHERS_CORDON);
     await admitNode(pass, node.id);
     return joined(pass);
   }
@@ -185,25 +178,24 @@ async function watch(
     return again(WATCH_PAUSE_SECONDS, WATCHING);
   const { introduced, vaultProvenAt } = pass.joining;
   const lacksLogin = introduced && pass.config.introduction?.vault && !vaultProvenAt;
-  if (lacksLogin || !mayBeProven(pass) || !pass.record.progress.joinCordon?.since)
-    pass.progress({ joinCordon: undefined });
+  if (lacksLogin || !mayBeProven(pass) || claimOf(pass) !== "confirmed") dropClaim(pass);
   return finish("let-in-unproven", verdict.why);
 }
 
 /** Healthy agents make up neither for an intercepted secret id nor for a smoke job. An operator decides then. */
-function mayBeProven({ joining, joinPolicy }: Pass): boolean {
+function mayBeProven({ joining, joinPolicy }: JoinPass): boolean {
   return !joining.intercepted && (!joinPolicy.smokeJob || joining.smokePassedAt !== undefined);
 }
 
-async function isProven(pass: Pass): Promise<boolean> {
-  if (!mayBeProven(pass)) return false;
+async function repeatChecks(pass: JoinPass): Promise<"passed" | "failed"> {
+  if (!mayBeProven(pass)) return "failed";
   for (const check of [vaultProven, nomadReady, reachable, consulAlive]) {
-    if ((await attempt({ ...check, name: NAME }, pass)).kind !== "next") return false;
+    if ((await attempt({ ...check, name: NAME }, pass)).kind !== "next") return "failed";
   }
-  return !pass.joining.intercepted;
+  return pass.joining.intercepted ? "failed" : "passed";
 }
 
-async function joined(pass: Pass): Promise<StepResult> {
+async function joined(pass: JoinPass): Promise<StepResult> {
   const { group } = pass.record;
   // A node that joins shows that the image, the network and the servers work.
   if (group && pass.mode === "act")
@@ -211,14 +203,14 @@ async function joined(pass: Pass): Promise<StepResult> {
       pass,
       pass.ports.trials.close(["launch", "outage"], group, () => readZone(pass)),
     );
-  if (pass.mode === "act") pass.progress({ joinCordon: undefined });
+  if (pass.mode === "act") dropClaim(pass);
   pass.ports.metrics.seconds(METRICS.joinedAfterSeconds, pass.secondsSinceEvent);
   const why = "the instance is a working member of the cluster";
   return finish("joined", pass.mode === "observe" ? `${why}; nothing was changed` : why);
 }
 
-function lostEnding({ joining, record }: Pass): Finish<Outcome> {
-  const { verdict } = joining;
+function lostEnding({ record }: Pass): Finish<Outcome> {
+  const verdict = record.progress.join?.verdict;
   if (verdict?.abandon) return finish("abandoned", verdict.why);
   const { gaveUp } = record.progress;
   const why = "the instance ended before it came up";

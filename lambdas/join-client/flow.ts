@@ -1,11 +1,11 @@
 import { eventsOf } from "../../core/contracts/events/events.ts";
 import { next } from "../../core/engine/engine.ts";
 import { completeHooks, heartbeatHooks, keepWithinHook } from "../../core/nodes/node.ts";
-import type { Flow, Step } from "../../core/nodes/pass.ts";
+import type { Flow } from "../../core/nodes/pass.ts";
 import {
+  checkInstance,
   consulAlive,
   describeInConsul,
-  isJoining,
   letInObserved,
   makeEligible,
   nomadReady,
@@ -15,14 +15,17 @@ import {
 import { conclude, decide } from "./decide.ts";
 import { introduce, vaultProven, wake } from "./introduce.ts";
 import { reachable } from "./reachable.ts";
+import type { JoinStep } from "./state.ts";
+import { JoinPass } from "./state.ts";
 import { versionsFit } from "./versions.ts";
 
 /** Checks a new instance and lets it into the cluster, or has it replaced. */
-export const joinClient: Flow = {
+export const joinClient: Flow<JoinPass> = {
   name: "join-client",
   startedBy: eventsOf("join-client"),
-  steps: [
-    isJoining,
+  passClass: JoinPass,
+  steps: () => [
+    checkInstance,
     letInObserved,
     keepWithinHook,
     warmUp,
@@ -46,7 +49,7 @@ export const joinClient: Flow = {
 };
 
 /** Skips a step for an instance that ends, was given up, or goes into the warm pool. */
-function unlessOver(step: Step): Step {
+function unlessOver(step: JoinStep): JoinStep {
   return {
     ...step,
     skippedAtDeadline: true,

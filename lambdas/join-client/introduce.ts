@@ -8,17 +8,26 @@ import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { revokeVault } from "../../core/nodes/clean-up.ts";
-import { bestNode, nodeName } from "../../core/nodes/node.ts";
-import { giveUp, type Pass, type Step, type StepResult } from "../../core/nodes/pass.ts";
+import { bestNode, isLate, nodeName } from "../../core/nodes/node.ts";
+import { giveUp, type StepResult } from "../../core/nodes/pass.ts";
 import { missing } from "./checks.ts";
-import { isLate } from "./cordon.ts";
+import type { JoinPass, JoinStep } from "./state.ts";
+import {
+  beginIntroduction,
+  cancelIntroduction,
+  completeIntroduction,
+  noteIntercepted,
+  notePassed,
+  noteTurn,
+  noteWoken,
+} from "./state.ts";
 import { isStray } from "./stray.ts";
 
 /**
  * Gives the instance the credentials that its agents join with, in one parameter, so that they are there
  * completely or not at all. Parts of a failed attempt are found again or destroyed first.
  */
-export const introduce: Step = {
+export const introduce: JoinStep = {
   name: "introduce",
   async run(pass) {
     const { introductions } = pass.ports;
@@ -35,8 +44,7 @@ export const introduce: Step = {
     );
     if (done === "held back") return next;
     if (done === "found") pass.saw("the instance already has its credentials");
-    pass.record = { ...pass.record, nodeName: name };
-    pass.join({ introduced: { at: pass.now }, making: undefined });
+    completeIntroduction(pass, name);
     return next;
   },
 };
@@ -45,7 +53,7 @@ export const introduce: Step = {
 const UNWRAP_SECONDS = 20;
 
 /** Has a machine outside AWS fetch its introduction. One that has had another looks for it only after a boot. */
-export const wake: Step = {
+export const wake: JoinStep = {
   name: "introduce",
   async run(pass) {
     const { joining, instanceId, config, ports, now } = pass;
@@ -58,19 +66,19 @@ export const wake: Step = {
       async () =>
         (await ports.commands.restart(instanceId, ["drover-join"])) ? "done" : "offline",
     );
-    if (done === "done") pass.join({ isWoken: true });
+    if (done === "done") noteWoken(pass);
     return next;
   },
 };
 
 // First of all: credentials that can't be written have to be created again.
 async function waitForTurn(
-  pass: Pass,
+  pass: JoinPass,
   introductions: Introductions,
 ): Promise<StepResult | undefined> {
   if (pass.mode !== "act" || pass.pastDeadline) return undefined;
   const turnAt = pass.joining.turnAt ?? (await introductions.turn());
-  pass.join({ turnAt });
+  noteTurn(pass, turnAt);
   const seconds = secondsBetween(pass.now, turnAt);
   if (seconds <= 0) return undefined;
   return again(
@@ -80,7 +88,7 @@ async function waitForTurn(
 }
 
 async function handOver(
-  pass: Pass,
+  pass: JoinPass,
   introductions: Introductions,
   name: string,
 ): Promise<"found" | "done"> {
@@ -89,7 +97,7 @@ async function handOver(
   // does not count: it has been used.
   const isAfterFailure = joining.making || record.lease?.tookOver;
   if (isAfterFailure) {
-    pass.join({ making: true });
+    beginIntroduction(pass);
     if (await introductions.has(instanceId)) return "found";
   }
   if (isAfterFailure || record.vaultTokenAccessor) await revokeVault(pass);
@@ -105,7 +113,7 @@ async function handOver(
     return "done";
   } catch (error) {
     // Others write parameters, too: Drover waits for another turn.
-    if (error instanceof PortError && error.kind === "throttled") pass.join({ turnAt: undefined });
+    if (error instanceof PortError && error.kind === "throttled") noteTurn(pass, undefined);
     throw error;
   }
 }
@@ -130,7 +138,7 @@ function contents({
  * destroyed.
  * @returns them, and how to destroy what nobody would find again.
  */
-async function makeIntroduction(pass: Pass, nodeName: string) {
+async function makeIntroduction(pass: JoinPass, nodeName: string) {
   const { ports, config, record } = pass;
   const cluster = await ports.clusterKeys?.forClient();
   const nomadIntroductionToken = await nomadToken(pass, nodeName);
@@ -147,12 +155,12 @@ async function makeIntroduction(pass: Pass, nodeName: string) {
     },
     async undo() {
       await wrapped?.destroy();
-      pass.join({ making: undefined });
+      cancelIntroduction(pass);
     },
   };
 }
 
-async function nomadToken(pass: Pass, nodeName: string): Promise<string | undefined> {
+async function nomadToken(pass: JoinPass, nodeName: string): Promise<string | undefined> {
   const nomad = pass.config.introduction?.nomad;
   if (!nomad) return undefined;
   const { nodePool } = pass.joinPolicy;
@@ -164,12 +172,12 @@ async function nomadToken(pass: Pass, nodeName: string): Promise<string | undefi
   return undefined;
 }
 
-async function wrappedSecretId(pass: Pass): Promise<WrappedSecretId | undefined> {
+async function wrappedSecretId(pass: JoinPass): Promise<WrappedSecretId | undefined> {
   const { ports, config, record } = pass;
   const ttlSeconds = config.introduction?.vault?.ttlSeconds;
   if (!ports.vault || !ttlSeconds) return undefined;
   // Noted first: if the answer gets lost, the next attempt has to look for the secret id.
-  pass.join({ making: true });
+  beginIntroduction(pass);
   return ports.vault.wrapSecretId(record.nodeId, ttlSeconds);
 }
 
@@ -185,7 +193,7 @@ const MAX_CHARACTERS = 300;
  * nobody else used the secret id. If somebody did, all its credentials may be stolen, and the instance is
  * given up at once.
  */
-export const vaultProven: Step = {
+export const vaultProven: JoinStep = {
   name: "Vault proven",
   async run(pass) {
     const { introductions } = pass.ports;
@@ -204,15 +212,15 @@ export const vaultProven: Step = {
       return intercepted(pass, quote(report.intercepted, MAX_CHARACTERS));
     }
     pass.record = { ...pass.record, vaultTokenAccessor: report.vaultTokenAccessor };
-    pass.join({ vaultProvenAt: pass.now });
+    notePassed(pass, "vaultProvenAt");
     pass.saw("the instance has logged in to Vault");
     return next;
   },
 };
 
-function intercepted(pass: Pass, said: string): StepResult {
+function intercepted(pass: JoinPass, said: string): StepResult {
   pass.ports.metrics.count(METRICS.introductionIntercepted);
-  pass.join({ intercepted: said });
+  noteIntercepted(pass, said);
   pass.saw(
     `INTERCEPTED: somebody else may have used the instance's secret id, which it could not unwrap: ${said}`,
   );

@@ -1,15 +1,14 @@
 import { next } from "../../core/engine/engine.ts";
-import { blockedPorts } from "../../core/health/reach.ts";
-import type { Step } from "../../core/nodes/pass.ts";
-import { addressToProbe } from "../../core/nodes/reach.ts";
+import { addressToProbe, blockedPorts } from "../../core/health/reach.ts";
 import { missing } from "./checks.ts";
 import { cordon } from "./cordon.ts";
+import type { JoinStep } from "./state.ts";
 
 /**
  * Waits until the VPC reaches a machine outside AWS. Before its introduction that finds a firewall that drops packets. One
  * that rejects them shows only once the agents listen.
  */
-export const reachable: Step = {
+export const reachable: JoinStep = {
   name: "reachable",
   async run(pass) {
     const { node, config, ports, joining } = pass;

@@ -1,14 +1,16 @@
+import { mayHaveUnknownNode } from "../../core/cluster/read-roster.ts";
 import { isRunning } from "../../core/cluster/services.ts";
 import { isHybrid } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
+import { obstacleInGroup } from "../../core/disruption/obstacles.ts";
 import { again } from "../../core/engine/engine.ts";
-import { ownNodes, readStake } from "../../core/nodes/node.ts";
-import { obstacleInGroup } from "../../core/nodes/obstacles.ts";
-import type { Pass, StepResult } from "../../core/nodes/pass.ts";
-import type { JoinProgress } from "../../core/nodes/record.ts";
-import { mayHaveUnknownNode } from "../../core/nodes/roster.ts";
-import { isLate, isOwnCordon } from "./cordon.ts";
+import { ownsCordon } from "../../core/nodes/cordons.ts";
+import { isLate, ownNodes, readStake } from "../../core/nodes/node.ts";
+import type { StepResult } from "../../core/nodes/pass.ts";
+import { forgetLifecycle } from "../../core/nodes/state.ts";
+import type { JoinPass, JoinVerdict } from "./state.ts";
+import { noteVerdict } from "./state.ts";
 
 /** How often an instance is checked that went into service without joining. */
 export const WATCH_PAUSE_SECONDS = 30;
@@ -21,8 +23,8 @@ export const WATCHING =
  * @returns undefined if join-client may not replace the instance.
  */
 export async function retryLaunch(
-  pass: Pass,
-  verdict: NonNullable<JoinProgress["verdict"]>,
+  pass: JoinPass,
+  verdict: JoinVerdict,
 ): Promise<StepResult | undefined> {
   const { ports } = pass;
   const { group } = pass.record;
@@ -41,15 +43,15 @@ export async function retryLaunch(
   const done = await pass.act(`told Auto Scaling to replace the instance: ${why}`, () =>
     ports.autoScaling.terminate(instanceId, { decrement: false }),
   );
-  pass.progress({ lifecycle: undefined });
+  forgetLifecycle(pass);
   if (done !== "done") return wait("Auto Scaling has not terminated it");
-  pass.join({ verdict: { ...verdict, abandon: true } });
+  noteVerdict(pass, { ...verdict, abandon: true });
   ports.metrics.count(METRICS.joinAbandoned);
   return again(2, "Auto Scaling terminates the instance");
 }
 
 /** Whether the policy allows a replacement, no job depends on the instance, and no operator has claimed it. */
-async function isDisposable(pass: Pass): Promise<boolean> {
+async function isDisposable(pass: JoinPass): Promise<boolean> {
   const { ports, policies } = pass;
   const { nodeId, group } = pass.record;
   if (!policies.heal.enabled || !policies.heal.replace || isHybrid(nodeId)) return false;
@@ -59,7 +61,7 @@ async function isDisposable(pass: Pass): Promise<boolean> {
   // An instance that Drover has not seen launching may have joined long ago, so heal-node restarts its agents first.
   if (nodes.length === 0) return !isLate(pass) && !(await mayHaveUnknownNode(pass));
   for (const node of nodes) {
-    if (node.eligible || !isOwnCordon(pass, node)) return false;
+    if (node.eligible || !ownsCordon(pass, node)) return false;
     const allocations = await ports.nomad.allocations(node.id);
     const jobs = allocations.filter(({ jobId }) => jobId !== pass.joining.smokeRun);
     if (jobs.some((each) => !each.jobType.startsWith("sys") && isRunning(each))) return false;

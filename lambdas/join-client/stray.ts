@@ -1,12 +1,12 @@
 import { type NomadNode, SERF_HEALTH } from "../../core/cluster/ports/cluster.ts";
 import { isHybrid } from "../../core/contracts/ids.ts";
-import type { Pass } from "../../core/nodes/pass.ts";
+import type { JoinPass } from "./state.ts";
 
 /**
  * Whether a machine outside AWS needs a new introduction. After a long absence Nomad has collected its node, or its Consul
  * agent has missed a rotation of the gossip key. An instance in AWS would be replaced instead.
  */
-export async function isStray(pass: Pass, node: NomadNode | undefined): Promise<boolean> {
+export async function isStray(pass: JoinPass, node: NomadNode | undefined): Promise<boolean> {
   const { instanceId, config, ports } = pass;
   if (!isHybrid(instanceId)) return false;
   if (!node) return true;

@@ -1,3 +1,4 @@
+import { orUnread } from "../../core/cluster/failed-calls.ts";
 import type { ScalingGroup } from "../../core/cluster/ports/aws.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
@@ -5,7 +6,8 @@ import { runningVersions } from "../../core/contracts/stored/server-health.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { formatVersionsTag, type Versions, whyRefused } from "../../core/contracts/versions.ts";
 import { again, next } from "../../core/engine/engine.ts";
-import { giveUp, orUnread, type Pass, type Step } from "../../core/nodes/pass.ts";
+import { giveUp } from "../../core/nodes/pass.ts";
+import type { JoinPass, JoinStep } from "./state.ts";
 
 const POLL_SECONDS = 15;
 /** A roll of the servers that is under way ends the wait before the alarm. */
@@ -15,7 +17,7 @@ const ALARM_SECONDS = 1_800;
  * Holds a client at its launch hook while its release line does not fit the servers'. If it were abandoned, Auto
  * Scaling would launch its like. It joins anyway once services need it: an outage is worse than a version skew.
  */
-export const versionsFit: Step = {
+export const versionsFit: JoinStep = {
   name: "check its versions",
   async run(pass) {
     const { ports, config, record, joining, openHooks } = pass;
@@ -40,7 +42,10 @@ export const versionsFit: Step = {
 };
 
 /** Releases of one line work together, so only a roll, which can wait, minds the patch level. */
-async function whyUnfit({ ports }: Pass, { nomad, consul }: Versions): Promise<string | undefined> {
+async function whyUnfit(
+  { ports }: JoinPass,
+  { nomad, consul }: Versions,
+): Promise<string | undefined> {
   const health = await ports.control.serverHealth();
   const lineOf = (version?: string): string | undefined => version?.split(".", 2).join(".");
   const wanted = { nomad: lineOf(nomad), consul: lineOf(consul) };
@@ -49,7 +54,7 @@ async function whyUnfit({ ports }: Pass, { nomad, consul }: Versions): Promise<s
 
 /** A system job, such as the ingress, never waits for capacity. The group's minimum stands for those. */
 async function whyNeeded(
-  pass: Pass,
+  pass: JoinPass,
   { members, minSize }: ScalingGroup,
 ): Promise<string | undefined> {
   const { length } = members.filter((each) => isInService(each) && each.healthy);

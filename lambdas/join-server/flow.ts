@@ -6,15 +6,10 @@ import { formatVersionsTag } from "../../core/contracts/versions.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { describeConsole, orReason } from "../../core/nodes/console.ts";
 import { completeHooks } from "../../core/nodes/node.ts";
-import {
-  type Flow,
-  giveUp,
-  type Pass,
-  type Step,
-  type StepResult,
-  WRITTEN_DOWN_FIRST,
-} from "../../core/nodes/pass.ts";
+import { type Flow, giveUp, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { type Server, whyNoVoter } from "../../core/servers/quorum.ts";
+import type { ServerStep } from "../../core/servers/state.ts";
+import { noteAbandoned, noteIntroduced, ServerPass } from "../../core/servers/state.ts";
 import {
   keepName,
   leaveRaft,
@@ -28,14 +23,15 @@ import {
 import { versionsOn, whyVersionsRefused } from "../../core/servers/versions.ts";
 
 /** Completes the launch hook of a new server when it is a healthy voter in Consul, Nomad and Vault. */
-export const joinServer: Flow = {
+export const joinServer: Flow<ServerPass> = {
   name: "join-server",
   startedBy: eventsOf("join-server"),
-  steps: [
+  passClass: ServerPass,
+  steps: () => [
     readServers,
     { name: "remove the dead peer", run: removeDeadPeer },
     keepName,
-    { name: "is it joining", run: isJoining },
+    { name: "is it joining", run: checkInstance },
     whileUndecided("check its versions", checkItsVersions),
     whileUndecided("introduce", introduce),
     whileUndecided("wait until it votes", waitUntilItVotes),
@@ -52,20 +48,20 @@ export const joinServer: Flow = {
 const SNAPSHOT_DELAY_SECONDS = 90;
 
 /** A first start, a restore and every replacement end with a server that joins. The schedule makes up for a lost request. */
-async function askForSnapshots({ lifecycle, joining, ports }: Pass): Promise<StepResult> {
+async function askForSnapshots({ lifecycle, joining, ports }: ServerPass): Promise<StepResult> {
   if (lifecycle?.stage === "in-service" && joining.introduced)
     await ports.hints.askForSnapshots(SNAPSHOT_DELAY_SECONDS);
   return next;
 }
 
-function whileUndecided(name: string, run: Step["run"]): Step {
+function whileUndecided(name: string, run: ServerStep["run"]): ServerStep {
   return {
     name,
     run: async (pass) => (pass.record.progress.gaveUp || pass.hookCompleted ? next : run(pass)),
   };
 }
 
-async function isJoining(pass: Pass): Promise<StepResult> {
+async function checkInstance(pass: ServerPass): Promise<StepResult> {
   const { lifecycle, joining } = pass;
   // drain-server would hold it for a quorum that does not exist yet.
   const isCancelled =
@@ -73,9 +69,8 @@ async function isJoining(pass: Pass): Promise<StepResult> {
   if (pass.instanceEnds || isCancelled) {
     // Otherwise Auto Scaling would launch no other one before the hook times out.
     const why = pass.instanceEnds ? "EC2 has ended it" : "Auto Scaling has cancelled its launch";
-    const verdict = { at: pass.now, abandon: true, why, seen: [] };
     giveUp(pass, why);
-    pass.join({ verdict: joining.verdict ?? verdict });
+    noteAbandoned(pass, why, []);
     return next;
   }
   const isCompleted = pass.record.intents.some(({ hook }) => hook?.over?.by === "drover");
@@ -94,7 +89,7 @@ const CATCH_UP_SECONDS = 300;
  * A refused server waits without credentials, since Auto Scaling would only launch its like. It makes way once the
  * group launches other versions. One whose tag was missing or wrong is given up as soon as autopilot shows it.
  */
-async function checkItsVersions(pass: Pass): Promise<StepResult> {
+async function checkItsVersions(pass: ServerPass): Promise<StepResult> {
   const quorum = quorumOf(pass);
   const { introduced } = pass.joining;
   const server = quorum.servers.find(({ instanceId }) => instanceId === pass.instanceId);
@@ -113,7 +108,7 @@ async function checkItsVersions(pass: Pass): Promise<StepResult> {
 }
 
 /** The machine starts its agents when it has the introduction. No server is needed to write it. */
-async function introduce(pass: Pass): Promise<StepResult> {
+async function introduce(pass: ServerPass): Promise<StepResult> {
   const { instanceId, config } = pass;
   const { introductions, clusterKeys } = pass.ports;
   if (!introductions || !clusterKeys || pass.joining.introduced) return next;
@@ -133,13 +128,13 @@ async function introduce(pass: Pass): Promise<StepResult> {
       return "done";
     });
   }
-  pass.join({ introduced: { at: pass.now }, isSuccessor });
+  noteIntroduced(pass, isSuccessor);
   pass.allow(JOIN_SECONDS);
   return next;
 }
 
 /** Why a new server must not start its agents yet. They join whichever servers run, or start a cluster if none does. */
-function whyNotStart(pass: Pass): string | undefined {
+function whyNotStart(pass: ServerPass): string | undefined {
   const { servers } = quorumOf(pass);
   if (!hasPredecessor(pass)) {
     const leaving = servers.find(isTerminating);
@@ -151,11 +146,11 @@ function whyNotStart(pass: Pass): string | undefined {
   return servers.some(canBeJoined) ? undefined : "no server can join now";
 }
 
-function hasPredecessor(pass: Pass): boolean {
+function hasPredecessor(pass: ServerPass): boolean {
   return quorumOf(pass).servers.some(({ hasData }) => hasData);
 }
 
-async function waitUntilItVotes(pass: Pass): Promise<StepResult> {
+async function waitUntilItVotes(pass: ServerPass): Promise<StepResult> {
   const { servers, rafts, unread } = quorumOf(pass);
   const server = servers.find(({ instanceId }) => instanceId === pass.instanceId);
   if (!server) return wait(pass, "EC2 does not show the instance");
@@ -173,7 +168,7 @@ async function waitUntilItVotes(pass: Pass): Promise<StepResult> {
 }
 
 /** Why a server is of no use for a new cluster, if one has to be started. */
-function whyNoFounder({ agents }: Server, pass: Pass): string | undefined {
+function whyNoFounder({ agents }: Server, pass: ServerPass): string | undefined {
   if (hasPredecessor(pass)) return undefined;
   const silent = PRODUCTS.find((product) => agents[product] === "silent");
   if (silent) return `its ${TITLES[silent]} does not answer`;
@@ -183,7 +178,7 @@ function whyNoFounder({ agents }: Server, pass: Pass): string | undefined {
 }
 
 /** Its agents have had the token's secret since the introduction. */
-async function createConsulToken(pass: Pass): Promise<StepResult> {
+async function createConsulToken(pass: ServerPass): Promise<StepResult> {
   const { instanceId } = pass;
   const { consul, clusterKeys } = pass.ports;
   await pass.act("created its Consul token", async () => {
@@ -198,7 +193,7 @@ async function createConsulToken(pass: Pass): Promise<StepResult> {
 }
 
 /** A server that fails in one product may vote in the others already. */
-async function abandon(pass: Pass): Promise<StepResult> {
+async function abandon(pass: ServerPass): Promise<StepResult> {
   const { gaveUp } = pass.record.progress;
   if (!gaveUp || pass.joining.verdict) return next;
   const isCluster = hasPredecessor(pass) || !quorumOf(pass).unread;
@@ -206,12 +201,12 @@ async function abandon(pass: Pass): Promise<StepResult> {
   if (left.kind !== "next") return left;
   const seen = await orReason(describeConsole(pass));
   pass.saw(seen);
-  pass.join({ verdict: { at: pass.now, abandon: true, why: gaveUp.why, seen: [seen] } });
+  noteAbandoned(pass, gaveUp.why, [seen]);
   pass.ports.metrics.count(METRICS.joinAbandoned);
   return again(1, WRITTEN_DOWN_FIRST);
 }
 
-async function conclude(pass: Pass): Promise<StepResult> {
+async function conclude(pass: ServerPass): Promise<StepResult> {
   const { verdict } = pass.joining;
   if (verdict) {
     await pass.act("deleted its parameters", async () =>

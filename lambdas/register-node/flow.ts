@@ -8,7 +8,7 @@ import { type AnnouncedNode, networksOf } from "../../core/contracts/events/even
 import { eventsOf } from "../../core/contracts/events/events.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { foreignAccount, PAUSED } from "../../core/nodes/node.ts";
-import type { Flow, Pass, Step } from "../../core/nodes/pass.ts";
+import { type Flow, Pass, type Step } from "../../core/nodes/pass.ts";
 import type { Intent } from "../../core/nodes/record.ts";
 
 /** Checks that the event is from Drover's account and that Consul is configured. */
@@ -80,7 +80,8 @@ const deregister: Step = {
 export const registerNode: Flow = {
   name: "register-node",
   startedBy: eventsOf("register-node"),
-  steps: [isAnnounced, register, deregister],
+  passClass: Pass,
+  steps: () => [isAnnounced, register, deregister],
   whileWaiting: [],
 };
 

@@ -1,3 +1,5 @@
+import type { SizedGroup } from "../../core/cluster/group-size.ts";
+import { lowerSize } from "../../core/cluster/group-size.ts";
 import { policiesOf } from "../../core/contracts/config/groups.ts";
 import type { GroupName } from "../../core/contracts/ids.ts";
 import {
@@ -7,7 +9,6 @@ import {
   requestKey,
 } from "../../core/contracts/stored/run-item.ts";
 import { cordonNodes, liftCordons } from "../../core/nodes/cordons.ts";
-import { lowerSize, type SizedGroup } from "../../core/nodes/group-size.ts";
 import { asksOf, isDryRun } from "../../core/rolls/follow.ts";
 import type { RollAction } from "../../core/rolls/roll.ts";
 import type { RollView, RunRecord } from "../../core/rolls/view.ts";

@@ -1,3 +1,4 @@
+import type { GroupSizes } from "../../core/cluster/group-size.ts";
 import type { ClusterReader } from "../../core/cluster/picture.ts";
 import type { AutoScaling } from "../../core/cluster/ports/aws.ts";
 import type { Nomad } from "../../core/cluster/ports/cluster.ts";
@@ -21,7 +22,6 @@ import type { Versions } from "../../core/contracts/versions.ts";
 import { WorkPass } from "../../core/engine/engine.ts";
 import type { Clock, Metrics, Records } from "../../core/engine/ports/index.ts";
 import type { CordonNomad } from "../../core/nodes/cordons.ts";
-import type { GroupSizes } from "../../core/nodes/group-size.ts";
 import type { Fleet } from "../../core/rolls/images.ts";
 import type { GroupToRoll, RunRecord } from "../../core/rolls/view.ts";
 

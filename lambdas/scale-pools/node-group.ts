@@ -1,4 +1,6 @@
 import { hash } from "node:crypto";
+import type { SizedGroup } from "../../core/cluster/group-size.ts";
+import { countsTowardsSize } from "../../core/cluster/group-size.ts";
 import {
   type ClusterNode,
   isSchedulable,
@@ -16,7 +18,6 @@ import type {
 import { hasFailedToJoin } from "../../core/contracts/stored/node-item.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { free } from "../../core/disruption/placement.ts";
-import { countsTowardsSize, type SizedGroup } from "../../core/nodes/group-size.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
 import { failedZoneOf } from "./failed-zone.ts";
 

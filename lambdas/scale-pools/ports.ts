@@ -1,3 +1,4 @@
+import type { GroupSizes } from "../../core/cluster/group-size.ts";
 import type { ClusterReader, ServicesRecord } from "../../core/cluster/picture.ts";
 import type { LaunchTemplates } from "../../core/cluster/ports/aws.ts";
 import type { Nomad } from "../../core/cluster/ports/cluster.ts";
@@ -8,7 +9,6 @@ import type { CapacityItem } from "../../core/contracts/stored/capacity.ts";
 import type { ServiceList } from "../../core/contracts/stored/services.ts";
 import type { Line } from "../../core/engine/engine.ts";
 import type { Records } from "../../core/engine/ports/index.ts";
-import type { GroupSizes } from "../../core/nodes/group-size.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
 
 /** What scale-pools works with. */

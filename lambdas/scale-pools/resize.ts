@@ -1,5 +1,5 @@
+import { countsTowardsSize, lowerSize } from "../../core/cluster/group-size.ts";
 import { listed } from "../../core/contracts/util/text.ts";
-import { countsTowardsSize, lowerSize } from "../../core/nodes/group-size.ts";
 import type { ScaleUp } from "./grow.ts";
 import type { NodeGroup } from "./node-group.ts";
 import { asPortError, type ScalePass } from "./pass.ts";

@@ -1,3 +1,4 @@
+import { countsTowardsSize } from "../../core/cluster/group-size.ts";
 import { withoutDomain } from "../../core/cluster/identity.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
 import { rulesFor } from "../../core/cluster/job-rules.ts";
@@ -23,7 +24,6 @@ import { countUnavailable } from "../../core/disruption/budget.ts";
 import { forecastMove } from "../../core/disruption/forecast.ts";
 import { describeBlocker } from "../../core/disruption/moves.ts";
 import { free } from "../../core/disruption/placement.ts";
-import { countsTowardsSize } from "../../core/nodes/group-size.ts";
 import { Consolidation } from "./consolidation.ts";
 import { isEmpty, isSystem, type NodeGroup } from "./node-group.ts";
 import type { ShrinkSurvey, Survey } from "./survey.ts";

@@ -16,7 +16,7 @@ import { METRICS } from "../../core/contracts/names.ts";
 import type { KnownLeader, SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import { leadOf } from "../../core/nodes/health.ts";
+import { leadOf } from "../../core/health/readers.ts";
 import { findFullDisks } from "./disks.ts";
 import type {
   NomadSurvey,

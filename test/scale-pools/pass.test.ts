@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
+import { inFullestZones } from "../../core/cluster/group-size.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import { inFullestZones } from "../../core/nodes/group-size.ts";
 import { ago, id, job, NOW, onePass } from "./one-pass.ts";
 
 const full = [job("full", { memory: 1_000, Meta: { drover_keep_node: "true" } })];

@@ -5,8 +5,8 @@ import {
   SetDesiredCapacityCommand,
   SetInstanceProtectionCommand,
 } from "@aws-sdk/client-auto-scaling";
+import type { GroupSizes } from "../../cluster/group-size.ts";
 import { MAX_SIZE_TAG } from "../../contracts/names.ts";
-import type { GroupSizes } from "../../nodes/group-size.ts";
 import { hasWeights, listGroups, readScalingGroup } from "./auto-scaling.ts";
 import { chunksOf, sdkCall } from "./sdk.ts";
 

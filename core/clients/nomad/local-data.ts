@@ -1,5 +1,6 @@
 import { posix } from "node:path";
 import * as z from "zod";
+import { encodeMount } from "../../contracts/stored/local-data.ts";
 
 /** A driver's configuration has no schema in Nomad's API, so a value can have any shape. An entry that can't be read is null. */
 function lenientList<Item extends z.ZodType>(item: Item): z.ZodType<(z.output<Item> | null)[]> {
@@ -50,8 +51,8 @@ export function writableMounts(driver: string, config: z.infer<typeof MountConfi
     if (!mount) return "a mount that Drover can't read";
     const { type, source, readonly } = mount;
     if (readonly === true || readonly === "true" || !source || isOffDisk(mount)) return [];
-    if (type === "volume") return `${driver === "docker" ? "Docker" : "Podman"} volume ${source}`;
-    return type === "bind" && mayHoldData(source) ? `host path ${source}` : [];
+    if (type === "volume") return encodeMount(`${driver}-volume`, source);
+    return type === "bind" && mayHoldData(source) ? encodeMount("host-path", source) : [];
   });
 }
 

@@ -9,6 +9,7 @@ import {
   SURGE_META_KEY,
 } from "../../cluster/ports/workloads.ts";
 import { SingleReplica } from "../../contracts/config/disruption.ts";
+import { encodeMount } from "../../contracts/stored/local-data.ts";
 import { MountConfig, writableMounts } from "./local-data.ts";
 import { Texts } from "./nodes.ts";
 
@@ -127,7 +128,7 @@ function outlineOf(
   );
   const localData = [
     ...(disk?.Sticky && !disk.Migrate ? [STICKY_DISK] : []),
-    ...written.map(([, { Source }]) => `host volume ${Source}`),
+    ...written.map(([, { Source }]) => encodeMount("host-volume", Source)),
     ...new Set(Tasks.flatMap(({ Driver, Config }) => writableMounts(Driver, Config))),
   ];
   return {

@@ -5,12 +5,31 @@ import { Instant } from "../util/time.ts";
 /** The key of the inventory of local data. Only the sweep writes it. */
 export const LOCAL_DATA_ITEM = { pk: "control", sk: "local-data" } as const;
 
+/** The inventory stores a mount as one of these prefixes, followed by its source. So they never change. */
+const MOUNT_PREFIXES = {
+  "host-path": "host path ",
+  "host-volume": "host volume ",
+  "docker-volume": "Docker volume ",
+  "podman-volume": "Podman volume ",
+} as const;
+
+/** Encodes a mount as an entry of `localData`. */
+export function encodeMount(kind: keyof typeof MOUNT_PREFIXES, source: string): string {
+  return `${MOUNT_PREFIXES[kind]}${source}`;
+}
+
+/** The path or the volume's name in an entry of `localData`; undefined if the entry is no mount, such as a sticky disk. */
+export function mountSourceOf(entry: string): string | undefined {
+  const prefix = Object.values(MOUNT_PREFIXES).find((each) => entry.startsWith(each));
+  return prefix && entry.slice(prefix.length);
+}
+
 /** The data that a task group has written on an instance. */
 const HeldData = z.object({
   namespace: z.string(),
   jobId: z.string(),
   group: z.string(),
-  /** Such as "host path /srv/notes". */
+  /** Such as "host path /srv/notes": see `encodeMount`. */
   localData: z.array(z.string()).readonly(),
   /** An allocation with a migrating disk runs there, or did when the node went down. */
   hasMigratingDisk: z.boolean(),

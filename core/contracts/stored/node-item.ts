@@ -252,6 +252,8 @@ const BlockerItem = z.object({
   why: z.string(),
   /** Only a change of the job or of the disruption policy lifts it. */
   isLasting: z.boolean().optional(),
+  /** With `no-capacity`: nodes were ruled out because a CSI volume is in another zone. */
+  needsZone: z.boolean().optional(),
 });
 
 /** What was seen and done, if no system can be asked for it later. */

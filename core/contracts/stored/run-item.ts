@@ -63,6 +63,7 @@ const RunNode = z.object({
         blocker: z.string(),
         why: z.string(),
         isLasting: z.boolean().optional(),
+        needsZone: z.boolean().optional(),
       }),
     )
     .readonly()

@@ -188,6 +188,8 @@ export const WorkItem = z.object({
   waiting: z
     .object({
       step: z.string(),
+      /** The step's id, if it has one. `step` is for people and may be reworded. */
+      stepId: z.string().optional(),
       why: z.string(),
       /** More of why, as it was in the last pass. */
       detail: z.string().optional(),

@@ -1,0 +1,41 @@
+import { METRICS, type MetricName } from "../contracts/names.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { UnreadableItem } from "../engine/stored.ts";
+import type { Ports } from "./ports/index.ts";
+
+interface Caller {
+  readonly ports: Pick<Ports, "metrics">;
+}
+
+/** @returns undefined if the call fails, for what a step can do without. */
+export async function orUnread<Value>(
+  caller: Caller,
+  reading: Promise<Value>,
+): Promise<Value | undefined> {
+  try {
+    return await reading;
+  } catch (error) {
+    if (!(error instanceof PortError)) throw error;
+    countFailure(error, caller);
+    return undefined;
+  }
+}
+
+/** Counts a failed call. @returns whether AWS refused it. */
+export function countFailure(error: PortError, { ports }: Caller): boolean {
+  // It has an alarm of its own.
+  if (error instanceof UnreadableItem) return false;
+  const { system, kind } = error;
+  const metric = CLUSTER[system];
+  const isRefused = !metric && (kind === "invalid" || kind === "denied");
+  if (metric) ports.metrics.count(metric);
+  if (isRefused) ports.metrics.count(METRICS.awsRefused);
+  return isRefused;
+}
+
+/** The metrics that count failures of the cluster's own servers. */
+const CLUSTER: Readonly<Record<string, MetricName>> = {
+  nomad: METRICS.nomadUnavailable,
+  consul: METRICS.consulUnavailable,
+  vault: METRICS.vaultUnavailable,
+};

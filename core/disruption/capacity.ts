@@ -1,0 +1,121 @@
+import { isSilent } from "../cluster/identity.ts";
+import { groupName } from "../cluster/job-names.ts";
+import type { Allocation, NomadNode } from "../cluster/ports/cluster.ts";
+import type { Host } from "../cluster/ports/hosts.ts";
+import { confirmed, contradiction, isLive } from "../cluster/services.ts";
+import type { Subject } from "../cluster/subject.ts";
+import type { NomadNodeId } from "../contracts/ids.ts";
+import { listed } from "../contracts/util/text.ts";
+import { demandOf } from "./moves.ts";
+import type { Obstacle } from "./obstacles.ts";
+import {
+  type Demand,
+  MAX_HOSTS,
+  needsAllHosts,
+  type Placement,
+  poolsOf,
+  simulatePlacement,
+  TOO_MANY_HOSTS,
+  whyInfeasible,
+} from "./placement.ts";
+import type { Neighbours } from "./usage.ts";
+import { hasCsiVolumes } from "./volumes.ts";
+
+/** Each node costs a request, so they are read a few at a time until everything fits. */
+const HOSTS_AT_ONCE = 25;
+
+/**
+ * Predicts the placement of a node's allocations on the other eligible nodes.
+ * @param accepted may stay unplaced, but Nomad moves them too, and they may take the capacity first.
+ */
+export async function readPlacement(
+  subject: Subject,
+  node: NomadNode,
+  demands: readonly Demand[],
+  leaving: ReadonlySet<NomadNodeId> = new Set(),
+  accepted: readonly Allocation[] = [],
+  known: Neighbours["known"] = { allocations: new Map() },
+): Promise<Placement> {
+  const { nomad } = subject.ports;
+  let placement = simulatePlacement(demands, []);
+  if (demands.length === 0) return placement;
+  const lists = poolsOf(demands).map((pool) => confirmed(() => nomad.pool(pool)));
+  const others = (await Promise.all(lists))
+    .flat()
+    .filter(({ id, status }) => status === "ready" && id !== node.id);
+  const ids = others.filter(({ id, eligible }) => eligible && !leaving.has(id)).map(({ id }) => id);
+  const draining = others.map(({ id }) => id).filter((id) => leaving.has(id));
+  const readPage = (from: number): Promise<Host[]> =>
+    readHosts(subject, ids.slice(from, from + HOSTS_AT_ONCE));
+  const [promised, [origin], firstPage] = await Promise.all([
+    readDemands(subject, draining, known, accepted),
+    readHosts(subject, [node.id]),
+    readPage(0),
+  ]);
+  const reserved = promised.map((demand) => ({ ...demand, isReserved: true }));
+  const needsAll = needsAllHosts(demands);
+  const hosts: Host[] = [];
+  while (hosts.length < ids.length && (needsAll || placement.unplaced.length > 0)) {
+    if (hosts.length >= MAX_HOSTS) {
+      const open = needsAll ? demands : placement.unplaced;
+      const doubts = open.map((each) => ({ ...each, what: TOO_MANY_HOSTS }));
+      return { hosts, unplaced: [], unverified: [...placement.unverified, ...doubts] };
+    }
+    hosts.push(...(hosts.length === 0 ? firstPage : await readPage(hosts.length)));
+    placement = simulatePlacement([...reserved, ...demands], hosts, { origin });
+  }
+  return placement;
+}
+
+async function readHosts({ ports }: Subject, ids: readonly NomadNodeId[]): Promise<Host[]> {
+  const hosts = await ports.nomad.hosts(ids);
+  if (hosts.length < ids.length) throw contradiction("it lists a node that it does not know");
+  return hosts;
+}
+
+/** The capacity that the services of other leaving nodes, and some more, are going to take. A job is read only for the zones of its CSI volumes. */
+async function readDemands(
+  subject: Subject,
+  ids: readonly NomadNodeId[],
+  known: Neighbours["known"],
+  more: readonly Allocation[] = [],
+): Promise<Demand[]> {
+  const lists = ids.map((id) => {
+    const list = known.allocations.get(id) ?? subject.ports.nomad.allocations(id);
+    known.allocations.set(id, list);
+    return list;
+  });
+  const allocations = (await Promise.all(lists)).flat();
+  const waiting = [...allocations, ...more].filter(
+    (each) => each.jobType === "service" && isLive(each),
+  );
+  return Promise.all(
+    waiting.map(async ({ name, outline }) => {
+      const job = hasCsiVolumes(outline) ? await subject.ports.nomad.job(outline) : undefined;
+      const group = job?.groups.find((each) => each.name === outline.name) ?? outline;
+      return demandOf(name, group, subject.policies.disruption);
+    }),
+  );
+}
+
+/** A cordon takes the node's free capacity from the drains that run. @returns an obstacle if one of them needs it. */
+export async function checkRunningDrains(
+  subject: Subject,
+  { draining, known }: Neighbours,
+): Promise<Obstacle | undefined> {
+  const { node } = subject;
+  if (!node?.eligible || isSilent(node) || draining.length === 0) return undefined;
+  const [demands, hosts] = await Promise.all([
+    readDemands(subject, draining, known),
+    readHosts(subject, [node.id]),
+  ]);
+  // A drain that was just admitted has not cordoned its node yet. Its allocations are the demands, so none is reserved.
+  const allocations = new Map(draining.map((id) => [id, Promise.resolve([])]));
+  const { unplaced } = await readPlacement(subject, node, demands, new Set(draining), [], {
+    allocations,
+  });
+  const needed = unplaced.filter((each) => hosts.some((host) => !whyInfeasible(each, host)));
+  if (needed.length === 0) return undefined;
+  const names = new Set(needed.map(({ group }) => groupName(group)));
+  return { why: `the drain of another node needs this node's capacity for ${listed([...names])}` };
+}

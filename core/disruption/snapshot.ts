@@ -1,0 +1,221 @@
+import { orUnread } from "../cluster/failed-calls.ts";
+import { jobName } from "../cluster/job-names.ts";
+import type { Allocation, NomadNode } from "../cluster/ports/cluster.ts";
+import type { JobRef, TaskGroup } from "../cluster/ports/workloads.ts";
+import type { GroupRef } from "../cluster/services.ts";
+import { isSameGroup, readServices, refOf, type Service } from "../cluster/services.ts";
+import type { Subject } from "../cluster/subject.ts";
+import type { NomadNodeId } from "../contracts/ids.ts";
+import { isInService } from "../contracts/lifecycle.ts";
+import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
+import { ifUnreadable } from "../engine/stored.ts";
+import { readPlacement } from "./capacity.ts";
+import {
+  demandsOf,
+  isDegraded,
+  isGuarded,
+  type Snapshot,
+  withFewerSurges,
+  withoutSurge,
+} from "./moves.ts";
+import type { Placement } from "./placement.ts";
+import { singleReplicaStrategy } from "./strategy.ts";
+import type { Neighbours } from "./usage.ts";
+
+/** The drain that the disruption check is asked about. */
+export interface Candidate {
+  readonly node: NomadNode;
+  readonly allocations: readonly Allocation[];
+  readonly drainId: string;
+  /** Healing has given the node up. */
+  readonly isFailing: boolean;
+  /** The node gets no replacement. */
+  readonly isRemoved: boolean;
+  /** A dry run names every blocker, so it reads every check. */
+  readonly isDryRun: boolean;
+  /** Whether the job may be harmed. */
+  readonly isAccepted: (job: JobRef) => boolean;
+  /** Since when jobs have been degraded, according to earlier checks. */
+  readonly degraded: readonly Degraded[];
+  /** For so long the checks have failed to read the cluster. That time does not count for `degraded`. */
+  readonly blindSeconds: () => number;
+}
+
+interface Degraded {
+  readonly job: string;
+  readonly since: Date;
+}
+
+/** The services that a drain has to keep up. */
+interface Guarded {
+  readonly found: readonly Service[];
+  readonly degraded: readonly Degraded[];
+  /** These have been degraded for longer than a drain may take. */
+  readonly broken: readonly Service[];
+}
+
+/** The first half of a snapshot. The caller stores `degraded` even if the second half can't be read. */
+export async function readGuardedServices(
+  subject: Subject,
+  candidate: Candidate,
+  { leaving, poolSize, known }: Neighbours,
+): Promise<Guarded> {
+  const { allocations, isAccepted, isRemoved, isFailing } = candidate;
+  const guarded = allocations.filter(
+    (each) => !isAccepted(each) && isGuarded(each, poolSize <= 1 && !isRemoved),
+  );
+  known.services ??= await readGuarded(subject, candidate, guarded);
+  const found = known.services;
+  const judged = found.filter(({ checks }) => isFailing || checks !== "failed");
+  return { found, ...findDegraded(subject, candidate, judged, leaving) };
+}
+
+/** Reads the rest of what `movesOf` needs. `unsurged` has the task groups that `auto` restarts, since they can't surge. */
+export async function takeSnapshot(
+  subject: Subject,
+  { node, allocations, drainId, isAccepted, isFailing }: Candidate,
+  { leaving, draining, isRolling, known }: Neighbours,
+  { found, broken }: Guarded,
+): Promise<Snapshot & { readonly unsurged: readonly GroupRef[] }> {
+  const { nomad } = subject.ports;
+  const policy = subject.policies.disruption;
+  const surges = ({ group }: Service) => singleReplicaStrategy(group, policy).how === "surge";
+  const accepted = allocations.filter(isAccepted);
+  const hasDisk = found.some(({ group }) => group.disk === "migrate");
+  const place = async (wanted: readonly Service[]): Promise<[readonly Service[], Placement]> => {
+    const demands = wanted.flatMap((service) => demandsOf(service, policy));
+    const placement = await readPlacement(subject, node, demands, leaving, accepted, known);
+    // Capacity that is only taken for a moment, or that the pool can add, is worth the wait.
+    const fewer = !isRolling && draining.length === 0 && withFewerSurges(wanted, placement, policy);
+    return fewer && !(await mayGrow(subject, node)) ? place(fewer) : [wanted, placement];
+  };
+  const [checked, [placed, placement], failing, diskCollection] = await Promise.all([
+    Promise.all(
+      found.map(async (service) => ({
+        ...service,
+        isBroken: broken.includes(service),
+        isSurgedByOther: await isSurgedByOther(subject, drainId, service, leaving),
+        mayScale: surges(service) && (await nomad.mayScale(service.group.namespace)),
+      })),
+    ),
+    Promise.all(
+      found.map(async (each) =>
+        surges(each) && !(await nomad.mayScale(each.group.namespace))
+          ? withoutSurge(each, policy)
+          : each,
+      ),
+    ).then(place),
+    findFailing(subject, node, new Set(found.flatMap(({ group }) => group.needs))),
+    hasDisk ? nomad.diskCollection(node.id) : undefined,
+  ]);
+  const services = checked.map((each, index) => ({ ...each, ...placed[index] }));
+  const unsurged = placed.filter((each) => !found.includes(each)).map(({ group }) => refOf(group));
+  const nodeId = node.id;
+  return {
+    nodeId,
+    isFailing,
+    services,
+    leaving,
+    placement,
+    isRolling,
+    failing,
+    diskCollection,
+    unsurged,
+  };
+}
+
+/** Whether a group of the node's pool can grow, or has instances on their way. */
+async function mayGrow({ config, ports }: Subject, { nodePool }: NomadNode): Promise<boolean> {
+  const owned = config.groups.filter(
+    ({ capacity, join }) => capacity && join.nodePool === nodePool,
+  );
+  const groups = await Promise.all(owned.map(({ name }) => ports.autoScaling.group(name)));
+  return groups.some(
+    (each) => each && each.members.filter(isInService).length < (each.maxSize ?? 0),
+  );
+}
+
+/**
+ * A service that lacks replicas by Nomad's verdicts blocks the drain whatever the checks of the others say, so those are
+ * not read. During a roll that is the usual reason to wait.
+ */
+async function readGuarded(
+  subject: Subject,
+  { node, degraded, isFailing, isDryRun }: Candidate,
+  guarded: readonly Allocation[],
+): Promise<Service[]> {
+  const mayBeBroken = degraded.some(
+    ({ since }) => secondsBetween(since, subject.now) >= subject.policies.drain.timeoutSeconds / 2,
+  );
+  const checked = guarded.filter(({ outline }) => outline.checkedBy);
+  if (checked.length >= MANY_CHECKED && !mayBeBroken && !isFailing && !isDryRun) {
+    const services = await readServices(subject, guarded, ({ healthy }) => healthy === false);
+    if (services.some((service) => isDegraded(node.id, service))) return services;
+  }
+  return readServices(subject, guarded);
+}
+
+/** With fewer allocations, reading the services twice costs more than their checks. */
+const MANY_CHECKED = 5;
+
+function findDegraded(
+  subject: Subject,
+  { node, degraded: before, blindSeconds }: Candidate,
+  services: readonly Service[],
+  leaving: ReadonlySet<NomadNodeId>,
+): Omit<Guarded, "found"> {
+  const sinceOf = ({ group, replicas }: Service): Date => {
+    const noted = before.find(({ job }) => job === jobName(group));
+    // What another drain is moving is not broken.
+    if (!noted || replicas.some((replica) => leaving.has(replica.nodeId))) return subject.now;
+    return addSeconds(noted.since, blindSeconds());
+  };
+  const degraded = services
+    .filter((service) => isDegraded(node.id, service))
+    .map((service) => ({ service, job: jobName(service.group), since: sinceOf(service) }));
+  const broken = degraded
+    .filter(
+      ({ since }) => secondsBetween(since, subject.now) >= subject.policies.drain.timeoutSeconds,
+    )
+    .map(({ service }) => service);
+  return { degraded: degraded.map(({ job, since }) => ({ job, since })), broken };
+}
+
+async function isSurgedByOther(
+  { ports, policies }: Subject,
+  drainId: string,
+  { job, group }: Service,
+  leaving: ReadonlySet<NomadNodeId>,
+): Promise<boolean> {
+  const { how } = singleReplicaStrategy({ ...group, count: 1 }, policies.disruption);
+  if (group.count !== 2 || how !== "surge") return false;
+  const scalings = await ports.nomad.scalings(group);
+  const latest = scalings.find((each) => each.group === group.name);
+  const isResubmitted = scalings.every(({ index }) => index < job.index);
+  if (!latest?.drainId || latest.drainId === drainId || latest.count !== 2 || isResubmitted) {
+    return false;
+  }
+  if (!latest.nodeId) return leaving.size > 0;
+  // Once that drain has given up restoring the count, both replicas stay.
+  const record = await ports.nodes.get(latest.nodeId).catch(ifUnreadable("unreadable"));
+  if (record === "unreadable") return true;
+  if (record?.drainId !== latest.drainId || record.finished) return false;
+  return record.progress.surges?.some((each) => isSameGroup(each, refOf(group))) ?? false;
+}
+
+/** Asks each of these servers something that it can only answer if it works. */
+async function findFailing(
+  subject: Subject,
+  node: NomadNode,
+  servers: ReadonlySet<"consul" | "vault">,
+): Promise<TaskGroup["needs"]> {
+  const { consul, pingVault } = subject.ports;
+  const ask = async (server: "consul" | "vault"): Promise<"answered"> => {
+    await (server === "consul" ? consul?.checks(node.name) : pingVault?.());
+    return "answered";
+  };
+  const failing = [...servers].map(async (each) =>
+    (await orUnread(subject, ask(each))) ? [] : [each],
+  );
+  return (await Promise.all(failing)).flat();
+}

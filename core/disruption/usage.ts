@@ -1,0 +1,161 @@
+import type { Allocation, PooledNode } from "../cluster/ports/cluster.ts";
+import type { SlotHolder } from "../cluster/ports/index.ts";
+import { locationIn, readRoster } from "../cluster/read-roster.ts";
+import type { Roster } from "../cluster/roster.ts";
+import type { Service } from "../cluster/services.ts";
+import type { Subject } from "../cluster/subject.ts";
+import { nodesOf, type Share } from "../contracts/config/groups.ts";
+import type { Request } from "../contracts/events/messages.ts";
+import type { NomadNodeId } from "../contracts/ids.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { ifUnreadable } from "../engine/stored.ts";
+import { countUnavailable, isNodeOf, isTaken } from "./budget.ts";
+import type { Obstacle } from "./obstacles.ts";
+import { hasForcedReason } from "./plan.ts";
+
+/** The other nodes of the pool at the moment when a slot is given. */
+export interface Neighbours {
+  /** Their allocations are about to go. */
+  readonly leaving: ReadonlySet<NomadNodeId>;
+  /** The nodes from which Nomad is moving allocations, or will in a moment. */
+  readonly draining: readonly NomadNodeId[];
+  readonly poolSize: number;
+  /** The roll that asks keeps some of them cordoned. */
+  readonly isRolling: boolean;
+  /** What the condition has read for this request, and need not read again when it is asked about more neighbours. */
+  readonly known: {
+    services?: Service[];
+    readonly allocations: Map<NomadNodeId, Promise<Allocation[]>>;
+  };
+}
+
+/** What the budget has to know about the node that asks for a slot. */
+export interface Applicant {
+  readonly nomadNodeId: NomadNodeId | undefined;
+  /** The request of a run for this drain. */
+  readonly request: Request | undefined;
+  /** Healing has found that tasks fail on the node, so the node has no capacity to lose. */
+  readonly isBroken: boolean;
+}
+
+/** A pool at one moment, to be judged with the other holders of its slots. */
+interface Usage {
+  whyFull(held: readonly SlotHolder[]): Obstacle | undefined;
+  neighbours(held: readonly SlotHolder[]): Promise<Neighbours>;
+}
+
+/** Reads how much of a pool's disruption budget is in use. @param isRecentEnough cached answers will do. */
+export async function readUsage(
+  subject: Subject,
+  { nomadNodeId, request, isBroken }: Applicant,
+  pool: string,
+  isRecentEnough: boolean,
+): Promise<Usage> {
+  const { nodeId, group, policies } = subject;
+  const run = request?.run;
+  const cordoned = run ? await subject.ports.requests.cordonedBy(run) : [];
+  const emptied = run && request?.terminate ? await subject.ports.requests.emptiedBy(run) : [];
+  const own = group && (await subject.ports.autoScaling.group(group));
+  const member = own?.members.find(({ instanceId }) => instanceId === nodeId);
+  const zone = member?.zone ?? (await subject.ports.compute.instance(subject.instanceId))?.zone;
+  const read = (where?: string): Promise<Roster> =>
+    readRoster(subject, pool, isRecentEnough, where);
+  // Side by side, here and in the check: all of an admission has to fit into one subject, also if Nomad is slow.
+  const [whole, there] = await Promise.all([read(), zone ? read(zone) : undefined]);
+  const roster = stillServing(cordoned, whole);
+  const location = locationIn(whole, pool, subject);
+  if (!own || !roster.groups.some(({ name }) => name === own.name))
+    throw new PortError("auto-scaling", "unavailable", "the node's group can't be read");
+  const self = { nodeId, nomadNodeId, isReady: subject.node?.status === "ready" && !isBroken };
+  const known = { allocations: new Map() };
+  // What the roll has emptied and terminated counts only until its replacement is in service, not until its clean-up ends.
+  const ended = new Set(emptied.filter((id) => !roster.serving.has(id)));
+  return {
+    whyFull(holders) {
+      const { held = [], gone = [] } = Object.groupBy(
+        holders.filter(({ nodeId }) => location.has(nodeId)),
+        ({ nodeId }) => (ended.has(nodeId) ? "gone" : "held"),
+      );
+      const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined => {
+        const away = countUnavailable(without(gone, stillServing(cordoned, part)), held, self);
+        return whyFull(where, away, part.size, share);
+      };
+      return (
+        whyFullIn(location.name, location.roster, policies.budget.pool) ??
+        (there && whyFullIn(`zone ${zone}`, there, policies.budget.zone))
+      );
+    },
+    async neighbours(held) {
+      const [leaving, draining] = await Promise.all([
+        findLeaving(subject, nomadNodeId, roster, held),
+        findDraining(subject, roster, held),
+      ]);
+      return { leaving, draining, poolSize: roster.size, isRolling: cordoned.length > 0, known };
+    },
+  };
+}
+
+/**
+ * An admitted drain counts, since its last check may just be over. So does a holder whose pass has not stored its slot
+ * yet, and may be admitting a drain. Other holders of a slot are only cordoned.
+ */
+async function findDraining(
+  { ports }: Subject,
+  { listed }: Roster,
+  held: readonly SlotHolder[],
+): Promise<NomadNodeId[]> {
+  const ready = listed.filter(({ status }) => status === "ready");
+  const found = ready.map(async (node) => {
+    if (node.draining) return [node.id];
+    const holder = held.find((each) => isNodeOf(node, each));
+    const work = holder && (await ports.nodes.get(holder.nodeId).catch(ifUnreadable(undefined)));
+    const { admittedAt, slot } = work?.progress ?? {};
+    return admittedAt || (slot && !slot.takenAt) ? [node.id] : [];
+  });
+  return (await Promise.all(found)).flat();
+}
+
+/** Each cordoned node costs a request. */
+const MAX_CORDONED = 50;
+
+/** The other nodes of a pool whose allocations are about to go. */
+export async function findLeaving(
+  { ports }: Subject,
+  self: NomadNodeId | undefined,
+  { listed, isPassing, instanceOf }: Roster,
+  held: readonly SlotHolder[],
+): Promise<Set<NomadNodeId>> {
+  const others = listed.filter(({ id }) => id !== self);
+  const isGoing = (node: PooledNode): boolean =>
+    isTaken(node, held) || node.status !== "ready" || isPassing(node);
+  // Between the cordon and the drain, only its record shows that EC2 takes an instance back.
+  const cordoned = others.filter((node) => !node.eligible && !isGoing(node));
+  const forced = cordoned.slice(0, MAX_CORDONED).map(async (node) => {
+    const id = instanceOf(node);
+    const work = id && (await ports.nodes.get(id).catch(ifUnreadable(undefined)));
+    return work?.flow === "drain-client" && !work.finished && hasForcedReason(work) ? [node] : [];
+  });
+  const leaving = [...others.filter(isGoing), ...(await Promise.all(forced)).flat()];
+  return new Set(leaving.map(({ id }) => id));
+}
+
+/** The nodes that a roll has cordoned, so that allocations move only once, do not count against that roll. */
+function stillServing(cordoned: readonly NomadNodeId[], roster: Roster): Roster {
+  const restore = (node: PooledNode): PooledNode =>
+    cordoned.includes(node.id) && !node.draining
+      ? { ...node, eligible: true, drained: false }
+      : node;
+  return { ...roster, nodes: roster.nodes.map(restore), listed: roster.listed.map(restore) };
+}
+
+function without(gone: readonly SlotHolder[], roster: Roster): Roster {
+  const nodes = roster.nodes.filter((node) => !gone.some((each) => isNodeOf(node, each)));
+  return { ...roster, nodes };
+}
+
+function whyFull(where: string, away: number, size: number, share: Share): Obstacle | undefined {
+  const most = nodesOf(share, size);
+  if (away < most) return undefined;
+  const detail = `${away} of ${size} nodes are unavailable, and at most ${most} may be`;
+  return { why: `the disruption budget of ${where} is used up`, detail };
+}

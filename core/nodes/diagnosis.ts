@@ -1,0 +1,79 @@
+import type { NomadNode } from "../cluster/ports/cluster.ts";
+import { isSound, LOST_TOKEN } from "../health/conditions.ts";
+import type { ConsulReading, Reading, TasksReading } from "../health/readers.ts";
+import {
+  driversToHeal,
+  judgeTasks,
+  readChecks,
+  readConsulAgent,
+  readDiskSpace,
+  readSource,
+  recoversTooOften,
+  tasksReading,
+} from "../health/readers.ts";
+import type { Signs } from "../health/signs.ts";
+import { bestNode, nodeName } from "./node.ts";
+import type { Pass } from "./pass.ts";
+import type { HealProgress } from "./record.ts";
+import { noteEvidence } from "./state.ts";
+
+// Connects the readers of core/health to a node's record, which keeps the signs that can't be read again.
+
+/** Diagnoses a node that healing has given up. Without an answer from a source it has not recovered. */
+export async function recheckHealth(pass: Pass): Promise<"recovered" | "unhealthy"> {
+  const no = "unknown" as const;
+  const readings = await Promise.all([
+    readSource(pass, readChecks, { system: no, instance: no, attachedEbs: no }),
+    readSource(pass, readClient, { nomad: no }),
+    readSource(pass, readConsul, { consul: no, checks: [], requiredChecks: [] }),
+  ]);
+  const signs = Object.assign({}, ...readings.map((each) => each.signs));
+  const isUnstable = recoversTooOften(historyOf(pass), pass.now);
+  return isSound({ ...signs, recoversTooOften: isUnstable }) ? "recovered" : "unhealthy";
+}
+
+// A node that was down is only ready again after a heartbeat.
+async function readClient(pass: Pass): Promise<Reading<Partial<Signs>>> {
+  const node = await bestNode(pass);
+  const nomad = node?.status ?? "missing";
+  const history = historyOf(pass);
+  const [disk, tasks] = await Promise.all([
+    readDiskSpace(pass, node, history),
+    history.tasks && readTasks(pass, node),
+  ]);
+  const drivers = node ? driversToHeal(pass, node, history) : [];
+  return { signs: { nomad, drivers, ...disk.signs, ...tasks?.signs }, said: nomad };
+}
+
+/** Judges the node by its tasks, and stores the judgement. */
+export async function readTasks(pass: Pass, node: NomadNode | undefined): Promise<TasksReading> {
+  if (node?.status !== "ready") return tasksReading(undefined, "its Nomad node is not ready");
+  const { tasks: stored } = historyOf(pass);
+  const reading = await judgeTasks(pass, node, stored, pass.record.flow === "drain-client");
+  if (reading.judgement !== stored) noteEvidence(pass, { tasks: reading.judgement });
+  return reading;
+}
+
+/** Reads the node's Consul agent, and stores whether its token is gone. */
+export function readConsul(pass: Pass): Promise<ConsulReading> {
+  return readConsulAgent(pass, {
+    wasThere: pass.record.consulNode !== undefined,
+    readName: () => nodeName(pass),
+    checkToken: () => checkToken(pass),
+  });
+}
+
+/** Only the sweep knows whether the node ever had a token of Drover's. */
+async function checkToken(pass: Pass): Promise<"lost" | undefined> {
+  const { ports, record, config } = pass;
+  const isReported = record.intents.some(({ key }) => key.includes(`/${LOST_TOKEN}/`));
+  if (!config.introduction?.consul || !(isReported || historyOf(pass).isTokenLost))
+    return undefined;
+  const isTokenLost = !(await ports.consul?.hasNodeToken(record.nodeId));
+  noteEvidence(pass, { isTokenLost });
+  return isTokenLost ? "lost" : undefined;
+}
+
+function historyOf({ record }: Pass): HealProgress {
+  return record.progress.heal ?? {};
+}

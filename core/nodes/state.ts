@@ -1,0 +1,109 @@
+import type { NomadNodeId } from "../contracts/ids.ts";
+import { earlier } from "../contracts/util/time.ts";
+import { shortId } from "./harm.ts";
+import { type RecordHolder, type Writer, writeProgress } from "./progress.ts";
+import type { HealProgress, Progress } from "./record.ts";
+
+// The transitions of the fields that several flows need. A field of a single flow is written by that flow's state.ts.
+
+const write: Writer<"core/nodes/state.ts"> = writeProgress;
+
+/** Stores what Auto Scaling has just said about the instance. */
+export function noteLifecycle(pass: RecordHolder, state: string): void {
+  write(pass, { lifecycle: { state, at: pass.now } });
+}
+
+/** Makes the next pass ask Auto Scaling again. */
+export function forgetLifecycle(pass: RecordHolder): void {
+  write(pass, { lifecycle: undefined });
+}
+
+/** Notes until when heartbeats can hold a hook. The earliest end counts. */
+export function noteHookEnd(pass: RecordHolder, at: Date): void {
+  write(pass, { hookEndsAt: earlier(pass.record.progress.hookEndsAt ?? at, at) });
+}
+
+export function forgetHookEnd(pass: RecordHolder): void {
+  write(pass, { hookEndsAt: undefined });
+}
+
+/** Notes a slot in a pool's disruption budget. Without `takenAt` the slot is only planned. */
+export function noteSlot(pass: RecordHolder, pool: string, takenAt?: Date): void {
+  write(pass, { slot: { pool, ...(takenAt && { takenAt }) } });
+}
+
+export function forgetSlot(pass: RecordHolder): void {
+  write(pass, { slot: undefined });
+}
+
+export function noteGivenUp(pass: RecordHolder, why: string): void {
+  write(pass, { gaveUp: { at: pass.now, why } });
+}
+
+/** For a drain that begins anew: its disruption check and its timeout no longer count. */
+export function forgetAttempt(pass: RecordHolder): void {
+  write(pass, { checkedAt: undefined, gaveUp: undefined });
+}
+
+/** Notes an action that observe mode has held back, so that the journal has it only once. */
+export function noteHeldBack(pass: RecordHolder, text: string): void {
+  write(pass, { would: [...(pass.record.progress.would ?? []), text] });
+}
+
+export function forgetHeldBack(pass: RecordHolder): void {
+  write(pass, { would: undefined });
+}
+
+/** Stores what the disruption check has found so far. */
+export function noteCheckFindings(
+  pass: RecordHolder,
+  findings: Pick<Progress, "incomplete" | "unsurged" | "blockers">,
+): void {
+  write(pass, findings);
+}
+
+/** Notes that the disruption check has passed, with the jobs and allocations that were broken before the drain. */
+export function noteCheckPassed(
+  pass: RecordHolder,
+  broken: Pick<Progress, "brokenJobs" | "settled"> = {},
+): void {
+  write(pass, { checkedAt: pass.now, ...broken });
+}
+
+/** Notes allocations whose replacements the drain need not wait for. */
+export function settle(pass: RecordHolder, allocations: readonly { readonly id: string }[]): void {
+  if (allocations.length === 0) return;
+  const { settled = [] } = pass.record.progress;
+  write(pass, { settled: [...new Set([...settled, ...allocations.map(shortId)])] });
+}
+
+/** Stores the signs that a later diagnosis could not read again. */
+export function noteEvidence(
+  pass: RecordHolder,
+  evidence: Pick<HealProgress, "tasks" | "isTokenLost">,
+): void {
+  write(pass, { heal: evidence });
+}
+
+/** @param smokeRun undefined once the run is removed from Nomad. */
+export function noteSmokeRun(pass: RecordHolder, smokeRun: string | undefined): void {
+  write(pass, { join: { smokeRun } });
+}
+
+/** Notes when the instance was first found to be gone. The clean-up follows. */
+export function noteGone(pass: RecordHolder): void {
+  if (!pass.record.progress.goneAt) write(pass, { goneAt: pass.now });
+}
+
+/** Notes a finished part of the clean-up. */
+export function noteCleanedUp(
+  pass: RecordHolder,
+  part: Pick<Progress, "consulLeft" | "consulRevokedAt" | "forgottenAt">,
+): void {
+  write(pass, part);
+}
+
+export function notePurged(pass: RecordHolder, id: NomadNodeId): void {
+  const { purgedNodeIds = [] } = pass.record.progress;
+  write(pass, { purgedNodeIds: [...new Set([...purgedNodeIds, id])] });
+}

@@ -1,0 +1,78 @@
+import type { ConsulNode } from "../../core/cluster/ports/cluster.ts";
+import type { Step } from "../../core/nodes/pass.ts";
+import { Pass } from "../../core/nodes/pass.ts";
+import type { Writer } from "../../core/nodes/progress.ts";
+import { writeProgress } from "../../core/nodes/progress.ts";
+import type { JoinProgress } from "../../core/nodes/record.ts";
+
+const write: Writer<"lambdas/join-client/state.ts"> = writeProgress;
+
+/** A pass of join-client. */
+export class JoinPass extends Pass {
+  /** The instance is in service although this operation has not completed its launch hooks. */
+  isInService = false;
+  /** The node's entry in Consul's catalog, if this pass has read it. */
+  consulEntry: ConsulNode | undefined;
+
+  get joining(): JoinProgress {
+    return this.record.progress.join ?? {};
+  }
+
+  /** The instance is in the warm pool or on its way into it. */
+  get isWarmed(): boolean {
+    return this.lifecycle?.isWarmed === true && this.lifecycle.stage !== "terminating";
+  }
+}
+
+export type JoinStep = Step<JoinPass>;
+
+/** The decision about an instance that did not come up. */
+export type JoinVerdict = NonNullable<JoinProgress["verdict"]>;
+
+/** Begins the join of an instance that is already in service. Its time counts from now, since no hook runs out. */
+export function beginLateJoin(pass: JoinPass): void {
+  pass.allow(pass.joinPolicy.timeoutSeconds);
+  write(pass, { join: { lateSince: pass.now } });
+}
+
+/** @param turnAt when the instance's parameters may be written; undefined to ask for another turn. */
+export function noteTurn(pass: JoinPass, turnAt: Date | undefined): void {
+  write(pass, { join: { turnAt } });
+}
+
+/** Notes that credentials may exist which no parameter names, so that the next attempt looks for them. */
+export function beginIntroduction(pass: JoinPass): void {
+  write(pass, { join: { making: true } });
+}
+
+/** Notes that a failed attempt has left nothing behind. */
+export function cancelIntroduction(pass: JoinPass): void {
+  write(pass, { join: { making: undefined } });
+}
+
+export function completeIntroduction(pass: JoinPass, nodeName: string): void {
+  pass.record = { ...pass.record, nodeName };
+  write(pass, { join: { introduced: { at: pass.now }, making: undefined } });
+}
+
+/** Notes that a machine outside AWS has been told to fetch its introduction. */
+export function noteWoken(pass: JoinPass): void {
+  write(pass, { join: { isWoken: true } });
+}
+
+/** Notes why the instance could not unwrap its secret id. */
+export function noteIntercepted(pass: JoinPass, intercepted: string): void {
+  write(pass, { join: { intercepted } });
+}
+
+/** Notes when the instance has passed a check. */
+export function notePassed(
+  pass: JoinPass,
+  check: "vaultProvenAt" | "nomadReadyAt" | "consulAliveAt" | "smokePassedAt",
+): void {
+  write(pass, { join: { [check]: pass.now } });
+}
+
+export function noteVerdict(pass: JoinPass, verdict: JoinVerdict): void {
+  write(pass, { join: { verdict } });
+}
