@@ -98,8 +98,14 @@ export default {
     layer(
       "cli-sees-contracts-and-clients",
       "^(bin|cli|console|views)/",
-      "^core/(?!cluster/|contracts/|clients/|health/|engine/stored[.]ts)",
+      "^core/(?!cluster/|contracts/|clients/|health/|engine/stored[.]ts|nodes/status[.]ts)",
       "The CLI asks servers, and reads stored items, as the functions do.",
+    ),
+    layer(
+      "status-is-pure",
+      "^core/nodes/status[.]ts",
+      "^core/(nodes|servers|engine)/",
+      "The CLI and the views load a record's status, and none of the flows' code with it.",
     ),
     layer(
       "views-do-not-render",

@@ -2,6 +2,7 @@ import { jobName } from "../core/cluster/job-names.ts";
 import type { JobRef } from "../core/cluster/ports/workloads.ts";
 import type { NodeItem } from "../core/contracts/stored/node-item.ts";
 import { listed } from "../core/contracts/util/text.ts";
+import { statusOf } from "../core/nodes/status.ts";
 
 /** A node on which healing has found that tasks fail. */
 export interface FailingNode {
@@ -13,13 +14,14 @@ export interface FailingNode {
 
 /** The nodes that healing or its drain handles because their tasks fail. */
 export function failingNodes(records: Iterable<NodeItem>): FailingNode[] {
-  return [...records].flatMap(({ nodeId: id, finished, progress: { heal, cordoned } }) => {
-    if (finished || !heal?.tasks) return [];
-    const { jobs, isProven } = heal.tasks;
+  return [...records].flatMap((record) => {
+    const { activity, failingTasks } = statusOf(record);
+    if (activity === "none" || !failingTasks) return [];
+    const { jobs, isProven, isCordoned } = failingTasks;
     const evidence = isProven ? "run on other nodes" : "have not started on another node since";
-    const cordon = cordoned ? " The node is cordoned." : "";
+    const cordon = isCordoned ? " The node is cordoned." : "";
     return {
-      id,
+      id: record.nodeId,
       jobs,
       why: `Tasks of ${listed(jobs)} fail on this node, and ${evidence}.${cordon}`,
     };

@@ -7,6 +7,7 @@ import type { Config } from "../core/contracts/config/index.ts";
 import { NodeId } from "../core/contracts/ids.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { addSeconds } from "../core/contracts/util/time.ts";
+import { statusOf } from "../core/nodes/status.ts";
 import {
   nodesQuery,
   requestQueries,
@@ -169,8 +170,10 @@ async function readDrains(
   );
   const records = await readNodeRecords(documents, table, [...presence.keys()].slice(0, MAX_NODES));
   return [...records].flatMap(([id, record]): Mark[] => {
-    if (record === "unreadable" || record.progress.drain?.by !== "drover") return [];
-    const at = record.progress.drain.startedAt;
+    if (record === "unreadable") return [];
+    const { started } = statusOf(record);
+    if (!started?.isByDrover) return [];
+    const { at } = started;
     // Without a later step the index is -1, which is the last step.
     const wasThere = presence.get(id)?.at(times.findIndex((time) => time >= at));
     return wasThere

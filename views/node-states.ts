@@ -1,9 +1,9 @@
 import { readScalingGroup } from "../core/clients/aws/auto-scaling.ts";
-import { hasReached } from "../core/cluster/phase.ts";
 import { nodesOf } from "../core/contracts/config/groups.ts";
 import { isInService, isTerminating, lifecycleOf } from "../core/contracts/lifecycle.ts";
 import { conditionNamed } from "../core/health/conditions.ts";
-import { type ComparedNode, compareNodes, consulText } from "./nodes.ts";
+import { type NodeStatus, statusOf } from "../core/nodes/status.ts";
+import { type ComparedNode, compareNodes, consulText, isWorkedOn } from "./nodes.ts";
 import type { Answer } from "./sources/answer.ts";
 import type { Cluster } from "./sources/watch.ts";
 import type { NodeState, NodeView, Pool } from "./types.ts";
@@ -54,7 +54,7 @@ export function describeNodes(cluster: Cluster): DescribedNode[] {
       consul: consul.fresh && row.consul.map(consulText).join(", "),
       isOutdated: outdated.value?.has(id) ?? false,
       contradictions: disagreements.map(({ text }) => text),
-      work: record && !record.finished ? workOf(record) : undefined,
+      work: record && isWorkedOn(record) ? workOf(record) : undefined,
     };
     return { ...row, disagreements, view };
   });
@@ -67,18 +67,18 @@ function said<Value>(value: Value | undefined): Answer<Value> {
 /** Records are read more often than Nomad, and also where Nomad is out of reach. Only Nomad makes a node `ready`. */
 function stateOf({ instance, nomad, record }: ComparedNode, isNomadLive: boolean): NodeState {
   const node = isNomadLive ? nomad[0] : undefined;
-  const progress = record && !record.finished ? record.progress : {};
-  const { ineligibleAt, replacedAt, goneAt, heal } = progress;
-  const isEmpty = hasReached(progress, "empty");
+  const status: Partial<NodeStatus> = record && isWorkedOn(record) ? statusOf(record) : {};
+  const { isEmpty, isGone, condition } = status;
   const { stage } = lifecycleOf(instance?.lifecycleState);
-  if (!isEmpty && !goneAt && (hasReached(progress, "draining") || node?.isDraining))
-    return "draining";
-  if (stage === "terminating" || replacedAt || goneAt || (isEmpty && !instance)) return "leaving";
+  if (!isEmpty && !isGone && (status.hasBegun || node?.isDraining)) return "draining";
+  if (stage === "terminating" || status.isTerminationOrdered || isGone || (isEmpty && !instance))
+    return "leaving";
   if (stage === "launching" || node?.status === "initializing") return "initializing";
   // Without Nomad, the verdict tells a node that is down from one that is up and fails its tasks.
-  const isDown = heal?.condition?.confirmedAt && !conditionNamed(heal.condition.verdict)?.cordons;
+  const isDown = condition?.isConfirmed && !conditionNamed(condition.verdict)?.cordons;
   if (node ? node.status !== "ready" : isDown) return "down";
-  if (ineligibleAt || (!node && heal?.cordon) || node?.isEligible === false) return "ineligible";
+  if (status.isIneligible || (!node && status.wasCordonedByHealing) || node?.isEligible === false)
+    return "ineligible";
   if (node) return "ready";
   return stage === "in-service" ? "in service" : "other";
 }
@@ -97,7 +97,7 @@ export function poolsOf({ config, sources }: Cluster, nodes: readonly DescribedN
     const own = nodes.filter(({ group = "", instance }) => instance && groups.includes(group));
     const inService = own.filter(({ instance }) => instance && isInService(instance));
     const off = inService.filter(
-      ({ view, record }) => view.state !== serving || record?.progress.slot?.takenAt,
+      ({ view, record }) => view.state !== serving || (record && statusOf(record).holdsSlot),
     );
     const leaving = own.filter(({ instance }) => instance && isTerminating(instance));
     // A leaving node and its replacement are one missing node, not two.

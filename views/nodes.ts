@@ -2,6 +2,7 @@ import { instanceOf } from "../core/cluster/identity.ts";
 import { InstanceId } from "../core/contracts/ids.ts";
 import { isInService, isTerminating } from "../core/contracts/lifecycle.ts";
 import type { NodeItem } from "../core/contracts/stored/node-item.ts";
+import { statusOf } from "../core/nodes/status.ts";
 import { answered } from "./sources/answer.ts";
 import type { ConsulView, GroupInstance, NomadView, Sources } from "./sources/nodes.ts";
 
@@ -204,8 +205,9 @@ function isLeftOver({ node, instance, record }: NodeRow, { autoScaling }: Source
   return autoScaling.kind === "said" && isEc2 && !instance && !isWorkedOn(record);
 }
 
-function isWorkedOn(record: NodeItem | undefined): boolean {
-  return record !== undefined && record.finished === undefined;
+/** Whether a flow handles the node now. */
+export function isWorkedOn(record: NodeItem | undefined): boolean {
+  return record !== undefined && statusOf(record).activity !== "none";
 }
 
 function named({ id, status }: NomadView): string {

@@ -6,6 +6,7 @@ import { modeOf } from "../core/contracts/stored/mode.ts";
 import { CODES } from "../core/contracts/stored/table.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { secondsBetween } from "../core/contracts/util/time.ts";
+import { statusOf } from "../core/nodes/status.ts";
 import { causeOf, failingNodes } from "./failing-nodes.ts";
 import type { DescribedNode } from "./node-states.ts";
 import { rotationRow } from "./rotations.ts";
@@ -236,7 +237,7 @@ function nodeProblem(
   now: Date,
 ): Problem | undefined {
   const subject: Subject = { kind: "nodes", id: node };
-  if (record && !record.finished) {
+  if (record && statusOf(record).activity !== "none") {
     return isStuck(record, now)
       ? { tone: "bad", title: `The operation on ${node} is stuck`, why: STUCK, subject }
       : undefined;

@@ -13,6 +13,7 @@ import { NodeId } from "../core/contracts/ids.ts";
 import type { NodeItem } from "../core/contracts/stored/node-item.ts";
 import type { ServiceRow } from "../core/contracts/stored/services.ts";
 import { oneLine } from "../core/contracts/util/text.ts";
+import { statusOf } from "../core/nodes/status.ts";
 import { readRuns, readUnfinished, type TableConnection } from "./sources/table.ts";
 
 export type JobRef = Pick<ServiceRow, "namespace" | "jobId">;
@@ -119,20 +120,21 @@ export async function readActions(
 }
 
 function* actionsIn(
-  { nodeId: node, progress, intents, waiting, finished, createdAt }: NodeItem,
+  record: NodeItem,
   job: JobRef,
   allocations: readonly JobAllocation[],
 ): Iterable<JobAction> {
-  const { drain, surges = [], restarts = [], harm = [], blockers = [] } = progress;
+  const { nodeId: node, intents, waiting, finished, createdAt } = record;
+  const { activity, started, surges, restarts, harm, blockers } = statusOf(record);
   const isOwn = ({ namespace, jobId }: JobRef): boolean =>
     namespace === job.namespace && jobId === job.jobId;
   const isNamed = (each: { job: string }): boolean => each.job === jobName(job);
-  const at = drain?.startedAt ?? createdAt;
+  const at = started?.at ?? createdAt;
   for (const { group } of surges.filter(isOwn)) {
     yield { at, node, text: `Added a second replica of group ${group} for the drain.` };
   }
   const moved = allocations.filter(({ isMigrated, nodeName }) => isMigrated && nodeName === node);
-  if (drain?.by === "drover" && moved.length > 0) {
+  if (started?.isByDrover && moved.length > 0) {
     const ids = moved.map(({ id }) => id.slice(0, 8)).join(", ");
     yield { at, node, text: `Drained the node (${reasonsOf({ intents })}), which stopped ${ids}.` };
   }
@@ -143,7 +145,7 @@ function* actionsIn(
   for (const { kind } of harm.filter(isNamed)) {
     yield { at: finished?.at ?? at, node, text: `The drain harmed the job: ${kind}.` };
   }
-  for (const { why } of finished ? [] : blockers.filter(isOwn)) {
+  for (const { why } of activity === "none" ? [] : blockers.filter(isOwn)) {
     yield { at: waiting?.since ?? at, node, text: `Waiting to drain the node: ${why}.` };
   }
 }

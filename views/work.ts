@@ -1,7 +1,7 @@
-import { hasReached } from "../core/cluster/phase.ts";
 import { BY_CHOICE, type NodeItem } from "../core/contracts/stored/node-item.ts";
 import type { WorkItem } from "../core/contracts/stored/table.ts";
 import { formatTime, secondsBetween } from "../core/contracts/util/time.ts";
+import { statusOf } from "../core/nodes/status.ts";
 import { formatDuration } from "./format.ts";
 import type { Work } from "./types.ts";
 
@@ -40,8 +40,9 @@ export function typeOf({ intents }: NodeItem): string {
 }
 
 /** What the work waits for, or `-`. */
-export function waitsFor({ waiting, progress }: NodeItem): string {
-  const condition = progress.heal?.condition;
+export function waitsFor(record: NodeItem): string {
+  const { waiting } = record;
+  const { condition } = statusOf(record);
   const verdict = condition && `${condition.verdict}, since ${formatTime(condition.since)}`;
   const why = [waiting?.why, waiting?.detail].filter(Boolean).join(": ");
   return [why, verdict].filter(Boolean).join("; ") || "-";
@@ -49,11 +50,10 @@ export function waitsFor({ waiting, progress }: NodeItem): string {
 
 /** The operation on a node as a sequence of phases. */
 export function workOf(record: NodeItem): Work {
-  const phases = Object.entries(phasesOf(record));
-  const reached = phases.findLastIndex(([, proof]) => proof) + 1;
+  const { milestones, allocationsLeft: left, isEmpty, isGone, keptUntil } = statusOf(record);
+  const phases = Object.entries(milestones);
+  const reached = phases.findLastIndex(([, isReached]) => isReached) + 1;
   const [phase = "waiting"] = phases[reached - 1] ?? [];
-  const { remaining, goneAt, keptUntil } = record.progress;
-  const left = remaining?.length;
   const reasons = record.intents.map(({ reason, asked, scaleIn }) =>
     scaleIn ? "scale-in" : asked ? `asked to ${asked.action}` : reason,
   );
@@ -64,49 +64,8 @@ export function workOf(record: NodeItem): Work {
     reason: [...new Set(reasons)].join(", "),
     isForced: typeOf(record) === "forced",
     waitsFor: waitsFor(record),
-    deadlineAt:
-      (hasReached(record.progress, "empty") || goneAt) && !keptUntil
-        ? undefined
-        : record.deadlineAt.getTime(),
+    deadlineAt: (isEmpty || isGone) && !keptUntil ? undefined : record.deadlineAt.getTime(),
   };
-}
-
-/** The phases of the work in their order, each with what proves that it is reached. */
-function phasesOf({ flow, progress, intents, waiting }: NodeItem): Record<string, unknown> {
-  const { join, heal } = progress;
-  const isHookOver = intents.some(({ hook }) => hook?.over);
-  switch (flow) {
-    case "drain-client": {
-      const cordon = { cordoned: hasReached(progress, "cordoned") };
-      const drain = {
-        ...cordon,
-        draining: hasReached(progress, "draining"),
-        empty: hasReached(progress, "empty"),
-      };
-      const isOnly = (action: string) => intents.every(({ asked }) => asked?.action === action);
-      if (isOnly("cordon")) return cordon;
-      if (isOnly("drain")) return drain;
-      return { ...drain, terminating: isHookOver || progress.replacedAt, gone: progress.goneAt };
-    }
-    case "join-client":
-      return {
-        launched: true,
-        introduced: join?.introduced,
-        "in Nomad": join?.nomadReadyAt,
-        "in Consul": join?.consulAliveAt,
-        decided: isHookOver,
-      };
-    case "heal-node":
-      return {
-        diagnosing: true,
-        unhealthy: heal?.condition?.confirmedAt,
-        restarting: heal?.restart,
-        restarted: heal?.restart?.endedAt,
-        replacing: heal?.handedOverAt,
-      };
-    default:
-      return { [waiting?.step ?? "starting"]: true };
-  }
 }
 
 /** The longest delay of a tick is four minutes, and the sweep sends lost ones again after a minute. */

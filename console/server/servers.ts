@@ -3,6 +3,7 @@ import { serversGroup } from "../../core/contracts/config/cluster.ts";
 import { InstanceId } from "../../core/contracts/ids.ts";
 import type { ServerHealth } from "../../core/contracts/stored/server-health.ts";
 import { TITLES } from "../../core/contracts/stored/snapshots.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import {
   describeVersions,
   KINDS,
@@ -56,7 +57,7 @@ function healthCard(source: Source<{ last?: ServerHealth }>, { records }: Cluste
           ? { text: problem, tone: "bad" }
           : { text: version ? `${role}, ${version}` : role, tone: "ok" };
       }),
-      (!record?.finished && record?.waiting?.why) || "",
+      (record && statusOf(record).activity !== "none" && record.waiting?.why) || "",
     ];
   });
   return card(source, {

@@ -1,6 +1,5 @@
 import { isDeepStrictEqual } from "node:util";
 import { isIngress, jobName } from "../cluster/job-names.ts";
-import { hasReached } from "../cluster/phase.ts";
 import type { BlockedEvaluation } from "../cluster/picture.ts";
 import type { GroupMember } from "../cluster/ports/aws.ts";
 import type { SystemJob } from "../cluster/ports/system-jobs.ts";
@@ -9,11 +8,11 @@ import { isHeldForDrain, isInService } from "../contracts/lifecycle.ts";
 import type { RunNode } from "../contracts/stored/run-item.ts";
 import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
-import { hasForcedReason } from "../disruption/plan.ts";
 import { isPartlyUpdated } from "../disruption/system-updates.ts";
 import { again } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { NodeRecord } from "../nodes/record.ts";
+import { statusOf } from "../nodes/status.ts";
 import { groupOf, instanceIdsOf, outdatedIn } from "./group.ts";
 import { isWatchDue, systemJobsOf } from "./guards.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
@@ -80,7 +79,7 @@ function findCordon(roll: Roll, ids: readonly NodeId[]): Cordon | undefined {
   const records = roll.readEach("record", ids);
   const nodes = roll.readEach("nomadNode", ids).flatMap((node, index) => {
     const record = records[index];
-    const isFree = typeof record !== "object" || record.finished;
+    const isFree = typeof record !== "object" || statusOf(record).activity === "none";
     if (node?.status !== "ready" || !node.eligible || !isFree) return [];
     const lastDrainAt = node.lastDrain?.startedAt ?? new Date(0);
     return { nodeId: ids[index] as NodeId, nomadNodeId: node.id, lastDrainAt };
@@ -167,9 +166,12 @@ function nameOf({ namespace, jobId }: BlockedEvaluation): string {
 /** Cordoned nodes count against the disruption budget of all other work. */
 function isBrief(roll: Roll): boolean {
   if (roll.surge.ending || !isPastTrial(roll, { outdated: new Set() })) return true;
-  return othersWork(roll).some(
-    ({ flow, progress }) => flow !== "join-client" && !progress.keptUntil && !progress.blockers,
-  );
+  return othersWork(roll)
+    .map(statusOf)
+    .some(
+      ({ activity, keptUntil, blockers }) =>
+        activity !== "joining" && !keptUntil && blockers.length === 0,
+    );
 }
 
 function isMoving(roll: Roll): boolean {
@@ -224,9 +226,8 @@ function findLeaving(roll: Roll): NodeId | undefined {
   if (ending) return ending.instanceId;
   // Auto Scaling shows neither a Spot warning nor a voluntary drain.
   return othersWork(roll).find((record) => {
-    if (record.flow !== "drain-client") return false;
-    const { keptUntil, checkedAt, ineligibleAt } = record.progress;
-    return hasForcedReason(record) || (!keptUntil && (checkedAt ?? ineligibleAt));
+    const { isInDrain, isCommitted } = statusOf(record);
+    return isInDrain && isCommitted;
   })?.nodeId;
 }
 
@@ -236,11 +237,13 @@ function othersWork(roll: Roll): NodeRecord[] {
   return roll
     .readEach("record", instanceIdsOf(members.slice(0, MAX_NODES)))
     .filter((record) => typeof record === "object")
-    .filter(({ finished }) => !finished)
     .filter(
       ({ nodeId, intents }) => !isRolled(nodeId, roll) || !intents.every(({ asked }) => asked),
     )
-    .filter(({ progress }) => !hasReached(progress, "empty"));
+    .filter((record) => {
+      const { activity, isEmpty } = statusOf(record);
+      return activity !== "none" && !isEmpty;
+    });
 }
 
 function isRolled(id: NodeId, roll: Roll): boolean {

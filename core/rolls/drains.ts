@@ -1,11 +1,10 @@
 import { jobName } from "../cluster/job-names.ts";
-import { stateOf as drainStateOf, hasReached } from "../cluster/phase.ts";
 import type { Runbook } from "../contracts/events/runbooks.ts";
 import { type RunNode, requestKey } from "../contracts/stored/run-item.ts";
-import { CODES } from "../contracts/stored/table.ts";
 import { formatTime, secondsBetween } from "../contracts/util/time.ts";
 import { describeHarm, hasUnacceptedHarm } from "../nodes/harm.ts";
 import { hasSeen, type NodeRecord, type Outcome } from "../nodes/record.ts";
+import { type NodeStatus, statusOf } from "../nodes/status.ts";
 import type { NodeParts, RunRecord } from "./view.ts";
 
 /** The flow that a run asks, and for what. */
@@ -38,7 +37,8 @@ export function followed(
   const { state: _state, phase: _phase, blockers: _blockers, ...kept } = node;
   if (isHeard) return { ...kept, ...stateOf(record, key, asks), ...movesOf(record, key, asks) };
   if (!isUnheard(run, now)) return kept;
-  const others = record && !record.finished ? `, since ${record.flow} is handling the node` : "";
+  const isHandled = record && statusOf(record).activity !== "none";
+  const others = isHandled ? `, since ${record.flow} is handling the node` : "";
   const state = `not begun: ${flow} has not taken it up${others}`;
   return { ...kept, state, isOver: true, hasFailed: true };
 }
@@ -59,8 +59,9 @@ const FULFILLED: ReadonlySet<Outcome> = new Set<Outcome>(["drained", "released",
 type State = Omit<RunNode, "nodeId" | "group">;
 
 function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
-  const { later = [], flow, progress } = record;
-  const finished = progress.concluded?.key === key ? progress.concluded : record.finished;
+  const { later = [], flow } = record;
+  const status = statusOf(record);
+  const finished = status.concluded?.key === key ? status.concluded : record.finished;
   const goesOn = !finished || finished.outcome === "root-volume-replaced";
   if (goesOn && later.some((intent) => intent.key === key)) {
     return { state: `waits for ${flow} to finish`, phase: "blocked" };
@@ -68,14 +69,12 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
   if (!isAbout(record, key)) {
     return { state: "another request or event has superseded it", isOver: true, hasFailed: true };
   }
-  const { keptUntil, gaveUp } = progress;
+  const { keptUntil, whyGivenUp } = status;
   // A release does not answer for the drain before it.
-  const harm = action === "release" ? undefined : describeHarm({ ...progress, restarts: [] });
-  const isUnaccepted = harm !== undefined && hasUnacceptedHarm(progress);
+  const harm = action === "release" ? undefined : describeHarm({ harm: status.harm });
+  const isUnaccepted = harm !== undefined && hasUnacceptedHarm({ harm: status.harm });
   // The tasks under a dead agent were lost before the run came to them.
-  const hasHarmed = progress.harm?.some(
-    ({ kind, accepted }) => !accepted && kind !== "agent-silent",
-  );
+  const hasHarmed = status.harm.some(({ kind, accepted }) => !accepted && kind !== "agent-silent");
   const over = (state: string, hasFailed: boolean): State => ({
     state,
     isOver: true,
@@ -86,28 +85,30 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
     const { outcome, why } = finished;
     const isUndone = outcome === "released" && action !== "release" && !keptUntil;
     if (isUndone) return over(`not begun: ${why}`, true);
-    if (progress.would?.length && FULFILLED.has(outcome))
+    if (status.wasHeldBack && FULFILLED.has(outcome))
       return over("not done: the mode observe lets Drover change nothing", true);
     return over(`${outcome}: ${why}`, !FULFILLED.has(outcome));
   }
   // Removing the node from Consul and Nomad takes another minute, and can't change the outcome.
-  const isEnded = flow === "drain-client" && drainStateOf(progress).phase === "terminating";
+  const isEnded = status.isInDrain && status.hasSucceeded;
   // A roll goes on at the termination, so it has to know of harm by then.
   const stopsRoll = hasHarmed && record.intents.some(({ asked }) => asked?.terminate);
-  if (isEnded && action === "replace" && (progress.goneAt || stopsRoll))
-    return over(
-      ["drained: the instance is terminated", describeHarm(progress)].filter(Boolean).join("; "),
-      false,
-    );
-  if (!keptUntil) return { state: record.waiting?.why ?? "begun", phase: runPhaseOf(record) };
+  if (isEnded && action === "replace" && (status.isGone || stopsRoll)) {
+    const effects = describeHarm({ harm: status.harm, restarts: status.restarts });
+    return over(["drained: the instance is terminated", effects].filter(Boolean).join("; "), false);
+  }
+  if (!keptUntil) return { state: record.waiting?.why ?? "begun", phase: runPhaseOf(status) };
   const until = `cordoned until ${formatTime(keptUntil)}`;
-  const state = gaveUp ? `${until}, but tasks may still run: ${gaveUp.why}` : until;
-  return over(harm ? `${state}; ${harm}` : state, gaveUp !== undefined);
+  const hasGivenUp = whyGivenUp !== undefined;
+  const state = hasGivenUp ? `${until}, but tasks may still run: ${whyGivenUp}` : until;
+  return over(harm ? `${state}; ${harm}` : state, hasGivenUp);
 }
 
 /** Whether the record is that of the work on this request. */
-function isAbout({ intents, progress }: NodeRecord, key: string): boolean {
-  return progress.concluded?.key === key || intents.some((intent) => intent.key === key);
+function isAbout(record: NodeRecord, key: string): boolean {
+  return (
+    statusOf(record).concluded?.key === key || record.intents.some((intent) => intent.key === key)
+  );
 }
 
 /** Of one node. A run's record has to stay small. */
@@ -116,7 +117,7 @@ const MAX_BLOCKERS = 10;
 /** What the work that the run has asked for has restarted, and what blocks it. A release does not answer for either. */
 export function movesOf(record: NodeRecord, key: string, { action }: Asks): State {
   if (action === "release" || !isAbout(record, key)) return {};
-  const { restarts = [], blockers = [] } = record.progress;
+  const { restarts, blockers } = statusOf(record);
   return {
     ...(restarts.length > 0 && { restarts: restarts.map(({ stoppedAt: _at, ...each }) => each) }),
     ...(blockers.length > 0 && {
@@ -135,8 +136,8 @@ export function movesOf(record: NodeRecord, key: string, { action }: Asks): Stat
 }
 
 /** The drain's phase in the words that a run stores. An ordered termination can't be withdrawn, whatever the phase. */
-function runPhaseOf({ progress, waiting }: NodeRecord): RunNode["phase"] {
-  if (hasReached(progress, "empty") || progress.replacedAt) return "empty";
-  if (waiting?.code === CODES.blockedByJob && !hasReached(progress, "draining")) return "blocked";
-  return hasReached(progress, "cordoned") ? "moving" : "waiting";
+function runPhaseOf(status: NodeStatus): RunNode["phase"] {
+  if (status.isEmpty || status.isTerminationOrdered) return "empty";
+  if (status.isBlocked && !status.hasBegun) return "blocked";
+  return status.phase === "pending" ? "waiting" : "moving";
 }

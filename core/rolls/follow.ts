@@ -5,6 +5,7 @@ import { groupOfRun, isReplaced, type RunNode, requestKey } from "../contracts/s
 import { runProgress } from "../contracts/stored/run-progress.ts";
 import { CODES, WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
 import { type Again, finish, waitFor } from "../engine/engine.ts";
+import { statusOf } from "../nodes/status.ts";
 import { type Asks, followed, isUnheard, movesOf, secondsWaited } from "./drains.ts";
 import { effectsOf, statesOf } from "./outcome.ts";
 import type { Roll, RunResult } from "./roll.ts";
@@ -77,7 +78,10 @@ export function stopIfAsked(roll: Roll): RunResult | undefined {
   const records = roll
     .readEach("record", idsOf(open))
     .map((each) => (each === "unreadable" ? undefined : each));
-  const waiting = open.filter((_node, index) => !records[index]?.progress.ineligibleAt);
+  const waiting = open.filter((_node, index) => {
+    const record = records[index];
+    return !record || !statusOf(record).isIneligible;
+  });
   if (asks.flow !== "heal-node") roll.actions.push({ kind: "ask", nodes: waiting });
   const blocked = statesOf(nodes.filter((node) => node.phase === "blocked" && !isReplaced(node)));
   const why = `${run.stopped.why}; not begun: ${idsOf(waiting).join(", ") || "no node"}`;

@@ -4,6 +4,7 @@ import { groupOfRun } from "../contracts/stored/run-item.ts";
 import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { again, finish } from "../engine/engine.ts";
+import { statusOf } from "../nodes/status.ts";
 import { stopIfLate, whyHeld } from "./guards.ts";
 import { type Machine, PatchState } from "./images.ts";
 import type { Roll, RunResult } from "./roll.ts";
@@ -127,9 +128,9 @@ function whyFailed(roll: Roll, machines: readonly Machine[]): string | undefined
   );
   for (const [index, { id, isEnding }] of machines.entries()) {
     const record = records[index];
-    const verdict = typeof record === "object" ? record.progress.join?.verdict : undefined;
+    const verdict = typeof record === "object" ? statusOf(record).whyNotJoined : undefined;
     // The work on its end replaces the record of its join, for a server within seconds.
-    const why = verdict?.why ?? (isEnding && roll.readEach("abandoned", [id])[0]);
+    const why = verdict ?? (isEnding && roll.readEach("abandoned", [id])[0]);
     if (why) return `${id} did not come up: ${why}`;
   }
   return undefined;

@@ -8,6 +8,7 @@ import { listed } from "../contracts/util/text.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { type Again, waitFor } from "../engine/engine.ts";
 import type { Outcome } from "../nodes/record.ts";
+import { statusOf } from "../nodes/status.ts";
 import { findGroup, groupOf } from "./group.ts";
 import { endOf, isOnTrial, stopIfFailing } from "./guards.ts";
 import type { Roll, RunResult } from "./roll.ts";
@@ -176,10 +177,13 @@ const OLD_SECONDS = 7_200;
 /** `joining`: the node has not passed its checks yet. `ill`: it has failed them, or is being healed. */
 export function healthOf(record: NodeParts["record"], now: Date): "well" | "joining" | "ill" {
   if (record === "unreadable") return "ill";
-  const { flow, finished, intents = [] } = record ?? {};
-  if (!finished && intents.some(({ reason }) => reason === "replace")) return "ill";
-  if (flow !== "join-client" && flow !== "heal-node") return "well";
-  if (!finished) return flow === "heal-node" ? "ill" : "joining";
+  if (!record) return "well";
+  const { flow, finished, intents } = record;
+  const { activity } = statusOf(record);
+  if (activity !== "none" && intents.some(({ reason }) => reason === "replace")) return "ill";
+  if (activity === "healing") return "ill";
+  if (activity === "joining") return "joining";
+  if (!finished || (flow !== "join-client" && flow !== "heal-node")) return "well";
   const isRecent = secondsBetween(finished.at, now) < OLD_SECONDS;
   return UNWELL.has(finished.outcome) && isRecent ? "ill" : "well";
 }

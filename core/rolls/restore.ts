@@ -7,6 +7,7 @@ import { WRITTEN_DOWN_FIRST } from "../contracts/stored/table.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { again, finish } from "../engine/engine.ts";
 import { HOLD_POLL_SECONDS, type Steered } from "../nodes/cordons.ts";
+import { statusOf } from "../nodes/status.ts";
 import { endCordon, keepCordon, planCordon } from "./cordon.ts";
 import { followAll, idsOf, repeatRequests } from "./follow.ts";
 import { wouldRestart } from "./forecast.ts";
@@ -88,7 +89,7 @@ function findDraining(roll: Roll): RunResult | undefined {
   const busy = roll
     .readEach("record", idsOf(roll.nodes.filter(({ isOver }) => !isOver)))
     .filter((record) => typeof record === "object")
-    .find(({ flow, finished }) => flow === "drain-client" && !finished);
+    .find((record) => statusOf(record).isInDrain);
   return busy && again(POLL_SECONDS, "the drains that have begun have to end", busy.nodeId);
 }
 

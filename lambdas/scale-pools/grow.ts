@@ -8,8 +8,6 @@ import type {
   NodeTemplate,
   WaitingJob,
 } from "../../core/contracts/stored/capacity.ts";
-import { isLasting } from "../../core/contracts/stored/run-item.ts";
-import { CODES } from "../../core/contracts/stored/table.ts";
 import { listed, oneLine } from "../../core/contracts/util/text.ts";
 import { earlier, secondsBetween } from "../../core/contracts/util/time.ts";
 import { describeAlternatives } from "../../core/disruption/alternatives.ts";
@@ -21,6 +19,7 @@ import {
   unverifiable,
 } from "../../core/disruption/placement.ts";
 import { hasCsiVolumes, ZONE } from "../../core/disruption/volumes.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import { isEmpty, NOT_JOINING, type NodeGroup } from "./node-group.ts";
 import { missingNodes } from "./spare.ts";
 import { type Drain, familyOf, type Queued, type Survey } from "./survey.ts";
@@ -390,10 +389,10 @@ function planUrgentDrains(
   scaleUps: readonly ScaleUp[],
   survey: Survey,
 ): Growth["drains"] {
-  const waiting = survey.drains.filter(
-    ({ record: { waiting, progress } }) =>
-      waiting?.code === CODES.preparing && progress.planClass !== "voluntary",
-  );
+  const waiting = survey.drains.filter(({ record }) => {
+    const { needsCapacity, isBlocked } = statusOf(record);
+    return needsCapacity && !isBlocked;
+  });
   if (waiting.length === 0) return [];
   const reserved = survey.drains
     .filter(({ node }) => node.draining)
@@ -412,7 +411,10 @@ function planUrgentDrains(
 
 /** Makes capacity for one blocked drain in each node pool. Its replacement brings capacity for the next. */
 function planBlockedDrains(scaleUps: readonly ScaleUp[], survey: Survey): void {
-  const byPool = Map.groupBy(survey.drains.filter(isBlocked), ({ node }) => node.nodePool);
+  const byPool = Map.groupBy(
+    survey.drains.filter(isBlockedForCapacity),
+    ({ node }) => node.nodePool,
+  );
   for (const drains of byPool.values()) {
     for (const drain of drains.slice(0, MAX_DRAINS.blocked)) {
       const { node, nodeGroup } = drain;
@@ -428,11 +430,9 @@ function planBlockedDrains(scaleUps: readonly ScaleUp[], survey: Survey): void {
 }
 
 /** More nodes do nothing for a drain that only a change of the job or the policy can unblock. */
-function isBlocked({ record: { waiting, intents, progress } }: Drain): boolean {
-  const isHopeless = progress.blockers?.some(isLasting);
-  return (
-    waiting?.code === CODES.blockedByJob && !isHopeless && intents.some(({ scaleIn }) => !scaleIn)
-  );
+function isBlockedForCapacity({ record }: Drain): boolean {
+  const { needsCapacity, isBlocked } = statusOf(record);
+  return needsCapacity && isBlocked;
 }
 
 /** @returns the groups whose new nodes are going to take some of the demands. */

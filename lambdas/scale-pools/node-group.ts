@@ -15,10 +15,10 @@ import type {
   GroupMemory,
   NodeTemplate,
 } from "../../core/contracts/stored/capacity.ts";
-import { hasFailedToJoin } from "../../core/contracts/stored/node-item.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { free } from "../../core/disruption/placement.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
+import { type NodeStatus, statusOf } from "../../core/nodes/status.ts";
 import { failedZoneOf } from "./failed-zone.ts";
 
 /** An Auto Scaling group with its Nomad nodes. */
@@ -85,6 +85,10 @@ export function nodeGroupOf(
 ): NodeGroup {
   const { name, launch, desiredCapacity, config } = group;
   const staying = group.members.filter(countsTowardsSize);
+  const statusOn = (id: InstanceId): NodeStatus | undefined => {
+    const record = work.get(id);
+    return record && statusOf(record);
+  };
   const nodes = new Map<string, ClusterNode>();
   const arrived = new Map<InstanceId, ClusterNode>();
   for (const member of staying) {
@@ -96,7 +100,7 @@ export function nodeGroupOf(
     const isJoining =
       !isInService(member) ||
       node.status === "initializing" ||
-      work.get(member.instanceId)?.flow === "join-client";
+      statusOn(member.instanceId)?.activity === "joining";
     if (isSchedulable(node) || !isJoining) arrived.set(member.instanceId, node);
   }
 
@@ -105,7 +109,7 @@ export function nodeGroupOf(
   const absent = staying.flatMap((each) =>
     isInService(each) && !arrived.has(each.instanceId) ? each.instanceId : [],
   );
-  const watched = absent.filter((id) => hasFailedToJoin(work.get(id)));
+  const watched = absent.filter((id) => statusOn(id)?.isFailedJoin);
   const failed = absent.filter((id) => watched.includes(id) || known?.unjoined?.ids.includes(id));
   const pending = staying.filter(({ instanceId }) => !arrived.has(instanceId));
   const waitedSeconds = known?.lacks?.count ? secondsBetween(known.lacks.since, now) : 0;

@@ -11,12 +11,12 @@ import {
 import type { Group } from "../../core/contracts/config/groups.ts";
 import { NodeId } from "../../core/contracts/ids.ts";
 import type { Rebalancing } from "../../core/contracts/stored/capacity.ts";
-import { isLasting } from "../../core/contracts/stored/run-item.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { isAsPreferred } from "../../core/disruption/placement.ts";
 import { isPartlyUpdated, systemJobsIn } from "../../core/disruption/system-updates.ts";
 import { cordonNodes, liftCordons } from "../../core/nodes/cordons.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import { type Crowded, canMove, findCrowded, recentMoves } from "./crowded.ts";
 import type { NodeGroup } from "./node-group.ts";
 import type { ScalePass } from "./pass.ts";
@@ -183,7 +183,7 @@ function isCalm({ config }: NodeGroup, { record }: ScalePass, survey: Survey): b
   const pool = config.join.nodePool;
   const isBusy = (instanceId: string): boolean => {
     const work = survey.work.get(instanceId);
-    if (work) return !work.progress.blockers?.some(isLasting);
+    if (work) return !statusOf(work).isBlockedForGood;
     return record.unneeded.some((each) => each.instanceId === instanceId && each.askedAt);
   };
   const nodes = survey.nodeGroups

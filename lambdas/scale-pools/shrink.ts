@@ -15,8 +15,6 @@ import {
   type Service,
   type UnneededNode,
 } from "../../core/contracts/stored/capacity.ts";
-import { isLasting } from "../../core/contracts/stored/run-item.ts";
-import { CODES } from "../../core/contracts/stored/table.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import { describeData } from "../../core/data/advice.ts";
 import { keptData } from "../../core/data/stake.ts";
@@ -24,6 +22,7 @@ import { countUnavailable } from "../../core/disruption/budget.ts";
 import { forecastMove } from "../../core/disruption/forecast.ts";
 import { describeBlocker } from "../../core/disruption/moves.ts";
 import { free } from "../../core/disruption/placement.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import { Consolidation } from "./consolidation.ts";
 import { isEmpty, isSystem, type NodeGroup } from "./node-group.ts";
 import type { ShrinkSurvey, Survey } from "./survey.ts";
@@ -91,7 +90,7 @@ function otherDrains(pool: string, { drains }: Survey): Survey["drains"] {
     ({ node, record }) =>
       node.nodePool === pool &&
       record.intents.some(({ scaleIn }) => !scaleIn) &&
-      !record.progress.blockers?.some(isLasting),
+      !statusOf(record).isBlockedForGood,
   );
 }
 
@@ -140,7 +139,7 @@ function candidateOf(
   const found = { instanceId, zone, nodeGroup, node, isOutdated, load: loadOf(node) };
   const empty = isEmpty(node);
   if (marked?.askedAt) {
-    if (record?.waiting?.code === CODES.blockedByJob) return record.waiting.why;
+    if (record?.waiting && statusOf(record).isBlocked) return record.waiting.why;
     if (marked.isEmpty && !empty) return "new allocations have arrived";
     const isUnderWay = record
       ? record.intents.some(({ scaleIn }) => scaleIn)

@@ -11,8 +11,8 @@ import { NodeId } from "../../core/contracts/ids.ts";
 import { isLaunching } from "../../core/contracts/lifecycle.ts";
 import type { CapacityItem, Restart } from "../../core/contracts/stored/capacity.ts";
 import type { Inventory } from "../../core/contracts/stored/local-data.ts";
-import { CODES } from "../../core/contracts/stored/table.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import { type NodeGroup, nodeGroupOf } from "./node-group.ts";
 import type { PoolsNomad, ScalePorts, Scaler } from "./ports.ts";
 import { readSites, type SharingSite } from "./sites.ts";
@@ -97,9 +97,9 @@ export async function readSurvey(
 
   const byInstance = nodesByInstance(nodes);
   const drains = records.flatMap((record) => {
-    const isDrain = record.flow === "drain-client" || record.waiting?.code === CODES.blockedByJob;
+    const { isInDrain, isBlocked } = statusOf(record);
     const node = byInstance.get(record.nodeId)?.findLast(({ status }) => status === "ready");
-    return isDrain && node ? { record, node } : [];
+    return (isInDrain || isBlocked) && node ? { record, node } : [];
   });
   const leaving = drains.map(({ node }) => node);
   const waiting = looked.flatMap(([first]) => first ?? []);
@@ -153,7 +153,7 @@ export async function readForShrinking(survey: Survey, ports: ScalePorts): Promi
     ports.inventory.read(),
     readOutdated(groups, ports),
   ]);
-  const unlogged = [...survey.work.values()].flatMap(({ progress }) => progress.restarts ?? []);
+  const unlogged = [...survey.work.values()].flatMap((record) => statusOf(record).restarts);
   return {
     ...survey,
     taskGroupOf: taskGroupsIn(jobOf),

@@ -4,6 +4,7 @@ import type { Hint, HintReason } from "../../core/contracts/events/messages.ts";
 import { type FlowName, METRICS } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { goesFirst, hasSeen, type NodeRecord, RANK } from "../../core/nodes/record.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import type { SweepPorts } from "./ports.ts";
 import { type Finding, isConfigured } from "./survey.ts";
 import { allDone, type Look, type RecentlyTold, type Sweeper } from "./sweeper.ts";
@@ -129,7 +130,8 @@ function hintFor(
 ): Hint | undefined {
   const { instanceId, reason, group, hook, deadlineAt, why } = finding;
   if (finding.isUnowned && !isConfigured(config, record?.group)) return undefined;
-  if (finding.needsJoinCordon && !record?.progress.joinCordon) return undefined;
+  const cordonOwner = record && statusOf(record).cordonOwner;
+  if (finding.needsJoinCordon && cordonOwner !== "join") return undefined;
   const before = record && workBefore(record, finding);
   const key = keyOf(finding, before);
   if (before && isKnown(finding, key, before, config, now)) return undefined;
@@ -175,14 +177,17 @@ function isKnown(
 ): boolean {
   if (hasSeen(record, key)) return true;
   if (finding.hook) return knowsHook(finding, record, now);
-  return record.finished ? wasDone(finding, record, config, now) : isInWork(finding, record);
+  return statusOf(record).activity === "none"
+    ? wasDone(finding, record, config, now)
+    : isInWork(finding, record);
 }
 
 // Another tool's hook may still hold the instance after Drover has completed its own.
 function knowsHook({ hook, flow }: Finding, record: NodeRecord, now: Date): boolean {
-  if (!record.finished && RANK[record.flow] > RANK[flow]) return true;
+  const isInProgress = statusOf(record).activity !== "none";
+  if (isInProgress && RANK[record.flow] > RANK[flow]) return true;
   const known = record.intents.filter((intent) => intent.hook?.name === hook?.name);
-  if (!record.finished) return known.length > 0;
+  if (isInProgress) return known.length > 0;
   return known.some(
     (intent) => !intent.hook?.over || isRecent(intent.hook.over.at, PAUSE_SECONDS, now),
   );
@@ -197,8 +202,8 @@ function isInWork({ reason, flow }: Finding, record: NodeRecord): boolean {
 }
 
 function wasDone({ reason }: Finding, record: NodeRecord, config: Config, now: Date): boolean {
-  const { finished, intents, progress } = record;
-  if (URGENT.has(reason)) return progress.goneAt !== undefined;
+  const { finished, intents } = record;
+  if (URGENT.has(reason)) return statusOf(record).isGone;
   if (!finished) return false;
   if (reason === "unhealthy") return isRecent(finished.at, healingPause(record, config), now);
   const isSame = reason === "gone" && intents.some((intent) => intent.reason === reason);
@@ -206,10 +211,11 @@ function wasDone({ reason }: Finding, record: NodeRecord, config: Config, now: D
 }
 
 // A problem that heal-node can't solve or does not see is not sent every minute.
-function healingPause({ flow, finished, progress, group }: NodeRecord, config: Config): number {
+function healingPause(record: NodeRecord, config: Config): number {
+  const { flow, finished, group } = record;
   if (flow !== "heal-node") return 0;
   if (finished?.outcome === "reported") return policiesOf(config, group).heal.restartWindowSeconds;
-  return finished?.outcome === "recovered" && !progress.heal?.condition ? DISAGREED_SECONDS : 0;
+  return finished?.outcome === "recovered" && !statusOf(record).condition ? DISAGREED_SECONDS : 0;
 }
 
 function isRecent(at: Date, seconds: number, now: Date): boolean {

@@ -1,0 +1,214 @@
+import { hasReached, type Phase, phaseOf, stateOf } from "../cluster/phase.ts";
+import { hasFailedToJoin, type NodeItem, type Progress } from "../contracts/stored/node-item.ts";
+import { isLasting } from "../contracts/stored/run-item.ts";
+import { CODES } from "../contracts/stored/table.ts";
+import { hasForcedReason } from "../disruption/plan.ts";
+
+// All that rolls, scaling, the sweep and the views know of a record's progress. The CLI loads this file, so it imports
+// nothing else of core/nodes.
+
+/**
+ * What Drover is doing with a node. `cordoned`: a drain keeps the node ineligible for as long as an operator has asked.
+ * `other`: the flow of a server, or a registration. `none`: the work has finished.
+ */
+export type Activity = "joining" | "healing" | "draining" | "cordoned" | "other" | "none";
+
+/** The flow that has to lift a node's cordon. */
+export type CordonOwner = "join" | "healing" | "drain";
+
+type ListOf<Field extends keyof Progress> = NonNullable<Progress[Field]>;
+
+/** A record's status. Finished work keeps the facts that it has ended with. */
+export interface NodeStatus extends DrainStatus, Effects, HealthStatus {
+  readonly activity: Activity;
+  /** drain-client handles the node: the activity is `draining` or `cordoned`. */
+  readonly isInDrain: boolean;
+  readonly cordonOwner: CordonOwner | undefined;
+  /** The node counts against the disruption budget of its pool. */
+  readonly holdsSlot: boolean;
+  /** The machine no longer exists. */
+  readonly isGone: boolean;
+  /** Observe mode has held back an action. */
+  readonly wasHeldBack: boolean;
+  /** How the latest request has ended, if the work goes on for other intents. */
+  readonly concluded: Progress["concluded"];
+  /** The milestones of the work in their order, each with whether it is reached. */
+  readonly milestones: Readonly<Record<string, boolean>>;
+}
+
+/** How far the drain has come, and what it waits for. */
+interface DrainStatus {
+  readonly phase: Phase;
+  /** The drain has seen the node ineligible. Who has cordoned the node does not matter. */
+  readonly isIneligible: boolean;
+  /** Nomad's drain has begun: the phase is `draining` or later. */
+  readonly hasBegun: boolean;
+  /** The phase is `empty` or later. */
+  readonly isEmpty: boolean;
+  /** The drain is forced, or has passed its check or cordoned the node and does not just keep it cordoned. */
+  readonly isCommitted: boolean;
+  /** Auto Scaling was told to replace the instance, in whatever phase. */
+  readonly isTerminationOrdered: boolean;
+  /** The phase is `terminating`, and the drain has not failed. */
+  readonly hasSucceeded: boolean;
+  /** Why the work was given up at its deadline. */
+  readonly whyGivenUp: string | undefined;
+  /** Until when an operator has asked to keep the node cordoned. */
+  readonly keptUntil: Date | undefined;
+  /** When Nomad's drain began, and whether Drover or an operator began it. */
+  readonly started: { readonly at: Date; readonly isByDrover: boolean } | undefined;
+  /** How many allocations the node had at the last check. */
+  readonly allocationsLeft: number | undefined;
+  /** What the latest check has found against the drain. */
+  readonly blockers: ListOf<"blockers">;
+  /** The work waits for one of the node's jobs. */
+  readonly isBlocked: boolean;
+  /** A blocker would last however many nodes were added. */
+  readonly isBlockedForGood: boolean;
+  /** More nodes may end the wait: of a blocked drain that is not only a scale-in, or of a drain with a deadline. */
+  readonly needsCapacity: boolean;
+}
+
+/** What the drain has done to jobs. */
+interface Effects {
+  readonly harm: ListOf<"harm">;
+  readonly restarts: ListOf<"restarts">;
+  /** The task groups that have a second replica for the drain. */
+  readonly surges: ListOf<"surges">;
+}
+
+/** What joining and healing have found. */
+interface HealthStatus {
+  /** Why the instance did not come up. */
+  readonly whyNotJoined: string | undefined;
+  /** The instance did not come up, and join-client still watches it or has it replaced. */
+  readonly isFailedJoin: boolean;
+  /** What is wrong with the node. `verdict` names a row of health/conditions.ts. */
+  readonly condition:
+    | { readonly verdict: string; readonly since: Date; readonly isConfirmed: boolean }
+    | undefined;
+  /** The jobs that fail on the node, whether they run on other nodes, and whether Drover has cordoned the node. */
+  readonly failingTasks:
+    | { readonly jobs: readonly string[]; readonly isProven: boolean; readonly isCordoned: boolean }
+    | undefined;
+  /** Healing has cordoned the node, whoever owns the cordon now. */
+  readonly wasCordonedByHealing: boolean;
+}
+
+/** What a node's record says to everybody but the flows that write it. */
+export function statusOf(record: NodeItem): NodeStatus {
+  const { slot, goneAt, would, concluded, harm = [], restarts = [], surges = [] } = record.progress;
+  const activity = activityOf(record);
+  return {
+    activity,
+    isInDrain: activity === "draining" || activity === "cordoned",
+    cordonOwner: cordonOwnerOf(record),
+    holdsSlot: slot?.takenAt !== undefined,
+    isGone: goneAt !== undefined,
+    wasHeldBack: Boolean(would?.length),
+    concluded,
+    milestones: milestonesOf(record),
+    harm,
+    restarts,
+    surges,
+    ...drainStatusOf(record),
+    ...healthStatusOf(record),
+  };
+}
+
+/**
+ * Which flow claims the node's cordon. The claim of a join outlasts other work, and so comes first.
+ * @returns undefined if the record has no claim: the node is eligible, or a roll, a move or an operator has cordoned it.
+ */
+export function cordonOwnerOf({ flow, progress }: NodeItem): CordonOwner | undefined {
+  if (progress.joinCordon) return "join";
+  if (!progress.cordoned) return undefined;
+  return flow === "heal-node" ? "healing" : "drain";
+}
+
+function activityOf({ flow, finished, progress }: NodeItem): Activity {
+  if (finished) return "none";
+  if (flow === "drain-client") return progress.keptUntil ? "cordoned" : "draining";
+  if (flow === "join-client") return "joining";
+  return flow === "heal-node" ? "healing" : "other";
+}
+
+function drainStatusOf(record: NodeItem): DrainStatus {
+  const { progress, waiting, intents } = record;
+  const { drain, keptUntil, checkedAt, ineligibleAt, blockers = [] } = progress;
+  const isBlocked = waiting?.code === CODES.blockedByJob;
+  const isBlockedForGood = blockers.some(isLasting);
+  return {
+    phase: phaseOf(progress),
+    isIneligible: ineligibleAt !== undefined,
+    hasBegun: hasReached(progress, "draining"),
+    isEmpty: hasReached(progress, "empty"),
+    isCommitted: hasForcedReason(record) || Boolean(!keptUntil && (checkedAt ?? ineligibleAt)),
+    isTerminationOrdered: progress.replacedAt !== undefined,
+    hasSucceeded: stateOf(progress).phase === "terminating",
+    whyGivenUp: progress.gaveUp?.why,
+    keptUntil,
+    started: drain && { at: drain.startedAt, isByDrover: drain.by === "drover" },
+    allocationsLeft: progress.remaining?.length,
+    blockers,
+    isBlocked,
+    isBlockedForGood,
+    needsCapacity: isBlocked
+      ? !isBlockedForGood && intents.some(({ scaleIn }) => !scaleIn)
+      : waiting?.code === CODES.preparing && progress.planClass !== "voluntary",
+  };
+}
+
+function healthStatusOf(record: NodeItem): HealthStatus {
+  const { join, heal = {}, cordoned = false } = record.progress;
+  const { condition, tasks } = heal;
+  return {
+    whyNotJoined: join?.verdict?.why,
+    isFailedJoin: hasFailedToJoin(record),
+    condition: condition && {
+      verdict: condition.verdict,
+      since: condition.since,
+      isConfirmed: condition.confirmedAt !== undefined,
+    },
+    failingTasks: tasks && { jobs: tasks.jobs, isProven: tasks.isProven, isCordoned: cordoned },
+    wasCordonedByHealing: heal.cordon !== undefined,
+  };
+}
+
+function milestonesOf({ flow, progress, intents, waiting }: NodeItem): NodeStatus["milestones"] {
+  const { join, heal } = progress;
+  const isHookOver = intents.some(({ hook }) => hook?.over);
+  switch (flow) {
+    case "drain-client": {
+      const cordon = { cordoned: hasReached(progress, "cordoned") };
+      const drain = {
+        ...cordon,
+        draining: hasReached(progress, "draining"),
+        empty: hasReached(progress, "empty"),
+      };
+      const isOnly = (action: string) => intents.every(({ asked }) => asked?.action === action);
+      if (isOnly("cordon")) return cordon;
+      if (isOnly("drain")) return drain;
+      const terminating = isHookOver || Boolean(progress.replacedAt);
+      return { ...drain, terminating, gone: Boolean(progress.goneAt) };
+    }
+    case "join-client":
+      return {
+        launched: true,
+        introduced: Boolean(join?.introduced),
+        "in Nomad": Boolean(join?.nomadReadyAt),
+        "in Consul": Boolean(join?.consulAliveAt),
+        decided: isHookOver,
+      };
+    case "heal-node":
+      return {
+        diagnosing: true,
+        unhealthy: Boolean(heal?.condition?.confirmedAt),
+        restarting: Boolean(heal?.restart),
+        restarted: Boolean(heal?.restart?.endedAt),
+        replacing: Boolean(heal?.handedOverAt),
+      };
+    default:
+      return { [waiting?.step ?? "starting"]: true };
+  }
+}
