@@ -17,6 +17,7 @@ import type {
 } from "../../core/contracts/stored/capacity.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { free } from "../../core/disruption/placement.ts";
+import { backoffSecondsLeft, scaleUpBreaker } from "../../core/health/breaker.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
 import { type NodeStatus, statusOf } from "../../core/nodes/status.ts";
 import { failedZoneOf } from "./failed-zone.ts";
@@ -71,11 +72,6 @@ export function zonesOf(nodeGroups: readonly NodeGroup[]): Map<ClusterNode, stri
 
 /** Auto Scaling launches within seconds if EC2 has capacity. */
 const LAUNCH_SECONDS = 120;
-const BACKOFF_SECONDS = 1_800;
-/** Longer than the pauses of join-client's breaker: a replacement is the cheaper trial, where the policy allows it. */
-const TRIAL_SECONDS = 3_600;
-/** Failed trials stay in the group, and must not fill it. */
-const MAX_EXCESS = 2;
 
 /** Matches a group with its nodes, and works out how many more are to be expected. */
 export function nodeGroupOf(
@@ -136,13 +132,10 @@ export function nodeGroupOf(
   // A node that has joined since shows that the fault is over. The watched instances are about to be replaced then.
   const isRefuted = unjoined && newest > unjoined.index && watched.length === 0;
   const failures = (isRefuted ? 0 : failedElsewhere) + (isOverdue ? count : 0);
-  const excess = failures - nodesOf(config.heal.breaker.unhealthy, desiredCapacity);
-  const isOnTrial = excess >= 0;
-  const isTrialDue =
-    count === 0 &&
-    excess < MAX_EXCESS &&
-    secondsBetween(unjoined?.since ?? now, now) >= TRIAL_SECONDS;
-  let stalled = isOnTrial && !isTrialDue ? NOT_JOINING : undefined;
+  const limit = nodesOf(config.heal.breaker.unhealthy, desiredCapacity);
+  const breaker = scaleUpBreaker({ failures, limit, awaited: count, since: unjoined?.since }, now);
+  const isOnTrial = breaker !== "closed";
+  let stalled = breaker === "open" ? NOT_JOINING : undefined;
   if (unlaunched > 0) stalled = "Auto Scaling gets no instances for it";
   if (group.suspendedProcesses.includes("Launch")) stalled = "it has suspended Launch";
   if (group.hasWeights) stalled = "its size is not a number of instances";
@@ -168,9 +161,7 @@ export function nodeGroupOf(
     noCapacityAt,
   };
   const coming = isOverdue ? 0 : count - unlaunched;
-  const backoffSeconds = noCapacityAt
-    ? Math.max(0, BACKOFF_SECONDS - secondsBetween(noCapacityAt, now))
-    : 0;
+  const backoffSeconds = backoffSecondsLeft(noCapacityAt, now);
   return { ...group, nodes, memory, coming, unlaunched, backoffSeconds, stalled, isOnTrial };
 }
 

@@ -45,6 +45,7 @@ import {
 import { addSeconds, Instant } from "../../contracts/util/time.ts";
 import type { Clock, Journal, Records } from "../../engine/ports/index.ts";
 import { allReadable, fromStored, ifUnreadable, toStored } from "../../engine/stored.ts";
+import { countNode } from "../../health/breaker.ts";
 import type { NodeRecord } from "../../nodes/record.ts";
 import { Remembered } from "../cache.ts";
 import { createSharedItems, createVersionedRecords } from "./dynamodb.ts";
@@ -212,10 +213,7 @@ function budgetKey(pool: string) {
 
 export const BreakerItem = z.object({ counts: z.array(z.object({ nodeId: NodeId, at: Instant })) });
 
-/**
- * The breakers: one item for each group and kind. A node counts until the window has passed. An open breaker
- * writes nothing.
- */
+/** The breakers: one item for each group and kind. */
 export function createBreaker(
   client: DynamoDBDocumentClient,
   table: string,
@@ -223,18 +221,8 @@ export function createBreaker(
 ): Breaker {
   const change = createSharedItems(client, table, BreakerItem, "the group's breaker");
   return {
-    ask: (kind, group, id, { most, windowSeconds }) =>
-      change<{ count: number } | "open">(breakerKey(kind, group), (before) => {
-        const now = clock.now();
-        const since = addSeconds(now, -windowSeconds);
-        const counts = (before?.counts ?? []).filter(({ at }) => at > since);
-        // The node was counted before.
-        if (counts.some(({ nodeId }) => nodeId === id)) return { answer: { count: counts.length } };
-        if (counts.length >= most) return { answer: "open" };
-        const more = [...counts, { nodeId: id, at: now }];
-        const expiresAt = addSeconds(now, windowSeconds);
-        return { answer: { count: more.length }, write: { content: { counts: more }, expiresAt } };
-      }),
+    ask: (kind, group, id, limit) =>
+      change(breakerKey(kind, group), (before) => countNode(before, id, limit, clock.now())),
   };
 }
 
