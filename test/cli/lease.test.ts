@@ -57,6 +57,12 @@ it("is released after a failure", async () => {
   expect(await another()).toBe("done");
 });
 
+it("is not taken again by a renewal that comes after the release", async () => {
+  const { renew } = await withLease(SHOP, "deploy", async (lease) => lease);
+  await renew();
+  expect([bucket.text, await another()]).toEqual([undefined, "done"]);
+});
+
 it("ends two minutes after its holder has stopped, which then can't go on", async () => {
   await withLease(SHOP, "deploy", async ({ renew, signal }) => {
     vi.setSystemTime(Date.now() + 119_000);

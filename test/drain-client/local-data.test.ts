@@ -85,3 +85,15 @@ describe.each([
     expect((await world.record()).finished.why).toContain("disk was not copied: shop");
   });
 });
+
+it.each([
+  ["gives a host path up", {}, []],
+  ["is overruled by the job's drover_leave_data=false", { drover_leave_data: "false" }, ["shop"]],
+])("leavePaths %s", async (_, meta, blocking) => {
+  const policies = { disruption: { rules: [{ job: "shop", leavePaths: ["/srv/shop"] }] } };
+  const job = { ...PAIR, dockerVolumes: ["/srv/shop:/shop"], meta };
+  const world = await Services.atWork({ policies }, job);
+  const moves = await world.moves(world.askFor("Replace", { dryRun: true }));
+  const blockers = moves.filter(({ blocker }) => blocker === "local-data");
+  expect(blockers.map((move) => move.job)).toEqual(blocking);
+});

@@ -1,5 +1,7 @@
 import { expect, it } from "vitest";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { liftCordons } from "../../core/nodes/cordons.ts";
+import { plusSeconds } from "../../local/clock.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { type RunbookOptions, Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
@@ -228,6 +230,44 @@ it("one that an operator cordons meanwhile gets work again at the end of that ti
   expect(eligible()).toEqual(others.slice(1));
   await scenario.clock.advance(660);
   expect(eligible()).toEqual(others);
+});
+
+/** The first node, cordoned as by a roll, and a function that lifts this cordon. */
+async function steered() {
+  const scenario = await Runbooks.atWork({}, { id: "web", count: 3, stopTakesSeconds: 20 });
+  const { ports } = await scenario.ports.worker("drain-client");
+  const node = { nodeId: scenario.first, nomadNodeId: scenario.node().id };
+  const terms = { nodePool: "default", at: scenario.clock.now() };
+  scenario.cluster.nomad.writes.setEligibility(scenario.node(), false);
+  await scenario.clock.advance(5);
+  const lift = (now = scenario.clock.now()) => liftCordons([[node]], terms, ports, now);
+  return { scenario, nodes: ports.nodes, lift };
+}
+
+it.each(["draining", "complete"])(
+  "a node stays cordoned if an operator has begun a drain meanwhile, which is %s",
+  async (status) => {
+    const { scenario, lift } = await steered();
+    const spec = { deadlineNanoseconds: 600e9, ignoreSystemJobs: false };
+    scenario.cluster.nomad.writes.drain(scenario.node(), spec, { markEligible: false, meta: null });
+    await scenario.clock.advance(status === "complete" ? 700 : 1);
+    expect(scenario.node().lastDrain.status).toBe(status);
+    expect(await lift()).toMatchObject({ left: [], drained: [scenario.first] });
+    expect(scenario.node().eligible).toBe(false);
+  },
+);
+
+it("a cordon is handed to a drain only when the node's record is not leased", async () => {
+  const { scenario, nodes, lift } = await steered();
+  await scenario.runToEnd("Cordon Nodes", { nodes: [scenario.first], for: "10m" });
+  const lease = { owner: "another pass", until: plusSeconds(scenario.clock.now(), 60) };
+  const { version } = await nodes.put({ ...(await nodes.get(scenario.first)), lease });
+  await expect(lift()).rejects.toMatchObject({ message: expect.stringContaining(scenario.first) });
+  expect((await scenario.record()).version).toBe(version);
+
+  expect(await lift(lease.until)).toMatchObject({ left: [], drained: [] });
+  expect((await scenario.record()).version).not.toBe(version);
+  expect(scenario.node().eligible).toBe(false);
 });
 
 it("a roll that is over when it next looks makes the nodes that stay eligible", async () => {

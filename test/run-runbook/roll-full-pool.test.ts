@@ -69,6 +69,14 @@ it.each([10, 4])("a roll keeps a maximum of %i that is deployed meanwhile", asyn
   expect(maximum()).toBe(max);
 });
 
+it("a roll keeps a maximum that is raised by hand meanwhile", async () => {
+  const { world, ended, maximum } = await raised();
+  world.cluster.aws.autoScaling.updateGroup(GROUP, { max: 10 });
+  expect(await ended()).toMatchObject({ outcome: "done" });
+  await world.clock.advance(600);
+  expect(maximum()).toBe(10);
+});
+
 it("a maximum that jobs have filled is given back when they are gone, and only once", async () => {
   const { world, ended, maximum } = await raised();
   world.run({ id: "late", count: 4 });
