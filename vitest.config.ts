@@ -42,7 +42,7 @@ const BOTH_WAYS = [
 ];
 
 const IN_MEMORY = {
-  setupFiles: ["test/cli/own-environment.ts"],
+  setupFiles: ["test/cli/own-environment.ts", "test/helpers/property-seed.ts"],
   // The tests keep nothing in modules: loading those anew for each file would take a third of the time.
   isolate: false,
   // Node loads the modules itself, as in production. Vite's module runner costs a tenth more processor time.

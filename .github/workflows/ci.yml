@@ -4,16 +4,19 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 3 * * *"
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
   list:
+    if: github.event_name != 'schedule'
     runs-on: ubuntu-latest
     outputs:
       suites: ${{ steps.list.outputs.suites }}
@@ -51,5 +54,24 @@ jobs:
           path: |
             .drover/ci
             .drover/e2e-logs
+          include-hidden-files: true
+          if-no-files-found: ignore
+
+  # New seeds can find faults that are older than a change, so they judge no push and no pull request.
+  explore:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-latest
+    container:
+      image: node:24-bookworm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: .ci/run explore
+      - name: Keep the logs
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-explore
+          path: .drover/ci
           include-hidden-files: true
           if-no-files-found: ignore

@@ -171,7 +171,6 @@ export async function crashAtAnyCall(play: (crashes: Crashes) => Promise<unknown
  */
 export const PROPERTY = {
   numRuns: Number(process.env.DROVER_SCENARIO_RUNS ?? (IS_EXHAUSTIVE ? 20 : 5)),
-  seed: Number(process.env.DROVER_SCENARIO_SEED ?? 1),
 };
 
 /** Polling for tests that try a crash at every call: fewer looks at Nomad, which are all alike, make fewer calls. */

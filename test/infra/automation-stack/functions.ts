@@ -404,7 +404,12 @@ describe("cdk-nag", () => {
     const anyName = fc
       .string({ unit: "binary-ascii", minLength: 1, maxLength: 60 })
       .map((name) => name.replace(/[^ -~]|[:*?$]/g, "-"));
-    const names = new Set(["nomad clients", "(a", "a]", ...fc.sample(anyName, 100)]);
+    const names = new Set([
+      "nomad clients",
+      "(a",
+      "a]",
+      ...fc.sample(anyName, { seed: 1, numRuns: 100 }),
+    ]);
     const groups = [...names].map((name) => Group.parse({ name }));
     const { template } = await synthesize({ ...sampleConfig("attach"), groups });
     const may = allowedWith(template, "drain-client", "autoscaling:SetInstanceHealth");

@@ -1,0 +1,44 @@
+// What `.ci/run` plays, and what the contributors' pages say about it.
+import { spawnSync } from "node:child_process";
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, it } from "vitest";
+import { REPOSITORY } from "../helpers/samples.ts";
+
+const read = (path) => readFileSync(join(REPOSITORY, path), "utf8");
+const run = (...args) =>
+  spawnSync("bash", [".ci/run", ...args], { cwd: REPOSITORY, encoding: "utf8" });
+const suites = () => run("--list").stdout.trim().split("\n");
+
+/** The cells of each row of the first table after a text. */
+function tableAfter(page, text) {
+  const [, rows] = /^\|---.*\n((?:\|.*\n)+)/m.exec(read(page).split(text)[1]);
+  return rows
+    .trim()
+    .split("\n")
+    .map((row) => row.split("|").slice(1, -1));
+}
+
+it("CONTRIBUTING names suites for every folder of core, and only suites that exist", () => {
+  const rows = tableAfter("CONTRIBUTING.md", "## Check your change");
+  const folders = readdirSync(join(REPOSITORY, "core"), { withFileTypes: true })
+    .filter((entry) => entry.isDirectory())
+    .map(({ name }) => `\`core/${name}\``);
+  expect(folders).toContain("`core/engine`");
+  expect(folders.filter((folder) => !rows.some(([paths]) => paths.includes(folder)))).toEqual([]);
+  const named = rows.flatMap(([, names]) => names.replaceAll("`", "").trim().split(" "));
+  expect(suites()).toEqual(expect.arrayContaining(named));
+});
+
+it("no seed of an open finding is among the fixed seeds", () => {
+  const fixed = read("test/simulation/fixed-seeds.txt").match(/(?<=^--seed )\d+/gm);
+  const open = tableAfter("docs/contributing/testing.md", "## Open findings of the simulation");
+  const seeds = open.flatMap(([cell]) => cell.match(/\d+/g));
+  expect(fixed).toEqual(expect.arrayContaining([expect.any(String)]));
+  expect(seeds.filter((seed) => fixed.includes(seed))).toEqual([]);
+});
+
+it("new seeds are no part of all suites", () => {
+  expect(suites()).toContain("simulation");
+  expect(suites()).not.toContain("explore");
+});
