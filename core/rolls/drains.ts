@@ -129,6 +129,7 @@ export function movesOf(record: NodeRecord, key: string, { action }: Asks): Stat
           group: each.group,
           blocker: each.blocker,
           why: each.why,
+          ...(each.needsZone !== undefined && { needsZone: each.needsZone }),
           ...(each.isLasting && { isLasting: true }),
         })),
     }),
