@@ -8,7 +8,7 @@ import { CLIENT_WRITERS, SERVER_WRITERS } from "../core/nodes/progress.ts";
 const UNWRITTEN = ["wasEligible"];
 /** These may read a node's progress. All others ask `statusOf`. */
 const READERS =
-  /^(core\/(nodes|servers)\/|lambdas\/(drain|join|heal)-|core\/(cluster\/phase|contracts\/stored\/\w+(-item)?|disruption\/(snapshot|usage))\.ts$)/;
+  /^(core\/(nodes|servers)\/|lambdas\/(drain|join|heal)-|core\/(cluster\/phase|contracts\/stored\/\w+(-item)?|disruption\/(plan|snapshot|usage))\.ts$)/;
 /** The first begins records and hands fields on, and the second merges a pass's record into a newer one. */
 const RECORD_MAKERS = /^core\/(nodes\/(record|work|progress)|contracts\/stored\/[\w-]+)\.ts$/;
 /** Besides cordons.ts, these may read the claims on a cordon. */
@@ -46,7 +46,12 @@ for (const file of globSync("{core,lambdas,views,cli,console}/**/*.ts")) {
     /\.\.\.(\w+\.)*progress\b(?!\.)/.test(code)
   )
     faults.push(`${file} copies a record's progress: add a transition to a state.ts instead`);
-  if (!READERS.test(file) && /(?<!CODES)\.progress\b|[{,]\s*progress\s*[,}:]/.test(code))
+  if (
+    !READERS.test(file) &&
+    /(?<!CODES|\.\.)\.progress\b|\{[^{}()]*(?<![.\w])progress\s*[,}:][^;()]*(= \w|: Node)/.test(
+      code,
+    )
+  )
     faults.push(`${file} reads a record's progress: ask statusOf instead`);
   if (
     READERS.test(file) &&

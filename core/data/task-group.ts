@@ -18,6 +18,7 @@ export function hasData(
 
 /** The data of a task group that no replacement gets, and that the policy and the job's `meta` do not give up. */
 export function localDataOf(group: Writer, policy?: DisruptionPolicy): readonly string[] {
+  if (group.localData.length === 0) return [];
   if (!policy || group.overrides.leaveData === false) return group.localData;
   if (rulesFor(group, policy).leaveData) return [];
   return group.localData.filter((data) => {

@@ -42,10 +42,10 @@ export async function raiseCounts(pass: DrainPass, node: NomadNode): Promise<str
     if (jobType !== "service" || !isRunning(each)) return false;
     if (surgeOf(pass, each)) return true;
     if (pass.record.progress.unsurged?.some((group) => isSameGroup(group, each))) return false;
-    const { singleReplica } = rulesFor(outline, pass.policies.disruption);
     // An allocation shows a new count later than its job does. Only a drain with a deadline saves that request.
-    const mayBeSingle = outline.count === 1 || pass.plan.class === "voluntary";
-    return mayBeSingle && (singleReplica === "surge" || singleReplica === "auto");
+    if (outline.count !== 1 && pass.plan.class !== "voluntary") return false;
+    const { singleReplica } = rulesFor(outline, pass.policies.disruption);
+    return singleReplica === "surge" || singleReplica === "auto";
   });
   const waits = new Set<string>();
   const needsChecks: NeedsChecks = (_replica, { group }) =>
