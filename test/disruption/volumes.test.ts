@@ -2,6 +2,7 @@ import { expect, test } from "vitest";
 import {
   csiVolumeIdsOf,
   missingVolume,
+  needsVolumeZone,
   unverifiableVolumes,
   ZONE,
 } from "../../core/disruption/volumes.ts";
@@ -28,7 +29,19 @@ test.each([
   ["needs a healthy controller ebs", { ...EBS, isSchedulable: false }, node("a")],
   ["is not registered", "missing", planned("a")],
 ])("a host can't mount a volume that %s", (why, volume, host) => {
-  expect(missingVolume(claimant(volume), host)).toBe(`CSI volume db[1] ${why}`);
+  expect(missingVolume(claimant(volume), host)).toEqual({
+    why: `CSI volume db[1] ${why}`,
+    isElsewhere: why === "is in a" || undefined,
+  });
+});
+
+test.each([
+  ["its field", { why: "reworded", needsZone: true }, true],
+  ["its field, whatever its text", { why: "CSI volume db is in a", needsZone: false }, false],
+  ["the text that 0.6.0 has stored", { why: "1 allocation: CSI volume db is in a" }, true],
+  ["another text of 0.6.0", { why: "1 allocation: not enough memory" }, false],
+])("whether a blocker needs a zone follows from %s", (_, blocker, needsZone) => {
+  expect(needsVolumeZone(blocker)).toBe(needsZone);
 });
 
 test.each([

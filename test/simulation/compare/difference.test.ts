@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { firstDifference } from "./difference.ts";
+import { firstDifference, haveSameRequests } from "./difference.ts";
 
 const line = (request, input = {}, at = "00:00") => JSON.stringify([at, request, input]);
 const [nodes, jobs] = [line("GET nomad/v1/nodes"), line("GET nomad/v1/jobs")];
@@ -18,4 +18,12 @@ test.each([
   ["one request more", [nodes], [nodes, nodes], true],
 ])("recordings with %s", (_what, before, after, differ) => {
   expect(firstDifference(before, after, ["added"]) !== undefined).toBe(differ);
+});
+
+test.each([
+  ["in another order", [put({ a: 2 }), put({ a: 1 })], true],
+  ["with another value", [put({ a: 1 }), put({ a: 3 })], false],
+  ["with one missing", [put({ a: 1 })], false],
+])("writes at one moment %s", (_what, after, isSame) => {
+  expect(haveSameRequests([put({ a: 1 }), put({ a: 2 })], after)).toBe(isSame);
 });

@@ -22,6 +22,18 @@ export function firstDifference(
   return undefined;
 }
 
+/** Whether both recordings have the same requests at the same times. One more `await` can reorder concurrent invocations. */
+export function haveSameRequests(
+  before: readonly string[],
+  after: readonly string[],
+  ignored: readonly string[] = [],
+): boolean {
+  const [old = [], now = []] = [before, after].map((lines) =>
+    lines.map((line) => canonical(line, ignored)).sort(),
+  );
+  return old.length === now.length && old.every((line, n) => line === now[n]);
+}
+
 function withReadsSorted(lines: readonly string[]): string[] {
   const timeOf = (line = "") => line.slice(0, line.indexOf(","));
   const runs: string[][] = [];

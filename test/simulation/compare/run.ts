@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { gunzipSync } from "node:zlib";
-import { firstDifference } from "./difference.ts";
+import { firstDifference, haveSameRequests } from "./difference.ts";
 
 const REPOSITORY = join(import.meta.dirname, "../../..");
 const RECORDINGS = join(REPOSITORY, ".drover/compare");
@@ -44,14 +44,21 @@ try {
 
 const linesOf = (file: string) => gunzipSync(readFileSync(file)).toString().split("\n");
 const stories = readdirSync(after);
-let [differing, requests] = [0, 0];
+const ignored = values.ignore.split(",");
+let [differing, reordered, requests] = [0, 0, 0];
 for (const story of stories) {
-  const lines = linesOf(join(after, story));
+  const [old, lines] = [linesOf(join(before, story)), linesOf(join(after, story))];
   requests += lines.length - 1;
-  const found = firstDifference(linesOf(join(before, story)), lines, values.ignore.split(","));
+  const found = firstDifference(old, lines, ignored);
   if (!found) continue;
-  console.log(`${story} differs`);
-  if (++differing <= MAX_SHOWN) console.log(`  before: ${found.before}\n  after:  ${found.after}`);
+  const isReordered = haveSameRequests(old, lines, ignored);
+  console.log(
+    `${story} differs${isReordered ? " only in the order of requests at one moment" : ""}`,
+  );
+  if ((isReordered ? ++reordered : ++differing) <= MAX_SHOWN)
+    console.log(`  before: ${found.before}\n  after:  ${found.after}`);
 }
-console.log(`${stories.length} stories with ${requests} requests: ${differing} differ`);
+console.log(
+  `${stories.length} stories with ${requests} requests: ${differing} differ, and ${reordered} more only in their order`,
+);
 process.exit(differing === 0 ? 0 : 1);
