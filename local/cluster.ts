@@ -4,6 +4,7 @@ import type { GroupInput, HookInput } from "./aws/auto-scaling/group.ts";
 import type { Ec2Instance } from "./aws/ec2/instances.ts";
 import { AwsModel, type AwsModelSettings } from "./aws/model.ts";
 import { type ModelClock, WrongClock } from "./clock.ts";
+import type { ModelCheck } from "./consul/catalog.ts";
 import { ConsulModel } from "./consul/model.ts";
 import { type AgentName, exited, type Machine } from "./machines/machine.ts";
 import {
@@ -58,6 +59,7 @@ export class ModelCluster {
       ...(nomadServers !== undefined && { servers: nomadServers }),
     });
     this.consul = new ConsulModel(clock, { seed });
+    this.consul.checksOfTasks = (name) => this.#checksOfTasks(name);
     this.vault = new VaultModel(clock, { seed });
     // Before the machines go off: what still runs then is killed.
     this.aws.ec2.onStateChange(({ id, state }) => {
@@ -136,6 +138,19 @@ export class ModelCluster {
   running(instanceId: string): ModelAllocation[] {
     const nodeId = this.#findNodeId(instanceId);
     return nodeId ? this.nomad.runningOn(nodeId) : [];
+  }
+
+  /** For agents that are named after their instance. */
+  #checksOfTasks(instanceId: string): ModelCheck[] {
+    const checked = this.running(instanceId).filter(({ job }) => job.check === "consul");
+    return checked.map((each) => ({
+      id: `_nomad-check-${each.id}`,
+      name: `service: "${each.job.id}" check`,
+      status: this.nomad.serves(each) ? "passing" : "critical",
+      output: "",
+      serviceId: `_nomad-task-${each.id}-group-${each.job.group}-${each.job.id}-http`,
+      definition: {},
+    }));
   }
 
   #findNodeId(instanceId: string): string | undefined {

@@ -1,5 +1,5 @@
-import * as z from "zod";
 import { createServicesRecord } from "../core/clients/aws/services.ts";
+import { listServiceChecks } from "../core/clients/consul/service-checks.ts";
 import type { ApiHttp } from "../core/clients/http/api.ts";
 import type { Variables } from "../core/clients/http/variables.ts";
 import { createServicesReader } from "../core/clients/nomad/services.ts";
@@ -43,7 +43,7 @@ export function openServices(
     if (!config)
       return { kind: "not-asked", because: "no configuration has the disruption policy" };
     return askJobs(variables, async (http) => {
-      const consulChecks = answered(await askServer("consul", variables, readConsulChecks));
+      const consulChecks = answered(await askServer("consul", variables, listServiceChecks));
       return read(http, { groups: config.groups, now: new Date(), consulChecks });
     });
   }
@@ -95,27 +95,6 @@ function gapsOf({ services, omitted, hidden }: ServiceList): string[] {
     unread &&
       `Health checks of ${counted(unread, "task group")} were not read, and may have failed since the replicas started.`,
   ].flatMap((note) => note || []);
-}
-
-const Checks = z.array(z.object({ Node: z.string(), ServiceID: z.string(), Status: z.string() }));
-
-/** Nomad puts the allocation's id into the ids of its services. A failing check of the node hides them all. */
-async function readConsulChecks(http: ApiHttp): Promise<Map<string, boolean>> {
-  const all =
-    (await http.read({ method: "GET", path: "/v1/health/state/any" }, Checks))?.value ?? [];
-  const failing = all.filter(({ Status }) => Status !== "passing" && Status !== "warning");
-  const nodes = new Set(failing.flatMap(({ Node, ServiceID }) => (ServiceID ? [] : Node)));
-  const passes = new Map<string, boolean>();
-  for (const [checks, isPassing] of [
-    [all, true],
-    [failing, false],
-  ] as const) {
-    for (const { Node, ServiceID } of checks) {
-      const id = /^_nomad-task-([0-9a-f-]{36})/.exec(ServiceID)?.[1];
-      if (id) passes.set(id, isPassing && !nodes.has(Node));
-    }
-  }
-  return passes;
 }
 
 /** The restarts of the last hour, with the out-of-memory kills among them. */

@@ -109,7 +109,8 @@ export interface SurveyedEntry {
 }
 
 /** Consul's servers. Errors are a `PortError` of system `consul`. */
-export interface ConsulSurvey extends Pick<Consul, "checks" | "hasNodeToken" | "critical"> {
+export interface ConsulSurvey
+  extends Pick<Consul, "checks" | "hasNodeToken" | "critical" | "serviceChecks"> {
   entries(): Promise<SurveyedEntry[]>;
   /** The names of the nodes whose agent Serf calls failed. */
   failed(): Promise<ReadonlySet<string>>;

@@ -37,7 +37,8 @@ function visibleChecks(
   entry: ModelEntry,
   isAsked: (check: ModelCheck) => boolean = () => true,
 ) {
-  return [...entry.checks.values()].filter(isAsked).flatMap((check) => {
+  const checks = [...entry.checks.values(), ...model.checksOfTasks(entry.name)];
+  return checks.filter(isAsked).flatMap((check) => {
     const service = entry.services.get(check.serviceId);
     if (service && !model.access.may(caller, "service", "read", service.name)) return [];
     return {

@@ -10,7 +10,7 @@ import {
   Members,
   type ModelAgent,
 } from "./agents.ts";
-import { type CheckStatus, ModelCatalog, type ModelEntry } from "./catalog.ts";
+import { type CheckStatus, ModelCatalog, type ModelCheck, type ModelEntry } from "./catalog.ts";
 
 interface ConsulModelOptions {
   /** Decides ids and everything else that is left to chance. @default 1 */
@@ -51,6 +51,8 @@ export class ConsulModel {
   readonly managementToken: string;
   /** What jobs log in by: auth methods and binding rules, as they were made. */
   readonly logins = { methods: new Map<string, object>(), rules: [] as object[] };
+  /** The checks that Nomad's client has registered with the agent of this name. */
+  checksOfTasks: (name: string) => ModelCheck[] = () => [];
   readonly #timing: TimeAndChance;
 
   constructor(clock: ModelClock, options: ConsulModelOptions = {}) {

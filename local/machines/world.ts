@@ -3,7 +3,8 @@ import * as z from "zod";
 import { type HttpAnswer, NoAnswer, type Transport } from "../../core/clients/http/transport.ts";
 import { SERF_HEALTH } from "../../core/cluster/ports/cluster.ts";
 import type { Cancel, ModelClock } from "../clock.ts";
-import type { NodeFault, NodeInput } from "../nomad/state.ts";
+import type { NodeInput } from "../nomad/state.ts";
+import type { NodeFault } from "../nomad/task-faults.ts";
 
 /** Parameter Store, as the role of the machine's own instance may use it. */
 export interface MachineParameters {

@@ -46,7 +46,7 @@ function onClient(
 
 export function readChecks(call: Call): Reply {
   const allocation = onClient(call, "read-job");
-  if (!allocation.job.check || allocation.clientStatus !== "running") return { value: {} };
+  if (allocation.job.check !== true || allocation.clientStatus !== "running") return { value: {} };
   const Status = call.model.serves(allocation) ? "success" : "failure";
   return { value: { [allocation.id]: { Check: "alive", Status } } };
 }

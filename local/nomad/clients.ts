@@ -1,12 +1,11 @@
 import { type Cancel, plusSeconds } from "../clock.ts";
 import { Collector } from "./collector.ts";
-import type { ModelJob, TaskFault } from "./job.ts";
+import type { ModelJob } from "./job.ts";
 import {
   clientTerminal,
   type ModelAllocation,
   type ModelDriver,
   type ModelNode,
-  type NodeFault,
   type NodeInput,
   type State,
   type TaskEvent,
@@ -19,6 +18,7 @@ import {
   STARTED,
   terminated,
 } from "./task-events.ts";
+import { TaskFaults } from "./task-faults.ts";
 import { claimVolume } from "./volumes.ts";
 
 /** From the servers' word to the client's act, and back; a real client of 2.0 took about that. */
@@ -50,13 +50,14 @@ interface ClientAgent {
   hasDocker: boolean;
   /** The driver as the client has last found it. */
   docker: ModelDriver;
-  fault: NodeFault | undefined;
   /** What it could not tell its servers meanwhile. */
   readonly unreported: Map<ModelAllocation, Partial<ModelAllocation>>;
 }
 
 /** The client agents: they start, run and stop tasks, and report. */
 export class Clients {
+  /** Call `faultsChanged` after a change. */
+  readonly faults = new TaskFaults();
   readonly #state: State;
   readonly #agents = new Map<string, ClientAgent>();
   /** With the time from which its tasks serve. */
@@ -64,6 +65,8 @@ export class Clients {
   readonly #failing = new Set<ModelAllocation>();
   /** Those whose latest start has met a fault of their job or their node. */
   readonly #faulty = new Set<ModelAllocation>();
+  /** Those that serve again when the fault of their job or their node ends. */
+  readonly #cutOff = new Set<ModelAllocation>();
   /** For which version of its job an allocation's health is watched, and until when. */
   readonly #watched = new Map<ModelAllocation, { job: ModelJob; until: Date; cancel: Cancel }>();
   /** Successors that are copying a disk. */
@@ -84,6 +87,7 @@ export class Clients {
 
   add(nodeId: string, input: NodeInput): void {
     const hasDocker = !input.withoutDocker;
+    this.faults.ofNodes.set(nodeId, input.fault);
     this.#agents.set(nodeId, {
       input,
       collector: new Collector(input.gc),
@@ -92,25 +96,18 @@ export class Clients {
       connected: true,
       hasDocker,
       docker: findDocker(hasDocker),
-      fault: input.fault,
       unreported: new Map(),
     });
   }
 
-  /** From now on the tasks that start on a node fail, or work again. */
-  setFault(nodeId: string, fault: NodeFault | undefined): void {
-    const agent = this.#agents.get(nodeId);
-    if (agent) agent.fault = fault;
-  }
-
-  faultOn(nodeId: string): NodeFault | undefined {
-    return this.#agents.get(nodeId)?.fault;
-  }
-
-  #faultOf({ job, nodeId }: ModelAllocation): TaskFault | undefined {
-    const { how, jobs } = this.faultOn(nodeId) ?? {};
-    const isHit = jobs?.includes(job.id.split("/")[0] ?? "") ?? true;
-    return job.fault ?? (isHit && (how !== "check" || job.check) ? how : undefined);
+  faultsChanged(): void {
+    for (const allocation of this.#running.keys()) {
+      const isFailing = this.faults.failsChecks(allocation);
+      if (isFailing === this.#cutOff.has(allocation)) continue;
+      if (isFailing) this.#cutOff.add(allocation);
+      else this.#cutOff.delete(allocation);
+      if (allocation.health === null) this.#watchHealth(allocation);
+    }
   }
 
   /** The Docker daemon of a client's machine dies, or runs again. @param noticed is called when the servers know. */
@@ -174,7 +171,8 @@ export class Clients {
 
   #servesSince(allocation: ModelAllocation): Date | undefined {
     const isIll =
-      allocation.job.neverHealthy || this.#failing.has(allocation) || this.#faulty.has(allocation);
+      allocation.job.neverHealthy ||
+      [this.#failing, this.#faulty, this.#cutOff].some((each) => each.has(allocation));
     return isIll || this.#stopping.has(allocation) ? undefined : this.#running.get(allocation);
   }
 
@@ -287,14 +285,15 @@ export class Clients {
       return;
     }
     const { job } = allocation;
-    const fault = this.#faultOf(allocation);
+    const fault = this.faults.of(allocation)?.how;
     const failure = fault && START_FAILURES[fault];
     if (failure) {
       this.#end(allocation, "failed", ...failure);
       return;
     }
-    if (fault) this.#faulty.add(allocation);
-    else this.#faulty.delete(allocation);
+    this.#faulty.delete(allocation);
+    this.#cutOff.delete(allocation);
+    if (fault) (this.faults.failsChecks(allocation) ? this.#cutOff : this.#faulty).add(allocation);
     this.#running.set(allocation, plusSeconds(this.#state.now(), job.warmUpSeconds));
     this.#watchHealth(allocation);
     const events = this.#withEvents(allocation, STARTED);

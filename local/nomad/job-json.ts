@@ -233,10 +233,9 @@ function groupJson(job: ModelJob, own: readonly object[]): object {
   };
   const CanaryTags = job.canaryTags.length > 0 ? job.canaryTags : null;
   const tagged = job.tags.length > 0 && { Name: job.id, Tags: job.tags };
+  const Provider = job.check === "consul" ? "consul" : "nomad";
   const services = [
-    ...(job.check
-      ? [{ CanaryTags, ...tagged, Checks: [{ Type: "http" }], Provider: "nomad" }]
-      : []),
+    ...(job.check ? [{ CanaryTags, ...tagged, Checks: [{ Type: "http" }], Provider }] : []),
     ...(job.needs.includes("consul") ? [{ Checks: null, Provider: "consul" }] : []),
   ];
   return {

@@ -108,8 +108,8 @@ export interface ModelJob {
   /** Its `affinity` and `spread` blocks in Nomad's JSON. The model's placement ignores them. */
   readonly preferences: { readonly Affinities?: object[]; readonly Spreads?: object[] };
   readonly progressDeadlineSeconds: number;
-  /** It has a service of the provider `nomad`, with a check. */
-  readonly check: boolean;
+  /** It has a service with a check: of the provider `nomad` if true. */
+  readonly check: boolean | "consul";
   /** `consul`: it registers a service there. `vault`: its tasks have a `vault` block. The model starts them regardless. */
   readonly needs: readonly ("consul" | "vault")[];
   /** From the start of its tasks until they serve. Only a check lets Nomad notice that. */

@@ -10,13 +10,8 @@ import type { Misfit } from "./placement.ts";
 import { type ClientIntroduction, Introductions, Registrations } from "./registrations.ts";
 import { type Backlog, Scheduler } from "./scheduler.ts";
 import { RootKeys, Servers } from "./servers.ts";
-import {
-  type ModelAllocation,
-  type ModelNode,
-  type NodeFault,
-  type NodeInput,
-  State,
-} from "./state.ts";
+import { type ModelAllocation, type ModelNode, type NodeInput, State } from "./state.ts";
+import type { JobFault, NodeFault } from "./task-faults.ts";
 
 /** An agent that comes back takes this long until its servers call it ready. */
 const REGISTER_SECONDS = 1;
@@ -212,11 +207,18 @@ export class NomadModel {
 
   /** From now on the tasks that start on a node fail, while its agent and its drivers look healthy; or they work again. */
   setFault(nodeId: string, fault: NodeFault | undefined): void {
-    this.#clients.setFault(nodeId, fault);
+    this.#clients.faults.ofNodes.set(nodeId, fault);
+    this.#clients.faultsChanged();
+  }
+
+  /** The same for the tasks of a job on all nodes, without a new version of the job. */
+  setJobFault(jobId: string, fault: JobFault | undefined): void {
+    this.#clients.faults.ofJobs.set(jobId, fault);
+    this.#clients.faultsChanged();
   }
 
   faultOf(nodeId: string): NodeFault | undefined {
-    return this.#clients.faultOn(nodeId);
+    return this.#clients.faults.ofNodes.get(nodeId);
   }
 
   setDiskUsed(nodeId: string, percent: number): void {

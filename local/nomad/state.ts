@@ -1,7 +1,8 @@
 import { plusSeconds } from "../clock.ts";
 import { Listeners } from "../listeners.ts";
 import { TimeAndChance } from "../server-model.ts";
-import { jobKey, type ModelJob, type TaskFault } from "./job.ts";
+import { jobKey, type ModelJob } from "./job.ts";
+import type { NodeFault } from "./task-faults.ts";
 
 export type { JobInput } from "./job.ts";
 
@@ -224,13 +225,6 @@ export interface NodeInput {
   readonly withoutDocker?: boolean;
   /** How the tasks that start on it fail. @default they don't */
   readonly fault?: NodeFault | undefined;
-}
-
-/** What is wrong with a machine whose agent and task driver look healthy. */
-export interface NodeFault {
-  readonly how: TaskFault;
-  /** The ids of the jobs that it hits, with the jobs that they launch. @default all */
-  readonly jobs?: readonly string[] | undefined;
 }
 
 /** The name a client registers under. */

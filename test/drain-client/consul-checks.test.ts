@@ -2,7 +2,7 @@ import { expect, it } from "vitest";
 import { WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { Services } from "../helpers/services.ts";
 
-/** The model's jobs have only checks of the provider `nomad`. */
+/** The model registers no checks for these jobs, so each case can register its own. */
 function withConsulChecks(ports) {
   const job = async (ref) => {
     const found = await ports.nomad.job(ref);

@@ -18,6 +18,7 @@ import {
   nodeOf,
   registerExternal,
 } from "./catalog.ts";
+import { listServiceChecks } from "./service-checks.ts";
 
 export interface ConsulOptions extends ApiClientOptions {
   /** The Consul datacenter. @default that of the server which answers */
@@ -43,6 +44,7 @@ export function createConsul(options: ConsulOptions): Consul & { close(): void }
     },
     failed: cachedFor(RECENT_SECONDS, now, () => listFailing(http)),
     critical: cachedFor(RECENT_SECONDS, now, () => listCritical(http)),
+    serviceChecks: cachedFor(RECENT_SECONDS, now, () => listServiceChecks(http)),
     async node(name) {
       const entry = await catalog.entry(name);
       return entry && nodeOf(entry);

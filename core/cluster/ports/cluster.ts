@@ -281,6 +281,8 @@ export interface Consul {
   failed(): Promise<ReadonlySet<string>>;
   /** The other critical checks of nodes; cached for 15 s. A maintenance does not count. */
   critical(): Promise<CriticalChecks>;
+  /** Whether the checks of Nomad's services pass, by the id of the allocation; cached for 15 s. */
+  serviceChecks(): Promise<ReadonlyMap<string, boolean>>;
   node(name: string): Promise<ConsulNode | undefined>;
   /** Names of the agents whose metadata has this `instance_id`. */
   agentsOf(id: NodeId): Promise<string[]>;

@@ -10,6 +10,7 @@ import {
   listFailing,
 } from "../../../core/clients/consul/catalog.ts";
 import { type ConsulOptions, createNodeTokens } from "../../../core/clients/consul/index.ts";
+import { listServiceChecks } from "../../../core/clients/consul/service-checks.ts";
 import { openApi } from "../../../core/clients/http/api.ts";
 import { mayScale } from "../../../core/clients/nomad/access.ts";
 import { createServiceAllocations } from "../../../core/clients/nomad/allocations.ts";
@@ -103,6 +104,7 @@ export function createConsulSurvey(options: ConsulOptions): ConsulSurvey & { clo
     checks: async (name) => (await new Catalog(http, datacenter).checks(name)).map(checkOf),
     failed: () => listFailing(http),
     critical: () => listCritical(http),
+    serviceChecks: () => listServiceChecks(http),
     leader: () => leader(http),
     hasNodeToken: createNodeTokens(http, options).hasNodeToken,
     close,

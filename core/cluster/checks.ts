@@ -1,0 +1,169 @@
+import { limitedTo } from "../engine/ports/deadline.ts";
+import { type Clock, PortError } from "../engine/ports/index.ts";
+import type { Allocation, Consul, Nomad } from "./ports/cluster.ts";
+import type { JobRef, TaskGroup } from "./ports/workloads.ts";
+import { type GroupRef, isSameGroup } from "./services.ts";
+
+// Nomad's verdict on a replica dates from its start. This file reads what the replica's health checks say now.
+
+/** A running replica whose task group has health checks. */
+export interface CheckedReplica extends GroupRef {
+  readonly id: string;
+  readonly nodeId: string;
+  readonly checkedBy: NonNullable<TaskGroup["checkedBy"]>;
+  /** Nomad has called it unhealthy. */
+  readonly isUnhealthy: boolean;
+}
+
+/** A check that has not run yet is `failing`, as it is for the service's clients. */
+export type CheckState =
+  | { readonly kind: "passing" | "failing" }
+  | { readonly kind: "unknown"; readonly why: string };
+
+export interface CurrentChecks extends CheckedReplica {
+  readonly checks: CheckState;
+}
+
+export interface CheckPorts {
+  readonly nomad: Pick<Nomad, "passesChecks">;
+  readonly consul?: Pick<Consul, "serviceChecks"> | undefined;
+  readonly clock: Clock;
+}
+
+/** Consul answers for all replicas at once. For Nomad's checks each replica costs a request to its client. */
+const MAX_REQUESTS = 60;
+const AT_ONCE = 6;
+const READ_SECONDS = 6;
+
+/**
+ * Reads the checks of these replicas, in their order, within six seconds. It throws no `PortError`: a replica whose
+ * checks could not be read, or whose turn did not come, is `unknown`.
+ */
+export function readCurrentChecks(
+  ports: CheckPorts,
+  replicas: readonly CheckedReplica[],
+): Promise<CurrentChecks[]> {
+  return read(ports, replicas, (ask) => ask(replicas));
+}
+
+/** Every node has its turn within this time. */
+const ROUND_MINUTES = 20;
+const MIN_SAMPLES = 4;
+
+/**
+ * The same for a whole cluster, once a minute. It reads all of Consul's checks. Of Nomad's it reads one replica on each of
+ * a few nodes in turn, and those that Nomad has called unhealthy. If one fails, the others of its node and of its task
+ * group are read too. The rest is `unknown`.
+ */
+export function sampleCurrentChecks(
+  ports: CheckPorts,
+  replicas: readonly CheckedReplica[],
+): Promise<CurrentChecks[]> {
+  const minute = Math.floor(ports.clock.now().getTime() / 60_000);
+  const inNomad = replicas.filter(({ checkedBy }) => checkedBy === "nomad");
+  const unhealthy = inNomad.filter(({ isUnhealthy }) => isUnhealthy);
+  return read(ports, replicas, async (ask) => {
+    const failing = await ask([...inTurn(inNomad, minute), ...inTurn(unhealthy, minute)]);
+    await ask([
+      ...inNomad.filter((each) => failing.some(({ nodeId }) => nodeId === each.nodeId)),
+      ...inNomad.filter((each) => failing.some((other) => isSameGroup(other, each))),
+    ]);
+  });
+}
+
+/** The replicas of this minute. The nodes take turns, and each time a node offers its next replica. */
+function inTurn(replicas: readonly CheckedReplica[], minute: number): CheckedReplica[] {
+  const nodes = [...Map.groupBy(replicas, ({ nodeId }) => nodeId)]
+    .sort(([a], [b]) => a.localeCompare(b))
+    .map(([, own]) => own);
+  const length = Math.max(MIN_SAMPLES, Math.ceil(nodes.length / ROUND_MINUTES));
+  return Array.from({ length }, (_, index) => minute * length + index).flatMap((turn) => {
+    const own = nodes[turn % nodes.length] ?? [];
+    return own[Math.floor(turn / nodes.length) % own.length] ?? [];
+  });
+}
+
+/** Reads the checks that Nomad runs for these replicas, each at most once. @returns those that fail. */
+type AskNomad = (replicas: readonly CheckedReplica[]) => Promise<CheckedReplica[]>;
+
+async function read(
+  { nomad, consul, clock }: CheckPorts,
+  replicas: readonly CheckedReplica[],
+  choose: (ask: AskNomad) => Promise<unknown>,
+): Promise<CurrentChecks[]> {
+  const states = new Map<string, CheckState>();
+  /** The nodes whose client has not answered. Each further request would wait for its timeout, too. */
+  const unanswered = new Map<string, CheckState>();
+  let requests = 0;
+
+  async function askClient(replica: CheckedReplica): Promise<void> {
+    const { id, nodeId } = replica;
+    if (states.has(id) || unanswered.has(nodeId) || requests++ >= MAX_REQUESTS) return;
+    states.set(id, NOT_READ);
+    try {
+      states.set(id, stateOf(await nomad.passesChecks(replica, id)));
+    } catch (error) {
+      states.delete(id);
+      unanswered.set(nodeId, unknownAfter(error));
+    }
+  }
+
+  const askNomad: AskNomad = async (some) => {
+    const queue = some.filter(({ checkedBy }) => checkedBy === "nomad").values();
+    const work = async (): Promise<void> => {
+      for (const replica of queue) await askClient(replica);
+    };
+    await Promise.all(Array.from({ length: AT_ONCE }, work));
+    return some.filter(({ id }) => states.get(id)?.kind === "failing");
+  };
+
+  async function askConsul(): Promise<void> {
+    const own = replicas.filter(({ checkedBy }) => checkedBy === "consul");
+    if (own.length === 0) return;
+    const answer = consul ? await consul.serviceChecks().catch(unknownAfter) : NO_CONSUL;
+    for (const { id } of own) states.set(id, "kind" in answer ? answer : stateOf(answer.get(id)));
+  }
+
+  await limitedTo(READ_SECONDS, clock, () => Promise.all([askConsul(), choose(askNomad)]));
+  return replicas.map((each) => ({
+    ...each,
+    checks: states.get(each.id) ?? unanswered.get(each.nodeId) ?? NOT_READ,
+  }));
+}
+
+const NOT_READ: CheckState = { kind: "unknown", why: "its checks were not read this time" };
+const NO_CONSUL: CheckState = { kind: "unknown", why: "Drover's configuration has no Consul" };
+
+function stateOf(passes: boolean | undefined): CheckState {
+  if (passes === undefined) return { kind: "unknown", why: "its checks have no results" };
+  return { kind: passes ? "passing" : "failing" };
+}
+
+function unknownAfter(error: unknown): CheckState {
+  if (error instanceof PortError) return { kind: "unknown", why: error.message };
+  throw error;
+}
+
+/** The running replicas with checks among a node's allocations. */
+export function checkedOn(nodeId: string, allocations: readonly Allocation[]): CheckedReplica[] {
+  return allocations.flatMap((each) => {
+    const { id, namespace, jobId, group, outline, isUnhealthy = false } = each;
+    const { checkedBy } = outline;
+    const runs = each.desiredStatus === "run" && each.clientStatus === "running";
+    return runs && checkedBy ? { id, namespace, jobId, group, nodeId, checkedBy, isUnhealthy } : [];
+  });
+}
+
+/** The running replicas with checks of a job, on all nodes. @throws {PortError} if the job can't be read. */
+export async function readCheckedOf(
+  nomad: Pick<Nomad, "job" | "copies">,
+  { namespace, jobId }: JobRef,
+): Promise<CheckedReplica[]> {
+  const ref = { namespace, jobId };
+  const [job, replicas] = await Promise.all([nomad.job(ref), nomad.copies(ref)]);
+  return replicas.flatMap(({ id, group, nodeId, isPending, healthy }) => {
+    const checkedBy = job?.groups.find(({ name }) => name === group)?.checkedBy;
+    if (isPending || !checkedBy) return [];
+    return { ...ref, id, group, nodeId, checkedBy, isUnhealthy: healthy === false };
+  });
+}
