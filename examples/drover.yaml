@@ -224,6 +224,8 @@ groups:
       softToleranceSeconds: 1800
       restartWindowSeconds: 3600
       units: [consul, nomad]
+      # Tests a node on which tasks fail (docs/tasks/probe.md).
+      probeJob: { id: node-probe, namespace: drover-probe }
       verifySeconds: 180
       replace: true
       respectGracePeriod: true

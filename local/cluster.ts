@@ -55,6 +55,7 @@ export class ModelCluster {
     this.aws = new AwsModel({ ...settings, clock });
     const { servers, nomadServers, nomadAheadSeconds = 0, ...options } = settings;
     this.nomad = new NomadModel(new WrongClock(clock, nomadAheadSeconds), {
+      hasProbes: true,
       ...options,
       ...(nomadServers !== undefined && { servers: nomadServers }),
     });

@@ -12,7 +12,7 @@ export interface ClusterReader {
   /** The nodes of these pools. @param withAllocations otherwise they look empty, which costs far less. */
   nodes(pools: ReadonlySet<string>, withAllocations: boolean): Promise<ClusterNode[]>;
   jobs(refs: readonly JobRef[]): Promise<JobLookup>;
-  /** The oldest first. */
+  /** The oldest first, without those of probes. */
   blocked(): Promise<BlockedEvaluation[]>;
   /** How many allocations of each task group wait. A blocked evaluation keeps its first number. */
   queued(job: JobRef): Promise<ReadonlyMap<string, number>>;

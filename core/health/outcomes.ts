@@ -62,6 +62,7 @@ const FAILURES: Readonly<Record<FailureKind, string>> = {
   dependency: "could not be started",
   crash: "has crashed",
   check: "has not become healthy",
+  pending: "has stayed pending",
 };
 
 /** A failure as a clause, such as "web could not be started (no such file)". */

@@ -36,6 +36,7 @@ WantedBy=docker.service"
   start_docker
   prepare_reboots
   build_pause_image
+  build_probe_image
   mount_volumes
   if [ -e "$files/scaled-group" ]; then report_reservations; fi
 }
@@ -219,18 +220,33 @@ EOF
 }
 
 # A container that only sleeps holds the network of each allocation in bridge mode. Nomad would pull its image from
-# the internet. This one is the machine's own bash and sleep, with their libraries.
+# the internet.
 build_pause_image() {
-  local image
-  image=$(jq --raw-output .plugin.docker.config.infra_image "$files/nomad.json")
-  if ! docker image inspect "$image" &>/dev/null; then
-    ldd /bin/bash /bin/sleep | grep --only-matching '/[^ :]*' | cut --characters 2- | sort --unique |
-      tar --create --dereference --directory / --files-from - |
-      docker import --change 'CMD ["/bin/bash", "-c", "trap exit TERM INT; /bin/sleep infinity & wait"]' - "$image" >/dev/null
+  keep_image drover-pause "$(jq --raw-output .plugin.docker.config.infra_image "$files/nomad.json")"
+}
+
+# Drover tests a node with this image (core/contracts/probe.ts), and only if the node's meta says that it works here.
+build_probe_image() {
+  local image=localhost/drover-probe:1 server=/usr/bin/systemd-socket-activate
+  if keep_image drover-probe $image $server /usr/bin/timeout &&
+    docker run --rm --network none $image /usr/bin/timeout 30 $server --version >/dev/null; then
+    write /etc/nomad.d/30-probe.json <<<'{"client": {"enabled": true, "meta": {"drover_probe": "1"}}}'
+  else
+    rm --force "$root/etc/nomad.d/30-probe.json"
+    echo "the image of Drover's probe can't be built from $server, so this node has no probe" >&2
   fi
-  # Only a running container keeps Nomad and docker prune from removing an image.
-  docker start drover-pause &>/dev/null ||
-    docker run --detach --name drover-pause --restart always --network none "$image" >/dev/null
+}
+
+# Builds an image of the machine's own bash and sleep and of more programs, with their libraries.
+keep_image() { # name of the container that keeps it, image, programs
+  if ! docker image inspect "$2" &>/dev/null; then
+    ldd /bin/bash /bin/sleep "${@:3}" | grep --only-matching '/[^ :]*' | cut --characters 2- | sort --unique |
+      tar --create --dereference --directory / --files-from - |
+      docker import --change 'CMD ["/bin/bash", "-c", "trap exit TERM INT; /bin/sleep infinity & wait"]' - "$2" >/dev/null
+  fi
+  # Only a running container keeps Nomad (gc.image_delay) and docker prune from removing an image.
+  docker start "$1" &>/dev/null ||
+    docker run --detach --name "$1" --restart always --network none "$2" >/dev/null
 }
 
 mount_volumes() {

@@ -15,3 +15,8 @@ operator {
 namespace "*" {
   capabilities = ["read-job", "scale-job", "alloc-lifecycle"]
 }
+
+# To test a node on which tasks fail. If heal.probeJob is in another namespace, add "submit-job" there instead.
+namespace "drover-probe" {
+  capabilities = ["read-job", "submit-job"]
+}

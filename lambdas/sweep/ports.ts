@@ -78,6 +78,14 @@ export interface FailedDeployment extends JobRef {
   readonly version: number;
 }
 
+/** A task that waits for its restart is `pending`, too. Times are by Nomad's clock. */
+export interface UnsettledAllocation {
+  readonly nodeId: string;
+  readonly clientStatus: "failed" | "pending";
+  readonly createdAt: Date;
+  readonly changedAt: Date;
+}
+
 /** Nomad's servers. Errors are a `PortError` of system `nomad`. */
 export interface NomadSurvey
   extends Pick<Nomad, "copies" | "disk" | "job" | "passesChecks" | "scale" | "scalings">,
@@ -93,6 +101,8 @@ export interface NomadSurvey
   serviceAllocations(): Promise<ServiceAllocations>;
   /** The failed allocations of system and batch jobs. */
   failedAllocations(): Promise<{ readonly nodeId: string; readonly changedAt: Date }[]>;
+  /** The allocations of all kinds of jobs that have failed, or should run and are pending. Probes are left out. */
+  failedOrPending(): Promise<UnsettledAllocation[]>;
   servers(): Promise<NomadServer[]>;
   /** Fails if Drover's token may not drain nodes. It changes nothing. */
   checkWriteAccess(): Promise<void>;

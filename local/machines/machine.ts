@@ -312,6 +312,7 @@ class NomadClient {
       defaultIneligible,
       readyAfterSeconds: this.#machine.image.readyAfterSeconds ?? 2,
       withoutDocker,
+      hasProbe: this.#machine.image.hasProbe,
       ...(failure?.kind === "tasks-fail" && { fault: failure }),
       ...(datacenter && { datacenter }),
       ...(resources && { resources }),

@@ -120,6 +120,8 @@ export interface MachineImage {
   readonly client?: NodeInput;
   /** Whether it runs watch-servers.sh, as the clients of a cluster that Drover creates do. @default false */
   readonly watchesServers?: boolean;
+  /** Whether it has Drover's probe. @default `hasProbes` of the cluster */
+  readonly hasProbe?: boolean;
   /** Whether it has a Consul agent. @default true */
   readonly consul?: boolean;
   /** What goes wrong, on all machines or on some: `number` counts them from 1. @default nothing */

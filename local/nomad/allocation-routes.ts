@@ -6,6 +6,7 @@ import { allocationName, clientTerminal, type ModelAllocation } from "./state.ts
 
 const FIELDS: Fields<ModelAllocation> = {
   ClientStatus: ({ clientStatus }) => clientStatus,
+  DesiredStatus: ({ desiredStatus }) => desiredStatus,
   JobID: ({ job }) => job.id,
   NodeID: ({ nodeId }) => nodeId,
   "Job.Type": ({ job }) => job.type,
@@ -95,9 +96,10 @@ export function stubJson(allocation: ModelAllocation): Record<string, unknown> {
   // Tasks keep the state that their client has last reported.
   const hasEnded = clientStatus === "complete" || clientStatus === "failed";
   const task = {
-    Events: allocation.events.map(({ type, at, message, details = {} }) => ({
+    Events: allocation.events.map(({ type, at, message, details = {}, failsTask = false }) => ({
       Details: details,
       DisplayMessage: message,
+      FailsTask: failsTask,
       Time: at.getTime() * 1e6,
       Type: type,
     })),

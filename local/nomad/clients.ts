@@ -1,6 +1,8 @@
+import { isProbeJob } from "../../core/contracts/probe.ts";
 import { type Cancel, plusSeconds } from "../clock.ts";
 import { Collector } from "./collector.ts";
-import type { ModelJob } from "./job.ts";
+import { FINGERPRINT_SECONDS, findDocker, HEALTHY, UNDETECTED } from "./drivers.ts";
+import { failsAfterSeconds, failsOn, type ModelJob, stopSeconds, type TaskFault } from "./job.ts";
 import {
   clientTerminal,
   type ModelAllocation,
@@ -15,28 +17,23 @@ import {
   type NewEvent,
   restarting,
   START_FAILURES,
+  START_WAITS,
   STARTED,
+  stopped,
   terminated,
+  UNREACHED,
+  unhealthy,
 } from "./task-events.ts";
-import { TaskFaults } from "./task-faults.ts";
+import { type JobFault, TaskFaults } from "./task-faults.ts";
 import { claimVolume } from "./volumes.ts";
 
 /** From the servers' word to the client's act, and back; a real client of 2.0 took about that. */
 const PICKUP_SECONDS = 0.25;
 /** From the start of a task that crashes until its exit. */
 const CRASH_SECONDS = 5;
+/** For so long a probe tries to reach its port. */
+const UNREACHED_SECONDS = 30;
 const MAX_CLAIM_BACKOFF_SECONDS = 60;
-
-/** A client looks for its Docker daemon this often. */
-const FINGERPRINT_SECONDS = 30;
-const HEALTHY: ModelDriver = { detected: true, healthy: true, description: "Healthy" };
-const UNDETECTED: ModelDriver = { detected: false, healthy: false, description: "" };
-
-/** The driver as a client finds it (`drivers/docker/fingerprint.go`). @param before since its agent started. */
-function findDocker(runs: boolean, before = UNDETECTED): ModelDriver {
-  if (runs) return HEALTHY;
-  return { ...before, healthy: false, description: "Failed to connect to docker daemon" };
-}
 
 interface ClientAgent {
   readonly input: NodeInput;
@@ -67,6 +64,8 @@ export class Clients {
   readonly #faulty = new Set<ModelAllocation>();
   /** Those that serve again when the fault of their job or their node ends. */
   readonly #cutOff = new Set<ModelAllocation>();
+  /** Those that a fault keeps pending. */
+  readonly #held = new Map<ModelAllocation, TaskFault>();
   /** For which version of its job an allocation's health is watched, and until when. */
   readonly #watched = new Map<ModelAllocation, { job: ModelJob; until: Date; cancel: Cancel }>();
   /** Successors that are copying a disk. */
@@ -101,7 +100,15 @@ export class Clients {
   }
 
   faultsChanged(): void {
+    for (const [allocation, how] of this.#held) {
+      if (this.faults.of(allocation)?.how === how) continue;
+      this.#held.delete(allocation);
+      if (this.#stopping.has(allocation)) this.#end(allocation);
+      else this.#start(allocation);
+    }
     for (const allocation of this.#running.keys()) {
+      const fault = this.faults.of(allocation);
+      if (fault?.how === "crash" && fault.hitsRunning) this.#planCrash(allocation, fault);
       const isFailing = this.faults.failsChecks(allocation);
       if (isFailing === this.#cutOff.has(allocation)) continue;
       if (isFailing) this.#cutOff.add(allocation);
@@ -212,6 +219,10 @@ export class Clients {
     const agent = this.#agents.get(nodeId);
     if (agent)
       Object.assign(agent, { running: true, hasPower: true, docker: findDocker(agent.hasDocker) });
+    if (this.faults.ofNodes.get(nodeId)?.endsWithRestart) {
+      this.faults.ofNodes.delete(nodeId);
+      this.faultsChanged();
+    }
   }
 
   /** The agent has registered again: it reports what it could not, and does what it was told. */
@@ -285,23 +296,31 @@ export class Clients {
       return;
     }
     const { job } = allocation;
-    const fault = this.faults.of(allocation)?.how;
-    const failure = fault && START_FAILURES[fault];
+    const fault = this.faults.of(allocation);
+    const failure = fault && START_FAILURES[fault.how];
     if (failure) {
       this.#end(allocation, "failed", ...failure);
       return;
     }
+    if (fault && START_WAITS[fault.how]) {
+      this.#hold(allocation, fault.how);
+      return;
+    }
     this.#faulty.delete(allocation);
     this.#cutOff.delete(allocation);
-    if (fault) (this.faults.failsChecks(allocation) ? this.#cutOff : this.#faulty).add(allocation);
+    if (this.faults.failsChecks(allocation)) this.#cutOff.add(allocation);
+    else if (fault && fault.afterSeconds === undefined) this.#faulty.add(allocation);
     this.#running.set(allocation, plusSeconds(this.#state.now(), job.warmUpSeconds));
     this.#watchHealth(allocation);
     const events = this.#withEvents(allocation, STARTED);
     this.#report(allocation, { clientStatus: "running", starts: allocation.starts + 1, events });
     const { clock } = this.#state;
     if (job.crash) clock.in(job.crash.afterSeconds, () => this.#crash(allocation, Infinity));
-    if (fault === "crash")
-      clock.in(CRASH_SECONDS, () => this.#crash(allocation, job.restarts.attempts));
+    if (fault?.how === "crash") this.#planCrash(allocation, fault);
+    else if (fault && isProbeJob(job.id))
+      clock.in(UNREACHED_SECONDS, () => {
+        if (this.runs(allocation)) this.#end(allocation, "failed", UNREACHED, GIVEN_UP);
+      });
     else if (job.runsSeconds !== null) {
       const fails = this.#fails(allocation);
       clock.in(fails ? failsAfterSeconds(job, job.runsSeconds) : job.runsSeconds, () => {
@@ -310,6 +329,27 @@ export class Clients {
         else this.#end(allocation);
       });
     }
+  }
+
+  /** A service that stays pending is unhealthy at its deadline. Nomad does nothing about it. */
+  #hold(allocation: ModelAllocation, how: TaskFault): void {
+    this.#held.set(allocation, how);
+    this.#report(allocation, { events: this.#withEvents(allocation, ...(START_WAITS[how] ?? [])) });
+    const { type, healthyDeadlineSeconds: seconds } = allocation.job;
+    if (type.endsWith("batch")) return;
+    this.#state.clock.in(seconds, () => {
+      if (!this.#held.has(allocation) || allocation.health !== null) return;
+      const events = this.#withEvents(allocation, unhealthy(seconds));
+      this.#report(allocation, { health: false, events });
+    });
+  }
+
+  #planCrash(allocation: ModelAllocation, { afterSeconds = CRASH_SECONDS }: JobFault): void {
+    const start = this.#running.get(allocation);
+    this.#state.clock.in(afterSeconds, () => {
+      if (this.#running.get(allocation) === start)
+        this.#crash(allocation, allocation.job.restarts.attempts);
+    });
   }
 
   #fails({ job, nodeId }: ModelAllocation): boolean {
@@ -341,6 +381,7 @@ export class Clients {
     if (job.type.endsWith("batch")) return;
     const now = this.#state.now();
     const before = this.#watched.get(allocation);
+    const wasHeld = !before && allocation.health === false;
     before?.cancel();
     const until = before?.job === job ? before.until : plusSeconds(now, job.healthyDeadlineSeconds);
     const since = job.check || job.neverHealthy ? this.#servesSince(allocation) : now;
@@ -350,7 +391,7 @@ export class Clients {
     const exitsSooner = this.#fails(allocation) && (job.runsSeconds ?? seconds) < seconds;
     const health = healthyAt !== undefined && healthyAt <= until && !exitsSooner;
     const cancel = this.#state.clock.at(health ? healthyAt : until, () => {
-      if (this.runs(allocation)) this.#report(allocation, { health });
+      if (this.runs(allocation) && !wasHeld) this.#report(allocation, { health });
     });
     this.#watched.set(allocation, { job, until, cancel });
   }
@@ -358,9 +399,16 @@ export class Clients {
   #stop(allocation: ModelAllocation): void {
     if (this.#stopping.has(allocation)) return;
     this.#stopping.add(allocation);
+    if (this.#held.get(allocation) === "hang") return;
     const limit = this.input(allocation.nodeId)?.maxKillTimeoutSeconds ?? 30;
     const seconds = this.#running.has(allocation) ? stopSeconds(allocation.job, limit) : 0;
-    this.#state.clock.in(PICKUP_SECONDS + seconds, () => this.#end(allocation));
+    const hasDelay = allocation.job.tasks.some(
+      ({ shutdownDelaySeconds }) => shutdownDelaySeconds > 0,
+    );
+    const events = this.#running.has(allocation) ? stopped(hasDelay) : [];
+    this.#state.clock.in(PICKUP_SECONDS + seconds, () =>
+      this.#end(allocation, "complete", ...events),
+    );
   }
 
   fail(allocation: ModelAllocation): void {
@@ -373,6 +421,7 @@ export class Clients {
     ...last: NewEvent[]
   ): void {
     this.#stopping.delete(allocation);
+    this.#held.delete(allocation);
     this.#running.delete(allocation);
     this.collector(allocation.nodeId)?.end(allocation);
     const isJudged = allocation.health !== null || allocation.job.type.endsWith("batch");
@@ -396,22 +445,4 @@ export class Clients {
 /** Whether the allocation that replaces it may start. */
 function isReleased(allocation: ModelAllocation): boolean {
   return clientTerminal(allocation) || allocation.clientStatus === "unknown";
-}
-
-function failsOn({ fails }: ModelJob, nodeName: string | undefined): boolean {
-  return typeof fails === "boolean" ? fails : nodeName !== undefined && fails.includes(nodeName);
-}
-
-/** An allocation fails when its task has used up its restarts. */
-function failsAfterSeconds({ restarts }: ModelJob, runsSeconds: number): number {
-  return runsSeconds + restarts.attempts * (restarts.delaySeconds + runsSeconds);
-}
-
-/** How long an allocation of the job really takes to stop. */
-function stopSeconds(job: ModelJob, maxKillTimeoutSeconds: number): number {
-  const tasks = job.tasks.map(({ killTimeoutSeconds, shutdownDelaySeconds }) => {
-    const limit = Math.min(killTimeoutSeconds, maxKillTimeoutSeconds);
-    return shutdownDelaySeconds + Math.min(job.stopTakesSeconds, limit);
-  });
-  return job.groupShutdownDelaySeconds + Math.max(0, ...tasks);
 }

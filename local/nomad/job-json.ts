@@ -1,5 +1,6 @@
 import * as z from "zod";
-import { groupsOf, type JobInput, type ModelJob } from "./job.ts";
+import { PROBE_IMAGE } from "../../core/contracts/probe.ts";
+import { groupsOf, type JobInput, type ModelJob, TASK_FAULTS } from "./job.ts";
 
 const Seconds = z
   .number()
@@ -18,7 +19,10 @@ const MODEL_META = {
   image: "model_image",
 } as const;
 
-const Fault = z.enum(["setup", "driver", "pull", "crash", "check"]).optional();
+/** How long Drover's own probe takes on a sound node. */
+const PROBE_SECONDS = 5;
+
+const Fault = z.enum(TASK_FAULTS).optional();
 
 const Constraints = z
   .array(
@@ -31,6 +35,7 @@ const Constraints = z
   .default([]);
 
 const Task = z.object({
+  Config: z.object({ image: z.string().optional() }).optional(),
   CSIPluginConfig: z.object({}).nullish(),
   KillTimeout: Seconds,
   ShutdownDelay: Seconds,
@@ -95,6 +100,7 @@ const JobSpec = z
     Type: z.enum(["service", "batch", "system", "sysbatch"]).optional(),
     Datacenters: z.array(z.string()).optional(),
     NodePool: z.string().optional(),
+    Priority: z.number().optional(),
     Meta: z.record(z.string(), z.string()).default({}),
     Constraints,
     ParameterizedJob: z.object({}).optional(),
@@ -120,13 +126,15 @@ function inputOf(
   const { Migrate, Update, RestartPolicy, ReschedulePolicy, EphemeralDisk } = group;
   const constraints = [...job.Constraints, ...group.Constraints];
   const fails = meta[MODEL_META.fails];
-  const runsSeconds = meta[MODEL_META.run];
+  const isProbe = group.Tasks.some(({ Config }) => Config?.image === PROBE_IMAGE);
+  const runsSeconds = isProbe ? PROBE_SECONDS : meta[MODEL_META.run];
   return defined({
     id: job.ID,
     namespace: job.Namespace,
     type: job.Type,
     datacenters: job.Datacenters,
     nodePool: job.NodePool,
+    priority: job.Priority,
     group: group.Name,
     count: group.Count,
     groupShutdownDelaySeconds: group.ShutdownDelay,
@@ -169,7 +177,7 @@ function inputOf(
     meta: group.Meta,
     maxCount: group.Scaling?.Max,
     scalingPolicy: group.Scaling?.Policy,
-    image: meta[MODEL_META.image],
+    image: isProbe ? PROBE_IMAGE : meta[MODEL_META.image],
     canaries: Update.Canary,
     progressDeadlineSeconds: Update.ProgressDeadline,
     check: group.Services.some(({ Checks }) => Checks.length > 0),
@@ -199,6 +207,7 @@ export function jobJson(job: ModelJob): object {
     Namespace: job.namespace,
     NodePool: job.nodePool,
     ParameterizedJob: job.parameterized ? { Payload: "optional" } : null,
+    Priority: job.priority,
     Stop: job.stopped,
     TaskGroups: groups.map((group) => groupJson(group, isSingle ? [] : constraintsJson(group))),
     Type: job.type,

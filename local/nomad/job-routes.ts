@@ -55,6 +55,13 @@ export function registerJob(call: Call): Reply {
   if (!model.access.may(token, "submit-job", input.namespace ?? "default")) {
     throw permissionDenied();
   }
+  const { namespace = "default" } = input;
+  const { namespaces, jobs } = model.state;
+  if (
+    !namespaces.has(namespace) &&
+    ![...jobs.values()].some((each) => each.namespace === namespace)
+  )
+    throw new Refusal(500, `job "${input.id}" is in nonexistent namespace "${namespace}"`);
   model.registerJob(input);
   return { value: {} };
 }

@@ -33,9 +33,21 @@ interface Disk {
 /**
  * How a task fails. `setup`: its allocation's network can't be made. `driver`: the driver can't start it. `pull`: its
  * image can't be fetched. `login`: its registry's credentials can't be fetched. `crash`: it exits after each start. `check`:
- * it runs, and never serves.
+ * it runs, and never serves. `hang`: it stays pending, and can't be stopped either. `template`: it waits for a secret that
+ * is missing. `vault`: its login to Vault fails.
  */
-export type TaskFault = "setup" | "driver" | "pull" | "login" | "crash" | "check";
+export const TASK_FAULTS = [
+  "setup",
+  "driver",
+  "pull",
+  "login",
+  "crash",
+  "check",
+  "hang",
+  "template",
+  "vault",
+] as const;
+export type TaskFault = (typeof TASK_FAULTS)[number];
 
 /** Nomad's `reschedule` block. */
 interface Reschedule {
@@ -62,6 +74,8 @@ export interface ModelJob {
   /** `*` is any. */
   readonly datacenters: readonly string[];
   readonly nodePool: string;
+  /** The model preempts nothing. */
+  readonly priority: number;
   readonly tasks: readonly ModelTask[];
   readonly groupShutdownDelaySeconds: number;
   /** How long a task takes to stop when asked to; its kill timeout cuts that short. */
@@ -162,6 +176,7 @@ const DEFAULTS = {
   count: 1,
   datacenters: ["*"],
   nodePool: "default",
+  priority: 50,
   groupShutdownDelaySeconds: 0,
   stopTakesSeconds: 0,
   runsSeconds: null,
@@ -258,4 +273,22 @@ export function groupKey(job: ModelJob): string {
 /** Whether the job has an allocation on each node instead of a number of them anywhere. */
 export function onEveryNode({ type }: ModelJob): boolean {
   return type === "system" || type === "sysbatch";
+}
+
+export function failsOn({ fails }: ModelJob, nodeName: string | undefined): boolean {
+  return typeof fails === "boolean" ? fails : nodeName !== undefined && fails.includes(nodeName);
+}
+
+/** An allocation fails when its task has used up its restarts. */
+export function failsAfterSeconds({ restarts }: ModelJob, runsSeconds: number): number {
+  return runsSeconds + restarts.attempts * (restarts.delaySeconds + runsSeconds);
+}
+
+/** How long an allocation of the job really takes to stop. */
+export function stopSeconds(job: ModelJob, maxKillTimeoutSeconds: number): number {
+  const tasks = job.tasks.map(({ killTimeoutSeconds, shutdownDelaySeconds }) => {
+    const limit = Math.min(killTimeoutSeconds, maxKillTimeoutSeconds);
+    return shutdownDelaySeconds + Math.min(job.stopTakesSeconds, limit);
+  });
+  return job.groupShutdownDelaySeconds + Math.max(0, ...tasks);
 }

@@ -1,3 +1,4 @@
+import { PROBE_META, PROBE_NAMESPACE } from "../../core/contracts/probe.ts";
 import type { ModelClock } from "../clock.ts";
 import { changeKeys, FaultQueue, type KeyChange, listKeys, type Seed } from "../server-model.ts";
 import { Access, type TokenInput } from "./access.ts";
@@ -41,6 +42,7 @@ export class NomadModel {
   readonly identities: Identities;
   /** The secret of a token that may do everything; empty for new servers. */
   readonly managementToken: string;
+  readonly #hasProbes: boolean;
   readonly #scheduler: Scheduler;
   readonly #clients: Clients;
   readonly #heartbeats: Heartbeats;
@@ -52,6 +54,8 @@ export class NomadModel {
     this.state = state;
     this.access = new Access(acl, state);
     this.managementToken = options.isNew ? "" : this.bootstrap();
+    this.#hasProbes = options.hasProbes ?? false;
+    if (this.#hasProbes && !options.isNew) state.namespaces.add(PROBE_NAMESPACE);
     this.rootKeys = new RootKeys(clock);
     this.#scheduler = new Scheduler(state, options.binPacking ?? false);
     this.#clients = new Clients(state);
@@ -86,7 +90,8 @@ export class NomadModel {
    * Starts a client agent whose node is there and ready at once, as if started long ago.
    * @throws when the servers refuse to register it.
    */
-  addNode(input: NodeInput = {}): ModelNode {
+  addNode(given: NodeInput = {}): ModelNode {
+    const input = this.#withProbe(given);
     const id = input.id ?? this.state.newId();
     if (this.introductions?.admits(id, input) === false)
       throw new Error("the servers refuse to register it");
@@ -99,11 +104,17 @@ export class NomadModel {
    * @param log is given what the agent logs of it.
    * @returns the id its node will have.
    */
-  startClient(input: NodeInput = {}, log: (line: string) => void = () => {}): string {
+  startClient(given: NodeInput = {}, log: (line: string) => void = () => {}): string {
+    const input = this.#withProbe(given);
     const id = input.id ?? this.state.newId();
     this.#clients.add(id, input);
     this.#registrations.begin(id, input, log);
     return id;
+  }
+
+  #withProbe(input: NodeInput): NodeInput {
+    const meta = { ...input.meta, [PROBE_META.key]: PROBE_META.value };
+    return (input.hasProbe ?? this.#hasProbes) ? { ...input, meta } : input;
   }
 
   /** Registers a job, or another version of it. A service is deployed; what runs of a batch job goes on as it is. */
@@ -187,7 +198,7 @@ export class NomadModel {
     this.#heartbeats.heard(nodeId);
     this.#clients.resume(nodeId);
     this.state.clock.in(REGISTER_SECONDS, () => this.#registrations.heard(nodeId));
-    if (introduced) this.#registrations.beginAgain(nodeId, introduced);
+    if (introduced) this.#registrations.beginAgain(nodeId, this.#withProbe(introduced));
   }
 
   /** A client's machine goes off: nothing on it serves until its agent is back. */
@@ -359,6 +370,8 @@ export interface NomadModelOptions {
   readonly servers?: number;
   /** Places by Nomad's scores. @default false: the nodes take turns, so that a test knows what runs where */
   readonly binPacking?: boolean | undefined;
+  /** Whether its clients have Drover's probe, and its namespace exists. @default false, and true in a `ModelCluster` */
+  readonly hasProbes?: boolean | undefined;
   /** Whether tokens are asked for. @default true */
   readonly acl?: boolean;
   /** Whether nobody has made the first token yet. @default false */

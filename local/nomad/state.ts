@@ -223,6 +223,8 @@ export interface NodeInput {
   };
   /** The Docker daemon does not run when the client starts. @default false */
   readonly withoutDocker?: boolean;
+  /** Its machine has the image of Drover's probe, and its `meta` says so. @default `hasProbes` of the model */
+  readonly hasProbe?: boolean | undefined;
   /** How the tasks that start on it fail. @default they don't */
   readonly fault?: NodeFault | undefined;
 }
@@ -286,6 +288,7 @@ export interface TaskEvent {
   readonly at: Date;
   readonly message: string;
   readonly details?: Readonly<Record<string, string>>;
+  readonly failsTask?: true;
 }
 
 /** Its tasks have ended, or the servers have given it up as lost. */

@@ -1,3 +1,4 @@
+import { PROBE_UNREACHED } from "../../core/contracts/probe.ts";
 import type { TaskFault } from "./job.ts";
 import type { TaskEvent } from "./state.ts";
 
@@ -24,6 +25,43 @@ export function restarting(delaySeconds: number): NewEvent {
   };
 }
 
+/** The events of a task that Nomad stops. Its exit code is the signal's. */
+export function stopped(hasShutdownDelay: boolean): NewEvent[] {
+  const delay = {
+    type: "Waiting for shutdown delay",
+    message: "Waiting for shutdown_delay before killing the task.",
+  };
+  return [
+    { type: "Killing", message: "Sent interrupt. Waiting 5s before force killing" },
+    ...(hasShutdownDelay ? [delay] : []),
+    { type: "Terminated", message: "Exit Code: 130, Signal: 2", details: { exit_code: "130" } },
+    { type: "Killed", message: "Task successfully killed" },
+  ];
+}
+
+export function unhealthy(deadlineSeconds: number): NewEvent {
+  const message = `Task not running by healthy_deadline of ${deadlineSeconds}s`;
+  return { type: "Alloc Unhealthy", message };
+}
+
+/** How a probe ends on a node that does not let it reach its port. */
+export const UNREACHED: NewEvent = {
+  type: "Terminated",
+  message: `Exit Code: ${PROBE_UNREACHED}`,
+  details: { exit_code: String(PROBE_UNREACHED) },
+};
+
+const RECEIVED: NewEvent = { type: "Received", message: "Task received by client" };
+
+/** The faults with which a task stays pending for as long as they last. */
+export const START_WAITS: Readonly<Partial<Record<TaskFault, readonly NewEvent[]>>> = {
+  hang: [RECEIVED],
+  template: [
+    RECEIVED,
+    { type: "Template", message: "Missing: nomad.var.block(nomad/jobs@default.global)" },
+  ],
+};
+
 export const GIVEN_UP: NewEvent = { type: "Not Restarting", message: "Exceeded allowed attempts" };
 
 const UNRECOVERABLE: NewEvent = { type: "Not Restarting", message: "Error was unrecoverable" };
@@ -39,6 +77,13 @@ export const START_FAILURES: Readonly<Partial<Record<TaskFault, readonly NewEven
   ],
   driver: [{ type: "Driver Failure", message: "failed to create container" }, UNRECOVERABLE],
   pull: [{ type: "Driver Failure", message: "Failed to pull `image`: not found" }, UNRECOVERABLE],
+  vault: [
+    {
+      type: "Killing",
+      message: "Vault: failed to derive vault token: failed to login with JWT",
+      failsTask: true,
+    },
+  ],
   login: [
     { type: "Driver Failure", message: 'Failed to find docker auth for repo "image"' },
     UNRECOVERABLE,

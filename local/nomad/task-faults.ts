@@ -1,3 +1,4 @@
+import { isProbeJob, PROBE_IMAGE } from "../../core/contracts/probe.ts";
 import type { ModelJob, TaskFault } from "./job.ts";
 
 interface Placement {
@@ -9,17 +10,26 @@ interface Placement {
 export interface JobFault {
   readonly how: TaskFault;
   /**
-   * For `check`: tasks that already run fail their checks too, and all pass them again when the fault ends.
-   * @default it hits only the tasks that start, and stays with them
+   * For `check` and `crash`: it also hits the tasks that already run. Checks pass again as soon as the fault ends.
+   * @default it hits only the tasks that start, and stays with them until their next start
    */
   readonly hitsRunning?: boolean | undefined;
+  /** For `crash`: how long a task runs. It serves until then if that is given. @default 5 */
+  readonly afterSeconds?: number | undefined;
 }
 
 /** What is wrong with a machine whose agent and task driver look healthy. */
 export interface NodeFault extends JobFault {
-  /** The ids of the jobs that it hits, with the jobs that they launch. @default all */
+  /** The ids of the jobs that it hits, with the jobs that they launch. A probe is not among them. @default all */
   readonly jobs?: readonly string[] | undefined;
+  /** A probe passes all the same. @default false */
+  readonly sparesProbe?: boolean | undefined;
+  /** It ends when the node's Nomad agent restarts. @default false */
+  readonly endsWithRestart?: boolean | undefined;
 }
+
+/** Drover's own probe needs no registry and no secret. */
+const OUTSIDE_NODE: readonly TaskFault[] = ["pull", "login", "template", "vault"];
 
 /** The faults of nodes and jobs, and which allocations they hit. */
 export class TaskFaults {
@@ -32,6 +42,12 @@ export class TaskFaults {
     const family = job.id.split("/")[0] ?? "";
     const ofNode = this.ofNodes.get(nodeId);
     const isHit = ofNode?.jobs?.includes(family) ?? true;
+    if (isProbeJob(job.id)) {
+      const isOwn = job.image === PROBE_IMAGE;
+      const isSpared =
+        ofNode?.sparesProbe || (isOwn && OUTSIDE_NODE.some((how) => how === ofNode?.how));
+      return isHit && !isSpared ? ofNode : undefined;
+    }
     return [isHit ? ofNode : undefined, this.ofJobs.get(family)].find(
       (fault) => fault && (fault.how !== "check" || job.check),
     );

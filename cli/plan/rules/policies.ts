@@ -22,6 +22,7 @@ const HEALS_SOONER = warning("A node that would recover by itself is replaced so
 const HEALS_MORE = warning("Healing replaces more nodes during an outage before it stops.");
 const JOINS_LONGER = warning("More instances are abandoned before the circuit breaker opens.");
 const SMOKE_JOB = warning("New instances are abandoned unless this job succeeds on them.");
+const PROBE_JOB = warning("A node on which tasks fail is replaced if this job fails there too.");
 const WINDOWS = together("days from to", warning("Nodes are drained at other times."));
 
 /** For a number of nodes or a percentage, which can't be compared with each other. */
@@ -185,6 +186,8 @@ export const POLICIES: Rules = {
           ? `Nodes are replaced while one of these checks is critical: ${dropped(to, from)}.`
           : "A critical check that is no longer listed is only reported.",
       ),
+    probeJob: ifRemoved(warning("Only nodes that Drover has installed can be probed."), PROBE_JOB),
+    ...each("probeJob.id probeJob.namespace", PROBE_JOB),
     "breaker.unhealthy": ifLargerShare(HEALS_MORE),
     "breaker.replacements": ifHigher(HEALS_MORE),
     "breaker.windowSeconds": ifLower(HEALS_MORE),

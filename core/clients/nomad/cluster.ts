@@ -9,6 +9,7 @@ import type {
 import type { Host } from "../../cluster/ports/hosts.ts";
 import type { Job, Workloads } from "../../cluster/ports/workloads.ts";
 import type { NomadNodeId } from "../../contracts/ids.ts";
+import { isProbeJob } from "../../contracts/probe.ts";
 import { PortError } from "../../engine/ports/index.ts";
 import { IndexedCache, RECENT_SECONDS } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
@@ -87,7 +88,10 @@ export function createClusterReader(
     async blocked() {
       const query = { namespace: "*", status: "blocked" };
       const all = await listAll(http, "/v1/evaluations", query, Evaluation);
-      return all.sort((a, b) => a.createdAt.getTime() - b.createdAt.getTime());
+      // No other node would help a probe.
+      return all
+        .filter(({ jobId }) => !isProbeJob(jobId))
+        .sort((a, b) => a.createdAt.getTime() - b.createdAt.getTime());
     },
     async queued({ namespace, jobId }) {
       const call = { path: `${jobPath(jobId)}/summary`, query: { namespace } };

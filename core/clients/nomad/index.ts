@@ -15,11 +15,13 @@ import {
   openApi,
 } from "../http/api.ts";
 import { createNamespaceCheck, OWN_TOKEN_PATH } from "./access.ts";
-import { createAllocations, createSmokeJobs } from "./allocations.ts";
+import { createAllocations } from "./allocations.ts";
 import { createClusterReader } from "./cluster.ts";
 import { createDiskCollection, readDisk } from "./disk.ts";
 import { createFindEligible } from "./find-eligible.ts";
 import { createFindNodes, createPool, readNode } from "./nodes.ts";
+import { createSmokeJobs } from "./pinned-jobs.ts";
+import { createProbes } from "./probes.ts";
 import { createSystemJobs } from "./system-jobs.ts";
 import { createTaskOutcomes } from "./task-outcomes.ts";
 import { createWorkloads } from "./workloads.ts";
@@ -74,6 +76,7 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
     hiddenNamespaces: createNamespaceCheck(http, options.token, now),
     introductionToken: createIntroductionToken(http),
     ...createSmokeJobs(http),
+    ...createProbes(http, workloads),
     ...createTaskOutcomes(http),
     pool,
     recentPool: cachedFor(RECENT_SECONDS, now, pool),
@@ -177,7 +180,7 @@ const ROTATION_RULES: readonly (readonly [pathStart: string, needs: string])[] =
   ],
 ];
 
-const SMOKE_POLICY = "submit-job in the namespace of the smoke job";
+const SMOKE_POLICY = "submit-job in the namespace of the smoke job or the probe";
 
 const VARIABLE = new RegExp(`^${VARIABLE_PATH}`);
 const SCALE = /^\/v1\/job\/.*\/scale$/;
@@ -240,6 +243,7 @@ const MEANINGS: readonly MeaningRow[] = [
     text: /while it is draining$|invalid scheduling eligibility|UUID must be/,
     means: "invalid",
   },
+  { path: "/v1/jobs", status: 500, text: /nonexistent (namespace|node pool)/, means: "invalid" },
   { statusFrom: 500, means: "unavailable" },
 ];
 
@@ -278,7 +282,7 @@ function forRotation(needs: string, hasToken: boolean): string {
     : `No Nomad token was sent: name its source in rotate.nomad; it needs ${needs}`;
 }
 
-/** Drover only writes the runs of smoke jobs, and counts. */
+/** Drover only writes the runs of smoke jobs and probes, and counts. */
 function isJobWrite({ method, path }: NamedCall): boolean {
   return method !== "GET" && path.startsWith("/v1/job");
 }

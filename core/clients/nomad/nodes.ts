@@ -8,6 +8,7 @@ import type {
   TaskDrivers,
 } from "../../cluster/ports/cluster.ts";
 import { InstanceId, type NodeId, NomadNodeId } from "../../contracts/ids.ts";
+import { PROBE_META } from "../../contracts/probe.ts";
 import { inBatches } from "../cache.ts";
 import { type ApiHttp, Time } from "../http/api.ts";
 
@@ -261,6 +262,7 @@ const NodeReading = Node.transform((node): NomadNode => {
     nodePool: node.NodePool,
     version: node.Attributes?.[VERSION_ATTRIBUTE] || null,
     drivers: node.Drivers,
+    ...(node.Meta?.[PROBE_META.key] === PROBE_META.value && { hasProbe: true }),
     createIndex: node.CreateIndex,
   };
 });

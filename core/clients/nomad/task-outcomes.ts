@@ -1,9 +1,16 @@
-import type { TaskFailure, TaskOutcome, TaskOutcomes } from "../../cluster/ports/tasks.ts";
+import type {
+  FailureKind,
+  PendingStart,
+  TaskFailure,
+  TaskOutcome,
+  TaskOutcomes,
+} from "../../cluster/ports/tasks.ts";
+import { isProbeJob } from "../../contracts/probe.ts";
 import { oneLine } from "../../contracts/util/text.ts";
 import { secondsBetween } from "../../contracts/util/time.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { filtersFor, listAll } from "./lists.ts";
-import { summarize, type TaskEvent, timeOf, WithTasks } from "./task-states.ts";
+import { summarize, type TaskEvent, type TaskState, timeOf, WithTasks } from "./task-states.ts";
 
 /** Each call costs one filtered list of allocations. That needs `read-job`. */
 export function createTaskOutcomes(http: ApiHttp): TaskOutcomes {
@@ -11,7 +18,10 @@ export function createTaskOutcomes(http: ApiHttp): TaskOutcomes {
     const pages = filters.map((filter) =>
       listAll(http, "/v1/allocations", { namespace: "*", filter }, WithTasks),
     );
-    return (await Promise.all(pages)).flat().map(outcomeOf);
+    return (await Promise.all(pages))
+      .flat()
+      .filter(({ JobID }) => !isProbeJob(JobID))
+      .map(outcomeOf);
   }
   return {
     outcomesOn: (nodes) => list(filtersFor("NodeID", nodes)),
@@ -26,19 +36,23 @@ export function createTaskOutcomes(http: ApiHttp): TaskOutcomes {
   };
 }
 
-function outcomeOf(body: WithTasks): TaskOutcome {
+export function outcomeOf(body: WithTasks): TaskOutcome {
   const status = summarize(body);
   const { id, namespace, jobId, group, jobType, version, nodeId, createdAt, healthy } = status;
-  const events = Object.values(body.TaskStates ?? {})
-    .flatMap(({ Events }) => Events ?? [])
-    .sort((a, b) => a.Time - b.Time);
+  const tasks = Object.values(body.TaskStates ?? {});
+  const events = tasks.flatMap(({ Events }) => Events ?? []).sort((a, b) => a.Time - b.Time);
   const started = events.findLast(({ Type }) => Type === "Started");
+  const state = stateOf(body);
+  const isStarting =
+    state === "live" && status.isPending && !started && !tasks.some((each) => causeIn(each));
+  const pending = isStarting ? pendingOf(tasks, events) : undefined;
   return {
     ...{ id, namespace, jobId, group, jobType, version, nodeId, createdAt, healthy },
     changedAt: status.changedAt,
     startedAt: started && timeOf(started.Time),
-    state: stateOf(body),
-    failure: failureOf(status, events),
+    state,
+    failure: hasFailed(status) ? failureOf(status, tasks, events) : undefined,
+    pending,
   };
 }
 
@@ -48,45 +62,102 @@ function stateOf({ ClientStatus, DesiredStatus }: WithTasks): TaskOutcome["state
   return ClientStatus === "pending" || ClientStatus === "running" ? "live" : "ended";
 }
 
-/** What a start needs from outside the node. Nomad's events name the hook or the step that has failed. */
-const DEPENDENCY = /pull|docker auth|artifact|vault|consul|template|identity|csi|volume/i;
+type Status = ReturnType<typeof summarize>;
+
 /** Two exits that are further apart are no crash loop. */
 const LOOP_SECONDS = 120;
-const MAX_MESSAGE_LENGTH = 200;
 
-function failureOf(
-  { exits, healthy, isPending, clientStatus, changedAt }: ReturnType<typeof summarize>,
-  events: readonly TaskEvent[],
-): TaskFailure | undefined {
-  const hasFailed = clientStatus === "failed";
+function hasFailed({ exits, healthy, isPending, clientStatus }: Status): boolean {
+  if (clientStatus === "failed" || healthy === false) return true;
   const [last, before] = exits.map(({ at }) => at).sort((a, b) => b.getTime() - a.getTime());
-  const isLooping = isPending && last && before && secondsBetween(before, last) < LOOP_SECONDS;
-  if (!hasFailed && healthy !== false && !isLooping) return undefined;
-  const cause = events.find(isCause);
-  if (!cause) return { kind: hasFailed ? "crash" : "check", at: changedAt, message: "" };
-  const message = oneLine(cause.DisplayMessage ?? "", MAX_MESSAGE_LENGTH);
-  return { kind: kindOf(cause), at: timeOf(cause.Time), message };
+  return Boolean(isPending && last && before && secondsBetween(before, last) < LOOP_SECONDS);
 }
 
-const START_FAILURES: Readonly<Record<string, "setup" | "driver">> = {
-  "Setup Failure": "setup",
-  "Driver Failure": "driver",
-};
-
-/** A task that Nomad stops is `Terminated`, too, but the exit comes after `Killing`. */
-function isCause(
-  { Type, Details }: TaskEvent,
-  index: number,
+/** A task that runs again has recovered, so the cause in another task goes first. @param events of all tasks. */
+function failureOf(
+  { clientStatus, changedAt }: Status,
+  tasks: readonly TaskState[],
   events: readonly TaskEvent[],
-): boolean {
-  if (Type === "Terminated")
-    return events[index - 1]?.Type !== "Killing" && Details?.exit_code !== "0";
-  return (
-    Type in START_FAILURES || Type === "Task hook failed" || Type === "Failed Artifact Download"
-  );
+): TaskFailure {
+  const earliest = (some: readonly TaskState[]): TaskFailure | undefined =>
+    some
+      .flatMap((task) => waitIn(task) ?? causeIn(task) ?? [])
+      .sort((a, b) => a.at.getTime() - b.at.getTime())[0];
+  const cause = earliest(tasks.filter(({ State }) => State !== "running")) ?? earliest(tasks);
+  if (cause) return cause;
+  const last = (type: string) => events.findLast(({ Type }) => Type === type);
+  if (clientStatus === "failed")
+    return { kind: "crash", at: changedAt, message: messageOf(last("Not Restarting")) };
+  const kind = last("Started") ? "check" : "pending";
+  return { kind, at: changedAt, message: messageOf(last(UNHEALTHY)) };
 }
 
-function kindOf({ Type, DisplayMessage = "" }: TaskEvent): TaskFailure["kind"] {
-  if (Type === "Terminated") return "crash";
-  return (!DEPENDENCY.test(DisplayMessage) && START_FAILURES[Type]) || "dependency";
+function pendingOf(tasks: readonly TaskState[], events: readonly TaskEvent[]): PendingStart {
+  const [wait] = tasks.flatMap((task) => waitIn(task) ?? []);
+  return {
+    isDependency: wait !== undefined,
+    message: wait?.message ?? messageOf(events.findLast(({ Type }) => Type !== UNHEALTHY)),
+  };
+}
+
+const UNHEALTHY = "Alloc Unhealthy";
+
+/** What a task that has not started waits for, if that is outside its node. A template with missing data never fails. */
+function waitIn({ Events }: TaskState): TaskFailure | undefined {
+  const events = (Events ?? []).filter(({ Type }) => Type !== UNHEALTHY);
+  const stop = events.findIndex(({ Type, FailsTask }) => Type === "Killing" && !FailsTask);
+  const last = (stop < 0 ? events : events.slice(0, stop)).at(-1);
+  if (!last || events.some(({ Type }) => Type === "Started")) return undefined;
+  const isPulling = last.Type === "Driver" && /image/i.test(last.DisplayMessage ?? "");
+  if (!isPulling && !["Template", "Downloading Artifacts"].includes(last.Type)) return undefined;
+  return { kind: "dependency", at: timeOf(last.Time), message: messageOf(last) };
+}
+
+/** The latest failure of a task, with the time at which it first failed in that way. */
+function causeIn({ Events }: TaskState): TaskFailure | undefined {
+  const causes: TaskFailure[] = [];
+  let isStopping = false;
+  for (const event of Events ?? []) {
+    if (event.Type === "Started") isStopping = false;
+    // The exit of a task that Nomad stops is no crash. A `shutdown_delay` puts another event before that exit.
+    const kind = isStopping ? undefined : kindOf(event);
+    if (kind) causes.push({ kind, at: timeOf(event.Time), message: messageOf(event) });
+    if (event.Type === "Killing" || event.Type === "Restart Signaled") isStopping = true;
+    if (event.Type === "Restarting") isStopping = false;
+  }
+  const last = causes.at(-1);
+  return last && { ...last, at: (causes.find(({ kind }) => kind === last.kind) ?? last).at };
+}
+
+/** What a start needs from outside the node. Nomad's events name the hook or the step that has failed. */
+const DEPENDENCY = /pull|docker auth|artifact|vault|consul|template|identity|csi|volume/i;
+
+/** Undefined if the event is no failure. */
+function kindOf(event: TaskEvent): FailureKind | undefined {
+  const { Type, DisplayMessage = "", Details, FailsTask } = event;
+  switch (Type) {
+    case "Terminated":
+      return Details?.exit_code === "0" ? undefined : "crash";
+    case "Setup Failure":
+      return DEPENDENCY.test(DisplayMessage) ? "dependency" : "setup";
+    case "Driver Failure":
+      return DEPENDENCY.test(DisplayMessage) ? "dependency" : "driver";
+    case "Task hook failed":
+    case "Failed Artifact Download":
+      return "dependency";
+    // After a failed login to Vault, or a failed template.
+    case "Killing":
+      return FailsTask ? "dependency" : undefined;
+    // By `check_restart`.
+    case "Restart Signaled":
+      return DisplayMessage.startsWith("healthcheck") ? "check" : undefined;
+    default:
+      return undefined;
+  }
+}
+
+const MAX_MESSAGE_LENGTH = 300;
+
+function messageOf(event: TaskEvent | undefined): string {
+  return oneLine(event?.DisplayMessage ?? "", MAX_MESSAGE_LENGTH);
 }

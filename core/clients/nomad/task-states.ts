@@ -9,6 +9,7 @@ const TaskEvent = z.object({
   /** In nanoseconds. */
   Time: z.number(),
   DisplayMessage: z.string().optional(),
+  FailsTask: z.boolean().optional(),
   Details: z
     .object({
       exit_code: z.string().optional(),
@@ -20,10 +21,12 @@ const TaskEvent = z.object({
 export type TaskEvent = z.infer<typeof TaskEvent>;
 
 const TaskState = z.object({
+  State: z.string().optional(),
   Restarts: z.number().default(0),
   /** The last ten. */
   Events: z.array(TaskEvent).nullish(),
 });
+export type TaskState = z.infer<typeof TaskState>;
 
 /** An entry of `GET /v1/allocations`, with the states of its tasks. */
 export const WithTasks = Listed.extend({

@@ -1,7 +1,8 @@
 import type { InstanceId, NodeId, NomadNodeId } from "../../contracts/ids.ts";
+import type { NodeProbes } from "./probes.ts";
 import type { SystemJobs } from "./system-jobs.ts";
 import type { TaskOutcomes } from "./tasks.ts";
-import type { TaskGroup, Workloads } from "./workloads.ts";
+import type { NamedJob, TaskGroup, Workloads } from "./workloads.ts";
 
 /** `unknown`: a status that Drover does not know. docs/tasks/heal.md says what follows from each. */
 export type NomadNodeStatus = "initializing" | "ready" | "down" | "disconnected" | "unknown";
@@ -57,6 +58,8 @@ export interface NomadNode {
   readonly nodePool: string;
   readonly version: string | null;
   readonly drivers: TaskDrivers;
+  /** Its machine has the image of Drover's own probe. */
+  readonly hasProbe?: true;
   /** Raft index of its registration: a newer node of an instance has a higher one. */
   readonly createIndex: number;
 }
@@ -97,10 +100,7 @@ export interface Allocation {
 }
 
 /** A job that has to succeed on a new node. */
-export interface SmokeJob {
-  readonly id: string;
-  readonly namespace: string;
-}
+export type SmokeJob = NamedJob;
 
 /** A node of a pool, as the list of nodes shows it. */
 export interface PooledNode {
@@ -145,7 +145,7 @@ export interface DrainRequest {
  * Nomad. Errors are a `PortError` of system `nomad`, also for 403 (`denied`), 429 (`throttled`), 5xx and
  * silence (`unavailable`): they never mean that something does not exist.
  */
-export interface Nomad extends Workloads, TaskOutcomes, Pick<SystemJobs, "systemJobs"> {
+export interface Nomad extends Workloads, TaskOutcomes, NodeProbes, Pick<SystemJobs, "systemJobs"> {
   /**
    * The nodes of an EC2 instance, best first: on its host before elsewhere, heard before silent, newer before older. They
    * have one of the host's names or addresses, or are named after the instance, whatever their domain. If there are

@@ -3,16 +3,25 @@ import type { JobRef } from "./workloads.ts";
 
 /**
  * How the tasks of an allocation have failed. `setup`: the client could not make its directory or its network. `driver`:
- * the task driver could not start a task. `dependency`: either of these failed for a registry, an artifact, a volume,
- * Consul or Vault. `crash`: a task has exited again and again, or for good. `check`: Nomad has called it unhealthy.
+ * the task driver could not start a task. `dependency`: a task has failed or still waits for a registry, an artifact, a
+ * template's data, a volume, Consul or Vault. `crash`: a task has exited again and again, or for good. `check`: its tasks
+ * have run, and Nomad has called it unhealthy. `pending`: Nomad has done so since no task started, and names no cause.
  */
-export type FailureKind = "setup" | "driver" | "dependency" | "crash" | "check";
+export type FailureKind = "setup" | "driver" | "dependency" | "crash" | "check" | "pending";
 
 export interface TaskFailure {
   readonly kind: FailureKind;
   /** When the failure first showed. */
   readonly at: Date;
   /** From the task's event. It is a user's text, and may be empty. */
+  readonly message: string;
+}
+
+/** Nomad wants an allocation to run, and none of its tasks has started or failed. Every start begins so. */
+export interface PendingStart {
+  /** It waits for a template's data, an image or an artifact, which says nothing about its node. */
+  readonly isDependency: boolean;
+  /** From its latest event, such as the name of a missing secret. It is a user's text, and may be empty. */
   readonly message: string;
 }
 
@@ -33,11 +42,13 @@ export interface TaskOutcome extends JobRef {
   /** Nomad's verdict. Batch jobs get none, and before Nomad 1.11 neither do system jobs. */
   readonly healthy: boolean | undefined;
   readonly failure: TaskFailure | undefined;
+  /** It has been so since `createdAt`. Batch jobs get no verdict, so nothing else shows a driver that hangs. */
+  readonly pending?: PendingStart | undefined;
   /** No check has tested its start. Only the job tells that, so it is set only where it matters. */
   readonly isUnchecked?: boolean;
 }
 
-/** Reads allocations with the events of their tasks, also the ended ones that Nomad has not collected yet. */
+/** Reads allocations with the events of their tasks, also the ended ones that Nomad has not collected yet. Probes are left out. */
 export interface TaskOutcomes {
   outcomesOn(nodes: readonly NomadNodeId[]): Promise<TaskOutcome[]>;
   /** A periodic or parameterized job stands for the jobs that it launches. */

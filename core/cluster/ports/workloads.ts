@@ -24,6 +24,12 @@ export interface JobRef {
   readonly jobId: string;
 }
 
+/** A job as the configuration names it. */
+export interface NamedJob {
+  readonly id: string;
+  readonly namespace: string;
+}
+
 interface Volume {
   readonly type: string;
   readonly source: string;

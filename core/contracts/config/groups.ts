@@ -1,5 +1,6 @@
 import * as z from "zod";
 import { GroupName } from "../ids.ts";
+import { PROBE_NAMESPACE } from "../probe.ts";
 import { CapacityPolicy } from "./capacity.ts";
 import { DisruptionPolicy } from "./disruption.ts";
 import { seconds, Text, UnitName } from "./fields.ts";
@@ -137,6 +138,15 @@ export const HealPolicy = z.strictObject({
     .optional()
     .describe(
       "The ids or names of [Consul node checks](../tasks/heal.md#your-own-checks) whose failure has the node replaced. Other critical checks are only reported.",
+    ),
+  probeJob: z
+    .strictObject({
+      id: Text.describe("The job."),
+      namespace: Text.default(PROBE_NAMESPACE).describe("Its namespace."),
+    })
+    .optional()
+    .describe(
+      "A sysbatch or parameterised job that [tests a node](../tasks/probe.md) on which tasks fail. Machines that Drover installs need none.",
     ),
   verifySeconds: seconds(15, 3_600)
     .default(180)

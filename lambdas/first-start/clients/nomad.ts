@@ -3,6 +3,7 @@ import type { ApiClientOptions, ApiHttp } from "../../../core/clients/http/api.t
 import { NOMAD, NOMAD_FOR_OTHERS } from "../../../core/clients/nomad/index.ts";
 import { readRaft } from "../../../core/clients/raft.ts";
 import { PLATFORM_NAMESPACE } from "../../../core/contracts/config/platform.ts";
+import { PROBE_NAMESPACE } from "../../../core/contracts/probe.ts";
 import { SNAPSHOT_POLICY } from "../../../core/contracts/stored/snapshots.ts";
 import { compareVersions } from "../../../core/contracts/versions.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
@@ -93,6 +94,7 @@ export function createNomadServers(options: NomadServersOptions): NomadServers {
         ...policyWithToken("drover", "nomad-drover", names.nomadToken),
         ...(await snapshotParts()),
         namedPart(http, NAMESPACES, PLATFORM_NAMESPACE),
+        namedPart(http, NAMESPACES, PROBE_NAMESPACE),
         ...policyWithToken("platform", "nomad-platform", names.nomadPlatformToken),
         // Nomad itself creates a pool only with its first node, and refuses jobs for it until then.
         ...[...new Set(nodePools)].map((pool) => ({

@@ -30,6 +30,7 @@ import { timeOf } from "../../../core/clients/nomad/task-states.ts";
 import { createWorkloads } from "../../../core/clients/nomad/workloads.ts";
 import { isSilent } from "../../../core/cluster/identity.ts";
 import { jobKey } from "../../../core/cluster/services.ts";
+import { isProbeJob } from "../../../core/contracts/probe.ts";
 import type { ConsulSurvey, NomadSurvey } from "../ports.ts";
 
 /** Those of services come with `serviceAllocations`. */
@@ -41,6 +42,19 @@ const FAILED_ALLOCATIONS = {
 const FailedAllocation = z
   .object({ NodeID: z.string(), ModifyTime: z.number() })
   .transform(({ NodeID, ModifyTime }) => ({ nodeId: NodeID, changedAt: timeOf(ModifyTime) }));
+
+const UNSETTLED = {
+  namespace: "*",
+  filter: 'ClientStatus == "failed" or ClientStatus == "pending" and DesiredStatus == "run"',
+  task_states: "false",
+};
+const Unsettled = z.object({
+  JobID: z.string(),
+  NodeID: z.string(),
+  ClientStatus: z.enum(["failed", "pending"]),
+  CreateTime: z.number(),
+  ModifyTime: z.number(),
+});
 
 const FailedDeployment = z
   .object({ Namespace: z.string(), JobID: z.string(), JobVersion: z.number() })
@@ -77,6 +91,17 @@ export function createNomadSurvey(options: NomadOptions): NomadSurvey & { close(
     ...createSystemJobs(http, workloads),
     ...createTaskOutcomes(http),
     failedAllocations: () => listAll(http, "/v1/allocations", FAILED_ALLOCATIONS, FailedAllocation),
+    async failedOrPending() {
+      const all = await listAll(http, "/v1/allocations", UNSETTLED, Unsettled);
+      return all
+        .filter(({ JobID }) => !isProbeJob(JobID))
+        .map((body) => ({
+          nodeId: body.NodeID,
+          clientStatus: body.ClientStatus,
+          createdAt: timeOf(body.CreateTime),
+          changedAt: timeOf(body.ModifyTime),
+        }));
+    },
     servers: () => readServers(http),
     mayScale: () => mayScale(http),
     async checkWriteAccess() {

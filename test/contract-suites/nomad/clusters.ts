@@ -1,4 +1,6 @@
 import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import { INSTANCE_ID_ATTRIBUTE, ZONE_ATTRIBUTE } from "../../../core/clients/nomad/nodes.ts";
 import type { Nomad } from "../../../core/cluster/ports/cluster.ts";
 import { NomadNodeId } from "../../../core/contracts/ids.ts";
@@ -52,6 +54,8 @@ export interface Cluster {
   readonly killClient: ((index: number) => Promise<void>) | undefined;
   /** Adds a client with these limits of its garbage collector; undefined when that can't be done here. */
   readonly addNode: ((limits: Record<string, number>) => Promise<ContractNode>) | undefined;
+  /** Answers the TCP checks of a job on a port of the loopback address, until it is closed. */
+  answerChecks(jobId: string): Promise<{ readonly port: number; close(): void }>;
   /** Whether the client of an allocation has its directory. */
   hasDirectory(allocationId: string): Promise<boolean>;
   stop(): Promise<void>;
@@ -136,6 +140,10 @@ export async function startModelCluster(): Promise<Cluster & OwnAgents> {
       model.stopAgent(id);
       model.startAgent(id);
     },
+    answerChecks: async (jobId) => ({
+      port: 8_080,
+      close: () => model.setJobFault(jobId, { how: "check", hitsRunning: true }),
+    }),
     async hasDirectory(id) {
       const allocation = model.state.allocations.get(id);
       return allocation !== undefined && !model.isCollected(allocation);
@@ -245,6 +253,11 @@ function realCluster(address: string, managementToken: string, nodes: Cluster["n
     nodes,
     killClient: undefined,
     addNode: undefined,
+    async answerChecks() {
+      const server = createServer((socket) => socket.destroy()).unref();
+      await once(server.listen(0, "127.0.0.1"), "listening");
+      return { port: (server.address() as AddressInfo).port, close: () => server.close() };
+    },
     async hasDirectory(id) {
       const headers = { "X-Nomad-Token": managementToken };
       const answer = await fetch(`${address}/v1/client/fs/stat/${id}?path=alloc`, { headers });

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, test } from "vitest";
-import type { Cluster } from "./clusters.ts";
-import { jobsIn, type TestJob } from "./jobs.ts";
+import { type Cluster, operator } from "./clusters.ts";
+import { jobBody, jobsIn, type TestJob } from "./jobs.ts";
 
 const NO_DEPLOYMENT = { Update: { MaxParallel: 0 } };
 const RestartPolicy = { Attempts: 1, Delay: 1e9, Interval: 600e9, Mode: "fail" };
@@ -74,6 +74,127 @@ export function failuresContract(cluster: () => Cluster): void {
       const healthy = async () => (await job.outcomes()).filter((each) => each.healthy);
       await until(async () => (await healthy()).length === 2);
       expect(await healthy()).toMatchObject(Array(2).fill({ state: "live", failure: undefined }));
+    });
+  });
+}
+
+/** Failures that Nomad's verdict alone would give the wrong cause. */
+export function causesContract(cluster: () => Cluster): void {
+  const { nomad, until, get, jobOf, tidy } = jobsIn(cluster);
+  const update = { HealthyDeadline: 8e9 };
+  const service = {
+    Name: "web",
+    Provider: "nomad",
+    PortLabel: "web",
+    Checks: [{ Type: "tcp", Interval: 1e9, Timeout: 1e9 }],
+  };
+
+  async function run(job: TestJob) {
+    const { ref, register } = jobOf(job);
+    await register();
+    const first = async () =>
+      (await nomad().outcomesOf([ref])).sort((a, b) => +a.createdAt - +b.createdAt)[0];
+    const once = async (isSo) => {
+      await until(async () => Boolean(await first()) && Boolean(isSo(await first())));
+      return first();
+    };
+    const stop = () => operator(cluster(), "DELETE", `/v1/job/${job.id}`);
+    return { ref, once, stop };
+  }
+
+  async function wait(seconds: number) {
+    const end = +cluster().now() + seconds * 1_000;
+    await until(async () => +cluster().now() >= end);
+  }
+
+  describe("the causes of failures", () => {
+    afterEach(tidy);
+
+    test("a template that waits is a dependency, before and after Nomad's verdict", async () => {
+      const job = await run({ id: "contract-template", fault: "template", update });
+      const message = expect.stringMatching(/^Missing: nomad.var.block\(nomad\/jobs@default/);
+      await job.once(({ pending }) => pending?.isDependency);
+      expect(await job.once(({ healthy }) => healthy === false)).toMatchObject({
+        state: "live",
+        pending: { isDependency: true, message },
+        failure: { kind: "dependency", message },
+      });
+    });
+
+    test("a failed login to Vault is a dependency", async () => {
+      const job = await run({ id: "contract-login", fault: "vault", group: NO_DEPLOYMENT });
+      expect(await job.once(({ state }) => state === "ended")).toMatchObject({
+        startedAt: undefined,
+        failure: { kind: "dependency", message: expect.stringMatching(/^Vault: failed to derive/) },
+      });
+    });
+
+    test("a task that crashes after its verdict stays healthy for Nomad", async () => {
+      const job = await run({ id: "contract-late-crash", runsSeconds: 5, fails: true });
+      expect(await job.once(({ state }) => state === "ended")).toMatchObject({
+        healthy: true,
+        failure: { kind: "crash", message: "Exit Code: 1" },
+      });
+    });
+
+    test("a replica that fails its check and is stopped after a shutdown_delay has not crashed", async () => {
+      const job = await run({
+        id: "contract-delay",
+        fault: "check",
+        update: { ...update, HealthCheck: "checks" },
+        task: { ShutdownDelay: 1e9, Config: { command: "/bin/sleep", args: ["600"] } },
+        group: { Networks: [{ DynamicPorts: [{ Label: "web" }] }], Services: [service] },
+      });
+      await job.once(({ healthy }) => healthy === false);
+      await job.stop();
+      await until(async () => {
+        const [{ TaskStates }] = await get("/v1/job/contract-delay/allocations");
+        const types = TaskStates.t.Events.map(({ Type }) => Type).join();
+        return types.includes("Killing,Waiting for shutdown delay,Terminated");
+      });
+      expect((await job.once(() => true)).failure.kind).toBe("check");
+    });
+
+    test("checks that begin to fail later change no verdict, and move nothing", async () => {
+      const listener = await cluster().answerChecks("contract-late-check");
+      const ReservedPorts = [{ Label: "web", Value: listener.port }];
+      const job = await run({
+        id: "contract-late-check",
+        update: { HealthCheck: "checks" },
+        group: { Networks: [{ ReservedPorts }], Services: [service] },
+      });
+      const { id } = await job.once(({ healthy }) => healthy);
+      expect(await nomad().passesChecks(job.ref, id)).toBe(true);
+      listener.close();
+      await until(async () => (await nomad().passesChecks(job.ref, id)) === false);
+      await wait(3);
+      expect(await nomad().outcomesOf([job.ref])).toMatchObject([
+        { id, state: "live", healthy: true, failure: undefined },
+      ]);
+    });
+
+    test("a start that hangs stays pending without a verdict, also after it is told to stop", async () => {
+      // Not by `jobOf`, which would wait for its end.
+      const ref = { namespace: "default", jobId: "contract-hang" };
+      await operator(
+        cluster(),
+        "POST",
+        "/v1/jobs",
+        jobBody({ id: ref.jobId, type: "batch", fault: "hang" }),
+      );
+      await until(async () => (await nomad().outcomesOf([ref])).length > 0);
+      await wait(4);
+      const [outcome] = await nomad().outcomesOf([ref]);
+      expect(outcome).toMatchObject({
+        healthy: undefined,
+        failure: undefined,
+        pending: { isDependency: false },
+      });
+      await operator(cluster(), "DELETE", `/v1/job/${ref.jobId}`);
+      await wait(4);
+      expect(await nomad().allocations(outcome.nodeId)).toContainEqual(
+        expect.objectContaining({ id: outcome.id, desiredStatus: "stop", clientStatus: "pending" }),
+      );
     });
   });
 }

@@ -2,10 +2,11 @@ import { afterAll, beforeAll, describe } from "vitest";
 import type { Cluster } from "./clusters.ts";
 import { collectionContract } from "./collection.ts";
 import { drainContract, lossContract } from "./drain.ts";
-import { failuresContract } from "./failures.ts";
+import { causesContract, failuresContract } from "./failures.ts";
 import { groupsContract } from "./groups.ts";
 import { introductionContract, smokeContract } from "./joining.ts";
 import { accessContract, nodeContract, surveyContract } from "./nodes.ts";
+import { probesContract } from "./probes.ts";
 import { rollingContract } from "./rolling.ts";
 import { nomadAclTokenContract, nomadKeysContract, nomadVariableContract } from "./rotation.ts";
 import { schedulingContract } from "./scheduling.ts";
@@ -27,6 +28,7 @@ const PARTS = {
   ],
   jobs: [groupsContract, schedulingContract],
   volumes: [failuresContract, volumesContract],
+  tasks: [probesContract, causesContract],
   drains: [systemJobsContract, drainContract],
   losses: [rollingContract, lossContract],
 };

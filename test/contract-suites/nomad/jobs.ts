@@ -15,7 +15,9 @@ export interface TestJob {
   /** At the end of that, and without another try. */
   readonly fails?: boolean;
   /** How its task fails on every node. */
-  readonly fault?: "setup" | "driver" | "crash";
+  readonly fault?: "setup" | "driver" | "crash" | "check" | "hang" | "template" | "vault";
+  /** More for its task. */
+  readonly task?: object;
   readonly parameterized?: boolean;
   /** It has a `csi_plugin` block, and never opens the plugin's socket. */
   readonly isPlugin?: boolean;
@@ -38,7 +40,7 @@ export interface TestJob {
  * The body of `POST /v1/jobs`. A real Nomad runs the script; the model goes by the Meta, since it
  * can't run anything.
  */
-export function jobBody(job: TestJob): object {
+export function jobBody(job: TestJob) {
   const stop = job.stopTakesSeconds ?? 0;
   const type = job.type ?? "service";
   const { runsSeconds, fails = false } = job;
@@ -81,11 +83,16 @@ export function jobBody(job: TestJob): object {
           }),
           // The real clients have this network's configuration, and lack its plugin.
           ...(job.fault === "setup" && { Networks: [{ Mode: "cni/broken" }] }),
+          ...(job.fault === "hang" && { Networks: [{ Mode: "cni/hanging" }] }),
           ...job.group,
           Tasks: [
             {
               ...task(script, job.memoryMb),
               ...(job.fault === "driver" && { Config: { command: "/no/such/program" } }),
+              ...(job.fault === "template" && { Templates: [MISSING_SECRET] }),
+              // The real clients have a Vault that refuses every login.
+              ...(job.fault === "vault" && { Vault: { Role: "unknown" } }),
+              ...job.task,
               Name: "t",
               KillTimeout: (job.killTimeoutSeconds ?? 5) * 1e9,
               ...(job.isPlugin && {
@@ -113,6 +120,10 @@ function task(script: string, MemoryMB = 20): object {
   };
 }
 
+const MISSING_SECRET = {
+  DestPath: "secrets/password",
+  EmbeddedTmpl: '{{ with nomadVar "nomad/jobs" }}{{ .password }}{{ end }}',
+};
 const first = { Hook: "prestart", Sidecar: false };
 const healthy = {
   MaxParallel: 1,

@@ -10,6 +10,7 @@ import { INSTANCE_ID_ATTRIBUTE } from "../../../core/clients/nomad/nodes.ts";
 import { VOLUME_CLAIM_GC } from "../../../infra/machines/volume-claims.ts";
 import { freePorts, watchProcess } from "../../../local/stack/consul-agents.ts";
 import { startFakeImds } from "./imds.ts";
+import { startRefusingVault } from "./refusing-vault.ts";
 
 export interface RealNomad {
   readonly address: string;
@@ -48,10 +49,12 @@ export async function startRealNomad(options: {
   const states = await mkdtemp("/tmp/drover-state-");
   const agents: Agent[] = [];
   const imds = startFakeImds();
+  const vault = await startRefusingVault();
 
   async function stop(): Promise<void> {
     await removeAgents(directory, agents);
     await rm(states, { recursive: true, force: true });
+    vault.close();
     await imds.close();
   }
 
@@ -64,10 +67,17 @@ export async function startRealNomad(options: {
     const nodeIds: string[] = [];
     const start = async (index: number, identity: Identity, imdsAddress: string) => {
       const { name = `client-${index}`, client } = identity;
-      const agent = await startClientAgent(options.bin, directory, name, server, imdsAddress, {
-        state_dir: join(states, `${index}`),
-        ...client,
-      });
+      const agent = await startClientAgent(
+        options.bin,
+        directory,
+        name,
+        server,
+        { imdsAddress, vaultAddress: vault.address },
+        {
+          state_dir: join(states, `${index}`),
+          ...client,
+        },
+      );
       agents.push(agent);
       clients[index] = { agent, identity, imdsAddress };
       return agent;
@@ -231,7 +241,7 @@ async function startClientAgent(
   directory: string,
   name: string,
   server: Agent,
-  imdsAddress: string,
+  { imdsAddress, vaultAddress }: Record<"imdsAddress" | "vaultAddress", string>,
   more: Identity["client"] = {},
 ): Promise<Agent> {
   const firstPort = 20_000 + 100 * (portRange++ % PORT_RANGES);
@@ -243,15 +253,16 @@ async function startClientAgent(
       min_dynamic_port: firstPort,
       max_dynamic_port: firstPort + 99,
       ...ANY_DISK,
-      cni_config_dir: await brokenNetwork(directory),
+      ...(await brokenNetworks(directory)),
       chroot_env: await smallestChroot(),
       options: {
         "driver.allowlist": "raw_exec,exec",
-        "fingerprint.denylist": "env_gce,env_azure,env_digitalocean,consul,vault",
+        "fingerprint.denylist": "env_gce,env_azure,env_digitalocean,consul",
       },
       ...more,
       meta: { ...ANY_DISK.meta, ...more.meta },
     },
+    vault: { enabled: true, address: vaultAddress },
     plugin: [{ raw_exec: [{ config: [{ enabled: true }] }] }],
   };
   return startAgent(bin, directory, name, config, {
@@ -261,13 +272,22 @@ async function startClientAgent(
   });
 }
 
-/** The CNI network `broken`, whose plugin does not exist. @returns the folder with its configuration. */
-async function brokenNetwork(directory: string): Promise<string> {
-  const folder = join(directory, "cni");
-  const network = { cniVersion: "0.4.0", name: "broken", plugins: [{ type: "no-such-plugin" }] };
-  await mkdir(folder, { recursive: true });
-  await writeFile(join(folder, "broken.conflist"), JSON.stringify(network));
-  return folder;
+/** It takes 25 s to fail at making a network. */
+const HANGING_PLUGIN = `#!/bin/sh
+[ "$CNI_COMMAND" != ADD ] || { sleep 25; exit 1; }
+echo '{"cniVersion": "0.4.0", "supportedVersions": ["0.4.0"]}'
+`;
+
+/** The CNI networks `broken`, whose plugin does not exist, and `hanging`. @returns their settings for a `client` block. */
+async function brokenNetworks(directory: string) {
+  const [cni_config_dir, cni_path] = [join(directory, "cni"), join(directory, "cni-plugins")];
+  for (const folder of [cni_config_dir, cni_path]) await mkdir(folder, { recursive: true });
+  for (const [name, type] of Object.entries({ broken: "no-such-plugin", hanging: "hanging" })) {
+    const network = { cniVersion: "0.4.0", name, plugins: [{ type }] };
+    await writeFile(join(cni_config_dir, `${name}.conflist`), JSON.stringify(network));
+  }
+  await writeFile(join(cni_path, "hanging"), HANGING_PLUGIN, { mode: 0o755 });
+  return { cni_config_dir, cni_path };
 }
 
 /** For tasks of the `exec` driver: `/bin/true` and its libraries, in place of a copy of `/usr`. */

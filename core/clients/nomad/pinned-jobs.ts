@@ -1,0 +1,99 @@
+import * as z from "zod";
+import type { Nomad } from "../../cluster/ports/cluster.ts";
+import type { JobRef, NamedJob } from "../../cluster/ports/workloads.ts";
+import type { NomadNodeId } from "../../contracts/ids.ts";
+import type { ApiHttp } from "../http/api.ts";
+import { jobPath } from "./allocations.ts";
+
+// Runs a job once on one node. A run is a separate job, since a dispatched parameterised job can't be bound to a node,
+// and a sysbatch job does not run on nodes newer than itself (hashicorp/nomad#23858).
+
+/** The id of a smoke run is derived from the node's, so repeated calls make one run. */
+export function createSmokeJobs(http: ApiHttp): Pick<Nomad, "smokeRun" | "endSmokeRun"> {
+  return {
+    async smokeRun(job, nodeId) {
+      const template = await readTemplate(http, job);
+      if (!template) return undefined;
+      const jobId = `${job.id}/drover-${nodeId}`;
+      await submitPinned(http, { namespace: job.namespace, jobId }, template, nodeId);
+      return jobId;
+    },
+    endSmokeRun: ({ namespace }, jobId) => purgeJob(http, { namespace, jobId }),
+  };
+}
+
+/** @returns undefined when the job does not exist, is stopped, or is neither sysbatch nor parameterised. */
+export async function readTemplate(
+  http: ApiHttp,
+  { id, namespace }: NamedJob,
+): Promise<JobTemplate | undefined> {
+  const call = { method: "GET", path: jobPath(id), query: { namespace } } as const;
+  const job = (await http.read(call, JobTemplate))?.value;
+  return job && !job.Stop && (job.ParameterizedJob || job.Type === "sysbatch") ? job : undefined;
+}
+
+/**
+ * Submits a batch job that does the same as the template, once and only on this node. Unlike sysbatch it waits until
+ * the node is eligible. A failed run is not rescheduled, since the failure is the result.
+ */
+export async function submitPinned(
+  http: ApiHttp,
+  { namespace, jobId }: JobRef,
+  template: JobTemplate,
+  nodeId: NomadNodeId,
+): Promise<void> {
+  const onNode = { LTarget: `\${node.unique.id}`, RTarget: nodeId, Operand: "=" };
+  const copied = Object.entries(template).filter(([field]) => !NOT_COPIED.includes(field));
+  const Job = {
+    ...Object.fromEntries(copied),
+    ID: jobId,
+    Name: jobId,
+    Namespace: namespace,
+    Type: "batch",
+    Constraints: [...(template.Constraints ?? []), onNode],
+    TaskGroups: template.TaskGroups?.map((group) => ({
+      ...group,
+      Count: 1,
+      ReschedulePolicy: { Attempts: 0, Unlimited: false },
+    })),
+  };
+  const query = { namespace };
+  await http.send({ method: "POST", path: "/v1/jobs", query, body: { Job }, repeatable: true });
+}
+
+export async function purgeJob(http: ApiHttp, { namespace, jobId }: JobRef): Promise<void> {
+  const query = { namespace, purge: "true" };
+  await http.send({ method: "DELETE", path: jobPath(jobId), query, repeatable: true });
+}
+
+/** Fields that belong to the template itself, or are set by the servers. */
+const NOT_COPIED = [
+  "CreateIndex",
+  "DispatchIdempotencyToken",
+  "Dispatched",
+  "JobModifyIndex",
+  "ModifyIndex",
+  "Multiregion",
+  "NomadTokenID",
+  "ParameterizedJob",
+  "ParentID",
+  "Payload",
+  "Periodic",
+  "Stable",
+  "Status",
+  "StatusDescription",
+  "Stop",
+  "SubmitTime",
+  "Version",
+  "VersionTag",
+];
+
+/** `GET /v1/job/:id`: the fields that are read. All others are copied into the run. */
+const JobTemplate = z.looseObject({
+  Type: z.string(),
+  Stop: z.boolean().optional(),
+  ParameterizedJob: z.looseObject({}).nullish(),
+  Constraints: z.array(z.unknown()).nullish(),
+  TaskGroups: z.array(z.looseObject({ Tasks: z.array(z.looseObject({})).nullish() })).nullish(),
+});
+export type JobTemplate = z.infer<typeof JobTemplate>;

@@ -1,0 +1,205 @@
+import * as z from "zod";
+import type { NomadNode } from "../../cluster/ports/cluster.ts";
+import type { NodeProbes, ProbeResult, ProbeRun, ProbeStart } from "../../cluster/ports/probes.ts";
+import type { TaskFailure } from "../../cluster/ports/tasks.ts";
+import type { JobRef, Workloads } from "../../cluster/ports/workloads.ts";
+import {
+  PROBE_IMAGE,
+  PROBE_NAMESPACE,
+  PROBE_UNREACHED,
+  probeJobId,
+} from "../../contracts/probe.ts";
+import { secondsBetween } from "../../contracts/util/time.ts";
+import { PortError } from "../../engine/ports/index.ts";
+import type { ApiHttp } from "../http/api.ts";
+import { jobPath } from "./allocations.ts";
+import { readNode } from "./nodes.ts";
+import { type JobTemplate, purgeJob, readTemplate, submitPinned } from "./pinned-jobs.ts";
+import { outcomeOf } from "./task-outcomes.ts";
+import { WithTasks } from "./task-states.ts";
+
+/**
+ * A probe is a batch job that is pinned to its node, and has passed when it completes. The name of its task group tells
+ * the runs apart, since Nomad keeps the allocations of a purged job for a while.
+ */
+export function createProbes(
+  http: ApiHttp,
+  workloads: Pick<Workloads, "blockedGroups">,
+): NodeProbes {
+  async function start(run: ProbeRun): Promise<ProbeStart> {
+    const { nodeId, job } = run;
+    const node = await readNode(http, nodeId);
+    if (!node) return cannotRun("Nomad does not know the node");
+    if (!job && !node.hasProbe) return { kind: "no-probe" };
+    const template = job ? await readTemplate(http, job) : OWN_PROBE;
+    if (template?.TaskGroups?.length !== 1) {
+      const wanted = "sysbatch or parameterised job with one task group";
+      return cannotRun(`heal.probeJob: ${job?.id} in ${job?.namespace} is no ${wanted}`);
+    }
+    await submitPinned(http, refOf(run), asProbe(template, run, node), nodeId);
+    return { kind: "started" };
+  }
+
+  async function readProbe(run: ProbeRun, now: Date): Promise<ProbeResult> {
+    const ref = refOf(run);
+    const read = async <T>(part: string, schema: z.ZodType<T>): Promise<T | undefined> => {
+      const call = { path: jobPath(ref.jobId) + part, query: { namespace: ref.namespace } };
+      return (await http.read({ method: "GET", ...call }, schema))?.value;
+    };
+    const group = groupOf(run);
+    const [job, all = []] = await Promise.all([
+      read("", Groups),
+      read("/allocations", z.array(WithTasks)),
+    ]);
+    if (!job?.TaskGroups.some(({ Name }) => Name === group)) return { kind: "not-started" };
+    const [latest] = all
+      .filter(({ TaskGroup }) => TaskGroup === group)
+      .sort((a, b) => b.CreateTime - a.CreateTime);
+    if (latest) return resultOf(latest, run, now);
+    if (!(await workloads.blockedGroups(ref)).has(group)) return { kind: "running" };
+    return { kind: "unplaced", why: await whyUnplaced(run, ref) };
+  }
+
+  /** Nomad's reasons include those of all other nodes, which the probe's own constraint filters out. */
+  async function whyUnplaced(run: ProbeRun, ref: JobRef): Promise<string> {
+    if (!(await readNode(http, run.nodeId))?.eligible) return "the node is ineligible";
+    const reasons = (await workloads.blockedGroups(ref)).get(groupOf(run))?.split(", ") ?? [];
+    return reasons.filter((each) => !each.includes(run.nodeId)).join(", ") || "no eligible node";
+  }
+
+  return {
+    startProbe: (run) =>
+      start(run).catch((error: unknown) => {
+        if (isRefusal(error)) return cannotRun(error.message);
+        throw error;
+      }),
+    readProbe,
+    endProbe: (run) =>
+      purgeJob(http, refOf(run)).catch((error: unknown) => {
+        if (!(error instanceof PortError && error.kind === "denied")) throw error;
+      }),
+  };
+}
+
+const Groups = z.object({ TaskGroups: z.array(z.object({ Name: z.string() })) });
+
+function refOf({ nodeId, job }: Omit<ProbeRun, "at">): JobRef {
+  return { namespace: job?.namespace ?? PROBE_NAMESPACE, jobId: probeJobId(nodeId) };
+}
+
+function groupOf({ at }: ProbeRun): string {
+  return `run-${Math.floor(at.getTime() / 1_000)}`;
+}
+
+function isRefusal(error: unknown): error is PortError {
+  return error instanceof PortError && (error.kind === "denied" || error.kind === "invalid");
+}
+
+function cannotRun(why: string): { readonly kind: "cannot-run"; readonly why: string } {
+  return { kind: "cannot-run", why };
+}
+
+/** A job preempts only those whose priority is ten lower, so this one never does. It registers no service. */
+function asProbe(template: JobTemplate, run: ProbeRun, { nodePool }: NomadNode): JobTemplate {
+  return {
+    ...template,
+    Priority: 1,
+    NodePool: nodePool,
+    Datacenters: ["*"],
+    TaskGroups: template.TaskGroups?.map(({ Services: _, Scaling: _scaling, ...group }) => ({
+      ...group,
+      Name: groupOf(run),
+      Tasks: group.Tasks?.map(({ Services: _, ...task }) => task),
+    })),
+  };
+}
+
+/** A probe needs nothing from outside its node, so a sound node starts it within seconds. */
+const PENDING_SECONDS = 180;
+/** A job that does not end may just be written so. */
+const RUNNING_SECONDS = 300;
+
+function resultOf(body: WithTasks, run: ProbeRun, now: Date): ProbeResult {
+  const { state, failure, pending, createdAt } = outcomeOf(body);
+  if (state === "finished") return { kind: "passed" };
+  if (failure && body.ClientStatus === "failed") return resultOfFailure(failure, run);
+  if (state === "ended") return cannotRun("its allocation was stopped or lost before it ended");
+  // Nomad's clock may be behind.
+  const seconds = Math.min(secondsBetween(run.at, now), secondsBetween(createdAt, now));
+  if (pending && !pending.isDependency && seconds >= PENDING_SECONDS) {
+    const why = `its task has stayed pending for ${PENDING_SECONDS / 60} minutes`;
+    return { kind: "failed", why: withMessage(why, pending.message) };
+  }
+  if (seconds < RUNNING_SECONDS) return { kind: "running" };
+  const why = `it has not ended within ${RUNNING_SECONDS / 60} minutes`;
+  return cannotRun(withMessage(why, (pending ?? failure)?.message));
+}
+
+function resultOfFailure({ kind, message }: TaskFailure, { job }: ProbeRun): ProbeResult {
+  if (kind === "dependency")
+    return cannotRun(withMessage("it lacks something from outside the node", message));
+  const isUnreached = !job && Number(/^Exit Code: (\d+)/.exec(message)?.[1]) === PROBE_UNREACHED;
+  const exited = isUnreached ? "its port does not answer at the node's address" : "it has exited";
+  return {
+    kind: "failed",
+    why: withMessage(kind === "crash" ? exited : "it could not be started", message),
+  };
+}
+
+function withMessage(clause: string, message: string | undefined): string {
+  return message ? `${clause} (${message})` : clause;
+}
+
+const PORT = 8080;
+
+/** Tries for about half a minute. Nomad would interpolate a variable in braces. */
+const CONNECT = `for attempt in 1 2 3 4 5 6 7 8 9 10; do
+  /usr/bin/timeout 2 /bin/bash -c 'read -r line </dev/tcp/$NOMAD_HOST_IP_probe/$NOMAD_HOST_PORT_probe && [ "$line" = drover ]' && exit
+  /bin/sleep 2
+done
+exit ${PROBE_UNREACHED}`;
+
+function task(Name: string, Config: object): Record<string, unknown> {
+  return {
+    Name,
+    Driver: "docker",
+    User: "65534",
+    Config: {
+      image: PROBE_IMAGE,
+      // Docker's own limit, which Nomad does not reserve. A container may need more than 10 MB to start.
+      memory_hard_limit: 128,
+      // In place of the pool's log driver, which may depend on CloudWatch.
+      logging: [{ type: "json-file" }],
+      ...Config,
+    },
+    // The least memory that Nomad accepts. With less CPU, the tasks of a busy node could starve the probe.
+    Resources: { CPU: 20, MemoryMB: 10 },
+    LogConfig: { Disabled: true, MaxFiles: 1, MaxFileSizeMB: 1 },
+    KillSignal: "SIGKILL",
+  };
+}
+
+/** A server in a bridge network, and a client on the host's network that takes the path of a health check. */
+const OWN_PROBE: JobTemplate = {
+  Type: "batch",
+  TaskGroups: [
+    {
+      Networks: [{ Mode: "bridge", DynamicPorts: [{ Label: "probe", To: PORT }] }],
+      EphemeralDisk: { SizeMB: 10 },
+      RestartPolicy: { Attempts: 0, Mode: "fail" },
+      Tasks: [
+        {
+          ...task("server", {
+            command: "/usr/bin/systemd-socket-activate",
+            args: [
+              ...[`--listen=0.0.0.0:${PORT}`, "--accept", "--inetd"],
+              ...["/bin/bash", "--norc", "-c", "echo drover"],
+            ],
+          }),
+          Lifecycle: { Hook: "prestart", Sidecar: true },
+        },
+        task("client", { network_mode: "host", command: "/bin/bash", args: ["-c", CONNECT] }),
+      ],
+    },
+  ],
+};
