@@ -7,6 +7,7 @@ import { checkDeployment, findTable } from "../doctor/deployment.ts";
 import { conclude, look, printFinding, type Subject } from "../doctor/finding.ts";
 import { checkItems } from "../doctor/items.ts";
 import { checkLogins } from "../doctor/logins.ts";
+import { checkProbe } from "../doctor/probes.ts";
 import { checkScaling } from "../doctor/scaling.ts";
 import { checkSubscriptions } from "../doctor/subscriptions.ts";
 import { checkAgents, checkGroup, checkNetwork, checkSecrets } from "../doctor/surroundings.ts";
@@ -60,13 +61,15 @@ async function doctor(options: Options): Promise<void> {
     ["secrets", () => checkSecrets(config)],
     ...checkSubscriptions(config),
     ...config.groups.flatMap((group): Subject[] => {
-      if (group.site) return [];
       const about = `group ${group.name}`;
+      const probe: Subject = [about, () => checkProbe(group, cluster !== undefined, process.env)];
+      if (group.site) return [probe];
       const agents: Subject = [about, () => checkAgents(group)];
       return [
         [about, () => checkGroup(group, config, modeOf?.(group.name))],
         [about, () => checkScaling(group)],
         ...(group.heal.enabled ? [agents] : []),
+        probe,
       ];
     }),
     ...(options.client ?? []).map(

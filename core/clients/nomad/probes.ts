@@ -2,7 +2,7 @@ import * as z from "zod";
 import type { NomadNode } from "../../cluster/ports/cluster.ts";
 import type { NodeProbes, ProbeResult, ProbeRun, ProbeStart } from "../../cluster/ports/probes.ts";
 import type { TaskFailure } from "../../cluster/ports/tasks.ts";
-import type { JobRef, Workloads } from "../../cluster/ports/workloads.ts";
+import type { JobRef, NamedJob, Workloads } from "../../cluster/ports/workloads.ts";
 import {
   PROBE_IMAGE,
   PROBE_NAMESPACE,
@@ -31,8 +31,8 @@ export function createProbes(
     const node = await readNode(http, nodeId);
     if (!node) return cannotRun("Nomad does not know the node");
     if (!job && !node.hasProbe) return { kind: "no-probe" };
-    const template = job ? await readTemplate(http, job) : OWN_PROBE;
-    if (template?.TaskGroups?.length !== 1) {
+    const template = job ? await readProbeJob(http, job) : OWN_PROBE;
+    if (!template) {
       const wanted = "sysbatch or parameterised job with one task group";
       return cannotRun(`heal.probeJob: ${job?.id} in ${job?.namespace} is no ${wanted}`);
     }
@@ -79,6 +79,12 @@ export function createProbes(
         if (!(error instanceof PortError && error.kind === "denied")) throw error;
       }),
   };
+}
+
+/** @returns undefined unless the job can be a probe. */
+export async function readProbeJob(http: ApiHttp, job: NamedJob): Promise<JobTemplate | undefined> {
+  const template = await readTemplate(http, job);
+  return template?.TaskGroups?.length === 1 ? template : undefined;
 }
 
 const Groups = z.object({ TaskGroups: z.array(z.object({ Name: z.string() })) });

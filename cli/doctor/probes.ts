@@ -1,0 +1,66 @@
+import type { ApiHttp } from "../../core/clients/http/api.ts";
+import type { Variables } from "../../core/clients/http/variables.ts";
+import { allNodes, NodeStub } from "../../core/clients/nomad/nodes.ts";
+import { readProbeJob } from "../../core/clients/nomad/probes.ts";
+import type { Group } from "../../core/contracts/config/groups.ts";
+import { PROBE_META } from "../../core/contracts/probe.ts";
+import { counted } from "../../core/contracts/util/text.ts";
+import { askServer } from "../../views/sources/servers.ts";
+import { quoted } from "../output.ts";
+import { ok, type Result, wrong } from "./finding.ts";
+
+const WITHOUT = "crashes and failing checks never have such a node replaced";
+
+/**
+ * Says whether healing can probe a group's nodes, and how they get a probe. A group without one works, so that is not
+ * wrong. Nomad is asked only if NOMAD_ADDR is set.
+ * @param isInstalled Drover has installed the group's machines.
+ */
+export async function checkProbe(
+  group: Group,
+  isInstalled: boolean,
+  variables: Variables,
+): Promise<Result[]> {
+  const { enabled, probeJob } = group.heal;
+  if (!enabled) return [];
+  const ask = async <Value>(read: (http: ApiHttp) => Promise<Value>) => {
+    const said = await askServer("nomad", variables, read, { rights: "read-job and node:read" });
+    return said.kind === "said" ? said : undefined;
+  };
+  if (probeJob) {
+    const name = `job ${probeJob.id} in ${probeJob.namespace}`;
+    const found = await ask((http) => readProbeJob(http, probeJob));
+    if (!found)
+      return [ok(`heal.probeJob names ${name}. With NOMAD_ADDR, the doctor looks for it`)];
+    return found.value
+      ? [ok(`${name} probes a node on which tasks fail`)]
+      : [
+          wrong(
+            `${name} is no sysbatch or parameterised job with one task group`,
+            "see drover docs probe",
+          ),
+        ];
+  }
+  if (!isInstalled)
+    return [ok(`its nodes have no probe: ${WITHOUT}`, "set heal.probeJob: see drover docs probe")];
+  const fix = group.site
+    ? "run drover node update for these machines"
+    : `drover run roll-group ${quoted(group.name)}`;
+  const lacking = await ask((http) => countWithoutProbe(http, group.join.nodePool));
+  if (!lacking)
+    return [ok("its machines have a probe, unless Drover 0.6.0 or earlier installed them", fix)];
+  if (lacking.value === 0) return [ok("all nodes of its node pool have a probe")];
+  return [
+    ok(
+      `the probe is missing on ${counted(lacking.value, "node")} of its node pool: ${WITHOUT}`,
+      fix,
+    ),
+  ];
+}
+
+async function countWithoutProbe(http: ApiHttp, nodePool: string): Promise<number> {
+  const lacks = `Meta["${PROBE_META.key}"] not matches "^${PROBE_META.value}$"`;
+  const filter = `NodePool == ${JSON.stringify(nodePool)} and ${lacks}`;
+  const nodes = await allNodes(http, NodeStub, { filter, perPage: 1_000 });
+  return nodes.filter(({ status }) => status === "ready").length;
+}
