@@ -9,6 +9,7 @@ import { askServer } from "../../views/sources/servers.ts";
 import { quoted } from "../output.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
+const ACCESS = { rights: "read-job and node:read", sockets: 1 };
 const WITHOUT = "crashes and failing checks never have such a node replaced";
 
 /**
@@ -24,7 +25,7 @@ export async function checkProbe(
   const { enabled, probeJob } = group.heal;
   if (!enabled) return [];
   const ask = async <Value>(read: (http: ApiHttp) => Promise<Value>) => {
-    const said = await askServer("nomad", variables, read, { rights: "read-job and node:read" });
+    const said = await askServer("nomad", variables, read, ACCESS);
     return said.kind === "said" ? said : undefined;
   };
   if (probeJob) {

@@ -32,7 +32,7 @@ import { type Answer, answerApi, answerInstance } from "./aws/services.ts";
 import { startSite } from "./aws/site.ts";
 import { versionsUnderTest } from "./differences.ts";
 import { cutPower, runHost, runOn } from "./hosts/hosts.ts";
-import { CONFIG_FILE, FOLDER, HUB, IS_SITE } from "./settings.ts";
+import { CONFIG_FILE, FOLDER, HUB, IS_SITE, STORY } from "./settings.ts";
 
 const config = readConfigFile(CONFIG_FILE);
 const { name, account, region } = config;
@@ -163,7 +163,7 @@ function createGroups(): void {
       Tags.filter((tag) => tag.PropagateAtLaunch).map(({ Key, Value }) => [
         Key,
         Key === VERSIONS_TAG
-          ? formatVersionsTag(versionsUnderTest(IS_SITE ? "new" : "old"))
+          ? formatVersionsTag(versionsUnderTest(STORY === "machines" ? "old" : "new"))
           : Value,
       ]),
     ),

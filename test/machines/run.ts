@@ -6,7 +6,7 @@ import { dirname, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { CommandFailed, Processes, REPOSITORY } from "../e2e/machinery/processes.ts";
 import { installPrograms, program } from "../e2e/machinery/programs.ts";
-import { buildDisk, DISK } from "./hosts/disk.ts";
+import { buildDisk, DISK, SHOP_ROOT } from "./hosts/disk.ts";
 import { ASSEMBLY, CONFIG_FILE, FOLDER, HOST_SCRIPT, HUB, MACHINE_LOGS } from "./settings.ts";
 
 const USAGE = `npm run test:machines -- [COMMAND]
@@ -18,7 +18,8 @@ const USAGE = `npm run test:machines -- [COMMAND]
   deploy               synthesizes again: machines that are launched later get the new files
   disk                 only builds the hosts' disk
 
-With MACHINES_STORY=site, all of these are about a smaller cluster with a site outside AWS.`;
+With MACHINES_STORY=site, all of these are about a smaller cluster with a site outside AWS. With
+MACHINES_STORY=shop, they are about one that runs a shop.`;
 
 const OPERATOR = join(import.meta.dirname, "operator.ts");
 const HUB_PID = join(FOLDER, "pid");
@@ -153,6 +154,7 @@ function pack(): Promise<void> {
     node: process.execPath,
     CNI_PATH,
     DISK,
+    SHOP_ROOT,
     REPOSITORY,
   };
   const command = join(import.meta.dirname, "hosts/pack.sh");

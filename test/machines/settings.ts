@@ -1,18 +1,23 @@
 import { join, resolve } from "node:path";
 import { LOGS, REPOSITORY } from "../e2e/machinery/processes.ts";
 
-/** The story of a site has a cluster of its own. */
-export const IS_SITE = process.env.MACHINES_STORY === "site";
+/** The stories of a site and of the shop have clusters of their own. */
+export const STORY =
+  (["site", "shop"] as const).find((name) => name === process.env.MACHINES_STORY) ?? "machines";
+export const IS_SITE = STORY === "site";
 
 /** Holds everything of one running cluster. It must not lie on an overlay, such as the root of a container. */
 export const FOLDER = resolve(
   REPOSITORY,
   process.env.MACHINES_FOLDER ?? ".drover",
-  IS_SITE ? "test-site" : "test-machines",
+  `test-${STORY}`,
 );
 export const ASSEMBLY = join(FOLDER, "cdk.out");
-export const MACHINE_LOGS = join(LOGS, IS_SITE ? "site" : "machines");
-export const CONFIG_FILE = join(import.meta.dirname, IS_SITE ? "site.yaml" : "cluster.yaml");
+export const MACHINE_LOGS = join(LOGS, STORY);
+export const CONFIG_FILE = join(
+  import.meta.dirname,
+  STORY === "machines" ? "cluster.yaml" : `${STORY}.yaml`,
+);
 export const HOST_SCRIPT = join(import.meta.dirname, "hosts/host.sh");
 
 /** The address of the bridge. Everything that is no machine runs there: AWS, DNS, the functions and the tests. */

@@ -1,10 +1,10 @@
 import { defineConfig } from "vitest/config";
-import { IS_SITE } from "./settings.ts";
+import { STORY } from "./settings.ts";
 
 /** run.ts starts it in the hub of a cluster. */
 export default defineConfig({
   test: {
-    include: [IS_SITE ? "test/machines/site-story.ts" : "test/machines/story.ts"],
+    include: [STORY === "machines" ? "test/machines/story.ts" : `test/machines/${STORY}-story.ts`],
     reporters: "verbose",
     // After a failure, each later step would only wait for its own time limit.
     bail: 1,

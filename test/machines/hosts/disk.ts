@@ -1,9 +1,10 @@
 import { hash } from "node:crypto";
 import { existsSync } from "node:fs";
 import { rm, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { debianSourceLines, installFromDebian } from "../../e2e/machinery/installs.ts";
 import { type Processes, REPOSITORY } from "../../e2e/machinery/processes.ts";
+import { STORY } from "../settings.ts";
 
 const RELEASE = "bookworm";
 const PACKAGES = [
@@ -18,30 +19,59 @@ const PREPARE = `
   rm -f /etc/systemd/system/timers.target.wants/* /etc/hostname /etc/docker/key.json
   systemctl enable systemd-networkd systemd-resolved`;
 
-const NAME = `disk-${hash("sha256", RELEASE + PACKAGES + PREPARE).slice(0, 12)}`;
-const KEPT = join(REPOSITORY, ".drover/programs", NAME);
+/** A root file system of Debian's packages. */
+interface Root {
+  readonly kept: string;
+  readonly options: readonly string[];
+}
+
+const HOSTS: Root = {
+  kept: keptAs("disk", PACKAGES + PREPARE),
+  options: [
+    ...["--variant=minbase", `--include=${PACKAGES}`],
+    `--customize-hook=chroot "$1" sh -ec '${PREPARE}'`,
+  ],
+};
+
+const SHOP_PACKAGES = "postgresql-15,redis-server,python3-psycopg2,python3-redis";
+const SHOP: Root = {
+  kept: keptAs("shop", SHOP_PACKAGES),
+  options: ["--variant=essential", `--include=${SHOP_PACKAGES}`],
+};
+
+function keptAs(name: string, contents: string): string {
+  const digest = hash("sha256", RELEASE + contents).slice(0, 12);
+  return join(REPOSITORY, ".drover/programs", `${name}-${digest}`);
+}
 
 /** The root file system that all test hosts start from. Each writes into an overlay of its own. */
-export const DISK = join(KEPT, "disk");
+export const DISK = join(HOSTS.kept, "disk");
 
-/** Builds the disk from Debian's packages, unless it exists. */
+/** What the image of the shop is made from. Only its story has it. */
+export const SHOP_ROOT = STORY === "shop" ? join(SHOP.kept, "disk") : undefined;
+
+/** Builds the root file systems that the story needs, unless they exist. */
 export async function buildDisk(processes: Processes): Promise<void> {
-  const marker = join(KEPT, "installed");
+  await build(processes, HOSTS);
+  if (SHOP_ROOT) await build(processes, SHOP);
+}
+
+async function build(processes: Processes, { kept, options }: Root): Promise<void> {
+  const marker = join(kept, "installed");
   if (existsSync(marker)) return;
-  console.log("building the disk of the test hosts");
-  await rm(KEPT, { recursive: true, force: true });
-  await installFromDebian(processes, KEPT, "mmdebstrap", RELEASE);
+  console.log(`building ${basename(kept)} for the test hosts`);
+  await rm(kept, { recursive: true, force: true });
+  await installFromDebian(processes, kept, "mmdebstrap", RELEASE);
   const [source = ""] = await debianSourceLines("/etc/apt", RELEASE);
   await processes.run({
     name: "mmdebstrap",
     // What it mounts is gone with it, however it ends.
     command: "unshare",
     args: [
-      ...["--mount", join(KEPT, "root/usr/bin/mmdebstrap"), "--mode=root", "--variant=minbase"],
+      ...["--mount", join(kept, "root/usr/bin/mmdebstrap"), "--mode=root"],
       ...['--aptopt=Acquire::Retries "3"', '--aptopt=APT::Sandbox::User "root"'],
-      ...["--dpkgopt=force-unsafe-io", `--include=${PACKAGES}`],
-      `--customize-hook=chroot "$1" sh -ec '${PREPARE}'`,
-      ...[RELEASE, DISK, source],
+      ...["--dpkgopt=force-unsafe-io", ...options],
+      ...[RELEASE, join(kept, "disk"), source],
     ],
     env: process.env,
   });

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Packs what test hosts download into the current folder: the archives of the programs, and Docker images.
-# The environment has DISK, REPOSITORY, and the path of each program.
+# The environment has DISK, REPOSITORY, the path of each program, and for the shop SHOP_ROOT.
 set -euo pipefail
 architecture=$(chroot "$DISK" dpkg --print-architecture)
 mkdir -p software images
@@ -18,6 +18,12 @@ done
 tar -c -C "${CNI_PATH:-$DISK/usr/lib/cni}" . | gzip -1 >"software/cni-plugins-linux-$architecture.tgz"
 (cd software && openssl sha256 -r ./*linux* | sed 's| \*\./|  |' >checksums)
 
+pack_layer() { # name, configuration
+  tar -c -C layer . | tee "images/$1.tar" | openssl sha256 -r | jq -R --arg architecture "$architecture" \
+    '{$architecture, os: "linux", rootfs: {type: "layers", diff_ids: ["sha256:" + .[:64]]}, config: '"$2}" >"images/$1.json"
+  rm -r layer
+}
+
 # Makes an image of what is in `layer`, with busybox, a program and its libraries.
 image() { # name, configuration, the program's name and path
   mkdir -p layer/{bin,etc} && mkdir -m 1777 layer/tmp
@@ -28,9 +34,7 @@ image() { # name, configuration, the program's name and path
     # Some programs need the loader although ldd calls them static. The shell names it.
     { ldd /bin/sh && ldd "$4" || true; } 2>/dev/null | grep -o '/\S*' | sort -u | xargs cp --parents -L -t layer
   fi
-  tar -c -C layer . | tee "images/$1.tar" | openssl sha256 -r | jq -R --arg architecture "$architecture" \
-    '{$architecture, os: "linux", rootfs: {type: "layers", diff_ids: ["sha256:" + .[:64]]}, config: '"$2}" >"images/$1.json"
-  rm -r layer
+  pack_layer "$1" "$2"
 }
 
 image busybox '{Cmd: ["sh"]}'
@@ -46,3 +50,11 @@ instruction() { sed -n "s/^$1 //p" "$example/Dockerfile"; }
 copy=$(instruction COPY)
 (target=$PWD/layer${copy##* } && cd "$example" && install -D -m 644 -t "$target" ${copy% *})
 image hello "{Cmd: $(instruction CMD), User: \"$(instruction USER)\"}" node "$node"
+
+if [ -n "${SHOP_ROOT:-}" ]; then
+  mkdir layer
+  tar -c -C "$SHOP_ROOT" --exclude=./{dev,var/cache,var/lib,usr/share/{doc,man,locale,perl*}} \
+    --exclude={'libLLVM*','libz3*','libperl*',perl,bitcode} . | tar -x -C layer
+  install -D -m 755 -t layer/usr/local/bin "$REPOSITORY"/test/machines/shop/{shop.py,database.sh}
+  pack_layer shop '{Cmd: ["sh"]}'
+fi
