@@ -2,7 +2,13 @@ import { METRICS } from "../contracts/names.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { Allocation, Consul, Nomad } from "./ports/cluster.ts";
 import type { Ports } from "./ports/index.ts";
-import type { Job, JobRef, Replica, TaskGroup } from "./ports/workloads.ts";
+import {
+  type Job,
+  type JobRef,
+  type Replica,
+  STICKY_DISK,
+  type TaskGroup,
+} from "./ports/workloads.ts";
 
 /** A task group as it runs now. */
 export interface Service {
@@ -148,6 +154,8 @@ export async function readService(
   const localData = new Set(
     [group, ...own.map(({ outline }) => outline)].flatMap((each) => each.localData),
   );
+  if (own.length > 0 && own.every(({ hasEmptyDisk }) => hasEmptyDisk))
+    localData.delete(STICKY_DISK);
   const siblings = all.filter((replica) => replica.group !== ref.group);
   return {
     job,

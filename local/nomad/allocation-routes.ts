@@ -87,7 +87,12 @@ export function readLogs(call: Call): Reply {
 export function allocationJson(allocation: ModelAllocation): object {
   const { job } = allocation;
   const { JobType: _type, JobVersion: _version, ...stub } = stubJson(allocation);
-  return { ...stub, AllocatedResources: resourcesJson(job), Job: jobJson(job) };
+  return {
+    ...stub,
+    AllocatedResources: resourcesJson(job),
+    Job: jobJson(job),
+    PreviousAllocation: allocation.previous?.id ?? "",
+  };
 }
 
 /** An allocation as `GET /v1/job/:id/allocations` lists it: without its job. */
@@ -104,6 +109,7 @@ export function stubJson(allocation: ModelAllocation): Record<string, unknown> {
       Type: type,
     })),
     Restarts: Math.max(0, allocation.starts - (clientStatus === "pending" ? 0 : 1)),
+    StartedAt: allocation.startedAt?.toISOString() ?? null,
     State: hasEnded ? "dead" : clientStatus === "pending" ? "pending" : "running",
   };
   return {

@@ -313,7 +313,12 @@ export class Clients {
     this.#running.set(allocation, plusSeconds(this.#state.now(), job.warmUpSeconds));
     this.#watchHealth(allocation);
     const events = this.#withEvents(allocation, STARTED);
-    this.#report(allocation, { clientStatus: "running", starts: allocation.starts + 1, events });
+    this.#report(allocation, {
+      clientStatus: "running",
+      startedAt: this.#state.now(),
+      starts: allocation.starts + 1,
+      events,
+    });
     const { clock } = this.#state;
     if (job.crash) clock.in(job.crash.afterSeconds, () => this.#crash(allocation, Infinity));
     if (fault?.how === "crash") this.#planCrash(allocation, fault);

@@ -277,6 +277,8 @@ export interface ModelAllocation {
   readonly failedOn: readonly string[];
   /** When its client gave it up. */
   failedAt?: Date;
+  /** When its tasks last started. */
+  startedAt?: Date;
   /** How often its tasks have been started. */
   starts: number;
   /** The last ten of each task. */

@@ -5,6 +5,7 @@ import { PortError } from "../../engine/ports/index.ts";
 import { IndexedCache } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { TooLong } from "../http/transport.ts";
+import { findEmptyDisks, Start, withEmptyDisk } from "./empty-disks.ts";
 import { lateAfter, listAll, readEach } from "./lists.ts";
 import { Group, groupOf, JobBody } from "./task-groups.ts";
 
@@ -77,7 +78,7 @@ function isFinishedRun(body: z.infer<typeof Listed>, jobType: Allocation["jobTyp
 }
 
 /** `GET /v1/allocation/:id`, and an entry of `GET /v1/node/:id/allocations` */
-const WithJob = Listed.extend({ Job });
+const WithJob = Listed.extend({ Job, ...Start.shape });
 const WithJobs = z.array(WithJob);
 
 /** `GET /v1/allocations` */
@@ -163,7 +164,8 @@ export function createAllocations(
     const path = `/v1/node/${id}/allocations`;
     try {
       const found = await http.read({ method: "GET", path, mostBytes: MOST_BYTES }, WithJobs);
-      return (found?.value ?? []).map((body) => {
+      const bodies = found?.value ?? [];
+      const all = bodies.map((body) => {
         const { Type } = body.Job;
         return allocationOf(
           body,
@@ -171,6 +173,8 @@ export function createAllocations(
           isFinishedRun(body, Type) ? FINISHED : specificationOf(body),
         );
       });
+      const empty = await findEmptyDisks(http, id, all, bodies);
+      return all.map((each) => (empty.includes(each) ? withEmptyDisk(each) : each));
     } catch (error) {
       if (!(error instanceof PortError && error.cause instanceof TooLong)) throw error;
       large.add(id);

@@ -88,6 +88,8 @@ export interface Allocation {
   readonly nextId: string | undefined;
   /** From its own version of the job. An ended batch run has no data. */
   readonly outline: TaskGroup;
+  /** Its task group has never started on the node, so its outline leaves its sticky disk out. */
+  readonly hasEmptyDisk?: true;
   /** When its servers changed it last. */
   readonly changedAt: Date;
   /** The raft index of that change. */

@@ -173,6 +173,18 @@ export function causesContract(cluster: () => Cluster): void {
       ]);
     });
 
+    test.each([
+      ["driver", []],
+      ["crash", ["a sticky disk without migrate"]],
+    ] as const)("after a %s failure, a sticky disk counts as %j", async (fault, localData) => {
+      const EphemeralDisk = { SizeMB: 120, Sticky: true };
+      const group = { ...NO_DEPLOYMENT, EphemeralDisk, RestartPolicy };
+      const job = await run({ id: `contract-sticky-${fault}`, fault, group });
+      const { id, nodeId } = await job.once(({ state }) => state === "ended");
+      const found = (await nomad().allocations(nodeId)).find((each) => each.id === id);
+      expect(found.outline.localData).toEqual(localData);
+    });
+
     test("a start that hangs stays pending without a verdict, also after it is told to stop", async () => {
       // Not by `jobOf`, which would wait for its end.
       const ref = { namespace: "default", jobId: "contract-hang" };

@@ -1,0 +1,60 @@
+import * as z from "zod";
+import type { Allocation } from "../../cluster/ports/cluster.ts";
+import { STICKY_DISK } from "../../cluster/ports/workloads.ts";
+import { isSameGroup } from "../../cluster/services.ts";
+import type { NomadNodeId } from "../../contracts/ids.ts";
+import type { ApiHttp } from "../http/api.ts";
+
+/** What an allocation says about its start. A task that has never started has Go's zero time, or none. */
+export const Start = z.object({
+  ID: z.string(),
+  PreviousAllocation: z.string().nullish(),
+  TaskStates: z.record(z.string(), z.object({ StartedAt: z.string().nullish() })).nullish(),
+});
+type Start = z.infer<typeof Start>;
+
+const Placed = z.object({ NodeID: z.string() });
+
+/**
+ * The allocations whose sticky disk is empty, since their task group has never started on the node. Such a disk passes
+ * to a replacement on the same node, so a predecessor that Nomad has collected may have written to it.
+ * @param all the node's allocations, ended ones included.
+ */
+export async function findEmptyDisks(
+  http: ApiHttp,
+  nodeId: NomadNodeId,
+  all: readonly Allocation[],
+  starts: readonly Start[],
+): Promise<Allocation[]> {
+  const startOf = new Map(starts.map((each) => [each.ID, each]));
+
+  async function isFirstHere({ id, namespace }: Allocation): Promise<boolean> {
+    const previous = startOf.get(id)?.PreviousAllocation;
+    if (!previous || startOf.has(previous)) return true;
+    const call = { path: `/v1/allocation/${previous}`, query: { namespace } };
+    const found = await http.read({ method: "GET", ...call }, Placed);
+    return found !== undefined && found.value.NodeID !== nodeId;
+  }
+
+  const sticky = all.filter(({ outline }) => outline.disk === "sticky");
+  const groups = Map.groupBy(sticky, (each) => sticky.find((first) => isSameGroup(first, each)));
+  const empty = [...groups].map(async ([first, own]) => {
+    const ofGroup = all.filter((each) => first && isSameGroup(first, each));
+    if (ofGroup.some((each) => mayHaveStarted(each, startOf.get(each.id)))) return [];
+    return (await Promise.all(ofGroup.map(isFirstHere))).every(Boolean) ? own : [];
+  });
+  return (await Promise.all(empty)).flat();
+}
+
+/** The client of a lost allocation, or of one without states, has not reported all that has happened. */
+function mayHaveStarted({ clientStatus }: Allocation, start: Start | undefined): boolean {
+  const tasks = Object.values(start?.TaskStates ?? {});
+  if (tasks.length === 0 || !["pending", "failed", "complete"].includes(clientStatus)) return true;
+  return tasks.some(({ StartedAt }) => StartedAt && !StartedAt.startsWith("0001-"));
+}
+
+export function withEmptyDisk(allocation: Allocation): Allocation {
+  const { outline } = allocation;
+  const localData = outline.localData.filter((each) => each !== STICKY_DISK);
+  return { ...allocation, hasEmptyDisk: true, outline: { ...outline, disk: "plain", localData } };
+}
