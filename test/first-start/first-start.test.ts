@@ -46,6 +46,7 @@ describe("new servers", () => {
         "did created Nomad policy drover-snapshots",
         "did created Nomad token drover-snapshots",
         "did created Nomad namespace platform",
+        "did created Nomad namespace drover-probe",
         "did created Nomad policy platform",
         "did created Nomad token platform",
         "did created Consul auth method nomad-workloads",

@@ -108,3 +108,9 @@ export async function runningAllocations() {
 export async function allocationOf(job: string) {
   return (await runningAllocations()).find(({ JobID }) => JobID === job);
 }
+
+/** An instance's Nomad node. */
+export async function nodeOf(id: string) {
+  const { ID } = (await api("nomad", "nodes")).find(({ Name }) => Name === id);
+  return api("nomad", `node/${ID}`);
+}

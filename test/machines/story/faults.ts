@@ -1,6 +1,7 @@
 import { expect } from "vitest";
-import { api, inService, members, on, resize, run, until } from "./cluster.ts";
+import { api, inService, members, nodeOf, on, resize, run, until } from "./cluster.ts";
 import { rebootWithLocalData } from "./local-data.ts";
+import { expectNoProbes } from "./probes.ts";
 import { awaitHistory, awaitReplacement } from "./replacements.ts";
 import { step } from "./requests.ts";
 import { awaitReturn, spreadReplicas } from "./services.ts";
@@ -19,7 +20,7 @@ export function faults() {
   );
 
   step(
-    "a client without its CNI plugin is replaced, and jobs with missing images touch no node",
+    "a client without its CNI plugin fails the probe and is replaced, and jobs with missing images touch no node",
     loseBridge,
     { timeout: 1_500_000 },
   );
@@ -47,7 +48,7 @@ const BAD_JOBS = ["typo-1", "typo-2", "typo-3"];
 /** Running tasks keep their network. Only those that start later fail. */
 async function loseBridge() {
   const [healthy, broken] = await clientsByData();
-  const historyBefore = await run("drover", "history", healthy);
+  const eventsBefore = (await nodeOf(healthy)).Events;
   const image = `${process.env.REGISTRY}/test/hello`;
   for (const ID of BAD_JOBS) await submitSleeper(ID, `${image}:missing`, "host");
   await until(async () => {
@@ -64,9 +65,10 @@ async function loseBridge() {
 
   await until(async () => expect(await inService()).not.toContain(broken), 1_200);
   await awaitReplacement(broken);
-  await awaitHistory(broken, /tasks-failing.*cordoned.*to-be-replaced|cordoned.*tasks-failing/s);
+  await awaitHistory(broken, /failed to find plugin "bridge".*to-be-replaced/s);
   expect(await inService()).toContain(healthy);
-  expect(await run("drover", "history", healthy)).toBe(historyBefore);
+  expect((await nodeOf(healthy)).Events, "cordons, drains and restarts").toEqual(eventsBefore);
+  await expectNoProbes();
   for (const ID of [...BAD_JOBS, ...bridged])
     await run("nomad", "job", "stop", "-purge", "-detach", ID);
   await spreadReplicas();

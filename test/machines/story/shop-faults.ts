@@ -1,5 +1,5 @@
 import { expect } from "vitest";
-import { allocationOf, api, inService, members, on, run, until } from "./cluster.ts";
+import { allocationOf, api, inService, members, nodeOf, on, run, until } from "./cluster.ts";
 import { BLOCKED_PORTS, expectNoProbes } from "./probes.ts";
 import { awaitHistory } from "./replacements.ts";
 import { reboot } from "./restarts.ts";
@@ -80,11 +80,6 @@ export function nodeFaults() {
 async function failuresOf(job: string): Promise<string[]> {
   const all = await api("nomad", `job/${job}/allocations`);
   return all.flatMap(({ ClientStatus, NodeName }) => (ClientStatus === "failed" ? NodeName : []));
-}
-
-async function nodeOf(id: string) {
-  const { ID } = (await api("nomad", "nodes")).find(({ Name }) => Name === id);
-  return api("nomad", `node/${ID}`);
 }
 
 /** A cordon, a drain and a restart of the agent each add an event to a node. */
