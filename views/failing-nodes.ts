@@ -17,8 +17,7 @@ export function failingNodes(records: Iterable<NodeItem>): FailingNode[] {
   return [...records].flatMap((record) => {
     const { activity, failingTasks } = statusOf(record);
     if (activity === "none" || !failingTasks) return [];
-    const { jobs, isProven, isCordoned } = failingTasks;
-    const evidence = isProven ? "run on other nodes" : "have not started on another node since";
+    const { jobs, evidence, isCordoned } = failingTasks;
     const cordon = isCordoned ? " The node is cordoned." : "";
     return {
       id: record.nodeId,

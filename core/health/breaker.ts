@@ -22,14 +22,37 @@ export function countNode(
   { most, windowSeconds }: BreakerLimit,
   now: Date,
 ): Ruling<Counts, { count: number } | "open"> {
-  const since = addSeconds(now, -windowSeconds);
-  const counts = (stored?.counts ?? []).filter(({ at }) => at > since);
+  const counts = countedWithin(stored, windowSeconds, now);
   // The node was counted before.
   if (counts.some(({ nodeId }) => nodeId === id)) return { answer: { count: counts.length } };
   if (counts.length >= most) return { answer: "open" };
   const more = [...counts, { nodeId: id, at: now }];
   const expiresAt = addSeconds(now, windowSeconds);
   return { answer: { count: more.length }, write: { content: { counts: more }, expiresAt } };
+}
+
+export function countedWithin(
+  stored: Counts | undefined,
+  windowSeconds: number,
+  now: Date,
+): Counts["counts"] {
+  return (stored?.counts ?? []).filter(({ at }) => secondsBetween(at, now) < windowSeconds);
+}
+
+/** How many failed probes of a group are remembered, and for how long. Afterwards healing tries a replacement again. */
+export const FAILED_PROBES: BreakerLimit = { most: 20, windowSeconds: 7_200 };
+
+/**
+ * Finds a node that was launched after another one had failed its probe, and has failed it too. That points to the image,
+ * so further replacements would fail as well.
+ */
+export function findFailedReplacement(
+  failures: readonly (Counts["counts"][number] & { readonly launchedAt: Date | undefined })[],
+): NodeId | undefined {
+  return failures.find(
+    ({ nodeId, launchedAt }) =>
+      launchedAt && failures.some((other) => other.nodeId !== nodeId && other.at < launchedAt),
+  )?.nodeId;
 }
 
 interface Trial {

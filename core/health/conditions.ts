@@ -21,8 +21,11 @@ interface Row {
   readonly finding?: { readonly key: string; readonly why: Text };
   /** A restart of the node's agents may help. */
   readonly restartHelps?: true;
-  /** Nomad would go on placing tasks on the node, so it is cordoned at once. @default when it is drained */
-  readonly cordons?: true;
+  /**
+   * Nomad would go on placing tasks on the node, so it is cordoned at once. With `some`, at most half of a pool is, and
+   * none during an outage: a fault of so many nodes may lie elsewhere. @default when it is drained
+   */
+  readonly cordons?: "all" | "some";
   /** On many nodes at once it shows an outage, and opens the breaker. */
   readonly countsForBreaker?: true;
   /** The cause may lie elsewhere. A node for which it ends has not recovered from anything. */
@@ -31,6 +34,9 @@ interface Row {
 
 /** Part of the key of the sweep's hint that a node has lost its Consul token. */
 export const LOST_TOKEN = "consul-token";
+
+/** The same for its hint that tasks fail on a node. */
+export const FAILING_TASKS = "tasks";
 
 const STATUS_CHECKS = {
   key: "status",
@@ -43,7 +49,7 @@ const STATUS_CHECKS = {
 const NOT_READY = { key: "nomad-unready", why: ({ nomad }: Signs) => `its Nomad node is ${nomad}` };
 const CONSUL_CHECK = { key: "consul-critical", why: "a check of its Consul node is critical" };
 const TASKS = {
-  key: "tasks",
+  key: FAILING_TASKS,
   why: ({ failingJobs }: Signs) => `tasks fail on it: ${listed(failingJobs)}`,
 };
 
@@ -159,7 +165,7 @@ const CONDITIONS = [
     holds: ({ disk }) => disk === "full",
     why: "its disk is full, so the tasks that Nomad places on it fail",
     finding: { key: "disk", why: "its disk is full" },
-    cordons: true,
+    cordons: "all",
   },
   {
     name: "check-failing",
@@ -203,19 +209,19 @@ const CONDITIONS = [
     name: "tasks-failing",
     weight: "hard",
     holds: ({ tasks }) => tasks === "failing",
-    why: ({ failingJobs }) => `tasks fail on it, and run on other nodes: ${listed(failingJobs)}`,
+    why: ({ failingJobs, taskEvidence }) =>
+      `tasks of ${listed(failingJobs)} fail on it, and ${taskEvidence}`,
     finding: TASKS,
     restartHelps: true,
-    cordons: true,
+    cordons: "some",
   },
   {
     name: "tasks-suspect",
-    weight: "soft",
+    weight: "reported",
     holds: ({ tasks }) => tasks === "suspect",
     why: ({ failingJobs }) =>
-      `tasks fail on it, and have not started on another node since: ${listed(failingJobs)}`,
+      `tasks of ${listed(failingJobs)} fail on it: a probe has to show whether the node is the cause`,
     finding: TASKS,
-    cordons: true,
     isProvisional: true,
   },
   {

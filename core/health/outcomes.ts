@@ -21,11 +21,6 @@ export function failsToStart({ failure, createdAt, healthy, jobType }: TaskOutco
   return secondsBetween(createdAt, failure.at) < STABLE_SECONDS;
 }
 
-/** Whether its tasks have worked at some time. */
-export function hasWorked(outcome: TaskOutcome, now: Date): boolean {
-  return outcome.failure ? !failsToStart(outcome) : works(outcome, now);
-}
-
 /** The job as messages name it. The jobs that a periodic or parameterized job launches count as that job. */
 export function familyOf({ namespace, jobId }: TaskOutcome): string {
   return jobName({ namespace, jobId: parentOf(jobId) });

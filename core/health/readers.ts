@@ -2,57 +2,12 @@ import { countFailure } from "../cluster/failed-calls.ts";
 import { type NomadNode, type NomadServer, SERF_HEALTH } from "../cluster/ports/cluster.ts";
 import type { Subject } from "../cluster/subject.ts";
 import type { Progress } from "../contracts/stored/node-item.ts";
-import { addSeconds, formatTime, secondsBetween } from "../contracts/util/time.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { EVIDENCE_SECONDS, hasRecovered } from "./blame.ts";
-import { findSuspect, withChecks } from "./checked-starts.ts";
-import { describeFailure, readOutcomes } from "./outcomes.ts";
-import { brokenDrivers, isFull, type Signs, signsOfChecks, signsOfTasks } from "./signs.ts";
+import { brokenDrivers, isFull, type Signs, signsOfChecks } from "./signs.ts";
 
 /** What earlier diagnoses of the node have stored. */
 type History = NonNullable<Progress["heal"]>;
-
-export interface TasksReading extends Reading<Pick<Signs, "tasks" | "failingJobs">> {
-  /** The judgement to store. */
-  readonly judgement: History["tasks"];
-}
-
-/**
- * Judges a ready node by its tasks. No task fails on a cordoned node, and Nomad collects the failed ones, so the record keeps
- * the judgement. Once it is proven, or a drain has stopped the failing tasks, it stands until a task works on the node.
- */
-export async function judgeTasks(
-  { ports, now }: Subject,
-  node: NomadNode,
-  stored: History["tasks"],
-  isDraining: boolean,
-): Promise<TasksReading> {
-  if (stored && (stored.isProven || isDraining)) {
-    const own = await ports.nomad.outcomesOn([node.id]);
-    if (!hasRecovered(await withChecks(ports, own), stored, now))
-      return tasksReading(stored, `have failed since ${formatTime(stored.since)}`);
-    return tasksReading(undefined, "start again");
-  }
-  const from = addSeconds(stored?.since ?? now, -EVIDENCE_SECONDS);
-  const all = await readOutcomes(ports.nomad, [node.id], from);
-  const suspect = await findSuspect(ports, node.id, all, from, now);
-  const tasks = suspect && {
-    since: stored?.since ?? now,
-    jobs: suspect.jobs.slice(0, MAX_JOBS),
-    isProven: suspect.isProven,
-  };
-  return tasksReading(
-    tasks,
-    suspect ? describeFailure(suspect.latest) : "none fails because of the node",
-  );
-}
-
-/** The record has to stay small. */
-const MAX_JOBS = 20;
-
-export function tasksReading(judgement: History["tasks"], said: string): TasksReading {
-  return { signs: signsOfTasks(judgement), said, judgement };
-}
 
 /** The disk of a node's allocations. Without an answer, one that was full does not count as recovered. */
 export async function readDiskSpace(

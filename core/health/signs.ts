@@ -21,10 +21,12 @@ export interface Signs {
   readonly drivers: readonly string[];
   /** The disk of its allocations; `none`: its client does not tell. */
   readonly disk: "ok" | "full" | "none" | Unknown;
-  /** What `blame` says of the tasks that Nomad has placed on it. */
+  /** `suspect`: tasks fail on it, and a probe has yet to decide. `failing`: the node is the cause. */
   readonly tasks: "ok" | "suspect" | "failing" | Unknown;
-  /** The jobs on which that judgement rests. */
+  /** The jobs whose tasks fail. */
   readonly failingJobs: readonly string[];
+  /** With `failing`: what shows that the node is the cause, as a clause. */
+  readonly taskEvidence?: string | undefined;
   /** The Nomad leader is too new to know which clients are silent. */
   readonly hasNewLeader: boolean;
   /** Its Consul agent according to Serf; `none`: Drover knows of none. `tokenless`: alive, but its token is gone. */
@@ -98,10 +100,10 @@ export function signsOfChecks(
   };
 }
 
-/** @param suspect what `blame` has found, if anything. */
+/** @param verdict what a record has. Up to 0.6.0 a verdict had no `evidence`: it rested on a guess, and does not count. */
 export function signsOfTasks(
-  suspect: { readonly isProven: boolean; readonly jobs: readonly string[] } | undefined,
-): Pick<Signs, "tasks" | "failingJobs"> {
-  if (!suspect) return { tasks: "ok", failingJobs: [] };
-  return { tasks: suspect.isProven ? "failing" : "suspect", failingJobs: suspect.jobs };
+  verdict: { readonly jobs: readonly string[]; readonly evidence?: string | undefined } | undefined,
+): Pick<Signs, "tasks" | "failingJobs" | "taskEvidence"> {
+  if (!verdict?.evidence) return { tasks: "ok", failingJobs: [], taskEvidence: undefined };
+  return { tasks: "failing", failingJobs: verdict.jobs, taskEvidence: verdict.evidence };
 }

@@ -35,6 +35,7 @@ export function cleanUp(
     revokeConsulToken,
     forgetIntroduction,
     endSmokeRun,
+    removeProbe,
     purgeNodes,
     revokeTaskTokens,
   ];
@@ -242,6 +243,18 @@ export const endSmokeRun: Step = {
       return "done";
     });
     noteSmokeRun(pass, undefined);
+    return next;
+  },
+};
+
+/** Removes the job of a probe that has no result, because its healing has ended or was interrupted. */
+export const removeProbe: Step = {
+  name: "remove the probe",
+  async run(pass) {
+    const { nomadNodeId: nodeId, progress } = pass.record;
+    const { probe } = progress.heal ?? {};
+    if (nodeId && probe && !probe.result && !pass.isDryRun)
+      await pass.ports.nomad.endProbe({ nodeId, job: pass.policies.heal.probeJob });
     return next;
   },
 };

@@ -62,6 +62,11 @@ export function claimCordon(pass: Pass): void {
   write(pass, pass.record.flow === "join-client" ? { joinCordon: {} } : { cordoned: true });
 }
 
+/** Opens healing's claim again, before a brief lift that would otherwise count as an operator's. */
+export function reopenClaim(pass: Pass): void {
+  write(pass, { cordoned: true, heal: { cordon: {} } });
+}
+
 /** Ties the claim of a join or of healing to the node's current cordon, so that a later cordon is somebody else's. */
 export function confirmClaim(pass: Pass, { eligibilitySince: since }: NomadNode): void {
   const isJoin = pass.record.flow === "join-client";

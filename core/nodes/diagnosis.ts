@@ -1,21 +1,19 @@
-import type { NomadNode } from "../cluster/ports/cluster.ts";
 import { isSound, LOST_TOKEN } from "../health/conditions.ts";
-import type { ConsulReading, Reading, TasksReading } from "../health/readers.ts";
+import type { ConsulReading, Reading } from "../health/readers.ts";
 import {
   driversToHeal,
-  judgeTasks,
   readChecks,
   readConsulAgent,
   readDiskSpace,
   readSource,
   recoversTooOften,
-  tasksReading,
 } from "../health/readers.ts";
 import type { Signs } from "../health/signs.ts";
+import { signsOfTasks } from "../health/signs.ts";
 import { bestNode, nodeName } from "./node.ts";
 import type { Pass } from "./pass.ts";
 import type { HealProgress } from "./record.ts";
-import { noteEvidence } from "./state.ts";
+import { noteTokenLost } from "./state.ts";
 
 // Connects the readers of core/health to a node's record, which keeps the signs that can't be read again.
 
@@ -37,21 +35,11 @@ async function readClient(pass: Pass): Promise<Reading<Partial<Signs>>> {
   const node = await bestNode(pass);
   const nomad = node?.status ?? "missing";
   const history = historyOf(pass);
-  const [disk, tasks] = await Promise.all([
-    readDiskSpace(pass, node, history),
-    history.tasks && readTasks(pass, node),
-  ]);
+  const disk = await readDiskSpace(pass, node, history);
+  // Only healing probes, so its verdict stands during the drain.
+  const tasks = signsOfTasks(history.tasks);
   const drivers = node ? driversToHeal(pass, node, history) : [];
-  return { signs: { nomad, drivers, ...disk.signs, ...tasks?.signs }, said: nomad };
-}
-
-/** Judges the node by its tasks, and stores the judgement. */
-export async function readTasks(pass: Pass, node: NomadNode | undefined): Promise<TasksReading> {
-  if (node?.status !== "ready") return tasksReading(undefined, "its Nomad node is not ready");
-  const { tasks: stored } = historyOf(pass);
-  const reading = await judgeTasks(pass, node, stored, pass.record.flow === "drain-client");
-  if (reading.judgement !== stored) noteEvidence(pass, { tasks: reading.judgement });
-  return reading;
+  return { signs: { nomad, drivers, ...disk.signs, ...tasks }, said: nomad };
 }
 
 /** Reads the node's Consul agent, and stores whether its token is gone. */
@@ -70,7 +58,7 @@ async function checkToken(pass: Pass): Promise<"lost" | undefined> {
   if (!config.introduction?.consul || !(isReported || historyOf(pass).isTokenLost))
     return undefined;
   const isTokenLost = !(await ports.consul?.hasNodeToken(record.nodeId));
-  noteEvidence(pass, { isTokenLost });
+  noteTokenLost(pass, isTokenLost);
   return isTokenLost ? "lost" : undefined;
 }
 

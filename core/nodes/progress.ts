@@ -16,7 +16,7 @@ export const CLIENT_WRITERS = {
     // The disruption check, which healing and draining both ask.
     ...(["checkedAt", "blockers", "incomplete", "unsurged", "brokenJobs", "settled"] as const),
     // The diagnosis, which the drain of a failing node repeats.
-    ...(["heal.tasks", "heal.isTokenLost"] as const),
+    "heal.isTokenLost",
     // The clean-up after a join or a drain.
     ...(["goneAt", "consulLeft", "consulRevokedAt", "forgottenAt", "purgedNodeIds"] as const),
     "join.smokeRun",
@@ -55,6 +55,9 @@ export const CLIENT_WRITERS = {
     "heal.told",
     "heal.leader",
     "heal.drivers",
+    "heal.tasks",
+    "heal.probe",
+    "heal.failingChecks",
     "heal.condition",
     "heal.recoveries",
     "heal.isDiskExplained",

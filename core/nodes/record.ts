@@ -224,10 +224,18 @@ function goesOn({ finished }: NodeRecord): boolean {
   return !finished || finished.outcome === "to-be-replaced";
 }
 
-/** What an interrupted drain has done to jobs. Its outcome names that when the drain is taken up again. */
-function unreported({ flow, finished, progress: { harm, restarts } }: NodeRecord): Progress {
+/**
+ * What an interrupted drain needs when it is taken up again: its outcome names what it has done to jobs, and a probe
+ * must not restart its wait for a broken job.
+ */
+function unreported({ flow, finished, progress }: NodeRecord): Progress {
   if (flow === "drain-client" && finished) return {};
-  return { ...(harm && { harm }), ...(restarts && { restarts }) };
+  const { harm, restarts, incomplete } = progress;
+  return {
+    ...(harm && { harm }),
+    ...(restarts && { restarts }),
+    ...(incomplete && { incomplete }),
+  };
 }
 
 /** Which data is still on a retained instance is known only from the drain that has emptied it. */
@@ -248,6 +256,7 @@ function rememberedOf(heal: HealProgress, flow: FlowName, isContinued: boolean):
     ...(isLetThrough && flow === "drain-client" && { isLetThrough }),
     ...(heal.tasks && isContinued && flow !== "join-client" && { tasks: heal.tasks }),
     ...(heal.cordon && isContinued && flow === "drain-client" && { cordon: heal.cordon }),
+    ...(heal.probe && flow !== "join-client" && { probe: heal.probe }),
     ...(heal.failingAgents && { failingAgents: heal.failingAgents }),
     ...(heal.purgedNodeId && { purgedNodeId: heal.purgedNodeId }),
   };

@@ -2,7 +2,7 @@ import type { NomadNodeId } from "../contracts/ids.ts";
 import { earlier } from "../contracts/util/time.ts";
 import { shortId } from "./harm.ts";
 import { type RecordHolder, type Writer, writeProgress } from "./progress.ts";
-import type { HealProgress, Progress } from "./record.ts";
+import type { Progress } from "./record.ts";
 
 // The transitions of the fields that several flows need. A field of a single flow is written by that flow's state.ts.
 
@@ -77,12 +77,9 @@ export function settle(pass: RecordHolder, allocations: readonly { readonly id: 
   write(pass, { settled: [...new Set([...settled, ...allocations.map(shortId)])] });
 }
 
-/** Stores the signs that a later diagnosis could not read again. */
-export function noteEvidence(
-  pass: RecordHolder,
-  evidence: Pick<HealProgress, "tasks" | "isTokenLost">,
-): void {
-  write(pass, { heal: evidence });
+/** Notes whether the node's Consul token is gone. Only the sweep's first report says that it ever had one. */
+export function noteTokenLost(pass: RecordHolder, isTokenLost: boolean): void {
+  write(pass, { heal: { isTokenLost } });
 }
 
 /** @param smokeRun undefined once the run is removed from Nomad. */

@@ -3,6 +3,7 @@ import { hasFailedToJoin, type NodeItem, type Progress } from "../contracts/stor
 import { isLasting } from "../contracts/stored/run-item.ts";
 import { CODES } from "../contracts/stored/table.ts";
 import { hasForcedReason } from "../disruption/plan.ts";
+import { FAILING_TASKS } from "../health/conditions.ts";
 
 // All that rolls, scaling, the sweep and the views know of a record's progress. The CLI loads this file, so it imports
 // nothing else of core/nodes.
@@ -87,10 +88,14 @@ interface HealthStatus {
   readonly condition:
     | { readonly verdict: string; readonly since: Date; readonly isConfirmed: boolean }
     | undefined;
-  /** The jobs that fail on the node, whether they run on other nodes, and whether Drover has cordoned the node. */
+  /** The jobs that fail because of the node, what shows that, and whether Drover has cordoned the node. */
   readonly failingTasks:
-    | { readonly jobs: readonly string[]; readonly isProven: boolean; readonly isCordoned: boolean }
+    | { readonly jobs: readonly string[]; readonly evidence: string; readonly isCordoned: boolean }
     | undefined;
+  /** When the node was last probed, and for which jobs. */
+  readonly lastProbe: { readonly at: Date; readonly jobs: readonly string[] } | undefined;
+  /** Healing has begun only because tasks fail, and has found nothing against the node. */
+  readonly isOnlySuspected: boolean;
   /** Healing has cordoned the node, whoever owns the cordon now. */
   readonly wasCordonedByHealing: boolean;
 }
@@ -161,7 +166,10 @@ function drainStatusOf(record: NodeItem): DrainStatus {
 
 function healthStatusOf(record: NodeItem): HealthStatus {
   const { join, heal = {}, cordoned = false } = record.progress;
-  const { condition, tasks } = heal;
+  const { condition, tasks, probe } = heal;
+  const isForTasks = record.intents.every(({ key }) =>
+    key.startsWith(`unhealthy/${FAILING_TASKS}/`),
+  );
   return {
     whyNotJoined: join?.verdict?.why,
     isFailedJoin: hasFailedToJoin(record),
@@ -170,7 +178,11 @@ function healthStatusOf(record: NodeItem): HealthStatus {
       since: condition.since,
       isConfirmed: condition.confirmedAt !== undefined,
     },
-    failingTasks: tasks && { jobs: tasks.jobs, isProven: tasks.isProven, isCordoned: cordoned },
+    failingTasks: tasks?.evidence
+      ? { jobs: tasks.jobs, evidence: tasks.evidence, isCordoned: cordoned }
+      : undefined,
+    lastProbe: probe?.result && { at: probe.at, jobs: probe.jobs },
+    isOnlySuspected: isForTasks && !condition && !tasks,
     wasCordonedByHealing: heal.cordon !== undefined,
   };
 }

@@ -179,9 +179,9 @@ export function healthOf(record: NodeParts["record"], now: Date): "well" | "join
   if (record === "unreadable") return "ill";
   if (!record) return "well";
   const { flow, finished, intents } = record;
-  const { activity } = statusOf(record);
+  const { activity, isOnlySuspected } = statusOf(record);
   if (activity !== "none" && intents.some(({ reason }) => reason === "replace")) return "ill";
-  if (activity === "healing") return "ill";
+  if (activity === "healing") return isOnlySuspected ? "well" : "ill";
   if (activity === "joining") return "joining";
   if (!finished || (flow !== "join-client" && flow !== "heal-node")) return "well";
   const isRecent = secondsBetween(finished.at, now) < OLD_SECONDS;

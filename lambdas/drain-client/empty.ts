@@ -11,6 +11,7 @@ import {
 } from "../../core/contracts/util/time.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { PENDING_SECONDS } from "../../core/health/symptoms.ts";
 import { shortId } from "../../core/nodes/harm.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
 import { giveUp, type Pass, type StepResult } from "../../core/nodes/pass.ts";
@@ -229,6 +230,9 @@ function isWaitedFor(allocation: Allocation, { node, policy, now, record }: Pass
   const isGivenUp = clientStatus === "lost" || (clientStatus === "unknown" && isUnhealed);
   if (clientStatus === "complete" || clientStatus === "failed") return false;
   if (jobType === "system" && policy.ignoreSystemJobs) return false;
+  // Nomad can't stop an allocation whose start hangs, and a node that has failed its probe may have such allocations.
+  const mayHang = isUnhealed && record.progress.heal?.tasks?.isProbed && clientStatus === "pending";
+  if (mayHang && secondsBetween(changedAt, now) >= PENDING_SECONDS) return false;
   const isDown = node?.status === "down";
   if (!isGivenUp && !isDown) return true;
   // Nomad leaves a sysbatch allocation of a client that is down as it is.

@@ -13,8 +13,8 @@ import {
 } from "../../core/nodes/cordons.ts";
 import { bestNode } from "../../core/nodes/node.ts";
 import { WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
-import { noteEvidence } from "../../core/nodes/state.ts";
 import type { HealPass, HealStep } from "./state.ts";
+import { clearNode } from "./state.ts";
 
 /**
  * Cordons a node that Nomad takes for healthy although its tasks fail. Nomad then places them elsewhere, or the pool grows
@@ -54,6 +54,7 @@ const UNLISTED_SECONDS = 30;
 
 /** If tasks seem to fail on most nodes, the nodes are not the cause, and the pool needs their capacity. */
 async function mayCordon(pass: HealPass, { nodePool }: NomadNode): Promise<boolean> {
+  if (pass.verdict.cordons === "all") return true;
   const [obstacle, whole] = await Promise.all([outage(pass), readRoster(pass, nodePool, false)]);
   const { nodes, isPassing } = locationIn(whole, nodePool, pass).roster;
   const staying = nodes.filter((each) => !isPassing(each));
@@ -72,14 +73,17 @@ export function liftingCordon(step: HealStep): HealStep {
     async run(pass) {
       const result = await step.run(pass);
       if (result.kind !== "finish" || result.outcome === "to-be-replaced") return result;
-      if (claimOf(pass) !== "none" && !pass.instanceEnds) {
-        const node = await bestNode(pass);
-        if (node && ownsCordon(pass, node)) await uncordon(pass, node, "choice");
-      }
-      dropClaim(pass);
+      const mayBeCordoned = claimOf(pass) !== "none" && !pass.instanceEnds;
+      await liftCordon(pass, mayBeCordoned ? await bestNode(pass) : undefined);
       // An eligible node gets new tasks, which show whether it works.
-      noteEvidence(pass, { tasks: undefined });
+      clearNode(pass);
       return result;
     },
   };
+}
+
+/** Lifts healing's own cordon, if the node has it, and gives the claim up. */
+export async function liftCordon(pass: HealPass, node: NomadNode | undefined): Promise<void> {
+  if (node && ownsCordon(pass, node)) await uncordon(pass, node, "choice");
+  dropClaim(pass);
 }

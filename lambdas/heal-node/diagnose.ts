@@ -5,7 +5,6 @@ import { isHybrid } from "../../core/contracts/ids.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import { verdictOf } from "../../core/health/conditions.ts";
 import { addressToProbe, isUnreachable } from "../../core/health/reach.ts";
 import type { Reading } from "../../core/health/readers.ts";
 import {
@@ -18,10 +17,12 @@ import {
   recoversTooOften,
 } from "../../core/health/readers.ts";
 import type { Signs } from "../../core/health/signs.ts";
-import { readConsul, readTasks } from "../../core/nodes/diagnosis.ts";
+import { readConsul } from "../../core/nodes/diagnosis.ts";
 import { bestNode } from "../../core/nodes/node.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import type { HealPass, HealStep } from "./state.ts";
 import { noteLeader, noteLoggedVerdict, noteNode } from "./state.ts";
+import { readTasks } from "./tasks.ts";
 
 /** How wide the names of the sources are in the table. */
 const NAME_WIDTH = 14;
@@ -31,9 +32,8 @@ export const diagnose: HealStep = {
   name: "diagnose",
   async run(pass) {
     const { signs, table } = await examine(pass);
-    const verdict = verdictOf(signs);
-    pass.verdict = verdict;
-    const { name, why, reach } = verdict;
+    pass.signs = signs;
+    const { name, why, reach } = pass.verdict;
     const told = reach ? `${name}: ${why}. ${reach}` : `${name}: ${why}`;
     if (pass.healing.told === told) return next;
     pass.saw(`${told}\n${table}`);
@@ -55,7 +55,7 @@ async function examine(pass: HealPass): Promise<{ readonly signs: Signs; readonl
   const [link, disk, tasks] = await Promise.all([
     readSource(pass, readLink, { isUnreachable: false }),
     readDiskSpace(pass, pass.node, pass.healing),
-    readSource(pass, () => readTasks(pass, pass.node), { tasks: no, failingJobs: [] }),
+    readSource(pass, readTasks, { tasks: no, failingJobs: [] }),
   ]);
   const signs: Signs = {
     ...link.signs,
@@ -66,7 +66,9 @@ async function examine(pass: HealPass): Promise<{ readonly signs: Signs; readonl
     ...ssm.signs,
     ...nomad.signs,
     ...consul.signs,
-    recoversTooOften: recoversTooOften(pass.healing, pass.now),
+    // A job's trouble is no further problem of the node.
+    recoversTooOften:
+      recoversTooOften(pass.healing, pass.now) && !statusOf(pass.record).isOnlySuspected,
   };
   const table = Object.entries({
     ...(isHybrid(pass.instanceId) ? { link } : { EC2: machine, "status checks": checks }),

@@ -3,12 +3,15 @@ import { InstanceId } from "../../core/contracts/ids.ts";
 import { isInService, isTerminating } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { finish, next } from "../../core/engine/engine.ts";
+import { removeProbe } from "../../core/nodes/clean-up.ts";
 import { foreignAccount, foreignGroup, PAUSED } from "../../core/nodes/node.ts";
 import type { Flow, StepResult } from "../../core/nodes/pass.ts";
 import { cordon, liftingCordon } from "./cordon.ts";
 import { diagnose } from "./diagnose.ts";
 import { explainDisk } from "./disk.ts";
 import { failOver } from "./fail-over.ts";
+import { evacuate, moveOnce } from "./move.ts";
+import { confirmReplacement, probe } from "./probe.ts";
 import { conclude, confirm, releaseUnlessHandedOver, replace, waitForRecovery } from "./replace.ts";
 import { followRestart, restartAgents, restartAsAsked, verify } from "./restart.ts";
 import type { HealStep } from "./state.ts";
@@ -40,7 +43,7 @@ const abortIfStuck: HealStep = {
   },
 };
 
-/** Restarts the agents of an unhealthy node, or has it drained and replaced. */
+/** Diagnoses and probes a node. It restarts the agents of an unhealthy one, or has it drained and replaced. */
 export const healNode: Flow<HealPass> = {
   name: "heal-node",
   startedBy: eventsOf("heal-node"),
@@ -52,18 +55,22 @@ export const healNode: Flow<HealPass> = {
       diagnose,
       followRestart,
       restartAsAsked,
+      probe,
+      moveOnce,
       conclude,
       cordon,
       explainDisk,
       failOver,
       confirm,
+      evacuate,
       restartAgents,
       verify,
       waitForRecovery,
+      confirmReplacement,
       replace,
     ].map(liftingCordon),
   whileWaiting: [],
-  atEnd: [releaseUnlessHandedOver],
+  atEnd: [releaseUnlessHandedOver, removeProbe],
 };
 
 async function readLifecycle(pass: HealPass): Promise<StepResult> {

@@ -4,6 +4,7 @@ import { createTrials } from "../../core/clients/aws/trials.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
 import { connectInstances, connectServers, connectSystemsManager } from "../runtime/connect.ts";
 import { queueHandler } from "../runtime/handler.ts";
+import { createMovedReplicas } from "./clients/moved-replicas.ts";
 import { healNode } from "./flow.ts";
 
 /** Restarts the agents of an unhealthy node, or has the node replaced. */
@@ -20,6 +21,7 @@ export async function connectHealNode(wiring: Wiring): Promise<Connections> {
     breaker: createBreaker(documents, table, clock),
     trials: createTrials(documents, table, clock),
     filledDisks: createFilledDisks(documents, table, clock),
+    movedReplicas: createMovedReplicas(documents, table, clock),
     budget: createBudget(documents, table, clock),
   };
 }

@@ -1,10 +1,12 @@
 import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { METRICS } from "../../core/contracts/names.ts";
+import { listed } from "../../core/contracts/util/text.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Obstacle } from "../../core/disruption/obstacles.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { conditionNamed, type Verdict } from "../../core/health/conditions.ts";
 import { outage } from "../../core/health/outage.ts";
+import { jobsOf } from "../../core/health/symptoms.ts";
 import { checkFailingNode } from "../../core/nodes/availability.ts";
 import { uncordon } from "../../core/nodes/cordons.ts";
 import { readZone } from "../../core/nodes/node.ts";
@@ -21,6 +23,7 @@ import {
   noteRecovery,
   unconfirmCondition,
 } from "./state.ts";
+import { describeProbe } from "./tasks.ts";
 import { obstacleToReplacement } from "./trial.ts";
 
 /** The shortest time between the first sign of a problem and its confirmation. */
@@ -118,7 +121,7 @@ export const replace: HealStep = {
  * the pass may die in between.
  * @returns a wait if the record has to be stored now.
  */
-async function leaveSlot(pass: HealPass): Promise<StepResult | undefined> {
+export async function leaveSlot(pass: HealPass): Promise<StepResult | undefined> {
   const { slot } = pass.record.progress;
   if (slot?.takenAt) {
     noteSlot(pass, slot.pool);
@@ -189,17 +192,13 @@ export const conclude: HealStep = {
       case "open":
         return waitForDiagnosis(pass, verdict);
       default:
-        return verdict.cordons && isReplacedOnRequest(pass)
+        // A roll that has stopped for this node removes it at once, so its services need not wait for the tolerance.
+        return verdict.cordons && pass.isReplacedOnRequest
           ? finish("to-be-replaced", `${findings(pass)}; a run has asked for its replacement`)
           : next;
     }
   },
 };
-
-/** A roll that has stopped for this node removes it at once, and its services need not wait for the tolerance. */
-function isReplacedOnRequest({ record }: HealPass): boolean {
-  return record.later?.some(({ asked }) => asked?.action === "replace") ?? false;
-}
 
 /**
  * An agent with `drain_on_shutdown` drains its node when it is restarted, and leaves it ineligible. If somebody else has
@@ -217,6 +216,9 @@ async function undoOwnDrain(pass: HealPass): Promise<StepResult | undefined> {
 
 async function recovered(pass: HealPass): Promise<StepResult> {
   const { condition } = pass.healing;
+  const jobs = listed(jobsOf(pass.symptoms));
+  if (!condition && jobs)
+    return finish("recovered", `tasks of ${jobs} fail, but ${describeProbe(pass)}`);
   if (!condition) return finish("recovered", "nothing is wrong with the node");
   const { verdict, since, isOwn } = condition;
   const { group } = pass.record;

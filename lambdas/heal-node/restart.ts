@@ -69,8 +69,10 @@ function unitsToRestart(pass: HealPass): readonly string[] {
   const { units } = pass.policies.heal;
   // What Nomad says about the drivers of a silent node is old.
   const isDead = pass.node?.status === "ready" && pass.healing.drivers?.includes("docker");
+  // A Docker that hangs still looks healthy. The machines with Drover's own probe have live restore.
+  const mayHang = pass.node?.hasProbe && pass.healing.tasks?.isProbed;
   const isListed = units.some((unit) => /^docker(\.service)?$/.test(unit));
-  return isDead && !isListed ? ["docker", ...units] : units;
+  return (isDead || mayHang) && !isListed ? ["docker", ...units] : units;
 }
 
 /** An order that did not reach the machine may be given again after this time, if its SSM agent reports again. */

@@ -1,7 +1,11 @@
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
 import type { Verdict, Weight } from "../../core/health/conditions.ts";
-import { conditionNamed } from "../../core/health/conditions.ts";
+import { conditionNamed, verdictOf } from "../../core/health/conditions.ts";
+import { isProbeDue } from "../../core/health/probe.ts";
 import { recentRecoveries } from "../../core/health/readers.ts";
+import type { Signs } from "../../core/health/signs.ts";
+import type { Symptom } from "../../core/health/symptoms.ts";
+import { jobsOf, MAX_JOBS } from "../../core/health/symptoms.ts";
 import type { Step } from "../../core/nodes/pass.ts";
 import { Pass } from "../../core/nodes/pass.ts";
 import type { Writer } from "../../core/nodes/progress.ts";
@@ -12,20 +16,24 @@ const write: Writer<"lambdas/heal-node/state.ts"> = writeProgress;
 
 /** A pass of heal-node. */
 export class HealPass extends Pass {
-  #verdict: Verdict | undefined;
+  /** What the diagnosis of this pass has found. The probe's step completes it. */
+  signs: Signs | undefined;
+  /** The allocations that don't work on the node. */
+  symptoms: readonly Symptom[] = [];
 
   get healing(): HealProgress {
     return this.record.progress.heal ?? {};
   }
 
-  /** What the diagnosis of this pass has found. @throws before the diagnosis. */
+  /** @throws before the diagnosis. */
   get verdict(): Verdict {
-    if (!this.#verdict) throw new Error("there is no diagnosis in this pass yet");
-    return this.#verdict;
+    if (!this.signs) throw new Error("there is no diagnosis in this pass yet");
+    return verdictOf(this.signs);
   }
 
-  set verdict(verdict: Verdict) {
-    this.#verdict = verdict;
+  /** Whether a run waits to replace the node. */
+  get isReplacedOnRequest(): boolean {
+    return this.record.later?.some(({ asked }) => asked?.action === "replace") ?? false;
   }
 }
 
@@ -83,6 +91,51 @@ export function unconfirmCondition(pass: HealPass): void {
 
 export function noteRecovery(pass: HealPass): void {
   write(pass, { heal: { recoveries: [...recentRecoveries(pass.healing, pass.now), pass.now] } });
+}
+
+type Probe = NonNullable<HealProgress["probe"]>;
+
+/** Notes a probe before it is submitted. Jobs that an earlier probe has cleared stay so. */
+export function planProbe(pass: HealPass): void {
+  const { probe } = pass.healing;
+  const cleared = probe && !isProbeDue(probe, [], pass.now) ? probe.jobs : [];
+  const jobs = [...new Set([...jobsOf(pass.symptoms), ...cleared])].slice(0, MAX_JOBS);
+  write(pass, { heal: { probe: { at: pass.now, jobs, isReported: probe?.isReported } } });
+}
+
+export function noteProbeResult(pass: HealPass, end: Pick<Probe, "result" | "isReported">): void {
+  const { probe } = pass.healing;
+  if (probe) write(pass, { heal: { probe: { ...probe, ...end } } });
+}
+
+/** Notes that tasks fail because of the node. A repeated verdict keeps the time and the jobs of the first. */
+export function blameNode(
+  pass: HealPass,
+  found: {
+    readonly jobs: readonly string[];
+    readonly evidence: string;
+    readonly isProbed: boolean;
+  },
+): void {
+  const { since = pass.now, jobs = found.jobs } = pass.healing.tasks ?? {};
+  write(pass, { heal: { tasks: { ...found, since, jobs, isProven: true } } });
+}
+
+export function clearNode(pass: HealPass): void {
+  if (pass.healing.tasks) write(pass, { heal: { tasks: undefined } });
+}
+
+/** The record has to stay small. */
+const MAX_FAILING_CHECKS = 50;
+
+/** Notes the replicas that fail their checks. A replica that has passed them in between begins anew. */
+export function noteFailingChecks(pass: HealPass, ids: readonly string[]): void {
+  const { failingChecks: known = [] } = pass.healing;
+  if (ids.length + known.length === 0) return;
+  const failingChecks = ids
+    .slice(0, MAX_FAILING_CHECKS)
+    .map((id) => known.find((each) => each.id === id) ?? { id, since: pass.now });
+  write(pass, { heal: { failingChecks } });
 }
 
 export function noteDiskExplained(pass: HealPass): void {

@@ -58,6 +58,7 @@ export type Connections = Pick<
       | "breaker"
       | "trials"
       | "filledDisks"
+      | "movedReplicas"
       | "templates"
       | "budget"
     >
@@ -102,6 +103,7 @@ export async function composeWorker(
     breaker: notUsed<Ports["breaker"]>("breaker", flow.name),
     trials: notUsed<Ports["trials"]>("trials", flow.name),
     templates: notUsed<Ports["templates"]>("templates", flow.name),
+    movedReplicas: notUsed<Ports["movedReplicas"]>("movedReplicas", flow.name),
     budget: notUsed<Ports["budget"]>("budget", flow.name),
     ...(await connect({ ...wiring, serversService: environment.serversService })),
     probe: wiring.probe,

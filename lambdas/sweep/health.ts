@@ -1,12 +1,16 @@
+import { checkedOn, sampleCurrentChecks } from "../../core/cluster/checks.ts";
 import type { ServiceAllocations } from "../../core/cluster/ports/cluster.ts";
 import { policiesOf } from "../../core/contracts/config/groups.ts";
 import type { InstanceId } from "../../core/contracts/ids.ts";
-import { addSeconds } from "../../core/contracts/util/time.ts";
-import { EVIDENCE_SECONDS } from "../../core/health/blame.ts";
-import { findSuspect } from "../../core/health/checked-starts.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { findingsOf } from "../../core/health/conditions.ts";
-import { readOutcomes } from "../../core/health/outcomes.ts";
-import { type Signs, signsInNomad, signsOfChecks, signsOfTasks } from "../../core/health/signs.ts";
+import { type Signs, signsInNomad, signsOfChecks } from "../../core/health/signs.ts";
+import {
+  jobsOf,
+  PENDING_SECONDS,
+  SYMPTOM_SECONDS,
+  symptomsOf,
+} from "../../core/health/symptoms.ts";
 import type { SweepPorts } from "./ports.ts";
 import { type Finding, inService, isReady, runs, type Survey } from "./survey.ts";
 import { inTurn, type Look } from "./sweeper.ts";
@@ -14,9 +18,8 @@ import { inTurn, type Look } from "./sweeper.ts";
 /** What one source says against an instance. */
 type Seen = readonly [InstanceId, Partial<Signs>];
 
-/** Each reads signs from the survey. An instance gets one hint, with the key of its first finding. */
+/** Each reads signs from the survey. An instance gets one hint, whose key names all of its findings. */
 const READERS: readonly ((survey: Survey) => Seen[])[] = [
-  // First, since heal-node reads that key.
   ({ lostTokens, isConsulSettled }) =>
     isConsulSettled ? lostTokens.map((id) => [id, { consul: "tokenless" }]) : [],
   ({ sites }) => sites.unreachable.map((id) => [id, { isUnreachable: true }]),
@@ -55,7 +58,8 @@ function unhealthy(survey: Survey, [instanceId, signs]: Seen): Finding[] {
       flow: "heal-node",
       reason: "unhealthy",
       group,
-      about: `unhealthy/${key}`,
+      about: "unhealthy",
+      kinds: [key],
       why,
     };
   });
@@ -86,40 +90,49 @@ function failedInConsul(survey: Survey): Seen[] {
 /** A bad job fails on every node, so the nodes take turns. */
 const MAX_JUDGED = 25;
 
-/** The instances in service on which tasks fail because of the node. Task events are read only for nodes with failures. */
+/**
+ * The instances in service on which tasks fail, so that heal-node probes them. Task events are read only for nodes with a
+ * failed or pending allocation, or a failing check. An ineligible node gets no probe.
+ */
 export async function findFailingTasks(
   survey: Survey,
   services: ServiceAllocations,
-  { nomad, consul, clock }: Pick<SweepPorts, "nomad" | "consul" | "clock">,
+  ports: Pick<SweepPorts, "nomad" | "consul" | "clock">,
   look: Look,
 ): Promise<Finding[]> {
+  const { nomad, clock } = ports;
   const now = clock.now();
-  const since = addSeconds(now, -EVIDENCE_SECONDS);
+  const nodes = [...(survey.nodes?.values() ?? [])]
+    .flat()
+    .filter((node) => isReady(node) && node.eligible && inService(survey, node.instanceId));
   const findings = await look("Nomad's failed tasks", async () => {
-    const ofServices = [...services.byNode].flatMap(([nodeId, all]) =>
-      all
-        .filter(({ clientStatus, isUnhealthy }) => clientStatus === "failed" || isUnhealthy)
-        .map(({ changedAt }) => ({ nodeId, changedAt })),
+    const replicas = nodes.flatMap(({ id }) => checkedOn(id, services.byNode.get(id) ?? []));
+    const [unsettled, checks] = await Promise.all([
+      nomad.failedOrPending(),
+      sampleCurrentChecks(ports, replicas),
+    ]);
+    const troubled = [
+      ...unsettled.filter(({ clientStatus, createdAt, changedAt }) =>
+        clientStatus === "failed"
+          ? secondsBetween(changedAt, now) < SYMPTOM_SECONDS
+          : secondsBetween(createdAt, now) >= PENDING_SECONDS,
+      ),
+      ...checks.filter((each) => each.checks.kind === "failing"),
+    ];
+    const ids = new Set(troubled.map(({ nodeId }) => nodeId));
+    const judged = inTurn(
+      nodes.filter(({ id }) => ids.has(id)),
+      MAX_JUDGED,
+      now,
     );
-    const failed = [...ofServices, ...(await nomad.failedAllocations())];
-    const withFailures = new Set(
-      failed.filter(({ changedAt }) => changedAt >= since).map(({ nodeId }) => nodeId),
-    );
-    const candidates = [...(survey.nodes?.values() ?? [])]
-      .flat()
-      .filter(({ id }) => withFailures.has(id))
-      .filter((node) => isReady(node) && inService(survey, node.instanceId));
-    const judged = inTurn(candidates, MAX_JUDGED, now);
-    const outcomes = await readOutcomes(
-      nomad,
-      judged.map(({ id }) => id),
-      since,
-    );
-    const found = judged.map(async ({ id, instanceId }) => {
-      const suspect = await findSuspect({ nomad, consul }, id, outcomes, since, now);
-      return suspect ? unhealthy(survey, [instanceId, signsOfTasks(suspect)]) : [];
+    const outcomes = await nomad.outcomesOn(judged.map(({ id }) => id));
+    return judged.flatMap(({ id, instanceId }) => {
+      const own = outcomes.filter(({ nodeId }) => nodeId === id);
+      const jobs = jobsOf(symptomsOf(own, checks, now));
+      if (jobs.length === 0) return [];
+      const found = unhealthy(survey, [instanceId, { tasks: "suspect", failingJobs: jobs }]);
+      return found.map((each) => ({ ...each, jobs }));
     });
-    return (await Promise.all(found)).flat();
   });
   return findings ?? [];
 }

@@ -3,6 +3,8 @@ import type { Config } from "../../core/contracts/config/index.ts";
 import type { Hint, HintReason } from "../../core/contracts/events/messages.ts";
 import { type FlowName, METRICS } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { conditionNamed } from "../../core/health/conditions.ts";
+import { isProbeDue } from "../../core/health/probe.ts";
 import { goesFirst, hasSeen, type NodeRecord, RANK } from "../../core/nodes/record.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import type { SweepPorts } from "./ports.ts";
@@ -41,9 +43,10 @@ function joinFindings(findings: readonly Finding[]): Finding[] {
     findings.filter(isJoined),
     ({ instanceId, reason }) => `${instanceId}/${reason}`,
   );
-  const joined = [...byInstance.values()].flatMap(([first, ...more]) =>
-    first ? [{ ...first, why: [first, ...more].map(({ why }) => why).join("; ") }] : [],
-  );
+  const joined = [...byInstance.values()].flatMap((all) => {
+    const kinds = [...new Set(all.flatMap((each) => each.kinds ?? []))];
+    return all[0] ? { ...all[0], kinds, why: all.map(({ why }) => why).join("; ") } : [];
+  });
   return [...findings.filter((finding) => !isJoined(finding)), ...joined];
 }
 
@@ -130,7 +133,8 @@ function hintFor(
 ): Hint | undefined {
   const { instanceId, reason, group, hook, deadlineAt, why } = finding;
   if (finding.isUnowned && !isConfigured(config, record?.group)) return undefined;
-  const cordonOwner = record && statusOf(record).cordonOwner;
+  const { cordonOwner, lastProbe } = record ? statusOf(record) : {};
+  if (finding.jobs && !isProbeDue(lastProbe, finding.jobs, now)) return undefined;
   if (finding.needsJoinCordon && cordonOwner !== "join") return undefined;
   const before = record && workBefore(record, finding);
   const key = keyOf(finding, before);
@@ -159,7 +163,9 @@ function workBefore(record: NodeRecord, { flow }: Finding): NodeRecord | undefin
 }
 
 // The key changes only when work on the node has ended, so that a repeated hint is recognised.
-function keyOf({ about, once, reason }: Finding, record: NodeRecord | undefined): string {
+function keyOf(finding: Finding, record: NodeRecord | undefined): string {
+  const { once, reason, kinds = [] } = finding;
+  const about = [finding.about, ...kinds].join("/");
   // A join is worth another try after a repair, and after a drain that has interrupted it in vain.
   const { outcome } = record?.finished ?? {};
   const isRetry = reason === "late-join" && (outcome === "recovered" || outcome === "cancelled");
@@ -201,21 +207,41 @@ function isInWork({ reason, flow }: Finding, record: NodeRecord): boolean {
   return reason === "left-over" || RANK[record.flow] >= RANK[flow];
 }
 
-function wasDone({ reason }: Finding, record: NodeRecord, config: Config, now: Date): boolean {
+function wasDone(
+  { reason, kinds = [] }: Finding,
+  record: NodeRecord,
+  config: Config,
+  now: Date,
+): boolean {
   const { finished, intents } = record;
   if (URGENT.has(reason)) return statusOf(record).isGone;
   if (!finished) return false;
-  if (reason === "unhealthy") return isRecent(finished.at, healingPause(record, config), now);
+  if (reason === "unhealthy") {
+    const isPaused = isRecent(finished.at, healingPause(record, config), now);
+    return isPaused && kinds.every((kind) => wasAbout(record, kind));
+  }
   const isSame = reason === "gone" && intents.some((intent) => intent.reason === reason);
   return isSame && isRecent(finished.at, PAUSE_SECONDS, now);
+}
+
+/** Whether the last healing has dealt with this kind of finding. Any other kind is news, and must not wait out the pause. */
+function wasAbout(record: NodeRecord, kind: string): boolean {
+  const { intents, heard = [] } = record;
+  // A drain that has waited for the healing has only the keys of its intents.
+  const isHealing = intents.some(({ reason }) => reason === "unhealthy");
+  const keys = isHealing ? intents.map(({ key }) => key) : heard;
+  const verdict = conditionNamed(statusOf(record).condition?.verdict);
+  return verdict?.finding?.key === kind || keys.some((key) => key.includes(`/${kind}/`));
 }
 
 // A problem that heal-node can't solve or does not see is not sent every minute.
 function healingPause(record: NodeRecord, config: Config): number {
   const { flow, finished, group } = record;
   if (flow !== "heal-node") return 0;
+  const { condition, isOnlySuspected } = statusOf(record);
+  if (isOnlySuspected) return DISAGREED_SECONDS;
   if (finished?.outcome === "reported") return policiesOf(config, group).heal.restartWindowSeconds;
-  return finished?.outcome === "recovered" && !statusOf(record).condition ? DISAGREED_SECONDS : 0;
+  return finished?.outcome === "recovered" && !condition ? DISAGREED_SECONDS : 0;
 }
 
 function isRecent(at: Date, seconds: number, now: Date): boolean {

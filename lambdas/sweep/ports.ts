@@ -99,8 +99,6 @@ export interface NomadSurvey
   /** Whether any node that is not down is on this instance, by its attributes, metadata, name or host. */
   hasNodeOn(id: InstanceId, hostNames: readonly string[]): Promise<boolean>;
   serviceAllocations(): Promise<ServiceAllocations>;
-  /** The failed allocations of system and batch jobs. */
-  failedAllocations(): Promise<{ readonly nodeId: string; readonly changedAt: Date }[]>;
   /** The allocations of all kinds of jobs that have failed, or should run and are pending. Probes are left out. */
   failedOrPending(): Promise<UnsettledAllocation[]>;
   servers(): Promise<NomadServer[]>;

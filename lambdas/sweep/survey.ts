@@ -126,6 +126,10 @@ export function isConfigured({ groups }: Config, group: GroupName | null | undef
 
 /** A problem with one instance, and the flow that has to handle it. */
 export interface Finding {
+  /** With `unhealthy`: the keys of its findings in health/conditions.ts. */
+  readonly kinds?: readonly string[];
+  /** The jobs whose tasks fail on the node. */
+  readonly jobs?: readonly string[];
   readonly instanceId: InstanceId;
   readonly flow: FlowName;
   readonly reason: HintReason;

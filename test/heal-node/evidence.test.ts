@@ -1,8 +1,8 @@
 import { expect, it } from "vitest";
-import { PortError } from "../../core/engine/ports/index.ts";
-import { blame, hasRecovered } from "../../core/health/blame.ts";
-import { findSuspect } from "../../core/health/checked-starts.ts";
+import { findFailedReplacement } from "../../core/health/breaker.ts";
 import { failuresOfImage } from "../../core/health/image.ts";
+import { isProbeDue, jobsThatCannotStart } from "../../core/health/probe.ts";
+import { symptomsOf } from "../../core/health/symptoms.ts";
 
 const at = (seconds: number) => new Date(seconds * 1_000);
 const SINCE = at(0);
@@ -20,35 +20,6 @@ function failed(jobId: string, nodeId: string, seconds: number, kind = "crash", 
 }
 
 it.each([
-  ["crash", "other", 110, true],
-  ["crash", "other", 90, false],
-  ["setup", "other", 110, false],
-  ["setup", "api", 110, true],
-])(
-  "after a verdict about a %s at 100 s, a start of %s at %i s shows a recovery: %s",
-  (kind, job, seconds, expected) => {
-    const own = [failed("api", "n", 100, kind), running(job, "n", seconds)];
-    expect(hasRecovered(own, { jobs: ["api"], since: at(200) }, NOW)).toBe(expected);
-  },
-);
-
-it.each([
-  [50, false],
-  [-50, true],
-])(
-  "a node whose long batch job finished at %i s is blamed for five crashes: %s",
-  (end, expected) => {
-    const batch = { jobType: "batch", healthy: undefined };
-    const all = [
-      running("long", "n", -3_600, { ...batch, state: "finished", changedAt: at(end) }),
-      ...[100, 110, 120, 130, 140].map((seconds) => failed("import", "n", seconds, "crash", batch)),
-      running("import", "other", 150, batch),
-    ];
-    expect(blame("n", all, SINCE, NOW) !== undefined).toBe(expected);
-  },
-);
-
-it.each([
   ["a system job", "system", 1],
   ["a service", "service", 0],
 ])("a node that ran %s before the roll has its failures counted", (_what, jobType, count) => {
@@ -60,14 +31,74 @@ it.each([
   expect(failuresOfImage(["new"], all, SINCE, NOW)).toHaveLength(count);
 });
 
+const waiting = (seconds, isDependency = false) =>
+  running("api", "n", seconds, { healthy: undefined, pending: { isDependency, message: "" } });
+
 it.each([
-  ["has no checks", async () => ({ groups: [{ name: "g" }] }), ["api", "web"]],
-  ["can't be read", () => Promise.reject(new PortError("nomad", "unavailable", "500")), undefined],
-])("after failed checks, the start of a job that %s", async (_what, job, blamed) => {
-  const all = [
-    ...["api", "web"].flatMap((id) => [failed(id, "n", 100, "check"), running(id, "other", 150)]),
-    running("later", "n", 200),
+  ["a failed start", failed("api", "n", 100, "setup"), "passing", "failed-start"],
+  ["an old failure", failed("api", "n", -400, "setup"), "passing", undefined],
+  ["a failed pull", failed("api", "n", 100, "dependency"), "passing", undefined],
+  ["a task that stays pending", waiting(400), "unknown", "pending"],
+  ["a task that has just been placed", waiting(500), "unknown", undefined],
+  ["a task that waits for a secret", waiting(100, true), "unknown", undefined],
+  ["a check that fails now", running("api", "n", 100), "failing", "failing-checks"],
+  ["a check that can't be read", running("api", "n", 100), "unknown", undefined],
+  [
+    "a replica that is starting",
+    running("api", "n", 400, { healthy: undefined }),
+    "failing",
+    undefined,
+  ],
+  [
+    "a slow replica that passes now",
+    failed("api", "n", 100, "check", { state: "live" }),
+    "passing",
+    undefined,
+  ],
+])("the symptom of %s", (_what, outcome, kind, symptom) => {
+  const found = symptomsOf([{ ...outcome, id: "a" }], [{ id: "a", checks: { kind } }], NOW);
+  expect(found[0]?.kind).toBe(symptom);
+});
+
+it.each([
+  ["the same job", 0, ["api"], false],
+  ["another job", 0, ["api", "web"], true],
+  ["the same job, 15 minutes after the last probe", -300, ["api"], true],
+])("a symptom of %s calls for a probe", (_what, seconds, jobs, isDue) => {
+  expect(isProbeDue({ at: at(seconds), jobs: ["api"] }, jobs, NOW)).toBe(isDue);
+});
+
+const twoJobs = (kind, more = {}) =>
+  ["api", "web"].flatMap((id) => [
+    failed(id, "n", 100, kind, more),
+    running(id, "other", 150, more),
+  ]);
+
+it.each([
+  ["two jobs can't be set up", twoJobs("setup"), true],
+  ["the driver fails for two jobs", twoJobs("driver"), true],
+  ["two jobs crash", twoJobs("crash"), false],
+  ["two jobs fail their checks", twoJobs("check"), false],
+  ["one job can't be set up", twoJobs("setup").slice(2), false],
+  ["only system jobs fail", twoJobs("setup", { jobType: "system" }), false],
+  [
+    "one of them fails elsewhere, too",
+    [...twoJobs("setup"), failed("api", "third", 100, "setup")],
+    false,
+  ],
+  ["one of them has started there since", [...twoJobs("setup"), running("api", "n", 200)], false],
+  ["one of them has never worked", twoJobs("setup").slice(0, 3), false],
+])("without a probe, whether a node is blamed if %s", (_what, all, isBlamed) => {
+  expect(jobsThatCannotStart("n", all, SINCE, NOW)).toEqual(isBlamed ? ["api", "web"] : []);
+});
+
+it.each([
+  ["after", 200, "new"],
+  ["before", 50, undefined],
+])("a failing node that was launched %s another one's failure", (_when, seconds, replacement) => {
+  const failures = [
+    { nodeId: "old", at: at(100), launchedAt: at(0) },
+    { nodeId: "new", at: at(500), launchedAt: at(seconds) },
   ];
-  const suspect = await findSuspect({ nomad: { job } }, "n", all, SINCE, NOW);
-  expect(suspect?.jobs).toEqual(blamed);
+  expect(findFailedReplacement(failures)).toBe(replacement);
 });

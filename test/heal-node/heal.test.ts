@@ -402,8 +402,8 @@ const TABLE: readonly Row[] = [
   ["a check of its own fails", { checks: ["disk"] }, "consul-critical", "reported"],
 
   ["a required check fails", { checks: ["gpu"], requiredChecks: ["gpu"] }, "check-failing", "hard"],
-  ["tasks fail, and run elsewhere", { tasks: "failing" }, "tasks-failing", "hard", true],
-  ["tasks fail", { tasks: "suspect" }, "tasks-suspect", "soft"],
+  ["tasks fail, and so does a probe", { tasks: "failing" }, "tasks-failing", "hard", true],
+  ["tasks fail", { tasks: "suspect" }, "tasks-suspect", "reported"],
   [
     "tasks fail without Consul",
     { tasks: "failing", consul: "failed" },

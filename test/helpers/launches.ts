@@ -129,7 +129,6 @@ export class HealWorld extends Launches {
 
   constructor({ instances = 10, heal, budget, restartHelps = true, ...options }: HealOptions = {}) {
     super({
-      nomadToken: { node: "write", operator: "read", namespaces: { "*": ["read-job"] } },
       // Machines that a test describes by itself have no introduction.
       ...(options.group?.client && { aws: { clientIntroduction: { enforcement: "none" } } }),
       ...options,

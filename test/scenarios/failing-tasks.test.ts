@@ -1,6 +1,9 @@
 // Agents are healthy, and tasks fail: because of a node, a job, or something that the job depends on.
 import { describe, expect, it } from "vitest";
 import { serviceLines } from "../../cli/summary.ts";
+import { nodeKey } from "../../core/clients/aws/records.ts";
+import { isProbeJob } from "../../core/contracts/probe.ts";
+import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { failingNodes } from "../../views/failing-nodes.ts";
 import { HealWorld, startSettledSweeping } from "../helpers/launches.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";
@@ -9,9 +12,13 @@ import { poolFromInit, Scaling } from "../helpers/scaling.ts";
 const HOUR = 3_600;
 const SINGLES = ["shop", "wiki"];
 
+const probesIn = (world) =>
+  [...world.cluster.nomad.state.jobs.values()].map(({ id }) => id).filter(isProbeJob);
+
 /** Two nodes are full. The third has two single replicas and the only free capacity, so Nomad keeps choosing it. */
-async function withFreeNode(heal = {}) {
+async function withFreeNode(heal = {}, hasProbes = true) {
   const world = new Scaling({
+    aws: { hasProbes },
     instances: 3,
     ...poolFromInit(12, { heal }),
   });
@@ -28,8 +35,8 @@ async function withFreeNode(heal = {}) {
   await startSettledSweeping(world);
   const serving = () => ["web", ...SINGLES].map((job) => nomad.serving(job).length);
   expect(serving()).toEqual([8, 1, 1]);
-  const breakNode = (how) => {
-    nomad.setFault(node.id, { how });
+  const breakNode = (how, more = {}) => {
+    nomad.setFault(node.id, { how, ...more });
     for (const allocation of world.running(id)) nomad.stopAllocation(allocation);
   };
   const cordoned = () => world.until(() => !world.node(id).eligible, HOUR);
@@ -42,7 +49,7 @@ describe("a node on which every task fails", () => {
     async (how) => {
       const { world, id, serving, breakNode } = await withFreeNode();
       breakNode(how);
-      await world.clock.advance(how === "check" ? 3_000 : 900);
+      await world.clock.advance(900);
       expect(serving()).toEqual([8, 1, 1]);
       await world.clock.advance(HOUR);
       expect(serving()).toEqual([8, 1, 1]);
@@ -64,6 +71,74 @@ describe("a node on which every task fails", () => {
     expect([serving(), world.members().includes(id)]).toEqual([[8, 1, 1], false]);
   });
 
+  it("is eligible again if a restart of its agents lets the probe pass", async () => {
+    const { world, id, serving, breakNode } = await withFreeNode();
+    breakNode("setup", { endsWithRestart: true });
+    expect(await world.finished(id, HOUR)).toBe("recovered");
+    expect([world.node(id).eligible, probesIn(world)]).toEqual([true, []]);
+    expect(await world.history(id)).toContainEqual(expect.stringMatching(/restart of docker, /));
+    await world.clock.advance(600);
+    expect(serving()).toEqual([8, 1, 1]);
+  });
+
+  it("stays if its fault ends before the last probe", async () => {
+    const { world, nomad, id, node, breakNode, cordoned } = await withFreeNode();
+    breakNode("setup");
+    await cordoned();
+    await world.clock.advance(540);
+    nomad.setFault(node.id, undefined);
+    expect([await world.finished(id, HOUR), world.node(id).eligible]).toEqual(["recovered", true]);
+  });
+
+  it("is not replaced while no second probe can run", async () => {
+    const { world, id, breakNode, cordoned } = await withFreeNode();
+    breakNode("crash");
+    await cordoned();
+    world.useNomadToken({ ...DROVER_NOMAD_TOKEN, namespaces: { "*": ["read-job"] } });
+    await world.clock.advance(HOUR);
+    expect(world.members()).toContain(id);
+  });
+
+  it("by a start that hangs is replaced, although Nomad can't stop that allocation", async () => {
+    const { world, id, serving, breakNode } = await withFreeNode();
+    breakNode("hang");
+    await world.clock.advance(1_800);
+    expect([serving(), world.members().includes(id)]).toEqual([[8, 1, 1], false]);
+  });
+
+  it.each([
+    ["setup", true],
+    ["driver", true],
+    ["crash", false],
+    ["check", false],
+  ])("by %s, on a machine without a probe, is replaced: %s", async (how, isReplaced) => {
+    const { world, id, breakNode } = await withFreeNode({}, false);
+    breakNode(how);
+    await world.clock.advance(HOUR);
+    expect(world.metric("NodesReplaced") > 0).toBe(isReplaced);
+    if (isReplaced) expect(world.members()).not.toContain(id);
+  });
+
+  it.each(["heal-node", "drain-client"])(
+    "is eligible again if it passes a probe, after 0.6.0 has blamed it and left it to %s",
+    async (flow) => {
+      const { world, nomad, id, node, breakNode, cordoned } = await withFreeNode();
+      breakNode("setup");
+      await cordoned();
+      await world.until(async () => (await world.record(id)).flow === flow, HOUR);
+      nomad.setFault(node.id, undefined);
+      const item = world.ports.table.get(nodeKey(id));
+      const { probe: _probe, tasks, ...heal } = item.progress.heal;
+      const guess = { since: tasks.since, jobs: tasks.jobs, isProven: true };
+      world.ports.table.put({
+        ...item,
+        progress: { ...item.progress, heal: { ...heal, tasks: guess } },
+      });
+      await world.finished(id, HOUR);
+      expect([world.lifecycleState(id), world.node(id).eligible]).toEqual(["InService", true]);
+    },
+  );
+
   it("is what status and Diagnose Nodes name, and not the jobs", async () => {
     const { world, id, breakNode, cordoned } = await withFreeNode();
     breakNode("setup");
@@ -79,7 +154,7 @@ describe("a node on which every task fails", () => {
     ask(world, "Diagnose Nodes", { nodes: [id], id: "why" });
     await world.clock.advance(30);
     const journal = JSON.stringify(world.ports.table.partition("run#why"));
-    expect(journal).toMatch(/tasks-(suspect|failing)/);
+    expect(journal).toMatch(/tasks-failing/);
   });
 
   it("is eligible again when it is only reported", async () => {
@@ -162,18 +237,111 @@ it("a single replica that runs and is unhealthy does not stay on a node that run
   expect([nomad.serving("web").length, lost()]).toEqual([4, [world.first]]);
 });
 
-it("two unhealthy replicas begin no healing if a third service passes its checks there", async () => {
-  const { world, nomad, id } = await withFreeNode();
-  const end = nomad.onAllocationChange((replica) => {
-    if (replica.clientStatus === "pending") nomad.setFailing(replica);
+it("a single replica does not stay down on a broken node whose older tasks still run", async () => {
+  const { world, nomad } = await watched();
+  nomad.setFault(world.node().id, { how: "check" });
+  await onFirstNode(world, () => nomad.registerJob({ id: "wiki", count: 1, check: true }));
+  expect(world.hostsOf("wiki")).toEqual([world.first]);
+  await world.clock.advance(600);
+  expect(nomad.serving("wiki")).toHaveLength(1);
+});
+
+it("a good node keeps its sticky disk while its replica needs 20 minutes to pass its checks", async () => {
+  const { world, nomad, cordons, lost } = await watched({
+    id: "db",
+    count: 4,
+    check: true,
+    disk: { sticky: true },
   });
-  for (const allocation of world.running(id)) nomad.stopAllocation(allocation);
-  await world.clock.advance(30);
-  end();
-  world.run({ id: "checked", check: true, memoryMb: 100 });
+  const [replica] = world.running().filter(({ job }) => job.id === "db");
+  nomad.setFailing(replica);
+  world.clock.in(1_200, () => nomad.setFailing(replica, false));
   await world.clock.advance(HOUR);
-  expect(["checked", ...SINGLES].map((job) => world.hostsOf(job))).toEqual([[id], [id], [id]]);
-  expect([nomad.serving("wiki"), await world.record(id)]).toEqual([[], undefined]);
+  expect([lost(), [...cordons], nomad.serving("db")]).toEqual([
+    [],
+    [],
+    expect.arrayContaining([replica]),
+  ]);
+});
+
+/** Has Nomad place what `change` causes on the first node. */
+async function onFirstNode(world, change) {
+  const { writes } = world.cluster.nomad;
+  const others = world.instances.slice(1).map((id) => world.node(id));
+  for (const node of others) writes.setEligibility(node, false);
+  change();
+  await world.clock.advance(10);
+  for (const node of others) writes.setEligibility(node, true);
+}
+
+describe("a replica that fails its checks on a node that passes the probe", () => {
+  async function withFailingReplica(job) {
+    const found = await watched({ id: "api", count: 2, check: true, ...job });
+    const [replica] = found.nomad.serving("api");
+    found.nomad.setFailing(replica);
+    return { ...found, replica };
+  }
+
+  it("is moved to another node, and its node stays eligible", async () => {
+    const { world, nomad, replica, lost } = await withFailingReplica();
+    await world.clock.advance(540);
+    expect(replica.desiredStatus).toBe("run");
+    await world.clock.advance(600);
+    const hosts = nomad.serving("api").map(({ nodeId }) => nodeId);
+    expect([hosts.length, hosts.includes(replica.nodeId)]).toEqual([2, false]);
+    expect([nomad.node(replica.nodeId).eligible, lost(), probesIn(world)]).toEqual([true, [], []]);
+  });
+
+  it("is moved only once for each version of its job", async () => {
+    const { world, nomad, replica } = await withFailingReplica();
+    await world.clock.advance(1_200);
+    const moved = nomad.serving("api").find(({ id }) => id === replica.nextId);
+    nomad.setFailing(moved);
+    await world.clock.advance(HOUR);
+    expect(moved.desiredStatus).toBe("run");
+  });
+
+  it.each([
+    ["its job fails on another node, too", {}, true],
+    ["it is a single replica that the policy does not let restart", { count: 1 }, false],
+    ["it has a migrating disk", { disk: { sticky: true, migrate: true } }, false],
+    ["no other node has capacity for it", { count: 4, distinctHosts: true }, false],
+  ])("stays if %s", async (_why, job, failsEverywhere) => {
+    const { world, nomad, replica, cordons } = await withFailingReplica(job);
+    if (failsEverywhere) for (const each of nomad.serving("api")) nomad.setFailing(each);
+    await world.clock.advance(HOUR);
+    expect([replica.desiredStatus, [...cordons]]).toEqual(["run", []]);
+  });
+});
+
+it("a probe that Nomad refuses is reported once", async () => {
+  const { world, nomad, lost } = await watched();
+  world.useNomadToken({ ...DROVER_NOMAD_TOKEN, namespaces: { "*": ["read-job"] } });
+  nomad.setFailing(world.running()[0]);
+  await world.clock.advance(2 * HOUR);
+  const reported = world.ports.told.filter(({ outcome }) => outcome === "reported");
+  expect([reported.map(({ why }) => why), lost(), world.node().eligible]).toEqual([
+    [expect.stringContaining("submit-job")],
+    [],
+    true,
+  ]);
+});
+
+it("a cluster in which nothing fails runs no probe", async () => {
+  const { world, nomad } = await watched();
+  const jobs = new Set();
+  nomad.onAllocationChange(({ job }) => jobs.add(job.id));
+  await world.clock.advance(HOUR);
+  expect([...jobs]).toEqual([]);
+});
+
+it("a false alarm about a node does not hide its full disk", async () => {
+  const { world, nomad } = await watched();
+  nomad.registerJob({ id: "bad", count: 4, fault: "crash" });
+  expect(await world.finished(world.first, 600)).toBe("recovered");
+  nomad.setDiskUsed(world.node().id, 100);
+  await world.clock.advance(130);
+  expect(world.node().eligible).toBe(false);
 });
 
 describe("a replica that has missed its deadline", () => {
@@ -191,7 +359,7 @@ describe("a replica that has missed its deadline", () => {
     for (const allocation of world.running()) nomad.stopAllocation(allocation);
     await world.clock.advance(10);
     for (const node of others) nomad.writes.setEligibility(node, true);
-    // A replica that starts elsewhere proves the suspicion.
+    // Another replica restarts, and is fast.
     nomad.writes.setEligibility(world.node(), false);
     for (const allocation of world.running(world.instances[1])) nomad.stopAllocation(allocation);
     await world.clock.advance(10);
@@ -201,14 +369,9 @@ describe("a replica that has missed its deadline", () => {
     return found;
   }
 
-  it("begins no healing if it serves by the next sweep", async () => {
-    const { world, cordons } = await withSlowReplica(305);
-    expect([[...cordons], await world.record(world.first)]).toEqual([[], undefined]);
-  });
-
-  it("gets its node back if it serves before the replacement", async () => {
-    const { world, cordons, lost } = await withSlowReplica(720);
-    expect([cordons.size, lost(), world.node().eligible]).toEqual([1, [], true]);
+  it.each([305, 720])("costs its node nothing if it serves after %i s", async (seconds) => {
+    const { world, cordons, lost } = await withSlowReplica(seconds);
+    expect([[...cordons], lost(), world.restarts()]).toEqual([[], [], []]);
   });
 });
 
@@ -218,12 +381,15 @@ describe("no node is touched", () => {
     expect([lost(), world.restarts(), [...cordons]]).toEqual([[], [], []]);
   }
 
-  it.each(["pull", "crash", "driver", "check"])("by three jobs that fail by %s", async (fault) => {
-    const cluster = await watched();
-    for (const [id, count] of Object.entries({ one: 1, two: 1, three: 5 }))
-      cluster.nomad.registerJob({ id, count, fault, check: true });
-    await expectUntouched(cluster);
-  });
+  it.each(["pull", "crash", "driver", "check", "template", "vault"])(
+    "by three jobs that fail by %s",
+    async (fault) => {
+      const cluster = await watched();
+      for (const [id, count] of Object.entries({ one: 1, two: 1, three: 5 }))
+        cluster.nomad.registerJob({ id, count, fault, check: true });
+      await expectUntouched(cluster);
+    },
+  );
 
   it("by the only job of a pool, which can be set up nowhere", async () => {
     const cluster = await watched();
@@ -257,7 +423,7 @@ it("at most half of a pool is cordoned, however many nodes fail tasks", async ()
   for (const id of world.instances.slice(1)) nomad.setFault(world.node(id).id, { how: "setup" });
   for (const id of SINGLES) nomad.registerJob({ id, count: 4 });
   const counts = new Set();
-  for (let step = 0; step < 24; step++) {
+  for (let step = 0; step < 30; step++) {
     await world.clock.advance(10);
     counts.add(world.instances.filter((id) => !world.node(id).eligible).length);
   }

@@ -83,7 +83,7 @@ describe("faults that only tasks show", () => {
   };
 
   it("a node that fails them is repaired, and only by the condition about tasks", async () => {
-    const fault = nodeFailsTasks("setup", (world) => world.hostsOf("web")[0]);
+    const fault = nodeFailsTasks({ how: "setup" }, (world) => world.hostsOf("web")[0]);
     expect(await broken(fault)).toEqual([]);
     expect(await broken(withoutCondition, fault)).toContain(
       "in the end no service fails because of its node",

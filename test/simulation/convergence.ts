@@ -12,7 +12,15 @@ import { type Happening, OPERATIONS } from "./operations.ts";
 import { hasLocalData } from "./policy.ts";
 import { onChosenEviction, replacementOf } from "./services.ts";
 import type { Setting } from "./setting.ts";
-import { badImage, badJobs, nodeFailsTasks, TASK_INVARIANTS, taskFault } from "./task-faults.ts";
+import {
+  badImage,
+  badJobs,
+  dependencyFails,
+  nodeFailsTasks,
+  nodeFault,
+  TASK_INVARIANTS,
+  taskFault,
+} from "./task-faults.ts";
 import type { Broken, Invariant, World } from "./world.ts";
 
 // Once faults and changes stop, the cluster reaches its desired state without a person, and stays there. These stories
@@ -88,11 +96,10 @@ function withoutData(world: World): string[] {
     .filter((id) => world.isServing(id) && world.findNode(id) && !holdsData(world, id));
 }
 
-/** The node with the most tasks, among those whose data Drover would not have to give up. */
+/** The node in service with the most tasks. */
 export function busiestNode(world: World): string | undefined {
-  return withoutData(world).toSorted(
-    (a, b) => world.running(b).length - world.running(a).length,
-  )[0];
+  const serving = world.members().filter((id) => world.isServing(id) && world.findNode(id));
+  return serving.toSorted((a, b) => world.running(b).length - world.running(a).length)[0];
 }
 
 /** No client reaches the servers, whether it is old, restarted or new. */
@@ -135,7 +142,10 @@ export const BAD_IMAGE: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
 
 export const LASTING_FAULTS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
   ...BAD_IMAGE,
-  "a node fails tasks": taskFault.map((how) => nodeFailsTasks(how, busiestNode)),
+  "a node fails tasks": nodeFault.map((fault) => nodeFailsTasks(fault, busiestNode)),
+  "a dependency fails": fc
+    .tuple(fc.constantFrom("crash", "check", "template", "vault"), fc.constantFrom(63, 240, 2_400))
+    .map(([how, seconds]) => dependencyFails(how, seconds, busiestNode)),
   "bad jobs": fc
     .tuple(fc.oneof(taskFault, fc.constant("pull")), hours)
     .map((drawn) => badJobs(...drawn)),
@@ -155,7 +165,11 @@ export const LASTING_FAULTS: Readonly<Record<string, fc.Arbitrary<Happening>>> =
     .map(([server, seconds]) => (world) => {
       const { faults } = world.cluster[server];
       faults.set("away");
-      world.later(seconds, () => faults.set(undefined));
+      world.away.add(server);
+      world.later(seconds, () => {
+        faults.set(undefined);
+        world.away.delete(server);
+      });
       return `${server} is away for ${seconds} s`;
     }),
   ...pick(CAPACITY_OPERATIONS, "no instances"),

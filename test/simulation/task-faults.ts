@@ -2,10 +2,11 @@ import fc from "fast-check";
 import type { Hint } from "../../core/contracts/events/messages.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { TaskFault } from "../../local/nomad/job.ts";
-import { terminal } from "../../local/nomad/state.ts";
+import type { NodeFault } from "../../local/nomad/task-faults.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import type { Happening } from "./operations.ts";
+import { hasLocalData } from "./policy.ts";
 import type { Broken, Invariant, World } from "./world.ts";
 
 // Faults that no agent reports: tasks fail because of an image, a node or their job.
@@ -27,9 +28,9 @@ export function badImage(how: TaskFault, seconds: number, jobs?: readonly string
   };
 }
 
-/** The node's services start again, and from then on every task fails there. */
+/** From now on tasks fail on the node. Unless the fault hits those that run, its services start again. */
 export function nodeFailsTasks(
-  how: TaskFault,
+  fault: NodeFault,
   pick: (world: World) => string | undefined,
 ): Happening {
   return (world) => {
@@ -37,9 +38,28 @@ export function nodeFailsTasks(
     const node = id && world.findNode(id);
     if (!node) return undefined;
     world.giveReason(id);
-    world.cluster.nomad.setFault(node.id, { how });
-    for (const allocation of world.running(id)) world.cluster.nomad.stopAllocation(allocation);
-    return `tasks fail on ${id} (${how})`;
+    world.cluster.nomad.setFault(node.id, fault);
+    for (const allocation of fault.hitsRunning ? [] : world.running(id))
+      world.cluster.nomad.stopAllocation(allocation);
+    return `tasks fail on ${id} (${JSON.stringify(fault)})`;
+  };
+}
+
+/** The services' database, secrets or Vault are away, and meanwhile the services of one node start again. */
+export function dependencyFails(
+  how: TaskFault,
+  seconds: number,
+  pick: (world: World) => string | undefined,
+): Happening {
+  return (world) => {
+    const { nomad } = world.cluster;
+    for (const { id } of world.setting.jobs) {
+      nomad.setJobFault(id, { how, hitsRunning: how === "check" });
+      world.later(seconds, () => nomad.setJobFault(id, undefined));
+    }
+    const id = pick(world);
+    for (const allocation of id ? world.running(id) : []) nomad.stopAllocation(allocation);
+    return `all services fail (${how}) for ${seconds} s, and those of ${id} start again`;
   };
 }
 
@@ -58,6 +78,12 @@ export function badJobs(fault: TaskFault, seconds: number): Happening {
 
 export const taskFault = fc.constantFrom<TaskFault>("setup", "driver", "crash", "check");
 
+export const nodeFault: fc.Arbitrary<NodeFault> = fc.oneof(
+  { weight: 4, arbitrary: taskFault.map((how) => ({ how })) },
+  { weight: 1, arbitrary: fc.constant({ how: "hang" }) },
+  { weight: 1, arbitrary: fc.constant({ how: "check", hitsRunning: true }) },
+);
+
 /** Nomad's verdict on a failing check takes five minutes. The way back is a drain, and one more start. */
 const THERE_AND_BACK_SECONDS = 300 + 240;
 const LOOK_SECONDS = 10;
@@ -66,35 +92,22 @@ export const TASK_INVARIANTS: Readonly<Record<string, Invariant>> = {
   "a bad image takes no service down for longer than one restart there and back": {
     watch: downForLong,
   },
-  "a bad job costs no node": { watch: blamesGoodNode },
+  "trouble of a job or of a dependency terminates no node": { watch: blamesGoodNode },
+  "a node's fault leaves no service down for more than 30 minutes where the policy lets it move": {
+    watch: downOnBrokenNode,
+  },
   "in the end no service fails because of its node": {
     atEnd: (world) =>
       world.setting.jobs.flatMap(({ id }) => {
         const { nomad } = world.cluster;
         const job = nomad.job(id);
         const { length } = nomad.serving(id);
-        return length + stuckAlone(world, id) < job.count && !nomad.blockedBy(job)
+        return length < job.count && !nomad.blockedBy(job)
           ? `${id} has ${length} of ${job.count}`
           : [];
       }),
   },
 };
-
-/**
- * The replicas of a job that fail their checks on a node where no other job fails, and others work. That can't be told from
- * a fault of the job, and `drover services` reports it: docs/tasks/heal.md, "Limits".
- */
-function stuckAlone({ cluster: { nomad } }: World, id: string): number {
-  const stuck = nomad.state
-    .ofJob(`default/${id}`)
-    .filter((each) => !terminal(each) && each.health === false);
-  return stuck.filter(({ nodeId }) => {
-    const others = nomad
-      .runningOn(nodeId)
-      .filter(({ job }) => job.id !== id && job.type === "service");
-    return others.length > 0 && others.every((each) => nomad.serves(each));
-  }).length;
-}
 
 /** Any other happening may take the old nodes or their capacity away, so only a bad image by itself is judged. */
 function downForLong(world: World, broken: Broken): void {
@@ -110,6 +123,31 @@ function downForLong(world: World, broken: Broken): void {
     if (now <= world.busyUntil) world.clock.in(LOOK_SECONDS, look);
   };
   world.clock.in(0, look);
+}
+
+const DOWN_SECONDS = 1_800;
+
+/**
+ * Counts the time for which a service without data has no replica that serves, and one that sits on a broken node or has
+ * failed there. Time does not count while Drover can't repair: while servers are away, or new instances are broken.
+ */
+function downOnBrokenNode(world: World, broken: Broken): void {
+  const { nomad } = world.cluster;
+  const seconds = new Map<string, number>();
+  const look = () => {
+    const isHindered = world.away.size > 0 || world.launchFailure || world.cutOff.size > 0;
+    for (const { id } of world.setting.jobs) {
+      const latest = nomad.state.ofJob(`default/${id}`).filter(({ nextId }) => !nextId);
+      const isStuck = latest.some(
+        ({ nodeId, job }) => nomad.faultOf(nodeId) && !hasLocalData(world, job),
+      );
+      if (nomad.serving(id).length > 0) seconds.delete(id);
+      else if (isStuck && !isHindered) seconds.set(id, (seconds.get(id) ?? 0) + 60);
+      if ((seconds.get(id) ?? 0) > DOWN_SECONDS) broken(`${id} is down`);
+    }
+    world.clock.in(60, look);
+  };
+  world.clock.in(60, look);
 }
 
 function blamesGoodNode(world: World, broken: Broken): void {

@@ -94,6 +94,8 @@ export class World extends Launches {
   readonly keptByPolicy = new Set<string>();
   /** Since when Consul or Vault has been unable to serve anybody. */
   readonly failingSince = new Map<"consul" | "vault", Date>();
+  /** The servers that a lasting fault has taken away. */
+  readonly away = new Set<string>();
   /** Instances whose machine or Nomad client was taken from Drover without a word. */
   readonly silentSince = new Map<string, Date>();
   readonly wasSilent = new Set<string>();
@@ -269,7 +271,7 @@ export class World extends Launches {
     if (this.#hasFailedToJoin(id)) return "replace";
     if (!this.runs(id) || (isLeftOver && this.setting.leftOver === "replace")) return "replace";
     const allowed = stronger(this.maintenance.allows(id), this.#allowed.get(id));
-    return this.#isSuspect(id) || this.#isAvoided(id) ? stronger("cordon", allowed) : allowed;
+    return this.#isAvoided(id) ? stronger("cordon", allowed) : allowed;
   }
 
   /** Whether a stopped roll keeps the services that return off this new node: docs/tasks/patching.md, "How services return". */
@@ -277,16 +279,6 @@ export class World extends Launches {
     return this.unfinishedRuns().some(
       ({ stopped, surge }) => stopped && surge?.avoid?.includes(id),
     );
-  }
-
-  /**
-   * Whether the node has work, and all of it stays unhealthy. A job's own fault looks like a bad node then, so a cordon is
-   * allowed, but no replacement: docs/tasks/heal.md, "Failing tasks".
-   */
-  #isSuspect(id: string): boolean {
-    const work = this.running(id).filter(({ job }) => job.type !== "system");
-    const { nomad } = this.cluster;
-    return work.length > 0 && work.every((each) => each.health === false && !nomad.serves(each));
   }
 
   /** Whether its node has never been eligible, although its time to join is over. */

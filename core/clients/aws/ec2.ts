@@ -128,6 +128,8 @@ export function readInstance(instance: SdkInstance): Instance {
     lifeCycle: LifeCycle.parse(instance.InstanceLifecycle),
     group: group ? GroupName.parse(group) : null,
     versions: readVersionsTag(instance.Tags),
+    type: instance.InstanceType,
+    launchedAt: instance.LaunchTime,
   };
 }
 

@@ -45,7 +45,7 @@ import {
 import { addSeconds, Instant } from "../../contracts/util/time.ts";
 import type { Clock, Journal, Records } from "../../engine/ports/index.ts";
 import { allReadable, fromStored, ifUnreadable, toStored } from "../../engine/stored.ts";
-import { countNode } from "../../health/breaker.ts";
+import { countedWithin, countNode } from "../../health/breaker.ts";
 import type { NodeRecord } from "../../nodes/record.ts";
 import { Remembered } from "../cache.ts";
 import { createSharedItems, createVersionedRecords } from "./dynamodb.ts";
@@ -223,6 +223,10 @@ export function createBreaker(
   return {
     ask: (kind, group, id, limit) =>
       change(breakerKey(kind, group), (before) => countNode(before, id, limit, clock.now())),
+    counted: (kind, group, windowSeconds) =>
+      change(breakerKey(kind, group), (stored) => ({
+        answer: countedWithin(stored, windowSeconds, clock.now()),
+      })),
   };
 }
 

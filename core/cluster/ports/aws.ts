@@ -119,6 +119,10 @@ export interface Instance {
   readonly group: GroupName | null;
   /** What it was launched to install. */
   readonly versions?: Versions | undefined;
+  /** Such as `m7g.large`. */
+  readonly type?: string | undefined;
+  /** Its latest start, for an instance that has been stopped. */
+  readonly launchedAt?: Date | undefined;
 }
 
 /** The result of one of EC2's status checks. */

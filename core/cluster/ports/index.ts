@@ -57,6 +57,8 @@ export interface Ports {
   readonly restarts?: RestartLog;
   /** Only heal-node writes it. */
   readonly filledDisks?: FilledDisks;
+  /** Only heal-node uses it. */
+  readonly movedReplicas: MovedReplicas;
   readonly hints: Hints;
   readonly outcomes: Outcomes;
   readonly metrics: Metrics;
@@ -124,8 +126,8 @@ export interface DataInventory {
   update(revise: (stored: Inventory) => Promise<Inventory>): Promise<void>;
 }
 
-/** What a breaker counts: abandoned launches, replaced nodes, or nodes that healing has just cordoned. */
-export type BreakerKind = "launch" | "replace" | "cordon";
+/** What a breaker counts: abandoned launches, replaced nodes, nodes that healing has just cordoned, or nodes that have failed a probe. */
+export type BreakerKind = "launch" | "replace" | "cordon" | "probe";
 
 export interface BreakerLimit {
   readonly most: number;
@@ -147,6 +149,19 @@ export interface Breaker {
     id: NodeId,
     limit: BreakerLimit,
   ): Promise<{ readonly count: number } | "open">;
+  /** The nodes that were counted within the window, and when. */
+  counted(
+    kind: BreakerKind,
+    group: GroupName,
+    windowSeconds: number,
+  ): Promise<readonly { readonly nodeId: NodeId; readonly at: Date }[]>;
+}
+
+/** The replicas that healing has moved for their failing checks. Errors are a `PortError` of system `dynamodb`. */
+export interface MovedReplicas {
+  /** @param replica names a replica and the version of its job. @returns the allocation that was stopped for it. */
+  get(replica: string): Promise<string | undefined>;
+  put(replica: string, allocationId: string): Promise<void>;
 }
 
 /** Which nodes' disks each job has filled. Errors are a `PortError` of system `dynamodb`. */

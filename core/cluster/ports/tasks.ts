@@ -44,8 +44,6 @@ export interface TaskOutcome extends JobRef {
   readonly failure: TaskFailure | undefined;
   /** It has been so since `createdAt`. Batch jobs get no verdict, so nothing else shows a driver that hangs. */
   readonly pending?: PendingStart | undefined;
-  /** No check has tested its start. Only the job tells that, so it is set only where it matters. */
-  readonly isUnchecked?: boolean;
 }
 
 /** Reads allocations with the events of their tasks, also the ended ones that Nomad has not collected yet. Probes are left out. */

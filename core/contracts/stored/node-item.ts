@@ -158,9 +158,35 @@ const HealItem = z.object({
   drivers: z.array(z.string()).readonly().optional(),
   /** The Consul token that the node once had was gone at the last look. */
   isTokenLost: z.boolean().optional(),
-  /** The jobs that fail on the node, since when Drover has known it, and whether they have run on other nodes since. */
+  /** The jobs that fail because of the node, and since when Drover has known it. */
   tasks: z
-    .object({ since: Instant, jobs: z.array(z.string()).readonly(), isProven: z.boolean() })
+    .object({
+      since: Instant,
+      jobs: z.array(z.string()).readonly(),
+      /** Only 0.6.0 also writes `false`. */
+      isProven: z.boolean(),
+      /** What shows that the node is the cause, as a clause. 0.6.0 did not write it. */
+      evidence: z.string().optional(),
+      /** A probe has failed. Otherwise the verdict rests on starts that have failed. */
+      isProbed: z.boolean().optional(),
+    })
+    .optional(),
+  /** The node's latest probe. `at` identifies its run, and is stored before the run is submitted. */
+  probe: z
+    .object({
+      at: Instant,
+      /** The jobs that had symptoms then. */
+      jobs: z.array(z.string()).readonly(),
+      /** Missing while it runs. `unavailable`: it could not run, which says nothing about the node. */
+      result: z.enum(["passed", "failed", "unavailable"]).optional(),
+      /** People have been told that the node's probe can't run. */
+      isReported: z.boolean().optional(),
+    })
+    .optional(),
+  /** The running replicas that fail their checks, by their short ids, and since when Drover has seen that. */
+  failingChecks: z
+    .array(z.object({ id: z.string(), since: Instant }))
+    .readonly()
     .optional(),
   /** Healing has cordoned the node. `since` is the node's `eligibilitySince`, and tells this cordon from a later one. */
   cordon: z.object({ since: Instant.optional() }).optional(),

@@ -103,11 +103,12 @@ export function groupPartition(group: GroupName): string {
   return `group#${group}`;
 }
 
-/** The sort keys of a group's breakers for launches, replacements and cordons. */
+/** The sort keys of a group's breakers for launches, replacements, cordons and failed probes. */
 export const BREAKER_SORT_KEYS = {
   launch: "launch-breaker",
   replace: "replace-breaker",
   cordon: "cordon-breaker",
+  probe: "probe-breaker",
 } as const;
 
 /** The key of the item with the nodes whose disks a job has filled. */

@@ -33,16 +33,6 @@ import { jobKey } from "../../../core/cluster/services.ts";
 import { isProbeJob } from "../../../core/contracts/probe.ts";
 import type { ConsulSurvey, NomadSurvey } from "../ports.ts";
 
-/** Those of services come with `serviceAllocations`. */
-const FAILED_ALLOCATIONS = {
-  namespace: "*",
-  filter: 'ClientStatus == "failed" and Job.Type not matches "^service$"',
-  task_states: "false",
-};
-const FailedAllocation = z
-  .object({ NodeID: z.string(), ModifyTime: z.number() })
-  .transform(({ NodeID, ModifyTime }) => ({ nodeId: NodeID, changedAt: timeOf(ModifyTime) }));
-
 const UNSETTLED = {
   namespace: "*",
   filter: 'ClientStatus == "failed" or ClientStatus == "pending" and DesiredStatus == "run"',
@@ -90,7 +80,6 @@ export function createNomadSurvey(options: NomadOptions): NomadSurvey & { close(
     serviceAllocations: createServiceAllocations(http, options.now),
     ...createSystemJobs(http, workloads),
     ...createTaskOutcomes(http),
-    failedAllocations: () => listAll(http, "/v1/allocations", FAILED_ALLOCATIONS, FailedAllocation),
     async failedOrPending() {
       const all = await listAll(http, "/v1/allocations", UNSETTLED, Unsettled);
       return all

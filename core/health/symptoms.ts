@@ -1,0 +1,63 @@
+import type { CurrentChecks } from "../cluster/checks.ts";
+import type { TaskOutcome } from "../cluster/ports/tasks.ts";
+import { secondsBetween } from "../contracts/util/time.ts";
+import { describeFailure, failsToStart, familyOf } from "./outcomes.ts";
+
+// The users' tasks fail for many reasons, so they only say which node to probe. docs/tasks/heal.md has the rules for users.
+
+/** An older failure is no symptom. */
+export const SYMPTOM_SECONDS = 900;
+/** A task that waits for nothing outside its node starts within this time. */
+export const PENDING_SECONDS = 180;
+/** Nomad's default `healthy_deadline`. Until then a replica without a verdict may still be starting. */
+const STARTING_SECONDS = 300;
+
+/** An allocation that does not work, perhaps because of its node. */
+export interface Symptom {
+  readonly allocationId: string;
+  /** As messages name the job. */
+  readonly job: string;
+  readonly kind: "failed-start" | "pending" | "failing-checks";
+  /** A clause, with Nomad's message. */
+  readonly why: string;
+}
+
+/**
+ * Finds the allocations that have failed to start, stay pending, or run and fail their checks now. A missing image, secret
+ * or volume is no symptom.
+ */
+export function symptomsOf(
+  outcomes: readonly TaskOutcome[],
+  checks: readonly CurrentChecks[],
+  now: Date,
+): Symptom[] {
+  const failing = new Set(
+    checks.flatMap(({ id, checks }) => (checks.kind === "failing" ? id : [])),
+  );
+  return outcomes.flatMap((each): Symptom | [] => {
+    const { id, pending, failure, healthy, state, createdAt, changedAt } = each;
+    const job = familyOf(each);
+    const of = { allocationId: id, job };
+    const age = secondsBetween(createdAt, now);
+    if (pending) {
+      if (pending.isDependency || age < PENDING_SECONDS) return [];
+      const cause = pending.message && ` (${pending.message})`;
+      return { ...of, kind: "pending", why: `${job} stays pending${cause}` };
+    }
+    if (failing.has(id) && (healthy !== undefined || age >= STARTING_SECONDS))
+      return { ...of, kind: "failing-checks", why: `${job} fails its health checks` };
+    // Nomad never revises its verdict on a running replica, so only the current checks count.
+    const isPast = state === "live" && failure?.kind === "check";
+    const isRecent = secondsBetween(changedAt, now) < SYMPTOM_SECONDS;
+    return failsToStart(each) && failure?.kind !== "dependency" && isRecent && !isPast
+      ? { ...of, kind: "failed-start", why: describeFailure(each) }
+      : [];
+  });
+}
+
+/** A record has to stay small. */
+export const MAX_JOBS = 20;
+
+export function jobsOf(symptoms: readonly Symptom[]): string[] {
+  return [...new Set(symptoms.map(({ job }) => job))].slice(0, MAX_JOBS);
+}

@@ -1,0 +1,29 @@
+import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
+import * as z from "zod";
+import { createSharedItems } from "../../../core/clients/aws/dynamodb.ts";
+import type { MovedReplicas } from "../../../core/cluster/ports/index.ts";
+import { addSeconds } from "../../../core/contracts/util/time.ts";
+import type { Clock } from "../../../core/engine/ports/index.ts";
+
+const MovedItem = z.object({ allocationId: z.string() });
+
+/** The table must not grow for ever. After this time a replica of the same version may move once more. */
+const KEPT_SECONDS = 30 * 86_400;
+
+/** One item for each replica that was moved. */
+export function createMovedReplicas(
+  client: DynamoDBDocumentClient,
+  table: string,
+  clock: Clock,
+): MovedReplicas {
+  const change = createSharedItems(client, table, MovedItem, "the move of a replica");
+  const keyOf = (sk: string) => ({ pk: "moved-replicas", sk });
+  return {
+    get: (replica) => change(keyOf(replica), (stored) => ({ answer: stored?.allocationId })),
+    put: (replica, allocationId) =>
+      change(keyOf(replica), () => ({
+        answer: undefined,
+        write: { content: { allocationId }, expiresAt: addSeconds(clock.now(), KEPT_SECONDS) },
+      })),
+  };
+}

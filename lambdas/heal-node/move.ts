@@ -1,0 +1,177 @@
+import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts";
+import type { Service } from "../../core/cluster/services.ts";
+import { isLive, readService, whyNotScalable } from "../../core/cluster/services.ts";
+import { CODES, WRITTEN_DOWN_FIRST } from "../../core/contracts/stored/table.ts";
+import { addSeconds, formatTime, later, secondsBetween } from "../../core/contracts/util/time.ts";
+import { hasData } from "../../core/data/task-group.ts";
+import { readPlacement } from "../../core/disruption/capacity.ts";
+import { pinOf } from "../../core/disruption/pinning.ts";
+import { migrationBlocker, singleReplicaStrategy } from "../../core/disruption/strategy.ts";
+import { holdOnDisruption, systemJobsIn } from "../../core/disruption/system-updates.ts";
+import type { Again } from "../../core/engine/engine.ts";
+import { again, next, waitFor } from "../../core/engine/engine.ts";
+import { outage } from "../../core/health/outage.ts";
+import { claimOf, cordonNode, reopenClaim } from "../../core/nodes/cordons.ts";
+import { shortId } from "../../core/nodes/harm.ts";
+import { bestNode } from "../../core/nodes/node.ts";
+import type { StepResult } from "../../core/nodes/pass.ts";
+import { liftCordon } from "./cordon.ts";
+import type { HealPass, HealStep } from "./state.ts";
+
+// Nomad never moves a replica that runs and fails its checks. Moving one without data costs a restart, and no node.
+
+const NAME = "move failing replicas";
+/** Nomad places a replacement in much less. */
+const PLACEMENT_SECONDS = 2;
+/** How long a move waits for the pool to grow. */
+const CAPACITY_SECONDS = 900;
+/** In one pass, since each replica costs requests. */
+const MAX_EXAMINED = 5;
+
+/** On a node that has failed its probe and is cordoned, the replicas that don't serve need not wait for the drain. */
+export const evacuate: HealStep = {
+  name: NAME,
+  isOptional: true,
+  async run(pass) {
+    const { node, verdict, healing, policies } = pass;
+    const isFailed = verdict.name === "tasks-failing" && healing.tasks?.isProbed;
+    if (!isFailed || node?.eligible !== false || !policies.heal.enabled) return next;
+    for (const { allocation } of movable(pass).slice(0, MAX_EXAMINED)) await stop(pass, allocation);
+    return next;
+  },
+};
+
+/**
+ * On a node that has not failed a probe, moves a replica that keeps failing its checks, once for each version of its job.
+ * The node is cordoned for some seconds, so that Nomad chooses another one.
+ */
+export const moveOnce: HealStep = {
+  name: NAME,
+  async run(pass) {
+    const { node, verdict } = pass;
+    if (!node || verdict.cordons) return next;
+    const choice = mayMove(pass) ? await choose(pass, node) : undefined;
+    if (choice?.kind === "move") return move(pass, node, choice);
+    if (choice || claimOf(pass) === "open") await liftCordon(pass, node);
+    return choice ?? next;
+  },
+  async onError({ kind, message }, pass) {
+    if (kind !== "denied" || !pass.node) return undefined;
+    pass.saw(`no replica is moved: ${message}`);
+    await liftCordon(pass, await bestNode(pass));
+    return next;
+  },
+};
+
+function mayMove(pass: HealPass): boolean {
+  const { verdict, policies, record, pastDeadline, isReplacedOnRequest } = pass;
+  const isSound = verdict.weight === "well" || verdict.weight === "reported";
+  const isReported = record.intents.some(({ reason }) => reason === "unhealthy");
+  return isSound && isReported && policies.heal.enabled && !pastDeadline && !isReplacedOnRequest;
+}
+
+interface Failing {
+  readonly allocation: Allocation;
+  readonly since: Date;
+}
+
+/** The services' replicas that fail their checks and have no data on the node. A canary is its deployment's business. */
+function movable({ allocations = [], healing, policies }: HealPass): Failing[] {
+  return allocations.flatMap((allocation) => {
+    const { jobType, isCanary, outline } = allocation;
+    const { since } = healing.failingChecks?.find(({ id }) => id === shortId(allocation)) ?? {};
+    const mayLeave = jobType === "service" && !isCanary && !hasData(outline, policies.disruption);
+    return since && mayLeave && isLive(allocation) ? { allocation, since } : [];
+  });
+}
+
+interface Move {
+  readonly kind: "move";
+  readonly allocation: Allocation;
+  /** The replica's name with the version of its job. */
+  readonly key: string;
+}
+
+/** @returns the next move, or what one waits for; undefined if no replica is going to move. */
+async function choose(pass: HealPass, node: NomadNode): Promise<Move | Again | undefined> {
+  const failing = movable(pass).sort((a, b) => a.since.getTime() - b.since.getTime());
+  const found = await Promise.all(
+    failing.slice(0, MAX_EXAMINED).map((each) => examine(pass, node, each)),
+  );
+  const due = found.find((each) => each?.kind === "move");
+  // Without a move, the wait for capacity counts most: scale-pools reads its code.
+  if (!due) return found.find((each) => each?.kind === "again" && each.code) ?? found.find(Boolean);
+  const [obstacle, systemJobs] = await Promise.all([outage(pass), pass.ports.nomad.systemJobs()]);
+  // The end of the cordon would take a system job's unfinished update to this node.
+  const hold = holdOnDisruption(systemJobsIn(node.nodePool, systemJobs), pass.now);
+  return obstacle || hold ? undefined : due;
+}
+
+async function examine(
+  pass: HealPass,
+  node: NomadNode,
+  { allocation, since }: Failing,
+): Promise<Move | Again | undefined> {
+  const { policies, ports, config, now } = pass;
+  const service = await readService(pass, allocation, [allocation]);
+  const replica = service?.replicas.find(({ id }) => id === allocation.id);
+  if (!service || !replica || !failsOnlyHere(service, node)) return undefined;
+  const { group } = service;
+  if (singleReplicaStrategy(group, policies.disruption).how === "blocked") return undefined;
+  if (migrationBlocker(group) || pinOf(group, replica)) return undefined;
+  const key = `${allocation.namespace}/${allocation.name}/${replica.version}`;
+  // The same allocation is stored if a pass has died before it could stop it.
+  if (((await ports.movedReplicas.get(key)) ?? allocation.id) !== allocation.id) return undefined;
+  const dueAt = later(
+    addSeconds(since, policies.heal.toleranceSeconds),
+    addSeconds(replica.createdAt, group.healthyDeadlineSeconds),
+  );
+  const name = allocation.name;
+  if (now < dueAt) {
+    const why = `${name} fails its health checks, and is moved at ${formatTime(dueAt)} unless it recovers`;
+    return again(Math.min(policies.heal.pollSeconds, secondsBetween(now, dueAt)), why);
+  }
+  const [unplaced] = (await readPlacement(pass, node, [{ name, group }])).unplaced;
+  if (!unplaced) return { kind: "move", allocation, key };
+  const mayGrow = config.groups.some(
+    ({ capacity, join }) => capacity && join.nodePool === node.nodePool,
+  );
+  if (!mayGrow || secondsBetween(dueAt, now) >= CAPACITY_SECONDS) return undefined;
+  const why = `${name} fails its health checks, and no other node has capacity for it`;
+  return waitFor(CODES.blockedByJob, policies.heal.pollSeconds, why, unplaced.why);
+}
+
+/** Whether the job passes its checks on all other nodes, and is not being deployed. Otherwise the job is the likely cause. */
+function failsOnlyHere(service: Service, { id }: NomadNode): boolean {
+  const { replicas, responding, checks } = service;
+  const elsewhere = replicas.filter(({ nodeId }) => nodeId !== id);
+  return (
+    checks === "read" &&
+    elsewhere.every((each) => responding.includes(each)) &&
+    !whyNotScalable(service)
+  );
+}
+
+async function move(
+  pass: HealPass,
+  node: NomadNode,
+  { allocation, key }: Move,
+): Promise<StepResult> {
+  if (pass.mode !== "act") {
+    await stop(pass, allocation);
+    return next;
+  }
+  if (node.eligible && claimOf(pass) !== "open") {
+    reopenClaim(pass);
+    return again(0, WRITTEN_DOWN_FIRST);
+  }
+  await pass.ports.movedReplicas.put(key, allocation.id);
+  if (node.eligible) await cordonNode(pass, node.id, "cordoned the node while a replica moves");
+  await stop(pass, allocation);
+  return again(PLACEMENT_SECONDS, `Nomad places ${allocation.name} on another node`);
+}
+
+function stop(pass: HealPass, allocation: Allocation): Promise<unknown> {
+  const text = `stopped ${allocation.name} (${shortId(allocation)}), which fails its health checks, so that Nomad replaces it`;
+  return pass.act(text, () => pass.ports.nomad.stopAllocation(allocation, allocation.id));
+}

@@ -1,0 +1,67 @@
+import type { CurrentChecks } from "../../core/cluster/checks.ts";
+import { checkedOn, readCurrentChecks } from "../../core/cluster/checks.ts";
+import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import { listed } from "../../core/contracts/util/text.ts";
+import { formatTime } from "../../core/contracts/util/time.ts";
+import { isProbeDue } from "../../core/health/probe.ts";
+import type { Reading } from "../../core/health/readers.ts";
+import type { Signs } from "../../core/health/signs.ts";
+import { signsOfTasks } from "../../core/health/signs.ts";
+import type { Symptom } from "../../core/health/symptoms.ts";
+import { jobsOf, symptomsOf } from "../../core/health/symptoms.ts";
+import { shortId } from "../../core/nodes/harm.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
+import type { HealPass } from "./state.ts";
+import { clearNode, noteFailingChecks } from "./state.ts";
+
+type TasksReading = Reading<Pick<Signs, "tasks" | "failingJobs" | "taskEvidence">>;
+
+/** Reads which tasks fail on the node. No task fails on a cordoned node, so the record keeps a verdict against it. */
+export async function readTasks(pass: HealPass): Promise<TasksReading> {
+  const { node } = pass;
+  const nothing = signsOfTasks(undefined);
+  if (node?.status !== "ready") return { signs: nothing, said: "its Nomad node is not ready" };
+  pass.symptoms = await readSymptoms(pass, node);
+  const { tasks, probe } = pass.healing;
+  const said = listed([...new Set(pass.symptoms.map(({ why }) => why))], "; ");
+  if (tasks?.evidence)
+    return { signs: signsOfTasks(tasks), said: `have failed since ${formatTime(tasks.since)}` };
+  clearNode(pass);
+  const jobs = jobsOf(pass.symptoms);
+  // A probe that has begun is waited for, even if the tasks have left the node meanwhile.
+  if (
+    isProbeRunning(pass) ||
+    (jobs.length > 0 && isProbeDue(probe?.result && probe, jobs, pass.now))
+  ) {
+    const failingJobs = jobs.length > 0 ? jobs : (probe?.jobs ?? []);
+    return { signs: { tasks: "suspect", failingJobs }, said: said || "none fails any more" };
+  }
+  return { signs: nothing, said: said ? `${said}; ${describeProbe(pass)}` : "none fails" };
+}
+
+async function readSymptoms(pass: HealPass, { id }: NomadNode): Promise<Symptom[]> {
+  const readChecks = async (): Promise<CurrentChecks[]> =>
+    readCurrentChecks(pass.ports, checkedOn(id, await readAllocations(pass, id)));
+  const [outcomes, checks] = await Promise.all([pass.ports.nomad.outcomesOn([id]), readChecks()]);
+  const symptoms = symptomsOf(outcomes, checks, pass.now);
+  const failing = symptoms.filter(({ kind }) => kind === "failing-checks");
+  noteFailingChecks(
+    pass,
+    failing.map(({ allocationId: id }) => shortId({ id })),
+  );
+  return symptoms;
+}
+
+/** Whether a probe has no result yet. That of an interrupted operation may have been removed, and is not waited for. */
+export function isProbeRunning({ healing: { probe }, record, now }: HealPass): boolean {
+  return Boolean(
+    probe && !probe.result && probe.at >= record.createdAt && !isProbeDue(probe, [], now),
+  );
+}
+
+/** What the latest probe says about a node that is not blamed, as a clause. */
+export function describeProbe({ healing: { probe } }: HealPass): string {
+  return probe?.result === "passed"
+    ? `the node has passed a probe at ${formatTime(probe.at)}`
+    : "no probe has run, and nothing else shows that the node is the cause";
+}
