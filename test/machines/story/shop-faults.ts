@@ -38,21 +38,25 @@ export function ownTrouble() {
 
 export function nodeFaults() {
   stepUnderOrders(
-    "a disk that fills after a reboot is found at once, and the database stays",
+    "a disk that fills after the false alarm of a reboot is found at once, and the database stays",
     async () => {
       const { database } = await shopClients();
+      const before = await run("drover", "history", database);
+      const awaitLine = (line: RegExp, seconds?: number) =>
+        until(async () => {
+          expect((await run("drover", "history", database)).slice(before.length)).toMatch(line);
+        }, seconds);
+      // The sweep sees the node down, and the pause lets healing see it only afterwards: a false alarm.
+      await run("drover", "mode", "pause");
       // A test host boots too fast for Nomad to miss its heartbeat.
       await on(database, "systemctl stop nomad");
-      await until(async () => expect((await nodeOf(database)).Status).toBe("down"));
+      await awaitLine(/unhealthy/);
       await reboot(database);
       await awaitShop();
-      const before = await run("drover", "history", database);
-      expect(before).not.toContain("disk-full");
+      await run("drover", "mode", "act");
+      await awaitLine(/finished, recovered: nothing is wrong/);
       await on(database, "fallocate -l $(df --output=avail -k / | tail -1)K /var/filler || true");
-      await until(
-        async () => expect(await run("drover", "history", database)).toContain("disk-full"),
-        90,
-      );
+      await awaitLine(/disk-full/, 90);
       await on(database, "rm /var/filler");
       await until(async () =>
         expect((await nodeOf(database)).SchedulingEligibility).toBe("eligible"),
