@@ -5,7 +5,7 @@ import { awaitHistory } from "./replacements.ts";
 import { reboot } from "./restarts.ts";
 import { awaitShop, shopClients, stepUnderOrders, submit, WORKERS } from "./shop.ts";
 
-const PASSED = /probe.* passed|passed.* probe/;
+const PASSED = /the probe has passed/;
 
 export function ownTrouble() {
   stepUnderOrders(
