@@ -44,6 +44,9 @@ export function symptomsOf(
       const cause = pending.message && ` (${pending.message})`;
       return { ...of, kind: "pending", why: `${job} stays pending${cause}` };
     }
+    // Its replacement waits for it, and so looks like a symptom of another node.
+    if (each.isStopPending && secondsBetween(changedAt, now) >= PENDING_SECONDS)
+      return { ...of, kind: "pending", why: `${job} stays pending, and can't be stopped` };
     if (failing.has(id) && (healthy !== undefined || age >= STARTING_SECONDS))
       return { ...of, kind: "failing-checks", why: `${job} fails its health checks` };
     // Nomad never revises its verdict on a running replica, so only the current checks count.

@@ -92,7 +92,7 @@ interface HealthStatus {
   readonly failingTasks:
     | { readonly jobs: readonly string[]; readonly evidence: string; readonly isCordoned: boolean }
     | undefined;
-  /** When the node was last probed, and for which jobs. */
+  /** When a probe last found nothing against the node, and for which jobs. */
   readonly lastProbe: { readonly at: Date; readonly jobs: readonly string[] } | undefined;
   /** Healing has begun only because tasks fail, and has found nothing against the node. */
   readonly isOnlySuspected: boolean;
@@ -181,7 +181,7 @@ function healthStatusOf(record: NodeItem): HealthStatus {
     failingTasks: tasks?.evidence
       ? { jobs: tasks.jobs, evidence: tasks.evidence, isCordoned: cordoned }
       : undefined,
-    lastProbe: probe?.result && { at: probe.at, jobs: probe.jobs },
+    lastProbe: probe?.result === "passed" || probe?.result === "unavailable" ? probe : undefined,
     isOnlySuspected: isForTasks && !condition && !tasks,
     wasCordonedByHealing: heal.cordon !== undefined,
   };

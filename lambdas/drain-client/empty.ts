@@ -230,9 +230,10 @@ function isWaitedFor(allocation: Allocation, { node, policy, now, record }: Pass
   const isGivenUp = clientStatus === "lost" || (clientStatus === "unknown" && isUnhealed);
   if (clientStatus === "complete" || clientStatus === "failed") return false;
   if (jobType === "system" && policy.ignoreSystemJobs) return false;
-  // Nomad can't stop an allocation whose start hangs, and a node that has failed its probe may have such allocations.
-  const mayHang = isUnhealed && record.progress.heal?.tasks?.isProbed && clientStatus === "pending";
-  if (mayHang && secondsBetween(changedAt, now) >= PENDING_SECONDS) return false;
+  // Nomad can't stop an allocation whose start hangs. No task runs in it, and its replacement waits until the node is gone.
+  const isUnwanted = allocation.desiredStatus !== "run" || record.progress.heal?.tasks?.isProbed;
+  const hangs = clientStatus === "pending" && secondsBetween(changedAt, now) >= PENDING_SECONDS;
+  if (hangs && isUnwanted) return false;
   const isDown = node?.status === "down";
   if (!isGivenUp && !isDown) return true;
   // Nomad leaves a sysbatch allocation of a client that is down as it is.

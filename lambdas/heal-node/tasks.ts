@@ -11,6 +11,7 @@ import type { Symptom } from "../../core/health/symptoms.ts";
 import { jobsOf, symptomsOf } from "../../core/health/symptoms.ts";
 import { shortId } from "../../core/nodes/harm.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import type { HealPass } from "./state.ts";
 import { clearNode, noteFailingChecks } from "./state.ts";
 
@@ -31,7 +32,7 @@ export async function readTasks(pass: HealPass): Promise<TasksReading> {
   // A probe that has begun is waited for, even if the tasks have left the node meanwhile.
   if (
     isProbeRunning(pass) ||
-    (jobs.length > 0 && isProbeDue(probe?.result && probe, jobs, pass.now))
+    (jobs.length > 0 && isProbeDue(statusOf(pass.record).lastProbe, jobs, pass.now))
   ) {
     const failingJobs = jobs.length > 0 ? jobs : (probe?.jobs ?? []);
     return { signs: { tasks: "suspect", failingJobs }, said: said || "none fails any more" };

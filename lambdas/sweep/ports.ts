@@ -99,7 +99,7 @@ export interface NomadSurvey
   /** Whether any node that is not down is on this instance, by its attributes, metadata, name or host. */
   hasNodeOn(id: InstanceId, hostNames: readonly string[]): Promise<boolean>;
   serviceAllocations(): Promise<ServiceAllocations>;
-  /** The allocations of all kinds of jobs that have failed, or should run and are pending. Probes are left out. */
+  /** The allocations of all kinds of jobs that have failed or are pending. Probes are left out. */
   failedOrPending(): Promise<UnsettledAllocation[]>;
   servers(): Promise<NomadServer[]>;
   /** Fails if Drover's token may not drain nodes. It changes nothing. */

@@ -80,6 +80,8 @@ export class Machine {
     this.units = new Units({
       nomad: unit(this.nomad),
       consul: unit(this.consul),
+      // With live restore, the containers go on.
+      docker: { isActive: () => this.#failure?.kind !== "no-docker", restart: () => undefined },
       "drover-join": {
         isActive: () => true,
         restart: () => this.#userData.start(this.#introduction !== undefined),

@@ -41,6 +41,12 @@ it.each([
   ["a task that stays pending", waiting(400), "unknown", "pending"],
   ["a task that has just been placed", waiting(500), "unknown", undefined],
   ["a task that waits for a secret", waiting(100, true), "unknown", undefined],
+  [
+    "a stopped task that stays pending",
+    running("api", "n", 100, { state: "ended", isStopPending: true }),
+    "unknown",
+    "pending",
+  ],
   ["a check that fails now", running("api", "n", 100), "failing", "failing-checks"],
   ["a check that can't be read", running("api", "n", 100), "unknown", undefined],
   [

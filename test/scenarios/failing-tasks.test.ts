@@ -237,6 +237,18 @@ it("a single replica that runs and is unhealthy does not stay on a node that run
   expect([nomad.serving("web").length, lost()]).toEqual([4, [world.first]]);
 });
 
+it("a node is replaced whose only hanging start was stopped, so that the replacement waits on another node", async () => {
+  const { world, nomad, lost } = await watched();
+  nomad.setFault(world.node().id, { how: "hang" });
+  await onFirstNode(world, () => nomad.registerJob({ id: "wiki", count: 1, check: true }));
+  nomad.writes.setEligibility(world.node(), false);
+  nomad.stopAllocation(nomad.state.ofJob("default/wiki")[0]);
+  await world.clock.advance(10);
+  nomad.writes.setEligibility(world.node(), true);
+  await world.clock.advance(1_800);
+  expect([nomad.serving("wiki").length, lost()]).toEqual([1, [world.first]]);
+});
+
 it("a single replica does not stay down on a broken node whose older tasks still run", async () => {
   const { world, nomad } = await watched();
   nomad.setFault(world.node().id, { how: "check" });

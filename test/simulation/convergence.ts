@@ -9,7 +9,7 @@ import { CAPACITY_INVARIANTS, CAPACITY_OPERATIONS, NODE_MB } from "./capacity.ts
 import { DEPLOYMENT_INVARIANTS } from "./deployments.ts";
 import { INVARIANTS } from "./invariants.ts";
 import { type Happening, OPERATIONS } from "./operations.ts";
-import { hasLocalData } from "./policy.ts";
+import { holdsData } from "./policy.ts";
 import { onChosenEviction, replacementOf } from "./services.ts";
 import type { Setting } from "./setting.ts";
 import {
@@ -193,7 +193,6 @@ export const CONVERGENCE_INVARIANTS: Readonly<Record<string, Invariant>> = {
     "chosen work ends no batch job",
     "chosen work leaves no data behind",
     "no local data ends without a snapshot",
-    "in the end every node works",
     "in the end nothing is left of instances that are gone",
     "no invocation runs into its timeout",
     "no message is given up",
@@ -203,6 +202,20 @@ export const CONVERGENCE_INVARIANTS: Readonly<Record<string, Invariant>> = {
     "in the end no job waits that a node would help",
     "in the end no instance is protected from scale-in",
   ),
+  // A node on which tasks fail stays cordoned until a person gives its data up.
+  "in the end every node works": {
+    atEnd: (world) => {
+      const kept = world
+        .members()
+        .filter(
+          (id) => holdsData(world, id) && world.cluster.nomad.faultOf(world.findNode(id)?.id),
+        );
+      const faults = INVARIANTS["in the end every node works"].atEnd(world);
+      return faults.filter(
+        (how) => !kept.some((id) => how === `the node of ${id} is ready and ineligible`),
+      );
+    },
+  },
   // Nomad may place a job with local data on the node before healing cordons it. Only a person gives that data up.
   "in the end every Consul agent runs, unless its node holds data": {
     atEnd: (world) =>
@@ -246,11 +259,6 @@ function pick<Value>(
   const missing = names.find((name) => !table[name]);
   if (missing) throw new Error(`there is no entry "${missing}"`);
   return Object.fromEntries(names.map((name) => [name, table[name]]));
-}
-
-function holdsData(world: World, id: string): boolean {
-  const jobs = [...world.running(id).map(({ job }) => job), ...(world.dataOn.get(id) ?? [])];
-  return jobs.some((job) => hasLocalData(world, job));
 }
 
 /** An empty node is needed only for its data, the minimum, the headroom of a tenth, or the balance of the zones. */

@@ -52,3 +52,9 @@ function choiceFor(world: World, job: ModelJob): string | undefined {
     world.setting.singleReplica
   );
 }
+
+/** Whether an instance has data that only a person may give up. */
+export function holdsData(world: World, id: string): boolean {
+  const jobs = [...world.running(id).map(({ job }) => job), ...(world.dataOn.get(id) ?? [])];
+  return jobs.some((job) => hasLocalData(world, job));
+}

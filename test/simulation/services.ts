@@ -42,7 +42,8 @@ function onEviction(world: World, look: (allocation: ModelAllocation, id: string
     if (!allocation.migrate || seen.has(allocation)) return;
     seen.add(allocation);
     const id = world.instanceOf(allocation.nodeId);
-    if (id && !world.drainedByHand.has(id) && !terminal(allocation)) look(allocation, id);
+    const isByHand = world.operatorActs || (id && world.drainedByHand.has(id));
+    if (id && !isByHand && !terminal(allocation)) look(allocation, id);
   });
 }
 

@@ -2,11 +2,12 @@ import fc from "fast-check";
 import type { Hint } from "../../core/contracts/events/messages.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { TaskFault } from "../../local/nomad/job.ts";
+import { terminal } from "../../local/nomad/state.ts";
 import type { NodeFault } from "../../local/nomad/task-faults.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import type { Happening } from "./operations.ts";
-import { hasLocalData } from "./policy.ts";
+import { hasLocalData, holdsData } from "./policy.ts";
 import type { Broken, Invariant, World } from "./world.ts";
 
 // Faults that no agent reports: tasks fail because of an image, a node or their job.
@@ -38,6 +39,7 @@ export function nodeFailsTasks(
     const node = id && world.findNode(id);
     if (!node) return undefined;
     world.giveReason(id);
+    world.brokenNodes.add(node.id);
     world.cluster.nomad.setFault(node.id, fault);
     for (const allocation of fault.hitsRunning ? [] : world.running(id))
       world.cluster.nomad.stopAllocation(allocation);
@@ -58,7 +60,9 @@ export function dependencyFails(
       world.later(seconds, () => nomad.setJobFault(id, undefined));
     }
     const id = pick(world);
+    world.operatorActs = true;
     for (const allocation of id ? world.running(id) : []) nomad.stopAllocation(allocation);
+    world.operatorActs = false;
     return `all services fail (${how}) for ${seconds} s, and those of ${id} start again`;
   };
 }
@@ -102,12 +106,26 @@ export const TASK_INVARIANTS: Readonly<Record<string, Invariant>> = {
         const { nomad } = world.cluster;
         const job = nomad.job(id);
         const { length } = nomad.serving(id);
-        return length < job.count && !nomad.blockedBy(job)
+        return length + keptByData(world, id) < job.count && !nomad.blockedBy(job)
           ? `${id} has ${length} of ${job.count}`
           : [];
       }),
   },
 };
+
+/**
+ * The replicas of a job that only a person can save, by giving up the data on a broken node: those with that data, and
+ * those whose start hangs there, since a replacement waits until the node is gone.
+ */
+function keptByData(world: World, id: string): number {
+  const { nomad } = world.cluster;
+  return nomad.state.ofJob(`default/${id}`).filter((each) => {
+    const { nodeId, job } = each;
+    const isKept = nomad.faultOf(nodeId) && holdsData(world, world.instanceOf(nodeId) ?? "");
+    const cannotLeave = hasLocalData(world, job) || nomad.faultOf(nodeId)?.how === "hang";
+    return isKept && cannotLeave && !terminal(each) && !nomad.serves(each);
+  }).length;
+}
 
 /** Any other happening may take the old nodes or their capacity away, so only a bad image by itself is judged. */
 function downForLong(world: World, broken: Broken): void {
@@ -137,10 +155,13 @@ function downOnBrokenNode(world: World, broken: Broken): void {
   const look = () => {
     const isHindered = world.away.size > 0 || world.launchFailure || world.cutOff.size > 0;
     for (const { id } of world.setting.jobs) {
-      const latest = nomad.state.ofJob(`default/${id}`).filter(({ nextId }) => !nextId);
-      const isStuck = latest.some(
-        ({ nodeId, job }) => nomad.faultOf(nodeId) && !hasLocalData(world, job),
-      );
+      const latest = nomad.state
+        .ofJob(`default/${id}`)
+        .filter((each) => !each.nextId || !terminal(each));
+      const isStuck =
+        latest.some(
+          ({ nodeId, job }) => world.brokenNodes.has(nodeId) && !hasLocalData(world, job),
+        ) && keptByData(world, id) === 0;
       if (nomad.serving(id).length > 0) seconds.delete(id);
       else if (isStuck && !isHindered) seconds.set(id, (seconds.get(id) ?? 0) + 60);
       if ((seconds.get(id) ?? 0) > DOWN_SECONDS) broken(`${id} is down`);

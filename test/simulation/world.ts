@@ -94,6 +94,8 @@ export class World extends Launches {
   readonly keptByPolicy = new Set<string>();
   /** Since when Consul or Vault has been unable to serve anybody. */
   readonly failingSince = new Map<"consul" | "vault", Date>();
+  /** The Nomad nodes on which tasks have begun to fail, although their image is good. */
+  readonly brokenNodes = new Set<string>();
   /** The servers that a lasting fault has taken away. */
   readonly away = new Set<string>();
   /** Instances whose machine or Nomad client was taken from Drover without a word. */

@@ -53,6 +53,7 @@ export function outcomeOf(body: WithTasks): TaskOutcome {
     state,
     failure: hasFailed(status) ? failureOf(status, tasks, events) : undefined,
     pending,
+    ...(state === "ended" && body.ClientStatus === "pending" && { isStopPending: true }),
   };
 }
 

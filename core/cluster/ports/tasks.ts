@@ -44,6 +44,8 @@ export interface TaskOutcome extends JobRef {
   readonly failure: TaskFailure | undefined;
   /** It has been so since `createdAt`. Batch jobs get no verdict, so nothing else shows a driver that hangs. */
   readonly pending?: PendingStart | undefined;
+  /** Nomad has told it to stop at `changedAt`, and it is still pending. A start that hangs can't be stopped. */
+  readonly isStopPending?: true;
 }
 
 /** Reads allocations with the events of their tasks, also the ended ones that Nomad has not collected yet. Probes are left out. */

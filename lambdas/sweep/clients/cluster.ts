@@ -35,7 +35,7 @@ import type { ConsulSurvey, NomadSurvey } from "../ports.ts";
 
 const UNSETTLED = {
   namespace: "*",
-  filter: 'ClientStatus == "failed" or ClientStatus == "pending" and DesiredStatus == "run"',
+  filter: 'ClientStatus == "failed" or ClientStatus == "pending"',
   task_states: "false",
 };
 const Unsettled = z.object({
