@@ -7,6 +7,7 @@ import { again, finish, next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import type { HealProgress } from "../../core/nodes/record.ts";
+import { wasRestarted } from "./diagnose.ts";
 import { waitForObstacle } from "./replace.ts";
 import type { HealPass, HealStep } from "./state.ts";
 import { advanceRestart, planRestart } from "./state.ts";
@@ -31,7 +32,8 @@ export const restartAgents: HealStep = {
     if (!enabled || !pass.verdict.isRestartable || wasRestartedRecently(pass)) {
       return next;
     }
-    return restart(pass);
+    // A node that its data keeps would otherwise have its working agents restarted every hour.
+    return pass.verdict.name === "tasks-failing" && wasRestarted(pass) ? next : restart(pass);
   },
 };
 
