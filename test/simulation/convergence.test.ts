@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { agentsDie, FROM_INIT, launchesFail } from "./convergence.ts";
 import { play, tellStory } from "./simulate.ts";
-import { badImage, nodeFailsTasks } from "./task-faults.ts";
+import { badImage, dependencyFails, nodeFailsTasks } from "./task-faults.ts";
 
 const setting = {
   ...FROM_INIT,
@@ -87,6 +87,29 @@ describe("faults that only tasks show", () => {
     expect(await broken(fault)).toEqual([]);
     expect(await broken(withoutCondition, fault)).toContain(
       "in the end no service fails because of its node",
+    );
+  });
+
+  it("a service leaves a node on which running tasks fail their checks, and only if Drover reads those", async () => {
+    const fault = nodeFailsTasks(
+      { how: "check", hitsRunning: true },
+      (world) => world.hostsOf("wiki")[0],
+    );
+    expect(await broken(fault)).toEqual([]);
+    expect(await broken(withoutCondition, fault)).toContain(
+      "a node's fault leaves no service down for more than 30 minutes where the policy lets it move",
+    );
+  });
+
+  it("an outage of a database costs no node, unless the probe fails with it", async () => {
+    const outage = dependencyFails("crash", 2_400, (world) => world.hostsOf("wiki")[0]);
+    const withFailingProbe = (world) =>
+      world.between.add(async (carryOut, name) =>
+        name === "nomad.readProbe" ? { kind: "failed", why: "it has exited" } : carryOut(),
+      );
+    expect(await broken(outage)).toEqual([]);
+    expect(await broken(withFailingProbe, outage)).toContain(
+      "trouble of a job or of a dependency terminates no node",
     );
   });
 
