@@ -44,7 +44,7 @@ export function symptomsOf(
       const cause = pending.message && ` (${pending.message})`;
       return { ...of, kind: "pending", why: `${job} stays pending${cause}` };
     }
-    // Its replacement waits for it, and so looks like a symptom of another node.
+    // The replacement waits for this allocation, and so looks like a symptom of another node.
     if (each.isStopPending && secondsBetween(changedAt, now) >= PENDING_SECONDS)
       return { ...of, kind: "pending", why: `${job} stays pending, and can't be stopped` };
     if (failing.has(id) && (healthy !== undefined || age >= STARTING_SECONDS))

@@ -58,6 +58,7 @@ export const CLIENT_WRITERS = {
     "heal.tasks",
     "heal.probe",
     "heal.failingChecks",
+    "heal.moving",
     "heal.condition",
     "heal.recoveries",
     "heal.isDiskExplained",

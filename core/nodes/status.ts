@@ -92,7 +92,7 @@ interface HealthStatus {
   readonly failingTasks:
     | { readonly jobs: readonly string[]; readonly evidence: string; readonly isCordoned: boolean }
     | undefined;
-  /** When a probe last found nothing against the node, and for which jobs. */
+  /** The latest probe, if it has passed or could not run: when it began, and for which jobs. */
   readonly lastProbe: { readonly at: Date; readonly jobs: readonly string[] } | undefined;
   /** Healing has begun only because tasks fail, and has found nothing against the node. */
   readonly isOnlySuspected: boolean;

@@ -16,7 +16,8 @@ namespace "*" {
   capabilities = ["read-job", "scale-job", "alloc-lifecycle"]
 }
 
-# To test a node on which tasks fail. If heal.probeJob is in another namespace, add "submit-job" there instead.
+# To test a node on which tasks fail. A rule for a namespace replaces the one for "*". So if heal.probeJob is in a namespace
+# with other jobs, give that "submit-job" together with all three capabilities above.
 namespace "drover-probe" {
   capabilities = ["read-job", "submit-job"]
 }

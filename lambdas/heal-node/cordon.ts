@@ -14,7 +14,7 @@ import {
 import { bestNode } from "../../core/nodes/node.ts";
 import { WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import type { HealPass, HealStep } from "./state.ts";
-import { clearNode } from "./state.ts";
+import { dropTaskVerdict } from "./state.ts";
 
 /**
  * Cordons a node that Nomad takes for healthy although its tasks fail. Nomad then places them elsewhere, or the pool grows
@@ -76,7 +76,7 @@ export function liftingCordon(step: HealStep): HealStep {
       const mayBeCordoned = claimOf(pass) !== "none" && !pass.instanceEnds;
       await liftCordon(pass, mayBeCordoned ? await bestNode(pass) : undefined);
       // An eligible node gets new tasks, which show whether it works.
-      clearNode(pass);
+      dropTaskVerdict(pass);
       return result;
     },
   };

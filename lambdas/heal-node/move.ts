@@ -10,19 +10,24 @@ import { migrationBlocker, singleReplicaStrategy } from "../../core/disruption/s
 import { holdOnDisruption, systemJobsIn } from "../../core/disruption/system-updates.ts";
 import type { Again } from "../../core/engine/engine.ts";
 import { again, next, waitFor } from "../../core/engine/engine.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { outage } from "../../core/health/outage.ts";
 import { claimOf, cordonNode, reopenClaim } from "../../core/nodes/cordons.ts";
 import { shortId } from "../../core/nodes/harm.ts";
-import { bestNode } from "../../core/nodes/node.ts";
 import type { StepResult } from "../../core/nodes/pass.ts";
 import { liftCordon } from "./cordon.ts";
 import type { HealPass, HealStep } from "./state.ts";
+import { noteMove } from "./state.ts";
 
 // Nomad never moves a replica that runs and fails its checks. Moving one without data costs a restart, and no node.
 
 const NAME = "move failing replicas";
-/** Nomad places a replacement in much less. */
+/** Nomad usually places a replacement within this time. */
 const PLACEMENT_SECONDS = 2;
+/** The longest cordon for a move. */
+const MOVE_SECONDS = 30;
+/** Checks fail for a moment after a restart of the agents, until they have run again. */
+const CONFIRM_SECONDS = 60;
 /** How long a move waits for the pool to grow. */
 const CAPACITY_SECONDS = 900;
 /** In one pass, since each replica costs requests. */
@@ -36,7 +41,12 @@ export const evacuate: HealStep = {
     const { node, verdict, healing, policies } = pass;
     const isFailed = verdict.name === "tasks-failing" && healing.tasks?.isProbed;
     if (!isFailed || node?.eligible !== false || !policies.heal.enabled) return next;
-    for (const { allocation } of movable(pass).slice(0, MAX_EXAMINED)) await stop(pass, allocation);
+    const restartedAt = healing.restart?.endedAt;
+    const confirmed = movable(pass, node).filter(
+      ({ since, isRead }) =>
+        isRead && secondsBetween(later(since, restartedAt ?? since), pass.now) >= CONFIRM_SECONDS,
+    );
+    for (const { allocation } of confirmed.slice(0, MAX_EXAMINED)) await stop(pass, allocation);
     return next;
   },
 };
@@ -50,38 +60,50 @@ export const moveOnce: HealStep = {
   async run(pass) {
     const { node, verdict } = pass;
     if (!node || verdict.cordons) return next;
+    const wait = awaitReplacement(pass, node);
+    if (wait) return wait;
     const choice = mayMove(pass) ? await choose(pass, node) : undefined;
     if (choice?.kind === "move") return move(pass, node, choice);
     if (choice || claimOf(pass) === "open") await liftCordon(pass, node);
     return choice ?? next;
   },
-  async onError({ kind, message }, pass) {
-    if (kind !== "denied" || !pass.node) return undefined;
-    pass.saw(`no replica is moved: ${message}`);
-    await liftCordon(pass, await bestNode(pass));
-    return next;
-  },
 };
 
 function mayMove(pass: HealPass): boolean {
-  const { verdict, policies, record, pastDeadline, isReplacedOnRequest } = pass;
+  const { verdict, policies, record, pastDeadline } = pass;
   const isSound = verdict.weight === "well" || verdict.weight === "reported";
   const isReported = record.intents.some(({ reason }) => reason === "unhealthy");
-  return isSound && isReported && policies.heal.enabled && !pastDeadline && !isReplacedOnRequest;
+  // An operator's request waits until healing has ended.
+  const isAwaited = record.later?.some(({ asked }) => asked) ?? false;
+  return isSound && isReported && policies.heal.enabled && !pastDeadline && !isAwaited;
 }
 
 interface Failing {
   readonly allocation: Allocation;
   readonly since: Date;
+  /** Its checks were read in this pass. */
+  readonly isRead: boolean;
 }
 
-/** The services' replicas that fail their checks and have no data on the node. A canary is its deployment's business. */
-function movable({ allocations = [], healing, policies }: HealPass): Failing[] {
+/** The services' replicas that fail their checks, and that may leave the node. A canary is its deployment's business. */
+function movable(
+  { allocations = [], healing, policies, symptoms }: HealPass,
+  node: NomadNode,
+): Failing[] {
   return allocations.flatMap((allocation) => {
     const { jobType, isCanary, outline } = allocation;
+    const isBlocked =
+      hasData(outline, policies.disruption) ||
+      singleReplicaStrategy(outline, policies.disruption).how === "blocked" ||
+      migrationBlocker(outline) ||
+      pinOf(outline, { nodeId: node.id, nodeName: node.name });
     const { since } = healing.failingChecks?.find(({ id }) => id === shortId(allocation)) ?? {};
-    const mayLeave = jobType === "service" && !isCanary && !hasData(outline, policies.disruption);
-    return since && mayLeave && isLive(allocation) ? { allocation, since } : [];
+    if (!since || isBlocked || jobType !== "service" || isCanary || !isLive(allocation)) return [];
+    return {
+      allocation,
+      since,
+      isRead: symptoms.some((each) => each.allocationId === allocation.id),
+    };
   });
 }
 
@@ -94,7 +116,7 @@ interface Move {
 
 /** @returns the next move, or what one waits for; undefined if no replica is going to move. */
 async function choose(pass: HealPass, node: NomadNode): Promise<Move | Again | undefined> {
-  const failing = movable(pass).sort((a, b) => a.since.getTime() - b.since.getTime());
+  const failing = movable(pass, node).sort((a, b) => a.since.getTime() - b.since.getTime());
   const found = await Promise.all(
     failing.slice(0, MAX_EXAMINED).map((each) => examine(pass, node, each)),
   );
@@ -110,15 +132,15 @@ async function choose(pass: HealPass, node: NomadNode): Promise<Move | Again | u
 async function examine(
   pass: HealPass,
   node: NomadNode,
-  { allocation, since }: Failing,
+  { allocation, since, isRead }: Failing,
 ): Promise<Move | Again | undefined> {
   const { policies, ports, config, now } = pass;
+  const { name } = allocation;
+  if (!isRead) return awaitChecks(pass, name, since);
   const service = await readService(pass, allocation, [allocation]);
   const replica = service?.replicas.find(({ id }) => id === allocation.id);
   if (!service || !replica || !failsOnlyHere(service, node)) return undefined;
   const { group } = service;
-  if (singleReplicaStrategy(group, policies.disruption).how === "blocked") return undefined;
-  if (migrationBlocker(group) || pinOf(group, replica)) return undefined;
   const key = `${allocation.namespace}/${allocation.name}/${replica.version}`;
   // The same allocation is stored if a pass has died before it could stop it.
   if (((await ports.movedReplicas.get(key)) ?? allocation.id) !== allocation.id) return undefined;
@@ -126,7 +148,6 @@ async function examine(
     addSeconds(since, policies.heal.toleranceSeconds),
     addSeconds(replica.createdAt, group.healthyDeadlineSeconds),
   );
-  const name = allocation.name;
   if (now < dueAt) {
     const why = `${name} fails its health checks, and is moved at ${formatTime(dueAt)} unless it recovers`;
     return again(Math.min(policies.heal.pollSeconds, secondsBetween(now, dueAt)), why);
@@ -139,6 +160,16 @@ async function examine(
   if (!mayGrow || secondsBetween(dueAt, now) >= CAPACITY_SECONDS) return undefined;
   const why = `${name} fails its health checks, and no other node has capacity for it`;
   return waitFor(CODES.blockedByJob, policies.heal.pollSeconds, why, unplaced.why);
+}
+
+/** Checks that can't be read end the wait only when the move would have been given up anyway. */
+function awaitChecks(
+  { policies: { heal }, now }: HealPass,
+  name: string,
+  since: Date,
+): Again | undefined {
+  const isOver = secondsBetween(since, now) >= heal.toleranceSeconds + CAPACITY_SECONDS;
+  return isOver ? undefined : again(heal.pollSeconds, `the health checks of ${name} can't be read`);
 }
 
 /** Whether the job passes its checks on all other nodes, and is not being deployed. Otherwise the job is the likely cause. */
@@ -167,8 +198,35 @@ async function move(
   }
   await pass.ports.movedReplicas.put(key, allocation.id);
   if (node.eligible) await cordonNode(pass, node.id, "cordoned the node while a replica moves");
-  await stop(pass, allocation);
-  return again(PLACEMENT_SECONDS, `Nomad places ${allocation.name} on another node`);
+  noteMove(pass, shortId(allocation));
+  try {
+    await stop(pass, allocation);
+  } catch (error) {
+    if (!(error instanceof PortError) || error.kind !== "denied") throw error;
+    pass.saw(`${allocation.name} is not moved: ${error.message}`);
+    // Otherwise each healing would cordon the node for it again.
+    await pass.ports.movedReplicas.put(key, "denied");
+  }
+  return MOVING;
+}
+
+const MOVING = again(
+  PLACEMENT_SECONDS,
+  "the node stays cordoned until Nomad has placed the replica elsewhere",
+);
+
+/** Also waits until Nomad shows the cordon: after a stale answer, the cordon would count as an operator's. */
+function awaitReplacement(pass: HealPass, node: NomadNode): Again | undefined {
+  const {
+    healing: { moving },
+    allocations = [],
+    now,
+  } = pass;
+  if (!moving) return undefined;
+  const isPlaced = allocations.some((each) => shortId(each) === moving.id && each.nextId);
+  if ((!isPlaced || node.eligible) && secondsBetween(moving.at, now) < MOVE_SECONDS) return MOVING;
+  noteMove(pass, undefined);
+  return undefined;
 }
 
 function stop(pass: HealPass, allocation: Allocation): Promise<unknown> {

@@ -1,31 +1,36 @@
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
 import type { ProbeResult } from "../../core/cluster/ports/probes.ts";
-import { InstanceId } from "../../core/contracts/ids.ts";
-import { METRICS } from "../../core/contracts/names.ts";
 import { WRITTEN_DOWN_FIRST } from "../../core/contracts/stored/table.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Again } from "../../core/engine/engine.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
-import { FAILED_PROBES, findFailedReplacement } from "../../core/health/breaker.ts";
+import { FAILED_PROBES } from "../../core/health/breaker.ts";
 import { readOutcomes } from "../../core/health/outcomes.ts";
 import { isProbeDue, jobsThatCannotStart } from "../../core/health/probe.ts";
 import { signsOfTasks } from "../../core/health/signs.ts";
 import { SYMPTOM_SECONDS } from "../../core/health/symptoms.ts";
 import { claimOf, ownsCordon, reopenClaim, uncordon } from "../../core/nodes/cordons.ts";
 import type { StepResult } from "../../core/nodes/pass.ts";
-import { leaveSlot } from "./replace.ts";
 import type { HealPass, HealStep } from "./state.ts";
-import { blameNode, clearNode, noteProbeResult, planProbe } from "./state.ts";
+import {
+  dropTaskVerdict,
+  noteProbeLift,
+  noteProbeResult,
+  noteTaskVerdict,
+  planProbe,
+} from "./state.ts";
 import { isProbeRunning } from "./tasks.ts";
 
 // Failing tasks say which node to test, and Drover's own task decides. docs/tasks/heal.md has the rules for users.
 
-const POLL_SECONDS = 5;
+export const POLL_SECONDS = 5;
 /** A probe that Nomad has not placed within this time can't run. */
 const UNPLACED_SECONDS = 120;
-/** Nomad places a probe in much less. */
+/** Nomad usually places a probe within this time. */
 const PLACEMENT_SECONDS = 2;
+/** A failed node stays eligible for its probe no longer than this, since other tasks are placed there too. */
+const LIFT_SECONDS = 10;
 
 /** Probes a node on which tasks fail, and again while the node waits for its replacement. */
 export const probe: HealStep = {
@@ -42,7 +47,7 @@ export const probe: HealStep = {
     const result = await runProbe(pass, node);
     if (result.kind === "again") return result;
     if (result.kind !== "running") return applyResult(pass, node, result);
-    // A node that has failed before is cordoned again meanwhile.
+    // If the cordon was lifted for this probe, the step `cordon` sets it again.
     return isSuspect ? again(POLL_SECONDS, "a probe runs on the node") : next;
   },
 };
@@ -61,11 +66,12 @@ async function isRepetitionDue(pass: HealPass, node: NomadNode): Promise<boolean
   const isLiftedByOperator = node.eligible && claimOf(pass) === "confirmed";
   if (isLiftedByOperator && node.eligibilitySince > probe.at) return true;
   if (!restart?.endedAt || restart.endedAt <= probe.at) return false;
+  if (now >= end) return true;
   // A service that waits for capacity would be placed on the node together with the probe.
   return !(await pass.ports.nomad.hasBlockedService(node.nodePool, tasks.since));
 }
 
-function endOfTolerance({ healing, policies, now }: HealPass): Date {
+export function endOfTolerance({ healing, policies, now }: HealPass): Date {
   return addSeconds(healing.condition?.since ?? now, policies.heal.toleranceSeconds);
 }
 
@@ -93,8 +99,10 @@ async function runProbe(
     return start.kind === "no-probe" ? NO_PROBE : start;
   }
   if (result.kind === "running") return result;
-  if (result.kind === "unplaced" && secondsBetween(run.at, now) < UNPLACED_SECONDS)
-    return awaitPlacement(pass, node, result.why);
+  const isOverdue =
+    secondsBetween(run.at, now) >= UNPLACED_SECONDS ||
+    secondsBetween(healing.probe?.liftedAt ?? now, now) >= LIFT_SECONDS;
+  if (result.kind === "unplaced" && !isOverdue) return awaitPlacement(pass, node, result.why);
   if (!pass.isDryRun) await ports.nomad.endProbe(run);
   return result.kind === "unplaced"
     ? { kind: "skipped", why: `Nomad can't place it (${result.why})` }
@@ -103,7 +111,7 @@ async function runProbe(
 
 const NO_PROBE = {
   kind: "skipped",
-  why: "the node has none (drover doctor says how to get one)",
+  why: "the group has no probe; drover doctor says how to get one",
 } as const;
 
 /** Nomad places nothing on an ineligible node, so healing lifts its own cordon until the probe is placed. */
@@ -115,6 +123,7 @@ async function awaitPlacement(pass: HealPass, node: NomadNode, why: string): Pro
     return again(0, WRITTEN_DOWN_FIRST);
   }
   await uncordon(pass, node, "choice");
+  noteProbeLift(pass);
   return again(PLACEMENT_SECONDS, "the node is eligible until its probe is placed");
 }
 
@@ -124,19 +133,19 @@ async function applyResult(pass: HealPass, node: NomadNode, result: Ended): Prom
   if (result.kind === "failed") {
     await countFailure(pass);
     pass.saw(`the probe has failed: ${result.why}`);
-    const evidence = `so does a probe: ${result.why}`;
-    blameNode(pass, { jobs: probe?.jobs ?? [], evidence, isProbed: true });
+    const evidence = `its probe has failed: ${result.why}`;
+    noteTaskVerdict(pass, { jobs: probe?.jobs ?? [], evidence, isProbed: true });
     noteProbeResult(pass, { result: "failed", isReported: undefined });
   } else if (result.kind === "passed") {
     pass.saw("the probe has passed");
-    clearNode(pass);
+    dropTaskVerdict(pass);
     noteProbeResult(pass, { result: "passed", isReported: undefined });
   } else {
-    const jobs = await judgeByStarts(pass, node);
-    pass.saw(`no probe could run: ${result.why}`);
-    const isProbed = tasks?.isProbed ?? false;
-    if (jobs.length > 0) blameNode(pass, { jobs, evidence: BY_STARTS, isProbed });
-    else if (!isProbed) clearNode(pass);
+    // The starts that led to a failed probe are no second opinion.
+    const jobs = tasks?.isProbed ? [] : await judgeByStarts(pass, node);
+    pass.saw(`the node was not probed: ${result.why}`);
+    if (jobs.length > 0) noteTaskVerdict(pass, { jobs, evidence: BY_STARTS, isProbed: false });
+    else if (!tasks?.isProbed) dropTaskVerdict(pass);
     noteProbeResult(pass, { result: jobs.length > 0 ? "failed" : "unavailable" });
     if (jobs.length > 0) await countFailure(pass);
   }
@@ -147,7 +156,7 @@ async function applyResult(pass: HealPass, node: NomadNode, result: Ended): Prom
   return finish("reported", `tasks of ${jobs} fail on it, and its probe can't run: ${result.why}`);
 }
 
-const BY_STARTS = "Nomad can't start them there although they work elsewhere or have before";
+const BY_STARTS = "Nomad's setup or task driver fails for them only on this node";
 
 async function judgeByStarts(pass: HealPass, { id }: NomadNode): Promise<string[]> {
   const since = addSeconds(pass.healing.tasks?.since ?? pass.now, -SYMPTOM_SECONDS);
@@ -162,32 +171,3 @@ async function judgeByStarts(pass: HealPass, { id }: NomadNode): Promise<string[
 async function countFailure({ ports, group, nodeId, mode }: HealPass): Promise<void> {
   if (group && mode === "act") await ports.breaker.ask("probe", group, nodeId, FAILED_PROBES);
 }
-
-const IMAGE_PAUSE_SECONDS = 60;
-
-/** Lets a node be replaced for its tasks only on a fresh failure, and while replacements don't fail as well. */
-export const confirmReplacement: HealStep = {
-  name: "confirm the replacement",
-  async run(pass) {
-    const { verdict, healing, ports, group } = pass;
-    if (verdict.name !== "tasks-failing" || !group) return next;
-    const { result, at = pass.now } = healing.probe ?? {};
-    if (result !== "failed" || at < endOfTolerance(pass)) {
-      const seconds = result ? pass.policies.heal.pollSeconds : POLL_SECONDS;
-      return again(seconds, "another probe has to fail before the node is replaced");
-    }
-    const failures = await ports.breaker.counted("probe", group, FAILED_PROBES.windowSeconds);
-    const launches = failures.map(async (each) => ({
-      ...each,
-      launchedAt: (await ports.compute.instance(InstanceId.parse(each.nodeId)))?.launchedAt,
-    }));
-    const failed = findFailedReplacement(await Promise.all(launches));
-    if (!failed) return next;
-    ports.metrics.count(METRICS.healBreakerOpen);
-    const why = `tasks also fail on the new instance ${failed}, so the image of group ${group} is the likely cause`;
-    return (
-      (await leaveSlot(pass)) ??
-      again(IMAGE_PAUSE_SECONDS, `${why}: roll the group to a good image`)
-    );
-  },
-};

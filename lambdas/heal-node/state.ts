@@ -103,13 +103,18 @@ export function planProbe(pass: HealPass): void {
   write(pass, { heal: { probe: { at: pass.now, jobs, isReported: probe?.isReported } } });
 }
 
+export function noteProbeLift(pass: HealPass): void {
+  const { probe } = pass.healing;
+  if (probe) write(pass, { heal: { probe: { ...probe, liftedAt: pass.now } } });
+}
+
 export function noteProbeResult(pass: HealPass, end: Pick<Probe, "result" | "isReported">): void {
   const { probe } = pass.healing;
   if (probe) write(pass, { heal: { probe: { ...probe, ...end } } });
 }
 
 /** Notes that tasks fail because of the node. A repeated verdict keeps the time and the jobs of the first. */
-export function blameNode(
+export function noteTaskVerdict(
   pass: HealPass,
   found: {
     readonly jobs: readonly string[];
@@ -121,21 +126,33 @@ export function blameNode(
   write(pass, { heal: { tasks: { ...found, since, jobs, isProven: true } } });
 }
 
-export function clearNode(pass: HealPass): void {
+export function dropTaskVerdict(pass: HealPass): void {
   if (pass.healing.tasks) write(pass, { heal: { tasks: undefined } });
 }
 
 /** The record has to stay small. */
 const MAX_FAILING_CHECKS = 50;
 
-/** Notes the replicas that fail their checks. A replica that has passed them in between begins anew. */
-export function noteFailingChecks(pass: HealPass, ids: readonly string[]): void {
+/**
+ * Notes the replicas that fail their checks. A replica that has passed them in between begins anew.
+ * @param unread replicas whose checks could not be read keep their time.
+ */
+export function noteFailingChecks(
+  pass: HealPass,
+  ids: readonly string[],
+  unread: readonly string[],
+): void {
   const { failingChecks: known = [] } = pass.healing;
   if (ids.length + known.length === 0) return;
-  const failingChecks = ids
+  const failingChecks = [...ids, ...unread.filter((id) => known.some((each) => each.id === id))]
     .slice(0, MAX_FAILING_CHECKS)
     .map((id) => known.find((each) => each.id === id) ?? { id, since: pass.now });
   write(pass, { heal: { failingChecks } });
+}
+
+/** @param id of the allocation that is stopped; undefined when its move is over. */
+export function noteMove(pass: HealPass, id: string | undefined): void {
+  write(pass, { heal: { moving: id ? { id, at: pass.now } : undefined } });
 }
 
 export function noteDiskExplained(pass: HealPass): void {

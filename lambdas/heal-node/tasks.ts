@@ -13,11 +13,11 @@ import { shortId } from "../../core/nodes/harm.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import type { HealPass } from "./state.ts";
-import { clearNode, noteFailingChecks } from "./state.ts";
+import { dropTaskVerdict, noteFailingChecks } from "./state.ts";
 
 type TasksReading = Reading<Pick<Signs, "tasks" | "failingJobs" | "taskEvidence">>;
 
-/** Reads which tasks fail on the node. No task fails on a cordoned node, so the record keeps a verdict against it. */
+/** Reads which tasks fail on the node. A cordoned node gets no new tasks, so the record keeps a verdict against the node. */
 export async function readTasks(pass: HealPass): Promise<TasksReading> {
   const { node } = pass;
   const nothing = signsOfTasks(undefined);
@@ -27,7 +27,7 @@ export async function readTasks(pass: HealPass): Promise<TasksReading> {
   const said = listed([...new Set(pass.symptoms.map(({ why }) => why))], "; ");
   if (tasks?.evidence)
     return { signs: signsOfTasks(tasks), said: `have failed since ${formatTime(tasks.since)}` };
-  clearNode(pass);
+  dropTaskVerdict(pass);
   const jobs = jobsOf(pass.symptoms);
   // A probe that has begun is waited for, even if the tasks have left the node meanwhile.
   if (
@@ -46,14 +46,16 @@ async function readSymptoms(pass: HealPass, { id }: NomadNode): Promise<Symptom[
   const [outcomes, checks] = await Promise.all([pass.ports.nomad.outcomesOn([id]), readChecks()]);
   const symptoms = symptomsOf(outcomes, checks, pass.now);
   const failing = symptoms.filter(({ kind }) => kind === "failing-checks");
+  const unread = checks.filter((each) => each.checks.kind === "unknown");
   noteFailingChecks(
     pass,
     failing.map(({ allocationId: id }) => shortId({ id })),
+    unread.map(shortId),
   );
   return symptoms;
 }
 
-/** Whether a probe has no result yet. That of an interrupted operation may have been removed, and is not waited for. */
+/** Whether this operation's probe has no result yet. The probe of an earlier operation may have been removed. */
 export function isProbeRunning({ healing: { probe }, record, now }: HealPass): boolean {
   return Boolean(
     probe && !probe.result && probe.at >= record.createdAt && !isProbeDue(probe, [], now),
@@ -64,5 +66,5 @@ export function isProbeRunning({ healing: { probe }, record, now }: HealPass): b
 export function describeProbe({ healing: { probe } }: HealPass): string {
   return probe?.result === "passed"
     ? `the node has passed a probe at ${formatTime(probe.at)}`
-    : "no probe has run, and nothing else shows that the node is the cause";
+    : "no probe has tested the node, and nothing else shows that it is the cause";
 }

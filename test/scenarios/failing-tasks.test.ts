@@ -90,14 +90,17 @@ describe("a node on which every task fails", () => {
     expect([await world.finished(id, HOUR), world.node(id).eligible]).toEqual(["recovered", true]);
   });
 
-  it("is not replaced while no second probe can run", async () => {
-    const { world, id, breakNode, cordoned } = await withFreeNode();
-    breakNode("crash");
-    await cordoned();
-    world.useNomadToken({ ...DROVER_NOMAD_TOKEN, namespaces: { "*": ["read-job"] } });
-    await world.clock.advance(HOUR);
-    expect(world.members()).toContain(id);
-  });
+  it.each(["crash", "setup"])(
+    "by %s is not replaced while no second probe can run",
+    async (how) => {
+      const { world, id, breakNode, cordoned } = await withFreeNode();
+      breakNode(how);
+      await cordoned();
+      world.useNomadToken({ ...DROVER_NOMAD_TOKEN, namespaces: { "*": ["read-job"] } });
+      await world.clock.advance(HOUR);
+      expect(world.members()).toContain(id);
+    },
+  );
 
   it("by a start that hangs is replaced, although Nomad can't stop that allocation", async () => {
     const { world, id, serving, breakNode } = await withFreeNode();
@@ -254,8 +257,36 @@ it("a single replica does not stay down on a broken node whose older tasks still
   nomad.setFault(world.node().id, { how: "check" });
   await onFirstNode(world, () => nomad.registerJob({ id: "wiki", count: 1, check: true }));
   expect(world.hostsOf("wiki")).toEqual([world.first]);
-  await world.clock.advance(600);
+  await world.clock.advance(HOUR);
   expect(nomad.serving("wiki")).toHaveLength(1);
+});
+
+it.each([
+  ["is stopped at once", { count: 2 }, "stop"],
+  ["waits for the drain if the policy lets no single replica restart", { count: 1 }, "run"],
+])(
+  "on a node that fails the probe, a replica that fails its checks %s",
+  async (_what, job, status) => {
+    const { world, nomad } = await watched({ id: "api", check: true, ...job });
+    const [replica] = nomad.serving("api");
+    nomad.setFault(replica.nodeId, { how: "check", hitsRunning: true });
+    await world.clock.advance(480);
+    expect([nomad.node(replica.nodeId).eligible, replica.desiredStatus]).toEqual([false, status]);
+  },
+);
+
+it("a probe that fails on every node costs one node an hour at most", async () => {
+  const { world, nomad } = await watched();
+  for (const id of world.instances) nomad.setFault(world.node(id).id, { how: "crash" });
+  nomad.registerJob({
+    id: "bad",
+    count: 4,
+    fault: "crash",
+    memoryMb: 100,
+    reschedule: { attempts: 0 },
+  });
+  await world.clock.advance(3_000);
+  expect([world.metric("NodesReplaced"), world.metric("HealBreakerOpen") > 0]).toEqual([1, true]);
 });
 
 it("a good node keeps its sticky disk while its replica needs 20 minutes to pass its checks", async () => {
@@ -302,6 +333,24 @@ describe("a replica that fails its checks on a node that passes the probe", () =
     const hosts = nomad.serving("api").map(({ nodeId }) => nodeId);
     expect([hosts.length, hosts.includes(replica.nodeId)]).toEqual([2, false]);
     expect([nomad.node(replica.nodeId).eligible, lost(), probesIn(world)]).toEqual([true, [], []]);
+  });
+
+  it("leaves no cordon behind if the token may not stop it", async () => {
+    const { world, nomad, replica } = await withFailingReplica();
+    const namespaces = { ...DROVER_NOMAD_TOKEN.namespaces, "*": ["read-job"] };
+    world.useNomadToken({ ...DROVER_NOMAD_TOKEN, namespaces });
+    await world.clock.advance(2 * HOUR);
+    const cordons = world.journal.all().filter(({ text }) => text.startsWith("cordoned"));
+    expect([cordons.length, nomad.node(replica.nodeId).eligible]).toEqual([1, true]);
+  });
+
+  it("does not hold up an operator's request", async () => {
+    const { world, replica } = await withFailingReplica();
+    startRunbooks(world);
+    await world.clock.advance(240);
+    ask(world, "Cordon Nodes", { nodes: [replica.nodeName], for: "1h", why: "a test" });
+    await world.clock.advance(90);
+    expect(world.node(replica.nodeName).eligible).toBe(false);
   });
 
   it("is moved only once for each version of its job", async () => {

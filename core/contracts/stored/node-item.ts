@@ -179,10 +179,14 @@ const HealItem = z.object({
       jobs: z.array(z.string()).readonly(),
       /** Missing while it runs. `unavailable`: it could not run, which says nothing about the node. */
       result: z.enum(["passed", "failed", "unavailable"]).optional(),
+      /** When healing lifted its cordon, so that Nomad can place this probe. */
+      liftedAt: Instant.optional(),
       /** People have been told that the node's probe can't run. */
       isReported: z.boolean().optional(),
     })
     .optional(),
+  /** The allocation that healing has stopped, by its short id. The node is cordoned until Nomad has replaced it. */
+  moving: z.object({ id: z.string(), at: Instant }).optional(),
   /** The running replicas that fail their checks, by their short ids, and since when Drover has seen that. */
   failingChecks: z
     .array(z.object({ id: z.string(), since: Instant }))
