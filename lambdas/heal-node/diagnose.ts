@@ -22,7 +22,7 @@ import { bestNode } from "../../core/nodes/node.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import type { HealPass, HealStep } from "./state.ts";
 import { noteLeader, noteLoggedVerdict, noteNode } from "./state.ts";
-import { readTasks } from "./tasks.ts";
+import { readAhead, readTasks } from "./tasks.ts";
 
 /** How wide the names of the sources are in the table. */
 const NAME_WIDTH = 14;
@@ -45,17 +45,18 @@ export const diagnose: HealStep = {
 /** Asks every source. @returns what they say, also as a table with a line for each. */
 async function examine(pass: HealPass): Promise<{ readonly signs: Signs; readonly table: string }> {
   const no = "unknown" as const;
-  const [machine, checks, ssm, nomad, consul] = await Promise.all([
+  const [machine, checks, ssm, nomad, consul, known] = await Promise.all([
     readSource(pass, readMachine, { machine: no }),
     readSource(pass, readChecks, { system: no, instance: no, attachedEbs: no }),
     readSource(pass, readSsm, { ssm: no }),
     readSource(pass, readNomad, { nomad: no, drivers: [], hasNewLeader: false }),
     readSource(pass, readConsul, { consul: no, checks: [], requiredChecks: [] }),
+    readAhead(pass),
   ]);
   const [link, disk, tasks] = await Promise.all([
     readSource(pass, readLink, { isUnreachable: false }),
     readDiskSpace(pass, pass.node, pass.healing),
-    readSource(pass, readTasks, { tasks: no, failingJobs: [] }),
+    readSource(pass, () => readTasks(pass, known), { tasks: no, failingJobs: [] }),
   ]);
   const signs: Signs = {
     ...link.signs,

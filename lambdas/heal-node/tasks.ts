@@ -1,6 +1,8 @@
 import type { CurrentChecks } from "../../core/cluster/checks.ts";
 import { checkedOn, readCurrentChecks } from "../../core/cluster/checks.ts";
-import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import { orUnread } from "../../core/cluster/failed-calls.ts";
+import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts";
+import type { NomadNodeId } from "../../core/contracts/ids.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { isProbeDue } from "../../core/health/probe.ts";
@@ -17,12 +19,22 @@ import { dropTaskVerdict, noteFailingChecks } from "./state.ts";
 
 type TasksReading = Reading<Pick<Signs, "tasks" | "failingJobs" | "taskEvidence">>;
 
+/** The allocations of the Nomad node that the record names. */
+type Known = { readonly id: NomadNodeId; readonly allocations: readonly Allocation[] } | undefined;
+
+/** Reads the allocations side by side with the node. One request more in a row would leave a pass no time to act if Nomad is slow. */
+export async function readAhead({ record: { nomadNodeId: id }, ports }: HealPass): Promise<Known> {
+  if (!id) return undefined;
+  const allocations = await orUnread({ ports }, ports.nomad.allocations(id));
+  return allocations && { id, allocations };
+}
+
 /** Reads which tasks fail on the node. A cordoned node gets no new tasks, so the record keeps a verdict against the node. */
-export async function readTasks(pass: HealPass): Promise<TasksReading> {
+export async function readTasks(pass: HealPass, known: Known): Promise<TasksReading> {
   const { node } = pass;
   const nothing = signsOfTasks(undefined);
   if (node?.status !== "ready") return { signs: nothing, said: "its Nomad node is not ready" };
-  pass.symptoms = await readSymptoms(pass, node);
+  pass.symptoms = await readSymptoms(pass, node, known);
   const { tasks, probe } = pass.healing;
   const said = listed([...new Set(pass.symptoms.map(({ why }) => why))], "; ");
   if (tasks?.evidence)
@@ -40,9 +52,12 @@ export async function readTasks(pass: HealPass): Promise<TasksReading> {
   return { signs: nothing, said: said ? `${said}; ${describeProbe(pass)}` : "none fails" };
 }
 
-async function readSymptoms(pass: HealPass, { id }: NomadNode): Promise<Symptom[]> {
+async function readSymptoms(pass: HealPass, { id }: NomadNode, known: Known): Promise<Symptom[]> {
+  const ahead = known?.id === id ? known.allocations : undefined;
+  // Whoever acts on an empty list reads it twice.
+  if (ahead?.length) pass.allocations ??= ahead;
   const readChecks = async (): Promise<CurrentChecks[]> =>
-    readCurrentChecks(pass.ports, checkedOn(id, await readAllocations(pass, id)));
+    readCurrentChecks(pass.ports, checkedOn(id, ahead ?? (await readAllocations(pass, id))));
   const [outcomes, checks] = await Promise.all([pass.ports.nomad.outcomesOn([id]), readChecks()]);
   const symptoms = symptomsOf(outcomes, checks, pass.now);
   const failing = symptoms.filter(({ kind }) => kind === "failing-checks");

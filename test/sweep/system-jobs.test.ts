@@ -25,7 +25,7 @@ describe("a failed allocation of a system job", () => {
     await world.clock.advance(120);
     expect(allocations("running")).toHaveLength(3);
     await world.clock.advance(600);
-    expect(sweeping.log.filter((line) => line.includes("ingress"))).toHaveLength(1);
+    expect(evaluationsIn(sweeping.log)).toHaveLength(1);
     expect(sweeping.metric(METRICS.sweepBlind)).toBe(0);
   });
 
@@ -52,7 +52,7 @@ describe("a failed allocation of a system job", () => {
     failOne();
     nomad.stopJob("ingress");
     await world.clock.advance(300);
-    expect(sweeping.log.join()).not.toContain("ingress");
+    expect(evaluationsIn(sweeping.log)).toEqual([]);
   });
 
   it("is retried less and less often while the fault lasts", async () => {
@@ -74,3 +74,8 @@ describe("a failed allocation of a system job", () => {
     expect(sweeping.log.join()).toContain("is not rescheduled: the update of system job");
   });
 });
+
+/** The failure is also a finding, which has the node probed. */
+function evaluationsIn(log) {
+  return log.filter((line) => line.includes("ingress") && !line.startsWith("found: "));
+}
