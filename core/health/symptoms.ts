@@ -35,7 +35,7 @@ export function symptomsOf(
     checks.flatMap(({ id, checks }) => (checks.kind === "failing" ? id : [])),
   );
   return outcomes.flatMap((each): Symptom | [] => {
-    const { id, pending, failure, healthy, state, createdAt, changedAt } = each;
+    const { id, pending, failure, healthy, createdAt, changedAt } = each;
     const job = familyOf(each);
     const of = { allocationId: id, job };
     const age = secondsBetween(createdAt, now);
@@ -49,10 +49,10 @@ export function symptomsOf(
       return { ...of, kind: "pending", why: `${job} stays pending, and can't be stopped` };
     if (failing.has(id) && (healthy !== undefined || age >= STARTING_SECONDS))
       return { ...of, kind: "failing-checks", why: `${job} fails its health checks` };
-    // Nomad never revises its verdict on a running replica, so only the current checks count.
-    const isPast = state === "live" && failure?.kind === "check";
+    // Nomad's verdict "unhealthy" does not count by itself: it is never revised, and lost allocations get it too.
+    const isStartFailure = ["setup", "driver", "crash"].includes(failure?.kind ?? "");
     const isRecent = secondsBetween(changedAt, now) < SYMPTOM_SECONDS;
-    return failsToStart(each) && failure?.kind !== "dependency" && isRecent && !isPast
+    return isStartFailure && failsToStart(each) && isRecent
       ? { ...of, kind: "failed-start", why: describeFailure(each) }
       : [];
   });
