@@ -13,6 +13,7 @@ import {
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { afterAll, expect, it, onTestFinished } from "vitest";
+import { PROBE_IMAGE, PROBE_META } from "../../core/contracts/probe.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 import { cachedJq } from "./user-data/jq.ts";
 
@@ -217,6 +218,21 @@ it.each([
   expect(JSON.parse(machine.read("etc/nomad.d/20-reserved.json")).client.reserved).toEqual({
     memory,
   });
+});
+
+it("a client says that it has the probe only if the probe's image works", () => {
+  const machine = newMachine(["consul.json", "nomad.json"]);
+  expect(machine.install()).toMatchObject({ status: 0 });
+  expect(machine.calls()).toContain(`docker run --rm --network none ${PROBE_IMAGE} `);
+  const { meta } = JSON.parse(machine.read("etc/nomad.d/30-probe.json")).client;
+  expect(meta).toEqual({ [PROBE_META.key]: PROBE_META.value });
+
+  machine.play("docker", '[ "$1 $2" != "run --rm" ]');
+  expect(machine.install()).toMatchObject({
+    status: 0,
+    stderr: expect.stringContaining("no probe"),
+  });
+  expect(machine.has("etc/nomad.d/30-probe.json")).toBe(false);
 });
 
 it("Docker keeps the settings of the image, and is restarted only for new ones", () => {
