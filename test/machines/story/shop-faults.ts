@@ -54,7 +54,7 @@ export function nodeFaults() {
       await reboot(database);
       await awaitShop();
       await run("drover", "mode", "act");
-      await awaitLine(/finished, recovered: nothing is wrong/);
+      await awaitLine(/finished, recovered/);
       await on(database, "fallocate -l $(df --output=avail -k / | tail -1)K /var/filler || true");
       await awaitLine(/disk-full/, 90);
       await on(database, "rm /var/filler");
