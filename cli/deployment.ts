@@ -5,11 +5,12 @@ import { Option } from "commander";
 import { readConfigFile } from "../core/contracts/config/file.ts";
 import type { Config } from "../core/contracts/config/index.ts";
 import { ENVIRONMENT } from "../core/contracts/names.ts";
+import { quoted } from "../core/contracts/util/text.ts";
 import { UserError } from "../views/errors.ts";
 import type { TableConnection } from "../views/sources/table.ts";
 import { regionOption } from "./aws-options.ts";
 import { findAccount, findRegion } from "./caller.ts";
-import { printError, quoted } from "./output.ts";
+import { printError } from "./output.ts";
 
 export const DEFAULT_FILE = "drover.yaml";
 

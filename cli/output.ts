@@ -42,12 +42,6 @@ export function failWith(error: unknown): void {
   printError(`drover: ${text}`);
 }
 
-/** A text as one word for a shell, in which nothing is expanded. */
-export function quoted(text: string): string {
-  if (/^[\w.:/-]+$/.test(text)) return text;
-  return /["$`\\!]/.test(text) ? `'${text.replaceAll("'", "'\\''")}'` : `"${text}"`;
-}
-
 /** An entry of a journal, as `history` and `demo` print it. */
 export interface TimelineLine {
   readonly at: Date;

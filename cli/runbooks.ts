@@ -8,11 +8,11 @@ import {
   runIdOf,
 } from "../core/contracts/events/runbooks.ts";
 import { RUNBOOK_SOURCE } from "../core/contracts/names.ts";
-import { redact } from "../core/contracts/util/text.ts";
+import { quoted, redact } from "../core/contracts/util/text.ts";
 import { UserError } from "../views/errors.ts";
 import { busEntry, putOnBus } from "./bus.ts";
 import { readCaller } from "./caller.ts";
-import { printError, quoted } from "./output.ts";
+import { printError } from "./output.ts";
 
 /**
  * Puts the event that starts a runbook, in the name of whoever has the AWS credentials.

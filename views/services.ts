@@ -124,11 +124,6 @@ export function summaryOf(rows: readonly ServiceRow[]): string {
   return `${counted(rows.length, "task group")}: ${some.join(", ") || "no problems"}`;
 }
 
-/** What is wrong with a task group, apart from blocking a drain. */
-export function faultsOf({ problems }: ServiceRow): string {
-  return problems.flatMap(({ code, text }) => (code === "blocked" ? [] : text)).join("; ");
-}
-
 /** These faults need a person. The others may pass with the next deployment or the next node. */
 export const URGENT: Readonly<Record<string, string>> = {
   down: "is down",

@@ -2,11 +2,12 @@ import { hash } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { Command } from "commander";
+import { quoted } from "../../core/contracts/util/text.ts";
 import { configWarnings } from "../../infra/config-warnings.ts";
 import { missingSettings } from "../../infra/missing-settings.ts";
 import { UserError } from "../../views/errors.ts";
 import { configOption, findConfigured, withConfig } from "../deployment.ts";
-import { print, quoted } from "../output.ts";
+import { print } from "../output.ts";
 
 const ROOT = resolve(import.meta.dirname, "../..");
 const MODULE = join(ROOT, "infra/terraform");

@@ -6,6 +6,7 @@ import { GroupName, RunId } from "../../core/contracts/ids.ts";
 import { type Mode, modeOf } from "../../core/contracts/stored/mode.ts";
 import type { RunItem } from "../../core/contracts/stored/run-item.ts";
 import { runProgress } from "../../core/contracts/stored/run-progress.ts";
+import { quoted } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { type DryRunPlan, outcomeOf } from "../../views/dry-run-plan.ts";
@@ -23,7 +24,7 @@ import {
 } from "../deployment.ts";
 import { formatColumns, formatRows } from "../format-table.ts";
 import { describeMode, readModes } from "../modes.ts";
-import { print, printError, quoted, showStatusLine } from "../output.ts";
+import { print, printError, showStatusLine } from "../output.ts";
 import { startWatchdog } from "../watchdog.ts";
 import { follow } from "./history.ts";
 

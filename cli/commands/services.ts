@@ -1,7 +1,7 @@
 import { Command, Option } from "commander";
 import { jobName } from "../../core/cluster/job-names.ts";
 import type { ServiceRow } from "../../core/contracts/stored/services.ts";
-import { listed, plain } from "../../core/contracts/util/text.ts";
+import { listed, plain, quoted } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
 import {
@@ -40,7 +40,7 @@ import {
   tableOption,
 } from "../deployment.ts";
 import { formatTable, wrap } from "../format-table.ts";
-import { print, printError, quoted } from "../output.ts";
+import { print, printError } from "../output.ts";
 
 interface Options extends DeploymentOptions {
   readonly namespace?: string;

@@ -3,7 +3,7 @@ import { hasWeights, listGroups } from "../../core/clients/aws/auto-scaling.ts";
 import { readScalingPolicies } from "../../core/clients/aws/group-sizes.ts";
 import { sdkCall } from "../../core/clients/aws/sdk.ts";
 import type { Group } from "../../core/contracts/config/groups.ts";
-import { quoted } from "../output.ts";
+import { quoted } from "../../core/contracts/util/text.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 /** Whether something else sets the size of a group that has `capacity`. A schedule may set its minimum and maximum. */

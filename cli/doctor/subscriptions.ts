@@ -2,9 +2,8 @@ import { XMLParser } from "fast-xml-parser";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { alarmTopicName } from "../../core/contracts/names.ts";
 import { partitionOf } from "../../core/contracts/stored/introduction.ts";
-import { counted, oneLine } from "../../core/contracts/util/text.ts";
+import { counted, oneLine, quoted } from "../../core/contracts/util/text.ts";
 import { sendQuery } from "../aws-query.ts";
-import { quoted } from "../output.ts";
 import { ok, type Result, type Subject, wrong } from "./finding.ts";
 
 /** Whether somebody gets what is sent to the SNS topics of alarms and notifications. */

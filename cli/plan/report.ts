@@ -1,8 +1,7 @@
-import { counted } from "../../core/contracts/util/text.ts";
+import { counted, quoted } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { wrap } from "../format-table.ts";
 import { ask } from "../input.ts";
-import { quoted } from "../output.ts";
 import type { Change, Verdict } from "./change.ts";
 import type { Plan } from "./plan.ts";
 

@@ -6,6 +6,7 @@ export interface Rules {
   readonly singleReplica: SingleReplica;
   readonly leaveData: boolean;
   readonly keepNode: boolean;
+  readonly mayBeDown: boolean;
 }
 
 /** The `meta` of a task group or its job counts most, then the first rule that has the setting, then the policy. */
@@ -20,6 +21,7 @@ export function rulesFor(
     singleReplica: first("singleReplica") ?? policy.singleReplica,
     leaveData: first("leaveData") ?? false,
     keepNode: first("keepNode") ?? false,
+    mayBeDown: first("mayBeDown") ?? false,
   };
 }
 

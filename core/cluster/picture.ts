@@ -88,12 +88,32 @@ export interface ServiceStatus {
   readonly unplaced: string | undefined;
   /** Why the deployment of the job's version does not go on. */
   readonly stuck: string | undefined;
+  /** That of the job's version, until Nomad collects it. */
+  readonly deployment?: DeploymentStatus | undefined;
+  /** Only if its deployment has failed, or was collected with all allocations. */
+  history?: JobHistory | undefined;
+}
+
+export interface DeploymentStatus {
+  readonly id: string;
+  readonly status: string;
+  readonly awaitsPromotion: boolean;
+}
+
+/** What a job's earlier versions and ended evaluations say. */
+export interface JobHistory {
+  /** The version to which a revert would help. */
+  readonly revertTo: number | undefined;
+  /** By task group: why a placement of the current version last failed. */
+  readonly placementFailures: ReadonlyMap<string, string>;
 }
 
 export interface AllocationStatus extends Allocation, Omit<Replica, "isCanary"> {
   readonly isCanary: boolean;
   readonly restarts: readonly Date[];
   readonly exits: readonly Exit[];
+  /** Why its tasks fail or do not start, in Nomad's words. */
+  readonly cause?: string | undefined;
   /** The result of its health checks; undefined if they were not read. */
   passesChecks?: boolean | undefined;
 }

@@ -165,7 +165,7 @@ const ALONE = {
 };
 
 /** Nomad does not know a node's Auto Scaling group, so every policy that may apply is tried. */
-function policiesOf(pool: string, configured: readonly Group[]): DisruptionPolicy[] {
+export function policiesOf(pool: string, configured: readonly Group[]): DisruptionPolicy[] {
   const own = configured.filter(({ join }) => join.nodePool === pool);
   const all = (own.length > 0 ? own : configured).map(({ disruption }) => disruption);
   return [...new Map(all.map((each) => [JSON.stringify(each), each])).values()];

@@ -1,21 +1,24 @@
 import { instanceOf } from "../cluster/identity.ts";
 import { isPlatformJob } from "../cluster/job-names.ts";
+import { rulesFor } from "../cluster/job-rules.ts";
 import type { AllocationStatus, ClusterNode, Picture, ServiceStatus } from "../cluster/picture.ts";
 import { isSchedulable } from "../cluster/picture.ts";
 import type { TaskGroup } from "../cluster/ports/workloads.ts";
+import { repairOf } from "../cluster/repair.ts";
 import { isLive } from "../cluster/services.ts";
 import type { Group } from "../contracts/config/groups.ts";
 import { InstanceId, isHybrid } from "../contracts/ids.ts";
 import {
+  hasFault,
   PROBLEMS,
   type ServiceList,
   type ServiceRow,
   UNKNOWN_PLUGIN,
 } from "../contracts/stored/services.ts";
 import { oneLine } from "../contracts/util/text.ts";
-import { addSeconds } from "../contracts/util/time.ts";
+import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
 import { describeAlternatives } from "./alternatives.ts";
-import { type DrainForecast, forecastDrains } from "./forecast.ts";
+import { type DrainForecast, forecastDrains, policiesOf } from "./forecast.ts";
 import { whyInfeasible } from "./placement.ts";
 import { siteLossOf } from "./site-loss.ts";
 import { hasCsiVolumes } from "./volumes.ts";
@@ -24,6 +27,8 @@ import { hasCsiVolumes } from "./volumes.ts";
 const COUNTED_SECONDS = 3_600;
 /** They are a problem for this long. */
 const ACUTE_MINUTES = 10;
+/** Nomad's default `healthy_deadline`. */
+const STARTING_SECONDS = 300;
 
 type Nodes = ReadonlyMap<string, ClusterNode>;
 
@@ -112,14 +117,20 @@ function rowOf(
   const isUnread = group.checkedBy && started.some((each) => each.passesChecks === undefined);
   const since = addSeconds(now, -COUNTED_SECONDS);
   const replicas = `${healthy.length} of ${desired} replicas are healthy`;
+  const lacking = allocations.filter((each) => !healthy.includes(each));
+  const cause = healthy.length < desired ? causeOf(lacking, service.job.version) : "";
+  const starting = lacking.filter((each) => isStarting(each, now)).length;
+  const mayBeDown =
+    healthy.length < desired &&
+    policiesOf(group.nodePool, policies).some((policy) => rulesFor(group, policy).mayBeDown);
   // A blocked evaluation keeps naming a group that has been placed meanwhile. Canaries come on top of the count.
   const isWaiting = live.length < desired || type === "system" || !service.job.isStable;
   const found: Partial<Record<(typeof PROBLEMS)[number], string | false | undefined>> = {
-    down: desired > 0 && healthy.length === 0 && "no replica is healthy",
+    down: desired > 0 && healthy.length === 0 && `no replica is healthy${cause}`,
     ...crashesOf(service, now),
-    unplaced: isWaiting && unplaced && `Nomad can't place it: ${unplaced}`,
+    unplaced: unplaced ? isWaiting && `Nomad can't place it: ${unplaced}` : whyGivenUp(service),
     deployment: stuck,
-    degraded: healthy.length > 0 && healthy.length < desired && replicas,
+    degraded: healthy.length > 0 && healthy.length < desired && replicas + cause,
     "service-name":
       group.misnamedService &&
       `Consul does not register ${group.misnamedService} by its workload identity: write the name in lower case`,
@@ -143,6 +154,8 @@ function rowOf(
     ...(hasCsiVolumes(group) && { csiPlugins: pluginsOf(group) }),
     healthy: healthy.length,
     desired,
+    ...(starting > 0 && { starting }),
+    ...(mayBeDown && { mayBeDown }),
     checks: isUnread ? "missing" : "read",
     restarts: sum(allocations, ({ restarts }) => restarts.filter((at) => at > since).length),
     oomKills: sum(
@@ -154,7 +167,41 @@ function rowOf(
     ...(siteLoss && { siteLoss: siteLoss.outcome }),
     drain: drain?.how ?? null,
     problems: problems.map(({ code, text }) => ({ code, text: oneLine(text, 1_000) })),
+    ...(hasFault({ problems }) && { repair: repairOf(service, healthy.length) }),
   };
+}
+
+function isStarting(allocation: AllocationStatus, now: Date): boolean {
+  const { isCanary, healthy, cause, exits, createdAt } = allocation;
+  const isNew = secondsBetween(createdAt, now) < STARTING_SECONDS && healthy === undefined;
+  return isLive(allocation) && isNew && !isCanary && !cause && exits.length === 0;
+}
+
+/**
+ * Why replicas are not healthy, in brackets: the latest reason that Nomad gives. Allocations of a replaced version do not
+ * count. Empty if Nomad gives none.
+ */
+function causeOf(lacking: readonly AllocationStatus[], version: number): string {
+  const causes = lacking
+    .filter((each) => each.version === version || each.desiredStatus === "run")
+    .sort((a, b) => b.createdAt.getTime() - a.createdAt.getTime())
+    .map((each) => {
+      if (each.clientStatus === "unknown") return "its node is disconnected, and it may still run";
+      const failsChecks = isLive(each) && (each.passesChecks ?? each.healthy) === false;
+      return each.cause ?? (failsChecks ? "its health checks fail" : undefined);
+    });
+  const cause = causes.find(Boolean);
+  return cause ? ` (${cause})` : "";
+}
+
+/** At its progress deadline a deployment loses its blocked evaluation, and with it all that says that replicas wait. */
+function whyGivenUp({ group, allocations, history }: ServiceStatus): string | undefined {
+  const reason = history?.placementFailures.get(group.name);
+  if (!reason) return undefined;
+  const placed = allocations.filter((each) => each.desiredStatus === "run" && !each.isCanary);
+  return new Set(placed.map(({ name }) => name)).size < group.count
+    ? `Nomad could not place it (${reason}), and has stopped trying`
+    : undefined;
 }
 
 function pluginsOf({ csiVolumes }: TaskGroup): string[] {

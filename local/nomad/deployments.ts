@@ -19,13 +19,18 @@ export class Deployments {
   readonly #latest = new Map<string, Deployment>();
   /** The healthy allocations and the failed versions of system jobs that have had their evaluation. */
   readonly #concluded = new WeakSet<ModelAllocation | ModelJob>();
+  readonly #stable = new WeakSet<ModelJob>();
 
   constructor(state: State, evaluate: (key: string) => void) {
     this.#state = state;
     this.#evaluate = evaluate;
     state.onChange((change) => {
-      if (change.kind !== "allocation" || change.allocation.health === null) return;
-      const { job } = change.allocation;
+      if (change.kind !== "allocation") return;
+      const { job, health, inDeployment } = change.allocation;
+      const deployment: Deployment | undefined = this.of(job);
+      // The progress deadline begins with the group's first allocation.
+      if (inDeployment && deployment && !deployment.cancelDeadline) this.#awaitProgress(deployment);
+      if (health === null) return;
       if (this.#latest.get(groupKey(job))?.status === "running") evaluate(jobKey(job));
       if (this.#continuesSystemUpdate(change.allocation)) evaluate(jobKey(job));
     });
@@ -43,6 +48,19 @@ export class Deployments {
     return all.find((status) => status !== "successful") ?? all[0];
   }
 
+  /** Whether a deployment of this version has succeeded. */
+  isStable(job: ModelJob): boolean {
+    return this.#stable.has(groupsOf(job)[0]);
+  }
+
+  /** Forgets the deployments that have ended, unless allocations of their job still run. */
+  collectGarbage(): void {
+    for (const [key, { job, status }] of this.#latest) {
+      const isUsed = this.#state.ofJob(jobKey(job)).some((each) => !terminal(each));
+      if (status !== "running" && !isUsed) this.#latest.delete(key);
+    }
+  }
+
   /** Begins the version's deployment, or takes it further. @returns the allocations that it stops now. */
   advance(job: ModelJob): ModelAllocation[] {
     if (job.type === "system") return this.#advanceSystemJob(job);
@@ -57,6 +75,7 @@ export class Deployments {
     const outdated = live.filter((each) => each.job !== job);
     if (deployment.stable) return outdated.filter(({ canary }) => canary);
     if (healthy >= job.count) deployment.status = "successful";
+    if (this.statusOf(job) === "successful") this.#stable.add(groupsOf(job)[0]);
     const superseded = outdated.filter(
       (old) => old.canary || current.some(({ number }) => number === old.number),
     );
@@ -120,7 +139,6 @@ export class Deployments {
     const stable = job.canaries > 0 && other ? other.job : null;
     const deployment: Deployment = { job, status: "running", stable, healthy: 0 };
     this.#latest.set(groupKey(job), deployment);
-    this.#awaitProgress(deployment);
     for (const each of staying) {
       if (each.job.image !== job.image) continue;
       this.#state.update(each, { job, health: null, inDeployment: true });

@@ -294,8 +294,9 @@ export function taskName(index: number): string {
 }
 
 function metaOf(job: ModelJob): Record<string, string> {
-  const { stopTakesSeconds, runsSeconds, fails, fault, neverHealthy } = job;
+  const { stopTakesSeconds, runsSeconds, fails, fault, neverHealthy, image } = job;
   return {
+    ...(image !== "1" && { [MODEL_META.image]: image }),
     ...(stopTakesSeconds > 0 && { [MODEL_META.stop]: `${stopTakesSeconds}` }),
     ...(runsSeconds !== null && { [MODEL_META.run]: `${runsSeconds}` }),
     ...(neverHealthy && { [MODEL_META.neverHealthy]: "true" }),

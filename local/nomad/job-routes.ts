@@ -35,6 +35,7 @@ export function readVersions(call: Call): Reply {
   const Versions = versions.get(key)?.map(({ job, at }) => ({
     ...jobJson(job),
     Name: job.id,
+    Stable: call.model.isStable(job),
     SubmitTime: at.getTime() * 1e6,
   }));
   return { value: { Versions } };
@@ -73,12 +74,30 @@ export function stopJob(call: Call): Reply {
   return { value: {} };
 }
 
-/** Only the blocked one, if there is one: the model keeps no others. */
+export function revertJob(call: Call): Reply {
+  const job = existingJob(call, "submit-job");
+  const { jobversion: version } = bodyOf(call);
+  if (version === job.version) throw new Refusal(500, "can't revert to current version");
+  const versions = call.model.state.versions.get(jobKey(job));
+  const earlier = versions?.find((each) => each.job.version === version);
+  if (!earlier) throw new Refusal(500, `job "${job.id}" at version ${version} not found`);
+  return { value: { JobModifyIndex: call.model.revertJob(earlier.job).modifyIndex } };
+}
+
+export function collectGarbage({ model, secretId }: Call): Reply {
+  if (secretId !== model.managementToken) throw permissionDenied();
+  model.collectGarbage();
+  return { value: undefined };
+}
+
+/** The blocked one, or else the last one whose placement has failed: the model keeps no others. */
 export function readEvaluations(call: Call): Reply {
-  const job = call.model.state.jobs.get(jobKey(jobOf(call, "read-job")));
-  return {
-    value: job ? blockedEvaluations(call, job, (group) => call.model.blockedBy(group)) : [],
-  };
+  const { model } = call;
+  const job = model.state.jobs.get(jobKey(jobOf(call, "read-job")));
+  if (!job) return { value: [] };
+  const blocked = blockedEvaluations(call, job, (group) => model.blockedBy(group));
+  const failed = blockedEvaluations(call, job, (group) => model.failedPlacementOf(group));
+  return { value: blocked[0] ? blocked : failed.map((each) => ({ ...each, Status: "complete" })) };
 }
 
 /** What the token may not see is left out. */
@@ -130,6 +149,7 @@ function blockedEvaluations(
   const FailedTGAllocs = byGroup(blocked, (group) => metricsJson(group, misfitsOf(group)));
   return [
     {
+      CreateIndex: job.modifyIndex,
       CreateTime: (model.backlogOf(blocked[0])?.evaluation.at.getTime() ?? 0) * 1e6,
       FailedTGAllocs,
       ID: `blocked-${job.modifyIndex}`,

@@ -2,6 +2,7 @@ import { permissionDenied, Refusal } from "../face.ts";
 import { allocationJson } from "./allocation-routes.ts";
 import { type Call, type Fields, filterOf, type Reply } from "./call.ts";
 import { jobKey, type ModelJob } from "./job.ts";
+import { terminal } from "./state.ts";
 
 /** An allocation that the token may not see does not exist. */
 export function readAllocation({ model, params: [id = ""], token }: Call): Reply {
@@ -20,15 +21,22 @@ export function stopAllocation({ model, params: [id = ""], token }: Call): Reply
   return { value: { Index: model.state.index } };
 }
 
-const FIELDS: Fields<ModelJob> = { ID: ({ id }) => id, Type: ({ type }) => type };
-
 /** What the token may not see is left out. */
 export function listJobStatuses(call: Call): Reply {
   const { model, query, token } = call;
   const asked = query.get("namespace") ?? "default";
   if (!model.access.may(token, "read-job", asked)) throw permissionDenied();
+  const fields: Fields<ModelJob> = {
+    ID: ({ id }) => id,
+    Type: ({ type }) => type,
+    Stop: ({ stopped }) => String(stopped),
+    Status: (job) => {
+      if (!model.state.ofJob(jobKey(job)).every(terminal)) return "running";
+      return model.blockedBy(job) ? "pending" : "dead";
+    },
+  };
   const value = [...model.state.jobs.values()]
-    .filter(filterOf(call, FIELDS))
+    .filter(filterOf(call, fields))
     .filter(
       ({ namespace }) =>
         ["*", namespace].includes(asked) && model.access.may(token, "read-job", namespace),

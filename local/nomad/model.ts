@@ -11,7 +11,13 @@ import type { Misfit } from "./placement.ts";
 import { type ClientIntroduction, Introductions, Registrations } from "./registrations.ts";
 import { type Backlog, Scheduler } from "./scheduler.ts";
 import { RootKeys, Servers } from "./servers.ts";
-import { type ModelAllocation, type ModelNode, type NodeInput, State } from "./state.ts";
+import {
+  clientTerminal,
+  type ModelAllocation,
+  type ModelNode,
+  type NodeInput,
+  State,
+} from "./state.ts";
 import type { JobFault, NodeFault } from "./task-faults.ts";
 
 /** An agent that comes back takes this long until its servers call it ready. */
@@ -137,6 +143,11 @@ export class NomadModel {
     const before = this.state.scalingEvents.get(jobKey(job)) ?? [];
     this.state.scalingEvents.set(jobKey(job), [event, ...before].slice(0, 20));
     return scaled;
+  }
+
+  /** Submits an earlier version again. */
+  revertJob(earlier: ModelJob): ModelJob {
+    return this.#putVersion(earlier);
   }
 
   /** Promotes a service's canaries. @throws unless they are healthy. */
@@ -343,6 +354,23 @@ export class NomadModel {
   /** The status of the deployment of this version; undefined if it has none. */
   deploymentOf(job: ModelJob): string | undefined {
     return this.#scheduler.deployments.statusOf(job);
+  }
+
+  /** Whether a deployment of this version has succeeded. */
+  isStable(job: ModelJob): boolean {
+    return this.#scheduler.deployments.isStable(job);
+  }
+
+  /** What was wrong with each node when a placement of this version last failed, also if nothing waits any more. */
+  failedPlacementOf(job: ModelJob): readonly Misfit[] | undefined {
+    return this.#scheduler.failedPlacements.get(job);
+  }
+
+  /** Forgets the allocations and deployments that have ended. Nomad also does that by itself, after an hour. */
+  collectGarbage(): void {
+    for (const each of this.state.allocations.values())
+      if (clientTerminal(each)) this.state.remove(each);
+    this.#scheduler.deployments.collectGarbage();
   }
 
   /** Whether the servers can pass a request on to a client. */

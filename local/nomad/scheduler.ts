@@ -38,6 +38,8 @@ export class Scheduler {
   /** Jobs with something that found no place, and what was wrong with each candidate, by task group. */
   readonly #blocked = new Map<string, Map<string, readonly Misfit[]>>();
   readonly #backlogs = new Map<string, Backlog>();
+  /** The last placement that has failed for each version of a task group. Its evaluation outlives the blocked one. */
+  readonly failedPlacements = new WeakMap<ModelJob, readonly Misfit[]>();
   readonly #binPacking: boolean;
   #cursor = 0;
 
@@ -231,7 +233,7 @@ export class Scheduler {
       const penalized = failedNodesOf(placement.previous);
       const node = pick(penalized) ?? (penalized.length > 0 ? pick([]) : undefined);
       if (!node) {
-        this.#block(placement.job, placements.length - placed);
+        this.failedPlacements.set(job, this.#block(placement.job, placements.length - placed));
         return;
       }
       used.add(node.id);
@@ -264,7 +266,7 @@ export class Scheduler {
     });
   }
 
-  #block(job: ModelJob, queued: number): void {
+  #block(job: ModelJob, queued: number): readonly Misfit[] {
     const candidates = [...this.#state.nodes.values()].filter((node) => isCandidate(job, node));
     const misfits = candidates.flatMap((node) => misfit(this.#state, job, node) ?? []);
     this.#blocked.set(jobKey(job), new Map(this.#blocked.get(jobKey(job))).set(job.group, misfits));
@@ -272,6 +274,7 @@ export class Scheduler {
     const { modifyIndex: index } = job;
     const evaluation = first?.index === index ? first : { index, at: this.#state.now(), misfits };
     this.#backlogs.set(groupKey(job), { evaluation, queued });
+    return misfits;
   }
 
   /** It has been unknown for long enough to run elsewhere too, until its node is back. */

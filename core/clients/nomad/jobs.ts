@@ -4,7 +4,7 @@ import { jobKey } from "../../cluster/services.ts";
 import { hasCsiVolumes } from "../../disruption/volumes.ts";
 import type { IndexedCache } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
-import { jobPath } from "./allocations.ts";
+import { JobType, jobPath } from "./allocations.ts";
 import { filtersFor, type IsLate, readEach } from "./lists.ts";
 import { JobBody, jobOf, listOf } from "./task-groups.ts";
 import type { VolumeReader } from "./volumes.ts";
@@ -53,8 +53,13 @@ export function createJobReader(
 
 const Statuses = listOf(
   z
-    .object({ ID: z.string(), Namespace: z.string(), ModifyIndex: z.number() })
-    .transform((job) => ({ namespace: job.Namespace, jobId: job.ID, index: job.ModifyIndex })),
+    .object({ ID: z.string(), Namespace: z.string(), Type: JobType, ModifyIndex: z.number() })
+    .transform((job) => ({
+      namespace: job.Namespace,
+      jobId: job.ID,
+      type: job.Type,
+      index: job.ModifyIndex,
+    })),
 );
 
 /** Lists jobs with their `ModifyIndex`. This route needs `read-job`, whereas `/v1/jobs` needs `list-jobs`. */

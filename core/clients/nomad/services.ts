@@ -3,6 +3,7 @@ import type {
   AllocationStatus,
   BlockedEvaluation,
   ClusterReader,
+  JobHistory,
   RunningAllocation,
   ServiceStatus,
 } from "../../cluster/picture.ts";
@@ -17,6 +18,7 @@ import type { ApiHttp } from "../http/api.ts";
 import { findHiddenNamespaces } from "./access.ts";
 import type { JobType } from "./allocations.ts";
 import { createClusterCache, createClusterReader } from "./cluster.ts";
+import { readJobHistory } from "./failed-deployments.ts";
 import { allocationOf as placedOf } from "./hosts.ts";
 import { listJobs } from "./jobs.ts";
 import { lateAfter, listAll, readEach } from "./lists.ts";
@@ -76,7 +78,7 @@ export function createServiceLister(
       );
     });
     const nodes = listed.map((node) => ({ ...node, allocations: placed.get(node.id) ?? [] }));
-    await addChecks(http, groups, query);
+    await Promise.all([addChecks(http, groups, query), addHistories(http, groups)]);
     return { ...overviewOf({ at: query.now, nodes, groups }, query.groups), hidden };
   };
 }
@@ -96,6 +98,13 @@ const ALLOCATIONS = {
   filter: 'Job.Type matches "^(service|system)$" or ClientStatus matches "^(pending|running)$"',
 };
 
+/**
+ * The jobs that may have no allocation, blocked evaluation or deployment: a system job that no node takes, and a service
+ * that has been down for so long that Nomad has collected them.
+ */
+const WITHOUT_TRACE =
+  'Type == "system" or Type == "service" and Stop == "false" and Status not matches "^running$"';
+
 /** @returns the service and system jobs, and what runs on each node. */
 async function findJobs(
   http: ApiHttp,
@@ -111,10 +120,9 @@ async function findJobs(
     return jobOf(namespace, jobId);
   };
   const placed = new Map<string, RunningAllocation[]>();
-  const [evaluations, systemJobs, deployments] = await Promise.all([
+  const [evaluations, others, deployments] = await Promise.all([
     reader.blocked(),
-    // A system job that no node takes has no allocation, blocked evaluation or deployment.
-    listJobs(http, 'Type == "system"'),
+    listJobs(http, WITHOUT_TRACE),
     listAll(http, "/v1/deployments", { namespace: "*" }, Deployment),
   ]);
   // Page by page: the task events are most of an answer, and are not kept.
@@ -129,7 +137,7 @@ async function findJobs(
   for (const each of evaluations) {
     if (!each.isBatch) jobOf(each.namespace, each.jobId).evaluation = each;
   }
-  for (const { namespace, jobId } of systemJobs) jobOf(namespace, jobId, "system");
+  for (const { namespace, jobId, type } of others) jobOf(namespace, jobId, type);
   for (const each of deployments.sort((a, b) => a.CreateIndex - b.CreateIndex)) {
     jobOf(each.Namespace, each.JobID).deployment = each;
   }
@@ -137,7 +145,8 @@ async function findJobs(
 }
 
 function groupsOf(seen: Seen, job: Job): ServiceStatus[] {
-  const { type, evaluation, deployment } = seen;
+  const { type, evaluation } = seen;
+  const deployment = seen.deployment?.JobVersion === job.version ? seen.deployment : undefined;
   const byGroup = Map.groupBy(seen.allocations, ({ group }) => group);
   return job.groups.map((group) => ({
     group,
@@ -147,7 +156,12 @@ function groupsOf(seen: Seen, job: Job): ServiceStatus[] {
       Object.assign(each, { outline: group }),
     ),
     unplaced: evaluation?.failures.get(group.name)?.reason,
-    stuck: deployment?.JobVersion === job.version ? whyStuck(deployment, group.name) : undefined,
+    stuck: deployment && whyStuck(deployment, group.name),
+    deployment: deployment && {
+      id: deployment.ID,
+      status: deployment.Status,
+      awaitsPromotion: awaitsPromotion(deployment, group.name),
+    },
   }));
 }
 
@@ -160,9 +174,38 @@ function whyStuck(deployment: z.infer<typeof Deployment>, group: string): string
   if (Status === "paused") return `${it} is paused`;
   if (Status !== "running") return undefined;
   if (state.UnhealthyAllocs > 0) return `${it} has unhealthy allocations`;
-  const { DesiredCanaries, HealthyAllocs, Promoted, AutoPromote } = state;
-  const isReady = DesiredCanaries > 0 && HealthyAllocs >= DesiredCanaries;
-  return isReady && !Promoted && !AutoPromote ? `${it} awaits nomad job promote` : undefined;
+  return awaitsPromotion(deployment, group) ? `${it} awaits nomad job promote` : undefined;
+}
+
+function awaitsPromotion(
+  { Status, TaskGroups }: z.infer<typeof Deployment>,
+  group: string,
+): boolean {
+  const state = TaskGroups.find(([name]) => name === group)?.[1];
+  if (Status !== "running" || !state || state.Promoted || state.AutoPromote) return false;
+  return state.DesiredCanaries > 0 && state.HealthyAllocs >= state.DesiredCanaries;
+}
+
+/** The reader keeps a job's object until the job changes, and so its history is read once. */
+const histories = new WeakMap<object, JobHistory>();
+const HISTORIES_SECONDS = 3;
+
+async function addHistories(http: ApiHttp, groups: readonly ServiceStatus[]): Promise<void> {
+  const failed = groups.filter(({ type, deployment, unplaced, allocations, group }) => {
+    if (deployment) return deployment.status === "failed";
+    return type === "service" && group.count > 0 && !unplaced && !allocations.some(isLive);
+  });
+  const unread = new Map(failed.map(({ job, group }) => [job, group]));
+  const read = async ([job, ref]: [ServiceStatus["job"], JobRef]): Promise<void> => {
+    const history = await readJobHistory(http, ref, job).catch(ifUnanswered);
+    if (history) histories.set(job, history);
+  };
+  await readEach(
+    [...unread].filter(([job]) => !histories.has(job)),
+    read,
+    lateAfter(HISTORIES_SECONDS, () => performance.now()),
+  );
+  for (const each of failed) each.history = histories.get(each.job);
 }
 
 /** Only an allocation's client knows the checks that Nomad runs, so each costs a request. */
@@ -231,6 +274,7 @@ const Count = z.number().default(0);
 const Flag = z.boolean().default(false);
 
 const Deployment = z.object({
+  ID: z.string().default(""),
   Namespace: z.string(),
   JobID: z.string(),
   JobVersion: z.number(),

@@ -4,6 +4,7 @@ import type { GroupOutline, Job, JobRef, TaskGroup } from "../../cluster/ports/w
 import {
   KEEP_META_KEY,
   LEAVE_DATA_META_KEY,
+  MAY_BE_DOWN_META_KEY,
   SINGLE_REPLICA_META_KEY,
   STICKY_DISK,
   SURGE_META_KEY,
@@ -139,6 +140,7 @@ function outlineOf(
       singleReplica: singleReplicaOf(Meta) ?? singleReplicaOf(jobMeta),
       leaveData: flagOf(Meta?.[LEAVE_DATA_META_KEY] ?? jobMeta?.[LEAVE_DATA_META_KEY]),
       keepNode: flagOf(Meta?.[KEEP_META_KEY] ?? jobMeta?.[KEEP_META_KEY]),
+      mayBeDown: flagOf(Meta?.[MAY_BE_DOWN_META_KEY] ?? jobMeta?.[MAY_BE_DOWN_META_KEY]),
     },
   };
 }

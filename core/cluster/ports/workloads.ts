@@ -15,6 +15,7 @@ export const SINGLE_REPLICA_META_KEY = "drover_single_replica";
 export const SURGE_META_KEY = "drover_surge";
 export const LEAVE_DATA_META_KEY = "drover_leave_data";
 export const KEEP_META_KEY = "drover_keep_node";
+export const MAY_BE_DOWN_META_KEY = "drover_may_be_down";
 
 /** The one entry of `localData` that lies in the allocation's directory. */
 export const STICKY_DISK = "a sticky disk without migrate";
@@ -61,6 +62,7 @@ export interface GroupOutline {
     readonly singleReplica?: SingleReplica | undefined;
     readonly leaveData?: boolean | undefined;
     readonly keepNode?: boolean | undefined;
+    readonly mayBeDown?: boolean | undefined;
   };
 }
 

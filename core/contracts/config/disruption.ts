@@ -27,12 +27,21 @@ const Rule = z
       .boolean()
       .optional()
       .describe("`true`: [shrinking](../tasks/capacity.md) never removes their nodes."),
+    mayBeDown: z
+      .boolean()
+      .optional()
+      .describe("`true`: they raise no alarm [`service-down`](../alarms.md#service-down)."),
   })
   .refine(
     (rule) =>
-      (rule.singleReplica ?? rule.leaveData ?? rule.leavePaths ?? rule.keepNode) !== undefined,
+      (rule.singleReplica ??
+        rule.leaveData ??
+        rule.leavePaths ??
+        rule.keepNode ??
+        rule.mayBeDown) !== undefined,
     {
-      error: "has no effect: add `singleReplica`, `leaveData`, `leavePaths` or `keepNode`",
+      error:
+        "has no effect: add `singleReplica`, `leaveData`, `leavePaths`, `keepNode` or `mayBeDown`",
     },
   );
 

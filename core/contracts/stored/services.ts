@@ -37,6 +37,10 @@ const Problem = z.object({
 });
 export type Problem = z.output<typeof Problem>;
 
+/** What a person can do about a fault. */
+const Repair = z.object({ advice: z.string(), command: z.string() });
+export type Repair = z.output<typeof Repair>;
+
 /** Stands for the plugin of a CSI volume that could not be read. */
 export const UNKNOWN_PLUGIN = "unknown";
 
@@ -53,6 +57,10 @@ const ServiceRow = z.object({
   csiPlugins: z.array(z.string()).optional(),
   healthy: z.number(),
   desired: z.number(),
+  /** The replicas that are not healthy yet, but are new and have not failed. */
+  starting: z.number().optional(),
+  /** It lacks replicas, and a rule or its `meta` exempts it from the alarm `service-down`. */
+  mayBeDown: z.boolean().optional(),
   /** `missing`: some of its checks could not be read, so Nomad's verdict at the start of those replicas counts. */
   checks: z.enum(["read", "missing"]),
   /** Within the last hour. */
@@ -68,6 +76,8 @@ const ServiceRow = z.object({
   drain: z.string().nullable(),
   /** The worst first. */
   problems: z.array(Problem),
+  /** If it has a fault. */
+  repair: Repair.optional(),
 });
 export type ServiceRow = z.output<typeof ServiceRow>;
 
@@ -102,6 +112,20 @@ export const ServicesItem = z.object({
 export type ServicesItem = z.output<typeof ServicesItem>;
 
 /** Whether something is wrong with it now. */
-export function hasFault({ problems }: ServiceRow): boolean {
+export function hasFault({ problems }: Pick<ServiceRow, "problems">): boolean {
   return problems.some(({ code }) => FAULTS.some((fault) => fault === code));
+}
+
+/** What is wrong with a task group, apart from blocking a drain. */
+export function faultsOf({ problems }: ServiceRow): string {
+  return problems.flatMap(({ code, text }) => (code === "blocked" ? [] : text)).join("; ");
+}
+
+export function isDown({ healthy, desired }: ServiceRow): boolean {
+  return desired > 0 && healthy === 0;
+}
+
+/** Down, or short of replicas. In a long deployment or roll some replica is always starting, which is no shortage. */
+export function isShort(row: ServiceRow): boolean {
+  return isDown(row) || row.healthy + (row.starting ?? 0) < row.desired;
 }

@@ -77,6 +77,12 @@ function replaceAll(text: string, patterns: readonly RegExp[]): string {
   return patterns.reduce((rest, pattern) => rest.replace(pattern, "$<keep>[redacted]"), text);
 }
 
+/** A text as one word for a shell, in which nothing is expanded. */
+export function quoted(text: string): string {
+  if (/^[\w.:/-]+$/.test(text)) return text;
+  return /["$`\\!]/.test(text) ? `'${text.replaceAll("'", "'\\''")}'` : `"${text}"`;
+}
+
 /** A number with its noun. */
 export function counted(count: number, noun: string): string {
   return `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;

@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe } from "vitest";
 import type { Cluster } from "./clusters.ts";
 import { collectionContract } from "./collection.ts";
+import { deploymentsContract } from "./deployments.ts";
 import { drainContract, lossContract } from "./drain.ts";
 import { causesContract, failuresContract } from "./failures.ts";
 import { groupsContract } from "./groups.ts";
@@ -31,6 +32,7 @@ const PARTS = {
   tasks: [probesContract, causesContract],
   drains: [systemJobsContract, drainContract],
   losses: [rollingContract, lossContract],
+  "failed deployments": [deploymentsContract],
 };
 
 /**

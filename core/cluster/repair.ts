@@ -1,0 +1,69 @@
+import type { Repair } from "../contracts/stored/services.ts";
+import { quoted } from "../contracts/util/text.ts";
+import { jobName } from "./job-names.ts";
+import type { ServiceStatus } from "./picture.ts";
+
+/**
+ * What a person can do about a task group that has a fault. Drover never runs these commands: a revert discards the
+ * owner's version, and scaling deploys a version that may be broken.
+ */
+export function repairOf(service: ServiceStatus, healthy: number): Repair {
+  const { group, type, job, allocations, deployment, history, unplaced } = service;
+  const nomad = (command: string, ...args: (string | number)[]): string => {
+    const words = args.map((each) => quoted(String(each)));
+    const flags = `-namespace=${quoted(group.namespace)}${words[0]?.startsWith("-") ? " --" : ""}`;
+    return `nomad ${command} ${flags} ${words.join(" ")}`;
+  };
+  const hasFailed = deployment?.status === "failed";
+  const isVersionBroken = allocations.some(
+    (each) => each.version === job.version && (each.healthy === false || each.cause),
+  );
+  // The replicas of a version that only lacked capacity work, and a revert would replace them.
+  if (history?.revertTo !== undefined && (isVersionBroken || healthy === 0)) {
+    const prevention = group.autoRevert
+      ? ""
+      : " With auto_revert in its update block, Nomad does that by itself.";
+    return {
+      advice: `Nomad does not replace the allocations of a failed deployment. Revert to version ${history.revertTo}, the last stable one.${prevention}`,
+      command: nomad("job revert", group.jobId, history.revertTo),
+    };
+  }
+  if (hasFailed && type !== "system") {
+    const first = isVersionBroken ? "Correct the cause" : "Add capacity";
+    return {
+      advice: `Nomad does not replace the allocations of a failed deployment. ${first}, then submit the job again. Scaling to the same count does that without a change.`,
+      command: nomad("job scale", group.jobId, group.name, group.count),
+    };
+  }
+  if (deployment?.status === "paused") {
+    return {
+      advice: "Nomad places nothing while the deployment is paused.",
+      command: nomad("deployment resume", deployment.id),
+    };
+  }
+  if (deployment?.awaitsPromotion) {
+    return {
+      advice: "If the canaries work, promote them.",
+      command: nomad("job promote", group.jobId),
+    };
+  }
+  if (unplaced) {
+    return {
+      advice:
+        "Add capacity or change the job, and Nomad places it. To see whether a node would help:",
+      command: "drover status --jobs",
+    };
+  }
+  const wanted = allocations.filter(({ desiredStatus }) => desiredStatus === "run");
+  if (wanted.length === 0 || wanted.some(({ clientStatus }) => clientStatus === "failed")) {
+    return {
+      advice:
+        "Correct the cause. Nomad may wait for an hour or for ever before it tries again, unless you force it.",
+      command: nomad("job eval -force-reschedule", group.jobId),
+    };
+  }
+  return {
+    advice: "Correct the cause. To see the job's allocations, checks and task events:",
+    command: `drover services ${jobName(group).startsWith("-") ? "-- " : ""}${quoted(jobName(group))}`,
+  };
+}

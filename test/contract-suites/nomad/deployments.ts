@@ -1,0 +1,133 @@
+import { afterEach, describe, expect, test } from "vitest";
+import { openApi } from "../../../core/clients/http/api.ts";
+import { NOMAD } from "../../../core/clients/nomad/index.ts";
+import { createServicesReader } from "../../../core/clients/nomad/services.ts";
+import { type Cluster, operator } from "./clusters.ts";
+import { jobsIn, runOn } from "./jobs.ts";
+
+const SHORT_DEADLINE = { HealthyDeadline: 4e9, ProgressDeadline: 6e9 };
+const NO_RESTARTS = { RestartPolicy: { Attempts: 0, Mode: "fail" } };
+
+/** What Nomad does at a progress deadline, and after a deployment has failed. The last test ends the first client. */
+export function deploymentsContract(cluster: () => Cluster): void {
+  const { nomad, until, get, jobOf, tidy } = jobsIn(cluster);
+  const queued = async (id: string) => (await get(`/v1/job/${id}/summary`)).Summary.g.Queued;
+
+  async function pass(seconds: number): Promise<void> {
+    const end = +cluster().now() + seconds * 1_000;
+    await until(async () => +cluster().now() >= end);
+  }
+
+  /** The job's row in the list of services, read with Drover's token. */
+  async function rowOf(id: string) {
+    const token = await cluster().createToken("drover");
+    const { http, close } = openApi(NOMAD, {
+      address: cluster().address,
+      token: async () => token,
+    });
+    const query = { groups: [], now: cluster().now() };
+    const { services } = await createServicesReader()(http, query).finally(close);
+    return services.find(({ jobId }) => jobId === id);
+  }
+
+  describe("deployments that do not succeed", () => {
+    afterEach(tidy);
+
+    test("without any allocation there is no progress deadline, and the evaluation stays blocked", async () => {
+      const id = "contract-never-placed";
+      const job = jobOf({ id, memoryMb: 900_000, update: SHORT_DEADLINE });
+      await job.register();
+      expect(await job.whyBlocked()).toBe("memory exhausted");
+      await pass(9);
+      await job.deployed(0, "running");
+      expect([await job.whyBlocked(), await queued(id)]).toEqual(["memory exhausted", 1]);
+    });
+
+    test("a job that is partly placed loses its blocked evaluation at the deadline, and capacity then changes nothing", async () => {
+      const id = "contract-partly-placed";
+      const group = { Constraints: [{ Operand: "distinct_hosts", RTarget: "true" }] };
+      const job = jobOf({ id, count: 2, update: SHORT_DEADLINE, group });
+      const [, second] = cluster().nodes;
+      await nomad().setEligibility(second.id, false);
+      await job.register();
+      expect([await job.whyBlocked(), await queued(id)]).toEqual(["distinct_hosts", 1]);
+      await job.deployed(0, "failed");
+      await until(async () => (await nomad().blockedGroups(job.ref)).size === 0);
+      expect(await queued(id)).toBe(0);
+
+      await nomad().setEligibility(second.id, true);
+      await pass(3);
+      expect(await job.copies()).toHaveLength(1);
+      expect(await rowOf(id)).toMatchObject({
+        problems: expect.arrayContaining([
+          {
+            code: "unplaced",
+            text: "Nomad could not place it (distinct_hosts), and has stopped trying",
+          },
+        ]),
+        repair: { command: `nomad job scale -namespace=default ${id} g 2` },
+      });
+      await operator(cluster(), "POST", `/v1/job/${id}/scale`, {
+        Count: 2,
+        Target: { Group: "g" },
+      });
+      await job.deployed(1);
+    });
+
+    test("a job that is down stays in the list after its allocations and its deployment are collected", async () => {
+      const id = "contract-collected";
+      const never = { ReschedulePolicy: { Attempts: 0, Unlimited: false } };
+      const group = { ...NO_RESTARTS, ...never };
+      const job = jobOf({ id, fault: "driver", update: SHORT_DEADLINE, group });
+      await job.register();
+      await job.deployed(0, "failed");
+      await until(async () => {
+        await operator(cluster(), "PUT", "/v1/system/gc");
+        const [allocations, deployment] = [`/v1/job/${id}/allocations`, `/v1/job/${id}/deployment`];
+        return (await get(allocations)).length === 0 && !(await get(deployment));
+      });
+      expect(await rowOf(id)).toMatchObject({ healthy: 0, problems: [{ code: "down" }] });
+    });
+
+    test("after a failed deployment, a lost replica is replaced only if there is capacity at that moment", async (context) => {
+      const { killClient, nodes } = cluster();
+      if (!killClient) return context.skip();
+      const usual = { count: 3, group: NO_RESTARTS };
+      const inputs = [
+        { ...usual, id: "contract-failed-canary", update: { Canary: 1 } },
+        { ...usual, id: "contract-failed-rolling", update: {} },
+        { ...usual, id: "contract-not-updated", update: {} },
+      ];
+      const [canary, rolling, unchanged] = inputs.map(jobOf);
+      await runOn(cluster(), nodes[0], inputs);
+      for (const job of [canary, rolling, unchanged]) await job.deployed(0);
+      await nomad().setEligibility(nodes[1].id, false);
+      const broken = { image: "2", fault: "driver" } as const;
+      await canary.register({ ...broken, update: { ...SHORT_DEADLINE, Canary: 1 } });
+      await rolling.register({ ...broken, update: SHORT_DEADLINE });
+      for (const job of [canary, rolling]) await job.deployed(1, "failed");
+      const counts = () =>
+        Promise.all([canary, rolling, unchanged].map(async (job) => (await job.copies()).length));
+      await until(async () => `${await counts()}` === "3,2,3");
+
+      await killClient(0);
+      await until(async () => `${await counts()}` === "0,0,0");
+      await nomad().setEligibility(nodes[1].id, true);
+      await until(async () => (await unchanged.copies()).length === 3);
+      await pass(3);
+      expect(await counts()).toEqual([0, 0, 3]);
+      for (const { ref } of [canary, rolling]) {
+        const { jobId } = ref;
+        expect([(await nomad().blockedGroups(ref)).size, await queued(jobId)]).toEqual([0, 0]);
+        expect((await rowOf(jobId))?.repair?.command).toBe(
+          `nomad job revert -namespace=default ${jobId} 0`,
+        );
+        await operator(cluster(), "POST", `/v1/job/${jobId}/revert`, {
+          JobID: jobId,
+          JobVersion: 0,
+        });
+      }
+      await until(async () => `${await counts()}` === "3,3,3");
+    });
+  });
+}
