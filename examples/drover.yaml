@@ -260,6 +260,8 @@ groups:
 #   alarms: { off: true, because: "This is a trial beside a test cluster." }
 alarms:
   topicArn: arn:aws:sns:eu-central-1:123456789012:operations
+  # Gets only the urgent alarms: subscribe your pager to it.
+  urgentTopicArn: arn:aws:sns:eu-central-1:123456789012:pager
   # The web page on which your people read docs/alarms.md: each alarm links to its heading there.
   runbookUrl: https://git.example.internal/platform/drover/blob/main/docs/alarms.md
 

@@ -31,7 +31,7 @@ export function configWarnings(config: Config): string[] {
 const PLACEHOLDER_EMAIL = /@example\.(com|net|org)$/i;
 
 function nobodyIsReached({ alarms, notifications }: Config): string[] {
-  if (notifications || "topicArn" in alarms) return [];
+  if (notifications || "topicArn" in alarms || "urgentTopicArn" in alarms) return [];
   const emails = "emails" in alarms ? alarms.emails : [];
   if (emails.some((email) => !PLACEHOLDER_EMAIL.test(email))) return [];
   const why = "off" in alarms ? "are off" : "have no real address";

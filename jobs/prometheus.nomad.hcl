@@ -47,6 +47,11 @@ variable "topic_arn" {
   default     = ""
 }
 
+variable "urgent_topic_arn" {
+  description = "Also gets the alerts with the label severity: urgent."
+  default     = ""
+}
+
 variable "remote_write_url" {
   description = "Of a workspace in Amazon Managed Service for Prometheus."
   default     = ""
@@ -309,12 +314,18 @@ EOT
 route:
   receiver: operators
   group_by: [alertname]
+  routes:
+    - matchers: ['severity="urgent"']
+      receiver: urgent
+      continue: true
+    - receiver: operators
 
 receivers:
-  - name: operators
-    %{if var.topic_arn != ""}
+  %{for name, topic in { operators = var.topic_arn, urgent = var.urgent_topic_arn } }
+  - name: ${name}
+    %{if topic != ""}
     sns_configs:
-      - topic_arn: ${var.topic_arn}
+      - topic_arn: ${topic}
         sigv4:
           region: ${var.region}
         subject: '${var.deployment}: {{ .GroupLabels.alertname }} is {{ .Status }}'
@@ -323,6 +334,7 @@ receivers:
           {{ end }}
           What to do: {{ .CommonAnnotations.runbook_url }}
     %{endif}
+  %{endfor}
 EOT
       }
 

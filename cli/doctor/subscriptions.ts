@@ -12,12 +12,17 @@ export function checkSubscriptions(config: Config): Subject[] {
   const subjects: Subject[] = [];
   if ("emails" in alarms) {
     const topic = `arn:${partitionOf(region)}:sns:${region}:${account}:${alarmTopicName(name)}`;
-    subjects.push(["alarms", () => checkTopic(topic, alarms.emails)]);
+    subjects.push(["alarms", () => checkTopic(topic, alarms.emails, "drover deploy")]);
   }
-  for (const [about, section] of Object.entries({ alarms, notifications })) {
-    const topic = section && "topicArn" in section ? section.topicArn : undefined;
+  const named = [
+    ["alarms", "topicArn", "topicArn" in alarms ? alarms.topicArn : undefined],
+    ["urgent alarms", "urgentTopicArn", "off" in alarms ? undefined : alarms.urgentTopicArn],
+    ["notifications", "topicArn", notifications?.topicArn],
+  ] as const;
+  for (const [about, field, topic] of named) {
     // Only a topic's own account can list its subscriptions.
-    if (topic?.split(":")[4] === account) subjects.push([about, () => checkTopic(topic, [])]);
+    if (topic?.split(":")[4] === account)
+      subjects.push([about, () => checkTopic(topic, [], `correct the field ${field}`)]);
   }
   return subjects;
 }
@@ -29,13 +34,17 @@ interface Subscription {
   readonly Endpoint: string;
 }
 
-/** @param emails the addresses that have to be among the subscribers. */
-async function checkTopic(topic: string, emails: readonly string[]): Promise<Result[]> {
+/**
+ * @param emails the addresses that have to be among the subscribers.
+ * @param fixIfMissing the repair if the topic does not exist.
+ */
+async function checkTopic(
+  topic: string,
+  emails: readonly string[],
+  fixIfMissing: string,
+): Promise<Result[]> {
   const all = await listSubscriptions(topic);
-  if (!all) {
-    const fix = emails.length > 0 ? "drover deploy" : "correct the field topicArn";
-    return [wrong(`there is no topic ${topic}`, fix)];
-  }
+  if (!all) return [wrong(`there is no topic ${topic}`, fixIfMissing)];
   const confirmed = all.filter(({ SubscriptionArn }) => SubscriptionArn.startsWith("arn:"));
   const pending = all.filter(({ SubscriptionArn }) => SubscriptionArn === "PendingConfirmation");
   const has = (some: readonly Subscription[], email: string) =>

@@ -57,7 +57,7 @@ export const RUN_DETAIL_TYPE = "Run";
 export const METRICS_NAMESPACE = "Drover";
 
 /**
- * Drover's own metrics. Each is a count unless its name ends in a unit. `infra/constructs/alarm-table.ts` says what
+ * Drover's own metrics. Each is a count unless its name ends in a unit. `infra/constructs/alarm-table` says what
  * those mean that have an alarm.
  */
 export const METRICS = {

@@ -2,6 +2,7 @@ import { Duration, Stack } from "aws-cdk-lib";
 import {
   Alarm,
   ComparisonOperator,
+  type CreateAlarmOptions,
   type IMetric,
   Metric,
   TreatMissingData,
@@ -14,12 +15,20 @@ import { Construct } from "constructs";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { FunctionName } from "../../core/contracts/functions.ts";
 import { alarmTopicName, METRICS_NAMESPACE } from "../../core/contracts/names.ts";
-import { ALARMS, type AlarmEntry, alarmsOf, type MetricSource } from "./alarm-table.ts";
+import type { AlarmEntry, MetricSource } from "./alarm-table/entry.ts";
+import { ALARMS, alarmsOf } from "./alarm-table.ts";
 
 /** Where alarms go, or why there are none: whoever creates a function has to choose. */
-export type AlarmChoice =
-  | { readonly topic: ITopic; readonly runbook: string }
-  | { readonly off: true; readonly because: string };
+export type AlarmChoice = AlarmDestinations | { readonly off: true; readonly because: string };
+
+export interface AlarmDestinations {
+  /** Told when any alarm goes off, and when it is over. */
+  readonly topic: ITopic;
+  /** Told the same, but only of urgent alarms. */
+  readonly urgentTopic?: ITopic;
+  /** Where docs/alarms.md is. */
+  readonly runbook: string;
+}
 
 /** Creates the topic `<deployment>-alarms`, which sends the account's alarms to some addresses. */
 export function alarmTopic(
@@ -44,35 +53,53 @@ export function alarmTopic(
   return topic;
 }
 
-interface FunctionAlarmsProps extends MetricSource {
+interface FunctionAlarmsProps extends MetricSource, AlarmDestinations {
   readonly name: FunctionName;
   readonly config?: Config;
   /** The dimension `service` under which the function writes its own metrics. */
   readonly serviceName: string;
-  /** Told when an alarm goes off, and when it is over. */
-  readonly topic: ITopic;
-  /** Where docs/alarms.md is. */
-  readonly runbook: string;
 }
 
-/** The alarms of a function. Each says how to find out what it is about, and links to its heading in docs/alarms.md. */
+/** The alarms of a function. */
 export class FunctionAlarms extends Construct {
   constructor(scope: Construct, id: string, props: FunctionAlarmsProps) {
     super(scope, id);
-    const action = new SnsAction(props.topic);
     for (const name of alarmsOf(props.name, props.config)) {
       const entry: AlarmEntry = ALARMS[name];
-      const commands = entry.commands.map((command) => `"${command}"`).join(" and ");
-      const alarm = new Alarm(this, name, {
+      addAlarm(this, name, props, {
+        ...entry,
+        heading: name,
         alarmName: `${props.serviceName}-${name}`,
-        alarmDescription: `${entry.means} Run ${commands}. What to do: ${props.runbook}#${name}`,
         metric: metricOf(entry, props),
-        ...limitOf(entry),
+        limit: limitOf(entry),
       });
-      alarm.addAlarmAction(action);
-      alarm.addOkAction(action);
     }
   }
+}
+
+interface AlarmDefinition extends Pick<AlarmEntry, "severity" | "means" | "commands"> {
+  /** Its heading in docs/alarms.md. */
+  readonly heading: string;
+  readonly alarmName: string;
+  readonly metric: IMetric;
+  readonly limit: CreateAlarmOptions;
+}
+
+/** Creates an alarm that tells the topics of its severity. Its description says what to run, and links to the manual. */
+export function addAlarm(
+  scope: Construct,
+  id: string,
+  { topic, urgentTopic, runbook }: AlarmDestinations,
+  { severity, means, commands, heading, alarmName, metric, limit }: AlarmDefinition,
+): void {
+  const isUrgent = severity === "urgent";
+  const run = commands.map((command) => `"${command}"`).join(" and ");
+  const alarmDescription = `${isUrgent ? "Urgent" : "Routine"}. ${means} Run ${run}. What to do: ${runbook}#${heading}`;
+  const alarm = new Alarm(scope, id, { alarmName, alarmDescription, metric, ...limit });
+  const topics = isUrgent && urgentTopic ? [topic, urgentTopic] : [topic];
+  const actions = topics.map((each) => new SnsAction(each));
+  alarm.addAlarmAction(...actions);
+  alarm.addOkAction(...actions);
 }
 
 function metricOf({ metric, ...entry }: AlarmEntry, props: FunctionAlarmsProps): IMetric {

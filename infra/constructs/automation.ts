@@ -264,7 +264,9 @@ function alarmChoice(scope: Construct, { name, alarms }: Config): AlarmChoice {
     "emails" in alarms
       ? alarmTopic(scope, name, alarms.emails)
       : Topic.fromTopicArn(scope, "AlarmTopic", alarms.topicArn);
-  return { topic, runbook: alarms.runbookUrl ?? "docs/alarms.md" };
+  const { urgentTopicArn, runbookUrl: runbook = "docs/alarms.md" } = alarms;
+  if (!urgentTopicArn) return { topic, runbook };
+  return { topic, urgentTopic: Topic.fromTopicArn(scope, "UrgentTopic", urgentTopicArn), runbook };
 }
 
 /** Whether a configured name or ARN names a secret. An ARN may lack its hyphen and six characters at the end. */

@@ -24,7 +24,7 @@ const STAND_INS: readonly (readonly [field: RegExp, (n: number, text: string) =>
   // The port has to be known, since a security group opens it.
   [/\.address$/, (_n, text) => withoutTokens(text)],
   [/\.(principals|readers|operators)\.\d+$/, (n) => `arn:aws:iam::000000000000:role/token-${n}`],
-  [/\.topicArn$/, () => "arn:aws:sns::000000000000:token"],
+  [/\.(topic|urgentTopic)Arn$/, (n) => `arn:aws:sns::000000000000:token-${n}`],
   [/\.certificateArn$/, () => "arn:aws:acm::000000000000:certificate/token"],
   [/\.hostedZoneId$/, () => "Z0000000000000TOKEN"],
   [/\.kmsKeyId$|^functions\.environment\./, () => "token"],

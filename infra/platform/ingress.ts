@@ -1,7 +1,6 @@
 import { Duration, RemovalPolicy, Validations } from "aws-cdk-lib";
 import { Certificate, CertificateValidation } from "aws-cdk-lib/aws-certificatemanager";
 import { ComparisonOperator, TreatMissingData } from "aws-cdk-lib/aws-cloudwatch";
-import { SnsAction } from "aws-cdk-lib/aws-cloudwatch-actions";
 import { Peer, Port, SecurityGroup, Subnet } from "aws-cdk-lib/aws-ec2";
 import {
   ApplicationLoadBalancer,
@@ -18,6 +17,7 @@ import {
   INGRESS_TIMINGS,
   type IngressConfig,
 } from "../../core/contracts/config/ingress-and-metrics.ts";
+import { addAlarm } from "../constructs/alarms.ts";
 import { networkOf } from "../constructs/network.ts";
 import type { Platform } from "./platform.ts";
 
@@ -165,17 +165,21 @@ export class Ingress extends Construct {
       period: Duration.minutes(1),
       statistic: "Maximum",
     });
-    const alarm = healthy.createAlarm(this, "Down", {
+    addAlarm(this, "Down", alarms, {
+      severity: "urgent",
+      means: "The load balancer has no healthy Traefik.",
+      commands: ["drover jobs"],
+      heading: "ingress-down",
       alarmName: `${config.name}-ingress-down`,
-      alarmDescription: `The load balancer has no healthy Traefik. Run "drover jobs". What to do: ${alarms.runbook}#ingress-down`,
-      comparisonOperator: ComparisonOperator.LESS_THAN_THRESHOLD,
-      threshold: 1,
-      evaluationPeriods: 2,
-      // A target group without targets reports nothing.
-      treatMissingData: TreatMissingData.BREACHING,
+      metric: healthy,
+      limit: {
+        comparisonOperator: ComparisonOperator.LESS_THAN_THRESHOLD,
+        threshold: 1,
+        evaluationPeriods: 2,
+        // A target group without targets reports nothing.
+        treatMissingData: TreatMissingData.BREACHING,
+      },
     });
-    alarm.addAlarmAction(new SnsAction(alarms.topic));
-    alarm.addOkAction(new SnsAction(alarms.topic));
   }
 
   #filterRequests({ loadBalancerArn }: ApplicationLoadBalancer): void {

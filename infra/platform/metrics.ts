@@ -12,6 +12,7 @@ import {
   PROMETHEUS_PORT,
 } from "../../core/contracts/config/ingress-and-metrics.ts";
 import type { ServerConfig } from "../../core/contracts/config/servers.ts";
+import type { AlarmDestinations } from "../constructs/alarms.ts";
 import { acknowledgeWildcards } from "../constructs/function-role.ts";
 import { allow, combine, describe, type Permissions } from "../permissions/statements.ts";
 import { TRAEFIK_PORTS } from "./ingress.ts";
@@ -57,9 +58,7 @@ export class Metrics extends Construct {
   #prometheus(workspace: CfnWorkspace | undefined): void {
     const { config, alarms } = this.#platform;
     const { pool, retentionDays } = this.#metrics;
-    const alerts =
-      "off" in alarms ? undefined : { topic_arn: alarms.topic.topicArn, runbook: alarms.runbook };
-    if (alerts) this.#platform.grantToNodes(allow(["sns:Publish"], [alerts.topic_arn]), [pool]);
+    const alerts = "off" in alarms ? undefined : this.#alerts(alarms);
     this.#platform.runJob("prometheus", {
       deployment: config.name,
       region: config.region,
@@ -73,6 +72,17 @@ export class Metrics extends Construct {
       }),
       ...alerts,
     });
+  }
+
+  /** Lets Alertmanager publish to the topics. @returns the job's variables that name them. */
+  #alerts({ topic, urgentTopic, runbook }: AlarmDestinations) {
+    const topics = {
+      topic_arn: topic.topicArn,
+      ...(urgentTopic && { urgent_topic_arn: urgentTopic.topicArn }),
+    };
+    const publish = allow(["sns:Publish"], Object.values(topics));
+    this.#platform.grantToNodes(publish, [this.#metrics.pool]);
+    return { ...topics, runbook };
   }
 
   #grafana(workspace: CfnWorkspace | undefined): void {

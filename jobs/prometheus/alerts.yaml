@@ -5,6 +5,8 @@ groups:
       - alert: TargetDown
         expr: up == 0
         for: 10m
+        labels:
+          severity: routine
         annotations:
           summary: Prometheus can't scrape {{ $labels.job }} at {{ $labels.instance }}.
           runbook_url: docs/alarms.md#target-down
@@ -12,6 +14,8 @@ groups:
       - alert: TargetsMissing
         expr: absent(up{job="nomad"}) or absent(up{job="nomad-client"}) or absent(up{job="consul"})
         for: 10m
+        labels:
+          severity: routine
         annotations:
           summary: Prometheus finds no {{ $labels.job }} in Consul's catalog.
           runbook_url: docs/alarms.md#targets-missing
@@ -19,6 +23,8 @@ groups:
       - alert: ServersUnhealthy
         expr: max by (job) ({__name__=~"(nomad_nomad|consul|vault)_autopilot_healthy"}) == 0
         for: 10m
+        labels:
+          severity: urgent
         annotations:
           summary: Autopilot reports an unhealthy server of {{ $labels.job }}.
           runbook_url: docs/alarms.md#servers-unhealthy
@@ -27,6 +33,8 @@ groups:
         # A sealed Vault reports 0 for two minutes, and then drops the gauge.
         expr: up{job="vault"} == 1 unless on (node) vault_core_unsealed == 1
         for: 5m
+        labels:
+          severity: urgent
         annotations:
           summary: Vault on {{ $labels.node }} is sealed.
           runbook_url: docs/alarms.md#vault-sealed
@@ -34,6 +42,8 @@ groups:
       - alert: HostDiskFull
         expr: max by (node) (nomad_client_host_disk_used_percent or consul_host_disk_used_percent) > 90
         for: 10m
+        labels:
+          severity: routine
         annotations:
           summary: A disk of {{ $labels.node }} is more than 90% full.
           runbook_url: docs/alarms.md#host-disk-full
@@ -41,6 +51,8 @@ groups:
       - alert: HostMemoryLow
         expr: max by (node) (100 * (1 - nomad_client_host_memory_available / nomad_client_host_memory_total) or consul_host_memory_used_percent) > 95
         for: 10m
+        labels:
+          severity: routine
         annotations:
           summary: Node {{ $labels.node }} uses more than 95% of its memory.
           runbook_url: docs/alarms.md#host-memory-low
@@ -48,6 +60,8 @@ groups:
       - alert: JobNotPlaced
         expr: max by (namespace, exported_job) (nomad_nomad_job_summary_queued) > 0
         for: 15m
+        labels:
+          severity: routine
         annotations:
           summary: Job {{ $labels.exported_job }} in namespace {{ $labels.namespace }} waits for a node.
           runbook_url: docs/alarms.md#job-not-placed
@@ -58,6 +72,8 @@ groups:
           changes(nomad_client_allocs_restart[10m]) > 0
           or count_over_time(nomad_client_allocs_restart[10m]) unless nomad_client_allocs_restart offset 10m)
         for: 20m
+        labels:
+          severity: routine
         annotations:
           summary: Tasks of job {{ $labels.exported_job }} in namespace {{ $labels.namespace }} keep restarting.
           runbook_url: docs/alarms.md#task-restarting
@@ -65,6 +81,8 @@ groups:
       - alert: ServiceErrors
         expr: sum by (service) (rate(traefik_service_requests_total{code=~"5.."}[5m])) / sum by (service) (rate(traefik_service_requests_total[5m])) > 0.05
         for: 5m
+        labels:
+          severity: urgent
         annotations:
           summary: More than 5% of the requests to {{ $labels.service }} fail.
           runbook_url: docs/alarms.md#service-errors

@@ -15,6 +15,7 @@ afterAll(async () => {
 
 const TOPIC = "arn:aws:sns:eu-central-1:123456789012:small-alarms";
 const EMAILS = { alarms: { emails: ["a@example.com", "O'Neil@example.com"] } };
+const URGENT = { alarms: { topicArn: TOPIC.replace("123", "321"), urgentTopicArn: TOPIC } };
 const confirmed = (Endpoint) => ({ Endpoint, SubscriptionArn: `${TOPIC}:1` });
 const pending = (Endpoint) => ({ Endpoint, SubscriptionArn: "PendingConfirmation" });
 const deleted = (Endpoint) => ({ Endpoint, SubscriptionArn: "Deleted" });
@@ -31,7 +32,7 @@ async function run(command: string, sections: object, subscriptions?: object[]) 
   const environment = { ...world.environment, NOMAD_TOKEN: "none" };
   const { stdout, stderr } = await drover([command, "--config", file, "--json"], environment);
   const lines = JSON.parse(stdout)
-    .filter(({ about }) => about in sections)
+    .filter(({ about }) => about.replace("urgent ", "") in sections)
     .map(({ state, about, text, fix = "" }) => `${state} ${about}: ${text} → ${fix}`);
   return { text: lines.join("\n"), stderr };
 }
@@ -44,6 +45,8 @@ it.each([
   [EMAILS, undefined, /^wrong alarms: there is no topic/],
   [{ alarms: { topicArn: TOPIC } }, [], /^wrong alarms: .* 0 confirmed/],
   [{ notifications: { topicArn: TOPIC } }, [pending("x")], /^wrong notifications: .*1 unconfirmed/],
+  [URGENT, [], /^wrong urgent alarms: .* 0 confirmed/],
+  [URGENT, undefined, /^wrong urgent alarms: there is no topic .* the field urgentTopicArn$/],
   [{ alarms: { topicArn: TOPIC } }, OTHERS, /^ok (?!.*secret)/],
   [{ alarms: { topicArn: TOPIC.replace("123", "321") } }, [], /^$/],
 ])("the doctor judges the subscriptions of %j: %j", async (sections, subscriptions, expected) => {

@@ -272,6 +272,19 @@ describe("every complaint names the field and what it should be", () => {
       { notifications: { topicArn: "arn:aws:sns:eu-central-1:111111111111:ops.fifo" } },
       /^ {2}notifications\.topicArn: must be a standard topic/,
     ],
+    [
+      { alarms: { emails: [], urgentTopicArn: "arn:aws:sns:eu-west-1:111111111111:pager" } },
+      /^ {2}alarms\.urgentTopicArn: is in eu-west-1/,
+    ],
+    [
+      {
+        alarms: {
+          topicArn: "arn:aws:sns:eu-central-1:111111111111:ops",
+          urgentTopicArn: "arn:aws:sns:eu-central-1:111111111111:ops",
+        },
+      },
+      /^ {2}alarms\.urgentTopicArn: must differ from topicArn/,
+    ],
     [{ notifications: {} }, /^ {2}notifications: must name a topicArn, slack or a webhook/],
     [
       { notifications: { slack: { tokenSecret: "a", channel: "#operations" } } },

@@ -44,6 +44,7 @@ it.each([
   [{ alarms: { emails: ["operations@example.com"] } }, true],
   [{ alarms: { emails: ["operations@shop.test"] } }, false],
   [{ alarms: { topicArn } }, false],
+  [{ alarms: { emails: [], urgentTopicArn: topicArn } }, false],
   [{ notifications: { topicArn } }, false],
 ])("with %j, whether a deployment says that it reaches nobody is %s", (more, warns) => {
   const operator = ["arn:aws:iam::111111111111:role/operators"];

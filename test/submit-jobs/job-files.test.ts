@@ -2,6 +2,7 @@ import { globSync, readFileSync } from "node:fs";
 import { basename } from "node:path";
 import { parse } from "@cdktf/hcl2json";
 import { expect, it } from "vitest";
+import { parse as parseYaml } from "yaml";
 import { FUNCTION_NAMES } from "../../core/contracts/functions.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { JobFile } from "./job-schema.ts";
@@ -32,6 +33,14 @@ it("every alert rule links to a heading of alarms.md", () => {
   const links = matches(rules, /runbook_url: docs\/alarms\.md#(.+)/g);
   expect(links).toHaveLength(matches(rules, /alert: (.+)/g).length);
   expect(matches(read("docs/alarms.md"), /^## (.+)$/gm)).toEqual(expect.arrayContaining(links));
+});
+
+it("every alert rule has the severity that alarms.md gives it", () => {
+  const [{ rules }] = parseYaml(read("jobs/prometheus/alerts.yaml")).groups;
+  for (const { labels, annotations } of rules) {
+    const [, heading] = annotations.runbook_url.split("#");
+    expect(read("docs/alarms.md")).toContain(`## ${heading}\n\nSeverity: ${labels.severity}.\n`);
+  }
 });
 
 it("the dashboard Drover shows metrics that Drover writes", () => {

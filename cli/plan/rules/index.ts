@@ -57,6 +57,9 @@ export const RULES: Rules = {
   ...under("alarms", {
     off: ifSetTo(true, warning("Nobody is told of a fault."), ADDED),
     topicArn: ifReplaced(warning("The subscribers of the old topic get no more alarms.")),
+    urgentTopicArn: ifReplaced(
+      warning("The subscribers of the old topic get no more urgent alarms."),
+    ),
     emails: ifDropped(
       (addresses) =>
         warning(

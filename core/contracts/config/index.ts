@@ -27,12 +27,17 @@ const RunbookUrl = z
     "The URL of your copy of [alarms.md](../alarms.md), to which each alarm links. Without it, alarms only name the file.",
   );
 
+const UrgentTopicArn = TopicArn.optional().describe(
+  "The ARN of a second topic, such as a pager's, which gets only [the urgent alarms](../alarms.md#severity). The rules of `topicArn` apply.",
+);
+
 const Alarms = z.union(
   [
     z.strictObject({
       topicArn: TopicArn.describe(
         "The ARN of an SNS topic in the same Region, not a FIFO topic. If it is [encrypted or in another account](../getting-started/deploy.md#verify), let CloudWatch use it.",
       ),
+      urgentTopicArn: UrgentTopicArn,
       runbookUrl: RunbookUrl,
     }),
     z.strictObject({
@@ -41,6 +46,7 @@ const Alarms = z.union(
         .describe(
           "Instead of `topicArn`: Drover creates the topic `<name>-alarms` and subscribes these addresses. Each has to confirm that.",
         ),
+      urgentTopicArn: UrgentTopicArn,
       runbookUrl: RunbookUrl,
     }),
     z.strictObject({
@@ -232,6 +238,10 @@ export const Config = Fields.superRefine(checkConnections)
     path: ["cluster", "images", "keepDays"],
     error:
       "needs patching for the servers and for every pool without imageId: otherwise a group could be left with a deleted image, and launch nothing",
+  })
+  .refine(({ alarms }) => !("topicArn" in alarms) || alarms.topicArn !== alarms.urgentTopicArn, {
+    path: ["alarms", "urgentTopicArn"],
+    error: "must differ from topicArn, which gets all alarms",
   })
   .refine(({ introduction, vault }) => !introduction?.vault || vault, {
     path: ["introduction", "vault"],

@@ -226,7 +226,14 @@ function permissionsOf({ cluster, platform, replay, runbooks, rotate }) {
 }
 
 function addressesOf({ alarms, notifications: { topicArn, slack, webhook } = {} }) {
-  return [alarms.topicArn, alarms.emails, topicArn, slack?.channel, webhook?.secret]
+  return [
+    alarms.topicArn,
+    alarms.urgentTopicArn,
+    alarms.emails,
+    topicArn,
+    slack?.channel,
+    webhook?.secret,
+  ]
     .flat()
     .filter(Boolean);
 }

@@ -51,6 +51,7 @@ const onLoopback = {
     scrape_interval: "5s",
     remote_write_url: `${aws.address}/write`,
     topic_arn: "arn:aws:sns:eu-central-1:111111111111:alarms",
+    urgent_topic_arn: "arn:aws:sns:eu-central-1:111111111111:pager",
     runbook: "https://example.com/runbook",
   },
 };
@@ -254,6 +255,9 @@ test("an alert reaches SNS with its link to the runbook, and samples are signed 
   const others = messages().replaceAll(/Job ebs-controller [^#]*#job-not-placed/g, "");
   // The disk and the memory of this machine may well be full.
   expect(others.match(/#(?!target-down|host-|task-restarting)[\w-]+/g)).toBeNull();
+  // All of these alerts are routine.
+  const topics = aws.heard.flatMap(({ body }) => new URLSearchParams(body).get("TopicArn") ?? []);
+  expect(new Set(topics)).toEqual(new Set([onLoopback.prometheus.topic_arn]));
   expect(aws.heard.find(({ url }) => url.pathname === "/write")?.headers.authorization).toContain(
     "/aps/aws4_request",
   );

@@ -11,7 +11,12 @@ import { SUPPORTED_UNTIL } from "../../../core/contracts/dates.ts";
 import { CORE_FUNCTIONS, FUNCTIONS, type FunctionName } from "../../../core/contracts/functions.ts";
 import { ENVIRONMENT, FLOW_NAMES, isServerFlow, METRICS } from "../../../core/contracts/names.ts";
 import { TIMINGS } from "../../../core/contracts/util/time.ts";
-import { ALARM_NAMES, type AlarmName, alarmsOf } from "../../../infra/constructs/alarm-table.ts";
+import {
+  ALARM_NAMES,
+  ALARMS,
+  type AlarmName,
+  alarmsOf,
+} from "../../../infra/constructs/alarm-table.ts";
 import type { AlarmChoice } from "../../../infra/constructs/alarms.ts";
 import type { EventDrivenFunctionProps } from "../../../infra/constructs/event-driven-function.ts";
 import { readEnvironment } from "../../../lambdas/runtime/compose.ts";
@@ -258,12 +263,27 @@ describe("alarms that are on", () => {
     await world.stop();
   });
 
-  it("tell the configured topic, of the end as well", () => {
-    const { alarms: chosen } = config;
-    const topic = "topicArn" in chosen ? chosen.topicArn : "none";
-    for (const { AlarmActions, OKActions } of alarms) {
-      expect([AlarmActions, OKActions]).toEqual([[topic], [topic]]);
+  it.each(ALARM_NAMES)("%s has the same severity in the manual and in its description", (name) => {
+    const { severity } = ALARMS[name];
+    expect(runbook).toContain(`## ${name}\n\nSeverity: ${severity}.\n`);
+    for (const { AlarmDescription: text } of alarms)
+      if (text.endsWith(`#${name}`)) expect(text).toMatch(new RegExp(`^${severity}\\. `, "i"));
+  });
+
+  it("tell the configured topic, and the urgent topic if they are urgent, of the end as well", () => {
+    const { topicArn, urgentTopicArn } = config.alarms;
+    for (const { AlarmDescription, AlarmActions, OKActions } of alarms) {
+      const topics = /^Urgent/.test(AlarmDescription) ? [topicArn, urgentTopicArn] : [topicArn];
+      expect([AlarmActions, OKActions]).toEqual([topics, topics]);
     }
+  });
+
+  it("wake somebody for an outage of Nomad, and nobody for old software", () => {
+    const waking = alarms
+      .filter(({ AlarmActions }) => AlarmActions.includes(config.alarms.urgentTopicArn))
+      .map(({ AlarmName }) => AlarmName);
+    expect(waking).toContain("drover-drain-client-nomad-unavailable");
+    expect(waking.join()).not.toMatch(/too-old|patching/);
   });
 
   it("take silence for health, but for that of the sweep and of the look at rotations", () => {

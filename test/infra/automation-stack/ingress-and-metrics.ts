@@ -66,6 +66,25 @@ describe("ingress and metrics on an existing cluster", async () => {
     expect(jobs.match(/(?<=nomad_namespaces\W+)\[.*?\]/g)).toEqual(["[]", "[]"]);
   });
 
+  it("the ingress's alarm and Alertmanager reach both topics", () => {
+    const { topicArn, urgentTopicArn } = config.alarms;
+    const topics = [topicArn, urgentTopicArn];
+    template.hasResourceProperties("AWS::CloudWatch::Alarm", {
+      AlarmDescription: Match.stringLikeRegexp("^Urgent.*#ingress-down$"),
+      AlarmActions: topics,
+      OKActions: topics,
+    });
+    const jobs = JSON.stringify(template.findResources("AWS::SSM::Parameter"));
+    expect(jobs).toMatch(new RegExp(`urgent_topic_arn\\W+${urgentTopicArn}`));
+    template.hasResourceProperties("AWS::IAM::ManagedPolicy", {
+      PolicyDocument: {
+        Statement: Match.arrayWith([
+          Match.objectLike({ Action: "sns:Publish", Resource: Match.arrayWith([urgentTopicArn]) }),
+        ]),
+      },
+    });
+  });
+
   it("only submit-jobs reads the token that may submit jobs", () => {
     expect(JSON.stringify(allowedWith(automation, "submit-jobs", "secretsmanager"))).toContain(
       "platform-token",

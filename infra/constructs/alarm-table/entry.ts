@@ -1,0 +1,59 @@
+import type { IMetric } from "aws-cdk-lib/aws-cloudwatch";
+import type { IFunction } from "aws-cdk-lib/aws-lambda";
+import type { Config } from "../../../core/contracts/config/index.ts";
+import { FUNCTIONS, type FunctionName } from "../../../core/contracts/functions.ts";
+import type { MetricName } from "../../../core/contracts/names.ts";
+import type { WorkQueue } from "../events.ts";
+
+/** The resources whose metrics AWS measures. */
+export interface MetricSource {
+  readonly deployment: string;
+  readonly work: WorkQueue;
+  readonly function: IFunction;
+}
+
+/**
+ * An alarm is urgent if waiting for the next working day risks an outage, or if it may mean a break-in. A fault that
+ * does harm only through another fault, which has an urgent alarm of its own, is routine.
+ */
+export type Severity = "urgent" | "routine";
+
+export type AlarmTable = Readonly<Record<string, AlarmEntry>>;
+
+export interface AlarmEntry {
+  readonly severity: Severity;
+  /** The functions that write the metric. */
+  readonly of: readonly FunctionName[];
+  /** @default every deployment with one of these functions has the alarm */
+  readonly isNeeded?: (config: Config, of: FunctionName) => boolean;
+  /** For a level that is written several times a minute. @default the sum */
+  readonly statistic?: "Maximum";
+  /** One of Drover's own metrics, or one that AWS measures. */
+  readonly metric: MetricName | ((source: MetricSource) => IMetric);
+  /** One sentence for whoever is woken. */
+  readonly means: string;
+  /** The commands that list the nodes or rotations that it is about. */
+  readonly commands: readonly string[];
+  /** @default 1 */
+  readonly atLeast?: number;
+  /** The limit has to be reached in so many of the last five minutes. @default one minute is enough */
+  readonly minutesOfFive?: number;
+  /** The period, for metrics that are written less often than every minute. @default 1 */
+  readonly withinMinutes?: number;
+  /** The alarm goes off when nothing was measured for so long. @default silence means health */
+  readonly silentMinutes?: number;
+}
+
+/** Minutes of five that make an outage, or a breaker that stays open. An election takes only seconds. */
+export const OUTAGE = { minutesOfFive: 3 };
+/** Minutes from one look at the rotations to the next. */
+export const LOOK = FUNCTIONS["rotate-tokens"].everyMinutes;
+/** Once in two looks: the alarm then stays on between them. */
+export const IN_A_LOOK = { withinMinutes: 2 * LOOK };
+
+/** Nodes that Drover works on, and those with which it has finished. */
+export const IN_WORK = "drover status";
+export const ENDED = "drover outcomes --since 1h";
+/** Also those whose outcome looks harmless. */
+export const ALL_ENDED = `${ENDED} --all`;
+export const CHECKS = "drover doctor";

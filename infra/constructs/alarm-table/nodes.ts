@@ -1,0 +1,120 @@
+import { FLOW_NAMES, METRICS } from "../../../core/contracts/names.ts";
+import { ALL_ENDED, type AlarmTable, ENDED, IN_WORK, OUTAGE } from "./entry.ts";
+
+/** Clients: their joins, drains, repairs and groups. */
+export const NODE_ALARMS = {
+  "left-behind": {
+    severity: "routine",
+    of: ["drain-client", "join-client", "register-node", "drain-server"],
+    metric: METRICS.leftBehind,
+    means: "Drover could not remove everything that belonged to a node that is gone.",
+    commands: [ALL_ENDED],
+  },
+  "drain-deadline-passed": {
+    severity: "routine",
+    of: ["drain-client"],
+    metric: METRICS.deadlinePassed,
+    means: "The deadline of a drain passed before the node was empty.",
+    commands: [IN_WORK, ENDED],
+  },
+  "ending-undrained": {
+    severity: "urgent",
+    of: ["drain-client"],
+    metric: METRICS.endingUndrained,
+    means: "Instances will soon end with tasks on them, since Drover can't use Nomad.",
+    commands: [IN_WORK],
+  },
+  "hook-lost": {
+    severity: "routine",
+    of: ["drain-client", "join-client"],
+    metric: METRICS.hookLost,
+    means: "A lifecycle hook ended before Drover completed it.",
+    commands: [IN_WORK, ALL_ENDED],
+  },
+  "join-abandoned": {
+    severity: "routine",
+    of: ["join-client", "join-server"],
+    metric: METRICS.joinAbandoned,
+    // Auto Scaling replaces one that fails, and a trial takes a bad image back within two launches.
+    atLeast: 3,
+    withinMinutes: 60,
+    means: "Within an hour, three new instances did not come up in time.",
+    commands: [IN_WORK, ENDED],
+  },
+  "join-breaker-open": {
+    severity: "urgent",
+    of: ["join-client"],
+    metric: METRICS.joinBreakerOpen,
+    means:
+      "Too many new instances did not come up: they stay cordoned, and an instance refresh is cancelled.",
+    commands: [IN_WORK, ENDED],
+  },
+  "introduction-intercepted": {
+    severity: "urgent",
+    of: ["join-client"],
+    metric: METRICS.introductionIntercepted,
+    means: "Somebody else may have taken the Vault secret id of a new instance.",
+    commands: [IN_WORK, ENDED],
+  },
+  "work-held-off": {
+    severity: "routine",
+    of: [...FLOW_NAMES, "drain-server", "run-runbook", "scale-pools"],
+    metric: METRICS.heldOff,
+    means:
+      "An operation on a node was blocked for too long and cancelled, or a system job's failed update keeps a node cordoned.",
+    commands: [ENDED],
+  },
+  "heal-breaker-open": {
+    severity: "urgent",
+    of: ["drain-client", "heal-node", "drain-server"],
+    metric: METRICS.healBreakerOpen,
+    ...OUTAGE,
+    means: "Too many nodes are unhealthy or were replaced: Drover replaces no more of them.",
+    commands: [IN_WORK],
+  },
+  "job-fills-disks": {
+    severity: "urgent",
+    of: ["heal-node"],
+    metric: METRICS.jobFillsDisks,
+    means: "One job has filled the disks of two nodes. The node's history names the job.",
+    commands: [IN_WORK],
+  },
+  "instance-retained": {
+    severity: "routine",
+    of: ["drain-client"],
+    metric: METRICS.retained,
+    means: "Auto Scaling retains an instance, which costs money and runs no jobs.",
+    commands: [ENDED],
+  },
+  "drained-in-service": {
+    severity: "routine",
+    of: ["drain-client"],
+    metric: METRICS.leftOver,
+    means: "A node was drained, but its instance is still in service.",
+    commands: [ENDED],
+  },
+  "health-event-without-instances": {
+    severity: "routine",
+    of: ["drain-client"],
+    metric: METRICS.healthWithoutInstances,
+    means: "AWS Health announces a change but names no instance.",
+    commands: [IN_WORK],
+  },
+  "instance-refresh-failed": {
+    severity: "routine",
+    of: ["sweep"],
+    metric: METRICS.refreshFailed,
+    means: "An instance refresh failed or was rolled back.",
+    commands: [ENDED],
+  },
+  "group-short": {
+    severity: "routine",
+    of: ["sweep"],
+    metric: METRICS.groupShort,
+    // It stays on when a sweep is late.
+    withinMinutes: 5,
+    means:
+      "A group stays below its desired capacity, and drover history capacity has Auto Scaling's reason.",
+    commands: ["drover nodes"],
+  },
+} as const satisfies AlarmTable;

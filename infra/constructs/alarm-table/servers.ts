@@ -1,0 +1,87 @@
+import { Duration } from "aws-cdk-lib";
+import { Metric } from "aws-cdk-lib/aws-cloudwatch";
+import { METRICS, SERVER_FLOWS } from "../../../core/contracts/names.ts";
+import { restoreTestName } from "../../../core/contracts/stored/snapshots.ts";
+import { type AlarmTable, CHECKS, ENDED, IN_WORK, type MetricSource, OUTAGE } from "./entry.ts";
+
+/** Servers and their snapshots. */
+export const SERVER_ALARMS = {
+  "servers-without-leader": {
+    severity: "urgent",
+    of: ["drain-server"],
+    metric: METRICS.serversWithoutLeader,
+    ...OUTAGE,
+    means:
+      "Consul, Nomad or Vault has no leader, or does not let Drover see its servers. If most servers are terminated, run drover recover.",
+    commands: [IN_WORK, CHECKS],
+  },
+  "servers-degraded": {
+    severity: "urgent",
+    of: ["drain-server"],
+    metric: METRICS.serversDegraded,
+    // A lost server is usually replaced in less time.
+    atLeast: 12,
+    withinMinutes: 15,
+    means: "For 12 minutes the cluster has had fewer healthy servers than it should.",
+    commands: [IN_WORK, ENDED],
+  },
+  "server-held-up": {
+    severity: "routine",
+    of: SERVER_FLOWS,
+    metric: METRICS.serverHeldUp,
+    withinMinutes: 5,
+    means: "A server has waited at its lifecycle hook for more than half an hour.",
+    commands: [IN_WORK],
+  },
+  "raft-voter-without-instance": {
+    severity: "routine",
+    of: ["sweep"],
+    metric: METRICS.voterWithoutInstance,
+    means: "A Nomad server still counts as a voter in raft, but its instance is gone.",
+    commands: ["nomad operator raft list-peers"],
+  },
+  "start-held-up": {
+    severity: "urgent",
+    of: ["first-start"],
+    metric: METRICS.startHeldUp,
+    withinMinutes: 5,
+    means: "New servers do not become a cluster, or the servers have lost their data.",
+    commands: [IN_WORK],
+  },
+  "snapshot-too-old": {
+    severity: "routine",
+    of: ["snapshot-servers"],
+    metric: METRICS.snapshotSeconds,
+    silentMinutes: 50,
+    means: "For 50 minutes Drover has not stored snapshots of all of Consul, Vault and Nomad.",
+    commands: ["drover restore --list"],
+  },
+  "restore-test-failed": {
+    severity: "routine",
+    of: ["snapshot-servers"],
+    metric: ({ deployment }: MetricSource) =>
+      new Metric({
+        namespace: "AWS/CodeBuild",
+        metricName: "FailedBuilds",
+        dimensionsMap: { ProjectName: restoreTestName(deployment) },
+        statistic: "Sum",
+        period: Duration.days(1),
+      }),
+    means: "The daily test could not restore the newest snapshots.",
+    commands: ["drover restore --list"],
+  },
+  "restore-test-not-started": {
+    severity: "routine",
+    of: ["snapshot-servers"],
+    metric: ({ deployment }: MetricSource) =>
+      new Metric({
+        namespace: "AWS/Events",
+        metricName: "FailedInvocations",
+        dimensionsMap: { RuleName: restoreTestName(deployment) },
+        statistic: "Sum",
+        period: Duration.days(1),
+      }),
+    means: "EventBridge could not start the daily test of the snapshots.",
+    commands: ["drover restore --list"],
+  },
+} as const satisfies AlarmTable;
