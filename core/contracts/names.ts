@@ -93,6 +93,8 @@ export const METRICS = {
   /** An event was about an instance of no configured group. */
   notOurs: "EventsNotOurs",
   healthWithoutInstances: "HealthEventsWithoutInstances",
+  /** Counted by each sweep for each job that is down or stays short of replicas. */
+  servicesDown: "ServicesDown",
   heldOff: "WorkHeldOff",
   restarted: "AgentsRestarted",
   healReplaced: "NodesReplaced",

@@ -1,6 +1,7 @@
 import type * as z from "zod";
 import type { Notifications } from "../../core/contracts/config/notifications.ts";
 import { type DroverEvent, isEssential, newsOf } from "../../core/contracts/events/news.ts";
+import type { FindingDetail } from "../../core/contracts/events/outcomes.ts";
 import type { NotificationItem } from "../../core/contracts/stored/notification-item.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
@@ -25,11 +26,12 @@ export function tellingOf(event: DroverEvent, about: Notifications["about"]): Te
   if (isRun && event.detail.dryRun) return undefined;
   if (about === "essentials" && !isEssential(event)) return undefined;
   const telling = describe(event);
+  const isAlone = isRun || ("job" in event.detail && !event.detail.isOneOfMany);
   return {
     ...telling,
     kind: `${event["detail-type"]}/${telling.kind}`,
     name: oneLine(telling.name, MOST_CHARACTERS),
-    why: oneLine(telling.why, isRun ? MAX_RUN_CHARACTERS : MOST_CHARACTERS),
+    why: oneLine(telling.why, isAlone ? MAX_OWN_CHARACTERS : MOST_CHARACTERS),
     says,
     meanwhile,
   };
@@ -37,8 +39,8 @@ export function tellingOf(event: DroverEvent, about: Notifications["about"]): Te
 
 /** Others have written parts of what is told. */
 const MOST_CHARACTERS = 300;
-/** A run has a message of its own, and its outcome names jobs and the rules that would let them move. */
-const MAX_RUN_CHARACTERS = 1_500;
+/** A run or a job has a message of its own, with causes and what to do about them. */
+const MAX_OWN_CHARACTERS = 1_500;
 
 function describe(event: DroverEvent): Omit<Telling, "says" | "meanwhile"> {
   switch (event["detail-type"]) {
@@ -56,7 +58,8 @@ function describe(event: DroverEvent): Omit<Telling, "says" | "meanwhile"> {
       };
     }
     case "Finding": {
-      const { finding, group = "the cluster", why } = event.detail;
+      const { finding, group = "the cluster", job, why } = event.detail;
+      if (job) return describeJob(job, event.detail);
       const command = "drover nodes";
       return {
         kind: `${finding}/${group}`,
@@ -92,6 +95,23 @@ function describe(event: DroverEvent): Omit<Telling, "says" | "meanwhile"> {
       };
     }
   }
+}
+
+/** A job has a message of its own, since nobody would notice the change of one about another job. */
+function describeJob(
+  job: string,
+  { finding, why, command = "drover status", isOneOfMany, at }: FindingDetail,
+): Omit<Telling, "says" | "meanwhile"> {
+  const one = { what: job, command: oneLine(command, MAX_OWN_CHARACTERS) };
+  return {
+    kind: isOneOfMany ? finding : `${finding}/${job}`,
+    // The sweep reports each outage once, so a second one is news.
+    id: `${job} ${at.toISOString()}`,
+    name: job,
+    why,
+    one,
+    several: { what: "services", command: "drover status" },
+  };
 }
 
 /** The sweep tells again within an hour what is still true, and rotate-tokens every few minutes. */

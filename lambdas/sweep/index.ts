@@ -7,6 +7,7 @@ import { createOutcomes } from "../../core/clients/aws/event-bridge.ts";
 import { createExpiringSnapshots } from "../../core/clients/aws/final-snapshots.ts";
 import { createDataInventory } from "../../core/clients/aws/local-data.ts";
 import { createControl } from "../../core/clients/aws/records.ts";
+import { createServicesRecord } from "../../core/clients/aws/services.ts";
 import { createSites } from "../../core/clients/aws/sites.ts";
 import { createHints } from "../../core/clients/aws/sqs.ts";
 import { once } from "../../core/clients/cache.ts";
@@ -85,6 +86,7 @@ export async function composeSweep(
       retentionDays: config.journal.retentionDays,
       writerId: newId().slice(0, 8),
     }),
+    services: createServicesRecord(documents, table),
     inventory: createDataInventory(documents, table),
     runs: createSweepRuns(documents, table, clock),
     ticks: createFlowTicks(queues, hintQueues),

@@ -1,3 +1,4 @@
+import type { ServicesRecord } from "../../core/cluster/picture.ts";
 import type {
   ExpiringSnapshots,
   GroupInstance,
@@ -176,6 +177,8 @@ export interface SweepPorts {
   readonly records: RecordSurvey;
   /** The history `capacity`, which the sweep shares with scale-pools. */
   readonly journal: { write(lines: readonly LineItem[]): Promise<void> };
+  /** The list that scale-pools stores. */
+  readonly services: Pick<ServicesRecord, "get">;
   readonly inventory: DataInventory;
   readonly snapshots: ExpiringSnapshots;
   readonly control: Pick<Control, "mode" | "modes">;

@@ -20,6 +20,7 @@ import { takeInventory } from "./local-data.ts";
 import type { OverdueTick, RecordSurvey, SweepPorts } from "./ports.ts";
 import { RULES } from "./rules.ts";
 import { redeployScaledJobs } from "./scaled-jobs.ts";
+import { checkServices } from "./services.ts";
 import { checkShortGroups } from "./short-groups.ts";
 import { isConfigured, type Survey } from "./survey.ts";
 import { allDone, type Look, looking, type Sweeper } from "./sweeper.ts";
@@ -114,6 +115,9 @@ async function findProblems(
   await allDone([
     checkShortGroups(groups, before.shortGroups ?? [], sweeper, look).then((short) => {
       after = { ...after, shortGroups: short.length > 0 ? short : undefined };
+    }),
+    checkServices(survey, before, ports, look).then((short) => {
+      after = { ...after, shortServices: short.length > 0 ? short : undefined };
     }),
     sendHints(findings, sweeper, lookAtRecords),
     checkAllocations(survey, sweeper, { look, lookAtRecords }),

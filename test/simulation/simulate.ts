@@ -20,6 +20,7 @@ import { INVARIANTS } from "./invariants.ts";
 import { JOB_OPERATIONS } from "./jobs.ts";
 import { type Happening, OPERATIONS } from "./operations.ts";
 import { RUNBOOK_OPERATIONS } from "./runbooks.ts";
+import { ALARM_INVARIANTS } from "./service-alarm.ts";
 import { type Setting, setting } from "./setting.ts";
 import { SITE_FAULTS, SITE_INVARIANTS } from "./sites.ts";
 import { type Broken, type Invariant, World } from "./world.ts";
@@ -265,9 +266,14 @@ function invariantsOf({ setting }: World): [string, Invariant][] {
   if (setting.isFromInit)
     return Object.entries({
       ...CONVERGENCE_INVARIANTS,
+      ...ALARM_INVARIANTS,
       ...(setting.siteMachines && SITE_INVARIANTS),
     });
-  return Object.entries({ ...INVARIANTS, ...(setting.capacity && CAPACITY_INVARIANTS) });
+  return Object.entries({
+    ...INVARIANTS,
+    ...ALARM_INVARIANTS,
+    ...(setting.capacity && CAPACITY_INVARIANTS),
+  });
 }
 
 /** The invariants of the end that do not hold yet. */

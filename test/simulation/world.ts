@@ -15,7 +15,7 @@ import type { ModelJob } from "../../local/nomad/job.ts";
 import type { ModelAllocation } from "../../local/nomad/state.ts";
 import { type AroundCall, aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Delays } from "../helpers/delays.ts";
-import { Launches, startSweeping } from "../helpers/launches.ts";
+import { Launches, type Sweeping, startSweeping } from "../helpers/launches.ts";
 import { runOf, startRunbooks } from "../helpers/runbooks.ts";
 import { startScaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
@@ -62,6 +62,7 @@ export class World extends Launches {
   /** What happened, in sentences. */
   readonly story: { readonly at: Date; readonly text: string }[] = [];
   readonly crashes: Crashes;
+  sweeping: Sweeping;
   /** What instances boot from. */
   readonly image: { failure?: Failure | undefined; isCutOff?: boolean };
   /** When a call of Nomad last failed. */
@@ -218,11 +219,11 @@ export class World extends Launches {
       const id = writes && this.instanceOf(nodeId);
       if (id) this.dataOn.set(id, (this.dataOn.get(id) ?? new Set()).add(job));
     });
-    startSweeping(this);
+    this.sweeping = startSweeping(this);
     startRunbooks(this, {
       runPorts: (ports) => ({ ...ports, nomad: () => this.nomadOfRuns(ports.nomad) }),
     });
-    if (this.setting.capacity) this.#startScaling();
+    this.#startScaling();
     for (const job of this.setting.jobs)
       this.counts.set(job.id, this.cluster.nomad.registerJob(job).count);
     await this.clock.advance(SETTLED_SECONDS);
@@ -236,7 +237,7 @@ export class World extends Launches {
       return carryOut();
     });
     const scalePorts = (ports: ScalePorts) => aroundPortCalls(ports, this.#around);
-    startScaling(this, { scalePorts, invoke: this.crashes.invoke });
+    startScaling(this, { scalePorts, invoke: this.crashes.invoke, storesServices: true });
   }
 
   isServing(id: string): boolean {

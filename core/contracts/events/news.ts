@@ -33,6 +33,7 @@ export interface News {
 
 const FINISHED = "Nothing is left to do.";
 const STAYS = "The node stays as it is.";
+const LEAVES_JOB = "Drover never reverts or scales a job to repair it.";
 
 /** What people are told, by the detail-type of the event and by its outcome or finding. */
 export const NEWS = {
@@ -122,6 +123,8 @@ export const NEWS = {
       meanwhile: "Drover cordons and drains each full node. It does not stop the job.",
       needsYou: true,
     },
+    "service-down": { says: "no healthy replica", meanwhile: LEAVES_JOB, needsYou: true },
+    "service-degraded": { says: "short of replicas", meanwhile: LEAVES_JOB, needsYou: true },
   },
   Rotation: {
     rotated: { says: "rotated", meanwhile: FINISHED },

@@ -55,12 +55,22 @@ export const FINDINGS = [
   "health-event-without-instances",
   /** The same job has filled the disk of a second node. */
   "job-fills-disks",
+  /** A service has had no healthy replica for 15 minutes. */
+  "service-down",
+  /** A service has been short of healthy replicas for an hour. */
+  "service-degraded",
 ] as const;
 
 export const FindingDetail = z.object({
   finding: z.enum(FINDINGS),
   group: GroupName.optional(),
+  /** The job that it is about, with its namespace unless that is `default`. */
+  job: z.string().optional(),
   why: z.string(),
+  /** A command that repairs it, or shows more. */
+  command: z.string().optional(),
+  /** Many jobs have such a finding now, so they share one message. */
+  isOneOfMany: z.boolean().optional(),
   at: Instant,
 });
 export type FindingDetail = z.output<typeof FindingDetail>;

@@ -17,6 +17,18 @@ const ShortGroup = z.object({
 });
 export type ShortGroup = z.output<typeof ShortGroup>;
 
+/** The time in which a job has lacked replicas: when that began, was last seen, and was reported. */
+const Period = z.object({ since: Instant, seenAt: Instant, reportedAt: Instant.optional() });
+
+/** A job that is short of healthy replicas, and perhaps down. */
+const ShortService = z.object({
+  namespace: z.string(),
+  jobId: z.string(),
+  short: Period,
+  down: Period.optional(),
+});
+export type ShortService = z.output<typeof ShortService>;
+
 const Absences = z.array(z.object({ instanceId: InstanceId, since: Instant })).readonly();
 
 /** What one sweep stores for the next. */
@@ -34,7 +46,8 @@ export const SweepMemory = z.object({
   /** The instances of an attached cluster whose Consul token a sweep has seen. */
   tokenHolders: z.array(InstanceId).readonly().optional(),
   shortGroups: z.array(ShortGroup).readonly().optional(),
-  /** For people: no sweep reads it. */
+  shortServices: z.array(ShortService).readonly().optional(),
+  /** For people. The next sweep reads only its time. */
   report: SweepReport.optional(),
 });
 export type SweepMemory = z.output<typeof SweepMemory>;

@@ -3,6 +3,16 @@ import { type AlarmTable, IN_WORK, OUTAGE } from "./entry.ts";
 
 /** Users' jobs, and those of the platform. */
 export const JOB_ALARMS = {
+  "service-down": {
+    severity: "urgent",
+    of: ["sweep"],
+    metric: METRICS.servicesDown,
+    // It stays on when a sweep is late, and while a replica in a crash loop runs.
+    withinMinutes: 5,
+    means:
+      "A service has had no healthy replica for 15 minutes, or too few for an hour; after another hour the alarm ends even if the fault lasts.",
+    commands: [IN_WORK],
+  },
   "job-waiting": {
     severity: "routine",
     of: ["scale-pools"],

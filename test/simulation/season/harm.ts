@@ -17,7 +17,7 @@ const LASTING_MINUTES = 30;
 
 /** For each kind of harm, the alarms that tell of it. */
 const TOLD_BY: Readonly<Record<string, RegExp>> = {
-  service: /\/(job-waiting|platform-job-failing|ingress-down|group-short)$/,
+  service: /\/(service-down|job-waiting|platform-job-failing|ingress-down|group-short)$/,
   group: /\/group-short$/,
   "degraded servers": /\/servers-degraded$/,
   outage:

@@ -1,0 +1,58 @@
+import { METRICS } from "../../core/contracts/names.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { jobKey } from "../../local/nomad/job.ts";
+import type { Broken, Invariant, World } from "./world.ts";
+
+// Whether a service is down is read from the models. What was raised is read from the sweep's metrics and Drover's bus.
+
+const LOOK_SECONDS = 60;
+const UNNOTICED_MINUTES = 30;
+
+export const ALARM_INVARIANTS: Readonly<Record<string, Invariant>> = {
+  "a service that is down for 30 minutes has raised an alarm": { watch: downUnnoticed },
+};
+
+interface Outage {
+  readonly since: Date;
+  /** The sweep has said that it can't watch the services. */
+  isBlind?: boolean;
+}
+
+/** Calls back every minute with the services of which no replica serves, by the name of their job. */
+function watchOutages(world: World, look: (outages: ReadonlyMap<string, Outage>) => void): void {
+  const { nomad } = world.cluster;
+  let outages = new Map<string, Outage>();
+  const check = () => {
+    const down = [...nomad.state.jobs.values()].filter(
+      ({ id, namespace, type, count, stopped }) =>
+        type === "service" && count > 0 && !stopped && nomad.serving(id, namespace).length === 0,
+    );
+    const names = down.map((job) => jobKey(job).replace(/^default\//, ""));
+    outages = new Map(names.map((job) => [job, outages.get(job) ?? { since: world.clock.now() }]));
+    look(outages);
+    world.clock.in(LOOK_SECONDS, check);
+  };
+  check();
+}
+
+/** The alarm is `service-down` with this job's finding, or else `sweep-source-unread` or `sweep-not-running`. */
+function downUnnoticed(world: World, broken: Broken): void {
+  const { metric } = world.sweeping;
+  const minutes: { blind: number; finished: number }[] = [];
+  watchOutages(world, (outages) => {
+    minutes.push({ blind: metric(METRICS.sweepBlind), finished: metric(METRICS.sweepSeconds) });
+    const last = minutes.slice(-6);
+    const rises = (of: "blind" | "finished") =>
+      last.filter((each, index) => index > 0 && each[of] > last[index - 1][of]).length;
+    const isBlind = rises("blind") >= 3 || (last.length === 6 && rises("finished") === 0);
+    for (const [job, outage] of outages) {
+      outage.isBlind ||= isBlind;
+      if (secondsBetween(outage.since, world.clock.now()) < 60 * UNNOTICED_MINUTES) continue;
+      const isNamed = world.ports.findings.some(
+        (each) => each.finding === "service-down" && each.job === job && each.at >= outage.since,
+      );
+      if (!outage.isBlind && !(isNamed && metric(METRICS.servicesDown) > 0))
+        broken(`${job} has been down since ${outage.since.toISOString()}`);
+    }
+  });
+}

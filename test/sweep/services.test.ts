@@ -1,0 +1,203 @@
+import { describe, expect, it } from "vitest";
+import { FindingEvent } from "../../core/contracts/events/outcomes.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { SERVICES_ITEM } from "../../core/contracts/stored/services.ts";
+import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
+
+const SLACK = "\nnotifications: { slack: { tokenSecret: shop/slack, channel: C0123456789 } }\n";
+
+/** The cluster that `drover init` describes, with a channel in Slack. */
+async function deployed(edit = (file: string) => file) {
+  const world = await WholeCluster.deployed(edit(SHIPPED.init()) + SLACK);
+  const { nomad, clock } = world;
+  const findings = [];
+  world.aws.eventBridge.onEvent((event) => {
+    const detail = FindingEvent.safeParse(event).data?.detail;
+    if (detail?.job) findings.push(detail);
+  });
+  const messages: string[] = [];
+  world.slack.onMessage(({ lines, changes }) => changes === 0 && messages.push(lines.join("\n")));
+  const pass = (minutes: number) => clock.advance(minutes * 60);
+  return {
+    ...{ world, nomad, findings, messages, pass },
+    /** Whether the metric is written within these minutes. */
+    async alarmsWithin(minutes: number, metric = METRICS.servicesDown) {
+      world.counted.clear();
+      await pass(minutes);
+      return world.counted.has(metric);
+    },
+    /** Runs jobs beside one that stays healthy, so that nothing speaks against the node. */
+    async run(...jobs) {
+      for (const job of [{ id: "bystander" }, ...jobs]) nomad.registerJob({ check: true, ...job });
+      await pass(3);
+    },
+    fail(id: string, isFailing = true, count = Number.POSITIVE_INFINITY) {
+      const live = nomad.state.ofJob(`default/${id}`).filter((a) => a.clientStatus === "running");
+      for (const each of live.slice(0, count)) nomad.setFailing(each, isFailing);
+    },
+  };
+}
+
+describe("a service without a healthy replica", () => {
+  it("is reported once after 15 minutes of failing checks, and its recovery ends the alarm", async () => {
+    const { run, fail, alarmsWithin, pass, messages } = await deployed();
+    await run({ id: "wiki" });
+    fail("wiki");
+    expect(await alarmsWithin(15)).toBe(false);
+    expect(await alarmsWithin(3)).toBe(true);
+    await pass(20);
+    expect(messages).toHaveLength(1);
+    expect(messages[0]).toMatch(
+      /wiki: no healthy replica.*its health checks fail.*drover services wiki/s,
+    );
+
+    fail("wiki", false);
+    await pass(2);
+    expect(await alarmsWithin(70)).toBe(false);
+    fail("wiki");
+    await pass(18);
+    expect(messages, "the second outage is news").toHaveLength(2);
+  });
+
+  it("after a failed canary and a lost node gets the revert that repairs it", async () => {
+    const { world, nomad, run, pass, alarmsWithin, messages } = await deployed();
+    const web = { id: "web", count: 3, canaries: 1, check: true };
+    await run(web);
+    const stable = nomad.job("web");
+    nomad.registerJob({ ...web, image: "2", fault: "pull" });
+    await pass(12);
+    expect(await alarmsWithin(70), "all replicas serve").toBe(false);
+    for (const id of world.serving()) world.aws.ec2.terminate(id);
+    await pass(20);
+
+    expect(world.serving()).not.toEqual([]);
+    expect([nomad.serving("web"), nomad.job("web").version]).toEqual([[], 1]);
+    const [message, ...others] = messages.filter((each) => each.startsWith("web:"));
+    expect(others).toEqual([]);
+    expect(message).toMatch(
+      /version 1 has failed.*auto_revert.*nomad job revert -namespace=default web 0/s,
+    );
+    nomad.revertJob(stable);
+    await pass(3);
+    expect(nomad.serving("web")).toHaveLength(3);
+    expect(await alarmsWithin(10)).toBe(false);
+  });
+
+  it("is reported if no node fits it", async () => {
+    const { run, pass, findings } = await deployed();
+    await run({ id: "huge", memoryMb: 900_000 });
+    await pass(15);
+    expect(findings).toMatchObject([
+      { job: "huge", why: expect.stringContaining("memory exhausted") },
+    ]);
+  });
+
+  it("is reported although its checks pass for a minute now and then", async () => {
+    const { run, fail, pass, findings } = await deployed();
+    await run({ id: "wiki" });
+    for (let round = 0; round < 4; round++) {
+      fail("wiki");
+      await pass(4);
+      fail("wiki", false);
+      await pass(1);
+    }
+    expect(findings).toMatchObject([{ job: "wiki", finding: "service-down" }]);
+  });
+
+  it("keeps the alarm on for an hour, so that the next one raises it again", async () => {
+    const { run, fail, pass, alarmsWithin, findings } = await deployed();
+    await run({ id: "abandoned" }, { id: "wiki" });
+    fail("abandoned");
+    await pass(70);
+    expect(await alarmsWithin(5)).toBe(true);
+    await pass(5);
+    expect(await alarmsWithin(30)).toBe(false);
+    fail("wiki");
+    expect(await alarmsWithin(18)).toBe(true);
+    expect(findings.map(({ job }) => job)).toEqual(["abandoned", "wiki"]);
+  });
+
+  it("has a message of its own, unless many go down together", async () => {
+    const { run, fail, pass, messages, findings } = await deployed();
+    const many = ["c", "d", "e", "f", "g"];
+    await run(...["a", "b", ...many].map((id) => ({ id, memoryMb: 50 })));
+    fail("a");
+    await pass(2);
+    fail("b");
+    await pass(2);
+    for (const id of many) fail(id);
+    await pass(20);
+    expect(findings).toHaveLength(7);
+    expect(messages.map((each) => /\w[\w ]*: no healthy replica/.exec(each)?.[0])).toEqual([
+      "a: no healthy replica",
+      "b: no healthy replica",
+      "5 services: no healthy replica",
+    ]);
+  });
+});
+
+it("a deployment that was only partly placed is reported after an hour, with its cause", async () => {
+  const { run, alarmsWithin, findings } = await deployed((file) =>
+    file.replace(/maxSize: \d+/, "maxSize: 1"),
+  );
+  await run({ id: "partly", count: 2, distinctHosts: true });
+  expect(await alarmsWithin(56)).toBe(false);
+  expect(await alarmsWithin(4)).toBe(true);
+  expect(findings).toMatchObject([
+    {
+      finding: "service-degraded",
+      why: expect.stringMatching(/distinct_hosts.*stopped trying.*1 of 2.*submit the job again/),
+      command: "nomad job scale -namespace=default partly g 2",
+    },
+  ]);
+});
+
+describe("no alarm", () => {
+  it("for jobs that are stopped, scaled to zero or exempt", async () => {
+    const rule = 'singleReplica: auto\n        rules: [{ job: "dev-*", mayBeDown: true }]';
+    const { nomad, run, alarmsWithin } = await deployed((file) =>
+      file.replace("singleReplica: auto", rule),
+    );
+    const broken = { fault: "pull" };
+    await run(
+      { ...broken, id: "stopped" },
+      { ...broken, id: "zero", count: 0 },
+      { ...broken, id: "dev-web" },
+      { ...broken, id: "sandbox", meta: { drover_may_be_down: "true" } },
+    );
+    nomad.stopJob("stopped");
+    expect(await alarmsWithin(70)).toBe(false);
+    nomad.registerJob({ ...broken, id: "typo", meta: { drover_may_be_down: "ture" } });
+    expect(await alarmsWithin(18)).toBe(true);
+  });
+
+  it("for a deployment that takes more than an hour", async () => {
+    const { nomad, run, alarmsWithin } = await deployed();
+    const slow = { id: "slow", count: 24, cpu: 10, memoryMb: 10, check: true, warmUpSeconds: 170 };
+    await run(slow);
+    await alarmsWithin(5);
+    nomad.registerJob({ ...slow, image: "2" });
+    expect(await alarmsWithin(68)).toBe(false);
+    expect(nomad.deploymentOf(nomad.job("slow"))).toBe("running");
+  });
+
+  it("for each job during an outage of the servers, or while a job returns after it", async () => {
+    const { nomad, run, fail, pass, alarmsWithin, findings } = await deployed();
+    await run({ id: "wiki" });
+    fail("wiki");
+    await pass(2);
+    nomad.faults.set("away");
+    expect(await alarmsWithin(40)).toBe(false);
+    nomad.faults.set(undefined);
+    await pass(2);
+    fail("wiki", false);
+    expect([await alarmsWithin(20), findings]).toEqual([false, []]);
+  });
+});
+
+it("a list that nobody updates is a source that the sweep can't read", async () => {
+  const { world, alarmsWithin } = await deployed();
+  expect(await alarmsWithin(10, METRICS.sweepBlind)).toBe(false);
+  world.table.put({ ...SERVICES_ITEM, version: "unreadable" });
+  expect(await alarmsWithin(6, METRICS.sweepBlind)).toBe(true);
+});
