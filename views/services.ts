@@ -43,7 +43,8 @@ export function openServices(
     if (!config)
       return { kind: "not-asked", because: "no configuration has the disruption policy" };
     return askJobs(variables, async (http) => {
-      const consulChecks = answered(await askServer("consul", variables, listServiceChecks));
+      const consulChecks = async () =>
+        answered(await askServer("consul", variables, listServiceChecks));
       return read(http, { groups: config.groups, now: new Date(), consulChecks });
     });
   }

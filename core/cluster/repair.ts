@@ -1,6 +1,5 @@
 import type { Repair } from "../contracts/stored/services.ts";
 import { quoted } from "../contracts/util/text.ts";
-import { jobName } from "./job-names.ts";
 import type { ServiceStatus } from "./picture.ts";
 
 /**
@@ -64,6 +63,6 @@ export function repairOf(service: ServiceStatus, healthy: number): Repair {
   }
   return {
     advice: "Correct the cause. To see the job's allocations, checks and task events:",
-    command: `drover services ${jobName(group).startsWith("-") ? "-- " : ""}${quoted(jobName(group))}`,
+    command: `drover services ${quoted(`${group.namespace}/${group.jobId}`)}`,
   };
 }

@@ -142,10 +142,10 @@ export const FUNCTION_PERMISSIONS: Readonly<
       // It reads which nodes the flows work on, and which groups are rolled.
       may.useTable(table, "dynamodb:BatchGetItem", "dynamodb:Query"),
       may.allow(["dynamodb:Query"], [`${table.tableArn}/index/${TABLE.overdueIndex}`]),
-      may.readSecrets(scope, config, config.nomad.tokenFromVault ? ["nomad", "vault"] : ["nomad"]),
-      // Before it moves a replica, it reads the service's checks, and asks whether Vault works.
+      may.readTokenSecrets(scope, config),
+      // Before it moves a replica, it asks whether Vault works.
       ...(config.groups.some(({ disruption }) => disruption.rebalance)
-        ? [may.readSecrets(scope, config, ["consul", "vault"])]
+        ? [may.readSecrets(scope, config, ["vault"])]
         : []),
     ),
   "first-start": (scope, { config, table }) => {

@@ -9,10 +9,18 @@ import { createControl, createNodes } from "../../core/clients/aws/records.ts";
 import { createServicesRecord } from "../../core/clients/aws/services.ts";
 import { createHints, sendDelayed } from "../../core/clients/aws/sqs.ts";
 import { once } from "../../core/clients/cache.ts";
+import { ifUnanswered } from "../../core/clients/nomad/service-checks.ts";
 import { pingVault } from "../../core/clients/vault/ping.ts";
 import type { CapacityCheck } from "../../core/contracts/events/messages.ts";
+import { limitedTo } from "../../core/engine/ports/deadline.ts";
 import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";
-import { connectServers, nomadOptions, openVault } from "../runtime/connect.ts";
+import {
+  connectConsul,
+  connectServers,
+  nomadOptions,
+  openVault,
+  openVaultForTokens,
+} from "../runtime/connect.ts";
 import {
   messageHandler,
   type Observability,
@@ -24,6 +32,8 @@ import { createPoolsNomad } from "./clients/nomad.ts";
 import { scalePools } from "./flow.ts";
 import type { Scaler } from "./ports.ts";
 import { storeServices } from "./services.ts";
+
+const CONSUL_SECONDS = 4;
 
 /** Runs every minute: lists the services, finds the jobs that wait for a place, and grows and shrinks the groups that have `capacity`. */
 export const handler = scalePoolsHandler((observability) => composeScaler(observability));
@@ -91,8 +101,16 @@ export async function composeScaler(
     clock,
     newId,
   };
+  const consul = once(async () =>
+    connectConsul(wiring, vault ?? (await openVaultForTokens(wiring))),
+  );
+  // Without them Nomad's verdicts count, and the sweep raises its alarm about Consul.
+  const consulChecks = () =>
+    limitedTo(CONSUL_SECONDS, clock, async () => (await consul())?.serviceChecks()).catch(
+      ifUnanswered,
+    );
   const services = {
-    read: () => nomad.services({ groups: config.groups, now: clock.now() }),
+    read: () => nomad.services({ groups: config.groups, now: clock.now(), consulChecks }),
     record: createServicesRecord(documents, table),
   };
   return { config, ports, services };

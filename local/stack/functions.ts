@@ -94,12 +94,12 @@ export function startFunctions(
   config: Pick<Config, "name" | "rotate" | "runbooks" | "notifications" | "groups">,
   secrets: OwnSecrets,
   seconds: { readonly sweep: number; readonly rotations: number },
-  slack: SlackModel,
+  observers: Pick<LocalSurroundings, "slack" | "metrics">,
 ): Functions {
   const surroundings = {
     ...DEPLOYED,
     openClient: openClientWith(secrets),
-    slack,
+    ...observers,
     probe: aws.siteNetwork.probe,
   };
   const started = functionsOf(config).map((name) =>
@@ -183,7 +183,11 @@ function start(
 }
 
 /** What the functions reach, and Slack instead of the Internet. */
-export type LocalSurroundings = Surroundings & { readonly slack?: SlackModel };
+export type LocalSurroundings = Surroundings & {
+  readonly slack?: SlackModel;
+  /** @default they are written as deployed */
+  readonly metrics?: Metrics | undefined;
+};
 
 type Handler = (event: SQSEvent, context: Context) => Promise<SQSBatchResponse | undefined>;
 
@@ -193,7 +197,7 @@ export function handlerOf(
   variables: NodeJS.ProcessEnv,
   surroundings: LocalSurroundings,
 ): Handler {
-  return composeHandler(name, () => readEnvironment(variables), surroundings);
+  return composeHandler(name, () => readEnvironment(variables), surroundings, surroundings.metrics);
 }
 
 /**

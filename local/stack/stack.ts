@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import type { ServerKind } from "../../core/clients/http/variables.ts";
 import { ENVIRONMENT } from "../../core/contracts/names.ts";
+import type { Metrics } from "../../core/engine/ports/index.ts";
 import { createNodeTable } from "../aws/dynamodb.ts";
 import { startAwsFace } from "../aws/http.ts";
 import type { AwsModelSettings } from "../aws/model.ts";
@@ -33,6 +34,8 @@ export interface LocalStackOptions {
   readonly port?: number;
   /** From one sweep to the next. @default 60, as deployed */
   readonly sweepSeconds?: number;
+  /** Gets the metrics of the functions. @default they are dropped */
+  readonly metrics?: Metrics | undefined;
   /** How many servers the model of Nomad has. @default 1 */
   readonly nomadServers?: number;
   readonly timings?: Pick<AwsModelSettings, "ec2" | "autoScaling"> &
@@ -106,7 +109,7 @@ export async function startLocalStack(options: LocalStackOptions): Promise<Local
     ofFunctions,
     servers.secrets,
     { sweep: sweepSeconds, rotations: config.rotate?.lookSeconds ?? 300 },
-    slack,
+    { slack, metrics: options.metrics },
   );
   addGroups(cluster, config);
   addSite(cluster, config);

@@ -48,7 +48,7 @@ describe("a service without a healthy replica", () => {
     await pass(20);
     expect(messages).toHaveLength(1);
     expect(messages[0]).toMatch(
-      /wiki: no healthy replica.*its health checks fail.*drover services wiki/s,
+      /wiki: no healthy replica.*its health checks fail.*drover services default\/wiki/s,
     );
 
     fail("wiki", false);
@@ -81,6 +81,23 @@ describe("a service without a healthy replica", () => {
     await pass(3);
     expect(nomad.serving("web")).toHaveLength(3);
     expect(await alarmsWithin(10)).toBe(false);
+  });
+
+  it("is reported if its checks are Consul's", async () => {
+    const { nomad, run, pass, findings } = await deployed();
+    await run({ id: "wiki", check: "consul" });
+    nomad.setJobFault("wiki", { how: "check", hitsRunning: true });
+    await pass(18);
+    expect(findings).toMatchObject([{ job: "wiki", finding: "service-down" }]);
+  });
+
+  it("is reported within 30 minutes beside more replicas than Drover checks in that time", async () => {
+    const { run, fail, pass, findings } = await deployed();
+    const tiny = { cpu: 1, memoryMb: 1, disk: { sizeMb: 1 } };
+    await run({ ...tiny, id: "large", count: 300 }, { ...tiny, id: "wiki", count: 5 });
+    fail("wiki");
+    await pass(28);
+    expect(findings).toMatchObject([{ job: "wiki", finding: "service-down" }]);
   });
 
   it("is reported if no node fits it", async () => {

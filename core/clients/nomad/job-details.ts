@@ -3,7 +3,7 @@ import type { JobRef } from "../../cluster/ports/workloads.ts";
 import { isRunning } from "../../cluster/services.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { jobPath } from "./allocations.ts";
-import { ifUnanswered } from "./services.ts";
+import { ifUnanswered } from "./service-checks.ts";
 import { entriesOf, listOf } from "./task-groups.ts";
 import { summarize, timeOf, WithTasks } from "./task-states.ts";
 import { createWorkloads } from "./workloads.ts";

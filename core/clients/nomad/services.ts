@@ -23,16 +23,22 @@ import { allocationOf as placedOf } from "./hosts.ts";
 import { listJobs } from "./jobs.ts";
 import { lateAfter, listAll, readEach } from "./lists.ts";
 import { listPages } from "./nodes.ts";
+import {
+  type CheckReader,
+  type ConsulChecks,
+  createCheckReader,
+  ifUnanswered,
+  MAX_CHECKED,
+} from "./service-checks.ts";
 import { entriesOf } from "./task-groups.ts";
 import { summarize, WithTasks } from "./task-states.ts";
-import { createWorkloads } from "./workloads.ts";
 
 export interface ServicesQuery {
   /** The configured groups, for their disruption policies. */
   readonly groups: readonly Group[];
   readonly now: Date;
-  /** Whether the checks that Consul runs pass, by the id of the allocation. @default they are not read */
-  readonly consulChecks?: ReadonlyMap<string, boolean> | undefined;
+  /** Called only if a replica has such checks. @default they are not read */
+  readonly consulChecks?: ConsulChecks | undefined;
 }
 
 export type ServiceLister = (query: ServicesQuery) => Promise<ServiceList>;
@@ -78,7 +84,7 @@ export function createServiceLister(
       );
     });
     const nodes = listed.map((node) => ({ ...node, allocations: placed.get(node.id) ?? [] }));
-    await Promise.all([addChecks(http, groups, query), addHistories(http, groups)]);
+    await Promise.all([addChecks(http, groups, query.consulChecks), addHistories(http, groups)]);
     return { ...overviewOf({ at: query.now, nodes, groups }, query.groups), hidden };
   };
 }
@@ -206,68 +212,6 @@ async function addHistories(http: ApiHttp, groups: readonly ServiceStatus[]): Pr
     lateAfter(HISTORIES_SECONDS, () => performance.now()),
   );
   for (const each of failed) each.history = histories.get(each.job);
-}
-
-/** Only an allocation's client knows the checks that Nomad runs, so each costs a request. */
-const MAX_CHECKED = 200;
-/** A silent client takes two seconds to time out. */
-const CHECKS_SECONDS = 4;
-
-type CheckReader = (
-  http: ApiHttp,
-  groups: readonly ServiceStatus[],
-  query: ServicesQuery,
-) => Promise<void>;
-
-interface CheckReading {
-  readonly passes: boolean | undefined;
-  readonly readAt: number;
-  /** Of the allocation. */
-  readonly changedAt: number;
-}
-
-/**
- * Reads the checks of allocations that are new, have changed or did not pass, and those of the others in turn. The oldest
- * reading goes first; without one, the first replica of every group, then the second.
- * @param rechecks how many of the others a call reads.
- */
-export function createCheckReader(now: () => number, rechecks: number): CheckReader {
-  const readings = new Map<string, CheckReading>();
-  const readAt = ({ id }: AllocationStatus): number => readings.get(id)?.readAt ?? -1;
-
-  return async (http, groups, { consulChecks }) => {
-    const { passesChecks } = createWorkloads(http);
-    const read = async (each: AllocationStatus): Promise<void> => {
-      const passes = await passesChecks(each, each.id).catch(ifUnanswered);
-      readings.set(each.id, { passes, readAt: now(), changedAt: each.changedAt.getTime() });
-    };
-    const startedOf = (provider: "nomad" | "consul") =>
-      groups
-        .filter(({ group }) => group.checkedBy === provider)
-        .flatMap(({ allocations }) => [
-          ...allocations.filter((each) => isLive(each) && !each.isPending).entries(),
-        ]);
-    for (const [, each] of startedOf("consul")) each.passesChecks = consulChecks?.get(each.id);
-    const started = startedOf("nomad")
-      .sort(([a], [b]) => a - b)
-      .map(([, each]) => each);
-    const changes = new Map(started.map(({ id, changedAt }) => [id, changedAt.getTime()]));
-    for (const [id, { changedAt }] of readings)
-      if (changes.get(id) !== changedAt) readings.delete(id);
-    const { passing = [], open = [] } = Object.groupBy(
-      started.sort((a, b) => readAt(a) - readAt(b)),
-      ({ id }) => (readings.get(id)?.passes ? "passing" : "open"),
-    );
-    const due = [...open, ...passing.slice(0, rechecks)].sort((a, b) => readAt(a) - readAt(b));
-    await readEach(due.slice(0, MAX_CHECKED), read, lateAfter(CHECKS_SECONDS, now));
-    for (const each of started) each.passesChecks = readings.get(each.id)?.passes;
-  };
-}
-
-/** For `catch`, where one client that does not answer must not hide the others. */
-export function ifUnanswered(error: unknown): undefined {
-  if (error instanceof PortError) return undefined;
-  throw error;
 }
 
 const Count = z.number().default(0);

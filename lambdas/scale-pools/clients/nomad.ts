@@ -3,11 +3,8 @@ import { createNamespaceCheck } from "../../../core/clients/nomad/access.ts";
 import { createAllocations } from "../../../core/clients/nomad/allocations.ts";
 import { createClusterCache, createClusterReader } from "../../../core/clients/nomad/cluster.ts";
 import { NOMAD, type NomadOptions } from "../../../core/clients/nomad/index.ts";
-import {
-  createCheckReader,
-  createServiceLister,
-  type ServiceLister,
-} from "../../../core/clients/nomad/services.ts";
+import { createCheckReader } from "../../../core/clients/nomad/service-checks.ts";
+import { createServiceLister, type ServiceLister } from "../../../core/clients/nomad/services.ts";
 import type { PoolsNomad } from "../ports.ts";
 
 /** For each call of the reader. An invocation has 30 s for growing, shrinking and the list of services. */

@@ -15,6 +15,7 @@ import {
   runPartition,
   TABLE,
 } from "../../../core/contracts/stored/table.ts";
+import type { Metrics } from "../../../core/engine/ports/index.ts";
 import { documentedPolicy } from "../../../local/hcl.ts";
 import { LocalConfig, type LocalConfigInput } from "../../../local/stack/config.ts";
 import type { FlowQueues } from "../../../local/stack/queues.ts";
@@ -58,7 +59,10 @@ export class Pools {
   readonly #inUse = new Map<string, (instanceId: string) => object>();
   readonly #volume: string;
 
-  static async start(pools: Readonly<Record<string, PoolInput>>): Promise<Pools> {
+  static async start(
+    pools: Readonly<Record<string, PoolInput>>,
+    metrics?: Metrics,
+  ): Promise<Pools> {
     const groups = Object.entries(pools).map(([name, { nodes, ...policies }], pool) => ({
       name,
       // The model counts its own ids from zero.
@@ -72,6 +76,7 @@ export class Pools {
       const token = await createDroversToken(nomad);
       const stack = await startLocalStack({
         config,
+        metrics,
         real: { nomad: { address: nomad.address, token, tls: undefined, region: undefined } },
         // A sweep would repair the pools whose clients have not been started yet.
         sweepSeconds: 86_400,
