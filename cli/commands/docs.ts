@@ -30,7 +30,7 @@ export function docsCommand(): Command {
     .argument("[section]", "only this section, such as exit-codes")
     .option(
       "--search <word>",
-      "list the sections that have this word or phrase, also within one page",
+      "list the sections that have this phrase or else its words, also within one page",
     )
     .action((page: string | undefined, section: string | undefined, { search }: Options) => {
       if (search !== undefined) return print(searchManual(search, page));
@@ -78,40 +78,76 @@ function fileOf(page: string): string {
   return file;
 }
 
+/** A heading that repeats gets a number, as on GitHub: `added`, `added-1`. */
 function headingsOf(text: string): { level: number; anchor: string; index: number }[] {
+  const counts = new Map<string, number>();
   // Code blocks are matched too, so that their comments are not taken for headings.
   return [...text.matchAll(/^```[\s\S]*?^```|^(#+) (.*)/gm)].flatMap(
-    ({ 1: marks, 2: title = "", index }) =>
-      marks ? [{ level: marks.length, anchor: anchorOf(title), index }] : [],
+    ({ 1: marks, 2: title = "", index }) => {
+      if (!marks) return [];
+      const anchor = anchorOf(title);
+      const earlier = counts.get(anchor) ?? 0;
+      counts.set(anchor, earlier + 1);
+      return { level: marks.length, anchor: earlier ? `${anchor}-${earlier}` : anchor, index };
+    },
   );
 }
 
 /** Characters on each side of a match. */
 const CONTEXT = 50;
 
-/** The command that prints each section with the phrase, and its first match there. Headings with it come first. */
+/**
+ * The command that prints each section with the phrase, and its first match there. If no section has the phrase, those
+ * count that have all its words. Sections with a match in their heading come first.
+ */
 function searchManual(asked: string, page: string | undefined): string {
-  const phrase = asked.trim().replace(/\s+/g, " ").toLowerCase();
+  const phrase = asked.trim().replace(/\s+/g, " ");
   if (!phrase) throw new UserError("--search needs a word");
   const files = page ? [fileOf(nameOf(page))] : filesOf(Object.values(GROUPS).flat());
-  const found = files.flatMap((file) => {
-    const text = textOf(file);
-    return headingsOf(text).flatMap(({ level, anchor, index }, at, all) => {
-      const section = text.slice(index, all[at + 1]?.index).replace(/\]\([^)\s]+\)/g, "]");
-      const prose = section.replace(/^#+ /, "").replace(/\s+/g, " ");
-      const match = prose.toLowerCase().indexOf(phrase);
-      if (match < 0) return [];
-      const excerpt = prose.slice(Math.max(0, match - CONTEXT), match + phrase.length + CONTEXT);
-      const command = `drover docs ${nameOf(file)}${level > 1 ? ` ${anchor}` : ""}`;
-      return {
-        isTitle: anchor.includes(anchorOf(phrase)),
-        text: `${command}\n  ${excerpt.trim()}`,
-      };
-    });
+  const sections = files.flatMap(sectionsOf);
+  const literal = (text: string) => text.replace(/\W/g, "\\$&");
+  // Whole words, or "CA" would match "can".
+  const words = phrase.split(" ").map((word) => `(?<!\\w)${literal(word)}(s|e?d|ing)?(?!\\w)`);
+  const found = matchAll(sections, [literal(phrase)]) || matchAll(sections, words);
+  if (!found) throw new UserError(`${page ?? "the manual"} does not have "${asked}"`);
+  return found;
+}
+
+interface Section {
+  readonly command: string;
+  readonly title: string;
+  /** With the title, in one line, and without the targets of links. */
+  readonly prose: string;
+}
+
+function sectionsOf(file: string): Section[] {
+  const text = textOf(file);
+  return headingsOf(text).map(({ level, anchor, index }, at, all) => {
+    const section = text
+      .slice(index, all[at + 1]?.index)
+      .replace(/\]\([^)\s]+\)/g, "]")
+      .replace(/^#+ /, "");
+    return {
+      command: `drover docs ${nameOf(file)}${level > 1 ? ` ${anchor}` : ""}`,
+      title: section.split("\n", 1).join(),
+      prose: section.replace(/\s+/g, " "),
+    };
   });
-  if (found.length === 0) throw new UserError(`${page ?? "the manual"} does not have "${asked}"`);
-  found.sort((a, b) => Number(b.isTitle) - Number(a.isTitle));
-  return found.map(({ text }) => text).join("\n");
+}
+
+/** Lists the sections that match all these regular expressions. */
+function matchAll(sections: readonly Section[], sources: readonly string[]): string {
+  const patterns = sources.map((source) => new RegExp(source, "i"));
+  const rank = ({ title }: Section) => patterns.filter((pattern) => pattern.test(title)).length;
+  return sections
+    .filter(({ prose }) => patterns.every((pattern) => pattern.test(prose)))
+    .sort((a, b) => rank(b) - rank(a))
+    .map(({ command, prose }) => {
+      const { index = 0, 0: match = "" } = patterns[0]?.exec(prose) ?? {};
+      const excerpt = prose.slice(Math.max(0, index - CONTEXT), index + match.length + CONTEXT);
+      return `${command}\n  ${excerpt.trim()}`;
+    })
+    .join("\n");
 }
 
 /** As GitHub makes it of a heading. */

@@ -63,6 +63,20 @@ it("drover docs --search lists the sections with a phrase, those with it in thei
     expect((await drover(["docs", "--search", word])).stderr).toMatch(/does not have|needs a word/);
 });
 
+it("drover docs --search prints commands that show the word, also where headings repeat", async () => {
+  const { stdout } = await drover(["docs", "changelog", "--search", "cost"]);
+  const commands = stdout.match(/(?<=^drover ).*/gm);
+  expect(commands.filter((command) => command.includes(" added")).length).toBeGreaterThan(1);
+  expect([...new Set(commands)]).toEqual(commands);
+  for (const command of commands)
+    expect((await drover(command.split(" "))).stdout).toMatch(/cost/i);
+});
+
+it("drover docs --search finds the words of a phrase that the manual does not have", async () => {
+  const { stdout } = await drover(["docs", "--search", "rotate CA"]);
+  expect(stdout).toMatch(/^drover docs certificates renew-the-ca$/m);
+});
+
 it.each(["testing", "architecture", "docs/adr/0010-healing.md"])(
   "drover docs finds %s among the pages for contributors",
   async (page) => expect((await drover(["docs", page])).stdout).toMatch(/^# /),
