@@ -2,9 +2,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Command } from "commander";
 import type { ApiHttp } from "../../core/clients/http/api.ts";
 import { type JobAllocation, readLog } from "../../core/clients/nomad/job-details.ts";
+import { readJobVersions } from "../../core/clients/nomad/job-versions.ts";
 import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
 import { explain, UserError } from "../../views/errors.ts";
-import { ask } from "../../views/sources/answer.ts";
+import { answered, ask } from "../../views/sources/answer.ts";
 import {
   askLogs,
   findLogs,
@@ -98,6 +99,12 @@ async function printLogs(job: string, options: Options): Promise<void> {
     const isOther = options.group !== undefined && groups.size > 0 && !groups.has(options.group);
     const others = [...groups].sort().join(", ");
     printError(isOther ? `${none} in group ${options.group}, only in ${others}` : none);
+    // A purged job still has its stored lines, so Nomad is asked only if there are none.
+    if (
+      groups.size === 0 &&
+      answered(await askLogs(process.env, (http) => isUnknown(http, job, options)))
+    )
+      reportUnknown(job, options);
   }
   while (isFollowing) {
     await sleep(POLL_MILLISECONDS);
@@ -105,6 +112,17 @@ async function printLogs(job: string, options: Options): Promise<void> {
     lookedAt = new Date();
     await printNew(from);
   }
+}
+
+async function isUnknown(http: ApiHttp, jobId: string, { namespace }: Options): Promise<boolean> {
+  return (await readJobVersions(http, { namespace, jobId })).length === 0;
+}
+
+/** @throws {UserError} unless the command follows, since the job may be about to be submitted. */
+function reportUnknown(job: string, { namespace, follow }: Options): void {
+  const text = `Nomad has no job ${job} in namespace ${namespace}`;
+  if (!follow) throw new UserError(`${text}: check the name and --namespace with drover services`);
+  printError(`${text}: waiting for it`);
 }
 
 const TAIL_BYTES = 32_768;
@@ -144,7 +162,8 @@ async function readFromNomad(
   };
 
   const first = await find();
-  if (first.length === 0) {
+  if (first.length === 0 && (await isUnknown(http, job, options))) reportUnknown(job, options);
+  else if (first.length === 0) {
     const where = [
       `job ${job}`,
       group && `group ${group}`,

@@ -1,6 +1,7 @@
 import { join } from "node:path";
 import { CloudWatchLogsClient } from "@aws-sdk/client-cloudwatch-logs";
-import { expect, it, vi } from "vitest";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
+import { startCliWorld } from "../helpers/cli.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 import { drover } from "./in-process.ts";
 
@@ -73,4 +74,29 @@ it("merges Docker's lines with Vector's by their time, also where their streams 
     { message: "5" },
     { message: "6", job: `${origin.job}/periodic-1` },
   ]);
+});
+
+describe.each([
+  ["from Nomad", "examples/minimal.yaml", /no task that has run/],
+  ["that are stored", "examples/production.yaml", /no lines of job checkout/],
+])("without logs %s", (_from, file, quiet) => {
+  it.each([
+    ["chekout", 1, /Nomad has no job chekout in namespace default/],
+    ["checkout", 0, quiet],
+  ])("the job %s ends with %i", async (job, code, says) => {
+    const world = await startCliWorld();
+    onTestFinished(() => world.stop());
+    const { nomad } = world.cluster;
+    nomad.registerJob({ id: "checkout" });
+    vi.spyOn(CloudWatchLogsClient.prototype, "send").mockImplementation(async () => ({}));
+    const environment = {
+      ...world.environment,
+      NOMAD_TOKEN: nomad.createToken({ namespaces: { "*": ["read-job", "read-logs"] } }),
+    };
+    const args = ["logs", job, "--config", join(REPOSITORY, file)];
+    expect(await drover(args, environment)).toMatchObject({
+      code,
+      stderr: expect.stringMatching(says),
+    });
+  });
 });

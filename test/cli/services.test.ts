@@ -235,7 +235,7 @@ describe("drover logs without platform.logs", () => {
       },
     );
     onTestFinished(() => void child.kill());
-    expect(String(await once(child.stderr, "data"))).toContain("Nomad has no task");
+    expect(String(await once(child.stderr, "data"))).toContain("Nomad has no job late");
     const job = { id: "late", crash: { afterSeconds: 0.2 }, restarts: { delaySeconds: 0.2 } };
     nomad.registerJob({ ...job, logs: { stdout: [`up${CODES}`] } });
     onTestFinished(() => nomad.stopJob("late"));
