@@ -1,12 +1,14 @@
 import { jsonAnswer, serveAnswers } from "./face.ts";
 import { jobKey, type ModelJob } from "./nomad/job.ts";
 import type { NomadModel } from "./nomad/model.ts";
-import { clientTerminal } from "./nomad/state.ts";
+import { clientTerminal, type ModelAllocation } from "./nomad/state.ts";
+import { usageOf } from "./nomad/usage.ts";
 import type { ServedFace } from "./server-model.ts";
 
 /**
  * Gives the charts of `drover local` something to show. It evaluates no PromQL: it recognizes the charts' queries, and
- * makes up a past for each job that has run. The nodes, and the restarts since the start, are those of the model of Nomad.
+ * makes up a past from a job's first version until its first allocation. From then on the nodes, the usage and the
+ * restarts are those of the model of Nomad.
  */
 export function startPrometheusFace(nomad: NomadModel): Promise<ServedFace> {
   return serveAnswers(({ url, body }) => {
@@ -42,6 +44,8 @@ interface MadeUp {
   valueAt(time: number): number;
 }
 
+const seconds = (at: Date): number => at.getTime() / 1_000;
+
 function isAbout(query: string, { namespace, id }: ModelJob): boolean {
   const labels = `namespace=${JSON.stringify(namespace)},exported_job=${JSON.stringify(id)}`;
   return query.includes(labels) || query.includes(JSON.stringify(`${id}@nomad-${namespace}`));
@@ -50,7 +54,6 @@ function isAbout(query: string, { namespace, id }: ModelJob): boolean {
 function seriesOf({ state }: NomadModel, job: ModelJob, query: string, step: number): MadeUp[] {
   const allocations = state.ofJob(jobKey(job)).filter(({ starts }) => starts > 0);
   if (allocations.length === 0) return [];
-  const seconds = (at: Date): number => at.getTime() / 1_000;
   if (query.startsWith("count by (node)")) {
     return [...Map.groupBy(allocations, ({ nodeName }) => nodeName)].map(([node, some]) => ({
       metric: { node },
@@ -60,20 +63,11 @@ function seriesOf({ state }: NomadModel, job: ModelJob, query: string, step: num
     }));
   }
   const startedAt = Math.min(...allocations.map(({ createdAt }) => seconds(createdAt)));
-  const deployments = (state.versions.get(jobKey(job)) ?? [])
-    .map(({ at }) => seconds(at))
-    .filter((at) => at < startedAt - 60);
+  const versions = (state.versions.get(jobKey(job)) ?? []).map(({ at }) => seconds(at));
+  const deployments = versions.filter((at) => at < startedAt - 60);
   if (query.includes("allocs_restart")) {
-    const restarts = [
-      ...deployments.map((at) => at + 240),
-      ...allocations.flatMap(({ events }) =>
-        events.flatMap(({ type, at }) => (type === "Restarting" ? seconds(at) : [])),
-      ),
-    ];
-    const earlier = (time: number): number => (job.crash && time < startedAt ? step / 30 : 0);
-    const within = (time: number): number =>
-      restarts.filter((at) => at > time - step && at <= time).length;
-    return [{ valueAt: (time) => earlier(time) + within(time) }];
+    const restarts = [...deployments.map((at) => at + 240), ...allocations.flatMap(restartsOf)];
+    return [{ valueAt: (time) => restarts.filter((at) => at > time - step && at <= time).length }];
   }
   const replicas = job.type === "system" ? allocations.length : job.count;
   const noise = (time: number): number => 1 + 0.05 * Math.sin(time / 97) * Math.sin(time / 41);
@@ -84,16 +78,29 @@ function seriesOf({ state }: NomadModel, job: ModelJob, query: string, step: num
     deployments
       .map((at) => (time > at ? Math.exp(-(((time - at - 180) / Math.max(120, step)) ** 2)) : 0))
       .reduce((sum, each) => sum + each, 0) * Math.min(1, 300 / step);
-  const memory = job.crash?.isOutOfMemory ? 0.93 : 0.5;
+  const used = usageOf(job);
+  const varied = (amount: number, past: MadeUp["valueAt"]) => (time: number) =>
+    replicas * amount * (time < startedAt - step ? past(time) : 1);
   const shapes: readonly (readonly [string, MadeUp["valueAt"]])[] = [
     ["cpu_allocated", () => replicas * job.cpu],
-    ["cpu_total_ticks", (time) => replicas * job.cpu * (load(time) / 4 + 0.45 * spike(time))],
+    ["cpu_total_ticks", varied(used.cpu, (time) => load(time) + 1.8 * spike(time))],
     ["memory_allocated", () => replicas * job.memoryMb],
-    ["memory_rss", (time) => replicas * job.memoryMb * (memory * noise(time) + 0.2 * spike(time))],
+    ["memory_rss", varied(used.memoryMb, (time) => noise(time) + 0.4 * spike(time))],
     ["histogram_quantile", (time) => 30 + 15 * load(time) + 260 * spike(time)],
     ["5..", (time) => 0.1 * noise(3 * time) + 6 * spike(time)],
     ["requests_total", (time) => 30 * replicas * load(time)],
   ];
   const [, valueAt] = shapes.find(([word]) => query.includes(word)) ?? [];
-  return valueAt ? [{ valueAt }] : [];
+  // Queries name whole seconds.
+  const submittedAt = Math.floor(Math.min(startedAt, ...versions));
+  return valueAt ? [{ valueAt: (time) => (time < submittedAt ? 0 : valueAt(time)) }] : [];
+}
+
+/** The times of an allocation's restarts. Those whose events Nomad has dropped are spread evenly before the others. */
+function restartsOf({ events, starts, clientStatus, createdAt }: ModelAllocation): number[] {
+  const known = events.flatMap(({ type, at }) => (type === "Restarting" ? seconds(at) : []));
+  const length = Math.max(0, starts - (clientStatus === "pending" ? 0 : 1) - known.length);
+  const from = seconds(createdAt);
+  const pause = ((known[0] ?? from) - from) / (length + 1);
+  return [...Array.from({ length }, (_, index) => from + (index + 1) * pause), ...known];
 }

@@ -3,6 +3,7 @@ import { type Call, type Fields, filterOf, type Reply } from "./call.ts";
 import type { ModelJob } from "./job.ts";
 import { jobJson, taskName } from "./job-json.ts";
 import { allocationName, clientTerminal, type ModelAllocation } from "./state.ts";
+import { usageOf } from "./usage.ts";
 
 const FIELDS: Fields<ModelAllocation> = {
   ClientStatus: ({ clientStatus }) => clientStatus,
@@ -52,12 +53,12 @@ export function readChecks(call: Call): Reply {
   return { value: { [allocation.id]: { Check: "alive", Status } } };
 }
 
-/** Tasks use a quarter of their CPU and half of their memory. */
 export function readUsage(call: Call): Reply {
   const { job, clientStatus } = onClient(call, "read-job");
   const share = clientStatus === "running" ? 1 : 0;
-  const CpuStats = { TotalTicks: (share * job.cpu) / 4 };
-  const MemoryStats = { RSS: 0, Usage: share * job.memoryMb * 2 ** 19 };
+  const { cpu, memoryMb } = usageOf(job);
+  const CpuStats = { TotalTicks: share * cpu };
+  const MemoryStats = { RSS: 0, Usage: Math.round(share * memoryMb * 2 ** 20) };
   return { value: { ResourceUsage: { CpuStats, MemoryStats } } };
 }
 
