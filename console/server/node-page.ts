@@ -1,6 +1,9 @@
+import type { ApiHttp } from "../../core/clients/http/api.ts";
 import { createAllocations } from "../../core/clients/nomad/allocations.ts";
+import { type HostUsage, readHostUsage, type Usage } from "../../core/clients/nomad/host-usage.ts";
 import { InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
+import { counted } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { type DescribedNode, describeNodes } from "../../views/node-states.ts";
 import { BETWEEN, consulText } from "../../views/nodes.ts";
@@ -36,15 +39,27 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
     const machine = instanceId && (await compute.instance(instanceId));
     return machine ? { ...machine, status: await compute.status(machine.id) } : null;
   });
-  const allocations = new Source("Allocations", 5, async () => {
-    await sources.nomad.refresh();
-    const [newest] = describeNodes(cluster).find(({ node }) => node === id)?.nomad ?? [];
-    return askServer("nomad", variables, async (http) => {
-      if (newest) return createAllocations(http)(NomadNodeId.parse(newest.id));
-      if (sources.nomad.fresh) return [];
-      throw new UserError(sources.nomad.state.why);
+  /** @param none the answer if Nomad has no node for it. */
+  const ofNomadNode = <Value>(
+    title: string,
+    none: Value,
+    read: (http: ApiHttp, node: NomadNodeId) => Promise<Value>,
+  ) =>
+    new Source(title, 5, async () => {
+      await sources.nomad.refresh();
+      const [newest] = describeNodes(cluster).find(({ node }) => node === id)?.nomad ?? [];
+      return askServer("nomad", variables, async (http) => {
+        if (newest) return read(http, NomadNodeId.parse(newest.id));
+        if (sources.nomad.fresh) return none;
+        throw new UserError(sources.nomad.state.why);
+      });
     });
-  });
+  const allocations = ofNomadNode("Allocations", [], (http, node) => createAllocations(http)(node));
+  const load = ofNomadNode(
+    "Load",
+    null,
+    async (http, node) => (await readHostUsage(http, node)) ?? null,
+  );
 
   function show(nodes: readonly DescribedNode[]): Page {
     const {
@@ -109,6 +124,8 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
         column("EC2", ec2, [
           machine && {
             State: machine.state,
+            Type: machine.type,
+            Launched: machine.launchedAt && time(machine.launchedAt),
             Checks:
               machine.status &&
               `system ${machine.status.system}, instance ${machine.status.instance}`,
@@ -145,10 +162,24 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
           },
         ]),
       ],
-      sections: [allocationsCard(allocations, nomadUi), timelineCard(history)],
+      sections: [loadCard(load), allocationsCard(allocations, nomadUi), timelineCard(history)],
     };
   }
-  return { sources: [ec2, stored, allocations, history], show };
+  return { sources: [ec2, stored, load, allocations, history], show };
+}
+
+function loadCard(source: Source<HostUsage | null>): Section {
+  const { cpu, memory, disk } = source.value ?? {};
+  const gigabytes = (bytes: number) => `${Number((bytes / 2 ** 30).toFixed(1))} GB`;
+  const text = (usage: Usage | undefined, format: (size: number) => string) =>
+    usage ? `${Math.round(usage.usedPercent)}% of ${format(usage.size)}` : "unknown";
+  const cells = [
+    text(cpu, (cores) => counted(cores, "core")),
+    text(memory, gigabytes),
+    text(disk, gigabytes),
+  ];
+  const table = { head: ["CPU", "Memory", "Disk"], rows: source.value ? [cells] : [] };
+  return card(source, { title: "Load", table }, "Nomad reaches no client on this node.");
 }
 
 type Allocations = Awaited<ReturnType<ReturnType<typeof createAllocations>>>;

@@ -12,6 +12,7 @@ import {
 } from "./call.ts";
 import { INODES_USED_PERCENT } from "./collector.ts";
 import type { ModelNode } from "./state.ts";
+import { usageOf } from "./usage.ts";
 import { pluginChangesOn, pluginsOn, ZONE_SEGMENT } from "./volumes.ts";
 
 export function listNodes(call: Call): Reply {
@@ -60,18 +61,32 @@ export function readAllocations(call: Call): Reply {
 }
 
 const DISK_BYTES = 50e9;
+const CORES = 2;
+/** What a machine uses without tasks. */
+const IDLE_SHARE = 0.02;
 
 /** The servers pass the request on to the client. */
 export function readStats(call: Call): Reply {
   requireRule(call, "node", "read");
   const { model, query } = call;
   const id = query.get("node_id") ?? "";
-  if (!model.node(id)) throw new Refusal(404, `Unknown node ${id}`);
+  const node = model.node(id);
+  if (!node) throw new Refusal(404, `Unknown node ${id}`);
   if (!model.reaches(id)) throw new Refusal(404, "No path to node");
   const UsedPercent = model.diskUsed(id);
   const Used = (DISK_BYTES * UsedPercent) / 100;
   const disk = { Available: DISK_BYTES - Used, Size: DISK_BYTES, Used, UsedPercent };
-  return { value: { AllocDirStats: { ...disk, InodesUsedPercent: INODES_USED_PERCENT } } };
+  const running = model.allocationsOn(id).filter(({ clientStatus }) => clientStatus === "running");
+  const share = (of: "cpu" | "memoryMb"): number =>
+    running.reduce((sum, { job }) => sum + usageOf(job)[of] / node.resources[of], IDLE_SHARE);
+  const Total = node.resources.memoryMb * 2 ** 20;
+  return {
+    value: {
+      AllocDirStats: { ...disk, InodesUsedPercent: INODES_USED_PERCENT },
+      CPU: Array(CORES).fill({ TotalPercent: 100 * share("cpu") }),
+      Memory: { Available: Math.round(Total * (1 - share("memoryMb"))), Total },
+    },
+  };
 }
 
 export function setEligibility(call: Call): Reply {

@@ -114,6 +114,7 @@ function describeInstance(instance: Ec2Instance) {
         : undefined,
     Placement: { AvailabilityZone: instance.zone },
     ImageId: instance.imageId,
+    InstanceType: "m7g.large" as const,
     LaunchTime: instance.launchedAt,
     Tags: Object.entries(instance.tags).map(([Key, Value]) => ({ Key, Value })),
   };

@@ -30,6 +30,8 @@ describe.each(WAYS)("EC2's port, %s", (way) => {
       zone: "eu-central-1a",
       lifeCycle: "on-demand",
       group: null,
+      type: "m7g.large",
+      launchedAt: expect.any(Date),
     });
     model.ec2.terminate(NODE);
     expect((await port.instance(NODE))?.state).toBe("shutting-down");
