@@ -1,3 +1,4 @@
+import type { ServiceRow } from "../core/contracts/stored/services.ts";
 import type { SiteReport } from "../core/contracts/stored/table.ts";
 import { counted } from "../core/contracts/util/text.ts";
 
@@ -24,4 +25,11 @@ export function siteStateOf({ machines, inService, unreachable, offline }: SiteR
   ];
   const kind = inService < machines || offline > 0 ? "degraded" : "well";
   return { kind, text: parts.filter(Boolean).join(", ") };
+}
+
+const SITE_LOSS: Readonly<Record<string, string>> = { survives: "yes", down: "no" };
+
+/** Whether the task group keeps a healthy replica without its site; `-` if it has no replica at a site. */
+export function siteSurvivalOf({ siteLoss = "-" }: ServiceRow): string {
+  return SITE_LOSS[siteLoss] ?? siteLoss;
 }

@@ -1,7 +1,7 @@
 import { html } from "htm/preact";
 import { useMemo } from "preact/hooks";
 import type { NodeView, Pool, Work } from "../../views/types.ts";
-import type { Need, View } from "../server/view.ts";
+import type { Need, Site, View } from "../server/view.ts";
 import { dismiss } from "./live.ts";
 import {
   badge,
@@ -27,9 +27,9 @@ interface Props {
   readonly open: Open;
 }
 
-/** Is all well, what needs a person, what is happening, and the pools. */
+/** Is all well, what needs a person, what is happening, and the pools and sites. */
 export function Overview({
-  view: { status, pools, running, unplaced, sources },
+  view: { status, pools, sites, running, unplaced, sources },
   nodes,
   open,
 }: Props) {
@@ -51,8 +51,11 @@ export function Overview({
   );
   // The rest of the page is drawn every second; a thousand squares only when one of them changes.
   const squares = useMemo(
-    () => pools.map((pool) => poolCard(pool, nodes, open)),
-    [pools, nodes, open],
+    () => [
+      ...pools.map((pool) => poolCard(pool, nodes, open)),
+      ...sites.map((site) => siteCard(site, nodes)),
+    ],
+    [pools, sites, nodes, open],
   );
   return html`
     <div class="verdict ${status.tone}">
@@ -114,15 +117,7 @@ function poolCard(
   open: Open,
 ) {
   const nodes = all.filter(({ group = "", zone }) => zone && groups.includes(group));
-  const zones = [...Map.groupBy(nodes, ({ zone = "" }) => zone)].sort(([a], [b]) =>
-    a.localeCompare(b),
-  );
-  const looks = [...Map.groupBy(nodes, lookOf)].sort(([, a], [, b]) => b.length - a.length);
   const group = nodes.find(({ isOutdated }) => isOutdated)?.group ?? groups[0] ?? "";
-  const zone = ([label, members]: (typeof zones)[number]) => html`<div class="zone" key=${label}>
-    <h3>${label} <span>${members.length}</span></h3>
-    <div class="squares">${members.map(square)}</div>
-  </div>`;
   return card(
     `Pool ${name}`,
     html`<span class="muted">${groups.join(", ")} · ${size} desired</span>
@@ -131,11 +126,30 @@ function poolCard(
         <span>Disruption budget: <strong>${away}</strong> unavailable, ${mayBeAway} allowed</span>
         <progress max=${mayBeAway || 1} value=${away} />
       </label>
-      <div class="zones ${nodes.length > 150 ? "dense" : ""}">${zones.map(zone)}</div>
-      <ul class="legend">
-        ${looks.map(([look, { length }]) => html`<li><i class="square" data-look=${look} />${length} ${look}</li>`)}
-      </ul>`,
+      ${squaresOf(nodes, ({ zone = "" }) => zone)}`,
   );
+}
+
+function siteCard({ name, nodePool, state, nodeIds }: Site, all: readonly NodeView[]) {
+  const nodes = all.filter(({ id }) => nodeIds.includes(id));
+  return card(`Site ${name}`, html`<span class="muted">pool ${nodePool}</span>`, [
+    html`<p class="budget">${state}</p>`,
+    squaresOf(nodes, () => name),
+  ]);
+}
+
+/** A box of squares for each zone, and the legend. */
+function squaresOf(nodes: readonly NodeView[], zoneOf: (node: NodeView) => string) {
+  const zones = [...Map.groupBy(nodes, zoneOf)].sort(([a], [b]) => a.localeCompare(b));
+  const looks = [...Map.groupBy(nodes, lookOf)].sort(([, a], [, b]) => b.length - a.length);
+  const zone = ([label, members]: (typeof zones)[number]) => html`<div class="zone" key=${label}>
+    <h3>${label} <span>${members.length}</span></h3>
+    <div class="squares">${members.map(square)}</div>
+  </div>`;
+  return html`<div class="zones ${nodes.length > 150 ? "dense" : ""}">${zones.map(zone)}</div>
+    <ul class="legend">
+      ${looks.map(([look, { length }]) => html`<li><i class="square" data-look=${look} />${length} ${look}</li>`)}
+    </ul>`;
 }
 
 /** Tab stops once in each zone; the arrow keys go on from there. */

@@ -3,7 +3,7 @@ import { html } from "htm/preact";
 import { type ComponentChildren, h } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { NodeState, NodeView } from "../../views/types.ts";
-import type { Action, Cell, Line, Section, Table, Tone } from "../server/view.ts";
+import type { Action, Cell, Line, Log, Section, Table, Tone } from "../server/view.ts";
 
 /** Opens the form of a runbook. */
 export type Open = (action: Action) => void;
@@ -77,13 +77,21 @@ export function readable(text: string): string {
 }
 
 /** A number with its unit, and the id of an instance. */
-const UNBROKEN = /(\b\d[\d.,]* (?:%|(?:ms|s|min|h|d|MHz|MB|GB|UTC)\b)|\bm?i-[0-9a-f]{8,17}\b)/;
+const UNBROKEN = /\b\d[\d.,]* (?:%|(?:ms|s|min|h|d|MHz|MB|GB|UTC)\b)|\bm?i-[0-9a-f]{8,17}\b/;
+/** A word of so many characters has to wrap, or it pushes other columns out of sight. Ids of instances are shorter. */
+const LONG = 22;
+const SPECIAL = new RegExp(`(${UNBROKEN.source}|\\S{${LONG},})`);
 
-/** A text whose lines do not break inside those. Unlike a no-break space, this changes nothing that is copied. */
+/**
+ * A text whose lines break inside long words, but not inside numbers and ids. Unlike a no-break space, this changes
+ * nothing that is copied.
+ */
 export function unbroken(text: string): ComponentChildren {
-  const parts = text.split(UNBROKEN);
+  const parts = text.split(SPECIAL);
   if (parts.length === 1) return text;
-  return parts.map((part, index) => (index % 2 ? html`<span class="whole">${part}</span>` : part));
+  return parts.map((part, index) =>
+    index % 2 ? html`<span class=${part.length >= LONG ? "long" : "whole"}>${part}</span>` : part,
+  );
 }
 
 export function relative(at: number) {
@@ -101,7 +109,8 @@ export function cell(value: Cell, open: Open): ComponentChildren {
     </div>`;
   }
   if (value.tone) return badge(value.text, value.tone);
-  return value.href ? link(value.text, value.href) : unbroken(value.text);
+  if (!value.href) return unbroken(value.text);
+  return link(value.text, value.href, value.text.length >= LONG ? "id long" : "id");
 }
 
 export interface Row {
@@ -139,19 +148,43 @@ function tableOf({ head, rows, hasAdvice }: Table, open: Open) {
 /** A long table. Its rows are found by any of their words. */
 function Searchable({ rows, title, open, ...shape }: Table & { title: string; open: Open }) {
   const [search, setSearch] = useState("");
-  const words = search.toLowerCase().split(/\s+/);
   const textOf = (value: Cell) =>
     typeof value === "string" ? value : "text" in value && value.text;
-  const found = rows.filter((cells) => {
-    const text = cells.map(textOf).join(" ").toLowerCase();
-    return words.every((word) => text.includes(word));
-  });
+  const found = rows.filter((cells) => matches(cells.map(textOf).join(" "), search));
   const [shown, more] = useFirst(found, 50);
   return html`
     <div class="filters">
       <input type="search" aria-label="Search ${title}" placeholder="Search by any column" onInput=${onValue(setSearch)} />
     </div>
     ${shown[0] ? tableOf({ ...shape, rows: shown }, open) : note("Nothing matches.")}${more}`;
+}
+
+/** The last lines of each log, or the last that have all words of the filter. */
+function Logs({ logs }: { readonly logs: readonly Log[] }) {
+  const [search, setSearch] = useState("");
+  const figures = logs.flatMap(({ title, text, shown }) => {
+    const all = text.split("\n");
+    const found = all.filter((line) => matches(line, search));
+    if (found.length === 0) return [];
+    const count = search.trim() && `: ${found.length} of the last ${all.length} lines match`;
+    return html`<figure class="log">
+      <figcaption>${title}${count}</figcaption><pre>${found.slice(-shown).join("\n")}</pre>
+    </figure>`;
+  });
+  return html`
+    <div class="filters">
+      <input type="search" aria-label="Filter the logs" placeholder="Filter by a word" onInput=${onValue(setSearch)} />
+    </div>
+    ${figures[0] ? figures : note("No recent line matches.")}`;
+}
+
+/** Whether a text has all words of a search, in upper or lower case. */
+function matches(text: string, search: string): boolean {
+  const lower = text.toLowerCase();
+  return search
+    .toLowerCase()
+    .split(/\s+/)
+    .every((word) => lower.includes(word));
 }
 
 export function timeline(lines: readonly Line[]) {
@@ -187,10 +220,7 @@ export function section(
         (parts.isSearchable
           ? h(Searchable, { ...parts.table, title, open })
           : tableOf(parts.table, open)),
-      parts.logs?.map(
-        (log) =>
-          html`<figure class="log"><figcaption>${log.title}</figcaption><pre>${log.text}</pre></figure>`,
-      ),
+      parts.logs?.[0] && h(Logs, { logs: parts.logs }),
       lines?.[0] && timeline(lines),
       more.body,
     ],

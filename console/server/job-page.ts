@@ -1,4 +1,5 @@
 import type { ApiHttp } from "../../core/clients/http/api.ts";
+import { type DeployedVersion, readJobHistory } from "../../core/clients/nomad/job-history.ts";
 import { readJobVersions } from "../../core/clients/nomad/job-versions.ts";
 import { NodeId } from "../../core/contracts/ids.ts";
 import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
@@ -53,7 +54,7 @@ export function jobPage(cluster: Cluster, id: string, chosen: string): OpenPage 
   const last = lastOpened.get(cluster);
   const sources = last?.id === id ? last.sources : openSources(cluster, job);
   lastOpened.set(cluster, { id, sources });
-  const { details, logs, actions } = sources;
+  const { details, history, logs, actions } = sources;
   const range = RANGE_NAMES.find((name) => name === chosen) ?? "hour";
   const metrics = new Source("Charts", RANGES[range].stepSeconds > 60 ? 120 : 30, () =>
     askJobMetrics({ ...cluster, table: async () => cluster.table }, job, range),
@@ -84,6 +85,7 @@ export function jobPage(cluster: Cluster, id: string, chosen: string): OpenPage 
         ),
         { ...card(metrics, chartsCard(metrics.value)), ranges },
         card(details, allocationsCard(details.value), "Nomad has no allocation of it."),
+        card(history, deploymentsCard(history.value, details.value), "Nomad has no such job."),
         card(
           logs,
           { title: "Last log lines", ...logs.value },
@@ -98,7 +100,7 @@ export function jobPage(cluster: Cluster, id: string, chosen: string): OpenPage 
       ],
     };
   }
-  return { sources: [details, metrics, logs, actions], show };
+  return { sources: [details, history, metrics, logs, actions], show };
 }
 
 function openSources(cluster: Cluster, job: JobRef) {
@@ -106,12 +108,15 @@ function openSources(cluster: Cluster, job: JobRef) {
   const details = new Source("Allocations", 5, () =>
     askJobs(variables, (http) => readJobDetails(http, job)),
   );
+  const history = new Source("Deployments", 10, () =>
+    askJobs(variables, (http) => readJobHistory(http, job)),
+  );
   const logs = new Source("Logs", config.platform?.logs ? 15 : 5, () => askLastLines(cluster, job));
   const actions = polled("Drover's actions", 15, async () => {
     await details.refresh();
     return readActions(table, job, details.value?.all ?? []);
   });
-  return { details, logs, actions };
+  return { details, history, logs, actions };
 }
 
 function chartsCard(metrics: JobMetrics | undefined): Section {
@@ -151,6 +156,34 @@ function allocationsCard(details: JobDetails | undefined): Section {
   return { title: "Allocations", note, table: { head, rows } };
 }
 
+const DEPLOYMENT_TONES: Readonly<Record<string, Tone>> = {
+  successful: "ok",
+  running: "busy",
+  paused: "warn",
+  failed: "bad",
+};
+
+/** After a failed deployment, the image that runs is not that of the latest version. So each row counts its replicas. */
+function deploymentsCard(
+  versions: readonly DeployedVersion[] | undefined,
+  details: JobDetails | undefined,
+): Section {
+  const rows = (versions ?? []).map(({ version, deployment, isStopped, ...each }): Cell[] => {
+    const { status = isStopped ? "stopped" : "no record", description = "" } = deployment ?? {};
+    const running = details?.all.filter((it) => it.isRunning && it.version === version);
+    return [
+      String(version),
+      { text: status, tone: DEPLOYMENT_TONES[status] ?? "idle" },
+      time(each.submittedAt),
+      { text: each.images.join(" ") },
+      String(running?.length ?? "-"),
+      { text: status === "successful" ? "" : description },
+    ];
+  });
+  const head = ["Version", "Result", "Submitted", "Image", "Running", "Why"];
+  return { title: "Deployments", table: { head, rows, hasAdvice: true } };
+}
+
 function nodeLink(name: string): Text {
   return NodeId.safeParse(name).success ? link("nodes", name) : { text: name };
 }
@@ -169,8 +202,9 @@ function eventsCard(details: JobDetails | undefined): Section {
   return { title: "Recent task events", table: { head, rows } };
 }
 
-const STORED = { lines: 40, hours: 24 };
-const FROM_NOMAD = { count: 8, bytes: 8_192, lines: 12 };
+/** More is read than is shown, so that the page's filter has lines to search. */
+const STORED = { lines: 500, shown: 40, hours: 24, maxLineLength: 8_192 };
+const FROM_NOMAD = { count: 8, bytes: 32_768, shown: 12 };
 
 type LastLines = Pick<Section, "logs" | "note">;
 
@@ -199,21 +233,21 @@ async function readStoredLines({ config, variables }: Cluster, job: JobRef): Pro
   const text = lines
     .map(
       (line) =>
-        `${formatTime(line.time)}  ${sourceOf(line)}  ${line.message.slice(0, FROM_NOMAD.bytes)}`,
+        `${formatTime(line.time)}  ${sourceOf(line)}  ${line.message.slice(0, STORED.maxLineLength)}`,
     )
     .join("\n");
-  return { logs: [{ title: "Stored in AWS, from all allocations", text }] };
+  return { logs: [{ title: "Stored in AWS, from all allocations", text, shown: STORED.shown }] };
 }
 
 async function readFromNomad(http: ApiHttp, job: JobRef): Promise<NonNullable<Section["logs"]>> {
   const tails = (await findLogs(http, job)).slice(0, FROM_NOMAD.count).map(async (log) => {
-    const title = titleOf(log);
+    const [title, shown] = [titleOf(log), FROM_NOMAD.shown];
     try {
       const lines = await tailOf(http, log, FROM_NOMAD.bytes);
-      return { title, text: lines.slice(-FROM_NOMAD.lines).join("\n") };
+      return { title, text: lines.join("\n"), shown };
     } catch (error) {
       if (!(error instanceof Error) || isDenied(error)) throw error;
-      return { title: `${title} can't be read`, text: whyUnread(error) ?? describe(error) };
+      return { title: `${title} can't be read`, text: whyUnread(error) ?? describe(error), shown };
     }
   });
   return (await Promise.all(tails)).filter(({ text }) => text);

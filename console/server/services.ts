@@ -2,6 +2,7 @@ import { jobName } from "../../core/cluster/job-names.ts";
 import { hasFault, type ServiceRow } from "../../core/contracts/stored/services.ts";
 import type { JobRef } from "../../views/service-details.ts";
 import { restartsOf, summaryOf, survivalOf, URGENT } from "../../views/services.ts";
+import { siteSurvivalOf } from "../../views/sites.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
 import { card, type OpenPage, pathOf } from "./pages.ts";
 import type { Cell, Page, Table, Tone } from "./view.ts";
@@ -33,6 +34,7 @@ const DRAIN_TONES: Readonly<Record<string, Tone>> = {
 };
 
 export function rowsTable(rows: readonly ServiceRow[]): Table {
+  const hasSites = rows.some(({ siteLoss }) => siteLoss);
   return {
     head: [
       "Job",
@@ -42,6 +44,7 @@ export function rowsTable(rows: readonly ServiceRow[]): Table {
       "Restarts",
       "Survives node",
       "Survives zone",
+      ...(hasSites ? ["Survives site"] : []),
       "Drain",
       "Problems",
     ],
@@ -52,6 +55,7 @@ export function rowsTable(rows: readonly ServiceRow[]): Table {
       { text: `${row.healthy} / ${row.desired}`, tone: toneOf(row) },
       restartsOf(row),
       ...survivalOf(row),
+      ...(hasSites ? [siteSurvivalOf(row)] : []),
       drainCell(row),
       { text: row.problems.map(({ text }) => text).join("; ") },
     ]),

@@ -16,6 +16,7 @@ import {
 } from "./pages.ts";
 import { serversPage } from "./servers.ts";
 import { servicesPage } from "./services.ts";
+import { sitesOf } from "./sites.ts";
 import { statusOf } from "./status.ts";
 import type { Setup, Update, View } from "./view.ts";
 
@@ -46,6 +47,7 @@ export async function* streamUpdates(
       status: statusOf(cluster, nodes, now, query.getAll("dismissed")),
       sources: sources.map(({ state }) => state),
       pools: poolsOf(cluster, nodes),
+      sites: sitesOf(cluster, nodes, now),
       running: runsTable(
         cluster.sources.runs.value?.filter(({ finished, asked }) => !finished && !asked?.dryRun) ??
           [],

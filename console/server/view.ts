@@ -11,6 +11,7 @@ export interface View {
   readonly status: Status;
   readonly sources: readonly SourceState[];
   readonly pools: readonly Pool[];
+  readonly sites: readonly Site[];
   /** Runs that have not ended. */
   readonly running: Table;
   /** The jobs that Nomad can't place; null if there are none. */
@@ -25,6 +26,15 @@ export interface Update {
   readonly view: Partial<View>;
   readonly nodes: readonly NodeView[];
   readonly gone: readonly string[];
+}
+
+/** A site outside AWS. */
+export interface Site {
+  readonly name: string;
+  readonly nodePool: string;
+  /** What the last sweep saw, which is known without a route to Nomad. */
+  readonly state: string;
+  readonly nodeIds: readonly string[];
 }
 
 export interface Setup {
@@ -127,6 +137,14 @@ export interface Line {
   readonly text: string;
 }
 
+/** The end of a log. */
+export interface Log {
+  readonly title: string;
+  readonly text: string;
+  /** How many of its last lines are shown. A filter searches all. */
+  readonly shown: number;
+}
+
 /** A card of a page. */
 export interface Section {
   readonly title: string;
@@ -137,7 +155,7 @@ export interface Section {
   /** The table gets a search field, and shows its rows bit by bit. */
   readonly isSearchable?: boolean;
   /** What tasks have written. */
-  readonly logs?: readonly { readonly title: string; readonly text: string }[];
+  readonly logs?: readonly Log[];
   readonly lines?: readonly Line[];
   readonly charts?: Charts;
   /** Links that choose how far back the charts go. */

@@ -268,7 +268,10 @@ function groupJson(job: ModelJob, own: readonly object[]): object {
     Services: services.length > 0 ? services : null,
     ShutdownDelay: job.groupShutdownDelaySeconds * 1e9 || null,
     Tasks: job.tasks.map((task, index) => ({
-      ...(job.dockerVolumes.length > 0 && { Config: { volumes: job.dockerVolumes } }),
+      Config: {
+        image: `${job.id}:${job.image}`,
+        ...(job.dockerVolumes.length > 0 && { volumes: job.dockerVolumes }),
+      },
       ...(job.isPlugin && {
         CSIPluginConfig: { ID: job.id, Type: job.type === "system" ? "node" : "controller" },
       }),

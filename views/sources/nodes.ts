@@ -36,6 +36,7 @@ export interface NomadView {
   readonly isEligible: boolean;
   readonly isDraining: boolean;
   readonly nodePool: string;
+  readonly datacenter?: string | undefined;
   /** The Raft index of its registration, higher for newer nodes. */
   readonly createIndex: number;
   /** The EC2 instance that it reports, if its name is not the instance id. */
@@ -85,6 +86,7 @@ const Stub = z
     SchedulingEligibility: z.string(),
     Drain: z.boolean(),
     NodePool: z.string().default("default"),
+    Datacenter: z.string().optional(),
     CreateIndex: z.number(),
   })
   .transform((stub) => ({
@@ -94,6 +96,7 @@ const Stub = z
     isEligible: stub.SchedulingEligibility === "eligible",
     isDraining: stub.Drain,
     nodePool: stub.NodePool,
+    datacenter: stub.Datacenter,
     createIndex: stub.CreateIndex,
   }));
 

@@ -13,6 +13,10 @@ export interface JobVersion {
   /** Metrics and logs have this, not the id. By default the two are the same. */
   readonly name: string;
   readonly isStopped: boolean;
+  /** A deployment of it has succeeded. */
+  readonly isStable: boolean;
+  /** Of its container tasks, each once. */
+  readonly images: readonly string[];
   /** The replicas of all its task groups, if only their number has changed. */
   readonly scaledTo: number | undefined;
   readonly services: readonly JobService[];
@@ -32,17 +36,21 @@ const Services = listOf(
   }),
 );
 
+/** Its fields are up to the driver. */
+const Config = z.looseObject({ image: z.string().optional().catch(undefined) });
+
 const Job = z.object({
   Name: z.string(),
   Version: z.number(),
   SubmitTime: z.number(),
   Stop: z.boolean(),
+  Stable: z.boolean().default(false),
   TaskGroups: listOf(
     z.looseObject({
       Name: z.string(),
       Count: z.number(),
       Services,
-      Tasks: listOf(z.looseObject({ Name: z.string(), Services })),
+      Tasks: listOf(z.looseObject({ Name: z.string(), Services, Config: Config.nullish() })),
     }),
   ),
 });
@@ -57,9 +65,16 @@ export async function readJobVersions(http: ApiHttp, job: JobRef): Promise<JobVe
     submittedAt: timeOf(each.SubmitTime),
     name: each.Name,
     isStopped: each.Stop,
+    isStable: each.Stable,
+    images: imagesOf(each),
     scaledTo: isScaled(each, all[index + 1]) ? replicasOf(each) : undefined,
     services: servicesOf(each, job),
   }));
+}
+
+function imagesOf({ TaskGroups }: Job): string[] {
+  const tasks = TaskGroups.flatMap(({ Tasks }) => Tasks);
+  return [...new Set(tasks.flatMap(({ Config }) => Config?.image ?? []))];
 }
 
 function replicasOf({ TaskGroups }: Job): number {

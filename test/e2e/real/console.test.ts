@@ -2,7 +2,7 @@ import { join } from "node:path";
 import axe from "axe-core";
 import type { Browser, Locator, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from "vitest";
-import { LocalConfig } from "../../../local/stack/config.ts";
+import { LocalConfig, SAMPLE_CONFIG } from "../../../local/stack/config.ts";
 import { registerSampleJobs } from "../../../local/stack/sample-jobs.ts";
 import { type LocalStack, startLocalStack } from "../../../local/stack/stack.ts";
 import { runCli } from "../../helpers/cli.ts";
@@ -145,6 +145,8 @@ it("lists a healthy node's allocations, and dismisses a refused request", async 
   occupy(healthy, "invoices", 2);
   await square(healthy).click();
   await sees(card("Allocations"), /running\s+invoices.*running\s+invoices/s);
+  await sees(card("Load"), /\d+% of 2 cores\s+\d+% of [\d.]+ GB\s+\d+% of [\d.]+ GB/);
+  await sees(card("EC2"), /m7g\.large\s+Launched\s+\d.* ago/);
   await inspect("allocations");
   stack.cluster.nomad.stopJob("invoices");
   await page.keyboard.type("go");
@@ -184,7 +186,7 @@ it("lists services with faults first, and shows markup in names and logs as text
   await inspectCharts();
   const logs = { stdout: [`<script>alert(2)</script>${MARKUP}`], stderr: ["\u001b[31mred\u202e"] };
   nomad.registerJob({ id: `a/${MARKUP}`, group: "<b>g</b>", nodePool: "web", check: true, logs });
-  await page.getByRole("searchbox").fill("onerror");
+  await page.getByLabel("Search Task groups").fill("onerror");
   await page.getByRole("link", { name: MARKUP }).click();
   await sees(page.locator("h1"), MARKUP);
   await sees(card("Last log lines"), /<script>alert\(2\)<\/script><img src=x.*\nred$/s);
@@ -211,7 +213,9 @@ async function inspectCharts() {
   );
   await expect.poll(() => charts.locator("canvas").count(), PATIENCE).toBe(5);
   await sees(card("Last log lines"), "listening");
+  await sees(card("Deployments"), /2\s+successful.*web:1\s+4/s);
   await inspect("charts", page, false);
+  await inspectLogFilter();
   await charts.getByRole("img", { name: "Chart of CPU" }).hover();
   await sees(charts.locator("figcaption").last(), /Latency.* ms\s+[\d: -]+ UTC/s);
   await charts.getByRole("link", { name: "week" }).click();
@@ -219,6 +223,18 @@ async function inspectCharts() {
   expect(await page.locator(":focus").getAttribute("aria-current")).toBe("true");
   await inspect("charts-week");
   await page.keyboard.type("gj");
+}
+
+async function inspectLogFilter() {
+  const [logs, filter] = [card("Last log lines"), page.getByLabel("Filter the logs")];
+  await filter.fill("CART");
+  await sees(logs.locator("pre"), /^(GET \/cart 200 14ms\n?)+$/);
+  await sees(logs, "1 of the last 3 lines match");
+  await filter.fill("(");
+  await sees(logs, "No recent line matches.");
+  await filter.fill("");
+  await sees(logs, "listening");
+  await filter.blur();
 }
 
 it("starts a roll, which goes on during the next test", async () => {
@@ -405,4 +421,41 @@ it("shows the age of stale data, and a connection that hangs or is lost", async 
     /connection is lost.*from \d+ s ago.*The current state is not known/s,
   );
   await inspect("offline");
+});
+
+it("shows a site, and keeps all columns in sight beside long names", async () => {
+  // A process has one local stack at a time.
+  await stack.stop();
+  stack = await startLocalStack({ config: SAMPLE_CONFIG, sweepSeconds: 5 });
+  served = await spawnConsole(stack.environment);
+  page = await visit(await served.address());
+  await sees(card("Site berlin"), /2 of 2 machines in service.*2 ready/s);
+  await expect.poll(() => page.locator("a.square").count(), PATIENCE).toBe(5);
+  await inspect("site");
+
+  registerSampleJobs(stack.cluster);
+  const longest = "w".repeat(255);
+  for (const job of [
+    {
+      id: "payments-settlement-reconciliation-worker-production",
+      group: "settlement-reconciliation",
+    },
+    { id: longest, group: longest },
+  ])
+    stack.cluster.nomad.registerJob(job);
+  const overflowing = () =>
+    page.evaluate(
+      "[...document.querySelectorAll('.card')].filter((it) => it.scrollWidth > it.clientWidth).map((it) => it.ariaLabel)",
+    );
+  await page.keyboard.type("gj");
+  const kiosk = page.getByRole("row").filter({ has: page.getByRole("link", { name: "kiosk" }) });
+  await sees(kiosk.locator('[data-label="Survives site"]'), /^no$/);
+  await sees(card("Task groups"), "payments-settlement");
+  expect(await overflowing()).toEqual([]);
+  await inspect("long-names");
+  await page.getByRole("link", { name: longest }).click();
+  await sees(card("Deployments"), `${longest}:1`);
+  await sees(card("Allocations"), "running");
+  expect(await overflowing()).toEqual([]);
+  await inspect("long-name");
 });
