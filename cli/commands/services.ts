@@ -31,6 +31,7 @@ import {
   summaryOf,
   survivalOf,
 } from "../../views/services.ts";
+import { siteSurvivalOf } from "../../views/sites.ts";
 import { answered, ask, whyUnanswered } from "../../views/sources/answer.ts";
 import {
   configOption,
@@ -166,8 +167,6 @@ function jsonOf(all: Services, rows: readonly ServiceRow[], more: More | undefin
   return { source, at, isCurrent, omitted, hidden, services: rows, ...ofJob };
 }
 
-const SITE_LOSS: Readonly<Record<string, string>> = { survives: "yes", down: "no" };
-
 /** The sentences stand below the table, where a rule can be copied in one piece. */
 function printRows(rows: readonly ServiceRow[]): void {
   const hasSites = rows.some(({ siteLoss }) => siteLoss);
@@ -188,7 +187,7 @@ function printRows(rows: readonly ServiceRow[]): void {
     `${row.healthy}/${row.desired}`,
     restartsOf(row),
     ...survivalOf(row),
-    ...(hasSites ? [SITE_LOSS[row.siteLoss ?? ""] ?? row.siteLoss ?? "-"] : []),
+    ...(hasSites ? [siteSurvivalOf(row)] : []),
     row.drain ?? "-",
     [...new Set(row.problems.map(({ code }) => code))].join(", ") || "-",
   ]);

@@ -12,6 +12,7 @@ import {
 import type { ServedFace } from "../server-model.ts";
 import * as allocations from "./allocation-routes.ts";
 import type { Call, Reply } from "./call.ts";
+import { readJobDeployments } from "./deployment-routes.ts";
 import * as jobs from "./job-routes.ts";
 import { listJobStatuses, readAllocation, stopAllocation } from "./lookup-routes.ts";
 import type { FaultKind, NomadModel } from "./model.ts";
@@ -108,6 +109,7 @@ const ROUTES: readonly Route[] = [
   { path: /^\/v1\/job\/(.*)\/revert$/, methods: write(jobs.revertJob) },
   { path: /^\/v1\/job\/(.*)\/summary$/, methods: { GET: jobs.readSummary } },
   { path: /^\/v1\/job\/(.*)\/deployment$/, methods: { GET: jobs.readDeployment } },
+  { path: /^\/v1\/job\/(.*)\/deployments$/, methods: { GET: readJobDeployments } },
   { path: /^\/v1\/job\/(.*)\/scale$/, methods: { GET: jobs.readScaling, ...write(jobs.scaleJob) } },
   { path: /^\/v1\/job\/(.*)$/, methods: { GET: jobs.readJob, DELETE: jobs.stopJob } },
   {

@@ -2,6 +2,7 @@ import { afterAll, beforeAll, describe } from "vitest";
 import type { Cluster } from "./clusters.ts";
 import { collectionContract } from "./collection.ts";
 import { deploymentsContract } from "./deployments.ts";
+import { detailsContract } from "./details.ts";
 import { drainContract, lossContract } from "./drain.ts";
 import { causesContract, failuresContract } from "./failures.ts";
 import { groupsContract } from "./groups.ts";
@@ -27,7 +28,7 @@ const PARTS = {
     smokeContract,
     collectionContract,
   ],
-  jobs: [groupsContract, schedulingContract],
+  jobs: [groupsContract, schedulingContract, detailsContract],
   volumes: [failuresContract, volumesContract],
   tasks: [probesContract, causesContract],
   drains: [systemJobsContract, drainContract],
