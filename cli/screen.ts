@@ -5,6 +5,8 @@ import { wrap } from "./format-table.ts";
 export interface Advice {
   readonly text: string;
   readonly command?: string | undefined;
+  /** A second command. It is shown only beside the whole text and the first one, since it may delete data. */
+  readonly afterwards?: string | undefined;
 }
 
 /** A part of a screen. */
@@ -21,6 +23,8 @@ const COLUMNS = 120;
 const TITLE_COLUMNS = 13;
 /** A longer text is cut even if there is space. */
 const MAX_ITEM_LINES = 6;
+/** A few problems with their causes and commands say more than many titles. */
+const ADVICE_LINES = 4;
 
 /**
  * At most 30 lines of 120 columns. The longest block gives way first: its texts get shorter, then fewer. What is left
@@ -47,13 +51,15 @@ export function formatScreen(blocks: readonly Block[]): string {
 function linesOf({ items, command }: Block, limit: number): string[] {
   const space = limit - 1;
   // Two lines for each, where there are too many for all.
-  const count = items.length <= space ? items.length : Math.ceil(space / 2);
+  const fitting = items.length <= space ? items.length : Math.ceil(space / 2);
+  const hasCommands = items.some((item) => typeof item !== "string");
+  const count = hasCommands ? Math.min(items.length, Math.ceil(space / ADVICE_LINES)) : fitting;
   const texts = items.slice(0, count);
   const each = Math.min(MAX_ITEM_LINES, Math.floor(space / count));
   const lines = texts.flatMap((text) => cut(text, Math.max(1, each)));
   // Short texts leave space for more.
   for (const text of items.slice(count, space)) {
-    const next = cut(text, 2);
+    const next = cut(text, hasCommands ? ADVICE_LINES : 2);
     if (lines.length + next.length > space) break;
     lines.push(...next);
     texts.push(text);
@@ -66,8 +72,10 @@ function linesOf({ items, command }: Block, limit: number): string[] {
 /** Further lines of a text are indented, so that none looks like another item. */
 function cut(item: string | Advice, count: number): string[] {
   if (typeof item !== "string") {
-    const { text, command } = item;
-    return command && count > 1 ? [...cut(text, count - 1), `  ${command}`] : cut(text, count);
+    const { text, command, afterwards } = item;
+    if (!command || count < 2) return cut(text, count);
+    const lines = [...cut(text, count - 1), `  ${command}`];
+    return afterwards && lines.length < count ? [...lines, `  Afterwards: ${afterwards}`] : lines;
   }
   const width = COLUMNS - TITLE_COLUMNS - 4;
   const all = wrap(plain(item).replace(/\s+/g, " "), width).split("\n");

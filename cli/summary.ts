@@ -12,6 +12,7 @@ import { counted, listed } from "../core/contracts/util/text.ts";
 import { secondsBetween } from "../core/contracts/util/time.ts";
 import { causeOf, type FailingNode } from "../views/failing-nodes.ts";
 import { formatDuration } from "../views/format.ts";
+import type { Problem } from "../views/problems/problem.ts";
 import { describeVersions, serverProblems, whyStale } from "../views/servers.ts";
 import { type Services, summaryOf } from "../views/services.ts";
 import { siteStateOf } from "../views/sites.ts";
@@ -124,12 +125,19 @@ function stageOf(state: string): string {
   return hooks === "waiting" ? `${stage} (waiting at a lifecycle hook)` : stage;
 }
 
-/** The counts, and each task group in trouble. */
+/** The counts, and each task group in trouble that is not among the problems. */
 export function serviceLines(
   { services, source, isCurrent, at, omitted, hidden }: Services,
   now: Date,
   failing: readonly FailingNode[] = [],
+  problems: readonly Problem[] = [],
 ): string[] {
+  const listedJobs = new Set(
+    problems.map(({ code, subject }) => code === "service" && subject?.id),
+  );
+  const others = services.filter(
+    (row) => hasFault(row) && !listedJobs.has(`${row.namespace}/${row.jobId}`),
+  );
   const unread = services.filter(({ checks }) => checks === "missing").length;
   const remarks = [
     source === "stored" && `as of ${formatDuration(secondsBetween(at, now))} ago`,
@@ -140,8 +148,7 @@ export function serviceLines(
   const remark = remarks.length > 0 ? ` (${remarks.join("; ")})` : "";
   return [
     `${isCurrent ? "" : "Out of date. "}${summaryOf(services)}${remark}`,
-    ...failing.map(({ id, why }) => `${id}: ${why}`),
-    ...services.filter(hasFault).map((row) => {
+    ...others.map((row) => {
       const node = causeOf(row, failing);
       const replicas = `${row.healthy} of ${row.desired} replicas are healthy`;
       const why = node ? `${replicas}, since its tasks fail on node ${node.id}` : faultsOf(row);

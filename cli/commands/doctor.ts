@@ -1,4 +1,5 @@
 import { Command } from "commander";
+import { readOnlyCluster } from "../../views/sources/watch.ts";
 import { busOption, configOption, findConfigured, tableOption } from "../deployment.ts";
 import { checkCertificates } from "../doctor/certificates.ts";
 import { checkClient } from "../doctor/clients.ts";
@@ -8,6 +9,7 @@ import { conclude, look, printFinding, type Subject } from "../doctor/finding.ts
 import { checkItems } from "../doctor/items.ts";
 import { checkLogins } from "../doctor/logins.ts";
 import { checkProbe } from "../doctor/probes.ts";
+import { checkProblems } from "../doctor/problems.ts";
 import { checkScaling } from "../doctor/scaling.ts";
 import { checkSubscriptions } from "../doctor/subscriptions.ts";
 import { checkAgents, checkGroup, checkNetwork, checkSecrets } from "../doctor/surroundings.ts";
@@ -29,13 +31,14 @@ export function doctorCommand(): Command {
     .addOption(tableOption())
     .addOption(busOption())
     .option("--client <url...>", "also check the settings of these Nomad clients, with NOMAD_TOKEN")
-    .option("--json", "print JSON: a list of {about, state, text, fix}")
+    .option("--json", "print JSON: a list of {about, state, text, fix, advice}")
     .addHelpText(
       "after",
       `
 It only reads. Each line is "ok", "wrong" or "could not check"; what is wrong has a command or a field that
-repairs it. What only Drover's functions can see, such as Nomad's answers inside the VPC, comes from the last
-sweep.
+repairs it. A "note" is ok, and comes with advice. The last lines are the problems that "drover status" and the
+console list, too. What only Drover's functions can see, such as Nomad's answers inside the VPC,
+comes from the last sweep.
 
 Exit codes:
   0  all is well
@@ -78,7 +81,9 @@ async function doctor(options: Options): Promise<void> {
     ...(table ? checkDeployment(config, table, deployment.bus(), file) : []),
     ...(table ? [["stored items", () => checkItems(table)] satisfies Subject] : []),
   ];
-  const all = [...findings, ...(await Promise.all(subjects.map(look))).flat()];
+  const problems = table ? checkProblems(readOnlyCluster(config, table, process.env)) : [];
+  // The problems come last, where the output ends.
+  const all = [...findings, ...(await Promise.all([...subjects.map(look), problems])).flat()];
   if (!options.json) all.forEach(printFinding);
   if (!options.json && !cluster && !options.client) print(`\n${CLIENTS_UNCHECKED}`);
   conclude(all, options.json);

@@ -12,7 +12,6 @@ import type { Columns } from "../../views/format.ts";
 import { outdatedLines, readOutdated } from "../../views/outdated.ts";
 import { progressOf } from "../../views/runs.ts";
 import { readServerHealth, startTitle } from "../../views/servers.ts";
-import { openServices } from "../../views/services.ts";
 import {
   readRuns,
   readSweepReport,
@@ -38,6 +37,7 @@ import {
 import { formatRows } from "../format-table.ts";
 import { readModes } from "../modes.ts";
 import { print } from "../output.ts";
+import { problemItems, readFromTable, readWithConfig } from "../problems.ts";
 import { type Advice, type Block, formatScreen } from "../screen.ts";
 import {
   modeLines,
@@ -58,7 +58,7 @@ interface Options extends DeploymentOptions {
 export function statusCommand(): Command {
   return new Command("status")
     .description(
-      "sum up the mode, the servers, the nodes, the services and what is in progress, in 30 lines",
+      "sum up the mode, the servers, the nodes, the services, the problems and what is in progress, in 30 lines",
     )
     .option("--all", "list all nodes in progress and all jobs that Nomad can't place instead")
     .option("--jobs", "only the jobs that Nomad can't place")
@@ -112,10 +112,12 @@ async function readBlocks(
 ): Promise<Block[]> {
   const now = new Date();
   const deployment = { config, table: async () => connection };
-  const services = openServices(deployment, process.env)();
   const runs = readRuns(connection);
   const report = readSweepReport(connection);
   const unfinished = readUnfinished(connection);
+  const { services, list } = config
+    ? readWithConfig(config, connection)
+    : readFromTable(connection, now);
   const block = async (
     title: string,
     command: string,
@@ -141,10 +143,10 @@ async function readBlocks(
       return [...serverLines(health, now), ...start, ...unread];
     }),
     block("Nodes", "drover nodes", async () => {
-      const list = await services.catch(() => undefined);
+      const seen = await services.catch(() => undefined);
       if (!config) return ["Not known: no configuration names the groups. Pass --config."];
       const sites = siteLines(await report.catch(() => undefined), now);
-      return [...sites, ...(await poolLines(config, list?.isCurrent ? list.nodes : []))];
+      return [...sites, ...(await poolLines(config, seen?.isCurrent ? seen.nodes : []))];
     }),
     block("Outdated", "drover run roll-group GROUP --dry-run", async () => {
       const [groups, all] = await Promise.all([config ? readOutdated(config) : [], runs]);
@@ -155,10 +157,11 @@ async function readBlocks(
         ({ text, fix }) => `${text}: ${fix}`,
       ),
     ),
-    block("Services", "drover services", async () =>
-      serviceLines(await services, now, failingNodes(await unfinished)),
-    ),
-    block("Local data", "drover status --all", () => dataItems(connection, runs, config)),
+    block("Services", "drover services", async () => {
+      const [seen, open, { problems }] = await Promise.all([services, unfinished, list]);
+      return serviceLines(seen, now, failingNodes(open), problems);
+    }),
+    block("Problems", "drover doctor", async () => problemItems(await list)),
     block("Unplaced", "drover status --jobs", async () => {
       const { rows, note } = unplacedJobs(await readCapacity(connection), now);
       const lines = rows.map(

@@ -8,12 +8,13 @@ import { TITLES } from "../../core/contracts/stored/snapshots.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { fromStored } from "../../core/engine/stored.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
+import { errorsOf } from "../../views/problems/problem.ts";
 import { problemsOf, readServerHealth, whyMajorityLost, whyStale } from "../../views/servers.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
 import { readParameter } from "../commands/software.ts";
 import { withConfig } from "../deployment.ts";
 import { checkNomadVersion } from "./clients.ts";
-import { errorsOf, ok, type Result, type Subject, unsure, wrong } from "./finding.ts";
+import { ok, type Result, type Subject, unsure, wrong } from "./finding.ts";
 import { checkRestoreTest } from "./restore-test.ts";
 import { checkLaunchedVersions } from "./versions.ts";
 
@@ -107,10 +108,8 @@ async function checkFirstStart({ documents, table }: TableConnection): Promise<R
   );
   const record = Item && fromStored(FirstStartItem, Item);
   const waiting = record?.waiting;
-  const why = waiting?.why ?? "it has not begun";
-  return waiting?.code === CODES.setUp
-    ? [ok(why), ...checkDifferences(record)]
-    : [wrong(why, "drover history first-start --follow")];
+  // Until then it is among the problems.
+  return waiting?.code === CODES.setUp ? [ok(waiting.why), ...checkDifferences(record)] : [];
 }
 
 /** Operators may edit and delete what Drover has created. That is wrong only when it keeps an update out. */

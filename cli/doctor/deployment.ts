@@ -16,17 +16,10 @@ import type { GroupName } from "../../core/contracts/ids.ts";
 import { RELEASE } from "../../core/contracts/stored/formats.ts";
 import { type Mode, type ModeItem, modeOf } from "../../core/contracts/stored/mode.ts";
 import type { SweepReport } from "../../core/contracts/stored/table.ts";
-import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
-import { formatDuration } from "../../views/format.ts";
+import { errorsOf } from "../../views/problems/problem.ts";
 import { siteStateOf } from "../../views/sites.ts";
-import {
-  type FunctionQueue,
-  findQueues,
-  openSqs,
-  peekDeadLetters,
-  readDeadLetterQueue,
-} from "../../views/sources/dead-letters.ts";
+import { type FunctionQueue, findQueues } from "../../views/sources/dead-letters.ts";
 import {
   readMode,
   readSweepReport,
@@ -35,18 +28,9 @@ import {
   type TableConnection,
 } from "../../views/sources/table.ts";
 import { sweepProblems, whyOverdue } from "../../views/sweep.ts";
-import { isStuck, STUCK_SECONDS } from "../../views/work.ts";
+import { isStuck } from "../../views/work.ts";
 import { connectTable, tablesOf, withConfig } from "../deployment.ts";
-import {
-  errorsOf,
-  type Finding,
-  look,
-  ok,
-  type Result,
-  type Subject,
-  unsure,
-  wrong,
-} from "./finding.ts";
+import { type Finding, look, ok, type Result, type Subject, unsure, wrong } from "./finding.ts";
 
 interface Found {
   /** Undefined when Drover is not deployed, or its table can't be read. */
@@ -88,29 +72,25 @@ export async function findTable(
       const isSet = Boolean(item?.mode ?? item?.meanwhile);
       return [
         ok(`its table is ${name}`),
-        checkMode(modeIn(), isSet ? undefined : file),
-        ...groups.map((group) => checkMode(modeIn(group.name), undefined, group.name)),
+        ...checkMode(modeIn(), isSet ? undefined : file),
+        ...groups.flatMap((group) => checkMode(modeIn(group.name), undefined, group.name)),
       ];
     },
   ]);
   return { ...found, findings };
 }
 
-/** @param file the configuration, if the mode comes from there. */
-function checkMode(mode: Mode, file: string | undefined, group?: GroupName): Result {
+/** A pause is among the problems. @param file the configuration, if the mode comes from there. */
+function checkMode(mode: Mode, file: string | undefined, group?: GroupName): Result[] {
   const what = group ? `the mode of group ${group}` : "the mode";
-  if (mode === "act") return ok(`${what} is act`);
+  if (mode !== "observe") return mode === "act" ? [ok(`${what} is act`)] : [];
   const command = `drover mode act${group ? ` --group ${group}` : ""}`;
-  const fix = file ? `set mode to act in ${file}, and deploy again` : command;
-  if (mode === "observe") {
-    const text = `${what} is observe: Drover writes what it would do into the history, and changes nothing`;
-    return ok(text, `to let it act: ${fix}`);
-  }
-  const text = `${what} is pause: Drover does nothing, and terminate hooks time out`;
-  return wrong(text, fix);
+  const advice = file ? `set mode to act in ${file}, and deploy again` : command;
+  const text = `${what} is observe: Drover writes what it would do into the history, and changes nothing`;
+  return [ok(text, `to let it act: ${advice}`)];
 }
 
-/** What Drover's functions have reported, and whether events reach them. */
+/** What Drover's functions have reported, and whether events reach them. The faults that problems.ts lists are left out. */
 export function checkDeployment(
   config: Config,
   table: TableConnection,
@@ -125,7 +105,7 @@ export function checkDeployment(
     ...sites.map(
       (name): Subject => [
         `site ${name}`,
-        async () => [judgeSite(name, await readSweepReport(table), new Date())],
+        async () => judgeSite(name, await readSweepReport(table), new Date()),
       ],
     ),
     ["work", () => checkWork(table)],
@@ -144,9 +124,7 @@ const NO_SCALING = ok(
 export function judgeSweep({ name }: Config, report: SweepReport | undefined, now: Date): Result[] {
   const logs = errorsOf(`${name}-sweep`);
   if (!report) return [unsure("no sweep has finished yet: the first takes two minutes", logs)];
-  const problems = sweepProblems(report, now);
-  const fix = whyOverdue(report, now) ? logs : "see drover docs alarms sweep-source-unread";
-  if (problems.length > 0) return problems.map((text) => wrong(text, fix));
+  if (sweepProblems(report, now).length > 0) return [];
   return [
     ok("the functions reach AWS, Nomad and Consul"),
     ...(report.mayScale === false ? [NO_SCALING] : []),
@@ -169,23 +147,20 @@ function judgeAge(report: SweepReport | undefined): Result[] {
 }
 
 /** Only the sweep can probe a site, since it runs in the VPC. */
-export function judgeSite(name: string, report: SweepReport | undefined, now: Date): Result {
+export function judgeSite(name: string, report: SweepReport | undefined, now: Date): Result[] {
   const site =
     report && !whyOverdue(report, now) && report.sites?.find((each) => each.name === name);
-  if (!site) return unsure("no recent sweep has probed it");
+  if (!site) return [unsure("no recent sweep has probed it")];
   const { kind, text } = siteStateOf(site);
-  if (kind === "well") return ok(text, site.machines === 0 ? `drover node add ${name}` : undefined);
-  return wrong(text, kind === "cut" ? "see drover docs sites a-cut-link" : "drover status --all");
+  if (kind === "well")
+    return [ok(text, site.machines === 0 ? `drover node add ${name}` : undefined)];
+  return kind === "cut" ? [] : [wrong(text, "drover status --all")];
 }
 
 async function checkWork(table: TableConnection): Promise<Result[]> {
   const records = await readUnfinished(table);
-  const now = new Date();
-  const stuck = records.filter((record) => isStuck(record, now));
-  const [first] = stuck;
-  if (!first) return [ok(`${records.length} nodes in progress, and none of them is stuck`)];
-  const text = `the operations on ${stuck.length} nodes have made no progress for ${formatDuration(STUCK_SECONDS)}, such as on ${first.nodeId}`;
-  return [wrong(text, `drover history ${first.nodeId}`)];
+  const isWell = !records.some((record) => isStuck(record, new Date()));
+  return isWell ? [ok(`${records.length} nodes in progress, and none of them is stuck`)] : [];
 }
 
 async function checkCredentials(table: TableConnection, config: Config): Promise<Result[]> {
@@ -197,10 +172,9 @@ async function checkCredentials(table: TableConnection, config: Config): Promise
     const text = "nobody watches when Drover's own credentials expire";
     return [unsure(text, "add the section rotate: {} to the configuration")];
   }
-  return watch.credentials.map(({ name, state, why = state }) => {
+  return watch.credentials.flatMap(({ name, state, why = state }) => {
     if (state === "lives") return ok(`${name} is valid`);
-    if (state === "unseen") return unsure(`${name}: ${why}`);
-    return wrong(`${name}: ${why}`, "see drover docs alarms credential-expiring");
+    return state === "unseen" ? unsure(`${name}: ${why}`) : [];
   });
 }
 
@@ -233,14 +207,14 @@ async function checkFunctions(config: Config): Promise<Result[]> {
   return found.length > 0 ? found : [ok(text)];
 }
 
-/** The rules that lead events to the functions, who may put events, and the messages that failed. */
+/** The rules that lead events to the functions, and who may put events. */
 async function checkEvents(config: Config, bus: string, file: string): Promise<Result[]> {
   const events = new EventBridgeClient({});
   const { Policy = "{}" } = await events.send(new DescribeEventBusCommand({ Name: bus }));
   const { Statement = [] }: { Statement?: { Sid?: string; Effect: string }[] } = JSON.parse(Policy);
   const { Rules: rules = [] } = await events.send(new ListRulesCommand({ EventBusName: bus }));
   const queues = await findQueues(config);
-  const results = await Promise.all(queues.map((queue) => checkQueue(events, queue, config)));
+  const results = await Promise.all(queues.map((queue) => checkRulesOf(events, queue)));
   const disabled = rules
     .filter(({ State }) => State === "DISABLED")
     .map(({ Name }) => disabledRule(`${Name} --event-bus-name ${bus}`));
@@ -257,11 +231,7 @@ async function checkEvents(config: Config, bus: string, file: string): Promise<R
     return [unsure(`no rule on the bus ${bus} starts a function`)];
   return found.length > 0
     ? found
-    : [
-        ok(
-          "all rules are enabled, only listed principals may put events, and no message has failed",
-        ),
-      ];
+    : [ok("all rules are enabled, and only listed principals may put events")];
 }
 
 function disabledRule(name: string): Result {
@@ -271,35 +241,14 @@ function disabledRule(name: string): Result {
   );
 }
 
-async function checkQueue(
-  events: EventBridgeClient,
-  queue: FunctionQueue,
-  { runbooks }: Config,
-): Promise<Result[]> {
+async function checkRulesOf(events: EventBridgeClient, queue: FunctionQueue): Promise<Result[]> {
   const { RuleNames = [] } = await events.send(
     new ListRuleNamesByTargetCommand({ TargetArn: queue.arn }),
   );
   const rules = await Promise.all(
     RuleNames.map((Name) => events.send(new DescribeRuleCommand({ Name }))),
   );
-  const disabled = rules.filter(({ State }) => State === "DISABLED");
-  const sqs = openSqs();
-  const { arn: deadLetters, name, of, count } = await readDeadLetterQueue(sqs, queue);
-  const [oldest] = count > 0 ? await peekDeadLetters(sqs, deadLetters) : [];
-  const age =
-    oldest &&
-    `, one of them sent ${formatDuration(secondsBetween(oldest.sentAt, new Date()))} ago,`;
-  return [
-    ...disabled.map(({ Name }) => disabledRule(`${Name}`)),
-    ...(count > 0
-      ? [
-          wrong(
-            `${count} messages have failed${age || ""} and are in the dead-letter queue ${name} (drover docs alarms dlq-not-empty)`,
-            runbooks
-              ? `drover run redrive-dead-letters ${of} --reason "the cause is repaired"`
-              : `aws sqs start-message-move-task --source-arn ${deadLetters}`,
-          ),
-        ]
-      : []),
-  ];
+  return rules
+    .filter(({ State }) => State === "DISABLED")
+    .map(({ Name }) => disabledRule(`${Name}`));
 }

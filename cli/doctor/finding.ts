@@ -10,28 +10,27 @@ export interface Finding {
   readonly about: string;
   readonly state: "ok" | "wrong" | typeof unknown;
   readonly text: string;
-  /** A command that repairs it, or the field to change. */
+  /** A command that repairs it, or the field to change. What is "ok" has none. */
   readonly fix?: string;
+  /** What else a person may want to do. */
+  readonly advice?: string;
 }
 
 /** A finding as a check makes it, which knows what it is about. */
 export type Result = Omit<Finding, "about">;
 
-export const ok = (text: string, fix?: string): Result => ({
+/** @param advice for what is no fault. */
+export const ok = (text: string, advice?: string): Result => ({
   state: "ok",
   text,
-  ...(fix && { fix }),
+  ...(advice && { advice }),
 });
 export const wrong = (text: string, fix: string): Result => ({ state: "wrong", text, fix });
 export const unsure = (text: string, fix?: string): Result => ({
-  ...ok(text, fix),
   state: unknown,
+  text,
+  ...(fix && { fix }),
 });
-
-/** The command that shows a function's latest errors. */
-export function errorsOf(functionName: string): string {
-  return `aws logs tail --since 15m --filter-pattern ERROR "$(aws lambda get-function-configuration --function-name ${functionName} --query LoggingConfig.LogGroup --output text)"`;
-}
 
 /** What to check, and how. A check may throw. */
 export type Subject = readonly [about: string, check: () => Promise<Result[]>];
@@ -42,10 +41,11 @@ export async function look([about, check]: Subject): Promise<Finding[]> {
   return results.map((result) => ({ about, ...result }));
 }
 
-/** Prints a finding, and its fix below it. */
-export function printFinding({ state, about, text, fix }: Finding): void {
-  print(`${state.padEnd(unknown.length)}  ${about}: ${text}`);
-  if (fix) print(`${" ".repeat(unknown.length)}    ${fix}`);
+/** Prints a finding, and its fix below it. What is no fault, but comes with advice, is a note. */
+export function printFinding({ state, about, text, fix, advice }: Finding): void {
+  const label = state === "ok" && advice ? "note" : state;
+  print(`${label.padEnd(unknown.length)}  ${about}: ${text}`);
+  for (const line of [fix, advice]) if (line) print(`${" ".repeat(unknown.length)}    ${line}`);
 }
 
 /** Prints the totals, or all findings as JSON. The exit code is 1 if one is wrong, else 2 if one could not be checked. */

@@ -15,6 +15,7 @@ import {
   note,
   type Open,
   readable,
+  relative,
   section,
   table,
   unbroken,
@@ -71,10 +72,18 @@ export function Overview({
 
 const count = (number: number) => html`<span class="count">${number}</span>`;
 
-function need({ tone, title, why, href, action, key }: Need, open: Open) {
+function need(
+  { tone, title, why, command, afterwards, since, href, action, key }: Need,
+  open: Open,
+) {
   return html`<li>
     ${mark(tone)}
-    <div><strong>${title}</strong><p>${unbroken(readable(why))}</p></div>
+    <div>
+      <strong>${title}</strong>${since && html` <small>began ${relative(since)}</small>`}
+      <p>${unbroken(readable(why))}</p>
+      <code>${command}</code>
+      ${afterwards && html`<p>Afterwards:</p><code>${afterwards}</code>`}
+    </div>
     ${action ? cell(action, open) : href && link(html`Open<span class="unseen">: ${title}</span>`, href, "button")}
     ${key && button(html`Dismiss<span class="unseen">: ${title}</span>`, () => dismiss(key))}
   </li>`;

@@ -2,7 +2,8 @@ import { modeOf } from "../../core/contracts/stored/mode.ts";
 import { hasFault } from "../../core/contracts/stored/services.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import type { DescribedNode } from "../../views/node-states.ts";
-import { findProblems, type Subject, shortages } from "../../views/problems.ts";
+import { findProblems, shortages } from "../../views/problems/find.ts";
+import type { Subject } from "../../views/problems/problem.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
 import { sweepProblems } from "../../views/sweep.ts";
 import { unplacedJobs } from "../../views/unplaced.ts";
@@ -19,8 +20,9 @@ export function statusOf(
   const { config, sources } = cluster;
   const needs = findProblems(cluster, nodes, now)
     .filter(({ key }) => !key || !dismissed.includes(key))
-    .map(({ subject, ...problem }) => ({
+    .map(({ subject, code: _code, since, ...problem }) => ({
       ...problem,
+      since: since?.getTime(),
       ...(subject && linkTo(subject, config.region)),
     }));
   const control = sources.control.value;
@@ -53,6 +55,7 @@ export function statusOf(
 function linkTo({ kind, id = "" }: Subject, region: string): Pick<Need, "href" | "action"> {
   if (kind === "mode")
     return { action: action("Set mode", "Set Mode", { mode: "act", group: id }) };
+  if (kind === "sites") return {};
   if (kind !== "alarms") return { href: id ? pathOf(kind, id) : `#/${kind}` };
   return {
     href: `https://console.aws.amazon.com/cloudwatch/home?region=${region}#alarmsV2:alarm/${encodeURIComponent(id)}`,

@@ -70,6 +70,10 @@ export interface Need {
   readonly tone: "warn" | "bad";
   readonly title: string;
   readonly why: string;
+  readonly command: string;
+  /** A command for when the advice has been followed. */
+  readonly afterwards?: string | undefined;
+  readonly since?: number | undefined;
   readonly href?: string;
   readonly action?: Action;
   /** By this a browser can dismiss it. Only what has ended has one. */

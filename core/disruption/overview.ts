@@ -172,9 +172,9 @@ function rowOf(
 }
 
 function isStarting(allocation: AllocationStatus, now: Date): boolean {
-  const { isCanary, healthy, cause, exits, createdAt } = allocation;
+  const { isCanary, healthy, exits, createdAt } = allocation;
   const isNew = secondsBetween(createdAt, now) < STARTING_SECONDS && healthy === undefined;
-  return isLive(allocation) && isNew && !isCanary && !cause && exits.length === 0;
+  return isLive(allocation) && isNew && !isCanary && exits.length === 0;
 }
 
 /**

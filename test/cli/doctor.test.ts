@@ -122,7 +122,7 @@ it("names what is getting old with its command, as status does", async () => {
   );
   expect((await examine()).findings.filter(({ about }) => about === "age")).toMatchObject([
     { state: "wrong", fix: "upgrade Nomad" },
-    { state: "ok", fix: "upgrade Vault" },
+    { state: "ok", advice: "upgrade Vault" },
   ]);
   const { stdout } = await drover(["status"], stack.environment);
   expect(stdout).toMatch(/^Ageing +Nomad is old: upgrade Nomad$/m);
@@ -228,14 +228,14 @@ const FAULTS: readonly (readonly [
   [
     "a forgotten pause",
     () => setMode("pause"),
-    /the mode is pause/,
+    /^Drover is paused: /,
     /^drover mode act$/,
     resetMode,
   ],
   [
     "a forgotten pause of one group",
     () => setMode("act", { [GROUP]: { mode: "pause" } }),
-    /the mode of group nomad-clients is pause/,
+    /^Drover is paused for nomad-clients: /,
     /^drover mode act --group nomad-clients$/,
     resetMode,
   ],
@@ -259,7 +259,7 @@ const FAULTS: readonly (readonly [
   [
     "failed messages",
     () => stack.queues["drain-client"].deadLetters.send("{}"),
-    /1 messages have failed, one of them sent \d+ s ago, .* drain-client-dead-letters/,
+    /has 1 dead letter \(since .* UTC\): .* drain-client-dead-letters/,
     /^drover run redrive-dead-letters drain-client --reason /,
     () => stack.queues["drain-client"].deadLetters.purge(),
   ],

@@ -362,9 +362,9 @@ it("status names an instance with left data, and a command that is safe to paste
   );
   onTestFinished(() => inventory.update(async () => new Map()));
   const screen = (await run(["status"])).stdout;
-  expect(screen).toContain(`Local data   ${ID}: Drover keeps`);
+  expect(screen).toContain(`${ID} holds local data: Drover keeps`);
   expect(screen).toMatch(
-    /^ +drover run replace-nodes \S+ --accept-downtime '.*' --reason "data copied"$/m,
+    /^ +aws ssm start-session --target \S+\n +Afterwards: drover run replace-nodes \S+ --accept-downtime '.*' --reason "data copied"$/m,
   );
   const { stdout } = await run(["status", "--all"]);
   expect(stdout).toContain(`replace-nodes ${ID} --accept-downtime 'a;b`);

@@ -5,6 +5,7 @@ import { nodeKey } from "../../core/clients/aws/records.ts";
 import { isProbeJob } from "../../core/contracts/probe.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { failingNodes } from "../../views/failing-nodes.ts";
+import { serviceProblems } from "../../views/problems/services.ts";
 import { HealWorld, startSettledSweeping } from "../helpers/launches.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";
 import { poolFromInit, Scaling } from "../helpers/scaling.ts";
@@ -150,8 +151,13 @@ describe("a node on which every task fails", () => {
     const services = [{ ...shop, problems: [{ code: "down", why: "the job is down" }] }];
     const failing = failingNodes([await world.record(id)]);
     const lines = serviceLines({ services, isCurrent: true }, world.clock.now(), failing);
+    expect([...serviceProblems(services, failing, [], world.clock.now())]).toMatchObject([
+      {
+        subject: { id },
+        why: expect.stringMatching("^Tasks of shop.*wiki fail on this node.* is cordoned.$"),
+      },
+    ]);
     expect(lines.slice(1)).toEqual([
-      expect.stringMatching(`^${id}: Tasks of shop.*wiki fail on this node.* is cordoned.$`),
       `shop, group shop: 0 of 1 replicas are healthy, since its tasks fail on node ${id}`,
     ]);
     ask(world, "Diagnose Nodes", { nodes: [id], id: "why" });

@@ -100,6 +100,23 @@ describe("a service without a healthy replica", () => {
     expect(findings).toMatchObject([{ job: "wiki", finding: "service-down" }]);
   });
 
+  it.each([
+    [{ fault: "template" }, /Missing: nomad\.var/, "nomad job scale"],
+    [{ fault: "pull" }, /Failed to pull/, "nomad job scale"],
+    [
+      { crash: { afterSeconds: 3, isOutOfMemory: true } },
+      /OOM Killed.*raise resources.memory/,
+      "nomad job scale",
+    ],
+  ])("is reported with Nomad's words for %j", async (fault, cause, command) => {
+    const { run, pass, findings } = await deployed();
+    await run({ id: "wiki", warmUpSeconds: 10, ...fault });
+    await pass(16);
+    expect(findings).toMatchObject([
+      { why: expect.stringMatching(cause), command: expect.stringContaining(command) },
+    ]);
+  });
+
   it("is reported if no node fits it", async () => {
     const { run, pass, findings } = await deployed();
     await run({ id: "huge", memoryMb: 900_000 });

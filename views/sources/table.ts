@@ -16,6 +16,7 @@ import { ModeItem } from "../../core/contracts/stored/mode.ts";
 import { NodeItem } from "../../core/contracts/stored/node-item.ts";
 import { RotationItem, WatchItem } from "../../core/contracts/stored/rotation-item.ts";
 import { RunItem } from "../../core/contracts/stored/run-item.ts";
+import { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import {
   CODES,
   CONTROL_ITEM,
@@ -26,7 +27,7 @@ import {
   ROTATIONS_PARTITION,
   RUNS_PARTITION,
   SWEEP_ITEM,
-  SweepReport,
+  type SweepReport,
   TABLE,
   UNFINISHED_PARTITIONS,
   WATCH_ITEM,
@@ -183,8 +184,16 @@ export async function readMode(connection: TableConnection): Promise<ModeItem | 
 export async function readSweepReport(
   connection: TableConnection,
 ): Promise<SweepReport | undefined> {
+  return (await readSweep(connection)).sweep;
+}
+
+const Swept = SweepMemory.pick({ report: true, shortServices: true });
+
+/** That report, and the jobs that the sweep has seen to lack replicas. */
+export async function readSweep(connection: TableConnection) {
   const item = await readItem(connection, SWEEP_ITEM);
-  return item && fromStored(z.object({ report: SweepReport.optional() }), item).report;
+  const { report: sweep, shortServices: short = [] } = item ? fromStored(Swept, item) : {};
+  return { sweep, short };
 }
 
 /** All node records, finished ones too. No index has them all, so this reads the whole table. */

@@ -23,7 +23,14 @@ import { UserError } from "../errors.ts";
 import { readServerHealth } from "../servers.ts";
 import { openServices } from "../services.ts";
 import { readCapacity } from "../unplaced.ts";
-import { type FunctionQueue, findQueues, openSqs, readDeadLetterQueue } from "./dead-letters.ts";
+import { answered, ask } from "./answer.ts";
+import {
+  type FunctionQueue,
+  findQueues,
+  openSqs,
+  peekDeadLetters,
+  readDeadLetterQueue,
+} from "./dead-letters.ts";
 import { type NomadView, readConsul, readNomad } from "./nodes.ts";
 import { askServer } from "./servers.ts";
 import { polled, Source } from "./source.ts";
@@ -32,7 +39,7 @@ import {
   readRecord,
   readRotations,
   readRuns,
-  readSweepReport,
+  readSweep,
   readUnfinished,
   readWatch,
   type TableConnection,
@@ -140,7 +147,14 @@ export function watchCluster(deployment: Deployment) {
   async function readDeadLetters() {
     if (queues.length === 0) queues = await findQueues(config);
     if (queues.length === 0) throw new UserError(`no function of ${config.name} has a queue`);
-    return Promise.all(queues.map((queue) => readDeadLetterQueue(sqs, queue)));
+    const read = queues.map(async (queue) => {
+      const found = await readDeadLetterQueue(sqs, queue);
+      // A reader may be allowed to count the messages, and not to see them.
+      const letters =
+        found.count > 0 ? await ask(() => peekDeadLetters(sqs, found.arn)) : undefined;
+      return { ...found, since: letters && answered(letters)?.[0]?.sentAt };
+    });
+    return Promise.all(read);
   }
 
   async function readAlarms() {
@@ -163,7 +177,7 @@ export function watchCluster(deployment: Deployment) {
     runs,
     control: polled("Drover's state", 5, async () => ({
       mode: await readMode(table),
-      sweep: await readSweepReport(table),
+      ...(await readSweep(table)),
       data: await readDataWarnings(table, runs.value ?? [], config),
       capacity: await readCapacity(table),
       start:
@@ -201,6 +215,15 @@ export function watchCluster(deployment: Deployment) {
     sqs,
     compute: createCompute(ec2, { now: () => new Date() }),
   };
+}
+
+/** The cluster for a command that only reads. */
+export function readOnlyCluster(
+  config: Config,
+  table: TableConnection,
+  variables: Variables,
+): Cluster {
+  return watchCluster({ config, table, variables, bus: "", isLocal: false, mayAct: false });
 }
 
 /** The sweep runs inside the VPC, and sees Nomad's servers where a laptop does not. */

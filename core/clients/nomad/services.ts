@@ -31,6 +31,7 @@ import {
   MAX_CHECKED,
 } from "./service-checks.ts";
 import { entriesOf } from "./task-groups.ts";
+import { outcomeOf } from "./task-outcomes.ts";
 import { summarize, WithTasks } from "./task-states.ts";
 
 export interface ServicesQuery {
@@ -134,7 +135,7 @@ async function findJobs(
   // Page by page: the task events are most of an answer, and are not kept.
   for await (const page of listPages(http, "/v1/allocations", WithTasks, 200, ALLOCATIONS)) {
     for (const body of page) {
-      jobOf(body.Namespace, body.JobID, body.JobType).allocations.push(summarize(body));
+      jobOf(body.Namespace, body.JobID, body.JobType).allocations.push(statusOf(body));
       if (body.ClientStatus !== "pending" && body.ClientStatus !== "running") continue;
       if (!placed.has(body.NodeID)) placed.set(body.NodeID, []);
       placed.get(body.NodeID)?.push(placedOf(body));
@@ -148,6 +149,16 @@ async function findJobs(
     jobOf(each.Namespace, each.JobID).deployment = each;
   }
   return { jobs: [...jobs.values()].filter(({ type }) => !type.endsWith("batch")), placed };
+}
+
+/** An allocation that runs, was never restarted and has no bad verdict has no failure, and most are so. */
+function statusOf(body: WithTasks): Seen["allocations"][number] {
+  const status = summarize(body);
+  const { clientStatus, healthy, exits } = status;
+  if (clientStatus === "running" && healthy !== false && exits.length === 0) return status;
+  const { failure, pending } = outcomeOf(body);
+  const cause = failure?.message || (pending?.isDependency && pending.message);
+  return cause ? { ...status, cause } : status;
 }
 
 function groupsOf(seen: Seen, job: Job): ServiceStatus[] {

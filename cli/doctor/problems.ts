@@ -1,0 +1,48 @@
+import { oneLine, plain } from "../../core/contracts/util/text.ts";
+import { describeProblem, type Problem, type ProblemCode } from "../../views/problems/problem.ts";
+import { readProblems } from "../../views/problems/read.ts";
+import type { Cluster } from "../../views/sources/watch.ts";
+import { type Finding, ok, unsure, wrong } from "./finding.ts";
+
+/** The subject under which the doctor lists each kind of problem. */
+const ABOUT: Readonly<Record<ProblemCode, string>> = {
+  servers: "servers",
+  "first-start": "first start",
+  alarm: "alarms",
+  "dead-letters": "events",
+  "missing-group": "deployment",
+  sweep: "sweep",
+  site: "site",
+  paused: "deployment",
+  "failing-node": "nodes",
+  service: "services",
+  "platform-job": "services",
+  "local-data": "local data",
+  credential: "credentials",
+  run: "runs",
+  stuck: "work",
+  node: "nodes",
+};
+
+/** The doctor's own checks say so if one of the other sources can't be read. */
+const ONLY_HERE = ["Alarms", "Dead letters", "Services"];
+
+/** The problems that `drover status` and the console list, too. The other checks are about the deployment's set-up. */
+export async function checkProblems(cluster: Cluster): Promise<Finding[]> {
+  const { problems, unread } = await readProblems(cluster);
+  const missing = unread
+    .filter(({ title }) => ONLY_HERE.includes(title))
+    .map(({ title, why = "" }) => ({ about: title.toLowerCase(), ...unsure(why) }));
+  const isWell = problems.length === 0 && missing.length === 0;
+  const well = { about: "problems", ...ok("no service, node, alarm or credential needs a person") };
+  return isWell ? [well] : [...problems.map(findingOf), ...missing];
+}
+
+function findingOf(problem: Problem): Finding {
+  const { code, subject, command, afterwards } = problem;
+  return {
+    about: code === "site" ? `site ${subject?.id}` : ABOUT[code],
+    ...wrong(oneLine(describeProblem(problem), 2_000), plain(command)),
+    ...(afterwards && { advice: `Afterwards: ${plain(afterwards)}` }),
+  };
+}

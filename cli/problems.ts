@@ -1,0 +1,68 @@
+import { readDataWarnings } from "../core/clients/aws/local-data.ts";
+import type { Config } from "../core/contracts/config/index.ts";
+import { plain } from "../core/contracts/util/text.ts";
+import { UserError } from "../views/errors.ts";
+import { failingNodes } from "../views/failing-nodes.ts";
+import { describeProblem } from "../views/problems/problem.ts";
+import { type ProblemList, readProblems } from "../views/problems/read.ts";
+import { dataProblems, serviceProblems } from "../views/problems/services.ts";
+import { openServices, type Services } from "../views/services.ts";
+import {
+  readRuns,
+  readSweep,
+  readUnfinished,
+  type TableConnection,
+} from "../views/sources/table.ts";
+import { readOnlyCluster } from "../views/sources/watch.ts";
+import type { Block } from "./screen.ts";
+
+/* The problems and the services of `drover status`. Both come from one reading of the services. */
+
+interface Reading {
+  readonly services: Promise<Services>;
+  readonly list: Promise<ProblemList>;
+}
+
+export function readWithConfig(config: Config, table: TableConnection): Reading {
+  const cluster = readOnlyCluster(config, table, process.env);
+  const list = readProblems(cluster);
+  const services = list.then(() => {
+    const { value, state } = cluster.sources.services;
+    if (value) return value;
+    throw new UserError(state.why);
+  });
+  return { services, list };
+}
+
+/** Without a configuration, only the table is known. */
+export function readFromTable(table: TableConnection, now: Date): Reading {
+  const services = openServices({ table: async () => table }, process.env)();
+  const list = Promise.all([
+    services.catch(() => undefined),
+    readUnfinished(table),
+    readSweep(table),
+    readRuns(table).then((runs) => readDataWarnings(table, runs)),
+  ]).then(([seen, open, { short }, data]): ProblemList => {
+    const ofServices = serviceProblems(seen?.services ?? [], failingNodes(open), short, now);
+    const why = "no configuration names the deployment. Pass --config.";
+    return {
+      problems: [...ofServices, ...dataProblems(data)],
+      unread: [{ title: "Other problems", state: "not-asked", why }],
+    };
+  });
+  return { services, list };
+}
+
+/** Each problem with its command, and one line about the sources that have failed. */
+export function problemItems({ problems, unread }: ProblemList): Block["items"] {
+  const inOneLine = (command: string): string => plain(command).replace(/\s/g, " ");
+  const items = problems.map((problem) => ({
+    text: describeProblem(problem),
+    command: inOneLine(problem.command),
+    afterwards: problem.afterwards && inOneLine(problem.afterwards),
+  }));
+  // The block of the services says so itself.
+  const missing = unread.filter(({ title }) => title !== "Services");
+  const titles = missing.map(({ title }) => title.toLowerCase()).join(", ");
+  return missing[0] ? [...items, `Not known: ${titles}: ${missing[0].why}`] : items;
+}

@@ -1,0 +1,91 @@
+import { readFileSync, writeFileSync } from "node:fs";
+import { PutCommand } from "@aws-sdk/lib-dynamodb";
+import { afterAll, expect, it, vi } from "vitest";
+import { connectTable } from "../../cli/deployment.ts";
+import { formatScreen } from "../../cli/screen.ts";
+import { statusOf } from "../../console/server/status.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { WATCH_ITEM } from "../../core/contracts/stored/table.ts";
+import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
+import { startLocalStack } from "../../local/stack/stack.ts";
+import { describeNodes } from "../../views/node-states.ts";
+import { readOnlyCluster } from "../../views/sources/watch.ts";
+import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
+import { drover } from "./in-process.ts";
+
+const stack = await startLocalStack({ config: DEFAULT_LOCAL_CONFIG, sweepSeconds: 3_600 });
+const AlarmDescription =
+  'Urgent. A service is down. Run "drover status". What to do: https://example.com/alarms.md#service-down';
+const cloudWatch = await startScriptedServer((_heard, response) =>
+  reply(response, 200, {
+    MetricAlarms: [{ AlarmName: "local-sweep-service-down", AlarmDescription }],
+  }),
+);
+afterAll(() => Promise.all([stack.stop(), cloudWatch.close()]));
+
+const file = stack.environment.DROVER_CONFIG_FILE;
+const alarms = { topicArn: "arn:aws:sns:eu-central-1:123456789012:alarms" };
+writeFileSync(file, JSON.stringify({ ...JSON.parse(readFileSync(file, "utf8")), alarms }));
+const environment = { ...stack.environment, AWS_ENDPOINT_URL_CLOUDWATCH: cloudWatch.address };
+
+it("status, the doctor and the console list the same problems, each with its cause and a command", async () => {
+  const { nomad } = stack.cluster;
+  const table = connectTable(undefined);
+  nomad.registerJob({ id: "it's $(web)", fault: "template" });
+  stack.queues["drain-client"].deadLetters.send("{}");
+  const credentials = [
+    { name: "nomad.tokenSecret", kind: "nomad-token", state: "dead", why: "it has expired" },
+  ];
+  const watch = { ...WATCH_ITEM, version: 1_000, lookedAt: new Date().toISOString(), credentials };
+  await vi.waitUntil(() => nomad.state.ofJob("default/it's $(web)")[0]?.events.length, 30_000);
+  await table.documents.send(new PutCommand({ TableName: table.table, Item: watch }));
+
+  vi.stubEnv("AWS_ENDPOINT_URL_CLOUDWATCH", cloudWatch.address);
+  const cluster = readOnlyCluster(readConfigFile(file), table, environment);
+  await Promise.all(Object.values(cluster.sources).map((source) => source.refresh()));
+  const { needs } = statusOf(cluster, describeNodes(cluster), new Date());
+  expect(needs.map(({ title, command }) => [title, command])).toEqual([
+    [
+      "drain-client has 1 dead letter",
+      expect.stringMatching(/^drover run redrive-dead-letters drain-client /),
+    ],
+    ["Service it's $(web) is down", "drover services 'default/it'\\''s $(web)'"],
+    ["Credential nomad.tokenSecret is dead", "drover docs alarms credential-expiring"],
+    ["Alarm local-sweep-service-down is on", "drover docs alarms service-down"],
+  ]);
+  expect(needs[1].why).toMatch(/Missing: nomad\.var\.block\(/);
+
+  const findings = JSON.parse((await drover(["doctor", "--json"], environment)).stdout);
+  const wrong = findings.filter(({ state }) => state === "wrong").slice(-needs.length);
+  expect(wrong.map(({ fix }) => fix)).toEqual(needs.map(({ command }) => command));
+  expect(findings.filter(({ state, fix }) => state === "ok" && fix)).toEqual([]);
+
+  const { stdout } = await drover(["status"], environment);
+  const block = /^Problems(.*?)→ drover doctor/ms.exec(stdout)[1];
+  for (const [index, { title, why, command }] of needs.entries()) {
+    for (const text of [wrong[index].text, block.replace(/\s+/g, " ")]) {
+      expect(text).toContain(title);
+      expect(text).toContain(why);
+    }
+    expect(block.split("\n").map((line) => line.trim())).toContain(command);
+  }
+});
+
+it.each([1, 3, 6, 40])(
+  "with %i problems, status never shows only the command that deletes data",
+  (count) => {
+    const items = Array(count).fill({
+      text: "word ".repeat(45),
+      command: "copy",
+      afterwards: "delete",
+    });
+    const lines = formatScreen([{ title: "Problems", items, command: "drover doctor" }]).split(
+      "\n",
+    );
+    const before = lines.filter((_, index) => lines[index + 1]?.includes("delete"));
+    expect(lines.filter((line) => line.trim() === "copy").length).toBeGreaterThanOrEqual(
+      Math.min(count, 6),
+    );
+    expect(before.filter((line) => line.trim() !== "copy")).toEqual([]);
+  },
+);

@@ -1,0 +1,140 @@
+import { modeOf } from "../../core/contracts/stored/mode.ts";
+import { counted, quoted } from "../../core/contracts/util/text.ts";
+import { rotationRow } from "../rotations.ts";
+import { siteStateOf } from "../sites.ts";
+import type { Cluster } from "../sources/watch.ts";
+import { sweepProblems, whyOverdue } from "../sweep.ts";
+import { errorsOf, type Problem } from "./problem.ts";
+
+/** The alarms that are on. A description begins with the severity, and ends with the link to a heading of the manual. */
+export function* alarmProblems({ sources }: Cluster): Iterable<Problem> {
+  for (const alarm of sources.alarms.value ?? []) {
+    const { AlarmName: id = "", AlarmDescription: why = "" } = alarm;
+    yield {
+      code: "alarm",
+      tone: why.startsWith("Routine.") ? "warn" : "bad",
+      title: `Alarm ${id} is on`,
+      why: why.replace(/ Run ".*/s, ""),
+      command: `drover docs alarms ${/#([a-z-]+)$/.exec(why)?.[1] ?? ""}`.trim(),
+      since: alarm.StateTransitionedTimestamp,
+      subject: { kind: "alarms", id },
+    };
+  }
+}
+
+/** What keeps Drover's functions from their work. */
+export function* deploymentProblems(cluster: Cluster, now: Date): Iterable<Problem> {
+  const { config, sources, groupNames } = cluster;
+  for (const { of, name, arn, count, since } of sources.deadLetters.value ?? []) {
+    if (count === 0) continue;
+    yield {
+      code: "dead-letters",
+      tone: "bad",
+      title: `${of} has ${counted(count, "dead letter")}`,
+      why: `The function could not handle the messages in ${name}. Correct the cause (drover docs alarms dlq-not-empty), then redrive them.`,
+      command: config.runbooks
+        ? `drover run redrive-dead-letters ${of} --reason "the cause is repaired"`
+        : `aws sqs start-message-move-task --source-arn ${arn}`,
+      since,
+      subject: { kind: "dead-letters" },
+    };
+  }
+  const sites = config.groups.filter(({ site }) => site).map(({ name }) => name);
+  for (const name of groupNames.filter((each) => !sites.includes(each))) {
+    if (!sources.groups.value?.every((group) => group.AutoScalingGroupName !== name)) continue;
+    yield {
+      code: "missing-group",
+      tone: "bad",
+      title: `Auto Scaling has no group ${name}`,
+      why: "Check its name in the configuration, and that it has been deployed.",
+      command: `aws autoscaling describe-auto-scaling-groups --query "AutoScalingGroups[].AutoScalingGroupName"`,
+    };
+  }
+  yield* sweepReportProblems(cluster, now);
+  yield* pauses(cluster, now);
+}
+
+function* sweepReportProblems({ config, sources }: Cluster, now: Date): Iterable<Problem> {
+  const sweep = sources.control.fresh?.sweep;
+  if (!sweep) return;
+  const isOverdue = whyOverdue(sweep, now) !== undefined;
+  for (const text of sweepProblems(sweep, now)) {
+    yield {
+      code: "sweep",
+      tone: "bad",
+      title: "Drover can't check the whole cluster",
+      why: `${text}.`,
+      command: isOverdue
+        ? errorsOf(`${config.name}-sweep`)
+        : "drover docs alarms sweep-source-unread",
+    };
+  }
+  for (const site of isOverdue ? [] : (sweep.sites ?? [])) {
+    const { kind, text: why } = siteStateOf(site);
+    if (kind !== "cut") continue;
+    yield {
+      code: "site",
+      tone: "bad",
+      title: `Site ${site.name} is cut off`,
+      why,
+      command: "drover docs sites a-cut-link",
+      subject: { kind: "sites", id: site.name },
+    };
+  }
+}
+
+function* pauses({ config, sources, groupNames }: Cluster, now: Date): Iterable<Problem> {
+  const control = sources.control.fresh;
+  const paused = [undefined, ...groupNames].filter(
+    (group) => control && modeOf(control.mode, group, now, config.mode) === "pause",
+  );
+  for (const group of paused.includes(undefined) ? [undefined] : paused) {
+    yield {
+      code: "paused",
+      tone: "warn",
+      title: `Drover is paused${group ? ` for ${group}` : ""}`,
+      why: "It does nothing, and terminate hooks time out.",
+      command: `drover mode act${group ? ` --group ${quoted(group)}` : ""}`,
+      subject: { kind: "mode", id: group },
+    };
+  }
+}
+
+/** The jobs of the platform that fail. */
+export function* platformProblems({ sources }: Cluster): Iterable<Problem> {
+  for (const { name, state, detail: why, since } of sources.control.value?.platform?.jobs ?? []) {
+    if (state !== "failing") continue;
+    const title = `Job ${name} is failing`;
+    yield { code: "platform-job", tone: "bad", title, why, command: "drover jobs", since };
+  }
+}
+
+/** Credentials that have expired or soon will, and rotations that have failed. */
+export function* credentialProblems({ sources }: Cluster, now: Date): Iterable<Problem> {
+  const { rotated = [], watch } = sources.rotations.value ?? {};
+  for (const record of rotated) {
+    const { name, state, waitsFor: why } = rotationRow(record, now);
+    const about = {
+      code: "credential",
+      why,
+      command: `drover history ${quoted(name)}`,
+      subject: { kind: "rotations", id: name },
+    } as const;
+    const since = record.current?.expiresAt;
+    if (since && since <= now)
+      yield { ...about, tone: "bad", title: `Credential ${name} has expired`, since };
+    if (state === "taken-back")
+      yield { ...about, tone: "warn", title: `Rotation ${name} was taken back` };
+  }
+  for (const { name, state, why = "" } of watch?.credentials ?? []) {
+    if (state !== "dead" && state !== "expiring") continue;
+    yield {
+      code: "credential",
+      tone: state === "dead" ? "bad" : "warn",
+      title: `Credential ${name} is ${state}`,
+      why,
+      command: "drover docs alarms credential-expiring",
+      subject: { kind: "rotations" },
+    };
+  }
+}

@@ -1,0 +1,134 @@
+import { isServersGroup } from "../../core/contracts/config/cluster.ts";
+import { NEWS, type News } from "../../core/contracts/events/news.ts";
+import { type Lifecycle, lifecycleOf } from "../../core/contracts/lifecycle.ts";
+import { quoted } from "../../core/contracts/util/text.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { failingNodes } from "../failing-nodes.ts";
+import type { DescribedNode } from "../node-states.ts";
+import type { Cluster } from "../sources/watch.ts";
+import { isStuck } from "../work.ts";
+import {
+  alarmProblems,
+  credentialProblems,
+  deploymentProblems,
+  platformProblems,
+} from "./deployment.ts";
+import type { Problem } from "./problem.ts";
+import { raftProblems, serverHealthProblems, startProblems } from "./servers.ts";
+import { dataProblems, serviceProblems } from "./services.ts";
+
+/**
+ * All problems, the worst first. The servers' health and first start lead, since they explain most of the others, and
+ * alarms follow the problems that they are about.
+ */
+export function findProblems(
+  cluster: Cluster,
+  nodes: readonly DescribedNode[],
+  now: Date,
+): Problem[] {
+  const { services, control } = cluster.sources;
+  const { short = [], data = [] } = control.value ?? {};
+  const failing = failingNodes(cluster.records.values());
+  const others = [
+    ...raftProblems(cluster),
+    ...deploymentProblems(cluster, now),
+    ...serviceProblems(services.value?.services ?? [], failing, short, now),
+    ...platformProblems(cluster),
+    ...dataProblems(data),
+    ...credentialProblems(cluster, now),
+    ...runProblems(cluster, now),
+    ...nodes.flatMap((node) => nodeProblem(node, now) ?? []),
+    ...alarmProblems(cluster),
+  ].sort((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
+  return [...serverHealthProblems(cluster, now), ...startProblems(cluster), ...others];
+}
+
+/** A bad outcome is listed for this long, unless it is dismissed. */
+const LISTED_SECONDS = 3_600;
+
+const STUCK = {
+  code: "stuck",
+  tone: "bad",
+  why: "It has made no progress for ten minutes.",
+} as const;
+
+function* runProblems({ sources }: Cluster, now: Date): Iterable<Problem> {
+  for (const run of sources.runs.value ?? []) {
+    const { id, finished, asked } = run;
+    const about = { subject: { kind: "runs", id }, command: `drover runs ${quoted(id)}` } as const;
+    if (asked?.dryRun) continue;
+    if (!finished && sources.runs.fresh && isStuck(run, now))
+      yield { ...STUCK, ...about, title: `Run ${id} is stuck` };
+    if (!finished || secondsBetween(finished.at, now) > LISTED_SECONDS) continue;
+    const { needsYou, says }: News = NEWS.Run[finished.outcome];
+    // With the time, a run that ends badly again is listed again.
+    const key = `${id}@${finished.at.getTime()}`;
+    if (needsYou)
+      yield {
+        ...about,
+        code: "run",
+        tone: "warn",
+        title: `Run ${id}: ${says}`,
+        why: finished.why,
+        key,
+      };
+  }
+}
+
+/** The sources are read at different times, so they contradict each other for a moment after each change. */
+const SETTLE_SECONDS = 20;
+
+function nodeProblem(
+  { node, record, instance, view }: DescribedNode,
+  now: Date,
+): Problem | undefined {
+  const about = {
+    code: "node",
+    subject: { kind: "nodes", id: node },
+    command: `drover history ${quoted(node)}`,
+  } as const;
+  if (record && !record.finished) {
+    return isStuck(record, now)
+      ? { ...about, ...STUCK, title: `The operation on ${node} is stuck` }
+      : undefined;
+  }
+  if (record?.finished) {
+    const { outcome, why, at } = record.finished;
+    const { needsYou, says, meanwhile }: News = NEWS.Outcome[outcome];
+    const age = secondsBetween(at, now);
+    const isCurrent = age < LISTED_SECONDS || view.state === "down" || view.state === "ineligible";
+    if (needsYou && instance && isCurrent)
+      return {
+        ...about,
+        tone: "warn",
+        title: `${node}: ${says}`,
+        why: `${why}. ${meanwhile}`,
+        since: at,
+      };
+    if (age < SETTLE_SECONDS) return undefined;
+  }
+  if (view.contradictions.length === 0 || ["leaving", "initializing"].includes(view.state))
+    return undefined;
+  return {
+    ...about,
+    tone: "warn",
+    title: `The sources disagree about ${node}`,
+    why: view.contradictions.join("; "),
+    command: "drover nodes --disagreements",
+  };
+}
+
+/** Groups below their desired capacity. Clients that join or leave are routine, as long as any is in service. */
+export function* shortages({ config, sources }: Cluster): Iterable<string> {
+  for (const group of sources.groups.fresh ?? []) {
+    const { AutoScalingGroupName: name = "", DesiredCapacity: desired = 0, Instances = [] } = group;
+    const capacity = (...stages: Lifecycle["stage"][]) =>
+      Instances.filter(({ LifecycleState }) =>
+        stages.includes(lifecycleOf(LifecycleState).stage),
+      ).reduce((sum, { WeightedCapacity = 1 }) => sum + Number(WeightedCapacity), 0);
+    const serving = capacity("in-service");
+    const moving =
+      serving === 0 || isServersGroup(config, name) ? 0 : capacity("launching", "terminating");
+    if (serving + moving < desired) yield `Group ${name} has ${serving} of ${desired} in service.`;
+  }
+}

@@ -1,0 +1,62 @@
+import { formatTime } from "../../core/contracts/util/time.ts";
+
+/** Something that needs a person. `drover status`, the doctor and the console show the same list of them. */
+export interface Problem {
+  readonly code: ProblemCode;
+  /** `bad` is urgent. */
+  readonly tone: "warn" | "bad";
+  readonly title: string;
+  /** The cause, and what to do about it. */
+  readonly why: string;
+  /** Repairs it, or leads to the repair. It deletes no data. */
+  readonly command: string;
+  /** For when the advice has been followed. It may delete data. */
+  readonly afterwards?: string | undefined;
+  readonly since?: Date | undefined;
+  readonly subject?: Subject;
+  /** Identifies a problem that has ended, so that a user can dismiss it. */
+  readonly key?: string;
+}
+
+export type ProblemCode =
+  | "servers"
+  | "first-start"
+  | "alarm"
+  | "dead-letters"
+  | "missing-group"
+  | "sweep"
+  | "site"
+  | "paused"
+  | "failing-node"
+  | "service"
+  | "platform-job"
+  | "local-data"
+  | "credential"
+  | "run"
+  | "stuck"
+  | "node";
+
+/** What a problem is about. The id of a service is `namespace/job`, and that of a mode is its group. */
+export interface Subject {
+  readonly kind:
+    | "nodes"
+    | "services"
+    | "servers"
+    | "sites"
+    | "runs"
+    | "rotations"
+    | "dead-letters"
+    | "alarms"
+    | "mode";
+  readonly id?: string;
+}
+
+/** A problem as one text, without its commands. */
+export function describeProblem({ title, since, why }: Problem): string {
+  return `${title}${since ? ` (since ${formatTime(since)})` : ""}: ${why}`;
+}
+
+/** The command that shows a function's latest errors. */
+export function errorsOf(functionName: string): string {
+  return `aws logs tail --since 15m --filter-pattern ERROR "$(aws lambda get-function-configuration --function-name ${functionName} --query LoggingConfig.LogGroup --output text)"`;
+}

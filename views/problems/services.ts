@@ -1,0 +1,83 @@
+import { jobName } from "../../core/cluster/job-names.ts";
+import { jobKey } from "../../core/cluster/services.ts";
+import { faultsOf, type ServiceRow } from "../../core/contracts/stored/services.ts";
+import type { ShortService } from "../../core/contracts/stored/sweep-item.ts";
+import { quoted } from "../../core/contracts/util/text.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import type { DataWarning } from "../../core/data/advice.ts";
+import { causeOf, type FailingNode } from "../failing-nodes.ts";
+import { URGENT } from "../services.ts";
+import type { Problem } from "./problem.ts";
+
+/** These faults do not pass by themselves, although the service answers. */
+const LASTING: Readonly<Record<string, string>> = {
+  "out-of-memory": "runs out of memory",
+  deployment: "has a deployment that does not go on",
+};
+
+/** Until then, a shortage may be a replica that restarts, or a node that is on its way. */
+const SHORT_SECONDS = 600;
+
+/**
+ * The nodes on which tasks fail, and the task groups whose faults need a person for another reason.
+ * @param short what the sweep remembers.
+ */
+export function* serviceProblems(
+  rows: readonly ServiceRow[],
+  failing: readonly FailingNode[],
+  short: readonly ShortService[],
+  now: Date,
+): Iterable<Problem> {
+  for (const { id, why } of failing) {
+    const [title, command] = [`Tasks fail on ${id}`, `drover history ${id}`];
+    yield {
+      code: "failing-node",
+      tone: "bad",
+      title,
+      why,
+      command,
+      subject: { kind: "nodes", id },
+    };
+  }
+  const remembered = new Map(short.map((job) => [jobKey(job), job]));
+  for (const row of rows) {
+    const job = remembered.get(jobKey(row));
+    const isShort = row.healthy < row.desired;
+    const since = isShort ? ((row.healthy === 0 && job?.down) || job?.short)?.since : undefined;
+    const saysOf = (table: typeof URGENT) =>
+      row.problems.map(({ code }) => table[code]).find(Boolean);
+    const urgent = saysOf(URGENT);
+    const isLong = since && secondsBetween(since, now) >= SHORT_SECONDS;
+    const says = urgent ?? (isLong ? "is short of replicas" : saysOf(LASTING));
+    if (!says || causeOf(row, failing)) continue;
+    const id = `${row.namespace}/${row.jobId}`;
+    // A list of an earlier release has no repairs.
+    const { advice = "", command = `drover services ${quoted(id)}` } = row.repair ?? {};
+    yield {
+      code: "service",
+      tone: urgent && !row.mayBeDown ? "bad" : "warn",
+      title: `Service ${jobName(row)} ${says}`,
+      why: `Group ${row.group}: ${faultsOf(row)}. ${advice}`.trim(),
+      command,
+      since,
+      subject: { kind: "services", id },
+    };
+  }
+}
+
+/** The instances that Drover keeps for their data. */
+export function* dataProblems(
+  warnings: readonly (DataWarning & { readonly instanceId: string })[],
+): Iterable<Problem> {
+  for (const { instanceId: id, why, command: afterwards } of warnings) {
+    yield {
+      code: "local-data",
+      tone: "warn",
+      title: `${id} holds local data`,
+      why: `${why}.`,
+      command: `aws ssm start-session --target ${id}`,
+      afterwards,
+      subject: { kind: "nodes", id },
+    };
+  }
+}
