@@ -4,9 +4,8 @@ import { allNodes, NodeStub } from "../../core/clients/nomad/nodes.ts";
 import { readProbeJob } from "../../core/clients/nomad/probes.ts";
 import type { Group } from "../../core/contracts/config/groups.ts";
 import { PROBE_META } from "../../core/contracts/probe.ts";
-import { counted } from "../../core/contracts/util/text.ts";
+import { counted, quoted } from "../../core/contracts/util/text.ts";
 import { askServer } from "../../views/sources/servers.ts";
-import { quoted } from "../output.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 const ACCESS = { rights: "read-job and node:read", sockets: 1 };

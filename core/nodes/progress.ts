@@ -67,6 +67,7 @@ export const CLIENT_WRITERS = {
     "heal.wasEligible",
     "heal.isLetThrough",
     "heal.blockedAt",
+    "heal.blockReportedAt",
     "heal.handedOverAt",
   ],
   "lambdas/join-client/state.ts": [

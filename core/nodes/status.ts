@@ -98,6 +98,8 @@ interface HealthStatus {
   readonly isOnlySuspected: boolean;
   /** Healing has cordoned the node, whoever owns the cordon now. */
   readonly wasCordonedByHealing: boolean;
+  /** Since when only a person can unblock the replacement of the unhealthy node. */
+  readonly needsPersonSince: Date | undefined;
 }
 
 /** What a node's record says to everybody but the flows that write it. */
@@ -184,6 +186,8 @@ function healthStatusOf(record: NodeItem): HealthStatus {
     lastProbe: probe?.result === "passed" || probe?.result === "unavailable" ? probe : undefined,
     isOnlySuspected: isForTasks && !condition && !tasks,
     wasCordonedByHealing: heal.cordon !== undefined,
+    needsPersonSince:
+      record.waiting?.code === CODES.blockedByJob ? heal.blockReportedAt : undefined,
   };
 }
 

@@ -1,5 +1,6 @@
 import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { METRICS } from "../../core/contracts/names.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Obstacle } from "../../core/disruption/obstacles.ts";
@@ -13,6 +14,7 @@ import { readZone } from "../../core/nodes/node.ts";
 import { type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../../core/nodes/slots.ts";
 import { noteSlot } from "../../core/nodes/state.ts";
+import { reportLastingBlock } from "./blocked.ts";
 import { findings, wasRestarted } from "./diagnose.ts";
 import type { HealPass, HealStep } from "./state.ts";
 import {
@@ -102,9 +104,14 @@ export const replace: HealStep = {
     if (planSlot(pass)) return again(1, WRITTEN_DOWN_FIRST);
     if (pass.record.progress.slot?.takenAt) return handOver(pass);
     // Jobs may block the replacement for as long as a drain may take.
-    const beginDelay = (): Date => addSeconds(noteBlocked(pass), pass.policy.timeoutSeconds);
+    let isDelayed = false;
+    const beginDelay = (): Date => {
+      isDelayed = true;
+      return addSeconds(noteBlocked(pass), pass.policy.timeoutSeconds);
+    };
     const full = await takeSlot(pass, (others) => checkFailingNode(pass, others, beginDelay));
     if (full) {
+      if (full.code === CODES.blockedByJob && !isDelayed) await reportLastingBlock(pass, full.why);
       // The code has scale-pools add the capacity that the node's services lack.
       return {
         ...again(slotPauseSeconds(pass), full.why, full.detail),

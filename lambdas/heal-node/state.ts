@@ -184,6 +184,10 @@ export function noteBlocked(pass: HealPass): Date {
   return blockedAt;
 }
 
+export function noteBlockReported(pass: HealPass): void {
+  write(pass, { heal: { blockReportedAt: pass.now } });
+}
+
 /** Notes that drain-client takes over, with the slot in the disruption budget. */
 export function noteHandOver(pass: HealPass, handedOverAt: Date): void {
   write(pass, { heal: { handedOverAt } });

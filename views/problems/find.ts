@@ -3,6 +3,7 @@ import { NEWS, type News } from "../../core/contracts/events/news.ts";
 import { type Lifecycle, lifecycleOf } from "../../core/contracts/lifecycle.ts";
 import { quoted } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import { failingNodes } from "../failing-nodes.ts";
 import type { DescribedNode } from "../node-states.ts";
 import type { Cluster } from "../sources/watch.ts";
@@ -87,7 +88,11 @@ function nodeProblem(
     subject: { kind: "nodes", id: node },
     command: `drover history ${quoted(node)}`,
   } as const;
-  if (record && !record.finished) {
+  const status = record && statusOf(record);
+  if (record && status?.activity !== "none") {
+    const since = status?.needsPersonSince;
+    const why = `${status?.condition?.verdict}, and its replacement is blocked: ${record.waiting?.why}`;
+    if (since) return { ...about, tone: "bad", title: `Drover can't repair ${node}`, why, since };
     return isStuck(record, now)
       ? { ...about, ...STUCK, title: `The operation on ${node} is stuck` }
       : undefined;

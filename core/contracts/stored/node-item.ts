@@ -230,6 +230,8 @@ const HealItem = z.object({
   isLetThrough: z.boolean().optional(),
   /** When a job first blocked its replacement. */
   blockedAt: Instant.optional(),
+  /** When it was reported that only a person can unblock its replacement. */
+  blockReportedAt: Instant.optional(),
   /** drain-client was asked to replace it, and has taken over its slot in the budget. */
   handedOverAt: Instant.optional(),
 });

@@ -1,0 +1,27 @@
+import { isLive } from "../../core/cluster/services.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import { redact } from "../../core/contracts/util/text.ts";
+import { statusOf } from "../../core/nodes/status.ts";
+import { type HealPass, noteBlockReported } from "./state.ts";
+
+/**
+ * Reports at once, and only once, that a job's data keeps a node on which services suffer. No wait ends that, so the
+ * report does not wait for `events.patienceSeconds` either. The replacement goes on as soon as a person has lifted the blocker.
+ * @param why what the disruption check has just found, without limiting the delay.
+ */
+export async function reportLastingBlock(pass: HealPass, why: string): Promise<void> {
+  const { record, verdict, ports, allocations = [] } = pass;
+  const { blockers, isBlockedForGood } = statusOf(record);
+  const needsPerson = isBlockedForGood && !blockers.some(({ blocker }) => blocker === "dependency");
+  const hasServices = allocations.some((each) => each.jobType === "service" && isLive(each));
+  if (!needsPerson || !hasServices || verdict.weight !== "hard") return;
+  if (pass.mode !== "act" || pass.healing.blockReportedAt) return;
+  const { nodeId, group } = record;
+  await ports.outcomes.tell({
+    ...{ nodeId, group, flow: "heal-node", outcome: "reported", seen: [], at: pass.now },
+    why: redact(`${verdict.why}. Drover can't replace the node: ${why}`),
+  });
+  ports.metrics.count(METRICS.heldOff);
+  pass.saw("reported that only a person can unblock the replacement");
+  noteBlockReported(pass);
+}
