@@ -529,7 +529,9 @@ describe("the console's server", () => {
     stack.cluster.nomad.registerJob({ id: "agent\u202e", type: "system" });
     const { follow } = await signIn();
     const rowOf = ({ view }) =>
-      view.page?.sections[0].table?.rows.find((row) => row[1].tone === "ok");
+      view.page?.sections
+        .find(({ title }) => title === "Allocations")
+        ?.table?.rows.find((row) => row[1].tone === "ok");
     const row = rowOf((await follow(`list=nodes&id=${ID}`, rowOf)).at(-1));
     expect(row.slice(1, 5)).toEqual([
       { text: "running", tone: "ok" },

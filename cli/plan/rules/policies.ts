@@ -55,7 +55,7 @@ const exceptions: Rule = ({ from, to, after, entry }) => {
       `The next roll, patch window or shrinking deletes the local data of ${jobs}.${pool ? lostVolumes(pool) : ""}`,
     );
   const ofAvailability = (rules: Exception[]): unknown[] =>
-    rules.flatMap(({ leaveData, leavePaths, ...rule }) =>
+    rules.flatMap(({ leaveData, leavePaths, mayBeDown, ...rule }) =>
       (rule.singleReplica ?? rule.keepNode) === undefined ? [] : rule,
     );
   return isDeepStrictEqual(ofAvailability(old), ofAvailability(wanted))
@@ -120,7 +120,10 @@ export const DRAINING: Rules = {
       OF_FUNCTIONS,
     ),
     "finalSnapshot.keepDays": ifLower(warning("New final snapshots are deleted sooner.")),
-    rules: together("namespace job singleReplica leaveData leavePaths keepNode", exceptions),
+    rules: together(
+      "namespace job singleReplica leaveData leavePaths keepNode mayBeDown",
+      exceptions,
+    ),
   }),
 };
 
