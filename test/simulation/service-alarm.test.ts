@@ -4,7 +4,13 @@ import { FROM_INIT } from "./convergence.ts";
 import { play, tellStory } from "./simulate.ts";
 
 const WIKI = { id: "wiki", check: true };
-const setting = { ...FROM_INIT, seed: 1, instances: 1, jobs: [WIKI] };
+const setting = {
+  ...FROM_INIT,
+  seed: 1,
+  instances: 1,
+  jobs: [WIKI],
+  capacity: { minSize: 1, maxSize: 3 },
+};
 
 /** The only replica gets a version whose image does not exist, and its owner notices after 35 minutes. */
 function badRelease(world) {
@@ -14,11 +20,14 @@ function badRelease(world) {
   return "wiki is deployed with an image that does not exist";
 }
 
+/** A story of one happening would be taken for that of a bad machine image. */
+const nothing = () => undefined;
+
 const playWith = (...happenings) =>
   play({ setting, scenes: happenings.map((happening) => ({ at: 0, happening })) });
 
 it("a bad release of a single replica raises an alarm", async () => {
-  const played = await playWith(badRelease);
+  const played = await playWith(nothing, badRelease);
   expect(played.breaches, tellStory(played, true).join("\n")).toEqual([]);
 });
 
