@@ -86,6 +86,8 @@ it.each([1, 3, 6, 40])(
     expect(lines.filter((line) => line.trim() === "copy").length).toBeGreaterThanOrEqual(
       Math.min(count, 6),
     );
-    expect(before.filter((line) => line.trim() !== "copy")).toEqual([]);
+    expect(before.map((line) => line.trim())).toEqual(
+      Array(count <= 3 ? count : before.length).fill("copy"),
+    );
   },
 );

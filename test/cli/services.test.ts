@@ -363,10 +363,11 @@ it("status names an instance with left data, and a command that is safe to paste
   onTestFinished(() => inventory.update(async () => new Map()));
   const screen = (await run(["status"])).stdout;
   expect(screen).toContain(`${ID} holds local data: Drover keeps`);
-  expect(screen).toMatch(
-    /^ +aws ssm start-session --target \S+\n +Afterwards: drover run replace-nodes \S+ --accept-downtime '.*' --reason "data copied"$/m,
-  );
+  expect(screen).toContain(`\n               aws ssm start-session --target ${ID}\n`);
   const { stdout } = await run(["status", "--all"]);
+  expect(stdout).toMatch(
+    /^ +drover run replace-nodes \S+ --accept-downtime '.*' --reason "data copied"$/m,
+  );
   expect(stdout).toContain(`replace-nodes ${ID} --accept-downtime 'a;b`);
   expect(stdout).not.toContain(`${OTHER}: Drover keeps`);
   expect(stdout).not.toMatch(HOSTILE);
