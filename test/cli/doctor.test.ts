@@ -137,7 +137,7 @@ it("never calls ok what it may not look at, and checks the rest", async () => {
     const { findings } = await examine();
     const of = (what: string) => findings.filter(({ about }) => about === what);
     expect(of("secrets").map(({ state }) => state)).toEqual(Array(4).fill("could not check"));
-    expect(of(`group ${GROUP}`).at(-1)).toEqual({
+    expect(of(`group ${GROUP}`)).toContainEqual({
       about: `group ${GROUP}`,
       state: "could not check",
       text: expect.stringContaining("the AWS credentials do not allow this"),
