@@ -8,7 +8,7 @@ import { type Finding, ok, unsure, wrong } from "./finding.ts";
 const ABOUT: Readonly<Record<ProblemCode, string>> = {
   servers: "servers",
   "first-start": "first start",
-  alarm: "alarms",
+  alarm: "problems",
   "dead-letters": "events",
   "missing-group": "deployment",
   sweep: "sweep",
@@ -32,7 +32,7 @@ export async function checkProblems(cluster: Cluster): Promise<Finding[]> {
   const { problems, unread } = await readProblems(cluster);
   const missing = unread
     .filter(({ title }) => ONLY_HERE.includes(title))
-    .map(({ title, why = "" }) => ({ about: title.toLowerCase(), ...unsure(why) }));
+    .map(({ title, why = "" }) => ({ about: "problems", ...unsure(`${title}: ${why}`) }));
   const isWell = problems.length === 0 && missing.length === 0;
   const well = { about: "problems", ...ok("no service, node, alarm or credential needs a person") };
   return isWell ? [well] : [...problems.map(findingOf), ...missing];
