@@ -1,10 +1,10 @@
+import type { readDataWarnings } from "../../core/clients/aws/local-data.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
 import { jobKey } from "../../core/cluster/services.ts";
 import { faultsOf, type ServiceRow } from "../../core/contracts/stored/services.ts";
 import type { ShortService } from "../../core/contracts/stored/sweep-item.ts";
 import { quoted } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import type { DataWarning } from "../../core/data/advice.ts";
 import { causeOf, type FailingNode } from "../failing-nodes.ts";
 import { URGENT } from "../services.ts";
 import type { Problem } from "./problem.ts";
@@ -67,7 +67,7 @@ export function* serviceProblems(
 
 /** The instances that Drover keeps for their data. */
 export function* dataProblems(
-  warnings: readonly (DataWarning & { readonly instanceId: string })[],
+  warnings: Awaited<ReturnType<typeof readDataWarnings>>,
 ): Iterable<Problem> {
   for (const { instanceId: id, why, command: afterwards } of warnings) {
     yield {
