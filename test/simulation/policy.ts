@@ -55,6 +55,14 @@ function choiceFor(world: World, job: ModelJob): string | undefined {
 
 /** Whether an instance has data that only a person may give up. */
 export function holdsData(world: World, id: string): boolean {
-  const jobs = [...world.running(id).map(({ job }) => job), ...(world.dataOn.get(id) ?? [])];
-  return jobs.some((job) => hasLocalData(world, job));
+  const failed = world.cluster.nomad
+    .allocationsOn(world.findNode(id)?.id ?? "")
+    .filter((each) => each.starts > 0 && awaitsRescheduling(each));
+  const jobs = [...world.running(id), ...failed].map(({ job }) => job);
+  return [...jobs, ...(world.dataOn.get(id) ?? [])].some((job) => hasLocalData(world, job));
+}
+
+/** A failed allocation keeps its sticky disk until Nomad has replaced it. */
+export function awaitsRescheduling(each: ModelAllocation): boolean {
+  return each.clientStatus === "failed" && each.desiredStatus === "run" && each.nextId === null;
 }

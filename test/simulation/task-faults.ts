@@ -7,7 +7,7 @@ import type { NodeFault } from "../../local/nomad/task-faults.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import type { Happening } from "./operations.ts";
-import { hasLocalData, holdsData } from "./policy.ts";
+import { awaitsRescheduling, hasLocalData, holdsData } from "./policy.ts";
 import type { Broken, Invariant, World } from "./world.ts";
 
 // Faults that no agent reports: tasks fail because of an image, a node or their job.
@@ -123,7 +123,8 @@ function keptByData(world: World, id: string): number {
     const { nodeId, job } = each;
     const isKept = nomad.faultOf(nodeId) && holdsData(world, world.instanceOf(nodeId) ?? "");
     const cannotLeave = hasLocalData(world, job) || nomad.faultOf(nodeId)?.how === "hang";
-    return isKept && cannotLeave && !terminal(each) && !nomad.serves(each);
+    const isWanted = !terminal(each) || (hasLocalData(world, job) && awaitsRescheduling(each));
+    return isKept && cannotLeave && isWanted && !nomad.serves(each);
   }).length;
 }
 
