@@ -424,6 +424,7 @@ it("shows the age of stale data, and a connection that hangs or is lost", async 
 });
 
 it("shows a site, and keeps all columns in sight beside long names", async () => {
+  await served.stop();
   // A process has one local stack at a time.
   await stack.stop();
   stack = await startLocalStack({ config: SAMPLE_CONFIG, sweepSeconds: 5 });
