@@ -80,7 +80,11 @@ export class Deployments {
       (old) => old.canary || current.some(({ number }) => number === old.number),
     );
     if (superseded.length > 0) this.#evaluate(jobKey(job));
-    if (superseded.length > 0 || healthy < current.length) return superseded;
+    // An allocation that has failed holds the update up, until its replacement is healthy.
+    const hasFailed = this.#state
+      .ofGroup(job)
+      .some((each) => each.job === job && each.clientStatus === "failed" && !each.nextId);
+    if (superseded.length > 0 || healthy < current.length || hasFailed) return superseded;
     const due = outdated.filter((old) => old.job.image !== job.image);
     return due.sort((a, b) => a.number - b.number).slice(0, 1);
   }
