@@ -43,17 +43,17 @@ export async function checkProbe(
   }
   if (!isInstalled)
     return [ok(`its nodes have no probe: ${WITHOUT}`, "set heal.probeJob: see drover docs probe")];
-  const fix = group.site
+  const advice = group.site
     ? "run drover node update for these machines"
     : `drover run roll-group ${quoted(group.name)}`;
   const lacking = await ask((http) => countWithoutProbe(http, group.join.nodePool));
   if (!lacking)
-    return [ok("its machines have a probe, unless Drover 0.6.0 or earlier installed them", fix)];
+    return [ok("its machines have a probe, unless Drover 0.6.0 or earlier installed them", advice)];
   if (lacking.value === 0) return [ok("all nodes of its node pool have a probe")];
   return [
     ok(
       `the probe is missing on ${counted(lacking.value, "node")} of its node pool: ${WITHOUT}`,
-      fix,
+      advice,
     ),
   ];
 }

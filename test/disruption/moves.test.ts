@@ -485,6 +485,7 @@ describe("rules", () => {
       singleReplica: "restart",
       leaveData: false,
       keepNode: false,
+      mayBeDown: false,
     });
   });
 });

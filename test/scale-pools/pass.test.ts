@@ -236,6 +236,8 @@ test.each([
   [["last-replica", "no-capacity"], []],
 ])("a drain that is blocked by %j gets the sizes %j", async (kinds, sizes) => {
   const progress = { blockers: kinds.map((blocker) => ({ blocker })) };
-  const work = { 0: { intents: [{}], waiting: { code: CODES.blockedByJob }, progress } };
+  const work = {
+    0: { intents: [{ key: "asked" }], waiting: { code: CODES.blockedByJob }, progress },
+  };
   expect((await onePass({ nodes: [[job("web")]], work })).sizes).toEqual(sizes);
 });

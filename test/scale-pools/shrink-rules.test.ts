@@ -28,8 +28,8 @@ const PLUGIN_IN_B = { jobs: [pin], csiPlugins: new Map([["p", inZone("b")]]) };
 const restart = { disruption: { singleReplica: "restart" } };
 const rule = (each) => ({ disruption: { rules: [each] } });
 const capacity = (each) => ({ capacity: { headroomPercent: 0, ...each } });
-const scaleIn = { flow: "drain-client", intents: [{ scaleIn: true }] };
-const replace = { flow: "drain-client", intents: [{ reason: "asked" }] };
+const scaleIn = { flow: "drain-client", intents: [{ key: "scale-in", scaleIn: true }] };
+const replace = { flow: "drain-client", intents: [{ key: "asked", reason: "asked" }] };
 const asked = (jobs, more) => ({ jobs, marked: { askedAt: ago(10) }, ...more });
 const restarted = (seconds, more) => ({ restarted: [{ ...WIKI, at: ago(seconds), ...more }] });
 
@@ -467,7 +467,12 @@ test.each([
     undefined,
     [0],
   ],
-  ["stays: the drain was cancelled", asked([web]), { intents: [{ reason: "spot" }] }, [0]],
+  [
+    "stays: the drain was cancelled",
+    asked([web]),
+    { intents: [{ key: "spot", reason: "spot" }] },
+    [0],
+  ],
   [
     "stays: job web is degraded",
     asked([web]),

@@ -31,9 +31,9 @@ async function deployed(edit = (file: string) => file) {
       for (const job of [{ id: "bystander" }, ...jobs]) nomad.registerJob({ check: true, ...job });
       await pass(3);
     },
-    fail(id: string, isFailing = true, count = Number.POSITIVE_INFINITY) {
-      const live = nomad.state.ofJob(`default/${id}`).filter((a) => a.clientStatus === "running");
-      for (const each of live.slice(0, count)) nomad.setFailing(each, isFailing);
+    /** The job's checks fail on every node, so that healing's move of a replica is no cure. */
+    fail(id: string, isFailing = true) {
+      nomad.setJobFault(id, isFailing ? { how: "check", hitsRunning: true } : undefined);
     },
   };
 }
