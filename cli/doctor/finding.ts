@@ -10,7 +10,7 @@ export interface Finding {
   readonly about: string;
   readonly state: "ok" | "wrong" | typeof unknown;
   readonly text: string;
-  /** A command that repairs it, or the field to change. What is "ok" has none. */
+  /** A command that repairs it, or the field to change. For what is "ok", it is only a suggestion. */
   readonly fix?: string;
   /** What else a person may want to do. */
   readonly advice?: string;
@@ -19,11 +19,11 @@ export interface Finding {
 /** A finding as a check makes it, which knows what it is about. */
 export type Result = Omit<Finding, "about">;
 
-/** @param advice for what is no fault. */
+/** @param advice for what is no fault. Scripts read it from `fix`. */
 export const ok = (text: string, advice?: string): Result => ({
   state: "ok",
   text,
-  ...(advice && { advice }),
+  ...(advice && { fix: advice }),
 });
 export const wrong = (text: string, fix: string): Result => ({ state: "wrong", text, fix });
 export const unsure = (text: string, fix?: string): Result => ({
@@ -43,7 +43,7 @@ export async function look([about, check]: Subject): Promise<Finding[]> {
 
 /** Prints a finding, and its fix below it. What is no fault, but comes with advice, is a note. */
 export function printFinding({ state, about, text, fix, advice }: Finding): void {
-  const label = state === "ok" && advice ? "note" : state;
+  const label = state === "ok" && fix ? "note" : state;
   print(`${label.padEnd(unknown.length)}  ${about}: ${text}`);
   for (const line of [fix, advice]) if (line) print(`${" ".repeat(unknown.length)}    ${line}`);
 }

@@ -147,7 +147,7 @@ it.each([
     const { stdout } = await drover(["doctor", "--config", FILE, "--json"], world.environment);
     send.mockRestore();
     const finding = JSON.parse(stdout).find(({ about }) => about === "restore test");
-    expect([finding.state, finding.fix ?? finding.advice ?? ""]).toEqual([
+    expect([finding.state, finding.fix ?? ""]).toEqual([
       state,
       fix && expect.stringContaining(fix),
     ]);

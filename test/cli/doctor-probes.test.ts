@@ -19,7 +19,7 @@ const group = (heal = {}) => Group.parse({ name: "clients", heal });
 
 it("the doctor tells a group of other machines to name a job", async () => {
   expect(await checkProbe(group(), false, {})).toMatchObject([
-    { state: "ok", advice: expect.stringContaining("heal.probeJob") },
+    { state: "ok", fix: expect.stringContaining("heal.probeJob") },
   ]);
   expect(await checkProbe(group({ enabled: false }), false, {})).toEqual([]);
 });
@@ -35,7 +35,7 @@ it.each([
 
 it("the doctor counts Drover's machines without a probe, and names the roll", async () => {
   expect(await checkProbe(group(), true, await nomadWith(true, false, false))).toMatchObject([
-    { text: expect.stringContaining("2 nodes"), advice: "drover run roll-group clients" },
+    { text: expect.stringContaining("2 nodes"), fix: "drover run roll-group clients" },
   ]);
   expect(await checkProbe(group(), true, await nomadWith(true))).toEqual([
     { state: "ok", text: expect.stringMatching(/^all nodes/) },

@@ -122,7 +122,7 @@ it("names what is getting old with its command, as status does", async () => {
   );
   expect((await examine()).findings.filter(({ about }) => about === "age")).toMatchObject([
     { state: "wrong", fix: "upgrade Nomad" },
-    { state: "ok", advice: "upgrade Vault" },
+    { state: "ok", fix: "upgrade Vault" },
   ]);
   const { stdout } = await drover(["status"], stack.environment);
   expect(stdout).toMatch(/^Ageing +Nomad is old: upgrade Nomad$/m);
