@@ -6,6 +6,7 @@ import { createServicesReader } from "../core/clients/nomad/services.ts";
 import type { Config } from "../core/contracts/config/index.ts";
 import {
   hasFault,
+  rowKey,
   SERVICES_VALID_SECONDS,
   type ServiceList,
   type ServiceRow,
@@ -49,12 +50,18 @@ export function openServices(
     });
   }
 
+  const askTable = (): Promise<Answer<ServicesItem | undefined>> =>
+    ask(async () => readStoredServices(await table()));
+
   return async () => {
     const live = await askNomad();
     if (live.kind === "said") {
-      return { ...live.value, source: "nomad", isCurrent: true, notes: gapsOf(live.value) };
+      const isComplete = live.value.services.every(({ checks }) => checks === "read");
+      const stored = isComplete ? undefined : answered(await askTable())?.list;
+      const list = withStoredChecks(live.value, stored);
+      return { ...list, source: "nomad", isCurrent: true, notes: gapsOf(list) };
     }
-    const stored = await ask(async () => readStoredServices(await table()));
+    const stored = await askTable();
     const { list, failure } = answered(stored) ?? {};
     const notLive = whyUnanswered("Nomad", live);
     const notLater = failure ? [`Drover's functions can't read them: ${failure}.`] : [];
@@ -70,6 +77,19 @@ export function openServices(
     const notes = [asOf, ...notLater, notLive, ...gapsOf(list)];
     return { ...list, source: "stored", isCurrent: age <= SERVICES_VALID_SECONDS, notes };
   };
+}
+
+/** Drover's functions read checks that a user may have no route to, such as Consul's. Their worse result counts. */
+export function withStoredChecks(live: ServiceList, stored: ServiceList | undefined): ServiceList {
+  if (!stored || secondsBetween(stored.at, live.at) > SERVICES_VALID_SECONDS) return live;
+  const checked = new Map(
+    stored.services.filter(({ checks }) => checks === "read").map((row) => [rowKey(row), row]),
+  );
+  const services = live.services.map((row) => {
+    const other = row.checks === "missing" && checked.get(rowKey(row));
+    return other && other.healthy < Math.min(row.healthy, other.desired) ? other : row;
+  });
+  return { ...live, services };
 }
 
 /** Asks Nomad about jobs, with the variables of its own command line. */

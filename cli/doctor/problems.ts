@@ -25,7 +25,16 @@ const ABOUT: Readonly<Record<ProblemCode, string>> = {
 };
 
 /** The doctor's own checks say so if one of the other sources can't be read. */
-const ONLY_HERE = ["Alarms", "Dead letters", "Services"];
+const ONLY_HERE = [
+  "Alarms",
+  "Dead letters",
+  "Services",
+  "Drover's state",
+  "Nodes in progress",
+  "Outcomes",
+  "Rotations",
+  "Runs",
+];
 
 /** The problems that `drover status` and the console list, too. The other checks are about the deployment's set-up. */
 export async function checkProblems(cluster: Cluster): Promise<Finding[]> {

@@ -22,8 +22,11 @@ export function repairOf(service: ServiceStatus, healthy: number): Repair {
     const prevention = group.autoRevert
       ? ""
       : " With auto_revert in its update block, Nomad does that by itself.";
+    const capacity = history.placementFailures.has(group.name)
+      ? " Add capacity if that version does not fit either."
+      : "";
     return {
-      advice: `Nomad does not replace the allocations of a failed deployment. Revert to version ${history.revertTo}, the last stable one.${prevention}`,
+      advice: `Nomad does not replace the allocations of a failed deployment. Revert to version ${history.revertTo}, the last stable one.${capacity}${prevention}`,
       command: nomad("job revert", group.jobId, history.revertTo),
     };
   }

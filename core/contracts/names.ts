@@ -96,6 +96,7 @@ export const METRICS = {
   /** Counted by each sweep for each job that is down or stays short of replicas. */
   servicesDown: "ServicesDown",
   heldOff: "WorkHeldOff",
+  repairBlocked: "RepairsBlocked",
   restarted: "AgentsRestarted",
   healReplaced: "NodesReplaced",
   healBreakerOpen: "HealBreakerOpen",

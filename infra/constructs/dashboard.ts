@@ -50,6 +50,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   groupShort: "late",
   servicesDown: "late",
   heldOff: "late",
+  repairBlocked: "late",
   leftBehind: "late",
   leftOver: "late",
   retained: "late",

@@ -21,7 +21,7 @@ export async function reportLastingBlock(pass: HealPass, why: string): Promise<v
     ...{ nodeId, group, flow: "heal-node", outcome: "reported", seen: [], at: pass.now },
     why: redact(`${verdict.why}. Drover can't replace the node: ${why}`),
   });
-  ports.metrics.count(METRICS.heldOff);
+  ports.metrics.count(METRICS.repairBlocked);
   pass.saw("reported that only a person can unblock the replacement");
   noteBlockReported(pass);
 }

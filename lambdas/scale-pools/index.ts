@@ -50,12 +50,15 @@ export function scalePoolsHandler(
   return messageHandler(observability, async ({ message }) => {
     const composed = await scaler();
     const { services } = composed;
-    await scalePools(message, composed);
-    if (!services || message.kind !== "scheduled") return;
-    // The list is only for people: it gets the time that the pass has left, and can't fail the message.
-    await storeServices(services).catch((error: Error) =>
-      observability.logger.error(`the list of services was not stored: ${error.message}`),
-    );
+    try {
+      await scalePools(message, composed);
+    } finally {
+      // The alarm service-down needs the list, also after a failed pass. The sweep notices a list that is out of date.
+      if (services && message.kind === "scheduled")
+        await storeServices(services).catch((error: Error) =>
+          observability.logger.error(`the list of services was not stored: ${error.message}`),
+        );
+    }
   });
 }
 

@@ -5,6 +5,7 @@ import {
   faultsOf,
   isDown,
   isShort,
+  rowKey,
   SERVICES_VALID_SECONDS,
   type ServiceList,
   type ServiceRow,
@@ -17,7 +18,7 @@ import type { SweepPorts } from "./ports.ts";
 import type { Survey } from "./survey.ts";
 import type { Look } from "./sweeper.ts";
 
-/** For how long a job may have no healthy replica, or too few, before it is reported. */
+/** For how long a task group may have no healthy replica, or too few, before it is reported. */
 const TOLERATED_SECONDS = { down: 900, short: 3_600 } as const;
 type State = keyof typeof TOLERATED_SECONDS;
 
@@ -50,34 +51,37 @@ export async function checkServices(
     if (before.some((each) => isAlarming(each, now))) ports.metrics.count(METRICS.servicesDown);
     return before.map((each) => postponed(each, now));
   }
-  const rows = Map.groupBy(
-    list.services.filter((row) => isShort(row) && !row.mayBeDown),
-    jobKey,
-  );
-  const known = new Map(before.map((each) => [jobKey(each), each]));
-  const jobs = [...new Set([...known.keys(), ...rows.keys()])]
-    .flatMap((key) => followed(known.get(key), rows.get(key) ?? [], list.at) ?? [])
+  const lacking = list.services.filter((row) => isShort(row) && !row.mayBeDown);
+  const rows = new Map(lacking.map((row) => [rowKey(row), row]));
+  const known = new Map(before.map((each) => [rowKey(each), each]));
+  const groups = [...new Set([...known.keys(), ...rows.keys()])]
+    .flatMap((key) => followed(known.get(key), rows.get(key), list.at) ?? [])
     .sort((a, b) => Number(isReported(a)) - Number(isReported(b)))
     .slice(0, MAX_REMEMBERED);
 
-  const current = jobs.filter((job) => rows.has(jobKey(job)));
-  const alarming = current.filter((job) => dueState(job, list.at) || isAlarming(job, now));
-  for (const _ of alarming) ports.metrics.count(METRICS.servicesDown);
-  const isAlone = alarming.length <= MAX_OWN_MESSAGES;
-  const due = alarming.filter((job) => dueState(job, list.at)).slice(0, MAX_REPORTS_A_SWEEP);
-  await Promise.all(
-    due.map(async (job) => {
-      const state = dueState(job, list.at);
-      const period = state && job[state];
-      if (!period) return;
-      const found = { state, since: period.since, rows: rows.get(jobKey(job)) ?? [], isAlone };
-      await look("Drover's bus", async () => {
-        await report(found, ports);
-        period.reportedAt = now;
-      });
-    }),
+  const alarming = groups.filter(
+    (each) => rows.has(rowKey(each)) && (dueState(each, list.at) || isAlarming(each, now)),
   );
-  return jobs;
+  const jobs = new Set(alarming.map(jobKey));
+  for (const _ of jobs) ports.metrics.count(METRICS.servicesDown);
+  const isAlone = jobs.size <= MAX_OWN_MESSAGES;
+  const due = alarming.flatMap((each): Found | [] => {
+    const state = dueState(each, list.at);
+    const [period, row] = [state && each[state], rows.get(rowKey(each))];
+    return state && period && row ? { state, period, row } : [];
+  });
+  // The task groups of a job that are due together share one report, about the worst of them.
+  const dueByJob = [...Map.groupBy(due, ({ row }) => jobKey(row)).values()];
+  await Promise.all(
+    dueByJob.slice(0, MAX_REPORTS_A_SWEEP).map((found) =>
+      look("Drover's bus", async () => {
+        const worst = found.find(({ state }) => state === "down") ?? found[0];
+        if (worst) await report(worst, isAlone, ports);
+        for (const { period } of found) period.reportedAt = now;
+      }),
+    ),
+  );
+  return groups;
 }
 
 /**
@@ -99,29 +103,29 @@ async function readList(
 
 type Period = NonNullable<ShortService[State]>;
 
-/** @param rows the job's task groups that lack replicas. @returns undefined once the job has recovered. */
+/** @param row the task group, if it lacks replicas. @returns undefined once it has recovered. */
 function followed(
   known: ShortService | undefined,
-  rows: readonly ServiceRow[],
+  row: ServiceRow | undefined,
   at: Date,
 ): ShortService | undefined {
   const follow = (period: Period | undefined, holds: boolean): Period | undefined => {
     if (holds) return { since: at, ...period, seenAt: at };
     return period && secondsBetween(period.seenAt, at) < RECOVERED_SECONDS ? period : undefined;
   };
-  const down = follow(known?.down, rows.some(isDown));
-  // A job that returns from a reported outage gets its whole time to become complete.
+  const down = follow(known?.down, row !== undefined && isDown(row));
+  // A task group that returns from a reported outage gets its whole time to become complete.
   const hasReturned = known?.down?.reportedAt && !down;
-  const short = follow(hasReturned ? undefined : known?.short, rows.length > 0);
-  const job = known ?? rows[0];
-  return job && short && { namespace: job.namespace, jobId: job.jobId, short, down };
+  const short = follow(hasReturned ? undefined : known?.short, row !== undefined);
+  const of = known ?? row;
+  return of && short && { namespace: of.namespace, jobId: of.jobId, group: of.group, short, down };
 }
 
 /** The state that holds now, has lasted for too long, and is not reported yet. */
-function dueState(job: ShortService, at: Date): State | undefined {
-  if (job.down?.reportedAt) return undefined;
+function dueState(group: ShortService, at: Date): State | undefined {
+  if (group.down?.reportedAt) return undefined;
   return (["down", "short"] as const).find((state) => {
-    const period = job[state];
+    const period = group[state];
     if (!period || period.reportedAt || period.seenAt < at) return false;
     return secondsBetween(period.since, at) >= TOLERATED_SECONDS[state];
   });
@@ -137,32 +141,30 @@ function isAlarming({ down, short }: ShortService, now: Date): boolean {
 }
 
 /** Without a current list, no tolerance runs out. */
-function postponed(job: ShortService, now: Date): ShortService {
+function postponed(group: ShortService, now: Date): ShortService {
   const postpone = (period: Period, state: State): Period => {
     const earliest = addSeconds(now, GRACE_SECONDS - TOLERATED_SECONDS[state]);
     return period.reportedAt ? period : { ...period, since: later(period.since, earliest) };
   };
   return {
-    ...job,
-    short: postpone(job.short, "short"),
-    down: job.down && postpone(job.down, "down"),
+    ...group,
+    short: postpone(group.short, "short"),
+    down: group.down && postpone(group.down, "down"),
   };
 }
 
 interface Found {
   readonly state: State;
-  readonly since: Date;
-  readonly rows: readonly ServiceRow[];
-  /** The job gets a message of its own. */
-  readonly isAlone: boolean;
+  readonly period: Period;
+  readonly row: ServiceRow;
 }
 
+/** @param isAlone the job gets a message of its own. */
 async function report(
-  { state, since, rows, isAlone }: Found,
+  { state, period: { since }, row }: Found,
+  isAlone: boolean,
   { outcomes, log, clock }: SweepPorts,
 ): Promise<void> {
-  const row = rows.find(isDown) ?? rows[0];
-  if (!row) return;
   const job = jobName(row);
   const lack = state === "down" ? "down" : "short of replicas";
   const cause = `${job} has been ${lack} since ${formatTime(since)}. Group ${row.group}: ${faultsOf(row)}`;

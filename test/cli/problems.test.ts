@@ -2,6 +2,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { PutCommand } from "@aws-sdk/lib-dynamodb";
 import { afterAll, expect, it, vi } from "vitest";
 import { connectTable } from "../../cli/deployment.ts";
+import { checkProblems } from "../../cli/doctor/problems.ts";
 import { formatScreen } from "../../cli/screen.ts";
 import { statusOf } from "../../console/server/status.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
@@ -67,7 +68,9 @@ it("status, the doctor and the console list the same problems, each with its cau
   const findings = JSON.parse((await drover(["doctor", "--json"], environment)).stdout);
   const wrong = findings.filter(({ state }) => state === "wrong").slice(-needs.length);
   expect(wrong.map(({ fix }) => fix)).toEqual(needs.map(({ command }) => command));
-  expect(findings.filter(({ state, fix }) => state === "ok" && fix)).toEqual([]);
+  const printed = (await drover(["doctor"], environment)).stdout;
+  expect(printed).toMatch(/^note .*\n +\S/m);
+  expect(printed, "a repair below an ok line").not.toMatch(/^ok .*\n +\S/m);
 
   const { stdout } = await drover(["status"], environment);
   const block = /^Problems(.*?)→ drover doctor/ms.exec(stdout)[1];
@@ -78,6 +81,20 @@ it("status, the doctor and the console list the same problems, each with its cau
     }
     expect(block.split("\n").map((line) => line.trim())).toContain(command);
   }
+});
+
+it("the doctor does not say that all is well if it can't read Drover's state", async () => {
+  const missing = readOnlyCluster(
+    readConfigFile(file),
+    { ...connectTable(undefined), table: "none" },
+    environment,
+  );
+  expect(await checkProblems(missing)).toContainEqual(
+    expect.objectContaining({
+      state: "could not check",
+      text: expect.stringMatching(/^Drover's state/),
+    }),
+  );
 });
 
 it.each([1, 3, 6, 40])(

@@ -11,6 +11,8 @@ import { VirtualClock } from "../../local/clock.ts";
 import { modelSurroundings } from "../../local/in-process.ts";
 import { answerNomad } from "../../local/nomad/http.ts";
 import { NomadModel } from "../../local/nomad/model.ts";
+import { withStoredChecks } from "../../views/services.ts";
+import { Crash } from "../helpers/crash.ts";
 import { testConfig } from "../helpers/samples.ts";
 import { Scaling } from "../helpers/scaling.ts";
 import { siteNamed } from "../helpers/sites.ts";
@@ -248,8 +250,30 @@ describe("scale-pools", () => {
     expect(stored().failure).toBeUndefined();
   });
 
-  async function storedList(job) {
-    const world = new Scaling({ instances: 2, capacity: false, storesServices: true });
+  it("stores the list although the pass fails", async () => {
+    const fail = () => {
+      throw new Crash();
+    };
+    const { before } = await storedList({}, (ports) => new Proxy(ports, { get: fail }));
+    expect(before.list.services).toMatchObject([{ jobId: "web" }]);
+  });
+
+  it("has the last word about checks that a user can't read, while it is current", async () => {
+    const { list } = (await storedList({ check: true })).before;
+    const having = (row, at = list.at) => ({
+      ...list,
+      at,
+      services: [{ ...list.services[0], ...row }],
+    });
+    const healthy = (live, stored) => withStoredChecks(live, stored).services[0].healthy;
+    const down = having({ healthy: 0 });
+    expect(healthy(having({ checks: "missing" }), down)).toBe(0);
+    expect(healthy(having({ checks: "read" }), down)).toBe(2);
+    expect(healthy(having({ checks: "missing" }, new Date(+list.at + 3_600_000)), down)).toBe(2);
+  });
+
+  async function storedList(job, scalePorts) {
+    const world = new Scaling({ instances: 2, capacity: false, storesServices: true, scalePorts });
     const record = createServicesRecord(
       modelSurroundings(world.cluster, world.ports.table).openTable(),
       "drover",

@@ -151,6 +151,15 @@ describe("a service without a healthy replica", () => {
     expect(findings.map(({ job }) => job)).toEqual(["abandoned", "wiki"]);
   });
 
+  it("is reported although another task group of its job has been down for hours", async () => {
+    const { nomad, run, pass, alarmsWithin, findings } = await deployed();
+    await run({ id: "shop", moreGroups: [{ group: "worker", memoryMb: 900_000 }] });
+    await pass(90);
+    nomad.setJobFault("shop", { how: "check", hitsRunning: true });
+    expect(await alarmsWithin(18)).toBe(true);
+    expect(findings.map(({ why }) => /Group (\w+)/.exec(why)[1])).toEqual(["worker", "g"]);
+  });
+
   it("has a message of its own, unless many go down together", async () => {
     const { run, fail, pass, messages, findings } = await deployed();
     const many = ["c", "d", "e", "f", "g"];

@@ -1,7 +1,6 @@
 import type { readDataWarnings } from "../../core/clients/aws/local-data.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
-import { jobKey } from "../../core/cluster/services.ts";
-import { faultsOf, type ServiceRow } from "../../core/contracts/stored/services.ts";
+import { faultsOf, rowKey, type ServiceRow } from "../../core/contracts/stored/services.ts";
 import type { ShortService } from "../../core/contracts/stored/sweep-item.ts";
 import { quoted } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
@@ -39,11 +38,11 @@ export function* serviceProblems(
       subject: { kind: "nodes", id },
     };
   }
-  const remembered = new Map(short.map((job) => [jobKey(job), job]));
+  const remembered = new Map(short.map((each) => [rowKey(each), each]));
   for (const row of rows) {
-    const job = remembered.get(jobKey(row));
+    const known = remembered.get(rowKey(row));
     const isShort = row.healthy < row.desired;
-    const since = isShort ? ((row.healthy === 0 && job?.down) || job?.short)?.since : undefined;
+    const since = isShort ? ((row.healthy === 0 && known?.down) || known?.short)?.since : undefined;
     const saysOf = (table: typeof URGENT) =>
       row.problems.map(({ code }) => table[code]).find(Boolean);
     const urgent = saysOf(URGENT);

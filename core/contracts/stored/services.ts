@@ -121,6 +121,11 @@ export function faultsOf({ problems }: ServiceRow): string {
   return problems.flatMap(({ code, text }) => (code === "blocked" ? [] : text)).join("; ");
 }
 
+/** Identifies a task group. */
+export function rowKey(row: Pick<ServiceRow, "namespace" | "jobId" | "group">): string {
+  return JSON.stringify([row.namespace, row.jobId, row.group]);
+}
+
 export function isDown({ healthy, desired }: ServiceRow): boolean {
   return desired > 0 && healthy === 0;
 }

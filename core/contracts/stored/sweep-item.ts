@@ -20,10 +20,11 @@ export type ShortGroup = z.output<typeof ShortGroup>;
 /** The time in which a job has lacked replicas: when that began, was last seen, and was reported. */
 const Period = z.object({ since: Instant, seenAt: Instant, reportedAt: Instant.optional() });
 
-/** A job that is short of healthy replicas, and perhaps down. */
+/** A task group that is short of healthy replicas, and perhaps down. */
 const ShortService = z.object({
   namespace: z.string(),
   jobId: z.string(),
+  group: z.string(),
   short: Period,
   down: Period.optional(),
 });

@@ -101,7 +101,7 @@ export const FUNCTION_ALARMS = {
     commands: [IN_WORK],
   },
   "sweep-source-unread": {
-    severity: "routine",
+    severity: "urgent",
     of: ["sweep"],
     metric: METRICS.sweepBlind,
     ...OUTAGE,

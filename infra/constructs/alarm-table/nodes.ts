@@ -56,6 +56,13 @@ export const NODE_ALARMS = {
     means: "Somebody else may have taken the Vault secret id of a new instance.",
     commands: [IN_WORK, ENDED],
   },
+  "repair-blocked": {
+    severity: "urgent",
+    of: ["heal-node"],
+    metric: METRICS.repairBlocked,
+    means: "Services run on a broken node, and a job's local data keeps Drover from replacing it.",
+    commands: [IN_WORK],
+  },
   "work-held-off": {
     severity: "routine",
     of: [...FLOW_NAMES, "drain-server", "run-runbook", "scale-pools"],

@@ -34,7 +34,7 @@ export const SERVER_ALARMS = {
     commands: [IN_WORK],
   },
   "raft-voter-without-instance": {
-    severity: "routine",
+    severity: "urgent",
     of: ["sweep"],
     metric: METRICS.voterWithoutInstance,
     means: "A Nomad server still counts as a voter in raft, but its instance is gone.",

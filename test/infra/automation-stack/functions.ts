@@ -283,6 +283,8 @@ describe("alarms that are on", () => {
       .filter(({ AlarmActions }) => AlarmActions.includes(config.alarms.urgentTopicArn))
       .map(({ AlarmName }) => AlarmName);
     expect(waking).toContain("drover-drain-client-nomad-unavailable");
+    expect(waking).toContain("drover-sweep-sweep-source-unread");
+    expect(waking).toContain("drover-heal-node-repair-blocked");
     expect(waking.join()).not.toMatch(/too-old|patching/);
   });
 
