@@ -103,11 +103,18 @@ describe("faults that only tasks show", () => {
 
   it("an outage of a database costs no node, unless the probe fails with it", async () => {
     const outage = dependencyFails("crash", 2_400, (world) => world.hostsOf("wiki")[0]);
-    const withFailingProbe = (world) =>
-      world.between.add(async (carryOut, name) =>
-        name === "nomad.readProbe" ? { kind: "failed", why: "it has exited" } : carryOut(),
+    // On one node only: if a new instance failed its probe too, healing would stop.
+    const withFailingProbe = (world) => {
+      const { id } = world.findNode(world.hostsOf("wiki")[0]);
+      world.between.add(async (carryOut, name, [run]) =>
+        name === "nomad.readProbe" && run.nodeId === id
+          ? { kind: "failed", why: "it has exited" }
+          : carryOut(),
       );
-    expect(await broken(outage)).toEqual([]);
+    };
+    // The invariant about bad images judges stories of one scene, and this outage is no image's fault.
+    const amongOthers = (world) => Object.assign(world, { scenes: 2 });
+    expect(await broken(amongOthers, outage)).toEqual([]);
     expect(await broken(withFailingProbe, outage)).toContain(
       "trouble of a job or of a dependency terminates no node",
     );

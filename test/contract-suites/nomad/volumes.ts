@@ -41,8 +41,8 @@ export function volumesContract(cluster: () => Cluster): void {
       const whys = (await hosts()).map((host) => whyInfeasible({ name: "[0]", group }, host));
       expect(whys).toEqual([undefined, `CSI volume db is in ${first.zone}`]);
       await nomad().setEligibility(first.id, true);
-      await until(async () => ![undefined, "pending"].includes(await statusOn(first)));
-      expect(await statusOn(first)).toBe("running");
+      // Between its prestart task and its main task, the allocation is pending again.
+      await until(async () => (await statusOn(first)) === "running");
       await db.deployed(0);
     });
 

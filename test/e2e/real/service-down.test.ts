@@ -11,67 +11,64 @@ import { plusSeconds, RealClock } from "../../../local/clock.ts";
 import { LOCAL_TABLE } from "../../../local/stack/stack.ts";
 import { operator } from "../../contract-suites/nomad/clusters.ts";
 import { jobBody } from "../../contract-suites/nomad/jobs.ts";
-import { outsideGate } from "../../helpers/gate.ts";
 import { program } from "../machinery/programs.ts";
 import { Pools, until } from "../world/pools.ts";
 
 const POOL = "shop";
 const WEB = { id: "web", count: 3, nodePool: POOL };
 
-outsideGate(() =>
-  it("one notification names the job, and its command ends the alarm", async () => {
-    const counted: string[] = [];
-    const note = (name: string) => void counted.push(name);
-    const pools = await Pools.start({ [POOL]: { nodes: 1 } }, { count: note, seconds: note });
-    onTestFinished(() => pools.stop());
-    const { nomad, stack } = pools;
-    const get = (path: string) => operator(nomad, "GET", `/v1/job/web${path}`);
-    const running = async () =>
-      (await get("/allocations")).filter((each) => each.ClientStatus === "running").length;
-    const deploy = async (changes: object, status: string) => {
-      await operator(nomad, "POST", "/v1/jobs", jobBody({ ...WEB, ...changes }));
-      await until(async () => (await get("/deployment"))?.Status === status);
+it("one notification names the job, and its command ends the alarm", async () => {
+  const counted: string[] = [];
+  const note = (name: string) => void counted.push(name);
+  const pools = await Pools.start({ [POOL]: { nodes: 1 } }, { count: note, seconds: note });
+  onTestFinished(() => pools.stop());
+  const { nomad, stack } = pools;
+  const get = (path: string) => operator(nomad, "GET", `/v1/job/web${path}`);
+  const running = async () =>
+    (await get("/allocations")).filter((each) => each.ClientStatus === "running").length;
+  const deploy = async (changes: object, status: string) => {
+    await operator(nomad, "POST", "/v1/jobs", jobBody({ ...WEB, ...changes }));
+    await until(async () => (await get("/deployment"))?.Status === status);
+  };
+  const messages = () =>
+    [...stack.slack.messages.values()].filter(({ lines }) => lines[0].startsWith("web:"));
+  /** Whether the next whole sweep counts a service as down. */
+  const isAlarmOn = async () => {
+    counted.length = 0;
+    const sweeps = () => counted.filter((name) => name === METRICS.sweepSeconds).length;
+    await until(async () => sweeps() >= 2);
+    return counted.includes(METRICS.servicesDown);
+  };
+
+  await pools.use(POOL, async ([first]) => {
+    await deploy({}, "successful");
+    const update = { Canary: 1, HealthyDeadline: 4e9, ProgressDeadline: 6e9 };
+    await deploy({ fault: "crash", update }, "failed");
+    expect(await running()).toBe(3);
+
+    await pools.powerOff(first);
+    await until(async () => (await running()) === 0);
+    await pools.boot("i-e000000000000f001", POOL);
+    const { eventBridge } = stack.cluster.aws;
+    onTestFinished(eventBridge.schedule("fast-sweep", 5, stack.queues.sweep.queue, 0));
+    await until(backdateOutage);
+    await until(async () => messages().length > 0);
+    expect([await running(), await isAlarmOn()]).toEqual([0, true]);
+
+    const [{ lines }] = messages();
+    console.info(lines.join("\n"));
+    expect(lines.join(" ")).toContain("the deployment of version 1 has failed");
+    const env = {
+      PATH: `${dirname(program("nomad"))}:${process.env.PATH}`,
+      NOMAD_ADDR: nomad.address,
+      NOMAD_TOKEN: nomad.managementToken,
     };
-    const messages = () =>
-      [...stack.slack.messages.values()].filter(({ lines }) => lines[0].startsWith("web:"));
-    /** Whether the next whole sweep counts a service as down. */
-    const isAlarmOn = async () => {
-      counted.length = 0;
-      const sweeps = () => counted.filter((name) => name === METRICS.sweepSeconds).length;
-      await until(async () => sweeps() >= 2);
-      return counted.includes(METRICS.servicesDown);
-    };
-
-    await pools.use(POOL, async ([first]) => {
-      await deploy({}, "successful");
-      const update = { Canary: 1, HealthyDeadline: 4e9, ProgressDeadline: 6e9 };
-      await deploy({ fault: "crash", update }, "failed");
-      expect(await running()).toBe(3);
-
-      await pools.powerOff(first);
-      await until(async () => (await running()) === 0);
-      await pools.boot("i-e000000000000f001", POOL);
-      const { eventBridge } = stack.cluster.aws;
-      onTestFinished(eventBridge.schedule("fast-sweep", 5, stack.queues.sweep.queue, 0));
-      await until(backdateOutage);
-      await until(async () => messages().length > 0);
-      expect([await running(), await isAlarmOn()]).toEqual([0, true]);
-
-      const [{ lines }] = messages();
-      console.info(lines.join("\n"));
-      expect(lines.join(" ")).toContain("the deployment of version 1 has failed");
-      const env = {
-        PATH: `${dirname(program("nomad"))}:${process.env.PATH}`,
-        NOMAD_ADDR: nomad.address,
-        NOMAD_TOKEN: nomad.managementToken,
-      };
-      await promisify(execFile)("sh", ["-c", lines.at(-1)], { env });
-      expect(await running()).toBe(3);
-      await until(async () => !(await isAlarmOn()));
-      expect(messages()).toMatchObject([{ changes: 0 }]);
-    });
-  }, 900_000),
-);
+    await promisify(execFile)("sh", ["-c", lines.at(-1)], { env });
+    expect(await running()).toBe(3);
+    await until(async () => !(await isAlarmOn()));
+    expect(messages()).toMatchObject([{ changes: 0 }]);
+  });
+}, 900_000);
 
 /** No setting shortens the alarm's 15 minutes, so this edits the sweep's item. @returns whether it has seen the outage. */
 async function backdateOutage(): Promise<boolean> {
