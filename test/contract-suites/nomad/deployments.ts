@@ -7,6 +7,7 @@ import { jobsIn, runOn } from "./jobs.ts";
 
 const SHORT_DEADLINE = { HealthyDeadline: 4e9, ProgressDeadline: 6e9 };
 const NO_RESTARTS = { RestartPolicy: { Attempts: 0, Mode: "fail" } };
+const NO_RETRIES = { ...NO_RESTARTS, ReschedulePolicy: { Attempts: 0, Unlimited: false } };
 
 /** What Nomad does at a progress deadline, and after a deployment has failed. The last test ends the first client. */
 export function deploymentsContract(cluster: () => Cluster): void {
@@ -76,9 +77,7 @@ export function deploymentsContract(cluster: () => Cluster): void {
 
     test("a job that is down stays in the list after its allocations and its deployment are collected", async () => {
       const id = "contract-collected";
-      const never = { ReschedulePolicy: { Attempts: 0, Unlimited: false } };
-      const group = { ...NO_RESTARTS, ...never };
-      const job = jobOf({ id, fault: "driver", update: SHORT_DEADLINE, group });
+      const job = jobOf({ id, fault: "driver", update: SHORT_DEADLINE, group: NO_RETRIES });
       await job.register();
       await job.deployed(0, "failed");
       await until(async () => {
@@ -102,7 +101,8 @@ export function deploymentsContract(cluster: () => Cluster): void {
       await runOn(cluster(), nodes[0], inputs);
       for (const job of [canary, rolling, unchanged]) await job.deployed(0);
       await nomad().setEligibility(nodes[1].id, false);
-      const broken = { image: "2", fault: "driver" } as const;
+      // If a failed allocation awaits rescheduling when its node dies, Nomad at times fails to mark the others as lost.
+      const broken = { image: "2", fault: "driver", group: NO_RETRIES } as const;
       await canary.register({ ...broken, update: { ...SHORT_DEADLINE, Canary: 1 } });
       await rolling.register({ ...broken, update: SHORT_DEADLINE });
       for (const job of [canary, rolling]) await job.deployed(1, "failed");
