@@ -121,6 +121,8 @@ const REPAIRS: Readonly<Record<string, string>> = {
   "no-migration": "raise the job's migrate.max_parallel, or pass --accept-downtime JOB",
   pinned: "change the job's constraint, or pass --accept-downtime JOB",
   dependency: "repair that server: drover doctor",
+  deployment:
+    "wait for the deployment, promote its canaries, or revert the job: nomad job status JOB",
   degraded: "wait until all replicas are healthy, or repair the job: nomad job status JOB",
 };
 

@@ -151,6 +151,7 @@ const UNHINDERED = { siblings: [], isSurgedByOther: false, mayScale: true, isBro
 /** For blockers that no rule of the policy lifts. */
 const REPAIRS: Readonly<Partial<Record<Blocker, string>>> = {
   "no-capacity": "add a node on which it fits, or free capacity",
+  deployment: "finish the deployment, or revert the job",
   pinned: "change that constraint",
   "no-migration": "set migrate.max_parallel to 1",
   "last-replica": "run a healthy replica on another node",
@@ -180,6 +181,8 @@ function serviceOf({
   job,
   type,
   allocations,
+  deployment,
+  stuck,
 }: ServiceStatus): (nodeId: NomadNodeId, own: readonly AllocationStatus[]) => ServiceSnapshot {
   const replicas = allocations.filter(isLive);
   const started = replicas.filter(({ isPending, isCanary }) => !isPending && !isCanary);
@@ -189,7 +192,9 @@ function serviceOf({
   });
   const health = healthOf(started, results, type === "system");
   const isHealthy = new Set(health.healthy);
-  const ofJob = { ...job, groups: [group] };
+  // A deployment that advances ends by itself, so no replica counts as outdated.
+  const isAdvancing = deployment?.status === "running" && !stuck;
+  const ofJob = { ...job, groups: [group], ...(isAdvancing && { version: 0 }) };
   return (nodeId, own) => {
     const elsewhere = health.healthy.find((each) => each.nodeId !== nodeId);
     const some = elsewhere ? [...own.filter(isLive), elsewhere] : replicas;

@@ -64,7 +64,7 @@ export type NamedMove = {
 
 /**
  * The disruption check. A node may be drained by choice if none of its moves is blocked: each service has all of its
- * replicas healthy, keeps one throughout or may restart, has capacity elsewhere, and leaves no data behind.
+ * replicas healthy, keeps one throughout or may restart, keeps its version, has capacity elsewhere, and leaves no data behind.
  * @returns a move for each task group, or one for each of its blockers.
  */
 export function movesOf(snapshot: Snapshot, policy: DisruptionPolicy): Move[] {
@@ -78,6 +78,7 @@ export function movesOf(snapshot: Snapshot, policy: DisruptionPolicy): Move[] {
       missingCapacity(snapshot, service, strategy),
       failingDependency(snapshot, service),
       degraded(snapshot, service, strategy),
+      unfinishedDeployment(snapshot.nodeId, service),
     ].filter((each) => each !== undefined);
     return blockers.length > 0
       ? blockers.map((each) => ({ group, ...each }))
@@ -229,6 +230,20 @@ function failingDependency({ failing }: Snapshot, { group, own }: Service): Bloc
   return blocked("dependency", server === "consul" ? "Consul" : "Vault");
 }
 
+/**
+ * Nomad gives a moved replica the job's latest version, also after that has failed. While canaries are not promoted it
+ * looks for the earlier version's deployment instead, but may have collected that (`downgradedJobForPlacement`).
+ */
+export function unfinishedDeployment(nodeId: NomadNodeId, service: Service): Blocked | undefined {
+  const { job, replicas, own } = service;
+  const isAtRisk = (each: Replica): boolean => each.nodeId === nodeId && each.version < job.version;
+  if (own[0]?.jobType !== "service" || !mayServe(service).some(isAtRisk)) return undefined;
+  const state = replicas.some(({ isCanary }) => isCanary)
+    ? "canaries are not promoted"
+    : "deployment has not succeeded";
+  return blocked("deployment", `version ${job.version}, whose ${state}`);
+}
+
 /** A service whose checks can't be read is not known to be degraded, and never counts as broken. */
 function degraded(
   { nodeId, isFailing }: Snapshot,
@@ -306,6 +321,7 @@ const BLOCKERS: Readonly<Record<Blocker, (group: string, cause: string | undefin
   pinned: (group, cause) => `${group} is pinned to this node by its ${cause}`,
   dependency: (group, cause) => `a replacement of ${group} needs ${cause}, which is failing`,
   degraded: (group) => `${group} lacks healthy replicas`,
+  deployment: (group, cause) => `a moved replica of ${group} could get ${cause}`,
   unknown: (group, cause) => `${group} can't be judged: ${cause}`,
 };
 

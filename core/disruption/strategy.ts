@@ -13,6 +13,7 @@ export type Blocker =
   | "pinned"
   | "dependency"
   | "degraded"
+  | "deployment"
   | "unknown";
 
 export interface Blocked {

@@ -3,12 +3,12 @@ import { isSilent } from "../../core/cluster/identity.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
 import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts";
 import type { JobRef } from "../../core/cluster/ports/workloads.ts";
-import { isRunning, isStoppedLast, readServices } from "../../core/cluster/services.ts";
+import { isLive, isRunning, isStoppedLast, readServices } from "../../core/cluster/services.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Stake } from "../../core/data/stake.ts";
-import { mayServe } from "../../core/disruption/moves.ts";
+import { describeBlocker, mayServe, unfinishedDeployment } from "../../core/disruption/moves.ts";
 import { again, next, waitFor } from "../../core/engine/engine.ts";
 import { waitUntilTerminated } from "../../core/nodes/clean-up.ts";
 import { isAccepted, isListed } from "../../core/nodes/harm.ts";
@@ -28,7 +28,7 @@ import {
   readLostReplacements,
 } from "./replacements.ts";
 import { abort } from "./rollback.ts";
-import { advance, type DrainPass, type DrainStep, isIn, noteHarm } from "./state.ts";
+import { advance, type DrainPass, type DrainStep, isIn, noteHarm, reset } from "./state.ts";
 import { restoreCount, surgeOf } from "./surge.ts";
 
 /** Cancels a voluntary drain when a replacement is not placed or does not become healthy, or when time runs out. */
@@ -46,6 +46,12 @@ export const supervise: DrainStep = {
     const open = await checkReplacements(pass, node, allocations);
     if (!Array.isArray(open)) return open;
     await endSurges(pass, allocations);
+    const canaries = await findNewCanaries(pass, node, left);
+    if (canaries) {
+      // The next pass takes the drain back, and the disruption check then holds it.
+      reset(pass, "cordoned");
+      return again(1, canaries);
+    }
     const { noDeadline, startedAt = pass.now } = pass.record.progress.drain ?? {};
     if (!noDeadline || secondsBetween(startedAt, pass.now) < pass.policy.timeoutSeconds)
       return next;
@@ -274,6 +280,24 @@ function isDataLeft(pass: DrainPass, allocation: Allocation): boolean {
   // A request that keeps the instance has not agreed to its end.
   const isOverruled = pass.plan.action === "replace" && pass.request?.action === "drain";
   return isNoted && (isOverruled || !isAccepted(pass, allocation));
+}
+
+/** Names a deployment with canaries that has begun during the drain, while replicas of its job have yet to move. */
+async function findNewCanaries(
+  pass: DrainPass,
+  node: NomadNode,
+  left: readonly Allocation[],
+): Promise<string | undefined> {
+  if (pass.record.progress.drain?.by !== "drover") return undefined;
+  const waiting = left.filter(
+    (each) => isLive(each) && each.outline.hasCanary && !isAccepted(pass, each),
+  );
+  for (const service of await readServices(pass, waiting, () => false)) {
+    const hasCanaries = service.replicas.some(({ isCanary }) => isCanary);
+    const blocker = hasCanaries && unfinishedDeployment(node.id, service);
+    if (blocker) return describeBlocker({ group: service.group, ...blocker });
+  }
+  return undefined;
 }
 
 /** A raised count is at the mercy of whoever changes the job, so it ends as soon as the job has left the node. */

@@ -8,6 +8,11 @@ interface Deployment {
   status: "running" | "successful" | "failed";
   /** The version that serves until the canaries are promoted; null without canaries. */
   stable: ModelJob | null;
+  /**
+   * Nomad finds that version by its deployment, which it collects once none of the allocations that this has placed is left.
+   * The replacements of that version's allocations then get the new one.
+   */
+  readonly isStableCollected: boolean;
   healthy: number;
   cancelDeadline?: Cancel;
 }
@@ -141,7 +146,14 @@ export class Deployments {
     const staying = live.filter(({ canary }) => !canary);
     const other = staying.find((each) => each.job.image !== job.image);
     const stable = job.canaries > 0 && other ? other.job : null;
-    const deployment: Deployment = { job, status: "running", stable, healthy: 0 };
+    const isStableCollected = !staying.some((each) => each.job === stable && each.inDeployment);
+    const deployment: Deployment = {
+      job,
+      status: "running",
+      stable,
+      isStableCollected,
+      healthy: 0,
+    };
     this.#latest.set(groupKey(job), deployment);
     for (const each of staying) {
       if (each.job.image !== job.image) continue;

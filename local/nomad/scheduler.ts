@@ -215,8 +215,13 @@ export class Scheduler {
     replaced: readonly ModelAllocation[],
   ): void {
     const used = new Set(allocations.filter((a) => !terminal(a)).map(({ nodeId }) => nodeId));
-    const { stable, status } = this.deployments.of(job) ?? {};
-    const copies = this.#missing(stable ?? job, job.count, false, replaced);
+    const { stable, status, isStableCollected } = this.deployments.of(job) ?? {};
+    const copies = this.#missing(
+      stable && !isStableCollected ? stable : job,
+      job.count,
+      false,
+      replaced,
+    );
     const canaries = stable ? this.#missing(job, job.canaries, true, replaced) : [];
     // A deployment that has failed or has canaries only replaces what is moved or lost just now.
     const isHeld = status === "failed" || Boolean(stable);

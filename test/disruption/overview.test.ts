@@ -141,7 +141,7 @@ describe("the row of a task group", () => {
     nomad.registerJob(job);
     await row();
     const next = nomad.registerJob({ ...job, image: "2" });
-    expect(await row()).toMatchObject({ healthy: 2, codes: ["deployment"] });
+    expect(await row()).toMatchObject({ healthy: 2, codes: ["deployment", "blocked"] });
     nomad.promote(next);
     expect(await row()).toMatchObject({ codes: [] });
   });

@@ -4,8 +4,8 @@ import { Runbooks } from "./runbooks.ts";
 /** A small cluster whose first node is drained, seen from its services. */
 export class Services extends Runbooks {
   /** One in which all copies of a job run on the first node, and the other nodes are empty. */
-  static async packed(job) {
-    const world = new Services();
+  static async packed(job, options = {}) {
+    const world = new Services(options);
     await world.clock.advance(1);
     const others = world.instances.slice(1).map((id) => world.node(id));
     for (const node of others) world.nomad.writes.setEligibility(node, false);

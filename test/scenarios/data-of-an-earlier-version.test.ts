@@ -9,6 +9,9 @@ it("local data blocks a drain although the job's latest version has none", async
   await world.startWork({ id: "notes", count: 2, image: "next", canaries: 1 });
   world.askFor("Replace");
   await world.clock.advance(120);
-  expect((await world.record())?.progress.blockers).toMatchObject([{ blocker: "local-data" }]);
+  expect((await world.record())?.progress.blockers).toMatchObject([
+    { blocker: "local-data" },
+    { blocker: "deployment" },
+  ]);
   expect(world.running()).toContain(replica);
 });

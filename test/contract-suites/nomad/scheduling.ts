@@ -3,6 +3,7 @@ import { openApi } from "../../../core/clients/http/api.ts";
 import { createServiceAllocations } from "../../../core/clients/nomad/allocations.ts";
 import { NOMAD } from "../../../core/clients/nomad/index.ts";
 import { createServicesReader } from "../../../core/clients/nomad/services.ts";
+import type { Replica } from "../../../core/cluster/ports/workloads.ts";
 import { type Cluster, operator } from "./clusters.ts";
 import { clientOf, jobBody, jobsIn, MIGRATING, NO_DEADLINE } from "./jobs.ts";
 
@@ -19,6 +20,17 @@ const CHECKED = {
     },
   ],
 };
+
+const NO_RETRIES = {
+  RestartPolicy: { Attempts: 0, Mode: "fail" },
+  ReschedulePolicy: { Attempts: 0, Unlimited: false },
+};
+
+async function versionsOf(job: { copies(): Promise<Replica[]> }): Promise<string[]> {
+  return (await job.copies())
+    .map((each) => `${each.version}${each.isCanary ? " canary" : ""}`)
+    .sort();
+}
 
 /** Where work is placed, when it counts as healthy, and what a drain makes of both. */
 export function schedulingContract(cluster: () => Cluster): void {
@@ -245,9 +257,40 @@ export function schedulingContract(cluster: () => Cluster): void {
       expect(await job.copies()).toContainEqual(old);
       await nomad().drain(from.id, NO_DEADLINE);
       await until(async () => (await job.copies()).every(({ nodeId }) => nodeId === to.id));
-      expect((await job.copies()).map(({ isCanary }) => isCanary).sort()).toEqual([false, true]);
+      expect(await versionsOf(job)).toEqual(["0", "1 canary"]);
       await job.deployed(1, "running");
     });
+
+    test.each([
+      ["awaits its promotion", {}, "running"],
+      ["has failed", { fault: "driver", group: NO_RETRIES }, "failed"],
+    ] as const)(
+      "once its own deployment is collected, a moved replica gets the version of a canary that %s",
+      async (_name, changes, status) => {
+        const id = `contract-canary-${status}`;
+        const job = jobOf({
+          id,
+          update: { Canary: 1, HealthyDeadline: 3e9, ProgressDeadline: 6e9 },
+        });
+        await job.runOnFirst();
+        const [first, second] = cluster().nodes;
+        await nomad().drain(first.id, NO_DEADLINE);
+        await until(async () => !(await nomad().node(first.id))?.drain);
+        await until(async () => (await job.copies()).some(({ healthy }) => healthy));
+        await nomad().setEligibility(first.id, true);
+        await nomad().setEligibility(second.id, false);
+        await operator(cluster(), "PUT", "/v1/system/gc");
+        await job.register({ image: "2", ...changes });
+        await job.deployed(1, status);
+        await nomad().drain(second.id, NO_DEADLINE);
+        const moved = async () =>
+          (await get(`/v1/job/${id}/allocations`)).filter(
+            (each) => each.NodeID === first.id && each.JobVersion === 1,
+          );
+        await until(async () => (await moved()).length === 2);
+        expect(await versionsOf(job)).not.toContain("0");
+      },
+    );
 
     test("a canary that never gets healthy ends with its deployment, and scaling starts another", async () => {
       const job = jobOf({ id: "contract-bad-canary" });
