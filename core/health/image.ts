@@ -10,7 +10,7 @@ import { failsToStart, familyOf, isSameTask, works } from "./outcomes.ts";
 /** A batch job also fails for its input. */
 const BATCH_FAILURES = 2;
 /** Failures within this time of each other may have one cause outside the nodes. */
-const SAME_TIME_SECONDS = 120;
+export const SAME_TIME_SECONDS = 120;
 
 /**
  * The allocations on new nodes that count against their image, also those that Nomad has rescheduled since.

@@ -34,14 +34,16 @@ export function isSameTask(one: TaskOutcome, other: TaskOutcome): boolean {
 /**
  * Reads what is needed to judge some nodes: their allocations, the allocations of the jobs that have failed there since a
  * time, and those of the other nodes on which these jobs fail. Without such a failure that is one list.
+ * @param hasFailed which allocations count as failed.
  */
 export async function readOutcomes(
   nomad: TaskOutcomes,
   nodes: readonly NomadNodeId[],
   since: Date,
+  hasFailed: (outcome: TaskOutcome) => boolean = failsToStart,
 ): Promise<TaskOutcome[]> {
   const own = await nomad.outcomesOn(nodes);
-  const failed = own.filter((each) => failsToStart(each) && each.createdAt >= since);
+  const failed = own.filter((each) => hasFailed(each) && each.createdAt >= since);
   const jobs = failed.map(({ namespace, jobId }) => ({ namespace, jobId: parentOf(jobId) }));
   const ofJobs = await nomad.outcomesOf(jobs);
   const others = ofJobs.flatMap(({ failure, nodeId }) =>

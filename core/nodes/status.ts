@@ -92,6 +92,8 @@ interface HealthStatus {
   readonly failingTasks:
     | { readonly jobs: readonly string[]; readonly evidence: string; readonly isCordoned: boolean }
     | undefined;
+  /** The replicas that failed their checks when healing last read them, by their short ids. */
+  readonly failingChecks: readonly { readonly id: string; readonly since: Date }[];
   /** The latest probe, if it has passed or could not run: when it began, and for which jobs. */
   readonly lastProbe: { readonly at: Date; readonly jobs: readonly string[] } | undefined;
   /** Healing has begun only because tasks fail, and has found nothing against the node. */
@@ -183,6 +185,7 @@ function healthStatusOf(record: NodeItem): HealthStatus {
     failingTasks: tasks?.evidence
       ? { jobs: tasks.jobs, evidence: tasks.evidence, isCordoned: cordoned }
       : undefined,
+    failingChecks: heal.failingChecks ?? [],
     lastProbe: probe?.result === "passed" || probe?.result === "unavailable" ? probe : undefined,
     isOnlySuspected: isForTasks && !condition && !tasks,
     wasCordonedByHealing: heal.cordon !== undefined,

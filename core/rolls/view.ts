@@ -91,7 +91,7 @@ export interface NewTasks {
     /** The new instances that those replicas must not move to. */
     readonly avoid: readonly InstanceId[];
   };
-  /** Tasks have been placed there, and none has proved to work yet. */
+  /** Tasks have been placed there, and none has proved to work yet, or one has just had an incident. */
   readonly isUndecided?: boolean;
   /** Nomad has not judged the health of every replica there yet. */
   readonly awaitsVerdict?: boolean;

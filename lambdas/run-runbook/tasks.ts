@@ -8,8 +8,16 @@ import {
   failuresOfImage,
   isUndecided,
 } from "../../core/health/image.ts";
-import { describeFailure, readOutcomes } from "../../core/health/outcomes.ts";
+import { describeFailure, failsToStart, readOutcomes } from "../../core/health/outcomes.ts";
+import { shortId } from "../../core/nodes/harm.ts";
+import { type NodeStatus, statusOf } from "../../core/nodes/status.ts";
 import { groupOf } from "../../core/rolls/group.ts";
+import {
+  incidentsOf,
+  isConfirmed,
+  lateFailuresOf,
+  type Observed,
+} from "../../core/rolls/late-failures.ts";
 import type { Roll } from "../../core/rolls/roll.ts";
 import { proven, replacementsOf } from "../../core/rolls/slots.ts";
 import type { NewTasks } from "../../core/rolls/view.ts";
@@ -34,7 +42,7 @@ export async function readNewTasks(roll: Roll, pass: RunPass): Promise<NewTasks>
     .flatMap(({ id }) => id ?? []);
   const all = new Set([...newest, ...members.map(({ instanceId }) => instanceId)]);
   const current = [...all].filter((id) => !outdated.has(id));
-  return (await unlessRefused(pass, judgeTasks(pass, current))) ?? {};
+  return (await unlessRefused(pass, judgeTasks(pass, current, [...outdated]))) ?? {};
 }
 
 /** An attached cluster need not let run-runbook log in. A roll then goes by the agents alone, and its outcome says so. */
@@ -53,34 +61,65 @@ async function unlessRefused<Value>(
   }
 }
 
-async function judgeTasks(pass: RunPass, current: readonly InstanceId[]): Promise<NewTasks> {
+async function judgeTasks(
+  pass: RunPass,
+  current: readonly InstanceId[],
+  outdated: readonly InstanceId[],
+): Promise<NewTasks> {
   const { now, record } = pass;
   const watched = await byNomadNode(pass, current.slice(0, MAX_WATCHED));
   if (watched.size === 0) return {};
   const { askedAt, continuedAt: since = askedAt } = record;
   const nodes = [...watched.keys()];
-  const all = await readOutcomes(await pass.ports.nomad(), nodes, since);
+  const hasFailed = (each: TaskOutcome): boolean =>
+    failsToStart(each) || incidentsOf(withChecks(each, watched), now).length > 0;
+  const all = await readOutcomes(await pass.ports.nomad(), nodes, since, hasFailed);
+  const judge = (newer: Nodes, older: Nodes = new Map()) => {
+    const known = new Map([...newer, ...older]);
+    const observed = all.map((each) => withChecks(each, known));
+    const late = lateFailuresOf([...newer.keys()], observed, since, now);
+    const starts = failuresOfImage([...newer.keys()], all, since, now);
+    const failures = [
+      ...starts.map((of) => ({ of, why: describeFailure(of) })),
+      ...late.filter((each) => isConfirmed(each, now)),
+    ];
+    return { failures: failures.filter(({ of }) => watched.has(of.nodeId)), late };
+  };
+  let found = judge(watched);
+  if (found.failures.length > 0) {
+    const [others, old] = await Promise.all([
+      byNomadNode(pass, current.slice(MAX_WATCHED, MAX_COMPARED)),
+      byNomadNode(pass, outdated.slice(0, MAX_COMPARED)),
+    ]);
+    found = judge(new Map([...watched, ...others]), old);
+  }
+  const { failures, late } = found;
+  const [first] = failures;
+  const instance = first && watched.get(first.of.nodeId)?.id;
   const onWatched = all.filter(({ nodeId }) => watched.has(nodeId));
-  const isSuspected = failuresOfImage(nodes, all, since, now).length > 0;
-  const others = await byNomadNode(
-    pass,
-    isSuspected ? current.slice(MAX_WATCHED, MAX_COMPARED) : [],
-  );
-  const failures = failuresOfImage([...nodes, ...others.keys()], all, since, now);
-  const first = failures.find(({ nodeId }) => watched.has(nodeId));
-  const instance = first && watched.get(first.nodeId);
   const replicas = onWatched.filter(isReplica);
   if (!instance) {
     const awaitsVerdict = replicas.some(({ healthy }) => healthy === undefined);
-    return { isUndecided: isUndecided(onWatched, now), awaitsVerdict };
+    return { isUndecided: isUndecided(onWatched, now) || late.length > 0, awaitsVerdict };
   }
-  const why = `on the new node ${instance}, ${describeFailure(first)}, but it works on the old nodes`;
+  const why = `on the new node ${instance}, ${first.why}, but it works on the old nodes`;
   const established = establishedNodes(all, since, now);
   const suspects = [...watched].filter(([node]) => !established.has(node));
-  const evacuate = suspects.flatMap(([node, id]) =>
-    replicas.some(({ nodeId, healthy }) => nodeId === node && !healthy) ? id : [],
+  const unwell = replicas.filter(
+    ({ id, healthy }) => !healthy || late.some(({ of }) => of.id === id),
   );
-  return { failure: { why, instance, evacuate, avoid: suspects.map(([, id]) => id) } };
+  const evacuate = suspects.flatMap(([node, { id }]) =>
+    unwell.some(({ nodeId }) => nodeId === node) ? id : [],
+  );
+  return { failure: { why, instance, evacuate, avoid: suspects.map(([, { id }]) => id) } };
+}
+
+/** The sweep and healing read the checks of all nodes, and unlike run-runbook they may read Consul's. */
+function withChecks(outcome: TaskOutcome, nodes: Nodes): Observed {
+  const failing = nodes
+    .get(outcome.nodeId)
+    ?.failingChecks.find(({ id }) => id === shortId(outcome));
+  return failing ? { ...outcome, failsChecksSince: failing.since } : outcome;
 }
 
 /** The system jobs for which a new instance has to wait before it counts as healthy. */
@@ -104,15 +143,22 @@ function isReplica({ state, jobType }: TaskOutcome): boolean {
   return state === "live" && jobType === "service";
 }
 
+interface Node<Id> extends Pick<NodeStatus, "failingChecks"> {
+  readonly id: Id;
+}
+
+type Nodes<Id = InstanceId> = ReadonlyMap<NomadNodeId, Node<Id>>;
+
 /** Instances without a Nomad node are left out. */
 async function byNomadNode<Id extends NodeId>(
   { ports }: RunPass,
   ids: readonly Id[],
-): Promise<Map<NomadNodeId, Id>> {
-  const found = ids.map(async (id): Promise<[NomadNodeId, Id][]> => {
+): Promise<Nodes<Id>> {
+  const found = ids.map(async (id): Promise<[NomadNodeId, Node<Id>][]> => {
     const record = await ports.nodes.get(id).catch(ifUnreadable(undefined));
     const node = record?.nomadNodeId ?? (await (await ports.nomad()).findNodes(id, []))[0]?.id;
-    return node ? [[node, id]] : [];
+    const failingChecks = record ? statusOf(record).failingChecks : [];
+    return node ? [[node, { id, failingChecks }]] : [];
   });
   return new Map((await Promise.all(found)).flat());
 }

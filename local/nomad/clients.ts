@@ -365,7 +365,7 @@ export class Clients {
   #crash(allocation: ModelAllocation, attempts: number): void {
     if (!this.runs(allocation) || this.#stopping.has(allocation)) return;
     const { crash, restarts } = allocation.job;
-    const exit = terminated(crash?.isOutOfMemory ?? false);
+    const exit = terminated((crash ?? this.faults.of(allocation))?.isOutOfMemory ?? false);
     if (allocation.starts > attempts) {
       this.#end(allocation, "failed", exit, GIVEN_UP);
       return;

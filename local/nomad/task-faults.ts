@@ -16,6 +16,8 @@ export interface JobFault {
   readonly hitsRunning?: boolean | undefined;
   /** For `crash`: how long a task runs. It serves until then if that is given. @default 5 */
   readonly afterSeconds?: number | undefined;
+  /** For `crash`: the kernel kills it. @default false */
+  readonly isOutOfMemory?: boolean | undefined;
 }
 
 /** What is wrong with a machine whose agent and task driver look healthy. */

@@ -160,6 +160,29 @@ describe("services", () => {
   });
 });
 
+describe("a service that has started well on the new image", () => {
+  it("stops the roll when it fails its checks later, and returns to the old nodes", async () => {
+    const world = await pool(OWNED, WEB);
+    await startSettledSweeping(world);
+    const id = roll(world);
+    const { nomad } = world.cluster;
+    const findMoved = () =>
+      nomad.serving("web").find((each) => each.health && !world.instances.includes(each.nodeName));
+    await world.until(findMoved);
+    await world.clock.advance(200);
+    nomad.setFailing(findMoved());
+    expect((await world.ended(id))?.why).toContain("web fails its health checks, but it works");
+    await world.clock.advance(60);
+    expect([oldNodesLeft(world), nomad.serving("web").length]).toEqual([2, 3]);
+  });
+
+  it("rejects no image if it crashes now and then on all nodes", async () => {
+    const world = await pool(OWNED, { ...WEB, crash: { afterSeconds: 400 } });
+    await world.clock.advance(500);
+    expect((await world.ended(roll(world)))?.outcome).toBe("done");
+  });
+});
+
 it("a roll stops if the jobs of a batch pool fail on its new nodes", async () => {
   const world = await pool(OWNED);
   const submit = (number) =>

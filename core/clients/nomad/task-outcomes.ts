@@ -46,6 +46,7 @@ export function outcomeOf(body: WithTasks): TaskOutcome {
   const isStarting =
     state === "live" && status.isPending && !started && !tasks.some((each) => causeIn(each));
   const pending = isStarting ? pendingOf(tasks, events) : undefined;
+  const crashes = status.exits.flatMap(crashOf);
   return {
     ...{ id, namespace, jobId, group, jobType, version, nodeId, createdAt, healthy },
     changedAt: status.changedAt,
@@ -53,6 +54,8 @@ export function outcomeOf(body: WithTasks): TaskOutcome {
     state,
     failure: hasFailed(status) ? failureOf(status, tasks, events) : undefined,
     pending,
+    ...(crashes.length > 0 && { crashes }),
+    ...(status.isMigrating && status.nextId && { movedTo: status.nextId }),
     ...(state === "ended" && body.ClientStatus === "pending" && { isStopPending: true }),
   };
 }
@@ -64,6 +67,12 @@ function stateOf({ ClientStatus, DesiredStatus }: WithTasks): TaskOutcome["state
 }
 
 type Status = ReturnType<typeof summarize>;
+
+/** A task without an exit code has not run, as after a pull that Nomad repeats. */
+function crashOf({ at, code, isOutOfMemory }: Status["exits"][number]): TaskFailure | [] {
+  if (code === undefined) return [];
+  return { kind: "crash", at, message: isOutOfMemory ? "out of memory" : `exit code ${code}` };
+}
 
 /** Two exits that are further apart are no crash loop. */
 const LOOP_SECONDS = 120;

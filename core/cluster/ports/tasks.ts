@@ -42,6 +42,10 @@ export interface TaskOutcome extends JobRef {
   /** Nomad's verdict. Batch jobs get none, and before Nomad 1.11 neither do system jobs. */
   readonly healthy: boolean | undefined;
   readonly failure: TaskFailure | undefined;
+  /** The exits of its tasks that Nomad still lists, also those after which they have run again. */
+  readonly crashes?: readonly TaskFailure[];
+  /** The id of the allocation that has replaced it in a drain. */
+  readonly movedTo?: string;
   /** It has been so since `createdAt`. Batch jobs get no verdict, so nothing else shows a driver that hangs. */
   readonly pending?: PendingStart | undefined;
   /** Nomad has told it to stop at `changedAt`, and it is still pending. A start that hangs can't be stopped. */
