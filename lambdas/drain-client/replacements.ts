@@ -125,13 +125,31 @@ export async function readLostReplacements(pass: Pass, node: NomadNode): Promise
     (each) =>
       each.jobType === "service" && each.nextId && !each.isUnhealthy && hasMoved(pass, each),
   );
-  const services = await readServices(pass, moved, () => false);
+  const services = await readServices(pass, await withoutReplacement(pass, moved), () => false);
   const found = await Promise.all(
     services.flatMap((service) => service.own.map((from) => readReplacement(pass, service, from))),
   );
   return found
     .filter(({ state }) => state === "failed" || state === "unhealthy" || state === "unplaced")
     .map((each) => ({ ...each, needsDisk: false }));
+}
+
+/** Those of which no replacement runs well. A service can have thousands of replicas, so only their namesakes are read. */
+async function withoutReplacement(
+  { ports }: Pass,
+  moved: readonly Allocation[],
+): Promise<Allocation[]> {
+  const left = [...Map.groupBy(moved, ({ namespace }) => namespace)].map(
+    async ([namespace, own]) => {
+      const replicas = await ports.nomad.replicasNamed(
+        namespace,
+        own.map(({ name }) => name),
+      );
+      const well = replicas.filter(({ healthy, isCanary }) => healthy !== false && !isCanary);
+      return own.filter((from) => !well.some(({ name }) => name === from.name));
+    },
+  );
+  return (await Promise.all(left)).flat();
 }
 
 /** A replacement is not healthy before Nomad's verdict, so until then only the measuring of a gap needs checks. */

@@ -9,6 +9,7 @@ const FIELDS: Fields<ModelAllocation> = {
   ClientStatus: ({ clientStatus }) => clientStatus,
   DesiredStatus: ({ desiredStatus }) => desiredStatus,
   JobID: ({ job }) => job.id,
+  Name: allocationName,
   NodeID: ({ nodeId }) => nodeId,
   "Job.Type": ({ job }) => job.type,
 };

@@ -32,16 +32,15 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
     return (await http.read({ method: "GET", path, query: { namespace } }, schema))?.value;
   }
 
-  async function readStubs(namespace: string, refs: readonly JobRef[]): Promise<Stub[]> {
-    const ids = refs.map(({ jobId }) => jobId);
-    const list = async (ofJobs: string): Promise<Stub[] | undefined> => {
-      const filter = `${ofJobs} and ClientStatus matches "^(pending|running)$"`;
+  async function readStubs(namespace: string, filters: readonly string[]): Promise<Stub[]> {
+    const list = async (wanted: string): Promise<Stub[] | undefined> => {
+      const filter = `${wanted} and ClientStatus matches "^(pending|running)$"`;
       const query = { namespace, filter, task_states: "false" };
       return (await http.read({ method: "GET", path: "/v1/allocations", query }, Stubs))?.value;
     };
-    const lists = filtersFor("JobID", ids).map(list);
+    const lists = filters.map(list);
     const stubs = (await Promise.all(lists)).flatMap((some) => some ?? []);
-    // Two filters can match the same job.
+    // Two filters can match the same allocation.
     return [...new Map(stubs.map((stub) => [stub.ID, stub])).values()];
   }
 
@@ -52,7 +51,17 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
       );
     }
     const namespaces = [...Map.groupBy(refs, ({ namespace }) => namespace)];
-    const stubs = await Promise.all(namespaces.map((each) => readStubs(...each)));
+    const stubs = await Promise.all(
+      namespaces.map(([namespace, own]) =>
+        readStubs(
+          namespace,
+          filtersFor(
+            "JobID",
+            own.map(({ jobId }) => jobId),
+          ),
+        ),
+      ),
+    );
     const byJob = Map.groupBy(stubs.flat(), (each) =>
       jobKey({ namespace: each.Namespace, jobId: each.JobID }),
     );
@@ -67,6 +76,8 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
   return {
     job: inBatches(Number.POSITIVE_INFINITY, readRunningJobs, process.nextTick),
     copies: inBatches(LISTED_JOBS.max, readReplicas, process.nextTick),
+    replicasNamed: async (namespace, names) =>
+      replicasOf(await readStubs(namespace, filtersFor("Name", names))),
     endedUnjudged: async (job) => (await read(job, "/allocations", EndedUnjudged)) ?? [],
     async passesChecks({ namespace }, id) {
       const path = `/v1/client/allocation/${id}/checks`;

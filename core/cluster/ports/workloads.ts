@@ -162,6 +162,8 @@ export interface Workloads {
   job(job: JobRef): Promise<Job | undefined>;
   /** Without `read-job` in the namespace this is `denied`, unlike a node's list. */
   copies(job: JobRef): Promise<Replica[]>;
+  /** The replicas with these names, such as `web.main[3]`, and perhaps a few more. */
+  replicasNamed(namespace: string, names: readonly string[]): Promise<Replica[]>;
   /** The ids of its allocations that were lost or told to stop before Nomad had judged their health. */
   endedUnjudged(job: JobRef): Promise<string[]>;
   /** Whether the checks that Nomad runs for an allocation pass now; undefined if there are no results. */

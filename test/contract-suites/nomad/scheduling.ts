@@ -255,6 +255,9 @@ export function schedulingContract(cluster: () => Cluster): void {
       await job.register({ image: "2" });
       await until(async () => (await job.copies()).some((each) => each.isCanary && each.healthy));
       expect(await job.copies()).toContainEqual(old);
+      const named = (number: number) =>
+        nomad().replicasNamed("default", [`contract-canary.g[${number}]`]);
+      expect([(await named(0)).length, await named(1)]).toEqual([2, []]);
       await nomad().drain(from.id, NO_DEADLINE);
       await until(async () => (await job.copies()).every(({ nodeId }) => nodeId === to.id));
       expect(await versionsOf(job)).toEqual(["0", "1 canary"]);
