@@ -10,11 +10,13 @@ import { isSound } from "../health/conditions.ts";
  * to, are gone without a replacement in service, are down or are cordoned.
  * @param held the nodes that are about to be drained.
  * @param self the node that asks for a slot, which is left out.
+ * @param surge the instances that the node's roll has added. The pool lacks nothing while so many have yet to join.
  */
 export function countUnavailable(
   roster: Roster,
   held: readonly SlotHolder[],
   self?: SlotHolder & { readonly isReady: boolean },
+  surge = 0,
 ): number {
   const { nodes, serving, others, isPassing, zone } = roster;
   // A node that is down, or that healing has cordoned, takes no capacity away when it goes. If others of that kind counted
@@ -45,7 +47,7 @@ export function countUnavailable(
   ).length;
   const absent = countsDown ? Math.max(roster.absent, unlistedServing) : unlistedServing;
   const awaited = roster.groups.map((group) => countAwaited(group, self?.nodeId, zone));
-  const replacements = awaited.reduce((sum, each) => sum + each, 0);
+  const replacements = awaited.reduce((sum, each) => sum + each, -surge);
   // A leaving node and its replacement are one missing node, not two.
   return unavailable.length - passing + absent + Math.max(replacements, passing + unlistedPassing);
 }

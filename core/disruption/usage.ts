@@ -54,7 +54,8 @@ export async function readUsage(
   const { nodeId, group, policies } = subject;
   const run = request?.run;
   const cordoned = run ? await subject.ports.requests.cordonedBy(run) : [];
-  const emptied = run && request?.terminate ? await subject.ports.requests.emptiedBy(run) : [];
+  const { emptied = [], surge = 0 } =
+    run && request?.terminate ? await subject.ports.requests.progressOf(run) : {};
   const own = group && (await subject.ports.autoScaling.group(group));
   const member = own?.members.find(({ instanceId }) => instanceId === nodeId);
   const zone = member?.zone ?? (await subject.ports.compute.instance(subject.instanceId))?.zone;
@@ -77,7 +78,10 @@ export async function readUsage(
         ({ nodeId }) => (ended.has(nodeId) ? "gone" : "held"),
       );
       const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined => {
-        const away = countUnavailable(without(gone, stillServing(cordoned, part)), held, self);
+        // Auto Scaling spreads a surge over the zones.
+        const spare = Math.ceil((surge * part.size) / Math.max(1, location.roster.size));
+        const serving = without(gone, stillServing(cordoned, part));
+        const away = countUnavailable(serving, held, self, spare);
         return whyFull(where, away, part.size, share);
       };
       return (

@@ -36,7 +36,14 @@ import {
 } from "./roll.ts";
 import { trackSurge } from "./surge.ts";
 import type { Need, RollView, RunRecord } from "./view.ts";
-import { beginWave, concludeRoll, countInstances, stayedOf, withdrawBlocked } from "./waves.ts";
+import {
+  beginWave,
+  concludeRoll,
+  countInstances,
+  launchAhead,
+  stayedOf,
+  withdrawBlocked,
+} from "./waves.ts";
 
 /** Replaces the outdated instances of a group: first one, as a trial, and then as many at a time as the budget allows. */
 const ROLL: readonly RollStep[] = [
@@ -58,6 +65,7 @@ const ROLL: readonly RollStep[] = [
   stopIfUnhealthy,
   awaitTrial,
   beginWave,
+  launchAhead,
   renewCordon,
   concludeRoll,
 ];

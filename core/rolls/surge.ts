@@ -12,8 +12,9 @@ import { replacementsOf } from "./slots.ts";
 import { inProgress, lacksCapacity } from "./window.ts";
 
 /*
- * A roll raises its group's size by the width of its window, so that new nodes join before old ones drain. The last old
- * nodes are terminated with a decrement. What is left of the surge at the end is removed by restore.ts.
+ * A roll raises its group's size by the width of its window, so that new nodes join before old ones drain, and by one
+ * more for each drain that begins, up to twice that width. The last old nodes are terminated with a decrement. What is left of the
+ * surge at the end is removed by restore.ts.
  */
 
 /** Finds out how much of the surge is left. Whoever has lowered the size has ended that much of it. */

@@ -16,7 +16,15 @@ import { awaitJoins, awaitTrial } from "./replacements.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
 import { awaitedOf, proven } from "./slots.ts";
 import { raiseSize, surgeForCapacity, toDecrement } from "./surge.ts";
-import { isKept, isTriedAgain, isTurnOver, windowOf } from "./window.ts";
+import {
+  inProgress,
+  isKept,
+  isPastTrial,
+  isTriedAgain,
+  isTurnOver,
+  widthOf,
+  windowOf,
+} from "./window.ts";
 
 /** An instance counts from when it is outdated, unless it leaves before the roll has come to it. */
 export function countInstances(roll: Roll): undefined {
@@ -74,6 +82,21 @@ export function beginWave(roll: Roll): RunResult | undefined {
     (id) => !chosen.includes(id) && !isKept(roll.node(id), roll),
   );
   return beginNodes(roll, chosen, toDecrement(roll, chosen, later.length));
+}
+
+/** Launches the instance for a slot's next node as soon as the slot's drain begins, so that it joins during that drain. */
+export function launchAhead(roll: Roll): RunResult | undefined {
+  const group = groupOf(roll);
+  const { count } = roll.surge;
+  if (count === 0 || !isPastTrial(roll, group)) return undefined;
+  const open = inProgress(roll);
+  const draining = open.filter(({ phase }) => phase === "moving" || phase === "empty");
+  // Each surge instance has to take the place of an old node that is terminated with a decrement.
+  const untried = leftOf(roll).filter(({ instanceId }) => !roll.node(instanceId));
+  const wanted = Math.min(widthOf(roll, group) + draining.length, untried.length);
+  const { desiredCapacity = 0, maxSize = 0 } = roll.read("size") ?? {};
+  if (wanted <= count || desiredCapacity >= maxSize) return undefined;
+  return awaitSystemUpdates(roll) ?? raiseSize(roll, wanted);
 }
 
 /** The roll launches its first instance only for a node that can leave. The drain has the last word on the others. */

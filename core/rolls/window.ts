@@ -38,7 +38,7 @@ export function windowOf(
 }
 
 /** One node until the trial is over, and then the disruption budget. */
-function widthOf(roll: Roll, group: GroupToRoll): number {
+export function widthOf(roll: Roll, group: GroupToRoll): number {
   if (roll.isServers || !isPastTrial(roll, group)) return 1;
   return nodesOf(roll.policies.budget.pool, group.desiredCapacity - roll.surge.count);
 }

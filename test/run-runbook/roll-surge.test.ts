@@ -73,6 +73,31 @@ it.each([
 });
 
 it.each([
+  [20, 8],
+  [7, 7],
+])(
+  "with a maximum of %i, the instance for the next node joins during a drain",
+  async (maxSize, peak) => {
+    const world = await outdated({ group: { instances: 6, maxSize } });
+    const seen = { size: 0, draining: 0, drainsBesideLaunch: false };
+    world.cluster.nomad.onChange(() => {
+      const nodes = [...world.cluster.nomad.state.nodes.values()];
+      const { length } = nodes.filter(({ drain }) => drain);
+      const members = [...world.autoScaling.group(GROUP).members.values()];
+      seen.size = Math.max(seen.size, world.size());
+      seen.draining = Math.max(seen.draining, length);
+      seen.drainsBesideLaunch ||=
+        nodes.some(({ drain }) => drain && +drain.startedAt === +world.clock.now()) &&
+        members.some(({ lifecycleState }) => lifecycleState.startsWith("Pending"));
+    });
+    expect(await world.ended(world.roll())).toMatchObject({ outcome: "done" });
+    expect(seen).toEqual({ size: peak, draining: 1, drainsBesideLaunch: peak === 8 });
+    expect(world.state()).toMatchObject({ ...whole(6), old: 0, launched: 6 });
+    expect(world.seen.fewestHosts).toBe(6);
+  },
+);
+
+it.each([
   ["is at its maximum", { group: { maxSize: 2 } }],
   ["has a scaling policy", { policies: { capacity: undefined } }, (world) => world.autoscale()],
   [

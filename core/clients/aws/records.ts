@@ -293,11 +293,12 @@ export function createRequests(client: DynamoDBDocumentClient, table: string): R
       };
       return { key: requestKey(item, node), asked: { ...request, run, ...more } };
     },
-    async emptiedBy(run) {
+    async progressOf(run) {
       const { nodes = [], surge } = (await read(run)) ?? {};
-      return [...nodes, ...(surge?.surplus ?? [])]
+      const emptied = [...nodes, ...(surge?.surplus ?? [])]
         .filter(({ phase, isOver, hasFailed }) => phase === "empty" || (isOver && !hasFailed))
         .map(({ nodeId }) => nodeId);
+      return { emptied, surge: surge?.count ?? 0 };
     },
     async cordonedBy(run) {
       return (await read(run))?.cordon?.nodes.map(({ nomadNodeId }) => nomadNodeId) ?? [];

@@ -93,8 +93,8 @@ export interface Requests {
   of(run: RunId, id: NodeId): Promise<{ key: string; asked: Request } | undefined>;
   /** The nodes that a roll keeps ineligible for some minutes, so that work does not move to them. They still serve. */
   cordonedBy(run: RunId): Promise<readonly NomadNodeId[]>;
-  /** The nodes that a roll has drained. */
-  emptiedBy(run: RunId): Promise<readonly NodeId[]>;
+  /** The nodes that a roll has drained, and by how many instances it has raised its group's size. */
+  progressOf(run: RunId): Promise<{ readonly emptied: readonly NodeId[]; readonly surge: number }>;
 }
 
 /** The queues of the flows. Methods throw a `PortError` of system `sqs`. */
