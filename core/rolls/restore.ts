@@ -11,7 +11,7 @@ import { statusOf } from "../nodes/status.ts";
 import { endCordon, keepCordon, planCordon } from "./cordon.ts";
 import { followAll, idsOf, repeatRequests } from "./follow.ts";
 import { wouldRestart } from "./forecast.ts";
-import { instanceIdsOf } from "./group.ts";
+import { findGroup, instanceIdsOf } from "./group.ts";
 import { isRaisedBy } from "./maximum.ts";
 import { describe, effectsOf, named } from "./outcome.ts";
 import type { Roll, RollStep, RunResult, Surge } from "./roll.ts";
@@ -153,8 +153,8 @@ function removeSurplus(roll: Roll): RunResult | undefined {
     return undefined;
   }
   const isEvacuated = evacuate.includes(nodeId);
-  // A run may have stopped because of its new nodes, so their services may return to the old ones.
-  const avoided = isEvacuated ? avoid : stopped || stayed.includes(nodeId) ? [] : stayed;
+  const mayReturn = stayed.includes(nodeId) || (stopped && !mayStay(roll, nodeId));
+  const avoided = isEvacuated ? avoid : mayReturn ? [] : stayed;
   planCordon(
     roll,
     serving.filter(({ instanceId: id }) => id !== nodeId && avoided.includes(id)),
@@ -175,11 +175,15 @@ function removeSurplus(roll: Roll): RunResult | undefined {
 
 /** The roll has just restarted the services of its new nodes, and shrinking knows when that may happen again. */
 function isLeftToShrinking(roll: Roll, id: InstanceId): boolean {
-  const group = roll.config.groups.find(({ name }) => name === roll.groupName);
-  const { shrink = "never" } = group?.capacity ?? {};
-  return (
-    shrink !== "never" && !roll.record.stopped && !roll.surge.maximum && wouldRestart(roll, id)
-  );
+  return mayStay(roll, id) && wouldRestart(roll, id);
+}
+
+/** Whether shrinking would remove the new node later, and nothing speaks against the node or its image until then. */
+function mayStay(roll: Roll, id: InstanceId): boolean {
+  const { config, groupName, record, surge } = roll;
+  const { shrink = "never" } = config.groups.find(({ name }) => name === groupName)?.capacity ?? {};
+  if (shrink === "never" || surge.maximum || record.stopped?.failedInstance) return false;
+  return !record.stopped || !findGroup(roll)?.outdated.has(id);
 }
 
 function awaitUncordon(roll: Roll): RunResult | undefined {

@@ -83,7 +83,10 @@ export const awaitReplacements: DrainStep = {
   },
 };
 
-/** A copy that breaks off shows only while it happens, so a drain with a deadline watches its moves, too. */
+/**
+ * A copy that breaks off shows only while it happens, and the drain's reason may lapse before the node is empty. So a drain
+ * with a deadline watches its moves, too.
+ */
 export function watchMoves(scope: Exclude<Scope, "all">): DrainStep {
   return {
     name: "watch the disks",
@@ -92,12 +95,12 @@ export function watchMoves(scope: Exclude<Scope, "all">): DrainStep {
       const { node } = pass;
       if (!node || !isIn(pass, "draining")) return next;
       const allocations = await readCurrent(pass, node);
+      await noteLostData(pass, node, allocations);
       const watched = allocations.filter(
         ({ outline }) =>
           outline.disk === "migrate" || (outline.count === 1 && scope === "restarts"),
       );
       if (watched.length === 0) return next;
-      await noteLostData(pass, node, watched);
       if (allocations.some((each) => isRunning(each) && !isStoppedLast(each)))
         await follow(pass, node, watched, scope);
       return next;

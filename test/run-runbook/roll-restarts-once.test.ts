@@ -2,8 +2,11 @@
 // has to hold when the nodes in progress share a service, and so wait for each other.
 
 import { expect, it } from "vitest";
+import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { NEW, Patched } from "../helpers/patching.ts";
 import { RealLimits } from "../helpers/real-limits.ts";
+import { Runbooks } from "../helpers/runbooks.ts";
+import { GROUP } from "../helpers/scenario.ts";
 
 it.each([1, 3])("a roll with a budget of %i restarts each single replica once", async (pool) => {
   const policies = { capacity: {}, budget: { pool, zone: pool } };
@@ -24,6 +27,31 @@ it.each([1, 3])("a roll with a budget of %i restarts each single replica once", 
   expect(world.oldInstances).toEqual([]);
   expect(new Set(placed.values()).size).toBe(30);
   expect(placed.size).toBe(30);
+});
+
+it.each([
+  ["its job's replacements fail everywhere", true],
+  ["tasks fail on the new node", false],
+])("a roll that stops since %s keeps a moved single replica there: %s", async (_, isKept) => {
+  const world = await Runbooks.atWork(
+    {
+      group: { instances: 2, maxSize: 6, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] },
+      policies: { capacity: {}, disruption: { singleReplica: "restart" } },
+      config: WHOLE_CLUSTER,
+    },
+    { id: "wiki" },
+  );
+  const { nomad } = world.cluster;
+  await world.startWork({ id: "web", count: 4, check: true });
+  world.cluster.releaseImage(GROUP, {});
+  const id = world.ask("Roll Group", { group: GROUP });
+  await world.until(() => world.running().some(({ migrate }) => migrate));
+  nomad.setJobFault("web", { how: "driver" });
+  if (isKept) nomad.failAllocation(world.running(world.instances[1]).at(-1));
+  expect((await world.ended(id))?.outcome).toBe("stopped");
+  const moves = nomad.state.ofJob("default/wiki").filter(({ migrate }) => migrate);
+  expect(moves).toHaveLength(isKept ? 1 : 2);
+  expect(world.instances.includes(world.hostsOf("wiki")[0])).toBe(!isKept);
 });
 
 // One patching run should restart a service with one replica once. Nomad packs it onto another outdated node when the
