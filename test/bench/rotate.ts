@@ -1,5 +1,6 @@
 import { randomUUID } from "node:crypto";
 import {
+  DescribeSecretCommand,
   GetSecretValueCommand,
   PutSecretValueCommand,
   SecretsManagerClient,
@@ -29,6 +30,8 @@ import { percentile, round } from "./measure.ts";
 const TOKENS = 200;
 /** As the flow does. */
 const LOOK_SECONDS = 15;
+/** As the flow does during the grace period. */
+const CHECK_SECONDS = 300;
 /** Shorter than the life of a token that nobody renews any more: it is revoked, and does not just expire. */
 const GRACE_SECONDS = 1_800;
 const ROUNDS = 3;
@@ -99,6 +102,8 @@ interface FloorTimings {
 }
 
 interface Replaced {
+  readonly secret: string;
+  readonly version: string;
   readonly formerToken: string;
   readonly accessor: string;
   readonly promotedAt: Date;
@@ -120,7 +125,8 @@ const LOGIN_SECONDS = 900;
 
 /**
  * The floor: the calls without which no token can be replaced by one that is tested and used before the former
- * one ends, and nothing else. Nothing is written down: whatever breaks off is lost.
+ * one ends, and the check that the new one stays current and valid meanwhile. Nothing is written down: whatever
+ * breaks off is lost.
  * @returns what it took.
  */
 async function rotateFloor(stage: RotateStage, timings: FloorTimings): Promise<Took> {
@@ -138,11 +144,18 @@ async function rotateFloor(stage: RotateStage, timings: FloorTimings): Promise<T
   }
 
   async function look(replaced: Replaced): Promise<void> {
-    const { accessor, promotedAt } = replaced;
-    const { last_renewal_time: renewedAt = 0 } = await lookUp(vault, { accessor });
-    const isUsed = renewedAt * 1_000 >= promotedAt.getTime();
-    if (isUsed) after(timings.graceSeconds, () => end(replaced, vault));
+    const { last_renewal_time: renewedAt = 0 } = await check(replaced, stage, vault);
+    const isUsed = renewedAt * 1_000 >= replaced.promotedAt.getTime();
+    if (isUsed) awaitGrace(replaced, timings.graceSeconds);
     else after(timings.lookSeconds, () => look(replaced));
+  }
+
+  function awaitGrace(replaced: Replaced, seconds: number): void {
+    after(Math.min(seconds, CHECK_SECONDS), async () => {
+      await check(replaced, stage, vault);
+      if (seconds > CHECK_SECONDS) awaitGrace(replaced, seconds - CHECK_SECONDS);
+      else await end(replaced, vault);
+    });
   }
 
   await timed(() =>
@@ -179,7 +192,20 @@ async function publish(
       RemoveFromVersionId: former,
     }),
   );
-  return { formerToken, accessor, promotedAt: clock.now() };
+  const version = ClientRequestToken;
+  return { secret: SecretId, version, formerToken, accessor, promotedAt: clock.now() };
+}
+
+/** @throws if somebody has replaced or revoked the new token. */
+async function check(
+  { secret: SecretId, version, accessor }: Replaced,
+  { secretsManager }: RotateStage,
+  vault: VaultCall,
+): ReturnType<typeof lookUp> {
+  const { VersionIdsToStages } = await secretsManager.send(new DescribeSecretCommand({ SecretId }));
+  if (!VersionIdsToStages?.[version]?.includes("AWSCURRENT"))
+    throw new Error(`${SecretId} has another value`);
+  return lookUp(vault, { accessor });
 }
 
 async function end({ formerToken }: Replaced, vault: VaultCall): Promise<void> {
