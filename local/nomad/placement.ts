@@ -15,9 +15,18 @@ export function isCandidate(job: ModelJob, node: ModelNode): boolean {
   return datacenter && (job.nodePool === "all" || job.nodePool === node.nodePool);
 }
 
-/** Undefined if one more allocation of the job fits. One that is stopping still takes its room. */
-export function misfit(state: State, job: ModelJob, node: ModelNode): Misfit | undefined {
+/**
+ * Undefined if one more allocation of the job fits. One that is stopping still takes its room.
+ * @param planned allocations that would be placed there first.
+ */
+export function misfit(
+  state: State,
+  job: ModelJob,
+  node: ModelNode,
+  planned: readonly ModelJob[] = [],
+): Misfit | undefined {
   const present = state.onNode(node.id).flatMap((each) => (clientTerminal(each) ? [] : each.job));
+  present.push(...planned);
   const filtered =
     filteredBy(job, node, present) ??
     volumeMisfit(state, job, node) ??

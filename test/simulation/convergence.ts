@@ -137,7 +137,9 @@ const hours = fc.constantFrom(600, 2_400, 5_400);
 export const BAD_IMAGE: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
   "bad image": fc
     .tuple(taskFault, fc.constantFrom(2_400, 5_400))
-    .map((drawn) => badImage(...drawn)),
+    .map(([how, seconds]) =>
+      badImage(how, seconds, undefined, how === "crash" && seconds > 2_400 ? 180 : undefined),
+    ),
 };
 
 export const LASTING_FAULTS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {

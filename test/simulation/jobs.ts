@@ -2,7 +2,7 @@ import fc from "fast-check";
 import { DRAIN_META_KEY } from "../../core/contracts/names.ts";
 import type { JobInput, ModelJob } from "../../local/nomad/job.ts";
 import { type Happening, interruptSpot } from "./operations.ts";
-import { RUNBOOK_OPERATIONS } from "./runbooks.ts";
+import { askFor, RUNBOOK_OPERATIONS } from "./runbooks.ts";
 import { cordonedByRolls } from "./services.ts";
 import type { World } from "./world.ts";
 
@@ -56,6 +56,9 @@ export const JOB_OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> =
     const neverHealthy = seconds % 2 === 0;
     deploy({ image: `after ${job.version}`, canaries: 1, neverHealthy });
     world.later(seconds, () => deploy({}));
+    // In half of the stories, a node with one of its replicas is to be drained meanwhile.
+    const host = seconds % 4 < 2 && world.hostsOf(job.id)[0];
+    if (host) world.later(55, () => drain(world, host));
     return `${job.id} gets a ${neverHealthy ? "failing" : "healthy"} canary, and is reverted after ${seconds} s`;
   }),
   "owner scales": toService(fc.integer({ min: 1, max: 4 }), (world, job, count) => {
@@ -103,6 +106,10 @@ export const JOB_OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> =
       },
   ),
 };
+
+function drain(world: World, id: string): void {
+  if (world.isServing(id)) world.tell(askFor(world, id, { runbook: "Drain Nodes", lasts: 1_800 }));
+}
 
 function interrupt(world: World, id: string | undefined): void {
   if (!id || !world.isServing(id)) return;

@@ -97,6 +97,21 @@ const STORIES = [
     },
   },
   {
+    name: "no good replica is moved beside a failing canary",
+    scenes: {
+      0(world) {
+        const deploy = (changes) => {
+          world.changeJob("web");
+          world.cluster.nomad.registerJob({ ...SETTING.jobs[0], ...changes });
+        };
+        deploy({ image: "bad", canaries: 1, neverHealthy: true });
+        world.later(300, () => deploy({}));
+        return "web gets a failing canary, and is reverted after 300 s";
+      },
+      60: ask("Replace Nodes"),
+    },
+  },
+  {
     name: "observe takes a drain back",
     setting: { jobs: [{ id: "report", type: "batch", count: 4, runsSeconds: 1_000 }] },
     scenes: {

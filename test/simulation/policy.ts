@@ -1,5 +1,11 @@
 import type { ModelJob } from "../../local/nomad/job.ts";
-import type { ModelAllocation } from "../../local/nomad/state.ts";
+import { isCandidate, misfit } from "../../local/nomad/placement.ts";
+import {
+  type ModelAllocation,
+  type ModelNode,
+  type State,
+  terminal,
+} from "../../local/nomad/state.ts";
 import { RULED_PREFIX } from "./setting.ts";
 import type { World } from "./world.ts";
 
@@ -28,19 +34,46 @@ export function mayRestart(world: World, { id }: ModelJob): boolean {
 }
 
 /**
- * `auto` also restarts a service whose surge may not fit into a group that can't grow. Nomad places in any order, so the
- * largest allocation may come last, and find the free memory split evenly.
+ * `auto` also restarts a service if the group can't grow, and the node's allocations with their surges need not fit on
+ * the other nodes. Nomad chooses the order and the nodes, so the model is asked about every choice.
  */
-export function mayLackRoomForSurge(world: World, { job, nodeId }: ModelAllocation): boolean {
+export function mayRestartForCapacity(world: World, { job, nodeId }: ModelAllocation): boolean {
   const { nomad } = world.cluster;
   const { desiredCapacity, maxSize } = world.group;
-  if (choiceFor(world, nomad.job(job.id)) !== "auto" || desiredCapacity < maxSize) return false;
-  const sizesOn = (id: string) => nomad.runningOn(id).map((each) => each.job.memoryMb);
-  const sum = (sizes: number[]) => sizes.reduce((all, size) => all + size, 0);
-  const others = [...nomad.state.nodes.values()].filter((node) => node.eligible);
-  const free = sum(others.map(({ id, resources }) => resources.memoryMb - sum(sizesOn(id))));
-  const moving = [...sizesOn(nodeId), job.memoryMb];
-  return free - sum(moving) < (others.length - 1) * Math.max(...moving);
+  const isAuto = ({ id }: ModelJob) => choiceFor(world, nomad.job(id)) === "auto";
+  if (!isAuto(job) || desiredCapacity < maxSize) return false;
+  const services = nomad
+    .runningOn(nodeId)
+    .flatMap((each) => (each.job.type === "service" && !terminal(each) ? each.job : []));
+  const surges = services.filter((each) => isAuto(each) && !mayRestart(world, each));
+  const moving = [...services, ...surges];
+  return moving.some((last, index) => {
+    const nodes = [...nomad.state.nodes.values()].filter((node) => isCandidate(last, node));
+    return canCrowdOut(nomad.state, last, nodes, moving.toSpliced(index, 1));
+  });
+}
+
+/**
+ * Whether some of `others` can be placed so that `job` fits on none of the nodes.
+ * @param planned those that the first node has got. It may still get `others` from the index `from` on.
+ */
+function canCrowdOut(
+  state: State,
+  job: ModelJob,
+  nodes: readonly ModelNode[],
+  others: readonly ModelJob[],
+  planned: readonly ModelJob[] = [],
+  from = 0,
+): boolean {
+  const [node] = nodes;
+  if (!node) return true;
+  if (misfit(state, job, node, planned)) return canCrowdOut(state, job, nodes.slice(1), others);
+  return others.some(
+    (other, index) =>
+      index >= from &&
+      !misfit(state, other, node, planned) &&
+      canCrowdOut(state, job, nodes, others.toSpliced(index, 1), [...planned, other], index),
+  );
 }
 
 /** The setting `singleReplica` of a service with one replica, unless its job asks for a surge. */

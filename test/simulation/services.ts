@@ -5,13 +5,14 @@ import { jobKey } from "../../local/nomad/job.ts";
 import { misfit } from "../../local/nomad/placement.ts";
 import { type ModelAllocation, type ModelNode, terminal } from "../../local/nomad/state.ts";
 import { endsWithoutSnapshot } from "./final-snapshots.ts";
-import { hasLocalData, mayLackRoomForSurge, mayRestart } from "./policy.ts";
+import { hasLocalData, mayRestart, mayRestartForCapacity } from "./policy.ts";
 import type { Broken, Invariant, World } from "./world.ts";
 
 /** What Drover promises to the jobs on a node. These go by what tasks really do, not by what Nomad says of them. */
 export const SERVICE_INVARIANTS: Readonly<Record<string, Invariant>> = {
   "chosen work takes no service down": { watch: serviceDown },
   "chosen work stops nothing that fits nowhere": { watch: leftUnplaced },
+  "chosen work moves no good replica during its job's deployment": { watch: movedDuringDeployment },
   "chosen work ends no batch job": { watch: batchEnded },
   "chosen work leaves no data behind": { watch: dataLeft },
   "no local data ends without a snapshot": { watch: endsWithoutSnapshot },
@@ -61,10 +62,20 @@ function serviceDown(world: World, broken: Broken): void {
     const { job } = allocation;
     const serving = nomad.serving(job.id);
     const isLast = serving.includes(allocation) && serving.every(({ migrate }) => migrate);
-    if (mayRestart(world, job) || mayLackRoomForSurge(world, allocation)) return;
-    if (job.type === "service" && isLast && !wasHitMeanwhile(world, allocation)) {
+    if (job.type !== "service" || !isLast || mayRestart(world, job)) return;
+    if (!wasHitMeanwhile(world, allocation) && !mayRestartForCapacity(world, allocation))
       broken(`the last copy of ${job.id} is stopped on ${id}`);
-    }
+  });
+}
+
+function movedDuringDeployment(world: World, broken: Broken): void {
+  const { nomad } = world.cluster;
+  onChosenEviction(world, (allocation, id) => {
+    const { job, nodeId, canary, health } = allocation;
+    const isGood = health && !canary && nomad.serves(allocation);
+    if (job.type !== "service" || !isGood || job.image === nomad.job(job.id).image) return;
+    if (!isRecentFor(world, nodeId)(world.jobChangedAt.get(job.id)))
+      broken(`${job.id} is moved from ${id}`);
   });
 }
 

@@ -15,17 +15,23 @@ import type { Broken, Invariant, World } from "./world.ts";
 /**
  * Tasks fail on the machines of a new image, until its owner takes it back.
  * @param jobs only these fail.
+ * @param afterSeconds for `crash`: so long they serve first.
  */
-export function badImage(how: TaskFault, seconds: number, jobs?: readonly string[]): Happening {
+export function badImage(
+  how: TaskFault,
+  seconds: number,
+  jobs?: readonly string[],
+  afterSeconds?: number,
+): Happening {
   return (world) => {
     const release = (failure: World["image"]["failure"]) => {
       world.image.failure = failure;
       world.group.launchTemplate.latest += 1;
       ask(world, "Roll Group", { group: GROUP });
     };
-    release({ kind: "tasks-fail", how, jobs });
+    release({ kind: "tasks-fail", how, jobs, afterSeconds });
     world.later(seconds, () => release(undefined));
-    return `the group is rolled to an image on which tasks fail (${how}), and back after ${seconds} s`;
+    return `the group is rolled to an image on which tasks fail (${how}${afterSeconds ? " late" : ""}), and back after ${seconds} s`;
   };
 }
 
@@ -96,6 +102,7 @@ export const TASK_INVARIANTS: Readonly<Record<string, Invariant>> = {
   "a bad image takes no service down for longer than one restart there and back": {
     watch: downForLong,
   },
+  "no roll is done with an image on which services crash late": { watch: passesLateCrashes },
   "trouble of a job or of a dependency terminates no node": { watch: blamesGoodNode },
   "a node's fault leaves no service down for more than 30 minutes where the policy lets it move": {
     watch: downOnBrokenNode,
@@ -142,6 +149,22 @@ function downForLong(world: World, broken: Broken): void {
     if (now <= world.busyUntil) world.clock.in(LOOK_SECONDS, look);
   };
   world.clock.in(0, look);
+}
+
+/** A roll leaves a cause outside the nodes two minutes to show on the old ones. */
+const BLAMED_SECONDS = 150;
+
+function passesLateCrashes(world: World, broken: Broken): void {
+  const { nomad, aws } = world.cluster;
+  let crashedAt: Date | undefined;
+  nomad.onAllocationChange(({ nodeId, starts }) => {
+    if (starts > 1 && nomad.faultOf(nodeId)?.afterSeconds) crashedAt ??= world.clock.now();
+  });
+  aws.eventBridge.onEvent(({ detail: { runbook, outcome } }) => {
+    const isKnown = crashedAt && secondsBetween(crashedAt, world.clock.now()) > BLAMED_SECONDS;
+    const isDone = runbook === "Roll Group" && outcome === "done";
+    if (isDone && isKnown && world.image.failure && world.scenes <= 1) broken("it is done");
+  });
 }
 
 const DOWN_SECONDS = 1_800;
