@@ -46,7 +46,10 @@ export function refOf({ namespace, jobId, name }: JobRef & Pick<TaskGroup, "name
 }
 
 /** Whether Nomad wants the allocation to run, and it has not ended. */
-export function isLive({ desiredStatus, clientStatus }: Allocation): boolean {
+export function isLive({
+  desiredStatus,
+  clientStatus,
+}: Pick<Allocation, "desiredStatus" | "clientStatus">): boolean {
   return desiredStatus === "run" && (clientStatus === "pending" || clientStatus === "running");
 }
 

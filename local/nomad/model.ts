@@ -346,6 +346,11 @@ export class NomadModel {
     return this.#scheduler.blockedBy(job);
   }
 
+  /** From now on the job's evaluations fail, so its allocations stay as they are. */
+  failEvaluations(job: ModelJob): void {
+    this.#scheduler.failingJobs.add(jobKey(job));
+  }
+
   /** Undefined unless allocations of the task group wait for a place. */
   backlogOf(job: ModelJob): Backlog | undefined {
     return this.#scheduler.backlogOf(job);

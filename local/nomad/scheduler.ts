@@ -40,6 +40,11 @@ export class Scheduler {
   readonly #backlogs = new Map<string, Backlog>();
   /** The last placement that has failed for each version of a task group. Its evaluation outlives the blocked one. */
   readonly failedPlacements = new WeakMap<ModelJob, readonly Misfit[]>();
+  /**
+   * Jobs whose evaluations end with `max-plan-attempts` and change nothing. Nomad 1.11.3 does that at times, if a failed
+   * allocation awaits rescheduling on a node that goes down.
+   */
+  readonly failingJobs = new Set<string>();
   readonly #binPacking: boolean;
   #cursor = 0;
 
@@ -139,7 +144,7 @@ export class Scheduler {
     this.#due.clear();
     for (const key of keys) {
       const job = this.#state.jobs.get(key);
-      if (job) this.#reconcileJob(job);
+      if (job && !this.failingJobs.has(key)) this.#reconcileJob(job);
     }
   }
 

@@ -83,6 +83,16 @@ describe("a service without a healthy replica", () => {
     expect(await alarmsWithin(10)).toBe(false);
   });
 
+  it("is reported if Nomad leaves it running on a node that is gone", async () => {
+    const { world, nomad, run, pass, findings } = await deployed();
+    await run({ id: "wiki", check: false });
+    nomad.failEvaluations(nomad.job("wiki"));
+    for (const id of world.serving()) world.aws.ec2.terminate(id);
+    await pass(19);
+    expect(nomad.state.ofJob("default/wiki")).toMatchObject([{ clientStatus: "running" }]);
+    expect(findings).toMatchObject([{ job: "wiki", why: expect.stringMatching(/node is down/) }]);
+  });
+
   it("is reported if its checks are Consul's", async () => {
     const { nomad, run, pass, findings } = await deployed();
     await run({ id: "wiki", check: "consul" });

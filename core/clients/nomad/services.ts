@@ -74,9 +74,10 @@ export function createServiceLister(
       reader.hiddenNamespaces(),
     ]);
     const jobOf = await reader.jobs(seen);
+    const up = new Set(listed.flatMap(({ id, status }) => (status === "down" ? [] : id)));
     const groups = seen.flatMap((each) => {
       const job = jobOf(each);
-      if (job !== "unread") return job === "stopped" ? [] : groupsOf(each, job);
+      if (job !== "unread") return job === "stopped" ? [] : groupsOf(each, job, up);
       const read = seen.filter((ref) => jobOf(ref) !== "unread").length;
       throw new PortError(
         "nomad",
@@ -161,7 +162,13 @@ function statusOf(body: WithTasks): Seen["allocations"][number] {
   return cause ? { ...status, cause } : status;
 }
 
-function groupsOf(seen: Seen, job: Job): ServiceStatus[] {
+/**
+ * Nomad 1.11.3 at times fails to mark the allocations of a down node as lost: if a failed allocation of the same job awaits
+ * rescheduling there, the evaluation ends with `max-plan-attempts`, and the others stay `running`.
+ */
+const LOST = { clientStatus: "lost", cause: "its node is down or gone" } as const;
+
+function groupsOf(seen: Seen, job: Job, upNodes: ReadonlySet<string>): ServiceStatus[] {
   const { type, evaluation } = seen;
   const deployment = seen.deployment?.JobVersion === job.version ? seen.deployment : undefined;
   const byGroup = Map.groupBy(seen.allocations, ({ group }) => group);
@@ -170,7 +177,7 @@ function groupsOf(seen: Seen, job: Job): ServiceStatus[] {
     type,
     job,
     allocations: (byGroup.get(group.name) ?? []).map((each) =>
-      Object.assign(each, { outline: group }),
+      Object.assign(each, { outline: group }, isLive(each) && !upNodes.has(each.nodeId) && LOST),
     ),
     unplaced: evaluation?.failures.get(group.name)?.reason,
     stuck: deployment && whyStuck(deployment, group.name),

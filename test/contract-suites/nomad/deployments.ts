@@ -90,7 +90,7 @@ export function deploymentsContract(cluster: () => Cluster): void {
 
     test("after a failed deployment, a lost replica is replaced only if there is capacity at that moment", async (context) => {
       const { killClient, nodes } = cluster();
-      if (!killClient) return context.skip();
+      if (!killClient) return context.skip("the clients of this Nomad are not the suite's to kill");
       const usual = { count: 3, group: NO_RESTARTS };
       const inputs = [
         { ...usual, id: "contract-failed-canary", update: { Canary: 1 } },
