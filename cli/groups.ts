@@ -18,16 +18,21 @@ export function groupsNamed(config: Config | undefined, name: string): string[] 
 
 /**
  * The one group that a name stands for. A group that only Auto Scaling has counts, too: the file may be ahead of the deployment.
+ * @param json an unknown name is then left to the run, whose refusal is JSON.
  * @throws {UserError} with the valid names.
  */
-export async function findGroup({ config }: Deployment, name: string): Promise<string> {
+export async function findGroup(
+  { config }: Deployment,
+  name: string,
+  json = false,
+): Promise<string> {
   const [group, ...others] = groupsNamed(config, name);
   if (others.length > 0)
     throw new UserError(
       `node pool ${name} has several groups: choose from ${[group, ...others].join(", ")}`,
     );
   if (group && group !== name) printError(`${name} is the group ${group}`);
-  if (!group && config && (await isUnknownInAws(name))) throw noSuchGroup(config, name);
+  if (!group && !json && config && (await isUnknownInAws(name))) throw noSuchGroup(config, name);
   return group ?? name;
 }
 

@@ -59,7 +59,8 @@ Examples:
 
 async function showOrSet(mode: string | undefined, given: Options): Promise<void> {
   const deployment = await findDeployment(given, mode ? "change" : "read");
-  const options = { ...given, group: given.group && (await findGroup(deployment, given.group)) };
+  const group = given.group && (await findGroup(deployment, given.group, given.json));
+  const options = { ...given, group };
   if (mode) {
     const asked = { ...options, reason: options.reason ?? options.why ?? "set by drover mode" };
     if (!options.direct && (await setByRunbook(deployment, mode, asked))) return;

@@ -85,8 +85,11 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
       const detail: Record<string, unknown> =
         argument && value !== undefined ? { [argument]: split } : {};
       const deployment = await findDeployment(options as Options, "change");
-      const { group = (options as Options).group } = detail;
-      const found = typeof group === "string" && { group: await findGroup(deployment, group) };
+      const { group: option, json } = options as Options;
+      const { group = option } = detail;
+      const found = typeof group === "string" && {
+        group: await findGroup(deployment, group, json),
+      };
       return startRun(deployment, name, { ...detail, ...found }, options as Options);
     });
 }

@@ -23,6 +23,7 @@ import {
   keysOf,
   type Name,
   printedNames,
+  refusalNames,
 } from "./surface.ts";
 
 /** The release's tests that write the kinds of items which no story has: their files and parts of their titles. */
@@ -78,6 +79,7 @@ async function record(folder: string): Promise<void> {
     deployed: byPlace(deployed),
     configs: await deployedConfigs(root),
     printed: byPlace(await Array.fromAsync(printedNames(examples, items, runCli))),
+    refusals: byPlace(await Array.fromAsync(refusalNames(runCli))),
   };
   mkdirSync(folder, { recursive: true });
   for (const [name, lines] of Object.entries(files)) {

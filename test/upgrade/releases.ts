@@ -12,8 +12,8 @@ export function releases() {
     const folder = join(FIXTURES, name);
     const read = (file: string) =>
       readFileSync(join(folder, `${file}.jsonl`), "utf8")
-        .trim()
         .split("\n")
+        .filter(Boolean)
         .map((line) => JSON.parse(line));
     return { name, folder, read };
   });

@@ -263,16 +263,51 @@ export async function* printedNames(folder: string, items, run): AsyncIterable<N
   try {
     for (const args of commands) {
       const printed = await run([...args, "--json"], environment);
-      // One value, or one on each line.
-      const values = printed
-        .split(/^(?=[{[])/m)
-        .filter(Boolean)
-        .map((text) => JSON.parse(text));
-      yield* keysOf(`drover ${args[0]} --json `, values);
+      yield* keysOf(`drover ${args[0]} --json `, jsonValues(printed));
     }
   } finally {
     await world.stop();
   }
+}
+
+/** Requests that the command or Drover refuses. */
+const REFUSED = [
+  "run roll-group nope --dry-run",
+  "run roll-group nope --why test",
+  "run empty-group nope --why test --follow",
+  "run set-mode pause --group nope --for 1m --why test --follow",
+  "run drain-nodes nope --dry-run",
+  "run drain-nodes i-0fffffffffffffff0 --dry-run",
+  "run continue-run nope --dry-run",
+  "runs nope",
+  "history i-0fffffffffffffff0",
+  "mode pause --group nope --for 1m --why test",
+  "services nope",
+  "doctor --config nope.yaml",
+  "put-event nope.json",
+];
+
+/** The keys that commands print with `--json` when the request is refused. `run` is as for `printedNames`. */
+export async function* refusalNames(run): AsyncIterable<Name> {
+  const { DEFAULT_LOCAL_CONFIG } = await import("../../local/stack/config.ts");
+  const { startLocalStack } = await import("../../local/stack/stack.ts");
+  const stack = await startLocalStack({ config: DEFAULT_LOCAL_CONFIG });
+  try {
+    for (const command of REFUSED) {
+      const printed = await run([...command.split(" "), "--json"], stack.environment);
+      yield* keysOf(`drover ${command} --json `, jsonValues(printed));
+    }
+  } finally {
+    await stack.stop();
+  }
+}
+
+/** One value, or one on each line. */
+function jsonValues(printed: string): unknown[] {
+  return printed
+    .split(/^(?=[{[])/m)
+    .filter(Boolean)
+    .map((text) => JSON.parse(text));
 }
 
 /** The keys of a value, at any depth. */
