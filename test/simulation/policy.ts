@@ -1,5 +1,5 @@
 import type { ModelJob } from "../../local/nomad/job.ts";
-import type { ModelAllocation } from "../../local/nomad/state.ts";
+import { type ModelAllocation, terminal } from "../../local/nomad/state.ts";
 import { RULED_PREFIX } from "./setting.ts";
 import type { World } from "./world.ts";
 
@@ -55,10 +55,10 @@ function choiceFor(world: World, job: ModelJob): string | undefined {
 
 /** Whether an instance has data that only a person may give up. */
 export function holdsData(world: World, id: string): boolean {
-  const failed = world.cluster.nomad
+  const waiting = world.cluster.nomad
     .allocationsOn(world.findNode(id)?.id ?? "")
-    .filter((each) => each.starts > 0 && awaitsRescheduling(each));
-  const jobs = [...world.running(id), ...failed].map(({ job }) => job);
+    .filter((each) => each.starts > 0 && (awaitsRescheduling(each) || !terminal(each)));
+  const jobs = [...world.running(id), ...waiting].map(({ job }) => job);
   return [...jobs, ...(world.dataOn.get(id) ?? [])].some((job) => hasLocalData(world, job));
 }
 

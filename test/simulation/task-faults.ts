@@ -1,8 +1,9 @@
 import fc from "fast-check";
 import type { Hint } from "../../core/contracts/events/messages.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import type { TaskFault } from "../../local/nomad/job.ts";
-import { terminal } from "../../local/nomad/state.ts";
+import type { ModelJob, TaskFault } from "../../local/nomad/job.ts";
+import { isCandidate, misfit } from "../../local/nomad/placement.ts";
+import { type ModelNode, terminal } from "../../local/nomad/state.ts";
 import type { NodeFault } from "../../local/nomad/task-faults.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
@@ -113,18 +114,25 @@ export const TASK_INVARIANTS: Readonly<Record<string, Invariant>> = {
   },
 };
 
+/** No eligible node has capacity for a replica, and the pool is at its maximum. */
+function fitsNowhere({ cluster: { nomad }, group }: World, job: ModelJob): boolean {
+  const fits = (node: ModelNode) => isCandidate(job, node) && !misfit(nomad.state, job, node);
+  return group.desiredCapacity >= group.maxSize && ![...nomad.state.nodes.values()].some(fits);
+}
+
 /**
- * The replicas of a job that only a person can save, by giving up the data on a broken node: those with that data, and
- * those whose start hangs there, since a replacement waits until the node is gone.
+ * The replicas of a job that only a person can save, by giving up the data on a broken node: those with that data,
+ * those that fit nowhere else, and those whose start hangs there, since a replacement waits until the node is gone.
  */
 function keptByData(world: World, id: string): number {
   const { nomad } = world.cluster;
   return nomad.state.ofJob(`default/${id}`).filter((each) => {
     const { nodeId, job } = each;
     const isKept = nomad.faultOf(nodeId) && holdsData(world, world.instanceOf(nodeId) ?? "");
-    const cannotLeave = hasLocalData(world, job) || nomad.faultOf(nodeId)?.how === "hang";
-    const isWanted = !terminal(each) || (hasLocalData(world, job) && awaitsRescheduling(each));
-    return isKept && cannotLeave && isWanted && !nomad.serves(each);
+    if (!isKept || nomad.serves(each)) return false;
+    if (hasLocalData(world, job) || fitsNowhere(world, job))
+      return !terminal(each) || awaitsRescheduling(each);
+    return !terminal(each) && nomad.faultOf(nodeId)?.how === "hang";
   }).length;
 }
 
