@@ -1,5 +1,6 @@
 import { availableParallelism } from "node:os";
 import { defineConfig } from "vitest/config";
+import { IS_GATE } from "./test/helpers/gate.ts";
 
 /** `npm run test:full` runs these, and `npm test` all others. */
 const LONG = [
@@ -27,6 +28,16 @@ const LONG = [
   "test/cli/{demo-stories,doctor,drain,input}.test.ts",
   "test/cli/plan/{cluster,files}.test.ts",
   "test/infra/{bundle,cluster-machine,configuration,install,user-data}.test.ts",
+];
+
+/** The long files with the most processor time for each test. The gate leaves them to `.ci/run all`. */
+const OUTSIDE_GATE = [
+  "test/cli/demo-stories.test.ts",
+  "test/cli/plan/files.test.ts",
+  "test/drain-client/{admissions-at-once,cancelled-maintenance,outage-at-the-deadline}.test.ts",
+  "test/run-runbook/patching.test.ts",
+  "test/scenarios/{breaker-probe,budget,image-is-corrected,join-after-a-sealed-vault}.test.ts",
+  "test/simulation/{convergence,deployments,rotations,season}.test.ts",
 ];
 
 /** They replace modules, which takes Vite's module runner: each file in a process of its own. */
@@ -98,11 +109,11 @@ export default defineConfig({
         ],
       },
       { name: "full-process", include: LONG_IN_A_PROCESS },
-      { ...IN_MEMORY, name: "full", include: LONG },
+      { ...IN_MEMORY, name: "full", include: LONG, exclude: IS_GATE ? OUTSIDE_GATE : [] },
       {
         ...IN_MEMORY,
         name: "full-launch-first",
-        include: process.env.CI ? BOTH_WAYS : [],
+        include: process.env.CI && !IS_GATE ? BOTH_WAYS : [],
         env: { TEST_LAUNCHES_FIRST: "true" },
       },
     ].map((test) => ({ extends: true, test })),
