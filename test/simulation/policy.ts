@@ -88,10 +88,10 @@ function choiceFor(world: World, job: ModelJob): string | undefined {
 
 /** Whether an instance has data that only a person may give up. */
 export function holdsData(world: World, id: string): boolean {
-  const failed = world.cluster.nomad
+  const waiting = world.cluster.nomad
     .allocationsOn(world.findNode(id)?.id ?? "")
-    .filter((each) => each.starts > 0 && awaitsRescheduling(each));
-  const jobs = [...world.running(id), ...failed].map(({ job }) => job);
+    .filter((each) => each.starts > 0 && (awaitsRescheduling(each) || !terminal(each)));
+  const jobs = [...world.running(id), ...waiting].map(({ job }) => job);
   return [...jobs, ...(world.dataOn.get(id) ?? [])].some((job) => hasLocalData(world, job));
 }
 
