@@ -161,7 +161,7 @@ describe("services", () => {
 });
 
 describe("a service that has started well on the new image", () => {
-  it("stops the roll when it fails its checks later, and healing moves it", async () => {
+  it("stops the roll when it fails its checks later, and leaves the node", async () => {
     const world = await pool(OWNED, WEB);
     await startSettledSweeping(world);
     const id = roll(world);
@@ -172,7 +172,7 @@ describe("a service that has started well on the new image", () => {
     await world.clock.advance(200);
     nomad.setFailing(findMoved());
     expect((await world.ended(id))?.why).toContain("web fails its health checks, but it works");
-    await world.clock.advance(900);
+    await world.clock.advance(60);
     expect([oldNodesLeft(world), nomad.serving("web").length]).toEqual([2, 3]);
   });
 
