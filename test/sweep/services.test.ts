@@ -93,6 +93,17 @@ describe("a service without a healthy replica", () => {
     expect(findings).toMatchObject([{ job: "wiki", why: expect.stringMatching(/node is down/) }]);
   });
 
+  it("is not one without checks that has started after Nomad's deadline", async () => {
+    const { nomad, run, pass, findings } = await deployed();
+    nomad.setJobFault("wiki", { how: "template" });
+    await run({ id: "wiki", check: false });
+    await pass(4);
+    nomad.setJobFault("wiki", undefined);
+    await pass(12);
+    expect(nomad.serving("wiki")).toMatchObject([{ health: false }]);
+    expect(findings).toEqual([]);
+  });
+
   it("is reported if its checks are Consul's", async () => {
     const { nomad, run, pass, findings } = await deployed();
     await run({ id: "wiki", check: "consul" });

@@ -159,7 +159,10 @@ function statusOf(body: WithTasks): Seen["allocations"][number] {
   if (clientStatus === "running" && healthy !== false && exits.length === 0) return status;
   const { failure, pending } = outcomeOf(body);
   const cause = failure?.message || (pending?.isDependency && pending.message);
-  return cause ? { ...status, cause } : status;
+  const hasPendingTask = Object.values(body.TaskStates ?? {}).some(
+    ({ State }) => State === "pending",
+  );
+  return { ...status, hasPendingTask, ...(cause && { cause }) };
 }
 
 /**
