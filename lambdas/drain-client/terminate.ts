@@ -1,6 +1,7 @@
+import { countsTowardsSize } from "../../core/cluster/group-size.ts";
 import { type Evacuated, stateOf } from "../../core/cluster/phase.ts";
 import { isHybrid } from "../../core/contracts/ids.ts";
-import { isInService } from "../../core/contracts/lifecycle.ts";
+import { isInService, isLaunching } from "../../core/contracts/lifecycle.ts";
 import { KEEP_META_KEY, METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Obstacle } from "../../core/disruption/obstacles.ts";
@@ -209,13 +210,31 @@ async function waitUntilOver(pass: DrainPass, { why, detail }: Obstacle): Promis
     : holdOff(pass, detail ? `${why}: ${detail}` : why);
 }
 
+/** By then a join has ended in one way or another: after three failures, the breaker lets an instance into service. */
+const LAUNCHING_SECONDS = 3 * REPLACEMENT_SECONDS;
+
 async function holdOff(pass: DrainPass, why: string): Promise<StepResult> {
+  const { replacedAt } = pass.record.progress;
   // Otherwise Auto Scaling would end the instance later, when its node runs allocations again.
-  if (pass.record.progress.replacedAt) {
+  if (replacedAt) {
+    if (secondsBetween(replacedAt, pass.now) < LAUNCHING_SECONDS && (await isReplacing(pass))) {
+      pass.ports.metrics.count(METRICS.heldOff);
+      return again(REPEAT_SECONDS, `${TERMINATING}: its replacement is not in service`);
+    }
     await pass.act("told Auto Scaling to keep the instance", () =>
       pass.ports.autoScaling.setHealthy(pass.instanceId),
     );
   }
   pass.ports.metrics.count(METRICS.heldOff);
   return cancel(pass, "held-off", why);
+}
+
+/** With this instance healthy again, its group would be too large, and Auto Scaling would end one of its own choice. */
+async function isReplacing({ ports, group, instanceId }: DrainPass): Promise<boolean> {
+  const found = group && (await ports.autoScaling.group(group));
+  if (!found) return false;
+  const others = found.members.filter(
+    (each) => each.instanceId !== instanceId && each.healthy && countsTowardsSize(each),
+  );
+  return others.some(isLaunching) && others.length >= found.desiredCapacity;
 }
