@@ -114,8 +114,8 @@ export interface AllocationStatus extends Allocation, Omit<Replica, "isCanary"> 
   readonly exits: readonly Exit[];
   /** Why its tasks fail or do not start, in Nomad's words. */
   readonly cause?: string | undefined;
-  /** One of its tasks has not started, or waits for a restart. */
-  readonly hasPendingTask?: boolean;
+  /** It runs, although Nomad has called it unhealthy before its tasks started. */
+  readonly hasStartedLate?: true;
   /** The result of its health checks; undefined if they were not read. */
   passesChecks?: boolean | undefined;
 }

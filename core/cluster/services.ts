@@ -86,7 +86,7 @@ export function standInsOf(allocations: readonly Allocation[]): { readonly id: s
 
 /** What it takes to read a job's replicas and their checks. */
 export interface ServicePorts {
-  readonly nomad: Pick<Nomad, "copies" | "job" | "passesChecks">;
+  readonly nomad: Pick<Nomad, "copies" | "job" | "passesChecks" | "startedLate">;
   readonly consul?: Pick<Consul, "checks"> | undefined;
 }
 
@@ -152,7 +152,13 @@ export async function readService(
         : undefined,
     ),
   );
-  const health = healthOf(started, results, own[0]?.jobType === "system");
+  // Nomad never revises its verdict, and without checks nothing else would.
+  const isInDoubt = !group.checkedBy && started.some(({ healthy }) => healthy === false);
+  const late = isInDoubt ? await nomad.startedLate(ref) : [];
+  const current = isInDoubt
+    ? started.map(({ id }) => (late.includes(id) ? "passing" : undefined))
+    : results;
+  const health = healthOf(started, current, own[0]?.jobType === "system");
   // During a deployment, an allocation of an earlier version may have data that the latest one no longer has.
   const localData = new Set(
     [group, ...own.map(({ outline }) => outline)].flatMap((each) => each.localData),

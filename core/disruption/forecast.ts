@@ -183,8 +183,8 @@ function serviceOf({
 }: ServiceStatus): (nodeId: NomadNodeId, own: readonly AllocationStatus[]) => ServiceSnapshot {
   const replicas = allocations.filter(isLive);
   const started = replicas.filter(({ isPending, isCanary }) => !isPending && !isCanary);
-  const results = (group.checkedBy ? started : []).map(({ passesChecks }) => {
-    if (passesChecks === undefined) return "missing";
+  const results = started.map(({ passesChecks }) => {
+    if (passesChecks === undefined) return group.checkedBy && "missing";
     return passesChecks ? "passing" : "critical";
   });
   const health = healthOf(started, results, type === "system");

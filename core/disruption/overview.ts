@@ -107,7 +107,7 @@ function rowOf(
   const { group, type, allocations, unplaced, stuck } = service;
   const live = allocations.filter(isLive);
   const started = live.filter(({ isPending, isCanary }) => !isPending && !isCanary);
-  const healthy = started.filter((each) => isHealthy(each, group, now));
+  const healthy = started.filter((each) => each.passesChecks ?? each.healthy !== false);
   const desired = type === "system" ? nodesWanting(allocations, nodes) : group.count;
   const nodeIds = new Set(healthy.map(({ nodeId }) => nodeId));
   const zones = new Set([...nodeIds].map((id) => nodes.get(id)?.zone));
@@ -169,14 +169,6 @@ function rowOf(
     problems: problems.map(({ code, text }) => ({ code, text: oneLine(text, 1_000) })),
     ...(hasFault({ problems }) && { repair: repairOf(service, healthy.length) }),
   };
-}
-
-/** Nomad never revises its verdict. Without checks, a replica that has started too late has recovered once its tasks keep running. */
-function isHealthy(replica: AllocationStatus, { checkedBy }: TaskGroup, now: Date): boolean {
-  const { passesChecks, healthy, hasPendingTask, changedAt } = replica;
-  const hasRecovered =
-    !checkedBy && !hasPendingTask && secondsBetween(changedAt, now) >= STARTING_SECONDS;
-  return passesChecks ?? (healthy !== false || hasRecovered);
 }
 
 function isStarting(allocation: AllocationStatus, now: Date): boolean {

@@ -89,7 +89,10 @@ export interface UnsettledAllocation {
 
 /** Nomad's servers. Errors are a `PortError` of system `nomad`. */
 export interface NomadSurvey
-  extends Pick<Nomad, "copies" | "disk" | "job" | "passesChecks" | "scale" | "scalings">,
+  extends Pick<
+      Nomad,
+      "copies" | "disk" | "job" | "passesChecks" | "scale" | "scalings" | "startedLate"
+    >,
     SystemJobs,
     TaskOutcomes {
   /** The latest failed one of each job, until Nomad collects it. */

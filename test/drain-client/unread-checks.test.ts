@@ -56,3 +56,17 @@ it("no check is read while a starting replica blocks the drain anyway, and all a
   await world.until(() => world.node().drain !== null);
   expect([...read]).toEqual(expect.arrayContaining(own));
 });
+
+it("a replica without checks that has started after Nomad's deadline counts as a survivor", async () => {
+  const world = await Services.atWork({}, { id: "shop", count: 2, check: false });
+  const { nomad } = world.cluster;
+  const other = nomad.serving("shop").find((each) => !world.running().includes(each));
+  nomad.setJobFault("shop", { how: "template" });
+  nomad.stopAllocation(other);
+  await world.clock.advance(400);
+  nomad.setJobFault("shop", undefined);
+  await world.clock.advance(60);
+  expect(nomad.serving("shop").map(({ health }) => health)).toEqual([true, false]);
+  world.askFor("Replace");
+  expect(await world.finished(world.first, 300)).toBe("drained");
+});

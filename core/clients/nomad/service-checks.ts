@@ -84,7 +84,7 @@ export function createCheckReader(now: () => number, rechecks: number): CheckRea
   }
 
   return async (http, groups, consulChecks) => {
-    const startedOf = (provider: "nomad" | "consul") =>
+    const startedOf = (provider: "nomad" | "consul" | undefined) =>
       groups
         .filter(({ group }) => group.checkedBy === provider)
         .map(({ allocations }) => allocations.filter((each) => isLive(each) && !each.isPending));
@@ -93,6 +93,8 @@ export function createCheckReader(now: () => number, rechecks: number): CheckRea
       inConsul.length > 0 ? consulChecks?.() : undefined,
       addNomadChecks(http, startedOf("nomad")),
     ]);
+    // Nomad never revises its verdict, and without checks nothing else would.
+    for (const each of startedOf(undefined).flat()) each.passesChecks = each.hasStartedLate;
     for (const each of inConsul) each.passesChecks = results?.get(each.id);
   };
 }

@@ -32,7 +32,7 @@ import {
 } from "./service-checks.ts";
 import { entriesOf } from "./task-groups.ts";
 import { outcomeOf } from "./task-outcomes.ts";
-import { summarize, WithTasks } from "./task-states.ts";
+import { hasStartedLate, summarize, WithTasks } from "./task-states.ts";
 
 export interface ServicesQuery {
   /** The configured groups, for their disruption policies. */
@@ -159,10 +159,11 @@ function statusOf(body: WithTasks): Seen["allocations"][number] {
   if (clientStatus === "running" && healthy !== false && exits.length === 0) return status;
   const { failure, pending } = outcomeOf(body);
   const cause = failure?.message || (pending?.isDependency && pending.message);
-  const hasPendingTask = Object.values(body.TaskStates ?? {}).some(
-    ({ State }) => State === "pending",
-  );
-  return { ...status, hasPendingTask, ...(cause && { cause }) };
+  return {
+    ...status,
+    ...(cause && { cause }),
+    ...(hasStartedLate(body) && { hasStartedLate: true }),
+  };
 }
 
 /**

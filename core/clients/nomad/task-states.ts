@@ -86,6 +86,20 @@ export function summarize(body: WithTasks): Omit<AllocationStatus, "outline"> {
   };
 }
 
+/** Whether all its tasks have started without a failure, and the last one after Nomad's `healthy_deadline`. */
+export function hasStartedLate({ ClientStatus, TaskStates }: WithTasks): boolean {
+  const tasks = Object.values(TaskStates ?? {});
+  const events = tasks.flatMap(({ Events }) => Events ?? []);
+  const lastTime = (type: string): number =>
+    Math.max(...events.map(({ Type, Time }) => (Type === type ? Time : 0)));
+  return (
+    ClientStatus === "running" &&
+    tasks.every(({ State, Events }) => State !== "pending" && exitsIn(Events ?? []).length === 0) &&
+    lastTime("Alloc Unhealthy") > 0 &&
+    lastTime("Started") > lastTime("Alloc Unhealthy")
+  );
+}
+
 const MAX_RESTARTS = 1_000;
 
 /** The restart policy gives a reason for what it does after a failure. A restart on request, as by a template, has none. */

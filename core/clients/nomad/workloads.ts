@@ -10,6 +10,7 @@ import { jobPath, MOST_BYTES } from "./allocations.ts";
 import { createClusterCache, createClusterReader, FailureBody } from "./cluster.ts";
 import { filtersFor } from "./lists.ts";
 import { entriesOf, listOf } from "./task-groups.ts";
+import { hasStartedLate, WithTasks } from "./task-states.ts";
 
 /** The servers pass a request for checks on to the client, which may be silent. */
 const CLIENT_SECONDS = 2;
@@ -68,6 +69,7 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
     job: inBatches(Number.POSITIVE_INFINITY, readRunningJobs, process.nextTick),
     copies: inBatches(LISTED_JOBS.max, readReplicas, process.nextTick),
     endedUnjudged: async (job) => (await read(job, "/allocations", EndedUnjudged)) ?? [],
+    startedLate: async (job) => (await read(job, "/allocations", StartedLate)) ?? [],
     async passesChecks({ namespace }, id) {
       const path = `/v1/client/allocation/${id}/checks`;
       const call = { path, query: { namespace }, onceWithinSeconds: CLIENT_SECONDS };
@@ -136,6 +138,10 @@ const EndedUnjudged = Stubs.transform((all) =>
     .filter((each) => each.DesiredStatus !== "run" || each.ClientStatus === "lost")
     .filter(({ DeploymentStatus }) => typeof DeploymentStatus?.Healthy !== "boolean")
     .map(({ ID }) => ID),
+);
+
+const StartedLate = listOf(WithTasks).transform((all) =>
+  all.filter(hasStartedLate).map(({ ID }) => ID),
 );
 
 function replicasOf(all: readonly Stub[]): Replica[] {

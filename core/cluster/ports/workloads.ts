@@ -164,6 +164,8 @@ export interface Workloads {
   copies(job: JobRef): Promise<Replica[]>;
   /** The ids of its allocations that were lost or told to stop before Nomad had judged their health. */
   endedUnjudged(job: JobRef): Promise<string[]>;
+  /** The ids of the allocations whose tasks have started only after Nomad has called them unhealthy, and have run since. */
+  startedLate(job: JobRef): Promise<string[]>;
   /** Whether the checks that Nomad runs for an allocation pass now; undefined if there are no results. */
   passesChecks(job: JobRef, allocationId: string): Promise<boolean | undefined>;
   /** The task groups for which the scheduler has found no place, each with its reasons. */
