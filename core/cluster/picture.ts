@@ -114,6 +114,8 @@ export interface AllocationStatus extends Allocation, Omit<Replica, "isCanary"> 
   readonly exits: readonly Exit[];
   /** Why its tasks fail or do not start, in Nomad's words. */
   readonly cause?: string | undefined;
+  /** It runs, although Nomad has called it unhealthy before its tasks started. */
+  readonly hasStartedLate?: true;
   /** The result of its health checks; undefined if they were not read. */
   passesChecks?: boolean | undefined;
 }
