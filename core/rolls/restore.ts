@@ -56,7 +56,7 @@ function followSurplus(roll: Roll): undefined {
 }
 
 function withdrawIfStuck(node: RunNode, { record, surge, policies, now }: Roll): RunNode {
-  const { nodeId, attempt, isOver, phase } = node;
+  const { nodeId, attempt, isOver, phase, blockers = [] } = node;
   if (!attempt || attempt.withdrawnAt || isOver || phase === "moving" || phase === "empty")
     return node;
   // Shrinking, too, keeps a current node rather than move its services to outdated nodes.
@@ -64,7 +64,7 @@ function withdrawIfStuck(node: RunNode, { record, surge, policies, now }: Roll):
   // A replica that fails its checks after a good verdict degrades its service, and the drain waits for that.
   const isFailing =
     surge.evacuate?.some((id) => id === nodeId) &&
-    node.blockers?.every(({ blocker }) => blocker === "degraded");
+    blockers.every(({ blocker }) => blocker === "degraded");
   const seconds = BEGIN_SECONDS + (isFailing ? policies.drain.timeoutSeconds : 0);
   const isStuck = isNeeded || secondsBetween(attempt.at, now) >= seconds;
   return isStuck ? { ...node, attempt: { ...attempt, withdrawnAt: now } } : node;
