@@ -1,12 +1,14 @@
 import { hash } from "node:crypto";
 import { existsSync } from "node:fs";
-import { rm, writeFile } from "node:fs/promises";
+import { copyFile, rm, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { debianSourceLines, installFromDebian } from "../../e2e/machinery/installs.ts";
 import { type Processes, REPOSITORY } from "../../e2e/machinery/processes.ts";
 import { STORY } from "../settings.ts";
 
 const RELEASE = "bookworm";
+/** Amazon Linux has Docker 25. This release has 26, whose daemon runs with the libraries of `RELEASE`. */
+const DOCKER_RELEASE = "trixie";
 const PACKAGES = [
   "systemd,systemd-sysv,systemd-container,systemd-resolved,dbus,iproute2,iptables,procps",
   "docker.io,amazon-ecr-credential-helper,containernetworking-plugins,busybox-static",
@@ -23,14 +25,17 @@ const PREPARE = `
 interface Root {
   readonly kept: string;
   readonly options: readonly string[];
+  /** Changes the file system after its packages are installed. */
+  readonly finish?: (processes: Processes) => Promise<void>;
 }
 
 const HOSTS: Root = {
-  kept: keptAs("disk", PACKAGES + PREPARE),
+  kept: keptAs("disk", PACKAGES + PREPARE + DOCKER_RELEASE),
   options: [
     ...["--variant=minbase", `--include=${PACKAGES}`],
     `--customize-hook=chroot "$1" sh -ec '${PREPARE}'`,
   ],
+  finish: upgradeDocker,
 };
 
 const SHOP_PACKAGES = "postgresql-15,redis-server,python3-psycopg2,python3-redis";
@@ -56,7 +61,7 @@ export async function buildDisk(processes: Processes): Promise<void> {
   if (SHOP_ROOT) await build(processes, SHOP);
 }
 
-async function build(processes: Processes, { kept, options }: Root): Promise<void> {
+async function build(processes: Processes, { kept, options, finish }: Root): Promise<void> {
   const marker = join(kept, "installed");
   if (existsSync(marker)) return;
   console.log(`building ${basename(kept)} for the test hosts`);
@@ -75,5 +80,13 @@ async function build(processes: Processes, { kept, options }: Root): Promise<voi
     ],
     env: process.env,
   });
+  await finish?.(processes);
   await writeFile(marker, "");
+}
+
+async function upgradeDocker(processes: Processes): Promise<void> {
+  const folder = join(HOSTS.kept, "docker");
+  await installFromDebian(processes, folder, "docker.io", DOCKER_RELEASE);
+  await copyFile(join(folder, "root/usr/sbin/dockerd"), join(DISK, "usr/sbin/dockerd"));
+  await rm(folder, { recursive: true });
 }
