@@ -36,6 +36,9 @@ done
 . /etc/vault.d/own.env
 address=${VAULT_CLUSTER_ADDR#https://}
 own=$VAULT_RAFT_NODE_ID,${address%:*},$(cat /opt/consul/node-id),$(cat /opt/nomad/data/server/node-id)
+# systemd would wake a frozen agent first, and a leader then expires all heartbeats and sessions at once.
+# shellcheck disable=SC2086
+systemctl kill --kill-who=main --signal=KILL $units || true
 # shellcheck disable=SC2086
 systemctl stop $units
 if [ "$action" = stop ]; then

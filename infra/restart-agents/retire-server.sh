@@ -26,6 +26,8 @@ may_stop() {
 status=0
 for unit in $units; do
   if [ "$action" = restart ]; then
+    # systemd would wake a frozen agent first, and a leader then expires all heartbeats and sessions at once.
+    systemctl kill --kill-who=main --signal=KILL "$unit" || true
     systemctl restart "$unit" || status=1
     continue
   fi

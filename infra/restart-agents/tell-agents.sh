@@ -7,8 +7,15 @@ action='{{ Action }}'
 seconds_each=60
 status=0
 
+# systemd would wake a frozen agent first, and a leader then expires all heartbeats and sessions at once.
+kill_if_frozen() { # unit
+  pid=$(systemctl show --value --property MainPID -- "$1")
+  if grep -Eqs '^[0-9]+ \((consul|nomad)\) T' "/proc/$pid/stat"; then kill -KILL "$pid"; fi
+}
+
 for unit in $units; do
   echo "== $action $unit"
+  if [ "$action" = restart ]; then kill_if_frozen "$unit"; fi
   timeout "$seconds_each" systemctl "$action" -- "$unit" 2>&1 || {
     echo "systemctl ended with $?"
     [ "$action" = restart ] || status=1

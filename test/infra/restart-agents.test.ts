@@ -1,10 +1,11 @@
-import { spawnSync } from "node:child_process";
-import { chmodSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { chmodSync, copyFileSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { App, Stack } from "aws-cdk-lib";
 import { Template } from "aws-cdk-lib/assertions";
-import { beforeEach, describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it, onTestFinished, vi } from "vitest";
 import { HealPolicy } from "../../core/contracts/config/index.ts";
 import { isPublished, Rotate } from "../../core/contracts/config/rotation.ts";
 import { RESTART_PREFIX, reloadDocument, restartDocument } from "../../core/contracts/names.ts";
@@ -21,6 +22,7 @@ const allowed = new RegExp(document.Content.parameters.Units.allowedPattern);
 /** Writes down how it was called, and says of each unit what the folder says. */
 const SYSTEMCTL = `#!/bin/sh
 echo "systemctl $*" >> calls
+[ "$1" != show ] || exec cat pid
 [ "$1" = is-active ] || { [ "$3" != "$(cat refused)" ]; exit; }
 cat "$3.state"
 [ "$(cat "$3.state")" = active ]
@@ -51,6 +53,7 @@ beforeEach(() => {
   put("systemctl", SYSTEMCTL);
   put("journalctl", JOURNALCTL);
   put("refused", "none");
+  put("pid", "0");
   put("consul.state", "active");
   put("nomad.state", "active");
 });
@@ -69,6 +72,29 @@ describe("the script that restarts or reloads agents", () => {
       expect(calls).toContain("journalctl --unit nomad --lines 30 --no-pager --output short-iso");
     },
   );
+
+  it.each([
+    ["restart", "nomad", "frozen", "SIGKILL"],
+    ["restart", "consul", "frozen", "SIGKILL"],
+    ["restart", "nomad", "running", "SIGTERM"],
+    ["restart", "dockerd", "frozen", "SIGTERM"],
+    ["reload", "nomad", "frozen", "SIGTERM"],
+  ])("at a %s, a %s that is %s ends by %s", async (action, name, state, signal) => {
+    copyFileSync("/bin/sleep", join(folder, name));
+    const agent = spawn(join(folder, name), ["600"], { argv0: "sleep" });
+    onTestFinished(() => void agent.kill("SIGKILL"));
+    const exit = once(agent, "exit");
+    if (state === "frozen") {
+      agent.kill("SIGSTOP");
+      await vi.waitUntil(() => readFileSync(`/proc/${agent.pid}/stat`, "utf8").includes(") T"));
+    }
+    put("pid", `${agent.pid}`);
+    run("nomad", action);
+    // As systemd stops a unit.
+    agent.kill("SIGTERM");
+    agent.kill("SIGCONT");
+    expect((await exit)[1]).toBe(signal);
+  });
 
   it("fails when one of them does not come up, and shows all the same", () => {
     put("consul.state", "failed");
@@ -180,3 +206,24 @@ it.each([
     expect(readFileSync(join(folder, "calls"), "utf8").trim().split("\n").at(-1)).toBe(call);
   },
 );
+
+it.each([
+  ["retire-server.sh", "restart"],
+  ["recover-server.sh", "stop"],
+])("%s kills a server's Nomad that does not answer, before a %s can wake it", (file, action) => {
+  put("curl", "#!/bin/sh\nexit 28\n");
+  put("uptime", "600.00 1234.56\n");
+  put("own.env", "VAULT_CLUSTER_ADDR=https://10.0.0.1:8201 VAULT_RAFT_NODE_ID=i-1");
+  put("node-id", "id");
+  // systemd refuses to kill a unit without a process.
+  put("systemctl", '#!/bin/sh\necho "$*" >>calls\n[ "$1" != kill ]\n');
+  const script = readFileSync(join(REPOSITORY, "infra/restart-agents", file), "utf8")
+    .replace("{{ Units }}", "nomad")
+    .replace("{{ Action }}", action)
+    .replace(/\/(proc|etc|opt)\/[\w./]*?(uptime|own\.env|node-id)/g, "./$2");
+  const env = { PATH: `${folder}:${process.env.PATH}` };
+  expect(spawnSync("sh", ["-c", script], { cwd: folder, env }).status).toBe(0);
+  expect(readFileSync(join(folder, "calls"), "utf8")).toBe(
+    `kill --kill-who=main --signal=KILL nomad\n${action} nomad\n`,
+  );
+});
