@@ -28,6 +28,7 @@ const FILES = [
   "infra/machines/report-reserved.sh",
   "infra/machines/user-data.sh",
   "infra/machines/watch-servers.sh",
+  "infra/machines/remove-images.sh",
   "infra/machines/report-disk.sh",
   "infra/machines/drover-join.service",
 ];

@@ -270,6 +270,12 @@ const GC_LIMITS = {
   gc_inode_usage_threshold: 88,
 };
 
+/**
+ * How long a client keeps the image of a stopped task, which the registry may have deleted. A replica needs it to return
+ * from a stopped roll, after a reschedule delay of up to an hour. remove-images.sh ends this when the disk is filling.
+ */
+const IMAGE_DELAY = "3h";
+
 const RETRY_FOR_EVER = { attempts: 0, backoff: "250ms", max_backoff: "1m" };
 
 /** By default a template gives up after 12 failed requests, about five minutes, and its task is killed or goes stale. */
@@ -333,6 +339,7 @@ function nomadClient(deployment: Deployment, pool: ClientSettings, servers: stri
           auth: { config: "/etc/docker/nomad-auth.json" },
           // install-client.sh builds it.
           infra_image: "localhost/drover-pause:1",
+          ...(!pool.isOutsideAws && { gc: { image_delay: IMAGE_DELAY } }),
           volumes: { enabled: docker.hostPaths },
           extra_labels: ["job_name", "task_group_name", "task_name", "namespace", "node_name"],
           ...(isAwslogs && { logging: awslogs(deployment) }),

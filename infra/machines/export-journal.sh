@@ -9,7 +9,7 @@ set -euo pipefail
 follow() { journalctl --boot --follow --lines all --all --quiet "$@"; }
 
 agents() {
-  follow --output short-iso --no-hostname --unit={consul,nomad,vault,docker,drover-{install,join,certificate,dns,watch-servers}} |
+  follow --output short-iso --no-hostname --unit={consul,nomad,vault,docker,drover-{install,join,certificate,dns,watch-servers,remove-images}} |
     grep --text --line-buffered --invert-match '^[^ ]* vault\[[0-9]*\]: {'
 }
 

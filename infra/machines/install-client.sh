@@ -31,8 +31,11 @@ WantedBy=docker.service"
     configure_docker '{"live-restore": true}'
   fi
   watch_servers
-  # Only EC2 lets Drover read the console.
-  if [ -z "${NODE_ID:-}" ]; then report_disk; fi
+  # Only EC2 lets Drover read the console, and a machine outside AWS may have images of its owner.
+  if [ -z "${NODE_ID:-}" ]; then
+    every_minute report-disk "Names the largest allocation while the disk is nearly full"
+    every_minute remove-images "Removes unused container images while the disk is filling"
+  fi
   start_docker
   prepare_reboots
   build_pause_image
@@ -140,15 +143,15 @@ EOF
   systemctl enable --now drover-watch-servers
 }
 
-report_disk() {
-  install -D --mode 755 "$files/report-disk.sh" "$root/usr/local/sbin/drover-report-disk"
-  write /etc/systemd/system/drover-report-disk.service <<EOF
+every_minute() { # script, description
+  install -D --mode 755 "$files/$1.sh" "$root/usr/local/sbin/drover-$1"
+  write "/etc/systemd/system/drover-$1.service" <<EOF
 [Unit]
-Description=Names the largest allocation while the disk is nearly full
+Description=$2
 
 [Service]
-ExecStart=sh -c 'while sleep 60; do /usr/local/sbin/drover-report-disk; done'
-SyslogIdentifier=drover-report-disk
+ExecStart=sh -c 'while sleep 60; do /usr/local/sbin/drover-$1; done'
+SyslogIdentifier=drover-$1
 IOSchedulingClass=idle
 Restart=always
 TimeoutStopSec=2
@@ -156,7 +159,7 @@ TimeoutStopSec=2
 [Install]
 WantedBy=multi-user.target
 EOF
-  systemctl enable --now drover-report-disk
+  systemctl enable --now "drover-$1"
 }
 
 # All other settings are kept. An image of your own may override these, too.

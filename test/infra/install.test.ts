@@ -129,6 +129,7 @@ it("a client gets Docker and network plugins, and joins as Drover introduces it;
     "drover-dns",
     "drover-watch-servers",
     "drover-report-disk",
+    "drover-remove-images",
     "docker",
     "drover-containers",
     "drover-join",
