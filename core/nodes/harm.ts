@@ -13,6 +13,7 @@ export const HARM_TEXTS: Readonly<Record<Harm["kind"], string>> = {
   "disk-lost": "a host volume or disk was not copied",
   downtime: "the only replica of a service was stopped before the next one started",
   "count-left": "a count that Drover had raised to 2 could not be restored",
+  "stop-hung": "a task had not stopped long after its kill timeout",
 };
 
 /** Names the jobs that were harmed or restarted, and how. @returns undefined if none was. */

@@ -137,8 +137,11 @@ async function forcedEnd(pass: Pass, node: NomadNode, since: Date): Promise<Date
 }
 
 /** Stops what a voluntary drain has left, and gives it time to end and to start elsewhere. */
-export function forceDrain(pass: DrainPass, node: NomadNode): Promise<StepResult> {
-  const text = "stopped the jobs that were broken or whose downtime is accepted";
+export function forceDrain(
+  pass: DrainPass,
+  node: NomadNode,
+  text = "stopped the jobs that were broken or whose downtime is accepted",
+): Promise<StepResult> {
   return startDrain(pass, node, text, pass.now);
 }
 

@@ -16,7 +16,8 @@ import { shortId } from "../../core/nodes/harm.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
 import { giveUp, type Pass, type StepResult } from "../../core/nodes/pass.ts";
 import { leavesAlone } from "./cordon.ts";
-import { deadlineNanoseconds } from "./drain.ts";
+import { deadlineNanoseconds, forceDrain } from "./drain.ts";
+import { isHung, skipHung } from "./hung.ts";
 import { advance, type DrainPass, type DrainStep, isIn, noteRemaining } from "./state.ts";
 
 const TOO_NARROW =
@@ -106,15 +107,23 @@ async function checkAllocations(
   pass: DrainPass,
   allocations: readonly Allocation[],
 ): Promise<StepResult> {
-  const remaining = allocations.filter((allocation) => isWaitedFor(allocation, pass));
-  noteStopped(pass, allocations, remaining);
+  const stoppable = skipHung(pass, allocations);
+  const remaining = stoppable.filter((allocation) => isWaitedFor(allocation, pass));
+  noteStopped(pass, stoppable, remaining);
   noteRemaining(pass, remaining);
   const isAway = pass.node !== undefined && isSilent(pass.node);
   // Nomad waits for no allocation that it has given up.
-  const isDrained = allocations.every((each) => isStoppedLast(each) || !isRunning(each));
+  const isDrained = stoppable.every((each) => isStoppedLast(each) || !isRunning(each));
   // An instance that ends need not wait for Nomad to call the drain complete.
   const mayEnd = remaining.length === 0 && pass.openHooks.length > 0;
   if (!isAway && pass.node?.drain && isDrained && !mayEnd) {
+    // Nomad stops the system jobs only when the drain ends.
+    const isHeldUp = allocations.some((each) => isHung(pass, each) && !isStoppedLast(each));
+    const isOwn = pass.record.progress.drain?.by === "drover";
+    if (isHeldUp && isOwn && pass.node.drain.deadlineNanoseconds >= 0) {
+      await forceDrain(pass, pass.node, "ended the drain, which only hung tasks held up");
+      return waitOrGiveUp(pass, STILL_DRAINING);
+    }
     await endHangingDrain(pass, pass.node, pass.node.drain);
     return waitOrGiveUp(pass, STILL_DRAINING);
   }

@@ -15,6 +15,7 @@ import { isAccepted, isListed } from "../../core/nodes/harm.ts";
 import { readAllocations, readStakeAfterDrain } from "../../core/nodes/node.ts";
 import { giveUp, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { forceDrain } from "./drain.ts";
+import { isHung, skipHung } from "./hung.ts";
 import type { Scope } from "./replacements.ts";
 import {
   follow,
@@ -39,7 +40,9 @@ export const supervise: DrainStep = {
     const { node } = pass;
     if (!node || !isIn(pass, "draining")) return next;
     const allocations = await readCurrent(pass, node);
-    const left = allocations.filter((each) => isRunning(each) && !isStoppedLast(each));
+    const left = skipHung(pass, allocations).filter(
+      (each) => isRunning(each) && !isStoppedLast(each),
+    );
     await noteLostData(pass, node, allocations);
     // The following steps take over. A slow Nomad leaves a pass no time for both.
     if (left.length === 0) return next;
@@ -178,7 +181,10 @@ async function checkDisks(pass: DrainPass, terms: DiskTerms): Promise<StepResult
   }
   const restarting = open.filter(
     ({ from, state }) =>
-      terms.scope === "restarts" && state === "starting" && isRestarting(pass, from),
+      terms.scope === "restarts" &&
+      state === "starting" &&
+      isRestarting(pass, from) &&
+      !isHung(pass, from),
   );
   if (restarting.length > 0 && !pass.pastDeadline && isIn(pass, "empty"))
     return waitForReplacements(pass, restarting);
@@ -261,6 +267,7 @@ async function checkReplacements(
 function isAwaited(pass: Pass, replacement: Replacement): boolean {
   const { from, state } = replacement;
   if (from.clientStatus === "lost") return false;
+  if (state === "starting" && !replacement.needsDisk && isHung(pass, from)) return false;
   return (
     !isAccepted(pass, from) ||
     (!pass.pastDeadline && (state === "starting" || isFetching(replacement)))

@@ -72,6 +72,8 @@ export class Clients {
   readonly #fetching = new Map<ModelAllocation, Cancel>();
   /** Allocations whose disk a successor has copied completely. */
   readonly #fetched = new Set<ModelAllocation>();
+  /** Those whose driver never reports their end. */
+  readonly unstoppable = new Set<ModelAllocation>();
   readonly #stopping = new Set<ModelAllocation>();
   /** Those that clients know of. */
   readonly #begun = new Set<ModelAllocation>();
@@ -404,7 +406,7 @@ export class Clients {
   #stop(allocation: ModelAllocation): void {
     if (this.#stopping.has(allocation)) return;
     this.#stopping.add(allocation);
-    if (this.#held.get(allocation) === "hang") return;
+    if (this.#held.get(allocation) === "hang" || this.unstoppable.has(allocation)) return;
     const limit = this.input(allocation.nodeId)?.maxKillTimeoutSeconds ?? 30;
     const seconds = this.#running.has(allocation) ? stopSeconds(allocation.job, limit) : 0;
     const hasDelay = allocation.job.tasks.some(

@@ -222,6 +222,11 @@ export class NomadModel {
     this.#clients.fail(allocation);
   }
 
+  /** An allocation stays `running` when it is told to stop, as while Docker can't flush its log. */
+  hangStop(allocation: ModelAllocation): void {
+    this.#clients.unstoppable.add(allocation);
+  }
+
   /** The tasks of an allocation run on but serve no more, so that its checks fail; or they recover. */
   setFailing(allocation: ModelAllocation, isFailing = true): void {
     this.#clients.setFailing(allocation, isFailing);

@@ -62,7 +62,7 @@ export const JobType = z.enum(["service", "batch", "system", "sysbatch"]);
 const Job = JobBody.extend({ Type: JobType });
 
 /** What an allocation's own version of its job says about it. */
-type Specification = Pick<Allocation, "outline" | "isPlugin" | "stopSeconds">;
+type Specification = Pick<Allocation, "outline" | "isPlugin" | "hasPoststop" | "stopSeconds">;
 
 /** For an allocation of which a drain has nothing to stop or to move. */
 const FINISHED: Specification = {
@@ -93,12 +93,15 @@ function specificationOf({ Job: job, ...body }: z.infer<typeof WithJob>): Specif
     const localData = body.DesiredStatus === "run" ? ["a task group that Drover can't read"] : [];
     return {
       outline: { ...FINISHED.outline, ...ref, name: body.TaskGroup, localData },
+      // Its tasks are unknown.
+      hasPoststop: true,
       stopSeconds: (max = 0) => max,
     };
   }
   return {
     outline: groupOf(ref, job, group),
     isPlugin: job.TaskGroups.some(({ Tasks }) => Tasks.some((task) => task.CSIPluginConfig)),
+    hasPoststop: group.Tasks.some((task) => task.Lifecycle?.Hook === "poststop"),
     stopSeconds: (max = Number.POSITIVE_INFINITY) => stopSeconds(group, max),
   };
 }
@@ -106,7 +109,7 @@ function specificationOf({ Job: job, ...body }: z.infer<typeof WithJob>): Specif
 function allocationOf(
   body: z.infer<typeof Listed>,
   jobType: Allocation["jobType"],
-  { outline, isPlugin, stopSeconds }: Specification,
+  { outline, isPlugin, hasPoststop, stopSeconds }: Specification,
 ): Allocation {
   return {
     id: body.ID,
@@ -123,6 +126,7 @@ function allocationOf(
     nextId: body.NextAllocation || undefined,
     outline,
     isPlugin,
+    hasPoststop,
     changedAt: new Date(body.ModifyTime / 1e6),
     modifyIndex: body.ModifyIndex,
     stopSeconds,

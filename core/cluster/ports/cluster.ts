@@ -76,6 +76,8 @@ export interface Allocation {
   readonly jobType: "service" | "batch" | "system" | "sysbatch";
   /** Its job has a CSI plugin. */
   readonly isPlugin?: boolean | undefined;
+  /** Its task group has a poststop task, which `stopSeconds` leaves out. */
+  readonly hasPoststop?: boolean | undefined;
   readonly clientStatus: AllocationStatus;
   readonly desiredStatus: "run" | "stop" | "evict";
   /** A drain has chosen it to be stopped. */

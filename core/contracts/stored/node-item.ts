@@ -246,6 +246,7 @@ const HarmItem = z.object({
     "disk-lost",
     "downtime",
     "count-left",
+    "stop-hung",
   ]),
   /** `namespace/job`, or `job` in the default namespace. */
   job: z.string(),
