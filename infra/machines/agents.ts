@@ -365,9 +365,10 @@ function awslogs(deployment: Deployment) {
       tag: AWSLOGS_STREAM,
       // Otherwise a task's start and its writes would wait for CloudWatch.
       mode: "non-blocking",
-      // Two queues in a row, both in memory. Docker 20.10 drops what exceeds the second, which has 4,096 lines by default.
-      "max-buffer-size": "10m",
-      "awslogs-max-buffered-events": "100000",
+      // Two queues in a row, in the daemon's memory, where a line also has a kilobyte or two of overhead. The first drops
+      // lines when it is full. A container can't stop while the second is full, whatever its size (moby/moby#53143).
+      "max-buffer-size": "2m",
+      "awslogs-max-buffered-events": "10000",
     },
   };
 }

@@ -121,7 +121,7 @@ async function checkAllocations(
     const isHeldUp = allocations.some((each) => isHung(pass, each) && !isStoppedLast(each));
     const isOwn = pass.record.progress.drain?.by === "drover";
     if (isHeldUp && isOwn && pass.node.drain.deadlineNanoseconds >= 0) {
-      await forceDrain(pass, pass.node, "ended the drain, which only hung tasks held up");
+      await forceDrain(pass, pass.node, "only hung tasks are left: ended the drain");
       return waitOrGiveUp(pass, STILL_DRAINING);
     }
     await endHangingDrain(pass, pass.node, pass.node.drain);

@@ -21,5 +21,6 @@ cluster:
 platform:
   ingress: {domain: apps.example.com, hostedZoneId: Z0123456789ABCDEFGHIJ, pool: default}
   images: {repositories: [shop]}
+  logs: {driver: awslogs}
 alarms:
   emails: [operations@example.com]

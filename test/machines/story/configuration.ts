@@ -85,7 +85,9 @@ export function configuration() {
         Reserved: { CPU: 200, DiskMB: 4_096 },
         ...(!isOlder("nomad", "2.0.3", CONFIGURED) && { DefaultIneligible: true }),
       },
-      Plugins: [{ Name: "docker", Config: { allow_privileged: false } }],
+      Plugins: [
+        { Name: "docker", Config: { allow_privileged: false, gc: [{ image_delay: "3h" }] } },
+      ],
       Vaults: [{ Addr: process.env.VAULT_ADDR, JWTAuthBackendPath: "jwt-nomad" }],
     });
     expect(nomad.Client.Reserved.MemoryMB).toBeGreaterThan(512);

@@ -1,6 +1,6 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { expect, type TestContext, test } from "vitest";
 import { api, inService, run, runningAllocations, until } from "./cluster.ts";
 import { request } from "./requests.ts";
 import { providers } from "./services.ts";
@@ -69,12 +69,15 @@ export async function awaitShop() {
 }
 
 /** A test that runs under four orders a second. Afterwards the shop has to work, and to have every order that it confirmed. */
-export function stepUnderOrders(name: string, happen: () => Promise<unknown>) {
+export function stepUnderOrders(
+  name: string,
+  happen: (context: Pick<TestContext, "annotate">) => Promise<unknown>,
+) {
   test(name, async ({ annotate }) => {
     const sent = [order()];
     const timer = setInterval(() => sent.push(order()), 250);
     try {
-      await happen();
+      await happen({ annotate });
       await awaitShop();
     } finally {
       clearInterval(timer);
