@@ -99,13 +99,15 @@ export function disruptions() {
         .map(({ ID, TaskStates }) => [ID, Object.values(TaskStates).map((each) => each.StartedAt)]);
     const mainPid = () => on(server, "systemctl show --value --property MainPID nomad");
     const [before, frozen] = [await tasks(), await mainPid()];
-    await on(server, `kill -STOP ${frozen}`);
+    const frozenAt = await on(server, `kill -STOP ${frozen}; date +%s`);
     await until(async () => expect(await mainPid()).not.toBe(frozen));
     await awaitHistory(server, /restart of nomad/);
     await until(tasks);
     // A client hears of lost allocations with its next heartbeat.
     await pause(20_000);
-    expect(await on(server, `journalctl _PID=${frozen}`)).not.toContain("node TTL expired");
+    expect(await on(server, `journalctl --unit nomad --since @${frozenAt}`)).not.toContain(
+      "node TTL expired",
+    );
     expect(await tasks()).toEqual(before);
   });
 }
