@@ -5,7 +5,13 @@ import type { NodeRecord, Progress } from "./record.ts";
 /** What a drain has done to a job. */
 export type Harm = NonNullable<Progress["harm"]>[number];
 
-export const HARM_TEXTS: Readonly<Record<Harm["kind"], string>> = {
+export type HarmKind = Harm["kind"] | "stop-hung";
+
+export function kindOf({ kind, isHung }: Harm): HarmKind {
+  return isHung ? "stop-hung" : kind;
+}
+
+export const HARM_TEXTS: Readonly<Record<HarmKind, string>> = {
   "batch-stopped": "a batch job was stopped before it had finished",
   "agent-silent": "the agent was down, so tasks could not be stopped gracefully",
   unplaced: "an allocation could not be placed",
@@ -18,7 +24,7 @@ export const HARM_TEXTS: Readonly<Record<Harm["kind"], string>> = {
 
 /** Names the jobs that were harmed or restarted, and how. @returns undefined if none was. */
 export function describeHarm({ harm = [], restarts = [] }: Progress): string | undefined {
-  const parts = [...Map.groupBy(harm, ({ kind }) => kind)].map(([kind, some]) => {
+  const parts = [...Map.groupBy(harm, kindOf)].map(([kind, some]) => {
     const jobs = some.map(({ job, accepted }) => (accepted ? `${job} (accepted)` : job));
     return `${HARM_TEXTS[kind]}: ${jobs.join(", ")}`;
   });

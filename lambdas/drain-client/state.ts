@@ -7,8 +7,8 @@ import type { NomadNodeId } from "../../core/contracts/ids.ts";
 import { BY_CHOICE } from "../../core/contracts/stored/node-item.ts";
 import { earlier, secondsBetween } from "../../core/contracts/util/time.ts";
 import { deadlineOf, type Plan, planOf } from "../../core/disruption/plan.ts";
-import type { Harm } from "../../core/nodes/harm.ts";
-import { HARM_TEXTS, isAccepted, shortId } from "../../core/nodes/harm.ts";
+import type { HarmKind } from "../../core/nodes/harm.ts";
+import { HARM_TEXTS, isAccepted, kindOf, shortId } from "../../core/nodes/harm.ts";
 import { Pass, type Step } from "../../core/nodes/pass.ts";
 import type { Writer } from "../../core/nodes/progress.ts";
 import { writeProgress } from "../../core/nodes/progress.ts";
@@ -195,12 +195,13 @@ export function noteDiskRisk(
 const MAX_HARMS = 50;
 
 /** Writes harm to a job into the record and the journal, once. */
-export function noteHarm(pass: Pass, kind: Harm["kind"], ref: JobRef): void {
+export function noteHarm(pass: Pass, kind: HarmKind, ref: JobRef): void {
   const { harm = [] } = pass.record.progress;
   const job = jobName(ref);
-  if (harm.some((each) => each.kind === kind && each.job === job)) return;
-  const added = { kind, job, ...(isAccepted(pass, ref) && { accepted: true }) };
-  const alike = harm.filter((each) => each.kind === kind && each.accepted === added.accepted);
+  if (harm.some((each) => kindOf(each) === kind && each.job === job)) return;
+  const stored = kind === "stop-hung" ? { kind: "unhealthy" as const, isHung: true } : { kind };
+  const added = { ...stored, job, ...(isAccepted(pass, ref) && { accepted: true }) };
+  const alike = harm.filter((each) => kindOf(each) === kind && each.accepted === added.accepted);
   if (alike.length < MAX_HARMS) write(pass, { harm: [...harm, added] });
   pass.saw(`${HARM_TEXTS[kind]}: ${job}`);
 }

@@ -35,6 +35,8 @@ describe("a task that does not stop", () => {
     expect(ingress.clientStatus).toBe("complete");
     await world.finished();
     expect((await world.record()).finished.why).toContain(NAMED);
+    // The last release knows this kind.
+    expect((await world.record()).progress.harm).toMatchObject([{ kind: "unhealthy" }]);
     await world.clock.advance(60);
     expect(world.nomad.serving("web")).toHaveLength(1);
   });

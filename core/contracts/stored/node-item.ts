@@ -246,12 +246,13 @@ const HarmItem = z.object({
     "disk-lost",
     "downtime",
     "count-left",
-    "stop-hung",
   ]),
   /** `namespace/job`, or `job` in the default namespace. */
   job: z.string(),
   /** The request allows it. */
   accepted: z.boolean().optional(),
+  /** With `unhealthy`: the old allocation did not stop. It is no kind of its own, which release 0.6.0 could not read. */
+  isHung: z.boolean().optional(),
 });
 
 /** A task group with one replica that gets a second one while it moves. It is stored before the job is scaled. */
