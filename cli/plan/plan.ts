@@ -17,6 +17,7 @@ import {
 import { compareFields } from "./fields.ts";
 import { explainPending, findPending } from "./pending.ts";
 import { removedPools, withDeployedLimits } from "./pools.ts";
+import { findDanglingReferences } from "./references.ts";
 import { compareResources } from "./resources.ts";
 import { findRetained, type Retained } from "./retained.ts";
 import { anotherDeployment } from "./rules/index.ts";
@@ -123,6 +124,7 @@ function compare(
     ...planOf([
       ...changes,
       ...compareResources(stacks, wanted.stacks, removed),
+      ...findDanglingReferences(stacks, wanted.stacks, after),
       ...retained.map(({ change }) => change),
       ...(isInAccount && pending.length > 0 ? warnOfUnreadSizes(comparison) : []),
       ...(isInAccount

@@ -5,7 +5,7 @@ import { type Change, type Comparison, confirm, type Effect, warning } from "./c
 import { lostVolumes, poolNamed, poolsOf, sizeOf } from "./pools.ts";
 
 /**
- * What is lost where a person or a roll has raised a group's size, and the file has the deployed value. Any update of a
+ * The sizes of groups that a person or a roll has changed, and what is lost with them. Any update of a
  * group writes the template's sizes again, and a new AMI is enough for an update.
  */
 export function compareSizes(comparison: Comparison): Change[] {
@@ -16,15 +16,19 @@ export function compareSizes(comparison: Comparison): Change[] {
     const group = facts.groups?.get(groupName(after.name, pool.name));
     const path = `cluster.pools.${pool.name}`;
     const lost = old.maxSize === pool.maxSize && aboveMaximum(old, pool.maxSize, comparison);
-    const isLowered =
-      pool.scaling && old.minSize <= pool.minSize && group && group.minSize > pool.minSize;
+    const { maxSize = sizeOf(old, comparison), minSize = old.minSize } = group ?? {};
+    const hasDrifted = (field: "minSize" | "maxSize"): boolean =>
+      group !== undefined && group[field] !== old[field] && group[field] !== pool[field];
+    const ofMaximum =
+      lost || (hasDrifted("maxSize") && warning(`The pool grows to at most ${pool.maxSize}.`));
+    const ofMinimum =
+      hasDrifted("minSize") &&
+      (pool.scaling && minSize > pool.minSize
+        ? mayScaleIn(old)
+        : warning(`The pool keeps at least ${counted(pool.minSize, "instance")}.`));
     return [
-      ...(lost
-        ? [reset(`${path}.maxSize`, group?.maxSize ?? sizeOf(old, comparison), pool.maxSize, lost)]
-        : []),
-      ...(isLowered
-        ? [reset(`${path}.minSize`, group.minSize, pool.minSize, mayScaleIn(old))]
-        : []),
+      ...(ofMaximum ? [reset(`${path}.maxSize`, maxSize, pool.maxSize, ofMaximum)] : []),
+      ...(ofMinimum ? [reset(`${path}.minSize`, minSize, pool.minSize, ofMinimum)] : []),
     ];
   });
   const count = after.cluster?.servers.count ?? 0;
@@ -47,7 +51,7 @@ export function warnOfUnreadSizes({ before, facts }: Comparison): Change[] {
 }
 
 function reset(path: string, from: number, to: number, effect: Effect): Change {
-  const cause = `The group has been raised to ${from}, and a deployment sets it back. To keep that size, put it into the file.`;
+  const cause = `The group has been ${from > to ? "raised" : "lowered"} to ${from}, and a deployment sets it back. To keep that size, put it into the file.`;
   return {
     path,
     edit: `${from} → ${to}`,

@@ -13,7 +13,7 @@ import {
   together,
   under,
 } from "./kinds.ts";
-import { isAsLarge, MACHINES } from "./machines.ts";
+import { isAsLarge, MACHINES, outgrownImage } from "./machines.ts";
 import { PATCHING } from "./policies.ts";
 import { datacenter } from "./pools.ts";
 
@@ -94,10 +94,13 @@ export const CLUSTER: Rules = {
     const tolerated = to === 1 ? "no failure of a server any more" : "only one failed server";
     return warning(`Servers leave one at a time. The cluster then tolerates ${tolerated}.`);
   },
-  "cluster.servers.instanceType": ({ from, to }) =>
-    isAsLarge({ instanceTypes: [String(from)] }, { instanceTypes: [String(to)] })
-      ? AFTER_ROLL
-      : warning("New servers can have less memory or CPU than the cluster's state needs."),
+  "cluster.servers.instanceType": ({ from, to, before, after }) => {
+    const old = { instanceTypes: [String(from)], imageId: before.cluster?.servers.imageId };
+    const wanted = { instanceTypes: [String(to)], imageId: after.cluster?.servers.imageId };
+    const smaller = " New servers can have less memory or CPU than the cluster's state needs.";
+    const risks = outgrownImage(old, wanted) + (isAsLarge(old, wanted) ? "" : smaller);
+    return risks ? warning(risks.trim()) : AFTER_ROLL;
+  },
   ...under("cluster.servers", { ...MACHINES, ...PATCHING }),
   "cluster.backup.retentionDays": (edit) =>
     Number(edit.to) > Number(edit.from) && edit.after.cluster?.backup.objectLock === "compliance"

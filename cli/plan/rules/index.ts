@@ -1,6 +1,7 @@
 import { listed } from "../../../core/contracts/util/text.ts";
 import { type Effect, type Rules, refused, safe, warning } from "../change.ts";
 import { ACCESS } from "./access.ts";
+import { takesOver } from "./automation.ts";
 import { CLUSTER, NEW_CLUSTER } from "./cluster.ts";
 import { CONNECTIONS } from "./connections.ts";
 import {
@@ -16,7 +17,7 @@ import {
   retention,
   under,
 } from "./kinds.ts";
-import { PLATFORM } from "./platform.ts";
+import { PLATFORM, RETURN_AFTER } from "./platform.ts";
 import { POLICIES } from "./policies.ts";
 import { POOLS } from "./pools.ts";
 
@@ -38,9 +39,11 @@ export const RULES: Rules = {
           `A deployment can't move, and its IAM roles and buckets have the same names in all Regions. ${NEW_CLUSTER}`,
         )
       : undefined,
-  mode: ({ to }) =>
+  mode: ({ to, after }) =>
     to === "act"
-      ? OF_FUNCTIONS
+      ? warning(
+          `Unless an operator has set the mode, Drover starts to drain, restart and terminate the nodes of ${listed(after.groups.map(({ name }) => name))}.`,
+        )
       : warning("Unless an operator has set the mode, Drover drains, admits and heals nothing."),
   tags: ifDropped(
     (keys) =>
@@ -67,6 +70,11 @@ export const RULES: Rules = {
         ),
       safe("A new address gets alarms once it confirms its subscription."),
     ),
+    okEmails: ifSetTo(
+      true,
+      IN_PLACE,
+      warning("The topic's subscribers are not told when an alarm ends."),
+    ),
     ...each("because runbookUrl", IN_PLACE),
   }),
   notifications: ifRemoved(NO_LONGER_TOLD),
@@ -78,16 +86,16 @@ export const RULES: Rules = {
     ),
   }),
 
-  "groups.*": ifRemoved(
-    warning(
-      "Drover no longer drains, heals or admits its instances. Remove its lifecycle hooks, or they time out.",
-    ),
-    OF_FUNCTIONS,
-  ),
+  "groups.*": (edit) =>
+    edit.to
+      ? takesOver(edit)
+      : warning(
+          "Drover no longer drains, heals or admits its instances. Remove its lifecycle hooks, or they time out.",
+        ),
   ...under("groups.*", {
     ...POLICIES,
     ...each("site site.cidr", warning("Drover admits only machines with these addresses.")),
-    "site.returnAfterSeconds": OF_FUNCTIONS,
+    "site.returnAfterSeconds": RETURN_AFTER,
     ...each(
       "terminateHooks launchHooks",
       warning(

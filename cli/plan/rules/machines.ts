@@ -23,6 +23,16 @@ export function otherArchitecture(old: Machines, wanted: Machines): string {
     : ` From the next launch on, machines are ${architectureOf(wanted)}. Images that exist only for ${architectureOf(old)} fail on them.`;
 }
 
+/** A sentence to append, or nothing. */
+export function outgrownImage(
+  old: Machines & Pick<Pool, "imageId">,
+  wanted: Machines & Pick<Pool, "imageId">,
+): string {
+  return old.imageId && old.imageId === wanted.imageId && otherArchitecture(old, wanted)
+    ? ` If ${old.imageId} is for ${architectureOf(old)}, no new machine can launch: change imageId, too.`
+    : "";
+}
+
 /** Whether each wanted machine is known to offer as much as some old one. */
 export function isAsLarge(old: Machines, wanted: Machines): boolean {
   return shapesOf(wanted).every((shape) =>

@@ -2,13 +2,36 @@ import { jobName } from "../../../core/cluster/job-names.ts";
 import { usesAwslogs } from "../../../core/contracts/config/logs.ts";
 import { UNKNOWN_PLUGIN } from "../../../core/contracts/stored/services.ts";
 import { listed } from "../../../core/contracts/util/text.ts";
-import { confirm, type Edit, type Effect, type Rules, refused, safe, warning } from "../change.ts";
+import {
+  confirm,
+  type Edit,
+  type Effect,
+  type Rule,
+  type Rules,
+  refused,
+  safe,
+  warning,
+} from "../change.ts";
 import { lostRoutes } from "./access.ts";
-import { ADDED, each, IN_PLACE, ifDropped, ifRemoved, ifSetTo, retention, under } from "./kinds.ts";
+import {
+  ADDED,
+  each,
+  IN_PLACE,
+  ifDropped,
+  ifLower,
+  ifRemoved,
+  ifSetTo,
+  retention,
+  under,
+} from "./kinds.ts";
 import { DRAINING } from "./policies.ts";
 
 const KEEPS_AWSLOGS =
   "Running nodes keep the driver awslogs and lose its permission, so Docker may hang when a task stops: deploy with --roll.";
+
+export const RETURN_AFTER: Rule = ifLower(
+  warning("Replicas in AWS are restarted at the site sooner after its return."),
+);
 
 /** The services on top of the cluster. The roles of jobs are in access.ts. */
 export const PLATFORM: Rules = {
@@ -148,7 +171,7 @@ export const PLATFORM: Rules = {
       : confirm(
           `Its machines belong in node pool ${to}. Run drover node remove for each first, and add them again afterwards.`,
         ),
-  "platform.sites.*.returnAfterSeconds": IN_PLACE,
+  "platform.sites.*.returnAfterSeconds": RETURN_AFTER,
   ...under("platform.sites.*", DRAINING),
 };
 

@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from "node:util";
 import type { DisruptionPolicy } from "../../../core/contracts/config/disruption.ts";
-import { listed } from "../../../core/contracts/util/text.ts";
-import { confirm, type Edit, type Effect, type Rule, type Rules, warning } from "../change.ts";
+import { confirm, type Effect, type Rule, type Rules, warning } from "../change.ts";
 import { lostVolumes, poolNamed } from "../pools.ts";
+import { healsMore, newlyGivenUp, patchesMore, shrinksMore } from "./automation.ts";
 import {
   dropped,
   each,
@@ -33,19 +33,6 @@ function ifLargerShare(risk: Effect): Rule {
       : risk;
 }
 
-/** For a setting with which Drover terminates more instances by choice. Local data keeps a node, unless a rule gives it up. */
-function terminatesMore({ after, entry }: Edit): Effect {
-  const pool = poolNamed(after, entry);
-  const { rules = [] } =
-    (pool ?? after.groups.find(({ name }) => name === entry))?.disruption ?? {};
-  const jobs = newlyGivenUp([], rules);
-  if (!jobs) return OF_FUNCTIONS;
-  const loss = pool ? lostVolumes(pool) : "";
-  return (loss ? confirm : warning)(
-    `Drover terminates more nodes, and deletes the local data of ${jobs}.${loss}`,
-  );
-}
-
 const exceptions: Rule = ({ from, to, after, entry }) => {
   const [old, wanted] = [from as Exception[], to as Exception[]];
   const jobs = newlyGivenUp(old, wanted);
@@ -62,28 +49,6 @@ const exceptions: Rule = ({ from, to, after, entry }) => {
     ? OF_FUNCTIONS
     : warning("It changes which jobs voluntary drains may restart, and which keep their nodes.");
 };
-
-/** The jobs and paths whose data only the wanted rules give up, as a text. For `leaveData` the first matching rule counts. */
-function newlyGivenUp(old: readonly Exception[], wanted: readonly Exception[]): string {
-  const jobsOf = ({ namespace, job }: Exception): string => `${namespace}/${job}`;
-  const keptBefore = (rules: readonly Exception[], rule: Exception): string[] =>
-    rules
-      .slice(0, rules.indexOf(rule))
-      .flatMap((each) => (each.leaveData === false ? jobsOf(each) : []));
-  const wasGivenUp = (rule: Exception): boolean =>
-    old.some(
-      (each) =>
-        each.leaveData &&
-        jobsOf(each) === jobsOf(rule) &&
-        !dropped(keptBefore(old, each), keptBefore(wanted, rule)),
-    );
-  const pathsOf = (rules: readonly Exception[]): string[] =>
-    rules.flatMap((rule) => (rule.leavePaths ?? []).map((path) => `${jobsOf(rule)} in ${path}`));
-  return listed([
-    ...wanted.filter((rule) => rule.leaveData && !wasGivenUp(rule)).map(jobsOf),
-    ...pathsOf(wanted).filter((path) => !pathsOf(old).includes(path)),
-  ]);
-}
 
 /** The policies that groups, pools and sites have in common. */
 export const DRAINING: Rules = {
@@ -129,12 +94,12 @@ export const DRAINING: Rules = {
 
 export const PATCHING: Rules = {
   patching: (edit) =>
-    edit.to ? terminatesMore(edit) : warning("Machines are no longer replaced as they age."),
+    edit.to ? patchesMore(edit) : warning("Machines are no longer replaced as they age."),
   ...under("patching", {
     maxAgeDays: (edit) =>
       Number(edit.to) > Number(edit.from)
         ? warning("Machines stay unpatched for longer.")
-        : terminatesMore(edit),
+        : patchesMore(edit),
     maxImageAgeDays: ifHigher(warning("It changes when an old image raises the alarm.")),
     windows: WINDOWS,
   }),
@@ -178,7 +143,9 @@ export const POLICIES: Rules = {
     patienceSeconds: ifHigher(warning("A blocked drain is reported later.")),
   }),
   ...under("heal", {
-    ...each("enabled replace", ifSetTo(false, warning("Unhealthy nodes are reported, and stay."))),
+    ...each("enabled replace", (edit) =>
+      edit.to ? healsMore(edit) : warning("Unhealthy nodes are reported, and stay."),
+    ),
     ...each("toleranceSeconds softToleranceSeconds verifySeconds", ifLower(HEALS_SOONER)),
     respectGracePeriod: ifSetTo(false, HEALS_SOONER),
     restartWindowSeconds: ifHigher(HEALS_SOONER),
@@ -198,12 +165,12 @@ export const POLICIES: Rules = {
   }),
   capacity: (edit) => {
     if (!edit.to) return warning("The group no longer grows for jobs that can't be placed.");
-    return Object(edit.to).shrink === "never" ? OF_FUNCTIONS : terminatesMore(edit);
+    return shrinksMore(edit);
   },
   ...under("capacity", {
-    shrink: (edit) =>
-      edit.to === "never" || edit.from === "underused" ? OF_FUNCTIONS : terminatesMore(edit),
-    shrinkAfterSeconds: OF_FUNCTIONS,
+    shrink: (edit) => (edit.from === "underused" ? OF_FUNCTIONS : shrinksMore(edit)),
+    shrinkAfterSeconds: (edit) =>
+      Number(edit.to) < Number(edit.from) ? shrinksMore(edit) : OF_FUNCTIONS,
     restarts: ifSetTo("daily", warning("Shrinking restarts services with one replica.")),
     headroomPercent: ifLower(warning("Less capacity stays free for new allocations.")),
     spare: ({ from, to }) =>

@@ -15,8 +15,9 @@ import {
 } from "../change.ts";
 import { lostVolumes, poolNamed, replacementsOf, sizeOf } from "../pools.ts";
 import { aboveMaximum, mayScaleIn } from "../sizes.ts";
+import { shrinksMore } from "./automation.ts";
 import { AFTER_ROLL, dropped, each, ifDropped, OF_FUNCTIONS, together, under } from "./kinds.ts";
-import { isAsLarge, MACHINES, otherArchitecture } from "./machines.ts";
+import { isAsLarge, MACHINES, otherArchitecture, outgrownImage } from "./machines.ts";
 import { POLICIES } from "./policies.ts";
 
 const NO_TERMINATION = safe("Auto Scaling terminates no instance for it.");
@@ -100,12 +101,15 @@ const scaling = ofPool((old, pool) => {
     : mayScaleIn(old);
 });
 
-const minSize = ofPool((old, pool) =>
-  pool.scaling && pool.minSize < old.minSize ? mayScaleIn(old) : NO_TERMINATION,
-);
+const minSize = ofPool((old, pool, edit) => {
+  if (pool.minSize > old.minSize) return NO_TERMINATION;
+  if (pool.scaling) return mayScaleIn(old);
+  return pool.capacity ? shrinksMore(edit) : NO_TERMINATION;
+});
 
 const machines = ofPool((old, pool) => {
-  const risks = otherArchitecture(old, pool) + (isAsLarge(old, pool) ? "" : SMALLER);
+  const risks =
+    otherArchitecture(old, pool) + outgrownImage(old, pool) + (isAsLarge(old, pool) ? "" : SMALLER);
   return risks ? warning(risks.trim()) : AFTER_ROLL;
 });
 

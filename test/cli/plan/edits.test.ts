@@ -48,6 +48,11 @@ it.each([
     "pg (500 GB)",
   ],
   [{ [`${DB}.disruption.finalSnapshot`]: undefined }, "warning", "{keepDays: 30} → not set"],
+  [
+    { [`${DB}.patching`]: { maxAgeDays: 7 } },
+    "warning",
+    "shop-db before they are 7 days old, at any hour. That can restart",
+  ],
   [{ "cluster.backup.retentionDays": 3650 }, "confirm", "3650 days"],
   [{ [`${DEFAULT}.join.drivers`]: ["docker", "podman"] }, "warning", "without podman"],
   [{ [`${DEFAULT}.join.nomadVersion`]: "2.0" }, "refused", "no instance can join"],
@@ -105,7 +110,7 @@ it.each([
 });
 
 it.each([
-  [[], "safe"],
+  [[], "warning"],
   [[GIVE_UP], "confirm"],
 ])("patching for a pool with volumes and the exceptions %j is %s", (rules, verdict) => {
   const before = { [`${DB}.disruption.rules`]: rules, [`${DB}.patching`]: undefined };
@@ -147,4 +152,18 @@ it("shows the values of variables, except those that may be secret", () => {
   expect(changes).toContainEqual(
     expect.objectContaining({ to: expect.objectContaining({ memory: 512 }) }),
   );
+});
+
+it.each([
+  [{ [`${DB}.heal.replace`]: true }, { [`${DB}.heal.replace`]: false }, /shop-db.*pg \(500 GB\)/],
+  [
+    { "cluster.servers.instanceType": "m7i.large" },
+    { "cluster.servers.imageId": "ami-0a1b2c3d4e5f60718" },
+    /no new machine can launch/,
+  ],
+])("%j after %j is a warning, and needs no confirmation", (fields, before, expected) => {
+  expect(planOf(fields, before)).toMatchObject({
+    verdict: "warning",
+    text: expect.stringMatching(expected),
+  });
 });

@@ -99,29 +99,81 @@ const MORE = {
   "platform.jobRoles.0.policyArns": ["arn:aws:iam::aws:policy/ReadOnlyAccess"],
 };
 
+const KINDS = ["permission", "protection", "address", "warning", "automation"];
+
 it.each([
-  ["test/fixtures/edits/before.yaml", MORE, ["permission", "protection", "address", "warning"]],
-  ["examples/drover.yaml", {}, ["permission", "protection", "address", "warning"]],
-])("no change of one field of %s is safe if it takes something away", (file, more, kinds) => {
-  const base = asWritten(readConfigFile(join(REPOSITORY, file)));
-  set(more)(base, undefined);
-  const before = checkWritten(base, file, ".");
-  const had = safeguardsOf(before);
-  const seen = new Set();
-  const wrong = [];
-  for (const [path, value] of changesOf(asWritten(before), SCHEMA, "")) {
-    const after = tryEdit(before, path, value);
-    const lost = after ? lossesOf(had, safeguardsOf(after)) : [];
-    if (lost.length === 0) continue;
-    for (const loss of lost) seen.add(loss.split(" ")[0]);
-    const { verdict } = makePlan(
-      { config: before, stacks: [], facts: {} },
-      { config: after, stacks: [] },
+  ["test/fixtures/edits/before.yaml", MORE, KINDS],
+  ["examples/drover.yaml", {}, KINDS],
+])(
+  "no change of one field of %s is safe if it takes something away, or lets Drover do more",
+  (file, more, kinds) => {
+    const base = asWritten(readConfigFile(join(REPOSITORY, file)));
+    set(more)(base, undefined);
+    const before = checkWritten(base, file, ".");
+    const had = safeguardsOf(before);
+    const seen = new Set();
+    const wrong = [];
+    for (const [path, value] of changesOf(asWritten(before), SCHEMA, "")) {
+      const after = tryEdit(before, path, value);
+      if (!after) continue;
+      const has = safeguardsOf(after);
+      // The examples have most automation on, so it is also judged on the way back.
+      for (const [from, to, lost] of [
+        [before, after, [...lossesOf(had, has), ...gainsOf(had, has)]],
+        [after, before, gainsOf(has, had)],
+      ]) {
+        if (lost.length === 0) continue;
+        for (const loss of lost) seen.add(loss.split(" ")[0]);
+        const { verdict } = makePlan(
+          { config: from, stacks: [], facts: {} },
+          { config: to, stacks: [] },
+        );
+        if (verdict === "safe") wrong.push({ path, value, lost });
+      }
+    }
+    expect(wrong).toEqual([]);
+    expect(seen).toEqual(new Set(kinds));
+  },
+);
+
+it("a size that was changed by hand is in the plan, unless the file gets it", () => {
+  const range = fc.tuple(fc.nat(9), fc.integer({ min: 1, max: 9 })).map((sizes) => sizes.sort());
+  const fileWith = ([minSize, maxSize]) =>
+    shop(set({ "cluster.pools.data.minSize": minSize, "cluster.pools.data.maxSize": maxSize }));
+  const holds = fc.property(range, range, range, (deployed, running, wanted) => {
+    const [minSize, maxSize] = running;
+    const groups = new Map([["shop-data", { minSize, maxSize, desired: minSize, instances: [] }]]);
+    const { changes } = makePlan(
+      { config: fileWith(deployed), stacks: [], facts: { groups } },
+      { config: fileWith(wanted), stacks: [] },
     );
-    if (verdict === "safe") wrong.push({ path, value, lost });
+    for (const [index, field] of ["minSize", "maxSize"].entries()) {
+      const [from, to] = [running[index], wanted[index]];
+      const isNamed = changes.some(
+        (each) => each.path.endsWith(field) && each.from === from && each.verdict !== "safe",
+      );
+      if (from !== to && from !== deployed[index]) expect(isNamed).toBe(true);
+    }
+  });
+  fc.assert(holds, { numRuns: 40 });
+});
+
+it("no field may name a resource that its deployment deletes", () => {
+  const arn = "arn:aws:sns:eu-central-1:123456789012:shop-alarms";
+  const topic = { Type: "AWS::SNS::Topic", Properties: { TopicName: "shop-alarms" } };
+  const stacksWith = (...resources) => [
+    { id: "Automation", resources: { ...resources }, outputs: [], parameters: [] },
+  ];
+  const refused = (edit, DeletionPolicy, kept) =>
+    makePlan(
+      { config: shop(), stacks: stacksWith({ ...topic, DeletionPolicy }), facts: {} },
+      { config: shop(set(edit)), stacks: stacksWith(...kept) },
+    ).changes.flatMap(({ verdict, path }) => (verdict === "refused" ? path : []));
+  for (const path of ["alarms.topicArn", "alarms.urgentTopicArn", "notifications.topicArn"]) {
+    const edit = { alarms: { topicArn: `${arn}-2` }, [path]: arn };
+    expect(refused(edit, "Delete", [])).toEqual([path]);
+    expect([refused(edit, "Retain", []), refused(edit, "Delete", [topic])]).toEqual([[], []]);
   }
-  expect(wrong).toEqual([]);
-  expect(seen).toEqual(new Set(kinds));
 });
 
 const SEED = Number(process.env.DROVER_SEED ?? 1);
@@ -185,6 +237,7 @@ function safeguardsOf(config) {
       ...addressesOf(config).map((each) => `address ${each}`),
     ]),
     protections: protectionsOf(config),
+    automation: automationOf(config),
     warnings: new Set([...configWarnings(config), ...missingSettings(config).values()]),
   };
 }
@@ -197,6 +250,37 @@ function lossesOf(had, has) {
     ),
     ...[...has.warnings.difference(had.warnings)].map((each) => `warning ${each}`),
   ];
+}
+
+function gainsOf(had, has) {
+  return Object.entries(has.automation).flatMap(([key, level]) =>
+    level > (had.automation[key] ?? level) ? `automation ${key}` : [],
+  );
+}
+
+/** What lets Drover end machines or restart services by itself. The higher, the sooner or the more. */
+function automationOf({ mode, groups, cluster }) {
+  const soonness = (limit) => (limit === undefined ? 0 : 1 / limit);
+  const ofGroups = groups.flatMap(({ name, heal, patching, capacity, disruption, site }) => {
+    const shrink = ["never", "empty", "underused"].indexOf(capacity?.shrink ?? "never");
+    const pool = cluster?.pools.find((each) => name.endsWith(`-${each.name}`));
+    return Object.entries({
+      restarts: heal.enabled,
+      replaces: heal.enabled && heal.replace,
+      patches: soonness(patching?.maxAgeDays),
+      shrinks: shrink,
+      "shrinks soon": shrink && soonness(capacity.shrinkAfterSeconds),
+      "shrinks far": shrink && soonness(1 + (pool?.minSize ?? 0)),
+      "restarts single replicas": disruption.singleReplica !== "block",
+      rebalances: disruption.rebalance === true,
+      "returns soon": soonness(site?.returnAfterSeconds),
+    }).map(([what, level]) => [`${name} ${what}`, Number(level)]);
+  });
+  return {
+    ...Object.fromEntries(ofGroups),
+    acts: Number(mode === "act"),
+    "patches servers": soonness(cluster?.servers.patching?.maxAgeDays),
+  };
 }
 
 function permissionsOf({ cluster, platform, replay, runbooks, rotate }) {

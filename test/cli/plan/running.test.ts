@@ -29,7 +29,7 @@ describe("a group that has been raised", () => {
   });
 
   it.each([
-    ["has shrunk again", "db", { maxSize: 6, desired: 3 }, {}, "safe"],
+    ["has shrunk again", "db", { maxSize: 6, desired: 3 }, {}, "warning"],
     ["gets that size in the file", "db", { maxSize: 6, desired: 6 }, { maxSize: 6 }, "safe"],
     ["gets less in the file", "db", { maxSize: 6, desired: 6 }, { maxSize: 5 }, "confirm"],
     ["has the servers", "servers", { maxSize: 5, desired: 5 }, {}, "warning"],

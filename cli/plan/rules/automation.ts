@@ -1,0 +1,103 @@
+import { jobName } from "../../../core/cluster/job-names.ts";
+import { groupName, serversGroup } from "../../../core/contracts/config/cluster.ts";
+import type { Group } from "../../../core/contracts/config/groups.ts";
+import { listed } from "../../../core/contracts/util/text.ts";
+import { confirm, type Edit, type Effect, warning } from "../change.ts";
+import { lostVolumes, poolNamed } from "../pools.ts";
+import { dropped, OF_FUNCTIONS } from "./kinds.ts";
+
+// The verdicts on settings that let Drover end machines or restart services by itself.
+
+type Exception = Group["disruption"]["rules"][number];
+
+/** The group or pool to which an edited field belongs. Undefined for the servers. */
+function groupOf({ after, entry }: Edit): Group | undefined {
+  const name = poolNamed(after, entry) ? groupName(after.name, entry) : entry;
+  return after.groups.find((group) => group.name === name);
+}
+
+/** For patching that begins, or comes sooner. */
+export function patchesMore(edit: Edit): Effect {
+  const group = groupOf(edit);
+  const patching = (group ?? edit.after.cluster?.servers)?.patching;
+  const when = patching?.windows?.length ? "in its windows" : "at any hour";
+  const rolls = `Drover rolls the machines of ${group?.name ?? serversGroup(edit.after)} before they are ${patching?.maxAgeDays} days old, ${when}.`;
+  const restarts = group?.disruption.singleReplica !== "block";
+  return group
+    ? endsNodes(rolls + (restarts ? restartsIn(group, edit) : ""), edit)
+    : warning(rolls);
+}
+
+/** For a setting with which a group shrinks further, or sooner. */
+export function shrinksMore(edit: Edit): Effect {
+  const group = groupOf(edit);
+  if (!group?.capacity || group.capacity.shrink === "never") return OF_FUNCTIONS;
+  const restarts = group.capacity.restarts === "never" ? "" : restartsIn(group, edit);
+  return endsNodes(
+    `Drover drains and terminates the machines of ${group.name} that its jobs don't need.${restarts}`,
+    edit,
+  );
+}
+
+/** For `heal.enabled` or `heal.replace` that is switched on. */
+export function healsMore(edit: Edit): Effect {
+  const { name, heal } = groupOf(edit) ?? {};
+  if (!heal?.enabled) return OF_FUNCTIONS;
+  const restarts = `Drover restarts the agents of unhealthy nodes of ${name}, and moves their failing replicas.`;
+  if (!heal.replace) return warning(restarts);
+  const pool = poolNamed(edit.after, edit.entry);
+  return warning(
+    `${restarts} It terminates a node that stays down.${pool ? lostVolumes(pool) : ""}`,
+  );
+}
+
+/** For an existing Auto Scaling group that Drover takes over. */
+export function takesOver(edit: Edit): Effect {
+  const effects = [
+    healsMore(edit),
+    shrinksMore(edit),
+    ...(groupOf(edit)?.patching ? [patchesMore(edit)] : []),
+  ].filter(({ verdict }) => verdict !== "safe");
+  return effects.length > 0 ? warning(effects.map(({ effect }) => effect).join(" ")) : OF_FUNCTIONS;
+}
+
+/** A sentence to append. Without the list of services it names no job. */
+function restartsIn({ join }: Group, { facts }: Edit): string {
+  const single = (facts.services ?? []).filter(
+    ({ nodePool, type, desired }) =>
+      [join.nodePool, "all"].includes(nodePool) && type === "service" && desired === 1,
+  );
+  const jobs = listed([...new Set(single.map(jobName))]);
+  return ` That can restart services with one replica${jobs && `: ${jobs}`}.`;
+}
+
+/** Local data keeps a node, unless a rule gives it up. */
+function endsNodes(effect: string, edit: Edit): Effect {
+  const jobs = newlyGivenUp([], groupOf(edit)?.disruption.rules ?? []);
+  if (!jobs) return warning(effect);
+  const pool = poolNamed(edit.after, edit.entry);
+  const loss = pool ? lostVolumes(pool) : "";
+  return (loss ? confirm : warning)(`${effect} It deletes the local data of ${jobs}.${loss}`);
+}
+
+/** The jobs and paths whose data only the wanted rules give up, as a text. For `leaveData` the first matching rule counts. */
+export function newlyGivenUp(old: readonly Exception[], wanted: readonly Exception[]): string {
+  const jobsOf = ({ namespace, job }: Exception): string => `${namespace}/${job}`;
+  const keptBefore = (rules: readonly Exception[], rule: Exception): string[] =>
+    rules
+      .slice(0, rules.indexOf(rule))
+      .flatMap((each) => (each.leaveData === false ? jobsOf(each) : []));
+  const wasGivenUp = (rule: Exception): boolean =>
+    old.some(
+      (each) =>
+        each.leaveData &&
+        jobsOf(each) === jobsOf(rule) &&
+        !dropped(keptBefore(old, each), keptBefore(wanted, rule)),
+    );
+  const pathsOf = (rules: readonly Exception[]): string[] =>
+    rules.flatMap((rule) => (rule.leavePaths ?? []).map((path) => `${jobsOf(rule)} in ${path}`));
+  return listed([
+    ...wanted.filter((rule) => rule.leaveData && !wasGivenUp(rule)).map(jobsOf),
+    ...pathsOf(wanted).filter((path) => !pathsOf(old).includes(path)),
+  ]);
+}
