@@ -111,6 +111,7 @@ export const METRICS = {
   serverHeldUp: "ServersHeldUp",
   refreshFailed: "InstanceRefreshesFailed",
   groupShort: "GroupsShort",
+  nodeLeftPool: "NodesInWrongPool",
   sweepBlind: "SweepSourcesUnread",
   /** The sweep sent an overdue tick again. */
   tickOverdue: "TicksOverdue",
@@ -226,7 +227,9 @@ export const SERVERS_TAG = "drover-servers";
 
 /** The document with which `drover recover` gives the surviving servers a quorum. */
 export function recoverDocument(deployment: string): string {
-  return `${deployment}-recover-server`;
+  // Systems Manager reserves these beginnings.
+  const prefix = /^(aws|amazon|amzn)/i.test(deployment) ? "drover-" : "";
+  return `${prefix}${deployment}-recover-server`;
 }
 
 /** The pattern of a server in that document: its instance, its address, and its raft ids in Consul and Nomad. */

@@ -168,7 +168,10 @@ interface CordonPorts extends Pick<Ports, "nodes" | "metrics"> {
 }
 
 /** The caller has stored the nodes before, and has asked `holdOnDisruption`. */
-export async function cordonNodes(nodes: readonly Steered[], nomad: CordonNomad): Promise<void> {
+export async function cordonNodes(
+  nodes: readonly Steered[],
+  nomad: Pick<Nomad, "setEligibility">,
+): Promise<void> {
   await allEnded(nodes.map(({ nomadNodeId }) => nomad.setEligibility(nomadNodeId, false)));
 }
 

@@ -48,6 +48,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   joinAbandoned: "late",
   refreshFailed: "late",
   groupShort: "late",
+  nodeLeftPool: "late",
   servicesDown: "late",
   heldOff: "late",
   repairBlocked: "late",

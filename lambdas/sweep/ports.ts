@@ -91,7 +91,14 @@ export interface UnsettledAllocation {
 export interface NomadSurvey
   extends Pick<
       Nomad,
-      "copies" | "disk" | "job" | "passesChecks" | "scale" | "scalings" | "startedLate"
+      | "copies"
+      | "disk"
+      | "job"
+      | "passesChecks"
+      | "scale"
+      | "scalings"
+      | "setEligibility"
+      | "startedLate"
     >,
     SystemJobs,
     TaskOutcomes {
@@ -163,7 +170,7 @@ export interface SweepLog {
   warn(text: string, details?: Readonly<Record<string, unknown>>): void;
 }
 
-/** What the sweep works with. Only the flows change nodes. */
+/** What the sweep works with. */
 export interface SweepPorts {
   readonly groups: GroupSurvey;
   readonly instances: InstanceSurvey;

@@ -17,6 +17,7 @@ import { expireSnapshots } from "./final-snapshots.ts";
 import { findFailingTasks } from "./health.ts";
 import { sendHints } from "./hints.ts";
 import { takeInventory } from "./local-data.ts";
+import { checkNodePools } from "./node-pools.ts";
 import type { OverdueTick, RecordSurvey, SweepPorts } from "./ports.ts";
 import { RULES } from "./rules.ts";
 import { redeployScaledJobs } from "./scaled-jobs.ts";
@@ -70,7 +71,7 @@ const AFTER_RECORDS_SECONDS = 6;
 
 /**
  * Reads every source once and sends the flows hints about problems that no event has reported. It changes no
- * node. Only one sweep runs at a time.
+ * node, except to cordon one that has left its pool. Only one sweep runs at a time.
  * @throws when something found could not be told; the next sweep finds it again.
  */
 async function sweep(sweeper: Sweeper): Promise<void> {
@@ -115,6 +116,9 @@ async function findProblems(
   await allDone([
     checkShortGroups(groups, before.shortGroups ?? [], sweeper, look).then((short) => {
       after = { ...after, shortGroups: short.length > 0 ? short : undefined };
+    }),
+    checkNodePools(survey, before.nodePools ?? [], ports, look).then((known) => {
+      after = { ...after, nodePools: known.length > 0 ? known : undefined };
     }),
     checkServices(survey, before, ports, look).then((short) => {
       after = { ...after, shortServices: short.length > 0 ? short : undefined };

@@ -32,6 +32,17 @@ export type ShortService = z.output<typeof ShortService>;
 
 const Absences = z.array(z.object({ instanceId: InstanceId, since: Instant })).readonly();
 
+/** The node pool that a group has named at the last sweep. */
+const KnownPool = z.object({
+  group: GroupName,
+  nodePool: z.string(),
+  /** The pools in which it has nodes from before that setting. */
+  former: z.array(z.string()).readonly(),
+  /** The instances in another pool that the history has. */
+  reported: z.array(InstanceId).readonly(),
+});
+export type KnownPool = z.output<typeof KnownPool>;
+
 /** What one sweep stores for the next. */
 export const SweepMemory = z.object({
   nomadLeader: KnownLeader.optional(),
@@ -46,6 +57,7 @@ export const SweepMemory = z.object({
     .readonly(),
   /** The instances of an attached cluster whose Consul token a sweep has seen. */
   tokenHolders: z.array(InstanceId).readonly().optional(),
+  nodePools: z.array(KnownPool).readonly().optional(),
   shortGroups: z.array(ShortGroup).readonly().optional(),
   shortServices: z.array(ShortService).readonly().optional(),
   /** For people. The next sweep reads only its time. */

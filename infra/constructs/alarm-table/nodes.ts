@@ -124,4 +124,13 @@ export const NODE_ALARMS = {
       "A group stays below its desired capacity, and drover history capacity has Auto Scaling's reason.",
     commands: ["drover nodes"],
   },
+  "node-left-pool": {
+    severity: "urgent",
+    of: ["sweep"],
+    metric: METRICS.nodeLeftPool,
+    withinMinutes: 5,
+    means:
+      "A node has left its group's node pool, and may have the secrets of another pool's jobs. drover history capacity names it.",
+    commands: ["drover nodes"],
+  },
 } as const satisfies AlarmTable;

@@ -93,6 +93,11 @@ export function createNomadSurvey(options: NomadOptions): NomadSurvey & { close(
     },
     servers: () => readServers(http),
     mayScale: () => mayScale(http),
+    async setEligibility(id, eligible) {
+      const path = `/v1/node/${id}/eligibility`;
+      const body = { Eligibility: eligible ? "eligible" : "ineligible" };
+      return (await http.send({ method: "POST", path, body, repeatable: true })) && "done";
+    },
     async checkWriteAccess() {
       const path = `/v1/node/${NO_NODE}/eligibility`;
       const body = { Eligibility: "eligible" };

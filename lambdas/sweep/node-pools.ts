@@ -1,0 +1,92 @@
+import type { Group } from "../../core/contracts/config/groups.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
+import { METRICS } from "../../core/contracts/names.ts";
+import type { KnownPool } from "../../core/contracts/stored/sweep-item.ts";
+import { listed, oneLine } from "../../core/contracts/util/text.ts";
+import { cordonNodes } from "../../core/nodes/cordons.ts";
+import type { SweepPorts } from "./ports.ts";
+import { isReady, type PlacedNode, type Survey } from "./survey.ts";
+import type { Look } from "./sweeper.ts";
+
+/** Of a group. A client can make up any number of names. */
+const MAX_REMEMBERED = 20;
+
+/**
+ * Cordons the nodes that have left their group's node pool, and raises an alarm. Nomad binds a client to a pool only when it
+ * first registers, so root on a node can get the jobs of any pool, and with them their secrets.
+ * @returns what the next sweep needs to know.
+ */
+export async function checkNodePools(
+  survey: Survey,
+  before: readonly KnownPool[],
+  ports: SweepPorts,
+  look: Look,
+): Promise<readonly KnownPool[]> {
+  const { config, members, nodes } = survey;
+  if (!members || !nodes) return before;
+  const byGroup = Map.groupBy([...members.values()].filter(isInService), ({ group }) => group);
+  const checked = config.groups
+    .filter((group) => namesItsPool(config, group))
+    .map((group) => {
+      const own = (byGroup.get(group.name) ?? []).map(({ instanceId }) => nodes.get(instanceId));
+      const known = before.find((each) => each.group === group.name);
+      // A site has no members while Systems Manager does not answer.
+      const isComplete = own.length > 0 && own.every(Boolean);
+      const seen = { nodes: own.flatMap((each) => each ?? []), isComplete };
+      return known || own.length > 0 ? checkGroup(group, seen, known, ports, look) : undefined;
+    });
+  return (await Promise.all(checked)).flatMap((each) => each ?? []);
+}
+
+/** `default` is also the value of an attached group that names no pool. With introductions, a join enforces it. */
+function namesItsPool({ introduction }: Config, { join, site }: Group): boolean {
+  return Boolean(introduction ?? site) || join.nodePool !== "default";
+}
+
+async function checkGroup(
+  { name: group, join: { nodePool } }: Group,
+  { nodes, isComplete }: { readonly nodes: readonly PlacedNode[]; readonly isComplete: boolean },
+  known: KnownPool | undefined,
+  { nomad, control, journal, metrics, clock }: SweepPorts,
+  look: Look,
+): Promise<KnownPool> {
+  const write = (text: string): Promise<boolean | undefined> =>
+    look("the history", async () => {
+      const line = { at: clock.now(), step: "watch node pools", kind: "saw" } as const;
+      await journal.write([{ ...line, text: oneLine(text, 1_000) }]);
+      return true;
+    });
+  const differing = nodes.filter((node) => node.nodePool !== nodePool);
+  const others = [...new Set(differing.map((node) => node.nodePool))];
+  // Machines keep their pool until they are replaced, so an edit of the setting is no sign of a break-in.
+  if (known?.nodePool !== nodePool) {
+    const isKnown = (pool: string): boolean =>
+      !known || pool === known.nodePool || known.former.includes(pool);
+    const former = [...new Set([...(known ? [known.nodePool] : []), ...others.filter(isKnown)])];
+    if (others.some(isKnown))
+      await write(
+        `${group} names node pool ${nodePool}, and may keep its nodes in ${listed(former)}`,
+      );
+    return { group, nodePool, former: former.slice(0, MAX_REMEMBERED), reported: [] };
+  }
+  const former = known.former.filter((pool) => !isComplete || others.includes(pool));
+  const moved = differing.filter((node) => isReady(node) && !former.includes(node.nodePool));
+  if (moved.length === 0) return { group, nodePool, former, reported: [] };
+
+  metrics.count(METRICS.nodeLeftPool);
+  const isCordoned = await look("the cordon of a node in a wrong pool", async () => {
+    if ((await control.modes())(group) !== "act") return false;
+    const eligible = moved.filter((node) => node.eligible);
+    await cordonNodes(
+      eligible.map(({ id, instanceId }) => ({ nodeId: instanceId, nomadNodeId: id })),
+      nomad,
+    );
+    return true;
+  });
+  const reported = moved.slice(0, MAX_REMEMBERED).map(async ({ instanceId, nodePool: actual }) => {
+    const text = `${instanceId} of ${group} is in node pool ${actual} instead of ${nodePool}, and may have the secrets of that pool's jobs. ${isCordoned ? "It is cordoned" : "Drover has not cordoned it"}: see drover docs alarms node-left-pool`;
+    return known.reported.includes(instanceId) || (await write(text)) ? [instanceId] : [];
+  });
+  return { group, nodePool, former, reported: (await Promise.all(reported)).flat() };
+}
