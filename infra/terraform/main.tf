@@ -53,6 +53,11 @@ resource "aws_cloudformation_stack" "drover" {
     AssetsBucket = aws_s3_bucket.code.id
   }
 
+  # Lambda can take an hour to release its network interfaces, and the default is 30 minutes.
+  timeouts {
+    delete = "90m"
+  }
+
   depends_on = [aws_s3_object.code]
 }
 

@@ -7,10 +7,10 @@ import { killAllUnder } from "../contract-suites/nomad/real-nomad.ts";
 import { deploy } from "./machinery/deploy.ts";
 import { rerunInOwnNetwork } from "./machinery/network.ts";
 import { CommandFailed, LOGS, Processes, REPOSITORY } from "./machinery/processes.ts";
-import { installPrograms } from "./machinery/programs.ts";
+import { installPrograms, installTerraform } from "./machinery/programs.ts";
 import { startMiniStack, startServers } from "./machinery/servers.ts";
 import { settingsVariable } from "./settings.ts";
-import { suitesFor } from "./suites.ts";
+import { needsTerraform, suitesFor } from "./suites.ts";
 
 class Interrupted extends Error {
   override readonly name = "Interrupted";
@@ -26,12 +26,14 @@ async function main(): Promise<void> {
     sandbox(join(LOGS, name), interruption.signal, run);
   // The registries can't be reached from the namespace.
   await inSandbox("install", installPrograms);
+  const suites = suitesFor(process.argv.slice(2));
+  if (suites.some(needsTerraform)) await inSandbox("install", installTerraform);
   const code = await rerunInOwnNetwork(interruption.signal);
   if (code !== undefined) {
     process.exitCode = code;
     return;
   }
-  for (const { name, isDeployed, args } of suitesFor(process.argv.slice(2))) {
+  for (const { name, isDeployed, args } of suites) {
     interruption.signal.throwIfAborted();
     await inSandbox(name, isDeployed ? onDeployedApp(args) : onOwnPrograms(args)).catch(report);
   }

@@ -19,7 +19,7 @@ const HANDS_OFF = real("hands-off", "moves", "service-down");
 const SERVERS = real("servers", "long-outage");
 const BACKUP = real("backup");
 const BOOTED = real("cluster", "platform");
-const TOOLS = real("console", "destroy", "templates");
+const TOOLS = real("console", "destroy", "templates", "terraform");
 
 /** Each file is in exactly one suite. A new file belongs to `deployed` or `agents`. */
 const SUITES: readonly Suite[] = [
@@ -61,4 +61,12 @@ export function suitesFor(args: readonly string[]): Suite[] {
     const withOwnResults = args.map((arg) => arg.replace(/\.json$/, `-${suite.name}.json`));
     return { ...suite, args: [...suite.args, ...withOwnResults] };
   });
+}
+
+/** Whether a suite has the test of the Terraform module. Without a file, it has all. */
+export function needsTerraform({ name, args }: Suite): boolean {
+  const files = args.filter((arg) => !arg.startsWith("-"));
+  return (
+    files.some((file) => file.includes("terraform")) || (name === "real" && files.length === 0)
+  );
 }

@@ -68,20 +68,25 @@ function hookOperations({ autoScaling }: AwsModel): readonly Operation[] {
     operation(DeleteLifecycleHookCommand, ({ AutoScalingGroupName, LifecycleHookName }) => {
       autoScaling.deleteHook(AutoScalingGroupName, LifecycleHookName);
     }),
-    operation(DescribeLifecycleHooksCommand, ({ AutoScalingGroupName }) => {
-      const hooks = [...autoScaling.group(AutoScalingGroupName).hooks.values()];
-      const LifecycleHooks = hooks.map((hook) => ({
-        LifecycleHookName: hook.name,
-        AutoScalingGroupName,
-        LifecycleTransition: transitionName(hook.transition),
-        HeartbeatTimeout: hook.heartbeatTimeoutSeconds,
-        GlobalTimeout: hook.globalTimeoutSeconds,
-        DefaultResult: hook.defaultResult,
-        NotificationMetadata: hook.notificationMetadata,
-        NotificationTargetARN: hook.notificationTargetArn,
-      }));
-      return { LifecycleHooks };
-    }),
+    operation(
+      DescribeLifecycleHooksCommand,
+      ({ AutoScalingGroupName, LifecycleHookNames: names }) => {
+        const hooks = [...autoScaling.group(AutoScalingGroupName).hooks.values()].filter(
+          ({ name }) => !names || names.includes(name),
+        );
+        const LifecycleHooks = hooks.map((hook) => ({
+          LifecycleHookName: hook.name,
+          AutoScalingGroupName,
+          LifecycleTransition: transitionName(hook.transition),
+          HeartbeatTimeout: hook.heartbeatTimeoutSeconds,
+          GlobalTimeout: hook.globalTimeoutSeconds,
+          DefaultResult: hook.defaultResult,
+          NotificationMetadata: hook.notificationMetadata,
+          NotificationTargetARN: hook.notificationTargetArn,
+        }));
+        return { LifecycleHooks };
+      },
+    ),
   ];
 }
 

@@ -35,9 +35,15 @@ const PROGRAMS = {
   "old-vault": fromConda("vault", "1.21.4"),
 } satisfies Record<string, Program>;
 
+/** Only the test of the Terraform module needs these, and the provider is large. */
+const TERRAFORM = {
+  tofu: { ...fromConda("opentofu", "1.11.5"), file: "bin/tofu" },
+  "terraform-provider-aws": { ...fromConda("terraform-provider-aws", "6.46.0"), file: "plugins" },
+} satisfies Record<string, Program>;
+
 /** The path of a real program. A variable such as `NOMAD_BIN` or `CONSUL_BIN` chooses another one. */
-export function program(name: keyof typeof PROGRAMS): string {
-  const { folder, file } = PROGRAMS[name];
+export function program(name: keyof typeof PROGRAMS | keyof typeof TERRAFORM): string {
+  const { folder, file } = { ...PROGRAMS, ...TERRAFORM }[name];
   return process.env[variableOf(name)] || join(KEPT, folder, file);
 }
 
@@ -45,8 +51,12 @@ export function program(name: keyof typeof PROGRAMS): string {
  * Installs the programs that are missing into `.drover/programs`. Nothing else on the machine is changed.
  * @throws {CommandFailed} saying what is missing on this machine.
  */
-export async function installPrograms(processes: Processes): Promise<void> {
-  for (const [name, { folder: own, install }] of Object.entries(PROGRAMS)) {
+export function installPrograms(processes: Processes): Promise<void> {
+  return installAll(processes, PROGRAMS);
+}
+
+async function installAll(processes: Processes, programs: Record<string, Program>): Promise<void> {
+  for (const [name, { folder: own, install }] of Object.entries(programs)) {
     const folder = join(KEPT, own);
     // Written last: an install that was interrupted has none.
     const marker = join(folder, "installed");
@@ -60,6 +70,10 @@ export async function installPrograms(processes: Processes): Promise<void> {
     });
     await writeFile(marker, "");
   }
+}
+
+export function installTerraform(processes: Processes): Promise<void> {
+  return installAll(processes, TERRAFORM);
 }
 
 /** vitest calls this before the tests of `test/e2e/real`. */
