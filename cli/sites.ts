@@ -71,9 +71,10 @@ export async function updateMachines(
       deployment.signal?.throwIfAborted();
       print(`updating ${id} in ${site}`);
       const isOnline = (await createCommands(client, name).agent(id))?.pingStatus === "Online";
-      const ended = isOnline
-        ? await runScript(client, id, scriptOf("update-node.sh", variables), deployment.signal)
-        : undefined;
+      const ended =
+        isOnline && (await isFetching(client, id, deployment.signal))
+          ? await runScript(client, id, scriptOf("update-node.sh", variables), deployment.signal)
+          : undefined;
       const { code, output } = ended ?? {
         code: UNCHANGED,
         output: "Systems Manager does not reach it",
@@ -109,7 +110,20 @@ async function requireServersAhead(
 const UNCHANGED = 75;
 /** Most of it is for downloads over a slow link. */
 const TIMEOUT_SECONDS = 1_800;
+const PING_SECONDS = 30;
 const POLL_SECONDS = 2;
+
+/**
+ * Systems Manager lists a machine as online for minutes after it has gone off. A command is `InProgress` meanwhile, and
+ * expires only after its execution timeout, so a short command goes first.
+ */
+async function isFetching(
+  client: SSMClient,
+  id: InstanceId,
+  signal: AbortSignal | undefined,
+): Promise<boolean> {
+  return (await runScript(client, id, "true", signal, PING_SECONDS))?.code === 0;
+}
 
 /** @returns undefined if the machine has not fetched it. */
 async function runScript(
@@ -117,19 +131,20 @@ async function runScript(
   InstanceId: InstanceId,
   script: string,
   signal: AbortSignal | undefined,
+  timeoutSeconds = TIMEOUT_SECONDS,
 ): Promise<{ code: number; output: string } | undefined> {
   const CommandId = await sendCommand(client, {
     DocumentName: "AWS-RunShellScript",
     InstanceIds: [InstanceId],
     Parameters: {
       commands: [`bash <<'END_OF_SCRIPT'\n${script}\nEND_OF_SCRIPT`],
-      executionTimeout: [String(TIMEOUT_SECONDS)],
+      executionTimeout: [String(timeoutSeconds)],
     },
     Comment: "drover node update",
   });
   if (!CommandId) return undefined;
   let hasBegun = false;
-  for (let seconds = 0; seconds < 2 * TIMEOUT_SECONDS; seconds += POLL_SECONDS) {
+  for (let seconds = 0; seconds < 2 * timeoutSeconds + 60; seconds += POLL_SECONDS) {
     signal?.throwIfAborted();
     const invocation = await client
       .send(new GetCommandInvocationCommand({ CommandId, InstanceId }))

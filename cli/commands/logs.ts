@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
+import { isThrottlingError } from "@smithy/core/retry";
 import { Command } from "commander";
 import type { ApiHttp } from "../../core/clients/http/api.ts";
 import { type JobAllocation, readLog } from "../../core/clients/nomad/job-details.ts";
@@ -56,6 +57,7 @@ Example:
 }
 
 const POLL_MILLISECONDS = 2_000;
+const THROTTLED_SECONDS = 10;
 /** Nodes send their lines at different times, so each look goes back this far. */
 const OVERLAP_SECONDS = 120;
 
@@ -72,21 +74,21 @@ async function printLogs(job: string, options: Options): Promise<void> {
 
   const groups = new Set<string>();
   let seen = new Set<string>();
-  const printNew = async (from: Date) => {
-    const before = seen;
-    seen = new Set();
+  const printNew = async (from: Date, show: (text: string) => unknown = print) => {
+    const current = new Set<string>();
     const isNew = (id: string) => {
-      if (options.follow) seen.add(id);
-      return !before.has(id);
+      if (options.follow) current.add(id);
+      return !seen.has(id);
     };
     let count = 0;
     for await (const line of stored.read(from, isNew)) {
       if (line.time < since) continue;
       groups.add(line.group);
       if (!isWanted(line)) continue;
-      print(options.json ? JSON.stringify(line) : format(line));
+      show(options.json ? JSON.stringify(line) : format(line));
       count += 1;
     }
+    seen = current;
     return count;
   };
 
@@ -109,8 +111,18 @@ async function printLogs(job: string, options: Options): Promise<void> {
   while (isFollowing) {
     await sleep(POLL_MILLISECONDS);
     const from = addSeconds(lookedAt, -OVERLAP_SECONDS);
-    lookedAt = new Date();
-    await printNew(from);
+    const now = new Date();
+    try {
+      // A reading that is throttled halfway is repeated, so it prints nothing until it is complete.
+      const lines: string[] = [];
+      await printNew(from, (text) => lines.push(text));
+      for (const text of lines) print(text);
+      lookedAt = now;
+    } catch (error) {
+      if (!isThrottlingError(Object(error))) throw error;
+      printError(`AWS throttles the requests, so new lines come ${THROTTLED_SECONDS} s late`);
+      await sleep(THROTTLED_SECONDS * 1_000);
+    }
   }
 }
 

@@ -1,4 +1,6 @@
+import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
+import timers from "node:timers/promises";
 import { CloudWatchLogsClient } from "@aws-sdk/client-cloudwatch-logs";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { startCliWorld } from "../helpers/cli.ts";
@@ -99,4 +101,28 @@ describe.each([
       stderr: expect.stringMatching(says),
     });
   });
+});
+
+it("--follow goes on after a throttled request, and prints each line once", async () => {
+  const line = { time: new Date(), namespace: "default", job: "hello", group: "web", task: "t" };
+  const events = ["first", "second"].map((message) => ({
+    message: JSON.stringify({ ...line, allocation: "a", message }),
+  }));
+  const throttled = Object.assign(new Error("Rate exceeded"), { name: "ThrottlingException" });
+  const answers = [{ events: [events[0]] }, { events, nextToken: "1" }, throttled, { events }];
+  vi.spyOn(globalThis, "fetch").mockRejectedValue(new Error("STS does not answer"));
+  vi.spyOn(CloudWatchLogsClient.prototype, "send").mockImplementation(async () => {
+    const answer = answers.shift() ?? new Error("the test is over");
+    return answer instanceof Error ? Promise.reject(answer) : answer;
+  });
+  const pause = vi.spyOn(timers, "setTimeout").mockResolvedValue(undefined);
+  syncBuiltinESMExports();
+  onTestFinished(() => {
+    pause.mockRestore();
+    syncBuiltinESMExports();
+  });
+  const config = join(REPOSITORY, "examples/production.yaml");
+  const { stdout, stderr } = await drover(["logs", "hello", "--follow", "--config", config]);
+  expect(stdout.match(/first|second/g)).toEqual(["first", "second"]);
+  expect(stderr).toMatch(/throttles.*the test is over/s);
 });

@@ -158,17 +158,21 @@ it.each([
 ])(
   "node update after %s with status %i, of machines that are %s",
   async (Status, ResponseCode, PingStatus, exit, sent, text) => {
-    const { node, answers, actions } = await setUp();
+    const { node, answers, asked } = await setUp();
     answers.DescribeInstanceInformation = {
       InstanceInformationList: [OTHER, ID].map((InstanceId) => ({ InstanceId, PingStatus })),
     };
-    answers.GetCommandInvocation = {
-      Status,
-      ResponseCode,
-      StandardOutputContent: "noise\ndrover: fine",
-    };
+    const updated = new Set();
+    Object.defineProperty(answers, "GetCommandInvocation", {
+      get() {
+        const { InstanceIds, Parameters } = asked.get("SendCommand");
+        if (Parameters.commands[0].includes("\ntrue\nEND_OF_SCRIPT")) return { Status: "Success" };
+        updated.add(InstanceIds[0]);
+        return { Status, ResponseCode, StandardOutputContent: "noise\ndrover: fine" };
+      },
+    });
     const { code, stdout, stderr } = await node("update");
-    expect([code, actions.filter((each) => each === "SendCommand").length]).toEqual([exit, sent]);
+    expect([code, updated.size]).toEqual([exit, sent]);
     expect(stdout + stderr).toMatch(text);
   },
 );
@@ -245,12 +249,25 @@ it("a machine that is lost during its update stops the others' update", async ()
       PingStatus: "Online",
     })),
   };
-  const statuses = ["InProgress"];
+  const statuses = ["Success", "InProgress"];
   Object.defineProperty(answers, "GetCommandInvocation", {
     get: () => ({ Status: statuses.shift() ?? "Undeliverable" }),
   });
   expect((await node("update")).stderr).toContain("the machines after it are unchanged");
-  expect(actions.filter((each) => each === "SendCommand")).toHaveLength(1);
+  expect(actions.filter((each) => each === "SendCommand")).toHaveLength(2);
+});
+
+it("a machine that is off, but still listed as online, is skipped before it gets the update", async () => {
+  const { node, answers, asked } = await setUp();
+  answers.DescribeInstanceInformation = {
+    InstanceInformationList: [{ InstanceId: ID, PingStatus: "Online" }],
+  };
+  const invocations = [{ Status: "InProgress" }];
+  Object.defineProperty(answers, "GetCommandInvocation", {
+    get: () => invocations.shift() ?? { Status: "TimedOut", StatusDetails: "DeliveryTimedOut" },
+  });
+  expect((await node("update")).stderr).toContain(`were not reached, and are unchanged: ${ID}`);
+  expect(asked.get("SendCommand").Parameters.executionTimeout).toEqual(["30"]);
 });
 
 it("the update changes nothing on a machine whose link is cut", async () => {
