@@ -169,7 +169,13 @@ function consulClient(deployment: Deployment) {
     // With a default certificate, Consul refuses `grpc` unless `grpc_tls` is mentioned, too.
     ports: { https: API_PORTS.consul, grpc: 8502, grpc_tls: -1 },
     // Nomad, Traefik and Prometheus all come from 127.0.0.1, with a connection for each watch. The default is 200.
-    limits: { http_max_conns_per_client: 2_000 },
+    limits: {
+      http_max_conns_per_client: 2_000,
+      // So do all sidecars, of which Consul admits 100 by default. An older Consul would not start with the setting.
+      ...(compareVersions(installedVersions(deployment).consul ?? "", "2.0.3") >= 0 && {
+        grpc_max_conns_per_client: 2_000,
+      }),
+    },
     // The second is for the containers' resolver.
     addresses: { dns: "127.0.0.1 127.0.0.2" },
     dns_config: {

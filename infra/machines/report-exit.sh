@@ -6,6 +6,8 @@
 set -euo pipefail
 
 [ "$SERVICE_RESULT" != success ] || exit 0
+# Nomad and Consul end with 1 when systemd stops them. After a crash the unit has no job.
+if [ "$SERVICE_RESULT" = exit-code ] && systemctl list-jobs --no-legend "$1.service" | grep -qwE 'stop|restart'; then exit 0; fi
 journalctl --sync
 # By its name, since the journal can't tell the unit of a process that has ended at once. JSON is Vault's audit log.
 words=$(journalctl --boot --identifier "$1" --lines 50 --output cat |

@@ -104,3 +104,12 @@ it.each([
   const { nomad } = clientAgents({ ...deployment, cluster: pinned }, cluster.pools[0]);
   expect(nomad.client.default_ineligible).toBe(value);
 });
+
+it.each([
+  ["2.0.2", undefined],
+  ["2.0.3", 2_000],
+])("the limit of sidecars for Consul %s is %s", (version, value) => {
+  const pinned = { ...cluster, software: { consul: { version, sha256: {} } } };
+  const { consul } = clientAgents({ ...deployment, cluster: pinned }, cluster.pools[0]);
+  expect(consul.limits.grpc_max_conns_per_client).toBe(value);
+});

@@ -83,7 +83,7 @@ export const OPENBAO: Agent = {
   }),
 };
 
-/** Consul 1.8 has no sections `tls` and `ui_config`, no gRPC port with TLS, and no token for DNS. */
+/** Consul 1.8 has no sections `tls` and `ui_config`, no gRPC port with TLS or limit, and no token for DNS. */
 export const CONSUL_1_8: Agent = {
   kind: "consul",
   tokenHeader: "X-Consul-Token",
@@ -94,6 +94,7 @@ export const CONSUL_1_8: Agent = {
       ...rendered,
       ...files,
       bind_addr: "0.0.0.0",
+      limits: rendered.limits && { ...rendered.limits, grpc_max_conns_per_client: undefined },
       telemetry: { ...rendered.telemetry, enable_host_metrics: undefined },
       verify_incoming_rpc: verify_incoming,
       verify_server_hostname: tls.internal_rpc.verify_server_hostname,
