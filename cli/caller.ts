@@ -1,4 +1,5 @@
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
+import { signQuery } from "../core/clients/aws/signed-query.ts";
 import { signCallerIdentity } from "../core/clients/vault/login.ts";
 
 /** The ARN of whoever has the AWS credentials. @throws if there are none, or STS does not answer. */
@@ -18,6 +19,30 @@ export async function readCaller(): Promise<string> {
 /** The account of the AWS credentials; undefined if STS does not say. */
 export async function findAccount(): Promise<string | undefined> {
   return (await readCaller().catch(() => undefined))?.split(":")[4];
+}
+
+/** Whether the account is on AWS's Free plan; false if AWS does not say. One call is not worth a client of the SDK. */
+export async function isOnFreePlan(): Promise<boolean> {
+  try {
+    const { url, headers, body } = await signQuery({
+      service: "freetier",
+      region: "us-east-1",
+      hostname: "freetier.us-east-1.api.aws",
+      headers: {
+        "Content-Type": "application/x-amz-json-1.0",
+        "X-Amz-Target": "AWSFreeTierService.GetAccountPlanState",
+      },
+      body: "{}",
+      credentials: await new EventBridgeClient({}).config.credentials(),
+      clock: { now: () => new Date() },
+    });
+    const endpoint = process.env.AWS_ENDPOINT_URL_FREETIER ?? process.env.AWS_ENDPOINT_URL ?? url;
+    const signal = AbortSignal.timeout(5_000);
+    const answer = await fetch(endpoint, { method: "POST", headers, body, signal });
+    return Object(await answer.json()).accountPlanType === "FREE";
+  } catch {
+    return false;
+  }
 }
 
 /** The Region that the shell's variables or profile name; undefined if there is none. */

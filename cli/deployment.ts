@@ -265,12 +265,21 @@ function nameOfBus(nameOrArn: string): string {
 
 async function onlyTableOf(name: string): Promise<string> {
   const [table, ...others] = await tablesOf(name);
-  if (table && others.length === 0) return table;
+  const current = others.length > 0 ? await tableOfStack(name) : table;
+  if (current) return current;
   throw new UserError(
     table
       ? `several deployments had the name ${name}: pass --table (${[table, ...others].join(", ")})`
       : `${name} is not deployed in this account and Region: run drover deploy (--table names a table in a stack of your own)`,
   );
+}
+
+/** The table that the deployment's stack has now. Undefined if there is no such stack, or it can't be read. */
+export async function tableOfStack(name: string): Promise<string | undefined> {
+  // Most commands need not wait for CloudFormation's client to load.
+  const { describeStack } = await import("./deploy/stack-status.ts");
+  const stack = await describeStack(`${name}-automation`).catch(() => undefined);
+  return stack?.Outputs?.find(({ OutputKey }) => OutputKey === "TableName")?.OutputValue;
 }
 
 /** The tables of the stacks that have had a deployment's name. A deleted stack can leave its table behind. */

@@ -8,26 +8,32 @@ import { UserError } from "../views/errors.ts";
  * Downloads an archive from its maker.
  * @throws {UserError} unless it has the pinned checksum and, if it is HashiCorp's, that checksum is signed.
  */
-export async function downloadVerified(
-  { file, sha256 }: Archive,
-  key: ReleaseKey,
-): Promise<Buffer> {
+export async function downloadVerified(archive: Archive, key: ReleaseKey): Promise<Buffer> {
+  const { file, sha256 } = archive;
   const cni = /^cni-plugins-.*-(v[\d.]+)\.tgz$/.exec(file)?.[1];
-  const [product, version] = file.split("_");
   const release = cni
     ? `https://github.com/containernetworking/plugins/releases/download/${cni}`
-    : `https://releases.hashicorp.com/${product}/${version}`;
-  if (!cni) {
-    const list = `${release}/${product}_${version}_SHA256SUMS`;
-    const signed = await downloadSigned(list, key);
-    if (!signed.split("\n").includes(`${sha256}  ${file}`)) {
-      throw new UserError(`the pinned checksum of ${file} is not in the signed list ${list}`);
-    }
-  }
+    : await checkPinned(archive, key);
   const content = await download(`${release}/${file}`);
   const actual = createHash("sha256").update(content).digest("hex");
   if (actual === sha256) return content;
   throw new UserError(`${file} has the checksum ${actual} instead of ${sha256}: it was not copied`);
+}
+
+/** HashiCorp has signed other checksums for this version. */
+export class UnsignedChecksum extends UserError {}
+
+/**
+ * Compares the checksum of one of HashiCorp's archives with its signed list.
+ * @returns the address of the release's folder.
+ */
+export async function checkPinned({ file, sha256 }: Archive, key: ReleaseKey): Promise<string> {
+  const [product, version] = file.split("_");
+  const release = `https://releases.hashicorp.com/${product}/${version}`;
+  const list = `${release}/${product}_${version}_SHA256SUMS`;
+  const signed = await downloadSigned(list, key);
+  if (signed.split("\n").includes(`${sha256}  ${file}`)) return release;
+  throw new UnsignedChecksum(`the pinned checksum of ${file} is not in the signed list ${list}`);
 }
 
 /**
@@ -36,7 +42,7 @@ export async function downloadVerified(
  */
 const FINGERPRINT = "c874011f0ab405110d02105534365d9472d7468f";
 
-interface ReleaseKey {
+export interface ReleaseKey {
   readonly fingerprint: string;
   read(): Promise<Key>;
 }

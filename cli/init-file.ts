@@ -50,7 +50,9 @@ export function alarmsOf({
   alarmTopic,
   alarmEmail,
 }: Pick<NewCluster, "alarmTopic" | "alarmEmail">): ConfigInput["alarms"] | undefined {
-  return alarmTopic ? { topicArn: alarmTopic } : alarmEmail && { emails: [...alarmEmail] };
+  return alarmTopic
+    ? { topicArn: alarmTopic }
+    : alarmEmail && { emails: [...alarmEmail], okEmails: false };
 }
 
 /** With this line, editors complete and explain the fields. */
@@ -88,20 +90,24 @@ export async function writeAndPrintNewCluster(given: NewCluster, output: string)
   }
 }
 
-/** Adds the Region, and unless an account is given, what the user's credentials say. */
+/** Adds the Region, and what the user's credentials say if they are for the account. */
 async function complete(given: NewCluster): Promise<NewCluster> {
   const found = (await findRegion()) ?? process.env.AWS_DEFAULT_REGION;
   const base = readExample(given.production);
   const region = found ?? String(base.get("region"));
   if (!found) printError(`No Region is set, so the file names ${region}.`);
   process.env.AWS_REGION = region;
-  const caller = given.account ? undefined : await readCaller().catch(() => undefined);
-  const ofCaller = caller && {
-    account: caller.split(":")[4],
-    operator: given.operator ?? [(await findOperator(caller)) ?? []].flat(),
-    zones: await findZones(base),
-  };
-  return { ...given, region, ...ofCaller };
+  const caller = await readCaller().catch(() => undefined);
+  const account = caller?.split(":")[4];
+  // The letters of zones differ between accounts.
+  const zones =
+    caller && account === (given.account ?? account) ? await findZones(base) : undefined;
+  const ofCaller = caller &&
+    !given.account && {
+      account,
+      operator: given.operator ?? [(await findOperator(caller)) ?? []].flat(),
+    };
+  return { ...given, region, zones, ...ofCaller };
 }
 
 function wrote({ production, region }: NewCluster, output: string): string {

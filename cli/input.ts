@@ -40,7 +40,7 @@ export function readTokenFile(path: string): string {
   const { SecretID, token = SecretID } = Object(parseQuietly(text));
   const lines = text
     .split("\n")
-    .map((line) => line.trim())
+    .map((line) => line.replace(/\s+#.*/, "").trim())
     .filter((line) => /^[^#]/.test(line));
   const named = lines.flatMap(
     (line) => /^(?:Secret ID|(?:export |set |\$env:)?NOMAD_TOKEN)\s*=\s*(.*)/.exec(line)?.[1] ?? [],

@@ -12,6 +12,7 @@ import {
 } from "../deploy/assembly.ts";
 import { findDueRolls, groupsOf } from "../deploy/cluster.ts";
 import { checkNotLeased, type Lease, withLease } from "../deploy/lease.ts";
+import { LockedError, readLockTimeout, retryWhileLocked } from "../deploy/lock-timeout.ts";
 import { type Route, stepsOf } from "../deploy/order.ts";
 import { type Agreed, createRecheck, whyBusy } from "../deploy/recheck.ts";
 import { findRoute, neededStacks } from "../deploy/route.ts";
@@ -32,6 +33,7 @@ interface Options {
   readonly yes?: boolean;
   readonly roll?: boolean;
   readonly confirm?: readonly string[];
+  readonly lockTimeout: number;
   readonly out?: string;
   readonly app?: string;
 }
@@ -50,6 +52,14 @@ export function deployCommand(): Command {
       (change: string, others: string[] = []) => [...others, change],
     )
     .option("--roll", "also replace outdated machines, the servers first, and follow the rolls")
+    .addOption(
+      new Option(
+        "--lock-timeout <duration>",
+        "wait this long for another deployment, such as 30m, and then plan again",
+      )
+        .argParser(readLockTimeout)
+        .default(0, "0s"),
+    )
     .option("--out <folder>", "keep the templates and their assets in this folder")
     .addOption(new Option("--app <folder>", "deploy what --out has written").conflicts("out"))
     .addHelpText(
@@ -77,11 +87,8 @@ async function deploy(path: string | undefined, options: Options): Promise<void>
     for (const warning of readFindings(assembly, "warning")) printError(`warning: ${warning}`);
     // The file may have changed since --out.
     const config = (options.app && readAssembledConfig(assembly)) || deployment.config;
-    await planAndDeploy(
-      { ...deployment, config, toolkit, yes: options.yes, roll: options.roll },
-      stacks,
-      options,
-    );
+    const job = { ...deployment, config, toolkit, yes: options.yes, roll: options.roll };
+    await retryWhileLocked(options.lockTimeout, () => planAndDeploy(job, stacks, options));
   });
 }
 
@@ -95,10 +102,7 @@ async function planAndDeploy(
   if (!dryRun) await checkNotLeased(config);
   const deployed = isOffline ? { stacks: [], facts: {} } : await readDeployed(job, stacks);
   const busy = !dryRun && whyBusy(deployed.stacks);
-  if (busy)
-    throw new UserError(
-      `nothing was changed: ${busy}. Wait until that has ended, and run the command again`,
-    );
+  if (busy) throw new LockedError(busy, "Wait until that has ended, or pass --lock-timeout 30m");
   const plan = makePlan(deployed, { config, stacks });
   const wanted = await neededStacks(stacks, isOffline);
   print(`\n${summarize(wanted, config)}\n`);
@@ -129,7 +133,11 @@ async function planAndDeploy(
 /** Before each step it renews the lease and records what remains. Before each stack it checks the plan again. */
 async function carryOut(job: Job, agreed: Agreed, route: Route, lease: Lease): Promise<void> {
   const { name, account, region } = job.config;
-  const steps = stepsOf({ ...job, signal: lease.signal }, agreed.plan, route);
+  const steps = stepsOf(
+    { ...job, signal: lease.signal, deployed: route.deployed },
+    agreed.plan,
+    route,
+  );
   const recheck = createRecheck(job, agreed);
   // An upgrade without rolls leaves the clients' stacks behind the file.
   const deferred = findPending(route.wanted, agreed.stacks);

@@ -9,7 +9,9 @@ import { UserError } from "../../views/errors.ts";
 import { printError } from "../output.ts";
 import { property, resourcesOf, type Stack, type StackTemplate } from "./assembly.ts";
 import { attempt, type Obstacle } from "./attempt.ts";
+import { checkMachines } from "./machines.ts";
 import { checkEbsKey, checkPublicBuckets } from "./settings.ts";
+import { UNFINISHED } from "./stack-status.ts";
 
 /**
  * Compares the account's quotas with what a new deployment needs, and warns of those that are tight. A quota that can't
@@ -35,10 +37,13 @@ export async function checkSettings(
   stacks: { readonly deployed: readonly StackTemplate[]; readonly wanted: readonly Stack[] },
   config: Config,
 ): Promise<void> {
+  const { cluster } = config;
+  const complete = stacks.deployed.filter(({ status = "" }) => !UNFINISHED.includes(status));
   const isAdded = (has: (stacks: readonly StackTemplate[]) => boolean): boolean =>
-    has(stacks.wanted) && !has(stacks.deployed);
+    has(stacks.wanted) && !has(complete);
   const found = await Promise.all([
     isAdded(hasGroups) ? checkEbsKey(config) : [],
+    isAdded(hasGroups) && cluster ? checkMachines({ ...config, cluster }) : [],
     isAdded(hasPublicBucket) ? checkPublicBuckets(config) : [],
   ]);
   report(found.flat());

@@ -5,6 +5,7 @@ import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { readCaller } from "../caller.ts";
 import { printError } from "../output.ts";
+import { LockedError } from "./lock-timeout.ts";
 import { changeRecord, type DeploymentRecord, type Place, readRecord } from "./record.ts";
 import { isDenied } from "./stack-status.ts";
 
@@ -15,7 +16,7 @@ const RENEW_SECONDS = 30;
 type Held = NonNullable<DeploymentRecord["lease"]>;
 type Progress = Pick<DeploymentRecord, "last">;
 
-/** Another command has the lease, or has had it meanwhile. */
+/** Another command has had the lease meanwhile. */
 class LeaseError extends UserError {}
 
 /** The exclusive right to change a deployment. */
@@ -71,9 +72,9 @@ export async function withLease<Result>(
       });
       if (isStored) state = "held";
     } catch (error) {
-      if (error instanceof LeaseError) lost.abort(error);
-      if (error instanceof LeaseError || state === "held" || !(isUrgent || isDenied(error)))
-        throw error;
+      const isTaken = error instanceof LeaseError || error instanceof LockedError;
+      if (isTaken) lost.abort(error);
+      if (isTaken || state === "held" || !(isUrgent || isDenied(error))) throw error;
       state = "over";
       printError(
         `warning: without the lease, nothing keeps out a second deployment: ${explain(error as Error)}`,
@@ -133,8 +134,9 @@ export function describeLease({ holder, command, since }: Held): string {
 function checkFree({ name }: Place, record: DeploymentRecord): void {
   const lease = currentLease(record);
   if (!lease) return;
-  throw new LeaseError(
-    `nothing was changed: ${name} is locked for ${describeLease(lease)}. If that command has crashed, its lease ends at ${formatTime(lease.expiresAt)}. To break it now: drover unlock ${lease.id}`,
+  throw new LockedError(
+    `${name} is locked for ${describeLease(lease)}`,
+    `If that command has crashed, its lease ends at ${formatTime(lease.expiresAt)}. To break it now: drover unlock ${lease.id}`,
   );
 }
 

@@ -4,6 +4,7 @@ import { readDeployed } from "../plan/deployed.ts";
 import { isSameTemplate } from "../plan/pending.ts";
 import { type Deployed, makePlan, type Plan } from "../plan/plan.ts";
 import { groupNamesIn, type Stack, type StackTemplate } from "./assembly.ts";
+import { LockedError } from "./lock-timeout.ts";
 
 /** A plan, and what it was made from. */
 export interface Agreed {
@@ -29,11 +30,14 @@ export function createRecheck(
     if (now.unread && !agreed.deployed.config) return;
     const othersOf = (stacks: readonly StackTemplate[]) =>
       stacks.filter(({ id }) => id !== changed);
+    const overtaken = now.unread
+      ? undefined
+      : whyStacksDiffer(othersOf(known), othersOf(now.stacks));
+    if (overtaken && !changed)
+      throw new LockedError(`the plan is out of date, since ${overtaken}`, "Run the command again");
     const why = now.unread
       ? `the deployment can't be read any more: ${now.unread}`
-      : (whyStacksDiffer(othersOf(known), othersOf(now.stacks)) ??
-        whyMoreIsLost(deployment, agreed, now) ??
-        whyNotEmpty(next, now));
+      : (overtaken ?? whyMoreIsLost(deployment, agreed, now) ?? whyNotEmpty(next, now));
     if (why) throw new UserError(`the plan is out of date, so ${next.id} is not deployed: ${why}`);
     [known, changed] = [now.stacks, next.id];
   };

@@ -2,6 +2,7 @@ import {
   CloudFormationClient,
   DescribeStacksCommand,
   type Stack,
+  UpdateTerminationProtectionCommand,
 } from "@aws-sdk/client-cloudformation";
 
 /** @returns undefined if there is no such stack. */
@@ -15,6 +16,16 @@ export async function describeStack(
     if (error instanceof Error && error.message.includes("does not exist")) return undefined;
     throw error;
   }
+}
+
+/** Lets CloudFormation delete a stack. The toolkit does that with a stack that it has to create again. */
+export async function liftProtection(
+  StackName: string,
+  client = new CloudFormationClient({}),
+): Promise<void> {
+  if (!(await describeStack(StackName, client))?.EnableTerminationProtection) return;
+  const lifted = { StackName, EnableTerminationProtection: false };
+  await client.send(new UpdateTerminationProtectionCommand(lifted));
 }
 
 export const DENIED = "denied";
@@ -36,3 +47,12 @@ export function isDenied(error: unknown): error is Error {
     (/^(AccessDenied|Unauthorized)/.test(error.name) || isDenied(error.cause))
   );
 }
+
+/** States of a stack that has never been complete. `UPDATE_FAILED` is left by a second attempt without rollback. */
+export const UNFINISHED = [
+  "REVIEW_IN_PROGRESS",
+  "CREATE_IN_PROGRESS",
+  "CREATE_FAILED",
+  "ROLLBACK_COMPLETE",
+  "UPDATE_FAILED",
+];

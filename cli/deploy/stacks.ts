@@ -3,19 +3,23 @@ import { join } from "node:path";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { UserError } from "../../views/errors.ts";
 import { copySoftware, readParameter } from "../commands/software.ts";
-import { type Configured, withConfig } from "../deployment.ts";
+import type { Configured } from "../deployment.ts";
 import { ask } from "../input.ts";
 import { print, printError } from "../output.ts";
+import { isSameTemplate } from "../plan/pending.ts";
 import type { Retained } from "../plan/retained.ts";
 import type { Toolkit } from "../toolkit.ts";
-import type { Stack } from "./assembly.ts";
-import { DENIED, readStatus, unlessDenied } from "./stack-status.ts";
+import type { Stack, StackTemplate } from "./assembly.ts";
+import { DENIED, liftProtection, readStatus, UNFINISHED, unlessDenied } from "./stack-status.ts";
+import { withProgress } from "./watch.ts";
 
 /** One run of `drover deploy`. */
 export interface Job extends Configured {
   readonly toolkit: Toolkit;
   readonly yes: boolean | undefined;
   readonly roll: boolean | undefined;
+  /** The stacks as the plan has found them. */
+  readonly deployed?: readonly StackTemplate[];
   /** Aborted when the deployment has lost its lease. */
   readonly signal?: AbortSignal;
 }
@@ -56,14 +60,6 @@ export async function importResources(
   await runToolkit(job, stack, "import", stack.id, "--force", "--resource-mapping", mapping);
 }
 
-/** States of a stack that has never been complete. `UPDATE_FAILED` is left by a second attempt without rollback. */
-const UNFINISHED = [
-  "REVIEW_IN_PROGRESS",
-  "CREATE_IN_PROGRESS",
-  "CREATE_FAILED",
-  "ROLLBACK_COMPLETE",
-  "UPDATE_FAILED",
-];
 const FAILED = /_FAILED$|^ROLLBACK_/;
 
 /** @throws {UserError} if the toolkit fails, or the stack is in a failed state afterwards. */
@@ -80,20 +76,32 @@ export async function deployStack(job: Job, stack: Stack): Promise<void> {
     // Not the toolkit's --yes, which would also agree to a rollback.
     ...(job.yes ? ["--require-approval", "never"] : []),
   ];
-  if (isNew && id === "Servers") {
-    const follow = withConfig("drover history first-start --follow", job.file);
-    print(
-      `This step waits until Drover has set up the servers. To see what it waits for: ${follow}`,
+  if (isNew && id === "Servers")
+    print("This step waits until Drover has set up the servers, and prints what that waits for.");
+  await prepareRetry(job, stack, status);
+  await withProgress(job, stack, async () => {
+    // A failed stack with an unchanged template has an empty change set, which the toolkit calls a success (aws/aws-cdk-cli#1972).
+    for (const method of [[], ["--method", "direct", "--force"]]) {
+      await runToolkit(job, stack, "deploy", id, "--exclusively", ...options, ...method);
+      if (!FAILED.test((await readStatus(name)) ?? "")) return;
+    }
+    throw new UserError(
+      `${name} is still ${await readStatus(name)}: its events in CloudFormation name the cause`,
     );
-  }
-  // A failed stack with an unchanged template has an empty change set, which the toolkit calls a success (aws/aws-cdk-cli#1972).
-  for (const method of [[], ["--method", "direct", "--force"]]) {
-    await runToolkit(job, stack, "deploy", id, "--exclusively", ...options, ...method);
-    if (!FAILED.test((await readStatus(name)) ?? "")) return;
-  }
-  throw new UserError(
-    `${name} is still ${await readStatus(name)}: its events in CloudFormation name the cause`,
-  );
+  });
+}
+
+/** Lets the toolkit delete a stack that it has to create again. Whatever is denied here is left to the toolkit. */
+async function prepareRetry(job: Job, stack: Stack, status: string | undefined): Promise<void> {
+  // A corrected zone replaces subnets, which needs a rollback. No machine depends on a network that was never complete.
+  const failed =
+    stack.id === "Network" &&
+    status === "CREATE_FAILED" &&
+    job.deployed?.find(({ id }) => id === stack.id);
+  const needsRollback = failed && !isSameTemplate(failed, stack);
+  if (status !== "ROLLBACK_COMPLETE" && !needsRollback) return;
+  if ((await liftProtection(stack.name).catch(unlessDenied)) === DENIED || !needsRollback) return;
+  await job.toolkit.run(["rollback", stack.id, "--app", stack.assembly], { signal: job.signal });
 }
 
 async function runToolkit(

@@ -6,7 +6,6 @@ import {
   paginateDescribeStacks,
   paginateListStackResources,
   type StackResourceSummary,
-  UpdateTerminationProtectionCommand,
 } from "@aws-sdk/client-cloudformation";
 import {
   DescribeEventBusCommand,
@@ -17,6 +16,7 @@ import { parseQuietly } from "../../core/clients/aws/secrets-manager.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { STACKS } from "../../core/contracts/names.ts";
 import { UserError } from "../../views/errors.ts";
+import { liftProtection } from "../deploy/stack-status.ts";
 import { allOf, PATIENT, unlessGone, waitUntil } from "./aws.ts";
 
 /** A stack of Drover's that exists. */
@@ -154,10 +154,7 @@ export async function deleteStack({ name, id: StackName, status }: Stack): Promi
   const client = new CloudFormationClient(PATIENT);
   const describe = async () =>
     (await client.send(new DescribeStacksCommand({ StackName }))).Stacks?.[0];
-  if ((await describe())?.EnableTerminationProtection) {
-    const lifted = { StackName, EnableTerminationProtection: false };
-    await client.send(new UpdateTerminationProtectionCommand(lifted));
-  }
+  await liftProtection(StackName, client);
   if (status !== "DELETE_IN_PROGRESS") await client.send(new DeleteStackCommand({ StackName }));
   let hasRetried = false;
   let reads = 0;

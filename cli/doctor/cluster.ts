@@ -1,16 +1,14 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
-import { GetCommand } from "@aws-sdk/lib-dynamodb";
 import { listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
 import { type ClusterDeployment, groupName } from "../../core/contracts/config/cluster.ts";
 import { isInService, isLaunching, lifecycleOf } from "../../core/contracts/lifecycle.ts";
-import { FIRST_START_ITEM, FirstStartItem } from "../../core/contracts/stored/first-start.ts";
+import type { FirstStartItem } from "../../core/contracts/stored/first-start.ts";
 import { TITLES } from "../../core/contracts/stored/snapshots.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
-import { fromStored } from "../../core/engine/stored.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { errorsOf } from "../../views/problems/problem.ts";
 import { problemsOf, readServerHealth, whyMajorityLost, whyStale } from "../../views/servers.ts";
-import type { TableConnection } from "../../views/sources/table.ts";
+import { readFirstStart, readRecords, type TableConnection } from "../../views/sources/table.ts";
 import { readParameter } from "../commands/software.ts";
 import { withConfig } from "../deployment.ts";
 import { checkNomadVersion } from "./clients.ts";
@@ -56,7 +54,7 @@ async function checkSoftware(
       );
 }
 
-async function checkServers(
+export async function checkServers(
   { name, cluster }: ClusterDeployment,
   file: string,
   table: TableConnection | undefined,
@@ -69,12 +67,29 @@ async function checkServers(
   const text = `${length} of ${cluster.servers.count} are in service`;
   const health = table && length > 0 ? await checkServerHealth(name, table, new Date()) : [];
   if (length >= cluster.servers.count) return [ok(text), ...health];
+  const failed = table && (await findFailedJoin(table));
+  if (failed) {
+    const cause = `${text}, and ${failed.id} did not join: ${failed.why}`;
+    return [wrong(cause, `drover history ${failed.id}`), ...health];
+  }
   const joining = members.find(
     (each) => isLaunching(each) && lifecycleOf(each.lifecycleState).hooks === "waiting",
   );
   // Without an instance, only Auto Scaling knows why: often it is the account's quota of vCPUs.
   const activities = `aws autoscaling describe-scaling-activities --max-items 3 --auto-scaling-group-name ${servers}`;
   return [wrong(text, joining ? `drover history ${joining.instanceId}` : activities), ...health];
+}
+
+/** The server whose join has ended last, if it was abandoned. Its history has its console, and its replacement's has not yet. */
+async function findFailedJoin(
+  table: TableConnection,
+): Promise<{ id: string; why: string } | undefined> {
+  const [latest] = (await readRecords(table))
+    .flatMap(({ nodeId, flow, finished }) =>
+      flow === "join-server" && finished ? { id: nodeId, ...finished } : [],
+    )
+    .sort((a, b) => b.at.getTime() - a.at.getTime());
+  return latest?.outcome === "abandoned" ? latest : undefined;
 }
 
 /** A line for each product and for each server in service, from drain-server's last check. */
@@ -102,11 +117,8 @@ export async function checkServerHealth(
   return [...(lost ? [wrong(lost, "drover recover")] : []), ...products, ...servers];
 }
 
-async function checkFirstStart({ documents, table }: TableConnection): Promise<Result[]> {
-  const { Item } = await documents.send(
-    new GetCommand({ TableName: table, Key: FIRST_START_ITEM }),
-  );
-  const record = Item && fromStored(FirstStartItem, Item);
+async function checkFirstStart(table: TableConnection): Promise<Result[]> {
+  const record = await readFirstStart(table);
   const waiting = record?.waiting;
   // Until then it is among the problems.
   return waiting?.code === CODES.setUp ? [ok(waiting.why), ...checkDifferences(record)] : [];

@@ -29,7 +29,7 @@ import {
 } from "../../views/sources/table.ts";
 import { sweepProblems, whyOverdue } from "../../views/sweep.ts";
 import { isStuck } from "../../views/work.ts";
-import { connectTable, tablesOf, withConfig } from "../deployment.ts";
+import { connectTable, tableOfStack, tablesOf, withConfig } from "../deployment.ts";
 import { type Finding, look, ok, type Result, type Subject, unsure, wrong } from "./finding.ts";
 
 interface Found {
@@ -55,12 +55,12 @@ export async function findTable(
     "deployment",
     async () => {
       const names = named ? [named] : await tablesOf(config.name);
-      const [name] = names;
-      if (!name) {
+      if (names.length === 0) {
         const text = `there is no table of the stack ${config.name}-automation: Drover is not deployed`;
         return [wrong(text, withConfig("drover deploy", file))];
       }
-      if (names.length > 1) {
+      const name = names.length > 1 ? await tableOfStack(config.name) : names[0];
+      if (!name) {
         return [unsure(`several deployments had this name: pass --table (${names.join(", ")})`)];
       }
       const table = connectTable(name);
@@ -72,6 +72,14 @@ export async function findTable(
       const isSet = Boolean(item?.mode ?? item?.meanwhile);
       return [
         ok(`its table is ${name}`),
+        ...names
+          .filter((other) => other !== name)
+          .map((other) =>
+            ok(
+              `the table ${other} is left from an earlier stack, and is not used`,
+              `aws dynamodb update-table --table-name ${other} --no-deletion-protection-enabled && aws dynamodb delete-table --table-name ${other}`,
+            ),
+          ),
         ...checkMode(modeIn(), isSet ? undefined : file),
         ...groups.flatMap((group) => checkMode(modeIn(group.name), undefined, group.name)),
       ];

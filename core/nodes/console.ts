@@ -17,12 +17,17 @@ export async function describeConsole({ ports, instanceId }: Pass): Promise<stri
   const output = (await ports.compute.consoleOutput(instanceId)) ?? "";
   const end = quote(output, MAX_CHARACTERS).split("\n").slice(-LINES).join("\n");
   if (end === "") return "its console has no output";
-  const own = quote(output, Number.POSITIVE_INFINITY).match(/\bdrover: .*/g) ?? [];
-  const earlier = [...new Set(own.slice(-OWN_LINES))]
+  const earlier = scriptLinesOf(output)
     .filter((line) => !end.includes(line))
     .map((line) => line.slice(0, MAX_OWN_CHARACTERS));
   const before = earlier.length > 0 ? ["its scripts wrote:", ...earlier] : [];
   return [...before, "its console ends with:", end].join("\n");
+}
+
+/** The last lines that Drover's scripts have written to a console, without anything that looks like a secret. */
+export function scriptLinesOf(output: string): string[] {
+  const lines = quote(output, Number.POSITIVE_INFINITY).match(/\bdrover: .*/g) ?? [];
+  return [...new Set(lines.slice(-OWN_LINES))];
 }
 
 /** The text, or why there is none: a failed read must not hold the instance. */

@@ -24,7 +24,9 @@ export type AlarmChoice = AlarmDestinations | { readonly off: true; readonly bec
 export interface AlarmDestinations {
   /** Told when any alarm goes off, and when it is over. */
   readonly topic: ITopic;
-  /** Told the same, but only of urgent alarms. */
+  /** Whether `topic` is told when an alarm is OK, as each new alarm is at first. @default true */
+  readonly tellsOk?: boolean;
+  /** Told of urgent alarms, and when they are over. */
   readonly urgentTopic?: ITopic;
   /** Where docs/alarms.md is. */
   readonly runbook: string;
@@ -89,7 +91,7 @@ interface AlarmDefinition extends Pick<AlarmEntry, "severity" | "means" | "comma
 export function addAlarm(
   scope: Construct,
   id: string,
-  { topic, urgentTopic, runbook }: AlarmDestinations,
+  { topic, tellsOk = true, urgentTopic, runbook }: AlarmDestinations,
   { severity, means, commands, heading, alarmName, metric, limit }: AlarmDefinition,
 ): void {
   const isUrgent = severity === "urgent";
@@ -99,7 +101,7 @@ export function addAlarm(
   const topics = isUrgent && urgentTopic ? [topic, urgentTopic] : [topic];
   const actions = topics.map((each) => new SnsAction(each));
   alarm.addAlarmAction(...actions);
-  alarm.addOkAction(...actions);
+  for (const action of actions.slice(tellsOk ? 0 : 1)) alarm.addOkAction(action);
 }
 
 function metricOf({ metric, ...entry }: AlarmEntry, props: FunctionAlarmsProps): IMetric {

@@ -258,15 +258,21 @@ export function pascalCase(name: FunctionName): string {
   return name.replace(/(?:^|-)([a-z])/g, (_match, letter: string) => letter.toUpperCase());
 }
 
-function alarmChoice(scope: Construct, { name, alarms }: Config): AlarmChoice {
+/** Where the alarms of a configuration go. For `emails` it creates the topic. */
+export function alarmChoice(scope: Construct, { name, alarms }: Config): AlarmChoice {
   if ("off" in alarms) return alarms;
   const topic =
     "emails" in alarms
       ? alarmTopic(scope, name, alarms.emails)
       : Topic.fromTopicArn(scope, "AlarmTopic", alarms.topicArn);
   const { urgentTopicArn, runbookUrl: runbook = "docs/alarms.md" } = alarms;
-  if (!urgentTopicArn) return { topic, runbook };
-  return { topic, urgentTopic: Topic.fromTopicArn(scope, "UrgentTopic", urgentTopicArn), runbook };
+  const destinations = {
+    topic,
+    runbook,
+    tellsOk: !("emails" in alarms) || alarms.okEmails !== false,
+  };
+  if (!urgentTopicArn) return destinations;
+  return { ...destinations, urgentTopic: Topic.fromTopicArn(scope, "UrgentTopic", urgentTopicArn) };
 }
 
 /** Whether a configured name or ARN names a secret. An ARN may lack its hyphen and six characters at the end. */

@@ -47,16 +47,17 @@ export class SharedFiles extends Construct {
  * Nomad passes on any id that a team names.
  */
 const ACTIONS_ON_OWN = {
-  volume: [
+  // The copy has neither an id nor a tag yet, so only the source matches.
+  "volume/vol-*": ["CopyVolumes"],
+  "volume/*": [
     "AttachVolume",
-    "CopyVolumes",
     "CreateSnapshot",
     "DeleteTags",
     "DeleteVolume",
     "DetachVolume",
     "ModifyVolume",
   ],
-  snapshot: [
+  "snapshot/*": [
     "CreateVolume",
     "DeleteSnapshot",
     "DeleteTags",
@@ -72,11 +73,11 @@ export class BlockVolumes extends Construct {
     const { name, region } = platform.config;
     const stack = Stack.of(this);
     const onlyOwn = Object.entries(ACTIONS_ON_OWN).map(
-      ([type, actions]) =>
+      ([resource, actions]) =>
         new PolicyStatement({
           effect: Effect.DENY,
           actions: actions.map((action) => `ec2:${action}`),
-          resources: [`arn:${stack.partition}:ec2:*:*:${type}/*`],
+          resources: [`arn:${stack.partition}:ec2:*:*:${resource}`],
           conditions: { StringNotEquals: { [`aws:ResourceTag/${VOLUMES_TAG}`]: name } },
         }),
     );

@@ -177,10 +177,14 @@ export function serverAt<Server extends ServerConfig>(server: Server, hostname: 
   return { ...server, tls, address: Object.assign(url, { hostname }).origin };
 }
 
-function reach(server: ServerKind, address: string, { transportTo, clock, retry }: Wiring) {
-  if (!transportTo) return {};
+function reach(server: ServerKind, address: string, { config, transportTo, clock, retry }: Wiring) {
+  // The file of a cluster that Drover creates has no addresses to check.
+  const advice = config.cluster && {
+    fixForNoAnswer: "drover doctor names the servers that are not up",
+  };
+  if (!transportTo) return { ...advice };
   const transport = transportTo(server, address);
-  return { transport, retry: retry ?? { retries: 0 }, now: () => clock.now().getTime() };
+  return { ...advice, transport, retry: retry ?? { retries: 0 }, now: () => clock.now().getTime() };
 }
 
 /** Issues the secret ids of new instances, if `introduction.vault` is configured. */

@@ -42,7 +42,7 @@ const DENIED = Object.assign(new Error("not authorized"), { name: "AccessDeniedE
 const folder = mkdtempSync(join(tmpdir(), "drover-deploy-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
-function writeAssembly(to: string, deployment = name, hasEmptyStack = false) {
+function writeAssembly(to: string, deployment = name, hasEmptyStack = false, hasNetwork = false) {
   const stack = (id: string, ...dependencies: string[]) => ({
     [id]: {
       type: "aws:cloudformation:stack",
@@ -58,7 +58,9 @@ function writeAssembly(to: string, deployment = name, hasEmptyStack = false) {
   const artifacts = {
     ...stack("Servers", "Automation"),
     ...stack("Automation", "Foundation"),
-    ...stack("Foundation"),
+    ...(hasNetwork
+      ? { ...stack("Foundation", "Network"), ...stack("Network") }
+      : stack("Foundation")),
     ...(hasEmptyStack && stack("Images", "Foundation")),
   };
   mkdirSync(to, { recursive: true });
@@ -81,6 +83,7 @@ async function deploy(
     stacks = {},
     failing = "",
     isDenied = false,
+    mayUnprotect = true,
     deployed = {},
     later = deployed,
     repairedBy = "--exclusively",
@@ -109,8 +112,10 @@ async function deploy(
     return parameters[parameter];
   });
   vi.spyOn(CloudFormationClient.prototype, "send").mockImplementation(async ({ input }) => {
+    if ("EnableTerminationProtection" in input)
+      return mayUnprotect ? done.push(`unprotect ${input.StackName}`) : Promise.reject(DENIED);
     const StackStatus = stacks[input.StackName.slice(name.length + 1)];
-    if (StackStatus) return { Stacks: [{ StackStatus }] };
+    if (StackStatus) return { Stacks: [{ StackStatus, EnableTerminationProtection: true }] };
     throw isDenied ? DENIED : new Error(`Stack with id ${input.StackName} does not exist`);
   });
   return { done, ...(await drover(["deploy", "--config", FILE, ...args])), ...assets.record };
@@ -145,6 +150,27 @@ describe("drover deploy", () => {
       ]);
     },
   );
+
+  const KEY = { Type: "AWS::KMS::Key", DeletionPolicy: "Retain", Properties: {} };
+  it.each([
+    ["Foundation", "ROLLBACK_COMPLETE", {}, [`unprotect ${name}-foundation`]],
+    ["Network", "CREATE_FAILED", {}, [`unprotect ${name}-network`, "rollback Network"]],
+    ["Network", "CREATE_FAILED", { resources: { Key: KEY } }, []],
+    ["Network", "CREATE_FAILED", { mayUnprotect: false }, []],
+    ["Network", "UPDATE_ROLLBACK_COMPLETE", {}, []],
+    ["Servers", "CREATE_FAILED", {}, []],
+  ])("prepares the protected stack %s in %s with %j: %j", async (id, status, more, expected) => {
+    const { resources = {}, mayUnprotect } = more;
+    const app = join(folder, "with-network");
+    writeAssembly(app, name, false, true);
+    const { done, code } = await deploy(["--app", app], {
+      parameters: COMPLETE,
+      stacks: { [id.toLowerCase()]: status },
+      deployed: { stacks: [{ id, resources, outputs: [], parameters: [] }] },
+      mayUnprotect,
+    });
+    expect([code, done.filter((line) => !line.startsWith("deploy"))]).toEqual([0, expected]);
+  });
 
   it("copies the software again for the bucket of a new cluster with the same name", async () => {
     const { done } = await deploy([], { parameters: { ...COMPLETE, [bucket]: "another" } });

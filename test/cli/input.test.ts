@@ -50,6 +50,7 @@ describe("a token file", () => {
       (t) => t,
       (t) => `"${t}"`,
       (t) => `export NOMAD_TOKEN='${t}'`,
+      (t) => `NOMAD_TOKEN=${t}  # checked`,
       (t) => `Name = a\nSecret ID    = ${t}`,
     ];
     const blank = fc.constantFrom("", " ", "\n", "\r\n\r\n", "\n# a comment\n");

@@ -11,6 +11,7 @@ import * as z from "zod";
 import { nodeKey } from "../../core/clients/aws/records.ts";
 import { RotationName } from "../../core/contracts/config/rotation.ts";
 import { GroupName, NodeId, RunId } from "../../core/contracts/ids.ts";
+import { FIRST_START_ITEM, FirstStartItem } from "../../core/contracts/stored/first-start.ts";
 import { FINISHED_WITHOUT_CODE, type Raw } from "../../core/contracts/stored/formats.ts";
 import { ModeItem } from "../../core/contracts/stored/mode.ts";
 import { NodeItem } from "../../core/contracts/stored/node-item.ts";
@@ -172,6 +173,14 @@ function readPartition(connection: TableConnection, partition: string) {
 export async function readWatch(connection: TableConnection): Promise<WatchItem | undefined> {
   const item = await readItem(connection, WATCH_ITEM);
   return item && fromStored(WatchItem, item);
+}
+
+/** How far the first start of a cluster is; undefined before it has begun. */
+export async function readFirstStart(
+  connection: TableConnection,
+): Promise<FirstStartItem | undefined> {
+  const item = await readItem(connection, FIRST_START_ITEM);
+  return item && fromStored(FirstStartItem, item);
 }
 
 /** The operating mode; undefined if nobody has ever set it. */

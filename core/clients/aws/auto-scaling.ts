@@ -6,6 +6,7 @@ import {
   DescribeAutoScalingInstancesCommand,
   DescribeInstanceRefreshesCommand,
   DescribeLifecycleHooksCommand,
+  DescribeScalingActivitiesCommand,
   type InstanceRefresh,
   type InstanceRefreshStatus,
   paginateDescribeAutoScalingGroups,
@@ -22,6 +23,7 @@ import type {
   ScalingGroup,
 } from "../../cluster/ports/aws.ts";
 import { GroupName, InstanceId } from "../../contracts/ids.ts";
+import { oneLine } from "../../contracts/util/text.ts";
 import { readVersionsTag } from "../../contracts/versions.ts";
 import { type Clock, PortError } from "../../engine/ports/index.ts";
 import { inBatches, Remembered, type WhenToSend } from "../cache.ts";
@@ -280,4 +282,26 @@ function runningRefresh(
     const { InstanceRefreshes } = await client.send(new DescribeInstanceRefreshesCommand(input));
     return (InstanceRefreshes ?? []).find(({ Status }) => UNDER_WAY.has(Status));
   });
+}
+
+/** Why a group's latest launch since a time has failed. Auto Scaling lists the activities in progress first, and then the newest. */
+export async function readFailedLaunch(
+  client: AutoScalingClient,
+  group: string,
+  since: Date,
+): Promise<string | undefined> {
+  const command = new DescribeScalingActivitiesCommand({
+    AutoScalingGroupName: group,
+    MaxRecords: 20,
+  });
+  const { Activities = [] } = await sdkCall(
+    "auto-scaling",
+    "autoscaling:DescribeScalingActivities",
+    () => client.send(command),
+  );
+  const failed = Activities.find(
+    ({ StatusCode, StatusMessage, StartTime = since, EndTime = StartTime }) =>
+      (StatusCode === "Failed" || StatusCode === "Cancelled") && StatusMessage && EndTime >= since,
+  );
+  return failed?.StatusMessage && oneLine(failed.StatusMessage, 600);
 }

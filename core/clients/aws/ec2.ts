@@ -137,7 +137,10 @@ export function readInstance(instance: SdkInstance): Instance {
  * Reads the console output. Nitro instances return the current one; others the one that EC2 stored some
  * minutes after their last start or end.
  */
-function readConsole(client: EC2Client, InstanceId: InstanceId): Promise<string | undefined> {
+export function readConsole(
+  client: EC2Client,
+  InstanceId: InstanceId,
+): Promise<string | undefined> {
   const isUnknown = (error: unknown) => isNamed(error, "InvalidInstanceID.NotFound");
   const read = (Latest: boolean) =>
     client.send(new GetConsoleOutputCommand({ InstanceId, Latest }));

@@ -28,6 +28,8 @@ export interface ApiClientOptions {
   readonly requestTimeoutSeconds?: number;
   /** Connections at the same time. @default 5 */
   readonly maxSockets?: number;
+  /** What to do if the server does not answer. @default check the setting with its address */
+  readonly fixForNoAnswer?: string;
   /** For calls that are safe to repeat. */
   readonly retry?: Partial<RetryOptions>;
   /** Carries the requests instead of HTTP connections to `address`. */
@@ -180,7 +182,9 @@ export class ApiHttp {
         throw new PortError(system, "invalid", `${nameOf(call)}: ${cause.message}`, { cause });
       }
       if (!(cause instanceof NoAnswer)) throw cause;
-      const text = `no answer from ${quote(cause.message, secrets)}. Check ${addressSetting} and the way from here to it`;
+      const { fixForNoAnswer = `Check ${addressSetting} and the way from here to it` } =
+        this.#options;
+      const text = `no answer from ${quote(cause.message, secrets)}. ${fixForNoAnswer}`;
       throw new PortError(system, "unavailable", `${nameOf(call)}: ${text}`, { cause });
     });
     if (answer.status >= 200 && answer.status < 300) return answer;

@@ -112,10 +112,16 @@ export const Cluster = z.strictObject({
   pools: z
     .array(Pool)
     .min(1)
+    .max(
+      100,
+      "too many pools: a deployment can have 100, since a stack of CloudFormation has at most 500 resources",
+    )
     .refine((pools) => new Set(pools.map(({ name }) => name)).size === pools.length, {
       error: "two pools have the same name",
     })
-    .describe("The Auto Scaling groups of Nomad clients."),
+    .describe(
+      "The Auto Scaling groups of Nomad clients: at most 100, and fewer with `scaling` or `warmPool`.",
+    ),
   software: Software.optional().describe(
     "The [versions](../getting-started/cluster.md#software) that new machines install. A program that is left out follows Drover's default, which an upgrade can change.",
   ),

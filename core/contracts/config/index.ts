@@ -46,6 +46,12 @@ const Alarms = z.union(
         .describe(
           "Instead of `topicArn`: Drover creates the topic `<name>-alarms` and subscribes these addresses. Each has to confirm that.",
         ),
+      okEmails: z
+        .boolean()
+        .optional()
+        .describe(
+          "With `false`, that topic is not told when an alarm is OK, which spares the first deployment a mail for each new alarm. Without it, it is told.",
+        ),
       urgentTopicArn: UrgentTopicArn,
       runbookUrl: RunbookUrl,
     }),

@@ -56,7 +56,9 @@ function inPlainWords(issue: z.core.$ZodRawIssue): string | undefined {
       if (issue.origin === "string") return "is empty or too short";
       return `must ${issue.origin === "array" ? "have" : "be"} ${issue.minimum} or more`;
     case "too_big":
-      return issue.origin === "string" ? "is too long" : `must be ${issue.maximum} or less`;
+      return issue.origin === "string"
+        ? `is too long: it may have ${issue.maximum} characters`
+        : `must be ${issue.maximum} or less`;
     case "invalid_format":
       return issue.format === "datetime"
         ? "must be a time such as 2026-01-01T00:00:00Z"

@@ -76,7 +76,8 @@ export const CREDENTIAL_ALARMS = {
     metric: METRICS.rotationUnwatched,
     // An outage of the servers has its own alarms, and a restore ends it sooner.
     atLeast: 6,
-    withinMinutes: 6 * LOOK,
+    // A late data point must not turn the alarm off and on again.
+    withinMinutes: 7 * LOOK,
     means: "Drover can't see the state of some rotations.",
     commands: [ROTATIONS],
   },

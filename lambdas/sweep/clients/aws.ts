@@ -1,7 +1,6 @@
 import {
   type AutoScalingClient,
   type AutoScalingGroup,
-  DescribeScalingActivitiesCommand,
   paginateDescribeWarmPool,
   type Instance as SdkMember,
 } from "@aws-sdk/client-auto-scaling";
@@ -13,7 +12,11 @@ import {
   type Instance as SdkInstance,
 } from "@aws-sdk/client-ec2";
 import { paginateDescribeInstanceInformation, type SSMClient } from "@aws-sdk/client-ssm";
-import { describeHooks, listGroups } from "../../../core/clients/aws/auto-scaling.ts";
+import {
+  describeHooks,
+  listGroups,
+  readFailedLaunch,
+} from "../../../core/clients/aws/auto-scaling.ts";
 import {
   GROUP_TAG,
   IMPAIRED,
@@ -27,7 +30,6 @@ import { Remembered } from "../../../core/clients/cache.ts";
 import type { GroupInstance } from "../../../core/cluster/ports/aws.ts";
 import { GroupName, InstanceId } from "../../../core/contracts/ids.ts";
 import { isInService } from "../../../core/contracts/lifecycle.ts";
-import { oneLine } from "../../../core/contracts/util/text.ts";
 import type { Clock } from "../../../core/engine/ports/index.ts";
 import type {
   GroupSurvey,
@@ -52,27 +54,14 @@ export function createGroupSurvey(client: AutoScalingClient): GroupSurvey {
   };
 }
 
-/** Auto Scaling lists the activities in progress first, and then the newest. */
 async function whyNotLaunched(
   client: AutoScalingClient,
   group: GroupName,
   since: Date,
 ): Promise<string> {
-  const command = new DescribeScalingActivitiesCommand({
-    AutoScalingGroupName: group,
-    MaxRecords: 20,
-  });
-  const { Activities = [] } = await sdkCall(
-    "auto-scaling",
-    "autoscaling:DescribeScalingActivities",
-    () => client.send(command),
-  );
-  const failed = Activities.find(
-    ({ StatusCode, StatusMessage, StartTime = since, EndTime = StartTime }) =>
-      (StatusCode === "Failed" || StatusCode === "Cancelled") && StatusMessage && EndTime >= since,
-  );
-  return failed?.StatusMessage
-    ? `Auto Scaling says: ${oneLine(failed.StatusMessage, 600)}`
+  const why = await readFailedLaunch(client, group, since);
+  return why
+    ? `Auto Scaling says: ${why}`
     : "Auto Scaling reports no failed launch. Check the group's suspended processes and its lifecycle hooks";
 }
 

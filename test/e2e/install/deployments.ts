@@ -12,6 +12,8 @@ import { listGroups } from "../../../core/clients/aws/auto-scaling.ts";
 import { readConfigFile } from "../../../core/contracts/config/file.ts";
 import { archivesOf, softwareParameters } from "../../../infra/machines/software.ts";
 import { release } from "../../cli/plan/shop.ts";
+import { startCliWorld } from "../../helpers/cli.ts";
+import { LAUNCH_HOOK } from "../../helpers/launches.ts";
 import { REPOSITORY } from "../machinery/processes.ts";
 import { openAccount } from "./trial.ts";
 
@@ -37,11 +39,13 @@ export function itDeploysAsPlanned(bin: string, root: string, PATH: string): voi
     const env = await openAccount(test, root, PATH);
     for (const [name, file] of Object.entries(FILES))
       writeFileSync(join(root, `${name}.yaml`), stringify(file));
-    const start = (line: string) => startCommand(bin, line.split(" "), { cwd: root, env });
+    const start = (line: string, more = {}) =>
+      startCommand(bin, line.split(" "), { cwd: root, env: { ...env, ...more } });
     const shell = { start, drover: (line: string) => start(line).ended, root };
 
     expect(await shell.drover("deploy first.yaml --yes")).toEqual(exit(1, /can't download/));
     await markSoftwareCopied(join(root, "first.yaml"));
+    await expectFailedBootExplained(shell);
     expect(await shell.drover("deploy first.yaml --yes")).toEqual(exit(0, /shop is deployed/));
     expect(await shell.drover("plan --from released.yaml mine.yaml")).toEqual(
       exit(0, /safe +cluster.network.cidr/),
@@ -51,6 +55,26 @@ export function itDeploysAsPlanned(bin: string, root: string, PATH: string): voi
     await expectOneAtATime(shell);
     await expectUpgradeWithoutRolls(shell);
   });
+}
+
+/** In this attempt, Auto Scaling and EC2 are the models, with a server whose installation fails. */
+async function expectFailedBootExplained({ start }) {
+  const { cluster, environment, stop } = await startCliWorld();
+  onTestFinished(stop);
+  cluster.addGroup({ name: "shop-servers", instances: 0, maxSize: 1, hooks: [LAUNCH_HOOK] });
+  const { autoScaling, ec2 } = cluster.aws;
+  autoScaling.setDesiredCapacity("shop-servers", 1);
+  await expect.poll(() => ec2.list(), { timeout: 60_000 }).toHaveLength(1);
+  const [{ id }] = ec2.list();
+  ec2.consoles.append(id, "drover: consul refuses its configuration: invalid config key\n");
+  const { ended } = start("deploy first.yaml --yes", {
+    AWS_ENDPOINT_URL_AUTO_SCALING: environment.AWS_ENDPOINT_URL,
+    AWS_ENDPOINT_URL_EC2: environment.AWS_ENDPOINT_URL,
+    TEST_SERVERS_FAIL: "true",
+  });
+  expect(await ended).toEqual(
+    exit(1, new RegExp(`Deploy Servers.* ${id}: consul refuses its conf`)),
+  );
 }
 
 async function expectInterruptionNamed({ start, drover }) {
@@ -85,6 +109,16 @@ async function expectDriftConfirmed({ drover }) {
     exit(1, /6 → 3.*terminates 3 instances.*pg \(500 GB\).*--confirm cluster.pools.db.maxSize/),
   );
   expect(await listGroups(groups, ["shop-db"])).toMatchObject([{ DesiredCapacity: 6 }]);
+  await groups.updateAutoScalingGroup({
+    AutoScalingGroupName: "shop-db",
+    MinSize: 2,
+    MaxSize: 30,
+    DesiredCapacity: 3,
+  });
+  expect(await drover("plan mine.yaml")).toEqual(
+    exit(0, /maxSize: 30 → 3.*minSize: 2 → 3.*Verdict: warning/),
+  );
+  await groups.updateAutoScalingGroup({ AutoScalingGroupName: "shop-db", MinSize: 3 });
   await resize(3);
 }
 

@@ -10,6 +10,13 @@ export async function adaptAssembly(assembly: string) {
     const template = readFileSync(file, "utf8");
     writeFileSync(file, template.replaceAll("kernel-default-arm64", "kernel-default-x86_64"));
   }
+  // It boots no machine, so a stack would not notice a server that fails.
+  if (process.env.TEST_SERVERS_FAIL) {
+    const file = join(assembly, "Servers.template.json");
+    const template = JSON.parse(readFileSync(file, "utf8"));
+    template.Resources.NeverStable = { Type: "AWS::EC2::FlowLog" };
+    writeFileSync(file, JSON.stringify(template));
+  }
   return types;
 }
 

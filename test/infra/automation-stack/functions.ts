@@ -308,7 +308,7 @@ describe("alarms that are on", () => {
   it.each([
     ["credential-expiring", 600, 1],
     ["replaced-credential-still-used", 600, 1],
-    ["rotation-unwatched", 1_800, 6],
+    ["rotation-unwatched", 2_100, 6],
   ])("%s stays on from one look at rotations to the next", (name, Period, Threshold) => {
     const found = alarms.filter(({ AlarmName }) => AlarmName === `drover-rotate-tokens-${name}`);
     expect(found).toMatchObject([{ Period, Threshold }]);

@@ -1,0 +1,144 @@
+import {
+  type _InstanceType,
+  DescribeAvailabilityZonesCommand,
+  DescribeImagesCommand,
+  DescribeInstanceTypeOfferingsCommand,
+  DescribeInstanceTypesCommand,
+  EC2Client,
+} from "@aws-sdk/client-ec2";
+import type { ClusterDeployment } from "../../core/contracts/config/cluster.ts";
+import { architectureOf, type Pool } from "../../core/contracts/config/pools.ts";
+import { listed } from "../../core/contracts/util/text.ts";
+import { archivesOf } from "../../infra/machines/software.ts";
+import { isOnFreePlan } from "../caller.ts";
+import { checkPinned, type ReleaseKey, releaseKey, UnsignedChecksum } from "../download.ts";
+import { attempt, type Obstacle } from "./attempt.ts";
+
+/** The servers or a pool. */
+interface Machines extends Pick<Pool, "attributes" | "instanceTypes" | "imageId" | "minSize"> {
+  readonly path: string;
+}
+
+/** What would keep the machines of a new cluster from starting. A question that gets no answer finds nothing. */
+export async function checkMachines(
+  config: ClusterDeployment,
+  key = releaseKey(),
+): Promise<Obstacle[]> {
+  const { servers, pools } = config.cluster;
+  const all: Machines[] = [
+    {
+      path: "cluster.servers",
+      instanceTypes: [servers.instanceType],
+      imageId: servers.imageId,
+      minSize: servers.count,
+    },
+    ...pools.map((pool) => ({ ...pool, path: `cluster.pools.${pool.name}` })),
+  ];
+  const client = new EC2Client({ region: config.region });
+  const found = await Promise.all([
+    checkOfferings(client, config, all),
+    checkFreePlan(client, all),
+    checkImages(client, all),
+    checkChecksums(config, key),
+  ]);
+  return found.flat();
+}
+
+const fatal = (text: string): Obstacle => ({ text, isFatal: true });
+
+function typesOf(all: readonly Machines[]): string[] {
+  return [...new Set(all.flatMap(({ instanceTypes = [] }) => instanceTypes))];
+}
+
+async function checkOfferings(
+  client: EC2Client,
+  { region, cluster }: ClusterDeployment,
+  all: readonly Machines[],
+): Promise<Obstacle[]> {
+  const command = new DescribeInstanceTypeOfferingsCommand({
+    LocationType: "availability-zone",
+    Filters: [{ Name: "instance-type", Values: typesOf(all) }],
+  });
+  const answer = await attempt((options) => client.send(command, options));
+  if (!answer?.InstanceTypeOfferings || answer.NextToken) return [];
+  const offerings = answer.InstanceTypeOfferings;
+  // The zones of an existing VPC are only labels of its subnets.
+  const zones = cluster.network?.zones.map((letter) => region + letter) ?? [];
+  const known = await readZones(client);
+  const unknown = zones.filter((zone) => known && !known.includes(zone));
+  if (unknown.length > 0) {
+    const text = `This account has no zone ${listed(unknown)}, only ${listed(known ?? [])}: correct the zones in the file.`;
+    return [fatal(text)];
+  }
+  return all.flatMap(({ path, instanceTypes, minSize }) => {
+    const lacking = zones.filter(
+      (zone) =>
+        instanceTypes &&
+        !offerings.some(
+          ({ Location, InstanceType = "" }) =>
+            Location === zone && instanceTypes.includes(InstanceType),
+        ),
+    );
+    if (lacking.length === 0) return [];
+    const text = `${path}: EC2 does not offer ${listed(instanceTypes ?? [])} in ${listed(lacking)}. Choose another instance type, or other zones.`;
+    // Auto Scaling launches in the other zones.
+    return { text, isFatal: minSize > 0 && lacking.length === zones.length };
+  });
+}
+
+async function readZones(client: EC2Client): Promise<string[] | undefined> {
+  const command = new DescribeAvailabilityZonesCommand({});
+  const answer = await attempt((options) => client.send(command, options));
+  const zones = answer?.AvailabilityZones?.flatMap(({ ZoneName }) => ZoneName ?? []);
+  return zones?.length ? zones : undefined;
+}
+
+async function checkFreePlan(client: EC2Client, all: readonly Machines[]): Promise<Obstacle[]> {
+  if (!(await isOnFreePlan())) return [];
+  const command = new DescribeInstanceTypesCommand({
+    InstanceTypes: typesOf(all) as _InstanceType[],
+  });
+  const answer = await attempt((options) => client.send(command, options));
+  const paid = (answer?.InstanceTypes ?? []).flatMap(({ InstanceType = "", FreeTierEligible }) =>
+    FreeTierEligible === false ? [InstanceType as string] : [],
+  );
+  return all.flatMap(({ path, instanceTypes, minSize }) => {
+    if (!instanceTypes?.every((type) => paid.includes(type))) return [];
+    const text = `${path}: this account is on AWS's Free plan, which launches no ${listed(instanceTypes)}. Upgrade it to the Paid plan in the Billing console.`;
+    return { text, isFatal: minSize > 0 };
+  });
+}
+
+async function checkImages(client: EC2Client, all: readonly Machines[]): Promise<Obstacle[]> {
+  const found = all.map(async (machines) => {
+    const { path, imageId } = machines;
+    if (!imageId?.startsWith("ami-")) return [];
+    const command = new DescribeImagesCommand({ ImageIds: [imageId] });
+    const answer = await attempt((options) => client.send(command, options));
+    const actual = answer?.Images?.[0]?.Architecture;
+    const wanted = architectureOf(machines) === "arm64" ? "arm64" : "x86_64";
+    return actual && actual !== wanted
+      ? [
+          {
+            text: `${path}.imageId: ${imageId} is for ${actual}, and the instances are ${wanted}.`,
+            isFatal: machines.minSize > 0,
+          },
+        ]
+      : [];
+  });
+  return (await Promise.all(found)).flat();
+}
+
+/** Drover's own checksums need no check, and a failed download shows again when the software is copied. */
+async function checkChecksums(config: ClusterDeployment, key: ReleaseKey): Promise<Obstacle[]> {
+  const pinned = Object.keys(config.cluster.software ?? {});
+  const found = archivesOf(config)
+    .filter(({ file }) => pinned.some((product) => file.startsWith(`${product}_`)))
+    .map((archive) =>
+      checkPinned(archive, key).then(
+        () => [],
+        (error: unknown) => (error instanceof UnsignedChecksum ? [fatal(error.message)] : []),
+      ),
+    );
+  return (await Promise.all(found)).flat();
+}
