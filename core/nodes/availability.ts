@@ -152,8 +152,10 @@ export function checkFailingNode(
     hasData(move.group, pass.policies.disruption) ||
     (move.how === "blocked" && move.blocker === "dependency");
   const review = (moves: readonly Move[]): readonly Move[] => {
-    const isBlocked = moves.some(({ how }) => how === "blocked");
-    return isBlocked && !moves.some(mustWait) && beginDelay() <= pass.now ? [] : moves;
+    const blockers = moves.flatMap((move) => (move.how === "blocked" ? move.blocker : []));
+    // A deployment endangers no data, and its promotion may never come.
+    const mayExpire = !moves.some(mustWait) || blockers.every((each) => each === "deployment");
+    return blockers.length > 0 && mayExpire && beginDelay() <= pass.now ? [] : moves;
   };
   return checkAvailability(pass, neighbours, { isFailing: true, review });
 }

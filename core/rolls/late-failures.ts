@@ -24,6 +24,7 @@ export interface Incident {
 const HABIT_SECONDS = 86_400;
 /** So many incidents count against the image although the service has had one on the old nodes before that time. */
 const REPEATED = 3;
+const TOGETHER_SECONDS = 30;
 
 /**
  * The incidents on new nodes that count against their image.
@@ -51,6 +52,9 @@ export function lateFailuresOf(
     );
     const alike = onNew.filter(({ version }) => version === incident.of.version);
     if (alike.some((each) => hasOutlasted(each, incident, now))) return false;
+    const isCompared = onOld.some(({ state }) => state === "live");
+    const others = incidents.filter(({ of }) => alike.includes(of));
+    if (!isCompared && others.some((other) => hasCommonCause(incident, other))) return false;
     // The end of a surge raises the version of a replacement, and not that of the allocation that it has replaced.
     const isSameVersion = ({ version, movedTo }: Observed): boolean =>
       version === incident.of.version || alike.some(({ id }) => id === movedTo);
@@ -60,8 +64,7 @@ export function lateFailuresOf(
       ...(each.failure && isSameVersion(each) ? [each.failure] : []),
     ]);
     if (earlier.some(({ at }) => secondsBetween(at, now) < HABIT_SECONDS)) return false;
-    const { length } = incidents.filter(({ of }) => alike.includes(of));
-    return earlier.length === 0 || length >= REPEATED;
+    return earlier.length === 0 || others.length >= REPEATED;
   });
 }
 
@@ -96,4 +99,11 @@ function hasOutlasted(other: Observed, { of, at }: Incident, now: Date): boolean
   const isWell = other.state === "live" && works(other, now) && !incidentsOf(other, now).length;
   const seconds = secondsBetween(other.createdAt, now);
   return isWell && other.nodeId !== of.nodeId && seconds > 2 * secondsBetween(of.createdAt, at);
+}
+
+/** Replicas of different ages that fail together on two nodes have lost something that they share, such as a database. */
+function hasCommonCause(one: Incident, other: Incident): boolean {
+  const isClose = (a: Date, b: Date): boolean => Math.abs(secondsBetween(a, b)) < TOGETHER_SECONDS;
+  const isSameAge = isClose(one.of.createdAt, other.of.createdAt);
+  return one.of.nodeId !== other.of.nodeId && isClose(one.at, other.at) && !isSameAge;
 }

@@ -1,5 +1,5 @@
 import type { GroupSizes } from "../../core/cluster/group-size.ts";
-import type { ClusterReader } from "../../core/cluster/picture.ts";
+import type { ClusterReader, ServicesRecord } from "../../core/cluster/picture.ts";
 import type { AutoScaling } from "../../core/cluster/ports/aws.ts";
 import type { Nomad } from "../../core/cluster/ports/cluster.ts";
 import type { Control, DataInventory, Hints, Nodes } from "../../core/cluster/ports/index.ts";
@@ -76,6 +76,8 @@ export interface RunPorts {
     policies(name: GroupName): Promise<readonly string[]>;
   };
   readonly inventory: Pick<DataInventory, "read">;
+  /** The list that scale-pools stores. */
+  readonly services: Pick<ServicesRecord, "get">;
   readonly images: Images;
   /** Connects at the first call: only rolls need Nomad, and a pause has to work without it. */
   readonly nomad: () => Promise<RollNomad>;

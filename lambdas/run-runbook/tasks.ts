@@ -1,5 +1,12 @@
 import type { TaskOutcome } from "../../core/cluster/ports/tasks.ts";
 import type { InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
+import {
+  isDown,
+  isShort,
+  rowKey,
+  SERVICES_VALID_SECONDS,
+} from "../../core/contracts/stored/services.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import {
@@ -74,9 +81,13 @@ async function judgeTasks(
   const hasFailed = (each: TaskOutcome): boolean =>
     failsToStart(each) || incidentsOf(withChecks(each, watched), now).length > 0;
   const all = await readOutcomes(await pass.ports.nomad(), nodes, since, hasFailed);
+  const isSuspected = [...watched.values()].some(({ failingChecks }) => failingChecks.length > 0);
+  const degraded = isSuspected ? await readDegraded(pass) : new Set<string>();
   const judge = (newer: Nodes, older: Nodes = new Map()) => {
     const known = new Map([...newer, ...older]);
-    const observed = all.map((each) => withChecks(each, known));
+    const observed = all.map((each) =>
+      degraded.has(rowKey(each)) ? withChecks(each, known) : each,
+    );
     const late = lateFailuresOf([...newer.keys()], observed, since, now);
     const starts = failuresOfImage([...newer.keys()], all, since, now);
     const failures = [
@@ -114,7 +125,18 @@ async function judgeTasks(
   return { failure: { why, instance, evacuate, avoid: suspects.map(([, { id }]) => id) } };
 }
 
-/** The sweep and healing read the checks of all nodes, and unlike run-runbook they may read Consul's. */
+/**
+ * The task groups of which some replicas pass their checks now, and some don't. Healing's record alone is no comparison: it
+ * outlives a recovery, and healing does not look at the old nodes, which the roll has cordoned.
+ */
+async function readDegraded({ ports, now }: RunPass): Promise<Set<string>> {
+  const { list } = (await ports.services.get("services").catch(ifUnreadable(undefined))) ?? {};
+  const isCurrent = list && secondsBetween(list.at, now) <= SERVICES_VALID_SECONDS;
+  const rows = isCurrent ? list.services : [];
+  return new Set(rows.filter((row) => isShort(row) && !isDown(row)).map(rowKey));
+}
+
+/** The sweep and healing read the checks of eligible nodes, and unlike run-runbook they may read Consul's. */
 function withChecks(outcome: TaskOutcome, nodes: Nodes): Observed {
   const failing = nodes
     .get(outcome.nodeId)

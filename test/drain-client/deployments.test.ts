@@ -1,5 +1,6 @@
 // Nomad can give a moved replica the version that is being deployed, so a voluntary drain waits for the deployment.
 import { describe, expect, it } from "vitest";
+import { HealWorld } from "../helpers/launches.ts";
 import { Services } from "../helpers/services.ts";
 
 const WEB = { id: "web", count: 2, check: true, canaries: 1 };
@@ -88,4 +89,18 @@ it("a forced drain does not wait for canaries", async () => {
   world.cluster.aws.autoScaling.terminateInstance(world.first, true);
   await world.clock.advance(120);
   expect(world.hostsOf("web")).not.toContain(world.first);
+});
+
+it("canaries delay the replacement of a broken node only for a while, also beside a migrating disk", async () => {
+  const world = new HealWorld({ instances: 3, restartHelps: false });
+  const { nomad } = world.cluster;
+  nomad.registerJob({ ...WEB, count: 3 });
+  nomad.registerJob({ id: "cache", count: 3, disk: { sticky: true, migrate: true } });
+  await world.clock.advance(60);
+  await deploy({ nomad, clock: world.clock }, { count: 3, image: "2" });
+  await world.fallIll(world.first, "consul");
+  await world.clock.advance(2_100);
+  expect((await world.record()).waiting.why).toContain("canaries are not promoted");
+  await world.clock.advance(900);
+  expect(world.outcomes("heal-node")).toEqual(["to-be-replaced"]);
 });

@@ -66,3 +66,12 @@ it("a crash is no evidence on a node that ran services before the roll", () => {
 it("the old nodes get two minutes to show the same crash", () => {
   expect([790, 770].map((seconds) => isConfirmed(crash(seconds), NOW))).toEqual([false, true]);
 });
+
+it.each([
+  ["together, at different ages", replica("other", 250, CRASH), 0],
+  ["at the same age", replica("other", 250, crashes(550)), 2],
+  ["together, and were started together", replica("other", 100, CRASH), 2],
+])("after all replicas have moved, two that crash %s", (_, other, count) => {
+  const all = [replica("new", 100, CRASH), other, replica("old", -WEEK, MOVED)];
+  expect(lateFailuresOf(["new", "other"], all, SINCE, NOW)).toHaveLength(count);
+});

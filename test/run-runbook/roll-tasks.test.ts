@@ -8,7 +8,7 @@ import {
 } from "../helpers/launches.ts";
 import { NEW, OLD, Patched } from "../helpers/patching.ts";
 import { ask, Runbooks, startRunbooks } from "../helpers/runbooks.ts";
-import { NODE, poolFromInit, Scaling } from "../helpers/scaling.ts";
+import { NODE, poolFromInit, Scaling, startScaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
 const WEB = { id: "web", count: 3, check: true };
@@ -161,8 +161,10 @@ describe("services", () => {
 });
 
 describe("a service that has started well on the new image", () => {
-  it("stops the roll when it fails its checks later, and leaves the node", async () => {
+  /** A roll in which the first moved replica has served for 200 s. */
+  async function rolling() {
     const world = await pool(OWNED, WEB);
+    startScaling(world, { storesServices: true });
     await startSettledSweeping(world);
     const id = roll(world);
     const { nomad } = world.cluster;
@@ -170,10 +172,31 @@ describe("a service that has started well on the new image", () => {
       nomad.serving("web").find((each) => each.health && !world.instances.includes(each.nodeName));
     await world.until(findMoved);
     await world.clock.advance(200);
-    nomad.setFailing(findMoved());
+    return { world, nomad, id, moved: findMoved() };
+  }
+
+  it("stops the roll when it fails its checks later, and leaves the node", async () => {
+    const { world, nomad, id, moved } = await rolling();
+    nomad.setFailing(moved);
     expect((await world.ended(id))?.why).toContain("web fails its health checks, but it works");
     await world.clock.advance(60);
     expect([oldNodesLeft(world), nomad.serving("web").length]).toEqual([2, 3]);
+  });
+
+  it("rejects no image if all its replicas fail their checks, as without their database", async () => {
+    const { world, nomad, id } = await rolling();
+    nomad.setJobFault("web", { how: "check", hitsRunning: true });
+    await world.clock.advance(400);
+    nomad.setJobFault("web", undefined);
+    expect((await world.ended(id))?.outcome).toBe("done");
+  });
+
+  it("rejects no image if a replica passes its checks again", async () => {
+    const { world, nomad, id, moved } = await rolling();
+    nomad.setFailing(moved);
+    await world.clock.advance(70);
+    nomad.setFailing(moved, false);
+    expect((await world.ended(id))?.outcome).toBe("done");
   });
 
   it("rejects no image if it crashes now and then on all nodes", async () => {

@@ -81,7 +81,7 @@ it("the first sweep cordons no group whose nodes differ already, and says so", a
 
 it("a sweep that sees no member of a group forgets nothing about it", async () => {
   const { world, after } = await start("shop", "older");
-  const members = [...world.group.members.values()];
+  const members = [...world.cluster.aws.autoScaling.group(GROUP).members.values()];
   for (const member of members) member.lifecycleState = "Standby";
   await after(2);
   for (const member of members) member.lifecycleState = "InService";
