@@ -4,8 +4,8 @@ import { listGroups, readFailedLaunch } from "../../core/clients/aws/auto-scalin
 import { readConsole } from "../../core/clients/aws/ec2.ts";
 import { InstanceId } from "../../core/contracts/ids.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
+import { scriptLinesOf } from "../../core/contracts/util/boot-log.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
-import { scriptLinesOf } from "../../core/nodes/console.ts";
 import { readFirstStart } from "../../views/sources/table.ts";
 import type { Configured } from "../deployment.ts";
 import { print } from "../output.ts";

@@ -1,3 +1,4 @@
+import { scriptLinesOf } from "../contracts/util/boot-log.ts";
 import { quote } from "../contracts/util/text.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { Pass } from "./pass.ts";
@@ -5,8 +6,6 @@ import type { Pass } from "./pass.ts";
 /** How much of the console's end is kept. */
 const LINES = 15;
 const MAX_CHARACTERS = 2_000;
-/** How many lines of Drover's scripts are kept: a server has three agents that can fail. */
-const OWN_LINES = 4;
 const MAX_OWN_CHARACTERS = 700;
 
 /**
@@ -22,12 +21,6 @@ export async function describeConsole({ ports, instanceId }: Pass): Promise<stri
     .map((line) => line.slice(0, MAX_OWN_CHARACTERS));
   const before = earlier.length > 0 ? ["its scripts wrote:", ...earlier] : [];
   return [...before, "its console ends with:", end].join("\n");
-}
-
-/** The last lines that Drover's scripts have written to a console, without anything that looks like a secret. */
-export function scriptLinesOf(output: string): string[] {
-  const lines = quote(output, Number.POSITIVE_INFINITY).match(/\bdrover: .*/g) ?? [];
-  return [...new Set(lines.slice(-OWN_LINES))];
 }
 
 /** The text, or why there is none: a failed read must not hold the instance. */

@@ -194,7 +194,10 @@ describe("a service that has started well on the new image", () => {
   it("rejects no image if a replica passes its checks again", async () => {
     const { world, nomad, id, moved } = await rolling();
     nomad.setFailing(moved);
-    await world.clock.advance(70);
+    await world.until(
+      async () => (await world.record(moved.nodeName)).progress.heal?.failingChecks,
+    );
+    await world.clock.advance(30);
     nomad.setFailing(moved, false);
     expect((await world.ended(id))?.outcome).toBe("done");
   });
