@@ -21,12 +21,16 @@ import { openAccount } from "./trial.ts";
 const RELEASED = parse(readFileSync(join(REPOSITORY, "test/fixtures/edits/released.yaml"), "utf8"));
 const edited = (file, cluster) => ({ ...file, cluster: { ...file.cluster, ...cluster } });
 const FIRST = edited(RELEASED, { network: { ...RELEASED.cluster.network, cidr: "10.20.16.0/20" } });
+const BAD_IMAGE = edited(FIRST, {
+  servers: { ...FIRST.cluster.servers, imageId: "ami-0a1b2c3d4e5f60718" },
+});
 const MINE = edited(FIRST, { backup: { retentionDays: 7 } });
 const [, DB] = MINE.cluster.pools;
 const COLLEAGUE = edited(MINE, { pools: [...MINE.cluster.pools, { ...DB, name: "queue" }] });
 const UPGRADE = edited(COLLEAGUE, { software: { nomad: release("2.1.9") } });
 const FILES = {
   released: RELEASED,
+  "bad-image": BAD_IMAGE,
   first: FIRST,
   mine: MINE,
   colleague: COLLEAGUE,
@@ -67,7 +71,7 @@ async function expectFailedBootExplained({ start }) {
   await expect.poll(() => ec2.list(), { timeout: 60_000 }).toHaveLength(1);
   const [{ id }] = ec2.list();
   ec2.consoles.append(id, "drover: consul refuses its configuration: invalid config key\n");
-  const { ended } = start("deploy first.yaml --yes", {
+  const { ended } = start("deploy bad-image.yaml --yes", {
     AWS_ENDPOINT_URL_AUTO_SCALING: environment.AWS_ENDPOINT_URL,
     AWS_ENDPOINT_URL_EC2: environment.AWS_ENDPOINT_URL,
     TEST_SERVERS_FAIL: "true",
