@@ -131,6 +131,6 @@ it("a restart is named although a canary of the job runs beside it", async () =>
   world.nomad.registerJob({ id: "wiki", image: "2", canaries: 1 });
   await world.clock.advance(30);
   world.nomad.addNode();
-  await world.ended(world.askFor("Drain"));
+  await world.ended(world.askFor("Drain", { acceptDowntime: ["wiki"] }));
   expect((await world.record()).progress.restarts).toMatchObject([{ job: "wiki" }]);
 });
