@@ -1,5 +1,5 @@
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
-import type { ProbeResult } from "../../core/cluster/ports/probes.ts";
+import type { ProbeResult, ProbeRun } from "../../core/cluster/ports/probes.ts";
 import { WRITTEN_DOWN_FIRST } from "../../core/contracts/stored/table.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
@@ -102,7 +102,7 @@ async function runProbe(
   const isOverdue =
     secondsBetween(run.at, now) >= UNPLACED_SECONDS ||
     secondsBetween(healing.probe?.liftedAt ?? now, now) >= LIFT_SECONDS;
-  if (result.kind === "unplaced" && !isOverdue) return awaitPlacement(pass, node, result.why);
+  if (result.kind === "unplaced" && !isOverdue) return awaitPlacement(pass, node, run, result.why);
   if (!pass.isDryRun) await ports.nomad.endProbe(run);
   return result.kind === "unplaced"
     ? { kind: "skipped", why: `Nomad can't place it (${result.why})` }
@@ -115,7 +115,12 @@ const NO_PROBE = {
 } as const;
 
 /** Nomad places nothing on an ineligible node, so healing lifts its own cordon until the probe is placed. */
-async function awaitPlacement(pass: HealPass, node: NomadNode, why: string): Promise<Again> {
+async function awaitPlacement(
+  pass: HealPass,
+  node: NomadNode,
+  run: ProbeRun,
+  why: string,
+): Promise<Again> {
   if (!ownsCordon(pass, node) || pass.mode !== "act")
     return again(POLL_SECONDS, `Nomad has not placed the probe: ${why}`);
   if (claimOf(pass) === "confirmed") {
@@ -124,6 +129,8 @@ async function awaitPlacement(pass: HealPass, node: NomadNode, why: string): Pro
   }
   await uncordon(pass, node, "choice");
   noteProbeLift(pass);
+  // Three servers of Nomad 1.11.2 have left the blocked evaluation as it was. The same job again only gets a new one.
+  await pass.ports.nomad.startProbe(run);
   return again(PLACEMENT_SECONDS, "the node is eligible until its probe is placed");
 }
 
