@@ -1,9 +1,10 @@
 // Agents are healthy, and tasks fail: because of a node, a job, or something that the job depends on.
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, vi } from "vitest";
 import { serviceLines } from "../../cli/summary.ts";
 import { nodeKey } from "../../core/clients/aws/records.ts";
 import { isProbeJob } from "../../core/contracts/probe.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
+import { Scheduler } from "../../local/nomad/scheduler.ts";
 import { failingNodes } from "../../views/failing-nodes.ts";
 import { serviceProblems } from "../../views/problems/services.ts";
 import { HealWorld, startSettledSweeping } from "../helpers/launches.ts";
@@ -172,6 +173,15 @@ describe("a node on which every task fails", () => {
     await cordoned();
     expect(await world.finished(id, HOUR)).toBe("reported");
     expect(world.node(id).eligible).toBe(true);
+  });
+
+  it("is replaced although the lift of its cordon unblocks no evaluation", async () => {
+    const { world, id, breakNode, cordoned } = await withFreeNode();
+    breakNode("setup");
+    await cordoned();
+    await world.clock.advance(300);
+    vi.spyOn(Scheduler.prototype, "nodeTakesWork").mockImplementation(() => {});
+    expect(await world.finished(id, 900)).toBe("to-be-replaced");
   });
 
   it("stays eligible once an operator has lifted the cordon", async () => {
