@@ -129,7 +129,7 @@ async function awaitPlacement(
   }
   await uncordon(pass, node, "choice");
   noteProbeLift(pass);
-  // Three servers of Nomad 1.11.2 have left the blocked evaluation as it was. The same job again only gets a new one.
+  // A blocked evaluation keeps its first reason, the cordon. The same job again gets a new one, with the node's own reason.
   await pass.ports.nomad.startProbe(run);
   return again(PLACEMENT_SECONDS, "the node is eligible until its probe is placed");
 }

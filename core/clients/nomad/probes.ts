@@ -57,7 +57,11 @@ export function createProbes(
       .sort((a, b) => b.CreateTime - a.CreateTime);
     if (latest) return resultOf(latest, run, now);
     if (!(await workloads.blockedGroups(ref)).has(group)) return { kind: "running" };
-    return { kind: "unplaced", why: await whyUnplaced(run, ref) };
+    const why = await whyUnplaced(run, ref);
+    // Drover has installed the plugins wherever its own probe runs.
+    return !run.job && why.includes(CNI_CONSTRAINT)
+      ? { kind: "failed", why: `Nomad finds no usable CNI plugin on the node (${why})` }
+      : { kind: "unplaced", why };
   }
 
   /** Nomad's reasons include those of all other nodes, which the probe's own constraint filters out. */
@@ -86,6 +90,9 @@ export async function readProbeJob(http: ApiHttp, job: NamedJob): Promise<JobTem
   const template = await readTemplate(http, job);
   return template?.TaskGroups?.length === 1 ? template : undefined;
 }
+
+/** Nomad adds this to a job with a bridge. A client that has restarted without a plugin no longer meets it. */
+const CNI_CONSTRAINT = "attr.plugins.cni.version.";
 
 const Groups = z.object({ TaskGroups: z.array(z.object({ Name: z.string() })) });
 

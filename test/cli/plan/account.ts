@@ -63,7 +63,15 @@ export class Account extends Servers {
     await account.settle();
     const hooks = [LAUNCH_HOOK, TERMINATE_HOOK];
     const image = { introductionPath: introductionsPath("local"), datacenter: account.aws.region };
-    account.addGroup({ name: POOL, instances: 2, maxSize: 4, launchesFirst: true, hooks, image });
+    account.addGroup({
+      name: POOL,
+      instances: 2,
+      minSize: 2,
+      maxSize: 4,
+      launchesFirst: true,
+      hooks,
+      image,
+    });
     account.choose(FIRST_VERSIONS);
     for (const id of STACKS) account.#deployed[nameOf(id)] = readConfigFile(account.#file);
     account.#storeSnapshots();
