@@ -17,8 +17,7 @@ import { readAllocations } from "../../core/nodes/node.ts";
 import { giveUp, type Pass, type StepResult } from "../../core/nodes/pass.ts";
 import { leavesAlone } from "./cordon.ts";
 import { deadlineNanoseconds, forceDrain } from "./drain.ts";
-import { isHung, skipHung } from "./hung.ts";
-import { advance, type DrainPass, type DrainStep, isIn, noteRemaining } from "./state.ts";
+import { advance, type DrainPass, type DrainStep, isIn, noteHarm, noteRemaining } from "./state.ts";
 
 const TOO_NARROW =
   'so an empty list of allocations proves nothing: its policies need namespace "*" { capabilities = ["read-job"] }, and no narrower rule for another namespace';
@@ -278,4 +277,29 @@ function waitOrGiveUp(pass: DrainPass, why: string, detail?: string): StepResult
   }
   if (pass.instanceEnds) return endedTooEarly(pass, whole);
   return again(pass.policy.pollSeconds, why, detail);
+}
+
+/** How long an allocation may outlast its shutdown delays and kill timeouts. */
+const OVERDUE_SECONDS = 180;
+
+/**
+ * Whether an allocation was told to stop, and its driver has not reported the end long after the kill. Docker does that
+ * while it can't flush a container's log (moby/moby#53143). Its replacement starts only when the node is gone, so a drain
+ * waits for neither.
+ */
+export function isHung({ node, policy, now }: Pass, allocation: Allocation): boolean {
+  const { clientStatus, desiredStatus, hasPoststop, changedAt } = allocation;
+  // A poststop task has no time limit.
+  if (clientStatus !== "running" || desiredStatus === "run" || hasPoststop) return false;
+  // The client's own `max_kill_timeout` may be higher than the policy says.
+  const seconds = Math.max(allocation.stopSeconds(), policy.maxKillTimeoutSeconds);
+  const isOverdue = secondsBetween(changedAt, now) >= seconds + OVERDUE_SECONDS;
+  return isOverdue && node !== undefined && !isSilent(node);
+}
+
+/** Names the jobs with hung allocations in the journal and the outcome. @returns the other allocations. */
+export function skipHung(pass: Pass, allocations: readonly Allocation[]): Allocation[] {
+  const hung = allocations.filter((each) => isHung(pass, each));
+  for (const each of hung) noteHarm(pass, "stop-hung", each);
+  return allocations.filter((each) => !hung.includes(each));
 }

@@ -15,7 +15,7 @@ import { isAccepted, isListed } from "../../core/nodes/harm.ts";
 import { readAllocations, readStakeAfterDrain } from "../../core/nodes/node.ts";
 import { giveUp, type Pass, type StepResult, WRITTEN_DOWN_FIRST } from "../../core/nodes/pass.ts";
 import { forceDrain } from "./drain.ts";
-import { isHung, skipHung } from "./hung.ts";
+import { isHung, skipHung } from "./empty.ts";
 import type { Scope } from "./replacements.ts";
 import {
   follow,

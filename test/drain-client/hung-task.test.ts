@@ -2,7 +2,7 @@
 // does not end, and the replacement does not start.
 import { describe, expect, it } from "vitest";
 import { createAllocations } from "../../core/clients/nomad/allocations.ts";
-import { isHung } from "../../lambdas/drain-client/hung.ts";
+import { isHung } from "../../lambdas/drain-client/empty.ts";
 import { Services } from "../helpers/services.ts";
 
 const NAMED = "a task had not stopped long after its kill timeout: web";
