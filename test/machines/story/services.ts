@@ -123,7 +123,10 @@ async function deregisterEndedServices(Node: string) {
 export async function spreadReplicas() {
   await awaitServices();
   for (const job of ["hello", "relay"]) {
-    const [first, second] = (await runningAllocations()).filter(({ JobID }) => JobID === job);
+    // A client that returns shows its lost replica as running until that has stopped.
+    const [first, second] = (await runningAllocations()).filter(
+      ({ JobID, DesiredStatus }) => JobID === job && DesiredStatus === "run",
+    );
     if (first.NodeID === second.NodeID) await run("nomad", "alloc", "stop", "-detach", first.ID);
   }
   await awaitSpread();
