@@ -41,6 +41,7 @@ export function deploymentsContract(cluster: () => Cluster): void {
       expect(await job.whyBlocked()).toBe("memory exhausted");
       await pass(9);
       await job.deployed(0, "running");
+      expect(await nomad().latestDeployment(job.ref)).toEqual({ version: 0, status: "running" });
       expect([await job.whyBlocked(), await queued(id)]).toEqual(["memory exhausted", 1]);
     });
 
@@ -73,6 +74,7 @@ export function deploymentsContract(cluster: () => Cluster): void {
         Target: { Group: "g" },
       });
       await job.deployed(1);
+      expect(await nomad().latestDeployment(job.ref)).toEqual({ version: 1, status: "successful" });
     });
 
     test("a job that is down stays in the list after its allocations and its deployment are collected", async () => {
@@ -86,6 +88,7 @@ export function deploymentsContract(cluster: () => Cluster): void {
         return (await get(allocations)).length === 0 && !(await get(deployment));
       });
       expect(await rowOf(id)).toMatchObject({ healthy: 0, problems: [{ code: "down" }] });
+      expect(await nomad().latestDeployment(job.ref)).toBeUndefined();
     });
 
     test("after a failed deployment, a lost replica is replaced only if there is capacity at that moment", async (context) => {
