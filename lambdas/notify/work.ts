@@ -171,11 +171,12 @@ async function send(
   const { sent, count } = record;
   if (isAllSent(record)) return { step: SEND, result: finish("sent", "there is nothing new") };
   const left = sent ? pauseSeconds - secondsBetween(sent.at, now) : 0;
-  if (left > 0) return { step: SEND, result: pause(left, "more may come") };
+  if (left > 0)
+    return { step: SEND, result: pause(left, "collecting further events before the next message") };
   try {
     const as = await send(messageOf(record), sent?.as);
     pass.record = { ...record, sent: { at: pass.now, count, ...(as && { as }) } };
-    return { step: SEND, result: finish("sent", `${name} has it`) };
+    return { step: SEND, result: finish("sent", `delivered to ${name}`) };
   } catch (error) {
     if (!(error instanceof PortError)) throw error;
     return waitOut(error, pass, metrics);

@@ -45,7 +45,8 @@ export async function putEvent(
     const { Entries } = await client.send(new PutEventsCommand({ Entries: [entry] }));
     const [result] = Entries ?? [];
     if (result?.EventId) return;
-    const { ErrorCode = "NoEventId", ErrorMessage = "the event bus took no event" } = result ?? {};
+    const { ErrorCode = "NoEventId", ErrorMessage = "the event bus did not accept the event" } =
+      result ?? {};
     throw new FailedEntry(ErrorCode, ErrorMessage);
   });
 }

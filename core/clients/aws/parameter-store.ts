@@ -172,7 +172,9 @@ function readReport(
   const result = IntroductionReport.safeParse(tryParseJson(text));
   if (result.success) return result.data;
   const want = '{"vaultTokenAccessor":"…"} or {"intercepted":"…"} as a plain String';
-  warn(`parameter ${name} is no report of an instance and counts as none: it must hold ${want}`);
+  warn(
+    `parameter ${name} is not a valid report of an instance, and is ignored: it must hold ${want}`,
+  );
   return undefined;
 }
 
@@ -262,7 +264,10 @@ export function createWriteRateLimiter(
     } catch (cause) {
       if (!isConditionalCheckFailed(cause))
         throw toPortError(DYNAMODB, "dynamodb:UpdateItem", cause);
-      throw new LostRace("dynamodb:UpdateItem: turns are taken too often", cause);
+      throw new LostRace(
+        "dynamodb:UpdateItem: too many concurrent updates of the rate limit for Parameter Store writes",
+        cause,
+      );
     }
   }
 

@@ -152,7 +152,7 @@ async function writeBatch(
     left = answer.UnprocessedItems ?? {};
     const count = left[table]?.length ?? 0;
     if (count === 0) return;
-    const text = `left ${count} journal lines unwritten for lack of capacity`;
+    const text = `left ${count} journal lines unwritten for lack of DynamoDB write capacity`;
     throw new PartialBatchError(SYSTEM, "throttled", `dynamodb:BatchWriteItem ${text}`);
   });
 }

@@ -106,7 +106,7 @@ function hasSystemCode(error: Error): boolean {
 function fix(error: Error, kind: PortErrorKind, action: string): string {
   if (NO_CREDENTIALS.has(error.name)) return ": check the credentials and the clock";
   if (kind === "denied") return `: allow ${action} in the function's role`;
-  if (kind === "unavailable") return ": check the endpoint and the way to it";
+  if (kind === "unavailable") return ": check the endpoint and the network path to it";
   return "";
 }
 

@@ -74,7 +74,7 @@ export function secretError(id: string, action: string, cause: unknown): PortErr
 
 /** For up to 30 days a deleted secret can be neither read nor created again. */
 export function deletedSecretFix(id: string): string {
-  return `run "aws secretsmanager restore-secret --secret-id ${id}", or, to give its value up, delete-secret with --force-delete-without-recovery`;
+  return `run "aws secretsmanager restore-secret --secret-id ${id}", or, to discard its value, delete-secret with --force-delete-without-recovery`;
 }
 
 const AppRole = z.object({ roleId: z.string().min(1), secretId: z.string().min(1) });

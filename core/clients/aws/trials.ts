@@ -23,7 +23,12 @@ export const TrialsItem = z.object({
 
 /** The trials of the breakers: one item for each group, which exists only after a trial. */
 export function createTrials(client: DynamoDBDocumentClient, table: string, clock: Clock): Trials {
-  const change = createSharedItems(client, table, TrialsItem, "the trial of the group's breaker");
+  const change = createSharedItems(
+    client,
+    table,
+    TrialsItem,
+    "the retry state of the group's circuit breaker",
+  );
   const keyOf = (group: GroupName) => ({ pk: groupPartition(group), sk: TRIALS_SORT_KEY });
   return {
     ask: (kind, group, nodeId, since, zone) =>

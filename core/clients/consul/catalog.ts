@@ -247,7 +247,7 @@ function assertNoAgent(
   throw new PortError(
     "consul",
     "invalid",
-    `PUT /v1/catalog/register: ${name} is the name of a node with a Consul agent, which registers itself; it is no external node`,
+    `PUT /v1/catalog/register: ${name} is the name of a node with a Consul agent, which registers itself, so it can't be registered as an external node`,
   );
 }
 

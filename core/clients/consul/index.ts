@@ -190,7 +190,7 @@ function secretOf(token: z.infer<typeof Token>, { NodeName, Datacenter }: Identi
     (identity) => identity.NodeName === NodeName && identity.Datacenter === Datacenter,
   );
   if (!isForNode) {
-    const text = `the node's token is not for ${NodeName} in ${Datacenter}: delete it, then a new one is made`;
+    const text = `the node's token is not for ${NodeName} in ${Datacenter}: delete the token, and Drover creates a new one`;
     throw new PortError("consul", "invalid", `${call}: ${text}`);
   }
   // Consul shows "<hidden>" to a token that may only read other tokens.

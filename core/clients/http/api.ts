@@ -182,7 +182,7 @@ export class ApiHttp {
         throw new PortError(system, "invalid", `${nameOf(call)}: ${cause.message}`, { cause });
       }
       if (!(cause instanceof TransportError)) throw cause;
-      const { unreachableAdvice = `Check ${addressSetting} and the way from here to it` } =
+      const { unreachableAdvice = `Check ${addressSetting} and the network path to that address` } =
         this.#options;
       const text = `no answer from ${quote(cause.message, secrets)}. ${unreachableAdvice}`;
       throw new PortError(system, "unavailable", `${nameOf(call)}: ${text}`, { cause });

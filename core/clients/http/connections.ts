@@ -57,7 +57,7 @@ export class Connections {
     try {
       const since = Math.max(queuedAt, this.#answeredAt);
       if (this.#failedAt >= since && now() - since >= requestTimeoutSeconds * 1_000) {
-        const why = `no whole answer within ${requestTimeoutSeconds} s on any connection`;
+        const why = `no complete response within ${requestTimeoutSeconds} s on any connection`;
         throw new TransportError(`${this.#transport.address}: ${why}`);
       }
       return await this.#exchange(request, timeoutMilliseconds, name);

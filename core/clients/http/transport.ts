@@ -127,7 +127,7 @@ export function createNodeTransport(options: NodeTransportOptions): Transport {
     } catch (cause) {
       if (cause instanceof ResponseTooLargeError) throw cause;
       const why = abort.signal.aborted
-        ? `no whole answer within ${timeoutMilliseconds / 1_000} s`
+        ? `no complete response within ${timeoutMilliseconds / 1_000} s`
         : reason(cause);
       throw new TransportError(`${options.address}: ${why}`, { cause });
     } finally {

@@ -133,7 +133,7 @@ export async function readServers(http: ApiHttp): Promise<NomadServer[]> {
   throw new PortError(
     "nomad",
     "unavailable",
-    `GET ${AUTOPILOT_PATH}: Nomad's autopilot knows no servers yet. It does a moment after the leader has changed`,
+    `GET ${AUTOPILOT_PATH}: Nomad's autopilot knows no servers yet. This is normal just after a leader change`,
   );
 }
 
@@ -166,7 +166,10 @@ export const VARIABLE_PATH = "/v1/var/";
 
 /** The permissions for the calls of token rotation. */
 const ROTATION_RULES: readonly (readonly [pathStart: string, needs: string])[] = [
-  ["/v1/acl/token", "to be a management token, for only those may read and make others"],
+  [
+    "/v1/acl/token",
+    "to be a management token, since only management tokens may read and create other tokens",
+  ],
   ["/v1/acl/policy/drover-grants-", "to be a management token, to keep the grants of a rotation"],
   [
     VARIABLE_PATH,

@@ -34,7 +34,7 @@ export function createProbes(
     const template = job ? await readProbeJob(http, job) : OWN_PROBE;
     if (!template) {
       const wanted = "sysbatch or parameterised job with one task group";
-      return cannotRun(`heal.probeJob: ${job?.id} in ${job?.namespace} is no ${wanted}`);
+      return cannotRun(`heal.probeJob: ${job?.id} in ${job?.namespace} is not a ${wanted}`);
     }
     await submitPinned(http, refOf(run), asProbe(template, run, node), nodeId);
     return { kind: "started" };
@@ -147,13 +147,13 @@ function resultOf(body: WithTasks, run: ProbeRun, now: Date): ProbeResult {
     return { kind: "failed", why: withMessage(why, pending.message) };
   }
   if (seconds < RUNNING_SECONDS) return { kind: "running" };
-  const why = `it has not ended within ${RUNNING_SECONDS / 60} minutes`;
+  const why = `the probe job did not finish within ${RUNNING_SECONDS / 60} minutes`;
   return cannotRun(withMessage(why, (pending ?? failure)?.message));
 }
 
 function resultOfFailure({ kind, message }: TaskFailure, { job }: ProbeRun): ProbeResult {
   if (kind === "dependency")
-    return cannotRun(withMessage("it lacks something from outside the node", message));
+    return cannotRun(withMessage("a dependency outside the node is unavailable", message));
   const isUnreached = !job && Number(/^Exit Code: (\d+)/.exec(message)?.[1]) === PROBE_UNREACHED;
   const exited = isUnreached ? "its port does not answer at the node's address" : "it has exited";
   return {

@@ -52,7 +52,7 @@ export const Address = z
   })
   // The address is quoted in error texts and logs.
   .refine((address) => !new URL(address).username && !new URL(address).password, {
-    error: "must hold no user name or password: secrets belong into Secrets Manager",
+    error: "must hold no user name or password: store secrets in Secrets Manager",
   });
 
 /** One of a fixed set of numbers. */

@@ -271,7 +271,7 @@ export const Group = z.strictObject({
   // The name becomes part of ARNs in IAM policies, where a wildcard would match more groups.
   name: GroupName.refine((name) => !/[*?$]/.test(name), {
     error:
-      "must be the name of one group, without *, ? or $, which mean something else in a policy: list each group by itself",
+      "must be the name of one group, without *, ? or $, which are special in IAM policies: list each group by itself",
   }).describe("The Auto Scaling group. Drover's permissions are limited to these groups."),
   site: z
     .strictObject({
@@ -279,7 +279,7 @@ export const Group = z.strictObject({
       returnAfterSeconds: seconds(30, 604_800)
         .default(600)
         .describe(
-          "In a shared node pool: how long its machines have to be well before jobs return from AWS.",
+          "In a shared node pool: how long its machines have to be healthy before jobs return from AWS.",
         ),
     })
     .optional()
@@ -289,7 +289,7 @@ export const Group = z.strictObject({
   keptMounts: z
     .array(Text)
     .optional()
-    .describe("What lies on [kept volumes](../tasks/database.md). Only a pool's `keep` sets it."),
+    .describe("The mounts on [kept volumes](../tasks/database.md). Only a pool's `keep` sets it."),
   terminateHooks: z
     .array(Text)
     .min(1)

@@ -50,7 +50,7 @@ const Alarms = z.union(
         .boolean()
         .optional()
         .describe(
-          "With `false`, that topic is not told when an alarm is OK, which spares the first deployment a mail for each new alarm. Without it, it is told.",
+          "With `false`, that topic gets no OK notifications, so the first deployment does not send a mail for each new alarm. Without it, they are sent.",
         ),
       urgentTopicArn: UrgentTopicArn,
       runbookUrl: RunbookUrl,
@@ -63,7 +63,7 @@ const Alarms = z.union(
   {
     error: ({ input }) =>
       typeof Object(input).emails === "string"
-        ? "`emails` must be a list, also of one: put it in [ ]"
+        ? "`emails` must be a list, even for one address: put it in [ ]"
         : 'must be {topicArn: ARN} of an SNS topic, {emails: [ADDRESS]}, or {off: true, because: "a sentence"}',
   },
 );
@@ -137,7 +137,10 @@ const Fields = z.strictObject({
     .refine(
       ({ availabilityZones, privateSubnetIds }) =>
         privateSubnetIds.length % availabilityZones.length === 0,
-      { path: ["privateSubnetIds"], error: "must be as many for each of the availabilityZones" },
+      {
+        path: ["privateSubnetIds"],
+        error: "must have the same number of subnets for each of the availabilityZones",
+      },
     )
     .optional()
     .describe(
@@ -286,7 +289,7 @@ function check<Value>(schema: z.ZodType<Value>, value: unknown, from: string): V
   throw new ConfigError(`${from} can't be used:\n  ${lines}`, { cause: result.error });
 }
 
-const Derived = z.never("follows from the section cluster: leave it out").optional();
+const Derived = z.never("is derived from the section cluster: leave it out").optional();
 /** The file of a cluster that Drover creates, as written. */
 const ClusterFile = Fields.extend({
   cluster: Cluster,
@@ -398,7 +401,7 @@ function checkRegions(config: { readonly region: string }, context: z.Refinement
       // A replica of a secret can be read but not rotated, so replication does not help a secret in `rotate.of`.
       const isRead = service === "secretsmanager" && path[1] !== "of";
       const fix = isRead ? "replicate the secret" : "create one";
-      const message = `is in ${region}, and Drover needs it in ${config.region}: ${fix} there, and name that`;
+      const message = `is in ${region}, and Drover needs it in ${config.region}: ${fix} there, and use its ARN`;
       context.addIssue({ code: "custom", path: [...path, key], message });
     }
   };
@@ -425,9 +428,9 @@ function checkConnections(config: z.output<typeof Fields>, context: z.Refinement
       code: "custom",
       path: ["functions", "maxConcurrency"],
       message:
-        `makes ${instances} instances of ${names.join(", ")}; times ${server}.maxSockets that is ${connections} ` +
+        `allows ${instances} concurrent instances of ${names.join(", ")}; times ${server}.maxSockets that is ${connections} ` +
         `connections, and ${title} refuses ${limit} connections from one address ` +
-        "(http_max_conns_per_client): lower one of the two",
+        "(http_max_conns_per_client): lower maxConcurrency or maxSockets",
     });
   }
 }

@@ -27,7 +27,7 @@ export const Ingress = z
       .boolean()
       .optional()
       .describe(
-        "`true`: Traefik [tries another replica](../tasks/outages.md#routes) when a connection fails. Read there first if a router uses `buffering` or `forwardBody`.",
+        "`true`: Traefik [tries another replica](../tasks/outages.md#routes) when a connection fails. If a router uses `buffering` or `forwardBody`, read that section before enabling this.",
       ),
     waf: z.boolean().default(false).describe("Filters requests with AWS's managed WAF rules."),
     internal: z
@@ -154,7 +154,10 @@ function checkIngress(
     ({ minSize, capacity }) => minSize === 0 && capacity && capacity.shrink !== "never",
   );
   if (own.length > 0 && mayEmpty) {
-    refuse("ingress.pool", "would shrink to zero, since Traefik keeps no node: raise its minSize");
+    refuse(
+      "ingress.pool",
+      "could shrink to zero, since a system job such as Traefik does not prevent scale-in: raise the pool's minSize",
+    );
   }
   for (const { name, drain } of groups.filter(({ join }) => join.nodePool === pool)) {
     if (drain.maxKillTimeoutSeconds >= killSeconds && !drain.ignoreSystemJobs) continue;

@@ -100,7 +100,7 @@ export function checkLifetimes({ introduction, groups }: Timed, context: z.Refin
         path: ["groups", index, "join", "timeoutSeconds"],
         message:
           `is longer than ${field} (${seconds}): the credentials of a new instance would expire while ` +
-          "Drover waits for it. Raise that, or lower this",
+          "Drover waits for it. Raise that lifetime, or lower this timeout",
       });
     }
   }

@@ -59,7 +59,7 @@ export function pastedCharacter(text: string): string {
     const code = line.replace(/(^|[ \t])#.*/, "");
     const what = findTypographicCharacter(code);
     if (what)
-      return `\n  Line ${index + 1} has ${what}, as text from a web page does: type it again.`;
+      return `\n  Line ${index + 1} has ${what}, probably pasted from a web page: type it again.`;
   }
   return "";
 }

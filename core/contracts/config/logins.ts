@@ -122,7 +122,7 @@ export const Logins = z
   .superRefine(({ oidc, administrators, readers, teams }, context) => {
     const groups = new Set([administrators, readers, ...teams.map((team) => team.groups)].flat());
     for (const same of Map.groupBy(groups, (group) => group.toLowerCase()).values()) {
-      const message = `has the groups ${same.join(" and ")}, which are the same to Vault`;
+      const message = `has the groups ${same.join(" and ")}, which differ only in case, so Vault treats them as one`;
       if (same.length > 1) context.addIssue({ code: "custom", message });
     }
     if (Boolean(oidc) === groups.size > 0) return;

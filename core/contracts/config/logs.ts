@@ -39,6 +39,7 @@ export function checkLogs(
   if (!usesAwslogs(platform)) return;
   const refuse = (message: string): void =>
     context.addIssue({ code: "custom", path: ["platform", "logs", "driver"], message });
-  if (platform?.logs?.to === "s3") refuse("awslogs can't write to S3: leave out driver, or to");
+  if (platform?.logs?.to === "s3")
+    refuse("awslogs can't write to S3: remove either `driver` or `to: s3`");
   if (!cluster) refuse("awslogs needs a cluster that Drover creates: leave it out to use Vector");
 }

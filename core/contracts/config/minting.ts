@@ -91,7 +91,7 @@ export function checkMinting(config: Cluster, context: z.RefinementCtx): void {
     }
     const server = serverOf(rotation.kind);
     if (config[server] || ownVault(rotation)) continue;
-    say(["of", index, "kind"], `needs the section ${server}: that is where it is made`);
+    say(["of", index, "kind"], `needs the section ${server}: that server issues the credential`);
   }
   for (const server of ["nomad", "consul"] as const) {
     const minting = rotate?.[server] ?? {};

@@ -220,7 +220,8 @@ export function checkStorage(config: Checked, context: z.RefinementCtx): void {
     context.addIssue({ code: "custom", path: ["platform", "storage", "pool"], message });
   }
   if (platform.storage.efs && !cluster && platform.clientSecurityGroupIds.length === 0) {
-    const message = "is missing: storage.efs has to admit the clients";
+    const message =
+      "is missing: storage.efs needs the clients' security groups to allow NFS from them";
     context.addIssue({ code: "custom", path: ["platform", "clientSecurityGroupIds"], message });
   }
 }

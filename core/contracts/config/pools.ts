@@ -30,7 +30,7 @@ const PoolName = Name.refine((name) => name !== "servers" && name !== "all", {
 const Range = z
   .array(z.number().int().min(1))
   .length(2)
-  .refine(([least = 0, most = 0]) => least <= most, "must be [least, most]");
+  .refine(([least = 0, most = 0]) => least <= most, "must be [minimum, maximum]");
 
 const Architecture = z.enum(["arm64", "amd64"]);
 export type Architecture = z.infer<typeof Architecture>;

@@ -29,7 +29,7 @@ export const RotationWindow = z
   .refine(({ cron, hours = 1 }) => hours <= maxWindowHours(cron), {
     path: ["hours"],
     error:
-      "must end each window before the next one opens, at least four hours after it, and before the day ends (UTC)",
+      "must end each window before the next one opens and before the day ends (UTC), and windows must open at least four hours apart",
   });
 
 const MIN_HOURS_APART = 4;

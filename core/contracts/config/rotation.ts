@@ -18,7 +18,7 @@ const MadeSecret = z.strictObject({
     .describe("ARNs of roles and users that read it. Drover's own functions need not be named."),
   operators: z
     .array(Principal)
-    .min(1, "must name somebody, or nobody could repair it")
+    .min(1, "must name a role or user, or nobody could repair the secret")
     .describe("ARNs of roles and users that may also change it, if their own policies allow that."),
 });
 
@@ -365,14 +365,14 @@ function checkPublished(
   if (verifySeconds + graceSeconds >= everySeconds) {
     say(
       "graceSeconds",
-      "with verifySeconds must be shorter than everySeconds: the old value must be revoked before the next rotation",
+      "plus verifySeconds must be shorter than everySeconds: the old value must be revoked before the next rotation",
     );
   }
   const ttlSeconds = "ttlSeconds" in rotation ? rotation.ttlSeconds : undefined;
   if (ttlSeconds !== undefined && ttlSeconds < everySeconds + verifySeconds + graceSeconds) {
     say(
       "ttlSeconds",
-      "must be longer than everySeconds, verifySeconds and graceSeconds together: consumers would hold an expired one",
+      "must be longer than everySeconds, verifySeconds and graceSeconds together: otherwise consumers would hold an expired credential",
     );
   }
 }

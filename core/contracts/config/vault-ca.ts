@@ -27,7 +27,7 @@ export function checkCa(
 ): void {
   const { everySeconds, graceSeconds, ttlSeconds, keyType, keyBits, mount, parent } = ca;
   if (ttlSeconds < MIN_CA_PERIODS * everySeconds) {
-    const why = "its last certificates have to end before it does";
+    const why = "the CA has to outlive the last certificates that it issues";
     say("ttlSeconds", `must be at least ${MIN_CA_PERIODS} times everySeconds: ${why}`);
   }
   if (keyBits !== undefined && !KEY_BITS[keyType].includes(keyBits)) {

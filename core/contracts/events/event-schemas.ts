@@ -179,7 +179,7 @@ export const CommandEvent = eventWith(
     "command-id": z.string().min(1),
     "document-name": z
       .string()
-      .startsWith(RESTART_PREFIX, "must be one of Drover's that restart agents"),
+      .startsWith(RESTART_PREFIX, "must be one of Drover's SSM documents that restart agents"),
     "instance-id": InstanceId,
     status: z.string().min(1),
   }),
@@ -234,7 +234,7 @@ const Check = z.union(
 );
 
 const ExternalNodeId = NodeId.refine((id) => !id.startsWith("i-"), {
-  error: "must not be an EC2 instance's: those join by their launch hook",
+  error: "must not be an EC2 instance id: EC2 instances join through their launch hook",
 });
 
 /** A node outside Auto Scaling, as its operator describes it. */
@@ -288,7 +288,10 @@ const Announcement = AnnouncedNode.superRefine(({ nodeId, name, address, check }
     context.addIssue({ code: "custom", path: [path], message });
   // Consul's node names are case-insensitive. EC2 names hosts like `ip-10-0-0-12` or by the instance id.
   if (/^(i-|ip-\d)/i.test(name ?? nodeId)) {
-    refuse(name ? "name" : "nodeId", "must not be the name of an EC2 instance");
+    refuse(
+      name ? "name" : "nodeId",
+      "must not begin with i-, or with ip- and a digit: these names are reserved for EC2 instances",
+    );
   }
   const host = isIP(address) && hostOf(`http://${isIPv6(address) ? `[${address}]` : address}`);
   if (!host || UNREACHABLE.has(address)) {

@@ -41,7 +41,8 @@ export const NEWS = {
     drained: { says: "drained and cleaned up", meanwhile: FINISHED },
     "gave-up": {
       says: "Drover gave up before the operation was finished",
-      meanwhile: "It does no more about it, and lets the instance go on.",
+      meanwhile:
+        "Drover takes no further action, and does not hold up the instance's launch or termination.",
       needsYou: true,
     },
     "cut-short": {
@@ -55,15 +56,15 @@ export const NEWS = {
     "not-ours": { says: "not part of the configuration", meanwhile: "Drover ignores it." },
     joined: { says: "joined the cluster", meanwhile: FINISHED },
     abandoned: {
-      says: "did not come up",
-      meanwhile: "Auto Scaling ends the instance and launches another one.",
+      says: "failed to join the cluster",
+      meanwhile: "Auto Scaling terminates the instance and launches a replacement.",
       needsYou: true,
       isRetried: true,
     },
     "let-in-unproven": {
-      says: "did not come up, like others before",
+      says: "failed to join the cluster, as earlier instances did",
       meanwhile:
-        "The instance stays, and its node is ineligible. Drover gives up no more launches of the group.",
+        "The instance stays, and its node is ineligible. Drover has stopped abandoning the group's launches.",
       needsYou: true,
     },
     "not-pending": { says: "no longer waits at a launch hook", meanwhile: FINISHED },
@@ -77,7 +78,8 @@ export const NEWS = {
     ignored: { says: "left alone by the policy of the group", meanwhile: STAYS },
     cordoned: {
       says: "cordoned by the policy of the group",
-      meanwhile: "What runs there goes on running, until you make the node eligible.",
+      meanwhile:
+        "The node's allocations keep running. It gets no new ones until you make it eligible.",
       needsYou: true,
     },
     "held-off": {
@@ -110,12 +112,12 @@ export const NEWS = {
     },
     "instance-refresh": {
       says: "an instance refresh did not succeed",
-      meanwhile: "Drover starts no other one.",
+      meanwhile: "Drover does not start another instance refresh.",
       needsYou: true,
     },
     "health-event-without-instances": {
-      says: "AWS announces a change and names no instance",
-      meanwhile: "Drover looks every minute for instances that have something scheduled.",
+      says: "AWS Health has scheduled a change without naming an instance",
+      meanwhile: "Drover checks the instances for scheduled events every minute.",
       needsYou: true,
     },
     "job-fills-disks": {
@@ -130,17 +132,17 @@ export const NEWS = {
     rotated: { says: "rotated", meanwhile: FINISHED },
     "taken-back": {
       says: "the new credential could not be used",
-      meanwhile: "The former one is current again, and Drover tries later.",
+      meanwhile: "The previous credential is current again. Drover retries the rotation later.",
       needsYou: true,
     },
     expiring: {
       says: "the credential is about to expire",
-      meanwhile: "Drover goes on looking, and cannot replace it as things are.",
+      meanwhile: "Drover keeps checking, but can't replace the credential until you fix the cause.",
       needsYou: true,
     },
     expired: {
       says: "the credential is missing, has expired, or is unknown to its server",
-      meanwhile: "Drover goes on looking, and cannot replace it as things are.",
+      meanwhile: "Drover keeps checking, but can't replace the credential until you fix the cause.",
       needsYou: true,
     },
     "still-used": {
@@ -152,22 +154,21 @@ export const NEWS = {
   Run: {
     started: {
       says: "started",
-      meanwhile:
-        "Drover carries it out as soon as the disruption budget and its other limits allow.",
+      meanwhile: "The run proceeds as soon as the disruption budget and its other limits allow.",
     },
     done: {
       says: "done",
       meanwhile: "Nothing is left to do. A cordon or a mode with a duration ends by itself.",
     },
     incomplete: {
-      says: "ended, but some of it is not done",
-      meanwhile: "Drover does no more about it.",
+      says: "ended without completing everything",
+      meanwhile: "Drover takes no further action on this run.",
       needsYou: true,
     },
     refused: { says: "refused", meanwhile: "Nothing was changed.", needsYou: true },
     stopped: {
       says: "stopped before its end",
-      meanwhile: "What had begun is finished, and the rest is left alone.",
+      meanwhile: "Drover finishes what it has already begun, and leaves the rest alone.",
       needsYou: true,
     },
   },

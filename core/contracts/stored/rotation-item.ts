@@ -172,7 +172,7 @@ export function rotationRequestRefusal(
   // Rounded up, so that a request at that second is accepted.
   return (
     `it was rotated on request at ${formatTime(requestedAt)}: ask again after ${formatTime(addSeconds(next, 0.999))}. If the new ` +
-    "credential has leaked, too, revoke it where it is valid: Drover then makes another one within minutes"
+    "credential has leaked, too, revoke it on the server that issued it: Drover then creates another one within minutes"
   );
 }
 

@@ -30,7 +30,7 @@ function inPlainWords(issue: z.core.$ZodRawIssue): string | undefined {
         return `must be a section: ${howToWrite(key, issue.inst, issue.input)}`;
       }
       if (type === "a list")
-        return "must be a list, also of one: put it in [ ], or begin it with -";
+        return "must be a list, even for one item: put it in [ ], or begin it with -";
       if (type === "text" && typeof issue.input !== "object")
         return "must be text: put it in quotes";
       const isQuoted =

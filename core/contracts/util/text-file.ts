@@ -56,7 +56,7 @@ export function decodeText(bytes: Uint8Array, name: string): string {
     throw new ConfigError(`${name} is larger than ${FILE_LIMITS.bytes / 1_024} KB`);
   }
   const text = new TextDecoder(encodingOf(bytes)).decode(bytes);
-  if (text.includes("\0")) throw new ConfigError(`${name} is no text: save it as UTF-8`);
+  if (text.includes("\0")) throw new ConfigError(`${name} is not a text file: save it as UTF-8`);
   return text.replace(/\r\n?/g, "\n");
 }
 

@@ -111,7 +111,7 @@ function slackChannel(
       connections,
     );
     const answer = SlackAnswer.safeParse(tryParseJson(body));
-    return answer.data ?? { ok: false, error: "an answer that is none of Slack's" };
+    return answer.data ?? { ok: false, error: "the response is not a Slack API response" };
   }
 
   return {
