@@ -16,8 +16,12 @@ import {
   type QueueHandler,
 } from "../runtime/handler.ts";
 import { createReceivers, REQUEST_SECONDS } from "./clients/receivers.ts";
-import { type NotificationRecord, notificationEventOf, type Telling } from "./notification.ts";
-import { goOn, hear, type Notifier } from "./work.ts";
+import {
+  type NotificationEvent,
+  type NotificationRecord,
+  notificationEventOf,
+} from "./notification.ts";
+import { type Notifier, sendIfDue, storeEvents } from "./work.ts";
 
 /** Notifies operators of what Drover does, and of what needs their attention. */
 export const handler = notifyHandler((observability) => composeNotifier(observability));
@@ -35,18 +39,18 @@ export function notifyHandler(
   const observability = observe();
   const notifier = once(async () => {
     const made = await compose(observability);
-    const hearAll = async (tellings: readonly Telling[]) => {
-      await hear(tellings, made);
-      return tellings.map(() => "heard");
+    const storeBatch = async (events: readonly NotificationEvent[]) => {
+      await storeEvents(events, made);
+      return events.map(() => "heard");
     };
-    return { ...made, hear: inBatches(MAX_BATCH_SIZE, hearAll, made.whenToWrite) };
+    return { ...made, storeEvents: inBatches(MAX_BATCH_SIZE, storeBatch, made.whenToWrite) };
   });
   return messageHandler(observability, async ({ message }) => {
-    const { hear, ...made } = await notifier();
-    if (message.kind === "notification") return goOn(message.message, made);
+    const { storeEvents, ...made } = await notifier();
+    if (message.kind === "notification") return sendIfDue(message.message, made);
     if (message.kind !== "news") throw new Error(`notify does not handle ${message.kind}`);
-    const telling = notificationEventOf(DroverEvent.parse(message.event), made.about);
-    if (telling) await hear(telling);
+    const event = notificationEventOf(DroverEvent.parse(message.event), made.about);
+    if (event) await storeEvents(event);
   });
 }
 

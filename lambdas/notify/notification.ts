@@ -9,7 +9,7 @@ import { secondsBetween } from "../../core/contracts/util/time.ts";
 export type NotificationRecord = Readonly<z.output<typeof NotificationItem>>;
 
 /** An event, formatted for a notification. */
-export interface Telling
+export interface NotificationEvent
   extends Pick<NotificationRecord, "one" | "several" | "says" | "meanwhile"> {
   /** Events of the same kind are grouped into one message. */
   readonly kind: string;
@@ -23,18 +23,18 @@ export interface Telling
 export function notificationEventOf(
   event: DroverEvent,
   about: Notifications["about"],
-): Telling | undefined {
+): NotificationEvent | undefined {
   const { says, meanwhile } = newsOf(event);
   const isRun = event["detail-type"] === "Run";
   if (isRun && event.detail.dryRun) return undefined;
   if (about === "essentials" && !isEssential(event)) return undefined;
-  const telling = describe(event);
+  const described = describe(event);
   const isAlone = isRun || ("job" in event.detail && !event.detail.isOneOfMany);
   return {
-    ...telling,
-    kind: `${event["detail-type"]}/${telling.kind}`,
-    name: oneLine(telling.name, MAX_CHARACTERS),
-    why: oneLine(telling.why, isAlone ? MAX_OWN_CHARACTERS : MAX_CHARACTERS),
+    ...described,
+    kind: `${event["detail-type"]}/${described.kind}`,
+    name: oneLine(described.name, MAX_CHARACTERS),
+    why: oneLine(described.why, isAlone ? MAX_OWN_CHARACTERS : MAX_CHARACTERS),
     says,
     meanwhile,
   };
@@ -45,7 +45,7 @@ const MAX_CHARACTERS = 300;
 /** A run or a job has a message of its own, with causes and what to do about them. */
 const MAX_OWN_CHARACTERS = 1_500;
 
-function describe(event: DroverEvent): Omit<Telling, "says" | "meanwhile"> {
+function describe(event: DroverEvent): Omit<NotificationEvent, "says" | "meanwhile"> {
   switch (event["detail-type"]) {
     case "Outcome": {
       const { nodeId: name, group, outcome, why } = event.detail;
@@ -104,7 +104,7 @@ function describe(event: DroverEvent): Omit<Telling, "says" | "meanwhile"> {
 function describeJob(
   job: string,
   { finding, why, command = "drover status", isOneOfMany, at }: FindingDetail,
-): Omit<Telling, "says" | "meanwhile"> {
+): Omit<NotificationEvent, "says" | "meanwhile"> {
   const one = { what: job, command: oneLine(command, MAX_OWN_CHARACTERS) };
   return {
     kind: isOneOfMany ? finding : `${finding}/${job}`,
@@ -125,47 +125,50 @@ const MAX_NAMED = 5;
 
 /**
  * Adds events to the record. An event that repeats within two hours is a duplicate, however often it repeats.
- * @param tellings events of the same kind.
+ * @param events events of the same kind.
  * @param newMessage the ids to use if a new message starts.
  */
 export function withNotificationEvents(
   stored: NotificationRecord | undefined,
-  tellings: readonly Telling[],
+  events: readonly NotificationEvent[],
   newMessage: { readonly id: string; readonly messageId: string },
   now: Date,
 ): NotificationRecord | undefined {
   const heard = new Map(stored?.heard.map(({ id, at }) => [id, at]));
-  const news = tellings.filter(({ name, id = name }) => {
+  const news = events.filter(({ name, id = name }) => {
     const before = heard.get(id);
     // Moves the id to the end, so that the least recently seen ids are evicted first.
     heard.delete(id);
     heard.set(id, now);
     return !before || secondsBetween(before, now) > REPEATED_SECONDS;
   });
-  const latestHeard = Array.from(heard, ([id, at]) => ({ id, at })).slice(-MAX_SEEN_IDS);
+  const latestSeen = Array.from(heard, ([id, at]) => ({ id, at })).slice(-MAX_SEEN_IDS);
   const [latest] = news;
-  if (!latest) return stored && { ...stored, heard: latestHeard };
+  if (!latest) return stored && { ...stored, heard: latestSeen };
   const { one, several, says, meanwhile } = latest;
   const empty = { count: 0, first: [], beganAt: now, one, several, says, meanwhile, ...newMessage };
   const { version = 0, lease, tick } = stored ?? {};
-  const message = stored && !isOver(stored, now) ? stored : { version, lease, tick, ...empty };
+  const message =
+    stored && !isMessageClosed(stored, now) ? stored : { version, lease, tick, ...empty };
   const named = [...message.first, ...news.map(({ name, why }) => ({ name, why }))];
   return {
     ...message,
     latestAt: now,
     count: message.count + news.length,
     first: named.slice(0, MAX_NAMED),
-    heard: latestHeard,
+    heard: latestSeen,
   };
 }
 
-/** After this long without events, or after `LONGEST_SECONDS` in total, the next event starts a new message. */
+/** After this long without events, or after `MAX_MESSAGE_AGE_SECONDS` in total, the next event starts a new message. */
 const QUIET_SECONDS = 900;
-const LONGEST_SECONDS = 3_600;
+const MAX_MESSAGE_AGE_SECONDS = 3_600;
 
-function isOver(record: NotificationRecord, now: Date): boolean {
+function isMessageClosed(record: NotificationRecord, now: Date): boolean {
   const isQuiet = secondsBetween(record.latestAt, now) > QUIET_SECONDS;
-  return isAllSent(record) && (isQuiet || secondsBetween(record.beganAt, now) > LONGEST_SECONDS);
+  return (
+    isAllSent(record) && (isQuiet || secondsBetween(record.beganAt, now) > MAX_MESSAGE_AGE_SECONDS)
+  );
 }
 
 export function isAllSent({ sent, count }: NotificationRecord): boolean {

@@ -25,8 +25,8 @@ import {
   isAllSent,
   type Message,
   messageOf,
+  type NotificationEvent,
   type NotificationRecord,
-  type Telling,
   withNotificationEvents,
 } from "./notification.ts";
 
@@ -74,16 +74,19 @@ export interface Notifier {
 const GATHER_SECONDS = 10;
 
 /** Stores the events for each receiver, and schedules the ticks that send them. */
-export async function hear(tellings: readonly Telling[], notifier: Notifier): Promise<void> {
+export async function storeEvents(
+  events: readonly NotificationEvent[],
+  notifier: Notifier,
+): Promise<void> {
   const { receivers, clock, newId, ticks } = notifier;
-  const byKind = Map.groupBy(tellings, ({ kind }) => kind);
+  const byKind = Map.groupBy(events, ({ kind }) => kind);
   const all = receivers.flatMap(({ name }) =>
     [...byKind].map(([kind, same]) => [`${name}/${kind}`, same] as const),
   );
 
   function decide(
     id: string,
-    same: readonly Telling[],
+    same: readonly NotificationEvent[],
     stored: NotificationRecord | undefined,
   ): Decision<NotificationRecord> {
     const now = clock.now();
@@ -106,7 +109,7 @@ export async function hear(tellings: readonly Telling[], notifier: Notifier): Pr
 }
 
 /** Sends a notification, if it is due and has unsent events. */
-export async function goOn(
+export async function sendIfDue(
   { notification: id, tickId }: NotificationMessage,
   notifier: Notifier,
 ): Promise<void> {
@@ -160,7 +163,7 @@ function defineOperation(
 }
 
 const SEND = "send";
-const TROUBLE = "wait for the receiver";
+const WAIT_FOR_RECEIVER = "wait for the receiver";
 
 async function send(
   pass: Pass,
@@ -179,24 +182,28 @@ async function send(
     return { step: SEND, result: finish("sent", `delivered to ${name}`) };
   } catch (error) {
     if (!(error instanceof PortError)) throw error;
-    return waitOut(error, pass, metrics);
+    return retryOrGiveUp(error, pass, metrics);
   }
 }
 
 /** Every failed attempt is counted, so retrying at this interval keeps the alarm on. */
 const RETRY_SECONDS = 60;
 /** After this time an unsent message is dropped, because it would arrive too late to help. */
-const PATIENCE_SECONDS = 4 * 3_600;
+const GIVE_UP_AFTER_SECONDS = 4 * 3_600;
 
-function waitOut(error: PortError, { record, now }: Pass, metrics: Metrics): PassEnd<Outcome> {
+function retryOrGiveUp(
+  error: PortError,
+  { record, now }: Pass,
+  metrics: Metrics,
+): PassEnd<Outcome> {
   const { waiting } = record;
-  const since = waiting?.step === TROUBLE ? waiting.since : now;
-  const isOver = secondsBetween(since, now) > PATIENCE_SECONDS;
+  const since = waiting?.step === WAIT_FOR_RECEIVER ? waiting.since : now;
+  const isGivingUp = secondsBetween(since, now) > GIVE_UP_AFTER_SECONDS;
   const { message } = error;
-  if (isOver || !(error instanceof RateLimitedError)) metrics.count(METRICS.notificationUnsent);
-  if (isOver) return { step: TROUBLE, result: finish("unsent", message) };
+  if (isGivingUp || !(error instanceof RateLimitedError)) metrics.count(METRICS.notificationUnsent);
+  if (isGivingUp) return { step: WAIT_FOR_RECEIVER, result: finish("unsent", message) };
   const seconds = error instanceof RateLimitedError ? error.retryAfterSeconds : RETRY_SECONDS;
-  return { step: TROUBLE, result: pause(seconds, message) };
+  return { step: WAIT_FOR_RECEIVER, result: pause(seconds, message) };
 }
 
 function pause(seconds: number, why: string) {

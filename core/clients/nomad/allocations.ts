@@ -134,7 +134,7 @@ function allocationOf(
 }
 
 /** The response size limit for one node. It is low because a function handles ten nodes at a time. */
-export const MOST_BYTES = 4_000_000;
+export const MAX_RESPONSE_BYTES = 4_000_000;
 
 /** The time limit for reading the jobs of a large node, so that a forced drain is not held up. The next call reads the rest. */
 const JOBS_SECONDS = 4;
@@ -168,7 +168,7 @@ export function createAllocations(
     const path = `/v1/node/${id}/allocations`;
     try {
       const found = await http.read(
-        { method: "GET", path, maxResponseBytes: MOST_BYTES },
+        { method: "GET", path, maxResponseBytes: MAX_RESPONSE_BYTES },
         WithJobs,
       );
       const bodies = found?.value ?? [];

@@ -2,7 +2,7 @@ import * as z from "zod";
 import type { CsiVolume, Job, TaskGroup } from "../../cluster/ports/workloads.ts";
 import { csiVolumeIdsOf } from "../../disruption/volumes.ts";
 import type { ApiHttp } from "../http/api.ts";
-import { MOST_BYTES } from "./allocations.ts";
+import { MAX_RESPONSE_BYTES } from "./allocations.ts";
 import { TopologyBody } from "./hosts.ts";
 import { type IsLate, readEach } from "./lists.ts";
 import { listOf } from "./task-groups.ts";
@@ -33,7 +33,7 @@ export function createVolumeReader(
     const read = async (id: string): Promise<void> => {
       const path = `/v1/volume/csi/${encodeURIComponent(id)}`;
       // The response can be large: it lists the allocations that claim the volume.
-      const call = { path, query: { namespace }, maxResponseBytes: MOST_BYTES };
+      const call = { path, query: { namespace }, maxResponseBytes: MAX_RESPONSE_BYTES };
       const volume = (await http.read({ method: "GET", ...call }, VolumeBody))?.value;
       csiVolumes.set(id, volume ?? "missing");
       if (volume?.isSchedulable)

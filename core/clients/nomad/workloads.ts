@@ -6,7 +6,7 @@ import { DRAIN_META_KEY } from "../../contracts/names.ts";
 import { inBatches } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { mayScale } from "./access.ts";
-import { jobPath, MOST_BYTES } from "./allocations.ts";
+import { jobPath, MAX_RESPONSE_BYTES } from "./allocations.ts";
 import { createClusterCache, createClusterReader, FailureBody } from "./cluster.ts";
 import { filtersFor } from "./lists.ts";
 import { entriesOf, listOf } from "./task-groups.ts";
@@ -97,7 +97,7 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
         method: "GET",
         path: `/v1/node/${id}/allocations`,
         query: { index: `${index}`, wait: `${Math.ceil(seconds * 1_000)}ms` },
-        maxResponseBytes: MOST_BYTES,
+        maxResponseBytes: MAX_RESPONSE_BYTES,
         // Nomad adds up to a sixteenth to the wait.
         onceWithinSeconds: Math.ceil(seconds) + 1,
       });

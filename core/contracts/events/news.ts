@@ -187,8 +187,9 @@ export function newsOf({ "detail-type": type, detail }: DroverEvent): News {
 }
 
 /**
- * Whether `essentials` sends an event: the event needs an operator, reports harm to a service, or belongs to a run that
- * somebody is waiting for. Nobody waits for patching, so a patching run sends at most one message for all its nodes.
+ * Whether an event is sent with `notifications.about: essentials`: it needs an operator, reports harm to a service, or
+ * belongs to a run that somebody is waiting for. Nobody waits for patching, so a patching run sends at most one message for
+ * all its nodes.
  */
 export function isEssential(event: DroverEvent): boolean {
   const { needsYou, isRetried } = newsOf(event);

@@ -71,10 +71,11 @@ export const Protection = z.object({
 });
 export type Protection = z.output<typeof Protection>;
 
-/** A task group of a job. */
+/** Identifies a task group of a job. Here `group` is the task group, not an Auto Scaling group. */
 const Service = z.object({ namespace: z.string(), jobId: z.string(), group: z.string() });
 export type Service = z.output<typeof Service>;
 
+/** What scale-pools remembers about an Auto Scaling group between passes. */
 const GroupMemory = z.object({
   name: GroupName,
   /** A digest of the group's launch template and instance types. */
@@ -98,7 +99,7 @@ const GroupMemory = z.object({
   protection: Protection.optional(),
   /** The reason for not shrinking that was last written to the journal. */
   notShrinking: z.object({ why: z.string(), at: Instant }).optional(),
-  /** What observe mode has last written into the journal. */
+  /** The action that Drover would have taken, as last journalled in observe mode. */
   would: z.string().optional(),
 });
 export type GroupMemory = z.output<typeof GroupMemory>;
@@ -132,9 +133,9 @@ const Rebalancing = z.object({
   moved: z.array(
     Service.extend({
       at: Instant,
-      /** The name of the replica, if it was returned to a site. */
+      /** The name of the replica, if it was moved from AWS back to a site outside AWS. */
       returned: z.string().optional(),
-      /** The returned replica was back in AWS soon afterwards. */
+      /** The replica that was moved to the site ran in AWS again soon afterwards. */
       isBack: z.boolean().optional(),
     }),
   ),

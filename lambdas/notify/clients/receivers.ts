@@ -42,7 +42,7 @@ export function createReceivers(
 
 /** SNS messages can't be edited, so later events are sent as a summary after this interval. */
 const SUMMARY_SECONDS = 900;
-const CHANGE_SECONDS = 60;
+const MIN_UPDATE_INTERVAL_SECONDS = 60;
 
 /** Many subscribers get the subject as an email subject, so it must be one line of ASCII, under 100 characters. */
 function topic(topicArn: string, connections: Connections): Receiver {
@@ -82,7 +82,7 @@ const SlackAnswer = z.object({
   ts: z.string().optional(),
 });
 /** Slack's errors for a message that is gone, or that the workspace no longer allows editing. */
-const UNCHANGEABLE = new Set([
+const NOT_EDITABLE = new Set([
   "message_not_found",
   "cant_update_message",
   "edit_window_closed",
@@ -116,13 +116,13 @@ function slackChannel(
 
   return {
     name: "slack",
-    pauseSeconds: CHANGE_SECONDS,
+    pauseSeconds: MIN_UPDATE_INTERVAL_SECONDS,
     async send(message, ts) {
       const content = slackContent(message);
       if (ts) {
         const { ok, error = "" } = await call("chat.update", { ts, ...content });
         if (ok) return ts;
-        if (!UNCHANGEABLE.has(error)) throw refusal(error);
+        if (!NOT_EDITABLE.has(error)) throw refusal(error);
       }
       const answer = await call("chat.postMessage", content);
       if (!answer.ok) throw refusal(answer.error);
@@ -175,7 +175,7 @@ function endpoint(
   const secret = createSecret(connections.secrets, id, connections.clock);
   return {
     name: "webhook",
-    pauseSeconds: CHANGE_SECONDS,
+    pauseSeconds: MIN_UPDATE_INTERVAL_SECONDS,
     async send(message) {
       const expected = '{"url":"https://…","signingSecret":"whsec_…"}';
       const { url, signingSecret } = jsonIn(Endpoint, await secret.text(), id, expected);
@@ -208,7 +208,7 @@ interface Request {
   readonly body: string;
 }
 
-const MOST_BYTES = 1_000_000;
+const MAX_RESPONSE_BYTES = 1_000_000;
 export const REQUEST_SECONDS = 5;
 const WAIT_SECONDS = 60;
 
@@ -227,7 +227,13 @@ async function post(
   const transport = transportTo(origin);
   try {
     const path = pathname + search;
-    const request = { method: "POST", path, headers, body, maxResponseBytes: MOST_BYTES } as const;
+    const request = {
+      method: "POST",
+      path,
+      headers,
+      body,
+      maxResponseBytes: MAX_RESPONSE_BYTES,
+    } as const;
     const seconds = Math.max(0, Math.min(REQUEST_SECONDS, secondsLeft()));
     const answer = await transport.send(request, Math.ceil(seconds * 1_000));
     const { status } = answer;
