@@ -93,7 +93,7 @@ const CONDITIONS = [
     name: "unknowable",
     weight: "open",
     holds: ({ nomad }) => nomad === "unknown",
-    why: "Nomad does not say how the node is, and without that there is no diagnosis",
+    why: "the node's status in Nomad is unknown, so there is no diagnosis",
     finding: NOT_READY,
     countsForBreaker: true,
   },
@@ -110,9 +110,9 @@ const CONDITIONS = [
     holds: ({ isUnreachable }) => isUnreachable,
     why: ({ ssm, nomad }) =>
       nomad === "ready"
-        ? "the VPC does not reach it, although Nomad gets its heartbeats: check its firewall and the route to its site"
+        ? "the VPC does not reach the machine, although Nomad gets its heartbeats: check its firewall and the route to its site"
         : ssm === "online"
-          ? "the VPC does not reach it, although Systems Manager does: the link to its site is cut"
+          ? "the VPC does not reach the machine, although Systems Manager does: the link to its site is cut"
           : "neither the VPC nor Systems Manager reaches it: it is off, or its site is cut off",
     finding: { key: "unreachable", why: "the VPC reaches none of its ports" },
     isProvisional: true,
@@ -121,7 +121,7 @@ const CONDITIONS = [
     name: "unstable",
     weight: "hard",
     holds: ({ recoversTooOften }) => recoversTooOften,
-    why: "it has recovered again and again within a day, and will not stay healthy",
+    why: "the node is flapping: it has failed and recovered repeatedly within a day",
   },
   {
     name: "nomad-down",
@@ -137,7 +137,7 @@ const CONDITIONS = [
     weight: "hard",
     holds: ({ nomad }) => nomad === "missing",
     why: "Nomad has no node of this instance",
-    finding: { key: "nomad-absent", why: "Nomad has no node on it" },
+    finding: { key: "nomad-absent", why: "Nomad has no node of this instance" },
     restartHelps: true,
     countsForBreaker: true,
   },
@@ -145,7 +145,7 @@ const CONDITIONS = [
     name: "nomad-disconnected",
     weight: "soft",
     holds: ({ nomad }) => nomad === "disconnected",
-    why: "Nomad gets no heartbeats from its agent, but its jobs allow its tasks to go on",
+    why: "Nomad gets no heartbeats from its agent, but its jobs let their tasks run while disconnected",
     finding: NOT_READY,
     restartHelps: true,
     countsForBreaker: true,
@@ -172,7 +172,7 @@ const CONDITIONS = [
     weight: "hard",
     holds: ({ requiredChecks }) => requiredChecks.length > 0,
     why: ({ requiredChecks }) =>
-      `checks of its Consul node that heal.checks names are critical: ${requiredChecks.join(", ")}`,
+      `Consul checks listed in heal.checks are critical: ${requiredChecks.join(", ")}`,
     finding: CONSUL_CHECK,
     countsForBreaker: true,
   },

@@ -79,8 +79,8 @@ async function poolOutage(subject: Subject): Promise<Outage | undefined> {
     .find(({ name }) => name === subject.group)
     ?.members.find((each) => isLaunching(each) || unjoined.includes(each.instanceId));
   return {
-    why: `too much of ${where} is unhealthy at once: it is the network or the servers, not the nodes`,
-    detail: `${count > most ? count : all} of ${roster.size} nodes, and at most ${most} may be`,
+    why: `too much of ${where} is unhealthy at once: the network or the servers are the likely cause`,
+    detail: `${count > most ? count : all} of ${roster.size} nodes; the limit is ${most}`,
     isOutage: true,
     inferred: { zone: otherZones.length === 0 ? zone : undefined, probe: probe?.instanceId },
   };

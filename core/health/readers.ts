@@ -20,7 +20,7 @@ export async function readDiskSpace(
     const wasFull = condition?.verdict === "disk-full";
     return {
       signs: { disk: wasFull ? "unknown" : "none" },
-      said: "its Nomad client does not tell",
+      said: "its Nomad client reports no disk usage",
     };
   }
   const said = `${disk.usedPercent}% used, ${disk.freeMegabytes} MB free, ${disk.inodesUsedPercent}% of the inodes used`;
@@ -114,7 +114,7 @@ export async function readConsulAgent(
   if (!consul) return { signs: { consul: "none", ...NO_CHECKS }, said: "is not configured" };
   const name = await agent.readName();
   if (!name) {
-    return { signs: { consul: "none", ...NO_CHECKS }, said: "EC2 does not tell the host's name" };
+    return { signs: { consul: "none", ...NO_CHECKS }, said: "EC2 does not show the host name" };
   }
   const ofNode = (await consul.checks(name)).filter(({ serviceId }) => serviceId === null);
   const serf = ofNode.find(({ id }) => id === SERF_HEALTH);

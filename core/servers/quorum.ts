@@ -122,7 +122,7 @@ async function readRaft(
       return { product, agent, peers: await agent.peers() };
     } catch (error) {
       if (!(error instanceof PortError)) throw error;
-      why = `${TITLES[product]} does not show its servers: ${error.message}`;
+      why = `${TITLES[product]} does not list its raft peers: ${error.message}`;
     }
   }
   return why;
@@ -169,7 +169,7 @@ export function checkHealthyVoter(server: Server, rafts: readonly Raft[]): strin
     const why = checkAgentServing(server, raft.product);
     if (why || !peer) return why;
     if (!peer.voter) return `it is not a voter in ${title} yet`;
-    if (!peer.healthy) return `${title} calls it unhealthy`;
+    if (!peer.healthy) return `${title} reports the server as unhealthy`;
   }
   return undefined;
 }

@@ -102,7 +102,7 @@ export const updateDnsRecords: ServerStep = {
       // Other servers' records are added first, so that the name always resolves.
       if (id !== pass.instanceId && isAdded && pass.mode === "act") await make();
       if (id !== pass.instanceId) continue;
-      const deed = isAdded ? `added it to ${host}` : `removed it from ${host}`;
+      const deed = isAdded ? `added the server to ${host}` : `removed the server from ${host}`;
       await pass.act(deed, () => make().then(() => "done"));
     }
     return next;

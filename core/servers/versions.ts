@@ -62,6 +62,6 @@ export function checkVaultFailoverVersion({ rafts }: Quorum, id: string): string
   const [older] = vault ? olderVoters(vault) : [];
   return (
     older &&
-    `its Vault is active, and the older one of ${older} could take over: roll the older servers first`
+    `its Vault is active, and the older Vault on ${older} could take over: roll the older servers first`
   );
 }

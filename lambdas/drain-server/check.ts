@@ -141,7 +141,7 @@ const WAITS: Readonly<Record<string, Pick<Finding, "flow" | "reason" | "hook">>>
 function findWaiting({ members }: Quorum): Finding[] {
   return members.flatMap(({ instanceId: nodeId, lifecycleState }) => {
     const wait = WAITS[lifecycleState];
-    return wait ? [{ ...wait, nodeId, why: `it is ${lifecycleState}, and no event said so` }] : [];
+    return wait ? [{ ...wait, nodeId, why: `it is ${lifecycleState}, but no event arrived` }] : [];
   });
 }
 

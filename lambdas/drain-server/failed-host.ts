@@ -36,17 +36,21 @@ export async function replaceFailedHost(pass: ServerPass): Promise<StepResult> {
   const since = known?.since ?? now;
   noteServerFaults(pass, { hostFailure: { ...known, since, seenAt: now } });
   if (secondsBetween(since, now) < TOLERANCE_SECONDS)
-    return again(POLL_SECONDS, `${why}; the only server has time to recover`);
+    return again(
+      POLL_SECONDS,
+      `${why}; Drover gives the only server ${TOLERANCE_SECONDS / 60} min to recover`,
+    );
   const obstacle =
     (server.protectedFromScaleIn ? "it is protected from scale-in" : undefined) ??
     (await checkRecentSnapshots(pass, since)) ??
     (await askBreaker(pass));
   if (obstacle) return again(POLL_SECONDS, `${why}; it is not replaced while ${obstacle}`);
   if (!known?.savedAs) return saveDisk(pass, since);
-  await pass.act("terminated the instance, so that its replacement is restored", () =>
-    ports.servers.terminate(instanceId),
+  await pass.act(
+    "terminated the instance, so that its replacement can restore the raft snapshots",
+    () => ports.servers.terminate(instanceId),
   );
-  return again(2, "EC2 has not ended the instance yet");
+  return again(2, "EC2 has not terminated the instance yet");
 }
 
 /** EC2 and the server's agents must both show the failure. A stopped instance has no address, and is left to its operator. */
@@ -87,7 +91,7 @@ async function saveDisk(pass: ServerPass, since: Date): Promise<StepResult> {
   }
   const idsIn = (state: string) => found.flatMap((each) => (each.state === state ? each.id : []));
   const [failed] = idsIn("error");
-  if (failed) return again(POLL_SECONDS, `its disk can't be saved: ${failed} has failed`);
+  if (failed) return again(POLL_SECONDS, `its disk can't be saved: snapshot ${failed} has failed`);
   if (found.length === 0 || idsIn("pending").length > 0)
     return again(POLL_SECONDS, "the snapshot of its disk is not complete");
   noteServerFaults(pass, { hostFailure: { since, seenAt: pass.now, savedAs: idsIn("completed") } });

@@ -72,7 +72,7 @@ function endingOf({ record }: Pass): Finish<Outcome> {
   }
   return record.progress.retiredAt
     ? finish("drained", "the server has left Consul, Nomad and Vault")
-    : finish("instance-gone", "the server has ended without a handover");
+    : finish("instance-gone", "the server was terminated without a graceful leave");
 }
 
 /** Skips the step if the server is gone, released from its hook or abandoned, or if the group is scaled to zero. */
@@ -119,7 +119,7 @@ async function waitForTurn(pass: ServerPass): Promise<StepResult> {
   const { length } = healthyServers(quorum).filter(({ instanceId }) => instanceId !== nodeId);
   const why =
     length < wanted
-      ? `it needs ${wanted} other healthy servers, and there are ${length}`
+      ? `the server can't leave until ${wanted} other servers are healthy (now ${length})`
       : checkVaultFailoverVersion(quorum, nodeId);
   if (why) {
     // An unhealthy server, or a server with an older version, may be waiting for the slot.
@@ -132,7 +132,7 @@ async function waitForTurn(pass: ServerPass): Promise<StepResult> {
   const takenAt = slot?.takenAt ?? now;
   noteSlot(pass, POOL, takenAt);
   const left = SETTLE_SECONDS - secondsBetween(takenAt, now);
-  return left > 0 ? again(left, "clients get time to turn to the other servers") : next;
+  return left > 0 ? again(left, "clients get time to switch to the other servers") : next;
 }
 
 /** Releases the slot even if the record shows none: a pass may have crashed right after taking the slot. */
@@ -187,7 +187,7 @@ const REMOVE_SECONDS = 900;
 
 async function waitUntilRemoved(pass: ServerPass): Promise<StepResult> {
   const { instanceId, now, waitingSince = now } = pass;
-  if (!pass.instanceEnds) return again(2, "EC2 has not ended the instance yet");
+  if (!pass.instanceEnds) return again(2, "EC2 has not terminated the instance yet");
   const { rafts, unread, wanted } = quorumOf(pass);
   const raft = rafts.find((each) => peerOf(each, instanceId));
   const why = raft ? `${TITLES[raft.product]} still lists its peer` : unread;

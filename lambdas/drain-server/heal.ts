@@ -47,11 +47,11 @@ export async function heal(pass: ServerPass, server: Server): Promise<StepResult
   if (isMarkedUnhealthy(pass)) {
     // If an operator or Auto Scaling's own health check marked the instance unhealthy, Drover must not revert that.
     const isOwn = pass.record.progress.replacedAt;
-    return isOwn ? awaitReplacement(pass) : blocked(pass, "Auto Scaling is replacing it");
+    return isOwn ? awaitReplacement(pass) : blocked(pass, "Auto Scaling is replacing the server");
   }
   if (!fault) return blocked(pass, `there is no diagnosis: ${unread}`);
   if (secondsBetween(since, now) < TOLERANCE_SECONDS[fault.verdict])
-    return again(POLL_SECONDS, `${fault.why}; it has time to recover`);
+    return again(POLL_SECONDS, `${fault.why}; Drover waits for the server to recover`);
   return replace(pass, server, fault);
 }
 

@@ -31,7 +31,9 @@ export async function replaceAsAsked(pass: ServerPass): Promise<StepResult> {
   const why = checkOtherServersReady(quorum, instanceId);
   const askedAt = record.intents.find(({ asked }) => asked)?.receivedAt ?? now;
   if (secondsBetween(record.progress.replacedAt ?? askedAt, now) > ORDER_SECONDS)
-    return why ? holdOff(pass, why) : failReplacement(pass, "Auto Scaling has not replaced it");
+    return why
+      ? holdOff(pass, why)
+      : failReplacement(pass, "Auto Scaling has not replaced the server");
   return why ? wait(pass, why) : requestReplacement(pass);
 }
 
@@ -60,7 +62,7 @@ const NO_REPLACEMENT = "its replacement is not in service";
 
 export async function requestReplacement(pass: ServerPass): Promise<StepResult> {
   const { instanceId, ports, now } = pass;
-  await pass.act("told Auto Scaling to replace it", () =>
+  await pass.act("told Auto Scaling to replace the server", () =>
     ports.autoScaling.setUnhealthy(instanceId, { respectGracePeriod: false }),
   );
   noteReplacementOrder(pass, now);
@@ -78,7 +80,7 @@ export async function awaitReplacement(pass: ServerPass): Promise<StepResult> {
 
 export async function cancelReplacement(pass: ServerPass): Promise<void> {
   if (!isMarkedUnhealthy(pass)) return;
-  await pass.act("told Auto Scaling to keep it", () =>
+  await pass.act("told Auto Scaling to keep the server", () =>
     pass.ports.autoScaling.setHealthy(pass.instanceId),
   );
 }

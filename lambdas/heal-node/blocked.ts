@@ -23,6 +23,6 @@ export async function reportLastingBlock(pass: HealPass, why: string): Promise<v
     why: redact(`${verdict.why}. Drover can't replace the node: ${why}`),
   });
   ports.metrics.count(METRICS.repairBlocked);
-  pass.saw("reported that only a person can unblock the replacement");
+  pass.saw("reported that an operator has to unblock the replacement");
   noteBlockReported(pass);
 }

@@ -45,7 +45,7 @@ export const cordon: HealStep = {
       node.id,
       "cordoned the node, so that no more tasks fail on it",
     );
-    return done === "done" ? again(1, "Nomad has to show the cordon") : next;
+    return done === "done" ? again(1, "Nomad does not show the cordon yet") : next;
   },
 };
 

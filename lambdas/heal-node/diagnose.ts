@@ -130,12 +130,12 @@ async function readNomad(pass: HealPass): Promise<NomadReading> {
   pass.node = node;
   if (!node && (await mayHaveUnknownNode(pass))) {
     const said =
-      "has as many living nodes as the pool has instances, but none is known as this one's: set meta.instance_id in the configuration of its client";
+      "has an unidentified node that may be this instance: set meta.instance_id in the instance's Nomad client configuration";
     return { signs: { nomad: "unknown", drivers: [], hasNewLeader }, said };
   }
   if (!node) {
     const signs = { nomad: "missing", drivers: [], hasNewLeader } as const;
-    return { signs, said: `has no node of it${after}` };
+    return { signs, said: `has no node of this instance${after}` };
   }
   const drivers = driversToHeal(pass, node, pass.healing);
   noteNode(pass, node, drivers);
@@ -175,7 +175,7 @@ async function readSsm(pass: HealPass): Promise<SsmReading> {
   const said = describeAgent(agent, pass.now);
   const refutedAt = undelivered(pass, agent);
   if (refutedAt) {
-    const against = `${said}, but a command was not fetched until ${formatTime(refutedAt)}`;
+    const against = `${said}, but it had not fetched a command by ${formatTime(refutedAt)}`;
     return { signs: { ssm: "silent" }, said: against };
   }
   return { signs: { ssm: agent.pingStatus === "Online" ? "online" : "silent" }, said };

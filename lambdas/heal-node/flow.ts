@@ -40,7 +40,10 @@ const abortIfStuck: HealStep = {
   async run(pass) {
     if (!pass.pastDeadline || !pass.isStuck) return next;
     pass.ports.metrics.count(METRICS.heldOff);
-    return finish("held-off", "the servers answer too slowly");
+    return finish(
+      "held-off",
+      "the servers respond too slowly for healing to finish before its deadline",
+    );
   },
 };
 

@@ -105,7 +105,7 @@ async function runProbe(
   if (result.kind === "unplaced" && !isOverdue) return awaitPlacement(pass, node, run, result.why);
   if (!pass.isDryRun) await ports.nomad.endProbe(run);
   return result.kind === "unplaced"
-    ? { kind: "skipped", why: `Nomad can't place it (${result.why})` }
+    ? { kind: "skipped", why: `Nomad can't place the probe (${result.why})` }
     : result;
 }
 
@@ -162,10 +162,13 @@ async function applyResult(pass: HealPass, node: NomadNode, result: Ended): Prom
   if (result.kind !== "cannot-run" || probe?.isReported || pass.healing.tasks) return next;
   noteProbeResult(pass, { isReported: true });
   const jobs = listed(probe?.jobs ?? []);
-  return finish("reported", `tasks of ${jobs} fail on it, and its probe can't run: ${result.why}`);
+  return finish(
+    "reported",
+    `tasks of ${jobs} fail on the node, and the probe can't run: ${result.why}`,
+  );
 }
 
-const BY_STARTS = "Nomad's setup or task driver fails for them only on this node";
+const BY_STARTS = "Nomad's setup or task driver fails for these jobs only on this node";
 
 async function judgeByStarts(pass: HealPass, { id }: NomadNode): Promise<string[]> {
   const since = addSeconds(pass.healing.tasks?.since ?? pass.now, -SYMPTOM_SECONDS);

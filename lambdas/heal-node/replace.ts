@@ -58,7 +58,7 @@ function tooLate(pass: HealPass, verdict: Verdict): StepResult {
   if (!isReplaced(pass, verdict)) return finish("reported", findings(pass));
   pass.ports.metrics.count(METRICS.heldOff);
   const { waiting } = pass.record;
-  const last = waiting ? `; it was last waiting because ${waiting.why}` : "";
+  const last = waiting ? `; last wait: ${waiting.why}` : "";
   return finish("held-off", `${findings(pass)}; it was not replaced in time${last}`);
 }
 
@@ -73,7 +73,7 @@ export const waitForRecovery: HealStep = {
     const end = addSeconds(since, seconds);
     const left = secondsBetween(pass.now, end);
     if (left > 0) {
-      const why = `${verdict.name} since ${formatTime(since)}: it has until ${formatTime(end)} to recover`;
+      const why = `${verdict.name} since ${formatTime(since)}: the node has until ${formatTime(end)} to recover`;
       return again(Math.min(left, pollSeconds), why);
     }
     if (isReplaced(pass, verdict)) return next;
@@ -156,10 +156,13 @@ async function askBreaker(pass: HealPass): Promise<string | undefined> {
   const { group, nodeId } = record;
   if (!group) throw new Error("the node's group is not known");
   const { replacements: most, windowSeconds } = policies.heal.breaker;
-  const asked = await pass.act("asked the breaker to replace the node", async () => {
-    const answer = await ports.breaker.ask("replace", group, nodeId, { most, windowSeconds });
-    return answer === "open" ? "open" : "closed";
-  });
+  const asked = await pass.act(
+    "checked whether the breaker allows replacing the node",
+    async () => {
+      const answer = await ports.breaker.ask("replace", group, nodeId, { most, windowSeconds });
+      return answer === "open" ? "open" : "closed";
+    },
+  );
   if (asked !== "open") return undefined;
   ports.metrics.count(METRICS.healBreakerOpen);
   const minutes = windowSeconds / 60;
@@ -243,7 +246,7 @@ async function recovered(pass: HealPass): Promise<StepResult> {
 
 function waitForDiagnosis(pass: HealPass, { why }: Verdict): StepResult {
   if (pass.pastDeadline) {
-    return finish("reported", `there was no diagnosis until the deadline: ${why}`);
+    return finish("reported", `there was no diagnosis by the deadline: ${why}`);
   }
   unconfirmCondition(pass);
   return again(pass.policies.heal.pollSeconds, why);

@@ -77,7 +77,7 @@ async function askForTrial(pass: HealPass, obstacle: Outage): Promise<Obstacle |
   return (
     dueAt && {
       ...obstacle,
-      detail: `${obstacle.detail}; the breaker tries one node at ${formatTime(dueAt)}`,
+      detail: `${obstacle.detail}; the breaker lets one node through at ${formatTime(dueAt)}`,
     }
   );
 }

@@ -120,7 +120,10 @@ export const warmUp: JoinStep = {
   async run({ lifecycle, record, joinPolicy, now }) {
     const endsAt = addSeconds(record.createdAt, joinPolicy.warmUpSeconds);
     if (!lifecycle?.isWarmed || lifecycle.stage !== "launching" || now >= endsAt) return next;
-    return again(joinPolicy.pollSeconds, "the instance prepares itself for the warm pool");
+    return again(
+      joinPolicy.pollSeconds,
+      "the instance gets time to run its user data before it enters the warm pool",
+    );
   },
 };
 
@@ -170,7 +173,8 @@ export const nomadReady: JoinStep = {
   },
 };
 
-export const OTHERS_CORDON = "somebody else has cordoned or drained its node, which stays so";
+export const OTHERS_CORDON =
+  "somebody else has cordoned or drained its node, and Drover does not undo that";
 
 function problemInNomad(pass: JoinPass, node: NomadNode): string | undefined {
   const { nodePool, datacenter, nomadVersion, drivers } = pass.joinPolicy;
@@ -368,7 +372,10 @@ export const makeEligible: JoinStep = {
 export function missing(pass: JoinPass, why: string, detail?: string): StepResult {
   const whole = detail ? `${why}: ${detail}` : why;
   if (pass.isInService || pass.hookCompleted || pass.record.progress.gaveUp) {
-    return finish("not-pending", `its hook ended without Drover; ${whole}`);
+    return finish(
+      "not-pending",
+      `the launch hook timed out, or somebody else completed it; ${whole}`,
+    );
   }
   if (!pass.pastDeadline) return again(pass.joinPolicy.pollSeconds, why, detail);
   giveUp(pass, whole);

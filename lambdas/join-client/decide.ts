@@ -68,12 +68,15 @@ async function askBreaker(pass: JoinPass, why: string): Promise<boolean> {
   if (!group) return false;
   const seen = await readJoinDiagnostics(pass);
   const { abandons: most, windowSeconds } = joinPolicy.breaker;
-  const asked = await pass.act("asked the breaker to abandon the instance", async () => {
-    // Without a hook, nothing would terminate the instance. The instance stays in service, and is watched.
-    if (!record.intents.some(({ hook }) => hook)) return "open";
-    const answer = await ports.breaker.ask("launch", group, nodeId, { most, windowSeconds });
-    return answer === "open" ? answer : answer.count;
-  });
+  const asked = await pass.act(
+    "checked whether the breaker allows abandoning the instance",
+    async () => {
+      // Without a hook, nothing would terminate the instance. The instance stays in service, and is watched.
+      if (!record.intents.some(({ hook }) => hook)) return "open";
+      const answer = await ports.breaker.ask("launch", group, nodeId, { most, windowSeconds });
+      return answer === "open" ? answer : answer.count;
+    },
+  );
   if (asked === "held back" || asked === "done") return false;
   const abandon = asked !== "open";
   noteVerdict(pass, { at, abandon, why, seen });
@@ -84,12 +87,12 @@ async function askBreaker(pass: JoinPass, why: string): Promise<boolean> {
   const allowed = `${most} within ${windowSeconds / 60} min`;
   if (abandon) {
     ports.metrics.count(METRICS.joinAbandoned);
-    pass.saw(`the instance is abandoned, as number ${asked} of group ${group} (${allowed} may be)`);
+    pass.saw(`the instance is abandoned, as number ${asked} of group ${group} (limit: ${allowed})`);
     if (asked < most) return true;
   }
   ports.metrics.count(METRICS.joinBreakerOpen);
   pass.saw(
-    `the breaker of group ${group} is open (${allowed}): instances that do not come up go into service, but stay ineligible`,
+    `the breaker of group ${group} is open (${allowed}): instances that fail to join go into service, but stay ineligible`,
   );
   await cancelRefresh(pass);
   return true;
@@ -225,6 +228,6 @@ function lostEnding({ record }: Pass): Finish<Outcome> {
   const verdict = record.progress.join?.verdict;
   if (verdict?.abandon) return finish("abandoned", verdict.why);
   const { gaveUp } = record.progress;
-  const why = "the instance ended before it came up";
+  const why = "the instance was terminated before it joined";
   return finish("instance-gone", gaveUp ? `${why}: ${gaveUp.why}` : why);
 }

@@ -86,7 +86,7 @@ async function waitForTurn(
   if (seconds <= 0) return undefined;
   return again(
     seconds,
-    "many instances join at once, and Parameter Store accepts few writes a second",
+    "many instances are joining, so writes to Parameter Store are rate-limited",
   );
 }
 

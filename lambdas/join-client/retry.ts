@@ -39,12 +39,12 @@ export async function retryLaunch(
     ? undefined
     : await ports.trials.ask("launch", group, instanceId, verdict.at);
   if (dueAt) return wait(`the breaker tries a replacement at ${formatTime(dueAt)}`);
-  const why = isOutdated ? "its group has a new launch template" : "the breaker tries again";
+  const why = isOutdated ? "its group has a new launch template" : "the breaker allows a retry";
   const done = await pass.act(`told Auto Scaling to replace the instance: ${why}`, () =>
     ports.autoScaling.terminate(instanceId, { decrement: false }),
   );
   forgetLifecycle(pass);
-  if (done !== "done") return wait("Auto Scaling has not terminated it");
+  if (done !== "done") return wait("Auto Scaling has not terminated the instance");
   noteVerdict(pass, { ...verdict, abandon: true });
   ports.metrics.count(METRICS.joinAbandoned);
   return again(2, "Auto Scaling terminates the instance");

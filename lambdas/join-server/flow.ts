@@ -76,7 +76,9 @@ async function checkInstance(pass: ServerPass): Promise<StepResult> {
     lifecycle?.stage === "terminating" && quorumOf(pass).unread && !hasServerWithData(pass);
   if (pass.instanceEnds || isCancelled) {
     // Unless the hook is abandoned, Auto Scaling launches no other instance until the hook times out.
-    const why = pass.instanceEnds ? "EC2 has ended it" : "Auto Scaling has cancelled its launch";
+    const why = pass.instanceEnds
+      ? "EC2 has terminated the instance"
+      : "Auto Scaling has cancelled its launch";
     giveUp(pass, why);
     noteAbandoned(pass, why, []);
     return next;
@@ -147,12 +149,12 @@ function checkMayStartAgents(pass: ServerPass): string | undefined {
   const { servers } = quorumOf(pass);
   if (!hasServerWithData(pass)) {
     const leaving = servers.find(isTerminating);
-    return leaving && `server ${leaving.instanceId} has to end first`;
+    return leaving && `server ${leaving.instanceId} has to terminate first`;
   }
   // A second, empty cluster could overwrite the data of stopped servers when they return.
   const canBeJoined = ({ hasData, agents }: Server) =>
     hasData && agents.consul === "works" && agents.nomad === "works";
-  return servers.some(canBeJoined) ? undefined : "no server can join now";
+  return servers.some(canBeJoined) ? undefined : "the cluster can't accept a new server now";
 }
 
 function hasServerWithData(pass: ServerPass): boolean {
@@ -169,7 +171,7 @@ async function waitUntilItVotes(pass: ServerPass): Promise<StepResult> {
   else if (unread) {
     pass.allow(CATCH_UP_SECONDS);
     const why = hasServerWithData(pass)
-      ? "no server can join now"
+      ? "the cluster can't accept a new server now"
       : "first-start has not set up or restored the cluster yet";
     return wait(pass, why, unread);
   }
@@ -183,7 +185,7 @@ function checkCanBootstrap({ agents }: Server, pass: ServerPass): string | undef
   if (silent) return `its ${TITLES[silent]} does not answer`;
   // An agent that has seen a cluster never bootstraps a new one.
   const isStranded = pass.joining.isSuccessor && [agents.consul, agents.nomad].includes("waits");
-  return isStranded ? "the servers that it was to join are gone" : undefined;
+  return isStranded ? "the servers that it was meant to join are gone" : undefined;
 }
 
 /** Creates the Consul token whose secret the server's agents have had since the introduction. */

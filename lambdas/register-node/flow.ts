@@ -36,7 +36,7 @@ const register: Step = {
     const networks = pass.config.externalNodes.networks[provider] ?? [];
     if (!networksOf(networks).has(address)) {
       const why = `${address} is in no network of ${provider}: see externalNodes.networks`;
-      return finish("reported", `it is not registered: ${why}`);
+      return finish("reported", `the node is not registered: ${why}`);
     }
     const consul = consulOf(pass);
     const own = await consul.externalNodes(nodeId);
@@ -45,9 +45,11 @@ const register: Step = {
     const other = isOthers ? entry : own.find(({ meta }) => meta.provider !== provider);
     if (other) {
       const { instance_id: id, provider: by } = other.meta;
-      const owner = id ? `${id}${by ? ` of ${by}` : ""}` : "somebody who has not announced it";
+      const owner = id
+        ? `${id}${by ? ` of ${by}` : ""}`
+        : "a machine that was not announced to Drover";
       const why = `Consul's node ${other.name} belongs to ${owner}`;
-      return finish("reported", `it is not registered: ${why}`);
+      return finish("reported", `the node is not registered: ${why}`);
     }
     const former = own.filter((each) => each.name !== entry?.name);
     await remove(pass, former);
@@ -60,7 +62,7 @@ const register: Step = {
       return again(2, "Consul's catalog does not show the node as announced yet");
     }
     pass.record = { ...pass.record, consulNode: { name, id: null } };
-    return finish("registered", "its entry in Consul's catalog is as announced");
+    return finish("registered", "the node's entry in Consul's catalog matches the announcement");
   },
 };
 
@@ -69,10 +71,11 @@ const deregister: Step = {
   name: "deregister",
   async run(pass) {
     const left = await consulOf(pass).externalNodes(pass.record.nodeId);
-    if (left.length === 0) return finish("deregistered", "nothing of it is in Consul's catalog");
+    if (left.length === 0)
+      return finish("deregistered", "Consul's catalog has no entry for the node");
     await remove(pass, left);
     if (pass.mode === "observe") return finish("deregistered", "nothing was changed");
-    return again(1, "Drover checks that the node is no longer in Consul's catalog");
+    return again(1, "waiting to confirm that the node is gone from Consul's catalog");
   },
 };
 
@@ -87,7 +90,7 @@ export const registerNode: Flow = {
 
 function consulOf({ ports: { consul, externalNodes } }: Pass): Consul & ExternalNodes {
   if (!consul || !externalNodes)
-    throw new Error("the first step has checked that there is a Consul");
+    throw new Error("bug: no Consul client, although checkPreconditions passed");
   return { ...consul, ...externalNodes };
 }
 

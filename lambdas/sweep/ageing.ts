@@ -58,7 +58,7 @@ async function readImages({ ports, config }: Sweeper, look: Look): Promise<Dated
     const text = `${group} has no patching, and runs the image ${id} of ${date.toISOString().slice(0, 10)}`;
     const fix = imageId
       ? 'set a newer imageId, and run "drover deploy --roll"'
-      : 'run "drover deploy --roll", or give the group patching';
+      : 'run "drover deploy --roll", or configure patching for the group';
     return [{ kind: "image", date, text, fix }];
   });
   return (await Promise.all(images)).flat();
@@ -74,7 +74,12 @@ function releasesOf({ cluster, platform }: Config): Dated[] {
     const day = RELEASED_BY[release];
     if (!day) return [];
     return [
-      { kind: "release", date: new Date(day), text: `${release} is from ${day} or earlier`, fix },
+      {
+        kind: "release",
+        date: new Date(day),
+        text: `${release} was released on ${day} or earlier`,
+        fix,
+      },
     ];
   };
   const programs = PRODUCTS.flatMap((product) =>

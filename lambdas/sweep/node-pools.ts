@@ -69,7 +69,7 @@ async function checkGroup(
     const former = [...new Set([...(known ? [known.nodePool] : []), ...others.filter(isKnown)])];
     if (others.some(isKnown))
       await write(
-        `${group} names node pool ${nodePool}, and may keep its nodes in ${listed(former)}`,
+        `${group} is configured for node pool ${nodePool}; its existing nodes may stay in ${listed(former)}`,
       );
     return { group, nodePool, former: former.slice(0, MAX_REMEMBERED), reported: [] };
   }

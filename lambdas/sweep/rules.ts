@@ -76,7 +76,7 @@ function spotMarked({ marked, members }: Survey): Finding[] {
       about: `spot/${requestId}/${markedAt.toISOString()}`,
       once: true,
       deadlineAt: addSeconds(markedAt, SPOT_SECONDS),
-      why: `EC2 has marked its Spot request ${requestId}: it takes the instance back`,
+      why: `EC2 has marked its Spot request ${requestId} for interruption`,
     });
   });
 }
@@ -89,7 +89,7 @@ function instanceEnds(survey: Survey): Finding[] {
     return leaving(member, {
       reason: "state-change",
       about: `state-change/${instance.state}`,
-      why: `EC2 says ${instance.state}, and its group has it in service`,
+      why: `EC2 says ${instance.state}, but Auto Scaling still lists the instance as in service`,
     });
   });
 }
@@ -184,7 +184,7 @@ function recoveredAfterFailedJoin(survey: Survey): Finding[] {
       about: `late-join/${id}/cordoned`,
       once: true,
       needsJoinCordon: true,
-      why: "its node is cordoned since it failed to join, and its agents are healthy now",
+      why: "its node was cordoned after a failed join, and its agents are healthy now",
     };
   });
 }
@@ -221,7 +221,7 @@ function retained({ members }: Survey): Finding[] {
   return [...(members?.values() ?? [])].flatMap((member) => {
     const { lifecycleState: state } = member;
     if (lifecycleOf(state).hooks !== "retained") return [];
-    const why = `its group retains it in ${state}`;
+    const why = `Auto Scaling retains the instance in ${state}`;
     return leaving(member, { reason: "retained", about: "retained", once: true, why });
   });
 }
@@ -235,7 +235,7 @@ function leftOver(survey: Survey): Finding[] {
     const drainId = node.isOnlyDrained && droverDrain(node);
     const member = drainId && inService(survey, node.instanceId);
     if (!member) return [];
-    const why = "Drover has drained its node, but it is still in service";
+    const why = "Drover has drained the node, but the instance is still in service";
     return leaving(member, {
       reason: "left-over",
       about: `left-over/${drainId}`,

@@ -98,7 +98,11 @@ async function readList(
   const isValidAt = (at: Date) => list && secondsBetween(list.at, at) <= SERVICES_VALID_SECONDS;
   if (isValidAt(clock.now())) return list;
   if (!nodes || !report || isValidAt(report.at) || !(list || failure)) return undefined;
-  throw new PortError("sweep", "unavailable", failure ?? "scale-pools has stopped updating it");
+  throw new PortError(
+    "sweep",
+    "unavailable",
+    failure ?? "scale-pools has stopped updating the list",
+  );
 }
 
 type Period = NonNullable<ShortService[State]>;

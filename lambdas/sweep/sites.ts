@@ -111,7 +111,7 @@ export function straysAtSites(survey: Survey): Finding[] {
       about: `late-join/${since.toISOString()}/${Math.floor(seconds / RETRY_SECONDS)}`,
       once: true,
       why: hasNode
-        ? "Nomad hears the machine and Consul does not: it may have an old gossip key"
+        ? "the machine is ready in Nomad, but not alive in Consul: its gossip key may be outdated"
         : "the machine is registered with Systems Manager, and Nomad has no node of it",
     };
   });

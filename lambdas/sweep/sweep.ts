@@ -52,7 +52,10 @@ export async function startSweep(
     case "scheduled": {
       const seconds = secondsBetween(new Date(message.event.time), ports.clock.now());
       if (seconds <= OLD_SECONDS) return sweep(sweeper);
-      if (isAgain) throw new Error("this sweep failed or its function died; later ones have run");
+      if (isAgain)
+        throw new Error(
+          "this sweep failed or its function crashed; it is not retried, since a later sweep is due",
+        );
       return ports.log.info("the sweep was skipped because its message is too old", { seconds });
     }
     case "instance-refresh": {
@@ -61,7 +64,9 @@ export async function startSweep(
       return;
     }
     default:
-      throw new Error(`the sweep does not handle ${message.kind}: its rules are wrong`);
+      throw new Error(
+        `the sweep does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
+      );
   }
 }
 
@@ -156,7 +161,7 @@ const REPORTED: Partial<
 > = {
   Failed: { is: "failed", bad: true },
   Cancelled: { is: "was cancelled", bad: false },
-  "Rollback Started": { is: "is rolled back", bad: true },
+  "Rollback Started": { is: "is being rolled back", bad: true },
   "Rollback Succeeded": { is: "was rolled back", bad: false },
   "Rollback Failed": { is: "failed, and so did its rollback", bad: true },
 };

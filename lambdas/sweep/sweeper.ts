@@ -101,7 +101,7 @@ export function looking(
   return async (source, read) => {
     try {
       const left = secondsBetween(clock.now(), until);
-      if (left <= 0) throw new PortError("sweep", "unavailable", "no time was left for it");
+      if (left <= 0) throw new PortError("sweep", "unavailable", "the sweep ran out of time");
       const seconds = Math.min(left, SOURCE_SECONDS);
       return await within(limitedTo(seconds, clock, read), seconds);
     } catch (error) {
