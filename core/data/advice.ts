@@ -32,7 +32,7 @@ export function dataWarning(
   const stranded = strandedData(held, policy);
   const scheduledAt = stranded[0]?.scheduledAt;
   if (scheduledAt) {
-    const why = `AWS has scheduled an event for ${formatTime(scheduledAt)}. Auto Scaling replaces the instance then or earlier, which deletes ${describeData(stranded)}. Move it to a kept volume, EBS or EFS now`;
+    const why = `AWS has scheduled an event for ${formatTime(scheduledAt)}. Auto Scaling replaces the instance then or earlier, which deletes ${describeData(stranded)}. Move the data to a kept volume, EBS or EFS now`;
     return { why };
   }
   const left = stranded.filter(({ state }) => state !== "in-use");
@@ -61,7 +61,7 @@ function abandonedVolumeWarning(
   if (abandoned.length === 0) return undefined;
   const jobs = listed([...new Set(abandoned.map(jobName))]);
   return {
-    why: `Now running on another node, without the kept volume of this one: ${jobs}. Give the job a constraint that only this pool meets, as in drover docs database`,
+    why: `Now running on another node, without this node's kept volume: ${jobs}. Give the job a constraint that only this pool meets, as in drover docs database`,
   };
 }
 

@@ -106,7 +106,10 @@ export function returnBlocker(
   );
   if (pin) return blocked("pinned", `constraint ${pin.attribute} ${pin.operator} ${pin.value}`);
   if (strays.some((each) => isSameGroup(refOf(each), refOf(group))))
-    return blocked("kept-volume", "another node may take it: constrain it to its pool's node");
+    return blocked(
+      "kept-volume",
+      "Nomad could place it on another node: constrain the job to the volume's pool",
+    );
   if (!getsReplacement)
     return blocked("kept-volume", "this node gets no replacement: stop the job first");
   if (group.disk === "migrate")

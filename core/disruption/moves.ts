@@ -254,7 +254,8 @@ function missingCapacity(
   // A replacement that is placed late, or in another node pool, does not get its disk.
   const doubt = placement.unverified.find((demand) => demand.group === group);
   if (!doubt || group.disk !== "migrate") return undefined;
-  if (isRolling) return blocked("no-capacity", "its disk, unless the roll lifts its cordon");
+  if (isRolling)
+    return blocked("no-capacity", "its migrating disk, unless the roll uncordons other nodes");
   if (group.nodePool !== "all") return undefined;
   return blocked("unknown", `its disk may not reach the replacement (${doubt.what})`);
 }
@@ -361,7 +362,7 @@ const BLOCKERS: Readonly<Record<Blocker, (group: string, cause: string | undefin
   dependency: (group, cause) => `a replacement of ${group} needs ${cause}, which is failing`,
   degraded: (group) => `${group} lacks healthy replicas`,
   deployment: (group, cause) => `a moved replica of ${group} could get ${cause}`,
-  unknown: (group, cause) => `${group} can't be judged: ${cause}`,
+  unknown: (group, cause) => `${group} is not known to be safe to move: ${cause}`,
 };
 
 /** A blocker as a sentence, with the rule that would lift it. */

@@ -29,7 +29,7 @@ export async function obstacleInGroup(subject: Subject): Promise<Obstacle | unde
     return { why: `group ${group.name} has suspended ${suspended.join(", ")}` };
   }
   if (await ports.autoScaling.isRefreshing(group.name)) {
-    return { why: `an instance refresh of group ${group.name} runs` };
+    return { why: `an instance refresh of group ${group.name} is in progress` };
   }
   return obstacleAmongMembers(subject, group);
 }
@@ -44,7 +44,7 @@ function obstacleAmongMembers({ nodeId }: Subject, group: ScalingGroup): Obstacl
   );
   if (serving.length >= minSize - 1) return undefined;
   return {
-    why: `group ${name} would have fewer instances in service than it must have`,
+    why: `group ${name} would have fewer instances in service than its minimum size`,
     detail: `${serving.length} others are in service, and its minimum is ${minSize}`,
   };
 }

@@ -90,7 +90,7 @@ function whyNoNode({ group }: ServiceStatus, nodes: readonly ClusterNode[]): str
   return (
     describeAlternatives(group, hosts) ??
     whyInfeasible({ name: "[0]", group }, hosts[0]) ??
-    "no node has taken it"
+    "no node runs the job"
   );
 }
 

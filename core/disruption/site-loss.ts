@@ -36,7 +36,7 @@ export function siteLossOf(
   const outcome = survives ? "survives" : mayMove ? "moves" : "down";
   const cut = `a cut link to ${site.join.datacenter}`;
   const why = !mayMove
-    ? `its tasks run on during ${cut}, and Nomad restarts them afterwards`
+    ? `its tasks keep running during ${cut}, and Nomad restarts them afterwards`
     : hasData(group, site.disruption) && `during ${cut}, Nomad starts it again without its data`;
   return { outcome, advice: why && !group.hasDisconnect ? `${why}: add ${KEEP}` : undefined };
 }

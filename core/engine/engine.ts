@@ -191,7 +191,14 @@ export async function runSteps<
     const at = { step: name, ...(step.id && { stepId: step.id }) };
     const isLate = secondsLeft() < UPKEEP_SECONDS + STEP_SECONDS;
     if (isLate || (pass.now > yieldAt && !isUrgent())) {
-      return { ...at, result: waitFor(OUT_OF_TIME, 1, "the servers answer slowly") };
+      return {
+        ...at,
+        result: waitFor(
+          OUT_OF_TIME,
+          1,
+          "the servers answer slowly: Drover continues in its next invocation",
+        ),
+      };
     }
     pass.begin(name);
     const result = await reserving(UPKEEP_SECONDS, () => attempt(step));
@@ -393,7 +400,9 @@ async function fail<Stored extends WorkRecord, Pass extends WorkPass<Stored>>(
 ): Promise<undefined> {
   if (error instanceof LeaseLost) return undefined;
   pass.saw(`failed: ${error instanceof Error ? error.message : String(error)}`);
-  await work.whenFailed?.(pass).catch((cause) => pass.saw(`failed meanwhile, too: ${cause}`));
+  await work
+    .whenFailed?.(pass)
+    .catch((cause) => pass.saw(`the upkeep after that failure also failed: ${cause}`));
   const { tick } = pass.record;
   // SQS redelivers the message until this time. Afterwards the sweep resends the tick.
   const at = addSeconds(pass.now, REDELIVERY_SECONDS);
@@ -405,5 +414,9 @@ async function fail<Stored extends WorkRecord, Pass extends WorkPass<Stored>>(
 }
 
 function contended(subject: string): PortError {
-  return new PortError("dynamodb", "unavailable", `the record of ${subject} changes all the time`);
+  return new PortError(
+    "dynamodb",
+    "unavailable",
+    `the record of ${subject} can't be updated: too many concurrent writes`,
+  );
 }

@@ -130,7 +130,7 @@ async function checkOwnServices(
             ...move,
             how: "blocked",
             blocker: "last-replica",
-            cause: "shrinking may not restart it",
+            cause: "scale-in is not allowed to restart it",
           }
         : move,
     );
@@ -146,7 +146,8 @@ async function whyNeeded(pass: DrainPass): Promise<string | undefined> {
     const { jobType, outline } = allocation;
     if (jobType === "system") continue;
     const name = jobName(allocation);
-    if (isEmpty || jobType !== "service") return `job ${name} has come to the node`;
+    if (isEmpty || jobType !== "service")
+      return `Nomad has placed job ${name} on the node meanwhile`;
     if (rulesFor(outline, policies.disruption).keepNode) {
       return `job ${name} keeps its node, by ${KEEP_NODE_META_KEY} or a rule`;
     }
@@ -159,7 +160,10 @@ function tooLate(pass: DrainPass): Obstacle | undefined {
   const isLate = pass.plan.intents.every((intent) => isLastMoment(intent, pass));
   if (!isLate || !isIn(pass, "pending")) return undefined;
   const { why, detail } = pass.record.waiting ?? {};
-  return { why: `it could not begin in time${why ? `: ${why}` : ""}`, ...(detail && { detail }) };
+  return {
+    why: `the drain could not begin in time${why ? `: ${why}` : ""}`,
+    ...(detail && { detail }),
+  };
 }
 
 /** Waits for the obstacle to clear, and gives up the intents whose time has run out. */

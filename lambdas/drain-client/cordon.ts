@@ -76,7 +76,7 @@ const ABSENT_SECONDS = 30;
 const ABSENT = "node-absent";
 
 const UNKNOWN_NODE =
-  "Nomad has a node that belongs to no known instance and may be this one's: drain it by hand, and set meta.instance_id of its client";
+  "a Nomad node that belongs to no known instance may run on this instance: drain that node by hand, and set meta.instance_id in its client configuration";
 
 // Tasks may still run on a missing node: somebody may have purged the node, or restored the servers from a snapshot.
 async function nodeIsMissing(pass: DrainPass): Promise<StepResult> {
@@ -87,7 +87,7 @@ async function nodeIsMissing(pass: DrainPass): Promise<StepResult> {
       return waitFor(
         ABSENT,
         ABSENT_SECONDS / 3,
-        "Nomad has no node of this instance: Drover asks again",
+        "Nomad has no node of this instance: Drover asks again, in case its client re-registers",
       );
     }
     if (!isOver(pass) && (await mayHaveUnknownNode(pass))) return awaitNode(pass, UNKNOWN_NODE);
@@ -103,7 +103,7 @@ async function nodeIsMissing(pass: DrainPass): Promise<StepResult> {
     pass.saw(`${fate} and its Nomad node is gone: nothing runs on it`);
     // Nomad has dropped the node's allocations too, so the effect of a running drain on its jobs is unknown.
     if (isIn(pass, "draining", "empty"))
-      advance(pass, { cutShort: { at: pass.now, why: "the end of its drain was not seen" } });
+      advance(pass, { cutShort: { at: pass.now, why: "Drover did not see the drain finish" } });
     advance(pass, { emptyAt: pass.now, arrivedAt: pass.now });
     return next;
   }
@@ -184,7 +184,7 @@ function yieldToOperator({ record, now }: DrainPass): StepResult {
   if (secondsBetween(ineligibleAt, now) < STALE_SECONDS)
     return again(5, "Nomad does not show yet that the node is ineligible");
   const then = replacedAt
-    ? "but Auto Scaling was told before to replace its instance"
+    ? "but Drover had already told Auto Scaling to replace the instance"
     : "so its instance stays";
   return finish("cancelled", `an operator made the node eligible again, ${then}`);
 }
@@ -225,7 +225,8 @@ async function markIneligible(
 const PAUSE = { maxSeconds: 3, share: 1 / 40 };
 /** With thousands of nodes, the last is cordoned after about ten seconds (`npm run bench -- interruptions`). */
 const CROWD_PAUSE = { maxSeconds: 12, share: 1 / 9 };
-const OTHERS_FIRST = "other nodes that have to leave become ineligible before it drains";
+const OTHERS_FIRST =
+  "delaying the drain a few seconds, so that other terminating nodes are cordoned first";
 
 /** The pause is at least a second, and no more than a share of the time until the deadline. */
 function pauseSeconds({ record, isCrowded }: Pass, since: Date): number {

@@ -116,7 +116,7 @@ async function observe(pass: DrainPass): Promise<Observation | StepResult> {
   const group = member?.group ?? instance?.group ?? pass.record.group;
   const foreign = group
     ? explainForeignGroup(pass, group)
-    : "no group has the instance, and nothing says that it was in one of Drover's groups";
+    : "the instance is in no Auto Scaling group, and is not known to have been in one of Drover's groups";
   if (foreign) return finish("not-ours", foreign);
   const disagree = member ? !instance : instance?.state === "running" && !pass.hookCompleted;
   if (disagree && pass.secondsWaitedFor(DISAGREEMENT) === 0) {
@@ -233,13 +233,13 @@ async function instanceIsGone(pass: Pass, member: GroupInstance | undefined): Pr
       noteUnknownToEc2(pass);
       return again(
         SECOND_LOOK_SECONDS,
-        "EC2 does not know the instance: Drover asks again to be sure",
+        "EC2 does not know the instance: Drover asks again before it removes the node",
       );
     }
     const isUp = (await findInstanceNodes(pass)).some((node) => !isDownOrDisconnected(node));
     if (isUp || (await readConsul(pass)).signs.consul === "alive") {
       const why =
-        "EC2 does not know the instance, but its agents are alive: it may be another account's";
+        "EC2 does not know the instance, but its agents are alive: it may belong to another AWS account";
       return finish("cancelled", why);
     }
   }
@@ -260,7 +260,7 @@ async function apply(pass: DrainPass, seen: Observation): Promise<StepResult> {
   if (refusal) return refusal;
   if (pass.isVerified && pass.lifecycle) noteLifecycle(pass, seen.lifecycle.name);
   for (const { intent, why } of kept.length > 0 ? dropped : []) {
-    pass.saw(`${intent.reason} is no reason any more: ${why}`);
+    pass.saw(`the reason ${intent.reason} no longer applies: ${why}`);
   }
   replan(
     pass,

@@ -68,7 +68,7 @@ async function adopt(
   const by = isOwnDrain(pass, node) && !isProlonged ? "drover" : "operator";
   if (by === "operator" && known?.by !== by) {
     const end = forceAt ? `until ${formatTime(forceAt)}` : "without a deadline";
-    pass.saw(`an operator already drains the node ${end}: Drover waits for that drain`);
+    pass.saw(`an operator is already draining the node ${end}: Drover waits for that drain`);
   }
   const isVoluntary = pass.plan.class === "voluntary";
   if (by === "drover" && running.deadlineNanoseconds === 0 && !isVoluntary) {
@@ -81,7 +81,7 @@ async function adopt(
   const isLate = known
     ? secondsBetween(deadlineAt, known.forDeadlineAt) > EARLIER_BY_SECONDS
     : secondsBetween(await forcedEnd(pass, node, startedAt), forceAt) > EARLIER_BY_SECONDS;
-  return isLate ? startDrain(pass, node, "moved the drain's deadline forward") : next;
+  return isLate ? startDrain(pass, node, "shortened the drain") : next;
 }
 
 /** Stores a drain that was found in Nomad. @param forceAt Nomad's deadline for Drover's own drain. */
@@ -128,7 +128,12 @@ async function stopInTime(pass: DrainPass, node: NomadNode): Promise<StepResult>
   if (pass.plan.class !== "forced") return next;
   const endsAt = await forcedEnd(pass, node, pass.record.createdAt);
   if (pass.now < endsAt) return next;
-  return startDrain(pass, node, "drained the node, since its instance ends", endsAt);
+  return startDrain(
+    pass,
+    node,
+    "drained the node, since its instance is about to terminate",
+    endsAt,
+  );
 }
 
 async function forcedEnd(pass: Pass, node: NomadNode, since: Date): Promise<Date> {

@@ -23,7 +23,7 @@ const TOO_NARROW =
   'so an empty list of allocations proves nothing: its policies need namespace "*" { capabilities = ["read-job"] }, and no narrower rule for another namespace';
 
 const SILENT =
-  "Nomad gets no heartbeats from the node, but EC2 says that its instance runs: tasks may still be stopping";
+  "Nomad gets no heartbeats from the node, but EC2 says that its instance is running: tasks may still be stopping";
 
 const GIVEN_UP =
   "Nomad gets no heartbeats from the node, and none of its tasks can still be stopping";
@@ -183,10 +183,10 @@ function describeOperatorOverride(pass: DrainPass): string | undefined {
   if (!node || !drain || pass.plan.class !== "forced") return undefined;
   const isCancelled = !node.drain && node.lastDrain?.status === "canceled";
   if (!isCancelled && !node.eligible && drain.by !== "operator") return undefined;
-  const undone = node.eligible ? "has made the node eligible again" : "drains the node";
+  const undone = node.eligible ? "has made the node eligible again" : "is draining the node";
   const wish = isCancelled ? "has cancelled the drain" : undone;
   const end = formatTime(record.deadlineAt);
-  return `an operator ${wish}, but the instance ends at ${end}: Drover stops what still runs shortly before`;
+  return `an operator ${wish}, but the instance ends at ${end}: Drover stops the remaining tasks shortly before then`;
 }
 
 /** A drain counts as stuck this long after its last task has stopped. Drover then resends the drain, every `REPEAT_SECONDS`. */
@@ -259,7 +259,7 @@ function noteStopped(
   for (const allocation of remaining) before.delete(shortId(allocation));
   for (const { id, name, clientStatus } of allocations) {
     if (!before.has(shortId({ id }))) continue;
-    const end = clientStatus === "lost" ? "is given up" : "has stopped";
+    const end = clientStatus === "lost" ? "is no longer waited for" : "has stopped";
     pass.saw(`${name} (${shortId({ id })}) ${end}: ${clientStatus}`);
   }
 }

@@ -82,7 +82,7 @@ export const awaitReplacements: DrainStep = {
     if (open.length > 0 && !isDownOrDisconnected(node)) {
       if (!pass.pastDeadline) return waitForReplacements(pass, open);
       noteStopped(pass, allocations);
-      return giveUpOn(pass, open, `the time ran out for ${namesOf(open.map(({ from }) => from))}`);
+      return giveUpOn(pass, open, `timed out waiting for ${namesOf(open.map(({ from }) => from))}`);
     }
     noteUnfinished(pass, open);
     noteStopped(pass, allocations);
@@ -334,7 +334,7 @@ async function handleDrainTimeout(
   left: readonly Allocation[],
   open: readonly Replacement[],
 ): Promise<StepResult> {
-  const why = `the time ran out for ${namesOf([...left, ...open.map(({ from }) => from)])}`;
+  const why = `timed out waiting for ${namesOf([...left, ...open.map(({ from }) => from)])}`;
   if (open.length > 0) return giveUpOn(pass, open, why);
   const waiting = left.filter(({ desiredStatus }) => desiredStatus === "run");
   const batch = waiting.filter((each) => each.jobType !== "service" && !isAccepted(pass, each));
@@ -344,7 +344,7 @@ async function handleDrainTimeout(
   // Batch jobs may run until the plan's deadline.
   advance(pass, { extendedUntil: pass.plan.deadlineAt });
   if (pass.pastDeadline) return abort(pass, why);
-  return again(BATCH_PAUSE_SECONDS, `batch jobs may finish first: ${namesOf(batch)}`);
+  return again(BATCH_PAUSE_SECONDS, `letting batch jobs finish first: ${namesOf(batch)}`);
 }
 
 /**
@@ -367,7 +367,9 @@ async function mayBeForced(
 function waitForReplacements(pass: Pass, open: readonly Replacement[]): StepResult {
   const fetching = open.filter(isFetching);
   const [what, some] =
-    fetching.length > 0 ? ["still fetch their disks", fetching] : ["are not healthy yet", open];
+    fetching.length > 0
+      ? ["are still copying their disks", fetching]
+      : ["are not healthy yet", open];
   return again(
     pass.policy.pollSeconds,
     whyUnread(some) ?? `replacements ${what}: ${namesOf(some.map(({ from }) => from))}`,

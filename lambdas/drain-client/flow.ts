@@ -253,7 +253,7 @@ function extendHoldDuringOutage(pass: DrainPass): boolean {
   if (now >= extendedUntil) return false;
   advance(pass, { extendedUntil });
   if (pass.pastDeadline) return false;
-  pass.saw(`Nomad can't be used: the instance is held until ${formatTime(extendedUntil)}`);
+  pass.saw(`Nomad is unavailable: the instance is held until ${formatTime(extendedUntil)}`);
   return true;
 }
 
@@ -271,6 +271,6 @@ function forcedEnding(pass: Pass): Finish<Outcome> {
     return finish("cut-short", "the instance ended before its node was known to be empty");
   }
   const outcome = neverJoined ? "never-joined" : hasActed ? "drained" : "instance-gone";
-  const how = mode === "observe" ? "nothing was changed" : "nothing is left of it";
+  const how = mode === "observe" ? "nothing was changed" : "Drover has cleaned up after it";
   return finish(outcome, `the instance is gone, and ${how}`);
 }

@@ -19,7 +19,8 @@ export const followInstance: Step = {
     if (pass.instanceEnds) return next;
     if (hooks === "retained") return endRetained(pass);
     if (pass.record.intents.some(({ reason }) => reason === "root-volume-hook")) {
-      if (stage === "replacing-root-volume") return again(5, "its root volume is being replaced");
+      if (stage === "replacing-root-volume")
+        return again(5, "the instance's root volume is being replaced");
       if (stage === "in-service" || stage === "root-volume-replaced") return rejoin(pass);
     }
     // In a warm pool of stopped instances, the machine is off, and its node is removed like a terminated instance's.
@@ -54,7 +55,7 @@ async function endRetained(pass: Pass): Promise<StepResult> {
   ports.metrics.count(METRICS.retained);
   return finish(
     "reported",
-    "its group retains it: it costs money and runs nothing until somebody terminates it",
+    "the Auto Scaling group retains the instance, which costs money and runs nothing until you terminate it",
   );
 }
 
@@ -70,7 +71,11 @@ async function rejoin(pass: Pass): Promise<StepResult> {
       !VOLUNTARY_REASONS.has(reason) &&
       pass.now < addSeconds(deadlineAt, LATE_SECONDS),
   );
-  if (mayEnd) return again(5, "the instance may still end: Drover waits to see before it joins");
+  if (mayEnd)
+    return again(
+      5,
+      "the instance may still be terminated: Drover delays its rejoin until the event's deadline has passed",
+    );
   return (await purgeFormerNodes(pass)) ?? handToJoinClient(pass);
 }
 
@@ -102,6 +107,6 @@ async function handToJoinClient(pass: Pass): Promise<StepResult> {
     await pass.ports.hints.send("join-client", [{ nodeId, hint }]);
     return "done";
   });
-  const why = "it has a new root volume, and its former node is removed";
+  const why = "the instance has a new root volume, and its former Nomad node is removed";
   return finish("root-volume-replaced", done === "held back" ? "nothing was changed" : why);
 }

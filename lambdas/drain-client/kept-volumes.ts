@@ -39,7 +39,7 @@ export const awaitBatchJobs: DrainStep = {
       (each) => each.jobType.endsWith("batch") && isLive(each) && !isAccepted(pass, each),
     );
     if (batch.length === 0) return next;
-    const why = `batch jobs may finish before the services with kept volumes stop: ${listed([...new Set(batch.map(jobName))])}`;
+    const why = `batch jobs have to finish before the services with kept volumes stop: ${listed([...new Set(batch.map(jobName))])}`;
     advance(pass, { extendedUntil: pass.plan.deadlineAt });
     return pass.pastDeadline ? abort(pass, why) : again(BATCH_PAUSE_SECONDS, why);
   },

@@ -25,7 +25,7 @@ export const surge: DrainStep = {
     const node = nodeToPrepare(pass);
     const why = node && !isPrepared(pass) && (await raiseCounts(pass, node));
     if (!why) return next;
-    if (pass.pastDeadline) return abort(pass, `the time ran out: ${why}`);
+    if (pass.pastDeadline) return abort(pass, `timed out: ${why}`);
     return waitFor(PREPARING, pass.policy.pollSeconds, why);
   },
 };

@@ -162,7 +162,7 @@ async function endAsDecided(
   if (!pass.plan.intents.some(({ reason }) => reason === "health"))
     return conclude(pass, outcome, why);
   await releaseSlot.run(pass);
-  const then = `${why}; it acts again shortly before EC2 makes its scheduled change`;
+  const then = `${why}; Drover tries again shortly before EC2's scheduled event`;
   return (await restoreCounts(pass)) ?? again(SCHEDULED_PAUSE_SECONDS, then);
 }
 
@@ -247,7 +247,7 @@ export const release: DrainStep = {
   async run(pass) {
     const isAsked = pass.plan.intents.some(({ asked }) => asked?.action === "release");
     const isWithdrawn = pass.plan.intents.some(({ key }) => isWithdrawal(key));
-    const lapse = isWithdrawn ? "the run has withdrawn its request" : "the requested time is over";
+    const lapse = isWithdrawn ? "the run has withdrawn its request" : "the request has expired";
     const why = isAsked ? "an operator has released the node" : lapse;
     const { otherNodes = [] } = pass.record.progress;
     // Only an explicit release undoes somebody else's cordon or drain.
@@ -265,7 +265,7 @@ export const release: DrainStep = {
       return conclude(pass, "released", why);
     }
     if (!node) return conclude(pass, "cancelled", `${why}, but Nomad has no such node`);
-    const cause = pass.mode === "observe" ? "the mode is observe" : "somebody else has made it so";
-    return conclude(pass, "cancelled", `${why}, but it stays ineligible: ${cause}`);
+    const cause = pass.mode === "observe" ? "the mode is observe" : "somebody else has cordoned it";
+    return conclude(pass, "cancelled", `${why}, but the node stays ineligible: ${cause}`);
   },
 };

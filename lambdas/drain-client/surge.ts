@@ -178,7 +178,7 @@ export async function restoreCount(
   return undefined;
 }
 
-const MAY_REVERT = "may still return to its raised count by auto_revert";
+const MAY_REVERT = "may still be reverted to 2 replicas by auto_revert";
 
 async function scaleBack(pass: Pass, surge: Surge, service: Service): Promise<string | undefined> {
   const { nomad } = pass.ports;

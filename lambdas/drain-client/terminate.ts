@@ -27,7 +27,7 @@ export const finishAction: DrainStep = {
     const wait = await restoreCounts(pass);
     if (wait) return wait;
     if (plan.action === "drain") {
-      const why = "its node is empty; the instance stays, by the group's policy";
+      const why = "the node is empty; the instance stays, by the group's policy";
       return hold(pass) ?? holdForMaintenance(pass, why) ?? handOver(pass, "drained", why);
     }
     if (state.phase === "evacuated") return terminate(pass, state);
@@ -47,7 +47,7 @@ export const holdCordon: DrainStep = {
     if (!ineligibleAt) return finish("gave-up", gaveUp?.why ?? "the instance has no Nomad node");
     return (
       hold(pass) ??
-      handOver(pass, "cordoned", "it is ineligible and not drained, by the group's policy")
+      handOver(pass, "cordoned", "the node is cordoned and not drained, by the group's policy")
     );
   },
 };
@@ -67,7 +67,7 @@ export const reportLeftOver: DrainStep = {
     }
     if (!record.progress.ineligibleAt) pass.ports.metrics.count(METRICS.leftOver);
     if (plan.action !== "ignore" && !(await isKept(pass))) return next;
-    return conclude(pass, "reported", "its node was drained, but the instance is still in service");
+    return conclude(pass, "reported", "the node was drained, but its instance is still in service");
   },
 };
 
@@ -94,7 +94,7 @@ function hold(pass: DrainPass): StepResult | undefined {
   if (pass.mode !== "act")
     return finish(
       "released",
-      `nothing was changed: it would be cordoned until ${formatTime(holdUntil)}`,
+      `nothing was changed: the node would be cordoned until ${formatTime(holdUntil)}`,
     );
   advance(pass, { keptUntil: holdUntil });
   const pause = isHybrid(pass.record.nodeId) ? SITE_PAUSE_SECONDS : HOLD_PAUSE_SECONDS;
@@ -144,7 +144,7 @@ async function terminate(pass: DrainPass, _proof: Evacuated): Promise<StepResult
       return cancel(pass, "cancelled", "the instance is protected from scale-in");
     }
     if (isScaleIn && !decremented)
-      return cancel(pass, "cancelled", `group ${group.name} has its minimum size`);
+      return cancel(pass, "cancelled", `group ${group.name} is at its minimum size`);
   }
   const obstacle = isScaleIn ? undefined : await obstacleInGroup(pass);
   if (obstacle) return waitUntilOver(pass, obstacle);

@@ -80,11 +80,11 @@ function refuteIntent(
   }
   if (isEnding(lifecycle) && intent.confirmed) return undefined;
   if (!isAutoScalingIntent(intent)) return refuteEc2Intent(intent, seen, context);
-  if (!isEnding(lifecycle)) return "the instance does not leave";
+  if (!isEnding(lifecycle)) return "the instance is not terminating";
   // An instance has at most one lifecycle action for each hook.
   const isNewer = ({ hook }: Intent): boolean =>
     hook?.name === intent.hook?.name && (hook?.since ?? 0) > (intent.hook?.since ?? 0);
-  return all.some(isNewer) ? "there is a newer event about its hook" : undefined;
+  return all.some(isNewer) ? "there is a newer event for the same lifecycle hook" : undefined;
 }
 
 function refuteEc2Intent(intent: Intent, seen: Observation, context: Context): string | undefined {
@@ -101,7 +101,7 @@ function refuteEc2Intent(intent: Intent, seen: Observation, context: Context): s
     return isUp ? `EC2 says ${instance.state}` : undefined;
   }
   const isSettled = secondsBetween(intent.receivedAt, context.now) >= SETTLE_SECONDS;
-  return isServing && isSettled ? "the instance was stopped, and runs again" : undefined;
+  return isServing && isSettled ? "the instance was stopped, and is running again" : undefined;
 }
 
 /** EC2 may take an instance back a little later than announced. */
@@ -116,19 +116,20 @@ function refuteInterruptionWarning(
   { now, progress }: Context,
 ): string | undefined {
   const isSpot = reason === "spot-interruption";
-  if (isSpot && lifeCycle !== "spot") return "it is no Spot instance";
+  if (isSpot && lifeCycle !== "spot") return "the instance is not a Spot instance";
   if (!isSpot && (lifeCycle === "on-demand" || lifeCycle === "spot")) {
-    return "its capacity is not reserved for a limited time";
+    return "the instance is not in a time-limited capacity reservation";
   }
   const late = secondsBetween(isSpot ? addSeconds(occurredAt, SPOT_SECONDS) : deadlineAt, now);
   if (confirmed && progress.drain) {
-    const why = "EC2 announced that it would take the instance back, but it is still in service";
+    const why =
+      "EC2 announced that it would reclaim the instance, but the instance is still in service";
     return isServing && late > PATIENCE_SECONDS ? why : undefined;
   }
   if (late < LATE_SECONDS) return undefined;
   return isSpot
-    ? "the two minutes of its Spot warning are over"
-    : "the time of its capacity warning is over";
+    ? "the two minutes of the Spot warning have passed"
+    : "the capacity reservation's interruption warning has expired";
 }
 
 function refuteVoluntaryIntent(
@@ -138,22 +139,23 @@ function refuteVoluntaryIntent(
 ): string | undefined {
   const { lifecycle, instance, scheduledAt } = seen;
   const { reason, scaleIn } = intent;
-  if (reason === "health" && scheduledAt === null) return "EC2 has nothing scheduled for it";
+  if (reason === "health" && scheduledAt === null)
+    return "EC2 has no scheduled event for the instance";
   if (isEnding(lifecycle)) return undefined;
   if (lifecycle.stage !== "in-service" && !context.progress.ineligibleAt) {
     return "the instance is not in service";
   }
   if (reason === "health" && scheduledAt && scheduledAt <= context.now) {
     const isForcing = context.progress.planClass === "maintenance";
-    const why = "EC2 has already begun what was scheduled: Drover forces nothing for it";
+    const why = "EC2's scheduled event has already begun: Drover does not force a drain";
     return !isForcing && isLastMoment(intent, context) ? why : undefined;
   }
   if (reason === "rebalance" && instance && instance.lifeCycle !== "spot") {
-    return "it is no Spot instance";
+    return "the instance is not a Spot instance";
   }
-  if (reason === "replace" && seen.isHealthy) return "its node is healthy again";
+  if (reason === "replace" && seen.isHealthy) return "the node is healthy again";
   if (reason === "left-over" && seen.isDrained === false) {
-    return "its node is not one that Drover has drained";
+    return "the node is eligible, or Drover did not drain it";
   }
   if (scaleIn && seen.isUnneeded === false) return "scale-pools no longer asks to remove the node";
   return undefined;
@@ -170,7 +172,9 @@ function checkSuperseded(
   if (progress.replacedAt) return undefined;
   if (scaleIn && others.length > 0) return "there is another reason to drain the node";
   const isOver = asked?.action === "release" || (asked?.until && asked.until <= now);
-  return isOver && hasForcedReason({ intents: others }) ? "the instance has to end" : undefined;
+  return isOver && hasForcedReason({ intents: others })
+    ? "a forced drain takes precedence"
+    : undefined;
 }
 
 /** Updates the deadline of a scheduled change from EC2. If the change has begun during its drain, the deadline stays. */

@@ -106,7 +106,10 @@ async function handleRecord(
       (error: unknown) => {
         if (message.kind !== "scheduled" || !(error instanceof MissingParameter)) throw error;
         // No retry is needed, since the schedule sends another message. If the CA stays missing, `sweep-not-running` fires.
-        logger.warn("the servers' CA is not there yet", { messageId, reason: error.message });
+        logger.warn("the servers' CA certificate is not in Parameter Store yet", {
+          messageId,
+          reason: error.message,
+        });
       },
     );
   } catch (error) {
@@ -142,7 +145,7 @@ export function observe(): Observability {
 export const within: Within = async (work, seconds) => {
   const { promise: tooLate, reject } = Promise.withResolvers<never>();
   const timer = setTimeout(
-    () => reject(new PortError("time", "unavailable", `it took longer than ${seconds} s`)),
+    () => reject(new PortError("time", "unavailable", `timed out after ${seconds} s`)),
     seconds * 1_000,
   );
   try {
