@@ -14,11 +14,11 @@ export function describeAlternatives(group: TaskGroup, nodes: readonly Host[]): 
     );
   let left = fitting(nodes, { nodePool: group.nodePool });
   if (left.length === 0) return undefined;
-  for (const { asked, wish, has } of requirementsOf(group)) {
+  for (const { asked, description, has } of requirementsOf(group)) {
     const fit = fitting(left, asked);
     if (fit.length === 0) {
       const values = [...new Set(left.flatMap(has))].sort();
-      return `it asks for ${wish}, and the nodes have ${listed(values) || "none"}`;
+      return `it asks for ${description}, and the nodes have ${listed(values) || "none"}`;
     }
     left = fit;
   }
@@ -40,7 +40,7 @@ const ANY: Partial<TaskGroup> = {
 
 interface Requirement {
   readonly asked: Partial<TaskGroup>;
-  readonly wish: string;
+  readonly description: string;
   /** The node's values for this requirement. */
   readonly has: (host: Host) => readonly string[];
 }
@@ -56,30 +56,30 @@ function requirementsOf({
   return [
     {
       asked: { datacenters },
-      wish: `datacenter ${datacenters.join(" or ")}`,
+      description: `datacenter ${datacenters.join(" or ")}`,
       has: property("node.datacenter"),
     },
     ...drivers.map((driver) => ({
       asked: { drivers: [driver] },
-      wish: `driver ${driver}`,
+      description: `driver ${driver}`,
       has: (host: Host) => host.drivers,
     })),
     ...hostNetworks.map((name) => ({
       asked: { hostNetworks: [name] },
-      wish: `host network ${name}`,
+      description: `host network ${name}`,
       has: (host: Host) => hostNetworksOf(host) ?? [],
     })),
     ...constraints.map((constraint) => {
       const { attribute, operator, value } = constraint;
       const name = (attribute.startsWith("${") ? attribute : value).slice(2, -1);
-      const wish = `${attribute} ${operator} ${value}`.trim();
-      return { asked: { constraints: [constraint] }, wish, has: property(name) };
+      const description = `${attribute} ${operator} ${value}`.trim();
+      return { asked: { constraints: [constraint] }, description, has: property(name) };
     }),
     ...volumes
       .filter(({ perAlloc, sticky }) => !perAlloc && !sticky)
       .map((volume) => ({
         asked: { volumes: [volume] },
-        wish: `host volume ${volume.source}`,
+        description: `host volume ${volume.source}`,
         has: (host: Host) =>
           host.volumes.map(({ name, readOnly }) => (readOnly ? `${name} (read-only)` : name)),
       })),

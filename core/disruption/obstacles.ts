@@ -9,14 +9,14 @@ const NEEDED_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealth
 /**
  * What blocks a voluntary replacement of this node: an outage, or the state of its group. Checked before each action, because
  * both can change.
- * @param isTrial the breaker has let the node through, although too much of its pool is unhealthy.
+ * @param isBreakerRetry the breaker has let the node through, although too much of its pool is unhealthy.
  * @returns undefined if nothing blocks the replacement.
  */
 export async function obstacleTo(
   subject: Subject,
-  isTrial: boolean,
+  isBreakerRetry: boolean,
 ): Promise<Obstacle | undefined> {
-  return (await (isTrial ? serverOutage : outage)(subject)) ?? obstacleInGroup(subject);
+  return (await (isBreakerRetry ? serverOutage : outage)(subject)) ?? obstacleInGroup(subject);
 }
 
 /** What in the node's group blocks its replacement. */

@@ -13,18 +13,18 @@ export interface Plan {
   /**
    * - `forced`: AWS ends the instance.
    * - `maintenance`: the last moment before a change that AWS has scheduled.
-   * - `repair`: healing has given the node up. It keeps to the budget, but its drain has a deadline.
+   * - `repair`: healing has given up on the node. The drain respects the disruption budget, but has a deadline.
    * - `voluntary`: everything else. It is cancelled rather than harm a job.
    */
   readonly class: "forced" | "maintenance" | "repair" | "voluntary";
   readonly action: NodeAction | "scale-in" | "uncordon";
   /** The intents that it acts for. */
   readonly intents: readonly Intent[];
-  /** Until when it may wait, as long as its drain has not begun. */
+  /** How long the plan may wait for its drain to begin. */
   readonly deadlineAt: Date;
-  /** When AWS takes the instance, whatever holds it. */
+  /** When AWS stops or terminates the instance, regardless of lifecycle hooks. */
   readonly endsAt?: Date | undefined;
-  /** It waits for a maintenance window, which opens then. */
+  /** When the maintenance window opens, if the plan waits for one. */
   readonly startAfter?: Date | undefined;
   /** An operator has asked to keep the node cordoned until then. */
   readonly holdUntil?: Date | undefined;
@@ -37,7 +37,7 @@ interface Circumstances {
   readonly now: Date;
   /** AWS shows that the instance ends, although no intent may say so yet. */
   readonly isEnding?: boolean;
-  /** Work that began within a maintenance window may go on after it. */
+  /** An operation that began within a maintenance window may continue after the window closes. */
   readonly cordonedAt?: Date | undefined;
 }
 
@@ -119,7 +119,7 @@ export function isIgnored(intent: Intent, policies: Policies): boolean {
   return intent.reason !== "left-over" && actionOf(intent, policies) === "ignore";
 }
 
-/** Whether somebody else than Drover has a reason to end the instance. */
+/** Whether an intent forces the drain, because AWS or somebody else ends the instance. */
 export function hasForcedReason({ intents }: Pick<NodeItem, "intents">): boolean {
   return intents.some(({ reason }) => !VOLUNTARY_REASONS.has(reason));
 }

@@ -24,7 +24,7 @@ import { cancel, conclude, undoCordon } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn, reset } from "./state.ts";
 
 /** Maximum delay between passes before a maintenance window, since AWS may postpone the scheduled change meanwhile. */
-const LONGEST_PAUSE_SECONDS = 900;
+const MAX_PAUSE_SECONDS = 900;
 const OBSTACLE_PAUSE_SECONDS = 30;
 
 /**
@@ -41,7 +41,7 @@ export const admit: DrainStep = {
     if (plan.startAfter) {
       await undoCordon(pass);
       await releaseSlot.run(pass);
-      const seconds = Math.min(secondsBetween(pass.now, plan.startAfter), LONGEST_PAUSE_SECONDS);
+      const seconds = Math.min(secondsBetween(pass.now, plan.startAfter), MAX_PAUSE_SECONDS);
       const why = `the drain begins at ${formatTime(plan.startAfter)}, in the maintenance window`;
       return again(seconds, why);
     }
@@ -65,7 +65,7 @@ export async function readmit(pass: DrainPass): Promise<StepResult | undefined> 
 
 async function checkAdmission(pass: DrainPass, known?: Obstacle): Promise<StepResult | undefined> {
   const inCluster = drains(pass.plan)
-    ? (known ?? (await obstacleTo(pass, isBreakersTrial(pass))))
+    ? (known ?? (await obstacleTo(pass, isBreakerRetry(pass))))
     : undefined;
   if (!inCluster && planSlot(pass)) return again(0, PERSIST_BEFORE_ACTING);
   // A dry run shows the moves of the services whatever else blocks the node.
@@ -89,8 +89,8 @@ async function checkAdmission(pass: DrainPass, known?: Obstacle): Promise<StepRe
   return waitFor(pass, obstacle, inCluster ? OBSTACLE_PAUSE_SECONDS : slotPauseSeconds(pass));
 }
 
-/** Whether the circuit breaker has allowed healing's replacement as a trial, although too much of the pool is unhealthy. */
-function isBreakersTrial({ record: { intents, progress } }: DrainPass): boolean {
+/** Whether the circuit breaker has allowed healing's replacement as a retry, although too much of the pool is unhealthy. */
+function isBreakerRetry({ record: { intents, progress } }: DrainPass): boolean {
   return progress.heal?.isLetThrough === true && intents.some(({ reason }) => reason === "replace");
 }
 

@@ -50,14 +50,14 @@ export const findEndingNode: DrainStep = {
   ...findNode,
   async run(pass) {
     const result = await findNode.run(pass);
-    const isRefilled = pass.node?.eligible && pass.record.progress.emptyAt && !isOver(pass);
+    const isRefilled = pass.node?.eligible && pass.record.progress.emptyAt && !isPastHooks(pass);
     if (isRefilled && pass.mode === "act") reset(pass, "cordoned");
     return result;
   },
 };
 
 /** Whether the instance has passed its hooks or is shutting down. */
-function isOver({ hookCompleted, instanceEnds }: Pass): boolean {
+function isPastHooks({ hookCompleted, instanceEnds }: Pass): boolean {
   return hookCompleted || instanceEnds;
 }
 
@@ -83,19 +83,24 @@ async function nodeIsMissing(pass: DrainPass): Promise<StepResult> {
   const { nomadNodeId, progress } = pass.record;
   if (progress.neverJoined || progress.arrivedAt) return next;
   if (!nomadNodeId) {
-    if (!isOver(pass) && !pass.pastDeadline && pass.secondsWaitedFor(ABSENT) < ABSENT_SECONDS) {
+    if (
+      !isPastHooks(pass) &&
+      !pass.pastDeadline &&
+      pass.secondsWaitedFor(ABSENT) < ABSENT_SECONDS
+    ) {
       return waitFor(
         ABSENT,
         ABSENT_SECONDS / 3,
         "Nomad has no node of this instance: Drover asks again, in case its client re-registers",
       );
     }
-    if (!isOver(pass) && (await mayHaveUnknownNode(pass))) return awaitNode(pass, UNKNOWN_NODE);
+    if (!isPastHooks(pass) && (await mayHaveUnknownNode(pass)))
+      return awaitNode(pass, UNKNOWN_NODE);
     pass.saw("Nomad has no node of this instance: there is nothing to drain");
     noteNeverJoined(pass);
     return next;
   }
-  if (isOver(pass)) return next;
+  if (isPastHooks(pass)) return next;
   // Drover purges the nodes of terminated instances itself, sometimes before Auto Scaling's hook event arrives.
   const isDead = progress.heal?.purgedNodeId === nomadNodeId;
   if (isDead || (await pass.ports.compute.instance(pass.instanceId))?.state === "terminated") {
@@ -126,7 +131,7 @@ export const cordonInBulk: DrainStep = {
   async run(pass) {
     const { record, config, ports, instanceId } = pass;
     // Only in the first pass, so that a failure here does not use up the time of later passes.
-    const isFirst = !record.waiting && isIn(pass, "pending") && !isOver(pass);
+    const isFirst = !record.waiting && isIn(pass, "pending") && !isPastHooks(pass);
     if (!pass.isCrowded || !isFirst || config.nodeNames !== "instance-id") return next;
     const address = (await ports.compute.instance(instanceId))?.privateIpAddress;
     const node = address && (await ports.nomad.findEligible(instanceId, address));
@@ -165,7 +170,7 @@ const AT_ONCE: Terms = { storesFirst: false };
 async function ensureCordon(pass: DrainPass, terms: Terms): Promise<StepResult | undefined> {
   const { node } = pass;
   const { ineligibleAt } = pass.record.progress;
-  if (!node || isOver(pass)) return next;
+  if (!node || isPastHooks(pass)) return next;
   if (!ineligibleAt) {
     if (node.eligible) return markIneligible(pass, node.id, terms);
     if (await wasCordonedByRoll(pass, node)) return markIneligible(pass, node.id, terms, true);

@@ -223,7 +223,7 @@ export async function readUnneeded({
 }
 
 /** An instance that EC2 does not know is looked up again after this time. */
-const SECOND_LOOK_SECONDS = 20;
+const RECHECK_SECONDS = 20;
 
 async function instanceIsGone(pass: Pass, member: GroupInstance | undefined): Promise<StepResult> {
   const { progress, intents } = pass.record;
@@ -232,7 +232,7 @@ async function instanceIsGone(pass: Pass, member: GroupInstance | undefined): Pr
     if (!progress.goneSeenAt) {
       noteUnknownToEc2(pass);
       return again(
-        SECOND_LOOK_SECONDS,
+        RECHECK_SECONDS,
         "EC2 does not know the instance: Drover asks again before it removes the node",
       );
     }

@@ -46,7 +46,7 @@ async function ensureDrain(pass: DrainPass, node: NomadNode): Promise<StepResult
   if (drain) noteMovingSince(pass, node.lastDrain?.startedAt);
   if (node.drain) return pass.mode === "act" ? adopt(pass, node, node.drain) : next;
   // `movingSince` without `drain` means that Drover has cancelled its previous drain.
-  if (drain ?? (!movingSince && isOwnDrain(pass, node))) return drainIsOver(pass, node);
+  if (drain ?? (!movingSince && isOwnDrain(pass, node))) return handleEndedDrain(pass, node);
   if (!canWait(pass.plan)) return startDrain(pass, node, "drained the node");
   if (isIn(pass, "failed", "evacuated")) return next;
   return (await readmit(pass)) ?? startDrain(pass, node, "drained the node");
@@ -108,7 +108,7 @@ function remember(
   });
 }
 
-async function drainIsOver(pass: DrainPass, node: NomadNode): Promise<StepResult> {
+async function handleEndedDrain(pass: DrainPass, node: NomadNode): Promise<StepResult> {
   // An eligible node gets new tasks, which also need time to stop gracefully.
   if (node.lastDrain?.status === "canceled" || node.eligible) {
     if (pass.plan.class === "forced") return stopInTime(pass, node);
@@ -299,8 +299,8 @@ export function drainEndsAt(
   allocations: readonly Allocation[] | undefined,
 ): Date {
   const spare = Math.min(policy.killMarginSeconds, secondsBetween(now, deadlineAt) / 2);
-  const { maxKillTimeoutSeconds: most } = policy;
-  const needed = allocations?.filter(isRunning).map((each) => each.stopSeconds(most)) ?? [most];
+  const { maxKillTimeoutSeconds: max } = policy;
+  const needed = allocations?.filter(isRunning).map((each) => each.stopSeconds(max)) ?? [max];
   return addSeconds(deadlineAt, -Math.max(spare, Math.max(0, ...needed) + FINAL_CHECK_SECONDS));
 }
 

@@ -22,10 +22,10 @@ import { advance, type DrainPass, type DrainStep, isIn, noteHarm, noteRemaining 
 const TOO_NARROW =
   'so an empty list of allocations proves nothing: its policies need namespace "*" { capabilities = ["read-job"] }, and no narrower rule for another namespace';
 
-const SILENT =
+const MAY_STILL_BE_STOPPING =
   "Nomad gets no heartbeats from the node, but EC2 says that its instance is running: tasks may still be stopping";
 
-const GIVEN_UP =
+const PRESUMED_STOPPED =
   "Nomad gets no heartbeats from the node, and none of its tasks can still be stopping";
 
 const STILL_DRAINING = "nothing is left to migrate, but Nomad has not ended the drain";
@@ -43,14 +43,14 @@ export const awaitEmpty: DrainStep = {
     if (!isIn(pass, "pending", "cordoned", "draining")) return next;
     if (neverJoined) advance(pass, { emptyAt: pass.now, arrivedAt: pass.now });
     if (!node || (pass.instanceGone && !(drain ?? movingSince))) return next;
-    const isOver = pass.instanceGone || (isDownOrDisconnected(node) && (await isOff(pass)));
+    const isInstanceOff = pass.instanceGone || (isDownOrDisconnected(node) && (await isOff(pass)));
     const hidden = await pass.ports.nomad.hiddenNamespaces();
     if (hidden) {
       pass.ports.metrics.count(METRICS.nomadTokenTooNarrow);
       return waitOrGiveUp(pass, `the Nomad token lacks read-job in ${hidden}, ${TOO_NARROW}`);
     }
     const allocations = await readAllocations(pass, node.id);
-    if (isOver) return checkLastSeen(pass, allocations);
+    if (isInstanceOff) return checkLastSeen(pass, allocations);
     const began = pass.now;
     const result = await checkAllocations(pass, await watchLastTasks(pass, node, allocations));
     const hasWatched = secondsBetween(began, pass.now) >= WATCH_SECONDS;
@@ -109,12 +109,12 @@ async function checkAllocations(
   const remaining = stoppable.filter((allocation) => isWaitedFor(allocation, pass));
   noteStopped(pass, stoppable, remaining);
   noteRemaining(pass, remaining);
-  const isAway = pass.node !== undefined && isDownOrDisconnected(pass.node);
+  const isUnreachable = pass.node !== undefined && isDownOrDisconnected(pass.node);
   // Nomad's drain does not wait for lost allocations.
   const isDrained = stoppable.every((each) => isStoppedLast(each) || !isRunning(each));
   // A terminating instance need not wait for Nomad to mark the drain complete.
   const mayEnd = remaining.length === 0 && pass.openHooks.length > 0;
-  if (!isAway && pass.node?.drain && isDrained && !mayEnd) {
+  if (!isUnreachable && pass.node?.drain && isDrained && !mayEnd) {
     // Nomad stops the system jobs only when the drain ends.
     const isHeldUp = allocations.some((each) => isHung(pass, each) && !isStoppedLast(each));
     const isOwn = pass.record.progress.drain?.by === "drover";
@@ -125,16 +125,18 @@ async function checkAllocations(
     await endHangingDrain(pass, pass.node, pass.node.drain);
     return waitOrGiveUp(pass, STILL_DRAINING);
   }
-  const wish = describeOperatorOverride(pass);
+  const override = describeOperatorOverride(pass);
   // A node that an operator has made eligible again can get new tasks at any time.
-  if (remaining.length > 0 || (wish && pass.node?.eligible)) {
-    const why = isAway ? SILENT : (wish ?? "allocations have not stopped yet");
+  if (remaining.length > 0 || (override && pass.node?.eligible)) {
+    const why = isUnreachable
+      ? MAY_STILL_BE_STOPPING
+      : (override ?? "allocations have not stopped yet");
     const result = waitOrGiveUp(pass, why, describe(remaining));
     return result.kind === "again" && endsSoon(pass, allocations)
       ? { ...result, afterSeconds: 1 }
       : result;
   }
-  pass.saw(isAway ? GIVEN_UP : "empty: every allocation has stopped");
+  pass.saw(isUnreachable ? PRESUMED_STOPPED : "empty: every allocation has stopped");
   advance(pass, { emptyAt: pass.now });
   pass.ports.metrics.seconds(METRICS.emptyAfterSeconds, pass.secondsSinceEvent);
   return next;
@@ -157,10 +159,10 @@ function endsSoon(pass: Pass, allocations: readonly Allocation[]): boolean {
 
 // The instance is off. An allocation that ran at the previous check and is not reported as stopped was killed.
 function checkLastSeen(pass: DrainPass, allocations: readonly Allocation[]): StepResult {
-  const ranAtLastLook = new Set(pass.record.progress.remaining);
+  const ranAtLastCheck = new Set(pass.record.progress.remaining);
   const killed = allocations.filter(
     ({ id, clientStatus }) =>
-      ranAtLastLook.has(shortId({ id })) &&
+      ranAtLastCheck.has(shortId({ id })) &&
       clientStatus !== "complete" &&
       clientStatus !== "failed",
   );
@@ -184,9 +186,9 @@ function describeOperatorOverride(pass: DrainPass): string | undefined {
   const isCancelled = !node.drain && node.lastDrain?.status === "canceled";
   if (!isCancelled && !node.eligible && drain.by !== "operator") return undefined;
   const undone = node.eligible ? "has made the node eligible again" : "is draining the node";
-  const wish = isCancelled ? "has cancelled the drain" : undone;
+  const override = isCancelled ? "has cancelled the drain" : undone;
   const end = formatTime(record.deadlineAt);
-  return `an operator ${wish}, but the instance ends at ${end}: Drover stops the remaining tasks shortly before then`;
+  return `an operator ${override}, but the instance ends at ${end}: Drover stops the remaining tasks shortly before then`;
 }
 
 /** A drain counts as stuck this long after its last task has stopped. Drover then resends the drain, every `REPEAT_SECONDS`. */
@@ -227,7 +229,7 @@ async function endHangingDrain(
  * How long Drover keeps waiting after Nomad has given up on a client. If the client returns after a frozen agent or a
  * network partition, its tasks are still running, and Nomad reports them as `lost` until they have stopped.
  */
-const SILENCE_SECONDS = 60;
+const LOST_GRACE_SECONDS = 60;
 
 // Whether the drain waits for this allocation. An `unknown` allocation is on a disconnected client, may run for as long as
 // its job allows, and is never moved by a drain. If healing has failed, heal-node has already waited for such an
@@ -247,7 +249,7 @@ function isWaitedFor(allocation: Allocation, { node, policy, now, record }: Pass
   // Nomad does not update a sysbatch allocation on a down client, so the node's own timestamp is used.
   const since = isGivenUp ? changedAt : (node?.statusSince ?? now);
   const stopSeconds = allocation.stopSeconds(policy.maxKillTimeoutSeconds);
-  return secondsBetween(since, now) < SILENCE_SECONDS + MAX_CLOCK_SKEW_SECONDS + stopSeconds;
+  return secondsBetween(since, now) < LOST_GRACE_SECONDS + MAX_CLOCK_SKEW_SECONDS + stopSeconds;
 }
 
 function noteStopped(

@@ -87,14 +87,14 @@ const GRACE_SECONDS = 60;
 const abortIfStuck: DrainStep = {
   name: "check the progress",
   async run(pass) {
-    return pass.pastDeadline && pass.isStuck && canWait(pass.plan) && !isOver(pass)
+    return pass.pastDeadline && pass.isStuck && canWait(pass.plan) && !hasReachedGoal(pass)
       ? abort(pass, "the servers answer too slowly")
       : next;
   },
 };
 
 /** Whether the plan has reached its goal, so that its deadline no longer applies. */
-function isOver({ record, plan }: DrainPass): boolean {
+function hasReachedGoal({ record, plan }: DrainPass): boolean {
   const { arrivedAt, keptUntil } = record.progress;
   return Boolean(arrivedAt || (keptUntil && plan.holdUntil));
 }
@@ -222,7 +222,8 @@ async function atDeadline(error: PortError, pass: DrainPass): Promise<StepResult
   if (isBlind && isRunningOut(pass)) pass.ports.metrics.count(METRICS.endingUndrained);
   if (!pass.pastDeadline) return undefined;
   if (canWait(pass.plan)) {
-    if (isOver(pass) || pass.secondsWaitedFor(FAILED_CALL) < GRACE_SECONDS) return undefined;
+    if (hasReachedGoal(pass) || pass.secondsWaitedFor(FAILED_CALL) < GRACE_SECONDS)
+      return undefined;
     if (pass.hasBegun) return abort(pass, error.message);
     pass.ports.metrics.count(METRICS.heldOff);
     return conclude(pass, "held-off", error.message);

@@ -46,7 +46,7 @@ async function endRetained(pass: Pass): Promise<StepResult> {
     !hasData &&
     isInTime
   ) {
-    // Without a decrement the request can be repeated.
+    // Safe to retry, since the call does not decrement the desired capacity.
     const done = await pass.act("told Auto Scaling to terminate the retained instance", () =>
       ports.autoScaling.terminate(pass.instanceId),
     );

@@ -44,10 +44,10 @@ export const prepare: DrainStep = {
     return why ? waitFor(PREPARING, pass.policy.pollSeconds, why) : next;
   },
   onError({ kind, message }, pass) {
-    const mayPass = kind === "unavailable" || kind === "throttled";
+    const isTransient = kind === "unavailable" || kind === "throttled";
     const mayWait =
       hasTimeToPrepare(pass) || (secondsSpent(pass) < RETRY_SECONDS && hasTimeForBriefWait(pass));
-    return mayPass && mayWait ? waitFor(PREPARING, retrySeconds(pass), message) : next;
+    return isTransient && mayWait ? waitFor(PREPARING, retrySeconds(pass), message) : next;
   },
 };
 

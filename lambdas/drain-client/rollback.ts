@@ -60,8 +60,8 @@ export const suspend: DrainStep = {
     const isUnwatched = progress.drain && pass.secondsWaitedFor(FAILED_CALL) >= UNWATCHED_SECONDS;
     const isBlind = pass.plan.class === "voluntary" && (isUnverified || isUnwatched);
     const isMoving = isIn(pass, "cordoned", "draining") || holdsKeptJobsDown(pass);
-    const mayTakeBack = (isHeld || isBlind) && isMoving && progress.drain?.by !== "operator";
-    const wait = mayTakeBack ? await takeBack(pass) : undefined;
+    const maySuspend = (isHeld || isBlind) && isMoving && progress.drain?.by !== "operator";
+    const wait = maySuspend ? await suspendDrain(pass) : undefined;
     return wait ?? ((isHeld && (await restoreCounts(pass))) || next);
   },
 };
@@ -83,7 +83,7 @@ export function waitForMode(pass: DrainPass): StepResult | undefined {
  * @returns a wait while the stored record still has the drain. Cancelling before that would look like an operator's
  *   cancellation.
  */
-async function takeBack(pass: DrainPass): Promise<StepResult | undefined> {
+async function suspendDrain(pass: DrainPass): Promise<StepResult | undefined> {
   const { drain, admittedAt } = pass.record.progress;
   if (drain ?? admittedAt) reset(pass, "cordoned");
   if (drain) return again(1, PERSIST_BEFORE_ACTING);
@@ -108,8 +108,8 @@ export const reconcile: DrainStep = {
     adoptPlan(pass);
     if (replacedAt || pass.instanceEnds) return next;
     if (ending) {
-      const hasNews = record.intents.some(({ receivedAt }) => receivedAt > ending.at);
-      if (canWait(plan) && !hasNews) return endAsDecided(pass, ending);
+      const hasNewIntent = record.intents.some(({ receivedAt }) => receivedAt > ending.at);
+      if (canWait(plan) && !hasNewIntent) return endAsDecided(pass, ending);
       cancelEnding(pass);
     }
     // Observe mode admitted and moved nothing, so an empty node or an expired timeout from that time proves nothing.
@@ -136,8 +136,8 @@ function isProgressOutdated({ plan, record }: DrainPass): boolean {
   if (!canWait(plan) || plan.action === "uncordon") return false;
   if (!drains(plan)) return Boolean(drain ?? admittedAt) && !arrivedAt;
   // A new request is checked from scratch, since an earlier request may have accepted a loss and kept the instance.
-  const isOver = plan.action === "drain" ? gaveUp : (gaveUp ?? arrivedAt);
-  return Boolean(drain && isOver) && !checkedAt;
+  const drainEnded = plan.action === "drain" ? gaveUp : (gaveUp ?? arrivedAt);
+  return Boolean(drain && drainEnded) && !checkedAt;
 }
 
 /** Decides to abort a voluntary drain. The decision is stored first, or the cancellation would look like an operator's. */

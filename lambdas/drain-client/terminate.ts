@@ -107,7 +107,7 @@ function hold(pass: DrainPass): StepResult | undefined {
 
 function holdForMaintenance(pass: DrainPass, why: string): Promise<StepResult> | undefined {
   const isScheduled = pass.plan.intents.some(({ reason }) => reason === "health");
-  return isScheduled ? waitUntilOver(pass, { why }) : undefined;
+  return isScheduled ? waitWhileBlocked(pass, { why }) : undefined;
 }
 
 async function keepInstance(pass: DrainPass, cause: string): Promise<StepResult> {
@@ -147,7 +147,7 @@ async function terminate(pass: DrainPass, _proof: Evacuated): Promise<StepResult
       return cancel(pass, "cancelled", `group ${group.name} is at its minimum size`);
   }
   const obstacle = isScaleIn ? undefined : await obstacleInGroup(pass);
-  if (obstacle) return waitUntilOver(pass, obstacle);
+  if (obstacle) return waitWhileBlocked(pass, obstacle);
   const isDirect = decremented || plan.intents.some(({ asked }) => asked?.terminate);
   const done = await pass.act(decremented ? SCALED_IN : REPLACED, () =>
     isDirect
@@ -188,7 +188,7 @@ export const awaitTermination: DrainStep = {
     if (seconds > REPLACEMENT_SECONDS)
       return holdOff(pass, "Auto Scaling has not replaced the instance within an hour");
     const obstacle = await obstacleInGroup(pass);
-    if (obstacle) return waitUntilOver(pass, obstacle);
+    if (obstacle) return waitWhileBlocked(pass, obstacle);
     if (pass.mode === "act" && pass.lifecycle?.stage === "in-service") await setUnhealthy(pass);
     const late = pass.plan.action === "uncordon" ? ": it is too late to release the node" : "";
     return again(REPEAT_SECONDS, `${TERMINATING}${late}`);
@@ -199,7 +199,7 @@ export const awaitTermination: DrainStep = {
  * Keeps a node empty while its replacement is blocked, or until EC2 has made a scheduled change. The node becomes eligible
  * again when the reason no longer holds, which each pass checks first, or when the intents expire.
  */
-async function waitUntilOver(pass: DrainPass, { why, detail }: Obstacle): Promise<StepResult> {
+async function waitWhileBlocked(pass: DrainPass, { why, detail }: Obstacle): Promise<StepResult> {
   const { patienceSeconds } = pass.policies.events;
   const isInTime = pass.plan.intents.some(
     ({ reason, deadlineAt }) =>

@@ -171,8 +171,8 @@ function checkSuperseded(
   const others = standing.filter((each) => each !== intent && !isIgnored(each, policies));
   if (progress.replacedAt) return undefined;
   if (scaleIn && others.length > 0) return "there is another reason to drain the node";
-  const isOver = asked?.action === "release" || (asked?.until && asked.until <= now);
-  return isOver && hasForcedReason({ intents: others })
+  const isReleasedOrExpired = asked?.action === "release" || (asked?.until && asked.until <= now);
+  return isReleasedOrExpired && hasForcedReason({ intents: others })
     ? "a forced drain takes precedence"
     : undefined;
 }
