@@ -7,7 +7,7 @@ import type { ServerPass } from "../../core/servers/state.ts";
 import { noteServerFaults } from "../../core/servers/state.ts";
 import { quorumOf } from "../../core/servers/steps.ts";
 import { describeFailedStatusCheck } from "./diagnose.ts";
-import { askBreaker } from "./heal.ts";
+import { checkCircuitBreaker } from "./heal.ts";
 
 const POLL_SECONDS = 30;
 /** How long a host gets to return with its data. */
@@ -43,7 +43,7 @@ export async function replaceFailedHost(pass: ServerPass): Promise<StepResult> {
   const obstacle =
     (server.protectedFromScaleIn ? "it is protected from scale-in" : undefined) ??
     (await checkRecentSnapshots(pass, since)) ??
-    (await askBreaker(pass));
+    (await checkCircuitBreaker(pass));
   if (obstacle) return again(POLL_SECONDS, `${why}; it is not replaced while ${obstacle}`);
   if (!known?.savedAs) return saveDisk(pass, since);
   await pass.act(

@@ -80,8 +80,8 @@ function whileHeld(name: string, run: ServerStep["run"]): ServerStep {
   return {
     name,
     async run(pass) {
-      const isOver = pass.instanceEnds || pass.hookCompleted || isAbandoned(pass.record);
-      return isOver || quorumOf(pass).wanted === 0 ? next : run(pass);
+      const isSkipped = pass.instanceEnds || pass.hookCompleted || isAbandoned(pass.record);
+      return isSkipped || quorumOf(pass).wanted === 0 ? next : run(pass);
     },
   };
 }

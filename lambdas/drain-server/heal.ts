@@ -86,10 +86,10 @@ function noteFault(pass: ServerPass, fault: Fault | undefined): Date {
 async function replace(pass: ServerPass, server: Server, { why }: Fault): Promise<StepResult> {
   const quorum = quorumOf(pass);
   const obstacle =
-    whyNotReplace(pass, server) ??
+    checkMayReplace(pass, server) ??
     (await checkNoServerJoining(pass)) ??
     (await checkVersionsMayJoin(quorum, quorum.launches)) ??
-    (await askBreaker(pass)) ??
+    (await checkCircuitBreaker(pass)) ??
     (await takeRepairSlot(pass));
   if (obstacle) return blocked(pass, `${why}; it is not replaced while ${obstacle}`);
   if (pass.record.progress.replacedAt) return requestReplacement(pass);
@@ -103,7 +103,7 @@ async function replace(pass: ServerPass, server: Server, { why }: Fault): Promis
  * Unlike a roll, a repair does not wait until the other servers are healthy: two faulty servers would deadlock. A replacement
  * only adds a voter, and the terminate hook holds the faulty server until enough others are healthy.
  */
-function whyNotReplace(pass: ServerPass, { protectedFromScaleIn }: Server): string | undefined {
+function checkMayReplace(pass: ServerPass, { protectedFromScaleIn }: Server): string | undefined {
   const { replacementFailedAt: failedAt } = pass.healing;
   if (protectedFromScaleIn) return "it is protected from scale-in";
   if (failedAt && secondsBetween(failedAt, pass.now) < BREAKER_SECONDS) {
@@ -129,7 +129,7 @@ async function checkNoServerJoining(pass: ServerPass): Promise<string | undefine
 }
 
 /** Allows as many replacements per window as there are servers. If the replacements fail too, the cause lies elsewhere. */
-export async function askBreaker(pass: ServerPass): Promise<string | undefined> {
+export async function checkCircuitBreaker(pass: ServerPass): Promise<string | undefined> {
   const { ports, config, instanceId } = pass;
   const limit = { most: quorumOf(pass).wanted, windowSeconds: BREAKER_SECONDS };
   const answer = await ports.breaker.ask("replace", serversGroup(config), instanceId, limit);

@@ -168,8 +168,10 @@ function awaitChecks(
   name: string,
   since: Date,
 ): Again | undefined {
-  const isOver = secondsBetween(since, now) >= heal.toleranceSeconds + CAPACITY_SECONDS;
-  return isOver ? undefined : again(heal.pollSeconds, `the health checks of ${name} can't be read`);
+  const hasTimedOut = secondsBetween(since, now) >= heal.toleranceSeconds + CAPACITY_SECONDS;
+  return hasTimedOut
+    ? undefined
+    : again(heal.pollSeconds, `the health checks of ${name} can't be read`);
 }
 
 /** Whether the job passes its checks on all other nodes, and is not being deployed. Otherwise the job is the likely cause. */

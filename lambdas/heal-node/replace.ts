@@ -29,7 +29,7 @@ import { describeProbe } from "./tasks.ts";
 import { obstacleToReplacement } from "./trial.ts";
 
 /** The shortest time between the first sign of a problem and its confirmation. */
-const SECOND_LOOK_SECONDS = 30;
+const SECOND_DIAGNOSIS_SECONDS = 30;
 
 /**
  * Notes since when the node is unhealthy, and waits for a second diagnosis before any action. An operation that is past its
@@ -46,7 +46,7 @@ export const confirm: HealStep = {
 async function waitForSecondDiagnosis(pass: HealPass): Promise<StepResult> {
   const { condition } = pass.healing;
   if (!condition || condition.confirmedAt) return next;
-  const left = SECOND_LOOK_SECONDS - secondsBetween(condition.seenAt, pass.now);
+  const left = SECOND_DIAGNOSIS_SECONDS - secondsBetween(condition.seenAt, pass.now);
   if (left > 0) return again(left, "a second diagnosis has to confirm the problem");
   const { weight, isProvisional } = pass.verdict;
   const isOwn = weight !== "reported" && !isProvisional && !(await outage(pass));
@@ -99,7 +99,7 @@ export const replace: HealStep = {
   async run(pass) {
     const obstacle = await obstacleToReplacement(pass);
     if (obstacle) return (await leaveSlot(pass)) ?? waitForObstacle(pass, obstacle);
-    const open = await askBreaker(pass);
+    const open = await checkCircuitBreaker(pass);
     if (open) return again(BREAKER_PAUSE_SECONDS, open);
     if (planSlot(pass)) return again(1, PERSIST_BEFORE_ACTING);
     if (pass.record.progress.slot?.takenAt) return handOver(pass);
@@ -151,7 +151,7 @@ export const releaseUnlessHandedOver: HealStep = {
 };
 
 // The breaker closes by itself when the replacements are older than the window.
-async function askBreaker(pass: HealPass): Promise<string | undefined> {
+async function checkCircuitBreaker(pass: HealPass): Promise<string | undefined> {
   const { ports, record, policies } = pass;
   const { group, nodeId } = record;
   if (!group) throw new Error("the node's group is not known");

@@ -143,10 +143,10 @@ export const followRestart: HealStep = {
     if (!commandId) return next;
     advanceRestart(pass, { ...restart, commandId });
     const result = await commands.result(nodeId, commandId);
-    const isOver = result && result.status !== "pending";
+    const hasEnded = result && result.status !== "pending";
     const isTooLong = secondsBetween(restart.plannedAt, pass.now) > PATIENCE_SECONDS;
-    if (!isOver && !isTooLong) return again(POLL_SECONDS, "its agents are being restarted");
-    noteEnd(pass, restart, commandId, isOver ? result : { status: "timed-out", output: "" });
+    if (!hasEnded && !isTooLong) return again(POLL_SECONDS, "its agents are being restarted");
+    noteEnd(pass, restart, commandId, hasEnded ? result : { status: "timed-out", output: "" });
     return next;
   },
 };

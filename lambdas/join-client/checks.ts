@@ -62,18 +62,19 @@ async function readLifecycle(pass: JoinPass): Promise<StepResult> {
   // An instance with a new root volume has to join again although no hook holds it.
   const isRenewed = pass.record.intents.some(({ reason }) => reason === "new-root-volume");
   if (isLaunching(member) && hooks !== "passed") return next;
-  if (isLate(pass)) return beginLate(pass);
+  if (isLate(pass)) return startLateJoinIfAllowed(pass);
   if (isRenewed && (stage === "in-service" || stage === "root-volume-replaced")) return next;
   if (stage === "terminating" || stage === "detaching") pass.instanceEnds = true;
-  const isLetIn = pass.mode === "observe" && stage === "in-service";
-  pass.isInService = !pass.isWarmed && !pass.instanceEnds && !isLetIn;
+  const wasAdmittedInObserveMode = pass.mode === "observe" && stage === "in-service";
+  pass.isInService = !pass.isWarmed && !pass.instanceEnds && !wasAdmittedInObserveMode;
   return next;
 }
 
 /** How often Drover checks whether the mode allows it to act again. */
 export const MODE_SECONDS = 60;
 
-async function beginLate(pass: JoinPass): Promise<StepResult> {
+/** A late join checks an instance that is already in service without having passed the checks at a launch hook. */
+async function startLateJoinIfAllowed(pass: JoinPass): Promise<StepResult> {
   const { lateSince } = pass.joining;
   const whyNot = lateSince ? undefined : await checkLateJoin(pass, await readCurrentNode(pass));
   if (whyNot) return finish("not-pending", whyNot);
@@ -151,10 +152,10 @@ export const nomadReady: JoinStep = {
   name: "Nomad ready",
   async run(pass) {
     const node = await readCurrentNode(pass);
-    if (!node) return missing(pass, "Nomad has no node of this instance");
+    if (!node) return waitOrGiveUp(pass, "Nomad has no node of this instance");
     const problem = problemInNomad(pass, node);
     if (problem) {
-      const wait = missing(pass, problem);
+      const wait = waitOrGiveUp(pass, problem);
       // A client is ready with its first heartbeat, which follows within seconds.
       const isSoon = wait.kind === "again" && node.status === "initializing";
       return isSoon ? { ...wait, afterSeconds: Math.min(wait.afterSeconds, 2) } : wait;
@@ -201,11 +202,11 @@ export const consulAlive: JoinStep = {
     const { consul } = pass.ports;
     if (!consul) return next;
     const name = await nodeName(pass);
-    if (!name) return missing(pass, "EC2 does not show the instance's host name");
+    if (!name) return waitOrGiveUp(pass, "EC2 does not show the instance's host name");
     // Remembered, since EC2 does not tell the host name of a terminated instance.
     pass.record = { ...pass.record, nodeName: name };
     const problem = problemInConsul(await consul.checks(name));
-    if (problem) return missing(pass, problem.why, problem.detail);
+    if (problem) return waitOrGiveUp(pass, problem.why, problem.detail);
     const isKnown = pass.joining.consulAliveAt && pass.record.consulNode;
     return isKnown ? next : checkCatalog(pass, name);
   },
@@ -213,17 +214,17 @@ export const consulAlive: JoinStep = {
 
 async function checkCatalog(pass: JoinPass, name: string) {
   const node = await pass.ports.consul?.node(name);
-  if (!node) return missing(pass, `Consul's catalog does not have node ${name} yet`);
+  if (!node) return waitOrGiveUp(pass, `Consul's catalog does not have node ${name} yet`);
   // The leader registers every live Serf member. Only the agent's own registration has metadata (`consul-network-segment`),
   // and that registration needs a token with write access to the node.
   if (Object.keys(node.meta).length === 0) {
     const why = "the Consul agent could not register itself: its token is missing or wrong";
-    return missing(pass, why);
+    return waitOrGiveUp(pass, why);
   }
   // Another instance may have had the same host name, and its entry may still be there.
   const { instance_id: instanceId } = node.meta;
   if (instanceId && instanceId !== pass.record.nodeId) {
-    return missing(pass, `Consul's node ${name} belongs to instance ${instanceId}`);
+    return waitOrGiveUp(pass, `Consul's node ${name} belongs to instance ${instanceId}`);
   }
   pass.consulEntry = node;
   pass.record = { ...pass.record, consulNode: { name, id: node.id } };
@@ -305,7 +306,7 @@ export const smokeCheck: JoinStep = {
     if (!node.eligible) {
       const done = await admitNode(pass, node.id, "made the node eligible for its smoke job");
       if (done === "held back") return next;
-      return missing(pass, "the node has to be eligible for its smoke job");
+      return waitOrGiveUp(pass, "the node has to be eligible for its smoke job");
     }
     return joining.smokeRun
       ? checkSmokeRun(pass, node, smokeJob, joining.smokeRun)
@@ -321,7 +322,10 @@ async function startSmokeRun(pass: JoinPass, node: NomadNode, job: SmokeJob): Pr
   });
   if (done === "held back") return next;
   if (!run) {
-    return missing(pass, `there is no sysbatch or parameterised job ${job.id} in ${job.namespace}`);
+    return waitOrGiveUp(
+      pass,
+      `there is no sysbatch or parameterised job ${job.id} in ${job.namespace}`,
+    );
   }
   noteSmokeRun(pass, run);
   return again(pass.joinPolicy.pollSeconds, "the smoke job runs");
@@ -345,7 +349,7 @@ async function checkSmokeRun(
     giveUp(pass, `smoke job ${job.id} failed on the node`);
     return next;
   }
-  return missing(
+  return waitOrGiveUp(
     pass,
     `smoke job ${job.id} has not succeeded`,
     states || "Nomad has not placed it",
@@ -357,11 +361,11 @@ export const makeEligible: JoinStep = {
   name: "make eligible",
   async run(pass) {
     const { node, joining } = pass;
-    // If the instance is in service and Drover has not introduced it, its eligibility is left to an operator.
-    const isOthers = pass.isInService && !joining.introduced;
-    if (!node || node.eligible || isOthers) return next;
+    // If the instance is in service and Drover has not issued its credentials, its eligibility is left to an operator.
+    const isLeftToOperator = pass.isInService && !joining.introduced;
+    if (!node || node.eligible || isLeftToOperator) return next;
     const done = await admitNode(pass, node.id);
-    return done === undefined ? missing(pass, "the node has just left Nomad") : next;
+    return done === undefined ? waitOrGiveUp(pass, "the node has just left Nomad") : next;
   },
 };
 
@@ -369,7 +373,7 @@ export const makeEligible: JoinStep = {
  * Waits for a failing check to pass, and gives up at the deadline. If the instance is already in service, no hook holds it,
  * so the operation ends.
  */
-export function missing(pass: JoinPass, why: string, detail?: string): StepResult {
+export function waitOrGiveUp(pass: JoinPass, why: string, detail?: string): StepResult {
   const whole = detail ? `${why}: ${detail}` : why;
   if (pass.isInService || pass.hookCompleted || pass.record.progress.gaveUp) {
     return finish(

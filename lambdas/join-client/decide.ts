@@ -41,7 +41,7 @@ export const decide: JoinStep = {
     if (!gaveUp || pass.instanceEnds) return next;
     const { verdict, intercepted } = pass.joining;
     if (!verdict) {
-      const isDecided = await askBreaker(pass, gaveUp.why);
+      const isDecided = await decideWithBreaker(pass, gaveUp.why);
       return isDecided ? again(1, PERSIST_BEFORE_ACTING) : next;
     }
     // Revokes the credentials of an instance that is no longer trusted.
@@ -62,7 +62,7 @@ export const decide: JoinStep = {
   },
 };
 
-async function askBreaker(pass: JoinPass, why: string): Promise<boolean> {
+async function decideWithBreaker(pass: JoinPass, why: string): Promise<boolean> {
   const { ports, joinPolicy, record, now: at } = pass;
   const { group, nodeId } = record;
   if (!group) return false;

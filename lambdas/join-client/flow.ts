@@ -54,8 +54,8 @@ function unlessJoinEnded(step: JoinStep): JoinStep {
     ...step,
     skippedAtDeadline: true,
     run: async (pass) => {
-      const isOver = pass.instanceEnds || pass.isWarmed || pass.record.progress.gaveUp;
-      return isOver ? next : step.run(pass);
+      const hasEnded = pass.instanceEnds || pass.isWarmed || pass.record.progress.gaveUp;
+      return hasEnded ? next : step.run(pass);
     },
   };
 }

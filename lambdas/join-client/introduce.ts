@@ -10,7 +10,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { revokeVault } from "../../core/nodes/clean-up.ts";
 import { isLate, nodeName, readCurrentNode } from "../../core/nodes/node.ts";
 import { giveUp, type StepResult } from "../../core/nodes/pass.ts";
-import { missing } from "./checks.ts";
+import { waitOrGiveUp } from "./checks.ts";
 import type { JoinPass, JoinStep } from "./state.ts";
 import {
   beginIntroduction,
@@ -36,7 +36,7 @@ export const introduce: JoinStep = {
     const node = isLate(pass) && (await readCurrentNode(pass));
     if (node && !(await isStray(pass, node))) return next;
     const name = await nodeName(pass);
-    if (!name) return missing(pass, "EC2 does not show the instance's host name yet");
+    if (!name) return waitOrGiveUp(pass, "EC2 does not show the instance's host name yet");
     const wait = await waitForTurn(pass, introductions);
     if (wait) return wait;
     const done = await pass.act("created the credentials of the instance", () =>
@@ -209,7 +209,7 @@ export const vaultProven: JoinStep = {
       if (isLate(pass) && (await readCurrentNode(pass))?.eligible) {
         return finish("not-pending", "its node is eligible already, with credentials of its own");
       }
-      return missing(pass, "the instance has not reported a login at Vault");
+      return waitOrGiveUp(pass, "the instance has not reported a login at Vault");
     }
     if ("intercepted" in report) {
       return intercepted(pass, quote(report.intercepted, MAX_CHARACTERS));

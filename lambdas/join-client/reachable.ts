@@ -1,6 +1,6 @@
 import { next } from "../../core/engine/engine.ts";
 import { addressToProbe, blockedPorts } from "../../core/health/reach.ts";
-import { missing } from "./checks.ts";
+import { waitOrGiveUp } from "./checks.ts";
 import { cordon } from "./cordon.ts";
 import type { JoinStep } from "./state.ts";
 
@@ -20,6 +20,6 @@ export const reachable: JoinStep = {
     const cordoned = node?.eligible ? await cordon(pass) : next;
     if (cordoned.kind !== "next") return cordoned;
     const why = `the VPC does not reach ${address} on TCP ${blocked.join(", ")}`;
-    return missing(pass, `${why}: check its firewall and the route to its site`);
+    return waitOrGiveUp(pass, `${why}: check its firewall and the route to its site`);
   },
 };

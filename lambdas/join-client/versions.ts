@@ -29,7 +29,7 @@ export const versionsFit: JoinStep = {
     const isHeld = openHooks.length > 0 && pass.mode === "act" && !pass.isInService;
     if (!config.cluster || !record.group || !isHeld || joining.introduced) return next;
     const versions = (await orUnread(pass, ports.compute.instance(pass.instanceId)))?.versions;
-    const why = versions && (await whyUnfit(pass, versions));
+    const why = versions && (await checkVersionSkew(pass, versions));
     const group = why && (await ports.autoScaling.group(record.group));
     if (!group) return next;
     const isOutdated = formatVersionsTag(group.versions ?? {}) !== formatVersionsTag(versions);
@@ -47,7 +47,7 @@ export const versionsFit: JoinStep = {
 };
 
 /** Compares release lines, since the releases of one line are compatible. Only a roll, which can wait, checks the patch level. */
-async function whyUnfit(
+async function checkVersionSkew(
   { ports }: JoinPass,
   { nomad, consul }: Versions,
 ): Promise<string | undefined> {

@@ -85,9 +85,9 @@ async function checkInstance(pass: ServerPass): Promise<StepResult> {
   }
   const isCompleted = pass.record.intents.some(({ hook }) => hook?.over?.by === "drover");
   // An earlier pass may have crashed after completing the hook.
-  const isOver =
+  const isDecided =
     isCompleted || joining.verdict || (joining.introduced && lifecycle?.stage === "in-service");
-  return isOver || lifecycle?.stage === "launching" ? next : unconfirmed(pass, "not-pending");
+  return isDecided || lifecycle?.stage === "launching" ? next : unconfirmed(pass, "not-pending");
 }
 
 /** Time from the introduction until the server must be a voter. It includes installing the programs. */

@@ -41,14 +41,14 @@ const register: Step = {
     const consul = consulOf(pass);
     const own = await consul.externalNodes(nodeId);
     const entry = await consul.node(name);
-    const isOthers = entry && !own.some((each) => each.name === entry.name);
-    const other = isOthers ? entry : own.find(({ meta }) => meta.provider !== provider);
-    if (other) {
-      const { instance_id: id, provider: by } = other.meta;
+    const isNameTaken = entry && !own.some((each) => each.name === entry.name);
+    const conflicting = isNameTaken ? entry : own.find(({ meta }) => meta.provider !== provider);
+    if (conflicting) {
+      const { instance_id: id, provider: by } = conflicting.meta;
       const owner = id
         ? `${id}${by ? ` of ${by}` : ""}`
         : "a machine that was not announced to Drover";
-      const why = `Consul's node ${other.name} belongs to ${owner}`;
+      const why = `Consul's node ${conflicting.name} belongs to ${owner}`;
       return finish("reported", `the node is not registered: ${why}`);
     }
     const former = own.filter((each) => each.name !== entry?.name);

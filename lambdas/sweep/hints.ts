@@ -51,21 +51,21 @@ function joinFindings(findings: readonly Finding[]): Finding[] {
 }
 
 /** Hints sent in one sweep; the next sweep finds the others. */
-const MAX_NEWS = 1_000;
+const MAX_NEW_HINTS = 1_000;
 const FINDINGS_AT_ONCE = 500;
 
 const UNCLAIMED =
   "Drover can't tell whose nodes these were: purge them if they belonged to this account";
 const MAX_NAMED = 10;
 
-interface News {
+interface NewHint {
   readonly flow: FlowName;
   readonly hint: Hint;
 }
 
 /**
  * The findings that their flows do not know yet, the most urgent first.
- * @returns at most `MAX_NEWS` hints.
+ * @returns at most `MAX_NEW_HINTS` hints.
  */
 export async function selectNewHints(
   findings: readonly Finding[],
@@ -73,11 +73,11 @@ export async function selectNewHints(
   { records, log, clock }: Pick<SweepPorts, "records" | "log" | "clock">,
   config: Config,
   look: Look,
-): Promise<News[]> {
-  const news: News[] = [];
+): Promise<NewHint[]> {
+  const news: NewHint[] = [];
   const unclaimed: Finding[] = [];
   const open = [...findings];
-  while (open.length > 0 && news.length < MAX_NEWS) {
+  while (open.length > 0 && news.length < MAX_NEW_HINTS) {
     const some = open.splice(0, FINDINGS_AT_ONCE);
     const ids = [...new Set(some.map(({ instanceId }) => instanceId))];
     // Without the records, every finding would be sent again every minute.
@@ -103,9 +103,9 @@ export async function selectNewHints(
     const found = some.map(({ instanceId, why }) => `${instanceId}: ${why}`);
     log.warn(UNCLAIMED, { count: unclaimed.length, found });
   }
-  const left = news.length - MAX_NEWS + open.length;
+  const left = news.length - MAX_NEW_HINTS + open.length;
   if (left > 0) log.warn("too many problems for one sweep: the next one continues", { left });
-  return news.slice(0, MAX_NEWS);
+  return news.slice(0, MAX_NEW_HINTS);
 }
 
 /** Reasons that are sent even if the flow is already handling the node. */

@@ -61,11 +61,11 @@ export class RecentHints {
 
   has(flow: FlowName, hint: Hint, now: Date): boolean {
     const at = this.#at.get(nameOf(flow, hint));
-    return at !== undefined && !isOver(at, now);
+    return at !== undefined && !isExpired(at, now);
   }
 
   add(flow: FlowName, hints: readonly Hint[], now: Date): void {
-    for (const [name, at] of this.#at) if (isOver(at, now)) this.#at.delete(name);
+    for (const [name, at] of this.#at) if (isExpired(at, now)) this.#at.delete(name);
     for (const hint of hints) this.#at.set(nameOf(flow, hint), now.getTime());
   }
 }
@@ -74,7 +74,7 @@ function nameOf(flow: FlowName, { nodeId, hint }: Hint): string {
   return `${flow}/${nodeId}/${hint.key}`;
 }
 
-function isOver(at: number, now: Date): boolean {
+function isExpired(at: number, now: Date): boolean {
   return now.getTime() - at >= PAUSE_SECONDS * 1_000;
 }
 

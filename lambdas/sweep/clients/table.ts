@@ -31,7 +31,7 @@ const Overdue = NodeItem.pick({ nodeId: true, flow: true, tick: true }).extend({
 });
 
 /** The overdue ticks of one partition, the most overdue first. */
-interface Line {
+interface Cursor {
   readonly first: OverdueTick;
   readonly rest: AsyncGenerator<OverdueTick>;
 }
@@ -50,19 +50,19 @@ async function findOverdueTicks(
   const ticks = UNFINISHED_PARTITIONS.map((partition) =>
     readPartition(client, queryOf(table, partition, before, pageSize)),
   );
-  let lines = (await Promise.all(ticks.map(lineOf))).flat();
+  let cursors = (await Promise.all(ticks.map(advance))).flat();
   const found: OverdueTick[] = [];
-  while (found.length < most && lines.length > 0) {
-    const line = lines.reduce((a, b) => (b.first.at < a.first.at ? b : a));
-    found.push(line.first);
-    const left = await lineOf(line.rest);
-    lines = lines.flatMap((each) => (each === line ? left : [each]));
+  while (found.length < most && cursors.length > 0) {
+    const cursor = cursors.reduce((a, b) => (b.first.at < a.first.at ? b : a));
+    found.push(cursor.first);
+    const left = await advance(cursor.rest);
+    cursors = cursors.flatMap((each) => (each === cursor ? left : [each]));
   }
   return found;
 }
 
 /** Advances to the partition's next tick. Empty when the partition is exhausted. */
-async function lineOf(rest: AsyncGenerator<OverdueTick>): Promise<Line[]> {
+async function advance(rest: AsyncGenerator<OverdueTick>): Promise<Cursor[]> {
   const { done, value } = await rest.next();
   return done ? [] : [{ first: value, rest }];
 }
