@@ -60,7 +60,7 @@ export function repairOf(service: ServiceStatus, healthy: number): Repair {
   if (wanted.length === 0 || wanted.some(({ clientStatus }) => clientStatus === "failed")) {
     return {
       advice:
-        "Correct the cause. Nomad may wait for an hour or for ever before it tries again, unless you force it.",
+        "Correct the cause, then force a reschedule. Otherwise Nomad may wait an hour, or never retry.",
       command: nomad("job eval -force-reschedule", group.jobId),
     };
   }

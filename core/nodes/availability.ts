@@ -141,7 +141,7 @@ function noteMoves(pass: Pass, moves: readonly NamedMove[]): void {
   )) {
     if (!first) continue;
     const [how, text] = isAccepted(pass, first)
-      ? ["accepted", `${name} may go down: that is accepted`]
+      ? ["accepted", `${name} may go down: its downtime is accepted`]
       : ["finish", `${name} would get time to finish`];
     pass.saw(text, CODES.move, { move: { job: jobName(first), group: first.group, how } });
   }

@@ -134,7 +134,10 @@ async function deregister(pass: Pass, consul: Consul, node: ConsulNode): Promise
   if (done === "held back") return next;
   noteCleanedUp(pass, { consulLeft: { at: pass.now, alive } });
   const seconds = alive ? 15 : DEREGISTRATION_CHECK_SECONDS.failed;
-  return again(seconds, "Drover checks that no living agent registers the node in Consul again");
+  return again(
+    seconds,
+    "deregistered from Consul; waiting to confirm that the agent does not re-register",
+  );
 }
 
 function confirmDeregistration(pass: Pass): StepResult {
@@ -143,7 +146,10 @@ function confirmDeregistration(pass: Pass): StepResult {
   const away = secondsBetween(consulLeft.at, pass.now);
   const left = DEREGISTRATION_CHECK_SECONDS[consulLeft.alive ? "alive" : "failed"] - away;
   if (left <= 0) return next;
-  return again(left, "Drover checks that no living agent registers the node in Consul again");
+  return again(
+    left,
+    "deregistered from Consul; waiting to confirm that the agent does not re-register",
+  );
 }
 
 // Another instance may have reused the host name. If nodes are named after their instance ids, the name proves the identity.
@@ -213,7 +219,9 @@ export async function revokeVault(pass: Pass): Promise<void> {
       vault.revokeToken(nodeId, accessor),
     );
     if (revoked === "another's") {
-      pass.saw("it reported the accessor of another node's Vault token, which is not revoked");
+      pass.saw(
+        "the node reported the accessor of another node's Vault token, so Drover does not revoke that token",
+      );
     }
   }
   pass.record = { ...pass.record, vaultTokenAccessor: undefined };

@@ -58,13 +58,13 @@ const READERS: { readonly [Kind in NodeEventKind]: Reader<Kind> } = {
     return {
       reason: "spot-interruption",
       deadlineAt: addSeconds(occurredAt, action === "hibernate" ? 0 : SPOT_SECONDS),
-      found: `EC2 takes it back (${action})`,
+      found: `EC2 is reclaiming the Spot instance (${action})`,
     };
   }),
   rebalance: aboutInstance((_event, occurredAt, { events }) => ({
     reason: "rebalance",
     deadlineAt: addSeconds(occurredAt, events.patienceSeconds),
-    found: "EC2 recommends to replace it",
+    found: "EC2 recommends replacing the Spot instance",
   })),
   "capacity-interruption": aboutInstance(({ detail }, occurredAt) => ({
     reason: "capacity-interruption",
@@ -72,7 +72,7 @@ const READERS: { readonly [Kind in NodeEventKind]: Reader<Kind> } = {
       new Date(detail["instance-termination-time"]),
       addSeconds(occurredAt, CAPACITY_SECONDS),
     ),
-    found: "its capacity reservation ends",
+    found: "the instance's capacity reservation is ending",
   })),
   "instance-ends": aboutInstance(({ detail }, occurredAt) => ({
     reason: "state-change",

@@ -70,7 +70,9 @@ async function checkOtherServices(pass: Pass): Promise<Obstacle | undefined> {
   const replicas = node ? await readAllocations(pass, node.id) : [];
   const { list } = (await ports.services?.get("services").catch(ifUnreadable(undefined))) ?? {};
   if (!list || secondsBetween(list.at, now) > SERVICES_VALID_SECONDS)
-    return { why: "scale-pools has not stored a current list of the services with kept volumes" };
+    return {
+      why: "Drover can't check the other services with kept volumes: scale-pools has not stored a current list of services",
+    };
   const { own = [], others = [] } = Object.groupBy(
     list.services.filter(({ hasKeptVolume }) => hasKeptVolume),
     (row) => (replicas.some((each) => isSameGroup(each, row)) ? "own" : "others"),

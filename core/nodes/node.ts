@@ -40,7 +40,9 @@ const REREAD_SECONDS = 15;
 /** Explains the rejection if all events of the record come from other accounts; otherwise undefined. */
 export function explainForeignAccount({ record, config }: Pass): string | undefined {
   const isOurs = record.intents.some(({ account }) => account === config.account);
-  return isOurs ? undefined : `the event is of account ${record.intents[0]?.account}`;
+  return isOurs
+    ? undefined
+    : `the event comes from another AWS account, ${record.intents[0]?.account}`;
 }
 
 /** Explains the rejection if Drover does not manage this group; otherwise undefined. */
@@ -241,7 +243,7 @@ function noteRefusal(pass: Pass, hook: HookIntent): number {
 
 function markHookEnded(pass: Pass, hook: HookIntent, state: string): StepResult {
   pass.hook(hook, { over: { at: pass.now, by: "somebody-else" } });
-  pass.saw(`hook ${hook.name} is already over: the instance is ${state}`);
+  pass.saw(`hook ${hook.name} has already timed out or been completed: the instance is ${state}`);
   if (pass.mode === "act") pass.ports.metrics.count(METRICS.hookLost);
   return next;
 }
@@ -317,7 +319,7 @@ async function heartbeat(pass: Pass, hook: HookIntent): Promise<void> {
   if (noteRefusal(pass, hook) < REFUSED_SECONDS) return;
   // Another hook holds the instance. Drover's hook has timed out, or somebody else has completed it.
   pass.hook(hook, { over: { at: pass.now, by: "somebody-else" } });
-  pass.saw(`hook ${name} is over although Drover did not complete it`);
+  pass.saw(`hook ${name} has timed out, or somebody else has completed it`);
   pass.ports.metrics.count(METRICS.hookLost);
 }
 

@@ -65,7 +65,7 @@ export async function work(message: Message, worker: Worker, isCrowded = false):
     return;
   }
   if (!isStartedBy(flow, message)) {
-    const why = "its rules are wrong, or somebody forged it";
+    const why = "an EventBridge rule sends it to the wrong function, or the message is forged";
     throw new Error(`${flow.name} does not handle this ${message.kind}: ${why}`);
   }
   const asks = asksOf(message, config, ports.clock.now());

@@ -136,9 +136,10 @@ function uncordonReason(roll: Roll, cordon: Cordon): string | undefined {
   const mode = roll.read("mode");
   if (mode !== "act") return `the mode of the group is ${mode}`;
   const leaving = findLeaving(roll);
-  if (leaving) return `${leaving} has to leave, and its allocations may need them`;
+  if (leaving) return `${leaving} is being drained, and its allocations may need the capacity`;
   const brief = cordon.hasIngress || isBrief(roll);
-  if (brief && secondsSinceAdvance(roll) >= BRIEF_SECONDS) return "the drains take long";
+  if (brief && secondsSinceAdvance(roll) >= BRIEF_SECONDS)
+    return "the drains take longer than the cordon's time limit";
   if (!isMoving(roll) && (brief || !isBetweenMoves(roll))) return "no allocations are moving";
   // A job that waited before the cordon may need more capacity by now.
   const known = secondsBetween(cordon.at, roll.now) < BRIEF_SECONDS ? cordon.blockedJobs : [];

@@ -23,7 +23,7 @@ export function followed(
 ): RunNode {
   const { flow } = asks;
   if (record === "unreadable") {
-    const state = "has a record that can't be read: drover doctor says more";
+    const state = "has a record that can't be read: run drover doctor";
     return { ...node, state, isOver: true, hasFailed: true };
   }
   const key = requestKey(run, node);
@@ -39,7 +39,7 @@ export function followed(
   if (!isPickupOverdue(run, now)) return kept;
   const isHandled = record && statusOf(record).activity !== "none";
   const others = isHandled ? `, since ${record.flow} is handling the node` : "";
-  const state = `not begun: ${flow} has not taken it up${others}`;
+  const state = `not begun: ${flow} has not picked up the request${others}`;
   return { ...kept, state, isOver: true, hasFailed: true };
 }
 
@@ -67,7 +67,7 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
     return { state: `waits for ${flow} to finish`, phase: "blocked" };
   }
   if (!isAbout(record, key)) {
-    return { state: "another request or event has superseded it", isOver: true, hasFailed: true };
+    return { state: "was taken over by another request or event", isOver: true, hasFailed: true };
   }
   const { keptUntil, whyGivenUp } = status;
   // A release is not responsible for harm that the preceding drain has done.
@@ -86,7 +86,7 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
     const isUndone = outcome === "released" && action !== "release" && !keptUntil;
     if (isUndone) return over(`not begun: ${why}`, true);
     if (status.wasHeldBack && FULFILLED.has(outcome))
-      return over("not done: the mode observe lets Drover change nothing", true);
+      return over("not done: Drover changes nothing in observe mode", true);
     return over(`${outcome}: ${why}`, !FULFILLED.has(outcome));
   }
   // Removing the node from Consul and Nomad takes another minute, and can't change the outcome.

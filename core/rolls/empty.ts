@@ -31,7 +31,10 @@ function whyNot({ config, nodes, asked, groupName }: Roll, minSize: number): str
   if (!configured) return `${groupName} is not a group of clients in the configuration`;
   if (asked.dryRun) return undefined;
   if (minSize > 0) return `the group has a minimum of ${minSize}: set it to 0`;
-  return configured.capacity && "the group would grow again: remove its section capacity";
+  return (
+    configured.capacity &&
+    "the group would grow again: remove its capacity section from the configuration"
+  );
 }
 
 /** Drains as many nodes as the disruption budget allows, and has each terminated with a decrement. */

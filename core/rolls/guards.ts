@@ -37,7 +37,7 @@ const TURN_POLL_SECONDS = 15;
 export function awaitTurn(roll: Roll): RunResult | undefined {
   if (hasBegun(roll.record) || roll.asked.dryRun) return undefined;
   const ahead = runAhead(roll);
-  const why = `run ${ahead?.id} is rolling the group, and this one continues when that has ended`;
+  const why = `run ${ahead?.id} is rolling the group; this run continues when that roll has ended`;
   return ahead && (stopIfLate(roll) ?? again(TURN_POLL_SECONDS, why));
 }
 
@@ -61,7 +61,9 @@ function hasBegun({ nodes = [], surge, patch }: RunRecord): boolean {
 
 export function stopIfLate(roll: Roll): RunResult | undefined {
   const end = endOf(roll);
-  return roll.now >= end ? roll.stop(`it was to end by ${formatTime(end)}`) : undefined;
+  return roll.now >= end
+    ? roll.stop(`the run reached its time limit at ${formatTime(end)}`)
+    : undefined;
 }
 
 export function endOf({ record: { askedAt, continuedAt = askedAt }, asked }: Roll): Date {
@@ -122,7 +124,11 @@ export function stopIfFailing(roll: Roll): RunResult | undefined {
   );
   if (!failed) return undefined;
   return awaitsVerdict && secondsWaitedFor(roll.record, CODES.verdict, roll.now) < VERDICT_SECONDS
-    ? waitFor(CODES.verdict, 5, "Nomad has to judge the replicas on the new nodes")
+    ? waitFor(
+        CODES.verdict,
+        5,
+        "Nomad has not yet marked the replicas on the new nodes healthy or unhealthy",
+      )
     : roll.stop(`${failed.nodeId} ${failed.state}`);
 }
 

@@ -29,7 +29,8 @@ export function chooseImage(roll: Roll): RunResult | undefined {
   const { limit, beganAt } = roll.record.patch ?? {};
   if (!limit) return undefined;
   const state = stateOf(roll);
-  if (!state) return roll.stop("the group, or its setting patching, is gone");
+  if (!state)
+    return roll.stop("the group no longer exists, or patching is no longer configured for it");
   if (beganAt) return undefined;
   const { wanted: image, serving, fleet } = state;
   const why = roll.asked.dryRun ? undefined : (describeRunAhead(roll, state) ?? whyHeld(roll));
@@ -82,7 +83,7 @@ function describeRunAhead(
 
 /** How long Auto Scaling may still return the previous version of the launch template. */
 const STALE_SECONDS = 60;
-const NOT_SHOWN = "Auto Scaling has to show the new version of the launch template";
+const NOT_SHOWN = "Auto Scaling does not report the new launch template version yet";
 
 /** Sets the run's image in the launch template. Stops the run if the image is rejected, or somebody else sets another image. */
 export function keepImage(roll: Roll): RunResult | undefined {
@@ -98,7 +99,7 @@ export function keepImage(roll: Roll): RunResult | undefined {
     return roll.stop("somebody else has changed the image of the group");
   const held = whyHeld(roll);
   if (held) return stopIfLate(roll) ?? again(POLL_SECONDS, held);
-  const text = `had the group launch ${image} instead of ${launched}`;
+  const text = `set the group's image to ${image} instead of ${launched}`;
   roll.actions.push({ kind: "try-image", image, text });
   return again(1, NOT_SHOWN);
 }
@@ -154,9 +155,9 @@ export function settleImage(roll: Roll): RunResult | undefined {
   const ids = state.rejectedWarm.map(({ id }) => id);
   if (!image && ids.length === 0) return undefined;
   const held = whyHeld(roll);
-  if (held) return again(POLL_SECONDS, `an image has to be taken back, but ${held}`);
+  if (held) return again(POLL_SECONDS, `an image has to be rolled back, but ${held}`);
   const why = `${fleet.launched} ${imageProblem ?? "has not finished its trial"}`;
-  const text = `had the group launch ${image}${image === fleet.newest ? "" : " again"}, since ${why}`;
+  const text = `set the group's image to ${image}${image === fleet.newest ? "" : " again"}, since ${why}`;
   if (image) roll.actions.push({ kind: "revert-image", image, text });
   if (ids.length > 0) roll.actions.push({ kind: "terminate", ids });
   return undefined;

@@ -50,7 +50,7 @@ export function stopIfUnhealthy(roll: Roll): RunResult | undefined {
   const failed = troubles.find(
     ({ since, isIll }) => (isIll && !isProven) || secondsBetween(since, roll.now) > limit,
   );
-  if (failed) return roll.stop(`no healthy replacement has come: ${failed.why}`, failed.id);
+  if (failed) return roll.stop(`no replacement became healthy: ${failed.why}`, failed.id);
   return troubles.some(({ isIll }) => isIll) ? awaitJoins(roll) : undefined;
 }
 
@@ -80,7 +80,7 @@ export function awaitTrial(roll: Roll): RunResult | undefined {
   const failing = isOnTrial(roll) && stopIfFailing(roll);
   if (failing) return failing;
   if (roll.record.watched?.isUndecided && !hasSettled(roll, group, UNDECIDED_SECONDS))
-    return wait("a task on the new nodes has to prove that it works");
+    return wait("no task on the new nodes has been shown to work yet");
   if (isOnTrial(roll)) {
     roll.updatePatch({ verdict: "passed" });
     roll.notes.push(`image ${roll.record.patch?.image} has passed its trial on ${first.id}`);
@@ -154,7 +154,7 @@ function troublesOf(roll: Roll, group: GroupToRoll): (Trouble | undefined)[] {
       const why = `Auto Scaling has not launched ${what}: see the group's scaling activities`;
       return { id, since, why };
     }
-    const more = `drover history ${id} says more`;
+    const more = `see drover history ${id}`;
     if (!isInService(member))
       return { id, since, why: `${id} is ${member.lifecycleState}: ${more}` };
     if (health.get(id) !== "well")

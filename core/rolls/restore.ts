@@ -111,13 +111,16 @@ function cancelUnlaunchedSurge(roll: Roll): RunResult | undefined {
   const isWanted = to < from && isDue(roll) && roll.read("mode") === "act" && !findDraining(roll);
   if (!isWanted && !protection) return undefined;
   roll.actions.push({ kind: "lower-size", to: isWanted ? to : undefined });
-  return again(POLL_SECONDS, "Auto Scaling has to give up the instances that are not in service");
+  return again(
+    POLL_SECONDS,
+    "Auto Scaling has to cancel the surge instances that are not in service",
+  );
 }
 
 function awaitMode(roll: Roll): RunResult | undefined {
   const mode = roll.read("mode");
   if (!isDue(roll) || mode === "act") return undefined;
-  return again(60, `the size is to be restored, but the mode is ${mode}`);
+  return again(60, `the group's desired capacity has to be restored, but the mode is ${mode}`);
 }
 
 function awaitDrains(roll: Roll): RunResult | undefined {
@@ -160,7 +163,9 @@ function removeSurplus(roll: Roll): RunResult | undefined {
   if (!nodeId) {
     if (candidates.length === 0) return undefined;
     roll.updateSurge({ count: 0 });
-    roll.notes.push("the surge is left to shrinking, since its removal would restart a service");
+    roll.notes.push(
+      "the surge instances stay until scale-in removes them, since removing one now would restart a service",
+    );
     return undefined;
   }
   const isEvacuated = evacuate.includes(nodeId);
@@ -214,7 +219,7 @@ function concludeRestoring(roll: Roll): RunResult {
   const { cordon } = roll.record;
   const group = roll.read("size");
   if (roll.actions.some(({ kind }) => kind === "lower-maximum"))
-    return again(1, "Auto Scaling has to show the maximum");
+    return again(1, "Auto Scaling does not report the group's lowered maximum yet");
   const maximum = group && isRaisedBy(roll.surge.maximum, group) ? roll.surge.maximum : undefined;
   roll.updateSurge({ maximum });
   const serving = instanceIdsOf(group?.members.filter(isInService) ?? []);
@@ -222,10 +227,10 @@ function concludeRestoring(roll: Roll): RunResult {
   const last = surplus.at(-1);
   const cause = last ? `: ${last.nodeId} ${describe(last) ?? "was not removed"}` : "";
   const left = [
-    maximum && `; the maximum stays above ${maximum.from}`,
-    count > 0 && `; the size stays raised by ${count}${cause}`,
+    maximum && `; the group's maximum size stays above its original ${maximum.from}`,
+    count > 0 && `; the group's size stays raised by ${count}${cause}`,
     cordon &&
-      `; nodes stay cordoned, since ${cordon.heldBy}. Then: ${releaseCommand(roll, cordon.nodes)}`,
+      `; nodes stay cordoned, since ${cordon.heldBy}. Once that is resolved, run: ${releaseCommand(roll, cordon.nodes)}`,
   ].filter(Boolean);
   const failing = stuck.length > 0 ? `; services may still fail on ${named(stuck)}` : "";
   const text = `${why}${effectsOf(surplus)}${failing}${left.join("")}`;

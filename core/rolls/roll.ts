@@ -118,7 +118,7 @@ export class Roll {
   /** Marks the run as stopped. The next pass, with that stored, withdraws the requests of the nodes that are still waiting. */
   stop(why: string, failedInstance?: InstanceId): RunResult {
     this.update({ stopped: { why, at: this.now, failedInstance } });
-    return again(1, `it stops: ${why}`);
+    return again(1, `the run is stopping: ${why}`);
   }
 }
 

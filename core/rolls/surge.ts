@@ -121,7 +121,7 @@ export function raiseSize(roll: Roll, wanted: number, needed = 0): RunResult | u
     roll.actions.push({ kind: "raise-maximum", from: maxSize, to });
   }
   roll.actions.push({ kind: "raise-size", from: size, to });
-  return again(2, "Auto Scaling has to show the new size");
+  return again(2, "Auto Scaling does not report the new desired capacity yet");
 }
 
 /**

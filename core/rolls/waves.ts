@@ -46,7 +46,9 @@ export function withdrawBlocked(roll: Roll): RunResult | undefined {
     const isDue = isKept(node, roll) || (areOthersLeft && !hasBegun && isTurnOver(node, roll));
     if (!isDue) return { ...node, attempt };
     const isLast = isKept(node, roll) && attempt.number > 1;
-    roll.notes.push(`${node.nodeId} ${isLast ? "is kept" : "is tried again after the others"}`);
+    roll.notes.push(
+      `${node.nodeId} ${isLast ? "is skipped, since a job still blocks its drain" : "is tried again after the others"}`,
+    );
     return { ...node, attempt: { ...attempt, withdrawnAt: now } };
   });
   roll.update({ nodes });

@@ -53,7 +53,7 @@ async function redrive(pass: RunPass, asked: AskedBy<"Redrive Dead Letters">): P
   if (!functionsOf(pass.config).includes(name)) return finish("refused", `${name} is not deployed`);
   const action = `had SQS move the dead letters of ${name} back to its queue`;
   await pass.act(action, () => pass.ports.deadLetters.redrive(name));
-  return finish("done", `${name} gets its dead letters again`);
+  return finish("done", `${name} will receive its dead-letter messages again`);
 }
 
 async function rotate(pass: RunPass, { name, dryRun }: AskedBy<"Rotate">): Promise<RunResult> {

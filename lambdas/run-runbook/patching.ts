@@ -106,7 +106,8 @@ function idOf(kind: string, group: string, at: Date): string {
 function runOf(detail: object, patch: RunRecord["patch"], askedAt: Date): RunRecord {
   const runbook = "Roll Group";
   const read = parseRunbookRequest(runbook, { ...detail, by: "patching" });
-  if (read.wrong !== undefined) throw new Error(`patching asks for a wrong run: ${read.wrong}`);
+  if (read.wrong !== undefined)
+    throw new Error(`bug: patching built an invalid run request: ${read.wrong}`);
   const id = runIdOf(read.asked, "");
   const request = { action: "replace" } as const;
   return { version: 0, id, runbook, eventId: id, askedAt, asked: read.asked, request, patch };

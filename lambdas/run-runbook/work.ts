@@ -66,7 +66,9 @@ export async function workOnMessage(message: Message, runner: Runner): Promise<v
       return runRunbookPass(run, (stored) => goOn(stored, isNext, runner), runner);
     }
     default:
-      throw new Error(`run-runbook does not handle ${message.kind}: its rules are wrong`);
+      throw new Error(
+        `run-runbook does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
+      );
   }
 }
 
@@ -90,7 +92,7 @@ function requested(event: RunbookEvent, { ports: { clock }, config }: Runner): R
   const count = Array.isArray(asked.nodes) ? asked.nodes.length : 0;
   const wrong =
     secondsBetween(askedAt, now) > LATE_SECONDS
-      ? `the request is of ${formatTime(askedAt)}, more than an hour ago: ask again`
+      ? `the request was sent at ${formatTime(askedAt)}, more than an hour ago: send it again`
       : count > most &&
         `${count} nodes are more than one request may name (runbooks.maxNodes: ${most})`;
   const action = runbookOf(runbook)?.asks?.action;

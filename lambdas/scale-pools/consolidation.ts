@@ -77,7 +77,7 @@ export class Consolidation {
     if (!isEmpty(node)) {
       const site = this.#sites.find(({ isUnsettled }) => isUnsettled)?.config.join.datacenter;
       if (site)
-        return `its services could move to ${site}, which has not been well for long enough`;
+        return `its services could move to ${site}, which is paused or has not been stable for long enough`;
       if (this.#attempts++ >= MAX_ATTEMPTS)
         return `Drover tries the ${MAX_ATTEMPTS} emptiest nodes only`;
       const why =
@@ -241,5 +241,7 @@ function whyNot({ unplaced: [unplaced], unverified: [unverified] }: Placement): 
       ? `all replicas of ${job} would be on one node`
       : `${job} fits on no other node (${unplaced.why})`;
   }
-  return unverified && `Drover can't judge ${unverified.what} of job ${jobName(unverified.group)}`;
+  return (
+    unverified && `Drover can't evaluate ${unverified.what} of job ${jobName(unverified.group)}`
+  );
 }

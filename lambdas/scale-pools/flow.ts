@@ -43,7 +43,9 @@ const SHRINK_SECONDS = 2;
  */
 export async function scalePools({ kind }: Pick<Message, "kind">, scaler: Scaler): Promise<void> {
   if (kind !== "scheduled" && kind !== "capacity-check") {
-    throw new Error(`scale-pools does not handle ${kind}: its rules are wrong`);
+    throw new Error(
+      `scale-pools does not handle ${kind}: an EventBridge rule sends it to the wrong function`,
+    );
   }
   const { config, ports } = scaler;
   if (kind === "scheduled" && config.groups.some(({ capacity }) => capacity)) {
@@ -179,7 +181,7 @@ async function describeSurveyGap(
   { moreJobs }: Survey,
   { ports }: Scaler,
 ): Promise<string | undefined> {
-  if (moreJobs > 0) return "more jobs wait than Drover looks at";
+  if (moreJobs > 0) return "more jobs wait for capacity than Drover examines in one pass";
   const hidden = await ports.nomad.hiddenNamespaces();
   return hidden && `the Nomad token lacks read-job in ${hidden}`;
 }
@@ -210,7 +212,7 @@ function reportJobs(pass: ScalePass, jobs: readonly WaitingJob[]): void {
     }
     before.delete(nameOf(job));
   }
-  for (const name of before.keys()) pass.saw(`${name} no longer waits`);
+  for (const name of before.keys()) pass.saw(`${name} no longer waits for capacity`);
   pass.ports.metrics.seconds(
     METRICS.jobWaitSeconds,
     secondsBetween(jobs[0]?.since ?? pass.now, pass.now),

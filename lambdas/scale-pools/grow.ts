@@ -119,7 +119,7 @@ function planJob(
     return {
       ...job,
       nodeHelps: "no",
-      detail: "a system job needs capacity on the nodes that there are",
+      detail: "a system job needs capacity on the existing nodes: adding nodes does not help",
     };
   }
   const demand = { name: missingReplicaOf(group, survey), group };
@@ -153,8 +153,10 @@ function planJob(
   );
   if (options.length === 0) {
     const refusals = judged.map(
-      ({ scaleUp, refusal = "its newest node has taken none of it" }) =>
-        `group ${scaleUp.nodeGroup.name}: ${refusal}`,
+      ({
+        scaleUp,
+        refusal = "Nomad placed none of these allocations on the group's newest node",
+      }) => `group ${scaleUp.nodeGroup.name}: ${refusal}`,
     );
     const future = ofPool.flatMap(({ nodeGroup }) => nodeGroup.memory.template ?? []);
     const nodes = [...survey.nodes, ...future.map((template) => newHost(template))];
@@ -281,7 +283,7 @@ function judge(
     : [];
   const whys = [host, ...inZones].map((each) => whyNot(demand, each, survey));
   if (!whys.includes(undefined)) {
-    return { refusal: `a new node would not take it (${whys[0]})`, isCertain: false };
+    return { refusal: `a new node could not run the job (${whys[0]})`, isCertain: false };
   }
   const isAnywhere = whys.every((why) => !why);
   // Each new node may use up its value of the property.
@@ -291,7 +293,7 @@ function judge(
   const isProven = nodes.some((node) => runsOn(node, demand));
   const isFiltered = failure?.kind === "filtered" && !demand.group.hasOtherResources;
   if (isFiltered && isAnywhere && !isProven && nodes.length > 0) {
-    return { refusal: "Nomad has ruled out its nodes", isCertain: false };
+    return { refusal: "Nomad's constraint checks exclude the group's nodes", isCertain: false };
   }
   return { isCertain: isAnywhere && (isProven || failure?.kind === "full") };
 }
@@ -361,7 +363,7 @@ function place(
 }
 
 function growthBlocker({ nodeGroup, added }: ScaleUp): string | undefined {
-  if (!nodeGroup.config.capacity) return "it lacks the setting capacity";
+  if (!nodeGroup.config.capacity) return "its configuration has no capacity section";
   if (nodeGroup.mode === "pause") return "it is paused";
   if (nodeGroup.isOnTrial && added > 0) return NOT_JOINING;
   const isFull = nodeGroup.desiredCapacity + added >= nodeGroup.maxSize;

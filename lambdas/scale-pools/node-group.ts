@@ -137,9 +137,9 @@ export function nodeGroupOf(
   const breaker = scaleUpBreaker({ failures, limit, awaited: count, since: unjoined?.since }, now);
   const isOnTrial = breaker !== "closed";
   let stalled = breaker === "open" ? NOT_JOINING : undefined;
-  if (unlaunched > 0) stalled = "Auto Scaling gets no instances for it";
-  if (group.suspendedProcesses.includes("Launch")) stalled = "it has suspended Launch";
-  if (group.hasWeights) stalled = "its size is not a number of instances";
+  if (unlaunched > 0) stalled = "Auto Scaling can't launch the group's instances";
+  if (group.suspendedProcesses.includes("Launch")) stalled = "its Launch process is suspended";
+  if (group.hasWeights) stalled = "its size counts weighted units, not instances";
 
   const isChanged = known !== undefined && known.launch !== launch;
   const outdatedIndex = isChanged

@@ -111,7 +111,9 @@ export async function uncordon(pass: ScalePass): Promise<boolean> {
     pass.now,
   );
   if (hold && hold.why !== cordon.heldBy)
-    pass.saw(`${counted(left.length, "node")} of a move stay cordoned, since ${hold.why}`);
+    pass.saw(
+      `${counted(left.length, "node")} cordoned for rebalancing can't be uncordoned yet, since ${hold.why}`,
+    );
   update(pass, { cordon: hold && { ...cordon, nodes: [...left], endedAt, heldBy: hold.why } });
   return true;
 }
