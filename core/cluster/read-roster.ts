@@ -60,8 +60,8 @@ export function locationIn(whole: Roster, pool: string, { config, group }: Subje
 export async function mayHaveUnknownNode(subject: Subject): Promise<boolean> {
   const { nodePool } = subject.policies.join;
   const { roster } = locationIn(await readRoster(subject, nodePool, false), nodePool, subject);
-  const { listed, serving, isPassing, instanceOf } = roster;
-  const isLiving = (node: PooledNode) => node.status !== "down" && !isPassing(node);
+  const { listed, serving, isInTransition, instanceOf } = roster;
+  const isLiving = (node: PooledNode) => node.status !== "down" && !isInTransition(node);
   const others = serving.size - (serving.has(subject.instanceId) ? 1 : 0);
   if (onePerName(listed).filter(isLiving).length <= others) return false;
   if (!listed.some(instanceOf)) return true;

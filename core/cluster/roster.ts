@@ -22,7 +22,7 @@ export interface Roster {
   /** How many instances in service have no Nomad node. */
   readonly absent: number;
   /** Whether the node belongs to an instance that is not in service. */
-  readonly isPassing: (node: PooledNode) => boolean;
+  readonly isInTransition: (node: PooledNode) => boolean;
   /** The pool's size when all nodes are there. */
   readonly size: number;
   /** Narrows the roster to these groups, and to the nodes whose names `has` accepts. */
@@ -44,13 +44,13 @@ export function rosterOf(
   // By name alone: the budget also counts nodes that are down, whose address may have been reused.
   const memberOf = ({ name }: PooledNode): InstanceId | undefined =>
     ids.get(instanceOf({ name }, hosts));
-  const isPassing = ({ name }: PooledNode): boolean => {
+  const isInTransition = ({ name }: PooledNode): boolean => {
     const id = instanceOf({ name }, hosts);
     return id !== undefined && !serving.has(id);
   };
   const named = listed.filter(memberOf);
   const nodes = onePerName(named.length > 0 ? named : listed);
-  const there = nodes.filter((node) => !isPassing(node)).length;
+  const there = nodes.filter((node) => !isInTransition(node)).length;
   return {
     zone,
     nodes,
@@ -60,7 +60,7 @@ export function rosterOf(
     serving,
     others: new Set(members.map(({ instanceId }) => instanceId).filter((id) => !serving.has(id))),
     absent: Math.max(0, serving.size - there),
-    isPassing,
+    isInTransition,
     size: Math.max(nodes.length, serving.size),
     only: (some, has) =>
       rosterOf(

@@ -57,7 +57,9 @@ export function mergeIntent(
   if (!record) return beginRecord(intent, asked);
   const known = record.intents.some(({ key }) => key === intent.key);
   if (record.finished) {
-    return known || isOver(record, intent) ? undefined : beginRecord(intent, asked, record);
+    return known || isObsoleteIntent(record, intent)
+      ? undefined
+      : beginRecord(intent, asked, record);
   }
   if (record.flow !== asked.flow) return mergeForOtherFlow(record, intent, asked);
   if (known || isExpectedEnd(record, intent)) return record;
@@ -98,7 +100,7 @@ export function hasSeen({ intents, later = [], heard = [] }: NodeRecord, key: st
 }
 
 /** Whether an intent comes too late to matter, given the record's finished operation. */
-export function isOver(record: NodeRecord, intent: Intent): boolean {
+export function isObsoleteIntent(record: NodeRecord, intent: Intent): boolean {
   const { reason, hook, occurredAt } = intent;
   switch (reason) {
     // A late announcement must not undo a newer withdrawal.
@@ -136,7 +138,7 @@ function mergeForOtherFlow(
   if (preemptsPendingDrain(asked.flow, record)) {
     return hasSeen(record, intent.key) ? undefined : beginRecord(intent, asked, record);
   }
-  if (asked.flow === "drain-client" && isKept(intent, record.flow)) {
+  if (asked.flow === "drain-client" && isDeferred(intent, record.flow)) {
     return asked.isIgnored?.(intent) ? rememberKey(record, intent) : deferIntent(record, intent);
   }
   return outranks(record, intent, asked) ? beginRecord(intent, asked, record) : undefined;
@@ -213,13 +215,13 @@ function inherited(before: NodeRecord, intent: Intent, flow: FlowName): Progress
     ...(join && { join }),
     // A joining instance needs no slot in the disruption budget.
     ...(slot && flow !== "join-client" && { slot }),
-    ...(cordoned && goesOn(before) && { cordoned }),
+    ...(cordoned && isContinuedByNext(before) && { cordoned }),
     ...(joinCordon && !isNewMachine && { joinCordon }),
     ...(!before.finished && unreported(before)),
     ...leftOnRetained(before),
     // A roll retries a blocked node in short attempts. The time for which a job has been broken accumulates across the attempts.
     ...(isRetry && incomplete && { incomplete }),
-    ...(heal && { heal: rememberedOf(heal, flow, goesOn(before)) }),
+    ...(heal && { heal: rememberedOf(heal, flow, isContinuedByNext(before)) }),
   };
 }
 
@@ -227,7 +229,7 @@ function inherited(before: NodeRecord, intent: Intent, flow: FlowName): Progress
  * Whether the next operation continues this one. Healing leaves its cordon and its evidence to the drain that replaces the
  * node.
  */
-function goesOn({ finished }: NodeRecord): boolean {
+function isContinuedByNext({ finished }: NodeRecord): boolean {
   return !finished || finished.outcome === "to-be-replaced";
 }
 
@@ -298,14 +300,14 @@ const PREEMPTING_FLOWS: ReadonlySet<FlowName> = new Set<FlowName>(["join-client"
 export const RESUME_DELAY_SECONDS = 1;
 
 /** Whether a drain with this intent waits until the other flow has finished. */
-function isKept({ reason }: Intent, working: FlowName): boolean {
+function isDeferred({ reason }: Intent, working: FlowName): boolean {
   return PREEMPTING_FLOWS.has(working) && DEFERRABLE_REASONS.has(reason);
 }
 
 function deferIntent(record: NodeRecord, intent: Intent): NodeRecord {
   const { later = [] } = record;
   if (later.some(({ key }) => key === intent.key)) return record;
-  if (intent.reason === "asked" && isOver(record, intent)) return record;
+  if (intent.reason === "asked" && isObsoleteIntent(record, intent)) return record;
   return { ...record, later: withIntent(later, intent) };
 }
 

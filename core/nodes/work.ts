@@ -37,7 +37,7 @@ import {
   addIntent,
   hintsToContinue,
   type Intent,
-  isOver,
+  isObsoleteIntent,
   keysOf,
   mergeIntent,
   type NodeRecord,
@@ -69,8 +69,8 @@ export async function work(message: Message, worker: Worker, isCrowded = false):
     throw new Error(`${flow.name} does not handle this ${message.kind}: ${why}`);
   }
   const asks = asksOf(message, config, ports.clock.now());
-  const isLook = asks.every(({ intent }) => !intent);
-  if (message.kind === "health" && asks.length !== 1 && !(isLook && asks.length > 0)) {
+  const isRecheckOnly = asks.every(({ intent }) => !intent);
+  if (message.kind === "health" && asks.length !== 1 && !(isRecheckOnly && asks.length > 0)) {
     await split(message, worker);
     return;
   }
@@ -381,7 +381,8 @@ function conclude(pass: Pass, { result }: PassEnd<Outcome>, free: NodeRecord): N
 function continueDrain(record: NodeRecord, { now, ports }: Pass): NodeRecord | undefined {
   const { nodeId } = record;
   // An interrupted request already counts as seen, but still has to be fulfilled.
-  const isStillWanted = (intent: Intent) => intent.reason === "asked" || !isOver(record, intent);
+  const isStillWanted = (intent: Intent) =>
+    intent.reason === "asked" || !isObsoleteIntent(record, intent);
   return resumeDeferredDrain(record, isStillWanted, { nodeId, now, newId: ports.newId });
 }
 

@@ -11,7 +11,7 @@ import type { NodeParts, RunRecord } from "./view.ts";
 export type Asks = NonNullable<Runbook["asks"]>;
 
 /** A flow that has not picked up a request within this time is busy with something more urgent. */
-const UNHEARD_SECONDS = 300;
+const PICKUP_TIMEOUT_SECONDS = 300;
 
 /** Updates a run's entry for a node from the node's record. An entry without `state` has not reached its flow yet. */
 export function followed(
@@ -27,15 +27,15 @@ export function followed(
     return { ...node, state, isOver: true, hasFailed: true };
   }
   const key = requestKey(run, node);
-  const isHeard = record && hasSeen(record, key);
+  const isPickedUp = record && hasSeen(record, key);
   const { withdrawnAt } = node.attempt ?? {};
   if (withdrawnAt) {
     // A withdrawn node keeps its `state`, which says what has blocked it.
-    const isOver = isHeard || secondsBetween(withdrawnAt, now) >= UNHEARD_SECONDS;
+    const isOver = isPickedUp || secondsBetween(withdrawnAt, now) >= PICKUP_TIMEOUT_SECONDS;
     return isOver ? { ...node, isOver, hasFailed: true } : node;
   }
   const { state: _state, phase: _phase, blockers: _blockers, ...kept } = node;
-  if (isHeard) return { ...kept, ...stateOf(record, key, asks), ...movesOf(record, key, asks) };
+  if (isPickedUp) return { ...kept, ...stateOf(record, key, asks), ...movesOf(record, key, asks) };
   if (!isPickupOverdue(run, now)) return kept;
   const isHandled = record && statusOf(record).activity !== "none";
   const others = isHandled ? `, since ${record.flow} is handling the node` : "";
@@ -45,7 +45,7 @@ export function followed(
 
 /** Whether the run has waited so long that the flow is no longer expected to pick up its request. */
 export function isPickupOverdue(run: RunRecord, now: Date): boolean {
-  return secondsWaited(run, now) >= UNHEARD_SECONDS;
+  return secondsWaited(run, now) >= PICKUP_TIMEOUT_SECONDS;
 }
 
 /** The seconds since the run last requested nodes, or last failed to read them. */
@@ -62,8 +62,8 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
   const { later = [], flow } = record;
   const status = statusOf(record);
   const finished = status.concluded?.key === key ? status.concluded : record.finished;
-  const goesOn = !finished || finished.outcome === "root-volume-replaced";
-  if (goesOn && later.some((intent) => intent.key === key)) {
+  const isInProgress = !finished || finished.outcome === "root-volume-replaced";
+  if (isInProgress && later.some((intent) => intent.key === key)) {
     return { state: `waits for ${flow} to finish`, phase: "blocked" };
   }
   if (!isAbout(record, key)) {

@@ -47,10 +47,10 @@ export function followAll(roll: Roll, nodes: readonly RunNode[]): RunNode[] {
 }
 
 export function repeatRequests(roll: Roll, nodes: readonly RunNode[]): void {
-  const unheard = nodes.filter(
+  const undelivered = nodes.filter(
     ({ isOver, state, attempt }) => !isOver && (!state || attempt?.withdrawnAt),
   );
-  if (unheard.length > 0) roll.actions.push({ kind: "ask", nodes: unheard });
+  if (undelivered.length > 0) roll.actions.push({ kind: "ask", nodes: undelivered });
 }
 
 /** How many nodes the progress of a run names. */

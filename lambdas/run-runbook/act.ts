@@ -43,7 +43,7 @@ export async function carryOut(
   const group = groupOfRun(pass.record) as GroupName;
   switch (action.kind) {
     case "ask":
-      return ask(pass, action.nodes);
+      return sendRequests(pass, action.nodes);
     case "cordon":
       return cordon(pass);
     case "uncordon":
@@ -76,8 +76,8 @@ export async function carryOut(
   }
 }
 
-/** Tells the flow of the run's request for these nodes. */
-async function ask(
+/** Sends the run's request for these nodes to the flow that handles it. */
+async function sendRequests(
   { record, asked, config, ports, now }: RunPass,
   nodes: readonly RunNode[],
 ): Promise<void> {
@@ -106,19 +106,20 @@ async function cordon(pass: RunPass): Promise<void> {
   pass.update({ cordon: { ...cordon, isSet: true } });
 }
 
-/** Nodes that must stay cordoned for a system job stay in the record. If Nomad fails, all nodes do. */
+/** Nodes that must stay cordoned for a system job stay in the record. If a Nomad call fails, all nodes stay in it. */
 async function uncordon(pass: RunPass, group: GroupName, why: string): Promise<void> {
   const { cordon, nodes = [] } = pass.record;
   if (!cordon) return;
-  // A drain may take over its node at any moment, so the nodes with a requested drain must not queue behind the others.
-  const { asked = [], others = [] } = Object.groupBy(cordon.nodes, ({ nodeId }) => {
+  // The nodes with a requested drain go first. Such a drain may take over the cordon at any moment, and a late uncordon
+  // could make its node eligible again.
+  const { requested = [], others = [] } = Object.groupBy(cordon.nodes, ({ nodeId }) => {
     const node = nodes.find((each) => each.nodeId === nodeId);
     if (node?.isOver && (isReplaced(node) || (node.decrement && !node.hasFailed))) return "gone";
-    return node && !node.isOver ? "asked" : "others";
+    return node && !node.isOver ? "requested" : "others";
   });
   const { nodePool } = policiesOf(pass.config, group).join;
   const { left, hold, drained } = await liftCordons(
-    [asked, others],
+    [requested, others],
     { nodePool, at: cordon.at, sinceOf: ({ lastDrainAt }) => lastDrainAt ?? cordon.at },
     { ...pass.ports, nomad: await pass.ports.nomad() },
     pass.now,

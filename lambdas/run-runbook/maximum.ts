@@ -6,8 +6,8 @@ import type { RunPorts } from "./run.ts";
 
 /**
  * Restores the maxima that finished rolls have left raised, because jobs had filled the extra instance. A maximum is lowered
- * once its group has shrunk. A group without the tag of its deployed maximum is skipped, since a later deployment could not be
- * detected.
+ * once its group has shrunk. A tag records the MaxSize that was deployed. Without that tag Drover can't tell its own increase
+ * from a deployment's, so it skips the group.
  */
 export async function restoreRaisedMaximums(
   runs: readonly RunRecord[],

@@ -207,14 +207,14 @@ async function attempt(pass: RunPass) {
 const PATIENCE_SECONDS = 900;
 /** The same while a roll has to undo its cordon or its surge. */
 const UNDO_PATIENCE_SECONDS = 86_400;
-const TROUBLE_SECONDS = 20;
+const OUTAGE_RETRY_SECONDS = 20;
 /** An outage is a separate step, so that the time the run has already waited for its nodes does not count toward the limit. */
-const TROUBLE = "wait for a system";
+const OUTAGE_STEP = "wait for a system";
 
 function waitOut(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
   if (!(error instanceof PortError)) throw error;
   const { waiting, cordon, surge } = pass.record;
-  const since = waiting?.step === TROUBLE ? waiting.since : pass.now;
+  const since = waiting?.step === OUTAGE_STEP ? waiting.since : pass.now;
   const leftovers = [
     cordon &&
       `these nodes may still be ineligible: ${cordon.nodes.map(({ nodeId }) => nodeId).join(" ")}`,
@@ -223,15 +223,15 @@ function waitOut(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
     surge?.protection && "instances may still be protected from scale-in",
   ].filter(Boolean);
   const patience = leftovers.length > 0 ? UNDO_PATIENCE_SECONDS : PATIENCE_SECONDS;
-  const isOver = secondsBetween(since, pass.now) > patience;
+  const hasTimedOut = secondsBetween(since, pass.now) > patience;
   // Retry quickly at first, since jobs may be waiting for the cordoned nodes.
-  const isFresh = secondsBetween(since, pass.now) < TROUBLE_SECONDS;
+  const isFresh = secondsBetween(since, pass.now) < OUTAGE_RETRY_SECONDS;
   const message = [error.message, ...leftovers].join("; ");
   return {
-    step: TROUBLE,
-    result: isOver
+    step: OUTAGE_STEP,
+    result: hasTimedOut
       ? finish("incomplete", message)
-      : again(cordon && isFresh ? CORDON_POLL_SECONDS : TROUBLE_SECONDS, message),
+      : again(cordon && isFresh ? CORDON_POLL_SECONDS : OUTAGE_RETRY_SECONDS, message),
   };
 }
 

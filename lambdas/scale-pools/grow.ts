@@ -317,9 +317,9 @@ function provide(
   let left = count;
   for (const { scaleUp, isCertain } of options) {
     const placed = place(demand, left, scaleUp.planned);
-    const isTrial = !isCertain && left > 0 && scaleUp.nodeGroup.coming + scaleUp.added > 0;
-    if (placed > 0 || isTrial) used.add(scaleUp.nodeGroup);
-    left = isTrial ? 0 : left - placed;
+    const awaitsFirstNode = !isCertain && left > 0 && scaleUp.nodeGroup.coming + scaleUp.added > 0;
+    if (placed > 0 || awaitsFirstNode) used.add(scaleUp.nodeGroup);
+    left = awaitsFirstNode ? 0 : left - placed;
   }
   const preferred = options.toSorted(
     (a, b) =>
@@ -365,7 +365,7 @@ function place(
 function growthBlocker({ nodeGroup, added }: ScaleUp): string | undefined {
   if (!nodeGroup.config.capacity) return "its configuration has no capacity section";
   if (nodeGroup.mode === "pause") return "it is paused";
-  if (nodeGroup.isOnTrial && added > 0) return NOT_JOINING;
+  if (nodeGroup.addsOneAtATime && added > 0) return NOT_JOINING;
   const isFull = nodeGroup.desiredCapacity + added >= nodeGroup.maxSize;
   return (
     nodeGroup.stalled ?? (isFull ? `it has reached its maximum of ${nodeGroup.maxSize}` : undefined)

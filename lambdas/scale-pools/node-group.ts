@@ -38,7 +38,7 @@ export interface NodeGroup extends SizedGroup {
   /** Why the group is not expected to provide more nodes. */
   readonly stalled: string | undefined;
   /** Instances have failed to join, so the group adds only one at a time. */
-  readonly isOnTrial: boolean;
+  readonly addsOneAtATime: boolean;
 }
 
 export const NOT_JOINING = "its new instances do not join";
@@ -135,7 +135,7 @@ export function nodeGroupOf(
   const failures = (isRefuted ? 0 : failedElsewhere) + (isOverdue ? count : 0);
   const limit = nodesOf(config.heal.breaker.unhealthy, desiredCapacity);
   const breaker = scaleUpBreaker({ failures, limit, awaited: count, since: unjoined?.since }, now);
-  const isOnTrial = breaker !== "closed";
+  const addsOneAtATime = breaker !== "closed";
   let stalled = breaker === "open" ? NOT_JOINING : undefined;
   if (unlaunched > 0) stalled = "Auto Scaling can't launch the group's instances";
   if (group.suspendedProcesses.includes("Launch")) stalled = "its Launch process is suspended";
@@ -163,7 +163,7 @@ export function nodeGroupOf(
   };
   const coming = isOverdue ? 0 : count - unlaunched;
   const backoffSeconds = backoffSecondsLeft(noCapacityAt, now);
-  return { ...group, nodes, memory, coming, unlaunched, backoffSeconds, stalled, isOnTrial };
+  return { ...group, nodes, memory, coming, unlaunched, backoffSeconds, stalled, addsOneAtATime };
 }
 
 /** Each further instance that fails to join restarts the breaker's cooldown. */

@@ -56,7 +56,7 @@ export function isReturning({ record, now }: ScalePass): boolean {
 }
 
 /** Longer than Nomad needs to give up a replica that does not start, and to reschedule it. */
-const TRIAL_SECONDS = 900;
+const RETURN_WATCH_SECONDS = 900;
 
 /** Marks the moves whose replica was soon back in AWS. That service then stays in AWS for a day, so that it does not flap. */
 export function markFailedReturns(pass: ScalePass, survey: Survey): Survey {
@@ -69,10 +69,10 @@ export function markFailedReturns(pass: ScalePass, survey: Survey): Survey {
     )
     .filter(({ allocation }) => !allocation.isStopping);
   const moved = recentMoves(survey).map((move) => {
-    const isOnTrial = !move.isBack && secondsBetween(move.at, survey.now) <= TRIAL_SECONDS;
+    const isWatched = !move.isBack && secondsBetween(move.at, survey.now) <= RETURN_WATCH_SECONDS;
     const back = inAws.find(
       ({ allocation }) =>
-        isOnTrial && allocation.name === move.returned && isSameGroup(allocation, move),
+        isWatched && allocation.name === move.returned && isSameGroup(allocation, move),
     );
     // If the site has changed since the move, as in a network partition, the replica was not the cause.
     const sites = back ? sitesIn(back.nodePool, survey.sites) : [];

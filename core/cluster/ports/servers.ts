@@ -34,7 +34,7 @@ export interface ServerAgent {
   disk(): Promise<NodeDisk | undefined>;
   /** The distinct versions of the live clients. Vault has none. */
   clientVersions(): Promise<string[]>;
-  /** Sets autopilot's `min_quorum`, unless it has this value already. Vault's autopilot removes no dead voters. */
+  /** Sets autopilot's `min_quorum`, unless it has this value already. Does nothing for Vault, whose autopilot removes no dead voters. */
   setMinQuorum(count: number): Promise<void>;
   /** Makes the leader step down. Vault chooses the next one itself. Old versions of Consul can't. */
   transferLeadership(to: RaftPeer): Promise<"done" | "unsupported">;
