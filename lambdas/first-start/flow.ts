@@ -193,14 +193,16 @@ async function initialiseVault(pass: Start): Promise<Result<never>> {
   const isInitialised = servers.some((server) => server.isInitialised);
   if (isInitialised && hasKeys) return next;
   if (isInitialised) {
-    const why = `Vault is initialised, and secret ${vaultKeys} does not have its keys`;
-    const fix = "put them there, or replace all servers if nobody has used Vault yet";
+    const why = `Vault is initialised, but secret ${vaultKeys} does not have its keys`;
+    const fix = "store the keys there, or replace all servers if nobody has used Vault yet";
     return pass.stop(`${why}: ${fix}`);
   }
   // If CloudFormation times out waiting for the servers' group, it replaces the group, possibly during the first start.
   if (hasKeys && (pass.record.unusedVault !== "lost" || pass.record.completedAt)) {
-    const why = `Vault is empty, and secret ${vaultKeys} has the keys of an earlier one`;
-    return pass.stop(`${why}: there is no snapshot of it; store {} in the secret to begin anew`);
+    const why = `Vault is empty, but secret ${vaultKeys} has the keys of an earlier Vault`;
+    return pass.stop(
+      `${why}: there is no snapshot to restore; store {} in the secret to start with an empty Vault`,
+    );
   }
   const chosen = await pass.chooseVaultServer(servers);
   if (hasKeys) {

@@ -214,8 +214,7 @@ export class Start extends CheckpointedPass<FirstStartRecord> {
    */
   async chooseVaultServer(servers: readonly VaultServer[]): Promise<VaultServer> {
     const chosen = servers.find(({ address }) => address === this.record.vaultServer) ?? servers[0];
-    if (!chosen)
-      throw new PortError("vault", "unavailable", "no server of Vault has an address yet");
+    if (!chosen) throw new PortError("vault", "unavailable", "no Vault server has an address yet");
     await this.save({ vaultServer: chosen.address });
     return chosen;
   }

@@ -27,7 +27,7 @@ export async function restoreAcls(
   const servers = ports[product];
   if (await servers.isBootstrapped()) return next;
   const secret = names[`${product}ManagementToken`];
-  const wrongToken = `${TITLES[product]} has data, and does not know the token in secret ${secret}: ${FIX_TOKEN}`;
+  const wrongToken = `${TITLES[product]} has data, but does not know the token in secret ${secret}: ${FIX_TOKEN}`;
   // An operator who has lost the management token resets the ACL bootstrap, and servers with data then accept a bootstrap
   // too. If Drover's own token is valid, the servers have data.
   const own = await ports.secrets.read(names[`${product}Token`]);
@@ -66,7 +66,7 @@ async function joinClients(token: string, { ports }: Start): Promise<boolean> {
   }
 }
 
-const FIX_TOKEN = "store a valid one there (after a restore: one from the time of the snapshot)";
+const FIX_TOKEN = "store a valid token there (after a restore: one from the time of the snapshot)";
 
 /** Restores Vault. Vault has to be initialised first, and the resulting root token serves as the temporary token. */
 export async function restoreVault(pass: Start): Promise<Result<never>> {
@@ -89,10 +89,10 @@ export async function restoreVault(pass: Start): Promise<Result<never>> {
     const server = await pass.chooseVaultServer(servers);
     const { rootToken } = await server.initialise();
     await ports.secrets.put(names.restoreTokens, { ...tokens, vault: rootToken });
-    pass.did(`initialised Vault at ${server.address}, so that it can take a snapshot`);
+    pass.did(`initialised Vault at ${server.address}, so that a snapshot can be restored`);
   }
   const active = servers.find(({ isActive }) => isActive);
-  if (!active) return again(NEXT_MINUTE, "no server of Vault is active yet");
+  if (!active) return again(NEXT_MINUTE, "no Vault server is active yet");
   const token = tokens?.vault;
   if (token && (await active.knows(token))) {
     // A server that joins after the restore may get a TLS key that the leader does not use yet (hashicorp/vault#31742).
@@ -108,7 +108,7 @@ export async function restoreVault(pass: Start): Promise<Result<never>> {
       );
     }
     await restore(snapshot, (file) => active.restore(token, file), pass);
-    return again(NEXT_MINUTE, "Vault loads its snapshot");
+    return again(NEXT_MINUTE, "Vault is loading its snapshot");
   }
   return checkRestoredVault(active, pass);
 }
@@ -118,7 +118,7 @@ async function checkRestoredVault(active: VaultServer, pass: Start): Promise<Res
   const { ports, names, record } = pass;
   // Anybody in the VPC can initialise the Vault of new servers, and would then find the root token in its audit log.
   if (record.lastRestored === "consul" && !(await ports.nomad.isBootstrapped())) {
-    const why = "the new Vault is initialised, and Drover does not have its temporary root token";
+    const why = "the new Vault is initialised, but Drover does not have its temporary root token";
     return pass.stop(`${why}: run "drover restore" to begin again with new servers`);
   }
   const { rootToken } = (await ports.secrets.read(names.vaultKeys)) ?? {};
@@ -139,7 +139,7 @@ export async function restartVault(pass: Start): Promise<Result<never>> {
   await pass.ports.restartVault();
   pass.did("told the servers to restart Vault, so that it accepts new servers");
   await pass.save({ isVaultRestarted: true, vaultRestartedAt: pass.now });
-  return again(NEXT_MINUTE, "Vault restarts");
+  return again(NEXT_MINUTE, "Vault is restarting");
 }
 
 /** After this time the restore continues: Vault has a quorum, and Nomad's restore must not wait for one follower. */
@@ -148,7 +148,7 @@ const RESTART_SECONDS = 300;
 async function awaitVaultVoters(pass: Start): Promise<Result<never>> {
   const { ports, names, record, now } = pass;
   const active = (await ports.vault.servers()).find(({ isActive }) => isActive);
-  if (!active) return again(NEXT_MINUTE, "no server of Vault is active yet");
+  if (!active) return again(NEXT_MINUTE, "no Vault server is active yet");
   const { rootToken = "" } = (await ports.secrets.read(names.vaultKeys)) ?? {};
   const { voters, peers } = await active.countVoters(rootToken);
   if (voters === peers) return next;
@@ -192,7 +192,7 @@ export async function replaceEndedAllocations(pass: Start): Promise<void> {
   await pass.save({ allocationCheck: { ...check, needsRestart: true }, lease: pass.longLease });
   const { stopped, failure } = await ports.nomad.stopEndedAllocations();
   if (stopped.length > 0)
-    pass.did(`had ${listed(stopped)} replaced, whose tasks had ended since the snapshot`);
+    pass.did(`stopped ${listed(stopped)} for rescheduling: the tasks had ended since the snapshot`);
   if (stopped.length > 0 || check.needsRestart) await ports.restartClients("nomad");
   if (failure) pass.saw(`a client could not be asked about its allocations: ${failure}`);
   await pass.save({

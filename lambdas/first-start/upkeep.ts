@@ -94,7 +94,7 @@ export async function activeVault({
   const [active, other] = (await ports.vault.servers()).filter(({ isActive }) => isActive);
   const notNow = (why: string) => new PortError("vault", "unavailable", why);
   if (!rootToken) throw notNow(`secret ${names.vaultKeys} has no rootToken`);
-  if (!active) throw notNow("no server of Vault is active yet");
+  if (!active) throw notNow("no Vault server is active yet");
   if (other) throw notNow(`Vault is active at both ${active.address} and ${other.address}`);
   if (record.wasVaultEmpty && !record.restoring) {
     throw notNow(
@@ -118,7 +118,7 @@ export async function apply(
   const known = pass.record.written?.[name] ?? UNRECORDED[name];
   const found = (await part.read()) || undefined;
   if (!found && known && !recreate) {
-    return [{ name, state: "deleted", reason: `${name} was deleted: Drover leaves it so` }];
+    return [{ name, state: "deleted", reason: `${name} was deleted: Drover does not recreate it` }];
   }
   const differing = Object.keys(wanted).filter(
     (field) => found && fingerprint(found[field]) !== fingerprint(wanted[field]),
@@ -139,12 +139,12 @@ export async function apply(
   if (edited.length === 0) return [];
   const text = `${name} was edited (${edited.join(", ")})`;
   return edited.every((field) => isOurs(wanted[field], known?.[field]))
-    ? [{ name, state: "edited", reason: `${text}: Drover leaves it so` }]
+    ? [{ name, state: "edited", reason: `${text}: Drover keeps the edit` }]
     : [
         {
           name,
           state: "outdated",
-          reason: `${text}, and does not get the change that Drover needs`,
+          reason: `${text}, so Drover can't apply an update that it needs`,
         },
       ];
 }

@@ -24,10 +24,10 @@ export const deliver: RotationStep = {
       pass.isOver(at, rotation.verifySeconds),
     );
     const fault =
-      describe(failed, "can't take it") ||
-      describe(late, `did not take it within ${rotation.verifySeconds} s`);
+      describe(failed, "failed to load the credential") ||
+      describe(late, `did not load the credential within ${rotation.verifySeconds} s`);
     if (fault && pass.mayRollBack) return pass.rollBack(fault);
-    if (hasMore) return again(0, "there are more machines to tell");
+    if (hasMore) return again(0, "more machines still need the credential");
     if (fault) ports.metrics.count(METRICS.rotationHeldUp);
     return again(fault ? 15 : 5, missing);
   },
@@ -92,7 +92,7 @@ function describeMissing(
 ): string | undefined {
   if (pending.length === 0 && !failed.some((each) => blocks(each, attempt))) return undefined;
   const waits = pending.length > 0 && `waits for ${namesOf(pending)}`;
-  return [describe(failed, `can't take ${names.target}`), waits].filter(Boolean).join("; ");
+  return [describe(failed, `failed to load ${names.target}`), waits].filter(Boolean).join("; ");
 }
 
 /** The consumers that have the current credential. A launching machine is left out, since it may still read the next one. */

@@ -12,7 +12,8 @@ export async function dryRun(rotation: Rotation, ports: RotationPorts): Promise<
   pass.begin("rehearse");
   await describeSteps(pass);
   const { attempt } = record;
-  if (attempt) pass.saw(`attempt ${attempt.id} is under way: another one waits for it`);
+  if (attempt)
+    pass.saw(`attempt ${attempt.id} is under way: no other attempt can start until it ends`);
   await ports.journal.write(pass.journal);
 }
 
@@ -21,7 +22,7 @@ async function describeSteps(pass: Rotating): Promise<void> {
   if (!isPublished(rotation)) {
     const { id, createdAt } = await (ports.kindOf(rotation) as ClusterManagedKey).newest();
     pass.saw(`key ${id} is in use since ${formatTime(createdAt)}`);
-    return pass.would("had another key made");
+    return pass.would("requested a new key");
   }
   const { secret, graceSeconds } = rotation;
   const kind = ports.kindOf(rotation) as Kind;
@@ -29,16 +30,16 @@ async function describeSteps(pass: Rotating): Promise<void> {
   if (!value && !kind.beginsFromNothing) return pass.saw(emptySecretMessage(secret));
   const standing = value && (await kind.identify(value));
   if (!value) pass.saw(`secret ${secret} holds nothing yet`);
-  else if (!standing) pass.saw(`what secret ${secret} holds is dead`);
-  else pass.saw(`version ${version} of secret ${secret} is ${standing.accessor}, which lives`);
+  else if (!standing) pass.saw(`the credential in secret ${secret} is not valid`);
+  else pass.saw(`version ${version} of secret ${secret} is ${standing.accessor}, which is valid`);
   if (value) {
     const trial = await kind.test(value);
-    pass.saw(trial.works ? "it works" : `it does not work: ${trial.why}`);
+    pass.saw(trial.works ? "the credential works" : `the credential does not work: ${trial.why}`);
   }
-  pass.would(`made a new one, tested it and made it current in secret ${secret}`);
+  pass.would(`created a new credential, tested it and made it current in secret ${secret}`);
   for (const mirror of ports.mirrorsOf(rotation)) pass.would(`written it to ${mirror.name}`);
   for (const consumers of ports.consumersOf(rotation)) {
-    const names = (await consumers.members()).join(", ") || "no machine, for none is in service";
+    const names = (await consumers.members()).join(", ") || "no machine (none is in service)";
     pass.would(`had ${consumers.what} on ${names}`);
   }
   if (kind.issuing) {

@@ -115,7 +115,7 @@ export async function composeRotateTokens(
   const { config, table } = environment;
   const { rotate } = config;
   if (!rotate)
-    throw new Error("rotate: is missing in the configuration, and this function is for it");
+    throw new Error("rotate: is missing in the configuration, but rotate-tokens needs it");
   const wiring = wire({ config: withRotationCredentials(config), table }, surroundings);
   const servers = await connectMintingServers(wiring);
   const ports = connectRotations(wiring, environment, metrics, {

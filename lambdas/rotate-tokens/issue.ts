@@ -46,13 +46,13 @@ async function awaitTrust(pass: Publishing, issuing: Issuing): Promise<RotationR
   const ca = await pendingValue(pass);
   const old = before && (await pass.ports.secrets.value(secret, before.version));
   if (!old) {
-    const text = `secret ${secret}: version ${before?.version} with the old CA has gone`;
+    const text = `secret ${secret}: version ${before?.version} with the old CA no longer exists`;
     throw new PortError("secrets-manager", "invalid", text);
   }
   const fields = await issuing.fieldsLacking(ca, old);
   if (fields.length > 0) {
     const fix = `add the new CA from secret ${secret} there, and deploy`;
-    return heldUp(pass, `${waits}: Drover trusts only the old one in ${fields.join(", ")}: ${fix}`);
+    return heldUp(pass, `${waits}: Drover trusts only the old CA in ${fields.join(", ")}: ${fix}`);
   }
   return awaitRotated(pass, issuing, promotedAt, waits, (held) => issuing.isTrustedBy(ca, held));
 }

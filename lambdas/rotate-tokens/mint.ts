@@ -28,8 +28,8 @@ export const knowCurrent: RotationStep = {
     }
     pass.saw(
       value
-        ? `what secret ${rotation.secret} holds is dead already`
-        : `secret ${rotation.secret} holds nothing yet: its first value is made`,
+        ? `the credential in secret ${rotation.secret} is already invalid`
+        : `secret ${rotation.secret} holds nothing yet: Drover creates its first value`,
     );
     const accessor = (value && pass.record.current?.accessor) ?? "";
     await pass.saveAttempt({ before: { version, accessor } });
@@ -79,9 +79,10 @@ export const mint: RotationStep = {
       attempt.mints > 0 ? await ports.secrets.value(rotation.secret, attempt.id) : undefined;
     const known = stored && (await kind.identify(stored));
     // If Drover generated the stored value, the server may just not know it yet. Otherwise it has expired or was revoked.
-    if (stored && !known && !kind.choose) return pass.rollBack("what was made has died meanwhile");
+    if (stored && !known && !kind.choose)
+      return pass.rollBack("the new credential has expired or was revoked");
     if (attempt.mints >= MAX_MINTS) {
-      return pass.rollBack(`${MAX_MINTS} times none could be made, or none be stored`);
+      return pass.rollBack(`creating or storing a new credential failed ${MAX_MINTS} times`);
     }
     const pause = known ? 0 : secondsToNextMint(pass);
     if (pause > 0) {
@@ -90,7 +91,7 @@ export const mint: RotationStep = {
     }
     const found = known ?? (await make(pass, kind, stored));
     await pass.saveAttempt({ minted: credentialOf(attempt.id, found) });
-    pass.did(`made a new one, ${found.accessor}, and stored it as version ${attempt.id}`);
+    pass.did(`created a new credential, ${found.accessor}, and stored it as version ${attempt.id}`);
     return next;
   },
 };
@@ -141,7 +142,7 @@ export async function revokeLost(pass: Publishing, kind: Kind, used?: string): P
   for (const accessor of await kind.madeFor(pass.attempt.id)) {
     if (accessor === used) continue;
     await kind.revoke(accessor);
-    pass.did(`revoked ${accessor}, which was made and lost`);
+    pass.did(`revoked ${accessor}, which was created but never stored`);
   }
 }
 
@@ -160,13 +161,13 @@ export const testNew: RotationStep = {
     const trial = await runTest(pass, kind, value);
     if (!trial.works) {
       return pass.isOver(waitingSince, TRIAL_SECONDS)
-        ? pass.rollBack(`it does not work: ${trial.why}`)
-        : again(5, `it does not work yet: ${trial.why}`);
+        ? pass.rollBack(`the new credential does not work: ${trial.why}`)
+        : again(5, `the new credential does not work yet: ${trial.why}`);
     }
     const wait = await cleanUpTests(pass, kind);
     if (wait) return wait;
     await pass.saveAttempt({ testedAt: pass.now });
-    pass.saw("the new one works");
+    pass.saw("the new credential works");
     return next;
   },
 };
@@ -174,7 +175,7 @@ export const testNew: RotationStep = {
 export async function pendingValue({ attempt, rotation, ports }: Publishing): Promise<Value> {
   const value = await ports.secrets.value(rotation.secret, attempt.id);
   if (value) return value;
-  throw new Error(`secret ${rotation.secret}: version ${attempt.id} has gone`);
+  throw new Error(`secret ${rotation.secret}: version ${attempt.id} no longer exists`);
 }
 
 /** How long a server may keep working on a request after its caller has gone. This is Vault's own limit. */
@@ -200,7 +201,10 @@ async function cleanUpTests(pass: Publishing, kind: Kind): Promise<Again | undef
   if (!brokenTestAt) return undefined;
   if (!pass.isOver(brokenTestAt, LATE_SECONDS)) {
     const left = LATE_SECONDS - (pass.now.getTime() - brokenTestAt.getTime()) / 1_000;
-    return again(left, "a test has broken off, and may still be under way at its server");
+    return again(
+      left,
+      "a test of the new credential was interrupted, and may still be running on the server",
+    );
   }
   const { current } = await ports.secrets.versions(rotation.secret);
   // If an operator has already made the new version current, consumers may have logged in with it.

@@ -36,7 +36,7 @@ export async function removeOrphans(rotation: Rotation, ports: RotationPorts): P
   const accessors = await search(pass).catch((error: unknown) => {
     if (!(error instanceof PortError)) throw error;
     ports.metrics.count(METRICS.rotationUndone);
-    pass.saw(`can't look for credentials that nothing refers to: ${error.message}`);
+    pass.saw(`can't search for orphaned credentials: ${error.message}`);
     // No retry before tomorrow, since a search puts much load on the server.
     return record.unreferenced?.accessors ?? [];
   });
@@ -62,10 +62,10 @@ async function search(pass: Publishing): Promise<readonly string[]> {
     } else if (standing.renewedAt && standing.renewedAt > since) {
       living.push(accessor);
       ports.metrics.count(METRICS.rotationStillUsed);
-      pass.saw(`${accessor} is referred to by nothing, and somebody renews it`);
+      pass.saw(`${accessor} is orphaned, but is not revoked because somebody still renews it`);
     } else {
       await kind.revoke(accessor);
-      pass.did(`revoked ${accessor}, which nothing has referred to for a day`);
+      pass.did(`revoked ${accessor}, which has been orphaned for a day`);
     }
   }
   return living;

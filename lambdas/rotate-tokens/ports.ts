@@ -265,7 +265,7 @@ export function describeShortLifetime(
   const neededSeconds = everySeconds + verifySeconds + graceSeconds;
   if (lifeSeconds === undefined || lifeSeconds >= neededSeconds) return undefined;
   return (
-    `it ends after ${lifeSeconds} s, before the next one is in use: that takes ${neededSeconds} s ` +
+    `the credential expires after ${lifeSeconds} s, before its replacement is in use: that takes ${neededSeconds} s ` +
     "(everySeconds, verifySeconds and graceSeconds together)"
   );
 }

@@ -22,7 +22,8 @@ export const promote: RotationStep = {
       return pass.rollBack("somebody else has put another value into the secret meanwhile");
     }
     const target = isCurrent ? held : await validCredential(pass, kind, id);
-    if (!target) return pass.rollBack(`${minted?.accessor} has died before all could be given it`);
+    if (!target)
+      return pass.rollBack(`${minted?.accessor} became invalid before the rotation finished`);
     if (!promotingAt) {
       await pass.saveAttempt({ promotingAt: pass.now, untouched: await listConsumers(pass) });
     }
@@ -115,7 +116,7 @@ async function publish(
     throw new PortError(
       "secrets-manager",
       "invalid",
-      `secret ${secret}: version ${target.version} has gone`,
+      `secret ${secret}: version ${target.version} no longer exists`,
     );
   }
   const notYet = await kind.use?.(value);

@@ -19,9 +19,9 @@ export const verifyUse: RotationStep = {
     let oldRenewedAt: Date | undefined;
     if (record.current && renewalsShowUse(pass, kind)) {
       const { renewedAt } = (await kind.lookUp(record.current.accessor)) ?? {};
-      const unused = `its consumer has not renewed ${pass.names.target}`;
+      const unused = `the consumer has not renewed ${pass.names.target}`;
       if (isRenewedSince(renewedAt, attempt.targetRenewedAt)) {
-        pass.saw(`its consumer uses ${pass.names.target}: renewed at ${formatTime(renewedAt)}`);
+        pass.saw(`the consumer uses ${pass.names.target}: renewed at ${formatTime(renewedAt)}`);
       } else if (!pass.isOver(attempt.restoredAt ?? attempt.promotedAt, rotation.verifySeconds)) {
         return again(POLL_SECONDS, unused);
       } else if (pass.mayRollBack) {
@@ -106,7 +106,7 @@ export const revoke: RotationStep = {
       return again(5, `${pass.names.target} is no longer valid`);
     }
     if (retired && !(await revokeAndConfirm(pass, kind, retired))) {
-      return again(5, `${retired} was revoked and is not dead yet`);
+      return again(5, `${retired} was revoked, but the server still reports it as valid`);
     }
     if (attempt.brokenTestAt && !attempt.testedAt) await kind.endTests?.(id);
     // The search makes the server read each of its tokens, so it runs only if a mint may have been lost.
@@ -115,7 +115,9 @@ export const revoke: RotationStep = {
       await ports.secrets.dropPending(rotation.secret, id);
       return finish("taken-back", takenBack.why);
     }
-    const old = retired ? "the old one is dead" : "there was no old one to revoke";
+    const old = retired
+      ? "the old credential is no longer valid"
+      : "there was no old credential to revoke";
     return finish("rotated", rolledForward ?? `${minted?.accessor} is in use, and ${old}`);
   },
 };
@@ -123,13 +125,15 @@ export const revoke: RotationStep = {
 /** @returns whether the server no longer knows the credential. */
 async function revokeAndConfirm(pass: Publishing, kind: Kind, accessor: string): Promise<boolean> {
   if (accessor === pass.record.current?.accessor) {
-    throw new Error(`${accessor} is the current one of ${pass.rotation.name}: it is not revoked`);
+    throw new Error(
+      `${accessor} is the current credential of ${pass.rotation.name}: it is not revoked`,
+    );
   }
   if (await kind.lookUp(accessor)) {
     await kind.revoke(accessor);
     pass.did(`revoked ${accessor}`);
     if (await kind.lookUp(accessor)) return false;
   }
-  pass.saw(`${accessor} is dead`);
+  pass.saw(`${accessor} is no longer valid`);
   return true;
 }

@@ -34,7 +34,7 @@ export async function readVersion(
 /** The message for an empty secret whose first value an operator has to store. */
 export function emptySecretMessage(secret: string): string {
   const command = `aws secretsmanager put-secret-value --secret-id ${secret} --secret-string file://first-value`;
-  return `secret ${secret} holds nothing yet: put the first value into it, for what it may do is kept: ${command}`;
+  return `secret ${secret} holds nothing yet: store a first value, whose permissions later credentials inherit: ${command}`;
 }
 
 /**

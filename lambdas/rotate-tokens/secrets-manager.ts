@@ -61,7 +61,7 @@ async function tryCurrent(rotation: PublishedRotation, ports: RotationPorts): Pr
   }
   const trial = await kind.test(value);
   if (!trial.works)
-    throw new Error(`${name}: what secret ${secret} holds does not work: ${trial.why}`);
+    throw new Error(`${name}: the credential in secret ${secret} does not work: ${trial.why}`);
 }
 
 /** Secrets Manager names a secret by its ARN, which ends in a hyphen and six random characters. */

@@ -62,8 +62,8 @@ export class Rotating<Of extends Rotation = Rotation> extends CheckpointedPass<R
   /** What the journal calls the credential that consumers have to use, and the credential that is revoked. */
   get names(): { readonly target: string; readonly retired: string } {
     return this.attempt.takenBack
-      ? { target: "the restored one", retired: "the new one" }
-      : { target: "the new one", retired: "the old one" };
+      ? { target: "the restored credential", retired: "the new credential" }
+      : { target: "the new credential", retired: "the old credential" };
   }
 
   /** Whether a failure can be answered with a rollback. Otherwise the step has to wait. */

@@ -68,7 +68,8 @@ async function lookAtRotations(rotator: Rotator): Promise<readonly unknown[]> {
 
   async function look(rotation: Rotation): Promise<void> {
     const left = ALL_SECONDS - (clock.now().getTime() - begunAt) / 1_000;
-    if (left <= 0) throw new PortError("time", "unavailable", "no time was left for it");
+    if (left <= 0)
+      throw new PortError("time", "unavailable", "the scheduled check ran out of time");
     looked += 1;
     await within(lookAt(rotation, ports), Math.min(left, ONE_SECONDS));
   }
@@ -80,7 +81,7 @@ async function lookAtRotations(rotator: Rotator): Promise<readonly unknown[]> {
         errors.push(error);
         // The journal is in the same table, so a DynamoDB error can't be logged there.
         if (!(error instanceof PortError) || error.system === "dynamodb") return;
-        const text = `can't see how it stands: ${error.message}`;
+        const text = `can't check the rotation's status: ${error.message}`;
         lines.push({ rotation: name, at: clock.now(), step: "look", kind: "saw", text });
       });
     }
@@ -289,10 +290,10 @@ async function warnIfExpiring(
 }
 
 function describe(rotation: Rotation, current: Current, now: number): string {
-  if (current.empty?.isEnough) return "its secret holds nothing";
+  if (current.empty?.isEnough) return "the rotation's secret is empty";
   if (current.empty && isPublished(rotation)) return emptySecretMessage(rotation.secret);
-  if (isDead(current, now)) return "its server does not know what the secret holds";
-  return `it expires at ${current.expiresAt && formatTime(current.expiresAt)}`;
+  if (isDead(current, now)) return "the server does not know the credential in the secret";
+  return `the credential expires at ${current.expiresAt && formatTime(current.expiresAt)}`;
 }
 
 /** Checks the expiry of Drover's own credentials, and stores the result. @returns the errors that occurred. */
@@ -321,8 +322,10 @@ async function checkOwnCredentials(
       within(look(one), OWN_SECONDS).catch((error: unknown): WatchedItem => {
         errors.push(error);
         const said =
-          error instanceof PortError ? error.message : "a defect of Drover's: see its log";
-        const why = `can't see how long ${one.what} lives: ${said}`;
+          error instanceof PortError
+            ? error.message
+            : "a bug in Drover: see the log of rotate-tokens";
+        const why = `can't check the expiry of ${one.what}: ${said}`;
         return { ...itemOf(one), state: "unseen", why };
       }),
     ),
@@ -341,9 +344,9 @@ function troubleOf(
   lifetime: Lifetime | undefined,
   now: number,
 ): { readonly state: "dead" | "expiring"; readonly why: string } | undefined {
-  if (!lifetime) return { state: "dead", why: `its server does not know ${what}` };
+  if (!lifetime) return { state: "dead", why: `the server does not know ${what}` };
   const end = lifetime.expiresAt && formatTime(lifetime.expiresAt);
-  if (isDead(lifetime, now)) return { state: "dead", why: `${what} has run out at ${end}` };
+  if (isDead(lifetime, now)) return { state: "dead", why: `${what} expired at ${end}` };
   if (!isExpiring(lifetime, now)) return undefined;
-  return { state: "expiring", why: `${what} ends at ${end}, and nothing rotates it` };
+  return { state: "expiring", why: `${what} expires at ${end}, and nothing rotates it` };
 }

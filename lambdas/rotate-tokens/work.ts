@@ -278,8 +278,11 @@ const PATIENT = new Set(["verify-use", "issue", "reissue", "grace"]);
 const waitForNextStep: RotationStep = {
   name: "next-step",
   async run({ attempt }) {
-    if (!attempt.upTo) return again(0, "the consumers are told next");
-    return again(TIMINGS.longestDelaySeconds, "Secrets Manager asks for the next step");
+    if (!attempt.upTo) return again(0, "delivery to the consumers comes next");
+    return again(
+      TIMINGS.longestDelaySeconds,
+      "Secrets Manager has not requested the next step yet",
+    );
   },
 };
 
@@ -370,7 +373,7 @@ function abortAfterLongOutage(
     if (!isPublishing(pass)) return finish("taken-back", error.message);
     if (!takenBack) return pass.rollBack(error.message);
     await pass.ports.secrets.dropPending(pass.rotation.secret, id);
-    const why = `${takenBack.why}. What was made for it is left to the daily search`;
+    const why = `${takenBack.why}. Credentials that this attempt created are left to the daily search for orphans`;
     return finish("taken-back", why);
   };
 }
@@ -436,17 +439,17 @@ async function rotateClusterKey(pass: Rotating, key: ClusterManagedKey): Promise
   const since = pass.waitingSince ?? pass.now;
   const isUnchanged = newest.id === before?.accessor;
   if (isUnchanged && pass.isOver(since, ALL_KEYS_SECONDS)) {
-    const why = `key ${newest.id} is still in use, although another was asked for ${mints} times`;
+    const why = `key ${newest.id} is still in use, although a new key was requested ${mints} times`;
     return finish("taken-back", why);
   }
   if (isUnchanged && pass.isOver(since, KEY_SECONDS * (2 ** mints - 1))) {
     await pass.saveAttempt({ mints: mints + 1 });
     await key.rotate();
-    pass.did("had another key made");
+    pass.did("requested a new key");
     newest = await key.newest();
   }
   const { id, createdAt } = newest;
   if (id === before?.accessor) return again(5, `key ${id} is still in use`);
   await pass.save({ current: { version: id, accessor: id, createdAt } });
-  return finish("rotated", `key ${id} is in use; those before still open what they have locked`);
+  return finish("rotated", `key ${id} is now active; older keys still decrypt existing data`);
 }

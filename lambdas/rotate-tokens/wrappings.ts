@@ -52,7 +52,7 @@ export async function deliverWrappings(rotation: Rotation, ports: RotationPorts)
     if (error instanceof LeaseLost) return;
     if (!(error instanceof PortError)) throw error;
     ports.metrics.count(METRICS.rotationUndone);
-    pass.saw(`can't deliver what is current: ${error.message}`);
+    pass.saw(`can't deliver the current credential: ${error.message}`);
   } finally {
     await ports.rotations.put({ ...pass.record, lease: undefined, tick: stored.tick });
     await ports.journal.write(pass.journal);
@@ -82,7 +82,7 @@ async function giveWrappings(pass: Publishing, wrapped: Consumers): Promise<bool
   const unreached = deliveries.filter(isUnsent);
   if (unreached.length > 0) {
     pass.ports.metrics.count(METRICS.rotationUndone);
-    pass.saw(`can't deliver what is current: ${describe(unreached, "can't be handed it")}`);
+    pass.saw(`can't deliver the current credential: ${describe(unreached, "got no wrapping")}`);
   }
   const gone = deliveries.filter(({ result }) => result === "gone");
   if (gone.length === 0) return hasMore;

@@ -131,7 +131,7 @@ async function connectActiveVault(wiring: Wiring): Promise<ApiHttp> {
   if (vault?.login.method !== "aws") throw new Error("snapshot-servers needs Vault's AWS login");
   const anyServer = (await openVaultAt(vault, wiring)).as(undefined);
   const leader = await anyServer.read({ method: "GET", path: "/v1/sys/leader" }, Leader);
-  if (!leader) throw new PortError("vault", "invalid", `${vault.address} is no server of Vault`);
+  if (!leader) throw new PortError("vault", "invalid", `${vault.address} is not a Vault server`);
   const active = {
     ...vault,
     address: leader.value.leader_address,

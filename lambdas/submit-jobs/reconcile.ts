@@ -132,7 +132,7 @@ function describeChange(name: string, job: RegisteredJob | undefined): string {
   const reset = `"drover jobs reset ${name}"`;
   if (!job) return `it was purged, or a restored snapshot lacks it; ${reset} submits it again`;
   const what = job.isStopped ? "stopped it" : `submitted version ${job.version}`;
-  return `an operator has ${what}; ${reset} returns it to Drover`;
+  return `an operator has ${what}; ${reset} lets Drover manage the job again`;
 }
 
 /** Logs what is new, and counts what the alarms watch. */

@@ -118,7 +118,7 @@ async function tokenOfAgent(
 ): Promise<Part> {
   const agent = openApi(CONSUL, options).http;
   const self = await agent.read({ method: "GET", path: "/v1/agent/self" }, Self);
-  if (!self) throw new Error(`${options.address} is no agent of Consul`);
+  if (!self) throw new Error(`${options.address} is not a Consul agent`);
   const { NodeName, Datacenter } = self.value.Config;
   const accessor = accessorOf(NodeName);
   return {

@@ -120,7 +120,7 @@ async function createToken(
   const body = { Name, Type, ...(Type === "client" && { Policies: [policy] }) };
   const made = await http.read({ method: "PUT", path: TOKEN_PATH, body }, Token);
   if (made) return made.value.SecretID;
-  throw new PortError("nomad", "invalid", `PUT ${TOKEN_PATH}: Nomad has made no token`);
+  throw new PortError("nomad", "invalid", `PUT ${TOKEN_PATH}: Nomad returned no token`);
 }
 
 /** Removes tokens that were created but never stored, because the function crashed in between. */

@@ -46,7 +46,7 @@ export function createSecrets(client: SecretsManagerClient): Secrets {
       if (text === undefined) return undefined;
       const fields = Fields.safeParse(tryParseJson(text));
       if (fields.success) return fields.data;
-      const want = "a JSON object with nothing but texts in it";
+      const want = "a JSON object with only string values";
       throw new PortError("secrets-manager", "invalid", `secret ${name} must hold ${want}`);
     },
     async create(name, value) {

@@ -62,7 +62,7 @@ async function lookAt(
 ): Promise<VaultServer> {
   const nobody = session.as(undefined);
   const health = await nobody.read(HEALTH, Health);
-  if (!health) throw new PortError("vault", "invalid", `${address} is no server of Vault`);
+  if (!health) throw new PortError("vault", "invalid", `${address} is not a Vault server`);
   const { initialized, sealed, standby } = health.value;
   return {
     address,

@@ -53,7 +53,7 @@ export function createConsumersOf(through: Through): RotationPorts["consumersOf"
 }
 
 /** Systems Manager does not know a machine that has just started. */
-const UNKNOWN = "Systems Manager does not know it";
+const UNKNOWN = "Systems Manager does not know the machine";
 const UNDELIVERED = "its SSM agent has not fetched the command";
 
 function reloaded(
@@ -98,7 +98,7 @@ function agentTokenConsumers(
   };
 }
 
-const UNOPENED = "it has not opened its wrapping";
+const UNOPENED = "the machine has not unwrapped its secret id";
 
 /**
  * Consumers that each get the secret id in a response wrapping of their own. An opened wrapping means that the machine has the

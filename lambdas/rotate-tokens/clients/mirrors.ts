@@ -65,7 +65,7 @@ export function createMirrors(
     const { Parameter } = answer ?? {};
     if (!Parameter || Parameter.Type === "SecureString") return Parameter?.Value;
     // AWS does not allow changing a parameter's type.
-    const text = `parameter ${Name} is no SecureString: delete it, and it is made one`;
+    const text = `parameter ${Name} is not a SecureString: delete it, so that Drover can recreate it`;
     throw new PortError(SYSTEM, "invalid", text);
   }
 
@@ -85,7 +85,7 @@ export function createMirrors(
     } catch (cause) {
       throw namingParameter(name, toPortError(SYSTEM, "ssm:DescribeParameters", cause));
     }
-    const text = `parameter ${name} can't be found to be described, and was there just now`;
+    const text = `parameter ${name} was just read, but DescribeParameters does not list it`;
     throw new PortError(SYSTEM, "unavailable", text);
   }
 
@@ -194,7 +194,7 @@ export function createVariableMirrors({ http }: Pick<AclSession, "http">) {
         secrets,
       });
       if (answer?.status !== CONFLICT) return;
-      const text = `PUT ${path}: somebody else has written it since it was read`;
+      const text = `PUT ${path}: somebody else has changed the variable since Drover read it`;
       throw new PortError("nomad", "unavailable", text);
     },
   };

@@ -103,7 +103,7 @@ async function call<T>(secret: string, action: string, send: () => Promise<T>): 
 
 function explain(secret: string, action: string, cause: unknown): PortError {
   if (!isNamed(cause, "ResourceExistsException")) return secretError(secret, action, cause);
-  const text = `${action}: the version of secret ${secret} that was to be made has another value already`;
+  const text = `${action}: the new version of secret ${secret} already exists with another value`;
   return new PortError(SYSTEM, "invalid", text, { cause });
 }
 
@@ -116,7 +116,7 @@ function readValue(text: string, secret: string): Value {
   if (!trimmed.startsWith("{")) return { token: trimmed };
   const fields = Fields.safeParse(tryParseJson(trimmed));
   if (fields.success) return fields.data;
-  const want = "a text, or a JSON object with nothing but texts in it";
+  const want = "plain text, or a JSON object with only string values";
   throw new PortError(SYSTEM, "invalid", `secret ${secret} must hold ${want}`);
 }
 

@@ -62,7 +62,8 @@ export function watchCa({ pem, fields }: TrustedCa): Watched {
     fix: "add its replacement there and deploy; remove it when no server's certificate depends on it",
     async look() {
       const first = firstToExpire(pem);
-      if (!first) throw new PortError("configuration", "invalid", "it is no certificate in PEM");
+      if (!first)
+        throw new PortError("configuration", "invalid", "the value is not a PEM certificate");
       const { lifeSeconds = 0, ...standing } = certificateStanding(first);
       return { ...standing, lifeSeconds: Math.min(lifeSeconds, MAX_CA_LIFE_SECONDS) };
     },
@@ -192,7 +193,7 @@ async function lookUp(
   const found = await lookUpSecretId(session.as(client_token), path, secretId);
   if (found) return secretIdStanding(found);
   // The login worked a moment ago, so it consumed the secret id's last use, or the secret id has just expired.
-  const text = `POST ${path}/secret-id/lookup: Vault does not know it any more`;
+  const text = `POST ${path}/secret-id/lookup: Vault no longer knows the secret id`;
   throw new PortError("vault", "unavailable", text);
 }
 

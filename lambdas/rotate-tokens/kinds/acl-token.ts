@@ -85,7 +85,7 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
       const grants = old ? await adopt(old) : (await saved.read())?.grants;
       if (!grants) {
         const text = `${title} does not know the token that the secret holds, and its grants were not saved`;
-        throw new PortError(system, "invalid", `${text}: put one into it that lives`);
+        throw new PortError(system, "invalid", `${text}: store a valid token in the secret`);
       }
       const made = await create(grants);
       await saved.save({
@@ -121,12 +121,12 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
         const token = tokenOf(value, system);
         return tryOut(async () => {
           const own = await readOwn(value);
-          if (!own) return `GET ${TOKEN_PATH}/self: ${title} does not know it`;
+          if (!own) return `GET ${TOKEN_PATH}/self: ${title} does not know the token`;
           const short = describeShortLifetime(rotation, aclTokenStanding(own).lifeSeconds);
           if (short) return `${short}: ${title} has granted less than ttlSeconds`;
           if (!testPath) return undefined;
           const answer = await session.as(token).send({ method: "GET", path: testPath });
-          if (!answer) return `GET ${testPath}: there is nothing: correct testPath`;
+          if (!answer) return `GET ${testPath}: not found: correct testPath`;
           const defect = defectOf?.(answer);
           return defect && `GET ${testPath}: ${defect}`;
         });

@@ -52,7 +52,7 @@ export function createAgentTokens(options: AgentTokensOptions): AgentTokens {
       try {
         // An agent accepts any token, so first check that the servers behind the agent know the new token.
         const known = await agent.asNew.send({ method: "GET", path: OWN_TOKEN_PATH });
-        if (!known) return { output: "the servers it reaches don't know the token" };
+        if (!known) return { output: "the agent's servers don't know the token" };
         isSending = true;
         for (const kind of agents.kinds) {
           const path = AGENT_TOKEN_PATH + kind;

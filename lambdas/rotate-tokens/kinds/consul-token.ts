@@ -30,7 +30,7 @@ export function consulTokenKind({ session, rotation, deployment }: ConsulTokenOp
     readOwn: (value) => readOwnToken(session, value),
     grantsOf,
     defectOf: (answer) =>
-      isFiltered(answer) ? "Consul keeps some of it back from the token" : undefined,
+      isFiltered(answer) ? "the token's ACLs filter out some of the results" : undefined,
   });
 
   return {
@@ -89,7 +89,7 @@ async function refuseIfItRegisters(asOld: ApiHttp): Promise<void> {
     if (!writes) continue;
     const why = `the token may write service ${writes.Segment}. Agents keep the token with which a service was registered, and once it is revoked a failing check stays "passing"`;
     const fix =
-      "Give the services tokens of their own, or set catalogOnly if it registers none at agents";
+      "Give the services tokens of their own, or set catalogOnly if the token registers no services with agents";
     throw new PortError(
       "consul",
       "invalid",

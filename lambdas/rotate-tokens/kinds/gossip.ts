@@ -30,7 +30,7 @@ export function gossipKind(keyring: Keyring, clock: Clock): Kind {
       const old = fingerprintOf(keyOf(before, system));
       // A first value that no member has may belong to another cluster.
       if (!wasValid && !(await lookUp(old))) {
-        const text = `no member has key ${old}, which the secret holds: put the key into it that is in use`;
+        const text = `no member has key ${old}, which the secret holds: store the key that is in use in the secret`;
         throw new PortError(system, "invalid", text);
       }
       const key = keyOf(chosen, system);
@@ -145,19 +145,19 @@ async function catchPartialFailure(
 
 /** A message about the members that lack the key; undefined when all have it. */
 function lackOf(key: string, pools: readonly Pool[]): string | undefined {
-  return describe(pools, "lack it", ({ members, keys }) => members - (keys.get(key) ?? 0));
+  return describe(pools, "lack the key", ({ members, keys }) => members - (keys.get(key) ?? 0));
 }
 
 /** A message about the members whose primary is another key. Pools that don't report primaries are skipped. */
 function notPrimary(key: string, pools: readonly Pool[]): string | undefined {
-  return describe(pools, "do not encrypt with it", ({ members, primaries }) =>
+  return describe(pools, "do not encrypt with the key", ({ members, primaries }) =>
     primaries ? members - (primaries.get(key) ?? 0) : 0,
   );
 }
 
 /** A message about the members whose primary is this key. Pools that don't report primaries are skipped. */
 function stillPrimary(key: string, pools: readonly Pool[]): string | undefined {
-  return describe(pools, "encrypt with it", ({ primaries }) => primaries?.get(key) ?? 0);
+  return describe(pools, "encrypt with the key", ({ primaries }) => primaries?.get(key) ?? 0);
 }
 
 function describe(

@@ -39,7 +39,8 @@ export function nomadTokenKind({ session, rotation, deployment, clock }: NomadTo
           ...(ttlSeconds !== undefined && { ExpirationTTL: `${ttlSeconds}s` }),
         };
         const found = await http.read({ method: "POST", path: TOKEN_PATH, body }, TokenReading);
-        if (!found) throw new PortError("nomad", "invalid", `POST ${TOKEN_PATH}: none was made`);
+        if (!found)
+          throw new PortError("nomad", "invalid", `POST ${TOKEN_PATH}: Nomad returned no token`);
         return found.value;
       });
       return {
@@ -74,8 +75,8 @@ export async function readOwnToken(
 function secretOf(value: Value): string {
   const token = tokenOf(value, "nomad");
   if (z.guid().safeParse(token).success) return token;
-  const text = "what the secret has in its field token is no ACL token's secret id";
-  throw new PortError("nomad", "invalid", `${text}: put that into it`);
+  const text = "the secret's field token is not the secret id of an ACL token";
+  throw new PortError("nomad", "invalid", `${text}: store the token's SecretID there`);
 }
 
 const TokenReading = z.object({

@@ -139,7 +139,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
         ? ((await readDefault()).defect ??
           lifetimeDefect(issuer, rotation) ??
           (await tryIssuing(http, issuer, rotation)))
-        : `${mount}: it is revoked, has ended, or is not there`;
+        : `${mount}: the CA is revoked, expired or missing`;
       return why === undefined ? { works: true } : { works: false, why };
     },
 
@@ -151,7 +151,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
       const issuer = await readIssuer(http, mount, accessor);
       if (!issuer || issuer.isRevoked) return;
       if ((await readDefault()).id === accessor) {
-        throw invalid(`${mount}: ${accessor} is not revoked while it is the default issuer`);
+        throw invalid(`${mount}: ${accessor} can't be revoked while it is the default issuer`);
       }
       // Only the parent engine, which signed the intermediate, can put it on a revocation list.
       if (parent && !isRoot(issuer.certificate)) {
@@ -218,17 +218,17 @@ async function post<Shape extends z.ZodRawShape>(
   const call = { method: "POST", path: `/v1/${path}`, body } as const;
   const found = await http.read(call, z.object({ data: z.object(answer) }));
   if (found) return found.value.data;
-  throw invalid(`POST ${call.path}: nothing was made`);
+  throw invalid(`POST ${call.path}: Vault returned no data`);
 }
 
 function lifetimeDefect(issuer: Issuer, { everySeconds }: CaRotation): string | undefined {
   const { lifeSeconds = 0 } = standing(issuer);
   if (lifeSeconds < MIN_CA_PERIODS * everySeconds) {
-    return `it lives ${lifeSeconds} s, less than ${MIN_CA_PERIODS} times everySeconds: raise the engine's max_lease_ttl`;
+    return `the CA is valid for ${lifeSeconds} s, less than ${MIN_CA_PERIODS} times everySeconds: raise the engine's max_lease_ttl`;
   }
   const above = issuer.chain.find((each) => each.validToDate < issuer.certificate.validToDate);
   const end = above && formatTime(above.validToDate);
-  return end && `a CA above it ends earlier, at ${end}: renew that one, or lower ttlSeconds`;
+  return end && `a parent CA expires earlier, at ${end}: renew the parent, or lower ttlSeconds`;
 }
 
 /** Issues a test certificate and revokes it. @returns the CA's problem. A 403 says nothing about the CA, and is thrown. */
@@ -246,7 +246,8 @@ async function tryIssuing(
       { certificate: Text },
     );
     const [leaf] = readCertificates(made.certificate);
-    if (!leaf || !hasIssued(ca, leaf)) return `${path}: the certificate is not signed by it`;
+    if (!leaf || !hasIssued(ca, leaf))
+      return `${path}: the test certificate is not signed by this CA`;
     const body = { serial_number: serialOf(leaf) };
     await http.send({ method: "POST", path: `/v1/${mount}/revoke`, body, repeatable: true });
     return undefined;

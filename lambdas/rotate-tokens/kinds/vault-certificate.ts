@@ -126,7 +126,9 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
       const shown = { own, between, trusted, value };
       const why =
         (await certificateRoleDefect(http, mount, role)) ??
-        (known ? undefined : `${mount}: it is revoked, has ended, or was never issued there`) ??
+        (known
+          ? undefined
+          : `${mount}: the certificate is revoked, has expired, or was never issued there`) ??
         certificateDefect(shown, rotation, now);
       return why === undefined ? { works: true } : { works: false, why };
     },
@@ -135,7 +137,7 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
     async introduce(value) {
       const { validFromDate } = certificatesOf(value).own;
       if (validFromDate <= clock.now()) return undefined;
-      return `it is valid from ${formatTime(validFromDate)} on: Vault's clock is ahead`;
+      return `the certificate is not valid before ${formatTime(validFromDate)}: Vault's clock is ahead`;
     },
 
     async revoke(accessor) {
@@ -208,12 +210,12 @@ export function certificateDefect(
   wanted: Wanted,
   at: Date,
 ): string | undefined {
-  if (!fits(own, value.privateKey)) return "the private key is not that of the certificate";
-  if (!leadsTo(own, between, trusted, at)) return "none of the CAs beside it has issued it";
+  if (!fits(own, value.privateKey)) return "the private key does not match the certificate";
+  if (!leadsTo(own, between, trusted, at)) return "the certificate does not chain to a trusted CA";
   const missing = missingNames(own, wanted);
-  if (missing.length > 0) return `it is not for ${missing.join(", ")}`;
+  if (missing.length > 0) return `the certificate does not cover ${missing.join(", ")}`;
   const short = describeShortLifetime(wanted, certificateStanding(own).lifeSeconds);
-  return short && `${short}. Have the role's ttl and max_ttl, and the life of its CA, be longer`;
+  return short && `${short}. Raise the role's ttl and max_ttl, and the lifetime of its CA`;
 }
 
 /** Whether a certificate chains to a CA in `trusted`, directly or through the intermediates in `between`. */
@@ -271,19 +273,19 @@ async function certificateRoleDefect(
 ): Promise<string | undefined> {
   const path = `/v1/${mount}/roles/${role}`;
   const found = (await http.read({ method: "GET", path }, RoleReading))?.value.data;
-  const defect = found ? defectOf(found) : "it is not there: make it";
+  const defect = found ? defectOf(found) : "the role does not exist: create it";
   return defect && `${mount}/roles/${role}: ${defect}`;
 }
 
 function defectOf(role: z.infer<typeof RoleReading>["data"]): string | undefined {
   if (role.no_store) {
-    return "what it issues is not stored, and can't be revoked: set no_store to false";
+    return "the role's certificates are not stored, so they can't be revoked: set no_store to false";
   }
   if (role.generate_lease) {
-    return "what it issues is revoked with the login that made it: set generate_lease to false";
+    return "the role's certificates are revoked when Drover's login ends: set generate_lease to false";
   }
   if (role.allowed_uri_sans?.length) return undefined;
-  return "what it issues can't say what it was made for: set allowed_uri_sans to drover://*";
+  return "Drover can't mark the role's certificates with a URI SAN: set allowed_uri_sans to drover://*";
 }
 
 /** The certificates in a secret. */

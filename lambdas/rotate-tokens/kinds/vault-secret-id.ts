@@ -52,7 +52,7 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
 
   function noRole({ method, path }: ApiCall): PortError {
     const text = `${method} ${path}: there is no AppRole role ${role} under ${mount}`;
-    return new PortError("vault", "invalid", `${text}: make it, or correct the rotation`);
+    return new PortError("vault", "invalid", `${text}: create it, or correct the rotation`);
   }
 
   const bySecret = (secretId: string) => lookUpSecretId(http, rolePath, secretId);
@@ -87,7 +87,12 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
       const call: ApiCall = { method: "POST", path, body, secrets: [secretId], repeatable: true };
       if (!(await http.send(call))) throw noRole(call);
       const made = await bySecret(secretId);
-      if (!made) throw new PortError("vault", "unavailable", `POST ${path}: it has gone again`);
+      if (!made)
+        throw new PortError(
+          "vault",
+          "unavailable",
+          `POST ${path}: Vault accepted the new secret id, but a lookup does not find it`,
+        );
       const standing = secretIdStanding(made);
       return { ...standing, value: { roleId, secretId, accessor: standing.accessor } };
     },
@@ -112,15 +117,15 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
     async test(value) {
       const parts = partsOf(value);
       const found = await bySecret(parts.secretId);
-      if (!found) return { works: false, why: "Vault does not know it" };
+      if (!found) return { works: false, why: "Vault does not know the secret id" };
       // With limited uses, the test itself would consume a login.
       if (found.secret_id_num_uses > 0) {
-        const why = `auth/${mount}/role/${role}: it is for a number of logins`;
+        const why = `auth/${mount}/role/${role}: the secret id has a limited number of uses`;
         return { works: false, why: `${why}: set secret_id_num_uses to 0` };
       }
       const short = describeShortLifetime(rotation, secretIdStanding(found).lifeSeconds);
       if (short) {
-        const fix = `have secret_id_ttl of auth/${mount}/role/${role} and the mount's max_lease_ttl be longer`;
+        const fix = `raise secret_id_ttl of auth/${mount}/role/${role} and the mount's max_lease_ttl`;
         return { works: false, why: `${short}: ${fix}` };
       }
       let accessor = "";

@@ -52,7 +52,7 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
     if (!testPath) return undefined;
     const path = `/v1/${testPath}`;
     const answer = await session.as(token).send({ method: "GET", path });
-    return answer ? undefined : `GET ${path}: there is nothing: correct testPath`;
+    return answer ? undefined : `GET ${path}: not found: correct testPath`;
   }
 
   async function identify(value: Value): Promise<Standing | undefined> {
@@ -95,15 +95,15 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
       const settings = (await http.read({ method: "GET", path }, RoleReading))?.value.data;
       const trial = await tryOut(async () => {
         const found = await session.as(token).read(LOOKUP_SELF, TokenReading);
-        if (!found) return `GET ${LOOKUP_SELF.path}: Vault does not know it`;
+        if (!found) return `GET ${LOOKUP_SELF.path}: Vault does not know the token`;
         const defect = defectOf(settings, found.value.data, rotation);
         return defect ? `auth/token/roles/${role}: ${defect}` : workingWith(token);
       });
       const bounds = settings?.token_bound_cidrs ?? [];
       if (trial.works || bounds.length === 0 || !(await identify(value))) return trial;
       // Vault answers "permission denied" to a token that is used from outside its bound CIDRs.
-      const where = `auth/token/roles/${role}: token_bound_cidrs allows ${bounds.join(", ")} alone`;
-      const fix = "add the addresses of Drover's functions, which have to try the token out";
+      const where = `auth/token/roles/${role}: token_bound_cidrs allows only ${bounds.join(", ")}`;
+      const fix = "add the addresses of Drover's functions, which have to test the token";
       return { works: false, why: `${where}: ${fix}. Vault said: ${trial.why}` };
     },
 
@@ -129,22 +129,22 @@ function defectOf(
   token: LookedUp,
   rotation: VaultTokenOptions["rotation"],
 ): string | undefined {
-  if (!role) return "it is not there: make it";
+  if (!role) return "the role does not exist: create it";
   if (token.type !== "service") {
     return `the token is of type ${token.type}, which can't be revoked: set token_type to service`;
   }
   if (!token.orphan || !role.orphan) {
-    return "the token is no orphan, and dies with the login that made it: set orphan to true";
+    return "the token is not an orphan, so it is revoked when Drover's login ends: set orphan to true";
   }
   if (!role.token_period) {
-    return "the token ends whether it is renewed or not: set token_period";
+    return "the token expires even if it is renewed: set token_period";
   }
   if (token.renewable === false) return "the token can't be renewed: set renewable to true";
   if (token.num_uses !== 0) {
-    return "the token is for a number of uses, this test among them: set token_num_uses to 0";
+    return "the token has a limited number of uses, and Drover's test consumes them: set token_num_uses to 0";
   }
   if (!role.allowed_policies?.length && !role.allowed_policies_glob?.length) {
-    return "the token may do what Drover may: set allowed_policies";
+    return "the token can inherit Drover's own policies: set allowed_policies";
   }
   const short = describeShortLifetime(rotation, role.token_explicit_max_ttl || undefined);
   if (short) return `${short}: set token_explicit_max_ttl to 0, or longer`;
