@@ -21,7 +21,7 @@ export const deliver: RotationStep = {
     // Machines open their wrappings when they reload, so a wrapping can only be late once all reloads are done.
     const reloads = pending.filter(({ consumers }) => consumers !== "wrapped");
     const late = (reloads.length > 0 ? reloads : pending).filter(({ at }) =>
-      pass.isOver(at, rotation.verifySeconds),
+      pass.hasElapsed(at, rotation.verifySeconds),
     );
     const fault =
       describe(failed, "failed to load the credential") ||

@@ -27,14 +27,14 @@ async function describeSteps(pass: Rotating): Promise<void> {
   const { secret, graceSeconds } = rotation;
   const kind = ports.kindOf(rotation) as Kind;
   const { version, value } = await readHeld(secret, ports.secrets);
-  if (!value && !kind.beginsFromNothing) return pass.saw(emptySecretMessage(secret));
-  const standing = value && (await kind.identify(value));
+  if (!value && !kind.canCreateFirstCredential) return pass.saw(emptySecretMessage(secret));
+  const status = value && (await kind.identify(value));
   if (!value) pass.saw(`secret ${secret} holds nothing yet`);
-  else if (!standing) pass.saw(`the credential in secret ${secret} is not valid`);
-  else pass.saw(`version ${version} of secret ${secret} is ${standing.accessor}, which is valid`);
+  else if (!status) pass.saw(`the credential in secret ${secret} is not valid`);
+  else pass.saw(`version ${version} of secret ${secret} is ${status.accessor}, which is valid`);
   if (value) {
-    const trial = await kind.test(value);
-    pass.saw(trial.works ? "the credential works" : `the credential does not work: ${trial.why}`);
+    const result = await kind.test(value);
+    pass.saw(result.works ? "the credential works" : `the credential does not work: ${result.why}`);
   }
   pass.would(`created a new credential, tested it and made it current in secret ${secret}`);
   for (const mirror of ports.mirrorsOf(rotation)) pass.would(`written it to ${mirror.name}`);
@@ -47,5 +47,5 @@ async function describeSteps(pass: Rotating): Promise<void> {
     const rotated = names && `, and after the next rotation of ${names}`;
     pass.would(`made it the default issuer once Drover itself trusts it${rotated}`);
   }
-  if (standing) pass.would(`revoked ${standing.accessor} ${graceSeconds} s after that`);
+  if (status) pass.would(`revoked ${status.accessor} ${graceSeconds} s after that`);
 }

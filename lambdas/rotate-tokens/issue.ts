@@ -86,7 +86,7 @@ export const keepIssuer: RotationStep = {
   },
 };
 
-const LOOK_SECONDS = 300;
+const POLL_SECONDS = 300;
 /** How much longer than configured a certificate's rotation may take before the alarm. */
 const LATE_SECONDS = 3_600;
 
@@ -107,11 +107,11 @@ async function awaitRotated(
     const { value } = !attempt && rotatedAt > since ? await readHeld(secret, secrets) : {};
     if (value && fits(value)) continue;
     names.push(name);
-    isLate ||= pass.isOver(since, everySeconds + verifySeconds + graceSeconds + LATE_SECONDS);
+    isLate ||= pass.hasElapsed(since, everySeconds + verifySeconds + graceSeconds + LATE_SECONDS);
   }
   if (names.length === 0) return next;
   const why = `${waits}: waits for the next rotation of ${names.join(", ")}`;
-  return isLate ? heldUp(pass, why) : again(LOOK_SECONDS, why);
+  return isLate ? heldUp(pass, why) : again(POLL_SECONDS, why);
 }
 
 /** Counts the metric of the held-up alarm, and retries soon: the alarm needs a data point each minute. */

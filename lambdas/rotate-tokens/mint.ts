@@ -1,7 +1,7 @@
 import { METRICS } from "../../core/contracts/names.ts";
 import { type Again, again, next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import { credentialOf, type Kind, type Minted, type Trial, type Value } from "./ports.ts";
+import { credentialOf, type Kind, type Minted, type TestResult, type Value } from "./ports.ts";
 import { emptySecretMessage, type Held, readHeld, userFields } from "./secret.ts";
 import type { Publishing, RotationStep } from "./step.ts";
 
@@ -15,10 +15,10 @@ export const knowCurrent: RotationStep = {
     const { attempt, rotation } = pass;
     if (attempt.before) return next;
     const { version, value } = await ensureCurrentVersion(pass, kind);
-    const standing = value && (await kind.identify(value));
-    if (standing) {
+    const status = value && (await kind.identify(value));
+    if (status) {
       await kind.saveGrants?.(value);
-      const before = credentialOf(version, standing);
+      const before = credentialOf(version, status);
       await pass.save({
         current: before,
         attempt: { ...attempt, before },
@@ -47,7 +47,7 @@ async function ensureCurrentVersion(
   kind: Kind,
 ): Promise<Held & { readonly version: string }> {
   const { version, value } = await readHeld(secret, secrets);
-  if (!value && !kind.beginsFromNothing) {
+  if (!value && !kind.canCreateFirstCredential) {
     throw new PortError("secrets-manager", "invalid", emptySecretMessage(secret));
   }
   if (version) return { version, value };
@@ -63,8 +63,8 @@ async function ensureCurrentVersion(
 const MAX_MINTS = 15;
 /** The backoff after a failed mint doubles, up to ten minutes. All retries together take an hour and a half. */
 const PAUSE_SECONDS = 10;
-const LONGEST_PAUSE_SECONDS = 600;
-const LOOK_SECONDS = 20;
+const MAX_PAUSE_SECONDS = 600;
+const POLL_SECONDS = 20;
 
 /**
  * Creates the new credential and stores it as the secret's pending version. The record counts each mint before it begins. So
@@ -87,7 +87,7 @@ export const mint: RotationStep = {
     const pause = known ? 0 : secondsToNextMint(pass);
     if (pause > 0) {
       ports.metrics.count(METRICS.rotationHeldUp);
-      return again(Math.min(pause, LOOK_SECONDS), record.waiting?.why ?? "");
+      return again(Math.min(pause, POLL_SECONDS), record.waiting?.why ?? "");
     }
     const found = known ?? (await make(pass, kind, stored));
     await pass.saveAttempt({ minted: credentialOf(attempt.id, found) });
@@ -100,7 +100,7 @@ function secondsToNextMint({ attempt, waitingSince, now }: Publishing): number {
   if (!waitingSince) return 0;
   let pauses = 0;
   for (let n = 0; n < attempt.mints; n++) {
-    pauses += Math.min(LONGEST_PAUSE_SECONDS, PAUSE_SECONDS * 2 ** n);
+    pauses += Math.min(MAX_PAUSE_SECONDS, PAUSE_SECONDS * 2 ** n);
   }
   return pauses - (now.getTime() - waitingSince.getTime()) / 1_000;
 }
@@ -133,7 +133,7 @@ async function modelFor(
   kind: Kind,
   held: Value,
 ): Promise<Value> {
-  if (kind.beginsFromNothing || !current || (await kind.identify(held))) return held;
+  if (kind.canCreateFirstCredential || !current || (await kind.identify(held))) return held;
   return (await secrets.value(secret, current.version)) ?? held;
 }
 
@@ -147,7 +147,7 @@ export async function revokeLost(pass: Publishing, kind: Kind, used?: string): P
 }
 
 /** How long a failed test is retried, since a server may not know the new credential yet. */
-const TRIAL_SECONDS = 60;
+const TEST_RETRY_SECONDS = 60;
 
 /** Tests the new credential with a real call, before any consumer gets it. */
 export const testNew: RotationStep = {
@@ -158,11 +158,11 @@ export const testNew: RotationStep = {
     const value = await pendingValue(pass);
     const notYet = await kind.introduce?.(value);
     if (notYet) return pass.waitOrRollBack(notYet);
-    const trial = await runTest(pass, kind, value);
-    if (!trial.works) {
-      return pass.isOver(waitingSince, TRIAL_SECONDS)
-        ? pass.rollBack(`the new credential does not work: ${trial.why}`)
-        : again(5, `the new credential does not work yet: ${trial.why}`);
+    const result = await runTest(pass, kind, value);
+    if (!result.works) {
+      return pass.hasElapsed(waitingSince, TEST_RETRY_SECONDS)
+        ? pass.rollBack(`the new credential does not work: ${result.why}`)
+        : again(5, `the new credential does not work yet: ${result.why}`);
     }
     const wait = await cleanUpTests(pass, kind);
     if (wait) return wait;
@@ -182,13 +182,13 @@ export async function pendingValue({ attempt, rotation, ports }: Publishing): Pr
 const LATE_SECONDS = 90;
 
 /** Tests the new credential. If a crash during the test could leak a login, the test's start is stored first. */
-async function runTest(pass: Publishing, kind: Kind, value: Value): Promise<Trial> {
+async function runTest(pass: Publishing, kind: Kind, value: Value): Promise<TestResult> {
   if (!kind.endTests) return kind.test(value);
   const { brokenTestAt } = pass.attempt;
   await pass.saveAttempt({ brokenTestAt: pass.now });
-  const trial = await kind.test(value);
+  const result = await kind.test(value);
   await pass.saveAttempt({ brokenTestAt });
-  return trial;
+  return result;
 }
 
 /**
@@ -199,7 +199,7 @@ async function cleanUpTests(pass: Publishing, kind: Kind): Promise<Again | undef
   const { attempt, rotation, ports } = pass;
   const { brokenTestAt } = attempt;
   if (!brokenTestAt) return undefined;
-  if (!pass.isOver(brokenTestAt, LATE_SECONDS)) {
+  if (!pass.hasElapsed(brokenTestAt, LATE_SECONDS)) {
     const left = LATE_SECONDS - (pass.now.getTime() - brokenTestAt.getTime()) / 1_000;
     return again(
       left,

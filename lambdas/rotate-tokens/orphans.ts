@@ -56,10 +56,10 @@ async function search(pass: Publishing): Promise<readonly string[]> {
   const living: string[] = [];
   const since = addSeconds(before?.foundAt ?? pass.now, -MAX_CLOCK_SKEW_SECONDS);
   for (const accessor of found) {
-    const standing = before?.accessors.includes(accessor) && (await kind.lookUp(accessor));
-    if (!before || !standing) {
+    const status = before?.accessors.includes(accessor) && (await kind.lookUp(accessor));
+    if (!before || !status) {
       living.push(accessor);
-    } else if (standing.renewedAt && standing.renewedAt > since) {
+    } else if (status.renewedAt && status.renewedAt > since) {
       living.push(accessor);
       ports.metrics.count(METRICS.rotationStillUsed);
       pass.saw(`${accessor} is orphaned, but is not revoked because somebody still renews it`);

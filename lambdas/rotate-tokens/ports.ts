@@ -124,7 +124,7 @@ export interface RotationPorts {
 export type Value = Readonly<Record<string, string>>;
 
 /** The accessor and lifetime of a valid credential, according to its server. */
-export interface Standing {
+export interface CredentialStatus {
   readonly accessor: string;
   readonly createdAt?: Date;
   /** When it expires unless somebody renews it; undefined when it never does. */
@@ -136,22 +136,22 @@ export interface Standing {
 }
 
 /** @param expiresAt if it is missing, or not after `createdAt`, the credential never expires. */
-export function standingOf(
+export function credentialStatus(
   accessor: string,
   createdAt: Date,
   expiresAt: Date | null | undefined,
-): Standing {
+): CredentialStatus {
   const lifeSeconds = expiresAt ? Math.round(secondsBetween(createdAt, expiresAt)) : 0;
   return { accessor, createdAt, ...(expiresAt && lifeSeconds > 0 && { expiresAt, lifeSeconds }) };
 }
 
 /** A credential and its value. */
-export interface Minted extends Standing {
+export interface Minted extends CredentialStatus {
   readonly value: Value;
 }
 
 /** The result of testing a credential with a real call. */
-export type Trial = { readonly works: true } | { readonly works: false; readonly why: string };
+export type TestResult = { readonly works: true } | { readonly works: false; readonly why: string };
 
 /**
  * A kind of credential that is published in a secret. Methods throw a `PortError` when their server can't be
@@ -159,7 +159,7 @@ export type Trial = { readonly works: true } | { readonly works: false; readonly
  */
 export interface Kind {
   /** Whether a first credential can be made for an empty secret, without an old one as the model. @default false */
-  readonly beginsFromNothing?: boolean;
+  readonly canCreateFirstCredential?: boolean;
   /** Generates the value, so that it is stored before the server knows it and can't get lost. @default the server generates it */
   readonly choose?: (attempt: AttemptId) => Promise<Value>;
   /**
@@ -180,11 +180,11 @@ export interface Kind {
    */
   madeFor(attempt?: AttemptId): Promise<readonly string[]>;
   /** Looks a credential up by its value; undefined when it is not valid. */
-  identify(value: Value): Promise<Standing | undefined>;
+  identify(value: Value): Promise<CredentialStatus | undefined>;
   /** Looks a credential up by its accessor; undefined when it is not valid. */
-  lookUp(accessor: string): Promise<Standing | undefined>;
+  lookUp(accessor: string): Promise<CredentialStatus | undefined>;
   /** Makes a real call with a value. */
-  test(value: Value): Promise<Trial>;
+  test(value: Value): Promise<TestResult>;
   /**
    * Removes what crashed tests of an attempt have leaked, such as logins. Consumers must not have the value yet, since their
    * logins would be removed as well. @default tests leave nothing
@@ -244,8 +244,8 @@ export function newRecord(name: RotationName, kind: string): RotationRecord {
 }
 
 /** A credential as its record keeps it. */
-export function credentialOf(version: string, standing: Standing): Credential {
-  const { accessor, createdAt, expiresAt } = standing;
+export function credentialOf(version: string, status: CredentialStatus): Credential {
+  const { accessor, createdAt, expiresAt } = status;
   return {
     version,
     accessor,
@@ -271,7 +271,7 @@ export function describeShortLifetime(
 }
 
 /** A credential's lifetime. Without `expiresAt`, it never expires. */
-export type Lifetime = Pick<Standing, "createdAt" | "expiresAt" | "lifeSeconds">;
+export type Lifetime = Pick<CredentialStatus, "createdAt" | "expiresAt" | "lifeSeconds">;
 
 /** One of Drover's own credentials that no rotation renews. */
 export interface Watched extends Pick<WatchedItem, "name" | "kind" | "secret"> {

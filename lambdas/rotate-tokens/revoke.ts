@@ -3,7 +3,7 @@ import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/uti
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { deliverToRemaining } from "./delivery.ts";
 import { revokeLost } from "./mint.ts";
-import type { Kind, Standing } from "./ports.ts";
+import type { CredentialStatus, Kind } from "./ports.ts";
 import { validCredential } from "./secret.ts";
 import type { Publishing, RotationStep } from "./step.ts";
 
@@ -22,7 +22,9 @@ export const verifyUse: RotationStep = {
       const unused = `the consumer has not renewed ${pass.names.target}`;
       if (isRenewedSince(renewedAt, attempt.targetRenewedAt)) {
         pass.saw(`the consumer uses ${pass.names.target}: renewed at ${formatTime(renewedAt)}`);
-      } else if (!pass.isOver(attempt.restoredAt ?? attempt.promotedAt, rotation.verifySeconds)) {
+      } else if (
+        !pass.hasElapsed(attempt.restoredAt ?? attempt.promotedAt, rotation.verifySeconds)
+      ) {
         return again(POLL_SECONDS, unused);
       } else if (pass.mayRollBack) {
         return pass.rollBack(`${unused} within ${rotation.verifySeconds} s`);
@@ -68,13 +70,13 @@ export const grace: RotationStep = {
       return again(seconds, missing ? `${why}; ${missing}` : why);
     }
     if (!missing && !renewalsShowUse(pass, kind)) return next;
-    const standing = await kind.lookUp(retired);
-    if (!standing) return next;
+    const status = await kind.lookUp(retired);
+    if (!status) return next;
     if (missing) {
       ports.metrics.count(METRICS.rotationHeldUp);
       return again(POLL_SECONDS, `${names.retired} is not revoked: ${missing}`);
     }
-    const renewedAt = recentRenewal(pass, standing);
+    const renewedAt = recentRenewal(pass, status);
     if (!renewedAt) return next;
     ports.metrics.count(METRICS.rotationStillUsed);
     const why = `somebody still renews ${names.retired}, last at ${formatTime(renewedAt)}: it is not revoked`;
@@ -85,7 +87,7 @@ export const grace: RotationStep = {
 /** The last renewal of the retired credential since the switch, unless its holder must have stopped renewing. */
 function recentRenewal(
   pass: Publishing,
-  { renewedAt, lifeSeconds = 0 }: Standing,
+  { renewedAt, lifeSeconds = 0 }: CredentialStatus,
 ): Date | undefined {
   const { oldRenewedAt, subject, verifiedAt } = pass.attempt;
   // An attempt without `subject` may come from a release that did not store `oldRenewedAt`.
@@ -93,7 +95,7 @@ function recentRenewal(
     return undefined;
   // A holder may wait for the credential's whole lifetime before the next renewal.
   const seconds = Math.max(pass.rotation.graceSeconds, lifeSeconds);
-  return pass.isOver(renewedAt, seconds) ? undefined : renewedAt;
+  return pass.hasElapsed(renewedAt, seconds) ? undefined : renewedAt;
 }
 
 /** Revokes the retired credential and whatever else the attempt has left, and ends the attempt. */

@@ -88,7 +88,7 @@ async function poll(
 const RETRY_SECONDS = 600;
 
 function isRetryDue(pass: Publishing, delivery: Delivery): boolean {
-  return hasFailed(delivery) && pass.isOver(delivery.at, RETRY_SECONDS);
+  return hasFailed(delivery) && pass.hasElapsed(delivery.at, RETRY_SECONDS);
 }
 
 const MAX_OUTPUT_CHARACTERS = 200;

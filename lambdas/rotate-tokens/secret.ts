@@ -53,8 +53,8 @@ export async function validCredential(
   if (current?.accessor && current.version === id)
     return (await kind.lookUp(current.accessor)) && current;
   const value = await readVersion(secret, id, secrets);
-  const standing = value && (await kind.identify(value));
-  return standing && credentialOf(id, standing);
+  const status = value && (await kind.identify(value));
+  return status && credentialOf(id, status);
 }
 
 /** The fields of a secret that make up the credential. All other fields belong to the user. */

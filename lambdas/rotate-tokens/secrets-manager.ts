@@ -56,12 +56,12 @@ async function tryCurrent(rotation: PublishedRotation, ports: RotationPorts): Pr
   const kind = ports.kindOf(rotation) as Kind;
   const { value } = await readHeld(secret, ports.secrets);
   if (!value) {
-    if (kind.beginsFromNothing) return;
+    if (kind.canCreateFirstCredential) return;
     throw new Error(`${name}: ${emptySecretMessage(secret)}`);
   }
-  const trial = await kind.test(value);
-  if (!trial.works)
-    throw new Error(`${name}: the credential in secret ${secret} does not work: ${trial.why}`);
+  const result = await kind.test(value);
+  if (!result.works)
+    throw new Error(`${name}: the credential in secret ${secret} does not work: ${result.why}`);
 }
 
 /** Secrets Manager names a secret by its ARN, which ends in a hyphen and six random characters. */

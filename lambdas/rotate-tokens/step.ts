@@ -77,7 +77,7 @@ export class Rotating<Of extends Rotation = Rotation> extends CheckpointedPass<R
   }
 
   /** Whether `seconds` have passed since `since`; false if `since` is undefined. */
-  isOver(since: Date | undefined, seconds: number): boolean {
+  hasElapsed(since: Date | undefined, seconds: number): boolean {
     return since !== undefined && this.now.getTime() >= since.getTime() + seconds * 1_000;
   }
 
@@ -99,7 +99,7 @@ export class Rotating<Of extends Rotation = Rotation> extends CheckpointedPass<R
 
   /** Waits for a server for up to `verifySeconds`, and then rolls back if a rollback is still possible. */
   async waitOrRollBack(this: Publishing, why: string): Promise<Again> {
-    const isLate = this.isOver(this.waitingSince, this.rotation.verifySeconds);
+    const isLate = this.hasElapsed(this.waitingSince, this.rotation.verifySeconds);
     return isLate && this.mayRollBack ? this.rollBack(why) : again(5, why);
   }
 }

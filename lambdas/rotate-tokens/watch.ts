@@ -8,6 +8,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { isSearchDue } from "./orphans.ts";
 import {
   type ClusterManagedKey,
+  type CredentialStatus,
   credentialOf,
   type Kind,
   type Lifetime,
@@ -15,7 +16,6 @@ import {
   type RotationPorts,
   type RotationRecord,
   type Rotator,
-  type Standing,
   type Watched,
 } from "./ports.ts";
 import { emptySecretMessage, readHeld, readVersion } from "./secret.ts";
@@ -23,7 +23,7 @@ import { reportStranded } from "./stranded.ts";
 import { hasToDeliver } from "./wrappings.ts";
 
 /** How many rotations are checked concurrently. */
-const TOGETHER = 10;
+const CONCURRENCY = 10;
 /** Time limits within the function's 30 s: for all rotations, for one rotation, and then for Drover's own credentials. */
 const ALL_SECONDS = 16;
 const ONE_SECONDS = 10;
@@ -35,11 +35,11 @@ const OWN_SECONDS = 7;
  * checks.
  * @throws after all checks, with the errors that are not a `PortError`.
  */
-export async function lookAtAll(rotator: Rotator): Promise<void> {
+export async function runScheduledCheck(rotator: Rotator): Promise<void> {
   const { metrics, clock } = rotator.ports;
   const begunAt = clock.now().getTime();
   const errors = [
-    ...(await lookAtRotations(rotator)),
+    ...(await checkRotations(rotator)),
     ...(await reportStranded(rotator)),
     ...(await checkOwnCredentials(rotator.watched ?? [], rotator.ports)),
   ];
@@ -56,28 +56,28 @@ export async function lookAtAll(rotator: Rotator): Promise<void> {
 const NEXT_FIRST = new WeakMap<Rotator, number>();
 
 /** Rotations for which no time is left come first in the next check. @returns the errors that occurred. */
-async function lookAtRotations(rotator: Rotator): Promise<readonly unknown[]> {
+async function checkRotations(rotator: Rotator): Promise<readonly unknown[]> {
   const { rotations, ports } = rotator;
   const { clock, journal, within } = ports;
   const begunAt = clock.now().getTime();
   const first = (NEXT_FIRST.get(rotator) ?? Math.floor(begunAt / 60_000)) % (rotations.length || 1);
   const waiting = [...rotations.slice(first), ...rotations.slice(0, first)];
-  let looked = 0;
+  let checked = 0;
   const errors: unknown[] = [];
   const lines: RotationLine[] = [];
 
-  async function look(rotation: Rotation): Promise<void> {
+  async function checkInTime(rotation: Rotation): Promise<void> {
     const left = ALL_SECONDS - (clock.now().getTime() - begunAt) / 1_000;
     if (left <= 0)
       throw new PortError("time", "unavailable", "the scheduled check ran out of time");
-    looked += 1;
-    await within(lookAt(rotation, ports), Math.min(left, ONE_SECONDS));
+    checked += 1;
+    await within(checkRotation(rotation, ports), Math.min(left, ONE_SECONDS));
   }
 
   async function checkQueuedRotations(): Promise<void> {
     for (let rotation = waiting.shift(); rotation; rotation = waiting.shift()) {
       const { name } = rotation;
-      await look(rotation).catch((error: unknown) => {
+      await checkInTime(rotation).catch((error: unknown) => {
         errors.push(error);
         // The journal is in the same table, so a DynamoDB error can't be logged there.
         if (!(error instanceof PortError) || error.system === "dynamodb") return;
@@ -87,8 +87,8 @@ async function lookAtRotations(rotator: Rotator): Promise<readonly unknown[]> {
     }
   }
 
-  await Promise.all(Array.from({ length: TOGETHER }, checkQueuedRotations));
-  NEXT_FIRST.set(rotator, first + looked);
+  await Promise.all(Array.from({ length: CONCURRENCY }, checkQueuedRotations));
+  NEXT_FIRST.set(rotator, first + checked);
   await journal.write(lines).catch((error: unknown) => errors.push(error));
   return errors;
 }
@@ -98,7 +98,7 @@ const OVERDUE_SECONDS = 60;
 /** Delays the search for orphans until the deliveries are done, since both write the same record. */
 const DELIVERY_SECONDS = 60;
 
-async function lookAt(rotation: Rotation, ports: RotationPorts): Promise<void> {
+async function checkRotation(rotation: Rotation, ports: RotationPorts): Promise<void> {
   const now = ports.clock.now();
   const mode = await ports.control.mode();
   const ask = (what: RotationMessage["ask"], afterSeconds = 0) =>
@@ -174,7 +174,7 @@ function dueAt(rotation: Rotation, record: RotationRecord, current: Current): nu
   return Math.max(rotatedAt === undefined ? 0 : rotatedAt + everySeconds * 1_000, earliest);
 }
 
-const LONGEST_FIRST_PAUSE_SECONDS = 3_600;
+const MAX_FIRST_PAUSE_SECONDS = 3_600;
 /** Secrets Manager runs out of versions if a secret gets more than one in ten minutes. */
 const REPLACEMENT_PAUSE_SECONDS = 600;
 
@@ -191,13 +191,13 @@ export function retryAt(
   if (last?.outcome !== "taken-back") return 0;
   if (current && invalidSince && last.wasTested)
     return last.at.getTime() + REPLACEMENT_PAUSE_SECONDS * 1_000;
-  const first = Math.min(everySeconds / 10, LONGEST_FIRST_PAUSE_SECONDS);
+  const first = Math.min(everySeconds / 10, MAX_FIRST_PAUSE_SECONDS);
   const seconds = Math.min(everySeconds, first * 2 ** ((failures?.times ?? 1) - 1));
   return last.at.getTime() + seconds * 1_000;
 }
 
 /** What is known of the current credential. */
-interface Current extends Partial<Standing> {
+interface Current extends Partial<CredentialStatus> {
   /** Set if the secret is empty: since when, and whether the kind can create a first value without an old one. */
   readonly empty?: { readonly since: Date; readonly isEnough: boolean };
 }
@@ -227,21 +227,21 @@ async function readCurrent(
   const invalid = { ...unrotated, invalidSince: invalidSince ?? ports.clock.now() };
   const dead = { current: DEAD, ...((rotatedAt || !invalidSince) && { found: invalid }) };
   if (known?.accessor && known.version === version) {
-    const standing = await kind.lookUp(known.accessor);
-    return standing ? { current: standing, ...(invalidSince && { found: rest }) } : dead;
+    const status = await kind.lookUp(known.accessor);
+    return status ? { current: status, ...(invalidSince && { found: rest }) } : dead;
   }
   const value = version && (await readVersion(secret, version, ports.secrets));
   if (!value) {
     const since = nothingSince ?? ports.clock.now();
-    const current = { ...DEAD, empty: { since, isEnough: kind.beginsFromNothing ?? false } };
+    const current = { ...DEAD, empty: { since, isEnough: kind.canCreateFirstCredential ?? false } };
     if (nothingSince) return { current };
     // The secret may have been deleted and created again, so forget the credential that it held before.
     const { current: _gone, ...others } = unrotated;
     return { current, found: { ...others, nothingSince: since } };
   }
-  const standing = await kind.identify(value);
-  if (!standing) return dead;
-  return { current: standing, found: { ...rest, current: credentialOf(version, standing) } };
+  const status = await kind.identify(value);
+  if (!status) return dead;
+  return { current: status, found: { ...rest, current: credentialOf(version, status) } };
 }
 
 /** With less than this fraction of its lifetime left, a credential should have been rotated. */
@@ -303,7 +303,7 @@ async function checkOwnCredentials(
 ): Promise<readonly unknown[]> {
   const errors: unknown[] = [];
 
-  async function look(one: Watched): Promise<WatchedItem> {
+  async function check(one: Watched): Promise<WatchedItem> {
     const lifetime = await one.look();
     const at = clock.now();
     const { createdAt, expiresAt } = lifetime ?? {};
@@ -319,7 +319,7 @@ async function checkOwnCredentials(
 
   const credentials = await Promise.all(
     watched.map((one) =>
-      within(look(one), OWN_SECONDS).catch((error: unknown): WatchedItem => {
+      within(check(one), OWN_SECONDS).catch((error: unknown): WatchedItem => {
         errors.push(error);
         const said =
           error instanceof PortError

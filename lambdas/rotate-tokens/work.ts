@@ -41,7 +41,7 @@ import { promote, restore } from "./publish.ts";
 import { grace, revoke, verifyUse } from "./revoke.ts";
 import { Rotating, type RotationOutcome, type RotationResult, type RotationStep } from "./step.ts";
 import { describeConfigMismatch, subjectOf } from "./stranded.ts";
-import { lookAtAll, retryAt } from "./watch.ts";
+import { retryAt, runScheduledCheck } from "./watch.ts";
 import { deliverWrappings } from "./wrappings.ts";
 
 /**
@@ -79,7 +79,7 @@ export async function workOnMessage(message: Message, rotator: Rotator): Promise
     case "test-notification":
       return;
     case "scheduled":
-      return lookAtAll(rotator);
+      return runScheduledCheck(rotator);
     case "rotation-request": {
       const { id, detail } = message.event;
       const rotation = find(detail.name, rotator);
@@ -272,7 +272,7 @@ const NEXT_STEP_SECONDS = 3_600;
 /** A step that has waited this long raises an alarm. */
 const STUCK_SECONDS = 1_800;
 /** These steps wait for as long as they are configured to, or raise alarms of their own. */
-const PATIENT = new Set(["verify-use", "issue", "reissue", "grace"]);
+const LONG_WAITING_STEPS = new Set(["verify-use", "issue", "reissue", "grace"]);
 
 /** Ends a pass at the step that Secrets Manager has asked for. */
 const waitForNextStep: RotationStep = {
@@ -295,8 +295,8 @@ async function runAttempt(pass: Rotating, until?: Until): Promise<PassEnd<Rotati
   const { step, result } = await runAttemptSteps(pass, until);
   if (result.kind === "finish") return { step, result };
   const { waiting } = pass.record;
-  const isStuck = waiting?.step === step && pass.isOver(waiting.since, STUCK_SECONDS);
-  if (isStuck && !PATIENT.has(step)) pass.ports.metrics.count(METRICS.rotationHeldUp);
+  const isStuck = waiting?.step === step && pass.hasElapsed(waiting.since, STUCK_SECONDS);
+  if (isStuck && !LONG_WAITING_STEPS.has(step)) pass.ports.metrics.count(METRICS.rotationHeldUp);
   const afterSeconds = Math.min(TIMINGS.longestDelaySeconds, result.afterSeconds);
   return { step, result: { ...result, afterSeconds } };
 }
@@ -312,17 +312,19 @@ async function runAttemptSteps(pass: Rotating, until?: Until): Promise<PassEnd<R
   if (!isPublishing(pass)) {
     const rotate = { name: "rotate", run: () => rotateClusterKey(pass, kind as ClusterManagedKey) };
     return runSteps([rotate], pass, ({ run }) =>
-      run().catch(abortAfterLongOutage(pass, awaySince)).catch(waiting(pass, awaySince)),
+      run()
+        .catch(abortAfterLongOutage(pass, awaySince))
+        .catch(retryWhileUnavailable(pass, awaySince)),
     );
   }
-  await limit(pass, until);
+  await trackRequestedStep(pass, until);
   const run = (steps: readonly RotationStep[]) =>
     runSteps(steps, pass, (step) =>
       step
         .run(pass, kind as Kind)
         .catch(rollBackIfRefused(pass))
         .catch(abortAfterLongOutage(pass, awaySince))
-        .catch(waiting(pass, awaySince)),
+        .catch(retryWhileUnavailable(pass, awaySince)),
     );
   if (pass.attempt.takenBack) return run(rollbackSteps(pass.attempt));
   const last = STEPS.findIndex(({ name }) => name === (until ?? pass.attempt.upTo));
@@ -331,12 +333,15 @@ async function runAttemptSteps(pass: Rotating, until?: Until): Promise<PassEnd<R
 }
 
 /** Stores the last step that Secrets Manager has requested, and rolls back if the next request does not come in time. */
-async function limit(pass: Rotating<PublishedRotation>, until: Until | undefined): Promise<void> {
+async function trackRequestedStep(
+  pass: Rotating<PublishedRotation>,
+  until: Until | undefined,
+): Promise<void> {
   const { upTo, takenBack, startedAt } = pass.attempt;
   if (until) {
     const asked = until === "promote" ? undefined : until;
     if (asked !== upTo) await pass.saveAttempt({ upTo: asked });
-  } else if (upTo && !takenBack && pass.isOver(startedAt, NEXT_STEP_SECONDS)) {
+  } else if (upTo && !takenBack && pass.hasElapsed(startedAt, NEXT_STEP_SECONDS)) {
     await pass.rollBack("Secrets Manager has not asked for the next step");
   }
 }
@@ -345,7 +350,7 @@ async function limit(pass: Rotating<PublishedRotation>, until: Until | undefined
 function rollBackIfRefused(pass: Rotating<PublishedRotation>): (error: unknown) => Promise<Again> {
   return async (error) => {
     const { attempt, rotation, waitingSince } = pass;
-    const isLate = pass.isOver(waitingSince, rotation.verifySeconds);
+    const isLate = pass.hasElapsed(waitingSince, rotation.verifySeconds);
     // Without an old credential there is nothing to go back to.
     const canGoBack = attempt.testedAt && pass.mayRollBack && attempt.before?.accessor;
     // From the step `issue` on, consumers already have the new CA, so a refusal does not keep them from using it.
@@ -368,8 +373,8 @@ function abortAfterLongOutage(
 ): (error: unknown) => Promise<RotationResult> {
   return async (error) => {
     const { id, takenBack, promotingAt, restoredAt, verifiedAt } = pass.attempt;
-    const isOver = error instanceof PortError && pass.isOver(awaySince, DAY_SECONDS);
-    if (!isOver || (promotingAt && !(restoredAt && verifiedAt))) throw error;
+    const isLongOutage = error instanceof PortError && pass.hasElapsed(awaySince, DAY_SECONDS);
+    if (!isLongOutage || (promotingAt && !(restoredAt && verifiedAt))) throw error;
     if (!isPublishing(pass)) return finish("taken-back", error.message);
     if (!takenBack) return pass.rollBack(error.message);
     await pass.ports.secrets.dropPending(pass.rotation.secret, id);
@@ -379,17 +384,17 @@ function abortAfterLongOutage(
 }
 
 /** The backoff while a server is unavailable. It is capped, since the alarm needs a data point each minute. */
-const TROUBLE_SECONDS = { least: 20, most: 60 };
+const BACKOFF_SECONDS = { min: 20, max: 60 };
 
 /** Turns a `PortError` into a retry with backoff. */
-function waiting(pass: Rotating, awaySince: Date): (error: unknown) => Again {
+function retryWhileUnavailable(pass: Rotating, awaySince: Date): (error: unknown) => Again {
   return (error) => {
     if (!(error instanceof PortError)) throw error;
     pass.ports.metrics.count(METRICS.rotationHeldUp);
     pass.record = { ...pass.record, attempt: { ...pass.attempt, awaySince } };
-    const { least, most } = TROUBLE_SECONDS;
+    const { min, max } = BACKOFF_SECONDS;
     const seconds = secondsBetween(awaySince, pass.now) / 10;
-    return again(Math.min(most, Math.max(least, seconds)), error.message);
+    return again(Math.min(max, Math.max(min, seconds)), error.message);
   };
 }
 
@@ -438,11 +443,11 @@ async function rotateClusterKey(pass: Rotating, key: ClusterManagedKey): Promise
   const { before, mints } = pass.attempt;
   const since = pass.waitingSince ?? pass.now;
   const isUnchanged = newest.id === before?.accessor;
-  if (isUnchanged && pass.isOver(since, ALL_KEYS_SECONDS)) {
+  if (isUnchanged && pass.hasElapsed(since, ALL_KEYS_SECONDS)) {
     const why = `key ${newest.id} is still in use, although a new key was requested ${mints} times`;
     return finish("taken-back", why);
   }
-  if (isUnchanged && pass.isOver(since, KEY_SECONDS * (2 ** mints - 1))) {
+  if (isUnchanged && pass.hasElapsed(since, KEY_SECONDS * (2 ** mints - 1))) {
     await pass.saveAttempt({ mints: mints + 1 });
     await key.rotate();
     pass.did("requested a new key");

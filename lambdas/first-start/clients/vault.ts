@@ -47,16 +47,16 @@ export function createVaultServers(options: VaultServersOptions): FirstStartPort
   return {
     servers: async () => {
       const found = await options.sessions();
-      const looks = found.map((connection) => lookAt(connection, options));
-      const answered = (await Promise.allSettled(looks)).flatMap((look) =>
-        look.status === "fulfilled" ? [look.value] : [],
+      const reads = found.map((connection) => readServer(connection, options));
+      const answered = (await Promise.allSettled(reads)).flatMap((read) =>
+        read.status === "fulfilled" ? [read.value] : [],
       );
-      return answered.some(({ isInitialised }) => isInitialised) ? answered : Promise.all(looks);
+      return answered.some(({ isInitialised }) => isInitialised) ? answered : Promise.all(reads);
     },
   };
 }
 
-async function lookAt(
+async function readServer(
   { address, session }: VaultConnection,
   options: VaultServersOptions,
 ): Promise<VaultServer> {

@@ -12,7 +12,7 @@ import {
   type NomadOptions,
 } from "../../../core/clients/nomad/index.ts";
 import { KEYRING_CALLS } from "../kinds/gossip.ts";
-import { isRefusal, type Trial } from "../ports.ts";
+import { isRefusal, type TestResult } from "../ports.ts";
 
 /** Calls to Consul or Nomad, with Drover's token or with another token. */
 export interface AclSession {
@@ -60,7 +60,7 @@ function openSession(
  * @returns a failed test if `act` has found a problem, or the server has refused the call.
  * @throws {PortError} `unavailable` or `throttled`: whether the credential works is unknown then.
  */
-export async function tryOut(act: () => Promise<string | undefined>): Promise<Trial> {
+export async function tryOut(act: () => Promise<string | undefined>): Promise<TestResult> {
   try {
     const why = await act();
     return why === undefined ? { works: true } : { works: false, why };

@@ -11,11 +11,11 @@ import type { VaultSession } from "../../../core/clients/vault/session.ts";
 import type { RotationName } from "../../../core/contracts/config/rotation.ts";
 import type { TrustedCa, WatchedCredential } from "../../../core/contracts/config/watched.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
-import { aclTokenStanding } from "../kinds/acl-token.ts";
+import { aclTokenStatus } from "../kinds/acl-token.ts";
 import { readOwnToken as readOwnConsulToken } from "../kinds/consul-token.ts";
 import { readOwnToken as readOwnNomadToken } from "../kinds/nomad-token.ts";
-import { certificateStanding, readCertificates } from "../kinds/vault-certificate.ts";
-import { type Login, logIn, lookUpSecretId, secretIdStanding } from "../kinds/vault-secret-id.ts";
+import { certificateStatus, readCertificates } from "../kinds/vault-certificate.ts";
+import { type Login, logIn, lookUpSecretId, secretIdStatus } from "../kinds/vault-secret-id.ts";
 import type { Lifetime, Watched } from "../ports.ts";
 import type { AclSession } from "./sessions.ts";
 
@@ -64,8 +64,8 @@ export function watchCa({ pem, fields }: TrustedCa): Watched {
       const first = firstToExpire(pem);
       if (!first)
         throw new PortError("configuration", "invalid", "the value is not a PEM certificate");
-      const { lifeSeconds = 0, ...standing } = certificateStanding(first);
-      return { ...standing, lifeSeconds: Math.min(lifeSeconds, MAX_CA_LIFE_SECONDS) };
+      const { lifeSeconds = 0, ...status } = certificateStatus(first);
+      return { ...status, lifeSeconds: Math.min(lifeSeconds, MAX_CA_LIFE_SECONDS) };
     },
   };
 }
@@ -94,7 +94,7 @@ function lifetimeIn(
           kind === "nomad-token"
             ? await readOwnNomadToken(await servers.nomad(), value)
             : await readOwnConsulToken(await servers.consul(), value);
-        return token && aclTokenStanding(token);
+        return token && aclTokenStatus(token);
       };
     case "vault-secret-id": {
       const { mount, rotation } = credential;
@@ -107,7 +107,7 @@ function lifetimeIn(
     case "client-certificate":
       return async (text) => {
         const first = firstToExpire(clientCertificateIn(text, secret).certificate);
-        if (first) return certificateStanding(first);
+        if (first) return certificateStatus(first);
         return unreadable(secret, "a certificate in PEM in its field certificate");
       };
   }
@@ -191,7 +191,7 @@ async function lookUp(
 ): Promise<Lifetime> {
   const path = `/v1/auth/${mount}/role/${metadata.role_name}`;
   const found = await lookUpSecretId(session.as(client_token), path, secretId);
-  if (found) return secretIdStanding(found);
+  if (found) return secretIdStatus(found);
   // The login worked a moment ago, so it consumed the secret id's last use, or the secret id has just expired.
   const text = `POST ${path}/secret-id/lookup: Vault no longer knows the secret id`;
   throw new PortError("vault", "unavailable", text);

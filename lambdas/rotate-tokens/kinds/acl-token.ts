@@ -7,10 +7,10 @@ import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts"
 import { PortError } from "../../../core/engine/ports/index.ts";
 import { type AclSession, tryOut } from "../clients/sessions.ts";
 import {
+  type CredentialStatus,
+  credentialStatus,
   describeShortLifetime,
   type Kind,
-  type Standing,
-  standingOf,
   type Value,
 } from "../ports.ts";
 import { type Grants, savedGrants } from "./saved-grants.ts";
@@ -114,7 +114,7 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
 
       async identify(value) {
         const found = await readOwn(value);
-        return found && aclTokenStanding(found);
+        return found && aclTokenStatus(found);
       },
 
       async test(value) {
@@ -122,7 +122,7 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
         return tryOut(async () => {
           const own = await readOwn(value);
           if (!own) return `GET ${TOKEN_PATH}/self: ${title} does not know the token`;
-          const short = describeShortLifetime(rotation, aclTokenStanding(own).lifeSeconds);
+          const short = describeShortLifetime(rotation, aclTokenStatus(own).lifeSeconds);
           if (short) return `${short}: ${title} has granted less than ttlSeconds`;
           if (!testPath) return undefined;
           const answer = await session.as(token).send({ method: "GET", path: testPath });
@@ -165,8 +165,12 @@ export const ACL_TOKEN_FIELDS = {
 } as const;
 type AclToken = z.infer<z.ZodObject<typeof ACL_TOKEN_FIELDS>>;
 
-export function aclTokenStanding({ AccessorID, CreateTime, ExpirationTime }: AclToken): Standing {
-  return standingOf(AccessorID, CreateTime, ExpirationTime);
+export function aclTokenStatus({
+  AccessorID,
+  CreateTime,
+  ExpirationTime,
+}: AclToken): CredentialStatus {
+  return credentialStatus(AccessorID, CreateTime, ExpirationTime);
 }
 
 /**

@@ -9,7 +9,7 @@ import type { Rotation } from "../../../core/contracts/config/rotation.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
 import type { AclSession } from "../clients/sessions.ts";
 import type { Kind, Value } from "../ports.ts";
-import { ACL_TOKEN_FIELDS, aclTokenStanding, aclTokens, TOKEN_PATH, tokenOf } from "./acl-token.ts";
+import { ACL_TOKEN_FIELDS, aclTokenStatus, aclTokens, TOKEN_PATH, tokenOf } from "./acl-token.ts";
 import type { Grants } from "./saved-grants.ts";
 
 interface ConsulTokenOptions {
@@ -59,12 +59,12 @@ export function consulTokenKind({ session, rotation, deployment }: ConsulTokenOp
         const text = `PUT ${TOKEN_PATH}: the server that answers does not know the new token yet`;
         throw refusal ?? new PortError("consul", "unavailable", text);
       });
-      return { ...aclTokenStanding(made), value: chosen };
+      return { ...aclTokenStatus(made), value: chosen };
     },
 
     async lookUp(accessor) {
       const found = await readToken(http, accessor, TokenReading);
-      return found && aclTokenStanding(found);
+      return found && aclTokenStatus(found);
     },
   };
 }

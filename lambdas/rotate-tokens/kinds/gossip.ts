@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from "node:crypto";
 import type { ApiClientOptions } from "../../../core/clients/http/api.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
-import type { Kind, Standing, Value } from "../ports.ts";
+import type { CredentialStatus, Kind, Value } from "../ports.ts";
 
 /**
  * The key with which a cluster's agents encrypt their gossip. Every agent gets the new key before any uses it, and all use it
@@ -10,7 +10,7 @@ import type { Kind, Standing, Value } from "../ports.ts";
 export function gossipKind(keyring: Keyring, clock: Clock): Kind {
   const { system } = keyring;
 
-  async function lookUp(accessor: string): Promise<Standing | undefined> {
+  async function lookUp(accessor: string): Promise<CredentialStatus | undefined> {
     return keyBy(accessor, await keyring.pools()) === undefined ? undefined : { accessor };
   }
 

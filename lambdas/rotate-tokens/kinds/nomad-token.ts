@@ -4,7 +4,7 @@ import type { Rotation } from "../../../core/contracts/config/rotation.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import type { AclSession } from "../clients/sessions.ts";
 import type { Kind, Value } from "../ports.ts";
-import { ACL_TOKEN_FIELDS, aclTokenStanding, aclTokens, TOKEN_PATH, tokenOf } from "./acl-token.ts";
+import { ACL_TOKEN_FIELDS, aclTokenStatus, aclTokens, TOKEN_PATH, tokenOf } from "./acl-token.ts";
 import type { Grants } from "./saved-grants.ts";
 
 interface NomadTokenOptions {
@@ -44,7 +44,7 @@ export function nomadTokenKind({ session, rotation, deployment, clock }: NomadTo
         return found.value;
       });
       return {
-        ...aclTokenStanding(made),
+        ...aclTokenStatus(made),
         value: { token: made.SecretID, accessor: made.AccessorID },
       };
     },
@@ -54,7 +54,7 @@ export function nomadTokenKind({ session, rotation, deployment, clock }: NomadTo
       const token = (await http.read(call, TokenReading))?.value;
       // Nomad keeps expired tokens for a while, and returns them as if they were valid.
       const isExpired = token?.ExpirationTime && token.ExpirationTime <= clock.now();
-      return token && !isExpired ? aclTokenStanding(token) : undefined;
+      return token && !isExpired ? aclTokenStatus(token) : undefined;
     },
   };
 }

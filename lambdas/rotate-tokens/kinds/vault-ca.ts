@@ -6,10 +6,10 @@ import { type CaRotation, MIN_CA_PERIODS } from "../../../core/contracts/config/
 import type { TrustedCa } from "../../../core/contracts/config/watched.ts";
 import { formatTime } from "../../../core/contracts/util/time.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
-import type { Issuing, Kind, Standing, Value } from "../ports.ts";
+import type { CredentialStatus, Issuing, Kind, Value } from "../ports.ts";
 import {
   bundleOf,
-  certificateStanding,
+  certificateStatus,
   certificatesOf,
   hasIssued,
   type Issuer,
@@ -107,7 +107,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
       const made = id && (await readIssuer(http, mount, id));
       if (!made) throw invalid(`${mount}: the new CA is not among its issuers`);
       const ca = bundleOf([made.certificate, ...made.chain, ...others]);
-      return { ...standing(made), value: { ca, accessor: made.id } };
+      return { ...issuerStatus(made), value: { ca, accessor: made.id } };
     },
 
     async madeFor(attempt) {
@@ -122,7 +122,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
 
     async identify(value) {
       const found = await issuerIn(value);
-      return found && standing(found);
+      return found && issuerStatus(found);
     },
 
     async lookUp(accessor) {
@@ -130,7 +130,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
         return (await keysWithoutIssuer("")).includes(accessor) ? { accessor } : undefined;
       }
       const found = await readIssuer(http, mount, accessor);
-      return found && isTrusted(found, clock.now()) ? standing(found) : undefined;
+      return found && isTrusted(found, clock.now()) ? issuerStatus(found) : undefined;
     },
 
     async test(value) {
@@ -222,7 +222,7 @@ async function post<Shape extends z.ZodRawShape>(
 }
 
 function lifetimeDefect(issuer: Issuer, { everySeconds }: CaRotation): string | undefined {
-  const { lifeSeconds = 0 } = standing(issuer);
+  const { lifeSeconds = 0 } = issuerStatus(issuer);
   if (lifeSeconds < MIN_CA_PERIODS * everySeconds) {
     return `the CA is valid for ${lifeSeconds} s, less than ${MIN_CA_PERIODS} times everySeconds: raise the engine's max_lease_ttl`;
   }
@@ -275,8 +275,8 @@ function firstCa({ ca }: Value): X509Certificate {
   throw invalid("the secret has no field ca in PEM: put the default issuer's certificate into it");
 }
 
-function standing({ id, certificate }: Issuer): Standing {
-  return { ...certificateStanding(certificate), accessor: id };
+function issuerStatus({ id, certificate }: Issuer): CredentialStatus {
+  return { ...certificateStatus(certificate), accessor: id };
 }
 
 function isRoot(ca: X509Certificate): boolean {

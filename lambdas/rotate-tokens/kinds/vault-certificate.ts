@@ -8,10 +8,10 @@ import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts"
 import { formatTime } from "../../../core/contracts/util/time.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import {
+  type CredentialStatus,
+  credentialStatus,
   describeShortLifetime,
   type Kind,
-  type Standing,
-  standingOf,
   type Value,
 } from "../ports.ts";
 
@@ -64,7 +64,7 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
   }
 
   return {
-    beginsFromNothing: true,
+    canCreateFirstCredential: true,
     isRenewed: false,
 
     // Not repeatable: each call makes another certificate.
@@ -94,7 +94,7 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
         ca: bundleOf([...chain, ...issuers]),
         accessor,
       };
-      return { ...certificateStanding(own), createdAt: askedAt, value };
+      return { ...certificateStatus(own), createdAt: askedAt, value };
     },
 
     async madeFor(attempt) {
@@ -110,12 +110,12 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
     async identify(value) {
       const { own } = certificatesOf(value);
       const found = await readValidCertificate(serialOf(own));
-      return found?.fingerprint256 === own.fingerprint256 ? certificateStanding(found) : undefined;
+      return found?.fingerprint256 === own.fingerprint256 ? certificateStatus(found) : undefined;
     },
 
     async lookUp(accessor) {
       const found = await readValidCertificate(accessor);
-      return found && certificateStanding(found);
+      return found && certificateStatus(found);
     },
 
     async test(value) {
@@ -214,7 +214,7 @@ export function certificateDefect(
   if (!leadsTo(own, between, trusted, at)) return "the certificate does not chain to a trusted CA";
   const missing = missingNames(own, wanted);
   if (missing.length > 0) return `the certificate does not cover ${missing.join(", ")}`;
-  const short = describeShortLifetime(wanted, certificateStanding(own).lifeSeconds);
+  const short = describeShortLifetime(wanted, certificateStatus(own).lifeSeconds);
   return short && `${short}. Raise the role's ttl and max_ttl, and the lifetime of its CA`;
 }
 
@@ -339,6 +339,10 @@ export function lives({ validFromDate, validToDate }: X509Certificate, at: Date)
   return validFromDate <= at && at < validToDate;
 }
 
-export function certificateStanding(certificate: X509Certificate): Standing {
-  return standingOf(serialOf(certificate), certificate.validFromDate, certificate.validToDate);
+export function certificateStatus(certificate: X509Certificate): CredentialStatus {
+  return credentialStatus(
+    serialOf(certificate),
+    certificate.validFromDate,
+    certificate.validToDate,
+  );
 }

@@ -15,10 +15,10 @@ import type { Rotation } from "../../../core/contracts/config/rotation.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
 import { tryOut } from "../clients/sessions.ts";
 import {
+  type CredentialStatus,
+  credentialStatus,
   describeShortLifetime,
   type Kind,
-  type Standing,
-  standingOf,
   type Value,
 } from "../ports.ts";
 import {
@@ -60,7 +60,7 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
     (await http.read(secretIdCall(rolePath, "lookup", accessor), SecretIdReading))?.value.data;
 
   return {
-    beginsFromNothing: true,
+    canCreateFirstCredential: true,
     isRenewed: false,
 
     async choose() {
@@ -93,8 +93,8 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
           "unavailable",
           `POST ${path}: Vault accepted the new secret id, but a lookup does not find it`,
         );
-      const standing = secretIdStanding(made);
-      return { ...standing, value: { roleId, secretId, accessor: standing.accessor } };
+      const status = secretIdStatus(made);
+      return { ...status, value: { roleId, secretId, accessor: status.accessor } };
     },
 
     async madeFor(attempt) {
@@ -106,12 +106,12 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
 
     async identify(value) {
       const found = await bySecret(partsOf(value).secretId);
-      return found && secretIdStanding(found);
+      return found && secretIdStatus(found);
     },
 
     async lookUp(accessor) {
       const found = await byAccessor(accessor);
-      return found && secretIdStanding(found);
+      return found && secretIdStatus(found);
     },
 
     async test(value) {
@@ -123,20 +123,20 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
         const why = `auth/${mount}/role/${role}: the secret id has a limited number of uses`;
         return { works: false, why: `${why}: set secret_id_num_uses to 0` };
       }
-      const short = describeShortLifetime(rotation, secretIdStanding(found).lifeSeconds);
+      const short = describeShortLifetime(rotation, secretIdStatus(found).lifeSeconds);
       if (short) {
         const fix = `raise secret_id_ttl of auth/${mount}/role/${role} and the mount's max_lease_ttl`;
         return { works: false, why: `${short}: ${fix}` };
       }
       let accessor = "";
-      const trial = await tryOut(async () => {
+      const result = await tryOut(async () => {
         const login = await logIn(session, mount, parts);
         if (!login) return `POST /v1/auth/${mount}/login: Vault says invalid role or secret id`;
         accessor = login.accessor;
         return undefined;
       });
       if (accessor) await revokeToken(http, accessor);
-      return trial;
+      return result;
     },
 
     // The token of a login has the metadata of its secret id.
@@ -208,9 +208,9 @@ const SecretIdReading = z.object({
 });
 type LookedUpSecretId = z.infer<typeof SecretIdReading>["data"];
 
-export function secretIdStanding(secretId: LookedUpSecretId): Standing {
+export function secretIdStatus(secretId: LookedUpSecretId): CredentialStatus {
   const { secret_id_accessor, creation_time, expiration_time } = secretId;
-  return standingOf(secret_id_accessor, creation_time, expiration_time);
+  return credentialStatus(secret_id_accessor, creation_time, expiration_time);
 }
 
 /** A wrapped response of Vault, which can be opened (unwrapped) once. */

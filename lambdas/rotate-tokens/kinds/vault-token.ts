@@ -8,10 +8,10 @@ import { addSeconds } from "../../../core/contracts/util/time.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import { tryOut } from "../clients/sessions.ts";
 import {
+  type CredentialStatus,
+  credentialStatus,
   describeShortLifetime,
   type Kind,
-  type Standing,
-  standingOf,
   type Value,
 } from "../ports.ts";
 import { tokenOf } from "./acl-token.ts";
@@ -55,17 +55,17 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
     return answer ? undefined : `GET ${path}: not found: correct testPath`;
   }
 
-  async function identify(value: Value): Promise<Standing | undefined> {
+  async function identify(value: Value): Promise<CredentialStatus | undefined> {
     const token = tokenOf(value, "vault");
     const path = "/v1/auth/token/lookup";
     const body = { token };
     const call = { method: "POST", path, body, repeatable: true, secrets: [token] } as const;
     const found = await http.read(call, TokenReading);
-    return found && tokenStanding(found.value.data);
+    return found && tokenStatus(found.value.data);
   }
 
   return {
-    beginsFromNothing: true,
+    canCreateFirstCredential: true,
     isRenewed: true,
     identify,
 
@@ -78,33 +78,33 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
       const found = await http.read({ method: "POST", path, body }, MintReading);
       if (!found) throw new PortError("vault", "invalid", `POST ${path}: there is no such role`);
       const { client_token: token, accessor, lease_duration } = found.value.auth;
-      const standing = standingOf(accessor, askedAt, addSeconds(askedAt, lease_duration));
-      return { ...standing, value: { token, accessor } };
+      const status = credentialStatus(accessor, askedAt, addSeconds(askedAt, lease_duration));
+      return { ...status, value: { token, accessor } };
     },
 
     madeFor: (attempt) => tokensMadeFor(session, maker, attempt),
 
     async lookUp(accessor) {
       const found = await lookUpToken(http, accessor);
-      return found && tokenStanding(found);
+      return found && tokenStatus(found);
     },
 
     async test(value) {
       const token = tokenOf(value, "vault");
       const path = `/v1/auth/token/roles/${role}`;
       const settings = (await http.read({ method: "GET", path }, RoleReading))?.value.data;
-      const trial = await tryOut(async () => {
+      const result = await tryOut(async () => {
         const found = await session.as(token).read(LOOKUP_SELF, TokenReading);
         if (!found) return `GET ${LOOKUP_SELF.path}: Vault does not know the token`;
         const defect = defectOf(settings, found.value.data, rotation);
         return defect ? `auth/token/roles/${role}: ${defect}` : workingWith(token);
       });
       const bounds = settings?.token_bound_cidrs ?? [];
-      if (trial.works || bounds.length === 0 || !(await identify(value))) return trial;
+      if (result.works || bounds.length === 0 || !(await identify(value))) return result;
       // Vault answers "permission denied" to a token that is used from outside its bound CIDRs.
       const where = `auth/token/roles/${role}: token_bound_cidrs allows only ${bounds.join(", ")}`;
       const fix = "add the addresses of Drover's functions, which have to test the token";
-      return { works: false, why: `${where}: ${fix}. Vault said: ${trial.why}` };
+      return { works: false, why: `${where}: ${fix}. Vault said: ${result.why}` };
     },
 
     revoke: (accessor) => revokeToken(http, accessor),
@@ -177,13 +177,13 @@ type LookedUp = z.infer<typeof TokenReading>["data"];
  * The lifetime is computed from the last renewal and the expiry. Lookups don't show the `period` of a token that a role
  * created, since Vault applies the role's current period at each renewal.
  */
-function tokenStanding(token: LookedUp): Standing {
+function tokenStatus(token: LookedUp): CredentialStatus {
   const { accessor, creation_time, last_renewal_time, expire_time } = token;
   const createdAt = token.issue_time ?? new Date(creation_time * 1_000);
   const renewedAt =
     token.last_renewal ?? (last_renewal_time ? new Date(last_renewal_time * 1_000) : undefined);
-  const standing = standingOf(accessor, renewedAt ?? createdAt, expire_time);
-  return { ...standing, createdAt, ...(renewedAt && { renewedAt }) };
+  const status = credentialStatus(accessor, renewedAt ?? createdAt, expire_time);
+  return { ...status, createdAt, ...(renewedAt && { renewedAt }) };
 }
 
 /** @returns undefined when the token is not valid. */
