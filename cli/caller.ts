@@ -13,7 +13,7 @@ export async function readCaller(): Promise<string> {
   const answer = await fetch(endpoint, { method: "POST", headers, body, signal });
   const [, arn] = /<Arn>(.*?)<\/Arn>/.exec(await answer.text()) ?? [];
   if (arn) return arn;
-  throw new Error(`it answered ${answer.status}`);
+  throw new Error(`STS answered HTTP ${answer.status}`);
 }
 
 /** The account of the AWS credentials; undefined if the STS call fails. */

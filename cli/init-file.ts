@@ -116,7 +116,7 @@ async function complete(given: NewCluster): Promise<NewCluster> {
 function wrote({ production, region }: NewCluster, output: string): string {
   return production
     ? `wrote ${output}: a cluster for production in ${region}, with three servers`
-    : `wrote ${output}: a small cluster for trials in ${region}, with one server`;
+    : `wrote ${output}: a small test cluster in ${region}, with one server`;
 }
 
 /** Says what the user still has to fill in. */
@@ -138,7 +138,7 @@ export function readEmails(lists: readonly string[]): string[] {
   const emails = lists.flatMap((list) => list.split(/[\s,;]+/)).filter(Boolean);
   const wrong = emails.length > 0 ? emails.find((each) => !z.email().safeParse(each).success) : "";
   if (wrong === undefined) return emails;
-  throw new UserError(`"${wrong}" is no e-mail address: pass --alarm-email NAME@DOMAIN`);
+  throw new UserError(`"${wrong}" is not an e-mail address: pass --alarm-email NAME@DOMAIN`);
 }
 
 /** The example without its heading. Its references to the manual become commands, since the user has no checkout. */
@@ -188,7 +188,7 @@ export function describe(given: NewCluster): string {
   const software = file.createNode(config.cluster?.software);
   software.commentBefore = " Pinned, so that another release of Drover changes none of them.";
   file.setIn(["cluster", "software"], software);
-  const what = production ? "a cluster for production" : "a cheap cluster for trials";
+  const what = production ? "a cluster for production" : "a cheap test cluster";
   const head = `# Written by drover init: ${what}. "drover docs configuration" describes every field.\n`;
   return `${head}${file.toString({ flowCollectionPadding: false, lineWidth: 0 })}`;
 }

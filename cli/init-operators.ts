@@ -9,7 +9,7 @@ export function checkOperators(arns: readonly string[] = []): void {
   if (wrong === undefined) return;
   const role = SESSION.exec(wrong)?.[2] ?? "NAME";
   throw new UserError(
-    `--operator takes the ARN of a role or user, and ${wrong} is none: aws iam get-role --role-name ${role} --query Role.Arn`,
+    `--operator takes the ARN of a role or user, and ${wrong} is neither. To find the ARN: aws iam get-role --role-name ${role} --query Role.Arn`,
   );
 }
 
@@ -43,10 +43,10 @@ const IAM: Readonly<Record<string, { readonly hostname: string; readonly region:
 /** Asks IAM for the ARN, since a session's ARN lacks the role's path, and every role of IAM Identity Center has a path. */
 async function readRoleArn(partition: string, RoleName: string): Promise<string> {
   const iam = IAM[partition];
-  if (!iam) throw new Error(`its endpoint in ${partition} is not known`);
+  if (!iam) throw new Error(`IAM's endpoint in partition ${partition} is not known`);
   const fields = { Action: "GetRole", Version: "2010-05-08", RoleName };
   const answer = await sendQuery({ ...iam, service: "iam" }, fields);
   const arn = /<Arn>(.*?)<\/Arn>/.exec(await answer.text())?.[1];
-  if (!arn) throw new Error(`it answered ${answer.status}`);
+  if (!arn) throw new Error(`IAM answered HTTP ${answer.status}`);
   return arn;
 }

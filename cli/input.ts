@@ -55,7 +55,8 @@ export function readTokenFile(path: string): string {
 
 /** Asks a question. @throws {UserError} naming the option to pass instead, if there is no terminal or no answer. */
 export async function ask(question: string, option: string): Promise<string> {
-  if (!process.stdin.isTTY) throw new UserError(`pass ${option}: there is no terminal to ask in`);
+  if (!process.stdin.isTTY)
+    throw new UserError(`pass ${option}: there is no terminal for a prompt`);
   const answer = await askOptional(question);
   if (answer) return answer;
   throw new UserError(`there was no answer: pass ${option}`);

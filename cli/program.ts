@@ -18,7 +18,7 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
   },
   "Set up:": {
     init: ["write drover.yaml, for a new cluster or your own", async () => (await import("./commands/init.ts")).initCommand()],
-    plan: ["show what a deployment of the file would change", async () => (await import("./commands/plan.ts")).planCommand()],
+    plan: ["show what drover deploy would change", async () => (await import("./commands/plan.ts")).planCommand()],
     deploy: ["create or update the deployment in AWS", async () => (await import("./commands/deploy.ts")).deployCommand()],
     verify: ["prove with a small service that the cluster works", async () => (await import("./commands/verify.ts")).verifyCommand()],
     destroy: ["remove the deployment, and on request its data", async () => (await import("./commands/destroy.ts")).destroyCommand()],

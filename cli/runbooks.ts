@@ -32,7 +32,7 @@ export async function requestRun(
     );
   const event = { source: RUNBOOK_SOURCE, "detail-type": name };
   const by = await readCaller().catch((error: unknown) => {
-    printError(`STS does not say who you are, so the history names nobody: ${error}`);
+    printError(`STS did not return your identity, so the history names no requester: ${error}`);
   });
   const eventId = await putOnBus(
     busEntry({ ...event, detail: { ...detail, ...(by && { by }) } }, bus),

@@ -77,7 +77,7 @@ export async function updateMachines(
           : undefined;
       const { code, output } = ended ?? {
         code: UNCHANGED,
-        output: "Systems Manager does not reach it",
+        output: "Systems Manager does not reach the machine",
       };
       if (code !== 0 && code !== UNCHANGED) {
         throw new UserError(

@@ -23,7 +23,7 @@ export function startWatchdog(
     tickId = record?.tick?.id;
     if (performance.now() - changedAt < TIMEOUT_MINUTES * 60_000) return;
     throw new UserError(
-      `the function ${worker} has not worked on ${subject} for ${TIMEOUT_MINUTES} minutes: see its logs, and drover doctor. Nothing was cancelled, so the function may still continue`,
+      `the function ${worker} has made no progress on ${subject} for ${TIMEOUT_MINUTES} minutes: see its logs, and drover doctor. Nothing was cancelled, so the function may still continue`,
     );
   };
 }

@@ -122,7 +122,7 @@ function reasonsOf(moves: readonly PlannedMove[]): string {
 const REPAIRS: Readonly<Record<string, string>> = {
   "local-data":
     "move the data to a kept volume, EBS or EFS, or pass --accept-downtime JOB to have it deleted",
-  "kept-volume": "let only the volume's node fit the job, or stop it: drover docs database",
+  "kept-volume": "constrain the job to the volume's node, or stop the job: drover docs database",
   "last-replica": "run a healthy replica on another node, or pass --accept-downtime JOB",
   "no-capacity": "add a node on which the task group fits, or free capacity",
   "no-migration": "raise the job's migrate.max_parallel, or pass --accept-downtime JOB",

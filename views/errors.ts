@@ -37,15 +37,15 @@ const FIXES: readonly (readonly [pattern: RegExp, fix: string | (() => string)])
   [/AccessDenied|UnauthorizedOperation|NotAuthorized/, "the AWS credentials do not allow this"],
   [
     /Throttl|TooManyRequests|ThroughputExceeded|RequestLimit/,
-    "AWS limits the calls: try again later",
+    "AWS throttles the requests: try again later",
   ],
   [/ResourceNotFound/, "there is no such table or bus: check its name, the account and the Region"],
   [
     /ValidationException/,
-    "that is no table or bus of Drover's: check its name, an output of the stack",
+    "that is not Drover's table or bus: check the name against the stack's outputs",
   ],
   [/Region is missing/, "no Region: set AWS_REGION, such as eu-central-1"],
-  [/Region not accepted/, "AWS_REGION must be such as eu-central-1"],
+  [/Region not accepted/, "AWS_REGION must be a Region such as eu-central-1"],
   [
     /ENOTFOUND|EAI_AGAIN/,
     "there is no such host: check AWS_REGION, AWS_ENDPOINT_URL and the network",
@@ -61,10 +61,10 @@ const FIXES: readonly (readonly [pattern: RegExp, fix: string | (() => string)])
   ],
   [
     /^Unknown |Invalid URL|EPROTO|Deserialization/,
-    "that is no answer of AWS: AWS_ENDPOINT_URL must be a URL such as http://127.0.0.1:4567, or not set",
+    "the response is not from AWS: AWS_ENDPOINT_URL must be a URL such as http://127.0.0.1:4567, or not set",
   ],
   [/EADDRINUSE/, "the port is taken: choose another one with --port"],
-  [/EACCES/, "this may not be read: check its permissions"],
+  [/EACCES/, "access to the file is denied: check its permissions"],
   [/ENOENT|EISDIR/, "there is no such file: check the path"],
 ];
 

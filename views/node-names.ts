@@ -46,7 +46,7 @@ export async function instanceIdOf(
   const why =
     said.kind === "said"
       ? nodes.length > 0
-        ? "its Nomad node names none"
+        ? "its Nomad node reports no instance id"
         : "no Nomad node has this id or name"
       : `Nomad can't say which node it is: ${said.kind === "failed" ? explain(said.error) : said.because}`;
   throw new UserError(`${word} is no instance id such as i-0123456789abcdef0, and ${why}`);

@@ -27,7 +27,7 @@ export function rotationRow(record: RotationItem, now: Date): CredentialRow {
 
 function next(record: RotationItem, now: Date): string {
   const { plan, attempt, nothingSince } = record;
-  if (attempt) return "under way";
+  if (attempt) return "in progress";
   // Drover creates the first value itself, even if Secrets Manager starts the later rotations.
   if (nothingSince) return "due";
   if (!plan) return "-";
@@ -41,7 +41,7 @@ function next(record: RotationItem, now: Date): string {
 function stateOf(record: RotationItem, now: Date): string {
   const { attempt, waiting, last, current, nothingSince } = record;
   const step = waiting?.step ?? "starting";
-  if (attempt) return attempt.takenBack ? `taken back: ${step}` : step;
+  if (attempt) return attempt.takenBack ? `rolling back: ${step}` : step;
   if (nothingSince) return "empty";
   if (current?.expiresAt && current.expiresAt <= now) return "expired";
   return last?.outcome ?? (current ? "never rotated" : "unknown");

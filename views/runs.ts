@@ -54,4 +54,4 @@ export const UNHEARD_SECONDS = 60;
 
 /** The error message after that timeout. */
 export const unheard = (id: string) =>
-  `nobody has taken up run ${id}: is the function run-runbook deployed (runbooks.principals), and does it work?`;
+  `Drover has not picked up run ${id}: is the function run-runbook deployed (runbooks.principals), and does it work?`;

@@ -64,7 +64,7 @@ export function openServices(
     const stored = await askTable();
     const { list, failure } = answered(stored) ?? {};
     const notLive = describeMissingAnswer("Nomad", live);
-    const notLater = failure ? [`Drover's functions can't read them: ${failure}.`] : [];
+    const notLater = failure ? [`Drover's functions can't read the services: ${failure}.`] : [];
     if (!list) {
       const none =
         stored.kind === "said"

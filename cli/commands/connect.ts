@@ -125,7 +125,7 @@ async function findInstance(
   const instance = NodeId.safeParse(answered(said)?.list?.[job]).data;
   const why =
     said.kind === "said"
-      ? "Drover has not seen it run: see drover jobs."
+      ? "Drover has not seen its job running: see drover jobs."
       : describeMissingAnswer("Drover's table", said);
   if (!instance) printError(`${title} is not forwarded. ${why}`);
   return instance;

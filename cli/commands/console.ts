@@ -75,7 +75,7 @@ export async function openConsole(options: Options, variables: NodeJS.ProcessEnv
       print(
         options.json
           ? JSON.stringify({ console: next })
-          : `A browser has opened the console. For another one: ${next}`,
+          : `A browser has opened the console. For another browser: ${next}`,
       ),
   );
 }

@@ -39,11 +39,11 @@ const STORIES: Readonly<Record<StoryName, string>> = {
   missed: "the event of a terminate hook is lost, and the sweep finds the waiting instance",
   platform:
     "a service is deployed, called and measured, and its node is drained without a failed request",
-  roll: "a group gets a new image: a broken one costs one instance, the repaired one replaces all (4 minutes)",
+  roll: "a group gets a new image: a broken image stops at one instance, a fixed one replaces all (4 minutes)",
   scale:
     "a pool grows from zero for a batch job, reports a task that is too large, and returns to zero (2 minutes)",
   server: "a server is lost, its raft peers are removed, and its replacement becomes a voter",
-  site: "a service fills a data centre, overflows into AWS, fails over in a cut, and returns (4 minutes)",
+  site: "a service fills a data centre, overflows into AWS, fails over on a cut link, and returns (4 minutes)",
   rotate: "a Vault token is rotated while a consumer uses it every second",
 };
 

@@ -67,7 +67,7 @@ export function deployCommand(): Command {
       `
 It first prints the estimated monthly cost, what will outlive the stacks, and the plan of "drover plan". Then it
 bootstraps the account for the CDK if necessary, and deploys the stacks: additions first, and removals after their
-nodes are drained. --yes confirms no loss. A lease keeps out a second deployment.
+nodes are drained. --yes never confirms a loss. A lease prevents concurrent deployments.
 After a failure, correct the cause and run the command again.`,
     )
     .action(deploy);
@@ -102,7 +102,11 @@ async function planAndDeploy(
   if (!dryRun) await checkNotLeased(config);
   const deployed = isOffline ? { stacks: [], facts: {} } : await readDeployed(job, stacks);
   const busy = !dryRun && describeBusyStack(deployed.stacks);
-  if (busy) throw new LockedError(busy, "Wait until that has ended, or pass --lock-timeout 30m");
+  if (busy)
+    throw new LockedError(
+      busy,
+      "Wait until the stack's operation has ended, or pass --lock-timeout 30m",
+    );
   const plan = makePlan(deployed, { config, stacks });
   const wanted = await neededStacks(stacks, isOffline);
   print(`\n${summarize(wanted, config)}\n`);

@@ -51,7 +51,7 @@ and secrets. After a failure, run it again. "drover docs remove" says more.
 Examples:
   drover destroy --dry-run
   drover destroy --delete-data
-  drover destroy --confirm trial --delete-data --confirm-data-loss`,
+  drover destroy --confirm test --delete-data --confirm-data-loss`,
     )
     .action(destroy);
 }
@@ -170,7 +170,7 @@ async function confirm(name: string, options: Options): Promise<boolean> {
     throw new UserError(`nothing was changed: this deployment is ${name}, not ${typed}`);
   }
   if (!options.deleteData || options.confirmDataLoss) return options.confirm === undefined;
-  const question = 'Nobody can bring the data back. Type "delete data" to go on';
+  const question = 'The data cannot be recovered. Type "delete data" to continue';
   if ((await ask(question, "--confirm-data-loss")) !== "delete data") {
     throw new UserError('nothing was changed: the answer was not "delete data"');
   }
@@ -179,7 +179,7 @@ async function confirm(name: string, options: Options): Promise<boolean> {
 
 function printRemainingData(items: readonly Item[], config: Config, file: string): void {
   if (items.length > 0) {
-    print("\nThis is left, and still costs money:");
+    print("\nThis data remains, and still costs money:");
     printData(items, { withCost: true });
   }
   const command = withConfig("drover destroy --delete-data", file);

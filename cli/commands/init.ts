@@ -97,11 +97,11 @@ export function initCommand(): Command {
     .addHelpText(
       "after",
       `
-Asks for what no option says. Without a terminal it asks nothing: it fails if something is missing, and creates
+Prompts for missing options. Without a terminal it asks nothing: it fails if something is missing, and creates
 hooks and the secret only with --yes. In an account without Auto Scaling groups it describes a new cluster.
 
 With --new and without --output, a redirection to a file gets the configuration instead of drover.yaml. That needs
-no credentials, and leaves placeholders for what no option says. A pipe or a script's log gets that text, too.
+no credentials, and leaves placeholders for missing values. A pipe or a script's log gets that text, too.
 
 In a cluster of your own Drover can at first only drain nodes, and in the mode observe it does not even do that: it
 writes into the history what it would do. "drover docs deploy" says how to go on.
@@ -319,7 +319,7 @@ async function missingHooks(
     const hooks = await describeHooks(client, name);
     if (hooks.some((hook) => hook.name === HOOKS.terminate)) continue;
     missing.push({
-      what: `the terminate hook ${HOOKS.terminate} on ${name}: until Drover acts, instances end 5 minutes later`,
+      what: `the terminate hook ${HOOKS.terminate} on ${name}: until the mode is act, it delays each termination by 5 minutes`,
       command: putHookCommand(name, HOOKS.terminate, HEARTBEAT_SECONDS),
       create: () =>
         client.send(
@@ -359,7 +359,7 @@ async function createMissing(missing: readonly Missing[], yes = false): Promise<
     yes ||
     (process.stdin.isTTY && /^y(es)?$/i.test(await ask("Create this now? (yes or no)", "--yes")));
   if (!isAgreed) {
-    print("\nNothing was created. These commands do it:");
+    print("\nNothing was created. To create it yourself, run:");
     for (const { command } of missing) print(`  ${command}`);
     return;
   }

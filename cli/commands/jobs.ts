@@ -66,8 +66,11 @@ async function reset(name: string, options: Options): Promise<void> {
   if (!job.change)
     throw new UserError(`Drover has seen no change of job ${name}: it is ${job.state}`);
   job.change.mayOverwrite = true;
-  if (!(await record.put(item))) throw new UserError("Drover has just checked the jobs: try again");
-  print(`Drover takes job ${name} back within a minute, unless it is changed again before that.`);
+  if (!(await record.put(item)))
+    throw new UserError("Drover updated the jobs' record at the same moment: try again");
+  print(
+    `Drover resubmits its own version of job ${name} within a minute, unless the job is changed again first.`,
+  );
 }
 
 async function read(options: Options, access: Access) {

@@ -38,7 +38,7 @@ prints environment variables, with credentials for this run. Set them in another
   drover logs checkout --follow
   drover nodes
   drover put-event rebalance --now   # about the first instance
-  drover run drain-nodes i-0123456789abcdef0 --for 10m --reason "a trial" --follow
+  drover run drain-nodes i-0123456789abcdef0 --for 10m --reason "a test" --follow
   drover rotate server-token --follow      # with the configuration below
 
 The command also prints the address of the web console, which may start runbooks.
@@ -115,12 +115,12 @@ function readKinds(text: string): ServerKind[] {
 /** What is written to real servers. */
 const WRITES: Readonly<Record<ServerKind | "rotations", string>> = {
   nomad:
-    "introduction tokens; it drains the nodes of instances that end, changes their eligibility, and purges them " +
-    "(start a client for each launched instance, with the instance id as its name and as instance_id in its meta)",
+    "introduction tokens. Drover also drains, cordons and purges the nodes of terminated instances. " +
+    "Start a client for each launched instance, with the instance id as its name and as meta.instance_id",
   consul:
-    "an ACL token and a catalog entry for each instance; it removes entries of instances that have ended",
+    "an ACL token and a catalog entry for each instance. Drover also removes the entries of terminated instances",
   vault:
-    "the auth method approle/, the policy drover and the roles drover and drover-node, over what has these names",
+    "the auth method approle/, the policy drover and the roles drover and drover-node, overwriting any with these names",
   rotations:
     "for rotations also the policies rotate and user, the roles rotate and backup, the token role nomad-server, " +
     "secret/nomad, and pki/ with the role nomad-client",

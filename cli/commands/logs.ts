@@ -120,7 +120,7 @@ async function printLogs(job: string, options: Options): Promise<void> {
       lookedAt = now;
     } catch (error) {
       if (!isThrottlingError(Object(error))) throw error;
-      printError(`AWS throttles the requests, so new lines come ${THROTTLED_SECONDS} s late`);
+      printError(`AWS throttles the requests, so new lines are delayed by ${THROTTLED_SECONDS} s`);
       await sleep(THROTTLED_SECONDS * 1_000);
     }
   }
@@ -191,7 +191,7 @@ async function readFromNomad(
   }
   const skipped = first.splice(MAX_LOGS);
   if (skipped.length > 0)
-    printError(`this leaves out ${skipped.length} logs: pass --group or --task`);
+    printError(`${skipped.length} more logs are not shown: pass --group or --task`);
   const tails = first.filter(({ isRunning }) => !follow || !isRunning).reverse();
   const read = await Promise.all(tails.map((log) => ask(() => tailOf(http, log, TAIL_BYTES))));
   for (const [index, log] of tails.entries()) {

@@ -32,7 +32,10 @@ export function modeCommand(): Command {
   return new Command("mode")
     .description("show the operating mode, or set it: act, observe or pause")
     .addArgument(new Argument("[mode]", "the new mode").choices(MODES))
-    .option("--for <duration>", "then the mode before it returns; a pause lasts 1h without it")
+    .option(
+      "--for <duration>",
+      "return to the previous mode after this time (default for pause: 1h)",
+    )
     .option("--group <name>", "only for this Auto Scaling group, or that of this node pool")
     .option("--reason <text>", "why, for the history")
     .addOption(legacyWhyOption())

@@ -131,7 +131,8 @@ async function removeNode(node: string, options: Options): Promise<void> {
   const failure = await stopAgents(client, id);
   if (failure && !force) throw new UserError(`${failure}; pass --force to remove it anyway`);
   await client.send(new DeregisterManagedInstanceCommand({ InstanceId: id }));
-  if (failure) printError(`${failure}. If they still run, see drover docs sites a-stolen-machine`);
+  if (failure)
+    printError(`${failure}. If the agents still run, see drover docs sites a-stolen-machine`);
   print(`deregistered ${id}. Drover now removes it from Nomad and Consul: drover history ${id}`);
 }
 
@@ -157,6 +158,6 @@ async function stopAgents(client: SSMClient, InstanceId: string): Promise<string
   const patience = { client, minDelay: 1, maxDelay: 5, maxWaitTime: 120 };
   return waitUntilCommandExecuted(patience, { CommandId, InstanceId }).then(
     () => undefined,
-    () => `its agents did not confirm that they stopped (Run Command ${CommandId})`,
+    () => `the machine did not confirm that its agents stopped (Run Command ${CommandId})`,
   );
 }

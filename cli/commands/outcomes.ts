@@ -59,8 +59,8 @@ async function outcomes(options: Options): Promise<void> {
   if (ends.length === 0) return print(`nothing has ended since ${formatTime(from)}`);
   print(countTable(ends));
   const listed = latestOf(all ? ends : ends.filter(needsYou));
-  if (listed.length === 0) return print("nothing of this needs you");
-  const title = all ? "All of it" : "This needs you";
+  if (listed.length === 0) return print("none of these outcomes needs you");
+  const title = all ? "All outcomes" : "This needs you";
   print(`\n${title} (drover history NAME or drover runs ID says more):`);
   const rows = listed.map(({ at, name, outcome, why }) => [formatTime(at), name, outcome, why]);
   print(formatTable(["ended", "name", "outcome", "why"], rows));

@@ -19,7 +19,7 @@ interface Options {
 /** `drover plan`: what `drover deploy` would do to machines, services, data and cost. */
 export function planCommand(): Command {
   return new Command("plan")
-    .description("show what a deployment of the file would change")
+    .description("show what drover deploy would change")
     .argument("[config]", "the same as --config")
     .addOption(configOption())
     .option(
@@ -36,7 +36,7 @@ export function planCommand(): Command {
       `
 Verdicts:
   safe     no service and no data is at risk
-  warning  drover deploy goes ahead, but read what follows from it
+  warning  drover deploy goes ahead, but read the consequences first
   confirm  something is lost, and drover deploy needs a confirmation that names the change
   refused  drover deploy changes nothing, and the exit code of both commands is 1
 

@@ -126,7 +126,7 @@ export function eventToPut(
   const unread = set.find((each) => !hasField(event, each) && !hasField(understood, each));
   if (!unread) return changed;
   throw new UserError(
-    `--set ${unread}: ${name} has no such field, and no function reads it (--no-check puts it all the same)`,
+    `--set ${unread}: ${name} has no such field, and no function reads it (--no-check sends the event anyway)`,
   );
 }
 
@@ -150,14 +150,16 @@ function requireActionableEvent(event: Record<string, unknown>, name: string, at
   const message = read(event, name);
   if (!("event" in message)) throw new UserError(`${name} is no event, but a message of a queue`);
   if (message.kind === "scheduled") {
-    throw new UserError(`${name}: no rule leads it to a function: its own does so every minute`);
+    throw new UserError(
+      `${name}: a scheduled event can't be replayed: each function's own schedule sends it`,
+    );
   }
   const request =
     message.kind === "runbook"
       ? parseRunbookRequest(event["detail-type"], event.detail)
       : undefined;
   const why = request?.wrong ?? describeExpiredEvent(message, at);
-  if (why) throw new UserError(`${name}: ${why} (--no-check puts it as it is)`);
+  if (why) throw new UserError(`${name}: ${why} (--no-check sends the event anyway)`);
   return message.event;
 }
 
@@ -166,7 +168,7 @@ function read(event: Record<string, unknown>, name: string): Message {
     return parseMessage(JSON.stringify(asDelivered(event)));
   } catch (error) {
     if (!(error instanceof UnparsableMessage)) throw error;
-    throw new UserError(`${name}: ${error.message} (--no-check puts it all the same)`);
+    throw new UserError(`${name}: ${error.message} (--no-check sends the event anyway)`);
   }
 }
 
@@ -227,7 +229,7 @@ export function describeExpiredEvent(message: EventMessage, now: Date): string |
     const field = "instance-termination-time";
     const end = event.detail[field];
     if (Date.parse(end) > now.getTime()) return undefined;
-    return `detail.${field}: ${end} has passed: give it a later one with --set`;
+    return `detail.${field}: ${end} has passed: set a later time with --set`;
   }
   const { lateAfterMinutes: minutes }: EventEntry = EVENTS[kind];
   if (!minutes || Date.parse(event.time) >= now.getTime() - minutes * 60_000) return undefined;

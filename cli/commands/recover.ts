@@ -90,11 +90,11 @@ export async function recover(
     const peer = new RegExp(RAFT_PEER).exec(output)?.[0];
     if (peer) return peer;
     throw new UserError(
-      `${survivors[index]} has not told its raft ids: ${oneLine(output, MAX_OUTPUT)}`,
+      `${survivors[index]} did not report its raft ids: ${oneLine(output, MAX_OUTPUT)}`,
     );
   });
   await onSurvivors({ Action: ["start"], Peers: [peers.join(" ")] });
-  print('Each has a leader again. New servers join within minutes; "drover status" shows them.');
+  print('A leader is elected again. New servers join within minutes; "drover status" shows them.');
 }
 
 /**
@@ -136,13 +136,14 @@ function planRecovery(
   const isOutdated =
     servers.some(({ instanceId, hasData }) => hasData && !instances.has(instanceId)) ||
     health.products.some(({ why, healthy, voters }) => !why && healthy <= voters / 2);
-  if (isOutdated) throw refusal("the last check is older than the loss. Try again in a minute");
+  if (isOutdated)
+    throw refusal("the last health check predates the loss of the servers. Try again in a minute");
   if (survivors.length === 0)
     throw refusal("no server has survived. Drover restores the snapshots by itself");
   // At least two: while the only server is being replaced, the cluster has a second voter that it can lose.
   if (survivors.length >= Math.max(wanted, 2))
     throw refusal(
-      "no server is missing. Start their agents, and terminate in EC2 the servers that are lost for good",
+      "no server is missing. Start the servers' agents, and terminate in EC2 the servers that are lost for good",
     );
   return { survivors, products };
 }

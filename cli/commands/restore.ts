@@ -194,7 +194,7 @@ async function saveDisks(
   const key = `restore/${beganAt.toISOString()}`;
   const failure = (why: string): UserError =>
     new UserError(
-      `no server was terminated, since their disks could not be saved: ${why}. With --no-save the restore does without`,
+      `no server was terminated, since their disks could not be saved: ${why}. Pass --no-save to restore without saving them`,
     );
   try {
     const expiresAt = addSeconds(beganAt, SAVE.keepSeconds);
@@ -214,7 +214,7 @@ async function saveDisks(
       if (failed) throw failure(`${failed.id} has failed`);
       if (completed.length >= ids.length) return;
     }
-    throw failure("their snapshots are still pending");
+    throw failure("the EBS snapshots are still pending");
   } catch (error) {
     if (!isPortError(error)) throw error;
     // Roles that were made for release 0.4 lack the permission, and have to keep working.

@@ -96,6 +96,6 @@ async function findRotation(name: string, connection: TableConnection): Promise<
   if (found) return found;
   const names = records.map((record) => record.name).join(", ") || "none";
   throw new UserError(
-    `there is no rotation ${name}, only: ${names}. A new one is known five minutes after its deployment`,
+    `there is no rotation ${name}, only: ${names}. A new rotation appears within five minutes of its deployment`,
   );
 }

@@ -27,8 +27,8 @@ export function rotationsCommand(): Command {
 Drover checks all credentials every five minutes, so a new rotation appears here five minutes after its
 deployment at the latest. One that you removed from the configuration stays listed.
 
-"not rotated" marks credentials that Drover uses itself and nobody rotates, by the configuration field
-that names them. Their state is lives, expiring, dead, or unseen if it could not be checked.
+"not rotated" marks credentials that Drover uses and nobody rotates. Each is listed under its configuration field.
+Their state is lives (valid), expiring, dead (invalid), or unseen (could not be checked).
 
 "drover history NAME" shows what was done for a rotation.`,
     )

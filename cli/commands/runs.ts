@@ -150,7 +150,7 @@ export async function checkAccepted(
     return { run, holds: await describeModeBlocks(deployment, connection, run) };
   });
   if (answer.kind === "failed")
-    printError(`can't tell whether Drover accepts it: ${explain(answer.error)}`);
+    printError(`can't tell whether Drover has accepted the request: ${explain(answer.error)}`);
   if (answer.kind !== "said") return;
   const { run, holds } = answer.value;
   checkSame(run, expected);
@@ -217,7 +217,7 @@ function checkSame({ id, runbook, asked, askedAt }: RunItem, expected: Expected)
   );
   if (!asked || (isSame && runbook === expected.runbook)) return;
   throw new UserError(
-    `${id} is another request, of ${formatTime(askedAt)}: nothing was done. Choose another --id`,
+    `the id ${id} belongs to another request, of ${formatTime(askedAt)}: nothing was done. Choose another --id`,
   );
 }
 
@@ -270,7 +270,7 @@ async function describeModeBlocks(
     if (modeIn(group) === "act") return [];
     const isOwn = modeIn() !== "pause" && modes.item?.groups?.[group] !== undefined;
     const fix = `drover mode act${isOwn ? ` --group ${quoted(group)}` : ""}`;
-    return `the mode holds the run back: ${group} is in ${describeMode(modes, group, now)}. To let it go on: ${fix}`;
+    return `the mode blocks the run: ${group} is in ${describeMode(modes, group, now)}. To let the run continue: ${fix}`;
   });
 }
 

@@ -203,7 +203,7 @@ function deploymentLines(record: DeploymentRecord): string[] {
   if (!last || lease?.command === "deploy") return running;
   const when = `${formatTime(last.at)} by ${last.by}, with Drover ${last.release}`;
   const left = last.remaining.join(", ") || "its drains or rolls";
-  return [...running, last.isFinished ? when : `Unfinished: ${when}. It has left ${left}.`];
+  return [...running, last.isFinished ? when : `Unfinished: ${when}. Still to do: ${left}.`];
 }
 
 async function dataItems(

@@ -111,7 +111,9 @@ async function runChecks(run: Verification, report: (found: Finding[]) => void):
     const failed = needed.find((about) => run.passed.get(about) === false);
     const make = async (check: Check): Promise<Result[]> => {
       run.signal.throwIfAborted();
-      return [failed ? unsure(`it needs the ${failed}`) : await check(run)];
+      return [
+        failed ? unsure(`skipped, since the ${failed} check did not pass`) : await check(run),
+      ];
     };
     const started = Object.entries(stage).map(([about, check]) => look([about, () => make(check)]));
     for await (const found of started) {

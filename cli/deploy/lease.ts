@@ -77,7 +77,7 @@ export async function withLease<Result>(
       if (isTaken || state === "held" || !(isUrgent || isDenied(error))) throw error;
       state = "over";
       printError(
-        `warning: without the lease, nothing keeps out a second deployment: ${explain(error as Error)}`,
+        `warning: continuing without the lease, so a concurrent deployment is not prevented: ${explain(error as Error)}`,
       );
     }
   }
@@ -88,7 +88,9 @@ export async function withLease<Result>(
     await changeRecord(place, (record) =>
       record.lease?.id === own.id ? { ...record, lease: undefined } : record,
     ).catch((error: Error) =>
-      printError(`warning: the lease ends only in ${LEASE_SECONDS} seconds: ${explain(error)}`),
+      printError(
+        `warning: the lease was not released, and expires within ${LEASE_SECONDS} seconds: ${explain(error)}`,
+      ),
     );
   }
   const renew = (progress: Progress = {}): Promise<void> => inTurn(() => write(progress));

@@ -39,7 +39,9 @@ export function stepsOf(job: Job, plan: Plan, route: Route): DeployStep[] {
   const steps = [
     step("Bootstrap the account, if it is not", () => prepareAccount(job, plan, route)),
     (groups.length > 0 || (plan.isUpgrade && job.roll)) &&
-      step("Check the right to start and follow runbooks", () => checkRunbookPermissions(job)),
+      step("Check the permissions to start and follow runbooks", () =>
+        checkRunbookPermissions(job),
+      ),
     plan.needsSnapshot &&
       job.roll &&
       step("Take snapshots of the servers", () => takeSnapshot(job)),

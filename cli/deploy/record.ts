@@ -74,7 +74,9 @@ export function changeRecord(
         if (!CONFLICTS.includes((error as Error).name)) throw error;
       }
     }
-    throw new UserError(`others keep changing the lease of ${place.name}: run the command again`);
+    throw new UserError(
+      `other commands keep changing the lease of ${place.name}: run the command again`,
+    );
   });
 }
 
@@ -134,7 +136,7 @@ async function read(
     return { record: DeploymentRecord.parse(JSON.parse(answer.text)), etag: answer.etag };
   } catch (cause) {
     throw new UserError(
-      `s3://${object.Bucket}/${object.Key} is no record of a deployment: delete it while nobody deploys`,
+      `s3://${object.Bucket}/${object.Key} is not a valid deployment record: delete it while no deployment runs`,
       { cause },
     );
   }

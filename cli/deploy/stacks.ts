@@ -27,7 +27,10 @@ export interface Job extends Configured {
 export async function bootstrap(job: Job, stack: Stack): Promise<void> {
   const { account, region } = job.config;
   const version = await readParameter(stack.bootstrapParameter, region).catch(unlessDenied);
-  if (version === DENIED) return print("These credentials may not look. The toolkit checks it.");
+  if (version === DENIED)
+    return print(
+      "These credentials may not read the bootstrap version. The CDK's toolkit checks it.",
+    );
   if (version) return print("It is bootstrapped.");
   print(
     "The CDK needs the stack CDKToolkit: a bucket, an image repository and roles, of which one is an administrator.",
@@ -78,7 +81,7 @@ export async function deployStack(job: Job, stack: Stack): Promise<void> {
     ...(job.yes ? ["--require-approval", "never"] : []),
   ];
   if (isNew && id === "Servers")
-    print("This step waits until Drover has set up the servers, and prints what that waits for.");
+    print("This step waits until Drover has set up the servers, and prints the progress.");
   await prepareRetry(job, stack, status);
   await withProgress(job, stack, async () => {
     // Retry without a change set: a failed stack with an unchanged template has an empty change set, which the toolkit

@@ -89,5 +89,5 @@ async function lockOf(
     if (Mode !== "COMPLIANCE" || !RetainUntilDate || RetainUntilDate <= until) continue;
     [until, isLocked] = [RetainUntilDate, true];
   }
-  return isLocked ? `locked in the mode compliance until ${formatTime(until)}` : undefined;
+  return isLocked ? `locked in compliance mode until ${formatTime(until)}` : undefined;
 }

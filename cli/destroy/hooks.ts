@@ -59,7 +59,7 @@ export async function planHooks(
   for (const name of steps.length > 0 ? await listDeployments() : []) {
     if (name === own || others.has(name)) continue;
     notes.push(
-      `${name} is deployed by a CDK app of your own, and may need these hooks: take its groups out of the file first.`,
+      `${name} is deployed by a CDK app of your own, and may need these hooks: remove that deployment's groups from the file first.`,
     );
   }
   return { steps, notes };

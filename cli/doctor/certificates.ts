@@ -13,17 +13,17 @@ export async function checkCertificates(config: Config): Promise<Result[]> {
   if (!config.cluster) return [];
   const paths = certificatePaths(introductionsPath(config.name));
   const [issued] = await firstOf(paths.issued);
-  if (issued) return [ok(`${machineOf(issued)} has asked for one, and got it`)];
+  if (issued) return [ok(`${machineOf(issued)} has requested and received a certificate`)];
   const requests = await firstOf(paths.requests);
   const asking = requests.find(({ Value }) => Value?.includes("publicKey"));
   if (asking) {
-    const text = `no machine has one yet, although ${machineOf(asking)} has asked`;
+    const text = `no machine has a certificate yet, although ${machineOf(asking)} has requested one`;
     return [unsure(text, "if this lasts, see drover docs alarms certificate-request-failed")];
   }
   const [silent] = requests;
   if (!silent) return [];
   const text =
-    "no machine has asked yet: they are still installing, or are denied ssm:PutParameter";
+    "no machine has requested a certificate yet: the machines are still installing, or are denied ssm:PutParameter";
   return [unsure(text, `if this lasts: drover history ${machineOf(silent)}`)];
 }
 

@@ -56,7 +56,7 @@ export async function findTable(
     async () => {
       const names = named ? [named] : await tablesOf(config.name);
       if (names.length === 0) {
-        const text = `there is no table of the stack ${config.name}-automation: Drover is not deployed`;
+        const text = `Drover is not deployed: no DynamoDB table of stack ${config.name}-automation was found`;
         return [wrong(text, withConfig("drover deploy", file))];
       }
       const name = names.length > 1 ? await tableOfStack(config.name) : names[0];
@@ -176,10 +176,12 @@ async function checkWork(table: TableConnection): Promise<Result[]> {
 async function checkCredentials(table: TableConnection, config: Config): Promise<Result[]> {
   const watch = await readWatch(table);
   if (!watch && config.rotate) {
-    return [unsure("rotate-tokens has not checked them yet", "it runs every five minutes")];
+    return [
+      unsure("rotate-tokens has not checked the credentials yet", "it runs every five minutes"),
+    ];
   }
   if (!watch) {
-    const text = "nobody watches when Drover's own credentials expire";
+    const text = "the expiry of Drover's own credentials is not monitored";
     return [unsure(text, "add the section rotate: {} to the configuration")];
   }
   return watch.credentials.flatMap(({ name, state, why = state }) => {
@@ -209,7 +211,7 @@ async function checkFunctions(config: Config): Promise<Result[]> {
   const { AccountLimit } = await client.send(new GetAccountSettingsCommand({}));
   const { UnreservedConcurrentExecutions: limit = 0 } = AccountLimit ?? {};
   if (limit < needed) {
-    const text = `Lambda runs ${limit} functions of the account at once, and Drover alone may need ${needed}`;
+    const text = `the account's unreserved Lambda concurrency is ${limit}, and Drover alone may need ${needed}`;
     const quota = "--service-code lambda --quota-code L-B99A9384 --desired-value 1000";
     found.push(wrong(text, `aws service-quotas request-service-quota-increase ${quota}`));
   }

@@ -25,8 +25,8 @@ export function judgeLogins(
   if (!logins && !compared) return [];
   if (compared?.version !== loginsVersion(logins)) {
     const fix =
-      'drover deploy; they follow within a minute once the cluster is set up and "drover mode" says act';
-    return [wrong("the cluster does not have those of this configuration", fix)];
+      'drover deploy; the logins are updated within a minute once the cluster is set up and "drover mode" says act';
+    return [wrong("the cluster does not have the logins of this configuration", fix)];
   }
   const { differences } = compared;
   const answering = providersOf(logins).filter(

@@ -9,7 +9,7 @@ import { askServer } from "../../views/sources/servers.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 const ACCESS = { rights: "read-job and node:read", sockets: 1 };
-const WITHOUT = "crashes and failing checks never have such a node replaced";
+const WITHOUT = "without a probe, Drover never replaces a node for crashes or failing checks";
 
 /**
  * Reports whether healing can probe a group's nodes, and how to add a probe. A missing probe is no fault, since the group
@@ -31,7 +31,7 @@ export async function checkProbe(
     const name = `job ${probeJob.id} in ${probeJob.namespace}`;
     const found = await ask((http) => readProbeJob(http, probeJob));
     if (!found)
-      return [ok(`heal.probeJob names ${name}. With NOMAD_ADDR, the doctor looks for it`)];
+      return [ok(`heal.probeJob names ${name}. Set NOMAD_ADDR to check that the job exists`)];
     return found.value
       ? [ok(`${name} probes a node on which tasks fail`)]
       : [

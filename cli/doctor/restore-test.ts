@@ -11,17 +11,19 @@ export async function checkRestoreTest(deployment: string, now: Date): Promise<R
   const name = restoreTestName(deployment);
   const start = `aws codebuild start-build --project-name ${name}`;
   const last = await readLastResult(name, now);
-  if (last === "passed") return [ok("the last one has restored the snapshots")];
+  if (last === "passed") return [ok("the last test has restored the snapshots")];
   if (last === "failed")
-    return [wrong("the last one has failed", "see drover docs alarms restore-test-failed")];
+    return [wrong("the last test has failed", "see drover docs alarms restore-test-failed")];
   const cause = "new accounts often have a CodeBuild quota of 0";
   if (last === "refused") {
     const raise = `aws service-quotas request-service-quota-increase ${QUOTA} --desired-value 1`;
-    return [wrong(`it could not be started: ${cause}`, `${raise}; when that is granted: ${start}`)];
+    return [
+      wrong(`the test could not be started: ${cause}`, `${raise}; when that is granted: ${start}`),
+    ];
   }
   return [
     ok(
-      `none has run in the last two days. It runs daily, but ${cause}. This has to print 1 or more:`,
+      `no test has run in the last two days. It runs daily, but ${cause}. This has to print 1 or more:`,
       `aws service-quotas get-service-quota ${QUOTA} --query Quota.Value`,
     ),
   ];

@@ -98,7 +98,7 @@ function checkTerminateHook(
   const [hook] = hooks;
   if (!hook) {
     const command = putHookCommand(name, terminateHooks?.[0] ?? HOOKS.terminate, 300);
-    return wrong("no terminate hook: instances end before they are drained", command);
+    return wrong("no terminate hook: instances are terminated without a drain", command);
   }
   if (hooks.length > 1 && !terminateHooks) {
     const names = hooks.map((each) => each.name).join(", ");
@@ -144,7 +144,7 @@ function checkSettings({ name, events, heal }: Group, config: Config, found: Aut
   if (grace > REPLACEMENT_RETRY_SECONDS && heal.respectGracePeriod) {
     results.push(
       wrong(
-        `for ${formatDuration(grace)} after a launch Auto Scaling ignores that Drover asks for a replacement`,
+        `for ${formatDuration(grace)} after a launch Auto Scaling ignores Drover's requests for a replacement`,
         `aws autoscaling update-auto-scaling-group --auto-scaling-group-name ${name} --health-check-grace-period 300`,
       ),
     );

@@ -4,7 +4,7 @@ import { type Change, type Comparison, type Rules, warning } from "./change.ts";
 import { RULES } from "./rules/index.ts";
 import { describeValues } from "./values.ts";
 
-const UNJUDGED = warning("No rule has judged this change.");
+const UNJUDGED = warning("Drover has no rule for this change, so its effect is unknown.");
 
 /** The fields in which two configurations differ, each with the verdict of its own rule. */
 export function compareFields(comparison: Comparison, rules: Rules = RULES): Change[] {

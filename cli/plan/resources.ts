@@ -80,7 +80,9 @@ export function compareResources(
 function judgeRemoval(resource: Resource, kind: Stateful): Effect {
   const title = titleOf(resource, kind);
   if (isRetained(resource))
-    return warning(`${title} leaves its stack. It keeps its data, and may still cost money.`);
+    return warning(
+      `${title} is removed from its stack, but retained. It keeps its data, and may still cost money.`,
+    );
   return (kind.isMinor ? warning : confirm)(`${title} is deleted with all that it holds.`);
 }
 

@@ -39,7 +39,7 @@ export async function checkReplacement(run: Verification): Promise<Result> {
     }
     obstacles.push(dryRun.text);
   }
-  const why = obstacles.join("; ") || "they name no EC2 instance";
+  const why = obstacles.join("; ") || "no node reports an EC2 instance id";
   const fix = "drover runs shows the dry runs; or choose another --node-pool";
   return unsure(`Drover would replace none of the service's nodes now: ${why}`, fix);
 }
@@ -66,7 +66,7 @@ async function replace(
         if (!(await isHeard(table, id))) throw new UserError(unheard(id));
         if ((await readRun(table, id))?.finished) return;
         await requestRun("Stop Run", { run: id, why: `${why} has ended` }, bus);
-        printError(`asked Drover to stop; it finishes a drain that has begun: ${fix}`);
+        printError(`asked Drover to stop the run; a drain in progress still finishes: ${fix}`);
       },
     });
     printError(`replacing ${instance}: ${fix} --follow`);

@@ -38,7 +38,7 @@ type Get = (path: string) => Promise<HttpResponse>;
 /** Logs in to the platform's Grafana, and checks that it has Drover's dashboards and reaches their data sources. */
 export async function checkGrafana(run: Verification): Promise<Result> {
   const { platform: nomad } = run.servers;
-  if (!nomad) return unsure("it needs the connection");
+  if (!nomad) return unsure("skipped, since there is no connection to Nomad");
   const variable = await nomad.read(
     { method: "GET", path: "/v1/var/nomad/jobs/grafana" },
     Variable,
@@ -71,7 +71,9 @@ async function findAddress(
   if (config.platform?.metrics?.grafana === "ingress") {
     const host = `grafana.${config.platform.ingress?.domain}`;
     if (options.ingress?.startsWith("http:"))
-      throw new UserError("--ingress would carry its password unencrypted: pass --grafana URL");
+      throw new UserError(
+        "--ingress would carry Grafana's password unencrypted: pass --grafana URL",
+      );
     return { address: options.ingress ?? `https://${host}`, host };
   }
   if (!InstanceId.safeParse(node).success)

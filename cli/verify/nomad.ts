@@ -90,7 +90,7 @@ export async function readOutput(
 export async function whyUnplaced(run: Verification, job: string): Promise<string> {
   const evaluations = await get(run, `job/${job}/evaluations`, z.array(Evaluation));
   const [failed] = evaluations.flatMap(({ FailedTGAllocs }) => Object.values(FailedTGAllocs ?? {}));
-  if (!failed) return "Nomad has not scheduled it";
+  if (!failed) return "Nomad has not scheduled the job";
   const causes = [
     ...Object.keys(failed.DimensionExhausted ?? {}).map((what) => `not enough ${what}`),
     ...Object.keys(failed.ConstraintFiltered ?? {}),

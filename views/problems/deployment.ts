@@ -15,7 +15,7 @@ export function* alarmProblems({ sources }: Cluster): Iterable<Problem> {
     yield {
       code: "alarm",
       tone: why.startsWith("Routine.") ? "warn" : "bad",
-      title: `Alarm ${id} is on`,
+      title: `Alarm ${id} is firing`,
       why: why.replace(/ Run ".*/s, ""),
       command: `drover docs alarms ${/#([a-z-]+)$/.exec(why)?.[1] ?? ""}`.trim(),
       since: alarm.StateTransitionedTimestamp,
@@ -95,7 +95,7 @@ function* pauses({ config, sources, groupNames }: Cluster, now: Date): Iterable<
       code: "paused",
       tone: "warn",
       title: `Drover is paused${group ? ` for ${group}` : ""}`,
-      why: "It does nothing, and terminate hooks time out.",
+      why: "Drover takes no action, and terminate hooks time out.",
       command: `drover mode act${group ? ` --group ${quoted(group)}` : ""}`,
       subject: { kind: "mode", id: group },
     };
@@ -126,7 +126,7 @@ export function* credentialProblems({ sources }: Cluster, now: Date): Iterable<P
     if (since && since <= now)
       yield { ...about, tone: "bad", title: `Credential ${name} has expired`, since };
     if (state === "taken-back")
-      yield { ...about, tone: "warn", title: `Rotation ${name} was taken back` };
+      yield { ...about, tone: "warn", title: `Rotation ${name} was rolled back` };
   }
   for (const { name, state, why = "" } of watch?.credentials ?? []) {
     if (state !== "dead" && state !== "expiring") continue;

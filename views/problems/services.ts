@@ -11,7 +11,7 @@ import type { Problem } from "./problem.ts";
 /** Faults that do not clear by themselves, although the service still answers. */
 const LASTING: Readonly<Record<string, string>> = {
   "out-of-memory": "runs out of memory",
-  deployment: "has a deployment that does not go on",
+  deployment: "has a stalled deployment",
 };
 
 /** How long replicas may be missing before that is a problem. Until then, a replica may be restarting, or a node launching. */

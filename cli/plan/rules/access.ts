@@ -16,7 +16,9 @@ import {
   under,
 } from "./kinds.ts";
 
-const OF_PROVIDER = warning("Logins fail unless the provider agrees with it.");
+const OF_PROVIDER = warning(
+  "Logins fail unless the value matches the identity provider's settings.",
+);
 const NO_LOGIN = "can no longer log in. Jobs keep running.";
 const NEW_ADMINISTRATORS = warning("The administrators may do everything in Nomad and Vault.");
 const TRIGGERED = warning("Matching events start the runbook without a person.");
@@ -75,7 +77,7 @@ export const ACCESS: Rules = {
     ),
     readers: ifDropped((groups) => warning(`The people of ${groups} are no longer readers.`)),
     maxTokenSeconds: ifHigher(
-      warning("Whoever loses a group keeps its access for longer."),
+      warning("A user who is removed from a group keeps its access for longer."),
       warning("A deployment that takes longer than a login lasts fails."),
     ),
     "teams.*": (edit) =>

@@ -11,11 +11,11 @@ import {
 } from "./kinds.ts";
 
 export const OF_CONNECTION = warning(
-  "If the functions can't connect with it, they drain and heal nothing. Run drover doctor afterwards.",
+  "If the functions can't connect with this setting, they drain and heal nothing. Run drover doctor afterwards.",
 );
-const OF_BOOT = warning("New instances join only if their boot script agrees with it.");
+const OF_BOOT = warning("New instances join only if their boot script matches this setting.");
 const OF_ROTATION = warning(
-  "It applies from the next rotation on, and the credential's consumers have to agree with it.",
+  "It applies from the next rotation on, and the credential's consumers have to support the change.",
 );
 
 const LOGIN = "method role mount serverId stsRegion jwtSecret secret";
@@ -24,7 +24,7 @@ const TOKEN = "tokenSecret tokenFromVault tokenFromVault.mount tokenFromVault.ro
 const SERVER: Rules = {
   ...each("address tls", OF_CONNECTION),
   ...under("tls", each("ca caFile caParameter clientCertificateSecret serverName", OF_CONNECTION)),
-  requestTimeoutSeconds: ifLower(warning("Slow answers fail sooner.")),
+  requestTimeoutSeconds: ifLower(warning("Slow requests time out sooner.")),
   // Always safe: the schema keeps the sum of all sockets below the server's limit.
   maxSockets: OF_FUNCTIONS,
 };
@@ -107,7 +107,9 @@ export const CONNECTIONS: Rules = {
     ...under("vault.login", each(LOGIN, OF_CONNECTION)),
     "of.*": ifRemoved(
       warning("The credential is no longer rotated, and may expire."),
-      warning("Drover starts to replace the credential, and its consumers have to follow."),
+      warning(
+        "Drover starts to replace the credential, and its consumers have to pick up each new value.",
+      ),
     ),
     ...under("of.*", ROTATION),
   }),

@@ -58,7 +58,7 @@ export const RULES: Rules = {
     environment: warning("These variables override Drover's own, and are not checked."),
   }),
   ...under("alarms", {
-    off: ifSetTo(true, warning("Nobody is told of a fault."), ADDED),
+    off: ifSetTo(true, warning("No alarm reports a fault any more."), ADDED),
     topicArn: ifReplaced(warning("The subscribers of the old topic get no more alarms.")),
     urgentTopicArn: ifReplaced(
       warning("The subscribers of the old topic get no more urgent alarms."),
@@ -100,12 +100,12 @@ export const RULES: Rules = {
     ...each(
       "terminateHooks launchHooks",
       warning(
-        "Drover completes the hooks in the list, or without a list all. Others can time out.",
+        "Drover completes only the listed hooks, or all hooks if there is no list. Other hooks can time out.",
       ),
     ),
     ...each(
       "join.nodePool join.datacenter join.nomadVersion",
-      ifRemoved(OF_FUNCTIONS, warning("New instances that differ from it are abandoned.")),
+      ifRemoved(OF_FUNCTIONS, warning("New instances that don't match this value are abandoned.")),
     ),
   }),
 

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from "node:util";
 import { listed } from "../../../core/contracts/util/text.ts";
 import { confirm, type Effect, type Rule, type Rules, safe } from "../change.ts";
 
-export const OF_FUNCTIONS = safe("The functions follow it at once. It needs no roll.");
+export const OF_FUNCTIONS = safe("The functions use the new value at once, and no roll is needed.");
 export const IN_PLACE = safe("It is updated in place.");
 export const ADDED = safe("It is added.");
 export const AFTER_ROLL = safe("New machines get it. Running machines need a roll.");

@@ -90,8 +90,10 @@ export const PLATFORM: Rules = {
   "platform.metrics": ({ to, before }) => {
     if (to) return ADDED;
     return before.platform?.metrics?.storage === "managed"
-      ? warning("Prometheus, its alerts and Grafana end. The workspace keeps the history.")
-      : confirm("Prometheus, its alerts and Grafana end, and the history of the metrics is lost.");
+      ? warning("Prometheus, its alerts and Grafana are removed. The workspace keeps the history.")
+      : confirm(
+          "Prometheus, its alerts and Grafana are removed, and the history of the metrics is lost.",
+        );
   },
   ...each("platform.metrics.pool platform.metrics.storage", ({ before }) =>
     before.platform?.metrics?.storage === "managed"
@@ -158,12 +160,12 @@ export const PLATFORM: Rules = {
       : ADDED,
   "platform.sites.*": ifRemoved(
     confirm(
-      "Its machines lose the cluster without a drain. Run drover node remove for each first.",
+      "Its machines are disconnected from the cluster without a drain. Run drover node remove for each first.",
     ),
   ),
   ...each(
     "platform.sites.*.cidr platform.sites.*.vpn",
-    confirm("The site's machines lose the cluster until its network agrees."),
+    confirm("The site's machines are disconnected until the site's network matches this setting."),
   ),
   "platform.sites.*.nodePool": ({ entry, from = entry, to = entry }) =>
     from === to
@@ -186,9 +188,9 @@ function withoutPlugins({ before, facts }: Edit, plugins: readonly string[]): Ef
   const jobs = listed([...new Set(claiming.map(jobName))]);
   return jobs
     ? refused(
-        `The CSI plugins would leave while these jobs claim volumes: ${jobs}. Stop them first.`,
+        `The CSI plugins would be removed while these jobs claim volumes: ${jobs}. Stop them first.`,
       )
     : confirm(
-        "The CSI plugins leave the pool, and any job that claims a volume there loses its access. The data stays.",
+        "The CSI plugins are removed from the pool, and any job that claims a volume there loses its access. The data stays.",
       );
 }

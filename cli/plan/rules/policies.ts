@@ -61,7 +61,7 @@ export const DRAINING: Rules = {
     ...each("timeoutSeconds killMarginSeconds maxKillTimeoutSeconds", ifLower(SHORTER_DRAIN)),
     nomadOutage: ifSetTo(
       "complete",
-      warning("While Nomad is down, instances end without a drain."),
+      warning("While Nomad is down, instances are terminated without a drain."),
     ),
     ignoreSystemJobs: ifSetTo(
       true,

@@ -31,7 +31,7 @@ const NO_TERMINATION = safe("Auto Scaling terminates no instance for it.");
 const SMALLER =
   " New machines can be smaller, or lack hardware that the old ones have, so a job may fit on none.";
 const ROOT_ACCESS = " Whoever may submit a job to this pool gets root access to its machines.";
-const OFFERS_LESS = warning("New machines get it, and take no job that depends on the old value.");
+const OFFERS_LESS = warning("Jobs that depend on the old value can't be placed on new machines.");
 
 const addedOrRemoved: Rule = (edit) => {
   const pool = poolNamed(edit.before, edit.entry);
@@ -68,7 +68,7 @@ function added(pool: Pool, edit: Edit): Effect {
       ` Its instances join only with ${dropped(drivers, ["docker"])}.`,
     smokeJob ? ` Its instances join only if the job ${smokeJob.id} succeeds.` : "",
     pool.disruption.rules.some(({ leaveData, leavePaths }) => leaveData || leavePaths)
-      ? " Its rules give up local data."
+      ? " Its disruption rules allow local data to be deleted."
       : "",
   ]);
   const text = [...risks].join("");
@@ -164,7 +164,7 @@ export const POOLS: Rules = {
     maxSize,
     spotPercent,
     scaling: together("metric targetPercent", scaling),
-    warmPool: safe("Only stopped instances come or go."),
+    warmPool: safe("Only stopped instances are added or removed."),
     instanceTypes: machines,
     attributes: together("architecture cpus memoryGigabytes", machines),
     volumes: together(

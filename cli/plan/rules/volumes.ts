@@ -89,7 +89,9 @@ function judgeInstanceVolumes(old: Pool, pool: Pool): Effect[] {
   return [
     names
       ? confirm(`Drover may delete ${names} with a node on which no job uses it.`)
-      : warning("New machines get these volumes, empty. A volume's data ends with its machine."),
+      : warning(
+          "New machines get these volumes, empty. A volume's data is deleted with its machine.",
+        ),
   ];
 }
 
