@@ -13,7 +13,7 @@ export type EventObject = Readonly<Record<string, unknown>>;
  * Builds an event's `PutEvents` entry. An event that belongs on Drover's bus is sent unchanged. Any other is wrapped for replay.
  */
 export function busEntry(event: EventObject, busName: string): PutEventsRequestEntry {
-  if (!isOwn(event)) return replayEntry(event, busName);
+  if (!belongsOnBus(event)) return replayEntry(event, busName);
   const { source, "detail-type": detailType, detail, resources, time } = event;
   return {
     EventBusName: busName,
@@ -26,7 +26,7 @@ export function busEntry(event: EventObject, busName: string): PutEventsRequestE
 }
 
 // An unknown detail type is wrapped even if its source is Drover's, since no rule would match the unwrapped event.
-function isOwn(event: EventObject): boolean {
+function belongsOnBus(event: EventObject): boolean {
   const kind = kindOf(event);
   return kind !== undefined && "bus" in EVENTS[kind];
 }

@@ -50,8 +50,8 @@ export async function readPlan(
 }
 
 /** How long to wait for run-runbook to pick up a request, which normally takes seconds. */
-export const UNHEARD_SECONDS = 60;
+export const PICK_UP_SECONDS = 60;
 
 /** The error message after that timeout. */
-export const unheard = (id: string) =>
+export const describeNotPickedUp = (id: string) =>
   `Drover has not picked up run ${id}: is the function run-runbook deployed (runbooks.principals), and does it work?`;

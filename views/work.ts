@@ -68,7 +68,10 @@ export function operationProgressOf(record: NodeItem): Work {
   };
 }
 
-/** The longest delay of a tick is four minutes, and the sweep sends lost ones again after a minute. */
+/**
+ * An operation is stuck once its scheduled wake-up (tick) is this overdue. That is well above the longest delay of a tick,
+ * four minutes, and the minute after which the sweep resends a lost tick.
+ */
 export const STUCK_SECONDS = 600;
 
 /** Whether the next tick of an operation or a run is long overdue. */

@@ -69,9 +69,9 @@ async function destroy(path: string | undefined, options: Options): Promise<void
   const willBeDeleted = (item: Item): boolean =>
     Boolean(options.deleteData) && isDeletable(item, config);
   const data = await findData(config);
-  const doomed = data.filter(willBeDeleted);
+  const toDelete = data.filter(willBeDeleted);
   const kept = data.filter((item) => !willBeDeleted(item));
-  if (steps.length === 0 && doomed.length === 0) {
+  if (steps.length === 0 && toDelete.length === 0) {
     print(`${name} is not deployed in account ${account}, ${region}.`);
     return printRemainingData(kept, config, file);
   }
@@ -80,10 +80,10 @@ async function destroy(path: string | undefined, options: Options): Promise<void
     printSteps(steps);
     print(`\n${[...notes, ...consequences(config)].join("\n")}`);
   } else print(`${name} has no stacks left in account ${account}, ${region}.`);
-  if (doomed.length > 0) {
+  if (toDelete.length > 0) {
     print("\nThis data is deleted for good:");
-    printData(doomed);
-    if (doomed.some(({ lock }) => lock)) print(`\n${WHILE_LOCKED}`);
+    printData(toDelete);
+    if (toDelete.some(({ lock }) => lock)) print(`\n${WHILE_LOCKED}`);
   }
   if (kept.length > 0) print(`\nThis data is kept: ${countData(kept)}.`);
   if (options.dryRun) return print("\nNothing was changed.");
@@ -99,7 +99,7 @@ async function destroy(path: string | undefined, options: Options): Promise<void
     const undeleted = await deleteData(
       remaining.filter(willBeDeleted),
       config,
-      hasAsked ? doomed : undefined,
+      hasAsked ? toDelete : undefined,
     );
     return [...undeleted, ...remaining.filter((item) => !willBeDeleted(item))];
   });
@@ -160,7 +160,6 @@ function consequences({ cluster, platform, introduction, rotate, groups }: Confi
 /**
  * Asks for both confirmations before the first change.
  * @returns whether the user was prompted.
- * @returns whether it had to ask.
  * @throws {UserError} unless the user agrees.
  */
 async function confirm(name: string, options: Options): Promise<boolean> {

@@ -5,7 +5,7 @@ import { checkCertificates } from "../doctor/certificates.ts";
 import { checkClient } from "../doctor/clients.ts";
 import { checkCluster } from "../doctor/cluster.ts";
 import { checkDeployment, findTable } from "../doctor/deployment.ts";
-import { conclude, look, printFinding, type Subject } from "../doctor/finding.ts";
+import { conclude, printFinding, runCheck, type Subject } from "../doctor/finding.ts";
 import { checkItems } from "../doctor/items.ts";
 import { checkLogins } from "../doctor/logins.ts";
 import { checkProbe } from "../doctor/probes.ts";
@@ -83,7 +83,7 @@ async function doctor(options: Options): Promise<void> {
   ];
   const problems = table ? checkProblems(readOnlyCluster(config, table, process.env)) : [];
   // The problems are printed last, at the end of the output.
-  const all = [...findings, ...(await Promise.all([...subjects.map(look), problems])).flat()];
+  const all = [...findings, ...(await Promise.all([...subjects.map(runCheck), problems])).flat()];
   if (!options.json) all.forEach(printFinding);
   if (!options.json && !cluster && !options.client) print(`\n${CLIENTS_UNCHECKED}`);
   conclude(all, options.json);

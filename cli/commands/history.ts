@@ -60,7 +60,7 @@ export async function follow(
   onNothing?: () => void,
 ): Promise<boolean> {
   let beganAt: Date | undefined;
-  for (let looks = 0; ; looks++) {
+  for (let polls = 0; ; polls++) {
     const pages = await Promise.all(journals.map((journal) => journal.read()));
     const lines = pages.flat().sort((a, b) => a.at.getTime() - b.at.getTime());
     for (const line of lines) {
@@ -71,7 +71,7 @@ export async function follow(
     const isFinished = journals.some((journal, index) => journal.isOver(pages[index] ?? []));
     showStatusLine(isFinished || options.json ? undefined : options.statusLine?.());
     if (!options.follow || isFinished) return beganAt !== undefined;
-    if (!beganAt && looks === 0) onNothing?.();
+    if (!beganAt && polls === 0) onNothing?.();
     await sleep(FOLLOW_MILLISECONDS);
   }
 }

@@ -94,7 +94,7 @@ async function printLogs(job: string, options: Options): Promise<void> {
 
   let isFollowing = options.follow;
   if (isFollowing) process.stdout.once("error", () => (isFollowing = false));
-  let lookedAt = new Date();
+  let polledAt = new Date();
   if ((await printNew(since)) === 0) {
     const none = `no lines of job ${job} in namespace ${options.namespace} since ${formatTime(since)}`;
     // No error: in the stored logs, a mistyped task group looks the same as one without output.
@@ -110,14 +110,14 @@ async function printLogs(job: string, options: Options): Promise<void> {
   }
   while (isFollowing) {
     await sleep(POLL_MILLISECONDS);
-    const from = addSeconds(lookedAt, -OVERLAP_SECONDS);
+    const from = addSeconds(polledAt, -OVERLAP_SECONDS);
     const now = new Date();
     try {
       // Print only after a complete read: a read that is throttled halfway is repeated, and would print lines twice.
       const lines: string[] = [];
       await printNew(from, (text) => lines.push(text));
       for (const text of lines) print(text);
-      lookedAt = now;
+      polledAt = now;
     } catch (error) {
       if (!isThrottlingError(Object(error))) throw error;
       printError(`AWS throttles the requests, so new lines are delayed by ${THROTTLED_SECONDS} s`);
@@ -206,19 +206,19 @@ async function readFromNomad(
   process.stdout.once("error", () => ended.resolve(undefined));
   let open = 0;
   const pause = () => Promise.race([sleep(POLL_MILLISECONDS, true), ended.promise]);
-  for (let logs = first, goesOn: boolean | undefined = true; goesOn; ) {
+  for (let logs = first, shouldContinue: boolean | undefined = true; shouldContinue; ) {
     for (const log of logs.filter((each) => !seen.has(titleOf(each))).slice(0, MAX_LOGS - open)) {
       seen.add(titleOf(log));
       open += 1;
       readLog(http, log, { bytes: TAIL_BYTES, follow: log.isRunning }, (line) =>
         printLine(log, line),
       )
-        .catch((error: Error) => goesOn && report(log, error))
+        .catch((error: Error) => shouldContinue && report(log, error))
         .catch(ended.reject)
         .finally(() => (open -= 1));
     }
-    goesOn = await pause();
-    if (goesOn) logs = await find();
+    shouldContinue = await pause();
+    if (shouldContinue) logs = await find();
   }
 }
 

@@ -110,7 +110,6 @@ interface EventChanges {
 /**
  * Applies `--now` and `--set` to an event, and validates the result.
  * @param name the event's name in error messages.
- * @param name what errors call it.
  * @throws {UserError} for a field that can't be set, and for an event that no function would act on.
  */
 export function eventToPut(

@@ -229,11 +229,11 @@ function parseTime(text: string, now: Date): Date {
   return text.includes(":") && !text.includes(".") ? addSeconds(at, 0.999) : at;
 }
 
-async function findSnapshots(store: SnapshotStore, notAfter: Date | undefined, most: number) {
+async function findSnapshots(store: SnapshotStore, notAfter: Date | undefined, limit: number) {
   const lists = PRODUCTS.map(async (product) => {
     const found: Snapshot[] = [];
     for await (const snapshot of store.list(product, notAfter))
-      if (found.push(snapshot) === most) break;
+      if (found.push(snapshot) === limit) break;
     return found;
   });
   return (await Promise.all(lists)).flat().sort((a, b) => a.at.getTime() - b.at.getTime());

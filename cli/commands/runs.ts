@@ -11,7 +11,13 @@ import { formatTime } from "../../core/contracts/util/time.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { type DryRunPlan, outcomeOf } from "../../views/dry-run-plan.ts";
 import { explain, UserError } from "../../views/errors.ts";
-import { readPlan, runRow, runStateOf, UNHEARD_SECONDS, unheard } from "../../views/runs.ts";
+import {
+  describeNotPickedUp,
+  PICK_UP_SECONDS,
+  readPlan,
+  runRow,
+  runStateOf,
+} from "../../views/runs.ts";
 import { ask } from "../../views/sources/answer.ts";
 import { type Journal, runJournal } from "../../views/sources/journals.ts";
 import { readRun, readRuns, type TableConnection } from "../../views/sources/table.ts";
@@ -174,7 +180,7 @@ export async function followRun(
   const runId = RunId.safeParse(id).data;
   if (!runId) throw new UserError(`there is no run ${id}: drover runs lists them`);
   const connection = await deployment.table();
-  const run = await waitForRun(connection, runId, UNHEARD_SECONDS, expected);
+  const run = await waitForRun(connection, runId, PICK_UP_SECONDS, expected);
   if (expected) checkSame(run, expected);
   if (run.asked?.dryRun && !json) {
     const ended = await waitForEnd(connection, runId);
@@ -203,7 +209,7 @@ async function waitForRun(
     const isEarlier =
       run?.finished?.outcome === "refused" && expected && run.eventId !== expected.eventId;
     if ((run?.finished || run?.waiting) && !isEarlier) return run;
-    if (performance.now() >= endAt) throw new UserError(unheard(id));
+    if (performance.now() >= endAt) throw new UserError(describeNotPickedUp(id));
     await sleep(POLL_MILLISECONDS);
   }
 }
@@ -232,14 +238,14 @@ async function printUntilEnd(
   // written after the journal, so a journal that is read after the finished record is complete.
   const journal = runJournal(connection, first.id);
   let run = first;
-  let told: readonly string[] = [];
+  let printed: readonly string[] = [];
   const watchdog = startWatchdog("run-runbook", `run ${first.id}`);
   const read: Journal["read"] = async () => {
     run = (await readRun(connection, first.id)) ?? run;
     if (!run.finished) watchdog(run);
     const holds = await describeModeBlocks(deployment, connection, run);
-    for (const hold of holds) if (!told.includes(hold)) printError(hold);
-    told = holds;
+    for (const hold of holds) if (!printed.includes(hold)) printError(hold);
+    printed = holds;
     return (await journal.read()).filter(({ at }) => at >= since);
   };
   const options = { follow: true, json, statusLine: () => progressBar(run) };

@@ -14,9 +14,9 @@ import {
 import {
   conclude,
   type Finding,
-  look,
   printFinding,
   type Result,
+  runCheck,
   unknown,
   unsure,
 } from "../doctor/finding.ts";
@@ -89,7 +89,7 @@ async function verify(given: Omit<Options, "config"> & DeploymentOptions): Promi
     await runChecks(run, report);
     if (!run.signal.aborted) report(await checkAlarmSubscribers(config));
   } finally {
-    report(await look(["clean-up", () => run.cleanUp()]));
+    report(await runCheck(["clean-up", () => run.cleanUp()]));
     for (const signal of SIGNALS) process.off(signal, interrupt);
   }
   conclude(findings, options.json);
@@ -115,7 +115,9 @@ async function runChecks(run: Verification, report: (found: Finding[]) => void):
         failed ? unsure(`skipped, since the ${failed} check did not pass`) : await check(run),
       ];
     };
-    const started = Object.entries(stage).map(([about, check]) => look([about, () => make(check)]));
+    const started = Object.entries(stage).map(([about, check]) =>
+      runCheck([about, () => make(check)]),
+    );
     for await (const found of started) {
       for (const { about, state } of found) run.passed.set(about, state === "ok");
       report(found);
@@ -131,13 +133,13 @@ async function runChecks(run: Verification, report: (found: Finding[]) => void):
  */
 async function inspectGrafana(run: Verification): Promise<Finding[]> {
   if (!runsGrafana(run.config.platform) || run.signal.aborted) return [];
-  const found = await look(["Grafana", async () => [await checkGrafana(run)]]);
+  const found = await runCheck(["Grafana", async () => [await checkGrafana(run)]]);
   return run.options.grafana ? found : withoutUnknown(found, () => "Grafana was");
 }
 
 /** The other checks can run without AWS credentials, so a topic that can't be read does not change the exit code. */
 async function checkAlarmSubscribers(config: Config): Promise<Finding[]> {
-  const found = (await Promise.all(checkSubscriptions(config).map(look))).flat();
+  const found = (await Promise.all(checkSubscriptions(config).map(runCheck))).flat();
   return withoutUnknown(found, (about) => `the subscriptions of the ${about} were`);
 }
 

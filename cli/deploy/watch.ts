@@ -34,13 +34,13 @@ export async function withProgress(
   const since = new Date();
   const [autoScaling, ec2] = [new AutoScalingClient(LIMITED), new EC2Client(LIMITED)];
   const printed = new Set<string>();
-  let isOver = false;
+  let hasDeployEnded = false;
   const show = async (source: string, read: () => Promise<string[]>): Promise<void> => {
     const lines = await read().catch((error: unknown) =>
       isDenied(error) ? [`these credentials may not read ${source}`] : [],
     );
     for (const line of lines.map((each) => oneLine(each, 1_000))) {
-      if (!isOver && !printed.has(line)) print(`  ${line}`);
+      if (!hasDeployEnded && !printed.has(line)) print(`  ${line}`);
       printed.add(line);
     }
   };
@@ -70,7 +70,7 @@ export async function withProgress(
     await Promise.race([showAll(), new Promise((end) => timeout.addEventListener("abort", end))]);
     throw error;
   } finally {
-    isOver = true;
+    hasDeployEnded = true;
     clearInterval(timer);
   }
 }

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { UserError } from "../../views/errors.ts";
 
 /** Retry options for all clients of `drover destroy`, which makes many calls in a row and gets throttled. */
-export const PATIENT = { maxAttempts: 10 } as const;
+export const LONG_RETRY_CONFIG = { maxAttempts: 10 } as const;
 
 /** All entries of a paginator. */
 export async function allOf<Page, Entry>(

@@ -11,7 +11,7 @@ import {
 import { counted } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
-import { PATIENT, unlessGone } from "./aws.ts";
+import { LONG_RETRY_CONFIG, unlessGone } from "./aws.ts";
 
 /** The bucket parameters that every S3 call takes. */
 interface Target {
@@ -24,7 +24,7 @@ export class Locked extends UserError {}
 
 /** Says until when a compliance-mode lock protects the bucket's current objects; undefined if they have no such lock. */
 export async function describeLock(target: Target): Promise<string | undefined> {
-  const client = new S3Client(PATIENT);
+  const client = new S3Client(LONG_RETRY_CONFIG);
   if (!(await hasObjectLock(client, target))) return undefined;
   const { Contents = [] } = await client.send(new ListObjectsV2Command(target));
   const objects = Contents.map(({ Key }) => ({ Key }));
@@ -36,7 +36,7 @@ export async function describeLock(target: Target): Promise<string | undefined> 
  * @throws {Locked} if compliance-mode locks remain, after everything else is deleted.
  */
 export async function deleteBucket(target: Target): Promise<void> {
-  const client = new S3Client(PATIENT);
+  const client = new S3Client(LONG_RETRY_CONFIG);
   // S3 refuses this header for buckets without Object Lock.
   const bypass = (await hasObjectLock(client, target)) && { BypassGovernanceRetention: true };
   /** S3 lists the versions of a key from the newest to the oldest, and the newest is locked longest. */

@@ -7,7 +7,7 @@ import type { Config } from "../../core/contracts/config/index.ts";
 import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import { print } from "../output.ts";
-import { allOf, PATIENT, unlessGone } from "./aws.ts";
+import { allOf, LONG_RETRY_CONFIG, unlessGone } from "./aws.ts";
 import { Locked } from "./buckets.ts";
 import { type Found, KINDS, type Kind } from "./kinds.ts";
 
@@ -20,10 +20,10 @@ export interface Item extends Found {
 
 /** All resources that outlive the stacks and provably belong to the deployment, in deletion order. */
 export async function findData(config: Config): Promise<Item[]> {
-  const tagged = await listTagged(config, PATIENT);
+  const tagged = await listTagged(config, LONG_RETRY_CONFIG);
   const secrets = await allOf(
     paginateListSecrets(
-      { client: new SecretsManagerClient(PATIENT) },
+      { client: new SecretsManagerClient(LONG_RETRY_CONFIG) },
       { IncludePlannedDeletion: true },
     ),
     (page) => page.SecretList,

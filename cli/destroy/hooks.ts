@@ -12,7 +12,7 @@ import type { Group } from "../../core/contracts/config/groups.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { HOOKS } from "../../core/contracts/names.ts";
 import type { Step } from "../steps.ts";
-import { allOf, PATIENT } from "./aws.ts";
+import { allOf, LONG_RETRY_CONFIG } from "./aws.ts";
 import { listDeployments, type Stacks } from "./stacks.ts";
 
 const isLaunch = (hook: LifecycleHook): boolean =>
@@ -26,7 +26,7 @@ export async function planHooks(
   { name: own, cluster, groups, mode }: Config,
   { others }: Stacks,
 ): Promise<{ readonly steps: Step[]; readonly notes: string[] }> {
-  const client = new AutoScalingClient(PATIENT);
+  const client = new AutoScalingClient(LONG_RETRY_CONFIG);
   const attached = cluster ? [] : groups.filter(({ site }) => !site);
   const existing = await listGroups(
     client,

@@ -38,7 +38,7 @@ import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
 import { KEPT_VOLUME_TAGS, SNAPSHOT_TAGS } from "../../core/contracts/stored/local-data.ts";
 import { softwareParameters } from "../../infra/machines/software.ts";
 import { PRICES } from "../deploy/prices.ts";
-import { allOf, PATIENT, unlessGone, waitUntil } from "./aws.ts";
+import { allOf, LONG_RETRY_CONFIG, unlessGone, waitUntil } from "./aws.ts";
 import { deleteBucket, describeLock } from "./buckets.ts";
 
 /** A resource that outlives the stacks. */
@@ -98,21 +98,23 @@ export const KINDS: readonly Kind[] = [
     cost: `${BY_SIZE}, until the logs expire`,
     find: findLogGroups,
     delete: (logGroupName) =>
-      new CloudWatchLogsClient(PATIENT).send(new DeleteLogGroupCommand({ logGroupName })),
+      new CloudWatchLogsClient(LONG_RETRY_CONFIG).send(new DeleteLogGroupCommand({ logGroupName })),
   },
   {
     noun: "Prometheus workspace",
     cost: `${BY_SIZE}, until the metrics expire`,
     find: byTag("aps", "workspace/"),
     delete: (workspaceId) =>
-      new AmpClient(PATIENT).send(new DeleteWorkspaceCommand({ workspaceId })),
+      new AmpClient(LONG_RETRY_CONFIG).send(new DeleteWorkspaceCommand({ workspaceId })),
   },
   {
     noun: "ECR repo",
     cost: BY_SIZE,
     find: byTag("ecr", "repository/"),
     delete: (repositoryName) =>
-      new ECRClient(PATIENT).send(new DeleteRepositoryCommand({ repositoryName, force: true })),
+      new ECRClient(LONG_RETRY_CONFIG).send(
+        new DeleteRepositoryCommand({ repositoryName, force: true }),
+      ),
   },
   {
     noun: "EFS file system",
@@ -120,14 +122,17 @@ export const KINDS: readonly Kind[] = [
     note: "AWS Backup keeps its backups for 35 days",
     find: byTag("elasticfilesystem", "file-system/"),
     delete: (FileSystemId) =>
-      new EFSClient(PATIENT).send(new DeleteFileSystemCommand({ FileSystemId })),
+      new EFSClient(LONG_RETRY_CONFIG).send(new DeleteFileSystemCommand({ FileSystemId })),
   },
   {
     noun: "EBS volume",
     cost: BY_SIZE,
     note: "any backups stay in AWS Backup",
     async find({ config }) {
-      const pages = paginateDescribeVolumes({ client: new EC2Client(PATIENT) }, ofJobs(config));
+      const pages = paginateDescribeVolumes(
+        { client: new EC2Client(LONG_RETRY_CONFIG) },
+        ofJobs(config),
+      );
       return allOf(pages, (page) => page.Volumes?.map(({ VolumeId: id = "" }) => ({ id })));
     },
     delete: deleteVolume,
@@ -146,7 +151,7 @@ export const KINDS: readonly Kind[] = [
     cost: BY_SIZE,
     find: findImages,
     delete: (ImageId) =>
-      new EC2Client(PATIENT).send(
+      new EC2Client(LONG_RETRY_CONFIG).send(
         new DeregisterImageCommand({ ImageId, DeleteAssociatedSnapshots: true }),
       ),
   },
@@ -157,7 +162,7 @@ export const KINDS: readonly Kind[] = [
     find: findSecrets,
     // With a recovery window, the name would stay taken for up to 30 days.
     delete: (SecretId) =>
-      new SecretsManagerClient(PATIENT).send(
+      new SecretsManagerClient(LONG_RETRY_CONFIG).send(
         new DeleteSecretCommand({ SecretId, ForceDeleteWithoutRecovery: true }),
       ),
   },
@@ -168,7 +173,7 @@ export const KINDS: readonly Kind[] = [
     note: `AWS keeps it disabled for ${KEY_WAIT_DAYS} days, free of charge`,
     find: findKeys,
     delete: (KeyId) =>
-      new KMSClient(PATIENT).send(
+      new KMSClient(LONG_RETRY_CONFIG).send(
         new ScheduleKeyDeletionCommand({ KeyId, PendingWindowInDays: KEY_WAIT_DAYS }),
       ),
   },
@@ -177,7 +182,7 @@ export const KINDS: readonly Kind[] = [
     cost: "free, or $0.05 a month in the advanced tier",
     isCredential: true,
     find: findParameters,
-    delete: (Name) => new SSMClient(PATIENT).send(new DeleteParameterCommand({ Name })),
+    delete: (Name) => new SSMClient(LONG_RETRY_CONFIG).send(new DeleteParameterCommand({ Name })),
   },
 ];
 
@@ -188,7 +193,7 @@ function snapshotKind(noun: string, tag: string, cost: string): Kind {
     cost,
     async find({ config }) {
       const own = { Filters: [{ Name: `tag:${tag}`, Values: [config.name] }], OwnerIds: ["self"] };
-      const pages = paginateDescribeSnapshots({ client: new EC2Client(PATIENT) }, own);
+      const pages = paginateDescribeSnapshots({ client: new EC2Client(LONG_RETRY_CONFIG) }, own);
       // Skip AWS Backup's snapshots: they inherit the volume's tags, but EC2 refuses to delete them.
       return allOf(pages, (page) =>
         page.Snapshots?.filter(
@@ -196,7 +201,8 @@ function snapshotKind(noun: string, tag: string, cost: string): Kind {
         ).map(({ SnapshotId: id = "" }) => ({ id })),
       );
     },
-    delete: (SnapshotId) => new EC2Client(PATIENT).send(new DeleteSnapshotCommand({ SnapshotId })),
+    delete: (SnapshotId) =>
+      new EC2Client(LONG_RETRY_CONFIG).send(new DeleteSnapshotCommand({ SnapshotId })),
   };
 }
 
@@ -218,7 +224,7 @@ async function findBuckets(scope: Scope): Promise<Found[]> {
 
 /** Waits until the table is gone, since commands find a deployment's table by its name prefix. */
 async function deleteTable(TableName: string): Promise<void> {
-  const client = new DynamoDBClient(PATIENT);
+  const client = new DynamoDBClient(LONG_RETRY_CONFIG);
   await waitUntil(`deleting ${TableName}`, 10, async () => {
     const describe = new DescribeTableCommand({ TableName });
     const { Table } = (await client.send(describe).catch(unlessGone)) ?? {};
@@ -233,7 +239,7 @@ async function deleteTable(TableName: string): Promise<void> {
 /** The log groups of a deployment. @param options of the AWS client. */
 export async function findLogGroups(
   { config: { name } }: Pick<Scope, "config">,
-  options: object = PATIENT,
+  options: object = LONG_RETRY_CONFIG,
 ): Promise<Found[]> {
   const client = new CloudWatchLogsClient(options);
   const pages = paginateDescribeLogGroups({ client }, { logGroupNamePattern: name });
@@ -254,13 +260,13 @@ export async function findLogGroups(
 }
 
 function deleteVolume(VolumeId: string): Promise<unknown> {
-  return new EC2Client(PATIENT).send(new DeleteVolumeCommand({ VolumeId }));
+  return new EC2Client(LONG_RETRY_CONFIG).send(new DeleteVolumeCommand({ VolumeId }));
 }
 
 /** The kept volumes of a deployment's pools, also of former ones. @param options of the AWS client. */
 export function findKeptVolumes(
   { config: { name } }: Pick<Scope, "config">,
-  options: object = PATIENT,
+  options: object = LONG_RETRY_CONFIG,
 ): Promise<{ readonly id: string; readonly key: string }[]> {
   const Filters = [{ Name: `tag:${DEPLOYMENT_TAG}`, Values: [name] }];
   const pages = paginateDescribeVolumes({ client: new EC2Client(options) }, { Filters });
@@ -286,7 +292,7 @@ function recipeOf(deployment: string): string {
 async function findImages({ config: { name } }: Scope): Promise<Found[]> {
   const recipe = new RegExp(`:image/${recipeOf(name)}/`);
   const pages = paginateDescribeImages(
-    { client: new EC2Client(PATIENT) },
+    { client: new EC2Client(LONG_RETRY_CONFIG) },
     { Owners: ["self"], Filters: [{ Name: "name", Values: [`${name}-*`] }] },
   );
   return (await allOf(pages, (page) => page.Images))
@@ -317,7 +323,7 @@ async function findSecrets({ config, secrets: all }: Scope): Promise<Found[]> {
 
 async function findKeys(scope: Scope): Promise<Found[]> {
   const { name, rotate } = scope.config;
-  const client = new KMSClient(PATIENT);
+  const client = new KMSClient(LONG_RETRY_CONFIG);
   const claimed = (await findSecrets(scope)).flatMap(({ id, isUnclaimed }) =>
     isUnclaimed ? [] : id,
   );
@@ -337,7 +343,7 @@ async function findKeys(scope: Scope): Promise<Found[]> {
 /** The parameters that a cluster's functions, its image builds and `drover software` create. */
 async function findParameters({ config: { name, cluster } }: Scope): Promise<Found[]> {
   if (!cluster) return [];
-  const client = new SSMClient(PATIENT);
+  const client = new SSMClient(LONG_RETRY_CONFIG);
   const names = [caParameter(name), imageParameter(name, "arm64"), imageParameter(name, "amd64")];
   const paths = [softwareParameters(name).copied.replace(/\/\w+$/, ""), introductionsPath(name)];
   const found: Found[] = [];

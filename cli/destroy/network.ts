@@ -9,7 +9,7 @@ import {
 } from "@aws-sdk/client-ec2";
 import { UserError } from "../../views/errors.ts";
 import type { Step } from "../steps.ts";
-import { allOf, PATIENT, unlessGone, waitUntil } from "./aws.ts";
+import { allOf, LONG_RETRY_CONFIG, unlessGone, waitUntil } from "./aws.ts";
 import type { Stack } from "./stacks.ts";
 
 /**
@@ -27,7 +27,7 @@ export async function planNetwork(
       each.idsOf(`AWS::EC2::${type}`, { orFailed: true }),
     ),
   );
-  const client = new EC2Client(PATIENT);
+  const client = new EC2Client(LONG_RETRY_CONFIG);
   const foreign = await findForeign(client, vpcId, own).catch((error: Error) => {
     if (error.name === "UnauthorizedOperation") return [];
     throw error;

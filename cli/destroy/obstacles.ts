@@ -19,7 +19,7 @@ import { chunksOf, isNamed } from "../../core/clients/aws/sdk.ts";
 import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import type { Step } from "../steps.ts";
-import { allOf, PATIENT, unlessGone, waitUntil } from "./aws.ts";
+import { allOf, LONG_RETRY_CONFIG, unlessGone, waitUntil } from "./aws.ts";
 import type { Stack } from "./stacks.ts";
 
 const ALARMS_A_CALL = 100;
@@ -29,7 +29,7 @@ export function silenceAlarms(stacks: readonly Stack[]): Step[] {
   const alarms = stacks.flatMap((stack) => stack.idsOf("AWS::CloudWatch::Alarm"));
   if (alarms.length === 0) return [];
   const run = async (): Promise<void> => {
-    const client = new CloudWatchClient(PATIENT);
+    const client = new CloudWatchClient(LONG_RETRY_CONFIG);
     for (const AlarmNames of chunksOf(alarms, ALARMS_A_CALL)) {
       await client.send(new DisableAlarmActionsCommand({ AlarmNames }));
     }
@@ -63,7 +63,7 @@ function isOwn({ Tags = [] }: AutoScalingGroup, deployment: string): boolean {
  * with scale-in protection.
  */
 async function terminateInstances(stack: Stack, deployment: string): Promise<Step[]> {
-  const client = new AutoScalingClient(PATIENT);
+  const client = new AutoScalingClient(LONG_RETRY_CONFIG);
   // Include groups in CREATE_FAILED: such a group exists if CloudFormation has only timed out waiting for its instances.
   const ids = stack.idsOf("AWS::AutoScaling::AutoScalingGroup", { orFailed: true });
   const groups = (await listGroups(client, ids)).filter((group) => isOwn(group, deployment));
@@ -98,7 +98,7 @@ async function terminateInstances(stack: Stack, deployment: string): Promise<Ste
 async function detachTargetGroups(stack: Stack, deployment: string): Promise<Step[]> {
   const arns = stack.idsOf("AWS::ElasticLoadBalancingV2::TargetGroup");
   if (arns.length === 0) return [];
-  const client = new AutoScalingClient(PATIENT);
+  const client = new AutoScalingClient(LONG_RETRY_CONFIG);
   const pages = paginateDescribeAutoScalingGroups({ client }, {});
   return (await allOf(pages, (page) => page.AutoScalingGroups)).flatMap((group) => {
     const { AutoScalingGroupName } = group;
@@ -114,7 +114,7 @@ async function detachTargetGroups(stack: Stack, deployment: string): Promise<Ste
 
 /** Users attach some of Drover's policies to their own roles, and IAM refuses to delete an attached policy. */
 async function detachPolicies(stack: Stack, ownRoles: readonly string[]): Promise<Step[]> {
-  const client = new IAMClient(PATIENT);
+  const client = new IAMClient(LONG_RETRY_CONFIG);
   const steps: Step[] = [];
   for (const PolicyArn of stack.idsOf("AWS::IAM::ManagedPolicy")) {
     const pages = paginateListEntitiesForPolicy({ client }, { PolicyArn });
@@ -133,7 +133,7 @@ async function detachPolicies(stack: Stack, ownRoles: readonly string[]): Promis
 
 /** Cloud Map refuses to delete a service that has instances. The functions that register instances are already deleted. */
 function deleteRecords(serviceId: string): Step {
-  const servers = createServersName(new ServiceDiscoveryClient(PATIENT), serviceId);
+  const servers = createServersName(new ServiceDiscoveryClient(LONG_RETRY_CONFIG), serviceId);
   const isEmpty = async (): Promise<boolean> => {
     const records = await servers.list().catch((error: Error) => {
       if (isNamed(error.cause, "ServiceNotFound")) return new Map<string, unknown>();

@@ -17,7 +17,7 @@ import type { Config } from "../../core/contracts/config/index.ts";
 import { STACKS } from "../../core/contracts/names.ts";
 import { UserError } from "../../views/errors.ts";
 import { liftProtection } from "../deploy/stack-status.ts";
-import { allOf, PATIENT, unlessGone, waitUntil } from "./aws.ts";
+import { allOf, LONG_RETRY_CONFIG, unlessGone, waitUntil } from "./aws.ts";
 
 /** A stack of Drover's that exists. */
 export interface Stack {
@@ -99,7 +99,7 @@ interface Listed extends Pick<Stack, "id" | "status"> {
 
 /** All stacks of one deployment, and the stack Automation of every other deployment. */
 async function readStacks(name: string): Promise<Listed[]> {
-  const client = new CloudFormationClient(PATIENT);
+  const client = new CloudFormationClient(LONG_RETRY_CONFIG);
   const stacks = await allOf(paginateDescribeStacks({ client }, {}), (page) => page.Stacks);
   const listed: Listed[] = [];
   for (const { StackName = "", StackId: id = "", StackStatus: status = "" } of stacks) {
@@ -118,7 +118,7 @@ async function readStacks(name: string): Promise<Listed[]> {
 }
 
 function readResources(StackName: string): Promise<StackResourceSummary[]> {
-  const client = new CloudFormationClient(PATIENT);
+  const client = new CloudFormationClient(LONG_RETRY_CONFIG);
   const pages = paginateListStackResources({ client }, { StackName });
   return allOf(pages, (page) => page.StackResourceSummaries);
 }
@@ -128,7 +128,7 @@ function readResources(StackName: string): Promise<StackResourceSummary[]> {
  */
 async function refuseConstruct(Name: string): Promise<void> {
   const command = new DescribeEventBusCommand({ Name });
-  const bus = await new EventBridgeClient(PATIENT).send(command).catch(unlessGone);
+  const bus = await new EventBridgeClient(LONG_RETRY_CONFIG).send(command).catch(unlessGone);
   if (!bus?.Description?.startsWith(DESCRIBED)) return;
   throw new UserError(
     `nothing was changed: ${Name} is deployed by a CDK app of your own. Remove it there, and then run this again for its data`,
@@ -137,7 +137,9 @@ async function refuseConstruct(Name: string): Promise<void> {
 
 /** The names of all deployments in the account and Region, also of those that are constructs in an app of the user's. */
 export async function listDeployments(NextToken?: string): Promise<string[]> {
-  const page = await new EventBridgeClient(PATIENT).send(new ListEventBusesCommand({ NextToken }));
+  const page = await new EventBridgeClient(LONG_RETRY_CONFIG).send(
+    new ListEventBusesCommand({ NextToken }),
+  );
   const buses = (page.EventBuses ?? []).filter((bus) => bus.Description?.startsWith(DESCRIBED));
   const rest = page.NextToken ? await listDeployments(page.NextToken) : [];
   return [...buses.flatMap(({ Name }) => Name ?? []), ...rest];
@@ -154,7 +156,7 @@ const GONE_WITH_GROUP = ["AWS::AutoScaling::ScalingPolicy", "AWS::AutoScaling::W
 
 /** Lifts the termination protection, and deletes the stack. @throws {UserError} with the resources that stay, and why. */
 export async function deleteStack({ name, id: StackName, status }: Stack): Promise<void> {
-  const client = new CloudFormationClient(PATIENT);
+  const client = new CloudFormationClient(LONG_RETRY_CONFIG);
   const describe = async () =>
     (await client.send(new DescribeStacksCommand({ StackName }))).Stacks?.[0];
   await liftProtection(StackName, client);

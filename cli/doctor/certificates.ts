@@ -20,11 +20,11 @@ export async function checkCertificates(config: Config): Promise<Result[]> {
     const text = `no machine has a certificate yet, although ${machineOf(asking)} has requested one`;
     return [unsure(text, "if this lasts, see drover docs alarms certificate-request-failed")];
   }
-  const [silent] = requests;
-  if (!silent) return [];
+  const [emptyRequest] = requests;
+  if (!emptyRequest) return [];
   const text =
     "no machine has requested a certificate yet: the machines are still installing, or are denied ssm:PutParameter";
-  return [unsure(text, `if this lasts: drover history ${machineOf(silent)}`)];
+  return [unsure(text, `if this lasts: drover history ${machineOf(emptyRequest)}`)];
 }
 
 const machineOf = ({ Name = "" }: Parameter): string => basename(Name);

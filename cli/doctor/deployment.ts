@@ -30,7 +30,7 @@ import {
 import { describeOverdueSweep, sweepProblems } from "../../views/sweep.ts";
 import { isStuck } from "../../views/work.ts";
 import { connectTable, tableOfStack, tablesOf, withConfig } from "../deployment.ts";
-import { type Finding, look, ok, type Result, type Subject, unsure, wrong } from "./finding.ts";
+import { type Finding, ok, type Result, runCheck, type Subject, unsure, wrong } from "./finding.ts";
 
 interface Found {
   /** Undefined when Drover is not deployed, or its table can't be read. */
@@ -51,7 +51,7 @@ export async function findTable(
   file: string,
 ): Promise<Found> {
   const found: { -readonly [Field in "table" | "modeOf"]?: Found[Field] } = {};
-  const findings = await look([
+  const findings = await runCheck([
     "deployment",
     async () => {
       const names = named ? [named] : await tablesOf(config.name);
@@ -233,10 +233,10 @@ async function checkEvents(config: Config, bus: string, file: string): Promise<R
     .filter(({ State }) => State === "DISABLED")
     .map(({ Name }) => disabledRule(`${Name} --event-bus-name ${bus}`));
   const found = [...disabled, ...results.flat()];
-  for (const [statement, deed] of Object.entries(BUS_DENIALS)) {
+  for (const [statement, action] of Object.entries(BUS_DENIALS)) {
     const id = busStatementId(config.name, statement);
     if (Statement.some(({ Sid, Effect }) => Sid === id && Effect === "Deny")) continue;
-    const text = `the policy of the bus ${bus} lacks ${id}: everybody in the account who may put events can ${deed}`;
+    const text = `the policy of the bus ${bus} lacks ${id}: everybody in the account who may put events can ${action}`;
     found.push(
       wrong(text, `${withConfig("drover deploy", file)}, after the stack's drift is repaired`),
     );

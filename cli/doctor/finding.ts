@@ -36,7 +36,7 @@ export const unsure = (text: string, fix?: string): Result => ({
 export type Subject = readonly [about: string, check: () => Promise<Result[]>];
 
 /** Runs a check. If the check throws, its finding is "could not check", and the other checks continue. */
-export async function look([about, check]: Subject): Promise<Finding[]> {
+export async function runCheck([about, check]: Subject): Promise<Finding[]> {
   const results = await check().catch((error: Error) => [unsure(explain(error))]);
   return results.map((result) => ({ about, ...result }));
 }

@@ -185,12 +185,12 @@ export async function checkAgents({ name }: Group): Promise<Result[]> {
       for (const { InstanceId } of reached) online.add(InstanceId);
     }
   }
-  const silent = inService.filter((id) => !online.has(id));
-  if (silent.length === 0) return [ok("Systems Manager reaches the instances in service")];
-  const named = silent.slice(0, 3).join(", ") + (silent.length > 3 ? ", …" : "");
+  const unreachable = inService.filter((id) => !online.has(id));
+  if (unreachable.length === 0) return [ok("Systems Manager reaches the instances in service")];
+  const named = unreachable.slice(0, 3).join(", ") + (unreachable.length > 3 ? ", …" : "");
   return [
     wrong(
-      `Systems Manager does not reach ${silent.length} of ${inService.length} instances in service (${named}): ` +
+      `Systems Manager does not reach ${unreachable.length} of ${inService.length} instances in service (${named}): ` +
         "Drover can't restart agents there, and replaces the instance instead",
       "give the instance role the policy AmazonSSMManagedInstanceCore, and see drover docs deploy aws-settings",
     ),

@@ -18,13 +18,13 @@ export function findDanglingReferences(
   after: readonly StackTemplate[],
   config: Config,
 ): Change[] {
-  const arnsOf = (stacks: readonly StackTemplate[], isMeant: (each: Resource) => boolean) =>
+  const arnsOf = (stacks: readonly StackTemplate[], include: (each: Resource) => boolean) =>
     new Set(
       stacks
         .flatMap(({ resources }) => Object.values(resources))
         .flatMap((each) => {
           const arn = arnOf(each, config);
-          return arn && isMeant(each) ? arn : [];
+          return arn && include(each) ? arn : [];
         }),
     );
   const [owned, kept] = [arnsOf(before, (each) => !isRetained(each)), arnsOf(after, () => true)];

@@ -7,8 +7,15 @@ import { oneLine } from "../../core/contracts/util/text.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
 import { openStoredLogs } from "../../views/sources/stored-logs.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
-import { CALL, COPIES, type Job, PASSED, probeJob, serviceJob, template } from "./jobs.ts";
-import { describe, isHealthy, listAllocations, readOutput, submit, whyUnplaced } from "./nomad.ts";
+import { CALL, type Job, PASSED, probeJob, REPLICAS, serviceJob, template } from "./jobs.ts";
+import {
+  describe,
+  describeUnplaced,
+  isHealthy,
+  listAllocations,
+  readOutput,
+  submit,
+} from "./nomad.ts";
 import type { Check, Verification } from "./verification.ts";
 
 /** The checks of the running service that apply to a configuration, by name. */
@@ -34,13 +41,13 @@ export async function checkPlacement(run: Verification): Promise<Result> {
 export async function readPlacement(run: Verification): Promise<Result> {
   const allocations = await listAllocations(run, run.id);
   const nodes = allocations.filter(isHealthy).map(({ NodeName }) => NodeName);
-  if (nodes.length >= COPIES) {
+  if (nodes.length >= REPLICAS) {
     return ok(`${nodes.length} containers are healthy on ${[...new Set(nodes)].join(" and ")}`);
   }
   const failing = allocations.find((each) => each.DesiredStatus === "run" && !isHealthy(each));
   if (!failing) {
     const fix = "drover nodes shows the pool: add a node, or choose another --node-pool";
-    return wrong(await whyUnplaced(run, run.id), fix);
+    return wrong(await describeUnplaced(run, run.id), fix);
   }
   const cause = describe(failing);
   const fix = /pull|download/i.test(cause)
@@ -163,7 +170,7 @@ async function probe(
   await submit(run, job);
   const result = await run.until(async () => {
     const [allocation] = await listAllocations(run, job.ID);
-    if (!allocation) return wrong(await whyUnplaced(run, job.ID), fix);
+    if (!allocation) return wrong(await describeUnplaced(run, job.ID), fix);
     const said = (await readOutput(run, allocation)).at(-1);
     if (said === PASSED) return ok(success);
     const cause = said ? `${oneLine(said, 300)} (on ${allocation.NodeName})` : describe(allocation);

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { UserError } from "../../views/errors.ts";
-import { UNHEARD_SECONDS, unheard } from "../../views/runs.ts";
+import { describeNotPickedUp, PICK_UP_SECONDS } from "../../views/runs.ts";
 import { readRun, type TableConnection } from "../../views/sources/table.ts";
 import { findTable } from "../doctor/deployment.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
@@ -26,8 +26,8 @@ export async function checkReplacement(run: Verification): Promise<Result> {
   if (!table) return unsure(findings.map(({ text }) => text).join("; "), findings[0]?.fix);
 
   const obstacles: string[] = [];
-  const copies = (await listAllocations(run, run.id)).filter(isHealthy);
-  for (const node of new Set(copies.map(({ NodeID }) => NodeID))) {
+  const replicas = (await listAllocations(run, run.id)).filter(isHealthy);
+  for (const node of new Set(replicas.map(({ NodeID }) => NodeID))) {
     const instance = await instanceOf(run, node);
     if (!instance) continue;
     const dryRun = await replace(run, table, instance, true);
@@ -63,7 +63,7 @@ async function replace(
       byHand: `drover run stop-run ${id} --reason "${why}"`,
       async remove(): Promise<void> {
         // Stop Run refuses a run that has not arrived yet.
-        if (!(await isHeard(table, id))) throw new UserError(unheard(id));
+        if (!(await awaitPickUp(table, id))) throw new UserError(describeNotPickedUp(id));
         if ((await readRun(table, id))?.finished) return;
         await requestRun("Stop Run", { run: id, why: `${why} has ended` }, bus);
         printError(`asked Drover to stop the run; a drain in progress still finishes: ${fix}`);
@@ -71,7 +71,8 @@ async function replace(
     });
     printError(`replacing ${instance}: ${fix} --follow`);
   }
-  if (!(await isHeard(table, id, run.signal))) return wrong(unheard(id), "drover doctor");
+  if (!(await awaitPickUp(table, id, run.signal)))
+    return wrong(describeNotPickedUp(id), "drover doctor");
   return run.until(
     async () => {
       // Keeps the connection through Session Manager from becoming idle.
@@ -88,8 +89,12 @@ async function replace(
   );
 }
 
-async function isHeard(table: TableConnection, id: string, signal?: AbortSignal): Promise<boolean> {
-  for (let seconds = 0; seconds < UNHEARD_SECONDS; seconds++) {
+async function awaitPickUp(
+  table: TableConnection,
+  id: string,
+  signal?: AbortSignal,
+): Promise<boolean> {
+  for (let seconds = 0; seconds < PICK_UP_SECONDS; seconds++) {
     if (await readRun(table, id)) return true;
     signal?.throwIfAborted();
     await sleep(1_000);
@@ -131,9 +136,9 @@ async function underRequests(
   if (calling.state !== "ok") return calling;
 
   const answers: string[] = [];
-  let isOver = false;
+  let hasWorkEnded = false;
   const send = async (): Promise<void> => {
-    while (!isOver && run.passed.get("ingress")) {
+    while (!hasWorkEnded && run.passed.get("ingress")) {
       const { state, text } = await requestIngress(run);
       answers.push(state === "ok" ? PASSED : text);
       await sleep(250);
@@ -141,7 +146,7 @@ async function underRequests(
   };
   const [result] = await Promise.all([
     work().finally(() => {
-      isOver = true;
+      hasWorkEnded = true;
     }),
     send(),
   ]);

@@ -9,7 +9,7 @@ export interface Job {
 /** The name of each job's only group and task. */
 export const TASK = "verify";
 /** The service's replicas: one answers while the other moves. */
-export const COPIES = 2;
+export const REPLICAS = 2;
 /** The line that a probe writes after each success. */
 export const PASSED = "passed";
 /** Nomad's API counts nanoseconds. */
@@ -41,7 +41,7 @@ export function serviceJob(run: Verification): Job {
     Checks: [{ Type: "http", Path: "/", Interval: 2 * SECOND, Timeout: 5 * SECOND }],
   };
   return job(run, run.id, "service", {
-    Count: COPIES,
+    Count: REPLICAS,
     ShutdownDelay: 10 * SECOND,
     Spreads: [{ Attribute: NODE_ID, Weight: 100 }],
     Update: { MaxParallel: 1, MinHealthyTime: SECOND },

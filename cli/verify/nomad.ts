@@ -87,7 +87,7 @@ export async function readOutput(
 }
 
 /** Why Nomad has found no node for a job. */
-export async function whyUnplaced(run: Verification, job: string): Promise<string> {
+export async function describeUnplaced(run: Verification, job: string): Promise<string> {
   const evaluations = await get(run, `job/${job}/evaluations`, z.array(Evaluation));
   const [failed] = evaluations.flatMap(({ FailedTGAllocs }) => Object.values(FailedTGAllocs ?? {}));
   if (!failed) return "Nomad has not scheduled the job";

@@ -64,13 +64,13 @@ export class Verification {
 
   /** Polls every second until the result is ok or final. @returns the last result after the timeout. */
   async until(
-    look: () => Promise<Attempt>,
+    poll: () => Promise<Attempt>,
     seconds = secondsOf(this.options.timeout),
   ): Promise<Result> {
     const endAt = performance.now() + seconds * 1_000;
     for (;;) {
       this.signal.throwIfAborted();
-      const { isFinal, ...result } = await look().catch((error: unknown): Attempt => {
+      const { isFinal, ...result } = await poll().catch((error: unknown): Attempt => {
         if (!isPortError(error) || isRefusal(error)) throw error;
         return unsure(error.message);
       });

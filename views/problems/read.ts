@@ -12,12 +12,14 @@ export interface ProblemList {
 
 /** Reads the console's sources once, for a command. */
 export async function readProblems(cluster: Cluster): Promise<ProblemList> {
-  const { outdated: _noProblem, control, outcomes, ...others } = cluster.sources;
+  // Outdated nodes are not a problem, so that source is not read.
+  const { outdated: _skipped, control, outcomes, ...others } = cluster.sources;
   const { groups, work, runs } = others;
   const refresh = (sources: readonly { refresh(): unknown }[]) =>
     Promise.all(sources.map((source) => source.refresh()));
   await refresh([...Object.values(others), ...Object.values(cluster.raft)]);
-  // `control` and `outcomes` depend on the other sources. The last three are read again if a slow server has let them go stale.
+  // `control` (the mode, the sweep's report and other stored state) needs the runs, and `outcomes` needs the nodes.
+  // `groups`, `work` and `runs` are read again if they went stale while a slow server was answering.
   await refresh([control, outcomes, groups, work, runs]);
   const states = [control, outcomes, ...Object.values(others)].map(({ state }) => state);
   return {

@@ -46,7 +46,7 @@ export async function readDeadLetterQueue(sqs: SQSClient, queue: FunctionQueue) 
 
 /** Up to ten messages of a dead-letter queue, the oldest of them first. They stay in the queue. */
 export async function peekDeadLetters(sqs: SQSClient, arn: string) {
-  const look = new ReceiveMessageCommand({
+  const receive = new ReceiveMessageCommand({
     QueueUrl: await queueUrl(sqs, arn),
     MaxNumberOfMessages: 10,
     VisibilityTimeout: 0,
@@ -54,7 +54,7 @@ export async function peekDeadLetters(sqs: SQSClient, arn: string) {
     WaitTimeSeconds: 1,
     MessageSystemAttributeNames: ["SentTimestamp"],
   });
-  const { Messages = [] } = await sqs.send(look);
+  const { Messages = [] } = await sqs.send(receive);
   // With a visibility timeout of 0, the same message can be returned twice.
   return [...new Map(Messages.map((message) => [message.MessageId, message])).values()]
     .map(({ Body: body = "", Attributes }) => ({

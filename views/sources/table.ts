@@ -276,14 +276,17 @@ function endOf({
   return run ? [{ at, kind: "run", name: run, ...how }] : [];
 }
 
-const PATIENCE_MILLISECONDS = 3_000;
+const SLOW_SCAN_MILLISECONDS = 3_000;
 
 /** Scans sequentially, since a parallel scan could use up the table capacity that Drover's functions need. */
 async function scan(
   { documents, table, warn }: TableConnection,
   input: Omit<ScanCommandInput, "TableName">,
 ) {
-  const notice = setTimeout(() => warn?.(`reading all of table ${table} …`), PATIENCE_MILLISECONDS);
+  const notice = setTimeout(
+    () => warn?.(`reading all of table ${table} …`),
+    SLOW_SCAN_MILLISECONDS,
+  );
   try {
     return await itemsOf(paginateScan({ client: documents }, { TableName: table, ...input }));
   } finally {

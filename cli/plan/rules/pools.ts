@@ -134,8 +134,8 @@ const machines = ofPool((old, pool) => {
 export const datacenter: Rule = ({ before, after, facts, entry }) => {
   const moves = before.groups.flatMap(({ name, join }) => {
     const to = after.groups.find((group) => group.name === name)?.join.datacenter;
-    const isMeant = !entry || name === groupName(before.name, entry);
-    return isMeant && to && join.datacenter && to !== join.datacenter ? { ...join, to } : [];
+    const isAffected = !entry || name === groupName(before.name, entry);
+    return isAffected && to && join.datacenter && to !== join.datacenter ? { ...join, to } : [];
   });
   if (!moves[0]) return AFTER_ROLL;
   const stranded = (facts.services ?? []).filter(({ nodePool, datacenters = ["*"] }) =>
