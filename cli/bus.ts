@@ -42,6 +42,6 @@ export async function putOnBus(entry: PutEventsRequestEntry): Promise<string> {
   if (result?.EventId) return result.EventId;
   const why = `${result?.ErrorCode}: ${result?.ErrorMessage}`;
   throw new UserError(
-    `${entry.EventBusName} refused it: ${why} (check --bus, DROVER_BUS or the configuration)`,
+    `${entry.EventBusName} refused the event: ${why} (check --bus, DROVER_BUS or the configuration)`,
   );
 }

@@ -13,7 +13,7 @@ export async function checkScaling({ name, capacity }: Group): Promise<Result[]>
   const [group] = await listGroups(config.client, [name]);
   if (!group) return [];
   if (hasWeights(group)) {
-    const text = "its size is not a number of instances, so Drover can't scale it";
+    const text = "its size counts weighted units, not instances, so Drover can't scale the group";
     return [
       wrong(
         text,

@@ -37,7 +37,7 @@ export function namesOf(deliveries: readonly Delivery[]): string {
 export function describe(deliveries: readonly Delivery[], problem: string): string {
   const texts = deliveries.map(({ nodeId, result, output = "" }) => {
     const how = result ? ` (${result})` : "";
-    return `${nodeId} ${problem}${how} ${output}`.trim();
+    return `${nodeId} ${problem}${how}${output.trim() && `: ${output.trim()}`}`;
   });
   return shortened(texts).join("; ");
 }

@@ -107,7 +107,7 @@ export function looking(
     } catch (error) {
       if (!(error instanceof PortError)) throw error;
       metrics.count(METRICS.sweepBlind);
-      log.warn(`${source} could not be read`, { source, reason: error.message });
+      log.warn(`a request for ${source} failed`, { source, reason: error.message });
       if (unread.length < MAX_UNREAD) unread.push({ source, why: redact(error.message) });
       return undefined;
     }

@@ -55,7 +55,7 @@ it("a source has ten seconds, and no more than is left for all of them", async (
   expect(given).toEqual([10, 4]);
   expect(wasRead).toBe(false);
   expect(counted).toEqual([METRICS.sweepBlind]);
-  expect(warned.join()).toContain("the third could not be read");
+  expect(warned.join()).toContain("a request for the third failed");
   expect(warned.join()).toContain("no time was left");
 });
 

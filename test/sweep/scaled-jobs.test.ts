@@ -27,7 +27,7 @@ async function afterFailedScaling({
   world.ports.control.turn(mode);
   const sweeping = startSweeping(world);
   await world.clock.advance(1_800);
-  expect(sweeping.log.join()).not.toContain("could not be read");
+  expect(sweeping.log.join()).not.toContain("a request for");
   return nomad.serving("shop").length;
 }
 
