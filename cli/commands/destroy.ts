@@ -51,7 +51,7 @@ and secrets. After a failure, run it again. "drover docs remove" says more.
 Examples:
   drover destroy --dry-run
   drover destroy --delete-data
-  drover destroy --confirm trial --delete-data --confirm-data-loss`,
+  drover destroy --confirm test --delete-data --confirm-data-loss`,
     )
     .action(destroy);
 }
@@ -69,9 +69,9 @@ async function destroy(path: string | undefined, options: Options): Promise<void
   const willBeDeleted = (item: Item): boolean =>
     Boolean(options.deleteData) && isDeletable(item, config);
   const data = await findData(config);
-  const doomed = data.filter(willBeDeleted);
+  const toDelete = data.filter(willBeDeleted);
   const kept = data.filter((item) => !willBeDeleted(item));
-  if (steps.length === 0 && doomed.length === 0) {
+  if (steps.length === 0 && toDelete.length === 0) {
     print(`${name} is not deployed in account ${account}, ${region}.`);
     return printRemainingData(kept, config, file);
   }
@@ -80,10 +80,10 @@ async function destroy(path: string | undefined, options: Options): Promise<void
     printSteps(steps);
     print(`\n${[...notes, ...consequences(config)].join("\n")}`);
   } else print(`${name} has no stacks left in account ${account}, ${region}.`);
-  if (doomed.length > 0) {
+  if (toDelete.length > 0) {
     print("\nThis data is deleted for good:");
-    printData(doomed);
-    if (doomed.some(({ lock }) => lock)) print(`\n${WHILE_LOCKED}`);
+    printData(toDelete);
+    if (toDelete.some(({ lock }) => lock)) print(`\n${WHILE_LOCKED}`);
   }
   if (kept.length > 0) print(`\nThis data is kept: ${countData(kept)}.`);
   if (options.dryRun) return print("\nNothing was changed.");
@@ -99,7 +99,7 @@ async function destroy(path: string | undefined, options: Options): Promise<void
     const undeleted = await deleteData(
       remaining.filter(willBeDeleted),
       config,
-      hasAsked ? doomed : undefined,
+      hasAsked ? toDelete : undefined,
     );
     return [...undeleted, ...remaining.filter((item) => !willBeDeleted(item))];
   });
@@ -160,7 +160,6 @@ function consequences({ cluster, platform, introduction, rotate, groups }: Confi
 /**
  * Asks for both confirmations before the first change.
  * @returns whether the user was prompted.
- * @returns whether it had to ask.
  * @throws {UserError} unless the user agrees.
  */
 async function confirm(name: string, options: Options): Promise<boolean> {
@@ -170,7 +169,7 @@ async function confirm(name: string, options: Options): Promise<boolean> {
     throw new UserError(`nothing was changed: this deployment is ${name}, not ${typed}`);
   }
   if (!options.deleteData || options.confirmDataLoss) return options.confirm === undefined;
-  const question = 'Nobody can bring the data back. Type "delete data" to go on';
+  const question = 'The data cannot be recovered. Type "delete data" to continue';
   if ((await ask(question, "--confirm-data-loss")) !== "delete data") {
     throw new UserError('nothing was changed: the answer was not "delete data"');
   }
@@ -179,7 +178,7 @@ async function confirm(name: string, options: Options): Promise<boolean> {
 
 function printRemainingData(items: readonly Item[], config: Config, file: string): void {
   if (items.length > 0) {
-    print("\nThis is left, and still costs money:");
+    print("\nThis data remains, and still costs money:");
     printData(items, { withCost: true });
   }
   const command = withConfig("drover destroy --delete-data", file);

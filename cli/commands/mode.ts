@@ -32,7 +32,10 @@ export function modeCommand(): Command {
   return new Command("mode")
     .description("show the operating mode, or set it: act, observe or pause")
     .addArgument(new Argument("[mode]", "the new mode").choices(MODES))
-    .option("--for <duration>", "then the mode before it returns; a pause lasts 1h without it")
+    .option(
+      "--for <duration>",
+      "return to the previous mode after this time (default for pause: 1h)",
+    )
     .option("--group <name>", "only for this Auto Scaling group, or that of this node pool")
     .option("--reason <text>", "why, for the history")
     .addOption(legacyWhyOption())
@@ -85,7 +88,7 @@ async function setByRunbook(
     return true;
   } catch (error) {
     // Fall back only if the bus has denied the request. A denial by the table comes later, when the run is already requested.
-    if (!/AccessDenied.*events:PutEvents|refused it: AccessDenied/s.test(`${error}`)) throw error;
+    if (!/AccessDenied.*events:PutEvents|refused the event: AccessDenied/s.test(`${error}`)) throw error;
     printError(
       "You may not start runbooks, so the mode is written to the table, and no run records it.",
     );

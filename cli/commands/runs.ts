@@ -11,7 +11,13 @@ import { formatTime } from "../../core/contracts/util/time.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { type DryRunPlan, outcomeOf } from "../../views/dry-run-plan.ts";
 import { explain, UserError } from "../../views/errors.ts";
-import { readPlan, runRow, runStateOf, UNHEARD_SECONDS, unheard } from "../../views/runs.ts";
+import {
+  describeNotPickedUp,
+  PICK_UP_SECONDS,
+  readPlan,
+  runRow,
+  runStateOf,
+} from "../../views/runs.ts";
 import { ask } from "../../views/sources/answer.ts";
 import { type Journal, runJournal } from "../../views/sources/journals.ts";
 import { readRun, readRuns, type TableConnection } from "../../views/sources/table.ts";
@@ -150,7 +156,7 @@ export async function checkAccepted(
     return { run, holds: await describeModeBlocks(deployment, connection, run) };
   });
   if (answer.kind === "failed")
-    printError(`can't tell whether Drover accepts it: ${explain(answer.error)}`);
+    printError(`can't tell whether Drover has accepted the request: ${explain(answer.error)}`);
   if (answer.kind !== "said") return;
   const { run, holds } = answer.value;
   checkSame(run, expected);
@@ -174,7 +180,7 @@ export async function followRun(
   const runId = RunId.safeParse(id).data;
   if (!runId) throw new UserError(`there is no run ${id}: drover runs lists them`);
   const connection = await deployment.table();
-  const run = await waitForRun(connection, runId, UNHEARD_SECONDS, expected);
+  const run = await waitForRun(connection, runId, PICK_UP_SECONDS, expected);
   if (expected) checkSame(run, expected);
   if (run.asked?.dryRun && !json) {
     const ended = await waitForEnd(connection, runId);
@@ -203,7 +209,7 @@ async function waitForRun(
     const isEarlier =
       run?.finished?.outcome === "refused" && expected && run.eventId !== expected.eventId;
     if ((run?.finished || run?.waiting) && !isEarlier) return run;
-    if (performance.now() >= endAt) throw new UserError(unheard(id));
+    if (performance.now() >= endAt) throw new UserError(describeNotPickedUp(id));
     await sleep(POLL_MILLISECONDS);
   }
 }
@@ -217,7 +223,7 @@ function checkSame({ id, runbook, asked, askedAt }: RunItem, expected: Expected)
   );
   if (!asked || (isSame && runbook === expected.runbook)) return;
   throw new UserError(
-    `${id} is another request, of ${formatTime(askedAt)}: nothing was done. Choose another --id`,
+    `the id ${id} belongs to another request, of ${formatTime(askedAt)}: nothing was done. Choose another --id`,
   );
 }
 
@@ -232,14 +238,14 @@ async function printUntilEnd(
   // written after the journal, so a journal that is read after the finished record is complete.
   const journal = runJournal(connection, first.id);
   let run = first;
-  let told: readonly string[] = [];
+  let printed: readonly string[] = [];
   const watchdog = startWatchdog("run-runbook", `run ${first.id}`);
   const read: Journal["read"] = async () => {
     run = (await readRun(connection, first.id)) ?? run;
     if (!run.finished) watchdog(run);
     const holds = await describeModeBlocks(deployment, connection, run);
-    for (const hold of holds) if (!told.includes(hold)) printError(hold);
-    told = holds;
+    for (const hold of holds) if (!printed.includes(hold)) printError(hold);
+    printed = holds;
     return (await journal.read()).filter(({ at }) => at >= since);
   };
   const options = { follow: true, json, statusLine: () => progressBar(run) };
@@ -270,7 +276,7 @@ async function describeModeBlocks(
     if (modeIn(group) === "act") return [];
     const isOwn = modeIn() !== "pause" && modes.item?.groups?.[group] !== undefined;
     const fix = `drover mode act${isOwn ? ` --group ${quoted(group)}` : ""}`;
-    return `the mode holds the run back: ${group} is in ${describeMode(modes, group, now)}. To let it go on: ${fix}`;
+    return `the mode blocks the run: ${group} is in ${describeMode(modes, group, now)}. To let the run continue: ${fix}`;
   });
 }
 

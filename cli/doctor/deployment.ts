@@ -30,7 +30,7 @@ import {
 import { describeOverdueSweep, sweepProblems } from "../../views/sweep.ts";
 import { isStuck } from "../../views/work.ts";
 import { connectTable, tableOfStack, tablesOf, withConfig } from "../deployment.ts";
-import { type Finding, look, ok, type Result, type Subject, unsure, wrong } from "./finding.ts";
+import { type Finding, ok, type Result, runCheck, type Subject, unsure, wrong } from "./finding.ts";
 
 interface Found {
   /** Undefined when Drover is not deployed, or its table can't be read. */
@@ -51,12 +51,12 @@ export async function findTable(
   file: string,
 ): Promise<Found> {
   const found: { -readonly [Field in "table" | "modeOf"]?: Found[Field] } = {};
-  const findings = await look([
+  const findings = await runCheck([
     "deployment",
     async () => {
       const names = named ? [named] : await tablesOf(config.name);
       if (names.length === 0) {
-        const text = `there is no table of the stack ${config.name}-automation: Drover is not deployed`;
+        const text = `Drover is not deployed: no DynamoDB table of stack ${config.name}-automation was found`;
         return [wrong(text, withConfig("drover deploy", file))];
       }
       const name = names.length > 1 ? await tableOfStack(config.name) : names[0];
@@ -176,10 +176,12 @@ async function checkWork(table: TableConnection): Promise<Result[]> {
 async function checkCredentials(table: TableConnection, config: Config): Promise<Result[]> {
   const watch = await readWatch(table);
   if (!watch && config.rotate) {
-    return [unsure("rotate-tokens has not checked them yet", "it runs every five minutes")];
+    return [
+      unsure("rotate-tokens has not checked the credentials yet", "it runs every five minutes"),
+    ];
   }
   if (!watch) {
-    const text = "nobody watches when Drover's own credentials expire";
+    const text = "the expiry of Drover's own credentials is not monitored";
     return [unsure(text, "add the section rotate: {} to the configuration")];
   }
   return watch.credentials.flatMap(({ name, state, why = state }) => {
@@ -209,7 +211,7 @@ async function checkFunctions(config: Config): Promise<Result[]> {
   const { AccountLimit } = await client.send(new GetAccountSettingsCommand({}));
   const { UnreservedConcurrentExecutions: limit = 0 } = AccountLimit ?? {};
   if (limit < needed) {
-    const text = `Lambda runs ${limit} functions of the account at once, and Drover alone may need ${needed}`;
+    const text = `the account's unreserved Lambda concurrency is ${limit}, and Drover alone may need ${needed}`;
     const quota = "--service-code lambda --quota-code L-B99A9384 --desired-value 1000";
     found.push(wrong(text, `aws service-quotas request-service-quota-increase ${quota}`));
   }
@@ -231,10 +233,10 @@ async function checkEvents(config: Config, bus: string, file: string): Promise<R
     .filter(({ State }) => State === "DISABLED")
     .map(({ Name }) => disabledRule(`${Name} --event-bus-name ${bus}`));
   const found = [...disabled, ...results.flat()];
-  for (const [statement, deed] of Object.entries(BUS_DENIALS)) {
+  for (const [statement, action] of Object.entries(BUS_DENIALS)) {
     const id = busStatementId(config.name, statement);
     if (Statement.some(({ Sid, Effect }) => Sid === id && Effect === "Deny")) continue;
-    const text = `the policy of the bus ${bus} lacks ${id}: everybody in the account who may put events can ${deed}`;
+    const text = `the policy of the bus ${bus} lacks ${id}: everybody in the account who may put events can ${action}`;
     found.push(
       wrong(text, `${withConfig("drover deploy", file)}, after the stack's drift is repaired`),
     );

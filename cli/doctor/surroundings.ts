@@ -98,7 +98,7 @@ function checkTerminateHook(
   const [hook] = hooks;
   if (!hook) {
     const command = putHookCommand(name, terminateHooks?.[0] ?? HOOKS.terminate, 300);
-    return wrong("no terminate hook: instances end before they are drained", command);
+    return wrong("no terminate hook: instances are terminated without a drain", command);
   }
   if (hooks.length > 1 && !terminateHooks) {
     const names = hooks.map((each) => each.name).join(", ");
@@ -144,7 +144,7 @@ function checkSettings({ name, events, heal }: Group, config: Config, found: Aut
   if (grace > REPLACEMENT_RETRY_SECONDS && heal.respectGracePeriod) {
     results.push(
       wrong(
-        `for ${formatDuration(grace)} after a launch Auto Scaling ignores that Drover asks for a replacement`,
+        `for ${formatDuration(grace)} after a launch Auto Scaling ignores Drover's requests for a replacement`,
         `aws autoscaling update-auto-scaling-group --auto-scaling-group-name ${name} --health-check-grace-period 300`,
       ),
     );
@@ -185,12 +185,12 @@ export async function checkAgents({ name }: Group): Promise<Result[]> {
       for (const { InstanceId } of reached) online.add(InstanceId);
     }
   }
-  const silent = inService.filter((id) => !online.has(id));
-  if (silent.length === 0) return [ok("Systems Manager reaches the instances in service")];
-  const named = silent.slice(0, 3).join(", ") + (silent.length > 3 ? ", …" : "");
+  const unreachable = inService.filter((id) => !online.has(id));
+  if (unreachable.length === 0) return [ok("Systems Manager reaches the instances in service")];
+  const named = unreachable.slice(0, 3).join(", ") + (unreachable.length > 3 ? ", …" : "");
   return [
     wrong(
-      `Systems Manager does not reach ${silent.length} of ${inService.length} instances in service (${named}): ` +
+      `Systems Manager does not reach ${unreachable.length} of ${inService.length} instances in service (${named}): ` +
         "Drover can't restart agents there, and replaces the instance instead",
       "give the instance role the policy AmazonSSMManagedInstanceCore, and see drover docs deploy aws-settings",
     ),

@@ -9,14 +9,14 @@ const NEEDED_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealth
 /**
  * What blocks a voluntary replacement of this node: an outage, or the state of its group. Checked before each action, because
  * both can change.
- * @param isTrial the breaker has let the node through, although too much of its pool is unhealthy.
+ * @param isBreakerRetry the breaker has let the node through, although too much of its pool is unhealthy.
  * @returns undefined if nothing blocks the replacement.
  */
 export async function obstacleTo(
   subject: Subject,
-  isTrial: boolean,
+  isBreakerRetry: boolean,
 ): Promise<Obstacle | undefined> {
-  return (await (isTrial ? serverOutage : outage)(subject)) ?? obstacleInGroup(subject);
+  return (await (isBreakerRetry ? serverOutage : outage)(subject)) ?? obstacleInGroup(subject);
 }
 
 /** What in the node's group blocks its replacement. */
@@ -29,7 +29,7 @@ export async function obstacleInGroup(subject: Subject): Promise<Obstacle | unde
     return { why: `group ${group.name} has suspended ${suspended.join(", ")}` };
   }
   if (await ports.autoScaling.isRefreshing(group.name)) {
-    return { why: `an instance refresh of group ${group.name} runs` };
+    return { why: `an instance refresh of group ${group.name} is in progress` };
   }
   return obstacleAmongMembers(subject, group);
 }
@@ -44,7 +44,7 @@ function obstacleAmongMembers({ nodeId }: Subject, group: ScalingGroup): Obstacl
   );
   if (serving.length >= minSize - 1) return undefined;
   return {
-    why: `group ${name} would have fewer instances in service than it must have`,
+    why: `group ${name} would have fewer instances in service than its minimum size`,
     detail: `${serving.length} others are in service, and its minimum is ${minSize}`,
   };
 }

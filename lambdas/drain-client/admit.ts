@@ -24,7 +24,7 @@ import { cancel, conclude, undoCordon } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn, reset } from "./state.ts";
 
 /** Maximum delay between passes before a maintenance window, since AWS may postpone the scheduled change meanwhile. */
-const LONGEST_PAUSE_SECONDS = 900;
+const MAX_PAUSE_SECONDS = 900;
 const OBSTACLE_PAUSE_SECONDS = 30;
 
 /**
@@ -41,7 +41,7 @@ export const admit: DrainStep = {
     if (plan.startAfter) {
       await undoCordon(pass);
       await releaseSlot.run(pass);
-      const seconds = Math.min(secondsBetween(pass.now, plan.startAfter), LONGEST_PAUSE_SECONDS);
+      const seconds = Math.min(secondsBetween(pass.now, plan.startAfter), MAX_PAUSE_SECONDS);
       const why = `the drain begins at ${formatTime(plan.startAfter)}, in the maintenance window`;
       return again(seconds, why);
     }
@@ -65,7 +65,7 @@ export async function readmit(pass: DrainPass): Promise<StepResult | undefined> 
 
 async function checkAdmission(pass: DrainPass, known?: Obstacle): Promise<StepResult | undefined> {
   const inCluster = drains(pass.plan)
-    ? (known ?? (await obstacleTo(pass, isBreakersTrial(pass))))
+    ? (known ?? (await obstacleTo(pass, isBreakerRetry(pass))))
     : undefined;
   if (!inCluster && planSlot(pass)) return again(0, PERSIST_BEFORE_ACTING);
   // A dry run shows the moves of the services whatever else blocks the node.
@@ -89,8 +89,8 @@ async function checkAdmission(pass: DrainPass, known?: Obstacle): Promise<StepRe
   return waitFor(pass, obstacle, inCluster ? OBSTACLE_PAUSE_SECONDS : slotPauseSeconds(pass));
 }
 
-/** Whether the circuit breaker has allowed healing's replacement as a trial, although too much of the pool is unhealthy. */
-function isBreakersTrial({ record: { intents, progress } }: DrainPass): boolean {
+/** Whether the circuit breaker has allowed healing's replacement as a retry, although too much of the pool is unhealthy. */
+function isBreakerRetry({ record: { intents, progress } }: DrainPass): boolean {
   return progress.heal?.isLetThrough === true && intents.some(({ reason }) => reason === "replace");
 }
 
@@ -130,7 +130,7 @@ async function checkOwnServices(
             ...move,
             how: "blocked",
             blocker: "last-replica",
-            cause: "shrinking may not restart it",
+            cause: "scale-in is not allowed to restart it",
           }
         : move,
     );
@@ -146,7 +146,8 @@ async function whyNeeded(pass: DrainPass): Promise<string | undefined> {
     const { jobType, outline } = allocation;
     if (jobType === "system") continue;
     const name = jobName(allocation);
-    if (isEmpty || jobType !== "service") return `job ${name} has come to the node`;
+    if (isEmpty || jobType !== "service")
+      return `Nomad has placed job ${name} on the node meanwhile`;
     if (rulesFor(outline, policies.disruption).keepNode) {
       return `job ${name} keeps its node, by ${KEEP_NODE_META_KEY} or a rule`;
     }
@@ -159,7 +160,10 @@ function tooLate(pass: DrainPass): Obstacle | undefined {
   const isLate = pass.plan.intents.every((intent) => isLastMoment(intent, pass));
   if (!isLate || !isIn(pass, "pending")) return undefined;
   const { why, detail } = pass.record.waiting ?? {};
-  return { why: `it could not begin in time${why ? `: ${why}` : ""}`, ...(detail && { detail }) };
+  return {
+    why: `the drain could not begin in time${why ? `: ${why}` : ""}`,
+    ...(detail && { detail }),
+  };
 }
 
 /** Waits for the obstacle to clear, and gives up the intents whose time has run out. */

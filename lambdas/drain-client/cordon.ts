@@ -50,14 +50,14 @@ export const findEndingNode: DrainStep = {
   ...findNode,
   async run(pass) {
     const result = await findNode.run(pass);
-    const isRefilled = pass.node?.eligible && pass.record.progress.emptyAt && !isOver(pass);
+    const isRefilled = pass.node?.eligible && pass.record.progress.emptyAt && !isPastHooks(pass);
     if (isRefilled && pass.mode === "act") reset(pass, "cordoned");
     return result;
   },
 };
 
 /** Whether the instance has passed its hooks or is shutting down. */
-function isOver({ hookCompleted, instanceEnds }: Pass): boolean {
+function isPastHooks({ hookCompleted, instanceEnds }: Pass): boolean {
   return hookCompleted || instanceEnds;
 }
 
@@ -76,26 +76,31 @@ const ABSENT_SECONDS = 30;
 const ABSENT = "node-absent";
 
 const UNKNOWN_NODE =
-  "Nomad has a node that belongs to no known instance and may be this one's: drain it by hand, and set meta.instance_id of its client";
+  "a Nomad node that belongs to no known instance may run on this instance: drain that node by hand, and set meta.instance_id in its client configuration";
 
 // Tasks may still run on a missing node: somebody may have purged the node, or restored the servers from a snapshot.
 async function nodeIsMissing(pass: DrainPass): Promise<StepResult> {
   const { nomadNodeId, progress } = pass.record;
   if (progress.neverJoined || progress.arrivedAt) return next;
   if (!nomadNodeId) {
-    if (!isOver(pass) && !pass.pastDeadline && pass.secondsWaitedFor(ABSENT) < ABSENT_SECONDS) {
+    if (
+      !isPastHooks(pass) &&
+      !pass.pastDeadline &&
+      pass.secondsWaitedFor(ABSENT) < ABSENT_SECONDS
+    ) {
       return waitFor(
         ABSENT,
         ABSENT_SECONDS / 3,
-        "Nomad has no node of this instance: Drover asks again",
+        "Nomad has no node of this instance: Drover asks again, in case its client re-registers",
       );
     }
-    if (!isOver(pass) && (await mayHaveUnknownNode(pass))) return awaitNode(pass, UNKNOWN_NODE);
+    if (!isPastHooks(pass) && (await mayHaveUnknownNode(pass)))
+      return awaitNode(pass, UNKNOWN_NODE);
     pass.saw("Nomad has no node of this instance: there is nothing to drain");
     noteNeverJoined(pass);
     return next;
   }
-  if (isOver(pass)) return next;
+  if (isPastHooks(pass)) return next;
   // Drover purges the nodes of terminated instances itself, sometimes before Auto Scaling's hook event arrives.
   const isDead = progress.heal?.purgedNodeId === nomadNodeId;
   if (isDead || (await pass.ports.compute.instance(pass.instanceId))?.state === "terminated") {
@@ -103,7 +108,7 @@ async function nodeIsMissing(pass: DrainPass): Promise<StepResult> {
     pass.saw(`${fate} and its Nomad node is gone: nothing runs on it`);
     // Nomad has dropped the node's allocations too, so the effect of a running drain on its jobs is unknown.
     if (isIn(pass, "draining", "empty"))
-      advance(pass, { cutShort: { at: pass.now, why: "the end of its drain was not seen" } });
+      advance(pass, { cutShort: { at: pass.now, why: "Drover did not see the drain finish" } });
     advance(pass, { emptyAt: pass.now, arrivedAt: pass.now });
     return next;
   }
@@ -126,7 +131,7 @@ export const cordonInBulk: DrainStep = {
   async run(pass) {
     const { record, config, ports, instanceId } = pass;
     // Only in the first pass, so that a failure here does not use up the time of later passes.
-    const isFirst = !record.waiting && isIn(pass, "pending") && !isOver(pass);
+    const isFirst = !record.waiting && isIn(pass, "pending") && !isPastHooks(pass);
     if (!pass.isCrowded || !isFirst || config.nodeNames !== "instance-id") return next;
     const address = (await ports.compute.instance(instanceId))?.privateIpAddress;
     const node = address && (await ports.nomad.findEligible(instanceId, address));
@@ -165,7 +170,7 @@ const AT_ONCE: Terms = { storesFirst: false };
 async function ensureCordon(pass: DrainPass, terms: Terms): Promise<StepResult | undefined> {
   const { node } = pass;
   const { ineligibleAt } = pass.record.progress;
-  if (!node || isOver(pass)) return next;
+  if (!node || isPastHooks(pass)) return next;
   if (!ineligibleAt) {
     if (node.eligible) return markIneligible(pass, node.id, terms);
     if (await wasCordonedByRoll(pass, node)) return markIneligible(pass, node.id, terms, true);
@@ -184,7 +189,7 @@ function yieldToOperator({ record, now }: DrainPass): StepResult {
   if (secondsBetween(ineligibleAt, now) < STALE_SECONDS)
     return again(5, "Nomad does not show yet that the node is ineligible");
   const then = replacedAt
-    ? "but Auto Scaling was told before to replace its instance"
+    ? "but Drover had already told Auto Scaling to replace the instance"
     : "so its instance stays";
   return finish("cancelled", `an operator made the node eligible again, ${then}`);
 }
@@ -225,7 +230,8 @@ async function markIneligible(
 const PAUSE = { maxSeconds: 3, share: 1 / 40 };
 /** With thousands of nodes, the last is cordoned after about ten seconds (`npm run bench -- interruptions`). */
 const CROWD_PAUSE = { maxSeconds: 12, share: 1 / 9 };
-const OTHERS_FIRST = "other nodes that have to leave become ineligible before it drains";
+const OTHERS_FIRST =
+  "delaying the drain a few seconds, so that other terminating nodes are cordoned first";
 
 /** The pause is at least a second, and no more than a share of the time until the deadline. */
 function pauseSeconds({ record, isCrowded }: Pass, since: Date): number {

@@ -46,7 +46,7 @@ async function ensureDrain(pass: DrainPass, node: NomadNode): Promise<StepResult
   if (drain) noteMovingSince(pass, node.lastDrain?.startedAt);
   if (node.drain) return pass.mode === "act" ? adopt(pass, node, node.drain) : next;
   // `movingSince` without `drain` means that Drover has cancelled its previous drain.
-  if (drain ?? (!movingSince && isOwnDrain(pass, node))) return drainIsOver(pass, node);
+  if (drain ?? (!movingSince && isOwnDrain(pass, node))) return handleEndedDrain(pass, node);
   if (!canWait(pass.plan)) return startDrain(pass, node, "drained the node");
   if (isIn(pass, "failed", "evacuated")) return next;
   return (await readmit(pass)) ?? startDrain(pass, node, "drained the node");
@@ -68,7 +68,7 @@ async function adopt(
   const by = isOwnDrain(pass, node) && !isProlonged ? "drover" : "operator";
   if (by === "operator" && known?.by !== by) {
     const end = forceAt ? `until ${formatTime(forceAt)}` : "without a deadline";
-    pass.saw(`an operator already drains the node ${end}: Drover waits for that drain`);
+    pass.saw(`an operator is already draining the node ${end}: Drover waits for that drain`);
   }
   const isVoluntary = pass.plan.class === "voluntary";
   if (by === "drover" && running.deadlineNanoseconds === 0 && !isVoluntary) {
@@ -81,7 +81,7 @@ async function adopt(
   const isLate = known
     ? secondsBetween(deadlineAt, known.forDeadlineAt) > EARLIER_BY_SECONDS
     : secondsBetween(await forcedEnd(pass, node, startedAt), forceAt) > EARLIER_BY_SECONDS;
-  return isLate ? startDrain(pass, node, "moved the drain's deadline forward") : next;
+  return isLate ? startDrain(pass, node, "shortened the drain") : next;
 }
 
 /** Stores a drain that was found in Nomad. @param forceAt Nomad's deadline for Drover's own drain. */
@@ -108,7 +108,7 @@ function remember(
   });
 }
 
-async function drainIsOver(pass: DrainPass, node: NomadNode): Promise<StepResult> {
+async function handleEndedDrain(pass: DrainPass, node: NomadNode): Promise<StepResult> {
   // An eligible node gets new tasks, which also need time to stop gracefully.
   if (node.lastDrain?.status === "canceled" || node.eligible) {
     if (pass.plan.class === "forced") return stopInTime(pass, node);
@@ -128,7 +128,12 @@ async function stopInTime(pass: DrainPass, node: NomadNode): Promise<StepResult>
   if (pass.plan.class !== "forced") return next;
   const endsAt = await forcedEnd(pass, node, pass.record.createdAt);
   if (pass.now < endsAt) return next;
-  return startDrain(pass, node, "drained the node, since its instance ends", endsAt);
+  return startDrain(
+    pass,
+    node,
+    "drained the node, since its instance is about to terminate",
+    endsAt,
+  );
 }
 
 async function forcedEnd(pass: Pass, node: NomadNode, since: Date): Promise<Date> {
@@ -294,8 +299,8 @@ export function drainEndsAt(
   allocations: readonly Allocation[] | undefined,
 ): Date {
   const spare = Math.min(policy.killMarginSeconds, secondsBetween(now, deadlineAt) / 2);
-  const { maxKillTimeoutSeconds: most } = policy;
-  const needed = allocations?.filter(isRunning).map((each) => each.stopSeconds(most)) ?? [most];
+  const { maxKillTimeoutSeconds: max } = policy;
+  const needed = allocations?.filter(isRunning).map((each) => each.stopSeconds(max)) ?? [max];
   return addSeconds(deadlineAt, -Math.max(spare, Math.max(0, ...needed) + FINAL_CHECK_SECONDS));
 }
 

@@ -87,14 +87,14 @@ const GRACE_SECONDS = 60;
 const abortIfStuck: DrainStep = {
   name: "check the progress",
   async run(pass) {
-    return pass.pastDeadline && pass.isStuck && canWait(pass.plan) && !isOver(pass)
+    return pass.pastDeadline && pass.isStuck && canWait(pass.plan) && !hasReachedGoal(pass)
       ? abort(pass, "the servers answer too slowly")
       : next;
   },
 };
 
 /** Whether the plan has reached its goal, so that its deadline no longer applies. */
-function isOver({ record, plan }: DrainPass): boolean {
+function hasReachedGoal({ record, plan }: DrainPass): boolean {
   const { arrivedAt, keptUntil } = record.progress;
   return Boolean(arrivedAt || (keptUntil && plan.holdUntil));
 }
@@ -222,7 +222,8 @@ async function atDeadline(error: PortError, pass: DrainPass): Promise<StepResult
   if (isBlind && isRunningOut(pass)) pass.ports.metrics.count(METRICS.endingUndrained);
   if (!pass.pastDeadline) return undefined;
   if (canWait(pass.plan)) {
-    if (isOver(pass) || pass.secondsWaitedFor(FAILED_CALL) < GRACE_SECONDS) return undefined;
+    if (hasReachedGoal(pass) || pass.secondsWaitedFor(FAILED_CALL) < GRACE_SECONDS)
+      return undefined;
     if (pass.hasBegun) return abort(pass, error.message);
     pass.ports.metrics.count(METRICS.heldOff);
     return conclude(pass, "held-off", error.message);
@@ -253,7 +254,7 @@ function extendHoldDuringOutage(pass: DrainPass): boolean {
   if (now >= extendedUntil) return false;
   advance(pass, { extendedUntil });
   if (pass.pastDeadline) return false;
-  pass.saw(`Nomad can't be used: the instance is held until ${formatTime(extendedUntil)}`);
+  pass.saw(`Nomad is unavailable: the instance is held until ${formatTime(extendedUntil)}`);
   return true;
 }
 
@@ -271,6 +272,6 @@ function forcedEnding(pass: Pass): Finish<Outcome> {
     return finish("cut-short", "the instance ended before its node was known to be empty");
   }
   const outcome = neverJoined ? "never-joined" : hasActed ? "drained" : "instance-gone";
-  const how = mode === "observe" ? "nothing was changed" : "nothing is left of it";
+  const how = mode === "observe" ? "nothing was changed" : "Drover has cleaned up after it";
   return finish(outcome, `the instance is gone, and ${how}`);
 }

@@ -25,7 +25,7 @@ export const surge: DrainStep = {
     const node = nodeToPrepare(pass);
     const why = node && !isPrepared(pass) && (await raiseCounts(pass, node));
     if (!why) return next;
-    if (pass.pastDeadline) return abort(pass, `the time ran out: ${why}`);
+    if (pass.pastDeadline) return abort(pass, `timed out: ${why}`);
     return waitFor(PREPARING, pass.policy.pollSeconds, why);
   },
 };
@@ -44,10 +44,10 @@ export const prepare: DrainStep = {
     return why ? waitFor(PREPARING, pass.policy.pollSeconds, why) : next;
   },
   onError({ kind, message }, pass) {
-    const mayPass = kind === "unavailable" || kind === "throttled";
+    const isTransient = kind === "unavailable" || kind === "throttled";
     const mayWait =
       hasTimeToPrepare(pass) || (secondsSpent(pass) < RETRY_SECONDS && hasTimeForBriefWait(pass));
-    return mayPass && mayWait ? waitFor(PREPARING, retrySeconds(pass), message) : next;
+    return isTransient && mayWait ? waitFor(PREPARING, retrySeconds(pass), message) : next;
   },
 };
 

@@ -29,7 +29,7 @@ import { describeProbe } from "./tasks.ts";
 import { obstacleToReplacement } from "./trial.ts";
 
 /** The shortest time between the first sign of a problem and its confirmation. */
-const SECOND_LOOK_SECONDS = 30;
+const SECOND_DIAGNOSIS_SECONDS = 30;
 
 /**
  * Notes since when the node is unhealthy, and waits for a second diagnosis before any action. An operation that is past its
@@ -46,7 +46,7 @@ export const confirm: HealStep = {
 async function waitForSecondDiagnosis(pass: HealPass): Promise<StepResult> {
   const { condition } = pass.healing;
   if (!condition || condition.confirmedAt) return next;
-  const left = SECOND_LOOK_SECONDS - secondsBetween(condition.seenAt, pass.now);
+  const left = SECOND_DIAGNOSIS_SECONDS - secondsBetween(condition.seenAt, pass.now);
   if (left > 0) return again(left, "a second diagnosis has to confirm the problem");
   const { weight, isProvisional } = pass.verdict;
   const isOwn = weight !== "reported" && !isProvisional && !(await outage(pass));
@@ -58,7 +58,7 @@ function tooLate(pass: HealPass, verdict: Verdict): StepResult {
   if (!isReplaced(pass, verdict)) return finish("reported", findings(pass));
   pass.ports.metrics.count(METRICS.heldOff);
   const { waiting } = pass.record;
-  const last = waiting ? `; it was last waiting because ${waiting.why}` : "";
+  const last = waiting ? `; last wait: ${waiting.why}` : "";
   return finish("held-off", `${findings(pass)}; it was not replaced in time${last}`);
 }
 
@@ -73,7 +73,7 @@ export const waitForRecovery: HealStep = {
     const end = addSeconds(since, seconds);
     const left = secondsBetween(pass.now, end);
     if (left > 0) {
-      const why = `${verdict.name} since ${formatTime(since)}: it has until ${formatTime(end)} to recover`;
+      const why = `${verdict.name} since ${formatTime(since)}: the node has until ${formatTime(end)} to recover`;
       return again(Math.min(left, pollSeconds), why);
     }
     if (isReplaced(pass, verdict)) return next;
@@ -99,7 +99,7 @@ export const replace: HealStep = {
   async run(pass) {
     const obstacle = await obstacleToReplacement(pass);
     if (obstacle) return (await leaveSlot(pass)) ?? waitForObstacle(pass, obstacle);
-    const open = await askBreaker(pass);
+    const open = await checkCircuitBreaker(pass);
     if (open) return again(BREAKER_PAUSE_SECONDS, open);
     if (planSlot(pass)) return again(1, PERSIST_BEFORE_ACTING);
     if (pass.record.progress.slot?.takenAt) return handOver(pass);
@@ -151,15 +151,18 @@ export const releaseUnlessHandedOver: HealStep = {
 };
 
 // The breaker closes by itself when the replacements are older than the window.
-async function askBreaker(pass: HealPass): Promise<string | undefined> {
+async function checkCircuitBreaker(pass: HealPass): Promise<string | undefined> {
   const { ports, record, policies } = pass;
   const { group, nodeId } = record;
   if (!group) throw new Error("the node's group is not known");
   const { replacements: most, windowSeconds } = policies.heal.breaker;
-  const asked = await pass.act("asked the breaker to replace the node", async () => {
-    const answer = await ports.breaker.ask("replace", group, nodeId, { most, windowSeconds });
-    return answer === "open" ? "open" : "closed";
-  });
+  const asked = await pass.act(
+    "checked whether the breaker allows replacing the node",
+    async () => {
+      const answer = await ports.breaker.ask("replace", group, nodeId, { most, windowSeconds });
+      return answer === "open" ? "open" : "closed";
+    },
+  );
   if (asked !== "open") return undefined;
   ports.metrics.count(METRICS.healBreakerOpen);
   const minutes = windowSeconds / 60;
@@ -243,7 +246,7 @@ async function recovered(pass: HealPass): Promise<StepResult> {
 
 function waitForDiagnosis(pass: HealPass, { why }: Verdict): StepResult {
   if (pass.pastDeadline) {
-    return finish("reported", `there was no diagnosis until the deadline: ${why}`);
+    return finish("reported", `there was no diagnosis by the deadline: ${why}`);
   }
   unconfirmCondition(pass);
   return again(pass.policies.heal.pollSeconds, why);

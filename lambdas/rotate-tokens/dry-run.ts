@@ -12,7 +12,8 @@ export async function dryRun(rotation: Rotation, ports: RotationPorts): Promise<
   pass.begin("rehearse");
   await describeSteps(pass);
   const { attempt } = record;
-  if (attempt) pass.saw(`attempt ${attempt.id} is under way: another one waits for it`);
+  if (attempt)
+    pass.saw(`attempt ${attempt.id} is under way: no other attempt can start until it ends`);
   await ports.journal.write(pass.journal);
 }
 
@@ -21,24 +22,24 @@ async function describeSteps(pass: Rotating): Promise<void> {
   if (!isPublished(rotation)) {
     const { id, createdAt } = await (ports.kindOf(rotation) as ClusterManagedKey).newest();
     pass.saw(`key ${id} is in use since ${formatTime(createdAt)}`);
-    return pass.would("had another key made");
+    return pass.would("requested a new key");
   }
   const { secret, graceSeconds } = rotation;
   const kind = ports.kindOf(rotation) as Kind;
   const { version, value } = await readHeld(secret, ports.secrets);
-  if (!value && !kind.beginsFromNothing) return pass.saw(emptySecretMessage(secret));
-  const standing = value && (await kind.identify(value));
+  if (!value && !kind.canCreateFirstCredential) return pass.saw(emptySecretMessage(secret));
+  const status = value && (await kind.identify(value));
   if (!value) pass.saw(`secret ${secret} holds nothing yet`);
-  else if (!standing) pass.saw(`what secret ${secret} holds is dead`);
-  else pass.saw(`version ${version} of secret ${secret} is ${standing.accessor}, which lives`);
+  else if (!status) pass.saw(`the credential in secret ${secret} is not valid`);
+  else pass.saw(`version ${version} of secret ${secret} is ${status.accessor}, which is valid`);
   if (value) {
-    const trial = await kind.test(value);
-    pass.saw(trial.works ? "it works" : `it does not work: ${trial.why}`);
+    const result = await kind.test(value);
+    pass.saw(result.works ? "the credential works" : `the credential does not work: ${result.why}`);
   }
-  pass.would(`made a new one, tested it and made it current in secret ${secret}`);
+  pass.would(`created a new credential, tested it and made it current in secret ${secret}`);
   for (const mirror of ports.mirrorsOf(rotation)) pass.would(`written it to ${mirror.name}`);
   for (const consumers of ports.consumersOf(rotation)) {
-    const names = (await consumers.members()).join(", ") || "no machine, for none is in service";
+    const names = (await consumers.members()).join(", ") || "no machine (none is in service)";
     pass.would(`had ${consumers.what} on ${names}`);
   }
   if (kind.issuing) {
@@ -46,5 +47,5 @@ async function describeSteps(pass: Rotating): Promise<void> {
     const rotated = names && `, and after the next rotation of ${names}`;
     pass.would(`made it the default issuer once Drover itself trusts it${rotated}`);
   }
-  if (standing) pass.would(`revoked ${standing.accessor} ${graceSeconds} s after that`);
+  if (status) pass.would(`revoked ${status.accessor} ${graceSeconds} s after that`);
 }

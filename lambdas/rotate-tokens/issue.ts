@@ -46,13 +46,13 @@ async function awaitTrust(pass: Publishing, issuing: Issuing): Promise<RotationR
   const ca = await pendingValue(pass);
   const old = before && (await pass.ports.secrets.value(secret, before.version));
   if (!old) {
-    const text = `secret ${secret}: version ${before?.version} with the old CA has gone`;
+    const text = `secret ${secret}: version ${before?.version} with the old CA no longer exists`;
     throw new PortError("secrets-manager", "invalid", text);
   }
   const fields = await issuing.fieldsLacking(ca, old);
   if (fields.length > 0) {
     const fix = `add the new CA from secret ${secret} there, and deploy`;
-    return heldUp(pass, `${waits}: Drover trusts only the old one in ${fields.join(", ")}: ${fix}`);
+    return heldUp(pass, `${waits}: Drover trusts only the old CA in ${fields.join(", ")}: ${fix}`);
   }
   return awaitRotated(pass, issuing, promotedAt, waits, (held) => issuing.isTrustedBy(ca, held));
 }
@@ -86,7 +86,7 @@ export const keepIssuer: RotationStep = {
   },
 };
 
-const LOOK_SECONDS = 300;
+const POLL_SECONDS = 300;
 /** How much longer than configured a certificate's rotation may take before the alarm. */
 const LATE_SECONDS = 3_600;
 
@@ -107,11 +107,11 @@ async function awaitRotated(
     const { value } = !attempt && rotatedAt > since ? await readHeld(secret, secrets) : {};
     if (value && fits(value)) continue;
     names.push(name);
-    isLate ||= pass.isOver(since, everySeconds + verifySeconds + graceSeconds + LATE_SECONDS);
+    isLate ||= pass.hasElapsed(since, everySeconds + verifySeconds + graceSeconds + LATE_SECONDS);
   }
   if (names.length === 0) return next;
   const why = `${waits}: waits for the next rotation of ${names.join(", ")}`;
-  return isLate ? heldUp(pass, why) : again(LOOK_SECONDS, why);
+  return isLate ? heldUp(pass, why) : again(POLL_SECONDS, why);
 }
 
 /** Counts the metric of the held-up alarm, and retries soon: the alarm needs a data point each minute. */

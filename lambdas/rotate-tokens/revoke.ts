@@ -3,7 +3,7 @@ import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/uti
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { deliverToRemaining } from "./delivery.ts";
 import { revokeLost } from "./mint.ts";
-import type { Kind, Standing } from "./ports.ts";
+import type { CredentialStatus, Kind } from "./ports.ts";
 import { validCredential } from "./secret.ts";
 import type { Publishing, RotationStep } from "./step.ts";
 
@@ -19,10 +19,12 @@ export const verifyUse: RotationStep = {
     let oldRenewedAt: Date | undefined;
     if (record.current && renewalsShowUse(pass, kind)) {
       const { renewedAt } = (await kind.lookUp(record.current.accessor)) ?? {};
-      const unused = `its consumer has not renewed ${pass.names.target}`;
+      const unused = `the consumer has not renewed ${pass.names.target}`;
       if (isRenewedSince(renewedAt, attempt.targetRenewedAt)) {
-        pass.saw(`its consumer uses ${pass.names.target}: renewed at ${formatTime(renewedAt)}`);
-      } else if (!pass.isOver(attempt.restoredAt ?? attempt.promotedAt, rotation.verifySeconds)) {
+        pass.saw(`the consumer uses ${pass.names.target}: renewed at ${formatTime(renewedAt)}`);
+      } else if (
+        !pass.hasElapsed(attempt.restoredAt ?? attempt.promotedAt, rotation.verifySeconds)
+      ) {
         return again(POLL_SECONDS, unused);
       } else if (pass.mayRollBack) {
         return pass.rollBack(`${unused} within ${rotation.verifySeconds} s`);
@@ -68,13 +70,13 @@ export const grace: RotationStep = {
       return again(seconds, missing ? `${why}; ${missing}` : why);
     }
     if (!missing && !renewalsShowUse(pass, kind)) return next;
-    const standing = await kind.lookUp(retired);
-    if (!standing) return next;
+    const status = await kind.lookUp(retired);
+    if (!status) return next;
     if (missing) {
       ports.metrics.count(METRICS.rotationHeldUp);
       return again(POLL_SECONDS, `${names.retired} is not revoked: ${missing}`);
     }
-    const renewedAt = recentRenewal(pass, standing);
+    const renewedAt = recentRenewal(pass, status);
     if (!renewedAt) return next;
     ports.metrics.count(METRICS.rotationStillUsed);
     const why = `somebody still renews ${names.retired}, last at ${formatTime(renewedAt)}: it is not revoked`;
@@ -85,7 +87,7 @@ export const grace: RotationStep = {
 /** The last renewal of the retired credential since the switch, unless its holder must have stopped renewing. */
 function recentRenewal(
   pass: Publishing,
-  { renewedAt, lifeSeconds = 0 }: Standing,
+  { renewedAt, lifeSeconds = 0 }: CredentialStatus,
 ): Date | undefined {
   const { oldRenewedAt, subject, verifiedAt } = pass.attempt;
   // An attempt without `subject` may come from a release that did not store `oldRenewedAt`.
@@ -93,7 +95,7 @@ function recentRenewal(
     return undefined;
   // A holder may wait for the credential's whole lifetime before the next renewal.
   const seconds = Math.max(pass.rotation.graceSeconds, lifeSeconds);
-  return pass.isOver(renewedAt, seconds) ? undefined : renewedAt;
+  return pass.hasElapsed(renewedAt, seconds) ? undefined : renewedAt;
 }
 
 /** Revokes the retired credential and whatever else the attempt has left, and ends the attempt. */
@@ -106,7 +108,7 @@ export const revoke: RotationStep = {
       return again(5, `${pass.names.target} is no longer valid`);
     }
     if (retired && !(await revokeAndConfirm(pass, kind, retired))) {
-      return again(5, `${retired} was revoked and is not dead yet`);
+      return again(5, `${retired} was revoked, but the server still reports it as valid`);
     }
     if (attempt.brokenTestAt && !attempt.testedAt) await kind.endTests?.(id);
     // The search makes the server read each of its tokens, so it runs only if a mint may have been lost.
@@ -115,7 +117,9 @@ export const revoke: RotationStep = {
       await ports.secrets.dropPending(rotation.secret, id);
       return finish("taken-back", takenBack.why);
     }
-    const old = retired ? "the old one is dead" : "there was no old one to revoke";
+    const old = retired
+      ? "the old credential is no longer valid"
+      : "there was no old credential to revoke";
     return finish("rotated", rolledForward ?? `${minted?.accessor} is in use, and ${old}`);
   },
 };
@@ -123,13 +127,15 @@ export const revoke: RotationStep = {
 /** @returns whether the server no longer knows the credential. */
 async function revokeAndConfirm(pass: Publishing, kind: Kind, accessor: string): Promise<boolean> {
   if (accessor === pass.record.current?.accessor) {
-    throw new Error(`${accessor} is the current one of ${pass.rotation.name}: it is not revoked`);
+    throw new Error(
+      `${accessor} is the current credential of ${pass.rotation.name}: it is not revoked`,
+    );
   }
   if (await kind.lookUp(accessor)) {
     await kind.revoke(accessor);
     pass.did(`revoked ${accessor}`);
     if (await kind.lookUp(accessor)) return false;
   }
-  pass.saw(`${accessor} is dead`);
+  pass.saw(`${accessor} is no longer valid`);
   return true;
 }

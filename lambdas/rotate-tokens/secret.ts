@@ -34,7 +34,7 @@ export async function readVersion(
 /** The message for an empty secret whose first value an operator has to store. */
 export function emptySecretMessage(secret: string): string {
   const command = `aws secretsmanager put-secret-value --secret-id ${secret} --secret-string file://first-value`;
-  return `secret ${secret} holds nothing yet: put the first value into it, for what it may do is kept: ${command}`;
+  return `secret ${secret} holds nothing yet: store a first value, whose permissions later credentials inherit: ${command}`;
 }
 
 /**
@@ -53,8 +53,8 @@ export async function validCredential(
   if (current?.accessor && current.version === id)
     return (await kind.lookUp(current.accessor)) && current;
   const value = await readVersion(secret, id, secrets);
-  const standing = value && (await kind.identify(value));
-  return standing && credentialOf(id, standing);
+  const status = value && (await kind.identify(value));
+  return status && credentialOf(id, status);
 }
 
 /** The fields of a secret that make up the credential. All other fields belong to the user. */

@@ -66,7 +66,9 @@ export async function workOnMessage(message: Message, runner: Runner): Promise<v
       return runRunbookPass(run, (stored) => goOn(stored, isNext, runner), runner);
     }
     default:
-      throw new Error(`run-runbook does not handle ${message.kind}: its rules are wrong`);
+      throw new Error(
+        `run-runbook does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
+      );
   }
 }
 
@@ -90,7 +92,7 @@ function requested(event: RunbookEvent, { ports: { clock }, config }: Runner): R
   const count = Array.isArray(asked.nodes) ? asked.nodes.length : 0;
   const wrong =
     secondsBetween(askedAt, now) > LATE_SECONDS
-      ? `the request is of ${formatTime(askedAt)}, more than an hour ago: ask again`
+      ? `the request was sent at ${formatTime(askedAt)}, more than an hour ago: send it again`
       : count > most &&
         `${count} nodes are more than one request may name (runbooks.maxNodes: ${most})`;
   const action = runbookOf(runbook)?.asks?.action;
@@ -205,14 +207,14 @@ async function attempt(pass: RunPass) {
 const PATIENCE_SECONDS = 900;
 /** The same while a roll has to undo its cordon or its surge. */
 const UNDO_PATIENCE_SECONDS = 86_400;
-const TROUBLE_SECONDS = 20;
+const OUTAGE_RETRY_SECONDS = 20;
 /** An outage is a separate step, so that the time the run has already waited for its nodes does not count toward the limit. */
-const TROUBLE = "wait for a system";
+const OUTAGE_STEP = "wait for a system";
 
 function waitOut(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
   if (!(error instanceof PortError)) throw error;
   const { waiting, cordon, surge } = pass.record;
-  const since = waiting?.step === TROUBLE ? waiting.since : pass.now;
+  const since = waiting?.step === OUTAGE_STEP ? waiting.since : pass.now;
   const leftovers = [
     cordon &&
       `these nodes may still be ineligible: ${cordon.nodes.map(({ nodeId }) => nodeId).join(" ")}`,
@@ -221,15 +223,15 @@ function waitOut(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
     surge?.protection && "instances may still be protected from scale-in",
   ].filter(Boolean);
   const patience = leftovers.length > 0 ? UNDO_PATIENCE_SECONDS : PATIENCE_SECONDS;
-  const isOver = secondsBetween(since, pass.now) > patience;
+  const hasTimedOut = secondsBetween(since, pass.now) > patience;
   // Retry quickly at first, since jobs may be waiting for the cordoned nodes.
-  const isFresh = secondsBetween(since, pass.now) < TROUBLE_SECONDS;
+  const isFresh = secondsBetween(since, pass.now) < OUTAGE_RETRY_SECONDS;
   const message = [error.message, ...leftovers].join("; ");
   return {
-    step: TROUBLE,
-    result: isOver
+    step: OUTAGE_STEP,
+    result: hasTimedOut
       ? finish("incomplete", message)
-      : again(cordon && isFresh ? CORDON_POLL_SECONDS : TROUBLE_SECONDS, message),
+      : again(cordon && isFresh ? CORDON_POLL_SECONDS : OUTAGE_RETRY_SECONDS, message),
   };
 }
 

@@ -61,11 +61,11 @@ export class RecentHints {
 
   has(flow: FlowName, hint: Hint, now: Date): boolean {
     const at = this.#at.get(nameOf(flow, hint));
-    return at !== undefined && !isOver(at, now);
+    return at !== undefined && !isExpired(at, now);
   }
 
   add(flow: FlowName, hints: readonly Hint[], now: Date): void {
-    for (const [name, at] of this.#at) if (isOver(at, now)) this.#at.delete(name);
+    for (const [name, at] of this.#at) if (isExpired(at, now)) this.#at.delete(name);
     for (const hint of hints) this.#at.set(nameOf(flow, hint), now.getTime());
   }
 }
@@ -74,7 +74,7 @@ function nameOf(flow: FlowName, { nodeId, hint }: Hint): string {
   return `${flow}/${nodeId}/${hint.key}`;
 }
 
-function isOver(at: number, now: Date): boolean {
+function isExpired(at: number, now: Date): boolean {
   return now.getTime() - at >= PAUSE_SECONDS * 1_000;
 }
 
@@ -101,13 +101,13 @@ export function looking(
   return async (source, read) => {
     try {
       const left = secondsBetween(clock.now(), until);
-      if (left <= 0) throw new PortError("sweep", "unavailable", "no time was left for it");
+      if (left <= 0) throw new PortError("sweep", "unavailable", "the sweep ran out of time");
       const seconds = Math.min(left, SOURCE_SECONDS);
       return await within(limitedTo(seconds, clock, read), seconds);
     } catch (error) {
       if (!(error instanceof PortError)) throw error;
       metrics.count(METRICS.sweepBlind);
-      log.warn(`${source} could not be read`, { source, reason: error.message });
+      log.warn(`a request for ${source} failed`, { source, reason: error.message });
       if (unread.length < MAX_UNREAD) unread.push({ source, why: redact(error.message) });
       return undefined;
     }

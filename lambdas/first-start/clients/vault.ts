@@ -47,22 +47,22 @@ export function createVaultServers(options: VaultServersOptions): FirstStartPort
   return {
     servers: async () => {
       const found = await options.sessions();
-      const looks = found.map((connection) => lookAt(connection, options));
-      const answered = (await Promise.allSettled(looks)).flatMap((look) =>
-        look.status === "fulfilled" ? [look.value] : [],
+      const reads = found.map((connection) => readServer(connection, options));
+      const answered = (await Promise.allSettled(reads)).flatMap((read) =>
+        read.status === "fulfilled" ? [read.value] : [],
       );
-      return answered.some(({ isInitialised }) => isInitialised) ? answered : Promise.all(looks);
+      return answered.some(({ isInitialised }) => isInitialised) ? answered : Promise.all(reads);
     },
   };
 }
 
-async function lookAt(
+async function readServer(
   { address, session }: VaultConnection,
   options: VaultServersOptions,
 ): Promise<VaultServer> {
   const nobody = session.as(undefined);
   const health = await nobody.read(HEALTH, Health);
-  if (!health) throw new PortError("vault", "invalid", `${address} is no server of Vault`);
+  if (!health) throw new PortError("vault", "invalid", `${address} is not a Vault server`);
   const { initialized, sealed, standby } = health.value;
   return {
     address,

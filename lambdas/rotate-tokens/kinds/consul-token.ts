@@ -9,7 +9,7 @@ import type { Rotation } from "../../../core/contracts/config/rotation.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
 import type { AclSession } from "../clients/sessions.ts";
 import type { Kind, Value } from "../ports.ts";
-import { ACL_TOKEN_FIELDS, aclTokenStanding, aclTokens, TOKEN_PATH, tokenOf } from "./acl-token.ts";
+import { ACL_TOKEN_FIELDS, aclTokenStatus, aclTokens, TOKEN_PATH, tokenOf } from "./acl-token.ts";
 import type { Grants } from "./saved-grants.ts";
 
 interface ConsulTokenOptions {
@@ -30,7 +30,7 @@ export function consulTokenKind({ session, rotation, deployment }: ConsulTokenOp
     readOwn: (value) => readOwnToken(session, value),
     grantsOf,
     defectOf: (answer) =>
-      isFiltered(answer) ? "Consul keeps some of it back from the token" : undefined,
+      isFiltered(answer) ? "the token's ACLs filter out some of the results" : undefined,
   });
 
   return {
@@ -59,12 +59,12 @@ export function consulTokenKind({ session, rotation, deployment }: ConsulTokenOp
         const text = `PUT ${TOKEN_PATH}: the server that answers does not know the new token yet`;
         throw refusal ?? new PortError("consul", "unavailable", text);
       });
-      return { ...aclTokenStanding(made), value: chosen };
+      return { ...aclTokenStatus(made), value: chosen };
     },
 
     async lookUp(accessor) {
       const found = await readToken(http, accessor, TokenReading);
-      return found && aclTokenStanding(found);
+      return found && aclTokenStatus(found);
     },
   };
 }
@@ -89,7 +89,7 @@ async function refuseIfItRegisters(asOld: ApiHttp): Promise<void> {
     if (!writes) continue;
     const why = `the token may write service ${writes.Segment}. Agents keep the token with which a service was registered, and once it is revoked a failing check stays "passing"`;
     const fix =
-      "Give the services tokens of their own, or set catalogOnly if it registers none at agents";
+      "Give the services tokens of their own, or set catalogOnly if the token registers no services with agents";
     throw new PortError(
       "consul",
       "invalid",

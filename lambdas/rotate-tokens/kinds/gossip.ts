@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from "node:crypto";
 import type { ApiClientOptions } from "../../../core/clients/http/api.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
-import type { Kind, Standing, Value } from "../ports.ts";
+import type { CredentialStatus, Kind, Value } from "../ports.ts";
 
 /**
  * The key with which a cluster's agents encrypt their gossip. Every agent gets the new key before any uses it, and all use it
@@ -10,7 +10,7 @@ import type { Kind, Standing, Value } from "../ports.ts";
 export function gossipKind(keyring: Keyring, clock: Clock): Kind {
   const { system } = keyring;
 
-  async function lookUp(accessor: string): Promise<Standing | undefined> {
+  async function lookUp(accessor: string): Promise<CredentialStatus | undefined> {
     return keyBy(accessor, await keyring.pools()) === undefined ? undefined : { accessor };
   }
 
@@ -30,7 +30,7 @@ export function gossipKind(keyring: Keyring, clock: Clock): Kind {
       const old = fingerprintOf(keyOf(before, system));
       // A first value that no member has may belong to another cluster.
       if (!wasValid && !(await lookUp(old))) {
-        const text = `no member has key ${old}, which the secret holds: put the key into it that is in use`;
+        const text = `no member has key ${old}, which the secret holds: store the key that is in use in the secret`;
         throw new PortError(system, "invalid", text);
       }
       const key = keyOf(chosen, system);
@@ -145,19 +145,19 @@ async function catchPartialFailure(
 
 /** A message about the members that lack the key; undefined when all have it. */
 function lackOf(key: string, pools: readonly Pool[]): string | undefined {
-  return describe(pools, "lack it", ({ members, keys }) => members - (keys.get(key) ?? 0));
+  return describe(pools, "lack the key", ({ members, keys }) => members - (keys.get(key) ?? 0));
 }
 
 /** A message about the members whose primary is another key. Pools that don't report primaries are skipped. */
 function notPrimary(key: string, pools: readonly Pool[]): string | undefined {
-  return describe(pools, "do not encrypt with it", ({ members, primaries }) =>
+  return describe(pools, "do not encrypt with the key", ({ members, primaries }) =>
     primaries ? members - (primaries.get(key) ?? 0) : 0,
   );
 }
 
 /** A message about the members whose primary is this key. Pools that don't report primaries are skipped. */
 function stillPrimary(key: string, pools: readonly Pool[]): string | undefined {
-  return describe(pools, "encrypt with it", ({ primaries }) => primaries?.get(key) ?? 0);
+  return describe(pools, "encrypt with the key", ({ primaries }) => primaries?.get(key) ?? 0);
 }
 
 function describe(

@@ -4,7 +4,7 @@ import type { Rotation } from "../../../core/contracts/config/rotation.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
 import type { AclSession } from "../clients/sessions.ts";
 import type { Kind, Value } from "../ports.ts";
-import { ACL_TOKEN_FIELDS, aclTokenStanding, aclTokens, TOKEN_PATH, tokenOf } from "./acl-token.ts";
+import { ACL_TOKEN_FIELDS, aclTokenStatus, aclTokens, TOKEN_PATH, tokenOf } from "./acl-token.ts";
 import type { Grants } from "./saved-grants.ts";
 
 interface NomadTokenOptions {
@@ -39,11 +39,12 @@ export function nomadTokenKind({ session, rotation, deployment, clock }: NomadTo
           ...(ttlSeconds !== undefined && { ExpirationTTL: `${ttlSeconds}s` }),
         };
         const found = await http.read({ method: "POST", path: TOKEN_PATH, body }, TokenReading);
-        if (!found) throw new PortError("nomad", "invalid", `POST ${TOKEN_PATH}: none was made`);
+        if (!found)
+          throw new PortError("nomad", "invalid", `POST ${TOKEN_PATH}: Nomad returned no token`);
         return found.value;
       });
       return {
-        ...aclTokenStanding(made),
+        ...aclTokenStatus(made),
         value: { token: made.SecretID, accessor: made.AccessorID },
       };
     },
@@ -53,7 +54,7 @@ export function nomadTokenKind({ session, rotation, deployment, clock }: NomadTo
       const token = (await http.read(call, TokenReading))?.value;
       // Nomad keeps expired tokens for a while, and returns them as if they were valid.
       const isExpired = token?.ExpirationTime && token.ExpirationTime <= clock.now();
-      return token && !isExpired ? aclTokenStanding(token) : undefined;
+      return token && !isExpired ? aclTokenStatus(token) : undefined;
     },
   };
 }
@@ -74,8 +75,8 @@ export async function readOwnToken(
 function secretOf(value: Value): string {
   const token = tokenOf(value, "nomad");
   if (z.guid().safeParse(token).success) return token;
-  const text = "what the secret has in its field token is no ACL token's secret id";
-  throw new PortError("nomad", "invalid", `${text}: put that into it`);
+  const text = "the secret's field token is not the secret id of an ACL token";
+  throw new PortError("nomad", "invalid", `${text}: store the token's SecretID there`);
 }
 
 const TokenReading = z.object({

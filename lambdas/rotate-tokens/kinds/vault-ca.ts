@@ -6,10 +6,10 @@ import { type CaRotation, MIN_CA_PERIODS } from "../../../core/contracts/config/
 import type { TrustedCa } from "../../../core/contracts/config/watched.ts";
 import { formatTime } from "../../../core/contracts/util/time.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
-import type { Issuing, Kind, Standing, Value } from "../ports.ts";
+import type { CredentialStatus, Issuing, Kind, Value } from "../ports.ts";
 import {
   bundleOf,
-  certificateStanding,
+  certificateStatus,
   certificatesOf,
   hasIssued,
   type Issuer,
@@ -107,7 +107,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
       const made = id && (await readIssuer(http, mount, id));
       if (!made) throw invalid(`${mount}: the new CA is not among its issuers`);
       const ca = bundleOf([made.certificate, ...made.chain, ...others]);
-      return { ...standing(made), value: { ca, accessor: made.id } };
+      return { ...issuerStatus(made), value: { ca, accessor: made.id } };
     },
 
     async madeFor(attempt) {
@@ -122,7 +122,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
 
     async identify(value) {
       const found = await issuerIn(value);
-      return found && standing(found);
+      return found && issuerStatus(found);
     },
 
     async lookUp(accessor) {
@@ -130,7 +130,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
         return (await keysWithoutIssuer("")).includes(accessor) ? { accessor } : undefined;
       }
       const found = await readIssuer(http, mount, accessor);
-      return found && isTrusted(found, clock.now()) ? standing(found) : undefined;
+      return found && isTrusted(found, clock.now()) ? issuerStatus(found) : undefined;
     },
 
     async test(value) {
@@ -139,7 +139,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
         ? ((await readDefault()).defect ??
           lifetimeDefect(issuer, rotation) ??
           (await tryIssuing(http, issuer, rotation)))
-        : `${mount}: it is revoked, has ended, or is not there`;
+        : `${mount}: the CA is revoked, expired or missing`;
       return why === undefined ? { works: true } : { works: false, why };
     },
 
@@ -151,7 +151,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
       const issuer = await readIssuer(http, mount, accessor);
       if (!issuer || issuer.isRevoked) return;
       if ((await readDefault()).id === accessor) {
-        throw invalid(`${mount}: ${accessor} is not revoked while it is the default issuer`);
+        throw invalid(`${mount}: ${accessor} can't be revoked while it is the default issuer`);
       }
       // Only the parent engine, which signed the intermediate, can put it on a revocation list.
       if (parent && !isRoot(issuer.certificate)) {
@@ -218,17 +218,17 @@ async function post<Shape extends z.ZodRawShape>(
   const call = { method: "POST", path: `/v1/${path}`, body } as const;
   const found = await http.read(call, z.object({ data: z.object(answer) }));
   if (found) return found.value.data;
-  throw invalid(`POST ${call.path}: nothing was made`);
+  throw invalid(`POST ${call.path}: Vault returned no data`);
 }
 
 function lifetimeDefect(issuer: Issuer, { everySeconds }: CaRotation): string | undefined {
-  const { lifeSeconds = 0 } = standing(issuer);
+  const { lifeSeconds = 0 } = issuerStatus(issuer);
   if (lifeSeconds < MIN_CA_PERIODS * everySeconds) {
-    return `it lives ${lifeSeconds} s, less than ${MIN_CA_PERIODS} times everySeconds: raise the engine's max_lease_ttl`;
+    return `the CA is valid for ${lifeSeconds} s, less than ${MIN_CA_PERIODS} times everySeconds: raise the engine's max_lease_ttl`;
   }
   const above = issuer.chain.find((each) => each.validToDate < issuer.certificate.validToDate);
   const end = above && formatTime(above.validToDate);
-  return end && `a CA above it ends earlier, at ${end}: renew that one, or lower ttlSeconds`;
+  return end && `a parent CA expires earlier, at ${end}: renew the parent, or lower ttlSeconds`;
 }
 
 /** Issues a test certificate and revokes it. @returns the CA's problem. A 403 says nothing about the CA, and is thrown. */
@@ -246,7 +246,8 @@ async function tryIssuing(
       { certificate: Text },
     );
     const [leaf] = readCertificates(made.certificate);
-    if (!leaf || !hasIssued(ca, leaf)) return `${path}: the certificate is not signed by it`;
+    if (!leaf || !hasIssued(ca, leaf))
+      return `${path}: the test certificate is not signed by this CA`;
     const body = { serial_number: serialOf(leaf) };
     await http.send({ method: "POST", path: `/v1/${mount}/revoke`, body, repeatable: true });
     return undefined;
@@ -274,8 +275,8 @@ function firstCa({ ca }: Value): X509Certificate {
   throw invalid("the secret has no field ca in PEM: put the default issuer's certificate into it");
 }
 
-function standing({ id, certificate }: Issuer): Standing {
-  return { ...certificateStanding(certificate), accessor: id };
+function issuerStatus({ id, certificate }: Issuer): CredentialStatus {
+  return { ...certificateStatus(certificate), accessor: id };
 }
 
 function isRoot(ca: X509Certificate): boolean {
