@@ -100,7 +100,7 @@ export class NetworkModel {
         this.unanswered++;
         // A server carries out a write that has reached it, even if nobody waits for the answer.
         if (queued < timeout && request.method !== "GET") await model.send(request);
-        throw new TransportError(`${system}: no whole answer within ${timeout / 1_000} s`);
+        throw new TransportError(`${system}: no complete response within ${timeout / 1_000} s`);
       }
       const answer = await model.send(request);
       const what = `${request.method} ${request.path}`;

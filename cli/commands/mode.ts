@@ -88,7 +88,8 @@ async function setByRunbook(
     return true;
   } catch (error) {
     // Fall back only if the bus has denied the request. A denial by the table comes later, when the run is already requested.
-    if (!/AccessDenied.*events:PutEvents|refused the event: AccessDenied/s.test(`${error}`)) throw error;
+    if (!/AccessDenied.*events:PutEvents|refused the event: AccessDenied/s.test(`${error}`))
+      throw error;
     printError(
       "You may not start runbooks, so the mode is written to the table, and no run records it.",
     );

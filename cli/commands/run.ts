@@ -29,7 +29,7 @@ export function runCommand(): Command {
       "after",
       `
 Drover keeps to the disruption budget and its other limits. You have to be one of runbooks.principals.
---dry-run shows the plan: what would move how, and what blocks. "drover docs runbooks" describes all of them,
+--dry-run shows the plan: what would move how, and what blocks. "drover docs runbook-list" describes all of them,
 and "drover docs rolls" how a roll proceeds.
 The exit code is 1 if Drover refuses the request.
 

@@ -138,7 +138,7 @@ async function checkFirstStart(table: TableConnection): Promise<Result[]> {
 export function checkDifferences(record: FirstStartItem | undefined): Result[] {
   return (record?.differences ?? []).map(({ state, reason }) => {
     if (state === "outdated")
-      return wrong(reason, "see drover docs backup updates-of-policies-and-roles");
+      return wrong(reason, "see drover docs first-start updates-of-policies-and-roles");
     if (state === "failed")
       return wrong(
         reason,

@@ -10,7 +10,7 @@ import {
 import type { RunId } from "../../core/contracts/ids.ts";
 import { UserError } from "../../views/errors.ts";
 import { instanceIdOf } from "../../views/node-names.ts";
-import { readPlan, UNHEARD_SECONDS, unheard } from "../../views/runs.ts";
+import { describeNotPickedUp, PICK_UP_SECONDS, readPlan } from "../../views/runs.ts";
 import { rotationJournal, runJournal } from "../../views/sources/journals.ts";
 import { polled, type Source } from "../../views/sources/source.ts";
 import { readRun } from "../../views/sources/table.ts";
@@ -117,12 +117,12 @@ export class Actions {
           state: "passed",
           why: `${run?.nodes ? `${why}. ` : ""}Nothing was changed. This is what would happen:`,
         };
-      if ((!run || outcome) && Date.now() - at > UNHEARD_SECONDS * 1_000) {
+      if ((!run || outcome) && Date.now() - at > PICK_UP_SECONDS * 1_000) {
         return {
           id,
           lines,
           state: "failed",
-          why: run ? "rotate-tokens has not answered" : unheard(id),
+          why: run ? "rotate-tokens has not answered" : describeNotPickedUp(id),
         };
       }
       return { id, lines, state: "waiting", why: "Drover checks what would happen …" };

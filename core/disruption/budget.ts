@@ -18,7 +18,7 @@ export function countUnavailable(
   self?: SlotHolder & { readonly isReady: boolean },
   surge = 0,
 ): number {
-  const { nodes, serving, others, isPassing, zone } = roster;
+  const { nodes, serving, others, isInTransition, zone } = roster;
   // Removing a node that is down, or that healing has cordoned, costs no capacity. For such a node, other down or cordoned
   // nodes do not count, or two broken nodes would wait for each other.
   const countsDown = self?.isReady ?? true;
@@ -40,7 +40,7 @@ export function countUnavailable(
       !isRetired(node) &&
       (isTaken(node, held) || (countsDown && isOff(node))),
   );
-  const passing = unavailable.filter(isPassing).length;
+  const passing = unavailable.filter(isInTransition).length;
   const unlisted = held.filter((holder) => !nodes.some((node) => isNodeOf(node, holder)));
   const unlistedServing = unlisted.filter(({ nodeId }) => serving.has(nodeId)).length;
   const unlistedPassing = unlisted.filter(({ nodeId }) =>

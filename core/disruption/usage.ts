@@ -126,12 +126,12 @@ const MAX_CORDONED = 50;
 export async function findLeaving(
   { ports }: Subject,
   self: NomadNodeId | undefined,
-  { listed, isPassing, instanceOf }: Roster,
+  { listed, isInTransition, instanceOf }: Roster,
   held: readonly SlotHolder[],
 ): Promise<Set<NomadNodeId>> {
   const others = listed.filter(({ id }) => id !== self);
   const isGoing = (node: PooledNode): boolean =>
-    isTaken(node, held) || node.status !== "ready" || isPassing(node);
+    isTaken(node, held) || node.status !== "ready" || isInTransition(node);
   // Between the cordon and the drain, only the node's record shows that EC2 is reclaiming the instance.
   const cordoned = others.filter((node) => !node.eligible && !isGoing(node));
   const forced = cordoned.slice(0, MAX_CORDONED).map(async (node) => {

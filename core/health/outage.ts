@@ -59,7 +59,8 @@ async function poolOutage(subject: Subject): Promise<Outage | undefined> {
   // Instances that are launching, terminating or gone are no evidence of an outage.
   const unhealthy = roster.nodes.filter(
     (node) =>
-      !roster.isPassing(node) && conditionsOf(signsOf(node)).some((each) => each.countsForBreaker),
+      !roster.isInTransition(node) &&
+      conditionsOf(signsOf(node)).some((each) => each.countsForBreaker),
   );
   const all = unhealthy.length + roster.absent;
   const most = nodesOf(subject.policies.heal.breaker.unhealthy, roster.size);
@@ -67,7 +68,7 @@ async function poolOutage(subject: Subject): Promise<Outage | undefined> {
   const count = all - unjoined.length;
   const others = roster.nodes.filter((node) => !unhealthy.includes(node));
   // If no node works and new nodes don't join, a replacement would only stop the last running tasks.
-  const isCutOff = count > 0 && unjoined.length > 0 && others.every(roster.isPassing);
+  const isCutOff = count > 0 && unjoined.length > 0 && others.every(roster.isInTransition);
   if (count <= most && !isCutOff) return undefined;
   const healthy = others.map(roster.instanceOf);
   const members = roster.groups.flatMap((group) => group.members);

@@ -97,7 +97,7 @@ async function awaitCapacity(
     services.some(isFragile) && (mayWaitLong || (hasDisk && hasTimeForBriefWait(pass)));
   if (!mayGrow && !mayWait) return undefined;
   const roster = await readRoster(pass, node.nodePool, pass.isCrowded);
-  const { groups, serving, absent, nodes, isPassing } = roster;
+  const { groups, serving, absent, nodes, isInTransition } = roster;
   const desired = groups.reduce((sum, { desiredCapacity }) => sum + desiredCapacity, 0);
   const joined = serving.size - absent - Number(serving.has(pass.instanceId));
   const hasCordoned = nodes.some(
@@ -106,7 +106,7 @@ async function awaitCapacity(
       each.status === "ready" &&
       !each.eligible &&
       !each.draining &&
-      !isPassing(each),
+      !isInTransition(each),
   );
   // Other leaving nodes may take the capacity that is free now, and Drover can't evaluate every constraint.
   if (hasCordoned && hasDisk && secondsSpent(pass) < LIFT_SECONDS) {

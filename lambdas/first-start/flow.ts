@@ -73,7 +73,9 @@ export async function runFirstStartPass(
 ): Promise<void> {
   if (message.kind === "test-notification") return;
   if (message.kind !== "scheduled") {
-    throw new Error(`first-start does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`);
+    throw new Error(
+      `first-start does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
+    );
   }
   const work = defineOperation(starter);
   const { record } = await takeLease(work, (stored) => decide(stored, starter));

@@ -56,8 +56,8 @@ const UNLISTED_SECONDS = 30;
 async function mayCordon(pass: HealPass, { nodePool }: NomadNode): Promise<boolean> {
   if (pass.verdict.cordons === "all") return true;
   const [obstacle, whole] = await Promise.all([outage(pass), readRoster(pass, nodePool, false)]);
-  const { nodes, isPassing } = locationIn(whole, nodePool, pass).roster;
-  const staying = nodes.filter((each) => !isPassing(each));
+  const { nodes, isInTransition } = locationIn(whole, nodePool, pass).roster;
+  const staying = nodes.filter((each) => !isInTransition(each));
   const most = Math.ceil(staying.length / 2) - staying.filter(({ eligible }) => !eligible).length;
   const { group, nodeId } = pass.record;
   if (obstacle || !group || most <= 0) return false;

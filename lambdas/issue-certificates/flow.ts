@@ -30,7 +30,9 @@ export async function issueCertificates(message: Message, issuer: Issuer): Promi
   if (message.kind === "test-notification") return;
   if (message.kind === "scheduled") return checkAll(issuer);
   if (message.kind !== "certificate-request") {
-    throw new Error(`issue-certificates does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`);
+    throw new Error(
+      `issue-certificates does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
+    );
   }
   const request = await issuer.parameters.request(message.event.detail.name);
   if (request?.publicKey)

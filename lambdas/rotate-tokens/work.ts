@@ -100,7 +100,9 @@ export async function workOnMessage(message: Message, rotator: Rotator): Promise
       return runPassOrRequeue(rotation, ask, ports);
     }
     default:
-      throw new Error(`rotate-tokens does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`);
+      throw new Error(
+        `rotate-tokens does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
+      );
   }
 }
 

@@ -37,7 +37,9 @@ const deployed = once(() => {
 /** Stores a snapshot of Consul, Vault and Nomad: every 15 minutes, and after a server has joined. */
 export const handler = messageHandler(observability, async ({ message }) => {
   if (message.kind !== "scheduled" && message.kind !== "snapshots") {
-    throw new Error(`snapshot-servers does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`);
+    throw new Error(
+      `snapshot-servers does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
+    );
   }
   const asked = message.kind === "snapshots" ? message.message : undefined;
   const failures = await takeSnapshots(await deployed(), observability, asked);

@@ -17,7 +17,9 @@ const submitter = once(() => composeSubmitter(observability));
 /** Runs every minute: keeps the platform's jobs in Nomad as the files in `jobs/` describe them. */
 export const handler = messageHandler(observability, async ({ message }) => {
   if (message.kind !== "scheduled") {
-    throw new Error(`submit-jobs does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`);
+    throw new Error(
+      `submit-jobs does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
+    );
   }
   await reconcileJobs(await submitter());
 });

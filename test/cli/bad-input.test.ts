@@ -31,15 +31,15 @@ AWS_ENDPOINT_URL=localhost:1 status  →  AWS_ENDPOINT_URL must be a URL
 AWS_ENDPOINT_URL=http://127.0.0.1:1 status  →  nothing listens there: check AWS_ENDPOINT_URL
 AWS_ENDPOINT_URL=https status  →  AWS_ENDPOINT_URL must be a URL
 AWS_ENDPOINT_URL= AWS_REGION=eu-centrall-1 status  →  check AWS_REGION
-AWS_REGION=eu·central status  →  AWS_REGION must be such as eu-central-1
+AWS_REGION=eu·central status  →  AWS_REGION must be a Region such as eu-central-1
 AWS_REGION= status  →  set AWS_REGION, such as eu-central-1
 DROVER_TABLE= DROVER_BUS= status  →  pass --config, or pass --table or set DROVER_TABLE
 status --table nope  →  there is no such table or bus: check its name, the account and the Region
-status --table a·b  →  that is no table or bus of Drover's: check its name
+status --table a·b  →  that is not Drover's table or bus: check the name
 rotations --table nope  →  there is no such table or bus
 drain i-1  →  did you mean "drover run drain-nodes"?
 DROVER_TABLE= DROVER_BUS= status --config examples/small.yaml --region eu-west-1  →  is for eu-central-1, not eu-west-1
-status --region eu·central  →  AWS_REGION must be such as eu-central-1
+status --region eu·central  →  AWS_REGION must be a Region such as eu-central-1
 status --profile nosuch  →  no valid credentials for AWS_PROFILE=nosuch
 histroy i-1  →  Did you mean history?
 status --jsno  →  unknown option '--jsno'
@@ -77,11 +77,11 @@ put-event file:[]  →  is no event: it needs source, detail-type and detail
 put-event package.json  →  package.json is no event: it needs source, detail-type and detail, as in /
 put-event file:{"source":"aws.ec2","detail-type":"x","account":123456789012}  →  account: must be text: put it in quotes
 put-event examples/terminate-event.json  →  add --now to give it the present time
-put-event examples/events/capacity-interruption.json --now  →  give it a later one with --set
+put-event examples/events/capacity-interruption.json --now  →  set a later time with --set
 put-event examples/terminate-event.json --set detail-type=Termination  →  nothing here handles
 put-event examples/terminate-event.json --set detail.EC2InstanceId=web-1  →  detail.EC2InstanceId: must be an EC2
 put-event test/fixtures/events/alarm-cpu.json --now  →  detail.configuration.metrics: 
-put-event test/fixtures/events/instance-terminate-successful.json --now  →  (--no-check puts it all the same)
+put-event test/fixtures/events/instance-terminate-successful.json --now  →  (--no-check sends the event anyway)
 put-event examples/terminate-event.json --set x  →  --set x: write it as path=value
 put-event examples/terminate-event.json --now --set detail.instance-id=i-0123456789abcdef1  →  has no such field
 put-event examples/node-announced.json --set detail.address=  →  detail.address: is empty

@@ -350,7 +350,7 @@ describe("what the console shows", () => {
     const config = parseConfig({ ...deployment.config, alarms }, "the test");
     expect(await look(watch({ config }))).toMatchObject({
       tone: "bad",
-      sentence: "Alarm local-sweep-errors is on.",
+      sentence: "Alarm local-sweep-errors is firing.",
     });
     expect(JSON.parse(cloudWatch.heard[0]?.body ?? "")).toEqual({
       AlarmNamePrefix: "local-",

@@ -82,12 +82,12 @@ describe("drover demo", () => {
       "the demo              asks for nomad-vault-token to be rotated",
       "by role nomad-server, an orphan",
       "is AWSPENDING",
-      "Drover              * made a new one",
-      "Drover                the new one works",
+      "Drover              * created a new credential",
+      "Drover                the new credential works",
       "is AWSCURRENT",
       "the consumer          reads ",
-      "Drover                its consumer uses the new one",
-      "Drover                waits: the old one stays valid until",
+      "Drover                the consumer uses the new credential",
+      "Drover                waits: the old credential stays valid until",
       "Drover              * revoked",
       "Vault                 answers 403 to the old token",
       "was never refused",
@@ -202,14 +202,17 @@ describe("the demo's judgement on a rotation", () => {
       expected: ["new one tested", "new one seen in use", "grace period", "old one revoked"],
       troubles: () => ["the consumer was refused"],
     });
-    subject.tell("Drover", "waits: the new one works not");
+    subject.tell("Drover", "waits: the new credential works not");
     expect(() => assertAllWell([subject])).toThrow(
       "nomad-vault-token: the consumer was refused; nomad-vault-token: this never happened: " +
         "new one tested, new one seen in use, grace period, old one revoked",
     );
-    subject.tell("Drover", "the new one works");
-    subject.tell("Drover", "its consumer uses the new one: renewed at 2026-01-01T00:00:00.000Z");
-    subject.tell("Drover", "waits: the old one stays valid until 2026-01-01T01:00:00.000Z");
+    subject.tell("Drover", "the new credential works");
+    subject.tell(
+      "Drover",
+      "the consumer uses the new credential: renewed at 2026-01-01T00:00:00.000Z",
+    );
+    subject.tell("Drover", "waits: the old credential stays valid until 2026-01-01T01:00:00.000Z");
     subject.tell("Drover", "revoked old");
     expect(subject.problems()).toEqual(["nomad-vault-token: the consumer was refused"]);
   });

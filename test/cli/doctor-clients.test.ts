@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { expect, it, onTestFinished } from "vitest";
 import { checkClient, checkNomadVersion } from "../../cli/doctor/clients.ts";
-import { look } from "../../cli/doctor/finding.ts";
+import { runCheck } from "../../cli/doctor/finding.ts";
 
 /** As in the answer of Nomad 1.11. */
 const client = (consul: number, nomad: number, vault: number) => ({
@@ -29,9 +29,9 @@ it.each([
   onTestFinished(() => void server.close());
   await once(server, "listening");
   const address = `http://127.0.0.1:${server.address().port}`;
-  expect(await look(["client", () => checkClient(address, { NOMAD_TOKEN: token })])).toMatchObject([
-    { state, text: expect.stringMatching(text) },
-  ]);
+  expect(
+    await runCheck(["client", () => checkClient(address, { NOMAD_TOKEN: token })]),
+  ).toMatchObject([{ state, text: expect.stringMatching(text) }]);
 });
 
 it("the doctor warns of Nomad 1.11.2 and 2.0.5, and of no other version", () => {

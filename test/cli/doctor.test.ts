@@ -282,7 +282,7 @@ const FAULTS: readonly (readonly [
   [
     "Lambda's limit of a new account",
     () => Object.assign(aws().lambda, { concurrencyLimit: 10 }),
-    /runs 10 functions of the account at once, and Drover alone may need \d+/,
+    /unreserved Lambda concurrency is 10, and Drover alone may need \d+/,
     /request-service-quota-increase/,
     () => Object.assign(aws().lambda, { concurrencyLimit: 1_000 }),
   ],

@@ -72,7 +72,7 @@ describe("put-event", () => {
     expect(code).toBe(0);
     await expect
       .poll(async () => (await run("history", SAMPLE)).stdout, { interval: 300 })
-      .toContain("the instance does not leave, and Auto Scaling says InService");
+      .toContain("the instance is not terminating, and Auto Scaling says InService");
     const node = stack.cluster.nomad.node(stack.cluster.nodeId(SAMPLE));
     expect(node).toMatchObject({ eligible: true, drain: null });
   });

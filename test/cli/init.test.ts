@@ -45,7 +45,7 @@ const output = () => join(folder, "drover.yaml");
 const hooks = () => [...world.cluster.aws.autoScaling.group(GROUP).hooks.keys()];
 
 it.each([
-  [[], "pass --group or --new: there is no terminal to ask in"],
+  [[], "pass --group or --new: there is no terminal for a prompt"],
   [["--group", "nomad-client"], "there is no group nomad-client, only: nomad-clients, web"],
   [["--group", GROUP, "--nomad", "nomad"], "Nomad's address must be a URL"],
 ])("writes nothing, and does not wait, with %j", async (args, message) => {
@@ -158,8 +158,8 @@ it("in a script, drover.yaml is for the account of the credentials, as in a term
 });
 
 it.each([
-  [["--new", "--alarm-email", "operations"], '"operations" is no e-mail address'],
-  [["--new", "--alarm-email", ""], "is no e-mail address"],
+  [["--new", "--alarm-email", "operations"], '"operations" is not an e-mail address'],
+  [["--new", "--alarm-email", ""], "is not an e-mail address"],
   [["--new", "--alarm-email", "a@shop.test", "--alarm-topic", "arn"], "cannot be used with"],
   [["--production", "--group", GROUP], "cannot be used with"],
 ])("refuses %j", async (args, message) => {

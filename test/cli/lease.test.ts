@@ -115,7 +115,9 @@ it.each([
 
 it("is not taken for free if S3 fails, or if the record can't be read", async () => {
   bucket.text = "{";
-  await expect(another()).rejects.toThrow("drover/shop/deployment.json is no record");
+  await expect(another()).rejects.toThrow(
+    "drover/shop/deployment.json is not a valid deployment record",
+  );
   errorFor = () => "InternalError";
   await expect(another()).rejects.toThrow("InternalError");
 });

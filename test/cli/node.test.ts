@@ -153,7 +153,7 @@ it.each([
     /fine\nmi-\w+0 was not updated.*the machines after it are unchanged/,
   ],
   ["Failed", 75, "Online", 1, 2, /skipped: fine.*were not reached/s],
-  ["Undeliverable", -1, "Online", 1, 2, /skipped: Systems Manager does not reach it/],
+  ["Undeliverable", -1, "Online", 1, 2, /skipped: Systems Manager does not reach the machine/],
   ["Success", 0, "ConnectionLost", 1, 0, /were not reached, and are unchanged: mi-\w+0, mi-\w+1/],
 ])(
   "node update after %s with status %i, of machines that are %s",

@@ -30,7 +30,7 @@ function line(minutes: number, text: string, change: Partial<JournalItem> = {}):
 beforeAll(async () => {
   world = await startCliWorld();
   const drained = Array.from({ length: 200 }, (_, index) =>
-    line(30, "finished, drained: the instance is gone, and nothing is left of it", {
+    line(30, "finished, drained: the instance is gone, and Drover has cleaned up after it", {
       nodeId: NodeId.parse(`i-${String(index).padStart(17, "0")}`),
     }),
   );
@@ -78,7 +78,7 @@ it("looks back as far as it is told, at a group, and lists everything on request
   expect(await outcomes("--since", "2d", "--group", "batch")).toContain("|cut-short|long ago|");
   const all = await outcomes("--since", "12m", "--all");
   expect(all).toContain(`|${utc(10)}|${ID}|joined|it works again|`);
-  expect(await outcomes("--since", "12m")).toContain("nothing of this needs you");
+  expect(await outcomes("--since", "12m")).toContain("none of these outcomes needs you");
   expect(await outcomes("--since", "2m")).toMatch(/^nothing has ended since .* UTC\n$/);
 });
 

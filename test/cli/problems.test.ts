@@ -61,7 +61,7 @@ it("status, the doctor and the console list the same problems, each with its cau
     ],
     ["Service it's $(web) is down", "drover services 'default/it'\\''s $(web)'"],
     ["Credential nomad.tokenSecret is dead", "drover docs alarms credential-expiring"],
-    ["Alarm local-sweep-service-down is on", "drover docs alarms service-down"],
+    ["Alarm local-sweep-service-down is firing", "drover docs alarms service-down"],
   ]);
   expect(needs[1].why).toMatch(/Missing: nomad\.var\.block\(/);
 

@@ -163,6 +163,6 @@ it("a Spot warning is over after its two minutes", () => {
 it("an end of a reservation that has passed is not mended by a new time of the event", () => {
   const detail = { ...terminate, "instance-termination-time": minutes(-5) };
   expect(describeExpiredEvent(event(CAPACITY, 0, detail), NOW)).toBe(
-    "detail.instance-termination-time: 2026-01-01T11:55:00.000Z has passed: give it a later one with --set",
+    "detail.instance-termination-time: 2026-01-01T11:55:00.000Z has passed: set a later time with --set",
   );
 });

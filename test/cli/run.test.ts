@@ -44,7 +44,7 @@ describe("runbooks on the local stack, from the command line", () => {
     );
     expect((await run("runs", "OPS-412")).stdout).toContain("finished, done: 1 of 1 nodes");
     const other = await run("run", "cordon-nodes", FIRST, "--why", why, "--id", "OPS-412", "-f");
-    expect(other.stderr).toContain("OPS-412 is another request");
+    expect(other.stderr).toContain("OPS-412 belongs to another request");
   });
 
   it("follows a line that is stored after a later one, and shows each once", async () => {
@@ -101,7 +101,7 @@ describe("runbooks on the local stack, from the command line", () => {
     );
     expect([code, stderr]).toEqual([
       0,
-      expect.stringContaining("can't tell whether Drover accepts it"),
+      expect.stringContaining("can't tell whether Drover has accepted the request"),
     ]);
   });
 
@@ -130,7 +130,7 @@ describe("runbooks on the local stack, from the command line", () => {
   });
 
   it("says that the mode holds a run back, and follows it when it is continued", async () => {
-    const held = `the mode holds the run back: nomad-clients is in pause until`;
+    const held = `the mode blocks the run: nomad-clients is in pause until`;
     const until = (outcome) =>
       expect
         .poll(async () => (await run("runs", "held")).stdout, { interval: 500 })

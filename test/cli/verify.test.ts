@@ -74,7 +74,7 @@ it.each([
       evaluations: [200, [{ FailedTGAllocs: { verify: { DimensionExhausted: { memory: 2 } } } }]],
     },
     1,
-    /wrong placement: .*not enough memory.*add a node.*\ncould not check secret: it needs the placement/,
+    /wrong placement: .*not enough memory.*add a node.*\ncould not check secret: skipped, since the placement check did not pass/,
   ],
   [
     "a registry out of reach",

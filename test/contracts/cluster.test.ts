@@ -57,8 +57,8 @@ describe("the section cluster", () => {
 
   it("says of the sections that follow from it that they have to go, and of those that are missing which", () => {
     expect(complaints({ nomad: { address: "https://nomad:4646" }, groups: [] })).toEqual([
-      "nomad: follows from the section cluster: leave it out",
-      "groups: follows from the section cluster: leave it out",
+      "nomad: is derived from the section cluster: leave it out",
+      "groups: is derived from the section cluster: leave it out",
     ]);
     expect(complaints({ account: undefined })).toEqual(["account: is missing"]);
   });

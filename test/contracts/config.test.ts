@@ -27,7 +27,7 @@ describe("a configuration that would do harm is refused", () => {
     (text) => {
       const [line = "", ...others] = complaints(address(text));
       expect(line).toMatch(
-        /^ {2}nomad\.address: must hold no user name or password: secrets belong into Secrets Manager/,
+        /^ {2}nomad\.address: must hold no user name or password: store secrets in Secrets Manager/,
       );
       expect(line).not.toMatch(/user:|user@|s3cr3t/);
       expect(others).toEqual([]);
@@ -36,7 +36,7 @@ describe("a configuration that would do harm is refused", () => {
 
   it.each(["*", "nomad-*", "nomad-?"])("a group named %s, which would stand for many", (name) => {
     expect(complaints({ groups: [{ name }] })).toEqual([
-      "  groups.0.name: must be the name of one group, without *, ? or $, which mean something else in a policy: list each group by itself",
+      "  groups.0.name: must be the name of one group, without *, ? or $, which are special in IAM policies: list each group by itself",
     ]);
   });
 
@@ -55,10 +55,10 @@ describe("a configuration that would do harm is refused", () => {
         });
       expect(sized(9)).toEqual([]);
       expect(sized(10)).toEqual([
-        "  functions.maxConcurrency: makes 34 instances of drain-client, join-client, register-node, " +
+        "  functions.maxConcurrency: allows 34 concurrent instances of drain-client, join-client, register-node, " +
           `heal-node, sweep; times ${server}.maxSockets that is ${34 * maxSockets} connections, and ` +
           `${title} refuses ${most} connections from one address (http_max_conns_per_client): ` +
-          "lower one of the two",
+          "lower maxConcurrency or maxSockets",
       ]);
     },
   );
@@ -70,10 +70,10 @@ describe("a configuration that would do harm is refused", () => {
     const six = { functions: { maxConcurrency: 6 }, nomad: { ...nomad, maxSockets: 4 } };
     expect(complaints({ ...six, rotate })).toEqual([]);
     expect(complaints({ ...six, functions: { maxConcurrency: 7 } })).toEqual([
-      expect.stringContaining("makes 25 instances of "),
+      expect.stringContaining("allows 25 concurrent instances of "),
     ]);
     expect(complaints({ ...six, functions: { maxConcurrency: 7 }, rotate })).toEqual([
-      expect.stringContaining("makes 27 instances of "),
+      expect.stringContaining("allows 27 concurrent instances of "),
     ]);
   });
 
@@ -85,8 +85,8 @@ describe("a configuration that would do harm is refused", () => {
     ];
     const rotate = { of, nomad: { tokenFromVault: { role: "drover-rotate" } } };
     expect(complaints({ rotate })).toEqual([
-      "  rotate.of.0.kind: needs the section vault: that is where it is made",
-      "  rotate.of.1.kind: needs the section consul: that is where it is made",
+      "  rotate.of.0.kind: needs the section vault: that server issues the credential",
+      "  rotate.of.1.kind: needs the section consul: that server issues the credential",
       "  rotate.nomad.tokenFromVault: needs the section vault",
     ]);
     expect(complaints({ rotate: {} })).toEqual([]);
@@ -183,7 +183,7 @@ describe("a configuration that would do harm is refused", () => {
       });
     const longer = (field: string, seconds: number) =>
       `  groups.1.join.timeoutSeconds: is longer than ${field} (${seconds}): the credentials ` +
-      "of a new instance would expire while Drover waits for it. Raise that, or lower this";
+      "of a new instance would expire while Drover waits for it. Raise that lifetime, or lower this timeout";
     const withVault = { vault: { role: "drover-node" } };
     expect(waiting(1_800, withVault)).toEqual([]);
     expect(waiting(1_801, withVault)).toEqual([
@@ -408,7 +408,7 @@ it("a secret that the stack makes has a name, and somebody who can mend it", () 
     ]);
   }
   expect(complaintsAboutSecret({ make: { readers: [READER], operators: [] } })).toEqual([
-    "make.operators: must name somebody, or nobody could repair it",
+    "make.operators: must name a role or user, or nobody could repair the secret",
   ]);
   expect(complaintsAboutSecret({ make: { readers: [READER] } }).join()).toMatch(
     /^make\.operators: /,

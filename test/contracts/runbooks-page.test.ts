@@ -5,7 +5,7 @@ import { exampleOf, fieldsOf } from "../../cli/runbooks.ts";
 import { RUNBOOK_NAMES, RUNBOOKS } from "../../core/contracts/events/runbooks.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
-const PAGE = join(REPOSITORY, "docs/tasks/runbooks.md");
+const PAGE = join(REPOSITORY, "docs/reference/runbook-list.md");
 /** The runbooks stand between two comments. */
 const SECTIONS = /(<!-- runbooks: [^\n]+ -->\n).*?(<!-- end of runbooks -->)/s;
 /** These are the same for all. */
@@ -56,7 +56,7 @@ const text = [
 ].join("\n\n");
 
 // `npx vitest run test/contracts/runbooks-page.test.ts -u` writes the sections anew.
-it("the runbooks in docs/tasks/runbooks.md are those of the code", async () => {
+it("the runbooks in docs/reference/runbook-list.md are those of the code", async () => {
   const page = readFileSync(PAGE, "utf8");
   expect(page).toMatch(SECTIONS);
   await expect(

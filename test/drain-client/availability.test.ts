@@ -183,7 +183,7 @@ describe("a voluntary drain", () => {
       LONG_BATCH,
     );
     expect((await world.ended(world.askFor("Replace"))).why).toContain(
-      "the time ran out for report",
+      "timed out waiting for report",
     );
     expect(world.hostsOf("report")).toEqual([world.first]);
     expect(world.node().eligible).toBe(true);

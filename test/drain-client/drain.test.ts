@@ -142,7 +142,7 @@ describe("a drain an operator has begun", () => {
     expect(scenario.drainEnds()).toEqual([end]);
     expect(secondsBetween(end, scenario.lastStopAt())).toBeGreaterThanOrEqual(0);
     expect(await scenario.history()).toContainEqual(
-      expect.stringContaining("an operator already drains the node"),
+      expect.stringContaining("an operator is already draining the node"),
     );
   });
 
@@ -156,7 +156,7 @@ describe("a drain an operator has begun", () => {
     const leftAt = scenario.clock.now();
     await scenario.clock.advance(230);
     expect(scenario.node()?.drain).toEqual(before);
-    await expectToldEnd(scenario, "an operator drains the node");
+    await expectToldEnd(scenario, "an operator is draining the node");
     await expectBatchStopped(scenario);
     expect(secondsBetween(leftAt, scenario.lastStopAt())).toBeGreaterThan(240);
   });

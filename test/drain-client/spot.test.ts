@@ -115,9 +115,7 @@ describe("a warning that nothing comes of", () => {
       cluster.aws.eventBridge.putEvents([replayEntry(event, "drover")]);
       await expectDrained(scenario);
       expect(scenario.drainEnds()).toHaveLength(1);
-      expect(await scenario.history()).toContainEqual(
-        expect.stringContaining("no reason any more"),
-      );
+      expect(await scenario.history()).toContainEqual(expect.stringContaining("no longer applies"));
     },
   );
 

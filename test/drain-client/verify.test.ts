@@ -38,12 +38,12 @@ it.each([
     undefined,
   ],
   ["a retained instance", [intent("retained", 900)], { state: "Terminating:Retained" }, undefined],
-  ["a hook of an instance in service", [hook(0)], {}, "does not leave"],
+  ["a hook of an instance in service", [hook(0)], {}, "is not terminating"],
   [
     "a confirmed hook of an instance that is back",
     [{ ...hook(0), ...CONFIRMED }],
     {},
-    "does not leave",
+    "is not terminating",
   ],
   ["an older event about a hook", [hook(0), hook(5)], ENDING, "newer event"],
   [
@@ -62,7 +62,7 @@ it.each([
     undefined,
   ],
   ["a Spot warning that is over", [spot(150)], {}, "two minutes"],
-  ["a Spot warning for another kind of instance", [spot(0)], ON_DEMAND, "no Spot instance"],
+  ["a Spot warning for another kind of instance", [spot(0)], ON_DEMAND, "not a Spot instance"],
   ["a Spot warning while EC2 was not asked", [spot(500)], { instance: undefined }, undefined],
   ["a replayed warning", [spot(0, { replayed: true })], {}, undefined],
   ["a replayed warning beside a hook", [spot(0, { replayed: true }), hook(0)], ENDING, "replayed"],
@@ -88,10 +88,20 @@ it.each([
     "the end of reserved capacity that is over",
     [capacity(-30)],
     RESERVED,
-    "capacity warning is over",
+    "interruption warning has expired",
   ],
-  ["the same for a Spot instance", [capacity(100)], {}, "not reserved"],
-  ["the same for an On-Demand instance", [capacity(100)], ON_DEMAND, "not reserved"],
+  [
+    "the same for a Spot instance",
+    [capacity(100)],
+    {},
+    "not in a time-limited capacity reservation",
+  ],
+  [
+    "the same for an On-Demand instance",
+    [capacity(100)],
+    ON_DEMAND,
+    "not in a time-limited capacity reservation",
+  ],
 
   ["a stop", [stop()], STOPPED, undefined],
   ["a stop that EC2 does not show", [stop()], {}, "EC2 says running"],
@@ -102,18 +112,18 @@ it.each([
     "EC2 says pending",
   ],
   ["a stop that lasts", [stop(CONFIRMED)], STOPPED, undefined],
-  ["a stop that is over", [stop({ ...CONFIRMED, receivedAt: at(-60) })], {}, "runs again"],
+  ["a stop that is over", [stop({ ...CONFIRMED, receivedAt: at(-60) })], {}, "is running again"],
   ["a stop that was just confirmed", [stop({ ...CONFIRMED, receivedAt: at(-59) })], {}, undefined],
 
   ["a scheduled change", [health], { scheduledAt: at(HOUR) }, undefined],
   ["a scheduled change at its last moment", [health], { scheduledAt: at(300) }, undefined],
   ["a change that was not read", [health], {}, undefined],
-  ["a cancelled change", [health], { scheduledAt: null }, "nothing scheduled"],
+  ["a cancelled change", [health], { scheduledAt: null }, "no scheduled event"],
   [
     "a cancelled change during its drain",
     [health],
     { ...DRAINED, scheduledAt: null },
-    "nothing scheduled",
+    "no scheduled event",
   ],
   [
     "a cancelled change of an instance that is being replaced",
@@ -132,7 +142,7 @@ it.each([
     "a change that began long ago",
     [{ ...health, receivedAt: at(-6 * HOUR) }],
     { scheduledAt: at(-6 * HOUR) },
-    "forces nothing",
+    "does not force a drain",
   ],
   [
     "a change that begins during its drain",
@@ -149,7 +159,7 @@ it.each([
 
   ["a recommendation", [rebalance], {}, undefined],
   ["a recommendation while EC2 was not asked", [rebalance], { instance: undefined }, undefined],
-  ["a recommendation for an On-Demand instance", [rebalance], ON_DEMAND, "no Spot instance"],
+  ["a recommendation for an On-Demand instance", [rebalance], ON_DEMAND, "not a Spot instance"],
   ["a request for an On-Demand instance", [request("drain")], ON_DEMAND, undefined],
   [
     "a request for an instance in standby",
@@ -168,12 +178,7 @@ it.each([
   ["a repair of a node that has recovered", [repair], { isHealthy: true }, "healthy again"],
   ["a request beside that", [request("drain"), repair], { isHealthy: true }, undefined],
   ["a node that is left over", [leftOver], { isDrained: true }, undefined],
-  [
-    "a node that is not left over",
-    [leftOver],
-    { isDrained: false },
-    "not one that Drover has drained",
-  ],
+  ["a node that is not left over", [leftOver], { isDrained: false }, "Drover did not drain it"],
   ["a request beside that one", [request("drain"), leftOver], { isDrained: false }, undefined],
 
   ["a scale-in", [scaleIn], { isUnneeded: true }, undefined],
@@ -194,8 +199,18 @@ it.each([
     undefined,
   ],
   ["a release", [request("release"), health], {}, undefined],
-  ["a release of an instance that ends", [request("release"), hook(0)], ENDING, "has to end"],
-  ["an expired request for it", [request("drain", NOW), hook(0)], ENDING, "has to end"],
+  [
+    "a release of an instance that ends",
+    [request("release"), hook(0)],
+    ENDING,
+    "forced drain takes precedence",
+  ],
+  [
+    "an expired request for it",
+    [request("drain", NOW), hook(0)],
+    ENDING,
+    "forced drain takes precedence",
+  ],
   ["a current request for it", [request("drain", at(1)), hook(0)], ENDING, undefined],
 ])("%s", (_, intents, seen, why) => {
   const { kept, dropped } = judge(intents, seen);

@@ -71,7 +71,7 @@ describe("the agent of a real Nomad client dies", () => {
     await agents.start(BRIEF);
     await historyUntilOutcome(BRIEF, "recovered");
     await historyUntil(SICK, /^the restart of its agents failed.*status=1\/FAILURE/s);
-    await historyUntil(SICK, /^waits: nomad-down since .*: it has until .* to recover/);
+    await historyUntil(SICK, /^waits: nomad-down since .*: the node has until .* to recover/);
     await historyUntil(SICK, /^waits: the disruption budget of pool default is used up/);
     expect(world.members()).toEqual(expect.arrayContaining([SICK, BRIEF]));
     expect(world.lifecycleState(SICK)).toBe("InService");

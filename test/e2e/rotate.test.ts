@@ -82,7 +82,9 @@ describe("rotations that an operator asks for", () => {
       expect(await logsIn(formerLogin)).toBe(200);
       told = await drover(["rotate", SECRET_ID_ROTATION, "--follow"]);
       expect(told).toMatchObject({ code: 0, stderr: "" });
-      expect(told.stdout).toMatch(/made a new one.*the new one works.*revoked .*rotated: /s);
+      expect(told.stdout).toMatch(
+        /created a new credential.*the new credential works.*revoked .*rotated: /s,
+      );
       const login = await currentLogin();
       expect(login.roleId).toBe(formerLogin.roleId);
       expect(login.secretId).not.toBe(formerLogin.secretId);
@@ -217,7 +219,9 @@ describe("a secret without a value", () => {
     const { KmsKeyId } = await new SecretsManagerClient({}).send(command);
     expect(KmsKeyId).toMatch(/:key\//);
     const { stdout } = await drover(["history", CERTIFICATE_ROTATION]);
-    expect(stdout).toMatch(/holds nothing yet: its first value is made.*there was no old one/s);
+    expect(stdout).toMatch(
+      /holds nothing yet: Drover creates its first value.*there was no old credential/s,
+    );
   });
 
   it("writes no key anywhere", async () => {
@@ -309,7 +313,7 @@ describe("a Vault token that Secrets Manager has rotated", () => {
     const { code, stdout } = await drover(["history", ROTATION, "--follow"]);
     expect(code).toBe(0);
     expect(stdout).toMatch(
-      /its consumer uses the new one.*revoked \S+.*is dead.*rotated: \S+ is in use/s,
+      /the consumer uses the new credential.*revoked \S+.*is no longer valid.*rotated: \S+ is in use/s,
     );
     const usesBefore = consumer.uses();
     await expect.poll(() => consumer.uses(), { timeout: 10_000 }).toBeGreaterThan(usesBefore + 1);
@@ -339,7 +343,9 @@ describe("a Vault token that Secrets Manager has rotated", () => {
     const before = await secretText(ROTATED_SECRET);
     const { code, stdout } = await drover(["rotate", ROTATION, "--dry-run", "--follow"]);
     expect(code).toBe(0);
-    expect(stdout).toContain("? would have made a new one, tested it and made it current");
+    expect(stdout).toContain(
+      "? would have created a new credential, tested it and made it current",
+    );
     expect(await secretText(ROTATED_SECRET)).toBe(before);
     expect(await accessorsOfRole()).toEqual([(await stored()).accessor]);
   });

@@ -162,7 +162,9 @@ describe("servers that are replaced during the first start", () => {
     const { servers, start, rootToken } = await interruptedAt(path);
     lose({ servers, start });
     for (let minute = 0; minute < 3; minute++) await start.look();
-    expect(start.record.waiting.why).toContain("store {} in the secret to begin anew");
+    expect(start.record.waiting.why).toContain(
+      "store {} in the secret to start with an empty Vault",
+    );
     expect(start.secret(SECRETS.vaultKeys).rootToken).toBe(rootToken);
     expect(servers.initialised).toEqual([]);
   });
@@ -230,7 +232,7 @@ describe("servers that are not new", () => {
     if (!vault) throw new Error("Vault is not initialised");
     vault.isSealed = true;
     await start.look();
-    expect(start.record?.waiting?.why).toBe("no server of Vault is active yet");
+    expect(start.record?.waiting?.why).toBe("no Vault server is active yet");
     vault.isSealed = false;
     await start.complete();
   });

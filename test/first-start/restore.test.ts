@@ -60,7 +60,7 @@ describe("servers that have lost their data", () => {
       await start.complete();
       expect(start.deeds.slice(before)).toEqual([
         `did restored Consul from its snapshot of ${takenAt}`,
-        "did initialised Vault at https://10.0.0.1:8200, so that it can take a snapshot",
+        "did initialised Vault at https://10.0.0.1:8200, so that a snapshot can be restored",
         `did restored Vault from its snapshot of ${takenAt}`,
         "did told the servers to restart Vault, so that it accepts new servers",
         `did restored Nomad from its snapshot of ${takenAt}`,
@@ -216,7 +216,7 @@ test("servers with data are not overwritten, even if they know none of Drover's 
   const { servers, start, put } = await backedUp();
   for (const name of [SECRETS.nomadManagementToken, "test/nomad-token"])
     await put(name, { token: crypto.randomUUID() });
-  await expectHeldUp(start, "Nomad has data, and does not know the token");
+  await expectHeldUp(start, "Nomad has data, but does not know the token");
   expect(servers.restored).toEqual([]);
 });
 
@@ -241,7 +241,7 @@ test.for(["consul", "nomad"])(
     await start.clock.advance(600);
     await start.look();
     expect(servers.restored).toEqual([]);
-    await expectHeldUp(start, "has data, and does not know the token");
+    await expectHeldUp(start, "has data, but does not know the token");
   },
 );
 

@@ -272,7 +272,7 @@ describe("a node is kept", () => {
     autoScaling.resumeProcesses(GROUP, ["Launch"]);
     await world.clock.advance(3_600);
     expect(world.lifecycleState()).toBe("InService");
-    expect((await world.history()).join("\n")).toContain("its node is healthy again");
+    expect((await world.history()).join("\n")).toContain("the node is healthy again");
   });
 
   it("not when only one of two things that are wrong with it is well again", async () => {

@@ -5,7 +5,8 @@ import { GROUP } from "../helpers/scenario.ts";
 
 const HOUR = 3_600;
 
-const untilTrial = (count) => expect.stringMatching(`^${count}; the breaker tries one node at `);
+const untilTrial = (count) =>
+  expect.stringMatching(`^${count}; the breaker lets one node through at `);
 
 /** Drover's limits show only while Auto Scaling does not replace an impaired instance itself. */
 const SLOW_HEALTH_CHECK = { aws: { autoScaling: { impairedSeconds: HOUR } } };
@@ -31,8 +32,8 @@ describe("too many are unhealthy at once: it is not the nodes", () => {
     expectUntouched(world);
     expect(world.metric(METRICS.healBreakerOpen)).toBeGreaterThan(0);
     expect((await world.record(zone[0]))?.waiting).toMatchObject({
-      why: "too much of pool default is unhealthy at once: it is the network or the servers, not the nodes",
-      detail: untilTrial("3 of 9 nodes, and at most 1 may be"),
+      why: "too much of pool default is unhealthy at once: the network or the servers are the likely cause",
+      detail: untilTrial("3 of 9 nodes; the limit is 1"),
     });
     for (const id of zone) world.start(id, "nomad", "consul");
     await world.clock.advance(300);
@@ -65,7 +66,7 @@ describe("too many are unhealthy at once: it is not the nodes", () => {
       expectUntouched(world);
       expect(world.metric(METRICS.healBreakerOpen)).toBeGreaterThan(0);
       expect((await world.record())?.waiting?.detail).toEqual(
-        untilTrial("3 of 10 nodes, and at most 2 may be"),
+        untilTrial("3 of 10 nodes; the limit is 2"),
       );
     },
   );
@@ -91,7 +92,7 @@ describe("too many are unhealthy at once: it is not the nodes", () => {
     await world.clock.advance(900);
     expectUntouched(world);
     expect((await world.record(first))?.waiting?.detail).toEqual(
-      untilTrial("3 of 10 nodes, and at most 2 may be"),
+      untilTrial("3 of 10 nodes; the limit is 2"),
     );
     world.start(third, "nomad");
     world.cluster.aws.ec2.recover(third);
@@ -122,7 +123,7 @@ describe("too many are unhealthy at once: it is not the nodes", () => {
     await world.clock.advance(1_790);
     expectUntouched(world);
     expect((await world.record())?.waiting?.detail).toEqual(
-      untilTrial("4 of 10 nodes, and at most 2 may be"),
+      untilTrial("4 of 10 nodes; the limit is 2"),
     );
   });
 
@@ -284,7 +285,7 @@ describe("an operator", () => {
     await world.kill(world.first, "nomad");
     expect(await world.healed(world.first, 3_600)).toBe("held-off");
     expect((await world.record())?.finished?.why).toMatch(
-      /nomad-down since .*a restart of its agents has not helped; it was not replaced in time; it was last waiting because .*Launch/,
+      /nomad-down since .*a restart of its agents has not helped; it was not replaced in time; last wait: .*Launch/,
     );
     expect(world.metric(METRICS.heldOff)).toBe(1);
     expect(world.ports.budget.holders("default")).toEqual([]);

@@ -71,7 +71,7 @@ it.each([
   [
     "subnets that don't match the zones",
     { functions, vpc: threeSubnets },
-    /vpc\.privateSubnetIds: must be as many/,
+    /vpc\.privateSubnetIds: must have the same number of subnets/,
   ],
 ])("refuses at once what AWS would refuse later: %s", (_, change, message) => {
   expect(() => parseConfig({ ...rest, ...change }, "it")).toThrow(message);

@@ -45,7 +45,7 @@ describe("a token that running agents are given", () => {
       await world.start();
       await world.ended(LIMIT_SECONDS);
       const why = (await world.record())?.last?.why;
-      expect(why).toContain(`${UNREACHABLE} did not take it within 11 s`);
+      expect(why).toContain(`${UNREACHABLE} did not load the credential within 11 s`);
       expect(why).not.toContain("i-00000000000000001");
       await expectAllUse(world.thing.first, world, "taken-back");
     }));

@@ -9,7 +9,7 @@ function setUp() {
   const engine = { issuer: "ca-0", living: new Set(["ca-0"]), lacking: [], isDenied: false };
   const lookUp = async (accessor) => (engine.living.has(accessor) ? { accessor } : undefined);
   const kind = (prefix, made = 0) => ({
-    beginsFromNothing: true,
+    canCreateFirstCredential: true,
     lookUp,
     identify: ({ accessor }) => lookUp(accessor),
     test: async () => ({ works: true }),
@@ -50,7 +50,7 @@ it("a CA issues when everybody trusts it, and the old one lives until its certif
 });
 
 it.each([
-  [{ lacking: ["nomad.tls.ca"] }, "only the old one in nomad.tls.ca"],
+  [{ lacking: ["nomad.tls.ca"] }, "only the old CA in nomad.tls.ca"],
   [{ isDenied: true }, "403"],
 ])("it waits with an alarm, and is not taken back: %o", async (trouble, why) => {
   const { engine, rotate, record, world } = setUp();

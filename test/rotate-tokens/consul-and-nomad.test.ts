@@ -82,7 +82,7 @@ describe("tokens", () => {
     });
     expect(await tokens.test(CHOSEN)).toEqual({
       works: false,
-      why: "GET /v1/catalog/nodes: Consul keeps some of it back from the token",
+      why: "GET /v1/catalog/nodes: the token's ACLs filter out some of the results",
     });
   });
 
@@ -114,7 +114,7 @@ describe("the gossip key", () => {
     const kind = consulGossipKey(session, new VirtualClock());
     expect(await kind.test({ key: KEY })).toEqual({
       works: false,
-      why: "1 of 3 members of the WAN lack it, 3 of 3 members of segment edge of dc1 lack it",
+      why: "1 of 3 members of the WAN lack the key, 3 of 3 members of segment edge of dc1 lack the key",
     });
   });
 
@@ -122,7 +122,7 @@ describe("the gossip key", () => {
     [
       "a count that is none",
       JSON.stringify([{ ...pool, WAN: false, Keys: { [KEY]: "x" } }]),
-      "3 of 3 members of the LAN of dc1 lack it",
+      "3 of 3 members of the LAN of dc1 lack the key",
     ],
     ["no pool", "[]", "GET /v1/operator/keyring"],
     ["no JSON", `{"${KEY}`, "GET /v1/operator/keyring"],
@@ -150,7 +150,7 @@ describe("the gossip key", () => {
     model.startAgent({ name: "late", gossipKey: KEY });
     await clock.advance(5);
     expect(await kind.test(value)).toMatchObject({
-      why: "1 of 2 members of the LAN of dc1 lack it",
+      why: "1 of 2 members of the LAN of dc1 lack the key",
     });
     expect(await kind.use?.(value)).toBeUndefined();
     await kind.revoke(fingerprintOf(KEY));

@@ -94,7 +94,7 @@ describe("machines that are told to", () => {
     expect(JSON.parse(aws.parameters.get(PARAMETER).value)).toEqual({ token: world.thing.first });
     expect(orders.filter(({ isNew }) => isNew)).toHaveLength(1);
     expect((await world.record())?.last?.why).toMatch(
-      /^i-00000000000000000 can't take it \(failed\) nomad is failed; command /,
+      /^i-00000000000000000 failed to load the credential \(failed\) nomad is failed; command /,
     );
   });
 });
@@ -170,7 +170,10 @@ describe("a machine that comes in during the grace period and can't take the new
   it("holds the end of the former one: an alarm, and it is named; until it is mended", async () => {
     const { world, added, broken } = await held();
     expect(world.thing.living()).toHaveLength(2);
-    const waiting = { step: "grace", why: expect.stringMatching(`not revoked: ${added} can't`) };
+    const waiting = {
+      step: "grace",
+      why: expect.stringMatching(`not revoked: ${added} failed to load`),
+    };
     expect(await world.record()).toMatchObject({ waiting });
     expect(world.metric(METRICS.rotationHeldUp)).toBeGreaterThan(100);
     expect(world.history().match(/^had nomad/gm)?.length).toBeLessThan(8);

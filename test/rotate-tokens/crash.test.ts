@@ -121,7 +121,7 @@ async function expectRotatedOnce(world: Rotating): Promise<void> {
 
 /** Systems Manager does not know the machine whose agent should read the new value. */
 const MACHINE = "i-00000000000000001";
-const UNKNOWN = `${MACHINE} did not take it within 11 s Systems Manager does not know it`;
+const UNKNOWN = `${MACHINE} did not load the credential within 11 s Systems Manager does not know the machine`;
 function onUnknownMachine(kind: "nomad-gossip-key" | "vault-secret-id"): MakeThing {
   return (clock, around, aws) => {
     aws.autoScaling.createGroup({ name: "agents", instances: [{ id: MACHINE }] });
@@ -138,7 +138,7 @@ it.each([
   [
     "vault-token",
     ROTATED_THINGS["vault-token"],
-    "its consumer has not renewed the new one within 120 s",
+    "the consumer has not renewed the new credential within 120 s",
   ],
 ])(
   "a %s that nobody reads is taken back after a crash at any call, and the one before always worked",

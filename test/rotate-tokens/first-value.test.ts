@@ -51,7 +51,7 @@ describe.each(Object.entries(FIRST_VALUES))(
       expect(world.clock.now().getTime() - lookedAt).toBeLessThan(GRACE_SECONDS * 1_000);
       await expectAllWell(world);
       expect(world.metric(METRICS.rotationExpiring)).toBe(0);
-      expect((await world.record())?.last?.why).toMatch(/there was no old one to revoke/);
+      expect((await world.record())?.last?.why).toMatch(/there was no old credential to revoke/);
     });
 
     it("it alone works after a crash at any call, and what is read in between works", () =>
@@ -105,7 +105,7 @@ describe("a first value that does not work", () => {
     expect(world.metric(METRICS.rotationTakenBack)).toBe(1);
     await world.clock.advance(2 * LOOK_SECONDS);
     expect(warnings(world)).toHaveLength(2);
-    expect(warnings(world)[0]).toBe("its secret holds nothing, and no rotation is under way");
+    expect(warnings(world)[0]).toBe("the rotation's secret is empty, and no rotation is under way");
   });
 
   it("is dead and never current after a crash at any call, too", () =>
@@ -135,7 +135,7 @@ describe("a first value that nobody shows to use", () => {
     await world.start();
     expect(await world.ended(LIMIT_SECONDS)).toBe("rotated");
     expect((await world.record())?.last?.why).toBe(
-      "there is no old one, so the new one stays, although its consumer has not renewed the new one within 120 s",
+      "there is no old one, so the new one stays, although the consumer has not renewed the new credential within 120 s",
     );
     expect(world.metric(METRICS.rotationTakenBack)).toBe(1);
     expect(world.thing.living()).toEqual([world.current()]);
@@ -149,7 +149,7 @@ describe("a secret that stays empty", () => {
     await world.clock.advance(LATE_SECONDS);
     expect(warnings(world)).toHaveLength(1);
     expect(warnings(world)[0]).toMatch(
-      /^its secret holds nothing, and the attempt under way since \S+ \S+ UTC has not replaced it$/,
+      /^the rotation's secret is empty, and the attempt under way since \S+ \S+ UTC has not replaced it$/,
     );
     world.thing.fail(undefined);
     expect(await world.ended(LIMIT_SECONDS)).toBe("rotated");
@@ -163,7 +163,7 @@ describe("a secret that stays empty", () => {
     world.world.control.turn("observe");
     await world.clock.advance(LOOK_SECONDS + 1);
     expect(warnings(world)).toEqual([
-      "its secret holds nothing, and the rotation that is due has not begun: the mode is observe",
+      "the rotation's secret is empty, and the rotation that is due has not begun: the mode is observe",
     ]);
     expect(await world.record()).toMatchObject({ nothingSince: expect.any(Date) });
     expect(world.thing.living()).toEqual([]);
@@ -197,7 +197,7 @@ describe("an operator", () => {
     const world = new Rotating(FIRST_VALUES["vault-token"]);
     await dryRun(world.thing.rotation, world.world.ports);
     expect(world.history()).toMatch(
-      /secret rotated holds nothing yet\nwould have made a new one, tested it and made it current in secret rotated$/,
+      /secret rotated holds nothing yet\nwould have created a new credential, tested it and made it current in secret rotated$/,
     );
     expect(world.held()).toBeUndefined();
     expect(world.thing.living()).toEqual([]);
@@ -236,7 +236,9 @@ describe("a first value whose copy can't be written", () => {
     expect(await world.ended(3 * 3_600)).toBe("taken-back");
     expect(world.thing.living()).toEqual([]);
     world.aws.faults.heal();
-    expect((await world.record())?.last?.why).toMatch(/has died before all could be given it$/);
+    expect((await world.record())?.last?.why).toMatch(
+      /became invalid before the rotation finished$/,
+    );
     expect(world.metric(METRICS.rotationTakenBack)).toBe(1);
     await world.clock.until(async () => (await world.record())?.last?.outcome === "rotated", 7_200);
     expect(world.aws.parameters.find("/copy")?.value).toBe(world.aws.secrets.get("rotated").value);
@@ -246,8 +248,7 @@ describe("a first value whose copy can't be written", () => {
 
 describe("what keeps what the one before may do", () => {
   const make: MakeThing = (clock) => ({ ...rotatedConsulToken(clock), first: "" });
-  const COMMAND =
-    /put the first value into it.*aws secretsmanager put-secret-value --secret-id rotated/;
+  const COMMAND = /store a first value.*aws secretsmanager put-secret-value --secret-id rotated/;
 
   it("waits for its first value, and says at once how to put it", async () => {
     const world = new Rotating(make);

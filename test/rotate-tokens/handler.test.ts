@@ -92,7 +92,7 @@ describe("a step of Secrets Manager", () => {
     await step("testSecret");
     expect(await state()).toBeUndefined();
     await expect(world("broken").step("testSecret")).rejects.toThrow(
-      "token: what secret nomad/vault-token holds does not work: GET /v1/sys: 403",
+      "token: the credential in secret nomad/vault-token does not work: GET /v1/sys: 403",
     );
   });
 

@@ -10,7 +10,7 @@ import type {
   Watched,
 } from "../../lambdas/rotate-tokens/ports.ts";
 import { readOnce } from "../../lambdas/rotate-tokens/step.ts";
-import { lookAtAll } from "../../lambdas/rotate-tokens/watch.ts";
+import { runScheduledCheck } from "../../lambdas/rotate-tokens/watch.ts";
 import { AwsModel } from "../../local/aws/model.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { createRotationWorld } from "../helpers/rotation-world.ts";
@@ -46,19 +46,19 @@ function hanging() {
 
 it("a look at many comes to its end though their server hangs, and says what it could not see", async () => {
   const { rotator, asked, seconds, journal, counted } = hanging();
-  await lookAtAll(rotator);
+  await runScheduledCheck(rotator);
   expect(asked.length).toBeLessThan(COUNT / 2);
   expect(seconds).toEqual([expect.closeTo(18, -1)]);
   expect(counted.get(METRICS.rotationUnwatched)).toBe(1);
   const texts = journal.all().map(({ text }) => text);
   expect(texts).toHaveLength(COUNT);
-  expect(texts).toContain("can't see how it stands: no answer within 5 s");
-  expect(texts).toContain("can't see how it stands: no time was left for it");
+  expect(texts).toContain("can't check the rotation's status: no answer within 5 s");
+  expect(texts).toContain("can't check the rotation's status: the scheduled check ran out of time");
 });
 
 it("the next looks begin with those that were not looked at for the longest", async () => {
   const { rotator, asked } = hanging();
-  while (asked.length < COUNT) await lookAtAll(rotator);
+  while (asked.length < COUNT) await runScheduledCheck(rotator);
   expect(new Set(asked.slice(0, COUNT)).size).toBe(COUNT);
 });
 
@@ -74,7 +74,7 @@ it("what nobody rotates has its time, however long the rotations take; a look th
   const { rotator, counted, written } = hanging();
   const ended = async () => ({ expiresAt: new Date(BEGUN_AT) });
   const watched = [watchedOne("a", away), watchedOne("b", ended), watchedOne("c", away)];
-  await lookAtAll({ ...rotator, watched });
+  await runScheduledCheck({ ...rotator, watched });
   expect(counted.get(METRICS.rotationUnwatched)).toBe(1);
   expect(written()?.credentials.map(({ name, state }) => [name, state])).toEqual([
     ["a", "unseen"],
@@ -89,12 +89,12 @@ it("a defect in one look is thrown when all have been looked at, and is told in 
     throw new TypeError("planted");
   };
   const watched = [watchedOne("a", broken), watchedOne("b", async () => ({}))];
-  await expect(lookAtAll({ rotations: [], watched, ports: rotator.ports })).rejects.toThrow(
+  await expect(runScheduledCheck({ rotations: [], watched, ports: rotator.ports })).rejects.toThrow(
     "TypeError: planted",
   );
   expect(seconds).toHaveLength(1);
   expect(written()?.credentials).toMatchObject([
-    { state: "unseen", why: expect.stringMatching(/a defect of Drover's/) },
+    { state: "unseen", why: expect.stringMatching(/a bug in Drover/) },
     { state: "lives" },
   ]);
   expect(JSON.stringify(written())).not.toContain("planted");
@@ -108,10 +108,10 @@ it("what can't be written down is a look that saw nothing; what was seen is told
     },
   };
   const watched = [watchedOne("a", async () => undefined)];
-  await lookAtAll({ rotations: [], watched, ports: { ...rotator.ports, watch } });
+  await runScheduledCheck({ rotations: [], watched, ports: { ...rotator.ports, watch } });
   expect(counted.get(METRICS.rotationUnwatched)).toBe(1);
   expect(told()).toMatchObject([
-    { name: "a", outcome: "expired", why: "its server does not know the JWT of a: put a new one" },
+    { name: "a", outcome: "expired", why: "the server does not know the JWT of a: put a new one" },
   ]);
 });
 

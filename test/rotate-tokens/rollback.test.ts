@@ -37,7 +37,7 @@ it("a rollback waits with an alarm while a server is down, and keeps the credent
   world.broken.add(ids[1]);
   await world.start();
   await world.clock.advance(HOUR / 2);
-  expect((await world.record()).waiting.why).toContain(`${ids[1]} can't take`);
+  expect((await world.record()).waiting.why).toContain(`${ids[1]} failed to load`);
   expect(world.metric(METRICS.rotationHeldUp)).toBeGreaterThan(30);
   expect(world.thing.living()).toHaveLength(2);
 

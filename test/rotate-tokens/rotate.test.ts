@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { Rotation } from "../../core/contracts/config/rotation.ts";
 import { METRICS } from "../../core/contracts/names.ts";
-import { lookAtAll } from "../../lambdas/rotate-tokens/watch.ts";
+import { runScheduledCheck } from "../../lambdas/rotate-tokens/watch.ts";
 import { type RotatingToken, rotatingToken } from "../helpers/rotating.ts";
 
 describe("somebody else who still renews the old token", () => {
@@ -43,7 +43,7 @@ describe("a new token that does not work", () => {
     expect(await world.ended()).toBe("taken-back");
     expect(world.thing.living()).toEqual([before]);
     expect(world.problems).toEqual([]);
-    expect(world.history()).toMatch(/it does not work: .*secret\/data\/other/);
+    expect(world.history()).toMatch(/the new credential does not work: .*secret\/data\/other/);
   });
 
   it("such as one that would die with the login that made it", async () => {
@@ -54,7 +54,7 @@ describe("a new token that does not work", () => {
     });
     await world.start();
     expect(await world.ended()).toBe("taken-back");
-    expect(world.history()).toMatch(/no orphan.*set orphan to true/);
+    expect(world.history()).toMatch(/not an orphan.*set orphan to true/);
     expect(world.thing.living()).toEqual([world.thing.first]);
   });
 });
@@ -139,8 +139,8 @@ describe.each(["observe", "pause"] as const)("in mode %s", (mode) => {
     expect(await world.record()).not.toHaveProperty("attempt");
     expect(world.metric(METRICS.rotationExpiring)).toBeGreaterThan(20);
     const told = world.world.told().map(({ why }) => why);
-    expect(told[0]).toMatch(new RegExp(`^it expires at .*: the mode is ${mode}$`));
-    expect(told.at(-1)).toMatch(/^its server does not know what the secret holds, and/);
+    expect(told[0]).toMatch(new RegExp(`^the credential expires at .*: the mode is ${mode}$`));
+    expect(told.at(-1)).toMatch(/^the server does not know the credential in the secret, and/);
   });
 
   it("it is begun once the mode is act again", async () => {
@@ -177,9 +177,9 @@ it("a rotation that is due and does not begin does not keep anybody from being t
   const ports = { ...world.world.ports, queue: { send: async () => undefined } };
   world.stop();
   await world.clock.advance(2_300);
-  await lookAtAll({ rotations: [rotation], ports });
+  await runScheduledCheck({ rotations: [rotation], ports });
   expect(world.world.told()).toEqual([]);
   await world.clock.advance(250);
-  await lookAtAll({ rotations: [rotation], ports });
+  await runScheduledCheck({ rotations: [rotation], ports });
   expect(world.world.told()[0]?.why).toMatch(/the rotation that is due has not begun$/);
 });

@@ -31,7 +31,9 @@ describe("Vault is in trouble in the middle of a rotation", () => {
     world.thing.vault.tokenRoles.delete("nomad-server");
     await world.start();
     expect(await world.ended(7_200)).toBe("taken-back");
-    expect((await world.record())?.last?.why).toMatch(/^15 times none could be made/);
+    expect((await world.record())?.last?.why).toMatch(
+      /^creating or storing a new credential failed 15 times/,
+    );
   });
 
   it("a standby, says its health with 429, and it forwards: nothing waits", async () => {
@@ -181,7 +183,7 @@ describe("a token that was made and is in nobody's hands", () => {
     expect(world.thing.living()).toContain(stray);
     await world.clock.advance(3_600);
     expect(world.thing.living()).toEqual([world.thing.first]);
-    expect(world.history()).toMatch(/revoked .*, which nothing has referred to for a day/);
+    expect(world.history()).toMatch(/revoked .*, which has been orphaned for a day/);
     expect(world.world.deadLetters.bodies()).toEqual([]);
   });
 

@@ -37,7 +37,7 @@ test("a test path where there is nothing shows nothing", async () => {
   model.secrets.clear();
   expect(await tokens.test(value)).toEqual({
     works: false,
-    why: `GET /v1/${READABLE_PATH}: there is nothing: correct testPath`,
+    why: `GET /v1/${READABLE_PATH}: not found: correct testPath`,
   });
 });
 
@@ -182,7 +182,7 @@ function defect(chain: readonly string[], ca: string, at = LATER) {
 test("a certificate leads to its root over those that come with it", () => {
   expect(defect([between.certificate], root.certificate)).toBeUndefined();
   expect(defect([], between.certificate)).toBeUndefined();
-  const none = "none of the CAs beside it has issued it";
+  const none = "the certificate does not chain to a trusted CA";
   expect(defect([], root.certificate)).toBe(none);
   expect(defect([between.certificate], other.certificate)).toBe(none);
   expect(defect([between.certificate], "")).toBe(none);
@@ -190,7 +190,9 @@ test("a certificate leads to its root over those that come with it", () => {
 
 test("a CA that is over leads nowhere", () => {
   const at = plusSeconds(FROM, 25 * DAY);
-  expect(defect([between.certificate], root.certificate, at)).toMatch(/none of the CAs/);
+  expect(defect([between.certificate], root.certificate, at)).toMatch(
+    /does not chain to a trusted CA/,
+  );
 });
 
 const ATTEMPT = AttemptId.parse("00000000-0000-4000-8000-000000000001");

@@ -67,7 +67,7 @@ describe("what can't be asked", () => {
     expect(world.seen(NOMAD)).toMatchObject({
       state: "unseen",
       why: expect.stringMatching(
-        /^can't see how long the token in secret drover\/nomad-token \(nomad.tokenSecret\) lives: GET \/v1\/acl\/token\/self: no answer/,
+        /^can't check the expiry of the token in secret drover\/nomad-token \(nomad.tokenSecret\): GET \/v1\/acl\/token\/self: no answer/,
       ),
     });
     world.nomad.faults.clear();
@@ -85,7 +85,7 @@ describe("what can't be asked", () => {
     );
     await world.hours(0.9);
     expect(world.seen(NOMAD)?.why).toMatch(/there is no secret drover\/nomad-token/);
-    expect(world.told("consul.tokenSecret")).toMatch(/^the token in secret consul .* ends at/);
+    expect(world.told("consul.tokenSecret")).toMatch(/^the token in secret consul .* expires at/);
     await world.hours(0.2);
     expect(world.seen("consul.tokenSecret")).toMatchObject({ state: "dead" });
     expect(world.metric(METRICS.rotationUnwatched)).toBe(13);
@@ -95,7 +95,7 @@ describe("what can't be asked", () => {
     const { world } = withToken("planted-something");
     await world.hours(0.1);
     expect(world.seen(NOMAD)).toMatchObject({ state: "unseen" });
-    expect(world.seen(NOMAD)?.why).toMatch(/no ACL token's secret id/);
+    expect(world.seen(NOMAD)?.why).toMatch(/not the secret id of an ACL token/);
     expect(world.written()).not.toContain("planted");
   });
 });
@@ -187,7 +187,7 @@ describe("the secret id of a login that nobody rotates", () => {
     expect(world.seen(SECRET_ID)).toMatchObject({ state: "unseen" });
     const why = world.seen(SECRET_ID)?.why ?? "";
     expect(why).toMatch(
-      /^can't see how long the secret id in secret .*\(vault.login.secret\) lives: /,
+      /^can't check the expiry of the secret id in secret .*\(vault.login.secret\): /,
     );
     expect(why).toContain(
       'path "auth/approle/role/drover/secret-id/lookup" { capabilities = ["update"] }',
@@ -267,7 +267,7 @@ it("a configured CA is reported 90 days before its end", async () => {
   await world.hours(1);
   expect(world.seen("nomad.tls.ca")).toMatchObject({ kind: "ca", state: "lives" });
   await world.hours(1);
-  expect(world.told("nomad.tls.ca")).toContain("ends at 2026-04-01");
+  expect(world.told("nomad.tls.ca")).toContain("expires at 2026-04-01");
 });
 
 describe("a client certificate that nobody rotates", () => {
@@ -300,7 +300,7 @@ describe("a client certificate that nobody rotates", () => {
 });
 
 const OR_ROTATE = ", or have it rotated: add it to rotate.of";
-const IS_UNKNOWN = /^its server does not know the .* in secret/;
+const IS_UNKNOWN = /^the server does not know the .* in secret/;
 
 /** Each lives for a day. */
 it.each([
@@ -319,7 +319,7 @@ it.each([
   },
   {
     ...{ name: JWT, kind: "jwt", what: "JWT in secret jwt" },
-    ...{ fix: "", death: /has run out at 2026-01-02 00:00:00 UTC: put a new one/ },
+    ...{ fix: "", death: /expired at 2026-01-02 00:00:00 UTC: put a new one/ },
     make: () => {
       const iat = from.getTime() / 1_000;
       const token = jwtOf({ iat, exp: iat + DAY });
@@ -332,7 +332,7 @@ it.each([
       kind: "client-certificate",
       what: "client certificate in secret certificate",
     },
-    ...{ fix: OR_ROTATE, death: /has run out at 2026-01-02 00:00:00 UTC: put a new one/ },
+    ...{ fix: OR_ROTATE, death: /expired at 2026-01-02 00:00:00 UTC: put a new one/ },
     make: async () => {
       const one = await issueBy(root, NAMES, { from, seconds: DAY });
       return { world: withCertificate(JSON.stringify(one)), first: "PRIVATE KEY" };
@@ -348,7 +348,7 @@ it.each([
     expect(world.told(name)).toBeUndefined();
     await world.hours(0.2);
     const end = "2026-01-02 00:00:00 UTC";
-    const why = `the ${what} (${name}) ends at ${end}, and nothing rotates it: put a new one into the secret${fix}`;
+    const why = `the ${what} (${name}) expires at ${end}, and nothing rotates it: put a new one into the secret${fix}`;
     expect(world.told(name)).toBe(why);
     const life = { createdAt: from, expiresAt: new Date(end) };
     expect(world.seen(name)).toMatchObject({ state: "expiring", why, ...life });

@@ -17,7 +17,7 @@ describe("a machine whose parameter can't be written", () => {
     const handed = world.history().match(/^had a wrapped secret id.*/gm);
     expect(handed).toEqual([`had a wrapped secret id ready under /proxies/vault on ${good}`]);
     expect(world.history()).toMatch(
-      new RegExp(`can't deliver what is current: ${refused} can't be handed it .*AccessDenied`),
+      new RegExp(`can't deliver the current credential: ${refused} got no wrapping .*AccessDenied`),
     );
     // In every look of an hour.
     expect(world.metric(METRICS.rotationUndone)).toBeGreaterThanOrEqual(11);
@@ -37,7 +37,7 @@ describe("a machine whose parameter can't be written", () => {
     await world.start();
     expect(await world.ended(2 * HOUR)).toBe("taken-back");
     expect((await world.record())?.last?.why).toMatch(
-      new RegExp(`^${refused} did not take it within 600 s .*AccessDenied`),
+      new RegExp(`^${refused} did not load the credential within 600 s .*AccessDenied`),
     );
     expect(world.thing.living()).toEqual([world.first]);
     expect(world.problems).toEqual([]);

@@ -79,7 +79,7 @@ describe("a machine", () => {
     await world.start();
     await world.ended();
     expect((await world.record())?.last?.why).toBe(
-      `${lazy} did not take it within 600 s it has not opened its wrapping`,
+      `${lazy} did not load the credential within 600 s the machine has not unwrapped its secret id`,
     );
     await expectAllUse(world.first, world, "taken-back");
   });
@@ -103,7 +103,7 @@ describe("a machine", () => {
     await world.start();
     await world.ended();
     expect((await world.record())?.last?.why).toMatch(
-      new RegExp(`^${robbed} can't take it \\(failed\\) proxy is failed; command `),
+      new RegExp(`^${robbed} failed to load the credential \\(failed\\) proxy is failed; command `),
     );
     await expectAllUse(world.first, world, "taken-back");
   });
@@ -122,7 +122,7 @@ describe("a machine", () => {
     aws.managedNodes.startAgent(robbed);
     await world.clock.until(async () => {
       const { waiting } = (await world.record()) ?? {};
-      return waiting?.why.includes(`${robbed} can't take the new one (failed)`) ?? false;
+      return waiting?.why.includes(`${robbed} failed to load the new credential (failed)`) ?? false;
     }, 1_800);
     expect(world.thing.living()).toContain(world.first);
     await world.ended(7_200);

@@ -70,7 +70,7 @@ describe("Drain Nodes", () => {
     const id = scenario.ask("Drain Nodes", { nodes, for: "10m" });
     expect(await scenario.ended(id)).toMatchObject({
       outcome: "incomplete",
-      why: expect.stringMatching(/^1 of 2 nodes; i-\w+ not begun: the requested time is over/),
+      why: expect.stringMatching(/^1 of 2 nodes; i-\w+ not begun: the request has expired/),
     });
   });
 

@@ -114,7 +114,7 @@ describe("a bad image", () => {
     world.machines.setImage("local-default", { failure: { kind: "no-nomad" } });
     world.aws.autoScaling.setLacksCapacity("local-default", true);
     const run = await world.ended();
-    expect(run.finished?.why).toContain("no healthy replacement has come");
+    expect(run.finished?.why).toContain("no replacement became healthy");
     expect([run.patch?.verdict, world.launches()]).toEqual(["passed", NEW]);
   });
 
@@ -132,7 +132,7 @@ describe("a bad image", () => {
     await world.clock.until(() => world.runsOf()[0]?.patch?.verdict === "passed", 2 * HOUR);
     world.machines.setImage("local-default", broken);
     const run = await world.ended();
-    expect(run.finished?.why).toContain("no healthy replacement has come");
+    expect(run.finished?.why).toContain("no replacement became healthy");
     expect([run.patch?.verdict, world.launches()]).toEqual(["rejected", OLD]);
 
     world.machines.setImage("local-default", image);
@@ -140,7 +140,7 @@ describe("a bad image", () => {
     world.machines.setImage("local-default", broken);
     const { patch, finished } = await world.ended("default", 2);
     expect([patch?.image, patch?.verdict]).toEqual([OLD, undefined]);
-    expect(finished?.why).toContain("no healthy replacement has come");
+    expect(finished?.why).toContain("no replacement became healthy");
   });
 
   it("does not stay in a warm pool", async () => {
@@ -262,7 +262,7 @@ it("attempts that Auto Scaling refuses add only one version to the launch templa
 });
 
 it.each([
-  ["observe", `would have had the group launch ${NEW}`],
+  ["observe", `would have set the group's image to ${NEW}`],
   ["pause", "the mode of the group is pause"],
 ] as const)("in the mode %s nothing changes, and the history says so", async (mode, text) => {
   const world = new Patched({ pools: { default: { patching: between("00:10", "00:40") } } });

@@ -80,7 +80,7 @@ it("a roll keeps a maximum that is raised by hand meanwhile", async () => {
 it("a maximum that jobs have filled is given back when they are gone, and only once", async () => {
   const { world, ended, maximum } = await raised();
   world.run({ id: "late", count: 4 });
-  expect((await ended()).why).toContain("the maximum stays above 3");
+  expect((await ended()).why).toContain("the group's maximum size stays above its original 3");
   expect(maximum()).toBe(4);
   world.cluster.nomad.stopJob("late");
   world.run({ id: "web", count: 8 });

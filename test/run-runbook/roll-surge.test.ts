@@ -163,7 +163,7 @@ it.each([
   world.autoScaling.setLacksCapacity(GROUP, lacksCapacity);
   expect(await world.ended(world.roll())).toMatchObject({
     outcome: "stopped",
-    why: expect.stringContaining("no healthy replacement has come"),
+    why: expect.stringContaining("no replacement became healthy"),
   });
   await world.clock.advance(600);
   expect(world.state()).toMatchObject({ ...whole(2), old: 2 });
@@ -219,7 +219,7 @@ it("moves the services of a surplus node to new nodes", async () => {
 it("keeps a surplus node whose services fit only on an old node", async () => {
   const { world, why, isOnOldNode } = await withBusySurplus({ instances: 1 });
   expect(isOnOldNode).toEqual([false]);
-  expect(why).toMatch(/the size stays raised by 1: i-\w+ .*wiki/);
+  expect(why).toMatch(/the group's size stays raised by 1: i-\w+ .*wiki/);
   expect(world.state()).toMatchObject({ ...whole(2), old: 1 });
 });
 
@@ -264,7 +264,7 @@ it("says so if no new node can be removed", async () => {
   }
   await world.clock.advance(30);
   world.ask("Stop Run", { run: id });
-  expect((await world.ended(id))?.why).toMatch(/the size stays raised by 1: i-\w+ .*on-i-/);
+  expect((await world.ended(id))?.why).toMatch(/the group's size stays raised by 1: i-\w+ .*on-i-/);
   await world.clock.advance(600);
   expect(world.state()).toMatchObject(whole(3));
   expect(world.witness.drainsBegun.size).toBe(1);

@@ -84,7 +84,7 @@ it("loses one instance to an image that does not work, and goes on when it is re
   const id = scenario.ask("Roll Group", { group: GROUP });
   expect(await scenario.ended(id, 7_200)).toMatchObject({
     outcome: "stopped",
-    why: expect.stringContaining("no healthy replacement has come"),
+    why: expect.stringContaining("no replacement became healthy"),
   });
   await scenario.clock.advance(7_200);
   expect(left(scenario)).toHaveLength(2);
@@ -149,7 +149,7 @@ describe("does not begin with more nodes", () => {
     const id = scenario.ask("Roll Group", { group: GROUP, within: "10m", settle: "5m" });
     expect(await scenario.ended(id)).toMatchObject({
       outcome: "stopped",
-      why: expect.stringContaining("it was to end by"),
+      why: expect.stringContaining("the run reached its time limit at"),
     });
     await scenario.clock.advance(3_600);
     expect(left(scenario)).toHaveLength(1);

@@ -144,7 +144,10 @@ it("stops when a new node has taken nothing for a reason that Drover can't see",
   expect(world.launched).toBe(2);
   expect(world.size()).toBe(0);
   expect(world.waiting).toMatchObject([
-    { nodeHelps: "no", detail: `group ${GROUP}: its newest node has taken none of it` },
+    {
+      nodeHelps: "no",
+      detail: `group ${GROUP}: Nomad placed none of these allocations on the group's newest node`,
+    },
   ]);
 });
 
@@ -272,7 +275,9 @@ it("tries another group when EC2 has no instances for the first, and takes its r
   await world.until(() => world.count("web") === 12, 600);
   await world.clock.advance(240);
   expect([world.size(), world.size("on-demand")]).toEqual([1, 2]);
-  expect(world.decisions("did").join()).toContain("Auto Scaling gets no instances for it");
+  expect(world.decisions("did").join()).toContain(
+    "Auto Scaling can't launch the group's instances",
+  );
 });
 
 it("does not expect a dynamic host volume on a new node", async () => {

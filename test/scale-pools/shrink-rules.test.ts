@@ -134,15 +134,15 @@ test.each([
       group: { desiredCapacity: 3 },
     },
   ],
-  ["can't judge constraint", pair({ jobs: [where("regexp", "r.")], rack: "r2" })],
+  ["can't evaluate constraint", pair({ jobs: [where("regexp", "r.")], rack: "r2" })],
   ["CSI volume vol is in a", pair([registered("single-node-writer", "a")], {}, PLUGIN_IN_B)],
-  ["can't judge CSI volume vol", pair([csi("single-node-writer")])],
+  ["can't evaluate CSI volume vol", pair([csi("single-node-writer")])],
   [
     "(distinct_property",
     { nodes: [{ jobs: [perRack], rack: "r2" }, [pin], { jobs: [perRack], eligible: false }] },
   ],
   [
-    "can't judge distinct_property",
+    "can't evaluate distinct_property",
     pair({ jobs: [where("distinct_property", "1", { NodePool: "all" })], rack: "r2" }),
   ],
   [
@@ -159,7 +159,7 @@ test.each([
   ["it is at its minimum of 2", pair([], { group: { minSize: 2 } })],
   ["it is at its minimum of 1", pair([], { group: { minSize: 1, desiredCapacity: 1 } })],
   ["capacity.shrink is never", pair([], { policies: capacity({ shrink: "never" }) })],
-  ["not a number of instances", pair([], { group: { hasWeights: true } })],
+  ["weighted units, not instances", pair([], { group: { hasWeights: true } })],
   ["Drover is paused", pair([], { mode: "pause" })],
   ["waits for capacity", pair([], { waiting: [job("new", { Count: 20 })] })],
   ["lacks read-job in ops", pair([], { nomad: { hiddenNamespaces: async () => "ops" } })],

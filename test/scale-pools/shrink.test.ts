@@ -212,7 +212,7 @@ it("keeps a node that gets a batch job just before it is made ineligible", async
     scalePorts: (ports) => ({ ...ports, hints: { ...ports.hints, send: send(ports.hints) } }),
   });
   expect(await world.finished()).toBe("cancelled");
-  expect((await world.history()).at(-1)).toContain("job late has come to the node");
+  expect((await world.history()).at(-1)).toContain("Nomad has placed job late on the node");
   expect(world.node()?.eligible).toBe(true);
   await world.until(() => world.members().length === 0);
   expect(world.count("late", "complete")).toBe(1);
@@ -276,7 +276,7 @@ it("refuses a pool for ingress that could shrink to zero", () => {
   const { cluster } = file as { cluster: { pools: { name: string }[] } };
   const ingress = cluster.pools.find(({ name }) => name === "ingress") ?? expect.fail();
   Object.assign(ingress, { minSize: 0, capacity: {}, scaling: undefined });
-  expect(() => parseWritten(file, "production.yaml")).toThrow("would shrink to zero");
+  expect(() => parseWritten(file, "production.yaml")).toThrow("could shrink to zero");
 });
 
 it("lowers the size only once if Auto Scaling is slow to show it", async () => {

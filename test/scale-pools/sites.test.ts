@@ -39,7 +39,9 @@ it("after a cut, replicas return one at a time, once the site has been well for 
   });
   await world.clock.advance(590);
   expect(world.places()).toEqual([0, 4]);
-  expect(world.decisions().join()).toContain("could move to berlin, which has not been well");
+  expect(world.decisions().join()).toContain(
+    "could move to berlin, which is paused or has not been stable",
+  );
   await world.clock.advance(300);
   expect([world.places(), fewest]).toEqual([[4, 0], 3]);
   expect(moves(world)[0]).toBe("moved a replica of web (group g) from AWS to berlin");

@@ -271,7 +271,7 @@ it("a job that has left its kept volume is reported", async () => {
     await clock.advance(180);
   }
   expect(outcomes.filter(({ outcome }) => outcome === "reported")).toMatchObject([
-    { nodeId: id, why: expect.stringContaining("without the kept volume") },
+    { nodeId: id, why: expect.stringContaining("without this node's kept volume") },
   ]);
 });
 

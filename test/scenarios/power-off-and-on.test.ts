@@ -21,7 +21,7 @@ it("gives a node work again whose instance was stopped and runs again", async ()
   await powerOffAndOn(scenario);
   expect(scenario.node()?.eligible).toBe(true);
   expect(await scenario.history()).toContainEqual(
-    expect.stringContaining("stopped, and runs again"),
+    expect.stringContaining("stopped, and is running again"),
   );
   expect((await scenario.record())?.finished?.outcome).toBe("cancelled");
 });

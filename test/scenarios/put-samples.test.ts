@@ -116,11 +116,11 @@ describe("a sample that is put about an instance of which AWS says the same", ()
 
 /** What AWS says nothing of, what the work ends as, and why; undefined: there is none. */
 const DISBELIEVED: readonly [string, HealOptions, string | undefined, RegExp][] = [
-  ["spot-interruption.json", {}, "cancelled", /it is no Spot instance/],
-  ["rebalance.json", REPLACING, "cancelled", /it is no Spot instance/],
+  ["spot-interruption.json", {}, "cancelled", /the instance is not a Spot instance/],
+  ["rebalance.json", REPLACING, "cancelled", /the instance is not a Spot instance/],
   ["rebalance.json", SPOT, "ignored", /the group's policy is to ignore that/],
   ["state-change.json", {}, "cancelled", /Auto Scaling says InService/],
-  ["health.json", {}, "cancelled", /EC2 has nothing scheduled for it/],
+  ["health.json", {}, "cancelled", /EC2 has no scheduled event for the instance/],
   ["status-alarm.json", {}, "recovered", /nothing is wrong with the node/],
   ["command-result.json", {}, undefined, /^$/],
 ];

@@ -123,7 +123,7 @@ describe("more clients than one on the attacker's machine", () => {
     await world.clock.advance(1_200);
     expect(world.members().toSorted()).toEqual(world.instances.toSorted());
     expect((await world.record())?.waiting?.detail).toMatch(
-      /^4 of 10 nodes, and at most 2 may be; the breaker tries/,
+      /^4 of 10 nodes; the limit is 2; the breaker lets one node through/,
     );
   });
 

@@ -15,7 +15,7 @@ const restarts = (world: Servers) =>
     .filter(({ parameters }) => parameters.Action[0] === "restart")
     .map(({ instanceId, parameters }) => `${instanceId} ${parameters.Units}`);
 const orders = (world: Servers) =>
-  world.history().filter((line) => line.endsWith("told Auto Scaling to replace it"));
+  world.history().filter((line) => line.endsWith("told Auto Scaling to replace the server"));
 
 /** The doctor's lines that are not `ok`. */
 async function complaints(world: Servers, now = world.clock.now()): Promise<string[]> {
@@ -171,7 +171,7 @@ describe("a server that does not work", () => {
     await world.clock.until(() => world.members().length === 4, 300);
     world.servers.fullDisks.clear();
     await world.clock.advance(15);
-    expect(world.history(old[0])).toContain("told Auto Scaling to keep it");
+    expect(world.history(old[0])).toContain("told Auto Scaling to keep the server");
   });
 
   it("is kept only once when its disk hovers at the limit", async () => {
@@ -184,7 +184,7 @@ describe("a server that does not work", () => {
       await world.clock.advance(15);
       if (count === 1) await world.settle();
     }
-    expect(world.history(id).filter((line) => line.endsWith("to keep it"))).toHaveLength(1);
+    expect(world.history(id).filter((line) => line.endsWith("to keep the server"))).toHaveLength(1);
     await expectReplaced(world, [id], 600);
   });
 

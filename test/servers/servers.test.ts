@@ -201,7 +201,7 @@ describe("a server that dies", () => {
     await world.clock.until(() => world.servers.rafts.nomad.peers.size === 2, 600);
     world.aws.ec2.terminate(id);
     await world.settle();
-    expect(world.history().join()).toContain("the servers that it was to join are gone");
+    expect(world.history().join()).toContain("the servers that it was meant to join are gone");
   });
 });
 
@@ -245,7 +245,7 @@ describe("a server that Auto Scaling ends", () => {
     await world.clock.advance(300);
     const record = world.record(id);
     expect(record && Object.values(statusRow(record, world.clock.now())).join(" | ")).toMatch(
-      /local-servers \| drain-server .* none \| it needs 3 other healthy servers, and there are 2/,
+      /local-servers \| drain-server .* none \| the server can't leave until 3 other servers are healthy \(now 2\)/,
     );
     release(world, other);
     await world.settle();
@@ -409,7 +409,7 @@ describe("Roll Group", () => {
     await world.clock.advance(10);
     world.ask("Stop Run", { run: "roll" });
     await world.settle();
-    expect(world.history().join()).toContain("told Auto Scaling to keep it");
+    expect(world.history().join()).toContain("told Auto Scaling to keep the server");
     expect(world.members()).toEqual(old);
   });
 
@@ -418,7 +418,7 @@ describe("Roll Group", () => {
     const old = world.members();
     world.roll({ id: "roll", dryRun: true });
     await world.settle();
-    expect(world.history().join()).toContain("would have told Auto Scaling to replace it");
+    expect(world.history().join()).toContain("would have told Auto Scaling to replace the server");
     expect(world.members()).toEqual(old);
   });
 });

@@ -39,7 +39,7 @@ export function failReads(world: World, pattern: string): () => void {
   const failing = new RegExp(`^nomad[.]${pattern}$`);
   return between(world, async (carryOut, name) => {
     if (!failing.test(name)) return carryOut();
-    throw new PortError("nomad", "unavailable", `${name}: no whole answer within 5 s`);
+    throw new PortError("nomad", "unavailable", `${name}: no complete response within 5 s`);
   });
 }
 

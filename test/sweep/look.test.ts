@@ -56,14 +56,14 @@ it("a source has ten seconds, and no more than is left for all of them", async (
   expect(wasRead).toBe(false);
   expect(counted).toEqual([METRICS.sweepBlind]);
   expect(warned.join()).toContain("a request for the third failed");
-  expect(warned.join()).toContain("no time was left");
+  expect(warned.join()).toContain("the sweep ran out of time");
 });
 
 it("what takes too long is not waited for", async () => {
   const { promise } = Promise.withResolvers<never>();
   const error = await within(promise, 0.01).catch((reason: unknown) => reason);
   expect(error).toBeInstanceOf(PortError);
-  expect(error).toMatchObject({ kind: "unavailable", message: "it took longer than 0.01 s" });
+  expect(error).toMatchObject({ kind: "unavailable", message: "timed out after 0.01 s" });
   expect(await within(Promise.resolve("here"), 60)).toBe("here");
 });
 

@@ -76,7 +76,7 @@ it("an edit of the setting does not excuse a node that had moved before", async 
 it("the first sweep cordons no group whose nodes differ already, and says so", async () => {
   const { after, history } = await start("shop", "older");
   expect(await after(2)).toEqual(QUIET);
-  expect(history()).toEqual([expect.stringContaining("may keep its nodes in older")]);
+  expect(history()).toEqual([expect.stringContaining("its existing nodes may stay in older")]);
 });
 
 it("a sweep that sees no member of a group forgets nothing about it", async () => {

@@ -224,7 +224,7 @@ export const JoinPolicy = z.strictObject({
   warmUpSeconds: seconds(0, 3_600)
     .default(0)
     .describe(
-      "How long an instance is held on its way into a [warm pool](../tasks/join.md#warm-pools), so that its user data can finish.",
+      "How long an instance is held on its way into a [warm pool](../reference/join-rules.md#warm-pools), so that its user data can finish.",
     ),
   nodePool: Text.default("default").describe(
     "The expected node pool. It also decides which groups share a [disruption budget and circuit breaker](../tasks/heal.md#the-replacement).",
@@ -241,7 +241,7 @@ export const JoinPolicy = z.strictObject({
     .array(Text)
     .optional()
     .describe(
-      "The task drivers that have to be healthy, such as `[docker]`, for [joining and healing](../tasks/heal.md#every-status-of-a-nomad-node). Without the list, those that Nomad detects.",
+      "The task drivers that have to be healthy, such as `[docker]`, for [joining and healing](../reference/healing-rules.md#every-status-of-a-nomad-node). Without the list, those that Nomad detects.",
     ),
   smokeJob: z
     .strictObject({

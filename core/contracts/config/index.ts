@@ -162,7 +162,7 @@ const Fields = z.strictObject({
     "What Consul's catalog holds of [nodes outside Auto Scaling](events.md#nodes-outside-auto-scaling).",
   ),
   rotate: Rotate.optional().describe(
-    "What is [rotated](../tasks/rotate.md). Even an empty section enables [warnings](../tasks/rotate.md#expiry-watch) before Drover's own credentials expire.",
+    "What is [rotated](../tasks/rotate.md). Even an empty section enables [warnings](../reference/rotation-rules.md#expiry-watch) before Drover's own credentials expire.",
   ),
   groups: z
     .array(Group)

@@ -33,7 +33,7 @@ export const Triggers = z
     error: "two have the same name",
   })
   .default([])
-  .describe("[Events that start a runbook](../tasks/runbooks.md#from-any-other-event).");
+  .describe("[Events that start a runbook](../tasks/runbook-triggers.md#from-any-other-event).");
 
 /** A placeholder for the operators' role, until the user names the real role. It deploys, but synthesis warns about it. */
 export function placeholderOperator(account: string): string {

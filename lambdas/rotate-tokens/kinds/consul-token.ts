@@ -93,7 +93,7 @@ async function refuseIfItRegisters(asOld: ApiHttp): Promise<void> {
     throw new PortError(
       "consul",
       "invalid",
-      `${why}. ${fix}: docs/tasks/rotate.md, "Consul agents"`,
+      `${why}. ${fix}: docs/reference/rotation-rules.md, "Consul agents"`,
     );
   }
 }

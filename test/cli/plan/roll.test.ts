@@ -96,7 +96,7 @@ it("deploy --roll ends if run-runbook fails during a roll, and the next attempt 
   const { faults } = account.aws;
   account.clock.in(300, () => faults.deny("dynamodb:PutItem"));
   expect(await deploy(account)).toMatchObject({
-    ...failure("run-runbook has not worked on run roll-group-"),
+    ...failure("run-runbook has made no progress on run roll-group-"),
     done: ["snapshot", ...UP_TO_SERVERS],
   });
 
@@ -113,8 +113,8 @@ it("no command waits for ever for functions that have died", async () => {
   account.clock.in(0.5, () => void account.stop());
   expect(
     await account.drover("run", "roll-group", POOL, "--instances", "all", "--dry-run"),
-  ).toMatchObject(failure("run-runbook has not worked"));
-  expect(await deploy(account)).toMatchObject(failure("nobody has taken up"));
+  ).toMatchObject(failure("run-runbook has made no progress"));
+  expect(await deploy(account)).toMatchObject(failure("Drover has not picked up"));
   account.table.put({
     pk: ROTATIONS_PARTITION,
     sk: "token",
@@ -123,7 +123,7 @@ it("no command waits for ever for functions that have died", async () => {
     version: 1,
   });
   expect(await account.drover("rotate", "token", "--follow")).toMatchObject(
-    failure("rotate-tokens has not worked"),
+    failure("rotate-tokens has made no progress"),
   );
 });
 

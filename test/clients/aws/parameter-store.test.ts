@@ -109,7 +109,7 @@ describe.each(WAYS)("introductions, %s", (way) => {
     role.overwrite(REPORT, "<<rubbish>>");
     const reports = await Promise.all([port.report(NODE), port.report(OTHER)]);
     expect(reports).toEqual([undefined, undefined]);
-    expect(warnings).toEqual([expect.stringContaining(`${REPORT} is no report`)]);
+    expect(warnings).toEqual([expect.stringContaining(`${REPORT} is not a valid report`)]);
     expect(warnings.join()).not.toContain("rubbish");
   });
 
@@ -249,7 +249,9 @@ describe("a mirror of a secret", () => {
     parameters.put({ name: PARAMETER, value: "none yet", type: "String" });
     await expect(port.put(PARAMETER, VALUE)).rejects.toMatchObject({
       kind: "invalid",
-      message: expect.stringMatching(/^parameter \/nomad\/vault-token is no SecureString: delete/),
+      message: expect.stringMatching(
+        /^parameter \/nomad\/vault-token is not a SecureString: delete/,
+      ),
     });
     expect(parameters.get(PARAMETER).value).toBe("none yet");
   });

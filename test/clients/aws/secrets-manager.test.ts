@@ -184,7 +184,7 @@ describe("the text of a secret", () => {
       const { port } = await start(text);
       const failure = await port.value(SECRET, FIRST).catch((error: unknown) => error);
       expect(failure).toMatchObject({ name: "PortError", kind: "invalid" });
-      expect(String(failure)).toContain(`secret ${SECRET} must hold a text, or a JSON object`);
+      expect(String(failure)).toContain(`secret ${SECRET} must hold plain text, or a JSON object`);
       expect(String(failure)).not.toContain("s3cr3t");
     },
   );
@@ -197,7 +197,9 @@ describe("what goes wrong with a secret", () => {
     const again = port.putPending(SECRET, NEXT, { token: "s3cr3t-other" });
     await expect(again).rejects.toMatchObject({
       kind: "invalid",
-      message: expect.stringMatching(/secret nomad\/vault-token .* has another value already/),
+      message: expect.stringMatching(
+        /secret nomad\/vault-token .* already exists with another value/,
+      ),
     });
     await expect(again).rejects.not.toThrow(/s3cr3t/);
     expect(await port.value(SECRET, NEXT)).toEqual(VALUE);

@@ -249,7 +249,7 @@ describe("trying again", () => {
     );
     await expect(nomad.node(NODE_ID)).rejects.toMatchObject({
       kind: "unavailable",
-      message: expect.stringContaining("no whole answer within 0.2 s"),
+      message: expect.stringContaining("no complete response within 0.2 s"),
     });
   });
 });

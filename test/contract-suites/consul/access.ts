@@ -243,7 +243,7 @@ export function consulAgentTokenContract(cluster: () => ConsulCluster): void {
 
     test("is not, when its servers don't know the token", async () => {
       const answer = await given.set(AGENT_ID, await agents("agent"), { token: UNKNOWN });
-      expect(answer).toEqual({ output: "the servers it reaches don't know the token" });
+      expect(answer).toEqual({ output: "the agent's servers don't know the token" });
     });
 
     test("is by those that may write agents alone", async () => {

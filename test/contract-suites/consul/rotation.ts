@@ -131,7 +131,7 @@ export function consulAclTokenContract(cluster: () => ConsulCluster): void {
       ).rejects.toMatchObject({
         system: "consul",
         kind: "invalid",
-        message: expect.stringContaining("put one into it that lives"),
+        message: expect.stringContaining("store a valid token in the secret"),
       });
       const attempt = newAttempt();
       await expect(kind.mint(attempt, {}, await kind.choose?.(attempt))).rejects.toMatchObject({
@@ -257,7 +257,7 @@ export function consulGossipContract(cluster: () => ConsulCluster): void {
       expect(await kind.identify(value)).toBeUndefined();
       expect(await kind.test(value)).toMatchObject({
         works: false,
-        why: expect.stringContaining("members of the LAN of dc1 lack it"),
+        why: expect.stringContaining("members of the LAN of dc1 lack the key"),
       });
 
       await done(() => kind.introduce?.(value));
@@ -269,7 +269,7 @@ export function consulGossipContract(cluster: () => ConsulCluster): void {
       await expect(kind.revoke(old)).rejects.toMatchObject({
         system: "consul",
         kind: "invalid",
-        message: expect.stringContaining("members of the LAN of dc1 encrypt with it"),
+        message: expect.stringContaining("members of the LAN of dc1 encrypt with the key"),
       });
       expect(await kind.lookUp(old)).toEqual({ accessor: old });
 

@@ -125,7 +125,7 @@ export function nomadAclTokenContract(cluster: () => Cluster): void {
       await expect(unsaved.mint(newAttempt(), { token: UNKNOWN })).rejects.toMatchObject({
         system: "nomad",
         kind: "invalid",
-        message: expect.stringContaining("put one into it that lives"),
+        message: expect.stringContaining("store a valid token in the secret"),
       });
       const noToken = { kind: "invalid", message: expect.stringContaining("no field token") };
       await expect(kind.mint(newAttempt(), {})).rejects.toMatchObject(noToken);
@@ -190,7 +190,7 @@ export function nomadKeysContract(cluster: () => Cluster): void {
       expect(await kind.identify(value)).toBeUndefined();
       expect(await kind.test(value)).toMatchObject({
         works: false,
-        why: expect.stringContaining("1 of 1 members of Nomad's servers lack it"),
+        why: expect.stringContaining("1 of 1 members of Nomad's servers lack the key"),
       });
 
       expect(await kind.introduce?.(value)).toBeUndefined();
@@ -297,7 +297,7 @@ export function nomadVariableContract(cluster: () => Cluster): void {
       );
       const error: unknown = await late.put(PLACE, { token: "s3cr3t-3" }).catch((error) => error);
       expect(error).toMatchObject({ name: "PortError", system: "nomad", kind: "unavailable" });
-      expect(`${error}`).toContain("somebody else has written it");
+      expect(`${error}`).toContain("somebody else has changed the variable");
       expect(`${error}`).not.toContain("s3cr3t");
       expect((await asOperator()).Items).toEqual(others);
       meanwhile = async () => undefined;

@@ -95,7 +95,7 @@ export function vaultCertificateRotationContract(server: () => VaultServer): voi
       await kind.revoke(old.accessor);
       expect(await kind.lookUp(old.accessor)).toBeUndefined();
       expect(await kind.identify(old.value)).toBeUndefined();
-      expect(await failing(kind, old.value)).toContain("it is revoked");
+      expect(await failing(kind, old.value)).toContain("the certificate is revoked");
       expect(await kind.test(current.value)).toEqual({ works: true });
     });
 
@@ -129,7 +129,7 @@ export function vaultCertificateRotationContract(server: () => VaultServer): voi
       expect(await kind.test(before.value)).toEqual({ works: true });
       expect(await kind.test(after.value)).toEqual({ works: true });
       const mixed = { ...after.value, ca: before.value.ca ?? "" };
-      expect(await failing(kind, mixed)).toBe("none of the CAs beside it has issued it");
+      expect(await failing(kind, mixed)).toBe("the certificate does not chain to a trusted CA");
       await server().revokeFormerIssuers();
       expect(caOf((await mint(kind)).value)).toHaveLength(1);
     });
@@ -139,16 +139,20 @@ export function vaultCertificateRotationContract(server: () => VaultServer): voi
       const [one, other] = [await mint(kind), await mint(kind)];
       const { privateKey = "" } = other.value;
       expect(await failing(kind, { ...one.value, privateKey })).toBe(
-        "the private key is not that of the certificate",
+        "the private key does not match the certificate",
       );
       const names = { commonName: "c.nomad", altNames: ["d.nomad"], ipSans: ["10.0.0.1", "::1"] };
       expect(await failing(certificateKind(server(), names), one.value)).toBe(
-        "it is not for c.nomad, d.nomad, 10.0.0.1, ::1",
+        "the certificate does not cover c.nomad, d.nomad, 10.0.0.1, ::1",
       );
     });
 
     test.each([
-      ["short", { maxTtlSeconds: 60 }, /^it ends after 90 s, before the next one is in use/],
+      [
+        "short",
+        { maxTtlSeconds: 60 },
+        /^the credential expires after 90 s, before its replacement is in use/,
+      ],
       ["forgetful", { isForgetful: true }, /^pki\/roles\/forgetful: .* set no_store to false$/],
       ["leased", { isLeased: true }, /^pki\/roles\/leased: .* set generate_lease to false$/],
     ])("of a role that is %s fails its test", async (role, settings, why) => {
@@ -185,7 +189,7 @@ export function vaultCertificateRotationContract(server: () => VaultServer): voi
         message: expect.stringContaining("unknown role: none"),
       });
       const { value } = await mint(certificateKind(server()));
-      expect(await failing(none, value)).toBe("pki/roles/none: it is not there: make it");
+      expect(await failing(none, value)).toBe("pki/roles/none: the role does not exist: create it");
       await server().addCertificateRole("mute", { ...FIT, allowedUriSans: [] });
       const mute = certificateKind(server(), { role: "mute", who: "everything" });
       await expect(mint(mute)).rejects.toMatchObject({

@@ -109,7 +109,9 @@ export function vaultSecretIdRotationContract(server: () => VaultServer): void {
       const kind = secretIdKind(server(), { ttlSeconds: 180 * DAY, everySeconds: 90 * DAY });
       const made = await make(kind);
       expect(made.lifeSeconds).toBe(32 * DAY);
-      const why = expect.stringMatching(/^it ends after 2764800 s.*max_lease_ttl be longer$/);
+      const why = expect.stringMatching(
+        /^the credential expires after 2764800 s.*raise secret_id_ttl .*max_lease_ttl$/,
+      );
       expect(await kind.test(made.value)).toEqual({ works: false, why });
     });
 

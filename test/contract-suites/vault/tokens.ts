@@ -99,7 +99,7 @@ export function vaultTokenRotationContract(server: () => VaultServer): void {
     expect(await kind.identify(minted.value)).toMatchObject({ accessor: minted.accessor });
     expect(await kind.test(minted.value)).toEqual({
       works: false,
-      why: "auth/token/roles/going: it is not there: make it",
+      why: "auth/token/roles/going: the role does not exist: create it",
     });
   });
 
@@ -284,19 +284,19 @@ export function vaultTokenTestContract(server: () => VaultServer): void {
     });
 
     test.each<[string, Partial<TokenRole>, string]>([
-      ["is no orphan", { isOrphan: false }, "is no orphan"],
+      ["is no orphan", { isOrphan: false }, "is not an orphan"],
       ["is not periodic", { periodSeconds: 0 }, "set token_period"],
       ["can't be renewed", { isRenewable: false }, "set renewable to true"],
       ["is for a number of uses", { numUses: 5 }, "set token_num_uses to 0"],
       [
         "ends before the next one is in use, however often it is renewed",
         { explicitMaxSeconds: 7 * 86_400 },
-        "ends after 604800 s.*set token_explicit_max_ttl",
+        "expires after 604800 s.*set token_explicit_max_ttl",
       ],
       [
         "Drover can't try out, since it is bound to other addresses",
         { boundCidrs: ["10.9.9.0/24"] },
-        "token_bound_cidrs allows 10.9.9.0/24 alone",
+        "token_bound_cidrs allows only 10.9.9.0/24",
       ],
       ["may do what Drover may", { allowedPolicies: [] }, "set allowed_policies"],
     ])("fails for one that %s, and says how to mend its role", async (_, unfit, fix) => {
@@ -316,7 +316,7 @@ export function vaultTokenTestContract(server: () => VaultServer): void {
       });
       expect(await tokenKind(server(), { role: "gone" }, session).test(minted.value)).toMatchObject(
         {
-          why: "auth/token/roles/gone: it is not there: make it",
+          why: "auth/token/roles/gone: the role does not exist: create it",
         },
       );
     });

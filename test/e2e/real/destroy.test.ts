@@ -246,7 +246,7 @@ describe("a cluster's data", () => {
     await snapshot("locked", "COMPLIANCE", "2100-01-01");
     const { code, stdout } = await destroyer("cluster", "locked")("--confirm", "locked", ...ALL);
 
-    const lock = "locked-snapshots: locked in the mode compliance until 2100-01-01";
+    const lock = "locked-snapshots: locked in compliance mode until 2100-01-01";
     expect(stdout).toMatch(new RegExp(`for good:.*${lock}.*still costs money:.*${lock}`, "s"));
     expect(code).toBe(0);
     expect(await gone()).toEqual(made.filter((each) => !/^(bucket|key|secret) /.test(each)));

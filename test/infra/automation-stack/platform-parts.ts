@@ -147,7 +147,7 @@ describe("the parts of the platform", () => {
 
   it.each([
     [{ storage: { pool: "berlin" } }, "storage.pool: must be a node pool in AWS: default"],
-    [{ clientSecurityGroupIds: [] }, "storage.efs has to admit the clients"],
+    [{ clientSecurityGroupIds: [] }, "storage.efs needs the clients' security groups"],
     [{ jobRoles: [{ job: "*" }] }, "jobRoles.0.job: must be letters"],
     [
       { sites: [{ name: "a", cidr: "192.0.2.0/24", vpn: "203.0.113.7" }] },
