@@ -16,15 +16,18 @@ import { inProgress, MAX_CHECKED } from "./window.ts";
 
 const POLL_SECONDS = 10;
 
-/** Checked in each pass, since a deployment can restore the group's minimum or `capacity`. */
+/** Checked in each pass, since a deployment can restore the group's minimum size or its `capacity` setting. */
 export function refuseEmptying(roll: Roll): RunResult | undefined {
   const group = findGroup(roll);
   if (!group) return finish("refused", `Auto Scaling has no group ${roll.groupName}`);
-  const why = whyNot(roll, group.minSize);
+  const why = whyNotEmptiable(roll, group.minSize);
   return why ? refuseOrStop(roll, why) : undefined;
 }
 
-function whyNot({ config, nodes, asked, groupName }: Roll, minSize: number): string | undefined {
+function whyNotEmptiable(
+  { config, nodes, asked, groupName }: Roll,
+  minSize: number,
+): string | undefined {
   const configured = config.groups.find(({ name }) => name === groupName);
   const harmed = nodes.find(({ hasHarmed }) => hasHarmed);
   if (harmed) return `${harmed.nodeId} ${harmed.state}`;
@@ -37,7 +40,9 @@ function whyNot({ config, nodes, asked, groupName }: Roll, minSize: number): str
   );
 }
 
-/** Drains as many nodes as the disruption budget allows, and has each terminated with a decrement. */
+/**
+ * Drains as many nodes as the disruption budget allows, and terminates each with a decrement of the desired capacity.
+ */
 export function beginEmptying(roll: Roll): RunResult | undefined {
   const { asked, policies, record } = roll;
   const left = pendingMembers(roll);

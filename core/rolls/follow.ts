@@ -11,7 +11,7 @@ import { effectsOf, statesOf } from "./outcome.ts";
 import type { Roll, RunResult } from "./roll.ts";
 import type { RunRecord } from "./view.ts";
 
-/** The servers have a flow of their own. */
+/** The flow and the action that the run requests for its nodes. Requests for servers go to drain-server. */
 export function asksOf(run: RunRecord, config: Config): Asks {
   const asks = runbookOf(run.runbook)?.asks as Asks;
   return isServersGroup(config, groupOfRun(run) ?? "") ? { ...asks, flow: "drain-server" } : asks;
@@ -29,10 +29,10 @@ export function followNodes(roll: Roll): undefined {
   repeatRequests(roll, nodes);
 }
 
-/** Replace Nodes asks for its nodes only when their replacements have joined. */
+/** Whether a Replace Nodes run has yet to request its drains. It does that only after the replacements have joined. */
 export function isPreparing({ runbook, known, nodes = [] }: RunRecord): boolean {
-  const isUnasked = nodes.some(({ attempt, isOver }) => !attempt && !isOver);
-  return runbook === "Replace Nodes" && known !== undefined && isUnasked;
+  const hasUnrequested = nodes.some(({ attempt, isOver }) => !attempt && !isOver);
+  return runbook === "Replace Nodes" && known !== undefined && hasUnrequested;
 }
 
 export function followAll(roll: Roll, nodes: readonly RunNode[]): RunNode[] {
@@ -56,7 +56,7 @@ export function repeatRequests(roll: Roll, nodes: readonly RunNode[]): void {
 /** How many nodes the progress of a run names. */
 const MAX_SHOWN = 3;
 
-/** @returns undefined if the work on all nodes is over. The pause grows from 3 s to a minute. */
+/** Waits for the run's nodes, with a backoff from 3 s to a minute. @returns undefined once all have finished. */
 export function awaitNodes({ record, nodes, now }: Roll): Again | undefined {
   const open = nodes.filter(({ isOver }) => !isOver);
   if (open.length === 0) return undefined;

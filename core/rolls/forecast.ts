@@ -18,16 +18,17 @@ export function forecastOf(roll: Roll, id: InstanceId): "blocked" | "idle" | "mo
     const { disruption: policy } = roll.policies;
     const isAccepted = (job: JobRef): boolean =>
       isDowntimeTolerated(job) || isAmong(job, roll.asked.acceptDowntime ?? []);
-    const held = roll.read("inventory").get(id) ?? [];
-    if (stakeOf(held, { policy, isAccepted, isDrained: true }).kind === "data") return "blocked";
+    const localData = roll.read("inventory").get(id) ?? [];
+    if (stakeOf(localData, { policy, isAccepted, isDrained: true }).kind === "data")
+      return "blocked";
     const [node] = roll.readEach("nomadNode", [id]);
     const [allocations = []] = roll.readEach("allocations", [id]);
     const services = allocations.filter((each) => each.jobType === "service" && isLive(each));
-    const isBlocked = services.some((own) => {
-      const replicas = services.filter((each) => isSameGroup(each, own));
-      const move = forecastMove(own.outline, replicas.length, policy);
-      const pin = pinOf(own.outline, node && { nodeId: node.id, nodeName: node.name });
-      return !isAccepted(own) && (pin || (move.how === "blocked" && needsChange(move)));
+    const isBlocked = services.some((allocation) => {
+      const replicas = services.filter((each) => isSameGroup(each, allocation));
+      const move = forecastMove(allocation.outline, replicas.length, policy);
+      const pin = pinOf(allocation.outline, node && { nodeId: node.id, nodeName: node.name });
+      return !isAccepted(allocation) && (pin || (move.how === "blocked" && needsChange(move)));
     });
     if (isBlocked) return "blocked";
     return services.length > 0 && node?.status === "ready" ? "moves" : "idle";

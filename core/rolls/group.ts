@@ -8,20 +8,20 @@ import type { GroupToRoll } from "./view.ts";
 /** The run's group, with the instances to remove as `outdated`. Undefined if the group does not exist. */
 export function findGroup(roll: Roll): GroupToRoll | undefined {
   const { runbook, patch } = roll.record;
-  if (patch) return toPatch(roll);
+  if (patch) return findGroupToPatch(roll);
   if (runbook !== "Empty Group") return roll.read("group");
   const group = roll.read("size");
   const outdated = new Set(group?.members.map(({ instanceId }) => instanceId));
   return group && { ...group, outdated, leftOver: [] };
 }
 
-/** `findGroup` for the steps that run after an unknown group has been refused. */
+/** Like `findGroup`, for the steps that run after the check that the group exists. */
 export function groupOf(roll: Roll): GroupToRoll {
   return findGroup(roll) as GroupToRoll;
 }
 
 /** The group as patching sees it. A machine is outdated if it is too old, or has another image than the run's. */
-function toPatch(roll: Roll): GroupToRoll | undefined {
+function findGroupToPatch(roll: Roll): GroupToRoll | undefined {
   const { config, record } = roll;
   const patched = patchedGroups(config).find(({ name }) => name === roll.groupName);
   const fleet = patched && roll.read("fleet");

@@ -9,10 +9,10 @@ import { PortError } from "../engine/ports/index.ts";
 import { awaitNodes } from "./follow.ts";
 import { findGroup } from "./group.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
-import { replacementsOf, restartWaits } from "./slots.ts";
+import { replacementsOf, resetJoinTimeouts } from "./slots.ts";
 import type { RunRecord } from "./view.ts";
 
-/* The steps that stop a roll, or keep it from going on. */
+/* The steps that stop a roll, or make it wait. */
 
 const POLL_SECONDS = 60;
 
@@ -75,8 +75,8 @@ export function stopIfLateAfterTrial(roll: Roll): RunResult | undefined {
 }
 
 /**
- * Whether an image's trial is in progress. A trial continues after the maintenance window, or no image could pass in a short
- * one.
+ * Whether an image's trial is in progress. A trial continues after the maintenance window has closed. Otherwise no
+ * image could pass in a short window.
  */
 export function isOnTrial(roll: Roll): boolean {
   const { patch } = roll.record;
@@ -88,7 +88,7 @@ export function isOnTrial(roll: Roll): boolean {
   return patch?.image !== undefined && !patch.verdict && isUnderWay;
 }
 
-/** How often the new nodes are judged while no node is about to begin. */
+/** How often the tasks on the new nodes are checked. They are also checked before each drain is requested. */
 const WATCH_SECONDS = 15;
 
 /** Whether the tasks on the new nodes are due to be read again. */
@@ -138,13 +138,13 @@ export function awaitServer(roll: Roll): RunResult | undefined {
 }
 
 export function awaitMode(roll: Roll): RunResult | undefined {
-  const why = whyHeld(roll);
+  const why = describeModeHold(roll);
   if (!why) return undefined;
-  restartWaits(roll);
+  resetJoinTimeouts(roll);
   return again(POLL_SECONDS, why);
 }
 
-export function whyHeld(roll: Roll): string | undefined {
+export function describeModeHold(roll: Roll): string | undefined {
   const mode = roll.asked.dryRun ? "act" : roll.read("mode");
   return mode === "act" ? undefined : `the mode of the group is ${mode}`;
 }
@@ -160,7 +160,10 @@ export function awaitSystemUpdates(roll: Roll): RunResult | undefined {
   return hold && (hold.hasFailed ? roll.stop(hold.why) : again(WATCH_SECONDS, hold.why));
 }
 
-/** An attached cluster may deny run-runbook access. The roll then sees no system jobs, and relies on the drains' own check. */
+/**
+ * An attached cluster may deny the run-runbook function access to its jobs. The roll then sees no system jobs, and
+ * relies on the drains' own check.
+ */
 export function systemJobsOf(roll: Roll): readonly SystemJob[] {
   const jobs = roll.isServers ? [] : orError(() => roll.read("systemJobs"));
   if (!(jobs instanceof PortError)) return jobs;
@@ -168,14 +171,17 @@ export function systemJobsOf(roll: Roll): readonly SystemJob[] {
   throw jobs;
 }
 
-/** Checked before each drain, since a deployment can change the versions. */
+/**
+ * Ends the run if new instances would install versions that the cluster does not allow. Checked before each drain,
+ * since a deployment can change the versions.
+ */
 export function refuseVersions(roll: Roll): RunResult | undefined {
   const refusal = orError(() => roll.read("versions"));
   if (!(refusal instanceof PortError)) return refusal ? refuseOrStop(roll, refusal) : undefined;
   const why = `the servers' versions can't be read: ${refusal.message}`;
   if (refusal.kind === "unavailable" || refusal.kind === "throttled")
     return again(POLL_SECONDS, why);
-  // An existing Vault may not know this function's role.
+  // A Vault that Drover did not create may have no login for this function's IAM role, so the roll continues.
   roll.notes.push(why);
   return undefined;
 }

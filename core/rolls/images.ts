@@ -56,7 +56,10 @@ export class PatchState {
     return withVerdict(this.ownRuns, image, "passed").length > 0;
   }
 
-  /** Whether the group may try the newest image. An empty group can't run a trial, so the image must have passed elsewhere. */
+  /**
+   * Whether the group may try the newest image. If the group has `testers`, the image must have passed its trial in one
+   * of those groups. An empty group can't run a trial, so the image must have passed in some other group.
+   */
   get mayTryNewest(): boolean {
     const { testers } = this.group;
     const passed = withVerdict(this.#runs, this.fleet.newest, "passed");

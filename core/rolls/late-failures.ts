@@ -23,8 +23,8 @@ export interface Incident {
 /** If a service has had an incident on the old nodes within this time, its incidents are not blamed on the image. */
 const KNOWN_FLAKY_SECONDS = 86_400;
 /** If the service's incidents on the old nodes are older than that, it takes this many on new nodes to blame the image. */
-const REPEATED = 3;
-const TOGETHER_SECONDS = 30;
+const MIN_REPEATED_INCIDENTS = 3;
+const SIMULTANEOUS_SECONDS = 30;
 
 /**
  * The incidents on new nodes that count against their image.
@@ -52,9 +52,9 @@ export function lateFailuresOf(
     );
     const alike = onNew.filter(({ version }) => version === incident.of.version);
     if (alike.some((each) => hasOutlasted(each, incident, now))) return false;
-    const isCompared = onOld.some(({ state }) => state === "live");
+    const hasLiveOnOldNodes = onOld.some(({ state }) => state === "live");
     const others = incidents.filter(({ of }) => alike.includes(of));
-    if (!isCompared && others.some((other) => hasCommonCause(incident, other))) return false;
+    if (!hasLiveOnOldNodes && others.some((other) => hasCommonCause(incident, other))) return false;
     // Ending a surge raises the job version of the replacement, but not of the allocation that it has replaced.
     const isSameVersion = ({ version, movedTo }: Observed): boolean =>
       version === incident.of.version || alike.some(({ id }) => id === movedTo);
@@ -64,11 +64,11 @@ export function lateFailuresOf(
       ...(each.failure && isSameVersion(each) ? [each.failure] : []),
     ]);
     if (earlier.some(({ at }) => secondsBetween(at, now) < KNOWN_FLAKY_SECONDS)) return false;
-    return earlier.length === 0 || others.length >= REPEATED;
+    return earlier.length === 0 || others.length >= MIN_REPEATED_INCIDENTS;
   });
 }
 
-/** Whether a cause outside the nodes would have shown on the old ones by now. */
+/** Whether the incident is old enough that a cause other than the image would have affected the old nodes too. */
 export function isConfirmed({ at }: Incident, now: Date): boolean {
   return secondsBetween(at, now) >= SAME_TIME_SECONDS;
 }
@@ -96,14 +96,15 @@ export function incidentsOf(of: Observed, now: Date): Incident[] {
 
 /** Whether a replica on another new node has run twice as long without an incident, which rules out the image as the cause. */
 function hasOutlasted(other: Observed, { of, at }: Incident, now: Date): boolean {
-  const isWell = other.state === "live" && works(other, now) && !incidentsOf(other, now).length;
+  const isHealthy = other.state === "live" && works(other, now) && !incidentsOf(other, now).length;
   const seconds = secondsBetween(other.createdAt, now);
-  return isWell && other.nodeId !== of.nodeId && seconds > 2 * secondsBetween(of.createdAt, at);
+  return isHealthy && other.nodeId !== of.nodeId && seconds > 2 * secondsBetween(of.createdAt, at);
 }
 
 /** Replicas of different ages that fail together on two nodes have lost something that they share, such as a database. */
 function hasCommonCause(one: Incident, other: Incident): boolean {
-  const isClose = (a: Date, b: Date): boolean => Math.abs(secondsBetween(a, b)) < TOGETHER_SECONDS;
+  const isClose = (a: Date, b: Date): boolean =>
+    Math.abs(secondsBetween(a, b)) < SIMULTANEOUS_SECONDS;
   const isSameAge = isClose(one.of.createdAt, other.of.createdAt);
   return one.of.nodeId !== other.of.nodeId && isClose(one.at, other.at) && !isSameAge;
 }

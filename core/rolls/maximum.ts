@@ -3,20 +3,23 @@ import type { Surge } from "./roll.ts";
 
 type Maximum = NonNullable<Surge["maximum"]>;
 
-/** Whether the group's maximum is still the one that a roll has raised. Any other is its owner's. */
+/**
+ * Whether the group's maximum is still the one that a roll has raised. Any other value was set by the group's owner.
+ */
 export function isRaisedBy(
   maximum: Maximum | undefined,
   { maxSize, deployedMaxSize }: SizedGroup,
 ): maximum is Maximum {
   if (!maximum || maxSize <= maximum.from || maxSize > maximum.to) return false;
-  // A changed tag means that the owner has deployed a maximum, perhaps the very value that the roll has set. The first
-  // deployment of the tag, which holds the former maximum, changes nothing.
+  // A tag records the deployed maximum. If the tag has changed, the owner has deployed a maximum, perhaps the very
+  // value that the roll has set. The exception is a tag with the maximum from before the roll: that is only the tag's
+  // first deployment.
   return deployedMaxSize === maximum.deployed || deployedMaxSize === maximum.from;
 }
 
 /**
- * Lowers a raised maximum as the group shrinks, but never below its size: Auto Scaling would terminate instances of its own
- * choice.
+ * Lowers a raised maximum as the group shrinks, but never below the desired capacity: Auto Scaling would terminate
+ * instances of its own choice.
  * @returns undefined if the maximum can't be lowered now.
  */
 export function lowerMaximumTo(

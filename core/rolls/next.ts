@@ -70,7 +70,7 @@ const ROLL: readonly RollStep[] = [
   concludeRoll,
 ];
 
-/** A roll of all instances without replacements. */
+/** Empty Group: drains and terminates all instances, and launches no replacements. */
 const EMPTY: readonly RollStep[] = [
   followNodes,
   keepCordon,
@@ -129,7 +129,7 @@ export function nextOf(view: RollView, record: RunRecord, now: Date): Next {
     return { record, actions, notes };
   };
   try {
-    const result = paced(decide(roll), roll);
+    const result = capPollInterval(decide(roll), roll);
     return { ...decided(), result };
   } catch (error) {
     if (error instanceof Unread) return { ...decided(), need: error.need };
@@ -185,7 +185,7 @@ function end(roll: Roll, result: Finish<RunOutcome>): RunResult {
 
 const POLL_SECONDS = 60;
 
-function paced(result: RunResult, { record: { cordon } }: Roll): RunResult {
+function capPollInterval(result: RunResult, { record: { cordon } }: Roll): RunResult {
   if (result.kind === "finish") return result;
   const whileCordoned = cordon?.endedBy ? HOLD_POLL_SECONDS : CORDON_POLL_SECONDS;
   const maxSeconds = cordon ? whileCordoned : POLL_SECONDS;

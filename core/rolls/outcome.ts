@@ -30,7 +30,7 @@ export function statesOf(nodes: readonly RunNode[]): string {
   return byReason(nodes.map((node) => [node.nodeId, describe(node) ?? "asked"]));
 }
 
-/** A node's state, or all that blocks it: each blocker names its job, and the rule that would lift it. */
+/** A node's state, or all its blockers. Each blocker names its job, and the rule that would allow the drain. */
 export function describe({ state, phase, blockers }: RunNode): string | undefined {
   return phase === "blocked" && blockers ? blockers.map(({ why }) => why).join(", and ") : state;
 }

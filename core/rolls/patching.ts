@@ -5,7 +5,7 @@ import { PERSIST_BEFORE_ACTING } from "../contracts/stored/table.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { again, finish } from "../engine/engine.ts";
 import { statusOf } from "../nodes/status.ts";
-import { stopIfLate, whyHeld } from "./guards.ts";
+import { describeModeHold, stopIfLate } from "./guards.ts";
 import { type Machine, PatchState } from "./images.ts";
 import type { Roll, RunResult } from "./roll.ts";
 import type { RunRecord } from "./view.ts";
@@ -17,7 +17,7 @@ import type { RunRecord } from "./view.ts";
 
 const POLL_SECONDS = 60;
 
-/** Undefined if the group is no longer patched. */
+/** Undefined if the group does not exist, or patching is not configured for it. */
 function stateOf(roll: Roll): PatchState | undefined {
   const group = patchedGroups(roll.config).find(({ name }) => name === roll.groupName);
   const fleet = group && roll.read("fleet");
@@ -33,7 +33,9 @@ export function chooseImage(roll: Roll): RunResult | undefined {
     return roll.stop("the group no longer exists, or patching is no longer configured for it");
   if (beganAt) return undefined;
   const { wanted: image, serving, fleet } = state;
-  const why = roll.asked.dryRun ? undefined : (describeRunAhead(roll, state) ?? whyHeld(roll));
+  const why = roll.asked.dryRun
+    ? undefined
+    : (describeRunAhead(roll, state) ?? describeModeHold(roll));
   if (why) return stopIfLate(roll) ?? again(POLL_SECONDS, why);
   if (state.isRejected(fleet.newest))
     roll.notes.push(`the newest image, ${fleet.newest}, was rejected`);
@@ -55,10 +57,15 @@ export function chooseImage(roll: Roll): RunResult | undefined {
   return again(1, PERSIST_BEFORE_ACTING);
 }
 
-/** A trial without a result after this time is waiting for a node, and no longer holds up other groups. */
+/**
+ * A trial without a result after this time is assumed to wait for a blocked node, and stops holding up other groups.
+ */
 const TRIAL_SECONDS = 3_600;
 
-/** The servers go first, and then one group at a time tries an image. A pool with a kept volume waits for its testers. */
+/**
+ * Names the run that this run has to wait for. The servers are patched first, and then one group at a time tries an
+ * image. A pool with a kept volume waits for the trial in its `testers`, the groups that try each image before it.
+ */
 function describeRunAhead(
   roll: Roll,
   { wanted, mayTryNewest, group: { testers = [] } }: PatchState,
@@ -83,7 +90,7 @@ function describeRunAhead(
 
 /** How long Auto Scaling may still return the previous version of the launch template. */
 const STALE_SECONDS = 60;
-const NOT_SHOWN = "Auto Scaling does not report the new launch template version yet";
+const TEMPLATE_NOT_VISIBLE = "Auto Scaling does not report the new launch template version yet";
 
 /** Sets the run's image in the launch template. Stops the run if the image is rejected, or somebody else sets another image. */
 export function keepImage(roll: Roll): RunResult | undefined {
@@ -94,14 +101,15 @@ export function keepImage(roll: Roll): RunResult | undefined {
   const failure = judgeImage(roll, state);
   if (failure || state.isRejected(image)) return roll.stop(failure ?? `${image} was rejected`);
   if (launched === image || (setAt && roll.asked.dryRun)) return undefined;
-  if (setAt && secondsBetween(setAt, roll.now) < STALE_SECONDS) return again(5, NOT_SHOWN);
+  if (setAt && secondsBetween(setAt, roll.now) < STALE_SECONDS)
+    return again(5, TEMPLATE_NOT_VISIBLE);
   if (setAt || launched !== found)
     return roll.stop("somebody else has changed the image of the group");
-  const held = whyHeld(roll);
+  const held = describeModeHold(roll);
   if (held) return stopIfLate(roll) ?? again(POLL_SECONDS, held);
   const text = `set the group's image to ${image} instead of ${launched}`;
   roll.actions.push({ kind: "try-image", image, text });
-  return again(1, NOT_SHOWN);
+  return again(1, TEMPLATE_NOT_VISIBLE);
 }
 
 /** The first machines of a large scale-out are a sufficient sample. */
@@ -119,7 +127,7 @@ function judgeImage(roll: Roll, { fleet }: PatchState): string | undefined {
   const tried = ofImage.filter(({ launchedAt }) => launchedAt >= beganAt);
   const hasStopped = ofImage.some(({ id }) => id === stopped?.failedInstance);
   const cause =
-    whyFailed(roll, verdict ? [] : tried.slice(-MAX_JUDGED)) ?? (hasStopped && stopped?.why);
+    findJoinFailure(roll, verdict ? [] : tried.slice(-MAX_JUDGED)) ?? (hasStopped && stopped?.why);
   if (!cause) return undefined;
   const why = `image ${image} is rejected, since ${cause}`;
   roll.updatePatch({ verdict: "rejected" });
@@ -127,7 +135,7 @@ function judgeImage(roll: Roll, { fleet }: PatchState): string | undefined {
   return why;
 }
 
-function whyFailed(roll: Roll, machines: readonly Machine[]): string | undefined {
+function findJoinFailure(roll: Roll, machines: readonly Machine[]): string | undefined {
   const records = roll.readEach(
     "record",
     machines.map(({ id }) => id),
@@ -154,7 +162,7 @@ export function settleImage(roll: Roll): RunResult | undefined {
   const image = imageProblem ? state.fallback : state.beforeTrial(roll.record);
   const ids = state.rejectedWarm.map(({ id }) => id);
   if (!image && ids.length === 0) return undefined;
-  const held = whyHeld(roll);
+  const held = describeModeHold(roll);
   if (held) return again(POLL_SECONDS, `an image has to be rolled back, but ${held}`);
   const why = `${fleet.launched} ${imageProblem ?? "has not finished its trial"}`;
   const text = `set the group's image to ${image}${image === fleet.newest ? "" : " again"}, since ${why}`;

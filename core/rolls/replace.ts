@@ -7,7 +7,7 @@ import { planCordon } from "./cordon.ts";
 import { idsOf, isPreparing } from "./follow.ts";
 import { forecastOf } from "./forecast.ts";
 import { findGroup, instanceIdsOf, outdatedIn } from "./group.ts";
-import { runAhead, systemJobsOf, whyHeld } from "./guards.ts";
+import { describeModeHold, runAhead, systemJobsOf } from "./guards.ts";
 import { awaitJoins } from "./replacements.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
 import { awaitedOf } from "./slots.ts";
@@ -20,7 +20,10 @@ import { beginNodes } from "./waves.ts";
  * So the run surges and cordons as a roll does. Unlike a roll, it replaces its nodes even if the surge fails.
  */
 
-/** Decides in the run's first pass whether it takes the steps of a roll. The record's `known` marks that. */
+/**
+ * Decides in the run's first pass whether it takes the steps of a roll. If so, it sets `known` in the record, which
+ * selects those steps from then on.
+ */
 export function planReplacing(roll: Roll): RunResult | undefined {
   const { record, nodes } = roll;
   const isFirstPass = !record.waiting && !record.continued && !record.stopped;
@@ -33,12 +36,16 @@ export function planReplacing(roll: Roll): RunResult | undefined {
 
 function isWorthRolling(roll: Roll): boolean {
   const group = findGroup(roll);
-  if (!group || outdatedIn(group).length < 2 || whyHeld(roll)) return false;
-  return toSurge(roll, group) > 0 && !runAhead(roll) && !systemJobsOf(roll).some(isPartlyUpdated);
+  if (!group || outdatedIn(group).length < 2 || describeModeHold(roll)) return false;
+  return (
+    countSurgeNeeded(roll, group) > 0 &&
+    !runAhead(roll) &&
+    !systemJobsOf(roll).some(isPartlyUpdated)
+  );
 }
 
 /** How many of the named nodes are outdated, and have services that can move. */
-function toSurge(roll: Roll, group: GroupToRoll): number {
+function countSurgeNeeded(roll: Roll, group: GroupToRoll): number {
   const named = instanceIdsOf(outdatedIn(group)).filter((id) => roll.node(id));
   return named.filter((id) => forecastOf(roll, id) === "moves").length;
 }
@@ -47,10 +54,11 @@ function toSurge(roll: Roll, group: GroupToRoll): number {
 export function beginNamedNodes(roll: Roll): RunResult | undefined {
   const group = findGroup(roll);
   if (!isPreparing(roll.record)) return undefined;
-  if (group && !whyHeld(roll)) {
+  if (group && !describeModeHold(roll)) {
     const isRaised = roll.surge.added.length > 0;
     const wait =
-      (isRaised ? undefined : raiseSize(roll, toSurge(roll, group))) ?? awaitNewNodes(roll);
+      (isRaised ? undefined : raiseSize(roll, countSurgeNeeded(roll, group))) ??
+      awaitNewNodes(roll);
     if (wait) return wait;
     const current = group.members.some(({ instanceId }) => !group.outdated.has(instanceId));
     if (current && awaitedOf(roll.record).length === 0) planCordon(roll, outdatedIn(group));
@@ -59,7 +67,7 @@ export function beginNamedNodes(roll: Roll): RunResult | undefined {
   return beginNodes(roll, open, toDecrement(roll, open, 0));
 }
 
-/** A replacement that does not come in time is no reason to keep a node that an operator wants gone. */
+/** Waits for the new instances until the join timeout. After that, the named nodes are drained without them. */
 export function awaitNewNodes(roll: Roll): RunResult | undefined {
   const isInTime = awaitedOf(roll.record).some(
     ({ since }) => secondsBetween(since, roll.now) < roll.policies.join.timeoutSeconds,

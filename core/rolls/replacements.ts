@@ -29,7 +29,7 @@ const POLL_SECONDS = { joining: 5, settling: 15 };
 export function trackReplacements(roll: Roll): undefined {
   const group = findGroup(roll);
   if (!group) return;
-  nameReplacements(roll, group);
+  assignReplacements(roll, group);
   const troubles = troublesOf(roll, group);
   updateSlots(roll, ({ replacement }, index) => {
     if (!replacement || replacement.state === "not-needed") return replacement;
@@ -48,10 +48,10 @@ export function stopIfUnhealthy(roll: Roll): RunResult | undefined {
   const limit = roll.policies.join.timeoutSeconds + settleSeconds(roll);
   const troubles = troublesOf(roll, group).filter((each) => each !== undefined);
   const failed = troubles.find(
-    ({ since, isIll }) => (isIll && !isProven) || secondsBetween(since, roll.now) > limit,
+    ({ since, hasFailed }) => (hasFailed && !isProven) || secondsBetween(since, roll.now) > limit,
   );
   if (failed) return roll.stop(`no replacement became healthy: ${failed.why}`, failed.id);
-  return troubles.some(({ isIll }) => isIll) ? awaitJoins(roll) : undefined;
+  return troubles.some(({ hasFailed }) => hasFailed) ? awaitJoins(roll) : undefined;
 }
 
 /** @returns undefined when all replacements are healthy. */
@@ -61,12 +61,12 @@ export function awaitJoins(roll: Roll): Again | undefined {
   return trouble && waitFor(CODES.replacements, POLL_SECONDS.joining, why, trouble.why);
 }
 
-/** How much longer than `settle` a roll waits for the first task on its new nodes to work. */
+/** How long after the request's `settle` time a roll still waits for a task to work on its new nodes. */
 const UNDECIDED_SECONDS = 600;
 
 /**
- * Waits until one healthy replacement, if there is any, has settled, and a task that was placed there works. The first drain
- * does not wait for that, or a short maintenance window would replace no node.
+ * Waits until one healthy replacement, if there is any, has settled, and a task that was placed there works. The first
+ * drain does not wait for that, since otherwise a short maintenance window would replace no node.
  */
 export function awaitTrial(roll: Roll): RunResult | undefined {
   if (!roll.nodes.some(isReplaced) && roll.now < endOf(roll)) return undefined;
@@ -89,7 +89,7 @@ export function awaitTrial(roll: Roll): RunResult | undefined {
 }
 
 /** Auto Scaling does not say which instance replaces which. So any instance that is new since the latest drain began counts. */
-function nameReplacements(roll: Roll, { members, outdated, desiredCapacity }: GroupToRoll): void {
+function assignReplacements(roll: Roll, { members, outdated, desiredCapacity }: GroupToRoll): void {
   const { now, record } = roll;
   // Auto Scaling lists a terminated instance for a while. A group that launches before it terminates keeps an unhealthy
   // instance in service.
@@ -124,10 +124,10 @@ interface Trouble {
   readonly since: Date;
   readonly why: string;
   /** The replacement has failed, and is not just slow. */
-  readonly isIll?: boolean;
+  readonly hasFailed?: boolean;
 }
 
-/** One entry for each slot. */
+/** One entry for each slot of `slotsOf`: undefined if its replacement is healthy, or none is awaited. */
 function troublesOf(roll: Roll, group: GroupToRoll): (Trouble | undefined)[] {
   const slots = slotsOf(roll.record);
   const members = new Map(group.members.map((member) => [member.instanceId, member]));
@@ -158,7 +158,12 @@ function troublesOf(roll: Roll, group: GroupToRoll): (Trouble | undefined)[] {
     if (!isInService(member))
       return { id, since, why: `${id} is ${member.lifecycleState}: ${more}` };
     if (health.get(id) !== "well")
-      return { id, since, why: `${id} is not healthy: ${more}`, isIll: health.get(id) === "ill" };
+      return {
+        id,
+        since,
+        why: `${id} is not healthy: ${more}`,
+        hasFailed: health.get(id) === "ill",
+      };
     const jobs = awaitedJobs[joined.indexOf(id)] ?? [];
     const why = `on ${id}, these system jobs are not healthy: ${listed(jobs)}`;
     return jobs.length > 0 ? { id, since, why } : undefined;
@@ -166,7 +171,7 @@ function troublesOf(roll: Roll, group: GroupToRoll): (Trouble | undefined)[] {
 }
 
 /** The outcomes of a join or a healing that leave the node unhealthy. */
-const UNWELL: ReadonlySet<Outcome> = new Set<Outcome>([
+const UNHEALTHY_OUTCOMES: ReadonlySet<Outcome> = new Set<Outcome>([
   "let-in-unproven",
   "reported",
   "held-off",
@@ -175,7 +180,10 @@ const UNWELL: ReadonlySet<Outcome> = new Set<Outcome>([
 /** Older outcomes are ignored, since the sweep reports a lasting fault again within an hour. */
 const OLD_SECONDS = 7_200;
 
-/** `joining`: the node has not passed its checks yet. `ill`: it has failed them, or is being healed. */
+/**
+ * `well`: the node is healthy. `joining`: it has not passed its checks yet. `ill`: it has failed them, or is being
+ * healed.
+ */
 export function healthOf(record: NodeParts["record"], now: Date): "well" | "joining" | "ill" {
   if (record === "unreadable") return "ill";
   if (!record) return "well";
@@ -186,5 +194,5 @@ export function healthOf(record: NodeParts["record"], now: Date): "well" | "join
   if (activity === "joining") return "joining";
   if (!finished || (flow !== "join-client" && flow !== "heal-node")) return "well";
   const isRecent = secondsBetween(finished.at, now) < OLD_SECONDS;
-  return UNWELL.has(finished.outcome) && isRecent ? "ill" : "well";
+  return UNHEALTHY_OUTCOMES.has(finished.outcome) && isRecent ? "ill" : "well";
 }

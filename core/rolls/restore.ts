@@ -59,9 +59,11 @@ function withdrawIfStuck(node: RunNode, { record, surge, policies, now }: Roll):
   const { nodeId, attempt, isOver, phase, blockers = [] } = node;
   if (!attempt || attempt.withdrawnAt || isOver || phase === "moving" || phase === "empty")
     return node;
-  // Shrinking, too, keeps a current node rather than move its services to outdated nodes.
+  // The drain lacks capacity because the outdated nodes are cordoned. Keep this up-to-date node rather than move its
+  // services to outdated nodes, as scale-in does.
   const isNeeded = record.cordon && lacksCapacity(node) && !surge.maximum;
-  // A replica that fails its checks after Nomad has judged it healthy degrades its service, and the drain waits on that.
+  // A replica that fails its checks after Nomad has judged it healthy degrades its service. That blocks the drain which
+  // is meant to move the replica, so the drain gets more time.
   const isFailing =
     surge.evacuate?.some((id) => id === nodeId) &&
     blockers.every(({ blocker }) => blocker === "degraded");
@@ -73,21 +75,21 @@ function withdrawIfStuck(node: RunNode, { record, surge, policies, now }: Roll):
 /** Restarts the time limit whenever a surge instance has been removed, and while Drover is paused. */
 function trackProgress(roll: Roll): undefined {
   // A drain may lower the size at any moment, so the group is read after the drains.
-  findDraining(roll);
+  waitIfDraining(roll);
   const before = roll.surge.count;
   trackSurge(roll);
   if (roll.surge.count < before || roll.read("mode") === "pause")
     roll.updateSurge({ ending: { ...endingOf(roll), at: roll.now } });
 }
 
-function isDue(roll: Roll): boolean {
+function isRestoreDue(roll: Roll): boolean {
   const { count, evacuate = [] } = roll.surge;
   const isInTime = secondsBetween(endingOf(roll).at, roll.now) <= RESTORE_SECONDS;
   return (count > 0 || evacuate.length > 0) && isInTime;
 }
 
-/** The surplus node that is being removed, or a drain that had begun when the run stopped. */
-function findDraining(roll: Roll): RunResult | undefined {
+/** Waits while a surplus node is being removed, or while a drain that began before the run stopped is in progress. */
+function waitIfDraining(roll: Roll): RunResult | undefined {
   const surplus = surplusOf(roll).find(({ isOver }) => !isOver);
   const state = `${surplus?.nodeId} ${surplus?.state ?? "asked"}`;
   if (surplus) return again(POLL_SECONDS, "the surge instances have to be removed", state);
@@ -108,7 +110,8 @@ function cancelUnlaunchedSurge(roll: Roll): RunResult | undefined {
   if (!group) return undefined;
   const { desiredCapacity: from, minSize, members } = group;
   const to = Math.max(minSize, from - count, members.filter(isInService).length);
-  const isWanted = to < from && isDue(roll) && roll.read("mode") === "act" && !findDraining(roll);
+  const isWanted =
+    to < from && isRestoreDue(roll) && roll.read("mode") === "act" && !waitIfDraining(roll);
   if (!isWanted && !protection) return undefined;
   roll.actions.push({ kind: "lower-size", to: isWanted ? to : undefined });
   return again(
@@ -119,13 +122,13 @@ function cancelUnlaunchedSurge(roll: Roll): RunResult | undefined {
 
 function awaitMode(roll: Roll): RunResult | undefined {
   const mode = roll.read("mode");
-  if (!isDue(roll) || mode === "act") return undefined;
+  if (!isRestoreDue(roll) || mode === "act") return undefined;
   return again(60, `the group's desired capacity has to be restored, but the mode is ${mode}`);
 }
 
 function awaitDrains(roll: Roll): RunResult | undefined {
   const isOpen = surplusOf(roll).some(({ isOver }) => !isOver);
-  return isDue(roll) || isOpen ? findDraining(roll) : undefined;
+  return isRestoreDue(roll) || isOpen ? waitIfDraining(roll) : undefined;
 }
 
 /**
@@ -138,7 +141,7 @@ function removeSurplus(roll: Roll): RunResult | undefined {
   const { count, surplus = [], evacuate = [], avoid = [] } = roll.surge;
   const group = roll.read("size");
   const failures = surplus.filter(({ hasFailed }) => hasFailed).length;
-  if (!group || !isDue(roll) || failures >= MAX_FAILURES) return undefined;
+  if (!group || !isRestoreDue(roll) || failures >= MAX_FAILURES) return undefined;
   const serving = group.members.filter(isInService);
   const untried = (members: readonly GroupMember[]): InstanceId[] =>
     instanceIdsOf(members.filter(({ protectedFromScaleIn }) => !protectedFromScaleIn)).filter(
@@ -159,7 +162,7 @@ function removeSurplus(roll: Roll): RunResult | undefined {
     .filter((id) => removable.includes(id));
   const nodeId =
     untried(serving).find((id) => evacuate.includes(id)) ??
-    candidates.find((id) => !isLeftToShrinking(roll, id));
+    candidates.find((id) => !isLeftToScaleIn(roll, id));
   if (!nodeId) {
     if (candidates.length === 0) return undefined;
     roll.updateSurge({ count: 0 });
@@ -189,12 +192,15 @@ function removeSurplus(roll: Roll): RunResult | undefined {
   return again(2, PERSIST_BEFORE_ACTING);
 }
 
-/** A node whose removal would restart a service is left to shrinking, which limits restarts: the roll has just caused one. */
-function isLeftToShrinking(roll: Roll, id: InstanceId): boolean {
+/**
+ * Whether to leave the node to automatic scale-in, because removing it would restart a service. The roll has just
+ * restarted that service, and scale-in limits how often that happens.
+ */
+function isLeftToScaleIn(roll: Roll, id: InstanceId): boolean {
   return mayStay(roll, id) && wouldRestart(roll, id);
 }
 
-/** Whether shrinking would remove the new node later, and neither the node nor its image is suspect. */
+/** Whether automatic scale-in would remove the new node later, and neither the node nor its image is suspect. */
 function mayStay(roll: Roll, id: InstanceId): boolean {
   const { config, groupName, record, surge } = roll;
   const { shrink = "never" } = config.groups.find(({ name }) => name === groupName)?.capacity ?? {};
@@ -239,8 +245,8 @@ function concludeRestoring(roll: Roll): RunResult {
 
 /** The commands that uncordon the nodes. One request may name at most `runbooks.maxNodes`. */
 function releaseCommand({ config }: Roll, nodes: readonly Steered[]): string {
-  const most = config.runbooks?.maxNodes ?? nodes.length;
-  return [...Map.groupBy(nodes, (_node, index) => Math.floor(index / most)).values()]
+  const maxNodes = config.runbooks?.maxNodes ?? nodes.length;
+  return [...Map.groupBy(nodes, (_node, index) => Math.floor(index / maxNodes)).values()]
     .map(
       (some) =>
         `drover run release-nodes ${some.map(({ nodeId }) => nodeId).join(" ")} --reason "updated"`,

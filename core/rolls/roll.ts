@@ -12,26 +12,28 @@ export type RunOutcome = NonNullable<RunRecord["finished"]>["outcome"];
 export type RunResult = Exclude<Result<RunOutcome>, { kind: "next" }>;
 export type Surge = NonNullable<RunRecord["surge"]>;
 
-/** A change that a pass makes. Each is safe to repeat, and the next pass finds out whether that is necessary. */
+/** A change that a pass makes. Each is idempotent, and the next pass repeats it if it had no effect. */
 export type RollAction =
   /** Sends the nodes' flow the request that the record now holds for them. */
   | { readonly kind: "ask"; readonly nodes: readonly RunNode[] }
-  /** Sets the cordon of the record. */
+  /** Cordons the nodes that the record's `cordon` lists. */
   | { readonly kind: "cordon" }
   | { readonly kind: "uncordon"; readonly why: string }
   | { readonly kind: "raise-maximum" | "lower-maximum"; readonly from: number; readonly to: number }
   | { readonly kind: "raise-size"; readonly from: number; readonly to: number }
   /** Takes the next step of `lowerSize`. */
   | { readonly kind: "lower-size"; readonly to: number | undefined }
-  /** Has the group launch an image. */
+  /** Sets the image in the group's launch template. */
   | { readonly kind: "try-image" | "revert-image"; readonly image: string; readonly text: string }
   /** Terminates instances of the warm pool. */
   | { readonly kind: "terminate"; readonly ids: readonly InstanceId[] };
 
-/** A step of a roll. It reads the view, and changes only the `Roll`. @returns undefined to go on with the next step. */
+/**
+ * A step of a roll. It reads the view, and changes only the `Roll`. @returns undefined to continue with the next step.
+ */
 export type RollStep = (roll: Roll) => RunResult | undefined;
 
-/** A step needs a part that the view lacks. */
+/** Thrown when a step needs a part of the view that has not been read. The pass reads it, and decides again. */
 export class Unread extends Error {
   readonly need: Need;
 
@@ -57,7 +59,10 @@ export class Roll {
     this.now = now;
   }
 
-  /** @throws {Unread} or the `PortError` of the part, here and in `readEach`. */
+  /**
+   * Returns a part of the view. Like `readEach`, it throws `Unread` if the part has not been read yet, and the part's
+   * `PortError` if its read has failed.
+   */
   read<Name extends keyof Parts>(part: Name): Parts[Name] {
     if (!(part in this.#view.parts)) throw new Unread({ part });
     const value: unknown = this.#view.parts[part];

@@ -66,8 +66,8 @@ export function settleSeconds({ asked: { settle } }: Roll): number {
   return settle ? secondsOf(settle) : 0;
 }
 
-/** No instance joins during a pause, so that time does not count against a replacement. */
-export function restartWaits(roll: Roll): void {
+/** Restarts the join timeout of each awaited replacement, since no instance can join while Drover is paused. */
+export function resetJoinTimeouts(roll: Roll): void {
   updateSlots(roll, ({ replacement }) =>
     replacement?.state === "awaited" ? { ...replacement, since: roll.now } : replacement,
   );

@@ -12,9 +12,10 @@ import { replacementsOf } from "./slots.ts";
 import { inProgress, lacksCapacity } from "./window.ts";
 
 /**
- * A roll raises its group's size by the width of its window, so that new nodes join before old ones drain. It adds one more
- * instance for each drain that begins, up to twice that width. The last old nodes are terminated with a decrement, and
- * restore.ts removes any surge that is left at the end.
+ * A roll raises its group's size by the width of its window (the number of nodes that it replaces at a time), so that
+ * new nodes join before old ones drain. It adds one more instance for each drain that begins, up to twice that width.
+ * The last old nodes are terminated with a decrement of the desired capacity, and restore.ts removes any surge that is
+ * left at the end.
  */
 
 /** Updates how much of the surge is left. Any decrease of the group's size counts against the surge, whoever has made it. */
@@ -50,10 +51,10 @@ export function surgeForCapacity(roll: Roll, wanted: number): number {
   const { count, maximum } = roll.surge;
   const open = inProgress(roll);
   const isStuck = open.length > 0 && open.every(lacksCapacity) && !record.cordon;
-  const isStale = replacementsOf(record).some(
+  const hasRecentChange = replacementsOf(record).some(
     ({ since }) => secondsBetween(since, now) < RECHECK_SECONDS,
   );
-  if (!isStuck || isStale || !hasCapacity(roll)) return 0;
+  if (!isStuck || hasRecentChange || !hasCapacity(roll)) return 0;
   const zonal = open.filter(({ blockers }) => blockers?.some(needsVolumeZone));
   if (count > wanted && zonal.length === 0) return 0;
   const group = roll.read("size");
@@ -86,7 +87,8 @@ export function hasCapacity({ config, groupName }: Roll): boolean {
 }
 
 /**
- * Without `capacity`, a surge only serves to give the services a current node. A group with a scaling policy does not surge:
+ * Without `capacity`, a surge only serves to give the services an up-to-date node to move to. A group with a scaling
+ * policy does not surge:
  * the policy would scale in again, and terminate an instance of its own choice.
  */
 function maySurge(roll: Roll): boolean {
@@ -96,7 +98,7 @@ function maySurge(roll: Roll): boolean {
 
 /**
  * Raises the group's size until the surge reaches `wanted`, as far as the maximum allows.
- * @param needed the surge for which the maximum is raised, too.
+ * @param needed the surge that is required even if the group's maximum has to be raised for it.
  * @returns undefined when drains may begin.
  */
 export function raiseSize(roll: Roll, wanted: number, needed = 0): RunResult | undefined {

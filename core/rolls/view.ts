@@ -34,7 +34,7 @@ export type Need =
   | { readonly part: keyof NodeParts; readonly ids: readonly NodeId[] };
 
 export interface Parts {
-  /** Undefined when Auto Scaling has no such group, here and below. */
+  /** `group`, `size` and `fleet` are undefined when Auto Scaling has no such group. */
   readonly group: GroupToRoll | undefined;
   /** The same group with its limits. It is read after the drains, which may lower the size. */
   readonly size: SizedGroup | undefined;
@@ -52,7 +52,7 @@ export interface Parts {
   /** The system jobs of the node pool. */
   readonly systemJobs: readonly SystemJob[];
   readonly tasks: NewTasks;
-  /** Why new instances would break the rule for versions. */
+  /** Why the Nomad, Consul or Vault versions that new instances would install may not join the cluster. */
   readonly versions: string | undefined;
   readonly servers: ServerHealth | undefined;
   readonly inventory: Inventory;

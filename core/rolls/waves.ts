@@ -21,7 +21,7 @@ import {
   isKept,
   isPastTrial,
   isTriedAgain,
-  isTurnOver,
+  mustYieldSlot,
   widthOf,
   windowOf,
 } from "./window.ts";
@@ -43,7 +43,7 @@ export function withdrawBlocked(roll: Roll): RunResult | undefined {
     const { phase, isOver, attempt = { number: 1, at: now, firstAt: now } } = node;
     if (isOver || isReplaced(node) || attempt.withdrawnAt) return node;
     const hasBegun = phase === "moving" || phase === "empty";
-    const isDue = isKept(node, roll) || (areOthersLeft && !hasBegun && isTurnOver(node, roll));
+    const isDue = isKept(node, roll) || (areOthersLeft && !hasBegun && mustYieldSlot(node, roll));
     if (!isDue) return { ...node, attempt };
     const isLast = isKept(node, roll) && attempt.number > 1;
     roll.notes.push(
@@ -57,7 +57,10 @@ export function withdrawBlocked(roll: Roll): RunResult | undefined {
     : undefined;
 }
 
-/** Fills the free slots of the window: checks again, raises the size, cordons the outdated nodes, and asks for drains. */
+/**
+ * Fills the free slots of the window: repeats the guards, raises the size, cordons the outdated nodes, and asks for
+ * drains.
+ */
 export function beginWave(roll: Roll): RunResult | undefined {
   const group = groupOf(roll);
   const left = pendingMembers(roll);
@@ -112,7 +115,9 @@ function mayNextLeave(roll: Roll, left: readonly GroupMember[], free: number): b
   return instanceIdsOf(choose(roll, left, free)).some((id) => forecastOf(roll, id) !== "blocked");
 }
 
-/** Asks for the drains of these nodes. @param decrements those that get no replacement. */
+/**
+ * Asks for the drains of these nodes. @param decrements the nodes whose termination decrements the desired capacity.
+ */
 export function beginNodes(
   roll: Roll,
   ids: readonly NodeId[],
@@ -175,7 +180,9 @@ export function concludeRoll(roll: Roll): RunResult {
   return finish("incomplete", `${count}; skipped: ${skipped}${effects}`);
 }
 
-/** A run can be stopped while Auto Scaling does not answer, and then does not know what has stayed. */
+/**
+ * The instances that are still outdated. Undefined if the group can't be read: a run can be stopped during an outage.
+ */
 export function remainingOutdated(roll: Roll): InstanceId[] | undefined {
   const group = orError(() => findGroup(roll));
   return group && !(group instanceof PortError) ? instanceIdsOf(outdatedIn(group)) : undefined;

@@ -10,9 +10,9 @@ import type { GroupToRoll } from "./view.ts";
  * that is launched for it is healthy, or when the request is withdrawn.
  */
 
-/** Each node of a dry run costs a disruption check. */
+/** How many nodes a dry run checks at a time. Limited, since each costs a disruption check. */
 export const MAX_CHECKED = 100;
-/** A node that a job blocks gives up its first turn after this time. */
+/** On its first attempt, a node whose drain a job blocks gives up its slot after this time. */
 const BLOCKED_SECONDS = 120;
 /** After this time a node that has not begun to drain gives up its slot, whatever blocks it. */
 const TURN_SECONDS = 900;
@@ -37,7 +37,7 @@ export function windowOf(
   return { free: Math.min(left.length, Math.min(width, capacity) - open.length), surge };
 }
 
-/** One node until the trial is over, and then the disruption budget. */
+/** How many nodes the roll replaces at a time: one until the trial has ended, then as many as the budget allows. */
 export function widthOf(roll: Roll, group: GroupToRoll): number {
   if (roll.isServers || !isPastTrial(roll, group)) return 1;
   return nodesOf(roll.policies.budget.pool, group.desiredCapacity - roll.surge.count);
@@ -86,9 +86,9 @@ export function isKept(node: RunNode | undefined, { asked }: Roll): boolean {
 }
 
 /**
- * Whether a withdrawn node gets another attempt. A kept node gets one more after the others, since its job may have changed. So
- * does any node of Empty Group, since a deployment waits for that run. Other nodes are retried for as long as a voluntary drain
- * may wait.
+ * Whether a withdrawn node gets another attempt. A node that is expected to stay (`isKept`) gets one more after the
+ * others, since its job may have changed. So does any node of Empty Group, since a deployment waits for that run. Other
+ * nodes are retried for as long as a voluntary drain may wait.
  */
 export function isTriedAgain(node: RunNode, roll: Roll): boolean {
   const { isOver, attempt } = node;
@@ -100,7 +100,7 @@ export function isTriedAgain(node: RunNode, roll: Roll): boolean {
 }
 
 /** Whether a node that has not begun has to give its slot to another. */
-export function isTurnOver(node: RunNode, roll: Roll): boolean {
+export function mustYieldSlot(node: RunNode, roll: Roll): boolean {
   const { phase, attempt, blockers = [] } = node;
   if (ageOf(node, roll) >= TURN_SECONDS) return true;
   if (phase !== "blocked" || attempt?.number !== 1) return false;

@@ -104,7 +104,7 @@ function mayHaveServed(record: NodeRecord | undefined): boolean {
 }
 
 /** A server may be cut off from the leader without knowing it, so a second is asked. A pass has no time to ask all. */
-const SERVERS_ASKED = 2;
+const MAX_SERVERS_QUERIED = 2;
 
 async function readRaft(
   product: Product,
@@ -116,7 +116,7 @@ async function readRaft(
     .toSorted((a, b) => Number(isTerminating(a)) - Number(isTerminating(b)))
     .flatMap(({ address }) => address ?? []);
   let why = `${TITLES[product]} has no leader`;
-  for (const address of addresses.slice(0, SERVERS_ASKED)) {
+  for (const address of addresses.slice(0, MAX_SERVERS_QUERIED)) {
     const agent = ports.servers.agent(product, address);
     try {
       return { product, agent, peers: await agent.peers() };
@@ -238,15 +238,18 @@ function hasMajority({ servers }: Quorum, raft: Raft, id: string, how: "leaves" 
 }
 
 /** A DNS record to add or to remove. */
-interface NameChange {
+interface DnsRecordChange {
   readonly id: string;
   readonly isAdded: boolean;
   make(): Promise<void>;
 }
 
 /** The record changes that make the servers' DNS name resolve to the working servers. */
-export async function dnsRecordChanges(quorum: Quorum, name: ServersName): Promise<NameChange[]> {
-  const wanted = inName(quorum);
+export async function dnsRecordChanges(
+  quorum: Quorum,
+  name: ServersName,
+): Promise<DnsRecordChange[]> {
+  const wanted = serversForDns(quorum);
   const listed = [...(await name.list()).keys()];
   const added = wanted.flatMap(({ instanceId: id, address }) =>
     address && !listed.includes(id)
@@ -257,10 +260,11 @@ export async function dnsRecordChanges(quorum: Quorum, name: ServersName): Promi
   return [...added, ...removed.map((id) => ({ id, isAdded: false, make: () => name.remove(id) }))];
 }
 
-function inName({ servers, wanted }: Quorum): readonly Server[] {
+function serversForDns({ servers, wanted }: Quorum): readonly Server[] {
   if (wanted === 0) return [];
   const running = trusted(servers).filter(({ address }) => address);
-  // The best servers always stay in DNS: a Vault outage must not hide Nomad, and first-start needs all new servers.
+  // The servers with the most working agents stay in DNS, even if none is fully healthy: a Vault outage must not hide
+  // Nomad. Servers without data all score 0, so all new servers are listed, which first-start needs.
   const score = ({ agents, hasData }: Server) =>
     PRODUCTS.filter((product) => hasData && agents[product] === "works").length;
   const best = running.filter((each) => score(each) === Math.max(...running.map(score)));

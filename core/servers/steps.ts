@@ -69,8 +69,8 @@ export async function removeDeadPeer(pass: ServerPass): Promise<StepResult> {
   const removals = quorumOf(pass).rafts.map(async (raft) => {
     const peer = peerOf(raft, pass.instanceId);
     if (!peer) return;
-    const deed = `removed its raft peer from ${TITLES[raft.product]}`;
-    await actOrJournalFailure(pass, deed, () => raft.agent.removePeer(peer));
+    const description = `removed its raft peer from ${TITLES[raft.product]}`;
+    await actOrJournalFailure(pass, description, () => raft.agent.removePeer(peer));
   });
   await Promise.all(removals);
   return next;
@@ -80,9 +80,9 @@ export async function removeDeadPeer(pass: ServerPass): Promise<StepResult> {
 export function actOrJournalFailure<Answer>(
   pass: ServerPass,
   text: string,
-  deed: () => Promise<"done" | Answer>,
+  action: () => Promise<"done" | Answer>,
 ) {
-  return pass.act(text, deed).catch((error: unknown) => {
+  return pass.act(text, action).catch((error: unknown) => {
     if (!(error instanceof PortError)) throw error;
     pass.saw(error.message);
     return "failed" as const;
@@ -102,8 +102,10 @@ export const updateDnsRecords: ServerStep = {
       // Other servers' records are added first, so that the name always resolves.
       if (id !== pass.instanceId && isAdded && pass.mode === "act") await make();
       if (id !== pass.instanceId) continue;
-      const deed = isAdded ? `added the server to ${host}` : `removed the server from ${host}`;
-      await pass.act(deed, () => make().then(() => "done"));
+      const description = isAdded
+        ? `added the server to ${host}`
+        : `removed the server from ${host}`;
+      await pass.act(description, () => make().then(() => "done"));
     }
     return next;
   },
@@ -128,7 +130,7 @@ export function unconfirmed(pass: ServerPass, outcome: Outcome): StepResult {
 const RETIRE_SECONDS = 90;
 /** If there is still no quorum after this time, the election needs the stopped agents, so Drover starts them again. */
 const START_AGAIN_SECONDS = 20;
-/** The agents that leave by themselves, in this order. */
+/** The agents that have to leave raft themselves, in the order in which they are stopped. */
 const LEAVING = ["nomad", "consul"] as const;
 
 /**
@@ -162,7 +164,7 @@ export async function leaveRaft(pass: ServerPass): Promise<StepResult> {
     return next;
   }
   if (!retiredAt || isLate)
-    await command(pass, "stop", LEAVING, "told its agents to leave and stop");
+    await sendAgentCommand(pass, "stop", LEAVING, "told its agents to leave and stop");
   return wait(pass, "its agents have not left raft yet");
 }
 
@@ -193,17 +195,17 @@ async function startStoppedAgents(pass: ServerPass, stopped: readonly Product[])
   const { servers } = quorumOf(pass);
   const missed = stopped.filter((each) => servers.every(({ agents }) => agents[each] !== "works"));
   if (missed.length === 0) return;
-  await command(pass, "start", missed, `told ${missed.join(" and ")} to start again`);
+  await sendAgentCommand(pass, "start", missed, `told ${missed.join(" and ")} to start again`);
 }
 
-async function command(
+async function sendAgentCommand(
   pass: ServerPass,
   action: "stop" | "start",
   agents: readonly Product[],
-  deed: string,
+  description: string,
 ): Promise<void> {
   noteRetirement(pass);
-  const sent = await pass.act(deed, () =>
+  const sent = await pass.act(description, () =>
     pass.ports.servers.command(pass.instanceId, action, agents),
   );
   if (sent === "unreachable") pass.saw("Systems Manager can't reach the instance");

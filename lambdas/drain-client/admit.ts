@@ -64,16 +64,16 @@ export async function readmit(pass: DrainPass): Promise<StepResult | undefined> 
 }
 
 async function checkAdmission(pass: DrainPass, known?: Obstacle): Promise<StepResult | undefined> {
-  const inCluster = drains(pass.plan)
+  const clusterObstacle = drains(pass.plan)
     ? (known ?? (await obstacleTo(pass, isBreakerRetry(pass))))
     : undefined;
-  if (!inCluster && planSlot(pass)) return again(0, PERSIST_BEFORE_ACTING);
-  // A dry run shows the moves of the services whatever else blocks the node.
+  if (!clusterObstacle && planSlot(pass)) return again(0, PERSIST_BEFORE_ACTING);
+  // A dry run shows how the services would move, even if something else blocks the drain.
   const refusal =
-    inCluster && !pass.isDryRun
+    clusterObstacle && !pass.isDryRun
       ? undefined
       : await takeSlot(pass, (others) => checkServices(pass, others));
-  const obstacle = inCluster ?? refusal;
+  const obstacle = clusterObstacle ?? refusal;
   if (!obstacle) return undefined;
   if (pass.record.progress.admittedAt) {
     // The reset is stored before the cordon is lifted. Otherwise the eligible node would look like an operator's cancellation.
@@ -84,9 +84,10 @@ async function checkAdmission(pass: DrainPass, known?: Obstacle): Promise<StepRe
     };
   }
   // An earlier request may have asked for the cordon, or a roll may still need it.
-  if (inCluster || !(pass.plan.holdUntil || (await isCordonedByRoll(pass)))) await undoCordon(pass);
-  if (inCluster) await releaseSlot.run(pass);
-  return waitFor(pass, obstacle, inCluster ? OBSTACLE_PAUSE_SECONDS : slotPauseSeconds(pass));
+  if (clusterObstacle || !(pass.plan.holdUntil || (await isCordonedByRoll(pass))))
+    await undoCordon(pass);
+  if (clusterObstacle) await releaseSlot.run(pass);
+  return waitFor(pass, obstacle, clusterObstacle ? OBSTACLE_PAUSE_SECONDS : slotPauseSeconds(pass));
 }
 
 /** Whether the circuit breaker has allowed healing's replacement as a retry, although too much of the pool is unhealthy. */
@@ -106,8 +107,8 @@ async function checkServices(pass: DrainPass, others: Neighbours): Promise<Obsta
 }
 
 /**
- * Holds the drain during a system job update. The replacement's join, or the end of a cancelled drain, would advance the
- * update.
+ * Holds the drain during a system job update. Any node that becomes eligible advances such an update: the replacement
+ * when it joins, or this node if its drain is cancelled.
  */
 async function checkSystemUpdates(pass: DrainPass): Promise<Obstacle | undefined> {
   const jobs = systemJobsIn(poolOf(pass), await pass.ports.nomad.systemJobs());
@@ -137,7 +138,10 @@ async function checkOwnServices(
   return checkAvailability(pass, others, { review });
 }
 
-/** Nomad may have placed allocations on the node between the decision to remove it and its cordon. */
+/**
+ * Why a node that scale-in would remove has to stay. Nomad may have placed allocations on it between the decision to
+ * remove it and its cordon.
+ */
 async function whyNeeded(pass: DrainPass): Promise<string | undefined> {
   const { node, policies } = pass;
   if (!node) return "the instance has no Nomad node";

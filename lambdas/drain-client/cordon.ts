@@ -50,8 +50,9 @@ export const findEndingNode: DrainStep = {
   ...findNode,
   async run(pass) {
     const result = await findNode.run(pass);
-    const isRefilled = pass.node?.eligible && pass.record.progress.emptyAt && !isPastHooks(pass);
-    if (isRefilled && pass.mode === "act") reset(pass, "cordoned");
+    const isEligibleAgain =
+      pass.node?.eligible && pass.record.progress.emptyAt && !isPastHooks(pass);
+    if (isEligibleAgain && pass.mode === "act") reset(pass, "cordoned");
     return result;
   },
 };
@@ -137,7 +138,7 @@ export const cordonInBulk: DrainStep = {
     const node = address && (await ports.nomad.findEligible(instanceId, address));
     if (!node) return next;
     rememberNode(pass, { ...node, name: instanceId, status: "ready" });
-    return markIneligible(pass, node.id, AT_ONCE);
+    return markIneligible(pass, node.id, WITHOUT_STORING);
   },
 };
 
@@ -157,26 +158,29 @@ export const cordon: DrainStep = {
 /** Cordons the node of an instance that terminates anyway. There is no time to store the record first. */
 export const cordonEndingNode: DrainStep = {
   ...cordon,
-  run: async (pass) => (await ensureCordon(pass, AT_ONCE)) ?? next,
+  run: async (pass) => (await ensureCordon(pass, WITHOUT_STORING)) ?? next,
 };
 
-interface Terms {
+interface CordonOptions {
   readonly storesFirst: boolean;
 }
 
-const AT_ONCE: Terms = { storesFirst: false };
+const WITHOUT_STORING: CordonOptions = { storesFirst: false };
 
 /** @returns undefined if Nomad shows the node as eligible although it was cordoned. */
-async function ensureCordon(pass: DrainPass, terms: Terms): Promise<StepResult | undefined> {
+async function ensureCordon(
+  pass: DrainPass,
+  options: CordonOptions,
+): Promise<StepResult | undefined> {
   const { node } = pass;
   const { ineligibleAt } = pass.record.progress;
   if (!node || isPastHooks(pass)) return next;
   if (!ineligibleAt) {
-    if (node.eligible) return markIneligible(pass, node.id, terms);
-    if (await wasCordonedByRoll(pass, node)) return markIneligible(pass, node.id, terms, true);
+    if (node.eligible) return markIneligible(pass, node.id, options);
+    if (await wasCordonedByRoll(pass, node)) return markIneligible(pass, node.id, options, true);
     pass.saw("the node was already ineligible");
     advance(pass, { ineligibleAt: pass.now });
-    if (terms.storesFirst && pass.mode === "act") return again(0, PERSIST_BEFORE_ACTING);
+    if (options.storesFirst && pass.mode === "act") return again(0, PERSIST_BEFORE_ACTING);
   }
   if (node.eligible) return undefined;
   const since = ineligibleAt ?? pass.now;
@@ -194,7 +198,10 @@ function yieldToOperator({ record, now }: DrainPass): StepResult {
   return finish("cancelled", `an operator made the node eligible again, ${then}`);
 }
 
-/** The drain takes a roll's cordon over. The roll may also have lifted it since this pass read the node. */
+/**
+ * Whether the node's cordon is a roll's, so that this drain takes it over. A node that is eligible on a second read
+ * counts too: the roll has lifted its cordon since this pass first read the node.
+ */
 async function wasCordonedByRoll(pass: Pass, { id }: NomadNode): Promise<boolean> {
   if (!pass.request?.terminate) return false;
   return (await isCordonedByRoll(pass)) || (await pass.ports.nomad.node(id))?.eligible === true;
@@ -204,7 +211,7 @@ async function wasCordonedByRoll(pass: Pass, { id }: NomadNode): Promise<boolean
 async function markIneligible(
   pass: DrainPass,
   id: NomadNodeId,
-  { storesFirst }: Terms,
+  { storesFirst }: CordonOptions,
   isBatchCordoned = false,
 ): Promise<StepResult> {
   if (pass.mode === "act" && claimOf(pass) === "none") {
@@ -227,7 +234,7 @@ async function markIneligible(
  * placed on the next ones, and before Nomad 1.10.3 parallel drains did not respect `max_parallel`
  * (hashicorp/nomad#25979).
  */
-const PAUSE = { maxSeconds: 3, share: 1 / 40 };
+const DEFAULT_PAUSE = { maxSeconds: 3, share: 1 / 40 };
 /** With thousands of nodes, the last is cordoned after about ten seconds (`npm run bench -- interruptions`). */
 const CROWD_PAUSE = { maxSeconds: 12, share: 1 / 9 };
 const OTHERS_FIRST =
@@ -235,7 +242,7 @@ const OTHERS_FIRST =
 
 /** The pause is at least a second, and no more than a share of the time until the deadline. */
 function pauseSeconds({ record, isCrowded }: Pass, since: Date): number {
-  const { maxSeconds, share } = isCrowded ? CROWD_PAUSE : PAUSE;
+  const { maxSeconds, share } = isCrowded ? CROWD_PAUSE : DEFAULT_PAUSE;
   const seconds = Math.floor(secondsBetween(since, record.deadlineAt) * share);
   return Math.min(maxSeconds, Math.max(1, seconds));
 }

@@ -42,7 +42,7 @@ export const decide: DrainStep = {
     const { group } = pass.record;
     const foreign = explainForeignAccount(pass) ?? (group && explainForeignGroup(pass, group));
     if (foreign) return finish("not-ours", foreign);
-    const early = (group && ignored(pass)) || waitForMode(pass);
+    const early = (group && cancelIfIgnored(pass)) || waitForMode(pass);
     if (early) return early;
     const isWarned = pass.record.intents.some((each) => isCurrentSpotWarning(each, pass.now));
     const seen = await (isWarned ? observeSpotWarning(pass) : observe(pass));
@@ -50,11 +50,11 @@ export const decide: DrainStep = {
     const result = "kind" in seen ? seen : await apply(pass, seen);
     if (result.kind !== "next") return result;
     // Checked again, since the group may be known only now, and has its own policies and possibly its own mode.
-    return ignored(pass) ?? waitForMode(pass) ?? next;
+    return cancelIfIgnored(pass) ?? waitForMode(pass) ?? next;
   },
 };
 
-function ignored(pass: DrainPass): Promise<StepResult> | undefined {
+function cancelIfIgnored(pass: DrainPass): Promise<StepResult> | undefined {
   const { action, intents } = pass.plan;
   if (action !== "ignore" || intents.some(({ reason }) => reason === "left-over")) return undefined;
   return cancel(pass, "ignored", `${intents[0]?.found}: the group's policy is to ignore that`);
@@ -98,18 +98,18 @@ async function observe(pass: DrainPass): Promise<Observation | StepResult> {
   if (member) {
     const foreign = explainForeignGroup(pass, member.group);
     if (foreign) return finish("not-ours", foreign);
-    joinGroup(pass, member);
+    recordGroup(pass, member);
     pass.lifecycle = lifecycle;
   }
   if (isEnding(lifecycle)) {
     pass.instanceEnds = lifecycle.stage === "terminating" && lifecycle.hooks === "passed";
-    const isAsked = pass.record.intents.some(
+    const needsEc2 = pass.record.intents.some(
       (each) => isUnconfirmed(each) && !isAutoScalingIntent(each),
     );
     return readSources(
       pass,
       lifecycle,
-      isAsked ? await compute.instance(pass.instanceId) : undefined,
+      needsEc2 ? await compute.instance(pass.instanceId) : undefined,
     );
   }
   const instance = await compute.instance(pass.instanceId);
@@ -148,10 +148,10 @@ function isUnconfirmed({ reason, confirmed }: Intent): boolean {
 }
 
 /**
- * Stores the group, and applies the group's patience to rebalance recommendations. A recommendation names no group, so it
- * got the default patience if Auto Scaling did not respond when the event arrived.
+ * Stores the group, and recomputes the deadline of rebalance recommendations from the group's `patienceSeconds`. A
+ * recommendation names no group, so it got the default value if Auto Scaling did not respond when the event arrived.
  */
-function joinGroup(pass: Pass, member: GroupInstance): void {
+function recordGroup(pass: Pass, member: GroupInstance): void {
   const { group } = member;
   noteGroup(pass, member);
   const intents = pass.record.intents.map((each) =>
@@ -186,7 +186,10 @@ async function readSources(
   return { lifecycle, instance, scheduledAt, isHealthy, isDrained, isUnneeded: unneeded };
 }
 
-/** EC2 has a status only for running instances. */
+/**
+ * When EC2's next scheduled event starts: null if there is none, undefined if that is unknown. EC2 has a status only
+ * for running instances.
+ */
 async function readSchedule(
   pass: DrainPass,
   instance: Instance | undefined,
@@ -256,7 +259,8 @@ async function apply(pass: DrainPass, seen: Observation): Promise<StepResult> {
   const { record, policies, now, plan } = pass;
   const verdict = verify(record.intents, seen, { policies, progress: record.progress, now });
   const { kept, dropped } = verdict;
-  const refusal = !isEnding(seen.lifecycle) && (await refuse(pass, verdict, seen.lifecycle));
+  const refusal =
+    !isEnding(seen.lifecycle) && (await handleRefutedIntents(pass, verdict, seen.lifecycle));
   if (refusal) return refusal;
   if (pass.isVerified && pass.lifecycle) noteLifecycle(pass, seen.lifecycle.name);
   for (const { intent, why } of kept.length > 0 ? dropped : []) {
@@ -277,8 +281,11 @@ async function apply(pass: DrainPass, seen: Observation): Promise<StepResult> {
   return next;
 }
 
-/** @returns undefined if the operation continues, possibly with fewer intents. */
-async function refuse(
+/**
+ * Handles refuted intents: waits briefly for AWS to confirm a recent event, and cancels the operation if no intent is
+ * left. @returns undefined if the operation continues, possibly with fewer intents.
+ */
+async function handleRefutedIntents(
   pass: DrainPass,
   { kept, dropped }: Verdict,
   lifecycle: Lifecycle,

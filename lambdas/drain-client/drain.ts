@@ -44,7 +44,7 @@ export const drain: DrainStep = {
 async function ensureDrain(pass: DrainPass, node: NomadNode): Promise<StepResult> {
   const { drain, movingSince } = pass.record.progress;
   if (drain) noteMovingSince(pass, node.lastDrain?.startedAt);
-  if (node.drain) return pass.mode === "act" ? adopt(pass, node, node.drain) : next;
+  if (node.drain) return pass.mode === "act" ? adoptRunningDrain(pass, node, node.drain) : next;
   // `movingSince` without `drain` means that Drover has cancelled its previous drain.
   if (drain ?? (!movingSince && isOwnDrain(pass, node))) return handleEndedDrain(pass, node);
   if (!canWait(pass.plan)) return startDrain(pass, node, "drained the node");
@@ -55,7 +55,7 @@ async function ensureDrain(pass: DrainPass, node: NomadNode): Promise<StepResult
 /** A running drain is replaced only if it has to end earlier by more than this. */
 const EARLIER_BY_SECONDS = 5;
 
-async function adopt(
+async function adoptRunningDrain(
   pass: DrainPass,
   node: NomadNode,
   running: DrainStrategy,
@@ -74,7 +74,7 @@ async function adopt(
   if (by === "drover" && running.deadlineNanoseconds === 0 && !isVoluntary) {
     return startDrain(pass, node, "gave the drain a deadline");
   }
-  if (known?.by !== by) remember(pass, node, by, startedAt, known?.forceAt);
+  if (known?.by !== by) recordFoundDrain(pass, node, by, startedAt, known?.forceAt);
   if (by === "operator") return stopInTime(pass, node);
   if (!forceAt || isVoluntary) return next;
   const { deadlineAt } = pass.record;
@@ -85,7 +85,7 @@ async function adopt(
 }
 
 /** Stores a drain that was found in Nomad. @param forceAt Nomad's deadline for Drover's own drain. */
-function remember(
+function recordFoundDrain(
   pass: DrainPass,
   { drain, lastDrain }: NomadNode,
   by: "drover" | "operator",
@@ -95,7 +95,7 @@ function remember(
   const isVoluntary = drain ? drain.deadlineNanoseconds === 0 : pass.plan.class === "voluntary";
   const noDeadline = by === "drover" && isVoluntary;
   const { progress, deadlineAt } = pass.record;
-  const forDeadlineAt = progress.drain ? deadlineAt : earlier(deadlineAt, endOfFullTime(pass));
+  const forDeadlineAt = progress.drain ? deadlineAt : earlier(deadlineAt, endOfFullTimeout(pass));
   noteMovingSince(pass, lastDrain?.startedAt);
   advance(pass, {
     drain: {
@@ -115,7 +115,7 @@ async function handleEndedDrain(pass: DrainPass, node: NomadNode): Promise<StepR
     return finish("cancelled", "an operator cancelled the drain: its instance stays");
   }
   if (!pass.record.progress.drain && node.lastDrain) {
-    remember(pass, node, "drover", node.lastDrain.startedAt);
+    recordFoundDrain(pass, node, "drover", node.lastDrain.startedAt);
   }
   return next;
 }
@@ -221,7 +221,7 @@ async function noteDiskCollection(
   pass.saw(`migrating disks will be lost: ${diskCollection}`);
 }
 
-function endOfFullTime({ now, policy }: Pass): Date {
+function endOfFullTimeout({ now, policy }: Pass): Date {
   return addSeconds(now, policy.timeoutSeconds);
 }
 
@@ -232,19 +232,19 @@ function endOfFullTime({ now, policy }: Pass): Date {
 function drainDeadlineFor(pass: DrainPass, allocations: readonly Allocation[] | undefined): Date {
   const { record, plan, policy, now } = pass;
   const { deadlineAt, progress } = record;
-  if (canWait(plan)) return endOfFullTime(pass);
+  if (canWait(plan)) return endOfFullTimeout(pass);
   const end = pass.isHeldByHooks && progress.hookEndsAt;
   const isLate = beginsLate(now, plan, policy.timeoutSeconds);
   const missing = secondsBetween(drainEndsAt(deadlineAt, now, policy, allocations), now);
   if (progress.drain || !end || !isLate || missing <= 0)
-    return earlier(deadlineAt, endOfFullTime(pass));
+    return earlier(deadlineAt, endOfFullTimeout(pass));
   return earlier(addSeconds(deadlineAt, missing), end);
 }
 
 /**
- * Drains all other Nomad clients that may run on the instance. A client's attributes can be forged, and the tasks of the
- * real client must not be killed. Down clients are skipped: they stop no tasks, and are often the same agent before it lost
- * its state.
+ * Drains all other Nomad clients that claim to run on the instance. A client's attributes can be forged, so Drover
+ * can't tell which is the real one, whose tasks would be killed with the instance. Down clients are skipped: they stop
+ * no tasks, and are often the same agent before it lost its state.
  */
 async function drainOthers(pass: DrainPass, node: NomadNode): Promise<void> {
   const { record, policy, now } = pass;

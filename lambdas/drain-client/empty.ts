@@ -117,8 +117,8 @@ async function checkAllocations(
   if (!isUnreachable && pass.node?.drain && isDrained && !mayEnd) {
     // Nomad stops the system jobs only when the drain ends.
     const isHeldUp = allocations.some((each) => isHung(pass, each) && !isStoppedLast(each));
-    const isOwn = pass.record.progress.drain?.by === "drover";
-    if (isHeldUp && isOwn && pass.node.drain.deadlineNanoseconds >= 0) {
+    const isDroversDrain = pass.record.progress.drain?.by === "drover";
+    if (isHeldUp && isDroversDrain && pass.node.drain.deadlineNanoseconds >= 0) {
       await forceDrain(pass, pass.node, "only hung tasks are left: ended the drain");
       return waitOrGiveUp(pass, STILL_DRAINING);
     }
@@ -166,13 +166,14 @@ function checkLastSeen(pass: DrainPass, allocations: readonly Allocation[]): Ste
       clientStatus !== "complete" &&
       clientStatus !== "failed",
   );
-  if (killed.length > 0) return endedTooEarly(pass, killed.map(({ name }) => name).join(", "));
+  if (killed.length > 0)
+    return recordEndedTooEarly(pass, killed.map(({ name }) => name).join(", "));
   pass.saw("empty: every allocation had stopped");
   advance(pass, { emptyAt: pass.now });
   return next;
 }
 
-function endedTooEarly(pass: DrainPass, why: string): StepResult {
+function recordEndedTooEarly(pass: DrainPass, why: string): StepResult {
   advance(pass, { cutShort: { at: pass.now, why } });
   pass.saw(`the instance ends before its node was known to be empty: ${why}`);
   return next;
@@ -232,12 +233,12 @@ async function endHangingDrain(
 const LOST_GRACE_SECONDS = 60;
 
 // Whether the drain waits for this allocation. An `unknown` allocation is on a disconnected client, may run for as long as
-// its job allows, and is never moved by a drain. If healing has failed, heal-node has already waited for such an
-// allocation.
+// its job allows, and is never moved by a drain. If heal-node has requested the replacement, it has already waited for
+// such an allocation, which then counts as lost.
 function isWaitedFor(allocation: Allocation, { node, policy, now, record }: Pass): boolean {
   const { clientStatus, jobType, changedAt } = allocation;
-  const isUnhealed = record.intents.some(({ reason }) => reason === "replace");
-  const isGivenUp = clientStatus === "lost" || (clientStatus === "unknown" && isUnhealed);
+  const isReplacedByHealing = record.intents.some(({ reason }) => reason === "replace");
+  const isGivenUp = clientStatus === "lost" || (clientStatus === "unknown" && isReplacedByHealing);
   if (clientStatus === "complete" || clientStatus === "failed") return false;
   if (jobType === "system" && policy.ignoreSystemJobs) return false;
   // Nomad can't stop an allocation whose start hangs. No task is running, and the replacement waits until the node is gone.
@@ -277,7 +278,7 @@ function waitOrGiveUp(pass: DrainPass, why: string, detail?: string): StepResult
     giveUp(pass, whole);
     return next;
   }
-  if (pass.instanceEnds) return endedTooEarly(pass, whole);
+  if (pass.instanceEnds) return recordEndedTooEarly(pass, whole);
   return again(pass.policy.pollSeconds, why, detail);
 }
 

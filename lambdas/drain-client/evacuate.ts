@@ -49,7 +49,8 @@ export const supervise: DrainStep = {
       (each) => isRunning(each) && !isStoppedLast(each),
     );
     await noteLostData(pass, node, allocations);
-    // The following steps take over. If Nomad is slow, a pass has no time for both these checks and those steps.
+    // Once the node is empty, `awaitReplacements` makes these checks. If Nomad is slow, a pass has no time to make them
+    // twice.
     if (left.length === 0) return next;
     const open = await checkReplacements(pass, node, allocations);
     if (!Array.isArray(open)) return open;
@@ -92,8 +93,8 @@ export const awaitReplacements: DrainStep = {
 };
 
 /**
- * Watches the moves of a drain with a deadline. An interrupted disk copy is visible only while it happens, and the drain's
- * reason may lapse before the node is empty.
+ * Watches the moves of a drain with a deadline. Lost data has to be recorded during the drain: Nomad shows an
+ * interrupted disk copy only briefly, and the drain may be cancelled before the node is empty.
  */
 export function watchMoves(scope: Exclude<Scope, "all">): DrainStep {
   return {
@@ -116,9 +117,11 @@ export function watchMoves(scope: Exclude<Scope, "all">): DrainStep {
   };
 }
 
-/** How the drains with a deadline differ once their node is empty. */
+/** What a forced, maintenance or repair drain waits for once its node is empty, and which data keeps its instance. */
 export interface DiskTerms {
-  /** With `restarts` the instance also waits for single replicas, so that the outcome has their gaps. */
+  /**
+   * With `restarts`, the drain also waits for single replicas to start elsewhere, so that it can report their downtime.
+   */
   readonly scope: Exclude<Scope, "all">;
   /** Whether a disk copy may extend the wait from the drain's deadline to the plan's. */
   readonly extendsForDisks: boolean;
@@ -155,8 +158,9 @@ export const BEFORE_MAINTENANCE: DiskTerms = {
 };
 
 /**
- * For a failing node, which runs nothing any more and which only Drover terminates. Healing has already waited for a down
- * node, and has checked that any local data belongs to one of several replicas.
+ * For a failing node that heal-node replaces. AWS sets no deadline, so a disk copy may extend the wait. Only a
+ * migrating disk on a reachable node blocks the replacement: heal-node has already waited for a down node, and has
+ * checked that any local data belongs to one of several replicas.
  */
 export const BEFORE_REPAIR: DiskTerms = {
   ...BEFORE_MAINTENANCE,
@@ -289,7 +293,10 @@ function isAwaited(pass: Pass, replacement: Replacement): boolean {
   );
 }
 
-/** Whether this operation has left data of the allocation's job behind, and no request accepts the loss. A later request may. */
+/**
+ * Whether this operation has left data of the allocation's job behind, and no request accepts the loss. Acceptance is
+ * checked anew each time, since a later request may grant it.
+ */
 function isDataLeft(pass: DrainPass, allocation: Allocation): boolean {
   const { harm = [] } = pass.record.progress;
   const isNoted = harm.some(({ kind, job }) => kind === "disk-lost" && job === jobName(allocation));
@@ -372,7 +379,7 @@ function waitForReplacements(pass: Pass, open: readonly Replacement[]): StepResu
       : ["are not healthy yet", open];
   return again(
     pass.policy.pollSeconds,
-    whyUnread(some) ?? `replacements ${what}: ${namesOf(some.map(({ from }) => from))}`,
+    describeUnreadChecks(some) ?? `replacements ${what}: ${namesOf(some.map(({ from }) => from))}`,
   );
 }
 
@@ -383,11 +390,11 @@ function giveUpOn(pass: Pass, replacements: readonly Replacement[], why: string)
       noteHarm(pass, "unhealthy", each.from);
     else noteUnfinished(pass, [each]);
   }
-  const unread = whyUnread(replacements);
+  const unread = describeUnreadChecks(replacements);
   return abort(pass, unread ? `${why}: ${unread}` : why);
 }
 
-function whyUnread(replacements: readonly Replacement[]): string | undefined {
+function describeUnreadChecks(replacements: readonly Replacement[]): string | undefined {
   const unread = replacements.find(({ checksError }) => checksError);
   return (
     unread && `the health checks of ${jobName(unread.from)} can't be read (${unread.checksError})`

@@ -31,7 +31,10 @@ export const awaitSnapshot: Step = {
   },
 };
 
-/** Runs during every wait of the drain, since EC2 may terminate the instance before its node is empty or Nomad responds. */
+/**
+ * Takes a snapshot shortly before a forced drain's deadline. Runs during every wait of the drain, since EC2 may
+ * terminate the instance before its node is empty or Nomad responds.
+ */
 export const snapshotInTime: Step = {
   name: "take a snapshot in time",
   async run(pass) {

@@ -50,7 +50,10 @@ import { advance, DrainPass, type DrainStep, decideEnding, replan, reset } from 
 import { restoreCounts } from "./surge.ts";
 import { awaitTermination, finishAction, holdCordon, reportLeftOver } from "./terminate.ts";
 
-/** Logs the restarted services for the shrinking of pools. Until the operation ends, scale-pools reads them from the record. */
+/**
+ * Logs the restarted services, so that scale-in can limit how often it restarts each. Until the operation ends,
+ * scale-pools reads them from the record.
+ */
 const logRestarts: Step = {
   name: "log the restarts",
   isOptional: true,
@@ -83,7 +86,10 @@ export const drainClient: Flow<DrainPass> = {
 /** Grace period before a drain that can wait is aborted, if it is past its deadline and its calls keep failing. */
 const GRACE_SECONDS = 60;
 
-/** If every pass runs out of time, no pass may reach the step that enforces the deadline, and the node would keep its slot. */
+/**
+ * Aborts an overdue drain whose passes all time out. They might never reach the step that enforces the deadline, and
+ * the node would keep its slot in the disruption budget.
+ */
 const abortIfStuck: DrainStep = {
   name: "check the progress",
   async run(pass) {
@@ -165,11 +171,15 @@ function bind(step: DrainStep, pass: DrainPass): Step {
   return {
     ...step,
     run: async () => wrapUp(pass, await step.run(pass)),
-    onError: (error) => (step.needsNomad ? atDeadline(error, pass) : step.onError?.(error, pass)),
+    onError: (error) =>
+      step.needsNomad ? handleFailedCall(error, pass) : step.onError?.(error, pass),
   };
 }
 
-/** Caps a wait at the plan's escalation. Before a finish, restores the raised counts and adds the harm to jobs to the outcome. */
+/**
+ * Caps a wait at the time when the plan escalates. Before a finish, scales surged task groups back, and adds the harm
+ * to jobs to the outcome.
+ */
 async function wrapUp(pass: DrainPass, result: StepResult): Promise<StepResult> {
   if (result.kind === "next" || pass.isDryRun) return result;
   if (result.kind === "again") {
@@ -217,9 +227,12 @@ function mayStillEvict({ record: { progress, waiting }, plan, allocations }: Dra
  * Handles a failed call, which never counts as a passed check. At the deadline, a drain that can wait is given up and its
  * instance stays. Only a drain with a deadline from AWS continues without the response, and then counts as failed.
  */
-async function atDeadline(error: PortError, pass: DrainPass): Promise<StepResult | undefined> {
-  const isBlind = error.system === "nomad" && !pass.record.progress.arrivedAt;
-  if (isBlind && isRunningOut(pass)) pass.ports.metrics.count(METRICS.endingUndrained);
+async function handleFailedCall(
+  error: PortError,
+  pass: DrainPass,
+): Promise<StepResult | undefined> {
+  const isNomadNeeded = error.system === "nomad" && !pass.record.progress.arrivedAt;
+  if (isNomadNeeded && isRunningOut(pass)) pass.ports.metrics.count(METRICS.endingUndrained);
   if (!pass.pastDeadline) return undefined;
   if (canWait(pass.plan)) {
     if (hasReachedGoal(pass) || pass.secondsWaitedFor(FAILED_CALL) < GRACE_SECONDS)
@@ -229,7 +242,7 @@ async function atDeadline(error: PortError, pass: DrainPass): Promise<StepResult
     return conclude(pass, "held-off", error.message);
   }
   const isOutage = error.kind === "unavailable" || error.kind === "throttled";
-  if (isBlind && isOutage && extendHoldDuringOutage(pass)) return undefined;
+  if (isNomadNeeded && isOutage && extendHoldDuringOutage(pass)) return undefined;
   giveUp(pass, error.message);
   return next;
 }

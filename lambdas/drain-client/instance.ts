@@ -17,7 +17,7 @@ export const followInstance: Step = {
   async run(pass) {
     const { stage, hooks, isWarmed } = pass.lifecycle ?? {};
     if (pass.instanceEnds) return next;
-    if (hooks === "retained") return endRetained(pass);
+    if (hooks === "retained") return handleRetained(pass);
     if (pass.record.intents.some(({ reason }) => reason === "root-volume-hook")) {
       if (stage === "replacing-root-volume")
         return again(5, "the instance's root volume is being replaced");
@@ -31,7 +31,7 @@ export const followInstance: Step = {
 };
 
 /** A retained instance costs money and runs nothing until somebody terminates it. */
-async function endRetained(pass: Pass): Promise<StepResult> {
+async function handleRetained(pass: Pass): Promise<StepResult> {
   const { ports, policies, node, waitingSince = pass.now } = pass;
   const isLost = ({ kind, accepted }: { kind: string; accepted?: boolean }): boolean =>
     kind === "disk-lost" && !accepted;

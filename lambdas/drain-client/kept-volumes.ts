@@ -22,8 +22,10 @@ import {
   noteKeptGroups,
 } from "./state.ts";
 
-// A replica with kept data can't be replaced until its node is replaced. The downtime lasts from the start of the drain
-// until the next instance has joined. So these steps keep the drain short, and follow the replica after the termination.
+// Kept data is data on a pool's kept volume: an EBS volume that outlives its instance, and is attached to the next one.
+// So a replica with kept data can't be replaced until its node is replaced. The downtime lasts from the start of the
+// drain until the next instance has joined. So these steps keep the drain short, and follow the replica after the
+// termination.
 
 const BATCH_PAUSE_SECONDS = 15;
 
@@ -45,7 +47,10 @@ export const awaitBatchJobs: DrainStep = {
   },
 };
 
-/** Stores the task groups with kept data once the drain has begun, since the inventory drops them with the instance. */
+/**
+ * Stores the task groups with kept data once the drain has begun, since the inventory of local data drops them when the
+ * instance is gone.
+ */
 export const rememberKeptGroups: DrainStep = {
   name: "note the kept data",
   isOptional: true,
@@ -83,16 +88,19 @@ export const stopKeptReplicas: DrainStep = {
     if (!node?.drain || !noDeadline || secondsBetween(startedAt, now) < PACING_SECONDS) return next;
     const kept = await readKeptReplicas(pass);
     if (kept.length === 0) return next;
-    const isOthersTurn = (await readAllocations(pass, node.id)).some(
+    const hasOtherAllocations = (await readAllocations(pass, node.id)).some(
       (each) => each.jobType !== "system" && isLive(each) && !kept.includes(each),
     );
-    return isOthersTurn
+    return hasOtherAllocations
       ? next
       : forceDrain(pass, node, "stopped the remaining replicas with kept data");
   },
 };
 
-/** A rejected image costs two launches. The third launch uses the previous image. */
+/**
+ * How many join timeouts to wait for the replacement node. A bad image costs two launches before it is rejected, and
+ * the third launch uses the previous image.
+ */
 const MAX_LAUNCHES = 3;
 const RETURN_PAUSE_SECONDS = 5;
 
@@ -127,12 +135,12 @@ async function followReturns(pass: Pass, groups: readonly KeptGroup[]): Promise<
   // In a cluster that Drover creates, a node has the name of its instance.
   const replacements = pool.members.flatMap(({ instanceId: id }) => (id === pass.nodeId ? [] : id));
   const open: KeptGroup[] = [];
-  for (const each of groups) if (!(await hasEnded(pass, each, replacements))) open.push(each);
+  for (const each of groups) if (!(await followReturn(pass, each, replacements))) open.push(each);
   return open;
 }
 
 /** Notes a task group's downtime and harm. @returns whether the group is back, has failed, or is no longer wanted here. */
-async function hasEnded(
+async function followReturn(
   pass: Pass,
   kept: KeptGroup,
   replacements: readonly string[],

@@ -38,8 +38,11 @@ export const prepare: DrainStep = {
     if (!node || isPrepared(pass)) return next;
     const wait = await awaitCapacity(pass, node);
     if (wait) return waitFor(PREPARING, ...wait);
-    // A node that was added for a surge may have taken a third of the time to boot.
-    const maySurge = isManaged(pass, node) ? hasTimeToPrepare(pass, 1 / 3) : hasTimeToPrepare(pass);
+    // A node that was added for a surge needs time to boot. So where scale-pools adds nodes, only a third of the time
+    // is reserved for the drain, instead of two thirds.
+    const maySurge = isScaledByDrover(pass, node)
+      ? hasTimeToPrepare(pass, 1 / 3)
+      : hasTimeToPrepare(pass);
     const why = maySurge && (await raiseCounts(pass, node));
     return why ? waitFor(PREPARING, pass.policy.pollSeconds, why) : next;
   },
@@ -52,7 +55,7 @@ export const prepare: DrainStep = {
 };
 
 const PREPARING = CODES.preparing;
-/** After a Spot warning, there is only time for another try or two. */
+/** How long failed calls are retried when time is short. A Spot warning leaves time for only one or two retries. */
 const RETRY_SECONDS = 4;
 
 function nodeToPrepare(pass: DrainPass): NomadNode | undefined {
@@ -71,15 +74,15 @@ function isPrepared(pass: DrainPass): boolean {
 
 const CAPACITY_PAUSE_SECONDS = 15;
 /** The time in which a roll usually notices a terminating instance and makes its cordoned nodes eligible. */
-const LIFT_SECONDS = 8;
+const UNCORDON_SECONDS = 8;
 
 /** Maximum number of other leaving nodes for whose allocations capacity is reserved. Each node costs a request. */
 const MAX_NEIGHBOURS = 10;
 
 /**
  * Waits for the nodes that scale-pools adds for this drain. For a single replica or a migrating disk, also waits for other
- * new or cordoned nodes. Otherwise Nomad would stop the allocation without a placement, and a late replacement gets no
- * disk.
+ * new or cordoned nodes. Otherwise Nomad would stop the allocation with nowhere to place it, and Nomad copies no disk
+ * to a replacement that is placed late.
  */
 async function awaitCapacity(
   pass: DrainPass,
@@ -109,7 +112,7 @@ async function awaitCapacity(
       !isInTransition(each),
   );
   // Other leaving nodes may take the capacity that is free now, and Drover can't evaluate every constraint.
-  if (hasCordoned && hasDisk && secondsSpent(pass) < LIFT_SECONDS) {
+  if (hasCordoned && hasDisk && secondsSpent(pass) < UNCORDON_SECONDS) {
     return [1, "a cordoned node may bring capacity for a migrating disk"];
   }
   if (!mayGrow && !hasCordoned && (joined >= desired || !mayWaitLong)) return undefined;
@@ -138,7 +141,7 @@ async function mayGetNodes(pass: DrainPass, node: NomadNode): Promise<boolean> {
   const { ports, record } = pass;
   const hasTimeToStop = secondsLeft(pass) > 2 * secondsToStop(pass);
   if (
-    !isManaged(pass, node) ||
+    !isScaledByDrover(pass, node) ||
     pass.mode !== "act" ||
     !hasTimeToPrepare(pass, 1 / 3) ||
     !hasTimeToStop
@@ -150,7 +153,7 @@ async function mayGetNodes(pass: DrainPass, node: NomadNode): Promise<boolean> {
   return answer?.getsCapacity ?? secondsSpent(pass) < CAPACITY_VALID_SECONDS;
 }
 
-function isManaged({ config }: DrainPass, { nodePool }: NomadNode): boolean {
+function isScaledByDrover({ config }: DrainPass, { nodePool }: NomadNode): boolean {
   return config.groups.some(({ capacity, join }) => capacity && join.nodePool === nodePool);
 }
 
@@ -173,7 +176,7 @@ function secondsToStop({ allocations = [], policy }: DrainPass): number {
   const needed = allocations
     .filter(isRunning)
     .map((each) => each.stopSeconds(policy.maxKillTimeoutSeconds));
-  return Math.max(LIFT_SECONDS, ...needed);
+  return Math.max(UNCORDON_SECONDS, ...needed);
 }
 
 function secondsSpent(pass: DrainPass): number {

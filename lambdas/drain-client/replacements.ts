@@ -39,6 +39,7 @@ export interface Replacement {
   readonly checksError?: string | undefined;
 }
 
+/** Whether the replacement is placed, and its migrating disk has not arrived yet. */
 export function isFetching({ needsDisk, from, state }: Replacement): boolean {
   return needsDisk && from.nextId !== undefined && state !== "without-disk";
 }
@@ -52,7 +53,10 @@ export function hasMoved({ record }: Pass, allocation: Allocation): boolean {
   return isDrained || clientStatus === "lost";
 }
 
-/** The node's allocations, without those that were lost in an outage before the drain, and without links to stand-ins. */
+/**
+ * The node's allocations, without those that were lost in an outage before the drain. `nextId` is cleared where it
+ * names a temporary replacement that Nomad started while the client was disconnected.
+ */
 export async function readCurrent(pass: Pass, node: NomadNode): Promise<readonly Allocation[]> {
   const all = await readAllocations(pass, node.id);
   settle(pass, disconnectReplacementsOf(all));
@@ -69,7 +73,10 @@ export async function readCurrent(pass: Pass, node: NomadNode): Promise<readonly
     );
 }
 
-/** Which placed replacements a drain follows: those with migrating `disks`, also those of `restarts`, or `all`. */
+/**
+ * Which placed replacements a drain follows. `disks`: those with a migrating disk. `restarts`: also those of single
+ * replicas that the drain has stopped. `all`: every one.
+ */
 export type Scope = "disks" | "restarts" | "all";
 
 /**
@@ -154,8 +161,8 @@ async function withoutReplacement(
         namespace,
         own.map(({ name }) => name),
       );
-      const well = replicas.filter(({ healthy, isCanary }) => healthy !== false && !isCanary);
-      return own.filter((from) => !well.some(({ name }) => name === from.name));
+      const working = replicas.filter(({ healthy, isCanary }) => healthy !== false && !isCanary);
+      return own.filter((from) => !working.some(({ name }) => name === from.name));
     },
   );
   return (await Promise.all(left)).flat();
@@ -356,8 +363,9 @@ function noteRestarts(pass: Pass, allocations: readonly Allocation[]): void {
 function noteRestart(pass: Pass, from: Allocation, isDown = false): void {
   const { outline } = from;
   const isOnly = outline.count === 1 && !surgeOf(pass, from);
-  // A replica that was not serving before the drain is settled from the start. A drain also marks a replica that a lower
-  // count has just stopped.
+  // Some stops are no downtime caused by the drain. A replica that was not serving before the drain is listed as
+  // `settled` from the start. And Nomad also marks a replica as migrating that was just stopped because its job was
+  // scaled in.
   const isScaledIn = !from.nextId && !from.name.endsWith("[0]") && !isDown;
   const isExcused =
     isScaledIn || from.isCanary || from.clientStatus === "lost" || isListed(pass, "settled", from);

@@ -37,8 +37,8 @@ import {
 import { restoreCounts } from "./surge.ts";
 
 /**
- * How long a voluntary drain may run unverified. Nomad continues the drain without Drover, and stops the next replica even
- * if a replacement fails to come up.
+ * How long a voluntary drain may run while its reasons can't be verified with AWS. Nomad continues the drain without
+ * Drover, and stops the next replica even if a replacement fails to come up.
  */
 const UNVERIFIED_SECONDS = 5;
 /** How long a voluntary drain may run while calls fail. Longer, since Nomad may be electing a leader. */
@@ -80,8 +80,8 @@ export function waitForMode(pass: DrainPass): StepResult | undefined {
 }
 
 /**
- * @returns a wait while the stored record still has the drain. Cancelling before that would look like an operator's
- *   cancellation.
+ * @returns a wait until the record is stored without the drain. If Drover cancelled the drain in Nomad before that, it
+ * would look like an operator's cancellation.
  */
 async function suspendDrain(pass: DrainPass): Promise<StepResult | undefined> {
   const { drain, admittedAt } = pass.record.progress;
@@ -142,7 +142,8 @@ function isProgressOutdated({ plan, record }: DrainPass): boolean {
 
 /** Decides to abort a voluntary drain. The decision is stored first, or the cancellation would look like an operator's. */
 export function abort(pass: Pass, why: string): StepResult {
-  // Patching reports on its own nodes, and has alarms for a rejected image and for an image that is too old.
+  // A patching run reports its blocked nodes itself, and has alarms for a rejected image and for an image that is too
+  // old.
   if (!pass.record.intents.every(({ asked }) => isPatching(asked?.run)))
     pass.ports.metrics.count(METRICS.heldOff);
   decideEnding(pass, "held-off", `Drover cancelled the drain: ${why}`);
@@ -245,13 +246,13 @@ export async function cancelOwnDrain(pass: Pass): Promise<void> {
 export const release: DrainStep = {
   name: "release the node",
   async run(pass) {
-    const isAsked = pass.plan.intents.some(({ asked }) => asked?.action === "release");
+    const isReleaseRequested = pass.plan.intents.some(({ asked }) => asked?.action === "release");
     const isWithdrawn = pass.plan.intents.some(({ key }) => isWithdrawal(key));
     const lapse = isWithdrawn ? "the run has withdrawn its request" : "the request has expired";
-    const why = isAsked ? "an operator has released the node" : lapse;
+    const why = isReleaseRequested ? "an operator has released the node" : lapse;
     const { otherNodes = [] } = pass.record.progress;
     // Only an explicit release undoes somebody else's cordon or drain.
-    if (isAsked || mayUndoCordon(pass)) {
+    if (isReleaseRequested || mayUndoCordon(pass)) {
       const others = await Promise.all(otherNodes.map(pass.ports.nomad.node));
       for (const node of [await readCurrentNode(pass), ...others]) {
         if (!node || !(node.drain || mayBeCordoned(pass, node))) continue;

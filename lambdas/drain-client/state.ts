@@ -62,8 +62,8 @@ export function advance(pass: DrainPass, evidence: Evidence): void {
 }
 
 /**
- * The only way to return to an earlier phase. The record keeps the harm to jobs, the cordon's owner, and that a request is
- * fulfilled.
+ * The only way to return to an earlier phase. The record keeps the harm to jobs, the cordon's owner, and whether a
+ * request has been fulfilled.
  */
 export function reset(pass: DrainPass, to: "pending" | "cordoned"): void {
   const { drain, movingSince } = pass.record.progress;
@@ -118,7 +118,7 @@ export function waitsAt(
   return waiting?.stepId ? waiting.stepId === id : waiting?.step === LEGACY_STEP_NAMES[id];
 }
 
-/** From here on, progress counts for the class of the current plan. */
+/** Stores the current plan's class, so that a later pass can tell under which class the progress was made. */
 export function adoptPlan(pass: DrainPass): void {
   write(pass, { planClass: pass.plan.class });
 }
@@ -153,8 +153,8 @@ export function noteMovingSince(pass: Pass, startedAt: Date | undefined): void {
 }
 
 /**
- * Corrects `movingSince` to Nomad's clock, which timestamps the allocations. A drain that was never read back has Drover's
- * time.
+ * Corrects `movingSince` to Nomad's clock, which timestamps the allocations. If the drain was never read back from
+ * Nomad, the field holds a time from Drover's clock.
  */
 export function correctMovingSince(pass: Pass, startedAt: Date | undefined): void {
   const { movingSince } = pass.record.progress;

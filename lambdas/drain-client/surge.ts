@@ -42,8 +42,8 @@ export async function raiseCounts(pass: DrainPass, node: NomadNode): Promise<str
     if (jobType !== "service" || !isRunning(each)) return false;
     if (surgeOf(pass, each)) return true;
     if (pass.record.progress.unsurged?.some((group) => isSameGroup(group, each))) return false;
-    // An allocation shows a new count later than its job does. Only a drain with a deadline trusts the allocation, to save
-    // a request.
+    // The count in an allocation can lag behind its job's. So a voluntary drain always reads the job. A drain with a
+    // deadline trusts the allocation's count, to save a request.
     if (outline.count !== 1 && pass.plan.class !== "voluntary") return false;
     const { singleReplica } = rulesFor(outline, pass.policies.disruption);
     return singleReplica === "surge" || singleReplica === "auto";
@@ -67,10 +67,10 @@ async function raise(
   const { job, group, healthy, replicas } = service;
   const name = jobName(group);
   const planned = surgeOf(pass, refOf(group));
-  const starts = `the second replica of ${name} is not healthy yet`;
+  const whyStarting = `the second replica of ${name} is not healthy yet`;
   if (group.count !== 1) {
     if (!planned) return undefined;
-    return healthy.length < group.count ? starts : awaitSiblings(pass, node, service);
+    return healthy.length < group.count ? whyStarting : awaitSiblings(pass, node, service);
   }
   if (singleReplicaStrategy(group, pass.policies.disruption).how !== "surge") return undefined;
   if (planned?.index !== job.index) {
@@ -95,12 +95,12 @@ async function raise(
     pass.ports.nomad.scale(group, scaling),
   );
   if (done === "held back") return undefined;
-  return done ? starts : `${name} can't be scaled before its deployment has ended`;
+  return done ? whyStarting : `${name} can't be scaled before its deployment has ended`;
 }
 
 /**
- * Scaling clears the health of all task groups of the job, so the disruption check would report this node's groups as
- * degraded.
+ * Waits until the job's other task groups on this node are healthy again. Scaling clears the health of all task groups
+ * of the job, so the disruption check would report them as degraded.
  */
 function awaitSiblings(
   pass: DrainPass,

@@ -28,7 +28,9 @@ export const finishAction: DrainStep = {
     if (wait) return wait;
     if (plan.action === "drain") {
       const why = "the node is empty; the instance stays, by the group's policy";
-      return hold(pass) ?? holdForMaintenance(pass, why) ?? handOver(pass, "drained", why);
+      return (
+        hold(pass) ?? holdForMaintenance(pass, why) ?? concludeLeavingCordon(pass, "drained", why)
+      );
     }
     if (state.phase === "evacuated") return terminate(pass, state);
     // Only a mode that changes nothing gets here without proof of the evacuation.
@@ -47,7 +49,11 @@ export const holdCordon: DrainStep = {
     if (!ineligibleAt) return finish("gave-up", gaveUp?.why ?? "the instance has no Nomad node");
     return (
       hold(pass) ??
-      handOver(pass, "cordoned", "the node is cordoned and not drained, by the group's policy")
+      concludeLeavingCordon(
+        pass,
+        "cordoned",
+        "the node is cordoned and not drained, by the group's policy",
+      )
     );
   },
 };
@@ -66,18 +72,22 @@ export const reportLeftOver: DrainStep = {
       return finish("cancelled", "the instance is back from the warm pool");
     }
     if (!record.progress.ineligibleAt) pass.ports.metrics.count(METRICS.leftOver);
-    if (plan.action !== "ignore" && !(await isKept(pass))) return next;
+    if (plan.action !== "ignore" && !(await wasDrainedOnRequest(pass))) return next;
     return conclude(pass, "reported", "the node was drained, but its instance is still in service");
   },
 };
 
 /** Whether the node was drained on request. An operator who asks for a drain has not asked for a replacement. */
-async function isKept(pass: DrainPass): Promise<boolean> {
+async function wasDrainedOnRequest(pass: DrainPass): Promise<boolean> {
   if (pass.plan.intents.some(({ reason }) => reason !== "left-over")) return false;
   return (await readCurrentNode(pass))?.lastDrain?.meta[KEEP_INSTANCE_META_KEY] !== undefined;
 }
 
-function handOver(pass: DrainPass, outcome: Outcome, why: string): Promise<StepResult> {
+function concludeLeavingCordon(
+  pass: DrainPass,
+  outcome: Outcome,
+  why: string,
+): Promise<StepResult> {
   leaveCordonToOperator(pass);
   return conclude(pass, outcome, why);
 }
@@ -117,7 +127,9 @@ async function keepInstance(pass: DrainPass, cause: string): Promise<StepResult>
   const wait = (await restoreCounts(pass)) ?? hold(pass) ?? holdForMaintenance(pass, why);
   if (wait) return wait;
   // A node that can't be replaced is not kept cordoned.
-  return plan.action === "drain" ? handOver(pass, "gave-up", why) : cancel(pass, "gave-up", why);
+  return plan.action === "drain"
+    ? concludeLeavingCordon(pass, "gave-up", why)
+    : cancel(pass, "gave-up", why);
 }
 
 const REPLACED = "told Auto Scaling to replace the instance";
@@ -212,7 +224,10 @@ async function waitWhileBlocked(pass: DrainPass, { why, detail }: Obstacle): Pro
     : holdOff(pass, detail ? `${why}: ${detail}` : why);
 }
 
-/** Any join has ended within this time: after three failures, the breaker lets an instance into service. */
+/**
+ * How long to wait for a launching replacement. Within this time some instance enters service: after three failed
+ * joins, the circuit breaker lets one in anyway.
+ */
 const LAUNCHING_SECONDS = 3 * REPLACEMENT_SECONDS;
 
 async function holdOff(pass: DrainPass, why: string): Promise<StepResult> {

@@ -14,7 +14,7 @@ export interface Observation {
   readonly instance?: Instance | undefined;
   /** When EC2's next scheduled change starts; null if there is none. */
   readonly scheduledAt?: Date | null | undefined;
-  /** A node that healing had given up on is healthy again. */
+  /** A node whose replacement heal-node has requested is healthy again. */
   readonly isHealthy?: boolean | undefined;
   /** The node is still ineligible after one of Drover's drains. */
   readonly isDrained?: boolean | undefined;
@@ -39,10 +39,10 @@ export function verify(intents: readonly Intent[], seen: Observation, context: C
   const judged = intents
     .map((intent) => rescheduled(intent, seen, context))
     .map((intent) => ({ intent, why: refuteIntent(intent, intents, seen, context) }));
-  const standing = judged.flatMap(({ intent, why }) => (why ? [] : intent));
+  const unrefuted = judged.flatMap(({ intent, why }) => (why ? [] : intent));
   const all = judged.map(({ intent, why }) => ({
     intent,
-    why: why ?? checkSuperseded(intent, standing, context),
+    why: why ?? checkSuperseded(intent, unrefuted, context),
   }));
   return {
     kept: all.flatMap(({ intent, why }) => (why ? [] : intent)),
@@ -164,11 +164,11 @@ function refuteVoluntaryIntent(
 /** A scale-in yields to any other intent. A release or an expired request yields to a forced intent. */
 function checkSuperseded(
   intent: Intent,
-  standing: readonly Intent[],
+  unrefuted: readonly Intent[],
   { policies, progress, now }: Context,
 ): string | undefined {
   const { scaleIn, asked } = intent;
-  const others = standing.filter((each) => each !== intent && !isIgnored(each, policies));
+  const others = unrefuted.filter((each) => each !== intent && !isIgnored(each, policies));
   if (progress.replacedAt) return undefined;
   if (scaleIn && others.length > 0) return "there is another reason to drain the node";
   const isReleasedOrExpired = asked?.action === "release" || (asked?.until && asked.until <= now);

@@ -41,11 +41,11 @@ export async function checkServers(checker: Checker): Promise<void> {
     }
   }
   const start = (findings: readonly Finding[]) =>
-    Promise.all(findings.map((finding) => startWork(finding, checker)));
+    Promise.all(findings.map((finding) => startFlow(finding, checker)));
   const results = await Promise.allSettled([
-    start(findWaiting(quorum)),
+    start(findWaitingAtHooks(quorum)),
     findDeadPeers(quorum, checker).then(start),
-    updateName(quorum, checker),
+    updateDnsRecords(quorum, checker),
     updateAutopilot(quorum, checker),
     examine(quorum, checker, failures.length === 0).then(start),
   ]);
@@ -59,7 +59,7 @@ export async function checkServers(checker: Checker): Promise<void> {
  * @param failures collects the AWS errors.
  */
 function inventoryOf({ ports, config }: Checker, failures: PortError[]): Picture {
-  const briefly = <Value>(read: () => Value): Value =>
+  const withTimeout = <Value>(read: () => Value): Value =>
     limitedTo(INVENTORY_SECONDS, ports.clock, read);
   const readRecords = (error: unknown) => {
     if (!(error instanceof PortError)) throw error;
@@ -68,7 +68,7 @@ function inventoryOf({ ports, config }: Checker, failures: PortError[]): Picture
   };
   return {
     group: () =>
-      briefly(() => ports.servers.group()).catch(async (error: unknown) => {
+      withTimeout(() => ports.servers.group()).catch(async (error: unknown) => {
         const members = [...(await readRecords(error)).keys()].map((id) => ({
           instanceId: InstanceId.parse(id),
           lifecycleState: "InService",
@@ -79,7 +79,7 @@ function inventoryOf({ ports, config }: Checker, failures: PortError[]): Picture
         return { members, desiredCapacity: config.cluster?.servers.count ?? members.length };
       }),
     instance: (id) =>
-      briefly(() => ports.compute.instance(id)).catch(async (error: unknown) => ({
+      withTimeout(() => ports.compute.instance(id)).catch(async (error: unknown) => ({
         state: "running",
         privateIpAddress: (await readRecords(error)).get(id) ?? null,
       })),
@@ -90,7 +90,7 @@ async function mayAct({ ports, config }: Checker): Promise<boolean> {
   return (await ports.control.modes())(serversGroup(config)) === "act";
 }
 
-async function updateName(quorum: Quorum, checker: Checker): Promise<void> {
+async function updateDnsRecords(quorum: Quorum, checker: Checker): Promise<void> {
   if (!(await mayAct(checker))) return;
   for (const { make } of await dnsRecordChanges(quorum, checker.ports.servers.name)) await make();
 }
@@ -138,7 +138,7 @@ const WAITS: Readonly<Record<string, Pick<Finding, "flow" | "reason" | "hook">>>
   "Terminating:Wait": { flow: "drain-server", reason: "terminate-hook", hook: HOOKS.terminate },
 };
 
-function findWaiting({ members }: Quorum): Finding[] {
+function findWaitingAtHooks({ members }: Quorum): Finding[] {
   return members.flatMap(({ instanceId: nodeId, lifecycleState }) => {
     const wait = WAITS[lifecycleState];
     return wait ? [{ ...wait, nodeId, why: `it is ${lifecycleState}, but no event arrived` }] : [];
@@ -160,9 +160,9 @@ async function findDeadPeers({ rafts, servers }: Quorum, { ports }: Checker): Pr
   return found;
 }
 
-async function startWork(finding: Finding, { ports, config }: Checker): Promise<void> {
+async function startFlow(finding: Finding, { ports, config }: Checker): Promise<void> {
   const { nodeId, flow, reason, hook: name, why } = finding;
-  // With an unreadable record the flow only holds the hook.
+  // An unreadable record counts as missing. The flow is started anyway, and then only holds the instance at its hook.
   const record = await ports.nodes.get(nodeId).catch(ifUnreadable(undefined));
   const knowsHook = !name || record?.intents.some(({ hook }) => hook?.name === name);
   if (record?.flow === flow && !record.finished && knowsHook) return;

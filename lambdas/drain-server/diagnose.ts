@@ -81,8 +81,8 @@ export async function restartableAgents(
  * respond. If none does, the fault is in the machine or the network, or an operator has stopped all agents.
  */
 async function hungAgents(server: Server, quorum: Quorum, ports: Ports): Promise<Product[]> {
-  const isSilent = Object.values(server.agents).every((state) => state === "silent");
-  if (server !== onlyServer(quorum) || isSilent) return [];
+  const isUnreachable = Object.values(server.agents).every((state) => state === "silent");
+  if (server !== onlyServer(quorum) || isUnreachable) return [];
   const { address, agents } = server;
   // A restart would unseal a Vault that an operator has sealed in an emergency.
   const isSealed =

@@ -10,11 +10,17 @@ import { describeFailedStatusCheck } from "./diagnose.ts";
 import { checkCircuitBreaker } from "./heal.ts";
 
 const POLL_SECONDS = 30;
-/** How long a host gets to return with its data. */
+/** How long to wait for the failed host to recover. A recovery loses no data, whereas a restore does. */
 const TOLERANCE_SECONDS = 600;
-/** After a longer gap between checks the server may have run again, and the saved disk would lack those writes. */
+/**
+ * After a longer gap between two checks, the failure counts as new, and the disk is saved again. The server may have
+ * run during the gap, and an earlier disk snapshot would lack those writes.
+ */
 const UNWATCHED_SECONDS = 600;
-/** Measured at the time of the failure. Restoring older snapshots loses too much data for Drover to decide alone. */
+/**
+ * The maximum age of the raft snapshots at the time of the failure. Restoring older snapshots loses too much data for
+ * Drover to decide alone.
+ */
 const MAX_SNAPSHOT_AGE_SECONDS = 3_600;
 
 /**

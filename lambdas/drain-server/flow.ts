@@ -34,10 +34,10 @@ import { checkVaultFailoverVersion, olderVoters } from "../../core/servers/versi
 import { checkServers } from "./check.ts";
 import { replaceFailedHost } from "./failed-host.ts";
 import { endRepair, heal } from "./heal.ts";
-import { replaceAsAsked } from "./replace.ts";
+import { replaceOnRequest } from "./replace.ts";
 import { restartFailingAgents } from "./restart.ts";
 
-const endTurn: ServerStep = { name: "let the next one go", run: releaseSlot };
+const releaseSlotStep: ServerStep = { name: "let the next one go", run: releaseSlot };
 
 /** Repairs a server, or lets it terminate once the quorum no longer needs it, and then cleans up after it. */
 export const drainServer: Flow<ServerPass> = {
@@ -56,11 +56,11 @@ export const drainServer: Flow<ServerPass> = {
     whileHeld("leave raft", leaveRaft),
     completeHooks,
     { name: "wait until it is out of raft", run: waitUntilRemoved },
-    endTurn,
+    releaseSlotStep,
     cleanUp(waitUntilTerminated, endingOf),
   ],
   whileWaiting: whileServerWaits,
-  atEnd: [endTurn, { ...endTurn, run: (pass) => endRepair(pass).then(() => next) }],
+  atEnd: [releaseSlotStep, { ...releaseSlotStep, run: (pass) => endRepair(pass).then(() => next) }],
   onSchedule: checkServers,
 };
 
@@ -95,14 +95,14 @@ async function checkInstance(pass: ServerPass): Promise<StepResult> {
     if (isRepair) await endRepair(pass);
     return next;
   }
-  if (pass.request) return replaceAsAsked(pass);
+  if (pass.request) return replaceOnRequest(pass);
   const server = quorumOf(pass).servers.find(({ instanceId }) => instanceId === pass.instanceId);
   const isRunning = server?.address && isInService(server) && pass.openHooks.length === 0;
   return isRepair && isRunning ? heal(pass, server) : unconfirmed(pass, "cancelled");
 }
 
 /** Key of the one-slot disruption budget for leaving servers. No node pool can have this name. */
-const POOL = "servers";
+const BUDGET_KEY = "servers";
 /** The maximum time for which a lifecycle hook can hold an instance. */
 const SLOT_SECONDS = 48 * 3_600;
 /** Time for cached DNS records of the servers to expire, and for Nomad clients to learn of the replacement. */
@@ -127,17 +127,22 @@ async function waitForTurn(pass: ServerPass): Promise<StepResult> {
     return wait(pass, why);
   }
   const until = addSeconds(now, SLOT_SECONDS);
-  const other = await pass.ports.budget.take(POOL, { nodeId }, until, async ([first]) => first);
+  const other = await pass.ports.budget.take(
+    BUDGET_KEY,
+    { nodeId },
+    until,
+    async ([first]) => first,
+  );
   if (other) return wait(pass, `server ${other.nodeId} leaves first`);
   const takenAt = slot?.takenAt ?? now;
-  noteSlot(pass, POOL, takenAt);
+  noteSlot(pass, BUDGET_KEY, takenAt);
   const left = SETTLE_SECONDS - secondsBetween(takenAt, now);
   return left > 0 ? again(left, "clients get time to switch to the other servers") : next;
 }
 
 /** Releases the slot even if the record shows none: a pass may have crashed right after taking the slot. */
 async function releaseSlot(pass: ServerPass): Promise<StepResult> {
-  await pass.ports.budget.release(POOL, pass.instanceId);
+  await pass.ports.budget.release(BUDGET_KEY, pass.instanceId);
   return next;
 }
 
@@ -154,8 +159,10 @@ async function transferLeadership(pass: ServerPass): Promise<StepResult> {
   noteTransfer(pass, transferAt);
   const transfers = led.map(async (raft) => {
     const peer = nextLeader(quorum, raft);
-    const deed = `transferred the leadership of ${TITLES[raft.product]}`;
-    return peer && actOrJournalFailure(pass, deed, () => raft.agent.transferLeadership(peer));
+    const description = `transferred the leadership of ${TITLES[raft.product]}`;
+    return (
+      peer && actOrJournalFailure(pass, description, () => raft.agent.transferLeadership(peer))
+    );
   });
   if ((await Promise.all(transfers)).every((result) => result === "unsupported")) return next;
   return wait(pass, "another server has to become the leader");

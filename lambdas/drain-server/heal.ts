@@ -42,22 +42,24 @@ export async function heal(pass: ServerPass, server: Server): Promise<StepResult
   const { now } = pass;
   const { unread, ...found } = await diagnose(server, quorumOf(pass), pass.ports);
   const fault = found.fault ?? (unread ? undefined : instabilityOf(pass));
-  if (!fault && !unread) return recovered(pass);
+  if (!fault && !unread) return finishAsRecovered(pass);
   const since = noteFault(pass, fault);
   if (isMarkedUnhealthy(pass)) {
     // If an operator or Auto Scaling's own health check marked the instance unhealthy, Drover must not revert that.
-    const isOwn = pass.record.progress.replacedAt;
-    return isOwn ? awaitReplacement(pass) : blocked(pass, "Auto Scaling is replacing the server");
+    const wasMarkedByDrover = pass.record.progress.replacedAt;
+    return wasMarkedByDrover
+      ? awaitReplacement(pass)
+      : waitOrReport(pass, "Auto Scaling is replacing the server");
   }
-  if (!fault) return blocked(pass, `there is no diagnosis: ${unread}`);
+  if (!fault) return waitOrReport(pass, `there is no diagnosis: ${unread}`);
   if (secondsBetween(since, now) < TOLERANCE_SECONDS[fault.verdict])
     return again(POLL_SECONDS, `${fault.why}; Drover waits for the server to recover`);
   return replace(pass, server, fault);
 }
 
 /**
- * Returns a fault for a flapping server that looks healthy right now. Each replacement request costs a launch, so only the
- * first recovery cancels the request.
+ * Returns a fault for a flapping server that looks healthy right now. Each replacement request launches an instance. So
+ * the first recovery cancels the request, but after a second the server is replaced anyway.
  */
 function instabilityOf(pass: ServerPass): Fault | undefined {
   const isRelapse =
@@ -66,7 +68,7 @@ function instabilityOf(pass: ServerPass): Fault | undefined {
   return { verdict: "unstable", why: "it has failed and recovered repeatedly within a day" };
 }
 
-async function recovered(pass: ServerPass): Promise<StepResult> {
+async function finishAsRecovered(pass: ServerPass): Promise<StepResult> {
   const { replacedAt } = pass.record.progress;
   if (replacedAt) await cancelReplacement(pass);
   if (replacedAt || pass.healing.condition) noteServerRecovery(pass);
@@ -91,7 +93,7 @@ async function replace(pass: ServerPass, server: Server, { why }: Fault): Promis
     (await checkVersionsMayJoin(quorum, quorum.launches)) ??
     (await checkCircuitBreaker(pass)) ??
     (await takeRepairSlot(pass));
-  if (obstacle) return blocked(pass, `${why}; it is not replaced while ${obstacle}`);
+  if (obstacle) return waitOrReport(pass, `${why}; it is not replaced while ${obstacle}`);
   if (pass.record.progress.replacedAt) return requestReplacement(pass);
   // Stored first, because only the record distinguishes Drover's unhealthy mark from an operator's.
   noteReplacementOrder(pass, pass.now);
@@ -128,7 +130,10 @@ async function checkNoServerJoining(pass: ServerPass): Promise<string | undefine
   return undefined;
 }
 
-/** Allows as many replacements per window as there are servers. If the replacements fail too, the cause lies elsewhere. */
+/**
+ * Allows as many replacements per window as there are servers. If the replacements fail too, the cause lies elsewhere.
+ * @returns the reason to wait if the breaker is open.
+ */
 export async function checkCircuitBreaker(pass: ServerPass): Promise<string | undefined> {
   const { ports, config, instanceId } = pass;
   const limit = { most: quorumOf(pass).wanted, windowSeconds: BREAKER_SECONDS };
@@ -142,7 +147,7 @@ export async function checkCircuitBreaker(pass: ServerPass): Promise<string | un
  * Key of the one-slot budget for repairs. It is separate from the slot for leaving servers, whose holder may be waiting for a
  * repair.
  */
-const POOL = "servers/repairs";
+const BUDGET_KEY = "servers/repairs";
 const SLOT_SECONDS = 3_600;
 
 /** Takes the repair slot. @returns the reason to wait if another server holds the slot. */
@@ -152,17 +157,17 @@ async function takeRepairSlot({
   now,
 }: ServerPass): Promise<string | undefined> {
   const until = addSeconds(now, SLOT_SECONDS);
-  const other = await ports.budget.take(POOL, { nodeId }, until, async ([first]) => first);
+  const other = await ports.budget.take(BUDGET_KEY, { nodeId }, until, async ([first]) => first);
   return other && `server ${other.nodeId} is being repaired`;
 }
 
 /** Lets the repair of another server begin. */
 export function endRepair({ ports, instanceId }: ServerPass): Promise<void> {
-  return ports.budget.release(POOL, instanceId);
+  return ports.budget.release(BUDGET_KEY, instanceId);
 }
 
 /** Waits until the deadline, then ends the flow as `reported`. The next `checkServers` starts the flow again. */
-async function blocked(pass: ServerPass, why: string): Promise<StepResult> {
+async function waitOrReport(pass: ServerPass, why: string): Promise<StepResult> {
   await endRepair(pass);
   if (!isMarkedUnhealthy(pass)) forgetReplacementOrder(pass);
   if (!pass.pastDeadline) return again(3 * POLL_SECONDS, why);

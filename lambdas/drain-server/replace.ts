@@ -15,10 +15,10 @@ import { checkVaultFailoverVersion, checkVersionsMayJoin } from "../../core/serv
  */
 
 /** How long a roll waits for healthy servers, and how long a roll or a repair waits for the replacement. */
-const ORDER_SECONDS = 1_500;
+const REPLACEMENT_TIMEOUT_SECONDS = 1_500;
 
 /** Replaces a server for Roll Group, once every other server is healthy or is waiting for this replacement. */
-export async function replaceAsAsked(pass: ServerPass): Promise<StepResult> {
+export async function replaceOnRequest(pass: ServerPass): Promise<StepResult> {
   const { instanceId, record, now } = pass;
   if (pass.request?.until !== undefined) {
     await cancelReplacement(pass);
@@ -30,7 +30,7 @@ export async function replaceAsAsked(pass: ServerPass): Promise<StepResult> {
   if (refusal) return holdOff(pass, refusal);
   const why = checkOtherServersReady(quorum, instanceId);
   const askedAt = record.intents.find(({ asked }) => asked)?.receivedAt ?? now;
-  if (secondsBetween(record.progress.replacedAt ?? askedAt, now) > ORDER_SECONDS)
+  if (secondsBetween(record.progress.replacedAt ?? askedAt, now) > REPLACEMENT_TIMEOUT_SECONDS)
     return why
       ? holdOff(pass, why)
       : failReplacement(pass, "Auto Scaling has not replaced the server");
@@ -73,7 +73,8 @@ export async function requestReplacement(pass: ServerPass): Promise<StepResult> 
 export async function awaitReplacement(pass: ServerPass): Promise<StepResult> {
   const { replacedAt = pass.now } = pass.record.progress;
   noteReplacementOrder(pass, replacedAt);
-  if (secondsBetween(replacedAt, pass.now) <= ORDER_SECONDS) return wait(pass, NO_REPLACEMENT);
+  if (secondsBetween(replacedAt, pass.now) <= REPLACEMENT_TIMEOUT_SECONDS)
+    return wait(pass, NO_REPLACEMENT);
   await cancelReplacement(pass);
   return failReplacement(pass, NO_REPLACEMENT);
 }

@@ -18,7 +18,8 @@ const STALE_SECONDS = 120;
 
 /**
  * Restarts a server's failing agents, even while the server waits for a roll, a repair or its turn to leave, because all
- * three need a working Vault to finish. No quorum depends on these agents, so a restart takes no slot and can be repeated.
+ * three need a working Vault to finish. Only agents that no quorum depends on are restarted, so a restart takes no slot
+ * and can be repeated.
  */
 export async function restartFailingAgents(pass: ServerPass): Promise<StepResult> {
   const { now, ports, instanceId } = pass;

@@ -45,16 +45,22 @@ const STEPS: readonly Step[] = [
   { name: "restart clients", run: restartClients },
   { name: "complete", run: maintainIfComplete },
   { name: "bootstrap Consul", run: (pass) => bootstrap("Consul", pass) },
-  { name: "set up Consul", run: async (pass) => make(await pass.ports.consul.parts(), pass) },
   {
     name: "set up Consul",
-    run: async (pass) => make(await pass.ports.consul.serverTokens(), pass),
+    run: async (pass) => ensureParts(await pass.ports.consul.parts(), pass),
+  },
+  {
+    name: "set up Consul",
+    run: async (pass) => ensureParts(await pass.ports.consul.serverTokens(), pass),
   },
   { name: "initialise Vault", run: initialiseVault },
   { name: "bootstrap Nomad", run: (pass) => bootstrap("Nomad", pass) },
-  { name: "set up Nomad", run: async (pass) => make(await pass.ports.nomad.parts(), pass) },
+  { name: "set up Nomad", run: async (pass) => ensureParts(await pass.ports.nomad.parts(), pass) },
   { name: "wait for signing keys", run: waitForSigningKeys },
-  { name: "let jobs into Consul", run: (pass) => make(pass.ports.consul.partsForJobs(), pass) },
+  {
+    name: "let jobs into Consul",
+    run: (pass) => ensureParts(pass.ports.consul.partsForJobs(), pass),
+  },
   { name: "set up Vault", run: setUpVault },
   { name: "complete", run: complete },
 ];
@@ -113,7 +119,7 @@ function defineOperation(starter: Starter): Work<FirstStartRecord, Start, never>
 }
 
 async function run(pass: Start): Promise<PassEnd<never>> {
-  const end = await runSteps(STEPS, pass, (step) => step.run(pass).catch(waitOut));
+  const end = await runSteps(STEPS, pass, (step) => step.run(pass).catch(retryOnPortError));
   const { waiting } = pass.record;
   const seconds = waiting?.step === end.step ? secondsBetween(waiting.since, pass.now) : 0;
   if (end.step !== "complete" && seconds > HELD_UP_SECONDS)
@@ -121,13 +127,15 @@ async function run(pass: Start): Promise<PassEnd<never>> {
   return end;
 }
 
-function waitOut(error: unknown): Result<never> {
+function retryOnPortError(error: unknown): Result<never> {
   if (error instanceof PortError) return again(NEXT_MINUTE, error.message);
   throw error;
 }
 
-/** Creates the parts that are missing, in their order. Edits are reported once the cluster is set up. */
-async function make(parts: readonly Part[], pass: Start): Promise<Result<never>> {
+/**
+ * Creates the parts that are missing, in their order. Operators' edits are reported later, once the cluster is set up.
+ */
+async function ensureParts(parts: readonly Part[], pass: Start): Promise<Result<never>> {
   for (const part of parts) await apply(part, pass, true);
   return next;
 }
@@ -160,7 +168,7 @@ async function createSecrets(pass: Start): Promise<Result<never>> {
     read: () => ports.secrets.read(name),
     write: () => ports.secrets.create(name, choose()),
   }));
-  return make(parts, pass);
+  return ensureParts(parts, pass);
 }
 
 async function waitForLeaders({ ports: { consul, nomad } }: Start): Promise<Result<never>> {
@@ -200,6 +208,8 @@ async function initialiseVault(pass: Start): Promise<Result<never>> {
     return pass.stop(`${why}: ${fix}`);
   }
   // If CloudFormation times out waiting for the servers' group, it replaces the group, possibly during the first start.
+  // The stored keys then belong to a Vault that was never used (`unusedVault` is `lost`), and only such keys may be
+  // discarded.
   if (hasKeys && (pass.record.unusedVault !== "lost" || pass.record.completedAt)) {
     const why = `Vault is empty, but secret ${vaultKeys} has the keys of an earlier Vault`;
     return pass.stop(
@@ -211,7 +221,7 @@ async function initialiseVault(pass: Start): Promise<Result<never>> {
     await secrets.put(vaultKeys, {});
     pass.did("discarded the keys of a Vault that was lost with its servers before it was set up");
   }
-  // Stored first, so that the `lost` mark can't also discard the keys of the next Vault.
+  // Clears the `lost` mark before the initialisation. Otherwise a later pass could discard the new Vault's keys too.
   await pass.save({ unusedVault: "initialised" });
   await secrets.put(vaultKeys, await chosen.initialise());
   pass.did(`initialised Vault at ${chosen.address} and stored its keys`);
@@ -227,7 +237,7 @@ async function setUpVault(pass: Start): Promise<Result<never>> {
   const parts = await vaultParts(pass);
   // Once its first part exists, Vault may receive data, so it no longer counts as unused.
   if (pass.record.unusedVault) await pass.save({ unusedVault: undefined });
-  return make(parts, pass);
+  return ensureParts(parts, pass);
 }
 
 async function complete(pass: Start): Promise<Result<never>> {
@@ -236,7 +246,7 @@ async function complete(pass: Start): Promise<Result<never>> {
     restoring: undefined,
     chosen: undefined,
     differences: undefined,
-    // A snapshot may have brought an earlier client secret back.
+    // A restored snapshot may contain an earlier OIDC client secret, so the current one has to be written again.
     logins: pass.record.logins && { ...pass.record.logins, secretVersions: undefined },
     wasVaultEmpty: undefined,
   });

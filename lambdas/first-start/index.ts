@@ -71,7 +71,7 @@ const CLIENTS_TO_JOIN = 5;
 
 /**
  * Reads the environment and creates the clients of first-start.
- * @param surroundings what the clients reach. @default AWS and the network
+ * @param surroundings the environment that the clients connect to. @default real AWS and the real network
  * @throws naming the environment variable or configuration field that is wrong.
  */
 export async function composeStarter(

@@ -3,7 +3,7 @@ import { loginsVersion } from "../../core/contracts/logins.ts";
 import type { Difference } from "../../core/contracts/stored/first-start.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import type { LoginPlan, Part, Start } from "./ports.ts";
-import { activeVault, apply, noteNew } from "./upkeep.ts";
+import { activeVault, apply, journalNewDifferences } from "./upkeep.ts";
 
 type Step = () => Promise<readonly Difference[]>;
 
@@ -44,14 +44,14 @@ export async function reconcileLogins(pass: Start): Promise<void> {
   for (const each of providersOf(config)) {
     await attempt(each.provider, `can't use ${each.issuer}`, () => discover(each).then(() => []));
   }
-  noteNew(differences, before?.differences, pass);
+  journalNewDifferences(differences, before?.differences, pass);
   const logins = { version: loginsVersion(config), differences, secretVersions };
   pass.record = { ...pass.record, logins };
 }
 
 /**
- * The steps of a plan, with removals first, so that access is revoked before any is granted. @param secretVersions is
- * updated.
+ * The steps of a plan, with removals first, so that access is revoked before any is granted. The steps update
+ * `secretVersions` in place.
  */
 function stepsOf(
   { parts, obsolete }: LoginPlan,

@@ -21,7 +21,7 @@ import {
 /** The fields of a policy, a role or the like. */
 export type Settings = Readonly<Record<string, unknown>>;
 
-/** Something that the cluster has to have, such as a policy. */
+/** A resource that first-start creates and keeps up to date, such as a policy, a token or a secret. */
 export interface Part {
   /** Such as `Nomad policy drover`. The record identifies the part by this name, so it must not change. */
   readonly name: string;
@@ -32,7 +32,7 @@ export interface Part {
    * value. @default the part only has to exist
    */
   readonly wanted?: Settings;
-  /** Whether it is created again when somebody has deleted it. @default only during a set-up */
+  /** Whether the part is created again when somebody has deleted it. @default only during a set-up */
   readonly isRequired?: boolean;
   /** @returns false or undefined when it does not exist. */
   read(): Promise<Settings | false | undefined>;
@@ -93,7 +93,7 @@ export interface AclServers extends Restorable {
   isBootstrapped(): Promise<boolean>;
   /** Bootstraps the ACLs with `token`, or else the management token. @returns false if they were already bootstrapped. */
   bootstrap(token?: string): Promise<boolean>;
-  /** What Drover's functions need. */
+  /** The policies, tokens and other parts that Drover's functions need. */
   parts(): Promise<readonly Part[]>;
 }
 

@@ -30,8 +30,8 @@ export async function restoreAcls(
   const wrongToken = `${TITLES[product]} has data, but does not know the token in secret ${secret}: ${FIX_TOKEN}`;
   // An operator who has lost the management token resets the ACL bootstrap, and servers with data then accept a bootstrap
   // too. If Drover's own token is valid, the servers have data.
-  const own = await ports.secrets.read(names[`${product}Token`]);
-  if (await servers.knows(own?.token)) return pass.stop(wrongToken);
+  const droverSecret = await ports.secrets.read(names[`${product}Token`]);
+  if (await servers.knows(droverSecret?.token)) return pass.stop(wrongToken);
   const snapshot = await findSnapshot(product, pass);
   if (!snapshot) return withoutSnapshot(product, pass);
   const refusal = product === PRODUCTS[0] && (await checkSnapshotVersions(pass));
@@ -50,9 +50,9 @@ export async function restoreAcls(
 }
 
 /**
- * Joins the new servers to the clients' gossip pool before the restore. A restored Consul deregisters the nodes outside its
- * gossip pool, with their services, and restarting their agents fails their checks. The restore continues even if the join
- * fails.
+ * Joins the new servers to the clients' gossip pool before the restore. Otherwise the restored Consul would deregister
+ * the clients and their services, and the clients' Consul agents would need a restart, during which their checks fail.
+ * The restore continues even if the join fails.
  */
 async function joinClients(token: string, { ports }: Start): Promise<boolean> {
   try {
@@ -116,7 +116,8 @@ export async function restoreVault(pass: Start): Promise<Result<never>> {
 /** Vault has the cluster's data if it knows the stored root token. */
 async function checkRestoredVault(active: VaultServer, pass: Start): Promise<Result<never>> {
   const { ports, names, record } = pass;
-  // Anybody in the VPC can initialise the Vault of new servers, and would then find the root token in its audit log.
+  // Anybody in the VPC can initialise the Vault of new servers. Drover must not send the stored root token to such a
+  // Vault, whose owner could read the token in the audit log.
   if (record.lastRestored === "consul" && !(await ports.nomad.isBootstrapped())) {
     const why = "the new Vault is initialised, but Drover does not have its temporary root token";
     return pass.stop(`${why}: run "drover restore" to begin again with new servers`);
@@ -197,7 +198,8 @@ export async function replaceEndedAllocations(pass: Start): Promise<void> {
   if (failure) pass.saw(`a client could not be asked about its allocations: ${failure}`);
   await pass.save({
     allocationCheck: failure ? { ...check, needsRestart: false } : undefined,
-    // `drover history --follow` stops at the wait's journal line, so that line is written again after new lines.
+    // `drover history --follow` ends when it sees the journal line of the wait. Clearing `waiting` writes that line
+    // again after the new lines.
     ...(pass.lines.length > 0 && { waiting: undefined }),
   });
 }

@@ -14,7 +14,10 @@ import unrecorded from "./unrecorded.json" with { type: "json" };
 
 type Fingerprints = Readonly<Record<string, readonly string[]>>;
 
-/** What Drover wrote before it kept fingerprints. Fields that depend on the configuration have none. */
+/**
+ * Fingerprints of the values written by releases that did not record any. Fields that depend on the configuration have
+ * none.
+ */
 const UNRECORDED: Readonly<Record<string, Fingerprints>> = unrecorded;
 const MAX_FINGERPRINTS = 20;
 
@@ -27,16 +30,16 @@ const LISTS: Readonly<Record<string, (pass: Start) => Promise<readonly Part[]>>>
 
 /** The interval between comparisons. Each comparison adds entries to Vault's audit log. */
 const COMPARE_SECONDS = 300;
-/** Kept in memory, so that the new function instances of a deployment compare at once. */
+/** The time of the last comparison. Kept only in memory, so that a newly deployed function compares at once. */
 const COMPARED_AT = new WeakMap<FirstStartPorts, Date>();
 
 /**
  * Updates a bootstrapped cluster's parts to this version of Drover, and records the differences that it must leave alone.
- * @param thenKeep further upkeep that runs at the same interval, after Drover's own policies.
+ * @param furtherUpkeep further upkeep that runs at the same interval, after Drover's own policies.
  */
 export async function keepUpToDate(
   pass: Start,
-  thenKeep: (pass: Start) => Promise<void>,
+  furtherUpkeep: (pass: Start) => Promise<void>,
 ): Promise<void> {
   const { ports, record, now } = pass;
   const last = COMPARED_AT.get(ports);
@@ -53,9 +56,10 @@ export async function keepUpToDate(
       differences.push({ name: title, state: "failed", reason: redact(reason) });
     }
   }
-  noteNew(differences, record.differences, pass);
-  await thenKeep(pass);
-  // `drover history --follow` stops at the wait's journal line, so that line is written again after new lines.
+  journalNewDifferences(differences, record.differences, pass);
+  await furtherUpkeep(pass);
+  // `drover history --follow` ends when it sees the journal line of the wait. Clearing `waiting` writes that line again
+  // after the new lines.
   pass.record = {
     ...pass.record,
     differences,
@@ -65,7 +69,7 @@ export async function keepUpToDate(
 }
 
 /** Journals the differences that the previous comparison did not find. */
-export function noteNew(
+export function journalNewDifferences(
   differences: readonly Difference[],
   before: readonly Difference[] | undefined,
   pass: Start,
@@ -107,7 +111,7 @@ export async function activeVault({
 /**
  * Creates a part, or updates the fields that nobody has edited.
  * @param recreate whether it is created again if somebody has deleted it.
- * @returns what is not as Drover wants it.
+ * @returns the remaining differences from the desired state.
  */
 export async function apply(
   part: Part,

@@ -8,7 +8,7 @@ import { type HealPass, noteBlockReported } from "./state.ts";
  * Reports once, immediately, that a job's data blocks the replacement of a node whose services are affected. Waiting can't
  * resolve such a blocker, so the report does not wait for `events.patienceSeconds`. The replacement continues as soon as an
  * operator has removed the blocker.
- * @param why what the disruption check has just found, without limiting the delay.
+ * @param why the blocker that the disruption check has just found.
  */
 export async function reportLastingBlock(pass: HealPass, why: string): Promise<void> {
   const { record, verdict, ports, allocations = [] } = pass;

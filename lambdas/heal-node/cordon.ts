@@ -32,7 +32,8 @@ export const cordon: HealStep = {
     }
     if (claim === "confirmed") return next;
     if (!pass.verdict.cordons || !(await mayCordon(pass, node))) {
-      // With an open claim, an operator's later cordon would count as Drover's.
+      // An open claim records that Drover is about to cordon the node. If it stayed, an operator's later cordon would
+      // count as Drover's.
       if (claim === "open") dropClaim(pass);
       return next;
     }
@@ -52,17 +53,21 @@ export const cordon: HealStep = {
 /** For how long Nomad's node list may lack a cordon that another pass is setting. */
 const UNLISTED_SECONDS = 30;
 
-/** If tasks seem to fail on most nodes, the nodes are not the cause, and the pool needs their capacity. */
+/**
+ * Allows cordons on at most half of the nodes. If tasks seem to fail on most nodes, the nodes are not the cause, and
+ * the pool needs their capacity.
+ */
 async function mayCordon(pass: HealPass, { nodePool }: NomadNode): Promise<boolean> {
   if (pass.verdict.cordons === "all") return true;
   const [obstacle, whole] = await Promise.all([outage(pass), readRoster(pass, nodePool, false)]);
   const { nodes, isInTransition } = locationIn(whole, nodePool, pass).roster;
   const staying = nodes.filter((each) => !isInTransition(each));
-  const most = Math.ceil(staying.length / 2) - staying.filter(({ eligible }) => !eligible).length;
+  const maxCordons =
+    Math.ceil(staying.length / 2) - staying.filter(({ eligible }) => !eligible).length;
   const { group, nodeId } = pass.record;
-  if (obstacle || !group || most <= 0) return false;
+  if (obstacle || !group || maxCordons <= 0) return false;
   if (pass.mode !== "act") return true;
-  const limit = { most, windowSeconds: UNLISTED_SECONDS };
+  const limit = { most: maxCordons, windowSeconds: UNLISTED_SECONDS };
   return (await pass.ports.breaker.ask("cordon", group, nodeId, limit)) !== "open";
 }
 

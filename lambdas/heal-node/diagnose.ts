@@ -34,15 +34,15 @@ export const diagnose: HealStep = {
     const { signs, table } = await examine(pass);
     pass.signs = signs;
     const { name, why, reach } = pass.verdict;
-    const told = reach ? `${name}: ${why}. ${reach}` : `${name}: ${why}`;
-    if (pass.healing.told === told) return next;
-    pass.saw(`${told}\n${table}`);
-    noteLoggedVerdict(pass, told);
+    const summary = reach ? `${name}: ${why}. ${reach}` : `${name}: ${why}`;
+    if (pass.healing.told === summary) return next;
+    pass.saw(`${summary}\n${table}`);
+    noteLoggedVerdict(pass, summary);
     return next;
   },
 };
 
-/** Reads every source. @returns the signs, and a table with one line for each source. */
+/** Reads every source. @returns the health signals (`Signs`), and a table with one line for each source. */
 async function examine(pass: HealPass): Promise<{ readonly signs: Signs; readonly table: string }> {
   const no = "unknown" as const;
   const [machine, checks, ssm, nomad, consul, known] = await Promise.all([
@@ -102,9 +102,9 @@ function vaultLogin({ record }: HealPass): string {
 export function findings(pass: HealPass): string {
   const { name, why, reach } = pass.verdict;
   const since = pass.healing.condition?.since ?? pass.now;
-  const told = `${name} since ${formatTime(since)}: ${why}`;
-  if (wasRestarted(pass)) return `${told}, and a restart of its agents has not helped`;
-  return reach ? `${told}. ${reach}` : told;
+  const summary = `${name} since ${formatTime(since)}: ${why}`;
+  if (wasRestarted(pass)) return `${summary}, and a restart of its agents has not helped`;
+  return reach ? `${summary}. ${reach}` : summary;
 }
 
 /** Whether the agents were restarted since the node became unhealthy. */
@@ -149,18 +149,18 @@ async function readNomad(pass: HealPass): Promise<NomadReading> {
  * clients are down.
  */
 async function checkLeader(pass: HealPass): Promise<void> {
-  let who: string | undefined;
+  let leaderAndTerm: string | undefined;
   try {
-    who = leaderAndTermOf(await pass.ports.nomad.servers());
-    if (!who) throw new PortError("nomad", "unavailable", "Nomad has no leader");
+    leaderAndTerm = leaderAndTermOf(await pass.ports.nomad.servers());
+    if (!leaderAndTerm) throw new PortError("nomad", "unavailable", "Nomad has no leader");
   } finally {
-    noteLeader(pass, who ?? "nobody known");
+    noteLeader(pass, leaderAndTerm ?? "nobody known");
   }
 }
 
 function describeNode({ status, statusSince, eligible, nodePool, id }: NomadNode): string {
-  const work = eligible ? "eligible" : "ineligible";
-  return `${status} since ${formatTime(statusSince)}, ${work}, pool ${nodePool}, node ${id}`;
+  const eligibility = eligible ? "eligible" : "ineligible";
+  return `${status} since ${formatTime(statusSince)}, ${eligibility}, pool ${nodePool}, node ${id}`;
 }
 
 type SsmReading = Reading<Pick<Signs, "ssm">>;

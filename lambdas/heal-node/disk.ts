@@ -11,8 +11,8 @@ import { noteDiskExplained } from "./state.ts";
 const REPORT = /drover: the largest allocation is ([0-9a-f]{8}), with (\d{1,9}) of (\d{1,9}) MB/g;
 
 /**
- * The share of the used space from which an allocation is blamed. Below this share, images or host volumes have filled the
- * disk.
+ * An allocation is blamed only if it has at least this share of the used space. Below this share, images or host
+ * volumes have filled the disk.
  */
 const MIN_SHARE = 0.25;
 

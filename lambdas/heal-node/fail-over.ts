@@ -19,7 +19,7 @@ export const failOver: HealStep = {
     if (node?.status !== "ready" || !pass.verdict.isDead || !policies.heal.enabled) return next;
     // A purge would forget an operator's cordon.
     if (!node.eligible) return next;
-    // Data that no allocation uses stays on the machine.
+    // Only data in use rules out the purge. A purge does not touch other data on the machine.
     const { kind, items } = await readDataAtRisk(pass);
     if (kind === "unreadable" || items.some(({ state }) => state === "in-use")) return next;
     if ((await readAllocations(pass, node.id)).some(waitsForItsNode)) return next;

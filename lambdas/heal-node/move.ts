@@ -73,9 +73,9 @@ function mayMove(pass: HealPass): boolean {
   const { verdict, policies, record, pastDeadline } = pass;
   const isSound = verdict.weight === "well" || verdict.weight === "reported";
   const isReported = record.intents.some(({ reason }) => reason === "unhealthy");
-  // An operator's request waits until healing has ended.
-  const isAwaited = record.later?.some(({ asked }) => asked) ?? false;
-  return isSound && isReported && policies.heal.enabled && !pastDeadline && !isAwaited;
+  // An operator's request is deferred until healing has ended, and a move would delay it further.
+  const hasDeferredRequest = record.later?.some(({ asked }) => asked) ?? false;
+  return isSound && isReported && policies.heal.enabled && !pastDeadline && !hasDeferredRequest;
 }
 
 interface Failing {
@@ -121,7 +121,8 @@ async function choose(pass: HealPass, node: NomadNode): Promise<Move | Again | u
     failing.slice(0, MAX_EXAMINED).map((each) => examine(pass, node, each)),
   );
   const due = found.find((each) => each?.kind === "move");
-  // If no move is due, a wait for capacity takes precedence, since scale-pools reads its code.
+  // If no move is due, a wait for capacity takes precedence, since scale-pools reads that wait's code and grows the
+  // pool.
   if (!due) return found.find((each) => each?.kind === "again" && each.code) ?? found.find(Boolean);
   const [obstacle, systemJobs] = await Promise.all([outage(pass), pass.ports.nomad.systemJobs()]);
   // Lifting the cordon would roll a system job's unfinished update out to this node.
@@ -218,8 +219,8 @@ const MOVING = again(
 );
 
 /**
- * Waits for the replacement, and until Nomad shows the cordon. After a stale response, the cordon would look like an
- * operator's.
+ * Waits until the replacement is placed, and until Nomad shows the cordon. If a stale response showed the node as
+ * eligible, Drover would drop its claim without lifting the cordon, which would then look like an operator's.
  */
 function awaitReplacement(pass: HealPass, node: NomadNode): Again | undefined {
   const {

@@ -13,7 +13,10 @@ import type { HealPass, HealStep } from "./state.ts";
 
 const PAUSE_SECONDS = 60;
 
-/** Lets a node be replaced for its tasks only after a fresh failure, and while the cause does not seem to lie elsewhere. */
+/**
+ * Lets a node with failing tasks be replaced only after another probe has failed, and only while the cause does not
+ * seem to lie elsewhere.
+ */
 export const confirmReplacement: HealStep = {
   name: "confirm the replacement",
   async run(pass) {

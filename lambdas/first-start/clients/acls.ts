@@ -13,7 +13,7 @@ import {
 import { PortError } from "../../../core/engine/ports/index.ts";
 import type { AclServers } from "../ports.ts";
 
-/** Calls to Consul or Nomad with the management token, and with others. */
+/** Calls to Consul or Nomad with the management token, or with another token. */
 export interface AclApi extends Omit<AclServers, "parts"> {
   readonly http: ApiHttp;
   /** The API with another token. */
@@ -22,20 +22,24 @@ export interface AclApi extends Omit<AclServers, "parts"> {
 
 /**
  * Opens the ACL API of Consul or Nomad, which share the same bootstrap calls.
- * @param forOthers the same API, for tokens that the server may not know.
- * @param options with the management token.
+ * @param foreignTokenApi the same API, for tokens that the server may not know.
+ * @param options the connection options, with the management token.
  */
 export function openAcls(
   product: Product,
   api: Api,
-  forOthers: Api,
+  foreignTokenApi: Api,
   options: ApiClientOptions,
 ): AclApi {
   const { http, transport } = openApi(api, options);
 
   function as(token: string | undefined): ApiHttp {
-    const { refreshToken: _own, ...others } = { ...options, transport, token: async () => token };
-    return openApi(forOthers, others).http;
+    const { refreshToken: _refreshToken, ...others } = {
+      ...options,
+      transport,
+      token: async () => token,
+    };
+    return openApi(foreignTokenApi, others).http;
   }
 
   async function knows(token: string | undefined): Promise<boolean> {

@@ -110,7 +110,10 @@ async function addToken(http: ApiHttp, SecretID = "", body: object): Promise<voi
 
 const Self = z.object({ Config: z.object({ NodeName: NodeId, Datacenter: z.string() }) });
 
-/** The token that a server's agents have had since its introduction, when Consul could not create it yet. */
+/**
+ * Creates a first server's token in Consul. The server's agents were given the token's secret at their first boot,
+ * before Consul's ACLs were bootstrapped, so the token could not be created then.
+ */
 async function tokenOfAgent(
   http: ApiHttp,
   options: ApiClientOptions,
@@ -144,7 +147,10 @@ const CLAIMS = [
   "nomad_task",
 ];
 
-/** As `nomad setup consul` makes them, but with one role for the tasks of all namespaces, including later ones. */
+/**
+ * The auth method, policies, roles and binding rules for workload identities. Like those of `nomad setup consul`, but
+ * with one role for the tasks of all namespaces, including later ones.
+ */
 function partsForJobs(http: ApiHttp, options: ConsulServersOptions): readonly Part[] {
   const { policy, signingKeys } = options;
   const Description = "Made by Drover for Nomad's jobs";

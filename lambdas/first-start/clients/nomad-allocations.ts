@@ -15,8 +15,8 @@ const CLIENT_SECONDS = 10;
 
 /**
  * Stops the allocations that the servers consider live but that have ended on their client. Nomad has no API for a client's
- * view of an allocation, so this requests garbage collection, which succeeds only if the allocation has ended. The client has
- * to forget such an allocation anyway before it reports the end again.
+ * view of an allocation, so this requests garbage collection, which succeeds only if the allocation has ended. That is
+ * needed anyway: a client reports the end again only after it has collected the allocation and restarted.
  */
 export async function stopEndedAllocations(
   http: ApiHttp,

@@ -23,7 +23,10 @@ interface Options {
 
 type Grant = GroupGrant | PipelineGrant;
 
-/** The claim names in each provider's pipeline JWT. In the `unmerged` event, a run for a pull request carries a branch's ref. */
+/**
+ * The claim names in each provider's pipeline JWT. `unmerged` is the event in which a run for an unmerged pull request
+ * carries a branch's ref. The binding rules exclude it, since such a run could pass for a run on that branch.
+ */
 const CLAIMS = {
   github: {
     mappings: { repository: "repository", ref: "ref", event_name: "event", actor: "user" },
@@ -208,7 +211,7 @@ function methodPart(
   };
 }
 
-/** Nomad chooses a rule's id, so its description is its name. */
+/** Nomad generates a binding rule's id, so Drover identifies the rule by its description. */
 function rulePart(http: ApiHttp, grant: Grant, id: string | undefined): Part {
   const path = id ? `${RULE}/${id}` : RULE;
   const isManagement = grant.role === "administrator";
@@ -226,7 +229,8 @@ function rulePart(http: ApiHttp, grant: Grant, id: string | undefined): Part {
 }
 
 function selectorOf(grant: Grant): string {
-  // In quotes, a name with a leading slash would be read as a path, and one with a backslash would need escapes.
+  // The group's name is in backticks. In double quotes, a name with a leading slash would be read as a path, and one
+  // with a backslash would need escapes.
   if (grant.provider === "oidc") return `\`${grant.group}\` in list.groups`;
   return [
     `value.repository == "${grant.repository}"`,

@@ -76,7 +76,8 @@ export function createNomadServers(options: NomadServersOptions): NomadServers {
     };
     if (isOld) return [token];
     const found = await token.read();
-    // After the upgrade the policy is missing, although nobody has deleted it.
+    // A management token needs no policy. So right after the upgrade the policy has to be created, and its absence does
+    // not mean that an operator has deleted it.
     const isRequired = found ? found.Type === "management" : false;
     return [{ ...policyPart(http, SNAPSHOT_POLICY, policy("nomad-snapshots")), isRequired }, token];
   }

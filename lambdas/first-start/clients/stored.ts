@@ -34,7 +34,7 @@ export function createRecord(
 
 const Fields = z.record(z.string(), z.string());
 
-/** Secrets in Secrets Manager, whose values are JSON objects of texts. */
+/** Secrets in Secrets Manager, whose values are JSON objects with string fields. */
 export function createSecrets(client: SecretsManagerClient): Secrets {
   return {
     async read(name) {

@@ -57,7 +57,7 @@ export async function vaultLogins(http: ApiHttp, { policy, logins }: Options): P
     const method = isOurs ? [removal(`auth/${MOUNT}`, `sys/auth/${MOUNT}`)] : [];
     return { parts: [], obsolete: [...obsolete, ...method] };
   }
-  if (found && !isOurs) return { parts: [TAKEN], obsolete };
+  if (found && !isOurs) return { parts: [MOUNT_CONFLICT], obsolete };
   const config = { listing_visibility: "unauth" };
   const provider = providerPart(http, oidc, logins);
   const members = groups.map(({ name, group, policies }) =>
@@ -94,7 +94,7 @@ export async function vaultLogins(http: ApiHttp, { policy, logins }: Options): P
   return { parts, obsolete };
 }
 
-const TAKEN: Part = {
+const MOUNT_CONFLICT: Part = {
   name: `auth/${MOUNT} in Vault`,
   read: async () => undefined,
   async write() {

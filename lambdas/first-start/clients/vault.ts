@@ -27,7 +27,9 @@ interface VaultServersOptions {
   readonly logins: LoginPorts;
 }
 
-/** Vault's own statuses for these states would look like errors. */
+/**
+ * Requests status 200 for uninitialised, sealed and standby servers. Vault's default statuses would look like errors.
+ */
 const HEALTH = {
   method: "GET",
   path: "/v1/sys/health",
@@ -60,8 +62,8 @@ async function readServer(
   { address, session }: VaultConnection,
   options: VaultServersOptions,
 ): Promise<VaultServer> {
-  const nobody = session.as(undefined);
-  const health = await nobody.read(HEALTH, Health);
+  const anonymous = session.as(undefined);
+  const health = await anonymous.read(HEALTH, Health);
   if (!health) throw new PortError("vault", "invalid", `${address} is not a Vault server`);
   const { initialized, sealed, standby } = health.value;
   return {
@@ -71,7 +73,7 @@ async function readServer(
     isActive: initialized && !sealed && !standby,
     async initialise() {
       const call = { method: "PUT", path: "/v1/sys/init", body: SHARES } as const;
-      const found = await nobody.read(call, Keys);
+      const found = await anonymous.read(call, Keys);
       if (found) return found.value;
       throw new PortError(
         "vault",
@@ -120,7 +122,7 @@ function partsOf(http: ApiHttp, options: VaultServersOptions): readonly Part[] {
       jwt_supported_algs: ["RS256", "EdDSA"],
       default_role: WORKLOAD_ROLE,
     }),
-    filledIn(
+    withPlaceholder(
       stored(http, `sys/policies/acl/${WORKLOAD_ROLE}`, { policy: policy("vault-jobs") }),
       "NOMAD_LOGIN",
       async () => (await mounts(http, "auth"))[`${WORKLOADS}/`]?.accessor,
@@ -159,7 +161,7 @@ function loginOfDrover(http: ApiHttp, { name, account, region, vault }: Config):
       token_policies: [policy],
       token_ttl: 900,
     };
-    return filledIn(
+    return withPlaceholder(
       stored(http, `auth/${path}/role/${vaultRole}`, wanted, "patch"),
       "ROLE_OF_",
       arnStart,
@@ -191,7 +193,11 @@ function partitionOf(region: string): string {
  * Wraps a part whose settings have a placeholder for a cluster-specific value, so that its fingerprints match in all
  * clusters.
  */
-function filledIn(part: Part, placeholder: string, text: () => Promise<string | undefined>): Part {
+function withPlaceholder(
+  part: Part,
+  placeholder: string,
+  text: () => Promise<string | undefined>,
+): Part {
   const replace = (settings: Settings, from = placeholder, to = placeholder): Settings =>
     JSON.parse(JSON.stringify(settings).replaceAll(from, to));
   return {
