@@ -51,17 +51,17 @@ export function createRangeQuery(transport: Transport, sign = unsigned): RangeQu
     };
     const body = new URLSearchParams(form).toString();
     const request = { method: "POST", path: PATH, headers: await sign(PATH, body), body } as const;
-    const answer = await transport.send(request).catch((cause: Error) => {
+    const response = await transport.send(request).catch((cause: Error) => {
       const text =
         cause instanceof TransportError ? `no answer from ${cause.message}` : cause.message;
       throw new PortError("prometheus", "unavailable", text, { cause });
     });
-    const json = tryParseJson(answer.body);
+    const json = tryParseJson(response.body);
     const { data } = Matrix.safeParse(json);
-    if (answer.status !== 200 || !data) {
-      const { error, message = error ?? answer.body } = Object(json);
-      const text = `${transport.address} answered ${answer.status} (${oneLine(`${message}`, 300)})`;
-      throw new PortError("prometheus", answer.status === 403 ? "denied" : "invalid", text);
+    if (response.status !== 200 || !data) {
+      const { error, message = error ?? response.body } = Object(json);
+      const text = `${transport.address} answered ${response.status} (${oneLine(`${message}`, 300)})`;
+      throw new PortError("prometheus", response.status === 403 ? "denied" : "invalid", text);
     }
     return data.data.result.map(({ metric, values }) => {
       const byStep = new Map(

@@ -13,7 +13,7 @@ export interface AgentApi {
 }
 
 /** A server that hangs must not use up the time of a pass. The next pass asks again. */
-const ANSWER_SECONDS = 2;
+const TIMEOUT_SECONDS = 2;
 
 /**
  * The Raft operations on one server.
@@ -28,11 +28,11 @@ export function createServerAgent(
   return {
     state: async () => readState(product, (await open()).anonymous),
     haMode: async () => readHaMode((await open()).anonymous),
-    peers: async () => readRaft(product, (await open()).http, ANSWER_SECONDS),
+    peers: async () => readRaft(product, (await open()).http, TIMEOUT_SECONDS),
     async disk() {
       const { http } = await open();
       const path = "/v1/agent/host";
-      const call = { method: "GET", path, onceWithinSeconds: ANSWER_SECONDS } as const;
+      const call = { method: "GET", path, onceWithinSeconds: TIMEOUT_SECONDS } as const;
       return (await http.read(call, Host))?.value;
     },
     async clientVersions() {
@@ -40,7 +40,7 @@ export function createServerAgent(
       const { http } = await open();
       const [path, schema] = CLIENTS[product];
       const found = await http.read(
-        { method: "GET", path, onceWithinSeconds: ANSWER_SECONDS },
+        { method: "GET", path, onceWithinSeconds: TIMEOUT_SECONDS },
         schema,
       );
       return [...new Set(found?.value.flat())];
@@ -50,7 +50,7 @@ export function createServerAgent(
       const { http } = await open();
       const call = {
         path: "/v1/operator/autopilot/configuration",
-        onceWithinSeconds: ANSWER_SECONDS,
+        onceWithinSeconds: TIMEOUT_SECONDS,
       };
       const found = (await http.read({ ...call, method: "GET" }, Autopilot))?.value;
       if (!found || found.MinQuorum === MinQuorum) return;
@@ -60,8 +60,8 @@ export function createServerAgent(
     async transferLeadership({ id }) {
       const { http } = await open();
       const query = product === "vault" ? undefined : { id };
-      const answer = await http.send({ method: "POST", path: TRANSFER[product], query });
-      return answer ? "done" : "unsupported";
+      const response = await http.send({ method: "POST", path: TRANSFER_PATHS[product], query });
+      return response ? "done" : "unsupported";
     },
     async removePeer({ id, name }) {
       const { http } = await open();
@@ -79,13 +79,13 @@ export function createServerAgent(
   };
 }
 
-const TRANSFER = {
+const TRANSFER_PATHS = {
   consul: "/v1/operator/raft/transfer-leader",
   nomad: "/v1/operator/raft/transfer-leadership",
   vault: "/v1/sys/step-down",
 } as const;
 
-/** A write resets the fields that it leaves out. */
+/** Keeps unknown fields, so that they are written back: a write of autopilot's configuration resets every omitted field. */
 const Autopilot = z.looseObject({ MinQuorum: z.number(), ModifyIndex: z.number() });
 
 const SERF_ALIVE = 1;
@@ -122,7 +122,7 @@ const Host = z
 const VAULT_PROBE = "/v1/sys/internal/ui/mounts";
 
 async function readState(product: Product, http: ApiHttp): Promise<AgentState> {
-  const call = { method: "GET", onceWithinSeconds: ANSWER_SECONDS } as const;
+  const call = { method: "GET", onceWithinSeconds: TIMEOUT_SECONDS } as const;
   try {
     if (product === "vault")
       return await http.send({ ...call, path: VAULT_PROBE }).then(() => "works");
@@ -133,7 +133,7 @@ async function readState(product: Product, http: ApiHttp): Promise<AgentState> {
     // Reaching Drover's own deadline says nothing about the agent.
     if (!(error instanceof PortError) || error instanceof OutOfTime) throw error;
     if (error.cause instanceof TransportError) return "silent";
-    // Only a Vault that serves requests applies its policies and quotas.
+    // A 403 or 429 shows that Vault is healthy, because only a Vault that serves requests applies its policies and quotas.
     const isRefused = error.kind === "denied" || error.kind === "throttled";
     return product === "vault" && isRefused ? "works" : "waits";
   }
@@ -148,7 +148,7 @@ async function readHaMode(http: ApiHttp): ReturnType<ServerAgent["haMode"]> {
   const call = {
     method: "GET",
     path: "/v1/sys/leader",
-    onceWithinSeconds: ANSWER_SECONDS,
+    onceWithinSeconds: TIMEOUT_SECONDS,
   } as const;
   try {
     return (await http.read(call, HaMode))?.value;

@@ -32,7 +32,7 @@ export interface CheckPorts {
 
 /** Consul answers for all replicas at once. For Nomad's checks each replica costs a request to its client. */
 const MAX_REQUESTS = 60;
-const AT_ONCE = 6;
+const MAX_CONCURRENT_REQUESTS = 6;
 const READ_SECONDS = 6;
 
 /**
@@ -43,7 +43,7 @@ export function readCurrentChecks(
   ports: CheckPorts,
   replicas: readonly CheckedReplica[],
 ): Promise<CurrentChecks[]> {
-  return read(ports, replicas, (ask) => ask(replicas));
+  return read(ports, replicas, (readFromNomad) => readFromNomad(replicas));
 }
 
 /** Sampling visits every node within this time. */
@@ -62,9 +62,12 @@ export function sampleCurrentChecks(
   const minute = Math.floor(ports.clock.now().getTime() / 60_000);
   const inNomad = replicas.filter(({ checkedBy }) => checkedBy === "nomad");
   const unhealthy = inNomad.filter(({ isUnhealthy }) => isUnhealthy);
-  return read(ports, replicas, async (ask) => {
-    const failing = await ask([...inTurn(inNomad, minute), ...inTurn(unhealthy, minute)]);
-    await ask([
+  return read(ports, replicas, async (readFromNomad) => {
+    const failing = await readFromNomad([
+      ...sampleRoundRobin(inNomad, minute),
+      ...sampleRoundRobin(unhealthy, minute),
+    ]);
+    await readFromNomad([
       ...inNomad.filter((each) => failing.some(({ nodeId }) => nodeId === each.nodeId)),
       ...inNomad.filter((each) => failing.some((other) => isSameGroup(other, each))),
     ]);
@@ -72,62 +75,66 @@ export function sampleCurrentChecks(
 }
 
 /** This minute's sample: round-robin over the nodes, and over each node's replicas. */
-function inTurn(replicas: readonly CheckedReplica[], minute: number): CheckedReplica[] {
+function sampleRoundRobin(replicas: readonly CheckedReplica[], minute: number): CheckedReplica[] {
   const nodes = [...Map.groupBy(replicas, ({ nodeId }) => nodeId)]
     .sort(([a], [b]) => a.localeCompare(b))
-    .map(([, own]) => own);
+    .map(([, onNode]) => onNode);
   const length = Math.max(MIN_SAMPLES, Math.ceil(nodes.length / ROUND_MINUTES));
   return Array.from({ length }, (_, index) => minute * length + index).flatMap((turn) => {
-    const own = nodes[turn % nodes.length] ?? [];
-    return own[Math.floor(turn / nodes.length) % own.length] ?? [];
+    const onNode = nodes[turn % nodes.length] ?? [];
+    return onNode[Math.floor(turn / nodes.length) % onNode.length] ?? [];
   });
 }
 
 /** Reads the checks that Nomad runs for these replicas, each at most once. @returns those that fail. */
-type AskNomad = (replicas: readonly CheckedReplica[]) => Promise<CheckedReplica[]>;
+type ReadNomadChecks = (replicas: readonly CheckedReplica[]) => Promise<CheckedReplica[]>;
 
+/** Reads the checks of all replicas that Consul checks. `choose` decides for which replicas Nomad's checks are read. */
 async function read(
   { nomad, consul, clock }: CheckPorts,
   replicas: readonly CheckedReplica[],
-  choose: (ask: AskNomad) => Promise<unknown>,
+  choose: (readFromNomad: ReadNomadChecks) => Promise<unknown>,
 ): Promise<CurrentChecks[]> {
   const states = new Map<string, CheckState>();
   /** The nodes whose client did not respond. They are skipped, because each further request would time out too. */
-  const unanswered = new Map<string, CheckState>();
+  const unreachable = new Map<string, CheckState>();
   let requests = 0;
 
-  async function askClient(replica: CheckedReplica): Promise<void> {
+  async function readFromClient(replica: CheckedReplica): Promise<void> {
     const { id, nodeId } = replica;
-    if (states.has(id) || unanswered.has(nodeId) || requests++ >= MAX_REQUESTS) return;
+    if (states.has(id) || unreachable.has(nodeId) || requests++ >= MAX_REQUESTS) return;
     states.set(id, NOT_READ);
     try {
       states.set(id, stateOf(await nomad.passesChecks(replica, id)));
     } catch (error) {
       states.delete(id);
-      unanswered.set(nodeId, unknownAfter(error));
+      unreachable.set(nodeId, unknownFromError(error));
     }
   }
 
-  const askNomad: AskNomad = async (some) => {
+  const readNomadChecks: ReadNomadChecks = async (some) => {
     const queue = some.filter(({ checkedBy }) => checkedBy === "nomad").values();
-    const work = async (): Promise<void> => {
-      for (const replica of queue) await askClient(replica);
+    const worker = async (): Promise<void> => {
+      for (const replica of queue) await readFromClient(replica);
     };
-    await Promise.all(Array.from({ length: AT_ONCE }, work));
+    await Promise.all(Array.from({ length: MAX_CONCURRENT_REQUESTS }, worker));
     return some.filter(({ id }) => states.get(id)?.kind === "failing");
   };
 
-  async function askConsul(): Promise<void> {
-    const own = replicas.filter(({ checkedBy }) => checkedBy === "consul");
-    if (own.length === 0) return;
-    const answer = consul ? await consul.serviceChecks().catch(unknownAfter) : NO_CONSUL;
-    for (const { id } of own) states.set(id, "kind" in answer ? answer : stateOf(answer.get(id)));
+  async function readConsulChecks(): Promise<void> {
+    const inConsul = replicas.filter(({ checkedBy }) => checkedBy === "consul");
+    if (inConsul.length === 0) return;
+    const response = consul ? await consul.serviceChecks().catch(unknownFromError) : NO_CONSUL;
+    for (const { id } of inConsul)
+      states.set(id, "kind" in response ? response : stateOf(response.get(id)));
   }
 
-  await limitedTo(READ_SECONDS, clock, () => Promise.all([askConsul(), choose(askNomad)]));
+  await limitedTo(READ_SECONDS, clock, () =>
+    Promise.all([readConsulChecks(), choose(readNomadChecks)]),
+  );
   return replicas.map((each) => ({
     ...each,
-    checks: states.get(each.id) ?? unanswered.get(each.nodeId) ?? NOT_READ,
+    checks: states.get(each.id) ?? unreachable.get(each.nodeId) ?? NOT_READ,
   }));
 }
 
@@ -139,7 +146,7 @@ function stateOf(passes: boolean | undefined): CheckState {
   return { kind: passes ? "passing" : "failing" };
 }
 
-function unknownAfter(error: unknown): CheckState {
+function unknownFromError(error: unknown): CheckState {
   if (error instanceof PortError) return { kind: "unknown", why: error.message };
   throw error;
 }

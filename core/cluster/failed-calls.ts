@@ -7,7 +7,7 @@ interface Caller {
   readonly ports: Pick<Ports, "metrics">;
 }
 
-/** For a read that the step can do without. @returns undefined if the read fails. */
+/** Awaits a read that the step can do without. @returns undefined after a `PortError`, which is counted in the metrics. */
 export async function orUnread<Value>(
   caller: Caller,
   reading: Promise<Value>,
@@ -21,12 +21,12 @@ export async function orUnread<Value>(
   }
 }
 
-/** Counts a failed call. @returns whether AWS refused it. */
+/** Counts a failed call in the metrics. @returns whether AWS rejected the call as invalid or denied it. */
 export function countFailure(error: PortError, { ports }: Caller): boolean {
   // An unreadable item has its own alarm.
   if (error instanceof UnreadableItem) return false;
   const { system, kind } = error;
-  const metric = CLUSTER[system];
+  const metric = UNAVAILABLE_METRICS[system];
   const isRefused = !metric && (kind === "invalid" || kind === "denied");
   if (metric) ports.metrics.count(metric);
   if (isRefused) ports.metrics.count(METRICS.awsRefused);
@@ -34,7 +34,7 @@ export function countFailure(error: PortError, { ports }: Caller): boolean {
 }
 
 /** The metrics that count failures of the cluster's own servers. */
-const CLUSTER: Readonly<Record<string, MetricName>> = {
+const UNAVAILABLE_METRICS: Readonly<Record<string, MetricName>> = {
   nomad: METRICS.nomadUnavailable,
   consul: METRICS.consulUnavailable,
   vault: METRICS.vaultUnavailable,

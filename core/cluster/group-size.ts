@@ -30,10 +30,15 @@ const LATE_LAUNCH_SECONDS = 30;
 const SURPLUS_SECONDS = 3_600;
 
 /**
- * Takes the next step of lowering a group's desired capacity to drop instances that are not in service yet. Those instances
- * may enter service at any moment, and Auto Scaling would then pick others to terminate. The in-service instances are
- * therefore protected from scale-in until the group has no surplus. Call this in each pass with the stored result of the
- * previous call.
+ * Lowers a group's desired capacity, over several passes, to drop instances that are not in service yet. Those instances may
+ * enter service at any moment, and Auto Scaling would then pick others to terminate. The in-service instances are therefore
+ * protected from scale-in until the group has no surplus. Call this in each pass with the stored result of the previous
+ * call:
+ * 1. The first call only returns the instances to protect, so that they are stored before anything changes.
+ * 2. The second call protects them and lowers the size, unless the change is no longer wanted or another unprotected
+ * instance has entered service.
+ * 3. A later call removes the protection. If the surplus has lasted too long, it first raises the size to keep those
+ * instances.
  * @param group the group's current state.
  * @param to the desired size; undefined only finishes a change in progress.
  * @returns the state to store; it has no `protection` when nothing is left to do.
@@ -46,23 +51,23 @@ export async function lowerSize(
   now: Date,
 ): Promise<{ readonly protection?: Protection; readonly isLowered?: true }> {
   const serving = group.members.filter(isInService);
-  const exposed = idsOf(serving.filter((each) => !each.protectedFromScaleIn));
-  if (!protection) return to === undefined ? {} : { protection: { ids: exposed } };
+  const unprotected = idsOf(serving.filter((each) => !each.protectedFromScaleIn));
+  if (!protection) return to === undefined ? {} : { protection: { ids: unprotected } };
   const { ids, loweredAt } = protection;
   if (!loweredAt) {
-    const settling = { protection: { ids, loweredAt: now } };
-    if (to === undefined || exposed.some((id) => !ids.includes(id))) return settling;
-    await sizes.protect(group.name, exposed, true);
+    const awaitingRelease = { protection: { ids, loweredAt: now } };
+    if (to === undefined || unprotected.some((id) => !ids.includes(id))) return awaitingRelease;
+    await sizes.protect(group.name, unprotected, true);
     await sizes.setSize(group.name, to);
-    return { ...settling, isLowered: true };
+    return { ...awaitingRelease, isLowered: true };
   }
   const seconds = secondsBetween(loweredAt, now);
   const present = group.members.filter(countsTowardsSize).length;
   const hasSurplus = present > group.desiredCapacity;
   if (seconds < (hasSurplus ? SURPLUS_SECONDS : LATE_LAUNCH_SECONDS)) return { protection };
   if (hasSurplus) await sizes.setSize(group.name, Math.min(present, group.maxSize));
-  const own = serving.filter((each) => ids.includes(each.instanceId));
-  await sizes.protect(group.name, idsOf(own), false);
+  const protectedByDrover = serving.filter((each) => ids.includes(each.instanceId));
+  await sizes.protect(group.name, idsOf(protectedByDrover), false);
   return {};
 }
 

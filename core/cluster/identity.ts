@@ -73,7 +73,7 @@ export function hostNamesOf(host: Partial<Host> | undefined): string[] {
   return [...(name ? [withoutDomain(name)] : []), ...(address ? [address] : [])];
 }
 
-/** The name of a host without its domain: EC2's differs from that of a VPC's DHCP options. */
+/** A host name without its domain. The domain that EC2 reports can differ from the one in the VPC's DHCP options. */
 export function withoutDomain(name: string): string {
   return name.split(".")[0] ?? name;
 }

@@ -1,7 +1,10 @@
 import { PLATFORM_NAMESPACE } from "../contracts/config/platform.ts";
 import type { JobRef, TaskGroup } from "./ports/workloads.ts";
 
-/** Platform jobs that may go down in a drain. They can have all allocations on one node, which would block every roll. */
+/**
+ * Whether this is a platform job that a drain may take down. These jobs can have all their allocations on one node, so
+ * protecting them would block every roll.
+ */
 export function isDowntimeTolerated(job: JobRef): boolean {
   return isPlatformJob(job, "prometheus", "grafana", "ebs-controller");
 }

@@ -26,7 +26,7 @@ export interface Evacuated {
   readonly [PROOF]: true;
 }
 
-/** Not exported, so that only `stateOf` can make the proof. */
+/** Not exported, so that only `stateOf` can create an `Evacuated`. A function that takes one can rely on the evacuation. */
 const PROOF: unique symbol = Symbol("evacuated");
 
 export function stateOf(progress: Progress): DrainState {

@@ -6,7 +6,7 @@ import type { JobLookup, JobRef, Replica, TaskGroup } from "./ports/workloads.ts
 
 /**
  * Reads the parts of the cluster that a caller needs. Returns complete lists or throws a `PortError`. Nodes and jobs are
- * cached by their index, so a call that runs out of time gets further when it is repeated.
+ * cached by their Raft index, so after a call has run out of time, the next call reads only what is still missing.
  */
 export interface ClusterReader {
   /** The nodes of these pools. @param withAllocations if false, the nodes have no allocations, which is far cheaper. */
@@ -14,7 +14,10 @@ export interface ClusterReader {
   jobs(refs: readonly JobRef[]): Promise<JobLookup>;
   /** Blocked evaluations, oldest first, excluding those of probe jobs. */
   blocked(): Promise<BlockedEvaluation[]>;
-  /** The number of queued allocations of each task group. The number in a blocked evaluation is never updated. */
+  /**
+   * The current number of queued allocations of each task group. A blocked evaluation has such a number too, but Nomad never
+   * updates it.
+   */
   queued(job: JobRef): Promise<ReadonlyMap<string, number>>;
 }
 
@@ -60,13 +63,13 @@ export interface Failure {
   readonly reason: string;
   /** `full`: a node would do if it had capacity. `filtered`: there are nodes, and none meets the constraints. */
   readonly kind: "full" | "filtered" | "no-nodes";
-  /** `all` also if Nomad does not say. */
+  /** The job's node pool. It is `all` also if the evaluation names no pool. */
   readonly nodePool: string;
 }
 
 /** The stored list of services. */
 export interface ServicesRecord extends Records<"services", ServicesItem> {
-  /** Stores a list. If only its time differs from the stored one, only the time is written. */
+  /** Stores the list of services. If only its timestamp differs from the stored list, only the timestamp is written. */
   update(list: NonNullable<ServicesItem["list"]>): Promise<void>;
 }
 
@@ -102,7 +105,7 @@ export interface DeploymentStatus {
 
 /** What a job's earlier versions and ended evaluations say. */
 export interface JobHistory {
-  /** The version to which a revert would help. */
+  /** The last stable version, if reverting to it would help. */
   readonly revertTo: number | undefined;
   /** By task group: why a placement of the current version last failed. */
   readonly placementFailures: ReadonlyMap<string, string>;

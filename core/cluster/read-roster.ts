@@ -8,22 +8,24 @@ import type { Subject } from "./subject.ts";
 
 /**
  * Reads the roster of a pool.
- * @param isRecentEnough whether an answer from the cache is good enough.
+ * @param allowCached whether a cached list of nodes is good enough.
  * @param zone to read only this part of the pool.
  */
 export async function readRoster(
   subject: Subject,
   pool: string,
-  isRecentEnough: boolean,
+  allowCached: boolean,
   zone?: string,
 ): Promise<Roster> {
   const { nomad } = subject.ports;
-  const listing = isRecentEnough ? nomad.recentPool(pool, zone) : nomad.pool(pool, zone);
+  const listing = allowCached ? nomad.recentPool(pool, zone) : nomad.pool(pool, zone);
   const [found, groups] = await Promise.all([listing, groupsOf(subject, pool)]);
   const members = groups.flatMap((group) => group.members).filter(isIn(zone));
   // Clients without EC2's fingerprint do not know their zone, so they are matched to the zone's instances by name.
-  const isBlind = zone !== undefined && found.length < members.filter(isInService).length;
-  const all = isBlind ? await (isRecentEnough ? nomad.recentPool(pool) : nomad.pool(pool)) : found;
+  const mayLackZones = zone !== undefined && found.length < members.filter(isInService).length;
+  const all = mayLackZones
+    ? await (allowCached ? nomad.recentPool(pool) : nomad.pool(pool))
+    : found;
   const ids = members.map(({ instanceId }) => instanceId);
   const names = await agentNames(subject, ids, all);
   const inZone = new Set(found.map(({ id }) => id));
@@ -31,7 +33,10 @@ export async function readRoster(
   return rosterOf(listed, groups, names, zone);
 }
 
-/** A pool's part at one site, or in AWS. Budget and breaker count each part separately: a cut link says nothing about AWS. */
+/**
+ * A pool's part at one site, or in AWS. The disruption budget and the circuit breaker count each part separately, because a
+ * site that has lost its network link says nothing about the nodes in AWS.
+ */
 export interface Location {
   /** Such as `pool web`, or `pool web in AWS` if a site shares it. */
   readonly name: string;
@@ -39,7 +44,7 @@ export interface Location {
   readonly has: (nodeId: string) => boolean;
 }
 
-/** The node's location. */
+/** The part of the pool to which the subject's node belongs. @param whole the roster of the whole pool. */
 export function locationIn(whole: Roster, pool: string, { config, group }: Subject): Location {
   const siteOf = (groupName: string | undefined): string | undefined =>
     config.groups.find(({ name, site }) => site && name === groupName)?.join.datacenter;
@@ -61,12 +66,12 @@ export async function mayHaveUnknownNode(subject: Subject): Promise<boolean> {
   const { nodePool } = subject.policies.join;
   const { roster } = locationIn(await readRoster(subject, nodePool, false), nodePool, subject);
   const { listed, serving, isInTransition, instanceOf } = roster;
-  const isLiving = (node: PooledNode) => node.status !== "down" && !isInTransition(node);
+  const isLive = (node: PooledNode) => node.status !== "down" && !isInTransition(node);
   const others = serving.size - (serving.has(subject.instanceId) ? 1 : 0);
-  if (onePerName(listed).filter(isLiving).length <= others) return false;
+  if (onePerName(listed).filter(isLive).length <= others) return false;
   if (!listed.some(instanceOf)) return true;
   const anonymous = await subject.ports.nomad.anonymous(nodePool);
-  return anonymous.some((node) => isLiving(node) && !instanceOf(node));
+  return anonymous.some((node) => isLive(node) && !instanceOf(node));
 }
 
 /**
@@ -81,20 +86,20 @@ export async function agentNames(
 ): Promise<HostIndex> {
   const known = new Set<string>(ids);
   const found = new Set(listed.map(({ name }) => name));
-  const hasOthers = listed.some(({ name }) => !known.has(name));
+  const hasUnmatchedNodes = listed.some(({ name }) => !known.has(name));
   const isByHost = config.nodeNames === "host-name";
-  const open = isByHost ? ids : hasOthers ? ids.filter((id) => !found.has(id)) : [];
-  const instances = await Promise.all(open.map((id) => ports.compute.instance(id)));
+  const toLookUp = isByHost ? ids : hasUnmatchedNodes ? ids.filter((id) => !found.has(id)) : [];
+  const instances = await Promise.all(toLookUp.map((id) => ports.compute.instance(id)));
   return indexHosts([...ids.map((id) => ({ id })), ...instances.flatMap((each) => each ?? [])]);
 }
 
 async function groupsOf(
-  { ports, config, group: own }: Subject,
+  { ports, config, group: ownGroup }: Subject,
   pool: string,
 ): Promise<ScalingGroup[]> {
   const configured = config.groups.filter(({ join }) => join.nodePool === pool);
   const names = new Set(configured.map(({ name }) => name));
-  if (own) names.add(own);
+  if (ownGroup) names.add(ownGroup);
   const found = await Promise.all([...names].map((name) => ports.autoScaling.group(name)));
   return found.filter((group) => group !== undefined);
 }

@@ -17,7 +17,8 @@ export function repairOf(service: ServiceStatus, healthy: number): Repair {
   const isVersionBroken = allocations.some(
     (each) => each.version === job.version && (each.healthy === false || each.cause),
   );
-  // The replicas of a version that only lacked capacity work, and a revert would replace them.
+  // No revert is advised if the new version only lacked capacity: its running replicas work, and a revert would replace
+  // them.
   if (history?.revertTo !== undefined && (isVersionBroken || healthy === 0)) {
     const prevention = group.autoRevert
       ? ""

@@ -41,7 +41,8 @@ export function rosterOf(
   const ids = new Map<string | undefined, InstanceId>(
     members.map(({ instanceId: id }) => [id, id]),
   );
-  // By name alone: the budget also counts nodes that are down, whose address may have been reused.
+  // Matches by name only. The disruption budget also counts nodes that are down, and another instance may have reused such a
+  // node's address.
   const memberOf = ({ name }: PooledNode): InstanceId | undefined =>
     ids.get(instanceOf({ name }, hosts));
   const isInTransition = ({ name }: PooledNode): boolean => {
@@ -50,7 +51,7 @@ export function rosterOf(
   };
   const named = listed.filter(memberOf);
   const nodes = onePerName(named.length > 0 ? named : listed);
-  const there = nodes.filter((node) => !isInTransition(node)).length;
+  const presentCount = nodes.filter((node) => !isInTransition(node)).length;
   return {
     zone,
     nodes,
@@ -59,7 +60,7 @@ export function rosterOf(
     groups,
     serving,
     others: new Set(members.map(({ instanceId }) => instanceId).filter((id) => !serving.has(id))),
-    absent: Math.max(0, serving.size - there),
+    absent: Math.max(0, serving.size - presentCount),
     isInTransition,
     size: Math.max(nodes.length, serving.size),
     only: (some, has) =>
@@ -72,7 +73,10 @@ export function rosterOf(
   };
 }
 
-/** One node for each name, preferably a ready node. Whoever controls a machine can start more clients on it. */
+/**
+ * One node for each name, preferably a ready node. Whoever controls a machine can start more clients on it, and those must
+ * not count as more machines.
+ */
 export function onePerName(nodes: readonly PooledNode[]): PooledNode[] {
   const found = new Map<string, PooledNode>();
   for (const node of nodes) {

@@ -19,7 +19,10 @@ export interface Service {
   readonly siblings: readonly Replica[];
   /** The replicas that have started, are promoted and pass their checks. */
   readonly responding: readonly Replica[];
-  /** The responding replicas that have a health verdict from Nomad. Only these count as survivors. */
+  /**
+   * The responding replicas that have a health verdict from Nomad. Only these count as keeping the service available during
+   * a drain.
+   */
   readonly healthy: readonly Replica[];
   /** `failed`: a request for checks failed, and that replica does not count. `missing`: only Nomad's verdict was available. */
   readonly checks: "read" | "missing" | "failed";
@@ -63,7 +66,11 @@ export function isStoppedLast({ jobType, isPlugin = false }: Allocation): boolea
   return jobType === "system" || isPlugin;
 }
 
-/** Scaling starts a deployment of the job's latest version, for all task groups, even if that version has failed. */
+/**
+ * Checks whether the job can be scaled. Scaling starts a deployment of the job's latest version, for all task groups, even
+ * if that version has failed.
+ * @returns why scaling is unsafe, or undefined if it is safe.
+ */
 export function checkScalingIsSafe({ job, replicas, siblings }: Service): string | undefined {
   const all = [...replicas, ...siblings];
   if (all.some(({ isCanary }) => isCanary)) return "its deployment has not ended";
@@ -73,9 +80,9 @@ export function checkScalingIsSafe({ job, replicas, siblings }: Service): string
 }
 
 /**
- * The replacements that allocations got while they were disconnected. Nomad never clears `nextId`, so an allocation that
- * survived the disconnect still names that old replacement after a drain has stopped it. The ids can be recognized as stale
- * only before that stop, so the record has to keep them.
+ * The ids of the replacements that allocations got while they were disconnected. Nomad never clears `nextId`, so an
+ * allocation that survived the disconnect still names that old replacement after a drain has stopped it. The ids can be
+ * recognized as stale only before that stop, so the node's record has to keep them.
  */
 export function disconnectReplacementsOf(
   allocations: readonly Allocation[],
@@ -139,10 +146,12 @@ export async function readService(
     if (replicas.length === 0) return undefined;
     throw contradiction(`job ${ref.jobId} is stopped, and its allocations are not`);
   }
-  const isOwn = (replica: Replica): number => Number(own.some(({ name }) => name === replica.name));
+  // The caller's own allocations are sorted first, so that the sample includes them.
+  const isRequested = (replica: Replica): number =>
+    Number(own.some(({ name }) => name === replica.name));
   const started = replicas
     .filter(({ isPending, isCanary }) => !isPending && !isCanary)
-    .sort((a, b) => isOwn(b) - isOwn(a));
+    .sort((a, b) => isRequested(b) - isRequested(a));
   const sample = group.checkedBy ? started.slice(0, MAX_CHECKED) : [];
   let checksError: string | undefined;
   const failed = (error: unknown): CheckResult => {
@@ -202,7 +211,10 @@ export function healthOf(
   return { responding, healthy, checks };
 }
 
-/** Repeats a read that returns an empty list, because Nomad also returns that for anything it momentarily does not know. */
+/**
+ * Repeats a read once if it returns an empty list, because Nomad also returns an empty list for a job or node that it
+ * momentarily does not know.
+ */
 export async function confirmed<Item>(read: () => Promise<Item[]>): Promise<Item[]> {
   const items = await read();
   return items.length > 0 ? items : read();
@@ -225,7 +237,8 @@ export async function readChecks(
   }
   const checks = (await ports.consul?.checks(nodeName)) ?? [];
   // Nomad puts the allocation's id into its service ids. A failing node check hides all services on the node.
-  const own = checks.filter(({ serviceId }) => !serviceId || serviceId.includes(id));
-  if (own.some(({ status }) => status !== "passing" && status !== "warning")) return "critical";
-  return own.some(({ serviceId }) => serviceId) ? "passing" : "missing";
+  const relevant = checks.filter(({ serviceId }) => !serviceId || serviceId.includes(id));
+  if (relevant.some(({ status }) => status !== "passing" && status !== "warning"))
+    return "critical";
+  return relevant.some(({ serviceId }) => serviceId) ? "passing" : "missing";
 }

@@ -1,6 +1,6 @@
 import { ALL_FLOWS, type Receiver, SERVER_FLOWS } from "./names.ts";
 
-/** What the stack, the CLI and the local cluster need to know of a function. No field has a default. */
+/** What the stack, the CLI and the local cluster need to know about a function. Every field is required. */
 interface FunctionEntry {
   /** The function is deployed if the configuration has this section. */
   readonly section: "always" | "rotate" | "runbooks" | "notifications" | "cluster" | "platform";

@@ -2,7 +2,7 @@
 export interface Lifecycle {
   /** As Auto Scaling spells it: `InService`, `Terminating:Wait`, `Warmed:Pending:Proceed`, … */
   readonly name: string;
-  /** `other`: in standby, detaching, at rest in the warm pool, or a state that Drover does not know. */
+  /** `other`: in standby, running or hibernated in the warm pool, or a state that Drover does not know. */
   readonly stage:
     | "launching"
     | "in-service"

@@ -23,7 +23,10 @@ export interface PipelineGrant extends Pipeline {
   readonly team: Team;
 }
 
-/** A name in Drover's own pattern, such as `drover-login-shop-0a1b2c3d4e5f`. It must not change between releases. */
+/**
+ * The name of a login's policy, role or group, such as `drover-login-shop-0a1b2c3d4e5f`. The same inputs must give the
+ * same name in every release.
+ */
 export function loginName(title: string, ...identity: readonly string[]): string {
   return `drover-login-${title}-${hash("sha256", JSON.stringify(identity)).slice(0, 12)}`;
 }

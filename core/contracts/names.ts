@@ -66,16 +66,21 @@ export const METRICS = {
   unparsable: "UnparsableMessages",
   unreadableItem: "UnreadableItems",
   deadlinePassed: "DrainDeadlinePassed",
+  /** An instance's deadline is near, and Nomad is unavailable, so its node can't be drained. */
   endingUndrained: "EndingUndrained",
   nomadUnavailable: "NomadUnavailable",
   consulUnavailable: "ConsulUnavailable",
   vaultUnavailable: "VaultUnavailable",
   checksUnread: "HealthChecksUnread",
   awsRefused: "AwsRefused",
+  /** Drover's Nomad token can't read the jobs of every namespace. */
   nomadTokenTooNarrow: "NomadTokenTooNarrow",
+  /** The clean-up could not remove everything that belonged to a node that is gone. */
   leftBehind: "NodesLeftBehind",
+  /** The outcome of an operation could not be published on Drover's bus. */
   outcomeUntold: "OutcomesUntold",
   hookCompleted: "HooksCompleted",
+  /** A lifecycle hook timed out, or somebody else completed it. */
   hookLost: "HooksLost",
   /** From the event to the node's ineligibility. */
   ineligibleAfterSeconds: "IneligibleAfterSeconds",
@@ -96,6 +101,7 @@ export const METRICS = {
   healthWithoutInstances: "HealthEventsWithoutInstances",
   /** Counted by each sweep for each job that is down or stays short of replicas. */
   servicesDown: "ServicesDown",
+  /** An operation was blocked for too long. */
   heldOff: "WorkHeldOff",
   repairBlocked: "RepairsBlocked",
   restarted: "AgentsRestarted",
@@ -103,16 +109,20 @@ export const METRICS = {
   healBreakerOpen: "HealBreakerOpen",
   jobFillsDisks: "JobsFillingDisks",
   retained: "InstancesRetained",
+  /** A drained instance is still in service. */
   leftOver: "DrainedInstancesInService",
   /** The sweep found something that no event had reported. */
   found: "Findings",
   voterWithoutInstance: "RaftVotersWithoutInstance",
   serversWithoutLeader: "ServersWithoutLeader",
   serversDegraded: "ServersDegraded",
+  /** A server has been waiting at a lifecycle hook for too long. */
   serverHeldUp: "ServersHeldUp",
   refreshFailed: "InstanceRefreshesFailed",
+  /** A group has been short of instances for longer than a launch and a join take. */
   groupShort: "GroupsShort",
   nodeLeftPool: "NodesInWrongPool",
+  /** The sweep could not read one of its sources. */
   sweepBlind: "SweepSourcesUnread",
   /** The sweep sent an overdue tick again. */
   tickOverdue: "TicksOverdue",
@@ -126,13 +136,19 @@ export const METRICS = {
   softwareTooOld: "SoftwareTooOld",
   imageRejected: "ImagesRejected",
   patchingOverdue: "PatchingOverdue",
+  /** A rotation was rolled back. */
   rotationTakenBack: "RotationsTakenBack",
   rotationExpiring: "CredentialsExpiring",
   rotationStillUsed: "ReplacedCredentialsStillUsed",
+  /** A rotation can't make progress. */
   rotationHeldUp: "RotationsHeldUp",
+  /** The scheduled check of the credentials has failed. */
   rotationUnwatched: "RotationLooksFailed",
+  /** A rotation was changed or removed during an attempt, so two credentials stay valid. */
   rotationStranded: "RotationsStranded",
+  /** Delivering the current credential to a machine, or searching for unused credentials, has failed. */
   rotationUndone: "RotationErrandsFailed",
+  /** The duration of the scheduled check of the credentials. */
   rotationLookSeconds: "RotationLookSeconds",
   sweepSeconds: "SweepSeconds",
   jobChanged: "PlatformJobsChanged",
@@ -241,5 +257,8 @@ export function alarmTopicName(deployment: string): string {
   return `${deployment}-alarms`;
 }
 
-/** The tag that holds a group's deployed maximum size. A roll that has raised the maximum uses the tag to detect a deployment. */
+/**
+ * The tag that holds a group's maximum size as it was deployed. A roll that has raised the maximum uses the tag to tell its
+ * own increase from a later deployment's.
+ */
 export const MAX_SIZE_TAG = "drover-max-size";

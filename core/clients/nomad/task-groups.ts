@@ -122,14 +122,14 @@ function outlineOf(
   );
   // A `raw_exec` task has no file system isolation, so it can write to a volume without mounting it.
   const isIsolated = Tasks.every(({ Driver }) => Driver !== "raw_exec");
-  const isOnlyRead = (name: string): boolean =>
+  const isMountedReadOnly = (name: string): boolean =>
     isIsolated && (mounts.get(name)?.every(({ ReadOnly }) => ReadOnly) ?? false);
-  const written = Volumes.filter(
-    ([name, { Type, ReadOnly }]) => Type !== "csi" && !ReadOnly && !isOnlyRead(name),
+  const writableVolumes = Volumes.filter(
+    ([name, { Type, ReadOnly }]) => Type !== "csi" && !ReadOnly && !isMountedReadOnly(name),
   );
   const localData = [
     ...(disk?.Sticky && !disk.Migrate ? [STICKY_DISK] : []),
-    ...written.map(([, { Source }]) => encodeMount("host-volume", Source)),
+    ...writableVolumes.map(([, { Source }]) => encodeMount("host-volume", Source)),
     ...new Set(Tasks.flatMap(({ Driver, Config }) => writableMounts(Driver, Config))),
   ];
   return {
@@ -145,7 +145,10 @@ function outlineOf(
   };
 }
 
-/** A misspelt value counts as `block`, because its author meant to override the policy. */
+/**
+ * A misspelt value counts as `block`, the safest choice. Ignoring it would apply the policy that its author meant to
+ * override.
+ */
 function singleReplicaOf(meta: z.infer<typeof Texts>): SingleReplica | undefined {
   const named = meta?.[SINGLE_REPLICA_META_KEY];
   if (named !== undefined) return SingleReplica.catch("block").parse(named);
@@ -214,7 +217,7 @@ export function groupOf(
 ): TaskGroup {
   const { Tasks: tasks } = group;
   const services = [group, ...tasks].flatMap((each) => each.Services);
-  const checked = services.find(({ Checks }) => Checks.length > 0);
+  const serviceWithChecks = services.find(({ Checks }) => Checks.length > 0);
   const misnamed = services.find(
     ({ Name, Identity }) => Identity && /[A-Z]/.test(Name) && !Name.includes("${"),
   );
@@ -251,7 +254,7 @@ export function groupOf(
     ...(services.some(({ CanaryTags }) => CanaryTags.length > 0) && { hasCanaryTags: true }),
     autoRevert: group.Update?.AutoRevert ?? false,
     needs: needsOf(group),
-    checkedBy: checked && (checked.Provider === "nomad" ? "nomad" : "consul"),
+    checkedBy: serviceWithChecks && (serviceWithChecks.Provider === "nomad" ? "nomad" : "consul"),
     ...(misnamed && { misnamedService: misnamed.Name }),
     nodePool: job.NodePool || "default",
     datacenters: job.Datacenters,
@@ -297,8 +300,9 @@ export function groupOf(
 }
 
 /**
- * Converts a spread's targets to preferences. A value whose share rounds to zero replicas is avoided. Values without a target
- * share the remaining percentage.
+ * Converts a spread's targets to preferences. The values without a target share the remaining percentage. If that remainder
+ * gets a replica, the targets whose share rounds to zero replicas are avoided. Otherwise the targets that get a replica are
+ * preferred.
  */
 function targetsOf(
   { Attribute: attribute, Weight: weight, SpreadTarget: targets }: z.infer<typeof Spreads>[number],
@@ -316,7 +320,7 @@ function targetsOf(
     }));
 }
 
-/** A template function that reads from Consul, as the first word of an action or of a part of one. */
+/** Matches a call of a template function that reads from Consul, such as `{{ key "a" }}` or `{{ range service "web" }}`. */
 const READS_CONSUL =
   /(\{\{-?|[(|=]|\b(range|with|if))\s{0,9}(services?|connect|nodes?|key|keyExists|keyOrDefault|ls|safeLs|tree|safeTree)\s/;
 

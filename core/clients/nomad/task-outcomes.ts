@@ -83,7 +83,11 @@ function hasFailed({ exits, healthy, isPending, clientStatus }: Status): boolean
   return Boolean(isPending && last && before && secondsBetween(before, last) < LOOP_SECONDS);
 }
 
-/** A task that is running again has recovered, so a cause in another task takes precedence. @param events of all tasks. */
+/**
+ * Why an allocation has failed: the earliest cause among its tasks. A task that is running again has recovered, so a cause
+ * in another task takes precedence.
+ * @param events the events of all tasks, oldest first.
+ */
 function failureOf(
   { clientStatus, changedAt }: Status,
   tasks: readonly TaskState[],
@@ -132,7 +136,8 @@ function causeIn({ Events }: TaskState): TaskFailure | undefined {
   let isStopping = false;
   for (const event of Events ?? []) {
     if (event.Type === "Started") isStopping = false;
-    // An exit while Nomad stops the task is not a crash. With `shutdown_delay`, another event precedes that exit.
+    // An exit while Nomad stops the task is not a crash. A flag tracks the stop, because with `shutdown_delay` another event
+    // lies between the stop and the exit.
     const kind = isStopping ? undefined : kindOf(event);
     if (kind) causes.push({ kind, at: timeOf(event.Time), message: messageOf(event) });
     if (event.Type === "Killing" || event.Type === "Restart Signaled") isStopping = true;
@@ -142,7 +147,7 @@ function causeIn({ Events }: TaskState): TaskFailure | undefined {
   return last && { ...last, at: (causes.find(({ kind }) => kind === last.kind) ?? last).at };
 }
 
-/** Matches the external dependencies of a task's start. Nomad's events name the hook or the step that failed. */
+/** Matches the messages that blame an external dependency for a failed start. Nomad names the hook or step that failed. */
 const DEPENDENCY = /pull|docker auth|artifact|vault|consul|template|identity|csi|volume/i;
 
 /** Undefined if the event is no failure. */

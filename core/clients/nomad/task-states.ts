@@ -44,6 +44,7 @@ export function timeOf(nanoseconds: number): Date {
   return new Date(nanoseconds / 1e6);
 }
 
+/** The list of allocations has no kill timeouts or shutdown delays, so `stopSeconds` is reported as 0. */
 const UNKNOWN_STOP = (): number => 0;
 
 /** Summarizes an allocation. Of the task events, only restarts and failures are kept. */
@@ -86,7 +87,10 @@ export function summarize(body: WithTasks): Omit<AllocationStatus, "outline"> {
   };
 }
 
-/** Whether all tasks of an allocation started without a failure, but the last task started after Nomad's `healthy_deadline`. */
+/**
+ * Whether an allocation is running without a task failure, but its last task started only after Nomad had marked the
+ * allocation unhealthy for missing its `healthy_deadline`.
+ */
 export function hasStartedLate({ ClientStatus, TaskStates }: WithTasks): boolean {
   const tasks = Object.values(TaskStates ?? {});
   const events = tasks.flatMap(({ Events }) => Events ?? []);

@@ -7,7 +7,7 @@ import { TopologyBody } from "./hosts.ts";
 import { type IsLate, readEach } from "./lists.ts";
 import { listOf } from "./task-groups.ts";
 
-/** Adds the CSI volumes to a job's task groups. */
+/** Adds the CSI volumes to a job's task groups. @returns `unread` if time ran out before all volumes were read. */
 export type VolumeReader = (job: Job, isLate?: IsLate) => Promise<Job | "unread">;
 
 /**

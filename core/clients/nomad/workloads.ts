@@ -13,11 +13,14 @@ import { entriesOf, listOf } from "./task-groups.ts";
 import { hasStartedLate, WithTasks } from "./task-states.ts";
 
 /** The servers forward a request for checks to the Nomad client, which may be unreachable. */
-const CLIENT_SECONDS = 2;
+const CLIENT_TIMEOUT_SECONDS = 2;
 /** In a scaling event: the node for whose drain the count was changed. */
 const NODE_META_KEY = "drover_node";
 
-/** A filtered list makes Nomad scan all allocations of a namespace, so a few jobs are cheaper to read one by one. */
+/**
+ * How many jobs share one filtered list of allocations. Such a list makes Nomad scan the whole namespace, so fewer than
+ * `min` jobs are cheaper to read one by one.
+ */
 const LISTED_JOBS = { min: 3, max: 100 };
 
 /** Reads and scales jobs. */
@@ -53,12 +56,12 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
     }
     const namespaces = [...Map.groupBy(refs, ({ namespace }) => namespace)];
     const stubs = await Promise.all(
-      namespaces.map(([namespace, own]) =>
+      namespaces.map(([namespace, inNamespace]) =>
         readStubs(
           namespace,
           filtersFor(
             "JobID",
-            own.map(({ jobId }) => jobId),
+            inNamespace.map(({ jobId }) => jobId),
           ),
         ),
       ),
@@ -70,7 +73,7 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
   }
 
   async function readRunningJobs(refs: readonly JobRef[]): Promise<(Job | undefined)[]> {
-    // Without a time limit no job stays unread.
+    // This read has no time limit, so no job is `unread`: undefined always means stopped or missing.
     return refs.map(await readJobs(refs)).map((job) => (typeof job === "object" ? job : undefined));
   }
 
@@ -79,7 +82,7 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
     copies: inBatches(LISTED_JOBS.max, readReplicas, process.nextTick),
     replicasNamed: async (namespace, names) =>
       replicasOf(await readStubs(namespace, filtersFor("Name", names))),
-    endedUnjudged: async (job) => (await read(job, "/allocations", EndedUnjudged)) ?? [],
+    endedUnjudged: async (job) => (await read(job, "/allocations", EndedWithoutVerdict)) ?? [],
     startedLate: async (job) => (await read(job, "/allocations", StartedLate)) ?? [],
     async latestDeployment(job) {
       const found = await read(job, "/deployment", Deployment);
@@ -87,7 +90,7 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
     },
     async passesChecks({ namespace }, id) {
       const path = `/v1/client/allocation/${id}/checks`;
-      const call = { path, query: { namespace }, onceWithinSeconds: CLIENT_SECONDS };
+      const call = { path, query: { namespace }, onceWithinSeconds: CLIENT_TIMEOUT_SECONDS };
       const checks = (await http.read({ method: "GET", ...call }, Checks))?.value ?? [];
       return checks.length > 0 ? checks.every(([, { Status }]) => Status === "success") : undefined;
     },
@@ -148,7 +151,7 @@ const Stubs = listOf(
 
 type Stub = z.infer<typeof Stubs>[number];
 
-const EndedUnjudged = Stubs.transform((all) =>
+const EndedWithoutVerdict = Stubs.transform((all) =>
   all
     .filter((each) => each.DesiredStatus !== "run" || each.ClientStatus === "lost")
     .filter(({ DeploymentStatus }) => typeof DeploymentStatus?.Healthy !== "boolean")
@@ -198,7 +201,7 @@ const Blocked = listOf(
 });
 
 const ScalingEvent = z.object({
-  /** An event without a count is only a remark. */
+  /** Missing in an informational event, which does not change the count. */
   Count: z.number().nullish(),
   CreateIndex: z.number(),
   Meta: z

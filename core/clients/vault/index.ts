@@ -44,10 +44,10 @@ export function createVault(options: VaultOptions): Vault & { close(): void } {
   const readRoleId = once(async () => {
     const path = `/v1/${rolePath}/role-id`;
     const found = await http.read({ method: "GET", path }, RoleIdReading);
-    return (found ?? noRole(`GET ${path}`)).value.data.role_id;
+    return (found ?? throwRoleMissing(`GET ${path}`)).value.data.role_id;
   });
 
-  function noRole(call: string): never {
+  function throwRoleMissing(call: string): never {
     const text = `${call}: there is no AppRole role ${role} under ${mount}`;
     const fix = "create it, or correct introduction.vault";
     throw new PortError("vault", "invalid", `${text}: ${fix}`);
@@ -74,7 +74,7 @@ export function createVault(options: VaultOptions): Vault & { close(): void } {
       });
       const headers = { "X-Vault-Wrap-TTL": `${ttlSeconds}s` };
       const found = await http.read({ ...creation, headers }, WrappingReading);
-      const wrapping = (found ?? noRole(`POST ${creation.path}`)).value.wrap_info;
+      const wrapping = (found ?? throwRoleMissing(`POST ${creation.path}`)).value.wrap_info;
       if (wrapping.creation_path !== creationPath) {
         const text = `POST ${creation.path}: the wrapping has another creation path, ${wrapping.creation_path}`;
         throw new PortError("vault", "invalid", text);
@@ -107,17 +107,17 @@ export async function listKeys(http: ApiHttp, path: `${string}/`): Promise<reado
   return found?.value.data.keys ?? [];
 }
 
-const TOGETHER = 4;
+const MAX_CONCURRENT_CALLS = 4;
 
 /** Filters with an async predicate, a few items at a time, to limit the load on the server. */
 export async function those(
   all: readonly string[],
-  fits: (each: string) => Promise<boolean>,
+  predicate: (each: string) => Promise<boolean>,
 ): Promise<string[]> {
   const found: string[] = [];
-  for (const group of chunksOf(all, TOGETHER)) {
-    const answers = await Promise.all(group.map(fits));
-    found.push(...group.filter((_, index) => answers[index]));
+  for (const group of chunksOf(all, MAX_CONCURRENT_CALLS)) {
+    const results = await Promise.all(group.map(predicate));
+    found.push(...group.filter((_, index) => results[index]));
   }
   return found;
 }
@@ -159,10 +159,10 @@ function createSecretIdRemoval(http: ApiHttp, path: string): Vault["destroySecre
   return async (id) => {
     const accessors = await listKeys(http, `${path}/secret-id/`);
     for (const known of nodes.keys()) if (!accessors.includes(known)) nodes.delete(known);
-    const own = await those(accessors, async (accessor) => (await nodeOf(accessor)) === id);
-    const calls = own.map((accessor) => http.send(secretIdCall(path, "destroy", accessor)));
+    const ofNode = await those(accessors, async (accessor) => (await nodeOf(accessor)) === id);
+    const calls = ofNode.map((accessor) => http.send(secretIdCall(path, "destroy", accessor)));
     const destroyed = await Promise.all(calls);
-    return destroyed.filter((answer) => answer !== undefined).length;
+    return destroyed.filter((response) => response !== undefined).length;
   };
 }
 
@@ -179,6 +179,6 @@ async function revokeNodeToken(
   const found = await http.read(tokenCall("lookup", accessor), TokenReading);
   if (!found) return undefined;
   if (found.value.data.meta?.[INSTANCE_METADATA] !== id) return "another's";
-  const answer = await http.send(tokenCall("revoke", accessor));
-  return answer && "done";
+  const response = await http.send(tokenCall("revoke", accessor));
+  return response && "done";
 }

@@ -39,17 +39,22 @@ const LoginReading = z.object({
 export function createVaultSession(options: VaultSessionOptions): VaultSession {
   const { namespace, login, clock, section = "vault" } = options;
   const api = vaultApi(section);
-  const every = { ...(namespace && { headers: { "X-Vault-Namespace": namespace } }) };
-  const anonymous = openApi(api, { ...options, token: async () => undefined }, every);
+  const requestDefaults = { ...(namespace && { headers: { "X-Vault-Namespace": namespace } }) };
+  const anonymous = openApi(api, { ...options, token: async () => undefined }, requestDefaults);
   const { transport, close } = anonymous;
   const leased = leaseToken(clock, () => logIn(anonymous.http, login));
-  const own = { ...options, transport, token: leased.token, refreshToken: leased.refresh };
+  const withSessionToken = {
+    ...options,
+    transport,
+    token: leased.token,
+    refreshToken: leased.refresh,
+  };
   return {
     ...leased,
-    http: openApi(api, own, every).http,
+    http: openApi(api, withSessionToken, requestDefaults).http,
     as(token) {
-      const others = { ...options, transport, token: async () => token };
-      return openApi({ ...api, ...WITH_FOREIGN_TOKEN }, others, every).http;
+      const withGivenToken = { ...options, transport, token: async () => token };
+      return openApi({ ...api, ...WITH_FOREIGN_TOKEN }, withGivenToken, requestDefaults).http;
     },
     close,
   };
@@ -102,7 +107,8 @@ export function createEngineToken(
     const found = await session.http.read({ method: "GET", path }, CredentialsReading);
     if (!found) throw new PortError("vault", "invalid", `GET ${path}: there is no such role`);
     const { data: token, lease_duration } = found.value;
-    // The lease ends when the session's login expires. The minimum is 1 s, because 0 means no expiry.
+    // Vault revokes the lease when the token that requested it expires, so the session limits its lifetime.
+    // The minimum is 1 s, because 0 means no expiry.
     const left = Math.max(1, session.secondsLeft());
     const seconds = Math.min(lease_duration > 0 ? lease_duration : Number.POSITIVE_INFINITY, left);
     return { token, seconds: Number.isFinite(seconds) ? seconds : 0 };
@@ -126,11 +132,13 @@ interface LeasedToken {
 }
 
 /** A new token is issued after this fraction of the current token's lifetime. The remainder covers calls in flight. */
-const USED_LIFETIME = 0.8;
+const RENEW_AFTER_FRACTION = 0.8;
 
 /** Issues a token on demand. Concurrent callers share one request, and failures are not cached. */
 function leaseToken(clock: Clock, issue: () => Promise<Lease>): LeasedToken {
-  let held: { readonly token: string; readonly since: Date; readonly seconds: number } | undefined;
+  let current:
+    | { readonly token: string; readonly since: Date; readonly seconds: number }
+    | undefined;
   let pending: Promise<string> | undefined;
   const age = (since: Date) => secondsBetween(since, clock.now());
 
@@ -138,7 +146,7 @@ function leaseToken(clock: Clock, issue: () => Promise<Lease>): LeasedToken {
     // Counted from the request, since the lifetime begins before the answer arrives.
     const since = clock.now();
     const { token, seconds } = await issue();
-    held = { token, since, seconds: seconds > 0 ? seconds : Number.POSITIVE_INFINITY };
+    current = { token, since, seconds: seconds > 0 ? seconds : Number.POSITIVE_INFINITY };
     return token;
   }
 
@@ -152,8 +160,10 @@ function leaseToken(clock: Clock, issue: () => Promise<Lease>): LeasedToken {
   return {
     refresh,
     token: async () =>
-      !pending && held && age(held.since) < held.seconds * USED_LIFETIME ? held.token : refresh(),
-    secondsLeft: () => (held ? Math.max(0, held.seconds - age(held.since)) : 0),
+      !pending && current && age(current.since) < current.seconds * RENEW_AFTER_FRACTION
+        ? current.token
+        : refresh(),
+    secondsLeft: () => (current ? Math.max(0, current.seconds - age(current.since)) : 0),
   };
 }
 
@@ -190,13 +200,13 @@ const WITH_FOREIGN_TOKEN: Pick<Api, "meaningOf" | "fixForDenied"> = {
 /** Calls that also need the capability `sudo`. */
 const SUDO = /^\/v1\/(auth\/token\/accessors\/|sys\/rotate|sys\/step-down)$/;
 
-/** Names in paths that a policy replaces by `+`. */
-const EACH = /(\/(?:issuer|key)\/)[^/]+/;
+/** The name of an issuer or key in a path. The suggested policy has the wildcard `+` in its place. */
+const NAME_SEGMENT = /(\/(?:issuer|key)\/)[^/]+/;
 
 function ruleFor({ method, path }: NamedCall): string {
   const capabilities = [capability(method, path), ...(SUDO.test(path) ? ["sudo"] : [])];
   const list = capabilities.map((each) => `"${each}"`).join(", ");
-  const named = path.replace("/v1/", "").replace(EACH, "$1+");
+  const named = path.replace("/v1/", "").replace(NAME_SEGMENT, "$1+");
   return `path "${named}" { capabilities = [${list}] }`;
 }
 
@@ -218,7 +228,7 @@ const MEANINGS: readonly MeaningRow[] = [
   // "bad token" always refers to the token that is looked up (`handleLookup` in token_store.go). If the caller's own token is
   // invalid, the response is "permission denied", in newer Vaults with "invalid token" (hashicorp/vault#26687).
   { status: 403, path: /\/auth\/token\/lookup(-accessor)?$/, text: /"bad token"/, means: "absent" },
-  // The secret id that Drover generated already exists. The caller checks its owner.
+  // The secret id that Drover generated already exists. An earlier try registered it, so the caller looks it up.
   {
     statusFrom: 400,
     path: /\/custom-secret-id$/,

@@ -36,13 +36,13 @@ export interface GroupMember {
 export interface ScalingGroup {
   readonly name: GroupName;
   readonly minSize: number;
-  /** Undefined for a site. */
+  /** Undefined for a site outside AWS, which has no Auto Scaling group. */
   readonly maxSize?: number;
   readonly desiredCapacity: number;
   /** Processes an operator has suspended: `Launch`, `ReplaceUnhealthy`, … */
   readonly suspendedProcesses: readonly string[];
   readonly members: readonly GroupMember[];
-  /** What its new instances install. */
+  /** The software versions that the group's new instances install. */
   readonly versions?: Versions | undefined;
 }
 
@@ -56,7 +56,7 @@ export interface LaunchTemplates {
 export interface LifecycleAction {
   readonly group: GroupName;
   readonly hook: string;
-  /** Only the event has it. Without it the instance's id identifies the wait. */
+  /** The lifecycle action token, which only the hook's event has. Without a token, the instance id identifies the action. */
   readonly token?: string | undefined;
   readonly instanceId: InstanceId;
 }
@@ -67,14 +67,14 @@ export interface AutoScaling {
   instance(id: InstanceId): Promise<GroupInstance | undefined>;
   /** The hooks of a group; empty when the group is gone. */
   hooks(group: GroupName): Promise<LifecycleHook[]>;
-  /** Restarts the hook's timeout. `no-active-action`: nothing waits there. */
+  /** Restarts the hook's timeout. `no-active-action`: the instance is not waiting at the hook. */
   heartbeat(action: LifecycleAction): Promise<"done" | "no-active-action">;
-  /** Lets the instance continue. `no-active-action`: the wait is over, or has hardly begun. */
+  /** Completes the hook. `no-active-action`: the hook has already ended, or began so recently that AWS does not know it yet. */
   complete(
     action: LifecycleAction,
     result: "CONTINUE" | "ABANDON",
   ): Promise<"done" | "no-active-action">;
-  /** Undefined when there is no such group; cached for 15 s, unless it has to be fresh. */
+  /** Undefined when there is no such group. Cached for 15 s; `fresh` bypasses the cache. */
   group(name: GroupName, age?: "fresh"): Promise<ScalingGroup | undefined>;
   /** Whether an instance refresh of the group has not ended. */
   isRefreshing(name: GroupName): Promise<boolean>;
@@ -154,7 +154,7 @@ export interface InstanceStatus {
 
 /** EC2. Errors are a `PortError` of system `ec2`. */
 export interface Compute {
-  /** Undefined when EC2 does not know the instance: it forgets one an hour after its end. */
+  /** Undefined when EC2 does not know the instance. EC2 forgets an instance an hour after its termination. */
   instance(id: InstanceId): Promise<Instance | undefined>;
   /** The end of the console output, at most 64 KB; undefined when there is none yet. */
   consoleOutput(id: InstanceId): Promise<string | undefined>;
@@ -225,17 +225,18 @@ export interface Commands {
  */
 export interface Introductions {
   /**
-   * Reserves a time to write credentials, since the account may write only a few parameters a second.
-   * @returns that time, perhaps in the past.
-   * @throws {PortError} of system `dynamodb`, where the times are stored.
+   * Reserves a time slot for writing credentials, since the account may write only a few parameters a second.
+   * @returns the start of the slot, which may be in the past.
+   * @throws {PortError} of system `dynamodb`, where the reservations are stored.
    */
   turn(): Promise<Date>;
   /**
-   * Creates the instance's empty report, if Vault is used, and its empty certificate request, in a cluster that Drover
-   * has created. They are written first, so that a refused write costs no credentials.
+   * Creates the empty parameters that the instance fills in: its report, if Vault is used, and its certificate request, in a
+   * cluster that Drover has created. Call this before creating credentials, so that none are wasted if Parameter Store
+   * refuses writes.
    */
   prepare(id: InstanceId): Promise<void>;
-  /** Writes the credentials, replacing earlier ones. They expire. */
+  /** Writes the credentials, replacing earlier ones. Parameter Store deletes them after `introduction.expiresAfterSeconds`. */
   put(id: InstanceId, introduction: IntroductionParameter): Promise<void>;
   /** Whether the credentials have been written. */
   has(id: InstanceId): Promise<boolean>;
@@ -247,7 +248,10 @@ export interface Introductions {
   remove(id: NodeId): Promise<number>;
 }
 
-/** What the machines of a cluster that Drover has created need. Methods throw until first-start has stored the keys. */
+/**
+ * The keys and tokens that machines need in a cluster that Drover has created. Methods throw until the function first-start
+ * has stored the keys.
+ */
 export interface ClusterKeys {
   /** The field `cluster` of a client's introduction. */
   forClient(): Promise<NonNullable<IntroductionParameter["cluster"]>>;

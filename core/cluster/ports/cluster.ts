@@ -17,7 +17,7 @@ export interface NodeDisk {
 /** The task drivers that a node has, and whether each is healthy. One that Nomad does not detect is missing. */
 export type TaskDrivers = Readonly<Record<string, boolean>>;
 
-/** A running drain. `forceAt` is null for one without a deadline, or a forced one. */
+/** A drain in progress. `forceAt` is null if the drain has no deadline, or was started with Nomad's `-force`. */
 export interface DrainStrategy {
   readonly deadlineNanoseconds: number;
   readonly forceAt: Date | null;
@@ -58,7 +58,7 @@ export interface NomadNode {
   readonly nodePool: string;
   readonly version: string | null;
   readonly drivers: TaskDrivers;
-  /** Its machine has the image of Drover's own probe. */
+  /** The node's machine has the container image of Drover's built-in probe. */
   readonly hasProbe?: true;
   /** The entries of `localData` that lie on its kept volumes, by its `meta`. */
   readonly keptMounts?: readonly string[];
@@ -90,9 +90,11 @@ export interface Allocation {
   readonly isUnhealthy?: boolean | undefined;
   /** The id of the replacement allocation. */
   readonly nextId: string | undefined;
-  /** The task group in the allocation's own version of the job. A finished batch run has no data. */
+  /** The task group in the allocation's own version of the job. For a finished batch run it lists no local data. */
   readonly outline: TaskGroup;
-  /** Its task group has never started on the node, so its outline leaves its sticky disk out. */
+  /**
+   * The task group has never started on the node, so its sticky disk holds no data, and `outline.localData` omits that disk.
+   */
   readonly hasEmptyDisk?: true;
   /** When Nomad's servers last modified the allocation. */
   readonly changedAt: Date;
@@ -149,7 +151,7 @@ export interface DrainRequest {
 
 /**
  * Nomad. Errors are a `PortError` of system `nomad`, also for 403 (`denied`), 429 (`throttled`), 5xx and
- * silence (`unavailable`): they never mean that something does not exist.
+ * no response (`unavailable`). Such errors never mean that something does not exist.
  */
 export interface Nomad extends Workloads, TaskOutcomes, NodeProbes, Pick<SystemJobs, "systemJobs"> {
   /**
@@ -160,7 +162,10 @@ export interface Nomad extends Workloads, TaskOutcomes, NodeProbes, Pick<SystemJ
    * @param justRead a node that is not read again if Nomad lists it with the same status.
    */
   findNodes(id: NodeId, hostNames: readonly string[], justRead?: NomadNode): Promise<NomadNode[]>;
-  /** The only node that is named after an instance, if it has this address, is ready and is eligible. */
+  /**
+   * The node that is named after the instance, provided that there is only one, and that it has this address, is ready and
+   * is eligible.
+   */
   findEligible(
     id: InstanceId,
     address: string,
@@ -175,7 +180,7 @@ export interface Nomad extends Workloads, TaskOutcomes, NodeProbes, Pick<SystemJ
    * @throws {PortError} also if the node is unknown or its client does not answer.
    */
   diskCollection(id: NomadNodeId): Promise<string | undefined>;
-  /** Undefined when Nomad does not know the node, here and below. */
+  /** Like the drain methods below, returns undefined when Nomad does not know the node. */
   setEligibility(id: NomadNodeId, eligible: boolean): Promise<"done" | undefined>;
   /** Starts or replaces the node's drain. */
   drain(id: NomadNodeId, request: DrainRequest): Promise<"done" | undefined>;
@@ -218,11 +223,14 @@ export interface Nomad extends Workloads, TaskOutcomes, NodeProbes, Pick<SystemJ
   anonymous(nodePool: string): Promise<PooledNode[]>;
   /** The jobs with an unplaceable allocation, as `namespace/job`. @param nodePool only jobs that may run in this pool. */
   blockedJobs(nodePool?: string): Promise<string[]>;
-  /** Whether a service that may run in the pool has found no capacity since then, and still waits. */
+  /**
+   * Whether a service that may run in the pool became blocked for lack of capacity at `since` or later, and is still
+   * blocked.
+   */
   hasBlockedService(nodePool: string, since: Date): Promise<boolean>;
   /**
-   * The servers according to autopilot, which notices a dead one after up to 40 s. `unavailable` without a
-   * leader.
+   * The servers according to autopilot, which takes up to 40 s to notice a dead server.
+   * @throws {PortError} `unavailable` if there is no leader.
    */
   servers(): Promise<NomadServer[]>;
   /** `servers`, cached for 15 s. */
@@ -279,7 +287,7 @@ export interface ExternalRegistration {
 
 /**
  * Consul. Errors are a `PortError` of system `consul`, also for 403 (`denied`), 429 (`throttled`), 5xx and
- * silence (`unavailable`): they never mean that something does not exist.
+ * no response (`unavailable`). Such errors never mean that something does not exist.
  */
 export interface Consul {
   /** Empty when Consul does not know the node. */
@@ -299,7 +307,11 @@ export interface Consul {
   forceLeave(name: string): Promise<"done" | undefined>;
   /** Removes a node with its services and checks from the catalog. */
   deregister(name: string): Promise<void>;
-  /** Creates or finds the ACL token with the node's identity. @param secret @default a random one @returns the secret. */
+  /**
+   * Creates or finds the ACL token with the node's identity.
+   * @param secret the secret of a new token; random by default.
+   * @returns the token's secret.
+   */
   issueNodeToken(id: NodeId, nodeName: string, secret?: string): Promise<string>;
   hasNodeToken(id: NodeId): Promise<boolean>;
   /** Undefined when there is no such token. */
@@ -359,6 +371,6 @@ export interface NodePlace {
 /** The allocations of all service jobs, ended ones included. */
 export interface ServiceAllocations {
   readonly byNode: ReadonlyMap<string, readonly Allocation[]>;
-  /** The nodes whose lists are incomplete because time ran out. The next call gets further. */
+  /** The nodes whose lists are incomplete because time ran out. The next call continues with what is missing. */
   readonly unread: ReadonlySet<string>;
 }

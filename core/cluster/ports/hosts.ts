@@ -17,14 +17,17 @@ export interface Preference extends Constraint {
 export interface DistinctProperty {
   readonly attribute: string;
   readonly limit: number;
-  /** Whose allocations count. */
+  /** Whether the limit counts the allocations of the whole job, or only those of the task group. */
   readonly scope: "job" | "group";
 }
 
 /** The segments of a CSI topology, such as `topology.kubernetes.io/zone`, with their values. */
 export type Topology = ReadonlyMap<string, string>;
 
-/** The property with the names of a node's host networks, separated by commas. Without it they are unknown. */
+/**
+ * The key in `Host.properties` whose value lists the node's host networks, separated by commas. If the key is missing, the
+ * networks are unknown.
+ */
 export const HOST_NETWORKS = "node.host_networks";
 
 /** A node as the scheduler sees it. */

@@ -46,6 +46,7 @@ export interface Ports {
   readonly compute: Compute;
   readonly snapshots: FinalSnapshots;
   readonly commands: Commands;
+  /** A TCP connection test. The probe that runs a task on a node is part of `nomad`. */
   readonly probe: Probe;
   readonly breaker: Breaker;
   readonly trials: Trials;
@@ -69,14 +70,17 @@ export interface Ports {
   readonly newId: () => string;
 }
 
-/** Tries a TCP port of a site's machine from the VPC. `refused`: something answered, and nothing listens. */
+/**
+ * Connects from the VPC to a TCP port of a site's machine. `refused`: the connection was rejected, so the network path works
+ * but nothing listens. `blocked`: a timeout or any other error.
+ */
 export type Probe = (address: string, port: number) => Promise<"open" | "refused" | "blocked">;
 
 export type Nodes = Records<NodeId, Readonly<NodeItem>>;
 
 export type { Mode };
 
-/** Tells the mode for the nodes of a group. @param group undefined while it is not known */
+/** Returns the mode for the nodes of a group. @param group undefined while the node's group is not known. */
 export type ModeOf = (group?: GroupName) => Mode;
 
 /** The operating mode. It can change at any time; functions notice that within seconds. */
@@ -86,7 +90,7 @@ export interface Control {
   modes(): Promise<ModeOf>;
   /** The last check of the servers of a cluster that Drover has created. */
   serverHealth(): Promise<ServerHealth | undefined>;
-  /** Sets the mode of everything, or of a group. @returns when it ends, if it does. */
+  /** Sets the global mode, or the mode of a group. @returns when the new mode expires; undefined if it is permanent. */
   set(change: Parameters<typeof withMode>[1]): Promise<Date | undefined>;
 }
 
@@ -94,7 +98,10 @@ export interface Control {
 export interface Requests {
   /** @returns a run's request for the node, with the request's key; undefined if the run has none. */
   of(run: RunId, id: NodeId): Promise<{ key: string; asked: Request } | undefined>;
-  /** The nodes that a roll keeps cordoned for some minutes, so that allocations do not move to them. They still serve. */
+  /**
+   * The nodes that a roll keeps cordoned for some minutes, so that allocations do not move to them. Their own allocations
+   * keep running.
+   */
   cordonedBy(run: RunId): Promise<readonly NomadNodeId[]>;
   /** The nodes that a roll has drained, and by how many instances it has raised its group's size. */
   progressOf(run: RunId): Promise<{ readonly emptied: readonly NodeId[]; readonly surge: number }>;
@@ -104,7 +111,7 @@ export interface Requests {
 export interface Hints {
   /** Sends hints at least once. */
   send(flow: FlowName, hints: readonly Hint[]): Promise<void>;
-  /** Has snapshot-servers take all three snapshots after this time. */
+  /** Asks snapshot-servers to take snapshots of Nomad, Consul and Vault after this delay. */
   askForSnapshots(afterSeconds: number): Promise<void>;
 }
 
@@ -112,7 +119,7 @@ export interface Hints {
 export interface Outcomes {
   /** Publishes the outcome of a node's flow, at least once. */
   tell(outcome: OutcomeDetail): Promise<void>;
-  /** Reports a problem of a group or of the servers, perhaps twice. */
+  /** Publishes a problem that does not belong to one node. The event may be delivered twice. */
   report(finding: FindingDetail): Promise<void>;
 }
 
@@ -133,17 +140,18 @@ export interface DataInventory {
 export type BreakerKind = "launch" | "replace" | "cordon" | "probe";
 
 export interface BreakerLimit {
+  /** The maximum number of nodes within the window. */
   readonly most: number;
   readonly windowSeconds: number;
 }
 
 /**
- * Limits how many nodes of a group are given up within a window, over all functions. Errors are a `PortError`
- * of system `dynamodb`.
+ * The circuit breaker. It limits how many nodes of a group Drover abandons, replaces or cordons within a window, counted
+ * across all functions. Errors are a `PortError` of system `dynamodb`.
  */
 export interface Breaker {
   /**
-   * Asks to give up a node, and counts the node. Idempotent for each node.
+   * Counts the node, unless the limit has been reached. Idempotent for each node.
    * @returns the count in the window, including this node; or `open` if the limit had already been reached.
    */
   ask(
@@ -179,9 +187,10 @@ export type TrialKind = "launch" | "outage";
 /** Makes a group's open breakers half-open: after a growing pause, one node is let through. Errors are a `PortError`. */
 export interface Trials {
   /**
-   * Asks to let a node through. A node that was let through gets the same answer until the next trial.
+   * Asks whether this node may be the trial: the one node that Drover acts on although the breaker is open. A node that was
+   * let through gets the same answer until the next trial.
    * @param since when the node failed. Only the success of a later trial closes the breaker for this node.
-   * @param zone in which the trial has to succeed, if all failures are there. @default any
+   * @param zone the zone in which the trial has to succeed, if all failures are in that zone. @default any
    * @returns when the next trial is due; undefined if this node is the trial, or the breaker has closed.
    */
   ask(
@@ -193,7 +202,7 @@ export interface Trials {
   ): Promise<Date | undefined>;
   /** Whether a trial that began after this time has succeeded. */
   isClosed(kind: TrialKind, group: GroupName, since: Date): Promise<boolean>;
-  /** Reports a success in a zone. It closes those of the breakers that have had a trial there. */
+  /** Reports a success in a zone. Of the breakers in `kinds`, this closes those that have had a trial for that zone. */
   close(
     kinds: readonly TrialKind[],
     group: GroupName,
@@ -215,7 +224,7 @@ export interface Budget {
    * @param whyNot gets the other slot holders and returns the obstacle, if any. Called again if another node took a slot
    *   meanwhile.
    * @param until when the slot expires unless it is released earlier.
-   * @returns undefined if the slot is taken, or else the obstacle.
+   * @returns undefined if `holder` has got the slot, or else the obstacle.
    */
   take<Why extends object>(
     pool: string,

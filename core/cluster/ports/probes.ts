@@ -35,10 +35,13 @@ export type ProbeResult =
 
 /** Tests whether a node can run a task. Errors are a `PortError` of system `nomad`. */
 export interface NodeProbes {
-  /** Repeated calls make one run. A later run replaces the node's earlier one. A denied request is `cannot-run`. */
+  /** Idempotent for the same run. A later run replaces the node's earlier run. A denied request returns `cannot-run`. */
   startProbe(run: ProbeRun): Promise<ProbeStart>;
   /** @param now by the same clock as the run's time. */
   readProbe(run: ProbeRun, now: Date): Promise<ProbeResult>;
-  /** Stops and purges the node's probe, if it has one. A token that may not submit jobs has started none. */
+  /**
+   * Stops and purges the node's probe, if it has one. A denied request is no error: a token that may not submit jobs can't
+   * have started a probe.
+   */
   endProbe(run: Omit<ProbeRun, "at">): Promise<void>;
 }

@@ -20,7 +20,12 @@ export interface RaftPeer {
   readonly version?: string | undefined;
 }
 
-/** An agent's own status. `waits`: the agent knows no leader, or for Vault, fails requests. `silent`: no response. */
+/**
+ * An agent's status, as the agent itself reports it.
+ * - `works`: healthy. The agent knows a leader, or for Vault, serves requests.
+ * - `waits`: not ready. The agent knows no leader, or for Vault, fails requests.
+ * - `silent`: unreachable.
+ */
 export type AgentState = "works" | "waits" | "silent";
 
 /** One product's API on one server. Errors are a `PortError` of the product's system. */
@@ -36,9 +41,15 @@ export interface ServerAgent {
   clientVersions(): Promise<string[]>;
   /** Sets autopilot's `min_quorum`, unless it has this value already. Does nothing for Vault, whose autopilot removes no dead voters. */
   setMinQuorum(count: number): Promise<void>;
-  /** Makes the leader step down. Vault chooses the next one itself. Old versions of Consul can't. */
+  /**
+   * Transfers the leadership to a peer. Vault ignores `to`, and elects the next leader itself. `unsupported`: old versions
+   * of Consul lack this API.
+   */
   transferLeadership(to: RaftPeer): Promise<"done" | "unsupported">;
-  /** No product checks whether a quorum remains. Consul and Nomad add a peer again if its agent still runs. */
+  /**
+   * Removes a peer from Raft. The caller has to check that a quorum remains, since no product does. Consul and Nomad add the
+   * peer again if its agent still runs.
+   */
   removePeer(peer: RaftPeer): Promise<"done">;
 }
 

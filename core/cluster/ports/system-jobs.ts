@@ -7,7 +7,10 @@ export interface SystemAllocation
   /** Its job has a newer version. */
   readonly isOutdated: boolean;
   readonly isReplaced: boolean;
-  /** Nomad's verdict, or false if it has failed. Only a deployment gives verdicts, and only since Nomad 1.11. */
+  /**
+   * Nomad's health verdict, or false if the allocation has failed. Nomad judges system jobs only in a deployment, and only
+   * since 1.11.
+   */
   readonly healthy: boolean | undefined;
   readonly changedAt: Date;
 }
@@ -18,7 +21,7 @@ export interface SystemJob extends JobRef {
   /** Its `JobModifyIndex`. */
   readonly index: number;
   readonly staticPorts: readonly number[];
-  /** The ready nodes that run an earlier version. Without any, the next two fields are not read. */
+  /** The ready nodes that run an earlier version. If there are none, `current` and `isHalted` are not read from Nomad. */
   readonly outdated: readonly { readonly nodeId: NomadNodeId; readonly eligible: boolean }[];
   /** The allocations of the latest version, including those that have failed. */
   readonly current: readonly SystemAllocation[];
@@ -30,7 +33,7 @@ export interface SystemJob extends JobRef {
 export interface SystemJobs {
   /** The allocations of system jobs that nobody has stopped. */
   systemAllocations(status: "failed" | "live"): Promise<SystemAllocation[]>;
-  /** As far as the token may read their jobs. */
+  /** The running system jobs that Drover's token may read. */
   systemJobs(): Promise<SystemJob[]>;
   /** Has the scheduler reconcile a node's jobs and all system jobs that may run there, as when the node joins. */
   evaluate(id: NomadNodeId): Promise<void>;

@@ -17,15 +17,15 @@ export interface TaskFailure {
   readonly kind: FailureKind;
   /** When the failure first showed. */
   readonly at: Date;
-  /** From the task's event. It is a user's text, and may be empty. */
+  /** From the task's event. May be empty, or contain text from the user's job. */
   readonly message: string;
 }
 
-/** Nomad wants an allocation to run, and none of its tasks has started or failed. Every start begins so. */
+/** Nomad wants an allocation to run, and none of its tasks has started or failed yet. Every allocation begins in this state. */
 export interface PendingStart {
   /** The allocation waits for a template's data, an image or an artifact, which says nothing about its node. */
   readonly isDependency: boolean;
-  /** From its latest event, such as the name of a missing secret. It is a user's text, and may be empty. */
+  /** From its latest event, such as the name of a missing secret. May be empty, or contain text from the user's job. */
   readonly message: string;
 }
 

@@ -17,7 +17,7 @@ export const LEAVE_DATA_META_KEY = "drover_leave_data";
 export const KEEP_NODE_META_KEY = "drover_keep_node";
 export const MAY_BE_DOWN_META_KEY = "drover_may_be_down";
 
-/** The one entry of `localData` that lies in the allocation's directory. */
+/** The entry of `localData` for a sticky disk. All other entries are mounts outside the allocation's directory. */
 export const STICKY_DISK = "a sticky disk without migrate";
 
 export interface JobRef {
@@ -80,7 +80,10 @@ export interface TaskGroup extends JobRef, GroupOutline {
   /** From its `migrate` block. */
   readonly maxParallel: number;
   readonly healthyDeadlineSeconds: number;
-  /** From its `update` block. A canary runs beside the replicas, so the job shows that two may run. */
+  /**
+   * From its `update` block. A canary runs beside the existing replicas, which shows that the job tolerates an extra
+   * replica.
+   */
   readonly hasCanary: boolean;
   /** A service has `canary_tags`. A surge replica would get the live tags, which the job withholds from a second version. */
   readonly hasCanaryTags?: true;
@@ -89,7 +92,10 @@ export interface TaskGroup extends JobRef, GroupOutline {
   readonly needs: readonly ("consul" | "vault")[];
   /** Who runs the health checks of its services; undefined if it has none. */
   readonly checkedBy: "nomad" | "consul" | undefined;
-  /** A service with capitals that registers by workload identity. Consul grants only the name in lower case. */
+  /**
+   * The name of a service that has capital letters and registers by workload identity. That fails, because Consul grants the
+   * identity only the lower-case name.
+   */
   readonly misnamedService?: string;
   readonly nodePool: string;
   readonly datacenters: readonly string[];
@@ -150,17 +156,24 @@ export interface Scaling {
   readonly count: number;
   /** The raft index of the change; in a request, the `JobModifyIndex` that the job must still have. */
   readonly index: number;
-  /** Set if Drover made it. */
+  /** The id of the drain for which Drover changed the count; undefined if somebody else changed it. */
   readonly drainId: string | undefined;
   /** The node of that drain. Earlier releases did not name it. */
   readonly nodeId?: NodeId | undefined;
 }
 
-/** Nomad's jobs, and the capacity that there is for them. Calls of `job` or `copies` in the same tick share requests. */
+/**
+ * Nomad's jobs, and the capacity available to them. Calls of `job` or `copies` in the same tick of Node's event loop are
+ * batched.
+ */
 export interface Workloads {
-  /** Undefined when it does not exist or is stopped. */
+  /** Undefined when the job does not exist or is stopped. */
   job(job: JobRef): Promise<Job | undefined>;
-  /** Without `read-job` in the namespace this is `denied`, unlike a node's list. */
+  /**
+   * The job's replicas.
+   * @throws {PortError} `denied` without `read-job` in the namespace. A node's list of allocations would silently omit them
+   *   instead.
+   */
   copies(job: JobRef): Promise<Replica[]>;
   /** The replicas with these names, such as `web.main[3]`, and perhaps a few more. */
   replicasNamed(namespace: string, names: readonly string[]): Promise<Replica[]>;

@@ -19,8 +19,8 @@ export const TopicArn = Arn("sns").refine((arn) => !arn.endsWith(".fifo"), {
 });
 
 /** A whole number of seconds. */
-export const seconds = (least: number, most = Number.MAX_SAFE_INTEGER) =>
-  z.number().int().min(least).max(most);
+export const seconds = (min: number, max = Number.MAX_SAFE_INTEGER) =>
+  z.number().int().min(min).max(max);
 
 /** A path prefix in Parameter Store. */
 export const ParameterPath = z

@@ -25,7 +25,7 @@ export function readConfigFile(path: string): Config {
 export function readEarlierConfigFile(path: string): Config {
   const text = readText(path, "configuration file");
   return checkYaml(text, path, (written) =>
-    withCas(parseWithHints(written, path), path, dirname(path)),
+    inlineCaFiles(parseWithHints(written, path), path, dirname(path)),
   );
 }
 
@@ -36,17 +36,17 @@ export function readEarlierConfigFile(path: string): Config {
  */
 export function checkWritten(written: unknown, from: string, folder: string): Config {
   const config = parseWithHints(written, from);
-  const wrong = triggerErrors(config.runbooks?.on ?? []).map((each) => `runbooks.on: ${each}`);
-  wrong.push(...mistakesIn(config));
-  if (wrong.length > 0) throw new ConfigError(`${from} can't be used:\n  ${wrong.join("\n  ")}`);
-  return withCas(config, from, folder);
+  const errors = triggerErrors(config.runbooks?.on ?? []).map((each) => `runbooks.on: ${each}`);
+  errors.push(...mistakesIn(config));
+  if (errors.length > 0) throw new ConfigError(`${from} can't be used:\n  ${errors.join("\n  ")}`);
+  return inlineCaFiles(config, from, folder);
 }
 
-function withCas(config: Config, from: string, folder: string): Config {
-  const read = SERVERS.map((name) => [name, withCa(config[name], name, folder)] as const);
+function inlineCaFiles(config: Config, from: string, folder: string): Config {
+  const read = SERVERS.map((name) => [name, inlineCaFile(config[name], name, folder)] as const);
   const of = config.rotate?.of.map((each) =>
     "server" in each
-      ? { ...each, server: withCa(each.server, `rotate.of (${each.name}).server`, folder) }
+      ? { ...each, server: inlineCaFile(each.server, `rotate.of (${each.name}).server`, folder) }
       : each,
   );
   const rotate = of && { rotate: { ...config.rotate, of } };
@@ -77,7 +77,7 @@ function parseWithHints(written: unknown, from: string): Config {
   }
 }
 
-function withCa(server: Config["nomad" | "consul" | "vault"], name: string, folder: string) {
+function inlineCaFile(server: Config["nomad" | "consul" | "vault"], name: string, folder: string) {
   if (!server?.tls?.caFile) return server;
   const { caFile, ...rest } = server.tls;
   const ca = readText(resolve(folder, caFile), `${name}.tls.caFile`);

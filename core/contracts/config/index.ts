@@ -289,6 +289,7 @@ function check<Value>(schema: z.ZodType<Value>, value: unknown, from: string): V
   throw new ConfigError(`${from} can't be used:\n  ${lines}`, { cause: result.error });
 }
 
+/** Rejects a section that `expandCluster` generates. */
 const Derived = z.never("is derived from the section cluster: leave it out").optional();
 /** The file of a cluster that Drover creates, as written. */
 const ClusterFile = Fields.extend({
@@ -325,8 +326,8 @@ export function withPlatformToken(config: Config): Config {
 /** Adds a group for each site outside AWS, and validates the complete configuration. */
 function withSites(config: z.output<typeof Fields>, from: string): Config {
   const sites = (config.platform?.sites ?? []).map((site) => siteGroup(config.name, site));
-  // Only a configuration file must name the network. The constructs are given a VPC, and no function reads the network
-  // settings.
+  // The network is checked here and not in `Config`, because only a configuration file must name it. The constructs are
+  // given a VPC, and no function reads the network settings.
   const whole = Config.superRefine(checkNetwork);
   return check(whole, { ...config, groups: [...config.groups, ...sites] }, from);
 }
@@ -347,12 +348,12 @@ export function functionsOf(config: {
 
 /** The AWS APIs that functions and machines call, by the names of their VPC endpoints. */
 export function endpointsOf({ cluster, platform }: Config): readonly string[] {
-  const isReporting = cluster?.pools.some(({ scaling }) => scaling?.metric === "reserved");
+  const publishesMetrics = cluster?.pools.some(({ scaling }) => scaling?.metric === "reserved");
   return [
     ...["autoscaling", "ec2", "sqs", "events", "ssm", "secretsmanager", "dynamodb"],
     ...(cluster ? ["s3", "kms", "sts", "ssmmessages", "servicediscovery", "logs"] : []),
     ...(cluster?.images ? ["imagebuilder"] : []),
-    ...(isReporting ? ["monitoring"] : []),
+    ...(publishesMetrics ? ["monitoring"] : []),
     ...(platform ? ["ecr.api", "ecr.dkr", "s3", "sts"] : []),
     ...(platform?.logs ? ["logs"] : []),
     ...(platform?.metrics ? ["monitoring", "sns"] : []),
@@ -399,8 +400,8 @@ function checkRegions(config: { readonly region: string }, context: z.Refinement
       const [, service, region] = REGIONAL_ARN.exec(String(inner)) ?? [];
       if (typeof inner !== "string" || !region || region === config.region) continue;
       // A replica of a secret can be read but not rotated, so replication does not help a secret in `rotate.of`.
-      const isRead = service === "secretsmanager" && path[1] !== "of";
-      const fix = isRead ? "replicate the secret" : "create one";
+      const isOnlyRead = service === "secretsmanager" && path[1] !== "of";
+      const fix = isOnlyRead ? "replicate the secret" : "create one";
       const message = `is in ${region}, and Drover needs it in ${config.region}: ${fix} there, and use its ARN`;
       context.addIssue({ code: "custom", path: [...path, key], message });
     }
@@ -416,8 +417,8 @@ const CONNECTION_LIMITS = [
 
 /** All function instances together must stay below the connections that a server accepts from one address. */
 function checkConnections(config: z.output<typeof Fields>, context: z.RefinementCtx): void {
-  // register-node never calls Nomad, so its share covers scale-pools and the rolls of run-runbook. notify only sends
-  // notifications.
+  // Counts the functions that can hold connections to a server. register-node is counted although it never calls Nomad: its
+  // share stands in for scale-pools and for the rolls of run-runbook, which are not counted. notify calls no server.
   const names = functionsOf({ rotate: config.rotate }).filter((name) => name !== "scale-pools");
   const { maxConcurrency } = config.functions;
   const instances = names.reduce((sum, name) => sum + concurrencyOf(name, maxConcurrency), 0);

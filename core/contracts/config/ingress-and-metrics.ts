@@ -100,7 +100,7 @@ export const INGRESS_TIMINGS = {
   killSeconds: 30,
 } as const;
 
-interface Checked {
+interface CheckedSections {
   readonly platform?: { readonly ingress?: IngressConfig; readonly metrics?: MetricsConfig };
   readonly groups: readonly Group[];
   readonly consul?: unknown;
@@ -112,7 +112,7 @@ interface Checked {
 }
 
 /** Checks ingress and metrics against the other sections. */
-export function checkIngressAndMetrics(config: Checked, context: z.RefinementCtx): void {
+export function checkIngressAndMetrics(config: CheckedSections, context: z.RefinementCtx): void {
   const refuse = (field: string, message: string) =>
     context.addIssue({ code: "custom", path: ["platform", ...field.split(".")], message });
   const { ingress, metrics } = config.platform ?? {};
@@ -136,7 +136,7 @@ export function checkIngressAndMetrics(config: Checked, context: z.RefinementCtx
 
 function checkIngress(
   { pool, internal, publicSubnetIds }: IngressConfig,
-  { vpc, cluster, groups }: Checked,
+  { vpc, cluster, groups }: CheckedSections,
   refuse: (field: string, message: string) => void,
 ): void {
   if ((vpc?.availabilityZones ?? cluster?.network?.zones)?.length === 1) {
@@ -149,11 +149,11 @@ function checkIngress(
     );
   }
   const { killSeconds } = INGRESS_TIMINGS;
-  const own = cluster?.pools.filter((each) => nodePoolOf(each) === pool) ?? [];
-  const mayEmpty = own.every(
+  const ingressPools = cluster?.pools.filter((each) => nodePoolOf(each) === pool) ?? [];
+  const mayEmpty = ingressPools.every(
     ({ minSize, capacity }) => minSize === 0 && capacity && capacity.shrink !== "never",
   );
-  if (own.length > 0 && mayEmpty) {
+  if (ingressPools.length > 0 && mayEmpty) {
     refuse(
       "ingress.pool",
       "could shrink to zero, since a system job such as Traefik does not prevent scale-in: raise the pool's minSize",

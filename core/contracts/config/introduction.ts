@@ -79,13 +79,16 @@ export const ExternalNodes = z.strictObject({
     .describe("How long consul-esm waits for the node's answer."),
 });
 
-interface Timed {
+interface CheckedSections {
   readonly introduction?: IntroductionConfig | undefined;
   readonly groups: readonly Pick<Group, "join">[];
 }
 
 /** The credentials of a new instance have to last as long as Drover waits for the instance. */
-export function checkLifetimes({ introduction, groups }: Timed, context: z.RefinementCtx): void {
+export function checkLifetimes(
+  { introduction, groups }: CheckedSections,
+  context: z.RefinementCtx,
+): void {
   if (!introduction) return;
   const lifetimes = Object.entries({
     "introduction.vault.ttlSeconds": introduction.vault?.ttlSeconds,

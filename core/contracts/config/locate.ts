@@ -28,8 +28,8 @@ export function checkYaml<Value>(
 function withLines(message: string, text: string): string {
   const lineCounter = new LineCounter();
   const { contents } = parseDocument(text, { lineCounter, prettyErrors: false, uniqueKeys: false });
-  return message.replace(/^ {2}(\S+): (.*)$/gm, (whole, path: string, wrong: string) => {
-    const unknownKey = /^there is no field "(.+?)"/.exec(wrong)?.[1];
+  return message.replace(/^ {2}(\S+): (.*)$/gm, (whole, path: string, problem: string) => {
+    const unknownKey = /^there is no field "(.+?)"/.exec(problem)?.[1];
     const keys = [
       ...(path === "(whole)" ? [] : path.split(".")),
       ...(unknownKey ? [unknownKey] : []),

@@ -3,7 +3,7 @@ import type { RotateConfig, Rotation, RotationKind, RotationName } from "./rotat
 import type { ConsulConfig, NomadConfig, ServerConfig, VaultConfig } from "./servers.ts";
 import { checkCa } from "./vault-ca.ts";
 
-/** A kind of server. */
+/** The product that a server runs. */
 export type Server = "nomad" | "consul" | "vault";
 
 type Nomad = z.output<typeof NomadConfig>;
@@ -21,7 +21,10 @@ export function serverOf(kind: RotationKind): Server {
   return server as Server;
 }
 
-/** The configuration with the credentials of rotate-tokens for Nomad, Consul and Vault. */
+/**
+ * The configuration as rotate-tokens uses it: the credentials in `rotate` replace the usual ones for Nomad, Consul and
+ * Vault.
+ */
 export function withRotationCredentials<Of extends Cluster>(config: Of): Of {
   const { nomad, consul, vault, rotate } = config;
   return {
@@ -38,12 +41,12 @@ interface Section<Of> {
   readonly server: Of;
 }
 
-/** The Vaults that rotations name in `server`. */
+/** The Vaults other than that of the section `vault`: those that rotations name in their `server` field. */
 export function otherVaults({
   rotate,
 }: Cluster): readonly (Section<VaultConfig> & { readonly rotation: RotationName })[] {
   return (rotate?.of ?? []).flatMap((each) => {
-    const server = ownVault(each);
+    const server = separateVaultOf(each);
     return server
       ? { rotation: each.name, section: `rotate.of (${each.name}).server`, server }
       : [];
@@ -53,20 +56,20 @@ export function otherVaults({
 /** Every server that the configuration describes. */
 export function allServers(config: Cluster): readonly Section<ServerConfig>[] {
   const { nomad, consul, vault } = config;
-  const own = Object.entries({ nomad, consul, vault }).flatMap(([section, server]) =>
+  const main = Object.entries({ nomad, consul, vault }).flatMap(([section, server]) =>
     server ? { section, server } : [],
   );
-  return [...own, ...otherVaults(config)];
+  return [...main, ...otherVaults(config)];
 }
 
-function ownVault(rotation: Rotation): VaultConfig | undefined {
+function separateVaultOf(rotation: Rotation): VaultConfig | undefined {
   return "server" in rotation ? rotation.server : undefined;
 }
 
 /** The configured servers on which a rotation creates its credentials, or to which it writes them. */
 function serversOf(rotation: Rotation): readonly Server[] {
   const writesVariable = "nomadVariable" in rotation && rotation.nomadVariable !== undefined;
-  const minting = ownVault(rotation) ? [] : [serverOf(rotation.kind)];
+  const minting = separateVaultOf(rotation) ? [] : [serverOf(rotation.kind)];
   return [...minting, ...(writesVariable ? (["nomad"] as const) : [])];
 }
 
@@ -83,20 +86,20 @@ export function mintingServers(config: Cluster): readonly Server[] {
 /** Each rotation needs the section of the server on which it creates its credentials. */
 export function checkMinting(config: Cluster, context: z.RefinementCtx): void {
   const { rotate, vault } = config;
-  const say = (path: (string | number)[], message: string) =>
+  const refuse = (path: (string | number)[], message: string) =>
     context.addIssue({ code: "custom", path: ["rotate", ...path], message });
   for (const [index, rotation] of (rotate?.of ?? []).entries()) {
     if (rotation.kind === "vault-ca") {
-      checkCa(rotation, config, (field, message) => say(["of", index, field], message));
+      checkCa(rotation, config, (field, message) => refuse(["of", index, field], message));
     }
     const server = serverOf(rotation.kind);
-    if (config[server] || ownVault(rotation)) continue;
-    say(["of", index, "kind"], `needs the section ${server}: that server issues the credential`);
+    if (config[server] || separateVaultOf(rotation)) continue;
+    refuse(["of", index, "kind"], `needs the section ${server}: that server issues the credential`);
   }
   for (const server of ["nomad", "consul"] as const) {
     const minting = rotate?.[server] ?? {};
     if ("tokenFromVault" in minting && !vault) {
-      say([server, "tokenFromVault"], "needs the section vault");
+      refuse([server, "tokenFromVault"], "needs the section vault");
     }
   }
 }

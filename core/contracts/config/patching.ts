@@ -9,8 +9,8 @@ import { keptVolumesOf } from "./volumes.ts";
 export interface PatchedGroup extends PatchingPolicy {
   readonly name: GroupName;
   /**
-   * The parameter with the group's newest AMI. Undefined if Drover may not change the AMI: the cluster is attached, or the
-   * AMI is pinned.
+   * The parameter with the group's newest AMI. Undefined if Drover may not change the AMI: Drover has not created the
+   * cluster, or the AMI is pinned.
    */
   readonly parameter?: string | undefined;
   readonly hasWarmPool?: boolean;
@@ -35,24 +35,26 @@ export function patchedGroups(config: Pick<Config, "name"> & Partial<Config>): P
       instanceTypes: [servers.instanceType],
       warmPool: 0,
       minSize: 0,
-      isKept: false,
+      hasKeptVolume: false,
     },
     ...pools.map((pool) => ({
       ...pool,
       name: groupName(name, pool.name) as GroupName,
-      isKept: keptVolumesOf(pool).length > 0,
+      hasKeptVolume: keptVolumesOf(pool).length > 0,
     })),
   ].map((group) => ({
     ...group,
     parameter: group.imageId ? undefined : newestImageParameter({ name, cluster }, group),
   }));
-  const testing = all.filter((each) => each.patching && each.minSize > 0 && !each.isKept);
+  const possibleTesters = all.filter(
+    (each) => each.patching && each.minSize > 0 && !each.hasKeptVolume,
+  );
   return all
-    .toSorted((a, b) => Number(a.isKept) - Number(b.isKept))
-    .flatMap(({ patching, name, parameter, warmPool, isKept }) => {
+    .toSorted((a, b) => Number(a.hasKeptVolume) - Number(b.hasKeptVolume))
+    .flatMap(({ patching, name, parameter, warmPool, hasKeptVolume }) => {
       if (!patching) return [];
-      const testers = testing.flatMap((each) =>
-        isKept && each.parameter === parameter ? each.name : [],
+      const testers = possibleTesters.flatMap((each) =>
+        hasKeptVolume && each.parameter === parameter ? each.name : [],
       );
       const group = { ...patching, name, parameter, hasWarmPool: warmPool > 0 };
       return testers.length > 0 ? { ...group, testers } : group;

@@ -6,7 +6,7 @@ import { Group } from "./groups.ts";
 import { usesVector, type WithLogs } from "./logs.ts";
 
 /** The inputs from which the platform's resource names are derived. */
-interface Place {
+interface Deployment {
   readonly name: string;
   readonly account: string;
   readonly region: string;
@@ -15,12 +15,12 @@ interface Place {
 const areUnique = (names: readonly string[]) => new Set(names).size === names.length;
 
 /** The log group with the output of all jobs. */
-export function logGroupName({ name }: Place): string {
+export function logGroupName({ name }: Deployment): string {
   return `/drover/${name}/jobs`;
 }
 
 /** The bucket that replaces the log group with `to: s3`. */
-export function logBucketName({ name, account }: Place): string {
+export function logBucketName({ name, account }: Deployment): string {
   return `${name}-logs-${account}`;
 }
 
@@ -53,7 +53,7 @@ export const Images = z.strictObject({
 });
 
 /** The host of the account's registry in ECR. */
-export function registryHost({ account, region }: Place): string {
+export function registryHost({ account, region }: Deployment): string {
   return `${account}.dkr.ecr.${region}.${awsDomain(region)}`;
 }
 
@@ -119,7 +119,7 @@ export function hasJobRoles({ platform }: WithIdentity): boolean {
 }
 
 /** The bucket from which IAM reads the public keys of Nomad. */
-export function issuerBucketName({ name, account }: Place): string {
+export function issuerBucketName({ name, account }: Deployment): string {
   return `${name}-oidc-${account}`;
 }
 
@@ -129,8 +129,11 @@ export const ISSUER_DOCUMENTS = {
   keys: ".well-known/jwks.json",
 } as const;
 
-/** Nomad's `oidc_issuer`. It is known before anything is deployed, so servers need no restart for the first role. */
-export function issuerOf(config: Place & WithIdentity): string {
+/**
+ * Nomad's `oidc_issuer`. The URL is known before anything is deployed, so the servers need no restart when the first job
+ * role is added.
+ */
+export function issuerOf(config: Deployment & WithIdentity): string {
   const { region, platform } = config;
   return (
     platform?.issuer ?? `https://${issuerBucketName(config)}.s3.${region}.${awsDomain(region)}`
@@ -192,7 +195,7 @@ export function siteParameter(deployment: string, site: string): string {
 }
 
 /** What the checks below read of a configuration. */
-interface Checked {
+interface CheckedSections {
   readonly groups: readonly Group[];
   readonly introduction?: unknown;
   readonly vpc?: { readonly cidr: string };
@@ -206,12 +209,12 @@ interface Checked {
   };
 }
 
-function poolsInAws({ groups }: Checked): string[] {
+function poolsInAws({ groups }: CheckedSections): string[] {
   return groups.filter(({ site }) => !site).map(({ join }) => join.nodePool);
 }
 
 /** Checks that `storage.pool` is a node pool in AWS, and that EFS can admit its clients. */
-export function checkStorage(config: Checked, context: z.RefinementCtx): void {
+export function checkStorage(config: CheckedSections, context: z.RefinementCtx): void {
   const { platform, cluster } = config;
   if (!platform?.storage) return;
   const pools = poolsInAws(config);
@@ -227,25 +230,32 @@ export function checkStorage(config: Checked, context: z.RefinementCtx): void {
 }
 
 /** A site needs introductions, a CIDR that does not overlap the VPC, and a node pool whose jobs are meant to leave AWS. */
-export function checkSites(config: Checked, context: z.RefinementCtx): void {
+export function checkSites(config: CheckedSections, context: z.RefinementCtx): void {
   const { platform, cluster, introduction, vpc = cluster?.network } = config;
   for (const [index, { name, cidr, vpn, nodePool }] of (platform?.sites ?? []).entries()) {
-    const wrong = (message: string, ...field: string[]) =>
+    const refuse = (message: string, ...field: string[]) =>
       context.addIssue({ code: "custom", path: ["platform", "sites", index, ...field], message });
-    if (!introduction) wrong("needs the section introduction");
-    const unfit = nodePool && poolSharingError(config, name, nodePool);
-    if (unfit) wrong(unfit, "nodePool");
+    if (!introduction) refuse("needs the section introduction");
+    const sharingError = nodePool && poolSharingError(config, name, nodePool);
+    if (sharingError) refuse(sharingError, "nodePool");
     if (!nodePool && poolsInAws(config).includes(name))
-      wrong("is the name of a node pool in AWS: choose another, or share it with nodePool", "name");
+      refuse(
+        "is the name of a node pool in AWS: choose another, or share it with nodePool",
+        "name",
+      );
     if (!nodePool && platform?.ingress?.pool === name)
-      wrong("can't be the pool of the ingress", "name");
-    if (vpc && overlap(cidr, vpc.cidr)) wrong(`overlaps the VPC, which has ${vpc.cidr}`, "cidr");
+      refuse("can't be the pool of the ingress", "name");
+    if (vpc && overlap(cidr, vpc.cidr)) refuse(`overlaps the VPC, which has ${vpc.cidr}`, "cidr");
     if (vpn && !cluster?.network)
-      wrong("needs cluster.network: Drover changes no other VPC", "vpn");
+      refuse("needs cluster.network: Drover changes no other VPC", "vpn");
   }
 }
 
-function poolSharingError(config: Checked, datacenter: string, pool: string): string | undefined {
+function poolSharingError(
+  config: CheckedSections,
+  datacenter: string,
+  pool: string,
+): string | undefined {
   const { ingress, metrics, storage } = config.platform ?? {};
   const inAws = config.groups.filter(({ site, join }) => !site && join.nodePool === pool);
   const [part] =

@@ -30,7 +30,7 @@ const PoolName = Name.refine((name) => name !== "servers" && name !== "all", {
 const Range = z
   .array(z.number().int().min(1))
   .length(2)
-  .refine(([least = 0, most = 0]) => least <= most, "must be [minimum, maximum]");
+  .refine(([lower = 0, upper = 0]) => lower <= upper, "must be [minimum, maximum]");
 
 const Architecture = z.enum(["arm64", "amd64"]);
 export type Architecture = z.infer<typeof Architecture>;
@@ -160,7 +160,8 @@ const Fields = z.strictObject({
       warmUpSeconds: seconds(0, 3_600)
         .default(300)
         .describe("How long an instance has for its installation before the warm pool stops it."),
-      // Docker is listed by default, because Nomad does not report it as unhealthy if it has never responded.
+      // Docker is listed by default. If the Docker daemon has never responded, Nomad omits the driver instead of reporting
+      // it as unhealthy, so only an explicit list detects that.
       drivers: JoinPolicy.shape.drivers
         .unwrap()
         .default(["docker"])
@@ -193,11 +194,11 @@ export const Pool = withAliases(Fields, ALIASES).superRefine((pool, context) => 
         refuse(field, "can't be combined with a kept volume, which has one instance");
     }
   } else if (pool.zone) refuse("zone", "is only for a pool with a volume that has `keep: true`");
-  const [lasting] = volumesAtRisk(pool);
-  if (lasting && pool.capacity && pool.capacity.shrink !== "never") {
+  const [atRisk] = volumesAtRisk(pool);
+  if (atRisk && pool.capacity && pool.capacity.shrink !== "never") {
     refuse(
       "capacity",
-      `would delete what batch and system jobs keep in volume ${lasting.name} with their node: set \`shrink: never\`, or \`ephemeral: true\` on the volume`,
+      `would delete what batch and system jobs keep in volume ${atRisk.name} with their node: set \`shrink: never\`, or \`ephemeral: true\` on the volume`,
     );
   }
   if (pool.scaling && pool.capacity) {

@@ -38,17 +38,19 @@ const MIN_HOURS_APART = 4;
 function maxWindowHours(cron: string): number {
   const field = CRON.exec(cron)?.[1];
   if (field === undefined) return 24;
-  const opens = Array.from({ length: 24 }, (_, hour) => hour).filter((hour) =>
-    field.split(",").some((part) => isIn(part, hour)),
+  const openingHours = Array.from({ length: 24 }, (_, hour) => hour).filter((hour) =>
+    field.split(",").some((part) => matchesCronPart(part, hour)),
   );
-  const [first = 0] = opens;
-  const apart = opens.map((hour, index) => (opens[index + 1] ?? 24 + first) - hour);
-  if (opens.length === 0 || Math.min(...apart) < MIN_HOURS_APART) return 0;
-  return Math.min(...apart, 24 - Math.max(...opens));
+  const [first = 0] = openingHours;
+  const gapHours = openingHours.map(
+    (hour, index) => (openingHours[index + 1] ?? 24 + first) - hour,
+  );
+  if (openingHours.length === 0 || Math.min(...gapHours) < MIN_HOURS_APART) return 0;
+  return Math.min(...gapHours, 24 - Math.max(...openingHours));
 }
 
 /** Whether a part of a cron field, such as `2`, `2-8`, `*` or `2/6`, matches this number. */
-function isIn(part: string, number: number): boolean {
+function matchesCronPart(part: string, number: number): boolean {
   const [range = "", step] = part.split("/");
   const [first = "", last = step || range === "*" ? "23" : first] = range.split("-");
   const from = first === "*" ? 0 : Number(first);

@@ -11,7 +11,7 @@ const Principal = z
   );
 
 /** A secret that the stack creates, and who may use it besides Drover. */
-const MadeSecret = z.strictObject({
+const CreatedSecret = z.strictObject({
   readers: z
     .array(Principal)
     .default([])
@@ -36,7 +36,7 @@ export type RotationName = z.infer<typeof RotationName>;
 export const ROTATION_STARTERS = ["secrets-manager", "schedule"] as const;
 
 /** The fields of every rotation. */
-const Timed = z.strictObject({
+const CommonFields = z.strictObject({
   name: RotationName.describe("Lower case letters, digits and hyphens, 2 to 41."),
   everySeconds: seconds(600)
     .default(30 * DAY)
@@ -71,12 +71,12 @@ export type NomadVariable = z.infer<typeof NomadVariable>;
 const ARN_END = /^arn:[^:]+:secretsmanager:[^:]*:[^:]*:secret:(.+)-[A-Za-z0-9]{6}$/;
 
 /** The fields of every rotation whose value is published in a secret. */
-const Published = Timed.extend({
+const Published = CommonFields.extend({
   // Secrets Manager names the secret by its whole ARN when it starts a rotation.
   secret: SecretName.refine((name) => !name.startsWith("arn:") || ARN_END.test(name), {
     error: "must be a name, or the whole ARN, with the hyphen and six characters at its end",
   }).describe("Name or full ARN of the secret that holds the value."),
-  make: MadeSecret.optional().describe(
+  make: CreatedSecret.optional().describe(
     "Lets [the stack create the secret](../reference/rotation-rules.md#secrets-that-the-stack-creates). Without this section it must exist.",
   ),
   startedBy: z
@@ -122,13 +122,13 @@ const Lifetime = seconds(60);
 const LIFETIME =
   "Its lifetime, longer than `everySeconds`, `verifySeconds` and `graceSeconds` together.";
 
-const OfVault = Published.extend({
+const VaultFields = Published.extend({
   server: VaultConfig.optional().describe(
     "[Another Vault or OpenBao](../reference/rotation-rules.md#another-vault). Without it, that of the section `vault`.",
   ),
 });
 
-const VaultToken = OfVault.extend({
+const VaultToken = VaultFields.extend({
   kind: z.literal("vault-token").describe("A periodic service token of Vault."),
   role: Text.describe("A token role with `orphan` and `token_period`."),
   policies: z
@@ -143,7 +143,7 @@ const VaultToken = OfVault.extend({
     .describe("Whether the consumer renews its token, which proves that it uses the new one."),
 });
 
-const VaultSecretId = OfVault.extend({
+const VaultSecretId = VaultFields.extend({
   kind: z.literal("vault-secret-id").describe("A secret id of an AppRole role."),
   mount: Text.default("approle").describe("Where the AppRole auth method is."),
   role: Text.describe("The AppRole role."),
@@ -156,7 +156,7 @@ const VaultSecretId = OfVault.extend({
 const HOST_NAME = /^(\*\.)?[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$/;
 const HostName = z.string().max(253).regex(HOST_NAME, "must be a host name in lower case");
 
-const VaultCertificate = OfVault.extend({
+const VaultCertificate = VaultFields.extend({
   kind: z
     .literal("vault-certificate")
     .describe(
@@ -174,7 +174,7 @@ const VaultCertificate = OfVault.extend({
   ttlSeconds: Lifetime.optional().describe(`${LIFETIME} Without it, that of the role.`),
 });
 
-const VaultCa = OfVault.extend({
+const VaultCa = VaultFields.extend({
   kind: z
     .literal("vault-ca")
     .describe("[The CA](../tasks/rotate-certificates.md#the-ca) of a PKI secrets engine."),
@@ -266,12 +266,12 @@ const NomadGossipKey = Published.extend({
   kind: z.literal("nomad-gossip-key").describe("The key with which Nomad encrypts its gossip."),
 });
 
-const NomadRootKey = Timed.extend({
+const NomadRootKey = CommonFields.extend({
   kind: z
     .literal("nomad-root-key")
     .describe("A key that Nomad keeps to itself. It only has `name` and `everySeconds`."),
 });
-const VaultBarrierKey = Timed.extend({
+const VaultBarrierKey = CommonFields.extend({
   kind: z
     .literal("vault-barrier-key")
     .describe("A key that Vault keeps to itself. It only has `name` and `everySeconds`."),
@@ -341,13 +341,13 @@ export const Rotate = z.strictObject({
     .superRefine((rotations, context) => {
       const owners = new Map<string, string>();
       for (const [index, rotation] of rotations.entries()) {
-        const say = (field: string, message: string) =>
+        const refuse = (field: string, message: string) =>
           context.addIssue({ code: "custom", path: [index, field], message });
-        if (isPublished(rotation)) checkPublished(rotation, say);
-        for (const [field, thing] of Object.entries(exclusiveTargetsOf(rotation))) {
-          const owner = thing && owners.get(`${field} ${thing}`);
-          if (owner) say(field, `${owner} rotates it already`);
-          else if (thing) owners.set(`${field} ${thing}`, rotation.name);
+        if (isPublished(rotation)) checkPublished(rotation, refuse);
+        for (const [field, target] of Object.entries(exclusiveTargetsOf(rotation))) {
+          const owner = target && owners.get(`${field} ${target}`);
+          if (owner) refuse(field, `${owner} rotates it already`);
+          else if (target) owners.set(`${field} ${target}`, rotation.name);
         }
       }
     })
@@ -357,24 +357,24 @@ export type RotateConfig = z.infer<typeof Rotate>;
 
 function checkPublished(
   rotation: PublishedRotation,
-  say: (field: string, message: string) => void,
+  refuse: (field: string, message: string) => void,
 ): void {
   const { secret, make, everySeconds, verifySeconds, graceSeconds } = rotation;
   if (make && !/^[A-Za-z0-9/_+=.@-]{1,512}$/.test(secret)) {
-    say(
+    refuse(
       "secret",
       "must be a name of letters, digits and /_+=.@-, and no ARN: with make the stack creates the secret",
     );
   }
   if (verifySeconds + graceSeconds >= everySeconds) {
-    say(
+    refuse(
       "graceSeconds",
       "plus verifySeconds must be shorter than everySeconds: the old value must be revoked before the next rotation",
     );
   }
   const ttlSeconds = "ttlSeconds" in rotation ? rotation.ttlSeconds : undefined;
   if (ttlSeconds !== undefined && ttlSeconds < everySeconds + verifySeconds + graceSeconds) {
-    say(
+    refuse(
       "ttlSeconds",
       "must be longer than everySeconds, verifySeconds and graceSeconds together: otherwise consumers would hold an expired credential",
     );

@@ -4,7 +4,7 @@ import type { VaultConfig } from "./servers.ts";
 export type CaRotation = Extract<Rotation, { kind: "vault-ca" }>;
 type CertificateRotation = Extract<Rotation, { kind: "vault-certificate" }>;
 
-interface Configured {
+interface CheckedSections {
   readonly rotate?: { readonly of: readonly Rotation[] } | undefined;
   readonly vault?: VaultConfig | undefined;
 }
@@ -15,30 +15,30 @@ export const MIN_CA_PERIODS = 3;
 const KEY_BITS = { ec: [224, 256, 384, 521], rsa: [2_048, 3_072, 4_096, 8_192] };
 
 /** The rotations of the certificates that a CA issues. */
-export function issuedBy(ca: CaRotation, config: Configured): readonly CertificateRotation[] {
+export function issuedBy(ca: CaRotation, config: CheckedSections): readonly CertificateRotation[] {
   return ofSameEngine(ca, config).filter((each) => each.kind === "vault-certificate");
 }
 
 /** Reports the settings with which a CA's rotation could not succeed. */
 export function checkCa(
   ca: CaRotation,
-  config: Configured,
-  say: (field: string, message: string) => void,
+  config: CheckedSections,
+  refuse: (field: string, message: string) => void,
 ): void {
   const { everySeconds, graceSeconds, ttlSeconds, keyType, keyBits, mount, parent } = ca;
   if (ttlSeconds < MIN_CA_PERIODS * everySeconds) {
     const why = "the CA has to outlive the last certificates that it issues";
-    say("ttlSeconds", `must be at least ${MIN_CA_PERIODS} times everySeconds: ${why}`);
+    refuse("ttlSeconds", `must be at least ${MIN_CA_PERIODS} times everySeconds: ${why}`);
   }
   if (keyBits !== undefined && !KEY_BITS[keyType].includes(keyBits)) {
-    say("keyBits", `must be one of ${KEY_BITS[keyType].join(", ")} with keyType ${keyType}`);
+    refuse("keyBits", `must be one of ${KEY_BITS[keyType].join(", ")} with keyType ${keyType}`);
   }
-  if (parent?.mount === mount) say("parent", "must be another engine than mount");
+  if (parent?.mount === mount) refuse("parent", "must be another engine than mount");
   const first = ofSameEngine(ca, config).find(({ kind }) => kind === "vault-ca");
-  if (first && first.name !== ca.name) say("mount", `${first.name} rotates it already`);
+  if (first && first.name !== ca.name) refuse("mount", `${first.name} rotates it already`);
   for (const certificate of issuedBy(ca, config)) {
     if (everySeconds > 2 * certificate.everySeconds + graceSeconds) continue;
-    say(
+    refuse(
       "everySeconds",
       `must be longer than graceSeconds plus twice the everySeconds of ${certificate.name} ` +
         `(${certificate.everySeconds}): a CA is replaced when its certificates have been rotated twice`,
@@ -46,7 +46,7 @@ export function checkCa(
   }
 }
 
-function ofSameEngine(ca: CaRotation, { rotate, vault }: Configured): readonly Rotation[] {
+function ofSameEngine(ca: CaRotation, { rotate, vault }: CheckedSections): readonly Rotation[] {
   const engineOf = ({ mount, server = vault }: CaRotation | CertificateRotation) =>
     [server?.address.replace(/\/$/, ""), server?.namespace, mount].join(" ");
   return (rotate?.of ?? []).filter(

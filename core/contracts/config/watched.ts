@@ -13,7 +13,7 @@ export const WATCHED_KINDS = [
   "ca",
 ] as const;
 
-type Found =
+type Credential =
   | {
       readonly kind: "vault-secret-id";
       readonly secret: string;
@@ -27,12 +27,12 @@ type Found =
     };
 
 /** One of Drover's own credentials that can expire and that no rotation renews. */
-export type WatchedCredential = Found & {
+export type WatchedCredential = Credential & {
   /** The configuration fields that name the credential. Drover uses the first field as its name. */
   readonly fields: readonly [string, ...string[]];
 };
 
-type Named = Found & { readonly field: string };
+type CredentialField = Credential & { readonly field: string };
 
 /**
  * Drover's own credentials that no rotation renews, without duplicates. A rotation watches its own credential, and the
@@ -43,11 +43,14 @@ export function watchedIn(config: Config): readonly WatchedCredential[] {
     (config.rotate?.of ?? []).filter(isPublished).map(({ secret }) => fullName(secret, config)),
   );
   const found = new Map<string, WatchedCredential>();
-  for (const { field, ...one } of namedIn(config)) {
-    if (rotated.has(fullName(one.secret, config))) continue;
-    const key = keyOf(one, config);
+  for (const { field, ...credential } of credentialFieldsIn(config)) {
+    if (rotated.has(fullName(credential.secret, config))) continue;
+    const key = keyOf(credential, config);
     const before = found.get(key);
-    found.set(key, { ...(before ?? one), fields: before ? [...before.fields, field] : [field] });
+    found.set(key, {
+      ...(before ?? credential),
+      fields: before ? [...before.fields, field] : [field],
+    });
   }
   return [...found.values()];
 }
@@ -67,7 +70,7 @@ export function trustedCas(config: Config): readonly TrustedCa[] {
   return [...found].map(([pem, fields]) => ({ pem, fields }));
 }
 
-function namedIn(config: Config): Named[] {
+function credentialFieldsIn(config: Config): CredentialField[] {
   const { nomad, consul, vault, rotate } = config;
   return [
     ...tokenOf("nomad-token", "nomad", nomad),
@@ -90,18 +93,18 @@ function tokenOf(
   kind: "nomad-token" | "consul-token",
   section: string,
   source: { readonly tokenSecret?: string | undefined } | object | undefined,
-): Named[] {
+): CredentialField[] {
   const secret = source && "tokenSecret" in source ? source.tokenSecret : undefined;
   return secret ? [{ kind, field: `${section}.tokenSecret`, secret }] : [];
 }
 
-function tlsOf(section: string, server: ServerConfig | undefined): Named[] {
+function tlsOf(section: string, server: ServerConfig | undefined): CredentialField[] {
   const secret = server?.tls?.clientCertificateSecret;
   const field = `${section}.tls.clientCertificateSecret`;
   return secret ? [{ kind: "client-certificate", field, secret }] : [];
 }
 
-function loginOf(section: string, login: VaultLogin): Named[] {
+function loginOf(section: string, login: VaultLogin): CredentialField[] {
   if (login.method === "aws") return [];
   if (login.method === "jwt") {
     return [{ kind: "jwt", field: `${section}.login.jwtSecret`, secret: login.jwtSecret }];
@@ -110,12 +113,12 @@ function loginOf(section: string, login: VaultLogin): Named[] {
   return [{ kind: "vault-secret-id", field: `${section}.login.secret`, secret, mount }];
 }
 
-function keyOf(one: Found, config: Config): string {
-  const key = `${one.kind} ${fullName(one.secret, config)}`;
-  if (one.kind !== "vault-secret-id") return key;
-  const other = otherVaults(config).find(({ rotation }) => rotation === one.rotation);
+function keyOf(credential: Credential, config: Config): string {
+  const key = `${credential.kind} ${fullName(credential.secret, config)}`;
+  if (credential.kind !== "vault-secret-id") return key;
+  const other = otherVaults(config).find(({ rotation }) => rotation === credential.rotation);
   const { address, namespace } = other?.server ?? config.vault ?? {};
-  return `${key} ${address} ${namespace} ${one.mount}`;
+  return `${key} ${address} ${namespace} ${credential.mount}`;
 }
 
 const ARN_START = /^arn:[^:]+:secretsmanager:/;

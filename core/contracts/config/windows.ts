@@ -6,21 +6,23 @@ export interface Period {
   readonly to: Date;
 }
 
-const DAY = 86_400_000;
+const DAY_MS = 86_400_000;
 /** The search starts yesterday, because yesterday's window may end today, and extends a week ahead. */
 const DAYS_BACK = 1;
 const DAYS_AHEAD = 8;
 
 /** The current and future openings of the windows, for the next week, earliest first. */
 export function periodsOf(windows: readonly MaintenanceWindow[], now: Date): Period[] {
-  const midnight = Math.floor(now.getTime() / DAY) * DAY;
+  const midnight = Math.floor(now.getTime() / DAY_MS) * DAY_MS;
   const found: Period[] = [];
   for (let day = -DAYS_BACK; day <= DAYS_AHEAD; day++) {
-    const start = midnight + day * DAY;
+    const start = midnight + day * DAY_MS;
     for (const window of windows) {
       if (!window.days.includes(dayName(new Date(start).getUTCDay()))) continue;
       const from = new Date(start + milliseconds(window.from));
-      const to = new Date(start + milliseconds(window.to) + (window.to <= window.from ? DAY : 0));
+      const to = new Date(
+        start + milliseconds(window.to) + (window.to <= window.from ? DAY_MS : 0),
+      );
       if (to > now) found.push({ from, to });
     }
   }
@@ -28,7 +30,7 @@ export function periodsOf(windows: readonly MaintenanceWindow[], now: Date): Per
 }
 
 /**
- * When an operation may begin that must begin by `latest`.
+ * The start time of an operation that should wait for a maintenance window, but must begin by `latest`.
  * @returns now, if a window is open or there are no windows. Otherwise the next opening, or `latest` if that is earlier.
  */
 export function beginsAt(windows: readonly MaintenanceWindow[], now: Date, latest: Date): Date {

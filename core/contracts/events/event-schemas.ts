@@ -280,8 +280,8 @@ const UNREACHABLE = networksOf([
 const hostOf = (url: string) => URL.parse(url)?.hostname;
 
 /**
- * An announcement can be forged, and a host name can later resolve differently. So `address` must be an IP address, and
- * `check` must target that address.
+ * A forged announcement must not make consul-esm call an arbitrary host. So `check` must target the node's `address`, and
+ * `address` must be an IP address, since a host name could later resolve differently.
  */
 const Announcement = AnnouncedNode.superRefine(({ nodeId, name, address, check }, context) => {
   const refuse = (path: string, message: string) =>
@@ -315,7 +315,10 @@ export type NodeAnnouncementEvent = z.output<typeof NodeAnnouncementEvent>;
 export const RunbookEvent = eventWith(z.record(z.string(), z.unknown()));
 export type RunbookEvent = z.output<typeof RunbookEvent>;
 
-/** Drover reports what it has done. `outcomes.ts` has the schemas of the details. */
+/**
+ * An event that Drover has published itself, and from which notify makes a notification. `outcomes.ts` has the schemas of
+ * the details.
+ */
 export const NewsEvent = eventWith(z.record(z.string(), z.unknown()));
 
 /** An operator asks for a rotation. */

@@ -24,6 +24,7 @@ type Urgency = "forced" | "voluntary";
 
 /** Everything that Drover needs to know about one kind of event. */
 export interface EventEntry {
+  /** The function that receives the event. */
   readonly starts: FunctionName;
   /** A second flow that receives the event, and handles it if it concerns a server. @default none */
   readonly forServers?: FlowName;
@@ -250,7 +251,10 @@ export const SCHEDULES: Readonly<Partial<Record<FunctionName, number>>> = Object
   ),
 );
 
-/** More reasons for an operation on a node: those that Drover's functions detect, and the secondary reasons of events. */
+/**
+ * The reasons for an operation on a node that are not a `reason` in `EVENTS`: those that Drover's functions detect, and
+ * those that an event has only in special cases.
+ */
 const MORE_REASONS = {
   /** An operator has withdrawn a node outside Auto Scaling. */
   withdrawn: "forced",

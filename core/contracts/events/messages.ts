@@ -168,8 +168,8 @@ export const Request = z.object({
 export type Request = z.output<typeof Request>;
 
 /**
- * A message from one function to another function's queue. Nobody else may send hints, so a hint names no account. Like an
- * event, a hint is verified against AWS before Drover acts.
+ * A message by which one function asks another to handle a node. Only Drover's functions may send hints, so unlike an event,
+ * a hint has no account to check. Like an event, a hint is verified against AWS before Drover acts.
  */
 export const Hint = z.object({
   nodeId: NodeId,
@@ -191,8 +191,8 @@ export const Hint = z.object({
     /** Change nothing, and log the planned actions in the run's journal. */
     dryRun: z.literal(true).optional(),
     /**
-     * With the reason `asked`: the request is from scale-pools, not a run. The record of scale-pools says whether it still
-     * stands.
+     * With the reason `asked`: the request is from scale-pools, not a run. The record of scale-pools says whether the
+     * removal is still wanted.
      */
     scaleIn: z.literal(true).optional(),
   }),

@@ -199,7 +199,8 @@ export function isEssential(event: DroverEvent): boolean {
       return !isPatching(event.detail.run) || isUrgent || Boolean(event.detail.restarts?.length);
     case "Outcome": {
       const { run, restarts, snapshots } = event.detail;
-      // Data that survives only in a snapshot counts as harm. A run's final message lists restarts but not snapshots.
+      // Data that survives only in a snapshot counts as harm. It is always reported for the node, because a run's final
+      // message lists restarts but not snapshots.
       if (snapshots?.length) return true;
       return !isPatching(run) && (isUrgent || Boolean(!run && restarts?.length));
     }
@@ -208,6 +209,7 @@ export function isEssential(event: DroverEvent): boolean {
   }
 }
 
+/** Whether the id belongs to a run that patching has started, to roll out an image or to revert a rejected one. */
 export function isPatching(run = ""): boolean {
   return /^(patch|revert):/.test(run);
 }

@@ -29,6 +29,7 @@ export const OutcomeDetail = z.object({
   group: GroupName.optional(),
   flow: z.enum(ALL_FLOWS),
   outcome: NodeItem.shape.finished.unwrap().shape.outcome,
+  /** The reason for the outcome, for people to read. */
   why: z.string(),
   /** Clues to the cause, such as the end of the console output. */
   seen: z.array(z.string()).readonly(),

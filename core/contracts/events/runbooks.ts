@@ -287,11 +287,11 @@ export function triggerErrors(triggers: readonly Trigger[]): readonly string[] {
     const runbook = runbookOf(run);
     if (!runbook) return [`${name}: ${noSuchRunbook(run)}`];
     const { error } = detailOf(runbook).safeParse(detail);
-    const wrong = error?.issues.filter(({ path: [field = ""] }) => {
+    const issues = error?.issues.filter(({ path: [field = ""] }) => {
       const value = Object.entries(detail).find(([key]) => key === field)?.[1];
       return !JSON.stringify(value ?? null).includes(`"${FROM_EVENT}`);
     });
-    return wrong?.length ? [`${name}: with: ${describeIssues(new z.ZodError(wrong))}`] : [];
+    return issues?.length ? [`${name}: with: ${describeIssues(new z.ZodError(issues))}`] : [];
   });
 }
 

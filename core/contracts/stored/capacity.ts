@@ -39,7 +39,7 @@ const WaitingJob = z.object({
   detail: z.string(),
   /** The job version to which the following fields apply. */
   version: z.number(),
-  /** Since when some node has appeared to have capacity for the task group. */
+  /** Since when some node has had capacity for the task group by Drover's calculation, although Nomad has not placed it. */
   fitsSince: Instant.optional(),
   /** The groups whose new nodes the task group has waited for. */
   tried: z.array(GroupName),
@@ -67,6 +67,7 @@ export type NodeTemplate = z.output<typeof NodeTemplate>;
 /** The instances that Drover protects from scale-in while it lowers their group's size. Stored before they are protected. */
 export const Protection = z.object({
   ids: z.array(InstanceId).readonly(),
+  /** When the size was lowered, or that change was dropped. Missing before then. */
   loweredAt: Instant.optional(),
 });
 export type Protection = z.output<typeof Protection>;
@@ -96,6 +97,7 @@ const GroupMemory = z.object({
   launching: z.object({ digest: z.string(), since: Instant }).optional(),
   /** When Drover last saw that Auto Scaling could get no instances for the group. */
   noCapacityAt: Instant.optional(),
+  /** Set while Drover is lowering the group's size: see `lowerSize`. */
   protection: Protection.optional(),
   /** The reason for not shrinking that was last written to the journal. */
   notShrinking: z.object({ why: z.string(), at: Instant }).optional(),

@@ -20,8 +20,9 @@ export const FirstStartItem = WorkItem.extend({
   /** The address of the server that initialises Vault. Stored before the request is sent, so that no second server is asked. */
   vaultServer: z.string().optional(),
   /**
-   * Set while the Vault whose keys this first start has stored has no login yet, which means that no server has passed its
-   * launch hook. `lost`: Consul has since shown that the servers are new, so that Vault no longer exists.
+   * Set from the moment this first start has stored Vault's keys until that Vault has a login. In that time no server can
+   * have passed its launch hook. `lost`: Consul has since shown that the servers are new, so the Vault to which the keys
+   * belong no longer exists.
    */
   unusedVault: z.enum(["initialised", "lost"]).optional(),
   /** When the cluster was set up. After that, objects that operators delete are recreated only after a restore. */

@@ -58,7 +58,7 @@ const HeldData = z.object({
   hasMigratingDisk: z.boolean(),
   /** The task group has more than one replica. */
   isReplicated: z.boolean(),
-  /** From the job's `meta`. The configuration's rules are applied by the reader. */
+  /** From the job's `meta` only. Code that reads the inventory applies the configuration's rules itself. */
   leaveData: z.boolean().optional(),
   /** `left`: the task group no longer uses the data. `moved`: in addition, the task group was seen running elsewhere. */
   state: z.enum(["in-use", "left", "moved"]),

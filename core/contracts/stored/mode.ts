@@ -13,6 +13,7 @@ export const DEFAULT_PAUSE = "1h";
 /** A permanent mode, and optionally a temporary mode that overrides it until a given time. */
 const Setting = z.object({
   mode: Mode.optional(),
+  /** The temporary mode. */
   meanwhile: z.object({ mode: Mode, until: Instant }).optional(),
 });
 
@@ -32,11 +33,11 @@ export function modeOf<Configured extends string>(
   now: Date,
   configured: Configured,
 ): Mode | Configured {
-  const ofAll = current(item, now) ?? configured;
-  const own = group && current(item?.groups?.[group], now);
-  if (!own || ofAll === "pause") return ofAll;
+  const globalMode = effectiveMode(item, now) ?? configured;
+  const ofGroup = group && effectiveMode(item?.groups?.[group], now);
+  if (!ofGroup || globalMode === "pause") return globalMode;
   const meanwhile = hasTemporaryMode(item, now) ? item?.meanwhile?.mode : undefined;
-  return meanwhile && isStricterMode(meanwhile, own) ? meanwhile : own;
+  return meanwhile && isStricterMode(meanwhile, ofGroup) ? meanwhile : ofGroup;
 }
 
 function isStricterMode(one: Mode, other: Mode): boolean {
@@ -45,7 +46,7 @@ function isStricterMode(one: Mode, other: Mode): boolean {
 
 type Setting = z.output<typeof Setting>;
 
-function current(setting: Setting | undefined, now: Date): Mode | undefined {
+function effectiveMode(setting: Setting | undefined, now: Date): Mode | undefined {
   return hasTemporaryMode(setting, now) ? setting?.meanwhile?.mode : setting?.mode;
 }
 
@@ -75,13 +76,13 @@ export function withMode(item: ModeItem = {}, { mode, until, group }: Change): M
   const { groups = {} } = item;
   if (group) return { ...item, groups: { ...groups, [group]: change(groups[group]) } };
   if (until) return { ...change(item), groups };
-  const kept = Object.entries(groups).flatMap(([name, own]) => {
-    const { mode: before, meanwhile } = own;
-    const careful = {
+  const kept = Object.entries(groups).flatMap(([name, ofGroup]) => {
+    const { mode: before, meanwhile } = ofGroup;
+    const stricter = {
       ...(before && isStricterMode(before, mode) && { mode: before }),
       ...(meanwhile && isStricterMode(meanwhile.mode, mode) && { meanwhile }),
     };
-    return Object.keys(careful).length > 0 ? [[name, careful] as const] : [];
+    return Object.keys(stricter).length > 0 ? [[name, stricter] as const] : [];
   });
   return { mode, groups: Object.fromEntries(kept) };
 }

@@ -49,7 +49,10 @@ const IntentItem = z.object({
   confirmed: z.boolean().optional(),
   /** What an operator has asked for. */
   asked: Request.optional(),
-  /** With the reason `asked`: scale-pools requests the node's removal. A separate reason would break a rollback. */
+  /**
+   * With the reason `asked`: scale-pools requests the node's removal. This is a flag and not a reason, because after a
+   * rollback, an earlier release could not parse a new reason.
+   */
   scaleIn: z.boolean().optional(),
   /** The jobs for which the request accepts downtime or data loss: `job`, `namespace/job` or `*`. */
   acceptDowntime: z.array(z.string()).readonly().optional(),
@@ -113,8 +116,9 @@ const OutcomeItem = z.enum([
 
 /** The progress of an instance that joins. */
 const JoinItem = z.object({
-  /** When the join began, for an instance that was already in service. */
+  /** When a late join began: the join of an instance that went into service without being held at a launch hook. */
   lateSince: Instant.optional(),
+  /** When Drover stored the instance's introduction, the credentials with which it joins. */
   introduced: z.object({ at: Instant }).optional(),
   /** A machine outside AWS has been told to fetch its introduction. */
   isWoken: z.boolean().optional(),
@@ -133,7 +137,7 @@ const JoinItem = z.object({
   /** The job that runs the smoke check on this node. */
   smokeRun: z.string().optional(),
   smokePassedAt: Instant.optional(),
-  /** The decision about an instance that did not come up. */
+  /** The decision about an instance that failed to join. `seen` holds clues to the cause, such as console output. */
   verdict: z
     .object({ at: Instant, abandon: z.boolean(), why: z.string(), seen: z.array(z.string()) })
     .optional(),
@@ -202,7 +206,7 @@ const HealItem = z.object({
   cordon: z.object({ since: Instant.optional() }).optional(),
   /** Drover has reported which allocation uses the most of the node's full disk. */
   isDiskExplained: z.boolean().optional(),
-  /** The last verdict in the journal. */
+  /** The verdict that was last logged in the journal. */
   told: z.string().optional(),
   /** The last seen Nomad leader and term, and when they changed. */
   leader: z.object({ who: z.string(), changedAt: Instant.optional() }).optional(),
@@ -242,7 +246,7 @@ const HealItem = z.object({
   handedOverAt: Instant.optional(),
 });
 
-/** What a drain has done to a job. */
+/** The harm that a drain has done to a job. `HARM_TEXTS` in nodes/harm.ts explains each kind. */
 const HarmItem = z.object({
   kind: z.enum([
     "batch-stopped",
@@ -257,7 +261,10 @@ const HarmItem = z.object({
   job: z.string(),
   /** The request accepts this harm. */
   accepted: z.boolean().optional(),
-  /** With `unhealthy`: the old allocation did not stop. This is a flag because release 0.6.0 could not read a new kind. */
+  /**
+   * With `unhealthy`: the old allocation did not stop. This is a flag and not a kind, because after a rollback, release
+   * 0.6.0 could not parse a new kind.
+   */
   isHung: z.boolean().optional(),
 });
 
@@ -303,11 +310,11 @@ const BlockerItem = z.object({
 const ProgressItem = z.object({
   /** The instance's lifecycle state when last read. */
   lifecycle: z.object({ state: z.string(), at: Instant }).optional(),
-  /** The raft index at which the Nomad node registered. The next fields are about that registration. */
+  /** The Raft index at which the Nomad node registered. The drain's progress applies only to that registration. */
   nodeIndex: z.number().optional(),
   /** Until when heartbeats can hold the instance's hooks. */
   hookEndsAt: Instant.optional(),
-  /** The class of the plan under which the drain has made its progress. */
+  /** The `plan.class` (disruption/plan.ts), such as `forced`, under which the drain has made its progress. */
   planClass: z.string().optional(),
   /** When the voluntary operation was allowed to begin. */
   admittedAt: Instant.optional(),
@@ -343,7 +350,7 @@ const ProgressItem = z.object({
       startedAt: Instant,
       /** The deadline for which the drain was started or last changed. */
       forDeadlineAt: Instant,
-      /** When Nomad ends Drover's own drain, by Nomad's clock. */
+      /** The deadline of Drover's own drain in Nomad, by Nomad's clock. Nomad then stops all remaining allocations. */
       forceAt: Instant.optional(),
       /** When to resend the drain if Nomad has not completed it although nothing is left to wait for. */
       repeatAt: Instant.optional(),
@@ -351,7 +358,7 @@ const ProgressItem = z.object({
       noDeadline: z.boolean().optional(),
     })
     .optional(),
-  /** Since when jobs of the node have lacked healthy replicas before the drain. */
+  /** The node's jobs that are short of healthy replicas before the drain begins, and since when. */
   incomplete: z
     .array(z.object({ job: z.string(), since: Instant }))
     .readonly()
@@ -360,7 +367,7 @@ const ProgressItem = z.object({
   checkedAt: Instant.optional(),
   /** The blockers that the latest disruption check found. */
   blockers: z.array(BlockerItem).readonly().optional(),
-  /** The task groups that `auto` restarts, because the last check found that they can't surge. */
+  /** The task groups that `singleReplica: auto` restarts, because the last check found that they can't surge. */
   unsurged: z
     .array(BlockerItem.pick({ namespace: true, jobId: true, group: true }))
     .readonly()
@@ -382,10 +389,10 @@ const ProgressItem = z.object({
   unansweredSince: Instant.optional(),
   /** When the first drain of this operation began, by Nomad's clock. */
   movingSince: Instant.optional(),
-  /** The task groups whose count has to be restored. */
+  /** The task groups that Drover has scaled to two replicas, and has to scale back to one. */
   surges: z.array(SurgeItem).readonly().optional(),
   emptyAt: Instant.optional(),
-  /** When Drover stopped tracking the allocations that have left the node. */
+  /** When the node counted as evacuated: from then on, Drover does not track the allocations that have left the node. */
   arrivedAt: Instant.optional(),
   harm: z.array(HarmItem).readonly().optional(),
   restarts: z.array(RestartItem).readonly().optional(),
@@ -406,11 +413,16 @@ const ProgressItem = z.object({
       failure: z.string().optional(),
     })
     .optional(),
-  /** The operation's outcome once the counts are restored, unless a new intent arrives after `at`. */
+  /**
+   * The outcome with which the operation ends once the counts in `surges` are restored, unless a new intent arrives after
+   * `at`.
+   */
   ending: z.object({ outcome: OutcomeItem, why: z.string(), at: Instant }).optional(),
   /** The outcome of the latest request, if the operation continues for other intents. */
   concluded: z.object({ key: z.string(), outcome: OutcomeItem, why: z.string() }).optional(),
+  /** Set if Drover has stopped waiting for the drain: see the outcome `gave-up`. */
   gaveUp: z.object({ at: Instant, why: z.string() }).optional(),
+  /** Set if the allocations were not all moved safely: see the outcome `cut-short`. */
   cutShort: z.object({ at: Instant, why: z.string() }).optional(),
   neverJoined: z.boolean().optional(),
   join: JoinItem.optional(),
