@@ -22,15 +22,16 @@ import {
 } from "./state.ts";
 import { isProbeRunning } from "./tasks.ts";
 
-// Failing tasks only select the node to test. Drover's own probe task decides. docs/tasks/heal.md has the rules for users.
+// Failing tasks only make a node suspect. Whether the node is at fault is decided by Drover's own probe task.
+// docs/tasks/heal.md has the rules for users.
 
 export const POLL_SECONDS = 5;
-/** A probe that Nomad has not placed within this time can't run. */
+/** Drover skips a probe that Nomad has not placed within this time. */
 const UNPLACED_SECONDS = 120;
 /** Nomad usually places a probe within this time. */
 const PLACEMENT_SECONDS = 2;
 /** Maximum time for which a failed node is made eligible for its probe, since Nomad also places other tasks there. */
-const LIFT_SECONDS = 10;
+const MAX_UNCORDON_SECONDS = 10;
 
 /** Probes a node on which tasks fail, and again while the node waits for its replacement. */
 export const probe: HealStep = {
@@ -56,7 +57,10 @@ function mayProbe({ policies: { heal } }: HealPass, { hasProbe }: NomadNode): bo
   return heal.enabled && Boolean(hasProbe ?? heal.probeJob);
 }
 
-/** A node that has failed is probed again after a possible repair, before its replacement, and while that is blocked. */
+/**
+ * Whether to probe a failed node again: when the last result has expired, when the tolerance ends, after an operator has
+ * uncordoned the node, and after a restart of its agents.
+ */
 async function isRepetitionDue(pass: HealPass, node: NomadNode): Promise<boolean> {
   const { healing, now } = pass;
   const { probe, restart, tasks } = healing;
@@ -75,7 +79,7 @@ export function endOfTolerance({ healing, policies, now }: HealPass): Date {
   return addSeconds(healing.condition?.since ?? now, policies.heal.toleranceSeconds);
 }
 
-type Ended =
+type FinalProbeResult =
   | Extract<ProbeResult, { kind: "passed" | "failed" | "cannot-run" }>
   /** The probe did not run, although the probe itself is not broken. */
   | { readonly kind: "skipped"; readonly why: string };
@@ -83,7 +87,7 @@ type Ended =
 async function runProbe(
   pass: HealPass,
   node: NomadNode,
-): Promise<Ended | Again | { readonly kind: "running" }> {
+): Promise<FinalProbeResult | Again | { readonly kind: "running" }> {
   const { ports, policies, healing, now } = pass;
   if (!policies.heal.enabled) return { kind: "skipped", why: "healing is off" };
   if (!mayProbe(pass, node)) return NO_PROBE;
@@ -101,7 +105,7 @@ async function runProbe(
   if (result.kind === "running") return result;
   const isOverdue =
     secondsBetween(run.at, now) >= UNPLACED_SECONDS ||
-    secondsBetween(healing.probe?.liftedAt ?? now, now) >= LIFT_SECONDS;
+    secondsBetween(healing.probe?.liftedAt ?? now, now) >= MAX_UNCORDON_SECONDS;
   if (result.kind === "unplaced" && !isOverdue) return awaitPlacement(pass, node, run, result.why);
   if (!pass.isDryRun) await ports.nomad.endProbe(run);
   return result.kind === "unplaced"
@@ -134,11 +138,15 @@ async function awaitPlacement(
   return again(PLACEMENT_SECONDS, "the node is eligible until its probe is placed");
 }
 
-/** Stores what the probe says about the node, and completes the diagnosis of this pass. */
-async function applyResult(pass: HealPass, node: NomadNode, result: Ended): Promise<StepResult> {
+/** Stores the probe's result, and completes the diagnosis of this pass. */
+async function applyResult(
+  pass: HealPass,
+  node: NomadNode,
+  result: FinalProbeResult,
+): Promise<StepResult> {
   const { probe, tasks } = pass.healing;
   if (result.kind === "failed") {
-    await countFailure(pass);
+    await countFailedProbeInBreaker(pass);
     pass.saw(`the probe has failed: ${result.why}`);
     const evidence = `its probe has failed: ${result.why}`;
     noteTaskVerdict(pass, { jobs: probe?.jobs ?? [], evidence, isProbed: true });
@@ -148,15 +156,17 @@ async function applyResult(pass: HealPass, node: NomadNode, result: Ended): Prom
     dropTaskVerdict(pass);
     noteProbeResult(pass, { result: "passed", isReported: undefined });
   } else {
-    // The failed starts that led to a failed probe are no independent evidence. With a kept volume, the cause may be on the
-    // disk, which a replacement would attach again.
+    // Without a probe, Drover judges the node by its failed task starts, except in two cases. If an earlier probe has failed,
+    // those starts only triggered that probe, and add no evidence. With a kept volume, the cause may be on the disk, which a
+    // replacement would attach again.
     const needsProbe = tasks?.isProbed || pass.policies.disruption.keptMounts;
-    const jobs = needsProbe ? [] : await judgeByStarts(pass, node);
+    const jobs = needsProbe ? [] : await findJobsFailingOnlyHere(pass, node);
     pass.saw(`the node was not probed: ${result.why}`);
-    if (jobs.length > 0) noteTaskVerdict(pass, { jobs, evidence: BY_STARTS, isProbed: false });
+    if (jobs.length > 0)
+      noteTaskVerdict(pass, { jobs, evidence: FAILED_STARTS_EVIDENCE, isProbed: false });
     else if (!tasks?.isProbed) dropTaskVerdict(pass);
     noteProbeResult(pass, { result: jobs.length > 0 ? "failed" : "unavailable" });
-    if (jobs.length > 0) await countFailure(pass);
+    if (jobs.length > 0) await countFailedProbeInBreaker(pass);
   }
   pass.signs &&= { ...pass.signs, ...signsOfTasks(pass.healing.tasks) };
   if (result.kind !== "cannot-run" || probe?.isReported || pass.healing.tasks) return next;
@@ -168,9 +178,10 @@ async function applyResult(pass: HealPass, node: NomadNode, result: Ended): Prom
   );
 }
 
-const BY_STARTS = "Nomad's setup or task driver fails for these jobs only on this node";
+const FAILED_STARTS_EVIDENCE =
+  "Nomad's setup or task driver fails for these jobs only on this node";
 
-async function judgeByStarts(pass: HealPass, { id }: NomadNode): Promise<string[]> {
+async function findJobsFailingOnlyHere(pass: HealPass, { id }: NomadNode): Promise<string[]> {
   const since = addSeconds(pass.healing.tasks?.since ?? pass.now, -SYMPTOM_SECONDS);
   return jobsThatCannotStart(
     id,
@@ -180,6 +191,6 @@ async function judgeByStarts(pass: HealPass, { id }: NomadNode): Promise<string[
   );
 }
 
-async function countFailure({ ports, group, nodeId, mode }: HealPass): Promise<void> {
+async function countFailedProbeInBreaker({ ports, group, nodeId, mode }: HealPass): Promise<void> {
   if (group && mode === "act") await ports.breaker.ask("probe", group, nodeId, FAILED_PROBES);
 }

@@ -39,7 +39,9 @@ export const confirm: HealStep = {
   name: "confirm",
   async run(pass) {
     noteCondition(pass);
-    return pass.pastDeadline ? tooLate(pass, pass.verdict) : waitForSecondDiagnosis(pass);
+    return pass.pastDeadline
+      ? finishPastDeadline(pass, pass.verdict)
+      : waitForSecondDiagnosis(pass);
   },
 };
 
@@ -49,13 +51,13 @@ async function waitForSecondDiagnosis(pass: HealPass): Promise<StepResult> {
   const left = SECOND_DIAGNOSIS_SECONDS - secondsBetween(condition.seenAt, pass.now);
   if (left > 0) return again(left, "a second diagnosis has to confirm the problem");
   const { weight, isProvisional } = pass.verdict;
-  const isOwn = weight !== "reported" && !isProvisional && !(await outage(pass));
-  confirmCondition(pass, isOwn);
+  const isNodeAtFault = weight !== "reported" && !isProvisional && !(await outage(pass));
+  confirmCondition(pass, isNodeAtFault);
   return next;
 }
 
-function tooLate(pass: HealPass, verdict: Verdict): StepResult {
-  if (!isReplaced(pass, verdict)) return finish("reported", findings(pass));
+function finishPastDeadline(pass: HealPass, verdict: Verdict): StepResult {
+  if (!mayBeReplaced(pass, verdict)) return finish("reported", findings(pass));
   pass.ports.metrics.count(METRICS.heldOff);
   const { waiting } = pass.record;
   const last = waiting ? `; last wait: ${waiting.why}` : "";
@@ -76,14 +78,14 @@ export const waitForRecovery: HealStep = {
       const why = `${verdict.name} since ${formatTime(since)}: the node has until ${formatTime(end)} to recover`;
       return again(Math.min(left, pollSeconds), why);
     }
-    if (isReplaced(pass, verdict)) return next;
+    if (mayBeReplaced(pass, verdict)) return next;
     const policy = verdict.weight === "reported" ? "" : "; the group's policy is not to replace it";
     return finish("reported", `${findings(pass)}${policy}`);
   },
 };
 
 /** Whether a node with this verdict may be replaced. */
-function isReplaced({ policies: { heal } }: HealPass, { weight }: Verdict): boolean {
+function mayBeReplaced({ policies: { heal } }: HealPass, { weight }: Verdict): boolean {
   return heal.enabled && heal.replace && weight !== "reported";
 }
 
@@ -99,23 +101,25 @@ export const replace: HealStep = {
   async run(pass) {
     const obstacle = await obstacleToReplacement(pass);
     if (obstacle) return (await leaveSlot(pass)) ?? waitForObstacle(pass, obstacle);
-    const open = await checkCircuitBreaker(pass);
-    if (open) return again(BREAKER_PAUSE_SECONDS, open);
+    const breakerReason = await checkCircuitBreaker(pass);
+    if (breakerReason) return again(BREAKER_PAUSE_SECONDS, breakerReason);
     if (planSlot(pass)) return again(1, PERSIST_BEFORE_ACTING);
     if (pass.record.progress.slot?.takenAt) return handOver(pass);
-    // Jobs may block the replacement for as long as a drain may take.
+    // Jobs may delay the replacement for the drain timeout, counted from when they first blocked it. Some blockers, such as
+    // data at stake, never expire: see `checkFailingNode`.
     let isDelayed = false;
     const beginDelay = (): Date => {
       isDelayed = true;
       return addSeconds(noteBlocked(pass), pass.policy.timeoutSeconds);
     };
-    const full = await takeSlot(pass, (others) => checkFailingNode(pass, others, beginDelay));
-    if (full) {
-      if (full.code === CODES.blockedByJob && !isDelayed) await reportLastingBlock(pass, full.why);
+    const blocker = await takeSlot(pass, (others) => checkFailingNode(pass, others, beginDelay));
+    if (blocker) {
+      if (blocker.code === CODES.blockedByJob && !isDelayed)
+        await reportLastingBlock(pass, blocker.why);
       // The code tells scale-pools to add the capacity that the node's services lack.
       return {
-        ...again(slotPauseSeconds(pass), full.why, full.detail),
-        ...(full.code && { code: full.code }),
+        ...again(slotPauseSeconds(pass), blocker.why, blocker.detail),
+        ...(blocker.code && { code: blocker.code }),
       };
     }
     // The slot has to be in the record before drain-client continues with it.
@@ -144,26 +148,26 @@ export function waitForObstacle(pass: HealPass, { why, detail, isOutage }: Obsta
   return again(OBSTACLE_PAUSE_SECONDS, why, detail);
 }
 
-/** Gives the slot back, unless the drain keeps it. */
+/** Releases the slot in the disruption budget, unless drain-client has taken it over with the node. */
 export const releaseUnlessHandedOver: HealStep = {
   ...releaseSlot,
   run: async (pass) => (pass.healing.handedOverAt ? next : releaseSlot.run(pass)),
 };
 
-// The breaker closes by itself when the replacements are older than the window.
+// The breaker closes by itself once the earlier replacements have left its time window. Returns why it is open, if it is.
 async function checkCircuitBreaker(pass: HealPass): Promise<string | undefined> {
   const { ports, record, policies } = pass;
   const { group, nodeId } = record;
   if (!group) throw new Error("the node's group is not known");
   const { replacements: most, windowSeconds } = policies.heal.breaker;
-  const asked = await pass.act(
+  const breakerState = await pass.act(
     "checked whether the breaker allows replacing the node",
     async () => {
       const answer = await ports.breaker.ask("replace", group, nodeId, { most, windowSeconds });
       return answer === "open" ? "open" : "closed";
     },
   );
-  if (asked !== "open") return undefined;
+  if (breakerState !== "open") return undefined;
   ports.metrics.count(METRICS.healBreakerOpen);
   const minutes = windowSeconds / 60;
   return `the breaker of group ${group} is open: ${most} nodes were replaced within ${minutes} min, so the nodes may not be the cause`;
@@ -198,7 +202,7 @@ export const conclude: HealStep = {
       case "others":
         return finish("not-in-service", `${verdict.why}: another flow is responsible`);
       case "well":
-        return (await undoOwnDrain(pass)) ?? recovered(pass);
+        return (await undoSelfDrain(pass)) ?? finishAsRecovered(pass);
       case "open":
         return waitForDiagnosis(pass, verdict);
       default:
@@ -215,7 +219,7 @@ export const conclude: HealStep = {
  * meanwhile, the cordon stays.
  * @returns undefined if there is nothing to undo.
  */
-async function undoOwnDrain(pass: HealPass): Promise<StepResult | undefined> {
+async function undoSelfDrain(pass: HealPass): Promise<StepResult | undefined> {
   const { node, healing, policies } = pass;
   if (!healing.wasEligible || !node?.hasDrainedItself || node.eligible) return undefined;
   const why = "the restart of its agents has left the node ineligible";
@@ -224,20 +228,20 @@ async function undoOwnDrain(pass: HealPass): Promise<StepResult | undefined> {
   return again(policies.heal.pollSeconds, why);
 }
 
-async function recovered(pass: HealPass): Promise<StepResult> {
+async function finishAsRecovered(pass: HealPass): Promise<StepResult> {
   const { condition } = pass.healing;
   const jobs = listed(jobsOf(pass.symptoms));
   if (!condition && jobs)
     return finish("recovered", `tasks of ${jobs} fail, but ${describeProbe(pass)}`);
   if (!condition) return finish("recovered", "nothing is wrong with the node");
-  const { verdict, since, isOwn } = condition;
+  const { verdict, since, isOwn: isNodeAtFault } = condition;
   const { group } = pass.record;
   if (group && wasRestarted(pass))
     await orUnread(
       pass,
       pass.ports.trials.close(["outage"], group, () => readZone(pass)),
     );
-  if (isOwn) noteRecovery(pass);
+  if (isNodeAtFault) noteRecovery(pass);
   if (conditionNamed(verdict)?.isProvisional)
     return finish("recovered", `${verdict} since ${formatTime(since)}: the node is not the cause`);
   const how = wasRestarted(pass) ? "after a restart of its agents" : "by itself";

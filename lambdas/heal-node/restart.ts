@@ -20,13 +20,13 @@ const RESTART = "restart the agents";
  * A planned restart older than this is abandoned and planned again, so that the restart window counts from the actual
  * command.
  */
-const PLAN_SECONDS = 60;
+const MAX_PLAN_AGE_SECONDS = 60;
 /** How long Systems Manager may take to list a command whose request got no response. */
-const UNCLEAR_SECONDS = 20;
+const COMMAND_LISTING_SECONDS = 20;
 
 /**
- * Restarts the node's agents where that may help, once within the window. During an outage of the network or
- * the servers it restarts none, except as the breaker's trial.
+ * Restarts the node's agents if that may help, at most once within `restartWindowSeconds`. During an outage of the network or
+ * the servers, only the node that the circuit breaker lets through is restarted.
  */
 export const restartAgents: HealStep = {
   name: RESTART,
@@ -35,7 +35,8 @@ export const restartAgents: HealStep = {
     if (!enabled || !pass.verdict.isRestartable || wasRestartedRecently(pass)) {
       return next;
     }
-    // Restart only once for failing tasks. If data blocks the replacement, the working agents would otherwise restart every hour.
+    // Restart only once for failing tasks. Otherwise, while local data blocks the node's replacement, its healthy agents would
+    // be restarted every hour.
     return pass.verdict.name === "tasks-failing" && wasRestarted(pass) ? next : restart(pass);
   },
 };
@@ -62,10 +63,10 @@ async function restart(pass: HealPass): Promise<StepResult> {
   }
   try {
     const text = `ordered a restart of ${unitsToRestart(pass).join(", ")} through Systems Manager`;
-    const done = await pass.act(text, () => order(pass));
+    const done = await pass.act(text, () => sendRestartCommand(pass));
     return done === "done" ? again(5, "its agents are being restarted") : next;
   } catch (error) {
-    return orderWasUnanswered(pass, error);
+    return waitAfterUnansweredRequest(pass, error);
   }
 }
 
@@ -73,11 +74,12 @@ async function restart(pass: HealPass): Promise<StepResult> {
 function unitsToRestart(pass: HealPass): readonly string[] {
   const { units } = pass.policies.heal;
   // The driver status of a down node is stale.
-  const isDead = pass.node?.status === "ready" && pass.healing.drivers?.includes("docker");
+  const isDockerUnhealthy =
+    pass.node?.status === "ready" && pass.healing.drivers?.includes("docker");
   // A hung Docker daemon still looks healthy. Restarting is safe on machines with Drover's own probe, which have live restore.
   const mayHang = pass.node?.hasProbe && pass.healing.tasks?.isProbed;
   const isListed = units.some((unit) => /^docker(\.service)?$/.test(unit));
-  return (isDead || mayHang) && !isListed ? ["docker", ...units] : units;
+  return (isDockerUnhealthy || mayHang) && !isListed ? ["docker", ...units] : units;
 }
 
 /** An undelivered restart may be retried after this time, if the machine's SSM agent reports again. */
@@ -94,10 +96,10 @@ function wasRestartedRecently({ healing: { restart }, policies, now }: HealPass)
 
 function isPlanned({ healing: { restart }, now }: HealPass): boolean {
   if (!restart || restart.commandId || restart.endedAt) return false;
-  return secondsBetween(restart.plannedAt, now) <= PLAN_SECONDS;
+  return secondsBetween(restart.plannedAt, now) <= MAX_PLAN_AGE_SECONDS;
 }
 
-async function order(pass: HealPass): Promise<"done" | "not known"> {
+async function sendRestartCommand(pass: HealPass): Promise<"done" | "not known"> {
   const { ports, record, healing, now } = pass;
   const plannedAt = healing.restart?.plannedAt ?? now;
   const commandId = await ports.commands.restart(record.nodeId, unitsToRestart(pass));
@@ -112,11 +114,11 @@ async function order(pass: HealPass): Promise<"done" | "not known"> {
 }
 
 // The request may have arrived anyway, so followRestart looks for the command.
-function orderWasUnanswered(pass: HealPass, error: unknown): StepResult {
+function waitAfterUnansweredRequest(pass: HealPass, error: unknown): StepResult {
   if (!(error instanceof PortError) || error.kind !== "unavailable") throw error;
   countFailure(error, pass);
   return again(
-    UNCLEAR_SECONDS,
+    COMMAND_LISTING_SECONDS,
     `Drover does not know yet whether the restart was ordered: ${error.message}`,
   );
 }
@@ -124,7 +126,7 @@ function orderWasUnanswered(pass: HealPass, error: unknown): StepResult {
 /** The end of a command also arrives as an event. Drover polls in case the event is lost. */
 const POLL_SECONDS = 10;
 /** Longer than Systems Manager itself waits for a command. */
-const PATIENCE_SECONDS = 3_600;
+const COMMAND_TIMEOUT_SECONDS = 3_600;
 /** How much of the output is kept, counted from its end. */
 const OUTPUT_CHARACTERS = 2_000;
 
@@ -144,8 +146,8 @@ export const followRestart: HealStep = {
     advanceRestart(pass, { ...restart, commandId });
     const result = await commands.result(nodeId, commandId);
     const hasEnded = result && result.status !== "pending";
-    const isTooLong = secondsBetween(restart.plannedAt, pass.now) > PATIENCE_SECONDS;
-    if (!hasEnded && !isTooLong) return again(POLL_SECONDS, "its agents are being restarted");
+    const hasTimedOut = secondsBetween(restart.plannedAt, pass.now) > COMMAND_TIMEOUT_SECONDS;
+    if (!hasEnded && !hasTimedOut) return again(POLL_SECONDS, "its agents are being restarted");
     noteEnd(pass, restart, commandId, hasEnded ? result : { status: "timed-out", output: "" });
     return next;
   },
@@ -153,7 +155,7 @@ export const followRestart: HealStep = {
 
 type Restart = NonNullable<HealProgress["restart"]>;
 
-const ENDINGS: Readonly<Record<CommandResult["status"], string>> = {
+const STATUS_TEXTS: Readonly<Record<CommandResult["status"], string>> = {
   pending: "is running",
   success: "succeeded",
   failed: "failed",
@@ -170,7 +172,7 @@ function noteEnd(
   advanceRestart(pass, { plannedAt, commandId, result: status, endedAt: pass.now });
   const end = quote(output, OUTPUT_CHARACTERS);
   const wrote = end === "" ? "" : `; it wrote:\n${end}`;
-  pass.saw(`the restart of its agents ${ENDINGS[status]} (command ${commandId})${wrote}`);
+  pass.saw(`the restart of its agents ${STATUS_TEXTS[status]} (command ${commandId})${wrote}`);
 }
 
 /** Gives the agents time to come back after a restart. The next diagnosis tells whether they have. */

@@ -31,7 +31,7 @@ export class HealPass extends Pass {
     return verdictOf(this.signs);
   }
 
-  /** Whether a run waits to replace the node. */
+  /** Whether a runbook run, such as a roll, has requested the node's replacement and waits for healing to end. */
   get isReplacedOnRequest(): boolean {
     return this.record.later?.some(({ asked }) => asked?.action === "replace") ?? false;
   }
@@ -40,8 +40,8 @@ export class HealPass extends Pass {
 export type HealStep = Step<HealPass>;
 
 /** Notes the verdict that was last written to the journal, so that only a changed verdict is written again. */
-export function noteLoggedVerdict(pass: HealPass, told: string): void {
-  write(pass, { heal: { told } });
+export function noteLoggedVerdict(pass: HealPass, verdict: string): void {
+  write(pass, { heal: { told: verdict } });
 }
 
 /** Notes which Nomad server leads, and when that changes. */
@@ -58,6 +58,7 @@ export function noteNode(pass: HealPass, { id }: NomadNode, drivers: readonly st
   if (drivers.length > 0 || pass.healing.drivers) write(pass, { heal: { drivers } });
 }
 
+/** Notes the id of the Nomad node that healing purges to fail its allocations over. */
 export function noteFailOver(pass: HealPass, { id }: NomadNode): void {
   write(pass, { heal: { purgedNodeId: id } });
 }
@@ -76,11 +77,16 @@ export function noteCondition(pass: HealPass): void {
   write(pass, { heal: { condition: { verdict: name, since, seenAt: pass.now } } });
 }
 
-/** Notes that a second diagnosis agrees. @param isOwn most of the pool is healthy, so the node itself is the cause. */
-export function confirmCondition(pass: HealPass, isOwn: boolean): void {
+/**
+ * Notes that a second diagnosis has confirmed the condition.
+ * @param isNodeAtFault most of the pool is healthy, so the node itself is the cause.
+ */
+export function confirmCondition(pass: HealPass, isNodeAtFault: boolean): void {
   const { condition } = pass.healing;
   if (condition)
-    write(pass, { heal: { condition: { ...condition, confirmedAt: pass.now, isOwn } } });
+    write(pass, {
+      heal: { condition: { ...condition, confirmedAt: pass.now, isOwn: isNodeAtFault } },
+    });
 }
 
 /** After a pass without a diagnosis the condition may persist, but has to be confirmed again. */
@@ -95,7 +101,9 @@ export function noteRecovery(pass: HealPass): void {
 
 type Probe = NonNullable<HealProgress["probe"]>;
 
-/** Notes a probe before it is submitted. Jobs that a recent probe has cleared stay cleared. */
+/**
+ * Notes a probe before it is submitted. It keeps the jobs of a recent probe, so that their failures trigger no further probe.
+ */
 export function planProbe(pass: HealPass): void {
   const { probe } = pass.healing;
   const cleared = probe && !isProbeDue(probe, [], pass.now) ? probe.jobs : [];
@@ -103,6 +111,7 @@ export function planProbe(pass: HealPass): void {
   write(pass, { heal: { probe: { at: pass.now, jobs, isReported: probe?.isReported } } });
 }
 
+/** Notes that the node was uncordoned so that Nomad can place the probe. */
 export function noteProbeLift(pass: HealPass): void {
   const { probe } = pass.healing;
   if (probe) write(pass, { heal: { probe: { ...probe, liftedAt: pass.now } } });

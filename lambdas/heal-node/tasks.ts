@@ -20,7 +20,9 @@ import { dropTaskVerdict, noteFailingChecks } from "./state.ts";
 type TasksReading = Reading<Pick<Signs, "tasks" | "failingJobs" | "taskEvidence">>;
 
 /** The allocations of the Nomad node that the record names. */
-type Known = { readonly id: NomadNodeId; readonly allocations: readonly Allocation[] } | undefined;
+type PrefetchedAllocations =
+  | { readonly id: NomadNodeId; readonly allocations: readonly Allocation[] }
+  | undefined;
 
 /**
  * Prefetches the allocations in parallel with the node. If Nomad is slow, another sequential request would leave no time to
@@ -29,18 +31,21 @@ type Known = { readonly id: NomadNodeId; readonly allocations: readonly Allocati
 export async function prefetchAllocations({
   record: { nomadNodeId: id },
   ports,
-}: HealPass): Promise<Known> {
+}: HealPass): Promise<PrefetchedAllocations> {
   if (!id) return undefined;
   const allocations = await orUnread({ ports }, ports.nomad.allocations(id));
   return allocations && { id, allocations };
 }
 
 /** Reads which tasks fail on the node. A stored verdict against the node stays valid, since a cordoned node gets no new tasks. */
-export async function readTasks(pass: HealPass, known: Known): Promise<TasksReading> {
+export async function readTasks(
+  pass: HealPass,
+  prefetched: PrefetchedAllocations,
+): Promise<TasksReading> {
   const { node } = pass;
-  const nothing = signsOfTasks(undefined);
-  if (node?.status !== "ready") return { signs: nothing, said: "its Nomad node is not ready" };
-  pass.symptoms = await readSymptoms(pass, node, known);
+  const noFailures = signsOfTasks(undefined);
+  if (node?.status !== "ready") return { signs: noFailures, said: "its Nomad node is not ready" };
+  pass.symptoms = await readSymptoms(pass, node, prefetched);
   const { tasks, probe } = pass.healing;
   const said = listed([...new Set(pass.symptoms.map(({ why }) => why))], "; ");
   if (tasks?.evidence)
@@ -55,15 +60,22 @@ export async function readTasks(pass: HealPass, known: Known): Promise<TasksRead
     const failingJobs = jobs.length > 0 ? jobs : (probe?.jobs ?? []);
     return { signs: { tasks: "suspect", failingJobs }, said: said || "none fails any more" };
   }
-  return { signs: nothing, said: said ? `${said}; ${describeProbe(pass)}` : "none fails" };
+  return { signs: noFailures, said: said ? `${said}; ${describeProbe(pass)}` : "none fails" };
 }
 
-async function readSymptoms(pass: HealPass, { id }: NomadNode, known: Known): Promise<Symptom[]> {
-  const ahead = known?.id === id ? known.allocations : undefined;
+async function readSymptoms(
+  pass: HealPass,
+  { id }: NomadNode,
+  prefetched: PrefetchedAllocations,
+): Promise<Symptom[]> {
+  const allocationsOfNode = prefetched?.id === id ? prefetched.allocations : undefined;
   // An empty list is not cached, since `readAllocations` confirms an empty list with a second read.
-  if (ahead?.length) pass.allocations ??= ahead;
+  if (allocationsOfNode?.length) pass.allocations ??= allocationsOfNode;
   const readChecks = async (): Promise<CurrentChecks[]> =>
-    readCurrentChecks(pass.ports, checkedOn(id, ahead ?? (await readAllocations(pass, id))));
+    readCurrentChecks(
+      pass.ports,
+      checkedOn(id, allocationsOfNode ?? (await readAllocations(pass, id))),
+    );
   const [outcomes, checks] = await Promise.all([pass.ports.nomad.outcomesOn([id]), readChecks()]);
   const symptoms = symptomsOf(outcomes, checks, pass.now);
   const failing = symptoms.filter(({ kind }) => kind === "failing-checks");
@@ -83,7 +95,7 @@ export function isProbeRunning({ healing: { probe }, record, now }: HealPass): b
   );
 }
 
-/** What the latest probe says about a node that is not blamed, as a clause. */
+/** A clause for messages that says why the node is not considered the cause of its failing tasks. */
 export function describeProbe({ healing: { probe } }: HealPass): string {
   return probe?.result === "passed"
     ? `the node has passed a probe at ${formatTime(probe.at)}`

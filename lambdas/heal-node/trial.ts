@@ -21,22 +21,24 @@ export async function obstacleToRestart(pass: HealPass): Promise<Obstacle | unde
   return askForTrial(pass, obstacle);
 }
 
-/** What keeps the node from being replaced. The record tells the drain if the breaker has let the node through. */
+/** What blocks the node's replacement. If the breaker lets the node through, that is noted in the record for drain-client. */
 export async function obstacleToReplacement(pass: HealPass): Promise<Obstacle | undefined> {
   const obstacle = await outage(pass);
   if (!obstacle?.inferred) return obstacle ?? obstacleInGroup(pass);
-  const data = describeDataAtRisk(await readDataAtRisk(pass));
-  const needsProbe = !(await isClosed(pass));
-  const probe = needsProbe && obstacle.inferred.probe;
+  const dataAtRisk = describeDataAtRisk(await readDataAtRisk(pass));
+  const isBreakerOpen = !(await isBreakerClosed(pass));
+  const joiningInstance = isBreakerOpen && obstacle.inferred.probe;
   // An instance that is already trying to join tests the network just as well, without terminating a node that runs tasks.
-  const probed = probe ? `the breaker waits for the new instance ${probe} to join` : undefined;
+  const joinWaitReason = joiningInstance
+    ? `the breaker waits for the new instance ${joiningInstance} to join`
+    : undefined;
   const refuse = (why: string): Obstacle => ({ ...obstacle, detail: `${obstacle.detail}; ${why}` });
   // A node that is blocked for its own reasons leaves the trial to the other nodes.
-  const own = data ?? (await obstacleInGroup(pass))?.why ?? probed;
-  if (own) return refuse(own);
+  const blockReason = dataAtRisk ?? (await obstacleInGroup(pass))?.why ?? joinWaitReason;
+  if (blockReason) return refuse(blockReason);
   const refusal = await askForTrial(pass, obstacle);
   if (refusal) return refusal;
-  if (needsProbe && (await isShort(pass)))
+  if (isBreakerOpen && (await isBelowDesiredCapacity(pass)))
     return refuse("the breaker waits for the group's next instance to join");
   noteLetThrough(pass);
   return undefined;
@@ -48,21 +50,22 @@ function describeDataAtRisk(stake: Stake): string | undefined {
 }
 
 /** Whether a new or restarted node has worked since this node became unhealthy. */
-async function isClosed({ ports, record: { group }, healing }: HealPass): Promise<boolean> {
+async function isBreakerClosed({ ports, record: { group }, healing }: HealPass): Promise<boolean> {
   const since = healing.condition?.since;
   return group && since ? ports.trials.isClosed("outage", group, since) : false;
 }
 
 /**
- * Whether the group has yet to launch an instance. A cached response may still show a trial instance that was just
- * terminated.
+ * Whether the group has fewer instances in service than desired. Bypasses the cache, which may still show a trial instance that
+ * was just terminated.
  */
-async function isShort({ ports, record: { group } }: HealPass): Promise<boolean> {
+async function isBelowDesiredCapacity({ ports, record: { group } }: HealPass): Promise<boolean> {
   const { members = [], desiredCapacity = 0 } =
     (group && (await ports.autoScaling.group(group, "fresh"))) || {};
   return members.filter(isInService).length < desiredCapacity;
 }
 
+/** Asks the circuit breaker to let this node through as its trial. @returns undefined if it does. */
 async function askForTrial(pass: HealPass, obstacle: Outage): Promise<Obstacle | undefined> {
   const { group, nodeId } = pass.record;
   const since = pass.healing.condition?.since;

@@ -36,7 +36,7 @@ export async function issueCertificates(message: Message, issuer: Issuer): Promi
   }
   const request = await issuer.parameters.request(message.event.detail.name);
   if (request?.publicKey)
-    await answer(await lookUp(request, issuer), await issuer.authority(), issuer);
+    await issueIfNeeded(await lookUpMachine(request, issuer), await issuer.authority(), issuer);
 }
 
 /** A request, with EC2's view of the machine that owns the parameter. */
@@ -46,7 +46,7 @@ interface Machine extends Request {
   readonly isOutside: boolean;
 }
 
-async function lookUp(request: Request, issuer: Issuer): Promise<Machine> {
+async function lookUpMachine(request: Request, issuer: Issuer): Promise<Machine> {
   const isOutside = request.id.startsWith("mi-");
   const instance = isOutside ? undefined : await issuer.instance(request.id);
   return { ...request, instance, isOutside };
@@ -60,20 +60,20 @@ async function checkAll(issuer: Issuer): Promise<void> {
     metrics.count(METRICS.caExpiring);
   }
   const requests = await parameters.requests();
-  const machines = await Promise.all(requests.map((request) => lookUp(request, issuer)));
+  const machines = await Promise.all(requests.map((request) => lookUpMachine(request, issuer)));
   // One after the other: Parameter Store accepts few writes a second.
   for (const machine of machines) {
     const report = (error: unknown) =>
-      fail(`the request of ${machine.id} failed: ${error}`, issuer);
+      reportFailure(`the request of ${machine.id} failed: ${error}`, issuer);
     await checkExpiry(machine, issuer).catch(report);
-    await answer(machine, authority, issuer).catch(report);
+    await issueIfNeeded(machine, authority, issuer).catch(report);
   }
   await checkLostRequests(requests, issuer);
   metrics.seconds(METRICS.certificateCheckSeconds, secondsBetween(startedAt, clock.now()));
 }
 
 /** Logs and counts a failed request. The next check retries, and the alarm fires if the failures continue. */
-function fail(text: string, { metrics, log }: Issuer): void {
+function reportFailure(text: string, { metrics, log }: Issuer): void {
   metrics.count(METRICS.certificateRequestFailed);
   log.warn(text);
 }
@@ -97,14 +97,14 @@ async function checkExpiry(
 }
 
 /** The longest `join.timeoutSeconds` of a pool. A younger instance may still be waiting for its introduction. */
-const INTRODUCED_SECONDS = secondsOf("1d");
+const MAX_JOIN_SECONDS = secondsOf("1d");
 
 /** Raises the alarm for running instances whose request parameter was deleted. Instances may not create it again. */
 async function checkLostRequests(requests: readonly Request[], issuer: Issuer): Promise<void> {
   const { config, metrics, log, clock } = issuer;
   const known = new Set(requests.map(({ id }) => id));
   const pools = config.groups.filter(({ site }) => !site).map(({ name }) => name);
-  const time = addSeconds(clock.now(), -INTRODUCED_SECONDS);
+  const time = addSeconds(clock.now(), -MAX_JOIN_SECONDS);
   for (const group of [serversGroup(config), ...pools]) {
     const unknown = [...(await issuer.launchedBefore(group, time))].filter((id) => !known.has(id));
     for (const instance of await Promise.all(unknown.map((id) => issuer.instance(id)))) {
@@ -116,7 +116,11 @@ async function checkLostRequests(requests: readonly Request[], issuer: Issuer): 
 }
 
 /** Issues a certificate for the requested key, unless that key already has one from this CA. */
-async function answer(machine: Machine, authority: Authority, issuer: Issuer): Promise<void> {
+async function issueIfNeeded(
+  machine: Machine,
+  authority: Authority,
+  issuer: Issuer,
+): Promise<void> {
   const { parameters, config, log } = issuer;
   const { id, publicKey } = machine;
   if (!publicKey) return;
@@ -132,7 +136,7 @@ async function answer(machine: Machine, authority: Authority, issuer: Issuer): P
   }
   const writer = (await parameters.writerOf(machine)) ?? "an unknown caller";
   if (!isMachineItself(writer, id, machine.instance?.group, config)) {
-    return fail(`${id} gets no certificate: its request was written by ${writer}`, issuer);
+    return reportFailure(`${id} gets no certificate: its request was written by ${writer}`, issuer);
   }
   await parameters.deliver(id, await authority.issue(key, subject));
   log.info(

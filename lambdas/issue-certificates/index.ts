@@ -15,7 +15,7 @@ const issuer = once(() =>
   composeIssuer({ metrics: observability.metrics, log: observability.logger }),
 );
 
-/** Signs the keys of a cluster's machines, and raises an alarm when a certificate in use gets old. */
+/** Signs the keys of a cluster's machines, and raises an alarm when a certificate in use nears its expiry. */
 export const handler = messageHandler(observability, async ({ message }) =>
   issueCertificates(message, await issuer()),
 );

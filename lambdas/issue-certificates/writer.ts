@@ -20,8 +20,10 @@ export function isMachineItself(
   const pool = group.slice(groupName(config.name, "").length);
   const [stack, construct] = pool === "servers" ? ["servers", "Servers"] : ["pools", pool];
   const logicalId = `${construct.replaceAll("-", "")}InstallerRole`;
-  const [, ofStack = "", ofId = ""] = GENERATED_NAME.exec(role) ?? [];
-  return beginsLike(ofStack, `${config.name}-${stack}`) && beginsLike(ofId, logicalId);
+  const [, stackPart = "", logicalIdPart = ""] = GENERATED_NAME.exec(role) ?? [];
+  return (
+    sharesPrefix(stackPart, `${config.name}-${stack}`) && sharesPrefix(logicalIdPart, logicalId)
+  );
 }
 
 const SESSION = /^arn:[^:]+:sts::(\d+):assumed-role\/([^/]+)\/([^/]+)$/;
@@ -30,6 +32,6 @@ const SESSION = /^arn:[^:]+:sts::(\d+):assumed-role\/([^/]+)\/([^/]+)$/;
 const GENERATED_NAME = /^(.+)-(\w+)-\w+$/;
 
 /** Compares only a prefix, because CloudFormation truncates both parts to about 25 characters to stay within 64. */
-function beginsLike(part: string, whole: string): boolean {
+function sharesPrefix(part: string, whole: string): boolean {
   return part.startsWith(whole.slice(0, 20));
 }

@@ -60,10 +60,10 @@ async function readLifecycle(pass: JoinPass): Promise<StepResult> {
   pass.lifecycle = lifecycle;
   noteLifecycle(pass, state);
   // An instance with a new root volume has to join again although no hook holds it.
-  const isRenewed = pass.record.intents.some(({ reason }) => reason === "new-root-volume");
+  const hasNewRootVolume = pass.record.intents.some(({ reason }) => reason === "new-root-volume");
   if (isLaunching(member) && hooks !== "passed") return next;
   if (isLate(pass)) return startLateJoinIfAllowed(pass);
-  if (isRenewed && (stage === "in-service" || stage === "root-volume-replaced")) return next;
+  if (hasNewRootVolume && (stage === "in-service" || stage === "root-volume-replaced")) return next;
   if (stage === "terminating" || stage === "detaching") pass.instanceEnds = true;
   const wasAdmittedInObserveMode = pass.mode === "observe" && stage === "in-service";
   pass.isInService = !pass.isWarmed && !pass.instanceEnds && !wasAdmittedInObserveMode;
@@ -86,7 +86,8 @@ async function startLateJoinIfAllowed(pass: JoinPass): Promise<StepResult> {
   return again(1, PERSIST_BEFORE_ACTING);
 }
 
-// Rechecks the sweep's finding, which may be stale. The sweep also can't tell why a node is missing or ineligible.
+// Returns why the instance must not join late, if there is a reason. The sweep has requested the late join, but its finding may
+// be stale, and it can't tell why a node is missing or ineligible.
 async function checkLateJoin(pass: JoinPass, node?: NomadNode): Promise<string | undefined> {
   const { record, ports } = pass;
   const report = await ports.introductions?.report(record.nodeId);
@@ -174,6 +175,7 @@ export const nomadReady: JoinStep = {
   },
 };
 
+/** The reason for ending a join when the node's cordon is not Drover's. */
 export const OTHERS_CORDON =
   "somebody else has cordoned or drained its node, and Drover does not undo that";
 
@@ -370,8 +372,8 @@ export const makeEligible: JoinStep = {
 };
 
 /**
- * Waits for a failing check to pass, and gives up at the deadline. If the instance is already in service, no hook holds it,
- * so the operation ends.
+ * Waits for a failing check to pass, and gives up at the deadline. If the instance is already in service, no launch hook is
+ * left to abandon, so the operation just ends.
  */
 export function waitOrGiveUp(pass: JoinPass, why: string, detail?: string): StepResult {
   const whole = detail ? `${why}: ${detail}` : why;

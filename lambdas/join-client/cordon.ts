@@ -10,7 +10,9 @@ import { findInstanceNodes, hasOwnName, isLate } from "../../core/nodes/node.ts"
 import { PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
 import type { JoinPass } from "./state.ts";
 
-/** Keeps the node of an instance that has failed the checks ineligible, and notes which cordon is join-client's own. */
+/**
+ * Cordons the node of an instance that has failed the checks, and records that the cordon is Drover's and not an operator's.
+ */
 export async function cordon(pass: JoinPass): Promise<StepResult> {
   const [node] = (await findInstanceNodes(pass)).filter((each) => hasOwnName(pass, each));
   pass.node = node;

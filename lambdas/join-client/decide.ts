@@ -28,7 +28,7 @@ import { noteVerdict } from "./state.ts";
 
 const NAME = "decide";
 /** How often Drover tries again to cancel an instance refresh. */
-const HELD_SECONDS = 30;
+const CANCEL_RETRY_SECONDS = 30;
 
 /**
  * Decides about an instance that did not come up in time. The instance is abandoned, and so replaced. If too many instances
@@ -45,10 +45,11 @@ export const decide: JoinStep = {
       return isDecided ? again(1, PERSIST_BEFORE_ACTING) : next;
     }
     // Revokes the credentials of an instance that is no longer trusted.
-    const lost = verdict.abandon || intercepted ? withdrawalParts : [];
+    const revocationSteps = verdict.abandon || intercepted ? withdrawalParts : [];
     await attempt({ ...endSmokeRun, name: NAME }, pass);
     const revocations: StepResult[] = [];
-    for (const part of lost) revocations.push(await attempt({ ...part, name: NAME }, pass));
+    for (const part of revocationSteps)
+      revocations.push(await attempt({ ...part, name: NAME }, pass));
     // An abandoned instance terminates anyway, so the cordon is best effort.
     if (verdict.abandon) {
       await attempt({ name: NAME, run: cordon }, pass);
@@ -62,13 +63,14 @@ export const decide: JoinStep = {
   },
 };
 
+/** Asks the circuit breaker whether to abandon the instance. @returns whether a verdict was noted in the record. */
 async function decideWithBreaker(pass: JoinPass, why: string): Promise<boolean> {
   const { ports, joinPolicy, record, now: at } = pass;
   const { group, nodeId } = record;
   if (!group) return false;
   const seen = await readJoinDiagnostics(pass);
   const { abandons: most, windowSeconds } = joinPolicy.breaker;
-  const asked = await pass.act(
+  const breakerAnswer = await pass.act(
     "checked whether the breaker allows abandoning the instance",
     async () => {
       // Without a hook, nothing would terminate the instance. The instance stays in service, and is watched.
@@ -77,22 +79,25 @@ async function decideWithBreaker(pass: JoinPass, why: string): Promise<boolean> 
       return answer === "open" ? answer : answer.count;
     },
   );
-  if (asked === "held back" || asked === "done") return false;
-  const abandon = asked !== "open";
+  if (breakerAnswer === "held back" || breakerAnswer === "done") return false;
+  const abandon = breakerAnswer !== "open";
   noteVerdict(pass, { at, abandon, why, seen });
   if (scriptLinesOf(seen.join("\n")).some((line) => line.startsWith(KEPT_VOLUME_FAILURE)))
     ports.metrics.count(METRICS.keptVolumeFailed);
-  // A late-joining instance was already in service, and an instance refresh may be about to replace it, so the refresh continues.
+  // After a failed late join, an instance refresh is not cancelled: the instance was already in service, and the refresh may be
+  // about to replace it.
   if (isLate(pass)) return true;
-  const allowed = `${most} within ${windowSeconds / 60} min`;
+  const limitText = `${most} within ${windowSeconds / 60} min`;
   if (abandon) {
     ports.metrics.count(METRICS.joinAbandoned);
-    pass.saw(`the instance is abandoned, as number ${asked} of group ${group} (limit: ${allowed})`);
-    if (asked < most) return true;
+    pass.saw(
+      `the instance is abandoned, as number ${breakerAnswer} of group ${group} (limit: ${limitText})`,
+    );
+    if (breakerAnswer < most) return true;
   }
   ports.metrics.count(METRICS.joinBreakerOpen);
   pass.saw(
-    `the breaker of group ${group} is open (${allowed}): instances that fail to join go into service, but stay ineligible`,
+    `the breaker of group ${group} is open (${limitText}): instances that fail to join go into service, but stay ineligible`,
   );
   await cancelRefresh(pass);
   return true;
@@ -117,7 +122,7 @@ async function cancelRefresh(pass: JoinPass): Promise<StepResult> {
     countFailure(error, pass);
     ports.metrics.count(METRICS.joinBreakerOpen);
     const why = `the instance stays at its hook, since an instance refresh of group ${group} can't be cancelled`;
-    return again(HELD_SECONDS, why, error.message);
+    return again(CANCEL_RETRY_SECONDS, why, error.message);
   }
 }
 
@@ -126,12 +131,15 @@ async function cancelRefresh(pass: JoinPass): Promise<StepResult> {
  * SSM agent. Both go into the journal and the notification.
  */
 async function readJoinDiagnostics(pass: JoinPass): Promise<string[]> {
-  const seen = [await orErrorMessage(ssmAgent(pass)), await orErrorMessage(describeConsole(pass))];
+  const seen = [
+    await orErrorMessage(describeSsmAgent(pass)),
+    await orErrorMessage(describeConsole(pass)),
+  ];
   for (const text of seen) pass.saw(text);
   return seen;
 }
 
-async function ssmAgent({ ports, record, now }: JoinPass): Promise<string> {
+async function describeSsmAgent({ ports, record, now }: JoinPass): Promise<string> {
   const agent = await ports.commands.agent(record.nodeId);
   if (!agent) return "its SSM agent has never reported to Systems Manager";
   const { pingStatus, lastPingAt, version } = agent;
@@ -140,17 +148,17 @@ async function ssmAgent({ ports, record, now }: JoinPass): Promise<string> {
   return `its SSM agent${version ? ` (${version})` : ""} is ${pingStatus}${ping}`;
 }
 
-/** How long Drover waits for the Nomad client of an instance that was let in and may not be replaced. */
+/** How long Drover keeps checking an instance that went into service without joining, and that may not be replaced. */
 const WATCH_SECONDS = 3_600;
 
-const removeRemains = cleanUp(waitUntilTerminated, lostEnding);
+const cleanUpTerminated = cleanUp(waitUntilTerminated, outcomeOfTerminated);
 
 /** Ends the operation. If the instance has terminated, cleans up first. */
 export const conclude: JoinStep = {
-  name: removeRemains.name,
+  name: cleanUpTerminated.name,
   async run(pass) {
     const { verdict } = pass.joining;
-    if (pass.instanceEnds || verdict?.abandon) return removeRemains.run(pass);
+    if (pass.instanceEnds || verdict?.abandon) return cleanUpTerminated.run(pass);
     if (pass.isWarmed) {
       return finish(
         "warmed",
@@ -168,7 +176,7 @@ export const conclude: JoinStep = {
         "the mode is observe: the node becomes eligible when Drover may act",
       );
     }
-    return joined(pass);
+    return finishAsJoined(pass);
   },
 };
 
@@ -181,36 +189,36 @@ async function watch(pass: JoinPass, verdict: JoinVerdict): Promise<StepResult> 
   if (node && (await repeatChecks(pass)) === "passed") {
     if (!node.eligible && !ownsCordon(pass, node)) return finish("not-pending", OTHERS_CORDON);
     await admitNode(pass, node.id);
-    return joined(pass);
+    return finishAsJoined(pass);
   }
   const retry = await retryLaunch(pass, verdict);
   if (retry) return retry;
-  // A machine outside AWS is not watched: only the outcome tells its owner what the machine lacks.
+  // For a machine outside AWS the operation ends at once, since its owner learns what the machine lacks only from the outcome.
   if (!isHybrid(pass.instanceId) && secondsBetween(verdict.at, pass.now) <= WATCH_SECONDS)
     return again(WATCH_PAUSE_SECONDS, WATCHING);
   const { introduced, vaultProvenAt } = pass.joining;
   const lacksLogin = introduced && pass.config.introduction?.vault && !vaultProvenAt;
-  if (lacksLogin || !mayBeProven(pass) || claimOf(pass) !== "confirmed") dropClaim(pass);
+  if (lacksLogin || !mayBecomeEligible(pass) || claimOf(pass) !== "confirmed") dropClaim(pass);
   return finish("let-in-unproven", verdict.why);
 }
 
 /**
- * False after an intercepted secret id, or if the smoke job has not passed. Healthy agents are then not enough: an operator
- * decides.
+ * Whether healthy agents are enough to make the node eligible. They are not after an intercepted secret id, or if the smoke job
+ * has not passed: then an operator decides.
  */
-function mayBeProven({ joining, joinPolicy }: JoinPass): boolean {
+function mayBecomeEligible({ joining, joinPolicy }: JoinPass): boolean {
   return !joining.intercepted && (!joinPolicy.smokeJob || joining.smokePassedAt !== undefined);
 }
 
 async function repeatChecks(pass: JoinPass): Promise<"passed" | "failed"> {
-  if (!mayBeProven(pass)) return "failed";
+  if (!mayBecomeEligible(pass)) return "failed";
   for (const check of [vaultProven, nomadReady, reachable, consulAlive]) {
     if ((await attempt({ ...check, name: NAME }, pass)).kind !== "next") return "failed";
   }
   return pass.joining.intercepted ? "failed" : "passed";
 }
 
-async function joined(pass: JoinPass): Promise<StepResult> {
+async function finishAsJoined(pass: JoinPass): Promise<StepResult> {
   const { group } = pass.record;
   // A node that joins shows that the image, the network and the servers work.
   if (group && pass.mode === "act")
@@ -224,7 +232,7 @@ async function joined(pass: JoinPass): Promise<StepResult> {
   return finish("joined", pass.mode === "observe" ? `${why}; nothing was changed` : why);
 }
 
-function lostEnding({ record }: Pass): Finish<Outcome> {
+function outcomeOfTerminated({ record }: Pass): Finish<Outcome> {
   const verdict = record.progress.join?.verdict;
   if (verdict?.abandon) return finish("abandoned", verdict.why);
   const { gaveUp } = record.progress;

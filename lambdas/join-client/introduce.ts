@@ -37,10 +37,10 @@ export const introduce: JoinStep = {
     if (node && !(await isStray(pass, node))) return next;
     const name = await nodeName(pass);
     if (!name) return waitOrGiveUp(pass, "EC2 does not show the instance's host name yet");
-    const wait = await waitForTurn(pass, introductions);
+    const wait = await waitForWriteSlot(pass, introductions);
     if (wait) return wait;
     const done = await pass.act("created the credentials of the instance", () =>
-      handOver(pass, introductions, name),
+      writeIntroduction(pass, introductions, name),
     );
     if (done === "held back") return next;
     if (done === "found") pass.saw("the instance already has its credentials");
@@ -50,8 +50,8 @@ export const introduce: JoinStep = {
 };
 
 /**
- * Delay before the restart. The boot script polls for an introduction every few seconds, and must not be interrupted while
- * unwrapping a secret id.
+ * Delay before `wake` restarts the machine's drover-join unit. The boot script polls for an introduction every few seconds, and
+ * must not be interrupted while unwrapping a secret id.
  */
 const UNWRAP_SECONDS = 20;
 
@@ -75,7 +75,7 @@ export const wake: JoinStep = {
 };
 
 // Waits for a write slot before creating any credentials, since credentials that can't be written have to be created again.
-async function waitForTurn(
+async function waitForWriteSlot(
   pass: JoinPass,
   introductions: Introductions,
 ): Promise<StepResult | undefined> {
@@ -90,14 +90,14 @@ async function waitForTurn(
   );
 }
 
-async function handOver(
+async function writeIntroduction(
   pass: JoinPass,
   introductions: Introductions,
   name: string,
 ): Promise<"found" | "done"> {
   const { instanceId, joining, record } = pass;
-  // A failed attempt may have got further than the record shows. An introduction from before the warm pool does not count,
-  // since it has already been used.
+  // After a failed attempt the parameter may exist although the record does not say so. Without a failure, an existing
+  // parameter is not reused: it dates from before the instance entered the warm pool, and has already been used.
   const isAfterFailure = joining.making || record.lease?.tookOver;
   if (isAfterFailure) {
     beginIntroduction(pass);
@@ -112,16 +112,16 @@ async function handOver(
       if (error instanceof PortError && error.kind !== "unavailable") await undo();
       throw error;
     });
-    pass.saw(`its credentials are ${contents(introduction)}`);
+    pass.saw(`its credentials are ${describeCredentials(introduction)}`);
     return "done";
   } catch (error) {
-    // Other programs also write parameters, so Drover waits for another turn.
+    // Other programs share Parameter Store's rate limit, so Drover requests another write slot.
     if (error instanceof PortError && error.kind === "throttled") noteTurn(pass, undefined);
     throw error;
   }
 }
 
-function contents({
+function describeCredentials({
   nomadIntroductionToken,
   consulToken,
   cluster,
@@ -137,9 +137,9 @@ function contents({
 }
 
 /**
- * Creates the credentials in this order: those that expire by themselves, those that a retry can find, and those that have
- * to be destroyed.
- * @returns the credentials, and an `undo` that destroys those that a retry would not find.
+ * Creates the credentials in the order of how easily a failure is cleaned up: the Nomad token, which expires by itself; the
+ * Consul token, which a retry finds again; and the Vault secret id, which has to be destroyed.
+ * @returns the credentials, and an `undo` that destroys the secret id.
  */
 async function makeIntroduction(pass: JoinPass, nodeName: string) {
   const { ports, config, record } = pass;
@@ -154,7 +154,7 @@ async function makeIntroduction(pass: JoinPass, nodeName: string) {
       ...(nomadIntroductionToken && { nomadIntroductionToken }),
       ...(consulToken && { consulToken }),
       ...(cluster && { cluster }),
-      ...(wrapped && { vault: given(wrapped) }),
+      ...(wrapped && { vault: vaultFieldsOf(wrapped) }),
     },
     async undo() {
       await wrapped?.destroy();
@@ -184,7 +184,7 @@ async function wrappedSecretId(pass: JoinPass): Promise<WrappedSecretId | undefi
   return ports.vault.wrapSecretId(record.nodeId, ttlSeconds);
 }
 
-function given({ mount, roleId, wrappingToken, creationPath }: WrappedSecretId) {
+function vaultFieldsOf({ mount, roleId, wrappingToken, creationPath }: WrappedSecretId) {
   return { mount, roleId, wrappedSecretId: wrappingToken, creationPath };
 }
 
@@ -201,18 +201,18 @@ export const vaultProven: JoinStep = {
   async run(pass) {
     const { introductions } = pass.ports;
     const { introduced, vaultProvenAt } = pass.joining;
-    const isGiven = introductions && introduced && pass.config.introduction?.vault;
-    if (!isGiven || vaultProvenAt) return next;
+    const hasSecretId = introductions && introduced && pass.config.introduction?.vault;
+    if (!hasSecretId || vaultProvenAt) return next;
     const report = await introductions.report(pass.record.nodeId);
     if (!report) {
-      // The script logs in before it starts the agents.
+      // The boot script logs in before it starts the agents, so a node that is eligible without a login has other credentials.
       if (isLate(pass) && (await readCurrentNode(pass))?.eligible) {
         return finish("not-pending", "its node is eligible already, with credentials of its own");
       }
       return waitOrGiveUp(pass, "the instance has not reported a login at Vault");
     }
     if ("intercepted" in report) {
-      return intercepted(pass, quote(report.intercepted, MAX_CHARACTERS));
+      return giveUpAsIntercepted(pass, quote(report.intercepted, MAX_CHARACTERS));
     }
     pass.record = { ...pass.record, vaultTokenAccessor: report.vaultTokenAccessor };
     notePassed(pass, "vaultProvenAt");
@@ -221,7 +221,7 @@ export const vaultProven: JoinStep = {
   },
 };
 
-function intercepted(pass: JoinPass, said: string): StepResult {
+function giveUpAsIntercepted(pass: JoinPass, said: string): StepResult {
   pass.ports.metrics.count(METRICS.introductionIntercepted);
   noteIntercepted(pass, said);
   pass.saw(

@@ -18,8 +18,8 @@ export const WATCHING =
   "the instance is in service, and becomes eligible if it still passes all checks";
 
 /**
- * Replaces an instance that went into service without joining: at once if its group has a new launch template, and
- * otherwise when the breaker tries again or has closed.
+ * Replaces an instance that went into service without joining: at once if its group has a new launch template, and otherwise
+ * when the circuit breaker allows a retry or has closed.
  * @returns undefined if join-client may not replace the instance.
  */
 export async function retryLaunch(
@@ -50,7 +50,7 @@ export async function retryLaunch(
   return again(2, "Auto Scaling terminates the instance");
 }
 
-/** Whether the policy allows a replacement, no job depends on the instance, and no operator has claimed it. */
+/** Whether the policy allows a replacement, no job depends on the instance, and no operator has protected or cordoned it. */
 async function isDisposable(pass: JoinPass): Promise<boolean> {
   const { ports, policies } = pass;
   const { nodeId, group } = pass.record;

@@ -35,12 +35,15 @@ export function beginLateJoin(pass: JoinPass): void {
   write(pass, { join: { lateSince: pass.now } });
 }
 
-/** @param turnAt when the instance's parameters may be written; undefined to ask for another turn. */
+/**
+ * Notes the instance's slot in the rate limit of Parameter Store.
+ * @param turnAt when the instance's parameters may be written; undefined to request another slot.
+ */
 export function noteTurn(pass: JoinPass, turnAt: Date | undefined): void {
   write(pass, { join: { turnAt } });
 }
 
-/** Notes that credentials may exist which no parameter names, so that the next attempt looks for them. */
+/** Notes that credentials may exist that are not in the instance's parameter, so that the next attempt looks for them. */
 export function beginIntroduction(pass: JoinPass): void {
   write(pass, { join: { making: true } });
 }

@@ -18,7 +18,7 @@ const POLL_SECONDS = 15;
 const ALARM_SECONDS = 1_800;
 
 /**
- * Holds a client at its launch hook while its release line is incompatible with the servers'. Abandoning the client would
+ * Holds a client at its launch hook while its release line (major.minor) is incompatible with the servers'. Abandoning the client would
  * only make Auto Scaling launch an identical one. If services need the client, it joins anyway: an outage is worse than
  * version skew.
  */
@@ -60,8 +60,8 @@ async function checkVersionSkew(
 }
 
 /**
- * Why the client has to join despite the skew. System jobs such as the ingress never show as blocked, so `minSize` stands
- * in for them.
+ * Why the client has to join despite the skew. Nomad never reports system jobs, such as the ingress, as blocked. So a group
+ * with fewer than `minSize` instances in service is assumed to need the client for those jobs.
  */
 async function whyNeeded(
   pass: JoinPass,

@@ -96,9 +96,9 @@ const JOIN_SECONDS = 900;
 const CATCH_UP_SECONDS = 300;
 
 /**
- * A server with refused versions waits without credentials, because Auto Scaling would only launch the same versions again.
- * The server is abandoned once the group launches other versions. If its versions tag was missing or wrong, the server is
- * abandoned as soon as autopilot shows the real versions.
+ * A server with incompatible versions is held without credentials, because abandoning it would only make Auto Scaling launch
+ * the same versions again. The server is abandoned once the group launches other versions. If its versions tag was missing or
+ * wrong, the server is abandoned as soon as autopilot shows the real versions.
  */
 async function checkItsVersions(pass: ServerPass): Promise<StepResult> {
   const quorum = quorumOf(pass);
@@ -123,7 +123,7 @@ async function introduce(pass: ServerPass): Promise<StepResult> {
   const { instanceId, config } = pass;
   const { introductions, clusterKeys } = pass.ports;
   if (!introductions || !clusterKeys || pass.joining.introduced) return next;
-  const isSuccessor = hasServerWithData(pass);
+  const isReplacement = hasServerWithData(pass);
   if (!(await introductions.has(instanceId))) {
     const why = checkMayStartAgents(pass);
     if (why) {
@@ -131,7 +131,7 @@ async function introduce(pass: ServerPass): Promise<StepResult> {
       return wait(pass, why, quorumOf(pass).unread);
     }
     // With `bootstrap_expect = 1`, the replacement of a single server would start an empty cluster of its own.
-    const expect = isSuccessor && config.cluster?.servers.count === 1 ? 3 : undefined;
+    const expect = isReplacement && config.cluster?.servers.count === 1 ? 3 : undefined;
     const introduction = await clusterKeys.serverIntroduction(instanceId, expect);
     await pass.act("created the credentials of the server", async () => {
       await introductions.prepare(instanceId);
@@ -139,7 +139,7 @@ async function introduce(pass: ServerPass): Promise<StepResult> {
       return "done";
     });
   }
-  noteIntroduced(pass, isSuccessor);
+  noteIntroduced(pass, isReplacement);
   pass.allow(JOIN_SECONDS);
   return next;
 }
@@ -162,6 +162,7 @@ function hasServerWithData(pass: ServerPass): boolean {
 }
 
 async function waitUntilItVotes(pass: ServerPass): Promise<StepResult> {
+  // `unread` says why a product's raft state can't be read, as before the cluster's first start.
   const { servers, rafts, unread } = quorumOf(pass);
   const server = servers.find(({ instanceId }) => instanceId === pass.instanceId);
   if (!server) return wait(pass, "EC2 does not show the instance");
@@ -181,8 +182,8 @@ async function waitUntilItVotes(pass: ServerPass): Promise<StepResult> {
 /** Why the server can't help to bootstrap a new cluster. Undefined if it can, or if a server with data exists. */
 function checkCanBootstrap({ agents }: Server, pass: ServerPass): string | undefined {
   if (hasServerWithData(pass)) return undefined;
-  const silent = PRODUCTS.find((product) => agents[product] === "silent");
-  if (silent) return `its ${TITLES[silent]} does not answer`;
+  const unreachable = PRODUCTS.find((product) => agents[product] === "silent");
+  if (unreachable) return `its ${TITLES[unreachable]} does not answer`;
   // An agent that has seen a cluster never bootstraps a new one.
   const isStranded = pass.joining.isSuccessor && [agents.consul, agents.nomad].includes("waits");
   return isStranded ? "the servers that it was meant to join are gone" : undefined;
@@ -207,8 +208,8 @@ async function createConsulToken(pass: ServerPass): Promise<StepResult> {
 async function abandon(pass: ServerPass): Promise<StepResult> {
   const { gaveUp } = pass.record.progress;
   if (!gaveUp || pass.joining.verdict) return next;
-  const isCluster = hasServerWithData(pass) || !quorumOf(pass).unread;
-  const left = isCluster ? await leaveRaft(pass) : next;
+  const clusterExists = hasServerWithData(pass) || !quorumOf(pass).unread;
+  const left = clusterExists ? await leaveRaft(pass) : next;
   if (left.kind !== "next") return left;
   const seen = await orErrorMessage(describeConsole(pass));
   pass.saw(seen);

@@ -38,25 +38,28 @@ export function notifyHandler(
 ): QueueHandler {
   const observability = observe();
   const notifier = once(async () => {
-    const made = await compose(observability);
+    const dependencies = await compose(observability);
     const storeBatch = async (events: readonly NotificationEvent[]) => {
-      await storeEvents(events, made);
+      await storeEvents(events, dependencies);
       return events.map(() => "heard");
     };
-    return { ...made, storeEvents: inBatches(MAX_BATCH_SIZE, storeBatch, made.whenToWrite) };
+    return {
+      ...dependencies,
+      storeEvents: inBatches(MAX_BATCH_SIZE, storeBatch, dependencies.whenToWrite),
+    };
   });
   return messageHandler(observability, async ({ message }) => {
-    const { storeEvents, ...made } = await notifier();
-    if (message.kind === "notification") return sendIfDue(message.message, made);
+    const { storeEvents, ...dependencies } = await notifier();
+    if (message.kind === "notification") return sendIfDue(message.message, dependencies);
     if (message.kind !== "news") throw new Error(`notify does not handle ${message.kind}`);
-    const event = notificationEventOf(DroverEvent.parse(message.event), made.about);
+    const event = notificationEventOf(DroverEvent.parse(message.event), dependencies.about);
     if (event) await storeEvents(event);
   });
 }
 
 /**
  * Reads the environment and creates the clients of notify.
- * @param surroundings what the clients reach. @default AWS and the network
+ * @param surroundings the external systems that the clients connect to. @default AWS and the network
  * @param transportTo reaches a server on the Internet. @default over HTTPS
  * @throws naming the environment variable or configuration field that is wrong.
  */
@@ -64,7 +67,7 @@ export async function composeNotifier(
   { metrics, logger }: Pick<Observability, "metrics" | "logger">,
   environment = readEnvironment(process.env),
   surroundings = DEPLOYED,
-  transportTo = reach,
+  transportTo = createHttpsTransport,
 ): Promise<Notifier> {
   const { config, table, queueUrl } = environment;
   const { notifications } = config;
@@ -85,12 +88,12 @@ export async function composeNotifier(
   };
 }
 
-function reach(address: string): Transport {
+function createHttpsTransport(address: string): Transport {
   return createNodeTransport({ address, requestTimeoutSeconds: REQUEST_SECONDS, maxSockets: 1 });
 }
 
 /** How long a record is kept after its latest event. This exceeds the longest wait for a receiver. */
-const KEPT_SECONDS = 86_400;
+const RETENTION_SECONDS = 86_400;
 
 function createNotifications(client: DynamoDBDocumentClient, table: string) {
   const key = (id: string) => ({
@@ -103,7 +106,7 @@ function createNotifications(client: DynamoDBDocumentClient, table: string) {
     toItem: (record) => ({
       ...encode(NotificationItem, record),
       ...key(record.id),
-      [TABLE.expiresAt]: Math.floor(record.latestAt.getTime() / 1_000) + KEPT_SECONDS,
+      [TABLE.expiresAt]: Math.floor(record.latestAt.getTime() / 1_000) + RETENTION_SECONDS,
     }),
     schema: NotificationItem,
   });

@@ -29,12 +29,12 @@ export function notificationEventOf(
   if (isRun && event.detail.dryRun) return undefined;
   if (about === "essentials" && !isEssential(event)) return undefined;
   const described = describe(event);
-  const isAlone = isRun || ("job" in event.detail && !event.detail.isOneOfMany);
+  const hasOwnMessage = isRun || ("job" in event.detail && !event.detail.isOneOfMany);
   return {
     ...described,
     kind: `${event["detail-type"]}/${described.kind}`,
     name: oneLine(described.name, MAX_CHARACTERS),
-    why: oneLine(described.why, isAlone ? MAX_OWN_CHARACTERS : MAX_CHARACTERS),
+    why: oneLine(described.why, hasOwnMessage ? MAX_SINGLE_EVENT_CHARACTERS : MAX_CHARACTERS),
     says,
     meanwhile,
   };
@@ -42,8 +42,8 @@ export function notificationEventOf(
 
 /** Texts are truncated, because parts of them come from outside Drover. */
 const MAX_CHARACTERS = 300;
-/** A run or a job has a message of its own, with causes and what to do about them. */
-const MAX_OWN_CHARACTERS = 1_500;
+/** A higher limit for a run or a job, whose event gets a message of its own with causes and remedies. */
+const MAX_SINGLE_EVENT_CHARACTERS = 1_500;
 
 function describe(event: DroverEvent): Omit<NotificationEvent, "says" | "meanwhile"> {
   switch (event["detail-type"]) {
@@ -105,7 +105,7 @@ function describeJob(
   job: string,
   { finding, why, command = "drover status", isOneOfMany, at }: FindingDetail,
 ): Omit<NotificationEvent, "says" | "meanwhile"> {
-  const one = { what: job, command: oneLine(command, MAX_OWN_CHARACTERS) };
+  const one = { what: job, command: oneLine(command, MAX_SINGLE_EVENT_CHARACTERS) };
   return {
     kind: isOneOfMany ? finding : `${finding}/${job}`,
     // The sweep reports each outage once, so a second event is a new outage.
@@ -118,13 +118,13 @@ function describeJob(
 }
 
 /** Deduplication window. The sweep repeats a lasting finding within an hour, and rotate-tokens every few minutes. */
-const REPEATED_SECONDS = 7_200;
+const DEDUPLICATION_SECONDS = 7_200;
 /** Two thousand ids and times take about 150 KB of DynamoDB's 400 KB item limit. */
 const MAX_SEEN_IDS = 2_000;
 const MAX_NAMED = 5;
 
 /**
- * Adds events to the record. An event that repeats within two hours is a duplicate, however often it repeats.
+ * Adds events to the record. An event is a duplicate if its id was seen within two hours. Each duplicate restarts that time.
  * @param events events of the same kind.
  * @param newMessage the ids to use if a new message starts.
  */
@@ -134,27 +134,27 @@ export function withNotificationEvents(
   newMessage: { readonly id: string; readonly messageId: string },
   now: Date,
 ): NotificationRecord | undefined {
-  const heard = new Map(stored?.heard.map(({ id, at }) => [id, at]));
-  const news = events.filter(({ name, id = name }) => {
-    const before = heard.get(id);
+  const seenAt = new Map(stored?.heard.map(({ id, at }) => [id, at]));
+  const newEvents = events.filter(({ name, id = name }) => {
+    const before = seenAt.get(id);
     // Moves the id to the end, so that the least recently seen ids are evicted first.
-    heard.delete(id);
-    heard.set(id, now);
-    return !before || secondsBetween(before, now) > REPEATED_SECONDS;
+    seenAt.delete(id);
+    seenAt.set(id, now);
+    return !before || secondsBetween(before, now) > DEDUPLICATION_SECONDS;
   });
-  const latestSeen = Array.from(heard, ([id, at]) => ({ id, at })).slice(-MAX_SEEN_IDS);
-  const [latest] = news;
+  const latestSeen = Array.from(seenAt, ([id, at]) => ({ id, at })).slice(-MAX_SEEN_IDS);
+  const [latest] = newEvents;
   if (!latest) return stored && { ...stored, heard: latestSeen };
   const { one, several, says, meanwhile } = latest;
   const empty = { count: 0, first: [], beganAt: now, one, several, says, meanwhile, ...newMessage };
   const { version = 0, lease, tick } = stored ?? {};
   const message =
     stored && !isMessageClosed(stored, now) ? stored : { version, lease, tick, ...empty };
-  const named = [...message.first, ...news.map(({ name, why }) => ({ name, why }))];
+  const named = [...message.first, ...newEvents.map(({ name, why }) => ({ name, why }))];
   return {
     ...message,
     latestAt: now,
-    count: message.count + news.length,
+    count: message.count + newEvents.length,
     first: named.slice(0, MAX_NAMED),
     heard: latestSeen,
   };
@@ -182,6 +182,7 @@ export interface Message {
   readonly count: number;
   readonly title: string;
   readonly lines: readonly string[];
+  /** What Drover does until an operator acts. */
   readonly meanwhile: string;
   /** One command to copy. */
   readonly command: string;

@@ -71,7 +71,7 @@ export interface Notifier {
 }
 
 /** The first message is delayed this long, to batch related events. */
-const GATHER_SECONDS = 10;
+const BATCH_WINDOW_SECONDS = 10;
 
 /** Stores the events for each receiver, and schedules the ticks that send them. */
 export async function storeEvents(
@@ -81,29 +81,32 @@ export async function storeEvents(
   const { receivers, clock, newId, ticks } = notifier;
   const byKind = Map.groupBy(events, ({ kind }) => kind);
   const all = receivers.flatMap(({ name }) =>
-    [...byKind].map(([kind, same]) => [`${name}/${kind}`, same] as const),
+    [...byKind].map(([kind, eventsOfKind]) => [`${name}/${kind}`, eventsOfKind] as const),
   );
 
   function decide(
     id: string,
-    same: readonly NotificationEvent[],
+    eventsOfKind: readonly NotificationEvent[],
     stored: NotificationRecord | undefined,
   ): Decision<NotificationRecord> {
     const now = clock.now();
-    const record = withNotificationEvents(stored, same, { id, messageId: newId() }, now);
+    const record = withNotificationEvents(stored, eventsOfKind, { id, messageId: newId() }, now);
     if (!record) return { kind: "drop", why: "there is nothing to tell" };
     // An overdue tick was lost: the function crashed before sending it.
-    const isExpected = stored?.tick && stored.tick.at > now;
-    if (isExpected || isAllSent(record)) return { kind: "leave", record };
-    const tick = stored?.tick ?? { id: TickId.parse(newId()), at: addSeconds(now, GATHER_SECONDS) };
+    const isTickPending = stored?.tick && stored.tick.at > now;
+    if (isTickPending || isAllSent(record)) return { kind: "leave", record };
+    const tick = stored?.tick ?? {
+      id: TickId.parse(newId()),
+      at: addSeconds(now, BATCH_WINDOW_SECONDS),
+    };
     const message = { notification: id, tickId: tick.id };
     const afterwards = () => ticks.send(message, secondsBetween(now, tick.at));
     return { kind: "leave", record: { ...record, tick }, afterwards };
   }
 
   await Promise.all(
-    all.map(([id, same]) =>
-      takeLease(accessTo(id, notifier), (stored) => decide(id, same, stored)),
+    all.map(([id, eventsOfKind]) =>
+      takeLease(recordAccess(id, notifier), (stored) => decide(id, eventsOfKind, stored)),
     ),
   );
 }
@@ -128,7 +131,7 @@ export async function sendIfDue(
 class Pass extends WorkPass<NotificationRecord> {}
 type Outcome = "sent" | "unsent";
 
-function accessTo(id: string, { notifications, clock, newId }: Notifier) {
+function recordAccess(id: string, { notifications, clock, newId }: Notifier) {
   return {
     subject: `notification ${id}`,
     clock,
@@ -145,7 +148,7 @@ function defineOperation(
 ): Work<NotificationRecord, Pass, Outcome> {
   const { clock, ticks, log } = notifier;
   return {
-    ...accessTo(id, notifier),
+    ...recordAccess(id, notifier),
     open: async (record) => new Pass(record, clock),
     run: (pass) => send(pass, receiver, notifier),
     writeJournal: async ({ lines }) => {
@@ -186,7 +189,7 @@ async function send(
   }
 }
 
-/** Every failed attempt is counted, so retrying at this interval keeps the alarm on. */
+/** Each failed attempt emits the alarm's metric, so retrying at this interval keeps the alarm firing. */
 const RETRY_SECONDS = 60;
 /** After this time an unsent message is dropped, because it would arrive too late to help. */
 const GIVE_UP_AFTER_SECONDS = 4 * 3_600;

@@ -39,10 +39,12 @@ const register: Step = {
       return finish("reported", `the node is not registered: ${why}`);
     }
     const consul = consulOf(pass);
-    const own = await consul.externalNodes(nodeId);
+    const entriesOfNode = await consul.externalNodes(nodeId);
     const entry = await consul.node(name);
-    const isNameTaken = entry && !own.some((each) => each.name === entry.name);
-    const conflicting = isNameTaken ? entry : own.find(({ meta }) => meta.provider !== provider);
+    const isNameTaken = entry && !entriesOfNode.some((each) => each.name === entry.name);
+    const conflicting = isNameTaken
+      ? entry
+      : entriesOfNode.find(({ meta }) => meta.provider !== provider);
     if (conflicting) {
       const { instance_id: id, provider: by } = conflicting.meta;
       const owner = id
@@ -51,7 +53,7 @@ const register: Step = {
       const why = `Consul's node ${conflicting.name} belongs to ${owner}`;
       return finish("reported", `the node is not registered: ${why}`);
     }
-    const former = own.filter((each) => each.name !== entry?.name);
+    const former = entriesOfNode.filter((each) => each.name !== entry?.name);
     await remove(pass, former);
     await pass.act(`registered ${name} in Consul's catalog`, async () => {
       await consul.registerExternal(describe(pass, name, announced));
@@ -70,10 +72,10 @@ const register: Step = {
 const deregister: Step = {
   name: "deregister",
   async run(pass) {
-    const left = await consulOf(pass).externalNodes(pass.record.nodeId);
-    if (left.length === 0)
+    const remaining = await consulOf(pass).externalNodes(pass.record.nodeId);
+    if (remaining.length === 0)
       return finish("deregistered", "Consul's catalog has no entry for the node");
-    await remove(pass, left);
+    await remove(pass, remaining);
     if (pass.mode === "observe") return finish("deregistered", "nothing was changed");
     return again(1, "waiting to confirm that the node is gone from Consul's catalog");
   },

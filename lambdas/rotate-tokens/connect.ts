@@ -69,7 +69,7 @@ export function createKinds(servers: MintingServers, wiring: Wiring): RotationPo
         return vaultCertificateKind({ session: vault(), rotation, deployment, clock });
       case "vault-ca": {
         const certificates = issuedBy(rotation, config);
-        const ownTrust = () => readOwnTrust(wiring);
+        const ownTrust = () => readTrustedCas(wiring);
         return vaultCaKind({
           session: vault(),
           rotation,
@@ -101,7 +101,7 @@ export function vaultOf({ vault, otherVaults }: MintingServers, name: RotationNa
 }
 
 /** The CAs with which Drover verifies servers, from the configuration and from SSM parameters. */
-async function readOwnTrust({ config, openClient }: Wiring): Promise<readonly TrustedCa[]> {
+async function readTrustedCas({ config, openClient }: Wiring): Promise<readonly TrustedCa[]> {
   const found = [...trustedCas(config)];
   for (const { section, server } of allServers(config)) {
     const name = server.tls?.caParameter;

@@ -9,7 +9,10 @@ export function isUnsent({ result, commandId, wrapping }: Delivery): boolean {
   return result === undefined && commandId === undefined && wrapping === undefined;
 }
 
-/** False only if every try is known to have missed the consumer. No `output` means that a pass crashed while sending. */
+/**
+ * Whether the delivery may have reached the consumer. False only if every try is known to have failed. A delivery without
+ * `output` may have arrived: a pass crashed while sending it.
+ */
 export function mayHaveArrived(delivery: Delivery): boolean {
   return !isUnsent(delivery) || delivery.isUncertain === true || delivery.output === undefined;
 }

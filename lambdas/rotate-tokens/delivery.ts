@@ -5,10 +5,13 @@ import { describe, hasFailed, isCommandRunning, mayHaveArrived, namesOf } from "
 import { stopsReloads } from "./pace.ts";
 import type { Attempt, Delivery, RotationRecord } from "./ports.ts";
 import { deliverRound } from "./round.ts";
-import { readHeld } from "./secret.ts";
+import { readCurrentSecret } from "./secret.ts";
 import type { Publishing, Rotating, RotationStep } from "./step.ts";
 
-/** Delivers the target to the consumers that don't read the secret by themselves. Each has to confirm. */
+/**
+ * Delivers the target (the new credential, or in a rollback the restored one) to the consumers that don't read the secret by
+ * themselves. Each consumer has to confirm the delivery.
+ */
 export const deliver: RotationStep = {
   name: "tell",
   async run(pass) {
@@ -52,7 +55,8 @@ interface Progress {
 async function deliverToAll(pass: Publishing): Promise<Progress> {
   const { rotation, ports, attempt, record } = pass;
   const groups = ports.consumersOf(rotation);
-  const { value = {} } = groups.length > 0 ? await readHeld(rotation.secret, ports.secrets) : {};
+  const { value = {} } =
+    groups.length > 0 ? await readCurrentSecret(rotation.secret, ports.secrets) : {};
   const { version = "", accessor } = record.current ?? {};
   const untouched = accessor === attempt.before?.accessor ? (attempt.untouched ?? []) : [];
   const upToDate = untouched.filter((id) => !record.failing?.includes(id));
@@ -81,8 +85,11 @@ async function deliverToAll(pass: Publishing): Promise<Progress> {
   return { failed, pending, hasMore };
 }
 
-/** A unit that has failed with both credentials has an unrelated fault. After a timeout, its credential is unknown. */
-function blocks({ nodeId, result }: Delivery, { rejectedBy = [] }: Attempt): boolean {
+/**
+ * Whether a failed delivery blocks the attempt. It does not if the consumer has failed with both the new and the restored
+ * credential, since its fault is then unrelated. A timeout always blocks: it is unknown which credential the consumer holds.
+ */
+function blocksAttempt({ nodeId, result }: Delivery, { rejectedBy = [] }: Attempt): boolean {
   return result === "timed-out" || !rejectedBy.includes(nodeId);
 }
 
@@ -90,7 +97,8 @@ function describeMissing(
   { attempt, names }: Publishing,
   { failed, pending }: Progress,
 ): string | undefined {
-  if (pending.length === 0 && !failed.some((each) => blocks(each, attempt))) return undefined;
+  if (pending.length === 0 && !failed.some((each) => blocksAttempt(each, attempt)))
+    return undefined;
   const waits = pending.length > 0 && `waits for ${namesOf(pending)}`;
   return [describe(failed, `failed to load ${names.target}`), waits].filter(Boolean).join("; ");
 }
@@ -128,7 +136,7 @@ async function possibleHolders({
   const wrapped = ports.consumersOf(rotation).find(({ name }) => name === "wrapped");
   const { delivered, current } = record;
   if (!wrapped || !delivered || delivered.version !== current?.version) return [...holders];
-  const judge = async (delivery: Delivery): Promise<void> => {
+  const updateHolders = async (delivery: Delivery): Promise<void> => {
     const { nodeId, result } = delivery;
     const answer = result ? delivery : await wrapped.look(NodeId.parse(nodeId), delivery, {});
     const isReloading = attempt.told?.some((each) => each.nodeId === nodeId && !each.result);
@@ -137,7 +145,7 @@ async function possibleHolders({
     if (answer ? answer.result === "success" : delivery.wrapping) holders.add(nodeId);
     else if (!isReloading) holders.delete(nodeId);
   };
-  await Promise.all(delivered.told.map(judge));
+  await Promise.all(delivered.told.map(updateHolders));
   return [...holders];
 }
 

@@ -1,7 +1,7 @@
 import { isPublished, type Rotation } from "../../core/contracts/config/rotation.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { type ClusterManagedKey, type Kind, newRecord, type RotationPorts } from "./ports.ts";
-import { emptySecretMessage, readHeld } from "./secret.ts";
+import { emptySecretMessage, readCurrentSecret } from "./secret.ts";
 import { Rotating } from "./step.ts";
 
 /** Checks everything that a rotation needs, changes nothing, and logs in the journal what the rotation would do. */
@@ -26,7 +26,7 @@ async function describeSteps(pass: Rotating): Promise<void> {
   }
   const { secret, graceSeconds } = rotation;
   const kind = ports.kindOf(rotation) as Kind;
-  const { version, value } = await readHeld(secret, ports.secrets);
+  const { version, value } = await readCurrentSecret(secret, ports.secrets);
   if (!value && !kind.canCreateFirstCredential) return pass.saw(emptySecretMessage(secret));
   const status = value && (await kind.identify(value));
   if (!value) pass.saw(`secret ${secret} holds nothing yet`);

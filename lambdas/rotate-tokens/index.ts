@@ -48,7 +48,7 @@ import {
 } from "./kinds/consul-agent-tokens.ts";
 import { vaultWrappings, type Wrappings } from "./kinds/vault-secret-id.ts";
 import type { RotationPorts, Rotator } from "./ports.ts";
-import { doStep, SecretsManagerStep } from "./secrets-manager.ts";
+import { runSecretsManagerStep, SecretsManagerStep } from "./secrets-manager.ts";
 import { workOnMessage } from "./work.ts";
 
 /** Rotates credentials. Started by its queue, and by Secrets Manager itself. */
@@ -66,7 +66,9 @@ export function rotateTokensHandler(
   const onQueue = messageHandler(observability, async ({ message }) =>
     workOnMessage(message, await rotator()),
   );
-  const onStep = stepHandler(observability, async (step) => doStep(step, await rotator()));
+  const onStep = stepHandler(observability, async (step) =>
+    runSecretsManagerStep(step, await rotator()),
+  );
   return async (event, context) =>
     isBatch(event) ? onQueue(event, context) : onStep(event, context);
 }
@@ -104,7 +106,7 @@ function isBatch(event: unknown): event is SQSEvent {
 
 /**
  * The composition root of rotate-tokens: reads the environment once and puts a real client behind every port.
- * @param surroundings what the clients reach. @default AWS and the network
+ * @param surroundings the external systems that the clients connect to. @default AWS and the network
  * @throws naming the environment variable, configuration field or secret that is wrong.
  */
 export async function composeRotateTokens(

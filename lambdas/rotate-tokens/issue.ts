@@ -5,7 +5,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { deliverToRemaining } from "./delivery.ts";
 import { pendingValue } from "./mint.ts";
 import type { Issuing, Value } from "./ports.ts";
-import { readHeld } from "./secret.ts";
+import { readCurrentSecret } from "./secret.ts";
 import type { Publishing, RotationResult, RotationStep } from "./step.ts";
 
 /** Makes a new CA the default issuer, once everybody trusts it. */
@@ -23,7 +23,7 @@ export const issue: RotationStep = {
     if (!issuingAt) await pass.saveAttempt({ issuingAt: pass.now });
     await issuing.makeDefault(minted.accessor);
     if ((await issuing.current()) !== minted.accessor) {
-      return heldUp(pass, `${minted.accessor} is not the default issuer yet`);
+      return waitWithAlarm(pass, `${minted.accessor} is not the default issuer yet`);
     }
     await pass.saveAttempt({ issuesAt: pass.now });
     pass.did(`made ${minted.accessor} the default issuer`);
@@ -40,9 +40,9 @@ async function awaitTrust(pass: Publishing, issuing: Issuing): Promise<RotationR
     const why = `consumers have until ${formatTime(readBy)} to read the new CA`;
     return again(secondsBetween(pass.now, readBy), why);
   }
-  const waits = "the new CA does not issue yet";
+  const waitReason = "the new CA does not issue yet";
   const missing = await deliverToRemaining(pass);
-  if (missing) return heldUp(pass, `${waits}: ${missing}`);
+  if (missing) return waitWithAlarm(pass, `${waitReason}: ${missing}`);
   const ca = await pendingValue(pass);
   const old = before && (await pass.ports.secrets.value(secret, before.version));
   if (!old) {
@@ -52,9 +52,14 @@ async function awaitTrust(pass: Publishing, issuing: Issuing): Promise<RotationR
   const fields = await issuing.fieldsLacking(ca, old);
   if (fields.length > 0) {
     const fix = `add the new CA from secret ${secret} there, and deploy`;
-    return heldUp(pass, `${waits}: Drover trusts only the old CA in ${fields.join(", ")}: ${fix}`);
+    return waitWithAlarm(
+      pass,
+      `${waitReason}: Drover trusts only the old CA in ${fields.join(", ")}: ${fix}`,
+    );
   }
-  return awaitRotated(pass, issuing, promotedAt, waits, (held) => issuing.isTrustedBy(ca, held));
+  return awaitRotated(pass, issuing, promotedAt, waitReason, (held) =>
+    issuing.isTrustedBy(ca, held),
+  );
 }
 
 /** Waits until every rotated certificate has been reissued by the new CA. */
@@ -68,8 +73,8 @@ export const reissue: RotationStep = {
       return pass.rollBack(`somebody has made ${issuer ?? "none"} the default issuer`);
     }
     const ca = await pendingValue(pass);
-    const waits = "the old CA is still needed";
-    return awaitRotated(pass, issuing, issuesAt, waits, (held) => issuing.hasIssued(ca, held));
+    const waitReason = "the old CA is still needed";
+    return awaitRotated(pass, issuing, issuesAt, waitReason, (held) => issuing.hasIssued(ca, held));
   },
 };
 
@@ -90,13 +95,13 @@ const POLL_SECONDS = 300;
 /** How much longer than configured a certificate's rotation may take before the alarm. */
 const LATE_SECONDS = 3_600;
 
-/** Waits until each of the CA's certificates has finished a rotation after `since`, and its secret's value passes `fits`. */
+/** Waits until each of the CA's certificates has finished a rotation after `since`, and its secret's value is acceptable. */
 async function awaitRotated(
   pass: Publishing,
   { certificates }: Issuing,
   since: Date,
-  waits: string,
-  fits: (value: Value) => boolean,
+  waitReason: string,
+  isAcceptable: (value: Value) => boolean,
 ): Promise<RotationResult> {
   const { rotations, secrets } = pass.ports;
   const names: string[] = [];
@@ -104,18 +109,18 @@ async function awaitRotated(
   for (const { name, secret, everySeconds, verifySeconds, graceSeconds } of certificates) {
     const { attempt, rotatedAt = since } = (await rotations.get(name)) ?? {};
     // An attempt in progress has not reached all of its consumers yet.
-    const { value } = !attempt && rotatedAt > since ? await readHeld(secret, secrets) : {};
-    if (value && fits(value)) continue;
+    const { value } = !attempt && rotatedAt > since ? await readCurrentSecret(secret, secrets) : {};
+    if (value && isAcceptable(value)) continue;
     names.push(name);
     isLate ||= pass.hasElapsed(since, everySeconds + verifySeconds + graceSeconds + LATE_SECONDS);
   }
   if (names.length === 0) return next;
-  const why = `${waits}: waits for the next rotation of ${names.join(", ")}`;
-  return isLate ? heldUp(pass, why) : again(POLL_SECONDS, why);
+  const why = `${waitReason}: waits for the next rotation of ${names.join(", ")}`;
+  return isLate ? waitWithAlarm(pass, why) : again(POLL_SECONDS, why);
 }
 
-/** Counts the metric of the held-up alarm, and retries soon: the alarm needs a data point each minute. */
-function heldUp({ ports }: Publishing, why: string): Again {
+/** Emits the metric of the alarm for delayed rotations, and retries soon: the alarm needs a data point each minute. */
+function waitWithAlarm({ ports }: Publishing, why: string): Again {
   ports.metrics.count(METRICS.rotationHeldUp);
   return again(45, why);
 }

@@ -2,14 +2,14 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { type Again, again, next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { credentialOf, type Kind, type Minted, type TestResult, type Value } from "./ports.ts";
-import { emptySecretMessage, type Held, readHeld, userFields } from "./secret.ts";
+import { emptySecretMessage, type Held, readCurrentSecret, userFields } from "./secret.ts";
 import type { Publishing, RotationStep } from "./step.ts";
 
 /**
  * Identifies the credential that consumers use, before a new one is created: the old credential is revoked at the end, and the
  * new one gets its permissions. For kinds that need no old credential, the secret may be empty.
  */
-export const knowCurrent: RotationStep = {
+export const identifyCurrent: RotationStep = {
   name: "know-current",
   async run(pass, kind) {
     const { attempt, rotation } = pass;
@@ -46,20 +46,23 @@ async function ensureCurrentVersion(
   { rotation: { secret }, ports: { secrets } }: Publishing,
   kind: Kind,
 ): Promise<Held & { readonly version: string }> {
-  const { version, value } = await readHeld(secret, secrets);
+  const { version, value } = await readCurrentSecret(secret, secrets);
   if (!value && !kind.canCreateFirstCredential) {
     throw new PortError("secrets-manager", "invalid", emptySecretMessage(secret));
   }
   if (version) return { version, value };
   await secrets.putNothing(secret);
   // An operator may have put a value into it at the same time.
-  const after = await readHeld(secret, secrets);
+  const after = await readCurrentSecret(secret, secrets);
   if (after.version) return { ...after, version: after.version };
   const text = `secret ${secret}: no version is current yet`;
   throw new PortError("secrets-manager", "unavailable", text);
 }
 
-/** The limit for one attempt. Each mint may leave a version of the secret, or an orphan that has to be searched for. */
+/**
+ * The most mints (tries to create the credential) in one attempt. Each may leave a version of the secret, or an orphaned
+ * credential that has to be searched for.
+ */
 const MAX_MINTS = 15;
 /** The backoff after a failed mint doubles, up to ten minutes. All retries together take an hour and a half. */
 const PAUSE_SECONDS = 10;
@@ -78,7 +81,8 @@ export const mint: RotationStep = {
     const stored =
       attempt.mints > 0 ? await ports.secrets.value(rotation.secret, attempt.id) : undefined;
     const known = stored && (await kind.identify(stored));
-    // If Drover generated the stored value, the server may just not know it yet. Otherwise it has expired or was revoked.
+    // The server does not know the stored value. If Drover generated that value, it may just not be registered yet. If the
+    // server generated it, it has expired or was revoked.
     if (stored && !known && !kind.choose)
       return pass.rollBack("the new credential has expired or was revoked");
     if (attempt.mints >= MAX_MINTS) {
@@ -89,7 +93,7 @@ export const mint: RotationStep = {
       ports.metrics.count(METRICS.rotationHeldUp);
       return again(Math.min(pause, POLL_SECONDS), record.waiting?.why ?? "");
     }
-    const found = known ?? (await make(pass, kind, stored));
+    const found = known ?? (await mintAndStore(pass, kind, stored));
     await pass.saveAttempt({ minted: credentialOf(attempt.id, found) });
     pass.did(`created a new credential, ${found.accessor}, and stored it as version ${attempt.id}`);
     return next;
@@ -106,11 +110,15 @@ function secondsToNextMint({ attempt, waitingSince, now }: Publishing): number {
 }
 
 /** @param stored the value that an earlier pass has chosen and stored. */
-async function make(pass: Publishing, kind: Kind, stored: Value | undefined): Promise<Minted> {
+async function mintAndStore(
+  pass: Publishing,
+  kind: Kind,
+  stored: Value | undefined,
+): Promise<Minted> {
   const { rotation, ports, attempt } = pass;
   // A chosen value is stored before it is registered, so it can't get lost.
-  if (!kind.choose && attempt.mints > 0) await revokeLost(pass, kind);
-  const { value: held = {} } = await readHeld(rotation.secret, ports.secrets);
+  if (!kind.choose && attempt.mints > 0) await revokeUnstoredCredentials(pass, kind);
+  const { value: held = {} } = await readCurrentSecret(rotation.secret, ports.secrets);
   const chosen = stored ?? (await kind.choose?.(attempt.id));
   const others = userFields(rotation, held);
   const store = (value: Value) =>
@@ -119,7 +127,12 @@ async function make(pass: Publishing, kind: Kind, stored: Value | undefined): Pr
   await pass.saveAttempt({ mints: attempt.mints + 1, ...issuer });
   if (chosen && !stored) await store(chosen);
   const wasValid = Boolean(attempt.before?.accessor);
-  const minted = await kind.mint(attempt.id, await modelFor(pass, kind, held), chosen, wasValid);
+  const minted = await kind.mint(
+    attempt.id,
+    await permissionSourceFor(pass, kind, held),
+    chosen,
+    wasValid,
+  );
   if (!chosen) await store(minted.value);
   return minted;
 }
@@ -128,7 +141,7 @@ async function make(pass: Publishing, kind: Kind, stored: Value | undefined): Pr
  * The value whose permissions the new credential gets: the secret's current value or, if that is invalid, the last version that
  * the record knows.
  */
-async function modelFor(
+async function permissionSourceFor(
   { record: { current }, rotation: { secret }, ports: { secrets } }: Publishing,
   kind: Kind,
   held: Value,
@@ -137,10 +150,14 @@ async function modelFor(
   return (await secrets.value(secret, current.version)) ?? held;
 }
 
-/** Revokes the credentials that were created for the attempt and never stored. @param used the accessor to keep. */
-export async function revokeLost(pass: Publishing, kind: Kind, used?: string): Promise<void> {
+/** Revokes the credentials that were created for the attempt and never stored. @param keptAccessor the accessor to keep. */
+export async function revokeUnstoredCredentials(
+  pass: Publishing,
+  kind: Kind,
+  keptAccessor?: string,
+): Promise<void> {
   for (const accessor of await kind.madeFor(pass.attempt.id)) {
-    if (accessor === used) continue;
+    if (accessor === keptAccessor) continue;
     await kind.revoke(accessor);
     pass.did(`revoked ${accessor}, which was created but never stored`);
   }
@@ -178,8 +195,8 @@ export async function pendingValue({ attempt, rotation, ports }: Publishing): Pr
   throw new Error(`secret ${rotation.secret}: version ${attempt.id} no longer exists`);
 }
 
-/** How long a server may keep working on a request after its caller has gone. This is Vault's own limit. */
-const LATE_SECONDS = 90;
+/** How long a server may keep working on a request after its caller has disconnected. This is Vault's own limit. */
+const MAX_REQUEST_SECONDS = 90;
 
 /** Tests the new credential. If a crash during the test could leak a login, the test's start is stored first. */
 async function runTest(pass: Publishing, kind: Kind, value: Value): Promise<TestResult> {
@@ -199,8 +216,8 @@ async function cleanUpTests(pass: Publishing, kind: Kind): Promise<Again | undef
   const { attempt, rotation, ports } = pass;
   const { brokenTestAt } = attempt;
   if (!brokenTestAt) return undefined;
-  if (!pass.hasElapsed(brokenTestAt, LATE_SECONDS)) {
-    const left = LATE_SECONDS - (pass.now.getTime() - brokenTestAt.getTime()) / 1_000;
+  if (!pass.hasElapsed(brokenTestAt, MAX_REQUEST_SECONDS)) {
+    const left = MAX_REQUEST_SECONDS - (pass.now.getTime() - brokenTestAt.getTime()) / 1_000;
     return again(
       left,
       "a test of the new credential was interrupted, and may still be running on the server",

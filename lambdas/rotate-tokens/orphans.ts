@@ -7,11 +7,11 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, MAX_CLOCK_SKEW_SECONDS } from "../../core/contracts/util/time.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import type { Kind, RotationPorts, RotationRecord } from "./ports.ts";
-import { readHeld } from "./secret.ts";
+import { readCurrentSecret } from "./secret.ts";
 import { type Publishing, Rotating } from "./step.ts";
 
 const DAY_MILLISECONDS = 86_400_000;
-/** Out of the function's 30 s. Searching a Vault with many thousands of tokens takes longer. */
+/** The time limit of a search, within the function's timeout of 30 s. A Vault with many thousands of tokens can exceed it. */
 const SEARCH_SECONDS = 25;
 /** Limits the record's size. Further orphans are found the next day. */
 const MAX_ORPHANS = 50;
@@ -33,7 +33,7 @@ export async function removeOrphans(rotation: Rotation, ports: RotationPorts): P
   if (!isDue || !isPublished(rotation) || (await ports.control.mode()) !== "act") return;
   const pass = new Rotating(rotation, record, ports, "act");
   pass.begin("remove-orphans");
-  const accessors = await search(pass).catch((error: unknown) => {
+  const accessors = await searchAndRevoke(pass).catch((error: unknown) => {
     if (!(error instanceof PortError)) throw error;
     ports.metrics.count(METRICS.rotationUndone);
     pass.saw(`can't search for orphaned credentials: ${error.message}`);
@@ -46,21 +46,21 @@ export async function removeOrphans(rotation: Rotation, ports: RotationPorts): P
   await ports.rotations.put({ ...record, unreferenced });
 }
 
-/** Revokes the orphans that the previous search has found, too. @returns the orphans that stay valid. */
-async function search(pass: Publishing): Promise<readonly string[]> {
+/** Searches for orphans, and revokes those that the previous search also found. @returns the orphans that stay valid. */
+async function searchAndRevoke(pass: Publishing): Promise<readonly string[]> {
   const { ports, rotation, record } = pass;
   const { unreferenced: before } = record;
   const kind = ports.kindOf(rotation) as Kind;
   const found = await ports.within(findOrphans(pass, kind), SEARCH_SECONDS);
   if (!found) return before?.accessors ?? [];
-  const living: string[] = [];
+  const stillValid: string[] = [];
   const since = addSeconds(before?.foundAt ?? pass.now, -MAX_CLOCK_SKEW_SECONDS);
   for (const accessor of found) {
     const status = before?.accessors.includes(accessor) && (await kind.lookUp(accessor));
     if (!before || !status) {
-      living.push(accessor);
+      stillValid.push(accessor);
     } else if (status.renewedAt && status.renewedAt > since) {
-      living.push(accessor);
+      stillValid.push(accessor);
       ports.metrics.count(METRICS.rotationStillUsed);
       pass.saw(`${accessor} is orphaned, but is not revoked because somebody still renews it`);
     } else {
@@ -68,7 +68,7 @@ async function search(pass: Publishing): Promise<readonly string[]> {
       pass.did(`revoked ${accessor}, which has been orphaned for a day`);
     }
   }
-  return living;
+  return stillValid;
 }
 
 /** @returns undefined when Drover can't tell which credential is in use. */
@@ -76,17 +76,18 @@ async function findOrphans(
   { ports, rotation }: Publishing,
   kind: Kind,
 ): Promise<readonly string[] | undefined> {
-  const { value } = await readHeld(rotation.secret, ports.secrets);
+  const { value } = await readCurrentSecret(rotation.secret, ports.secrets);
   const current = value && (await kind.identify(value));
   if (!current) return undefined;
   const made = await kind.madeFor();
-  // Drover has not delivered a value that an operator stored, so consumers may still hold the credential before it.
-  if (!made.includes(current.accessor) && !kind.issuing && isDelivered(rotation, ports))
+  // If an operator has stored the current value, Drover has not delivered it, so consumers may still hold the previous
+  // credential.
+  if (!made.includes(current.accessor) && !kind.issuing && hasConsumersOrMirrors(rotation, ports))
     return undefined;
   return made.filter((accessor) => accessor !== current.accessor);
 }
 
-function isDelivered(
+function hasConsumersOrMirrors(
   rotation: PublishedRotation,
   { consumersOf, mirrorsOf }: RotationPorts,
 ): boolean {

@@ -13,7 +13,10 @@ interface Group {
   readonly deliveries: readonly Delivery[];
 }
 
-/** Chooses the queued deliveries to send now. Failing consumers go first, and meanwhile no healthy one is put at risk. */
+/**
+ * Chooses the queued deliveries to send now. Consumers whose last reload failed go first, and the healthy ones wait while such
+ * a failure may be caused by the credential.
+ */
 export async function nextBatch(
   pass: Publishing,
   { pace }: Consumers,

@@ -23,7 +23,7 @@ import {
   type Within,
 } from "../../core/engine/ports/index.ts";
 
-/** What rotate-tokens works on: the configured rotations, and Drover's own credentials. */
+/** The dependencies of rotate-tokens: the configured rotations, Drover's own credentials to watch for expiry, and the ports. */
 export interface Rotator {
   readonly rotations: readonly Rotation[];
   /** @default nothing */
@@ -63,7 +63,7 @@ export interface SecretVersions {
   dropPending(secret: string, version: string): Promise<void>;
 }
 
-/** A copy of a secret, for consumers that read something else. Methods throw a `PortError` without the value. */
+/** A copy of a secret, for consumers that read Parameter Store or a Nomad variable. Methods throw a `PortError` without the value. */
 export interface Mirror {
   /** Names the mirror in the journal. */
   readonly name: string;
@@ -103,14 +103,14 @@ export interface RotationPorts {
   readonly mirrorsOf: (rotation: PublishedRotation) => readonly Mirror[];
   /** The machines to which a new value has to be delivered. */
   readonly consumersOf: (rotation: PublishedRotation) => readonly Consumers[];
-  /** The strategy of a published rotation. */
+  /** The strategy for a rotation's kind of credential. */
   readonly kindOf: (rotation: Rotation) => Kind | ClusterManagedKey;
   /** The queue of rotate-tokens. Messages arrive after the given time (at most 900 s), or a little later. */
   readonly queue: { send(message: RotationMessage, afterSeconds: number): Promise<void> };
   readonly journal: { write(lines: readonly RotationLine[]): Promise<void> };
   /** Stores the latest expiry check of the credentials that are not rotated. Throws a `PortError` of system `dynamodb`. */
   readonly watch: { put(seen: WatchItem): Promise<void> };
-  /** Announcements about rotations on Drover's bus. */
+  /** Publishes rotation events on Drover's EventBridge bus. */
   readonly news: { tell(news: RotationDetail): Promise<void> };
   readonly control: Control;
   readonly metrics: Metrics;
@@ -129,7 +129,7 @@ export interface CredentialStatus {
   readonly createdAt?: Date;
   /** When it expires unless somebody renews it; undefined when it never does. */
   readonly expiresAt?: Date;
-  /** How long it lives from its creation, or from each renewal. */
+  /** How long it is valid from its creation, or from each renewal. */
   readonly lifeSeconds?: number;
   /** When its user has last renewed it, where that can be known. */
   readonly renewedAt?: Date;
@@ -158,7 +158,7 @@ export type TestResult = { readonly works: true } | { readonly works: false; rea
  * used; no message ever holds a value.
  */
 export interface Kind {
-  /** Whether a first credential can be made for an empty secret, without an old one as the model. @default false */
+  /** Whether a first credential can be made for an empty secret, without an old one to copy permissions from. @default false */
   readonly canCreateFirstCredential?: boolean;
   /** Generates the value, so that it is stored before the server knows it and can't get lost. @default the server generates it */
   readonly choose?: (attempt: AttemptId) => Promise<Value>;
@@ -223,9 +223,9 @@ export interface ClusterManagedKey {
   rotate(): Promise<void>;
 }
 
-/** What Drover keeps of a rotation. The schema says what each field means. */
+/** A rotation's record in DynamoDB. The schema says what each field means. */
 export type RotationRecord = Readonly<RotationItem>;
-/** An attempt under way. */
+/** An attempt in progress. */
 export type Attempt = Readonly<NonNullable<RotationRecord["attempt"]>>;
 /** A credential's version, accessor and dates. It contains nothing secret. */
 export type Credential = Readonly<NonNullable<RotationRecord["current"]>>;
@@ -234,7 +234,7 @@ export type Delivery = NonNullable<Attempt["told"]>[number];
 /** The state of a delivery. Without a result it is pending. */
 export type Answer = Omit<Delivery, "consumers" | "nodeId" | "at">;
 
-/** Whether a server has answered, and refused. */
+/** Whether the server rejected the request, as opposed to being unavailable. */
 export function isRefusal(error: unknown): error is PortError {
   return error instanceof PortError && (error.kind === "denied" || error.kind === "invalid");
 }

@@ -15,7 +15,7 @@ export const promote: RotationStep = {
   name: "promote",
   async run(pass, kind) {
     const { id, minted, before, promotingAt, promotedAt } = pass.attempt;
-    const held = await readHeldCredential(pass, kind, promotedAt);
+    const held = await readCredentialInSecret(pass, kind, promotedAt);
     const isCurrent = isSame(held, minted);
     if (isCurrent && promotedAt) return next;
     if (held && !isCurrent && (promotedAt || !isSame(held, before))) {
@@ -37,7 +37,7 @@ export const restore: RotationStep = {
   name: "restore",
   async run(pass, kind) {
     const { id, minted, before, promotingAt, restoredAt, takenBack } = pass.attempt;
-    const held = await readHeldCredential(pass, kind, restoredAt);
+    const held = await readCredentialInSecret(pass, kind, restoredAt);
     const isNew = isSame(held, minted);
     if (isNew && (restoredAt || !promotingAt)) {
       return rollForward(pass, "somebody else has made the new one current, so it stays");
@@ -61,7 +61,7 @@ export const restore: RotationStep = {
       await pass.saveAttempt({ isOldInvalid: true });
       return rollForward(pass, `${noOld}, so the new one stays`);
     }
-    // The expiry watch finds the invalid secret, and starts the next attempt.
+    // Neither credential is valid. The scheduled check finds the invalid secret, and starts the next attempt.
     await pass.ports.secrets.dropPending(pass.rotation.secret, id);
     return finish("taken-back", takenBack?.why ?? "");
   },
@@ -69,9 +69,9 @@ export const restore: RotationStep = {
 
 /**
  * Reads the secret's valid credential. If the server is unavailable, a published target is assumed to be valid, so that its
- * delivery goes on. Only the revocation needs proof.
+ * delivery continues. Only the revocation needs proof.
  */
-async function readHeldCredential(
+async function readCredentialInSecret(
   pass: Publishing,
   kind: Kind,
   publishedAt: Date | undefined,
@@ -93,7 +93,8 @@ function isSame(one: Credential | undefined, other: Credential | undefined): boo
 async function rollForward(pass: Publishing, reason: string): Promise<RotationResult> {
   const { takenBack, restoredAt, promotedAt, upTo, rejectedBy, ...attempt } = pass.attempt;
   const why = `${reason}, although ${takenBack?.why}`;
-  // The same fault has blocked both directions.
+  // The same fault has blocked both the rotation and its rollback. The attempt ends here, so that it does not alternate
+  // forever.
   if (attempt.rolledForward === why && promotedAt && !restoredAt) return finish("rotated", why);
   await pass.save({ attempt: { testedAt: pass.now, ...attempt, rolledForward: why } });
   return again(0, why);
@@ -126,8 +127,8 @@ async function publish(
   const { attempt, failing } = isChange
     ? await restartDelivery(pass)
     : { ...pass.record, attempt: pass.attempt };
-  const isOld = pass.attempt.takenBack !== undefined;
-  const renewal = isOld && kind.isRenewed ? await kind.lookUp(target.accessor) : undefined;
+  const isRollback = pass.attempt.takenBack !== undefined;
+  const renewal = isRollback && kind.isRenewed ? await kind.lookUp(target.accessor) : undefined;
   const unverified = { verifiedAt: undefined, targetRenewedAt: renewal?.renewedAt };
   await pass.save({
     current: target,
@@ -136,7 +137,7 @@ async function publish(
     nothingSince: undefined,
     invalidSince: undefined,
   });
-  pass.did(`made version ${target.version} current${isOld ? " again" : ""}`);
+  pass.did(`made version ${target.version} current${isRollback ? " again" : ""}`);
   return undefined;
 }
 

@@ -2,7 +2,7 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { deliverToRemaining } from "./delivery.ts";
-import { revokeLost } from "./mint.ts";
+import { revokeUnstoredCredentials } from "./mint.ts";
 import type { CredentialStatus, Kind } from "./ports.ts";
 import { validCredential } from "./secret.ts";
 import type { Publishing, RotationStep } from "./step.ts";
@@ -49,8 +49,8 @@ function isRenewedSince(
 }
 
 /**
- * Keeps the retired credential for the grace period, and for longer while somebody renews it or a consumer lacks the
- * target.
+ * Keeps the retired credential (the old one, or in a rollback the new one) valid for the grace period, and for longer while
+ * somebody renews it or a consumer lacks the target.
  */
 export const grace: RotationStep = {
   name: "grace",
@@ -84,7 +84,10 @@ export const grace: RotationStep = {
   },
 };
 
-/** The last renewal of the retired credential since the switch, unless its holder must have stopped renewing. */
+/**
+ * The last renewal of the retired credential since the switch to the target. Undefined if there was none, or if it is so old
+ * that the holder must have stopped renewing.
+ */
 function recentRenewal(
   pass: Publishing,
   { renewedAt, lifeSeconds = 0 }: CredentialStatus,
@@ -112,7 +115,7 @@ export const revoke: RotationStep = {
     }
     if (attempt.brokenTestAt && !attempt.testedAt) await kind.endTests?.(id);
     // The search makes the server read each of its tokens, so it runs only if a mint may have been lost.
-    if (mints > 1 || !minted) await revokeLost(pass, kind, record.current?.accessor);
+    if (mints > 1 || !minted) await revokeUnstoredCredentials(pass, kind, record.current?.accessor);
     if (takenBack) {
       await ports.secrets.dropPending(rotation.secret, id);
       return finish("taken-back", takenBack.why);

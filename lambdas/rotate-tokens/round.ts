@@ -51,7 +51,7 @@ export async function deliverRound(
   });
   const others = [...answered, ...retried.filter((each) => !batch.includes(each))];
   const begun = batch.map((each) => ({ at: pass.now, ...each }));
-  // Written ahead: after a crash, a rollback and the next restart have to know of this batch.
+  // Stored before sending: after a crash, a rollback and the next restart have to know which consumers may have got this batch.
   if (batch.length > 0 && consumers.name !== "wrapped") await save([...others, ...begun]);
   const sent = await Promise.all(
     begun.map(async (each) =>
@@ -129,7 +129,8 @@ async function saveDeliveries(
   const { name, what } = consumers;
   if (isDeepStrictEqual(deliveries, storedDeliveries(pass, consumers, version))) return;
   if (name === "wrapped") {
-    // The reloads to retry are queued again in the same write, so each gets only one new wrapping.
+    // The failed reloads that are due for a retry are removed in the same write, which queues them again. Otherwise their
+    // machines would get another wrapping in every pass.
     const { attempt } = pass.record;
     const told = attempt?.told?.filter((each) => !isRetryDue(pass, each));
     return pass.save({

@@ -16,7 +16,7 @@ export interface Held {
   readonly value?: Value | undefined;
 }
 
-export async function readHeld(secret: string, secrets: SecretVersions): Promise<Held> {
+export async function readCurrentSecret(secret: string, secrets: SecretVersions): Promise<Held> {
   const { current: version } = await secrets.versions(secret);
   return version ? { version, value: await readVersion(secret, version, secrets) } : {};
 }
@@ -90,7 +90,7 @@ export async function makeCurrent(
   value: Value,
 ): Promise<Value> {
   const { secret } = rotation;
-  const held = await readHeld(secret, secrets);
+  const held = await readCurrentSecret(secret, secrets);
   const [earlier, latest] = [userFields(rotation, value), userFields(rotation, held.value)];
   const isEdited = held.version !== attempt.before?.version && !isDeepStrictEqual(earlier, latest);
   if (!held.value || !isEdited) {

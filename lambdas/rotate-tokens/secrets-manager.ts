@@ -2,10 +2,10 @@ import * as z from "zod";
 import type { PublishedRotation, Rotation } from "../../core/contracts/config/rotation.ts";
 import { AttemptId } from "../../core/contracts/stored/rotation-item.ts";
 import type { Kind, RotationPorts, Rotator } from "./ports.ts";
-import { emptySecretMessage, readHeld } from "./secret.ts";
+import { emptySecretMessage, readCurrentSecret } from "./secret.ts";
 import { isReached, runRotationPass, type Until } from "./work.ts";
 
-const UNTIL: Readonly<Record<SecretsManagerStep["Step"], Until>> = {
+const LAST_STEP_FOR: Readonly<Record<SecretsManagerStep["Step"], Until>> = {
   createSecret: "mint",
   // There is nothing to set: the server already knows a credential that it has minted.
   setSecret: "mint",
@@ -18,11 +18,11 @@ const UNTIL: Readonly<Record<SecretsManagerStep["Step"], Until>> = {
  * itself: it delivers the new credential to the consumers and revokes the old one.
  * @throws when the step could not be done: Secrets Manager then retries.
  */
-export async function doStep(
+export async function runSecretsManagerStep(
   { Step, SecretId, ClientRequestToken }: SecretsManagerStep,
   { rotations, ports }: Rotator,
 ): Promise<void> {
-  const rotation = rotations.find((each) => isOf(each, SecretId));
+  const rotation = rotations.find((each) => rotatesSecret(each, SecretId));
   if (!rotation) throw new Error(`SecretId: no rotation is configured for ${SecretId}`);
   const record = await ports.rotations.get(rotation.name);
   if (record?.last?.attempt === ClientRequestToken) {
@@ -31,9 +31,9 @@ export async function doStep(
   }
   const attempt = record?.attempt?.id === ClientRequestToken ? record.attempt : undefined;
   const versions = attempt ? undefined : await ports.secrets.versions(rotation.secret);
-  // Secrets Manager repeats a step of a rotation that is long over.
+  // Secrets Manager repeats a step of a rotation that has already finished.
   if (versions?.current === ClientRequestToken) return;
-  if (!attempt && Step === "testSecret") return tryCurrent(rotation, ports);
+  if (!attempt && Step === "testSecret") return testCurrentValue(rotation, ports);
   if (!attempt && Step !== "createSecret") {
     throw new Error(`ClientRequestToken: ${rotation.name} has no such attempt under way`);
   }
@@ -41,7 +41,7 @@ export async function doStep(
   if (!attempt && mode !== "act") throw new Error(`${rotation.name}: the mode is ${mode}`);
   if (attempt?.promotedAt && !attempt.takenBack) return;
   const start = { kind: "start", by: "secrets-manager", attemptId: ClientRequestToken } as const;
-  const { end, why } = await runRotationPass(rotation, start, ports, UNTIL[Step]);
+  const { end, why } = await runRotationPass(rotation, start, ports, LAST_STEP_FOR[Step]);
   if (!end) throw new Error(why);
   if (!isReached(end)) throw new Error(`${rotation.name}: ${Step}: ${why}`);
 }
@@ -51,10 +51,10 @@ export async function doStep(
  * current value is tested.
  * @throws when it does not work.
  */
-async function tryCurrent(rotation: PublishedRotation, ports: RotationPorts): Promise<void> {
+async function testCurrentValue(rotation: PublishedRotation, ports: RotationPorts): Promise<void> {
   const { name, secret } = rotation;
   const kind = ports.kindOf(rotation) as Kind;
-  const { value } = await readHeld(secret, ports.secrets);
+  const { value } = await readCurrentSecret(secret, ports.secrets);
   if (!value) {
     if (kind.canCreateFirstCredential) return;
     throw new Error(`${name}: ${emptySecretMessage(secret)}`);
@@ -65,7 +65,7 @@ async function tryCurrent(rotation: PublishedRotation, ports: RotationPorts): Pr
 }
 
 /** Secrets Manager names a secret by its ARN, which ends in a hyphen and six random characters. */
-function isOf(rotation: Rotation, arn: string): rotation is PublishedRotation {
+function rotatesSecret(rotation: Rotation, arn: string): rotation is PublishedRotation {
   if (!("secret" in rotation)) return false;
   const { secret } = rotation;
   if (secret === arn) return true;

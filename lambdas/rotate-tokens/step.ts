@@ -41,7 +41,7 @@ export class Rotating<Of extends Rotation = Rotation> extends CheckpointedPass<R
     this.mode = mode;
   }
 
-  /** The attempt under way. @throws when there is none. */
+  /** The attempt in progress. @throws when there is none. */
   get attempt(): Attempt {
     const { attempt } = this.record;
     if (!attempt) throw new Error(`${this.rotation.name}: no attempt is under way`);
@@ -66,7 +66,7 @@ export class Rotating<Of extends Rotation = Rotation> extends CheckpointedPass<R
       : { target: "the new credential", retired: "the old credential" };
   }
 
-  /** Whether a failure can be answered with a rollback. Otherwise the step has to wait. */
+  /** Whether the attempt may still roll back after a failure. Otherwise the step has to wait. */
   get mayRollBack(): boolean {
     const { takenBack, rolledForward } = this.attempt;
     return !takenBack && !rolledForward;
@@ -105,13 +105,13 @@ export class Rotating<Of extends Rotation = Rotation> extends CheckpointedPass<R
 }
 
 /**
- * Caches a secret for one pass: a version's value never changes, and the current version changes by this pass's own writes. The
- * cached labels are dropped before each write, since a write whose response is lost may have succeeded.
+ * Caches the reads of secrets for one pass. A version's value never changes, so it stays cached. The staging labels change with
+ * this pass's own writes, so they are dropped before each write: even a write whose response is lost may have succeeded.
  */
 export function readOnce(secrets: SecretVersions): SecretVersions {
   const versions = new Map<string, Versions>();
   const values = new Map<string, Value>();
-  const changing =
+  const invalidatingCache =
     <Args extends readonly string[]>(write: (secret: string, ...args: Args) => Promise<void>) =>
     (secret: string, ...args: Args) => {
       versions.delete(secret);
@@ -129,9 +129,11 @@ export function readOnce(secrets: SecretVersions): SecretVersions {
       if (value) values.set(version, value);
       return value;
     },
-    putNothing: changing((secret) => secrets.putNothing(secret)),
-    promote: changing((secret, version: string) => secrets.promote(secret, version)),
-    dropPending: changing((secret, version: string) => secrets.dropPending(secret, version)),
+    putNothing: invalidatingCache((secret) => secrets.putNothing(secret)),
+    promote: invalidatingCache((secret, version: string) => secrets.promote(secret, version)),
+    dropPending: invalidatingCache((secret, version: string) =>
+      secrets.dropPending(secret, version),
+    ),
     async putPending(secret, version, value) {
       versions.delete(secret);
       await secrets.putPending(secret, version, value);

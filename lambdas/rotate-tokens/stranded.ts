@@ -16,9 +16,9 @@ const STEP = "configuration";
  */
 export async function reportStranded(rotator: Rotator): Promise<readonly unknown[]> {
   const errors: unknown[] = [];
-  const keep = (error: unknown) => void errors.push(error);
-  const names = (await rotator.ports.rotations.underWay().catch(keep)) ?? [];
-  await Promise.all(names.map((name) => report(name, rotator).catch(keep)));
+  const collectError = (error: unknown) => void errors.push(error);
+  const names = (await rotator.ports.rotations.underWay().catch(collectError)) ?? [];
+  await Promise.all(names.map((name) => report(name, rotator).catch(collectError)));
   return errors;
 }
 
@@ -34,7 +34,10 @@ async function report(name: RotationName, { rotations, ports }: Rotator): Promis
   await ports.rotations.put({ ...record, waiting: { step: STEP, since: at, why } });
 }
 
-/** Why an attempt can't continue with the configured rotation: it would revoke somebody else's credential. */
+/**
+ * Why an attempt can't continue: its rotation was removed, or refers to another credential than when the attempt began.
+ * Continuing could revoke somebody else's credential.
+ */
 export function describeConfigMismatch(
   attempt: Attempt,
   rotation: Rotation | undefined,
@@ -50,10 +53,13 @@ export function describeConfigMismatch(
   return `attempt ${id} rotates "${before}", and "${now}" is configured now: ${fix}`;
 }
 
-type Of = NonNullable<Attempt["of"]>;
+type RotationSubject = NonNullable<Attempt["of"]>;
 
 /** What an attempt rotates. Records hold these texts, so their wording must not change. */
-export function subjectOf(rotation: Rotation): { readonly of: Of; readonly subject: string } {
+export function subjectOf(rotation: Rotation): {
+  readonly of: RotationSubject;
+  readonly subject: string;
+} {
   const { kind } = rotation;
   if (!isPublished(rotation)) return { of: { kind }, subject: kind };
   const { secret } = rotation;
@@ -70,6 +76,6 @@ export function subjectOf(rotation: Rotation): { readonly of: Of; readonly subje
   return { of: { kind, secret, place: path ? `${path} of ${vault}` : vault }, subject };
 }
 
-function describe({ kind, secret, place }: Of): string {
+function describe({ kind, secret, place }: RotationSubject): string {
   return [kind, secret && `in secret ${secret}`, place && `at ${place}`].filter(Boolean).join(" ");
 }

@@ -18,16 +18,16 @@ import {
   type Rotator,
   type Watched,
 } from "./ports.ts";
-import { emptySecretMessage, readHeld, readVersion } from "./secret.ts";
+import { emptySecretMessage, readCurrentSecret, readVersion } from "./secret.ts";
 import { reportStranded } from "./stranded.ts";
-import { hasToDeliver } from "./wrappings.ts";
+import { mustDeliverWrappings } from "./wrappings.ts";
 
 /** How many rotations are checked concurrently. */
 const CONCURRENCY = 10;
 /** Time limits within the function's 30 s: for all rotations, for one rotation, and then for Drover's own credentials. */
-const ALL_SECONDS = 16;
-const ONE_SECONDS = 10;
-const OWN_SECONDS = 7;
+const ALL_ROTATIONS_SECONDS = 16;
+const ONE_ROTATION_SECONDS = 10;
+const OWN_CREDENTIALS_SECONDS = 7;
 
 /**
  * The scheduled check. For every rotation it resends lost messages, starts an attempt that is due, and warns of a credential
@@ -53,25 +53,26 @@ export async function runScheduledCheck(rotator: Rotator): Promise<void> {
 }
 
 /** The rotation with which the next check begins, while this Lambda instance stays warm. */
-const NEXT_FIRST = new WeakMap<Rotator, number>();
+const NEXT_START_INDEX = new WeakMap<Rotator, number>();
 
 /** Rotations for which no time is left come first in the next check. @returns the errors that occurred. */
 async function checkRotations(rotator: Rotator): Promise<readonly unknown[]> {
   const { rotations, ports } = rotator;
   const { clock, journal, within } = ports;
   const begunAt = clock.now().getTime();
-  const first = (NEXT_FIRST.get(rotator) ?? Math.floor(begunAt / 60_000)) % (rotations.length || 1);
+  const first =
+    (NEXT_START_INDEX.get(rotator) ?? Math.floor(begunAt / 60_000)) % (rotations.length || 1);
   const waiting = [...rotations.slice(first), ...rotations.slice(0, first)];
   let checked = 0;
   const errors: unknown[] = [];
   const lines: RotationLine[] = [];
 
   async function checkInTime(rotation: Rotation): Promise<void> {
-    const left = ALL_SECONDS - (clock.now().getTime() - begunAt) / 1_000;
+    const left = ALL_ROTATIONS_SECONDS - (clock.now().getTime() - begunAt) / 1_000;
     if (left <= 0)
       throw new PortError("time", "unavailable", "the scheduled check ran out of time");
     checked += 1;
-    await within(checkRotation(rotation, ports), Math.min(left, ONE_SECONDS));
+    await within(checkRotation(rotation, ports), Math.min(left, ONE_ROTATION_SECONDS));
   }
 
   async function checkQueuedRotations(): Promise<void> {
@@ -88,7 +89,7 @@ async function checkRotations(rotator: Rotator): Promise<readonly unknown[]> {
   }
 
   await Promise.all(Array.from({ length: CONCURRENCY }, checkQueuedRotations));
-  NEXT_FIRST.set(rotator, first + checked);
+  NEXT_START_INDEX.set(rotator, first + checked);
   await journal.write(lines).catch((error: unknown) => errors.push(error));
   return errors;
 }
@@ -101,16 +102,16 @@ const DELIVERY_SECONDS = 60;
 async function checkRotation(rotation: Rotation, ports: RotationPorts): Promise<void> {
   const now = ports.clock.now();
   const mode = await ports.control.mode();
-  const ask = (what: RotationMessage["ask"], afterSeconds = 0) =>
+  const enqueue = (what: RotationMessage["ask"], afterSeconds = 0) =>
     ports.queue.send({ rotation: rotation.name, ask: what }, afterSeconds);
   const stored = await ports.rotations.get(rotation.name);
-  const isDelivering = mode === "act" && hasToDeliver(rotation, stored?.attempt, ports);
+  const isDelivering = mode === "act" && mustDeliverWrappings(rotation, stored?.attempt, ports);
 
   if (stored?.attempt) {
     const { attempt, tick, lease } = stored;
     const isLost = tick && tick.at.getTime() + OVERDUE_SECONDS * 1_000 <= now.getTime();
-    if (isLost && !(lease && lease.until > now)) await ask({ kind: "tick", tickId: tick.id });
-    if (isDelivering) await ask({ kind: "deliver" });
+    if (isLost && !(lease && lease.until > now)) await enqueue({ kind: "tick", tickId: tick.id });
+    if (isDelivering) await enqueue({ kind: "deliver" });
     const { current } = await readCurrent(rotation, stored, ports);
     const why = `the attempt under way since ${formatTime(attempt.startedAt)} has not replaced it`;
     await warnIfExpiring(
@@ -123,15 +124,15 @@ async function checkRotation(rotation: Rotation, ports: RotationPorts): Promise<
     return;
   }
 
-  const record = await savePlan(rotation, stored, ports);
-  const { current, found } = await readCurrent(rotation, record, ports);
-  if (found) await ports.rotations.put(found);
-  const due = dueAt(rotation, found ?? record, current);
+  const record = await saveSchedule(rotation, stored, ports);
+  const { current, updated } = await readCurrent(rotation, record, ports);
+  if (updated) await ports.rotations.put(updated);
+  const due = dueAt(rotation, updated ?? record, current);
   const isDue = due !== undefined && due <= now.getTime();
-  if (isDue && mode === "act") await ask({ kind: "start", by: "schedule" });
-  if (isDelivering) await ask({ kind: "deliver" });
+  if (isDue && mode === "act") await enqueue({ kind: "start", by: "schedule" });
+  if (isDelivering) await enqueue({ kind: "deliver" });
   if (!isDue && mode === "act" && isPublished(rotation) && isSearchDue(record, now)) {
-    await ask({ kind: "remove-orphans" }, isDelivering ? DELIVERY_SECONDS : 0);
+    await enqueue({ kind: "remove-orphans" }, isDelivering ? DELIVERY_SECONDS : 0);
   }
   const why = isDue ? "the rotation that is due has not begun" : "no rotation is under way";
   await warnIfExpiring(rotation, current, { ...(isDue && { since: due }), why, mode }, ports);
@@ -143,12 +144,12 @@ async function checkRotation(rotation: Rotation, ports: RotationPorts): Promise<
 async function saveGrants(rotation: Rotation, { kindOf, secrets }: RotationPorts): Promise<void> {
   const kind = kindOf(rotation) as Kind;
   if (!isPublished(rotation) || !kind.saveGrants) return;
-  const { value } = await readHeld(rotation.secret, secrets);
+  const { value } = await readCurrentSecret(rotation.secret, secrets);
   if (value) await kind.saveGrants(value);
 }
 
 /** Stores the configured schedule in the record, where the CLI reads it. */
-async function savePlan(
+async function saveSchedule(
   rotation: Rotation,
   stored: RotationRecord | undefined,
   { rotations }: RotationPorts,
@@ -167,8 +168,8 @@ function dueAt(rotation: Rotation, record: RotationRecord, current: Current): nu
   const { everySeconds } = rotation;
   const earliest = retryAt(record, everySeconds);
   // Secrets Manager would leave the secret empty or invalid until its next scheduled rotation.
-  if (current.empty?.isEnough) return Math.max(current.empty.since.getTime(), earliest);
-  if (current === DEAD) return earliest;
+  if (current.empty?.canCreateFirst) return Math.max(current.empty.since.getTime(), earliest);
+  if (current === INVALID_CREDENTIAL) return earliest;
   if (isPublished(rotation) && rotation.startedBy !== "schedule") return undefined;
   const rotatedAt = (record.rotatedAt ?? current.createdAt)?.getTime();
   return Math.max(rotatedAt === undefined ? 0 : rotatedAt + everySeconds * 1_000, earliest);
@@ -199,25 +200,25 @@ export function retryAt(
 /** What is known of the current credential. */
 interface Current extends Partial<CredentialStatus> {
   /** Set if the secret is empty: since when, and whether the kind can create a first value without an old one. */
-  readonly empty?: { readonly since: Date; readonly isEnough: boolean };
+  readonly empty?: { readonly since: Date; readonly canCreateFirst: boolean };
 }
 
 /** A credential that its server does not know. */
-const DEAD: Current = { expiresAt: new Date(0) };
+const INVALID_CREDENTIAL: Current = { expiresAt: new Date(0) };
 
-/** Asks the server about the current credential. @returns also `found`, the updated record, if the record is out of date. */
+/** Asks the server about the current credential. @returns also `updated`, the updated record, if the record is out of date. */
 async function readCurrent(
   rotation: Rotation,
   record: RotationRecord,
   ports: RotationPorts,
-): Promise<{ readonly current: Current; readonly found?: RotationRecord }> {
+): Promise<{ readonly current: Current; readonly updated?: RotationRecord }> {
   const { nothingSince, invalidSince, ...rest } = record;
   const known = record.current;
   if (!isPublished(rotation)) {
     const { id, createdAt } = await (ports.kindOf(rotation) as ClusterManagedKey).newest();
     const current = { accessor: id, createdAt };
     if (known?.accessor === id) return { current };
-    return { current, found: { ...rest, current: credentialOf(id, current) } };
+    return { current, updated: { ...rest, current: credentialOf(id, current) } };
   }
   const { secret } = rotation;
   const kind = ports.kindOf(rotation) as Kind;
@@ -225,29 +226,35 @@ async function readCurrent(
   // An invalid credential is due at once, so the time of the last rotation is dropped.
   const { rotatedAt, ...unrotated } = rest;
   const invalid = { ...unrotated, invalidSince: invalidSince ?? ports.clock.now() };
-  const dead = { current: DEAD, ...((rotatedAt || !invalidSince) && { found: invalid }) };
+  const dead = {
+    current: INVALID_CREDENTIAL,
+    ...((rotatedAt || !invalidSince) && { updated: invalid }),
+  };
   if (known?.accessor && known.version === version) {
     const status = await kind.lookUp(known.accessor);
-    return status ? { current: status, ...(invalidSince && { found: rest }) } : dead;
+    return status ? { current: status, ...(invalidSince && { updated: rest }) } : dead;
   }
   const value = version && (await readVersion(secret, version, ports.secrets));
   if (!value) {
     const since = nothingSince ?? ports.clock.now();
-    const current = { ...DEAD, empty: { since, isEnough: kind.canCreateFirstCredential ?? false } };
+    const current = {
+      ...INVALID_CREDENTIAL,
+      empty: { since, canCreateFirst: kind.canCreateFirstCredential ?? false },
+    };
     if (nothingSince) return { current };
     // The secret may have been deleted and created again, so forget the credential that it held before.
     const { current: _gone, ...others } = unrotated;
-    return { current, found: { ...others, nothingSince: since } };
+    return { current, updated: { ...others, nothingSince: since } };
   }
   const status = await kind.identify(value);
   if (!status) return dead;
-  return { current: status, found: { ...rest, current: credentialOf(version, status) } };
+  return { current: status, updated: { ...rest, current: credentialOf(version, status) } };
 }
 
 /** With less than this fraction of its lifetime left, a credential should have been rotated. */
 const MIN_REMAINING_FRACTION = 1 / 3;
 
-function isDead({ expiresAt }: Lifetime, now: number): boolean {
+function isExpired({ expiresAt }: Lifetime, now: number): boolean {
   return expiresAt !== undefined && expiresAt.getTime() <= now;
 }
 
@@ -259,7 +266,7 @@ function isExpiring({ createdAt, expiresAt, lifeSeconds }: Lifetime, now: number
   return expiresAt.getTime() - now < life * MIN_REMAINING_FRACTION;
 }
 
-/** No warning while a rotation has been due or in progress for less than two scheduled checks. */
+/** No warning is sent until a rotation has been due or in progress for this long: two intervals of the scheduled check. */
 const WARNING_DELAY_SECONDS = 600;
 
 /** Why no rotation has replaced a credential. */
@@ -280,19 +287,19 @@ async function warnIfExpiring(
   const now = at.getTime();
   if (!isExpiring(current, now)) return;
   const isRecent = since !== undefined && now < since + WARNING_DELAY_SECONDS * 1_000;
-  const isHopeless = isDead(current, now) && !current.empty?.isEnough;
-  if (mode === "act" && isRecent && !isHopeless) return;
+  const warnsAtOnce = isExpired(current, now) && !current.empty?.canCreateFirst;
+  if (mode === "act" && isRecent && !warnsAtOnce) return;
   metrics.count(METRICS.rotationExpiring);
   const reason = mode === "act" ? why : `${why}: the mode is ${mode}`;
   const text = `${describe(rotation, current, now)}, and ${reason}`;
-  const outcome = isDead(current, now) ? "expired" : "expiring";
+  const outcome = isExpired(current, now) ? "expired" : "expiring";
   await news.tell({ name: rotation.name, outcome, why: text, at });
 }
 
 function describe(rotation: Rotation, current: Current, now: number): string {
-  if (current.empty?.isEnough) return "the rotation's secret is empty";
+  if (current.empty?.canCreateFirst) return "the rotation's secret is empty";
   if (current.empty && isPublished(rotation)) return emptySecretMessage(rotation.secret);
-  if (isDead(current, now)) return "the server does not know the credential in the secret";
+  if (isExpired(current, now)) return "the server does not know the credential in the secret";
   return `the credential expires at ${current.expiresAt && formatTime(current.expiresAt)}`;
 }
 
@@ -308,24 +315,24 @@ async function checkOwnCredentials(
     const at = clock.now();
     const { createdAt, expiresAt } = lifetime ?? {};
     const seen = { ...(createdAt && { createdAt }), ...(expiresAt && { expiresAt }) };
-    const trouble = troubleOf(one, lifetime, at.getTime());
-    if (!trouble) return { ...itemOf(one), ...seen, state: "lives" };
-    const why = `${trouble.why}: ${one.fix}`;
+    const problem = expiryProblemOf(one, lifetime, at.getTime());
+    if (!problem) return { ...itemOf(one), ...seen, state: "lives" };
+    const why = `${problem.why}: ${one.fix}`;
     metrics.count(METRICS.rotationExpiring);
-    const outcome = trouble.state === "dead" ? "expired" : "expiring";
+    const outcome = problem.state === "dead" ? "expired" : "expiring";
     await news.tell({ name: one.name, outcome, why, at });
-    return { ...itemOf(one), ...seen, state: trouble.state, why };
+    return { ...itemOf(one), ...seen, state: problem.state, why };
   }
 
   const credentials = await Promise.all(
     watched.map((one) =>
-      within(check(one), OWN_SECONDS).catch((error: unknown): WatchedItem => {
+      within(check(one), OWN_CREDENTIALS_SECONDS).catch((error: unknown): WatchedItem => {
         errors.push(error);
-        const said =
+        const reason =
           error instanceof PortError
             ? error.message
             : "a bug in Drover: see the log of rotate-tokens";
-        const why = `can't check the expiry of ${one.what}: ${said}`;
+        const why = `can't check the expiry of ${one.what}: ${reason}`;
         return { ...itemOf(one), state: "unseen", why };
       }),
     ),
@@ -339,14 +346,14 @@ function itemOf({ name, kind, secret }: Watched): Pick<WatchedItem, "name" | "ki
   return { name, kind, ...(secret !== undefined && { secret }) };
 }
 
-function troubleOf(
+function expiryProblemOf(
   { what }: Watched,
   lifetime: Lifetime | undefined,
   now: number,
 ): { readonly state: "dead" | "expiring"; readonly why: string } | undefined {
   if (!lifetime) return { state: "dead", why: `the server does not know ${what}` };
   const end = lifetime.expiresAt && formatTime(lifetime.expiresAt);
-  if (isDead(lifetime, now)) return { state: "dead", why: `${what} expired at ${end}` };
+  if (isExpired(lifetime, now)) return { state: "dead", why: `${what} expired at ${end}` };
   if (!isExpiring(lifetime, now)) return undefined;
   return { state: "expiring", why: `${what} expires at ${end}, and nothing rotates it` };
 }

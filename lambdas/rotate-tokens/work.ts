@@ -25,7 +25,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { deliver, failingConsumers } from "./delivery.ts";
 import { dryRun } from "./dry-run.ts";
 import { issue, keepIssuer, reissue } from "./issue.ts";
-import { knowCurrent, mint, testNew } from "./mint.ts";
+import { identifyCurrent, mint, testNew } from "./mint.ts";
 import { removeOrphans } from "./orphans.ts";
 import {
   type Attempt,
@@ -50,7 +50,7 @@ import { deliverWrappings } from "./wrappings.ts";
  * when nobody uses it any more.
  */
 const STEPS: readonly RotationStep[] = [
-  knowCurrent,
+  identifyCurrent,
   mint,
   testNew,
   promote,
@@ -109,7 +109,7 @@ export async function workOnMessage(message: Message, rotator: Rotator): Promise
 type Start = Extract<RotationMessage["ask"], { kind: "start" }>;
 type Tick = Extract<RotationMessage["ask"], { kind: "tick" }>;
 
-/** Begins a rotation, or writes into the journal why an operator's request is not followed. */
+/** Begins a rotation, or writes into the journal why an operator's request is refused. */
 async function begin(rotation: Rotation, ask: Start, ports: RotationPorts): Promise<void> {
   const why = await startBlocker(rotation, ask, ports);
   if (!why) return runPassOrRequeue(rotation, ask, ports);
@@ -138,16 +138,19 @@ async function startBlocker(
   return isKnown ? undefined : rotationRequestRefusal(record, now);
 }
 
-const BUSY_SECONDS = 10;
+const REQUEUE_SECONDS = 10;
 
-/** Runs a pass. If another invocation holds the lease, requeues the message: that invocation may only be delivering wrappings. */
+/**
+ * Runs a pass. If another invocation holds the lease, requeues the message: that invocation may only be delivering wrappings,
+ * and would then not continue the attempt.
+ */
 async function runPassOrRequeue(
   rotation: Rotation,
   ask: Start | Tick,
   ports: RotationPorts,
 ): Promise<void> {
   const { isBusy } = await runRotationPass(rotation, ask, ports);
-  if (isBusy) await ports.queue.send({ rotation: rotation.name, ask }, BUSY_SECONDS);
+  if (isBusy) await ports.queue.send({ rotation: rotation.name, ask }, REQUEUE_SECONDS);
 }
 
 function find(name: string, { rotations }: Rotator): Rotation {
@@ -158,7 +161,7 @@ function find(name: string, { rotations }: Rotator): Rotation {
 }
 
 /** What has triggered a pass. */
-type Occasion =
+type Trigger =
   | { readonly kind: "tick"; readonly tickId: TickId }
   | {
       readonly kind: "start";
@@ -170,7 +173,7 @@ type Occasion =
 export type Until = NonNullable<Attempt["upTo"]> | "promote";
 
 /** How a pass ended, or why there was none. */
-interface Passed {
+interface PassResult {
   readonly end?: PassEnd<RotationOutcome> | undefined;
   readonly why: string;
   /** Another invocation holds the rotation's lease. */
@@ -183,19 +186,19 @@ interface Passed {
  */
 export async function runRotationPass(
   rotation: Rotation,
-  occasion: Occasion,
+  trigger: Trigger,
   ports: RotationPorts,
   until?: Until,
-): Promise<Passed> {
+): Promise<PassResult> {
   const work = defineOperation(rotation, ports, until);
-  const taken = await takeLease(work, (stored) => decide(rotation, stored, occasion, ports, until));
+  const taken = await takeLease(work, (stored) => decide(rotation, stored, trigger, ports, until));
   if (!taken.record) return taken;
-  const followed = occasion.kind === "tick" ? occasion.tickId : undefined;
+  const followed = trigger.kind === "tick" ? trigger.tickId : undefined;
   const end = await runPass(work, taken.record, followed);
   return { end, why: end?.result.why ?? `another pass has taken ${rotation.name} over` };
 }
 
-/** What the engine needs to know of a rotation. */
+/** Describes a rotation to the engine: how to load, run and store it, and how to schedule its next tick. */
 function defineOperation(
   rotation: Rotation,
   ports: RotationPorts,
@@ -232,7 +235,7 @@ function defineOperation(
 function decide(
   rotation: Rotation,
   stored: RotationRecord | undefined,
-  occasion: Occasion,
+  trigger: Trigger,
   { clock, newId }: RotationPorts,
   until: Until | undefined,
 ): Decision<RotationRecord> {
@@ -247,10 +250,10 @@ function decide(
       : { kind: "take", record: taken };
   const stranded = attempt && describeConfigMismatch(attempt, rotation);
   if (stranded) return drop(stranded);
-  if (occasion.kind === "tick") {
-    return followsTick(record, occasion.tickId) ? take(record) : drop("a newer tick continues it");
+  if (trigger.kind === "tick") {
+    return followsTick(record, trigger.tickId) ? take(record) : drop("a newer tick continues it");
   }
-  const { by, attemptId } = occasion;
+  const { by, attemptId } = trigger;
   if (attempt && attempt.id === attemptId) return take(record);
   if (attemptId && record.last?.attempt === attemptId) {
     return drop(`attempt ${attemptId} to rotate ${name} has ended`);
@@ -341,8 +344,8 @@ async function trackRequestedStep(
 ): Promise<void> {
   const { upTo, takenBack, startedAt } = pass.attempt;
   if (until) {
-    const asked = until === "promote" ? undefined : until;
-    if (asked !== upTo) await pass.saveAttempt({ upTo: asked });
+    const requestedStep = until === "promote" ? undefined : until;
+    if (requestedStep !== upTo) await pass.saveAttempt({ upTo: requestedStep });
   } else if (upTo && !takenBack && pass.hasElapsed(startedAt, NEXT_STEP_SECONDS)) {
     await pass.rollBack("Secrets Manager has not asked for the next step");
   }
@@ -404,11 +407,11 @@ function retryWhileUnavailable(pass: Rotating, awaySince: Date): (error: unknown
 function conclude(
   pass: Rotating,
   { result }: PassEnd<RotationOutcome>,
-  free: RotationRecord,
+  released: RotationRecord,
 ): RotationRecord {
-  if (result.kind === "again") return free;
+  if (result.kind === "again") return released;
   const { outcome, why } = result;
-  const { attempt, failures, ...rest } = free;
+  const { attempt, failures, ...rest } = released;
   return {
     ...rest,
     failing: failingConsumers(pass),
@@ -432,10 +435,10 @@ function isPublishing(pass: Rotating): pass is Rotating<PublishedRotation> {
 }
 
 /** How long a cluster gets to activate a new key before the request is repeated. The wait doubles, for an hour in all. */
-const KEY_SECONDS = 60;
-const ALL_KEYS_SECONDS = 3_600;
+const KEY_RETRY_SECONDS = 60;
+const KEY_TIMEOUT_SECONDS = 3_600;
 
-/** Rotates a key that the cluster keeps itself, and that has no consumers. Each request may leave a key permanently. */
+/** Rotates a key that the cluster keeps itself, and that has no consumers. Each request may add a key that is never removed. */
 async function rotateClusterKey(pass: Rotating, key: ClusterManagedKey): Promise<RotationResult> {
   let newest = await key.newest();
   if (!pass.attempt.before) {
@@ -445,11 +448,11 @@ async function rotateClusterKey(pass: Rotating, key: ClusterManagedKey): Promise
   const { before, mints } = pass.attempt;
   const since = pass.waitingSince ?? pass.now;
   const isUnchanged = newest.id === before?.accessor;
-  if (isUnchanged && pass.hasElapsed(since, ALL_KEYS_SECONDS)) {
+  if (isUnchanged && pass.hasElapsed(since, KEY_TIMEOUT_SECONDS)) {
     const why = `key ${newest.id} is still in use, although a new key was requested ${mints} times`;
     return finish("taken-back", why);
   }
-  if (isUnchanged && pass.hasElapsed(since, KEY_SECONDS * (2 ** mints - 1))) {
+  if (isUnchanged && pass.hasElapsed(since, KEY_RETRY_SECONDS * (2 ** mints - 1))) {
     await pass.saveAttempt({ mints: mints + 1 });
     await key.rotate();
     pass.did("requested a new key");

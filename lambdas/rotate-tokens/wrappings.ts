@@ -10,7 +10,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { describe, isUnsent } from "./deliveries.ts";
 import type { Attempt, Consumers, RotationPorts, RotationRecord } from "./ports.ts";
 import { deliverRound } from "./round.ts";
-import { readHeld } from "./secret.ts";
+import { readCurrentSecret } from "./secret.ts";
 import { type Publishing, Rotating } from "./step.ts";
 
 /** The consumers of a rotation that get wrappings: machines that start between rotations need one, too. */
@@ -19,8 +19,8 @@ function machinesWithWrappings(rotation: Rotation, ports: RotationPorts): Consum
   return ports.consumersOf(rotation).find(({ name }) => name === "wrapped");
 }
 
-/** Whether `deliverWrappings` is responsible for the wrappings. Once an attempt changes the secret, the attempt's steps are. */
-export function hasToDeliver(
+/** Whether `deliverWrappings` has to deliver the wrappings. Once an attempt changes the secret, its own steps deliver them. */
+export function mustDeliverWrappings(
   rotation: Rotation,
   attempt: Attempt | undefined,
   ports: RotationPorts,
@@ -38,7 +38,7 @@ export async function deliverWrappings(rotation: Rotation, ports: RotationPorts)
   const stored = await ports.rotations.get(rotation.name);
   if (!isPublished(rotation) || !wrapped || !stored) return;
   const isFree =
-    hasToDeliver(rotation, stored.attempt, ports) && !isLeased(stored, ports.clock.now());
+    mustDeliverWrappings(rotation, stored.attempt, ports) && !isLeased(stored, ports.clock.now());
   if (!isFree || (await ports.control.mode()) !== "act") return;
   if (await areAllOpened(rotation, wrapped, stored, ports)) return;
   const record = await ports.rotations.put(leased(stored, ports));
@@ -76,7 +76,7 @@ async function areAllOpened(
 }
 
 async function giveWrappings(pass: Publishing, wrapped: Consumers): Promise<boolean> {
-  const { version, value } = await readHeld(pass.rotation.secret, pass.ports.secrets);
+  const { version, value } = await readCurrentSecret(pass.rotation.secret, pass.ports.secrets);
   if (!version || !value) return false;
   const { deliveries, hasMore } = await deliverRound(pass, wrapped, { version, value });
   const unreached = deliveries.filter(isUnsent);

@@ -18,7 +18,11 @@ import type { RunPass } from "./run.ts";
  * Whether the record has to be stored before the action: a flow reads its request from the record, and a later pass needs the
  * record to undo a change.
  */
-export function needsRecord(action: RollAction, record: RunRecord, stored: RunRecord): boolean {
+export function mustStoreBeforeAction(
+  action: RollAction,
+  record: RunRecord,
+  stored: RunRecord,
+): boolean {
   if (action.kind !== "ask") return ["cordon", "raise-maximum", "raise-size"].includes(action.kind);
   const known = [...(stored.nodes ?? []), ...(stored.surge?.surplus ?? [])];
   return action.nodes.some(
@@ -60,7 +64,7 @@ export async function carryOut(
     case "raise-size":
       return raiseSize(pass, group, action);
     case "lower-size":
-      return lower(pass, view.parts.size as SizedGroup, action.to);
+      return lowerGroupSize(pass, view.parts.size as SizedGroup, action.to);
     case "try-image":
     case "revert-image": {
       await pass.act(action.text, () =>
@@ -106,7 +110,10 @@ async function cordon(pass: RunPass): Promise<void> {
   pass.update({ cordon: { ...cordon, isSet: true } });
 }
 
-/** Nodes that must stay cordoned for a system job stay in the record. If a Nomad call fails, all nodes stay in it. */
+/**
+ * Lifts the roll's cordons. Nodes that must stay cordoned for a system job stay in the record's `cordon`. If a Nomad call
+ * fails, that list is left unchanged.
+ */
 async function uncordon(pass: RunPass, group: GroupName, why: string): Promise<void> {
   const { cordon, nodes = [] } = pass.record;
   if (!cordon) return;
@@ -134,7 +141,7 @@ async function uncordon(pass: RunPass, group: GroupName, why: string): Promise<v
   });
 }
 
-/** Auto Scaling has no conditional write, and scale-pools may have changed the size since it was read. */
+/** Reads the size again before raising it: Auto Scaling has no conditional write, and scale-pools may have changed the size. */
 async function raiseSize(
   pass: RunPass,
   group: GroupName,
@@ -152,7 +159,11 @@ async function raiseSize(
   );
 }
 
-async function lower(pass: RunPass, group: SizedGroup, to: number | undefined): Promise<void> {
+async function lowerGroupSize(
+  pass: RunPass,
+  group: SizedGroup,
+  to: number | undefined,
+): Promise<void> {
   const { surge } = pass.record;
   const { protection, isLowered } = await lowerSize(
     pass.ports.sizes,

@@ -17,11 +17,11 @@ export async function runAction(pass: RunPass): Promise<RunResult> {
   if (pass.record.stopped) return finish("stopped", pass.record.stopped.why);
   const name = runbook as OwnRunbook;
   // TypeScript can't see that the request belongs to the runbook.
-  return DOES[name](pass, pass.asked as never);
+  return RUNBOOK_ACTIONS[name](pass, pass.asked as never);
 }
 
-/** The runbooks that run-runbook carries out itself, without a node's flow. */
-const DOES: {
+/** The runbooks that run-runbook carries out itself, without sending a request to drain-client or another node flow. */
+const RUNBOOK_ACTIONS: {
   readonly [Name in OwnRunbook]: (pass: RunPass, asked: AskedBy<Name>) => Promise<RunResult>;
 } = {
   "Set Mode": setMode,
@@ -33,8 +33,8 @@ const DOES: {
 
 async function setMode(pass: RunPass, asked: AskedBy<"Set Mode">): Promise<RunResult> {
   const { mode, group, for: duration = mode === "pause" ? DEFAULT_PAUSE : undefined } = asked;
-  const isClients = pass.config.groups.some(({ name }) => name === group);
-  if (group && !isClients && !isServersGroup(pass.config, group)) {
+  const isClientGroup = pass.config.groups.some(({ name }) => name === group);
+  if (group && !isClientGroup && !isServersGroup(pass.config, group)) {
     return finish("refused", `group ${group} is not in the configuration`);
   }
   const until = duration ? addSeconds(pass.record.askedAt, secondsOf(duration)) : undefined;
@@ -85,7 +85,8 @@ async function continueRun(
       isOver ? { nodeId, group, isOver, ...node } : { nodeId, group },
     );
     const continued = (run.continued ?? 0) + 1;
-    // Unless its image has passed, the run chooses the image again, too, which gives a rejected image another trial.
+    // Unless the run's image has passed its trial, the run also chooses the image again. A rejected image thus gets another
+    // trial.
     const patch =
       run.patch?.verdict === "passed" ? run.patch : run.patch && { limit: run.patch.limit };
     const { maximum } = run.surge ?? {};
@@ -104,7 +105,7 @@ async function continueRun(
 
 /**
  * Changes the record of another run.
- * @param change gives the record as it is to be, or why it can't be changed.
+ * @param change returns the changed record, or why it can't be changed.
  */
 async function changeRun(
   pass: RunPass,

@@ -39,7 +39,7 @@ import { readServerVersions } from "./clients/versions.ts";
 import type { Runner } from "./run.ts";
 import { workOnMessage } from "./work.ts";
 
-/** Does what operators, schedules and other systems ask for by an event. */
+/** Runs the runbooks that operators, schedules and other systems request with an event. */
 export const handler = runRunbookHandler((observability) => composeRunner(observability));
 
 /**
@@ -58,7 +58,7 @@ export function runRunbookHandler(
 
 /**
  * Reads the environment and creates the clients of run-runbook.
- * @param surroundings what the clients reach. @default AWS and the network
+ * @param surroundings the external systems that the clients connect to. @default AWS and the network
  * @throws naming the environment variable or configuration field that is wrong.
  */
 export async function composeRunner(

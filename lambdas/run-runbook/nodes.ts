@@ -7,7 +7,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { nextOf } from "../../core/rolls/next.ts";
 import type { RunResult } from "../../core/rolls/roll.ts";
 import type { RollView } from "../../core/rolls/view.ts";
-import { carryOut, needsRecord } from "./act.ts";
+import { carryOut, mustStoreBeforeAction } from "./act.ts";
 import { withPart } from "./read.ts";
 import type { RunPass } from "./run.ts";
 
@@ -16,7 +16,7 @@ import type { RunPass } from "./run.ts";
  * @throws {PortError} after the actions that were decided before the failed read, such as lifting a cordon.
  */
 export async function workOnNodes(pass: RunPass): Promise<RunResult> {
-  const refusal = await nameNodes(pass);
+  const refusal = await addRequestedNodes(pass);
   if (refusal) return finish("refused", refusal);
 
   const { config, now } = pass;
@@ -28,7 +28,9 @@ export async function workOnNodes(pass: RunPass): Promise<RunResult> {
   }
 
   const before = pass.record;
-  const isStoredFirst = next.actions.some((action) => needsRecord(action, next.record, before));
+  const isStoredFirst = next.actions.some((action) =>
+    mustStoreBeforeAction(action, next.record, before),
+  );
   const record = isStoredFirst ? await pass.ports.runs.put(next.record) : next.record;
   // Somebody has stopped the run meanwhile. The engine repeats the pass.
   if (!record) return again(1, PERSIST_BEFORE_ACTING);
@@ -47,7 +49,7 @@ export async function workOnNodes(pass: RunPass): Promise<RunResult> {
 }
 
 /** Puts the nodes that a request names into the record. If one is unknown, none is touched. @returns the reason for a refusal. */
-async function nameNodes(pass: RunPass): Promise<string | undefined> {
+async function addRequestedNodes(pass: RunPass): Promise<string | undefined> {
   if (pass.record.nodes || !pass.asked.nodes) return undefined;
   const nodes = await findNodes(pass);
   if (typeof nodes === "string") return nodes;

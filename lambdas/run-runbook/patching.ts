@@ -18,7 +18,7 @@ const DAY_SECONDS = 86_400;
  * @param begin stores a run and takes its first step, unless one with its id exists.
  * @throws {PortError} of the first group that can't be checked, after the others were.
  */
-export async function checkAges(
+export async function checkPatching(
   runner: Runner,
   begin: (run: RunRecord) => Promise<void>,
 ): Promise<void> {
@@ -55,7 +55,7 @@ function countProblems(state: PatchState, { ports: { metrics, clock } }: Runner)
   if (state.isRejected(state.fleet.newest)) metrics.count(METRICS.imageRejected);
 }
 
-/** The shortest time that Roll Group takes as `within`. */
+/** The shortest time that the runbook Roll Group accepts as `within`. */
 const MIN_MINUTES = 10;
 const EVERY_DAY = [{ days: [0, 1, 2, 3, 4, 5, 6].map(dayName), from: "00:00", to: "00:00" }];
 
@@ -63,9 +63,9 @@ async function dueRun(state: PatchState, { ports }: Runner): Promise<RunRecord |
   const { name: group, windows, maxAgeDays } = state.group;
   const now = ports.clock.now();
   const open = state.ownRuns.filter(({ finished }) => !finished);
-  const isExposed = state.imageProblem && state.fallback;
-  if (isExposed || state.rejectedWarm.length > 0) {
-    // A run that has begun reverts its image itself.
+  const mustRevertImage = state.imageProblem && state.fallback;
+  if (mustRevertImage || state.rejectedWarm.length > 0) {
+    // An unfinished run that has begun reverts its image itself, so no second run is needed.
     if (open.some(({ patch }) => patch?.beganAt || !patch?.limit)) return undefined;
     const why =
       state.imageProblem === "no longer exists"
@@ -85,7 +85,8 @@ async function dueRun(state: PatchState, { ports }: Runner): Promise<RunRecord |
   const next = periods.find(({ from }) => from > now);
   if (open.length > 0 || !current || !next || current === next) return undefined;
   const minutes = Math.floor(secondsBetween(now, current.to) / 60);
-  // The limit is capped at the window's start, so that instances launched in this window are not replaced again in it.
+  // Instances launched before `limit` are replaced: they would exceed `maxAgeDays` before the next window. The limit is capped
+  // at this window's start, so that instances launched in this window are not replaced again in it.
   const due = addSeconds(next.from, -maxAgeDays * DAY_SECONDS);
   const limit = due < current.from ? due : current.from;
   const why = state.patchReason(limit);
@@ -95,7 +96,7 @@ async function dueRun(state: PatchState, { ports }: Runner): Promise<RunRecord |
   return runOf({ group, why, id, dryRun, within: `${minutes}m` }, { limit }, now);
 }
 
-/** The name of a group can be longer than an id, and have other characters. */
+/** The id of a patching run. A group name that is too long for an id, or has characters that an id may not have, is hashed. */
 function idOf(kind: string, group: string, at: Date): string {
   const name = /^[\w.-]{1,50}$/.test(group)
     ? group

@@ -14,7 +14,7 @@ import { checkVersionSkew } from "./versions.ts";
 
 /**
  * Reads one more part of a roll's view.
- * @param record as far as the steps have changed it.
+ * @param record the run's record, with the changes that the roll's steps have made so far.
  */
 export async function withPart(
   view: RollView,
@@ -40,7 +40,7 @@ async function readPart(
   roll: Roll,
   pass: RunPass,
 ): Promise<RollView> {
-  const value = await PARTS[part](roll, pass).catch(asValue);
+  const value = await PARTS[part](roll, pass).catch(returnPortError);
   return { ...view, parts: { ...view.parts, [part]: value } };
 }
 
@@ -50,7 +50,7 @@ async function readNodePart(
   roll: Roll,
   pass: RunPass,
 ): Promise<RollView> {
-  const values = await NODE_PARTS[part](ids, roll, pass).catch(asValue);
+  const values = await NODE_PARTS[part](ids, roll, pass).catch(returnPortError);
   const known = (view.byNode[part] ?? []) as Iterable<[NodeId, unknown]>;
   const byNode =
     values instanceof PortError
@@ -59,7 +59,7 @@ async function readNodePart(
   return { ...view, byNode: { ...view.byNode, [part]: byNode } };
 }
 
-function asValue(error: unknown): PortError {
+function returnPortError(error: unknown): PortError {
   if (error instanceof PortError) return error;
   throw error;
 }

@@ -51,11 +51,11 @@ export interface RollNomad
     Pick<ClusterReader, "blocked">,
     CordonNomad,
     TaskOutcomes {
-  /** A key for each task group of a service that these nodes run, or have run until a drain, by the Nomad node's id. */
+  /** For each Nomad node id, the service task groups that the node runs or ran before its drain, as `namespace job group`. */
   servicesByNode(ids: readonly NomadNodeId[]): Promise<ReadonlyMap<string, readonly string[]>>;
 }
 
-/** What runs work with. */
+/** The external systems that runs use. */
 export interface RunPorts {
   readonly runs: Runs;
   /** Sends the message that continues a run. */
@@ -76,15 +76,15 @@ export interface RunPorts {
     policies(name: GroupName): Promise<readonly string[]>;
   };
   readonly inventory: Pick<DataInventory, "read">;
-  /** The list that scale-pools stores. */
+  /** The list of services and their health, which scale-pools stores. */
   readonly services: Pick<ServicesRecord, "get">;
   readonly images: Images;
-  /** Connects at the first call: only rolls need Nomad, and a pause has to work without it. */
+  /** Connects at the first call: only rolls need Nomad, and pausing Drover has to work while Nomad is down. */
   readonly nomad: () => Promise<RollNomad>;
-  /** What the servers run now. */
+  /** The versions that the servers run now. */
   readonly serverVersions: (product: "nomad" | "consul") => Promise<readonly Versions[]>;
   readonly hints: Hints;
-  /** Drover's bus. */
+  /** Publishes run events on Drover's EventBridge bus. */
   readonly news: { tell(news: RunDetail): Promise<void> };
   readonly control: Control;
   readonly deadLetters: {
@@ -99,7 +99,7 @@ export interface RunPorts {
   readonly newId: () => string;
 }
 
-/** What run-runbook is made of. */
+/** The dependencies of run-runbook. */
 export interface Runner {
   readonly ports: RunPorts;
   readonly config: Config;
@@ -116,7 +116,7 @@ export class RunPass extends WorkPass<RunRecord> {
     this.config = config;
   }
 
-  /** What was asked for, as the runbook's schema has checked it. */
+  /** The request's parameters, validated by the runbook's schema. */
   get asked(): Asked {
     if (!this.record.asked) throw new Error(`run ${this.record.id} has no valid request`);
     return this.record.asked as Asked;

@@ -49,14 +49,17 @@ export async function readNewTasks(roll: Roll, pass: RunPass): Promise<NewTasks>
     .flatMap(({ id }) => id ?? []);
   const all = new Set([...newest, ...members.map(({ instanceId }) => instanceId)]);
   const current = [...all].filter((id) => !outdated.has(id));
-  const found = (await unlessRefused(pass, judgeTasks(pass, current, [...outdated]))) ?? {};
+  const found = (await unlessAccessDenied(pass, judgeTasks(pass, current, [...outdated]))) ?? {};
   // Nomad can't reschedule a replica away from its kept volume, so only the former image brings the service back.
   if (!found.failure || !roll.policies.disruption.keptMounts) return found;
   return { failure: { ...found.failure, evacuate: [found.failure.instance] } };
 }
 
-/** An attached cluster may deny run-runbook access. A roll then judges only the agents' health, and its outcome says so. */
-async function unlessRefused<Value>(
+/**
+ * The ACLs of an attached cluster may deny run-runbook the read. A roll then judges only the agents' health, and its outcome
+ * says so.
+ */
+async function unlessAccessDenied<Value>(
   pass: RunPass,
   read: Promise<Value>,
 ): Promise<Value | undefined> {
@@ -119,11 +122,11 @@ async function judgeTasks(
   const why = `on the new node ${instance}, ${first.why}, but it works on the old nodes`;
   const established = establishedNodes(all, since, now);
   const suspects = [...watched].filter(([node]) => !established.has(node));
-  const unwell = replicas.filter(
+  const unhealthy = replicas.filter(
     ({ id, healthy }) => !healthy || late.some(({ of }) => of.id === id),
   );
   const evacuate = suspects.flatMap(([node, { id }]) =>
-    unwell.some(({ nodeId }) => nodeId === node) ? id : [],
+    unhealthy.some(({ nodeId }) => nodeId === node) ? id : [],
   );
   return { failure: { why, instance, evacuate, avoid: suspects.map(([, { id }]) => id) } };
 }
@@ -140,8 +143,8 @@ async function readDegraded({ ports, now }: RunPass): Promise<Set<string>> {
 }
 
 /**
- * Adds the failing checks from the node's record. The sweep and healing store them for eligible nodes, and unlike run-runbook
- * they may read Consul's checks.
+ * Adds the failing checks from the node's record, since run-runbook may not read Consul's checks. The sweep and healing may,
+ * and store them for eligible nodes.
  */
 function withChecks(outcome: TaskOutcome, nodes: Nodes): Observed {
   const failing = nodes
@@ -161,7 +164,7 @@ export async function readAwaitedJobs(id: NodeId, roll: Roll, pass: RunPass): Pr
     const nodes = await byNomadNode(pass, ids);
     return (await pass.ports.nomad()).outcomesOn([...nodes.keys()]);
   });
-  const [onNew = [], onOld = []] = (await unlessRefused(pass, Promise.all(reads))) ?? [];
+  const [onNew = [], onOld = []] = (await unlessAccessDenied(pass, Promise.all(reads))) ?? [];
   // The first replacement has to prove that Nomad can place those jobs on the new image.
   const isFirst = proven(roll.record, group).length === 0;
   return awaitedSystemJobs(onNew, onOld, isFirst ? (roll.asked.acceptDowntime ?? []) : ["*"]);

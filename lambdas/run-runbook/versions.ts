@@ -4,7 +4,7 @@ import { runningVersions } from "../../core/contracts/stored/server-health.ts";
 import { versionChangeRefusal, versionsOf } from "../../core/contracts/versions.ts";
 import type { RunPass } from "./run.ts";
 
-/** Why the group's new instances would break the rule for versions. @throws {PortError} */
+/** Why the group's new instances would violate the version skew policy. @throws {PortError} */
 export function checkVersionSkew(pass: RunPass, group: ScalingGroup): Promise<string | undefined> {
   const isServers = isServersGroup(pass.config, group.name);
   return isServers ? checkServerVersions(pass, group) : checkClientVersions(pass, group);

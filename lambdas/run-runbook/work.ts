@@ -36,7 +36,7 @@ import type { RunOutcome } from "../../core/rolls/roll.ts";
 import type { RunRecord } from "../../core/rolls/view.ts";
 import { runAction } from "./does.ts";
 import { restoreRaisedMaximums } from "./maximum.ts";
-import { checkAges } from "./patching.ts";
+import { checkPatching } from "./patching.ts";
 import { type Runner, RunPass } from "./run.ts";
 
 /**
@@ -51,19 +51,19 @@ export async function workOnMessage(message: Message, runner: Runner): Promise<v
     case "scheduled": {
       const runs = await runner.ports.runs.all();
       await resume(runs, runner);
-      await checkAges(runner, (record) =>
-        runRunbookPass(record.id, (stored) => begin(record, stored, runner), runner),
+      await checkPatching(runner, (record) =>
+        runRunbookPass(record.id, (stored) => decideToBegin(record, stored, runner), runner),
       );
       return restoreRaisedMaximums(runs, runner.ports, runner.config);
     }
     case "runbook": {
-      const record = requested(message.event, runner);
-      return runRunbookPass(record.id, (stored) => begin(record, stored, runner), runner);
+      const record = newRunRecord(message.event, runner);
+      return runRunbookPass(record.id, (stored) => decideToBegin(record, stored, runner), runner);
     }
     case "run": {
       const { run, tickId } = message.message;
       const isNext = (stored: RunRecord) => followsTick(stored, tickId);
-      return runRunbookPass(run, (stored) => goOn(stored, isNext, runner), runner);
+      return runRunbookPass(run, (stored) => decideToContinue(stored, isNext, runner), runner);
     }
     default:
       throw new Error(
@@ -73,10 +73,10 @@ export async function workOnMessage(message: Message, runner: Runner): Promise<v
 }
 
 /** A request that arrives later than this is refused as stale. It may be an old message that was redelivered. */
-const LATE_SECONDS = 3_600;
+const MAX_REQUEST_AGE_SECONDS = 3_600;
 
 /** The record of a new run. An invalid request is stored with its error, so that the requester can read it. */
-function requested(event: RunbookEvent, { ports: { clock }, config }: Runner): RunRecord {
+function newRunRecord(event: RunbookEvent, { ports: { clock }, config }: Runner): RunRecord {
   const { id: eventId, "detail-type": runbook, detail } = event;
   const now = clock.now();
   const askedAt = new Date(Math.min(Date.parse(event.time), now.getTime()));
@@ -88,21 +88,24 @@ function requested(event: RunbookEvent, { ports: { clock }, config }: Runner): R
   }
   const { asked } = read;
   const id = runIdOf(asked, eventId);
-  const most = config.runbooks?.maxNodes ?? 0;
+  const maxNodes = config.runbooks?.maxNodes ?? 0;
   const count = Array.isArray(asked.nodes) ? asked.nodes.length : 0;
   const wrong =
-    secondsBetween(askedAt, now) > LATE_SECONDS
+    secondsBetween(askedAt, now) > MAX_REQUEST_AGE_SECONDS
       ? `the request was sent at ${formatTime(askedAt)}, more than an hour ago: send it again`
-      : count > most &&
-        `${count} nodes are more than one request may name (runbooks.maxNodes: ${most})`;
+      : count > maxNodes &&
+        `${count} nodes are more than one request may name (runbooks.maxNodes: ${maxNodes})`;
   const action = runbookOf(runbook)?.asks?.action;
   const until = typeof asked.for === "string" && addSeconds(askedAt, secondsOf(asked.for));
   const request = action && { action, ...(until && { until }) };
   return { ...record, id, asked, ...(request && { request }), ...(wrong && { wrong }) };
 }
 
-/** The same id is the same request, however often and by whomever it is sent. A refused one can be corrected. */
-function begin(
+/**
+ * Requests with the same id are one run, however often and by whomever they are sent. A refused run can be corrected by sending
+ * its id again.
+ */
+function decideToBegin(
   record: RunRecord,
   stored: RunRecord | undefined,
   runner: Runner,
@@ -110,10 +113,10 @@ function begin(
   if (!stored) return { kind: "take", record };
   const isCorrected = stored.finished?.outcome === "refused" && stored.eventId !== record.eventId;
   if (isCorrected) return { kind: "take", record: { ...record, version: stored.version } };
-  return goOn(stored, ({ eventId }) => eventId === record.eventId, runner);
+  return decideToContinue(stored, ({ eventId }) => eventId === record.eventId, runner);
 }
 
-function goOn(
+function decideToContinue(
   stored: RunRecord | undefined,
   isNext: (stored: RunRecord) => boolean,
   { ports: { clock } }: Runner,
@@ -133,7 +136,7 @@ async function resume(runs: readonly RunRecord[], runner: Runner): Promise<void>
   const before = addSeconds(clock.now(), -LOST_SECONDS);
   for (const { id } of runs.filter(({ finished }) => !finished)) {
     const isLost = ({ tick }: RunRecord) => !tick || tick.at < before;
-    await runRunbookPass(id, (stored) => goOn(stored, isLost, runner), runner);
+    await runRunbookPass(id, (stored) => decideToContinue(stored, isLost, runner), runner);
   }
 }
 
@@ -147,7 +150,7 @@ async function runRunbookPass(
   if (record) await runPass(work, record, record.tick?.id);
 }
 
-/** What the engine needs to know of a run. */
+/** Describes a run to the engine: how to load, run and store it, and how to schedule its next tick. */
 function defineOperation(id: RunId, runner: Runner): Work<RunRecord, RunPass, RunOutcome> {
   const { runs, news, ticks, clock, newId, metrics } = runner.ports;
   return {
@@ -161,8 +164,8 @@ function defineOperation(id: RunId, runner: Runner): Work<RunRecord, RunPass, Ru
       metrics.count(METRICS.pass);
       const { runbook, waiting, asked } = pass.record;
       const { by, dryRun, why: reason = "" } = (asked ?? {}) as Partial<Asked>;
-      const end = await runSteps([{ name: runbook }], pass, () => attempt(pass)).catch(
-        (error: unknown) => waitOut(error, pass),
+      const end = await runSteps([{ name: runbook }], pass, () => advanceRun(pass)).catch(
+        (error: unknown) => waitOutOutage(error, pass),
       );
       const about = { run: id, runbook, by, dryRun, at: pass.now };
       if (end.result.kind === "finish") {
@@ -192,7 +195,7 @@ function defineOperation(id: RunId, runner: Runner): Work<RunRecord, RunPass, Ru
   };
 }
 
-async function attempt(pass: RunPass) {
+async function advanceRun(pass: RunPass) {
   const { wrong } = pass.record;
   if (wrong) return finish("refused", wrong);
   const before = runProgress(pass.record)?.text;
@@ -204,14 +207,14 @@ async function attempt(pass: RunPass) {
 }
 
 /** A run ends when a system that it needs has been unavailable for this long. */
-const PATIENCE_SECONDS = 900;
-/** The same while a roll has to undo its cordon or its surge. */
-const UNDO_PATIENCE_SECONDS = 86_400;
+const OUTAGE_TIMEOUT_SECONDS = 900;
+/** The longer timeout that applies while a roll still has to undo its cordons or its added capacity. */
+const UNDO_OUTAGE_TIMEOUT_SECONDS = 86_400;
 const OUTAGE_RETRY_SECONDS = 20;
 /** An outage is a separate step, so that the time the run has already waited for its nodes does not count toward the limit. */
 const OUTAGE_STEP = "wait for a system";
 
-function waitOut(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
+function waitOutOutage(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
   if (!(error instanceof PortError)) throw error;
   const { waiting, cordon, surge } = pass.record;
   const since = waiting?.step === OUTAGE_STEP ? waiting.since : pass.now;
@@ -222,8 +225,9 @@ function waitOut(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
     surge?.maximum && `the maximum may still be above ${surge.maximum.from}`,
     surge?.protection && "instances may still be protected from scale-in",
   ].filter(Boolean);
-  const patience = leftovers.length > 0 ? UNDO_PATIENCE_SECONDS : PATIENCE_SECONDS;
-  const hasTimedOut = secondsBetween(since, pass.now) > patience;
+  const timeoutSeconds =
+    leftovers.length > 0 ? UNDO_OUTAGE_TIMEOUT_SECONDS : OUTAGE_TIMEOUT_SECONDS;
+  const hasTimedOut = secondsBetween(since, pass.now) > timeoutSeconds;
   // Retry quickly at first, since jobs may be waiting for the cordoned nodes.
   const isFresh = secondsBetween(since, pass.now) < OUTAGE_RETRY_SECONDS;
   const message = [error.message, ...leftovers].join("; ");
@@ -235,8 +239,8 @@ function waitOut(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
   };
 }
 
-function conclude(pass: RunPass, { result }: PassEnd<RunOutcome>, free: RunRecord): RunRecord {
-  if (result.kind === "again") return free;
+function conclude(pass: RunPass, { result }: PassEnd<RunOutcome>, released: RunRecord): RunRecord {
+  if (result.kind === "again") return released;
   const { outcome, why } = result;
-  return { ...free, finished: { outcome, why, at: pass.now } };
+  return { ...released, finished: { outcome, why, at: pass.now } };
 }

@@ -29,7 +29,8 @@ export async function openAuthority(options: AuthorityOptions): Promise<Authorit
   const Name = caParameter(deployment);
   const caKey = await readCaKey(kms, deployment);
   const stored = (await findParameter(systemsManager, Name)) ?? "";
-  // The role may sign with the stack's key only, so an alias that points elsewhere fails here and replaces nothing.
+  // The function's IAM role may sign only with the stack's key. If the alias points to another key, signing fails here, and the
+  // stored certificate is not overwritten.
   const ca = caOf(caKey, stored) ?? (await selfSign(caKey, options));
   if (stored.trim() !== `${ca}`.trim()) {
     const put = new PutParameterCommand({ Name, Value: `${ca}`, Type: "String", Overwrite: true });
@@ -96,7 +97,8 @@ async function sign(
   const signatureAlgorithm = new x509.AlgorithmIdentifier({ algorithm: OIDS.ecdsaWithSha256 });
   const tbsCertificate = new x509.TBSCertificate({
     version: x509.Version.v3,
-    // The first byte keeps the number positive and without a leading zero: Go refuses others.
+    // The first byte keeps the serial number positive and free of leading zeros. Go's X.509 parser rejects other serial
+    // numbers.
     serialNumber: Uint8Array.of(1, ...randomBytes(16)).buffer,
     signature: signatureAlgorithm,
     issuer: commonName(caName(deployment)),

@@ -34,9 +34,9 @@ export function createReceivers(
   connections: Connections,
 ): Receiver[] {
   return [
-    ...(topicArn ? [topic(topicArn, connections)] : []),
-    ...(slack ? [slackChannel(slack, connections)] : []),
-    ...(webhook ? [endpoint(webhook, connections)] : []),
+    ...(topicArn ? [snsReceiver(topicArn, connections)] : []),
+    ...(slack ? [slackReceiver(slack, connections)] : []),
+    ...(webhook ? [webhookReceiver(webhook, connections)] : []),
   ];
 }
 
@@ -45,7 +45,7 @@ const SUMMARY_SECONDS = 900;
 const MIN_UPDATE_INTERVAL_SECONDS = 60;
 
 /** Many subscribers get the subject as an email subject, so it must be one line of ASCII, under 100 characters. */
-function topic(topicArn: string, connections: Connections): Receiver {
+function snsReceiver(topicArn: string, connections: Connections): Receiver {
   const [, , , region = ""] = topicArn.split(":");
   return {
     name: "sns",
@@ -76,7 +76,7 @@ function textOf({ title, lines, meanwhile, command }: Message): string {
 }
 
 const SLACK = "https://slack.com/api/";
-const SlackAnswer = z.object({
+const SlackResponse = z.object({
   ok: z.boolean(),
   error: z.string().optional(),
   ts: z.string().optional(),
@@ -89,7 +89,7 @@ const NOT_EDITABLE = new Set([
   "channel_not_found",
 ]);
 
-function slackChannel(
+function slackReceiver(
   { tokenSecret, channel }: NonNullable<Notifications["slack"]>,
   connections: Connections,
 ): Receiver {
@@ -110,7 +110,7 @@ function slackChannel(
       },
       connections,
     );
-    const answer = SlackAnswer.safeParse(tryParseJson(body));
+    const answer = SlackResponse.safeParse(tryParseJson(body));
     return answer.data ?? { ok: false, error: "the response is not a Slack API response" };
   }
 
@@ -168,7 +168,7 @@ const Endpoint = z.object({
 });
 
 /** Any server that takes webhooks, signed as Standard Webhooks (standardwebhooks.com) describes it. */
-function endpoint(
+function webhookReceiver(
   { secret: id }: NonNullable<Notifications["webhook"]>,
   connections: Connections,
 ): Receiver {
@@ -210,7 +210,7 @@ interface Request {
 
 const MAX_RESPONSE_BYTES = 1_000_000;
 export const REQUEST_SECONDS = 5;
-const WAIT_SECONDS = 60;
+const DEFAULT_RETRY_AFTER_SECONDS = 60;
 
 /**
  * Sends a request. Redirects are not followed.
@@ -238,12 +238,16 @@ async function post(
     const answer = await transport.send(request, Math.ceil(seconds * 1_000));
     const { status } = answer;
     if (status >= 200 && status < 300) return answer;
-    const said = system === "webhook" ? "" : ` (${oneLine(answer.body, 200)})`;
-    const text = `${what}: ${origin} answered ${status}${said}`;
+    const responseExcerpt = system === "webhook" ? "" : ` (${oneLine(answer.body, 200)})`;
+    const text = `${what}: ${origin} answered ${status}${responseExcerpt}`;
     // SNS reports throttling with status 400.
-    const isTooMany = status === 429 || answer.body.includes("<Code>Throttl");
-    if (!isTooMany) throw new PortError(system, status < 500 ? "invalid" : "unavailable", text);
-    throw new RateLimitedError(system, text, Number(answer.headers["retry-after"]) || WAIT_SECONDS);
+    const isThrottled = status === 429 || answer.body.includes("<Code>Throttl");
+    if (!isThrottled) throw new PortError(system, status < 500 ? "invalid" : "unavailable", text);
+    throw new RateLimitedError(
+      system,
+      text,
+      Number(answer.headers["retry-after"]) || DEFAULT_RETRY_AFTER_SECONDS,
+    );
   } catch (cause) {
     if (!(cause instanceof TransportError || cause instanceof ResponseTooLargeError)) throw cause;
     throw new PortError(system, "unavailable", `${what}: ${cause.message}`, { cause });

@@ -23,7 +23,7 @@ import type { Answer, Consumers, RotationPorts, Value } from "../ports.ts";
 import type { MachineParameters } from "./mirrors.ts";
 
 /** The clients through which consumers are reached. */
-interface Through {
+interface ConsumerClients {
   readonly reloads: Reloads;
   /** Undefined when no rotation names agents. */
   readonly agentTokens: AgentTokens | undefined;
@@ -34,8 +34,8 @@ interface Through {
 }
 
 /** The consumers that a rotation's settings name. Wrappings come first: machines open them when they reload. */
-export function createConsumersOf(through: Through): RotationPorts["consumersOf"] {
-  const { reloads, agentTokens, wrappingsOf } = through;
+export function createConsumersOf(clients: ConsumerClients): RotationPorts["consumersOf"] {
+  const { reloads, agentTokens, wrappingsOf } = clients;
   return (rotation) => {
     const { name, reload } = rotation;
     const agents = "agents" in rotation ? rotation.agents : undefined;
@@ -45,8 +45,8 @@ export function createConsumersOf(through: Through): RotationPorts["consumersOf"
     if (wrapped && !wrappings) throw new Error(`${name}: wrapped: there is no Vault`);
     const mount = "mount" in rotation ? rotation.mount : "";
     return [
-      ...(wrapped && wrappings ? [wrappingConsumers(wrapped, mount, wrappings, through)] : []),
-      ...(reload ? [reloaded(reload, reloads)] : []),
+      ...(wrapped && wrappings ? [wrappingConsumers(wrapped, mount, wrappings, clients)] : []),
+      ...(reload ? [reloadConsumers(reload, reloads)] : []),
       ...(agents && agentTokens ? [agentTokenConsumers(agents, agentTokens, reloads)] : []),
     ];
   };
@@ -56,11 +56,11 @@ export function createConsumersOf(through: Through): RotationPorts["consumersOf"
 const UNKNOWN = "Systems Manager does not know the machine";
 const UNDELIVERED = "its SSM agent has not fetched the command";
 
-function reloaded(
+function reloadConsumers(
   { groups, units, action }: NonNullable<PublishedRotation["reload"]>,
   reloads: Reloads,
 ): Consumers {
-  const order = async (id: NodeId): Promise<Answer> => {
+  const sendReload = async (id: NodeId): Promise<Answer> => {
     const commandId = await reloads.reload(id, units, action);
     return commandId ? { commandId } : { output: UNKNOWN };
   };
@@ -69,10 +69,10 @@ function reloaded(
     what: `${units.join(", ")} ${action}`,
     members: (which) => reloads.members(groups, which),
     pace: action === "restart" ? "one-by-one" : "one-first",
-    tell: order,
+    tell: sendReload,
     async look(id, before): Promise<Answer> {
       const { commandId } = before;
-      if (!commandId) return order(id);
+      if (!commandId) return sendReload(id);
       const found = await reloads.result(id, commandId);
       if (!found || found.status === "pending") return before;
       // The command never ran, perhaps because the SSM agent was restarting. Without a command id, it is sent again.
@@ -102,15 +102,15 @@ const UNOPENED = "the machine has not unwrapped its secret id";
 
 /**
  * Consumers that each get the secret id in a response wrapping of their own. An opened wrapping means that the machine has the
- * secret id, or that somebody else opened it first. In that case the machine fails to unwrap, and reports the failure when its
- * agents reload.
- * @param mount of the AppRole auth method that the secret id is for.
+ * secret id, or that somebody else opened it first. In the second case the machine fails to unwrap, and reports the failure
+ * when its agents reload.
+ * @param mount the mount path of the AppRole auth method that the secret id is for.
  */
 function wrappingConsumers(
   { groups, path, ttlSeconds }: Wrapped,
   mount: string,
   wrappings: Wrappings,
-  { parameters, reloads, clock }: Through,
+  { parameters, reloads, clock }: ConsumerClients,
 ): Consumers {
   return {
     name: "wrapped",
@@ -148,7 +148,7 @@ interface ReloadsOptions {
 }
 
 /** SendCommand's limit on instance ids. */
-const MACHINES_A_CALL = 50;
+const MAX_INSTANCES_PER_CALL = 50;
 
 /**
  * Reloads agents on the instances of Auto Scaling groups through Systems Manager, so that they re-read a secret. One command
@@ -159,9 +159,12 @@ export function createReloads(
   { deployment, batchScheduler }: ReloadsOptions,
 ) {
   /** @returns the command id for each machine that Systems Manager knows. */
-  async function send(ids: readonly NodeId[], order: string): Promise<Map<NodeId, string>> {
+  async function send(
+    ids: readonly NodeId[],
+    actionAndUnits: string,
+  ): Promise<Map<NodeId, string>> {
     if (ids.length === 0) return new Map();
-    const [action = "", ...units] = order.split(" ");
+    const [action = "", ...units] = actionAndUnits.split(" ");
     const commandId = await sendCommand(ssm, {
       DocumentName: reloadDocument(deployment),
       InstanceIds: [...ids],
@@ -172,25 +175,28 @@ export function createReloads(
     // A single unknown instance makes SendCommand reject the whole batch, so bisect to find it.
     if (ids.length === 1) return new Map();
     const half = Math.ceil(ids.length / 2);
-    const first = await send(ids.slice(0, half), order);
-    return new Map([...first, ...(await send(ids.slice(half), order))]);
+    const first = await send(ids.slice(0, half), actionAndUnits);
+    return new Map([...first, ...(await send(ids.slice(half), actionAndUnits))]);
   }
 
-  const tellBy = async (asked: readonly { id: NodeId; order: string }[]) => {
+  const sendBatch = async (requests: readonly { id: NodeId; actionAndUnits: string }[]) => {
     const sent = new Map<string, Map<NodeId, string>>();
-    for (const [order, each] of Map.groupBy(asked, ({ order }) => order)) {
+    for (const [actionAndUnits, each] of Map.groupBy(
+      requests,
+      ({ actionAndUnits }) => actionAndUnits,
+    )) {
       const ids = each.map(({ id }) => id).filter((id) => InstanceId.safeParse(id).success);
-      sent.set(order, await send([...new Set(ids)], order));
+      sent.set(actionAndUnits, await send([...new Set(ids)], actionAndUnits));
     }
-    return asked.map(({ id, order }) => sent.get(order)?.get(id));
+    return requests.map(({ id, actionAndUnits }) => sent.get(actionAndUnits)?.get(id));
   };
-  const tell = inBatches(MACHINES_A_CALL, tellBy, batchScheduler);
+  const sendBatched = inBatches(MAX_INSTANCES_PER_CALL, sendBatch, batchScheduler);
 
   const readAll = (commandIds: readonly string[]) => {
     const found = new Map([...new Set(commandIds)].map((id) => [id, readStatuses(ssm, id)]));
     return Promise.all(commandIds.map((id) => found.get(id)));
   };
-  const statusesOf = inBatches(MACHINES_A_CALL, readAll, batchScheduler);
+  const statusesOf = inBatches(MAX_INSTANCES_PER_CALL, readAll, batchScheduler);
 
   return {
     /** The groups' instances in any lifecycle state except terminated. */
@@ -198,7 +204,7 @@ export function createReloads(
       groupMembers(autoScaling, groups, which),
     /** @returns the id of the command; undefined when Systems Manager does not know the machine. */
     reload: (id: NodeId, units: readonly string[], action: "reload" | "restart") =>
-      tell({ id, order: [action, ...units].join(" ") }),
+      sendBatched({ id, actionAndUnits: [action, ...units].join(" ") }),
     /** The status of a command on a machine; undefined while Systems Manager does not list the invocation. */
     async result(id: NodeId, commandId: string): Promise<CommandResult | undefined> {
       const status = (await statusesOf(commandId))?.get(id);
@@ -223,7 +229,7 @@ async function readStatuses(client: SSMClient, CommandId: string): Promise<Statu
 /** A rotation's record holds this output for every machine, and a DynamoDB item is limited to 400 KB. */
 const OUTPUT_CHARACTERS = 200;
 /** Matches the lines that infra/restart-agents/tell-agents.sh itself prints, as opposed to output of systemd or a unit. */
-const OWN_LINE = /^(?:== (?<unit>[\w@.:-]+ is [a-z-]+)|(?<end>systemctl ended with \d+))$/;
+const SCRIPT_LINE = /^(?:== (?<unit>[\w@.:-]+ is [a-z-]+)|(?<end>systemctl ended with \d+))$/;
 
 /**
  * Summarizes the state of the units after a command, such as `systemctl ended with 1; nomad is failed; command 1234`. All other
@@ -234,13 +240,15 @@ async function readOutput(client: SSMClient, id: NodeId, CommandId: string): Pro
   const { StandardOutputContent = "" } = await sdkCall("ssm", "ssm:GetCommandInvocation", () =>
     client.send(command),
   );
-  const own = StandardOutputContent.split("\n").map((line) => OWN_LINE.exec(line.trim())?.groups);
-  const states = own.flatMap((groups) => groups?.unit ?? groups?.end ?? []).join("; ");
+  const matches = StandardOutputContent.split("\n").map(
+    (line) => SCRIPT_LINE.exec(line.trim())?.groups,
+  );
+  const states = matches.flatMap((groups) => groups?.unit ?? groups?.end ?? []).join("; ");
   return [states.slice(0, OUTPUT_CHARACTERS), `command ${CommandId}`].filter(Boolean).join("; ");
 }
 
 /** In every other lifecycle state (launching, terminating, standby) an instance is running and holds the secret it has read. */
-const ENDED = /Terminated$/;
+const TERMINATED = /Terminated$/;
 
 /**
  * The groups' current instances, except terminated ones.
@@ -261,7 +269,7 @@ async function groupMembers(
   const { launching = [], booted = [] } = Object.groupBy(
     groups
       .flatMap(({ Instances = [] }) => Instances)
-      .filter(({ LifecycleState = "" }) => !ENDED.test(LifecycleState)),
+      .filter(({ LifecycleState = "" }) => !TERMINATED.test(LifecycleState)),
     ({ LifecycleState = "" }) => (LifecycleState.includes("Pending") ? "launching" : "booted"),
   );
   return [...(which ? [] : launching), ...booted].map((each) => InstanceId.parse(each.InstanceId));

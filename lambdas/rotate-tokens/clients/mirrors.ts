@@ -60,7 +60,7 @@ export function createMirrors(
     const command = new GetParameterCommand({ Name, WithDecryption: true });
     const answer = await client.send(command).catch((cause: unknown) => {
       if (cause instanceof Error && cause.name === "ParameterNotFound") return undefined;
-      throw namingParameter(Name, toPortError(SYSTEM, "ssm:GetParameter", cause));
+      throw withParameterName(Name, toPortError(SYSTEM, "ssm:GetParameter", cause));
     });
     const { Parameter } = answer ?? {};
     if (!Parameter || Parameter.Type === "SecureString") return Parameter?.Value;
@@ -83,7 +83,7 @@ export function createMirrors(
         return { ...(KeyId && { KeyId }), ...(Tier === "Advanced" && { Tier }) };
       }
     } catch (cause) {
-      throw namingParameter(name, toPortError(SYSTEM, "ssm:DescribeParameters", cause));
+      throw withParameterName(name, toPortError(SYSTEM, "ssm:DescribeParameters", cause));
     }
     const text = `parameter ${name} was just read, but DescribeParameters does not list it`;
     throw new PortError(SYSTEM, "unavailable", text);
@@ -106,7 +106,7 @@ export function createMirrors(
         ...(text.length > STANDARD_CHARACTERS && { Tier: "Advanced" }),
       });
       await client.send(command).catch((cause: unknown) => {
-        throw namingParameter(parameter, toRedactedPortError(SYSTEM, "ssm:PutParameter", cause));
+        throw withParameterName(parameter, toRedactedPortError(SYSTEM, "ssm:PutParameter", cause));
       });
     },
   };
@@ -128,7 +128,7 @@ interface MachineParametersOptions {
  */
 export function createMachineParameters(
   client: SSMClient,
-  { kmsKeyId, ...of }: MachineParametersOptions,
+  { kmsKeyId, ...accountAndRegion }: MachineParametersOptions,
 ) {
   return {
     /** Creates or replaces the parameter `<path>/<instance id>`. */
@@ -141,9 +141,11 @@ export function createMachineParameters(
         // The account's default may be the advanced tier, whose data keys need another permission.
         Tier: "Standard",
         ...(kmsKeyId && { KeyId: kmsKeyId }),
-        Tags: [{ Key: INSTANCE_TAG_KEY, Value: instanceArn(of, InstanceId.parse(id)) }],
+        Tags: [
+          { Key: INSTANCE_TAG_KEY, Value: instanceArn(accountAndRegion, InstanceId.parse(id)) },
+        ],
       }).catch((cause: unknown) => {
-        throw cause instanceof PortError ? namingParameter(Name, cause) : cause;
+        throw cause instanceof PortError ? withParameterName(Name, cause) : cause;
       });
     },
     /** Deletes the machine's parameter. A missing parameter is not an error. */
@@ -152,14 +154,14 @@ export function createMachineParameters(
       const command = new DeleteParameterCommand({ Name });
       await client.send(command).catch((cause: unknown) => {
         if (cause instanceof Error && cause.name === "ParameterNotFound") return;
-        throw namingParameter(Name, toPortError(SYSTEM, "ssm:DeleteParameter", cause));
+        throw withParameterName(Name, toPortError(SYSTEM, "ssm:DeleteParameter", cause));
       });
     },
   };
 }
 
 /** Prefixes the error's message with the parameter's name. */
-function namingParameter(name: string, error: PortError): PortError {
+function withParameterName(name: string, error: PortError): PortError {
   const { system, kind, message, cause } = error;
   return new PortError(system, kind, `parameter ${name}: ${message}`, { cause });
 }
@@ -178,8 +180,8 @@ export type VariableMirrors = ReturnType<typeof createVariableMirrors>;
 export function createVariableMirrors({ http }: Pick<AclSession, "http">) {
   return {
     /** Replaces the variable's items with the value's fields, unless they are equal already. */
-    async put({ path: place, namespace }: NomadVariable, value: Value): Promise<void> {
-      const path = VARIABLE_PATH + place;
+    async put({ path: variablePath, namespace }: NomadVariable, value: Value): Promise<void> {
+      const path = VARIABLE_PATH + variablePath;
       const found = await http.read({ method: "GET", path, query: { namespace } }, Variable);
       if (isDeepStrictEqual(found?.value.Items, { ...value })) return;
       // A check-and-set index of 0 requires that the variable does not exist yet.

@@ -16,8 +16,8 @@ const CURRENT = "AWSCURRENT";
 const PENDING = "AWSPENDING";
 
 /** Id and label of the empty placeholder version. The fixed id makes its creation idempotent. */
-const NOTHING = "d0000000-0000-4000-8000-000000000000";
-const NOTHING_LABEL = "DROVERNOTHING";
+const PLACEHOLDER_VERSION = "d0000000-0000-4000-8000-000000000000";
+const PLACEHOLDER_LABEL = "DROVERNOTHING";
 
 /**
  * The versions of secrets in Secrets Manager. No error ever contains a value.
@@ -56,7 +56,7 @@ export function createSecretVersions(client: SecretsManagerClient): SecretVersio
         (cause: unknown) => {
           // When Secrets Manager starts a rotation, it makes a version without a value.
           if (isNamed(cause, "ResourceNotFoundException")) return undefined;
-          throw explain(secret, "secretsmanager:GetSecretValue", cause);
+          throw toSecretError(secret, "secretsmanager:GetSecretValue", cause);
         },
       );
       return text === undefined ? undefined : readValue(text, secret);
@@ -64,15 +64,15 @@ export function createSecretVersions(client: SecretsManagerClient): SecretVersio
     async putNothing(secret) {
       const command = new PutSecretValueCommand({
         SecretId: secret,
-        ClientRequestToken: NOTHING,
+        ClientRequestToken: PLACEHOLDER_VERSION,
         SecretString: writeValue({}),
-        VersionStages: [NOTHING_LABEL],
+        VersionStages: [PLACEHOLDER_LABEL],
       });
       await call(secret, "secretsmanager:PutSecretValue", () => client.send(command));
       // The first version becomes current automatically, unless a pending version exists. The move names no version to take the
       // label from, so it fails if another version has become current meanwhile.
       const { current } = await versions(secret);
-      if (!current) await moveLabel(secret, CURRENT, { to: NOTHING });
+      if (!current) await moveLabel(secret, CURRENT, { to: PLACEHOLDER_VERSION });
     },
     async putPending(secret, version, value) {
       const command = new PutSecretValueCommand({
@@ -97,11 +97,11 @@ export function createSecretVersions(client: SecretsManagerClient): SecretVersio
 
 async function call<T>(secret: string, action: string, send: () => Promise<T>): Promise<T> {
   return send().catch((cause: unknown) => {
-    throw explain(secret, action, cause);
+    throw toSecretError(secret, action, cause);
   });
 }
 
-function explain(secret: string, action: string, cause: unknown): PortError {
+function toSecretError(secret: string, action: string, cause: unknown): PortError {
   if (!isNamed(cause, "ResourceExistsException")) return secretError(secret, action, cause);
   const text = `${action}: the new version of secret ${secret} already exists with another value`;
   return new PortError(SYSTEM, "invalid", text, { cause });

@@ -39,7 +39,7 @@ export function createNomadSession({ region, ...options }: NomadOptions): AclSes
 
 function openSession(
   api: Api,
-  forOthers: Api,
+  foreignTokenApi: Api,
   options: ApiClientOptions,
   query: Readonly<Record<string, string>>,
 ): AclSession {
@@ -49,7 +49,7 @@ function openSession(
     http,
     forKeyring: openApi(api, { ...options, ...KEYRING_CALLS, transport }, { query }).http,
     as: (token) =>
-      openApi(forOthers, { ...others, transport, token: async () => token }, { query }).http,
+      openApi(foreignTokenApi, { ...others, transport, token: async () => token }, { query }).http,
     close,
   };
 }
@@ -60,7 +60,7 @@ function openSession(
  * @returns a failed test if `act` has found a problem, or the server has refused the call.
  * @throws {PortError} `unavailable` or `throttled`: whether the credential works is unknown then.
  */
-export async function tryOut(act: () => Promise<string | undefined>): Promise<TestResult> {
+export async function testCredential(act: () => Promise<string | undefined>): Promise<TestResult> {
   try {
     const why = await act();
     return why === undefined ? { works: true } : { works: false, why };

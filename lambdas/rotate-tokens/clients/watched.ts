@@ -39,7 +39,7 @@ export function createWatched(
   { servers, clock, text }: WatchAccess,
 ): Watched {
   const { kind, secret, fields } = credential;
-  const lifetime = lifetimeIn(credential, servers, clock);
+  const lifetime = createLifetimeReader(credential, servers, clock);
   const rotate = kind === "jwt" ? "" : ", or have it rotated: add it to rotate.of";
   return {
     name: fields[0],
@@ -51,7 +51,10 @@ export function createWatched(
   };
 }
 
-/** The last third of a CA's lifetime can be years. With this cap, the warning comes at most 90 days before expiry. */
+/**
+ * Drover warns in the last third of a credential's lifetime, which for a CA can be years. With this cap on the lifetime, the
+ * warning comes at most 90 days before expiry.
+ */
 const MAX_CA_LIFE_SECONDS = 3 * 90 * 86_400;
 
 export function watchCa({ pem, fields }: TrustedCa): Watched {
@@ -78,8 +81,8 @@ export interface WatchServers {
   vault(rotation?: RotationName): Promise<Pick<VaultSession, "as">>;
 }
 
-/** Returns a function that reads how long a credential lives, given the text of its secret: see `Watched.look`. */
-function lifetimeIn(
+/** Returns a function that reads a credential's lifetime, given the text of its secret: see `Watched.look`. */
+function createLifetimeReader(
   credential: WatchedCredential,
   servers: WatchServers,
   clock: Clock,
@@ -103,17 +106,17 @@ function lifetimeIn(
       );
     }
     case "jwt":
-      return async (text) => jwtLifetime(tokenIn(text, secret)) ?? unreadable(secret, "a JWT");
+      return async (text) => jwtLifetime(tokenIn(text, secret)) ?? throwUnreadable(secret, "a JWT");
     case "client-certificate":
       return async (text) => {
         const first = firstToExpire(clientCertificateIn(text, secret).certificate);
         if (first) return certificateStatus(first);
-        return unreadable(secret, "a certificate in PEM in its field certificate");
+        return throwUnreadable(secret, "a certificate in PEM in its field certificate");
       };
   }
 }
 
-function unreadable(secret: string, want: string): never {
+function throwUnreadable(secret: string, want: string): never {
   throw new PortError("secrets-manager", "invalid", `secret ${secret} must hold ${want}`);
 }
 
@@ -143,29 +146,29 @@ function jwtLifetime(jwt: string): Lifetime | undefined {
   return { ...(createdAt && { createdAt }), ...(exp && { expiresAt: exp }) };
 }
 
-const DEAD_SECONDS = 3_600;
+const INVALID_LOGIN_BACKOFF_SECONDS = 3_600;
 
 /**
  * Retries an invalid secret id only once an hour: after five refused logins, Vault locks the AppRole role for everybody.
- * @param ask is given the text of the secret.
+ * @param readLifetime is given the text of the secret.
  */
 function withInvalidLoginBackoff(
   clock: Clock,
-  ask: (text: string) => Promise<Lifetime | undefined>,
+  readLifetime: (text: string) => Promise<Lifetime | undefined>,
 ): (text: string) => Promise<Lifetime | undefined> {
-  let dead: { readonly text: string; readonly until: number } | undefined;
+  let backoff: { readonly text: string; readonly until: number } | undefined;
   return async (text) => {
     const now = clock.now().getTime();
-    if (dead?.text === text && now < dead.until) return undefined;
-    const found = await ask(text);
-    dead = found ? undefined : { text, until: now + DEAD_SECONDS * 1_000 };
+    if (backoff?.text === text && now < backoff.until) return undefined;
+    const found = await readLifetime(text);
+    backoff = found ? undefined : { text, until: now + INVALID_LOGIN_BACKOFF_SECONDS * 1_000 };
     return found;
   };
 }
 
 /**
  * Logs in with a secret id and looks it up, which the role's policy has to allow. The login's token is revoked afterwards.
- * @param mount of the AppRole auth method.
+ * @param mount the mount path of the AppRole auth method.
  * @returns undefined when Vault refuses the login: the secret id is no longer valid.
  * @throws {PortError} of system `vault` when Vault is unreachable, or denies the lookup or the revocation.
  */

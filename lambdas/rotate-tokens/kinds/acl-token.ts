@@ -5,7 +5,7 @@ import type { HttpResponse } from "../../../core/clients/http/transport.ts";
 import type { Rotation } from "../../../core/contracts/config/rotation.ts";
 import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
-import { type AclSession, tryOut } from "../clients/sessions.ts";
+import { type AclSession, testCredential } from "../clients/sessions.ts";
 import {
   type CredentialStatus,
   credentialStatus,
@@ -50,16 +50,17 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
   const labelFor = (attempt: AttemptId | "") => `drover ${deployment} ${rotation.name} ${attempt}`;
 
   /**
-   * Saves the grants of the token in the secret. A writer of the secret could have stored somebody else's token there. So new
-   * grants are accepted only from the first value, and from the rotation's own tokens.
+   * Saves the grants of the token that the secret holds. Anybody who may write the secret could have stored a more privileged
+   * token there. So new grants are accepted only from the secret's first value, and from tokens that this rotation already
+   * knows.
    * @throws {PortError} `invalid` if the token has grants that no operator has approved.
    */
-  async function adopt(token: Token): Promise<Grants> {
+  async function saveApprovedGrants(token: Token): Promise<Grants> {
     const grants = grantsOf(token);
     const { grants: approved = grants, accessors = [] } = (await saved.read()) ?? {};
     const isKnown = accessors.includes(token.AccessorID);
     if (areSame(grants, approved)) {
-      if (!isKnown) await saved.save({ grants, accessors: latest(token, accessors) });
+      if (!isKnown) await saved.save({ grants, accessors: latestAccessors(token, accessors) });
     } else if (isKnown) {
       // Forget the previous token: it still has the former grants, and must not bring them back.
       await saved.save({ grants, accessors: [token.AccessorID] });
@@ -82,7 +83,7 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
       old: Token | undefined,
       create: (grants: Grants) => Promise<Token>,
     ): Promise<Token> {
-      const grants = old ? await adopt(old) : (await saved.read())?.grants;
+      const grants = old ? await saveApprovedGrants(old) : (await saved.read())?.grants;
       if (!grants) {
         const text = `${title} does not know the token that the secret holds, and its grants were not saved`;
         throw new PortError(system, "invalid", `${text}: store a valid token in the secret`);
@@ -90,7 +91,7 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
       const made = await create(grants);
       await saved.save({
         grants: grantsOf(made),
-        accessors: latest(made, old ? [old.AccessorID] : []),
+        accessors: latestAccessors(made, old ? [old.AccessorID] : []),
       });
       return made;
     },
@@ -98,10 +99,11 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
     kind: {
       isRenewed: false,
 
-      // Takes the value, since whoever can write the table could name any accessor there.
+      // Identifies the token by its value and not by the record's accessor: whoever can write the table could store any
+      // accessor.
       async saveGrants(value) {
         const found = await readOwn(value);
-        if (found) await adopt(found);
+        if (found) await saveApprovedGrants(found);
       },
 
       async madeFor(attempt) {
@@ -119,7 +121,7 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
 
       async test(value) {
         const token = tokenOf(value, system);
-        return tryOut(async () => {
+        return testCredential(async () => {
           const own = await readOwn(value);
           if (!own) return `GET ${TOKEN_PATH}/self: ${title} does not know the token`;
           const short = describeShortLifetime(rotation, aclTokenStatus(own).lifeSeconds);
@@ -141,7 +143,7 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
 }
 
 /** The accessors to remember: this token's and the previous token's, to which a rollback returns. */
-function latest({ AccessorID }: AclToken, earlier: readonly string[]): string[] {
+function latestAccessors({ AccessorID }: AclToken, earlier: readonly string[]): string[] {
   return [AccessorID, ...earlier.slice(0, 1)];
 }
 

@@ -17,7 +17,7 @@ import { tokenOf } from "./acl-token.ts";
 
 /** A rotation's record holds this output for every machine, and a DynamoDB item is limited to 400 KB. */
 const OUTPUT_CHARACTERS = 200;
-const WAY: Pick<Api, "addressSetting"> = { addressSetting: "agents.port" };
+const ADDRESS_SETTING: Pick<Api, "addressSetting"> = { addressSetting: "agents.port" };
 
 export interface AgentTokensOptions {
   /** The connection options for Consul's servers, with a token that has `agent:write`. */
@@ -92,11 +92,15 @@ function openAgent(
     retry: { retries: 0 },
   };
   const { http, transport, close } = openApi(
-    { ...CONSUL, ...WAY },
+    { ...CONSUL, ...ADDRESS_SETTING },
     { ...common, ...(refreshToken && { refreshToken }) },
   );
   const asNew = { ...common, transport, token: async () => token };
-  return { http, asNew: openApi({ ...CONSUL_WITH_FOREIGN_TOKEN, ...WAY }, asNew).http, close };
+  return {
+    http,
+    asNew: openApi({ ...CONSUL_WITH_FOREIGN_TOKEN, ...ADDRESS_SETTING }, asNew).http,
+    close,
+  };
 }
 
 /** Looks up an instance's private IP address; undefined for an id that is not an instance's, or if it has no address. */

@@ -43,7 +43,7 @@ export function consulTokenKind({ session, rotation, deployment }: ConsulTokenOp
       const { accessor = "" } = chosen;
       const old = await readOwnToken(session, before);
       if (old && !rotation.catalogOnly)
-        await refuseIfItRegisters(session.as(tokenOf(before, "consul")));
+        await refuseIfTokenWritesServices(session.as(tokenOf(before, "consul")));
       const made = await createAfter(old, async (grants) => {
         const refusal = await createToken(http, {
           AccessorID: accessor,
@@ -80,7 +80,7 @@ const Verdicts = z.array(z.object({ Segment: z.string(), Allow: z.boolean() }));
  * @param asOld calls with the token that is to be replaced.
  * @throws {PortError} `invalid` if that token may write a registered service.
  */
-async function refuseIfItRegisters(asOld: ApiHttp): Promise<void> {
+async function refuseIfTokenWritesServices(asOld: ApiHttp): Promise<void> {
   const found = await asOld.read({ method: "GET", path: "/v1/catalog/services" }, Services);
   for (const names of chunksOf(Object.keys(found?.value ?? {}), MAX_CHECKS_PER_REQUEST)) {
     const body = names.map((Segment) => ({ Resource: "service", Access: "write", Segment }));
@@ -134,11 +134,17 @@ function grantsOf(token: TokenReading): Grants {
     Roles: ids(Roles),
     ...(ServiceIdentities?.length && { ServiceIdentities }),
     ...(NodeIdentities?.length && { NodeIdentities }),
-    ...(TemplatedPolicies?.length && { TemplatedPolicies: TemplatedPolicies.map(asAsked) }),
+    ...(TemplatedPolicies?.length && {
+      TemplatedPolicies: TemplatedPolicies.map(withoutServerFields),
+    }),
   };
 }
 
 /** A templated policy without the fields that Consul has added. */
-function asAsked({ TemplateName, TemplateVariables, Datacenters }: Record<string, unknown>) {
+function withoutServerFields({
+  TemplateName,
+  TemplateVariables,
+  Datacenters,
+}: Record<string, unknown>) {
   return { TemplateName, TemplateVariables, Datacenters };
 }

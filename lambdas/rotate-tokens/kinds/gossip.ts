@@ -11,12 +11,14 @@ export function gossipKind(keyring: Keyring, clock: Clock): Kind {
   const { system } = keyring;
 
   async function lookUp(accessor: string): Promise<CredentialStatus | undefined> {
-    return keyBy(accessor, await keyring.pools()) === undefined ? undefined : { accessor };
+    return findKeyByFingerprint(accessor, await keyring.pools()) === undefined
+      ? undefined
+      : { accessor };
   }
 
   /** Installs a key on all members. @returns a message about the members that still lack it. */
-  async function introduce(key: string): Promise<string | undefined> {
-    const lack = async () => lackOf(key, await keyring.pools());
+  async function installKey(key: string): Promise<string | undefined> {
+    const lack = async () => describeMissingKey(key, await keyring.pools());
     if (!(await catchPartialFailure(lack()))) return undefined;
     return catchPartialFailure(keyring.change("install", key).then(lack));
   }
@@ -45,26 +47,26 @@ export function gossipKind(keyring: Keyring, clock: Clock): Kind {
     lookUp,
 
     async test(value) {
-      const why = lackOf(keyOf(value, system), await keyring.pools());
+      const why = describeMissingKey(keyOf(value, system), await keyring.pools());
       return why === undefined ? { works: true } : { works: false, why };
     },
 
-    introduce: (value) => introduce(keyOf(value, system)),
+    introduce: (value) => installKey(keyOf(value, system)),
 
     async use(value) {
       const key = keyOf(value, system);
       // Members that have joined since the test only have the old key.
-      const lack = await introduce(key);
+      const lack = await installKey(key);
       if (lack) return lack;
       const used = keyring.change("use", key).then(() => keyring.pools());
-      return catchPartialFailure(used.then((pools) => notPrimary(key, pools)));
+      return catchPartialFailure(used.then((pools) => describeOtherPrimaries(key, pools)));
     },
 
     async revoke(accessor) {
       const pools = await keyring.pools();
-      const key = keyBy(accessor, pools);
+      const key = findKeyByFingerprint(accessor, pools);
       if (key === undefined) return;
-      const users = stillPrimary(key, pools);
+      const users = describeKeyUsers(key, pools);
       if (users) {
         throw new PortError(system, "invalid", `key ${accessor} is not removed: ${users}`);
       }
@@ -73,7 +75,7 @@ export function gossipKind(keyring: Keyring, clock: Clock): Kind {
   };
 }
 
-function keyBy(accessor: string, pools: readonly Pool[]): string | undefined {
+function findKeyByFingerprint(accessor: string, pools: readonly Pool[]): string | undefined {
   return pools
     .flatMap(({ keys }) => [...keys.keys()])
     .find((key) => fingerprintOf(key) === accessor);
@@ -128,35 +130,37 @@ export const KEYRING_CALLS = {
   retry: { retries: 0, totalMilliseconds: 8_000 },
 } as const satisfies Partial<ApiClientOptions>;
 
-/** Serf's words when some of the members have not answered, or have refused. */
-const NOT_ALL = /\d+\/\d+ nodes reported/;
+/** Serf's error text when some of the members have not answered, or have refused. */
+const PARTIAL_FAILURE = /\d+\/\d+ nodes reported/;
 
 /** Returns Serf's partial failure as a reason to wait, instead of throwing it. */
 async function catchPartialFailure(
-  asking: Promise<string | undefined>,
+  request: Promise<string | undefined>,
 ): Promise<string | undefined> {
-  return asking.catch((error: unknown) => {
-    const isTrouble =
-      error instanceof PortError && error.kind === "unavailable" && NOT_ALL.test(error.message);
-    if (isTrouble) return error.message;
+  return request.catch((error: unknown) => {
+    const isPartialFailure =
+      error instanceof PortError &&
+      error.kind === "unavailable" &&
+      PARTIAL_FAILURE.test(error.message);
+    if (isPartialFailure) return error.message;
     throw error;
   });
 }
 
 /** A message about the members that lack the key; undefined when all have it. */
-function lackOf(key: string, pools: readonly Pool[]): string | undefined {
+function describeMissingKey(key: string, pools: readonly Pool[]): string | undefined {
   return describe(pools, "lack the key", ({ members, keys }) => members - (keys.get(key) ?? 0));
 }
 
 /** A message about the members whose primary is another key. Pools that don't report primaries are skipped. */
-function notPrimary(key: string, pools: readonly Pool[]): string | undefined {
+function describeOtherPrimaries(key: string, pools: readonly Pool[]): string | undefined {
   return describe(pools, "do not encrypt with the key", ({ members, primaries }) =>
     primaries ? members - (primaries.get(key) ?? 0) : 0,
   );
 }
 
 /** A message about the members whose primary is this key. Pools that don't report primaries are skipped. */
-function stillPrimary(key: string, pools: readonly Pool[]): string | undefined {
+function describeKeyUsers(key: string, pools: readonly Pool[]): string | undefined {
   return describe(pools, "encrypt with the key", ({ primaries }) => primaries?.get(key) ?? 0);
 }
 

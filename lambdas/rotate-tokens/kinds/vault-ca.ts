@@ -41,7 +41,7 @@ const Default = z.object({
 });
 
 /** The accessor prefix of a key without an issuer. A crash while creating an intermediate CA can leave such a key. */
-const KEY = "key/";
+const KEY_PREFIX = "key/";
 
 /**
  * The default issuer of a PKI secrets engine. Its accessor is the issuer's id. The private key never leaves the engine: the
@@ -59,11 +59,14 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
     (await readIssuers(http, mount)).filter((each) => isTrusted(each, clock.now()));
 
   async function issuerIn(value: Value): Promise<Issuer | undefined> {
-    const own = firstCa(value);
-    return (await trusted()).find(({ certificate }) => isSame(certificate, own));
+    const first = firstCa(value);
+    return (await trusted()).find(({ certificate }) => isSame(certificate, first));
   }
 
-  /** A restore can lose the secret's first CA. The default issuer is then an earlier CA of the same bundle. */
+  /**
+   * Whether the default issuer is the secret's first CA. If a restore of Vault has lost that CA, an older CA of the secret's
+   * bundle is accepted too.
+   */
   async function isExpectedIssuer({ certificate }: Issuer, value: Value): Promise<boolean> {
     if (isSame(certificate, firstCa(value))) return true;
     return includes(readField("ca", value.ca), certificate) && !(await issuerIn(value));
@@ -84,7 +87,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
     const used = new Set((await readIssuers(http, mount)).map(({ keyId }) => keyId));
     return Object.entries(keys)
       .filter(([id, { key_name }]) => key_name.startsWith(prefix) && !used.has(id))
-      .map(([id]) => `${KEY}${id}`);
+      .map(([id]) => `${KEY_PREFIX}${id}`);
   }
 
   return {
@@ -126,7 +129,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
     },
 
     async lookUp(accessor) {
-      if (accessor.startsWith(KEY)) {
+      if (accessor.startsWith(KEY_PREFIX)) {
         return (await keysWithoutIssuer("")).includes(accessor) ? { accessor } : undefined;
       }
       const found = await readIssuer(http, mount, accessor);
@@ -144,7 +147,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
     },
 
     async revoke(accessor) {
-      if (accessor.startsWith(KEY)) {
+      if (accessor.startsWith(KEY_PREFIX)) {
         await http.send({ method: "DELETE", path: `/v1/${mount}/${accessor}`, repeatable: true });
         return;
       }
@@ -226,8 +229,10 @@ function lifetimeDefect(issuer: Issuer, { everySeconds }: CaRotation): string | 
   if (lifeSeconds < MIN_CA_PERIODS * everySeconds) {
     return `the CA is valid for ${lifeSeconds} s, less than ${MIN_CA_PERIODS} times everySeconds: raise the engine's max_lease_ttl`;
   }
-  const above = issuer.chain.find((each) => each.validToDate < issuer.certificate.validToDate);
-  const end = above && formatTime(above.validToDate);
+  const earlierParent = issuer.chain.find(
+    (each) => each.validToDate < issuer.certificate.validToDate,
+  );
+  const end = earlierParent && formatTime(earlierParent.validToDate);
   return end && `a parent CA expires earlier, at ${end}: renew the parent, or lower ttlSeconds`;
 }
 
@@ -260,11 +265,11 @@ async function tryIssuing(
 /** Whether a TLS client with this bundle accepts certificates of the old CA, and would refuse those of the new one. */
 function trustsOnlyOld(bundle: X509Certificate[], ca: Value, old: Value, at: Date): boolean {
   // Servers present the chain up to the root, and only a root in the bundle is a trust anchor.
-  const between = [...bundle, ...readField("ca", ca.ca)].filter((each) => !isRoot(each));
+  const intermediates = [...bundle, ...readField("ca", ca.ca)].filter((each) => !isRoot(each));
   const accepts = (one: X509Certificate) =>
-    lives(one, at) && leadsTo(one, between, bundle.filter(isRoot), at);
+    lives(one, at) && leadsTo(one, intermediates, bundle.filter(isRoot), at);
   const [before, after] = [firstCa(old), firstCa(ca)];
-  // The bundle may contain an intermediate because servers don't present it.
+  // A client may have the old intermediate in its bundle because its servers don't present it. It then needs the new one too.
   const isMissing = !isRoot(before) && includes(bundle, before) && !includes(bundle, after);
   return accepts(before) && (isMissing || !accepts(after));
 }

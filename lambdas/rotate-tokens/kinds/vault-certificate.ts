@@ -70,8 +70,8 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
     // Not repeatable: each call makes another certificate.
     async mint(attempt) {
       // Read before issuing, so that a failed read does not orphan a certificate.
-      const askedAt = clock.now();
-      const issuers = await trustedIssuers(http, mount, askedAt);
+      const requestedAt = clock.now();
+      const issuers = await trustedIssuers(http, mount, requestedAt);
       const path = `/v1/${mount}/issue/${role}`;
       const body = {
         common_name: commonName,
@@ -94,7 +94,7 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
         ca: bundleOf([...chain, ...issuers]),
         accessor,
       };
-      return { ...certificateStatus(own), createdAt: askedAt, value };
+      return { ...certificateStatus(own), createdAt: requestedAt, value };
     },
 
     async madeFor(attempt) {
@@ -123,13 +123,13 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
       const known = await readValidCertificate(serialOf(own));
       const now = clock.now();
       const trusted = cas ?? (await trustedIssuers(http, mount, now));
-      const shown = { own, between, trusted, value };
+      const underTest = { own, between, trusted, value };
       const why =
         (await certificateRoleDefect(http, mount, role)) ??
         (known
           ? undefined
           : `${mount}: the certificate is revoked, has expired, or was never issued there`) ??
-        certificateDefect(shown, rotation, now);
+        certificateDefect(underTest, rotation, now);
       return why === undefined ? { works: true } : { works: false, why };
     },
 
@@ -197,20 +197,21 @@ async function trustedIssuers(http: ApiHttp, mount: string, at: Date): Promise<X
   return issuers.filter((each) => isTrusted(each, at)).map(({ certificate }) => certificate);
 }
 
-interface Shown extends Pick<Certificates, "own" | "between"> {
+interface CertificateUnderTest extends Pick<Certificates, "own" | "between"> {
   readonly trusted: readonly X509Certificate[];
   readonly value: Value;
 }
 
-type Wanted = Extract<Rotation, { kind: "vault-certificate" }>;
+type CertificateRotation = Extract<Rotation, { kind: "vault-certificate" }>;
 
 /** Why a certificate is unfit for its consumers; undefined if it is fit. */
 export function certificateDefect(
-  { own, between, trusted, value }: Shown,
-  wanted: Wanted,
+  { own, between, trusted, value }: CertificateUnderTest,
+  wanted: CertificateRotation,
   at: Date,
 ): string | undefined {
-  if (!fits(own, value.privateKey)) return "the private key does not match the certificate";
+  if (!matchesPrivateKey(own, value.privateKey))
+    return "the private key does not match the certificate";
   if (!leadsTo(own, between, trusted, at)) return "the certificate does not chain to a trusted CA";
   const missing = missingNames(own, wanted);
   if (missing.length > 0) return `the certificate does not cover ${missing.join(", ")}`;
@@ -236,7 +237,7 @@ export function hasIssued(ca: X509Certificate, certificate: X509Certificate): bo
   return ca.ca && certificate.checkIssued(ca) && certificate.verify(ca.publicKey);
 }
 
-function fits(certificate: X509Certificate, pem: string | undefined): boolean {
+function matchesPrivateKey(certificate: X509Certificate, pem: string | undefined): boolean {
   if (!pem) return false;
   try {
     return certificate.checkPrivateKey(createPrivateKey(pem));
@@ -246,7 +247,7 @@ function fits(certificate: X509Certificate, pem: string | undefined): boolean {
   }
 }
 
-function missingNames(certificate: X509Certificate, wanted: Wanted): string[] {
+function missingNames(certificate: X509Certificate, wanted: CertificateRotation): string[] {
   const { subject, subjectAltName = "" } = certificate;
   const names = subjectAltName.split(", ");
   const hasCommonName = subject.split("\n").includes(`CN=${wanted.commonName}`);
@@ -290,6 +291,7 @@ function defectOf(role: z.infer<typeof RoleReading>["data"]): string | undefined
 
 /** The certificates in a secret. */
 interface Certificates {
+  /** The leaf certificate. */
   readonly own: X509Certificate;
   /** The intermediates that are stored with the certificate. */
   readonly between: readonly X509Certificate[];
@@ -316,11 +318,11 @@ export function readField(field: string, pem = ""): X509Certificate[] {
   }
 }
 
-const ONE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
 /** The certificates in a PEM text, in their order; empty if there are none. */
 export function readCertificates(pem: string): X509Certificate[] {
-  return (pem.match(ONE) ?? []).map((each) => new X509Certificate(each));
+  return (pem.match(PEM_CERTIFICATE) ?? []).map((each) => new X509Certificate(each));
 }
 
 /** A PEM bundle of the certificates, without duplicates. */

@@ -13,7 +13,7 @@ import type { AppRoleCredentials } from "../../../core/clients/vault/login.ts";
 import type { VaultSession } from "../../../core/clients/vault/session.ts";
 import type { Rotation } from "../../../core/contracts/config/rotation.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
-import { tryOut } from "../clients/sessions.ts";
+import { testCredential } from "../clients/sessions.ts";
 import {
   type CredentialStatus,
   credentialStatus,
@@ -41,7 +41,7 @@ const SECRET_BYTES = 32;
 
 /**
  * Secret ids of an AppRole role, of which several can be valid at once. Drover generates each one, so that it is stored before
- * Vault knows it. Tokens of earlier logins outlive their secret id.
+ * Vault knows it. Destroying a secret id does not revoke the tokens of earlier logins.
  */
 export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
   const { session, rotation, deployment } = options;
@@ -129,7 +129,7 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
         return { works: false, why: `${short}: ${fix}` };
       }
       let accessor = "";
-      const result = await tryOut(async () => {
+      const result = await testCredential(async () => {
         const login = await logIn(session, mount, parts);
         if (!login) return `POST /v1/auth/${mount}/login: Vault says invalid role or secret id`;
         accessor = login.accessor;

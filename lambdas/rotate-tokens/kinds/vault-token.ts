@@ -6,7 +6,7 @@ import type { Rotation, RotationName } from "../../../core/contracts/config/rota
 import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts";
 import { addSeconds } from "../../../core/contracts/util/time.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
-import { tryOut } from "../clients/sessions.ts";
+import { testCredential } from "../clients/sessions.ts";
 import {
   type CredentialStatus,
   credentialStatus,
@@ -48,7 +48,7 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
   const { role, policies = [], testPath } = rotation;
   const maker: Maker = { deployment, rotation: rotation.name };
 
-  async function workingWith(token: string): Promise<string | undefined> {
+  async function checkTestPath(token: string): Promise<string | undefined> {
     if (!testPath) return undefined;
     const path = `/v1/${testPath}`;
     const answer = await session.as(token).send({ method: "GET", path });
@@ -71,14 +71,18 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
 
     // Not repeatable: each call makes another token.
     async mint(attempt) {
-      const askedAt = clock.now();
+      const requestedAt = clock.now();
       const path = `/v1/auth/token/create/${role}`;
       const meta = metadataFor(maker, attempt);
       const body = { meta, ...(policies.length > 0 && { policies }) };
       const found = await http.read({ method: "POST", path, body }, MintReading);
       if (!found) throw new PortError("vault", "invalid", `POST ${path}: there is no such role`);
       const { client_token: token, accessor, lease_duration } = found.value.auth;
-      const status = credentialStatus(accessor, askedAt, addSeconds(askedAt, lease_duration));
+      const status = credentialStatus(
+        accessor,
+        requestedAt,
+        addSeconds(requestedAt, lease_duration),
+      );
       return { ...status, value: { token, accessor } };
     },
 
@@ -93,11 +97,11 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
       const token = tokenOf(value, "vault");
       const path = `/v1/auth/token/roles/${role}`;
       const settings = (await http.read({ method: "GET", path }, RoleReading))?.value.data;
-      const result = await tryOut(async () => {
+      const result = await testCredential(async () => {
         const found = await session.as(token).read(LOOKUP_SELF, TokenReading);
         if (!found) return `GET ${LOOKUP_SELF.path}: Vault does not know the token`;
         const defect = defectOf(settings, found.value.data, rotation);
-        return defect ? `auth/token/roles/${role}: ${defect}` : workingWith(token);
+        return defect ? `auth/token/roles/${role}: ${defect}` : checkTestPath(token);
       });
       const bounds = settings?.token_bound_cidrs ?? [];
       if (result.works || bounds.length === 0 || !(await identify(value))) return result;

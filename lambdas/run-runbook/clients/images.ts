@@ -30,7 +30,7 @@ export function createImages(
       if (!group) return undefined;
       const [instances, launched, newest] = await Promise.all([
         listInstances(ec2, name),
-        parameter && readLaunched(ec2, group),
+        parameter && readTemplateImage(ec2, group),
         parameter && readParameter(ssm, parameter),
       ]);
       const machines = instances
@@ -86,7 +86,10 @@ function templateOf(group: AutoScalingGroup | undefined) {
   throw new PortError("auto-scaling", "invalid", "the group has no launch template");
 }
 
-async function readLaunched(ec2: EC2Client, group: AutoScalingGroup): Promise<string | undefined> {
+async function readTemplateImage(
+  ec2: EC2Client,
+  group: AutoScalingGroup,
+): Promise<string | undefined> {
   const { LaunchTemplateId, Version } = templateOf(group);
   const found = await sdkCall("ec2", "ec2:DescribeLaunchTemplateVersions", () =>
     ec2.send(new DescribeLaunchTemplateVersionsCommand({ LaunchTemplateId, Versions: [Version] })),

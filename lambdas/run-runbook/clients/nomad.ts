@@ -18,9 +18,11 @@ export function createRollNomad(options: NomadOptions): RollNomad {
       const all = await listAll(http, "/v1/allocations", query, Placed);
       const services = all.filter(({ JobType }) => JobType === "service");
       return new Map(
-        [...Map.groupBy(services, ({ NodeID }) => NodeID)].map(([id, own]) => [
+        [...Map.groupBy(services, ({ NodeID }) => NodeID)].map(([id, allocations]) => [
           id,
-          own.map(({ Namespace, JobID, TaskGroup }) => `${Namespace} ${JobID} ${TaskGroup}`),
+          allocations.map(
+            ({ Namespace, JobID, TaskGroup }) => `${Namespace} ${JobID} ${TaskGroup}`,
+          ),
         ]),
       );
     },
