@@ -18,9 +18,9 @@ const POLL_SECONDS = 15;
 const ALARM_SECONDS = 1_800;
 
 /**
- * Holds a client at its launch hook while its release line (major.minor) is incompatible with the servers'. Abandoning the client would
- * only make Auto Scaling launch an identical one. If services need the client, it joins anyway: an outage is worse than
- * version skew.
+ * Holds a client at its launch hook while its release line (major.minor) is incompatible with the servers'. Abandoning the
+ * client would only make Auto Scaling launch an identical one. If services need the client, it joins anyway: an outage is worse
+ * than version skew.
  */
 export const versionsFit: JoinStep = {
   name: "check its versions",

@@ -63,7 +63,10 @@ export interface SecretVersions {
   dropPending(secret: string, version: string): Promise<void>;
 }
 
-/** A copy of a secret, for consumers that read Parameter Store or a Nomad variable. Methods throw a `PortError` without the value. */
+/**
+ * A copy of a secret, for consumers that read Parameter Store or a Nomad variable. Methods throw a `PortError` without the
+ * value.
+ */
 export interface Mirror {
   /** Names the mirror in the journal. */
   readonly name: string;
