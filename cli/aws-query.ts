@@ -16,7 +16,12 @@ export async function sendQuery(target: Target, fields: Record<string, string>):
     clock: { now: () => new Date() },
   });
   const { env } = process;
-  const own = env[`AWS_ENDPOINT_URL_${target.service.toUpperCase()}`];
+  const serviceEndpoint = env[`AWS_ENDPOINT_URL_${target.service.toUpperCase()}`];
   const signal = AbortSignal.timeout(5_000);
-  return fetch(own ?? env.AWS_ENDPOINT_URL ?? url, { method: "POST", headers, body, signal });
+  return fetch(serviceEndpoint ?? env.AWS_ENDPOINT_URL ?? url, {
+    method: "POST",
+    headers,
+    body,
+    signal,
+  });
 }

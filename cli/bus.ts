@@ -10,7 +10,8 @@ import { UserError } from "../views/errors.ts";
 export type EventObject = Readonly<Record<string, unknown>>;
 
 /**
- * Builds an event's `PutEvents` entry. An event that belongs on Drover's bus is sent unchanged. Any other is wrapped for replay.
+ * Builds an event's `PutEvents` entry. An event of a kind that is published directly on Drover's bus is sent unchanged.
+ * Any other, such as an AWS event, is wrapped in a replay event.
  */
 export function busEntry(event: EventObject, busName: string): PutEventsRequestEntry {
   if (!belongsOnBus(event)) return replayEntry(event, busName);
@@ -37,8 +38,8 @@ function belongsOnBus(event: EventObject): boolean {
  * @throws {UserError} if the bus refuses the event.
  */
 export async function putOnBus(entry: PutEventsRequestEntry): Promise<string> {
-  const answer = await new EventBridgeClient({}).send(new PutEventsCommand({ Entries: [entry] }));
-  const [result] = answer.Entries ?? [];
+  const response = await new EventBridgeClient({}).send(new PutEventsCommand({ Entries: [entry] }));
+  const [result] = response.Entries ?? [];
   if (result?.EventId) return result.EventId;
   const why = `${result?.ErrorCode}: ${result?.ErrorMessage}`;
   throw new UserError(

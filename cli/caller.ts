@@ -10,10 +10,10 @@ export async function readCaller(): Promise<string> {
   const { url, headers, body } = await signCallerIdentity({ stsRegion, credentials, clock });
   const endpoint = process.env.AWS_ENDPOINT_URL_STS ?? process.env.AWS_ENDPOINT_URL ?? url;
   const signal = AbortSignal.timeout(5_000);
-  const answer = await fetch(endpoint, { method: "POST", headers, body, signal });
-  const [, arn] = /<Arn>(.*?)<\/Arn>/.exec(await answer.text()) ?? [];
+  const response = await fetch(endpoint, { method: "POST", headers, body, signal });
+  const [, arn] = /<Arn>(.*?)<\/Arn>/.exec(await response.text()) ?? [];
   if (arn) return arn;
-  throw new Error(`STS answered HTTP ${answer.status}`);
+  throw new Error(`STS answered HTTP ${response.status}`);
 }
 
 /** The account of the AWS credentials; undefined if the STS call fails. */
@@ -22,7 +22,8 @@ export async function findAccount(): Promise<string | undefined> {
 }
 
 /**
- * Whether the account is on AWS's Free plan; false if the call fails. Signed here, since one call does not justify an SDK client.
+ * Whether the account is on AWS's Free plan; false if the call fails. The request is signed by hand, since one call
+ * does not justify another SDK client.
  */
 export async function isOnFreePlan(): Promise<boolean> {
   try {
@@ -40,8 +41,8 @@ export async function isOnFreePlan(): Promise<boolean> {
     });
     const endpoint = process.env.AWS_ENDPOINT_URL_FREETIER ?? process.env.AWS_ENDPOINT_URL ?? url;
     const signal = AbortSignal.timeout(5_000);
-    const answer = await fetch(endpoint, { method: "POST", headers, body, signal });
-    return Object(await answer.json()).accountPlanType === "FREE";
+    const response = await fetch(endpoint, { method: "POST", headers, body, signal });
+    return Object(await response.json()).accountPlanType === "FREE";
   } catch {
     return false;
   }

@@ -21,7 +21,10 @@ export interface DeploymentOptions {
   readonly bus?: string | undefined;
 }
 
-/** On a conflict between deployments, a `read` command warns, and a `change` command refuses. */
+/**
+ * If the file and the environment variables name different deployments, a `read` command warns, and a `change` command
+ * refuses.
+ */
 export type Access = "read" | "change";
 
 /** The deployment that a command is about. */
@@ -71,13 +74,16 @@ export async function findDeployment(
   if (options.config !== undefined) return findConfigured(options, access);
   checkEndpoint(process.env);
   const file = fileOf(options, process.env);
-  const ofShell = namesFromEnvironment(options, process.env);
-  const named = { table: options.table ?? ofShell.table, bus: options.bus ?? ofShell.bus };
+  const fromEnvironment = namesFromEnvironment(options, process.env);
+  const named = {
+    table: options.table ?? fromEnvironment.table,
+    bus: options.bus ?? fromEnvironment.bus,
+  };
   const config = readOptional(file, Boolean(named.table || named.bus));
   if (access === "change") requireSameDeployment(named);
-  if (!config || (await differences(options, config, access)).length > 0) return open(named);
-  const conflict = await conflictOf(ofShell, config, file, access, process.env);
-  if (!conflict) return adopt(config, file, named, access);
+  if (!config || (await findMismatches(options, config, access)).length > 0) return open(named);
+  const conflict = await conflictOf(fromEnvironment, config, file, access, process.env);
+  if (!conflict) return openConfigured(config, file, named, access);
   printError(`warning: ${conflict}. This shows the deployment of the variables.`);
   return open(named);
 }
@@ -94,22 +100,27 @@ export async function findConfigured(
     throw new UserError(`there is no ${file} in this folder: pass --config, or run drover init`);
   }
   const config = readConfigFile(file);
-  const ofShell = namesFromEnvironment(options, variables);
-  const conflict = await conflictOf(ofShell, config, file, access, variables);
+  const fromEnvironment = namesFromEnvironment(options, variables);
+  const conflict = await conflictOf(fromEnvironment, config, file, access, variables);
   if (conflict) printError(`warning: ${conflict}. This uses ${file}.`);
-  const { table, bus }: Names = conflict ? {} : ofShell;
-  const isOwn = access === "read" || isLocalStackConfig(file, variables);
-  if (!isOwn && (await otherNames(options, config, access)).length > 0) {
+  const { table, bus }: Names = conflict ? {} : fromEnvironment;
+  const skipsNameCheck = access === "read" || isLocalStackConfig(file, variables);
+  if (!skipsNameCheck && (await findForeignNames(options, config, access)).length > 0) {
     throw new UserError(
       `nothing was changed: --table or --bus names another deployment than ${file}`,
     );
   }
-  return adopt(config, file, { table: options.table ?? table, bus: options.bus ?? bus }, access);
+  return openConfigured(
+    config,
+    file,
+    { table: options.table ?? table, bus: options.bus ?? bus },
+    access,
+  );
 }
 
 /** @throws {UserError} if the table and the bus belong to different deployments. */
 function requireSameDeployment({ table = "", bus }: Names): void {
-  const owner = ownerOf(table);
+  const owner = deploymentOfTable(table);
   if (!owner || !bus || nameOfBus(bus) === owner) return;
   throw new UserError(
     `nothing was changed: the table ${table} and the bus ${bus} belong to different deployments`,
@@ -163,14 +174,14 @@ function isLocalStackConfig(file: string, variables: NodeJS.ProcessEnv): boolean
  * @throws {UserError} instead, if the command changes something.
  */
 async function conflictOf(
-  ofShell: Names,
+  fromEnvironment: Names,
   config: Config,
   file: string,
   access: Access,
   variables: NodeJS.ProcessEnv,
 ): Promise<string | undefined> {
   if (isLocalStackConfig(file, variables)) return undefined;
-  const others = await differences(ofShell, config, access);
+  const others = await findMismatches(fromEnvironment, config, access);
   if (others.length === 0) return undefined;
   const conflict = `${file} is deployment ${config.name} in ${config.region}, but the environment has ${others.join(" and ")}`;
   if (access === "read") return conflict;
@@ -179,21 +190,24 @@ async function conflictOf(
   );
 }
 
-/** The evidence that a table or bus belongs to another deployment than the file's. The names refer to the shell's Region. */
-async function differences(names: Names, config: Config, access: Access): Promise<string[]> {
+/**
+ * Lists the signs that a named table or bus belongs to another deployment than the file's. A different Region in the
+ * shell is such a sign, since the names are looked up there.
+ */
+async function findMismatches(names: Names, config: Config, access: Access): Promise<string[]> {
   if (!names.table && !names.bus) return [];
   const region = (await findRegion()) ?? config.region;
-  const others = await otherNames(names, config, access);
+  const others = await findForeignNames(names, config, access);
   return region === config.region ? others : [...others, `the Region ${region}`];
 }
 
-async function otherNames(
+async function findForeignNames(
   { table, bus }: Names,
   { name, region }: Config,
   access: Access,
 ): Promise<string[]> {
   const isOtherTable = async (named: string): Promise<boolean> => {
-    const owner = ownerOf(named);
+    const owner = deploymentOfTable(named);
     if (owner || access === "read") return (owner ?? name) !== name;
     // A table in the user's own stack can have any name. Accept it, unless the file's deployment has a table of its own.
     return (await tablesOf(name, region).catch(() => [])).length > 0;
@@ -204,7 +218,8 @@ async function otherNames(
   ];
 }
 
-async function adopt(
+/** Opens the file's deployment, and sets AWS_REGION to the file's Region for all later AWS clients. */
+async function openConfigured(
   config: Config,
   file: string,
   named: Names,
@@ -234,21 +249,27 @@ async function adopt(
 }
 
 /**
+ * Checks that the credentials are for the file's account.
  * @returns false if the STS call fails.
  * @throws {UserError} if the credentials are for another account.
  */
 export async function checkAccount({ account }: Config, file: string): Promise<boolean> {
-  const own = await findAccount();
-  if (!own || own === account) return own !== undefined;
-  throw new UserError(`your AWS credentials are for account ${own}, but ${file} is for ${account}`);
+  const callerAccount = await findAccount();
+  if (!callerAccount || callerAccount === account) return callerAccount !== undefined;
+  throw new UserError(
+    `your AWS credentials are for account ${callerAccount}, but ${file} is for ${account}`,
+  );
 }
 
-/** The bus has the deployment's name, and the table's name begins with that name. So any of the three names yields the others. */
+/**
+ * The bus has the deployment's name, and the table's name begins with it. So the name of the deployment, the bus or the
+ * table is enough to find the other two.
+ */
 function open(
   named: Names,
-  name = (named.bus && nameOfBus(named.bus)) || ownerOf(named.table ?? ""),
+  name = (named.bus && nameOfBus(named.bus)) || deploymentOfTable(named.table ?? ""),
 ): Deployment {
-  const unnamed = (kind: keyof Names): never => {
+  const throwUnnamed = (kind: keyof Names): never => {
     throw new UserError(
       `no configuration names the ${kind}: run this beside ${DEFAULT_FILE} or pass --config, or pass --${kind} or set ${ENVIRONMENT[kind]}`,
     );
@@ -256,14 +277,14 @@ function open(
   return {
     named,
     table: async () =>
-      connectTable(named.table || (name ? await onlyTableOf(name) : unnamed("table"))),
-    bus: () => named.bus || name || unnamed("bus"),
+      connectTable(named.table || (name ? await onlyTableOf(name) : throwUnnamed("table"))),
+    bus: () => named.bus || name || throwUnnamed("bus"),
   };
 }
 
 const TABLE_INFIX = "-automation-Nodes";
 
-function ownerOf(table: string): string | undefined {
+function deploymentOfTable(table: string): string | undefined {
   return table.includes(TABLE_INFIX) ? table.split(TABLE_INFIX)[0] : undefined;
 }
 
@@ -306,7 +327,7 @@ export async function tablesOf(name: string, region?: string): Promise<string[]>
 }
 
 /**
- * Commands get their connection from `findDeployment` instead.
+ * Connects to a table by its name. Most commands use `findDeployment` instead, which also finds the name.
  * @param table defaults to the environment variable that the local stack sets.
  */
 export function connectTable(table = process.env[ENVIRONMENT.table]): TableConnection {

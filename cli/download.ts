@@ -37,8 +37,8 @@ export async function checkPinned({ file, sha256 }: Archive, key: ReleaseKey): P
 }
 
 /**
- * HashiCorp's release key, as listed on https://www.hashicorp.com/trust/security. Only its fingerprint is pinned, so
- * that a later expiry date and a revocation both take effect.
+ * HashiCorp's release key, as listed on https://www.hashicorp.com/trust/security. Only its fingerprint is pinned, and
+ * the key itself is downloaded, so that an extension of its expiry date or a revocation takes effect.
  */
 const FINGERPRINT = "c874011f0ab405110d02105534365d9472d7468f";
 
@@ -88,7 +88,8 @@ async function downloadSigned(url: string, { fingerprint, read }: ReleaseKey): P
       signature: await readSignature({ binarySignature }),
       verificationKeys: key.toPublic(),
       expectSigned: true,
-      // A renewed key's self-signature is newer than the releases that the key signed before its renewal.
+      // A renewal gives the key a self-signature that is newer than the signatures of earlier releases. Without this
+      // option, openpgp would reject those signatures.
       config: { allowInsecureVerificationWithReformattedKeys: true },
     });
   } catch (cause) {
@@ -102,12 +103,12 @@ const RETRIES = 3;
 
 /** Needs no timeout of its own: `fetch` gives up after five minutes without data. */
 function download(url: string): Promise<Buffer> {
-  let isFinal = false;
+  let isPermanentFailure = false;
   const attempt = async (): Promise<Buffer> => {
     try {
       const response = await fetch(url);
       if (response.ok) return Buffer.from(await response.arrayBuffer());
-      isFinal = response.status < 500 && response.status !== 429;
+      isPermanentFailure = response.status < 500 && response.status !== 429;
       throw new Error(`HTTP status ${response.status}`);
     } catch (error) {
       const { message, cause } = error as Error;
@@ -115,5 +116,9 @@ function download(url: string): Promise<Buffer> {
       throw new UserError(`can't download ${url}: ${why}`, { cause: error });
     }
   };
-  return pRetry(attempt, { retries: RETRIES, minTimeout: 500, shouldRetry: () => !isFinal });
+  return pRetry(attempt, {
+    retries: RETRIES,
+    minTimeout: 500,
+    shouldRetry: () => !isPermanentFailure,
+  });
 }

@@ -6,7 +6,7 @@ import { type Columns, tabulate } from "../views/format.ts";
 const COLUMNS = 120;
 /** Sentences in a narrower column are hard to read. */
 const MIN_TEXT_WIDTH = 36;
-/** A border and two blanks. */
+/** The characters between two cells: a border and two spaces. */
 const GAP = 3;
 
 type Row = readonly string[];
@@ -25,14 +25,14 @@ export function formatTable(head: Row, given: readonly Row[], { isCompact = fals
         .flatMap((row) => (row[column] ?? "").split(separator))
         .reduce((max, { length }) => Math.min(width, Math.max(max, length)), title.length),
     );
-  const [lines, words] = [longest(/\n/), longest(/\s/)];
+  const [lineWidths, wordWidths] = [longest(/\n/), longest(/\s/)];
   const last = head.length - 1;
-  const wanted = Math.min(lines[last] ?? 0, MIN_TEXT_WIDTH);
-  const inline = shrink(lines, words.with(last, wanted), width);
-  const isBelow = inline.some(
-    (each, column) => each < (column < last ? (words[column] ?? 0) : wanted),
+  const minLastWidth = Math.min(lineWidths[last] ?? 0, MIN_TEXT_WIDTH);
+  const inline = shrink(lineWidths, wordWidths.with(last, minLastWidth), width);
+  const isLastColumnBelow = inline.some(
+    (each, column) => each < (column < last ? (wordWidths[column] ?? 0) : minLastWidth),
   );
-  const widths = isBelow ? shrink(lines.slice(0, last), words, width) : inline;
+  const widths = isLastColumnBelow ? shrink(lineWidths.slice(0, last), wordWidths, width) : inline;
 
   const cells = (row: Row): string[] => widths.map((each, column) => wrap(row[column] ?? "", each));
   const table = new Table({
@@ -41,9 +41,9 @@ export function formatTable(head: Row, given: readonly Row[], { isCompact = fals
   });
   for (const row of rows) {
     table.push(cells(row));
-    if (!isBelow || /^-?$/.test(row[last] ?? "")) continue;
+    if (!isLastColumnBelow || /^-?$/.test(row[last] ?? "")) continue;
     table.push([
-      { colSpan: last, content: wrap(`${head[last]}: ${row[last]}`, sum(widths) - GAP) },
+      { colSpan: last, content: wrap(`${head[last]}: ${row[last]}`, totalWidth(widths) - GAP) },
     ]);
   }
   // No rule between a row and the text below it.
@@ -69,13 +69,13 @@ export function formatColumns(given: readonly Row[]): string {
   return lines.join("\n");
 }
 
-const sum = (widths: readonly number[]): number =>
+const totalWidth = (widths: readonly number[]): number =>
   widths.reduce((all, each) => all + each + GAP, 0);
 
 /** Narrows the widest column until the table fits. A column goes below its minimum only after all others have reached theirs. */
 function shrink(natural: readonly number[], minimums: readonly number[], width: number): number[] {
   const widths = [...natural];
-  while (sum(widths) > width) {
+  while (totalWidth(widths) > width) {
     const spare = widths.map((each, column) => (each > (minimums[column] ?? 0) ? each : 0));
     const among = spare.some(Boolean) ? spare : widths;
     const widest = Math.max(...among);

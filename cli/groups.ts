@@ -11,15 +11,15 @@ export function groupsNamed(config: Config | undefined, name: string): string[] 
   if (!config) return [];
   const all = namesOf(config);
   if (all.includes(name)) return [name];
-  const ofPool = config.groups.filter(({ join }) => join.nodePool === name);
-  if (ofPool.length > 0) return ofPool.map((group) => group.name);
+  const poolGroups = config.groups.filter(({ join }) => join.nodePool === name);
+  if (poolGroups.length > 0) return poolGroups.map((group) => group.name);
   return all.filter((each) => each === groupName(config.name, name));
 }
 
 /**
- * Resolves a name to one group. A group that exists only in Auto Scaling is accepted, too, since the file may
- * be ahead of the deployment.
- * @param json passes an unknown name on to the run, whose refusal is printed as JSON.
+ * Resolves a name to one group. A group that exists only in Auto Scaling is accepted, too, since the file may have been
+ * edited since the last deployment.
+ * @param json skips the check for an unknown name, so that the run refuses it and that refusal is printed as JSON.
  * @throws {UserError} with the valid names.
  */
 export async function findGroup(

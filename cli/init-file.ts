@@ -35,11 +35,11 @@ export function writeConfig(output: string, text: string): void {
 /** Adds the default disruption policy of new configurations, with its explanation, to the group or pool at this path. */
 export function addDisruption(file: Document, path: readonly (string | number)[]): void {
   const policy = file.createNode({ singleReplica: "auto", finalSnapshot: { keepDays: 14 } });
-  policy.commentBefore = DISRUPTION;
+  policy.commentBefore = DISRUPTION_COMMENT;
   file.setIn([...path, "disruption"], policy);
 }
 
-const DISRUPTION = ` In a voluntary drain of a node, a service with one replica gets a second one first if its job
+const DISRUPTION_COMMENT = ` In a voluntary drain of a node, a service with one replica gets a second one first if its job
  deploys with a canary. Any other is restarted on another node, and is down meanwhile. With "block" it
  keeps its node instead. So do host paths and host volumes, until a rule gives their data up; a restart begins
  with an empty allocation folder. Before an instance with such data ends, Drover takes EBS snapshots of it,
@@ -72,10 +72,10 @@ export async function writeNewCluster(given: NewCluster, output: string): Promis
   // A script may have a terminal, too, so --yes and --account also suppress the prompt.
   const mayAsk = !given.alarmTopic && !given.yes && !given.account;
   const email = given.alarmEmail ?? (mayAsk ? await askForEmail() : undefined);
-  const known = await complete({ ...given, alarmEmail: email });
+  const known = await fillInFromAws({ ...given, alarmEmail: email });
   writeConfig(output, describe(known));
   printMissingFields(known);
-  print(wrote(known, output));
+  print(describeWrittenFile(known, output));
 }
 
 /**
@@ -84,17 +84,20 @@ export async function writeNewCluster(given: NewCluster, output: string): Promis
  */
 export async function writeAndPrintNewCluster(given: NewCluster, output: string): Promise<void> {
   printNewCluster(given);
-  const known = await complete(given);
+  const known = await fillInFromAws(given);
   try {
     writeConfig(output, describe(known));
-    printError(wrote(known, output));
+    printError(describeWrittenFile(known, output));
   } catch (error) {
     printError(`warning: ${output} was not written: ${(error as Error).message}`);
   }
 }
 
-/** Fills in the Region, and the account, operator and zones from the user's credentials if they are for that account. */
-async function complete(given: NewCluster): Promise<NewCluster> {
+/**
+ * Fills in the Region from the shell. Unless `--account` was given, the account and the operator come from the user's
+ * credentials. The zones are looked up only if the credentials are for the target account.
+ */
+async function fillInFromAws(given: NewCluster): Promise<NewCluster> {
   const found = (await findRegion()) ?? process.env.AWS_DEFAULT_REGION;
   const base = readExample(given.production);
   const region = found ?? String(base.get("region"));
@@ -113,7 +116,7 @@ async function complete(given: NewCluster): Promise<NewCluster> {
   return { ...given, region, zones, ...ofCaller };
 }
 
-function wrote({ production, region }: NewCluster, output: string): string {
+function describeWrittenFile({ production, region }: NewCluster, output: string): string {
   return production
     ? `wrote ${output}: a cluster for production in ${region}, with three servers`
     : `wrote ${output}: a small test cluster in ${region}, with one server`;
@@ -136,9 +139,10 @@ async function askForEmail(): Promise<string[] | undefined> {
 /** Splits lists of e-mail addresses. @throws {UserError} if an item is not an address. */
 export function readEmails(lists: readonly string[]): string[] {
   const emails = lists.flatMap((list) => list.split(/[\s,;]+/)).filter(Boolean);
-  const wrong = emails.length > 0 ? emails.find((each) => !z.email().safeParse(each).success) : "";
-  if (wrong === undefined) return emails;
-  throw new UserError(`"${wrong}" is not an e-mail address: pass --alarm-email NAME@DOMAIN`);
+  const invalid =
+    emails.length > 0 ? emails.find((each) => !z.email().safeParse(each).success) : "";
+  if (invalid === undefined) return emails;
+  throw new UserError(`"${invalid}" is not an e-mail address: pass --alarm-email NAME@DOMAIN`);
 }
 
 /** The example without its heading. Its references to the manual become commands, since the user has no checkout. */
@@ -174,14 +178,14 @@ export function describe(given: NewCluster): string {
     if (value) file.set(field, value);
   }
   if (zones) file.setIn(["cluster", "network", "zones"], file.createNode(zones, { flow: true }));
-  explain(file, ["nomadDatacenter"], "dc1", "what your jobs name in `datacenters`");
-  explain(file, ["multiRegionSealKey"], true, "can't be changed after the first deployment");
+  setWithComment(file, ["nomadDatacenter"], "dc1", "what your jobs name in `datacenters`");
+  setWithComment(file, ["multiRegionSealKey"], true, "can't be changed after the first deployment");
   const zone = zones?.[0] ?? "a";
   const pools = file.getIn(["cluster", "pools"]) as YAMLSeq<YAMLMap>;
   for (const pool of pools.items) if (pool.has("zone")) pool.set("zone", zone);
   if (!production) {
     addPolicies(file);
-    pools.comment = KEPT_POOL.replace("ZONE", zone);
+    pools.comment = DATABASE_POOL_COMMENT.replace("ZONE", zone);
   }
   file.setIn(["runbooks", "principals"], orPlaceholder(operator, String(file.get("account"))));
   const config = withSoftware(parseWritten(file.toJS(), "what drover init was told"));
@@ -199,7 +203,7 @@ function addPolicies(file: Document): void {
   const production = readExample(true);
   file.setIn(["cluster", ...pool, "capacity"], production.getIn(["cluster", ...pool, "capacity"]));
   addDisruption(file, ["cluster", ...pool]);
-  explain(
+  setWithComment(
     file,
     [...pool, "disruption", "rebalance"],
     true,
@@ -210,7 +214,7 @@ function addPolicies(file: Document): void {
   file.setIn(["cluster", ...pool, "patching"], file.createAlias(patching));
 }
 
-const KEPT_POOL = ` A pool for a database. Its disk outlives the instance, and has daily backups: "drover docs database".
+const DATABASE_POOL_COMMENT = ` A pool for a database. Its disk outlives the instance, and has daily backups: "drover docs database".
  - name: database
    zone: ZONE
    instanceTypes: [t4g.medium]
@@ -221,7 +225,7 @@ const KEPT_POOL = ` A pool for a database. Its disk outlives the instance, and h
    volumes: [{name: database, gigabytes: 20, keep: true}]`;
 
 /** Sets a field of the section `cluster`, with a comment. */
-function explain(
+function setWithComment(
   file: Document,
   path: readonly (string | number)[],
   value: string | boolean,

@@ -5,11 +5,11 @@ import { printError } from "./output.ts";
 
 /** @throws {UserError} unless each ARN names one role or user. */
 export function checkOperators(arns: readonly string[] = []): void {
-  const wrong = arns.find((arn) => !IDENTITY.test(arn));
-  if (wrong === undefined) return;
-  const role = SESSION.exec(wrong)?.[2] ?? "NAME";
+  const invalid = arns.find((arn) => !IDENTITY.test(arn));
+  if (invalid === undefined) return;
+  const role = SESSION.exec(invalid)?.[2] ?? "NAME";
   throw new UserError(
-    `--operator takes the ARN of a role or user, and ${wrong} is neither. To find the ARN: aws iam get-role --role-name ${role} --query Role.Arn`,
+    `--operator takes the ARN of a role or user, and ${invalid} is neither. To find the ARN: aws iam get-role --role-name ${role} --query Role.Arn`,
   );
 }
 
@@ -45,8 +45,8 @@ async function readRoleArn(partition: string, RoleName: string): Promise<string>
   const iam = IAM[partition];
   if (!iam) throw new Error(`IAM's endpoint in partition ${partition} is not known`);
   const fields = { Action: "GetRole", Version: "2010-05-08", RoleName };
-  const answer = await sendQuery({ ...iam, service: "iam" }, fields);
-  const arn = /<Arn>(.*?)<\/Arn>/.exec(await answer.text())?.[1];
-  if (!arn) throw new Error(`IAM answered HTTP ${answer.status}`);
+  const response = await sendQuery({ ...iam, service: "iam" }, fields);
+  const arn = /<Arn>(.*?)<\/Arn>/.exec(await response.text())?.[1];
+  if (!arn) throw new Error(`IAM answered HTTP ${response.status}`);
   return arn;
 }

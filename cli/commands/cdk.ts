@@ -5,7 +5,7 @@ import { configOption, type DeploymentOptions, findConfigured } from "../deploym
 import { withToolkit } from "../toolkit.ts";
 
 /** The toolkit's commands that change nothing in AWS. */
-const READING = ["diff", "list", "ls", "synth", "synthesize"];
+const READ_ONLY_COMMANDS = ["diff", "list", "ls", "synth", "synthesize"];
 /** The toolkit's options that take a path. */
 const PATH_OPTION = /^(-o|-O|--output|--outputs-file|--template|--ca-bundle-path)$/;
 
@@ -24,7 +24,7 @@ Examples:
   drover cdk deploy Servers --exclusively`,
     )
     .action(async (args: string[], options: DeploymentOptions) => {
-      const access = READING.includes(args[0] ?? "") ? "read" : "change";
+      const access = READ_ONLY_COMMANDS.includes(args[0] ?? "") ? "read" : "change";
       const { file } = await findConfigured(options, access);
       process.exitCode = await withToolkit(file, ({ run }) => run(args.map(withAbsolutePath)));
     });

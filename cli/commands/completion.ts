@@ -40,9 +40,9 @@ Put one of these into the shell's start file:
     )
     .action(async (shell: keyof typeof SCRIPTS, words: readonly string[]) => {
       if (words.length === 0) return print(SCRIPTS[shell]);
-      const [before, begun = ""] = [words.slice(0, -1), words.at(-1)];
-      const found = candidates(await programFor(before), before, begun.startsWith("-"));
-      for (const word of found) if (word.startsWith(begun)) print(word);
+      const [before, prefix = ""] = [words.slice(0, -1), words.at(-1)];
+      const found = candidates(await programFor(before), before, prefix.startsWith("-"));
+      for (const word of found) if (word.startsWith(prefix)) print(word);
     });
 }
 
@@ -55,10 +55,10 @@ function candidates(
     (parent, word) => parent.commands.find((each) => each.name() === word) ?? parent,
     program,
   );
-  const last = command.options.find(({ long, short }) =>
+  const previousOption = command.options.find(({ long, short }) =>
     [long, short].includes(before.at(-1) ?? ""),
   );
-  if (last?.required) return last.argChoices ?? [];
+  if (previousOption?.required) return previousOption.argChoices ?? [];
   const help = command.createHelp();
   if (isOption) return help.visibleOptions(command).flatMap(({ long }) => long ?? []);
   return [

@@ -58,8 +58,8 @@ interface Options {
   readonly root?: boolean;
 }
 
-async function connect(named: string | undefined, options: Options): Promise<void> {
-  const deployment = await findConfigured({ config: named ?? options.config }, "read");
+async function connect(configPath: string | undefined, options: Options): Promise<void> {
+  const deployment = await findConfigured({ config: configPath ?? options.config }, "read");
   const { config, file: path } = deployment;
   const { name, region, cluster } = config;
   await checkAccount(config, path);
@@ -114,19 +114,20 @@ nomad var get -namespace ${PLATFORM_NAMESPACE} nomad/jobs/grafana`);
 }
 
 /**
- * The instance on which Drover's functions last saw a platform job. A failure is only printed, so the servers are still forwarded.
+ * The instance on which Drover's functions last saw a platform job running. If there is none, this prints why instead
+ * of throwing, so that the servers' ports are still forwarded.
  */
 async function findInstance(
   { table }: Configured,
   job: "grafana" | "prometheus",
   title: string,
 ): Promise<NodeId | undefined> {
-  const said = await ask(async () => readStoredServices(await table()));
-  const instance = NodeId.safeParse(answered(said)?.list?.[job]).data;
+  const result = await ask(async () => readStoredServices(await table()));
+  const instance = NodeId.safeParse(answered(result)?.list?.[job]).data;
   const why =
-    said.kind === "said"
+    result.kind === "said"
       ? "Drover has not seen its job running: see drover jobs."
-      : describeMissingAnswer("Drover's table", said);
+      : describeMissingAnswer("Drover's table", result);
   if (!instance) printError(`${title} is not forwarded. ${why}`);
   return instance;
 }

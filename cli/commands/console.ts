@@ -39,17 +39,17 @@ can't see. "drover docs console" lists the permissions.
 Each address that it prints lets one browser in.`,
     )
     .action(async (options: Options) => {
-      const served = await openConsole(options, process.env);
-      const ended = interrupted();
-      if (options.json) print(JSON.stringify({ console: served.address() }));
+      const server = await openConsole(options, process.env);
+      const interruption = interrupted();
+      if (options.json) print(JSON.stringify({ console: server.address() }));
       else {
-        print(`Open the console at ${served.address()}`);
+        print(`Open the console at ${server.address()}`);
         print(
           `${options.act ? "It can start runbooks." : "It is read-only; --act allows runbooks."} Press Ctrl-C to stop.`,
         );
       }
-      await ended;
-      await served.close();
+      await interruption;
+      await server.close();
     });
 }
 

@@ -5,7 +5,7 @@ import { connectTable } from "../deployment.ts";
 import { formatTable } from "../format-table.ts";
 import { print, printEntry } from "../output.ts";
 
-/** `drover demo`: plays a story in a cluster in this process. */
+/** `drover demo`: plays a scripted scenario (a story) against an in-memory model of a cluster. */
 export function demoCommand(): Command {
   return new Command("demo")
     .description("watch Drover run a model cluster in this process, for about a minute")

@@ -14,7 +14,7 @@ import { findOutdatedGroups, groupsOf } from "../deploy/cluster.ts";
 import { checkNotLeased, type Lease, withLease } from "../deploy/lease.ts";
 import { LockedError, readLockTimeout, retryWhileLocked } from "../deploy/lock-timeout.ts";
 import { type Route, stepsOf } from "../deploy/order.ts";
-import { type Agreed, createRecheck, describeBusyStack } from "../deploy/recheck.ts";
+import { type ApprovedPlan, createRecheck, describeBusyStack } from "../deploy/recheck.ts";
 import { findRoute, neededStacks } from "../deploy/route.ts";
 import type { Job } from "../deploy/stacks.ts";
 import { summarize } from "../deploy/summary.ts";
@@ -119,38 +119,43 @@ async function planAndDeploy(
     print(`Nothing was changed. In account ${config.account}, ${config.region}, the steps are:`);
     return printSteps(stepsOf(job, plan, route));
   }
-  if (plan.isUpgrade && !job.roll && !route.ofPools) {
+  if (plan.isUpgrade && !job.roll && !route.oldVersionsConfig) {
     throw new UserError(
       "nothing was changed: the pools can't keep their versions until the servers are upgraded, since join.nomadVersion excludes them or an interrupted deployment has replaced their checksums. Pass --roll",
     );
   }
   await confirmLosses(plan, confirm);
   await withLease(config, "deploy", (lease) =>
-    carryOut(job, { plan, deployed, stacks }, route, lease),
+    executePlan(job, { plan, deployed, stacks }, route, lease),
   );
   print(`\n${config.name} is deployed.`);
-  if (route.ofPools) printDueUpgrade(job);
+  if (route.oldVersionsConfig) printDueUpgrade(job);
   else if (!plan.isNew) await printDueRolls(job, plan);
   print(`\nNext: ${withConfig("drover verify", file)}`);
 }
 
 /**
- * Runs the plan's steps. Before each step it renews the lease and records the remaining stacks. Before each
- * stack it rechecks the plan.
+ * Runs the plan's steps. Before each step it renews the lease and records which stacks remain to be deployed. Before
+ * each stack it checks that the plan is still valid.
  */
-async function carryOut(job: Job, agreed: Agreed, route: Route, lease: Lease): Promise<void> {
+async function executePlan(
+  job: Job,
+  approved: ApprovedPlan,
+  route: Route,
+  lease: Lease,
+): Promise<void> {
   const { name, account, region } = job.config;
   const steps = stepsOf(
     { ...job, signal: lease.signal, deployed: route.deployed },
-    agreed.plan,
+    approved.plan,
     route,
   );
-  const recheck = createRecheck(job, agreed);
+  const recheck = createRecheck(job, approved);
   // In an upgrade without --roll, the clients' stacks keep their old versions, so they stay pending.
-  const deferred = findPending(route.wanted, agreed.stacks);
-  const recordBefore = (index: number): Promise<void> => {
-    const ahead = steps.slice(index).flatMap(({ stack }) => stack?.id ?? []);
-    const remaining = [...new Set([...ahead, ...deferred])];
+  const deferred = findPending(route.wanted, approved.stacks);
+  const recordProgressBefore = (index: number): Promise<void> => {
+    const upcoming = steps.slice(index).flatMap(({ stack }) => stack?.id ?? []);
+    const remaining = [...new Set([...upcoming, ...deferred])];
     const isFinished = index === steps.length && deferred.length === 0;
     return lease.renew({
       last: { by: lease.holder, at: new Date(), release: RELEASE, isFinished, remaining },
@@ -161,14 +166,14 @@ async function carryOut(job: Job, agreed: Agreed, route: Route, lease: Lease): P
     steps.map(({ title, stack, run }, index) => ({
       title,
       async run() {
-        await recordBefore(index);
+        await recordProgressBefore(index);
         // Renew again, since the recheck can take longer than the lease lasts.
         if (stack) await recheck(stack).then(() => lease.renew());
         await run();
       },
     })),
   );
-  await recordBefore(steps.length);
+  await recordProgressBefore(steps.length);
 }
 
 function printDueUpgrade({ config, file }: Job): void {
@@ -179,7 +184,8 @@ function printDueUpgrade({ config, file }: Job): void {
 }
 
 /**
- * Asks Auto Scaling, since the plan can't see a new AMI. If that call fails, as without permission, the plan's rolls are printed.
+ * Prints the groups that need a roll. They are read from Auto Scaling, since the plan can't see a new AMI. If that call
+ * fails, for example for lack of permission, the plan's list is printed instead.
  */
 async function printDueRolls({ config, file }: Job, { rolls }: Plan): Promise<void> {
   const due = await findOutdatedGroups(groupsOf(config)).catch(() => rolls);

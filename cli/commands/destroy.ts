@@ -28,7 +28,7 @@ interface Options {
   readonly confirmDataLoss?: boolean;
 }
 
-const WHILE_LOCKED =
+const OBJECT_LOCK_NOTICE =
   "Until the lock ends, that bucket stays, and so do the secrets, keys and parameters.";
 
 /** `drover destroy`: removes a deployment, and on request its data. */
@@ -83,13 +83,13 @@ async function destroy(path: string | undefined, options: Options): Promise<void
   if (toDelete.length > 0) {
     print("\nThis data is deleted for good:");
     printData(toDelete);
-    if (toDelete.some(({ lock }) => lock)) print(`\n${WHILE_LOCKED}`);
+    if (toDelete.some(({ lock }) => lock)) print(`\n${OBJECT_LOCK_NOTICE}`);
   }
   if (kept.length > 0) print(`\nThis data is kept: ${countData(kept)}.`);
   if (options.dryRun) return print("\nNothing was changed.");
-  const hasAsked = await confirm(name, options);
+  const wasPrompted = await confirm(name, options);
   const left = await withLease(config, "destroy", async (lease) => {
-    if (hasAsked) await checkPlan(steps, config, file);
+    if (wasPrompted) await checkPlanUnchanged(steps, config, file);
     await runSteps(steps.map((step) => ({ ...step, run: () => lease.renew().then(step.run) })));
     await lease.renew({ last: undefined });
     // List the data again: the functions may have created more before they were deleted.
@@ -99,7 +99,7 @@ async function destroy(path: string | undefined, options: Options): Promise<void
     const undeleted = await deleteData(
       remaining.filter(willBeDeleted),
       config,
-      hasAsked ? toDelete : undefined,
+      wasPrompted ? toDelete : undefined,
     );
     return [...undeleted, ...remaining.filter((item) => !willBeDeleted(item))];
   });
@@ -127,11 +127,18 @@ async function plan(config: Config, file: string): Promise<{ steps: Step[]; note
   return { steps, notes };
 }
 
-/** Plans again after the prompt, which can stay open for hours. Meanwhile another deployment may have come to use a hook. */
-async function checkPlan(agreed: readonly Step[], config: Config, file: string): Promise<void> {
+/**
+ * Plans again and compares, since the prompt can stay open for hours. Meanwhile another deployment may have started to
+ * use a lifecycle hook that this plan deletes.
+ */
+async function checkPlanUnchanged(
+  approved: readonly Step[],
+  config: Config,
+  file: string,
+): Promise<void> {
   const keysOf = (steps: readonly Step[]): string =>
     steps.map(({ key, title }) => key ?? title).join("\n");
-  if (keysOf((await plan(config, file)).steps) === keysOf(agreed)) return;
+  if (keysOf((await plan(config, file)).steps) === keysOf(approved)) return;
   throw new UserError("nothing was changed: the plan is out of date. Run the command again");
 }
 
@@ -186,26 +193,26 @@ function printRemainingData(items: readonly Item[], config: Config, file: string
     ...(items.some((item) => isDeletable(item, config))
       ? [
           items.some(({ lock }) => lock)
-            ? `${WHILE_LOCKED} Then run: ${command}`
+            ? `${OBJECT_LOCK_NOTICE} Then run: ${command}`
             : `To delete it, run: ${command}`,
           `Until then, give a new deployment another name than ${config.name}.`,
         ]
       : []),
-    ...unprovable(config),
+    ...describeNeverDeleted(config),
   ];
   if (advice.length > 0) print(`\n${advice.join("\n")}`);
 }
 
 /** Names the resources that Drover never deletes, since others may use them or their owner can't be proven. */
-function unprovable({ cluster, platform }: Config): string[] {
+function describeNeverDeleted({ cluster, platform }: Config): string[] {
   const { github, gitlab } = cluster?.logins ?? {};
-  const things = [
+  const resources = [
     ...(cluster ? [] : ["your cluster's secrets, keys and tokens"]),
     ...(platform?.images ? ["the images that ECR has cached"] : []),
     ...(github?.createIamProvider || gitlab?.createIamProvider ? ["IAM's identity providers"] : []),
     "the stack CDKToolkit",
   ];
   return [
-    `Drover never deletes ${new Intl.ListFormat("en", { type: "disjunction" }).format(things)}.`,
+    `Drover never deletes ${new Intl.ListFormat("en", { type: "disjunction" }).format(resources)}.`,
   ];
 }

@@ -5,7 +5,7 @@ import { UserError } from "../../views/errors.ts";
 import { print } from "../output.ts";
 
 const FOLDER = join(import.meta.dirname, "../../docs");
-/** The groups of the README. Deployed alarms link to alarms.md, so it lies outside their folders. */
+/** The pages, grouped as in the README. alarms.md is not in a group's folder, since deployed alarms link to its path. */
 const GROUPS = {
   "Getting started": ["getting-started/*.md"],
   Concepts: ["concepts/*.md"],
@@ -13,7 +13,7 @@ const GROUPS = {
   Reference: ["reference/*.md", "../CHANGELOG.md"],
 };
 
-/** Found by name, but neither listed nor searched. */
+/** Pages that can be printed by name, but are neither listed nor searched. */
 const UNLISTED = ["contributing/**/*.md", "runbook.md"];
 
 interface Options {
@@ -53,8 +53,8 @@ function listPages(): string {
 }
 
 /**
- * A page, or one section with those below it. Pages are found by name, in whichever folder they are.
- * @throws {UserError} if there is none.
+ * The text of a page, or of one section with its subsections. Pages are found by name, whichever folder they are in.
+ * @throws {UserError} if there is no such page or section.
  */
 export function readManual(link: string, named?: string): string {
   const [path = "", section = named] = link.split("#");
@@ -95,14 +95,15 @@ function headingsOf(text: string): { level: number; anchor: string; index: numbe
 }
 
 /** Characters on each side of a match. */
-const CONTEXT = 50;
+const EXCERPT_CONTEXT_CHARACTERS = 50;
 
 /**
- * The command that prints each section with the phrase, and its first match there. If no section has the phrase, those
- * count that have all its words. Sections with a match in their heading come first.
+ * Lists the sections that contain the phrase, each with the command that prints it and an excerpt around the first
+ * match. If no section contains the phrase, lists the sections that contain all of its words. Sections with a match in
+ * their heading come first.
  */
-function searchManual(asked: string, page: string | undefined): string {
-  const phrase = asked.trim().replace(/\s+/g, " ");
+function searchManual(query: string, page: string | undefined): string {
+  const phrase = query.trim().replace(/\s+/g, " ");
   if (!phrase) throw new UserError("--search needs a word");
   const files = page ? [fileOf(nameOf(page))] : filesOf(Object.values(GROUPS).flat());
   const sections = files.flatMap(sectionsOf);
@@ -110,14 +111,14 @@ function searchManual(asked: string, page: string | undefined): string {
   // Whole words, or "CA" would match "can".
   const words = phrase.split(" ").map((word) => `(?<!\\w)${literal(word)}(s|e?d|ing)?(?!\\w)`);
   const found = matchAll(sections, [literal(phrase)]) || matchAll(sections, words);
-  if (!found) throw new UserError(`${page ?? "the manual"} does not have "${asked}"`);
+  if (!found) throw new UserError(`${page ?? "the manual"} does not have "${query}"`);
   return found;
 }
 
 interface Section {
   readonly command: string;
   readonly title: string;
-  /** With the title, in one line, and without the targets of links. */
+  /** The section's title and text on one line, without link targets. */
   readonly prose: string;
 }
 
@@ -145,13 +146,16 @@ function matchAll(sections: readonly Section[], sources: readonly string[]): str
     .sort((a, b) => rank(b) - rank(a))
     .map(({ command, prose }) => {
       const { index = 0, 0: match = "" } = patterns[0]?.exec(prose) ?? {};
-      const excerpt = prose.slice(Math.max(0, index - CONTEXT), index + match.length + CONTEXT);
+      const excerpt = prose.slice(
+        Math.max(0, index - EXCERPT_CONTEXT_CHARACTERS),
+        index + match.length + EXCERPT_CONTEXT_CHARACTERS,
+      );
       return `${command}\n  ${excerpt.trim()}`;
     })
     .join("\n");
 }
 
-/** As GitHub makes it of a heading. */
+/** The anchor that GitHub generates for a heading. */
 function anchorOf(title: string): string {
   return title
     .trim()

@@ -82,7 +82,7 @@ async function doctor(options: Options): Promise<void> {
     ...(table ? [["stored items", () => checkItems(table)] satisfies Subject] : []),
   ];
   const problems = table ? checkProblems(readOnlyCluster(config, table, process.env)) : [];
-  // The problems are printed last, at the end of the output.
+  // The cluster's current problems come last, where the reader sees them without scrolling.
   const all = [...findings, ...(await Promise.all([...subjects.map(runCheck), problems])).flat()];
   if (!options.json) all.forEach(printFinding);
   if (!options.json && !cluster && !options.client) print(`\n${CLIENTS_UNCHECKED}`);

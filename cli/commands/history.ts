@@ -33,20 +33,20 @@ export function historyCommand(): Command {
 
 async function history(name: string, options: Options): Promise<void> {
   const connection = await (await findDeployment(options, "read")).table();
-  const isAny = await follow(openJournals(connection, name), options, () =>
+  const hasEntries = await follow(openJournals(connection, name), options, () =>
     printError(`there is no history of ${name} yet: waiting for its first entry`),
   );
-  if (isAny) return;
+  if (hasEntries) return;
   throw new UserError(
     `there is no history of ${name}: check the name, and the deployment (old entries are deleted)`,
   );
 }
 
-const FOLLOW_MILLISECONDS = 1_000;
+const POLL_MILLISECONDS = 1_000;
 
 /**
  * Prints journals as one timeline.
- * @param onNothing called once if the command has to wait for the first entry.
+ * @param onEmpty called once if the command has to wait for the first entry.
  * @returns whether there was anything to print.
  */
 export async function follow(
@@ -57,7 +57,7 @@ export async function follow(
     /** The status line that a terminal shows below the entries while the journals are followed. */
     readonly statusLine?: () => string | undefined;
   },
-  onNothing?: () => void,
+  onEmpty?: () => void,
 ): Promise<boolean> {
   let beganAt: Date | undefined;
   for (let polls = 0; ; polls++) {
@@ -71,7 +71,7 @@ export async function follow(
     const isFinished = journals.some((journal, index) => journal.isOver(pages[index] ?? []));
     showStatusLine(isFinished || options.json ? undefined : options.statusLine?.());
     if (!options.follow || isFinished) return beganAt !== undefined;
-    if (!beganAt && polls === 0) onNothing?.();
-    await sleep(FOLLOW_MILLISECONDS);
+    if (!beganAt && polls === 0) onEmpty?.();
+    await sleep(POLL_MILLISECONDS);
   }
 }

@@ -118,9 +118,9 @@ Examples:
 async function init(given: Options): Promise<void> {
   const options = { ...given, alarmEmail: given.alarmEmail && readEmails(given.alarmEmail) };
   checkOperators(options.operator);
-  const named = options.output ?? options.config;
-  if (options.new && !named && !process.stdout.isTTY) return initWithoutTerminal(options);
-  const output = named ?? DEFAULT_FILE;
+  const requestedOutput = options.output ?? options.config;
+  if (options.new && !requestedOutput && !process.stdout.isTTY) return initWithoutTerminal(options);
+  const output = requestedOutput ?? DEFAULT_FILE;
   if (existsSync(output)) {
     throw new UserError(`${output} exists already: name another file with --output`);
   }
@@ -141,7 +141,8 @@ async function init(given: Options): Promise<void> {
  */
 async function initWithoutTerminal(options: Options): Promise<void> {
   const [out, error] = [fstatSync(1), fstatSync(2)];
-  // Tells `> cluster.yaml` from a log file, which has earlier lines or also receives standard error.
+  // Distinguishes `> cluster.yaml` from a redirection to a log file, which has earlier lines or also receives standard
+  // error.
   const isRedirected = out.isFile() && out.size === 0 && out.ino !== error.ino;
   if (!isRedirected && !existsSync(DEFAULT_FILE))
     return writeAndPrintNewCluster(options, DEFAULT_FILE);
@@ -203,30 +204,30 @@ async function attach(
   if (mistake) throw new UserError(mistake);
   for (const text of addressWarnings(checked)) printError(`warning: ${text}`);
   const missing = await missingHooks(autoScaling, config.groups);
-  if (token && secret) missing.push(newSecret(secret, token, options.tokenFile));
+  if (token && secret) missing.push(missingSecret(secret, token, options.tokenFile));
   const file = new Document(config);
   for (const index of groups.keys()) addDisruption(file, ["groups", index]);
-  writeConfig(output, `${HEAD}${file}`);
+  writeConfig(output, `${FILE_HEADER}${file}`);
   print(
     `wrote ${output}: Drover will drain nodes of ${config.groups.map((each) => each.name).join(", ")}`,
   );
   await createMissing(missing, options.yes);
 }
 
-const HEAD = `# Written by drover init. "drover docs configuration" describes every field.
+const FILE_HEADER = `# Written by drover init. "drover docs configuration" describes every field.
 # mode: observe changes nothing. Set it to act, and deploy again, to have nodes drained.
 # heal.enabled: true has the agents of unhealthy nodes restarted, and the nodes replaced.
 `;
 
-/** @returns an empty list for a new cluster. */
+/** The existing groups that Drover will manage, from `--group` or a prompt. Empty if the user wants a new cluster. */
 async function chooseGroups(
   client: AutoScalingClient,
-  { group: asked, nomad, tokenFile, secret }: Options,
+  { group: requested, nomad, tokenFile, secret }: Options,
 ): Promise<AutoScalingGroup[]> {
   const pages = await Array.fromAsync(paginateDescribeAutoScalingGroups({ client }, {}));
   const all = pages.flatMap(({ AutoScalingGroups = [] }) => AutoScalingGroups);
   const known = all.map(({ AutoScalingGroupName: name = "" }) => name);
-  const isAttaching = Boolean(asked ?? nomad ?? tokenFile ?? secret);
+  const isAttaching = Boolean(requested ?? nomad ?? tokenFile ?? secret);
   if (known.length === 0) {
     if (isAttaching)
       throw new UserError("there is no Auto Scaling group: check the account and AWS_REGION");
@@ -234,10 +235,11 @@ async function chooseGroups(
     return [];
   }
   const question = `Groups of Nomad clients, separated by blanks (${known.join(", ")}), or "new" for a new cluster`;
-  const names = asked ?? (await ask(question, "--group or --new")).split(/[\s,]+/);
-  if (!asked && names.join() === "new") return [];
-  const wrong = names.find((name) => !known.includes(name));
-  if (wrong) throw new UserError(`there is no group ${wrong}, only: ${known.join(", ")}`);
+  const names = requested ?? (await ask(question, "--group or --new")).split(/[\s,]+/);
+  if (!requested && names.join() === "new") return [];
+  const unknownName = names.find((name) => !known.includes(name));
+  if (unknownName)
+    throw new UserError(`there is no group ${unknownName}, only: ${known.join(", ")}`);
   return all.filter(({ AutoScalingGroupName: name = "" }) => names.includes(name));
 }
 
@@ -299,22 +301,22 @@ async function securityGroupsAt(client: EC2Client, address: string): Promise<str
   return [...new Set(ids)];
 }
 
-/** Something that Drover needs and the account lacks. */
-interface Missing {
+/** A resource that Drover needs and the account lacks. */
+interface MissingResource {
   readonly what: string;
   /** The AWS CLI command that creates the resource. */
   readonly command: string;
   create(): Promise<unknown>;
 }
 
-/** The hook's heartbeat timeout. It leaves time for an outage of some minutes. */
+/** The terminate hook's heartbeat timeout: long enough for an instance to stay held if Drover is down for a few minutes. */
 const HEARTBEAT_SECONDS = 300;
 
 async function missingHooks(
   client: AutoScalingClient,
   groups: readonly { readonly name: string }[],
-): Promise<Missing[]> {
-  const missing: Missing[] = [];
+): Promise<MissingResource[]> {
+  const missing: MissingResource[] = [];
   for (const { name } of groups) {
     const hooks = await describeHooks(client, name);
     if (hooks.some((hook) => hook.name === HOOKS.terminate)) continue;
@@ -336,7 +338,7 @@ async function missingHooks(
   return missing;
 }
 
-function newSecret(name: string, token: string, file = ""): Missing {
+function missingSecret(name: string, token: string, file = ""): MissingResource {
   return {
     what: `the secret ${name} with the token in ${file}`,
     command: `aws secretsmanager create-secret --name ${name} --secret-string file://${file}   # the file must hold the token alone`,
@@ -351,14 +353,14 @@ function newSecret(name: string, token: string, file = ""): Missing {
 }
 
 /** Lists what is missing, and creates it if the user agrees; otherwise prints the commands for it. */
-async function createMissing(missing: readonly Missing[], yes = false): Promise<void> {
+async function createMissing(missing: readonly MissingResource[], yes = false): Promise<void> {
   if (missing.length === 0) return;
   print("\nDrover also needs:");
   for (const { what } of missing) print(`  ${what}`);
-  const isAgreed =
+  const isConfirmed =
     yes ||
     (process.stdin.isTTY && /^y(es)?$/i.test(await ask("Create this now? (yes or no)", "--yes")));
-  if (!isAgreed) {
+  if (!isConfirmed) {
     print("\nNothing was created. To create it yourself, run:");
     for (const { command } of missing) print(`  ${command}`);
     return;

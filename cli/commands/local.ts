@@ -90,7 +90,7 @@ instances and rotations are in the local AWS, for whoever has the credentials of
   vault     VAULT_ADDR, VAULT_TOKEN, VAULT_NAMESPACE, VAULT_CACERT, VAULT_CLIENT_CERT, VAULT_CLIENT_KEY.
             Vault or OpenBao, with an operator's token.`;
 
-const SAMPLES = `Two of the sample services are broken on purpose: checkout runs out of memory, and reports fits on no node.
+const SAMPLES_NOTICE = `Two of the sample services are broken on purpose: checkout runs out of memory, and reports fits on no node.
 The charts have made-up data.`;
 
 interface LocalOptions {
@@ -151,30 +151,30 @@ async function serveLocal(options: LocalOptions): Promise<void> {
   const { startLocalStack } = await import("../../local/stack/stack.ts");
   const { registerSampleJobs } = await import("../../local/stack/sample-jobs.ts");
   const real = readRealServers(options.real ?? [], process.env);
-  const usual = options.real ? DEFAULT_LOCAL_CONFIG : SAMPLE_CONFIG;
-  const config = options.config ? readLocalConfig(options.config) : usual;
+  const defaultConfig = options.real ? DEFAULT_LOCAL_CONFIG : SAMPLE_CONFIG;
+  const config = options.config ? readLocalConfig(options.config) : defaultConfig;
   await announceWrites(real, config);
   const stack = await startLocalStack({ config, port: options.port, real });
   if (!real.nomad) registerSampleJobs(stack.cluster);
   // The console asks a real server only if --real names it, whatever else the shell has set.
-  const ofReal = Object.entries(process.env).filter(([name]) =>
+  const realServerVariables = Object.entries(process.env).filter(([name]) =>
     options.real?.some((kind) => name.startsWith(`${kind.toUpperCase()}_`)),
   );
-  const variables = { ...Object.fromEntries(ofReal), ...stack.environment };
-  const served = await openConsole({ act: true, json: options.json }, variables);
+  const variables = { ...Object.fromEntries(realServerVariables), ...stack.environment };
+  const consoleServer = await openConsole({ act: true, json: options.json }, variables);
   const versions = await readVersions(variables);
   // Register the signal handlers before printing the addresses: whoever reads them may interrupt at once.
-  const ended = interrupted();
-  printAccess({ ...stack, versions }, real, config, served.address(), options);
+  const interruption = interrupted();
+  printAccess({ ...stack, versions }, real, config, consoleServer.address(), options);
   if (!options.json) {
     stack.slack.onMessage(({ lines }) => print(`\nDrover notifies:\n  ${lines.join("\n  ")}`));
   }
-  await ended;
-  await served.close();
+  await interruption;
+  await consoleServer.close();
   await stack.stop();
 }
 
-/** The version of each product's leader, if its token may read that. */
+/** The version that each product's raft leader runs, where the product's token may read it. */
 async function readVersions(variables: Variables): Promise<Partial<Record<ServerKind, string>>> {
   const versions = KINDS.map(async (kind) => {
     const peers = await askServer(kind, variables, (http) => readRaft(kind, http), "raft");
@@ -214,7 +214,7 @@ function printAccess(
   }
   for (const { name, instances } of groups) print(`group         ${name}: ${instances}`);
   for (const { name, kind } of rotate?.of ?? []) print(`rotated       ${name}: a ${kind}`);
-  if (!real.nomad) print(`\n${SAMPLES}`);
+  if (!real.nomad) print(`\n${SAMPLES_NOTICE}`);
   print("\nSet these variables in another shell:");
   print("unset AWS_PROFILE AWS_SESSION_TOKEN");
   for (const [name, value] of Object.entries(environment)) print(`export ${name}=${value}`);

@@ -97,16 +97,18 @@ async function printLogs(job: string, options: Options): Promise<void> {
   let polledAt = new Date();
   if ((await printNew(since)) === 0) {
     const none = `no lines of job ${job} in namespace ${options.namespace} since ${formatTime(since)}`;
-    // No error: in the stored logs, a mistyped task group looks the same as one without output.
-    const isOther = options.group !== undefined && groups.size > 0 && !groups.has(options.group);
+    // An unknown --group is not an error: in the stored logs, a mistyped task group looks the same as one without
+    // output.
+    const hasOnlyOtherGroups =
+      options.group !== undefined && groups.size > 0 && !groups.has(options.group);
     const others = [...groups].sort().join(", ");
-    printError(isOther ? `${none} in group ${options.group}, only in ${others}` : none);
+    printError(hasOnlyOtherGroups ? `${none} in group ${options.group}, only in ${others}` : none);
     // A purged job still has stored lines, so ask Nomad whether the job exists only if there are none.
     if (
       groups.size === 0 &&
-      answered(await askLogs(process.env, (http) => isUnknown(http, job, options)))
+      answered(await askLogs(process.env, (http) => isUnknownJob(http, job, options)))
     )
-      reportUnknown(job, options);
+      reportUnknownJob(job, options);
   }
   while (isFollowing) {
     await sleep(POLL_MILLISECONDS);
@@ -126,12 +128,20 @@ async function printLogs(job: string, options: Options): Promise<void> {
   }
 }
 
-async function isUnknown(http: ApiHttp, jobId: string, { namespace }: Options): Promise<boolean> {
+async function isUnknownJob(
+  http: ApiHttp,
+  jobId: string,
+  { namespace }: Options,
+): Promise<boolean> {
   return (await readJobVersions(http, { namespace, jobId })).length === 0;
 }
 
-/** @throws {UserError} without `--follow`. With it, the command waits, since the job may be about to be submitted. */
-function reportUnknown(job: string, { namespace, follow }: Options): void {
+/**
+ * Reports that Nomad has no such job. With `--follow` this is only a notice, since the job may be about to be
+ * submitted.
+ * @throws {UserError} without `--follow`.
+ */
+function reportUnknownJob(job: string, { namespace, follow }: Options): void {
   const text = `Nomad has no job ${job} in namespace ${namespace}`;
   if (!follow) throw new UserError(`${text}: check the name and --namespace with drover services`);
   printError(`${text}: waiting for it`);
@@ -141,17 +151,17 @@ const TAIL_BYTES = 32_768;
 
 async function printFromNomad(job: string, options: Options, file: string): Promise<void> {
   const since = readPastTime("--since", options.since);
-  const said = await askLogs(process.env, (http) => readFromNomad(http, job, since, options));
-  if (said.kind === "failed") throw said.error;
-  if (said.kind === "said") return;
+  const result = await askLogs(process.env, (http) => readFromNomad(http, job, since, options));
+  if (result.kind === "failed") throw result.error;
+  if (result.kind === "said") return;
   throw new UserError(
-    `${file} collects no logs, and ${said.because}: set it (drover connect prints it), or add platform.logs and deploy`,
+    `${file} collects no logs, and ${result.because}: set it (drover connect prints it), or add platform.logs and deploy`,
   );
 }
 
 /**
- * Prints the tasks' logs from Nomad. `--follow` adds new allocations. A log that can't be read is
- * reported, and the others continue.
+ * Prints the tasks' logs from Nomad. With `--follow`, it also streams the logs of allocations that start later. A log
+ * that can't be read is reported, and the other logs are still printed.
  */
 async function readFromNomad(
   http: ApiHttp,
@@ -177,7 +187,8 @@ async function readFromNomad(
   };
 
   const first = await find();
-  if (first.length === 0 && (await isUnknown(http, job, options))) reportUnknown(job, options);
+  if (first.length === 0 && (await isUnknownJob(http, job, options)))
+    reportUnknownJob(job, options);
   else if (first.length === 0) {
     const where = [
       `job ${job}`,
@@ -195,27 +206,29 @@ async function readFromNomad(
   const tails = first.filter(({ isRunning }) => !follow || !isRunning).reverse();
   const read = await Promise.all(tails.map((log) => ask(() => tailOf(http, log, TAIL_BYTES))));
   for (const [index, log] of tails.entries()) {
-    const said = read[index];
-    if (said?.kind === "failed") report(log, said.error);
-    for (const line of said?.kind === "said" ? said.value : []) printLine(log, line);
+    const result = read[index];
+    if (result?.kind === "failed") report(log, result.error);
+    for (const line of result?.kind === "said" ? result.value : []) printLine(log, line);
   }
   if (!follow) return;
 
   const seen = new Set([...tails, ...skipped].map(titleOf));
   const ended = Promise.withResolvers<undefined>();
   process.stdout.once("error", () => ended.resolve(undefined));
-  let open = 0;
+  let openStreams = 0;
   const pause = () => Promise.race([sleep(POLL_MILLISECONDS, true), ended.promise]);
   for (let logs = first, shouldContinue: boolean | undefined = true; shouldContinue; ) {
-    for (const log of logs.filter((each) => !seen.has(titleOf(each))).slice(0, MAX_LOGS - open)) {
+    for (const log of logs
+      .filter((each) => !seen.has(titleOf(each)))
+      .slice(0, MAX_LOGS - openStreams)) {
       seen.add(titleOf(log));
-      open += 1;
+      openStreams += 1;
       readLog(http, log, { bytes: TAIL_BYTES, follow: log.isRunning }, (line) =>
         printLine(log, line),
       )
         .catch((error: Error) => shouldContinue && report(log, error))
         .catch(ended.reject)
-        .finally(() => (open -= 1));
+        .finally(() => (openStreams -= 1));
     }
     shouldContinue = await pause();
     if (shouldContinue) logs = await find();

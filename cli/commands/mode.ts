@@ -65,15 +65,15 @@ async function showOrSet(mode: string | undefined, given: Options): Promise<void
   const group = given.group && (await findGroup(deployment, given.group, given.json));
   const options = { ...given, group };
   if (mode) {
-    const asked = { ...options, reason: options.reason ?? options.why ?? "set by drover mode" };
-    if (!options.direct && (await setByRunbook(deployment, mode, asked))) return;
-    await setInTable(deployment, mode, asked);
+    const request = { ...options, reason: options.reason ?? options.why ?? "set by drover mode" };
+    if (!options.direct && (await setByRunbook(deployment, mode, request))) return;
+    await setInTable(deployment, mode, request);
   } else if (options.group) await checkGroup(deployment, options.group);
   const modes = await readModes(deployment, await deployment.table());
-  const only = mode || !options.group ? undefined : GroupName.parse(options.group);
+  const onlyGroup = mode || !options.group ? undefined : GroupName.parse(options.group);
   const now = new Date();
-  if (!options.json) return print(modeLines(modes, now, only).join("\n"));
-  const effective = modeOf(modes.item, only, now, modes.configured ?? "unknown");
+  if (!options.json) return print(modeLines(modes, now, onlyGroup).join("\n"));
+  const effective = modeOf(modes.item, onlyGroup, now, modes.configured ?? "unknown");
   print(JSON.stringify({ ...modes.item, effective }));
 }
 
@@ -87,7 +87,8 @@ async function setByRunbook(
     await startRun(deployment, "Set Mode", { mode }, { ...options, follow: true });
     return true;
   } catch (error) {
-    // Fall back only if the bus has denied the request. A denial by the table comes later, when the run is already requested.
+    // Fall back only if PutEvents was denied. A denied table read happens after the event was sent, when the run is
+    // already requested.
     if (!/AccessDenied.*events:PutEvents|refused the event: AccessDenied/s.test(`${error}`))
       throw error;
     printError(
@@ -118,9 +119,9 @@ async function setInTable(deployment: Deployment, wanted: string, options: Optio
 }
 
 /** The effective mode of one group, or else the global mode and that of each group with its own mode. */
-export function modeLines(modes: Modes, now: Date, only?: GroupName): string[] {
+export function modeLines(modes: Modes, now: Date, onlyGroup?: GroupName): string[] {
   const groups = Object.keys(modes.item?.groups ?? {}).map((name) => GroupName.parse(name));
-  return (only ? [only] : [undefined, ...groups]).map(
+  return (onlyGroup ? [onlyGroup] : [undefined, ...groups]).map(
     (group) => `${group ?? "everything"}: ${describeMode(modes, group, now)}`,
   );
 }

@@ -137,7 +137,8 @@ async function removeNode(node: string, options: Options): Promise<void> {
 }
 
 /**
- * The watcher and the timers exist only in a cluster that Drover has created. The resolver keeps running, since Docker uses it.
+ * Stops a machine's agents for good. The first two commands may fail, since those units exist only in a cluster that
+ * Drover has created. The DNS resolver (drover-dns) keeps running, since Docker uses it.
  */
 const STOP_AGENTS = [
   "systemctl disable --now drover-watch-servers || true",
@@ -155,8 +156,8 @@ async function stopAgents(client: SSMClient, InstanceId: string): Promise<string
     Parameters: { commands: STOP_AGENTS },
   });
   if (!CommandId) return "Systems Manager can't reach the machine to stop its agents";
-  const patience = { client, minDelay: 1, maxDelay: 5, maxWaitTime: 120 };
-  return waitUntilCommandExecuted(patience, { CommandId, InstanceId }).then(
+  const waiterConfig = { client, minDelay: 1, maxDelay: 5, maxWaitTime: 120 };
+  return waitUntilCommandExecuted(waiterConfig, { CommandId, InstanceId }).then(
     () => undefined,
     () => `the machine did not confirm that its agents stopped (Run Command ${CommandId})`,
   );

@@ -63,8 +63,8 @@ async function nodes(options: Options): Promise<void> {
   const sources = await readSources(deployment, process.env);
   const inAws = new Set(answered(sources.autoScaling)?.map(({ group }) => group));
   const groups = options.group?.flatMap((name) => {
-    const ofPool = inAws.has(name) ? [] : groupsNamed(config, name);
-    return ofPool.length > 0 ? ofPool : name;
+    const poolGroups = inAws.has(name) ? [] : groupsNamed(config, name);
+    return poolGroups.length > 0 ? poolGroups : name;
   });
   const comparison = compareNodes(sources, {
     ...(groups && { groups }),
@@ -73,7 +73,7 @@ async function nodes(options: Options): Promise<void> {
   if (options.json) print(JSON.stringify(nodesJson(comparison, sources), null, 2));
   else printComparison(comparison, sources);
   reportFailures(sources);
-  // Report only names that the user has typed: a node pool may have an empty group.
+  // Report only names that the user has typed. A group that came from a node pool's name may simply be empty.
   const unknown = comparison.unknownGroups.filter((name) => options.group?.includes(name));
   if (unknown.length > 0) {
     const valid = config ? `. Drover's groups are ${namesOf(config).join(", ")}` : "";
@@ -86,10 +86,10 @@ async function nodes(options: Options): Promise<void> {
 function printComparison(comparison: Comparison, sources: Sources): void {
   const { nodes, compared, leftOut } = comparison;
   if (nodes.length > 0) print(nodesTable(nodes, sources));
-  const marked = nodes.filter(({ disagreements }) => disagreements.length > 0).length;
-  print(`${compared} ${compared === 1 ? "node" : "nodes"}, ${marked} with disagreements`);
-  for (const [title, said] of titled(sources)) {
-    if (said.kind === "not-asked") print(`${title}: not asked, because ${said.because}`);
+  const disagreeing = nodes.filter(({ disagreements }) => disagreements.length > 0).length;
+  print(`${compared} ${compared === 1 ? "node" : "nodes"}, ${disagreeing} with disagreements`);
+  for (const [title, result] of sourcesWithTitles(sources)) {
+    if (result.kind === "not-asked") print(`${title}: not asked, because ${result.because}`);
   }
   if (leftOut.length > 0) {
     print(`not shown, since only Auto Scaling knows them: ${leftOut.join(", ")} (use --group)`);
@@ -97,14 +97,14 @@ function printComparison(comparison: Comparison, sources: Sources): void {
 }
 
 function reportFailures(sources: Sources): void {
-  for (const [title, said] of titled(sources)) {
-    if (said.kind !== "failed") continue;
+  for (const [title, result] of sourcesWithTitles(sources)) {
+    if (result.kind !== "failed") continue;
     process.exitCode = 1;
-    printError(`drover: ${title}: ${explain(said.error)}`);
+    printError(`drover: ${title}: ${explain(result.error)}`);
   }
 }
 
-function titled(sources: Sources): [string, Answer<unknown>][] {
+function sourcesWithTitles(sources: Sources): [string, Answer<unknown>][] {
   return [
     ["Auto Scaling", sources.autoScaling],
     ["Nomad", sources.nomad],
@@ -141,7 +141,10 @@ function nodeJson({ node, group, instance, nomad, consul, record, disagreements 
   };
 }
 
-/** Reads every configured source. Nomad comes last, since nodes that Drover's records identify need no request of their own. */
+/**
+ * Reads every configured source. Nomad is read last: a node whose Nomad id is already in Drover's records needs no
+ * extra request to identify its instance.
+ */
 async function readSources(
   { config, named, table }: Deployment,
   variables: Variables,

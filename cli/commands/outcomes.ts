@@ -49,16 +49,16 @@ async function outcomes(options: Options): Promise<void> {
   const { since, group, all, json } = options;
   const from = readPastTime("--since", since);
   const deployment = await findDeployment(options, "read");
-  const ofPool = groupsNamed(deployment.config, group ?? "");
-  const ends = (await readFinishedOperations(await deployment.table(), from)).filter(
-    (end) => !group || [group, ...ofPool].includes(end.group ?? ""),
+  const poolGroups = groupsNamed(deployment.config, group ?? "");
+  const finished = (await readFinishedOperations(await deployment.table(), from)).filter(
+    (end) => !group || [group, ...poolGroups].includes(end.group ?? ""),
   );
   // Validate the name only if nothing was found, since a removed group still has its history.
-  if (group && ends.length + ofPool.length === 0) await checkGroup(deployment, group);
-  if (json) return print(JSON.stringify(ends, null, 2));
-  if (ends.length === 0) return print(`nothing has ended since ${formatTime(from)}`);
-  print(countTable(ends));
-  const listed = latestOf(all ? ends : ends.filter(needsYou));
+  if (group && finished.length + poolGroups.length === 0) await checkGroup(deployment, group);
+  if (json) return print(JSON.stringify(finished, null, 2));
+  if (finished.length === 0) return print(`nothing has ended since ${formatTime(from)}`);
+  print(countTable(finished));
+  const listed = latestOf(all ? finished : finished.filter(needsYou));
   if (listed.length === 0) return print("none of these outcomes needs you");
   const title = all ? "All outcomes" : "This needs you";
   print(`\n${title} (drover history NAME or drover runs ID says more):`);
@@ -75,24 +75,27 @@ function needsYou({ kind, outcome }: End): boolean {
 }
 
 /** A table that counts the outcomes of each group's nodes, of rotations and of runs. */
-function countTable(ends: readonly End[]): string {
-  const byWay = Map.groupBy(latestOf(ends), ({ kind, group, outcome }) =>
+function countTable(finished: readonly End[]): string {
+  const byOutcome = Map.groupBy(latestOf(finished), ({ kind, group, outcome }) =>
     [group ? `${kind}s of ${group}` : `${kind}s`, outcome].join("\n"),
   );
-  const rows = [...byWay].map(([way, same]) => {
+  const rows = [...byOutcome].map(([key, same]) => {
     const latest = same.at(-1)?.at;
-    return [...way.split("\n"), String(same.length), latest ? formatTime(latest) : ""];
+    return [...key.split("\n"), String(same.length), latest ? formatTime(latest) : ""];
   });
   return formatTable(["what", "outcome", "how many", "latest"], rows.sort());
 }
 
-/** Keeps the latest entry per subject and outcome, since the sweep repeats every hour what is still wrong. */
-function latestOf(ends: readonly End[]): End[] {
+/**
+ * Keeps only the latest entry for each node, rotation or run and each outcome, since the sweep reports a lasting fault
+ * again every hour.
+ */
+function latestOf(finished: readonly End[]): End[] {
   const latest = new Map<string, End>();
-  for (const end of ends) {
-    const way = [end.kind, end.name, end.outcome].join("\n");
-    latest.delete(way);
-    latest.set(way, end);
+  for (const end of finished) {
+    const key = [end.kind, end.name, end.outcome].join("\n");
+    latest.delete(key);
+    latest.set(key, end);
   }
   return [...latest.values()];
 }

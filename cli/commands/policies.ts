@@ -6,8 +6,11 @@ import { configOption, type DeploymentOptions, findConfigured } from "../deploym
 import { print } from "../output.ts";
 
 const FOLDER = new URL("../../infra/policies/", import.meta.url);
-/** The policies for people and pipelines. Piped into Drover's own policy by mistake, they would make Drover an administrator. */
-const OF_LOGINS = /-(administrator|reader|team|pipeline)$/;
+/**
+ * The policies for people and pipelines, which are printed only if named exactly. If they were part of a list that is
+ * piped into Drover's own policy, they would make Drover an administrator.
+ */
+const LOGIN_POLICY = /-(administrator|reader|team|pipeline)$/;
 
 /** `drover policies`: the policies that Drover needs in Vault, Consul and Nomad. */
 export function policiesCommand(): Command {
@@ -44,7 +47,7 @@ async function printPolicies(
     .sort();
   const chosen = names.filter(
     (name) =>
-      name === wanted || (!OF_LOGINS.test(name) && (!wanted || name.startsWith(`${wanted}-`))),
+      name === wanted || (!LOGIN_POLICY.test(name) && (!wanted || name.startsWith(`${wanted}-`))),
   );
   if (chosen.length === 0) {
     throw new UserError(`there is no policy ${wanted}; choose one of: ${names.join(", ")}`);

@@ -121,18 +121,19 @@ export function eventToPut(
   const renewed = now ? { ...event, id: randomUUID(), time: at.toISOString() } : event;
   const changed = set.reduce(setField, renewed);
   if (!check) return changed;
-  const understood = requireActionableEvent(changed, name, at);
-  const unread = set.find((each) => !hasField(event, each) && !hasField(understood, each));
-  if (!unread) return changed;
+  const parsed = requireActionableEvent(changed, name, at);
+  const unusedAssignment = set.find((each) => !hasField(event, each) && !hasField(parsed, each));
+  if (!unusedAssignment) return changed;
   throw new UserError(
-    `--set ${unread}: ${name} has no such field, and no function reads it (--no-check sends the event anyway)`,
+    `--set ${unusedAssignment}: ${name} has no such field, and no function reads it (--no-check sends the event anyway)`,
   );
 }
 
 /** Whether the event has the field that an assignment such as `detail.state=stopped` names. */
 function hasField(event: object, assignment: string): boolean {
   const path = assignment.slice(0, assignment.indexOf("=")).split(".");
-  const below = (found: unknown, key: string) => (isBranch(found) ? Object(found)[key] : undefined);
+  const below = (found: unknown, key: string) =>
+    isContainer(found) ? Object(found)[key] : undefined;
   return path.reduce(below, event) !== undefined;
 }
 
@@ -146,7 +147,7 @@ function requireActionableEvent(event: Record<string, unknown>, name: string, at
       `${name} is no event: it needs source, detail-type and detail, as in ${sampleOf("terminate-hook")}`,
     );
   }
-  const message = read(event, name);
+  const message = parseAsDelivered(event, name);
   if (!("event" in message)) throw new UserError(`${name} is no event, but a message of a queue`);
   if (message.kind === "scheduled") {
     throw new UserError(
@@ -162,7 +163,7 @@ function requireActionableEvent(event: Record<string, unknown>, name: string, at
   return message.event;
 }
 
-function read(event: Record<string, unknown>, name: string): Message {
+function parseAsDelivered(event: Record<string, unknown>, name: string): Message {
   try {
     return parseMessage(JSON.stringify(asDelivered(event)));
   } catch (error) {
@@ -171,7 +172,7 @@ function read(event: Record<string, unknown>, name: string): Message {
   }
 }
 
-type Branch = Readonly<Record<string, unknown>> | readonly unknown[];
+type JsonContainer = Readonly<Record<string, unknown>> | readonly unknown[];
 
 /**
  * Sets a field by its path, as in `detail.EC2InstanceId=i-1`. A number is a list index, as in
@@ -192,33 +193,33 @@ export function setField(
 }
 
 function setIn(
-  branch: Branch,
+  container: JsonContainer,
   [key = "", ...rest]: readonly string[],
   value: string,
   assignment: string,
-): Branch {
+): JsonContainer {
   const below = (child: unknown): unknown =>
     rest.length === 0
-      ? typed(value, child)
-      : setIn(isBranch(child) ? child : {}, rest, value, assignment);
-  if (!isList(branch)) return { ...branch, [key]: below(branch[key]) };
-  const place = /^\d+$/.test(key) ? Number(key) : Number.NaN;
-  if (place <= branch.length) return branch.toSpliced(place, 1, below(branch[place]));
-  const most = `a number from 0 to ${branch.length}`;
-  throw new UserError(`--set ${assignment}: "${key}" must be an index of a list: ${most}`);
+      ? coerceValue(value, child)
+      : setIn(isContainer(child) ? child : {}, rest, value, assignment);
+  if (!isList(container)) return { ...container, [key]: below(container[key]) };
+  const index = /^\d+$/.test(key) ? Number(key) : Number.NaN;
+  if (index <= container.length) return container.toSpliced(index, 1, below(container[index]));
+  const validRange = `a number from 0 to ${container.length}`;
+  throw new UserError(`--set ${assignment}: "${key}" must be an index of a list: ${validRange}`);
 }
 
-function typed(value: string, before: unknown): unknown {
+function coerceValue(value: string, before: unknown): unknown {
   if (typeof before === "number" && /^-?\d+(\.\d+)?$/.test(value)) return Number(value);
   return typeof before !== "string" && /^(true|false)$/.test(value) ? value === "true" : value;
 }
 
-function isBranch(value: unknown): value is Branch {
+function isContainer(value: unknown): value is JsonContainer {
   return typeof value === "object" && value !== null;
 }
 
-function isList(branch: Branch): branch is readonly unknown[] {
-  return Array.isArray(branch);
+function isList(container: JsonContainer): container is readonly unknown[] {
+  return Array.isArray(container);
 }
 
 /** Why an event comes too late to have an effect, and how to correct it; undefined if it is in time. */

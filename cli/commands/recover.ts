@@ -98,7 +98,11 @@ export async function recover(
 }
 
 /**
- * @param instances the EC2 state of each instance that the agents' discovery can find, whether or not it is in the servers' group.
+ * Chooses the surviving servers, and the products that need a new quorum.
+ * @param instances the EC2 state of each instance with the servers' tag, whether or not it is in the servers' group.
+ * The agents discover their peers by that tag.
+ * @param members the instances of the servers' group.
+ * @throws {UserError} if a recovery is needless or could split the cluster.
  */
 function planRecovery(
   { servers, wanted, ...health }: ServerHealth,
@@ -140,7 +144,8 @@ function planRecovery(
     throw refusal("the last health check predates the loss of the servers. Try again in a minute");
   if (survivors.length === 0)
     throw refusal("no server has survived. Drover restores the snapshots by itself");
-  // At least two: while the only server is being replaced, the cluster has a second voter that it can lose.
+  // The threshold is at least two, even with `count: 1`: while the only server is being replaced, the cluster has two
+  // voters, and the loss of either one breaks the quorum.
   if (survivors.length >= Math.max(wanted, 2))
     throw refusal(
       "no server is missing. Start the servers' agents, and terminate in EC2 the servers that are lost for good",

@@ -44,16 +44,19 @@ interface Options {
 }
 
 /** How many snapshots of each product `--list` shows: those of three hours. */
-const LISTED = 12;
+const MAX_LISTED = 12;
 
-/** `drover restore`: replaces all servers by empty ones, which first-start then restores. */
+/**
+ * `drover restore`: replaces all servers with empty ones, into which the function first-start then restores the
+ * snapshots.
+ */
 export function restoreCommand(): Command {
   return new Command("restore")
     .description("list the snapshots of a cluster, or recover it from them")
     .addOption(configOption())
     .addOption(tableOption())
     .addOption(
-      new Option("--list", `list the last ${LISTED} snapshots of each product`).conflicts(
+      new Option("--list", `list the last ${MAX_LISTED} snapshots of each product`).conflicts(
         "replaceServers",
       ),
     )
@@ -105,7 +108,7 @@ export async function restore(
   const now = surroundings.now();
   const notAfter = options.at === undefined ? undefined : parseTime(options.at, now);
   const store = new SnapshotStore(openClient(S3Client), config);
-  const snapshots = await findSnapshots(store, notAfter, options.list ? LISTED : 1);
+  const snapshots = await findSnapshots(store, notAfter, options.list ? MAX_LISTED : 1);
   if (snapshots.length > 0)
     print(
       formatTable(
@@ -121,9 +124,9 @@ export async function restore(
     );
   }
   if (options.list) return;
-  const difference = snapshotAgeWarning(snapshots);
-  if (difference) print(`Warning: ${difference}.`);
-  await requireVersionsFit(config, store, snapshots, surroundings);
+  const ageWarning = snapshotAgeWarning(snapshots);
+  if (ageWarning) print(`Warning: ${ageWarning}.`);
+  await requireCompatibleVersions(config, store, snapshots, surroundings);
 
   const ec2 = openClient(EC2Client);
   const group = serversGroup(config);
@@ -144,8 +147,9 @@ export async function restore(
   if (options.save !== false) await saveDisks(config.name, servers, surroundings);
   await options.renewLease?.();
   const journal = firstStartJournal(table);
+  // Skip the existing entries, so that only this restore's entries are printed.
   await journal.read();
-  await choose(table, { notAfter: notAfter ?? now, askedAt: surroundings.now() });
+  await storeRestorePoint(table, { notAfter: notAfter ?? now, askedAt: surroundings.now() });
   // List the servers again: Auto Scaling may have launched more while the disks were saved.
   const InstanceIds = [...(await membersOfServersGroup(ec2, config)).keys()];
   // Terminate in EC2, not through Auto Scaling, where drain-server would hold the servers to protect the quorum.
@@ -157,7 +161,7 @@ export async function restore(
   if (options.follow) await follow([journal], options);
 }
 
-async function requireVersionsFit(
+async function requireCompatibleVersions(
   config: Pick<Config, "name">,
   store: SnapshotStore,
   snapshots: readonly Snapshot[],
@@ -171,17 +175,18 @@ async function requireVersionsFit(
       if (why) throw new UserError(`nothing was changed: ${why}`);
     }
   } catch (error) {
-    // Operators need no permission to read snapshots, since first-start compares the versions, too.
+    // Tolerate a denial, so that operators need no permission to read the snapshots: first-start compares the versions,
+    // too.
     if (!isPortError(error) || error.kind !== "denied") throw error;
     print(`Warning: the snapshots' versions were not checked: ${error.message}`);
   }
 }
 
-const SAVE = { pollSeconds: 5, timeoutSeconds: 1_800, keepSeconds: 14 * 86_400 };
+const DISK_SNAPSHOT = { pollSeconds: 5, timeoutSeconds: 1_800, keepSeconds: 14 * 86_400 };
 
 /**
- * Takes EBS snapshots of the servers. Vault gives no snapshot without a leader, but a server's disk has the
- * data of all three products.
+ * Takes EBS snapshots of the servers, to keep the data that the restore discards. A raft snapshot is no option, since
+ * Vault needs a leader for one. A server's disk has the data of all three products.
  */
 async function saveDisks(
   deployment: string,
@@ -197,7 +202,7 @@ async function saveDisks(
       `no server was terminated, since their disks could not be saved: ${why}. Pass --no-save to restore without saving them`,
     );
   try {
-    const expiresAt = addSeconds(beganAt, SAVE.keepSeconds);
+    const expiresAt = addSeconds(beganAt, DISK_SNAPSHOT.keepSeconds);
     const taken = await Promise.all(
       servers.map((id) => disks.create(InstanceId.parse(id), key, expiresAt)),
     );
@@ -205,8 +210,8 @@ async function saveDisks(
     print(
       `Saving the servers' disks as ${ids.join(", ")}. That can take minutes; --no-save skips it.`,
     );
-    while (secondsBetween(beganAt, now()) < SAVE.timeoutSeconds) {
-      await pause(SAVE.pollSeconds);
+    while (secondsBetween(beganAt, now()) < DISK_SNAPSHOT.timeoutSeconds) {
+      await pause(DISK_SNAPSHOT.pollSeconds);
       const { completed = [], error: [failed] = [] } = Object.groupBy(
         await disks.find(key),
         ({ state }) => state,
@@ -217,7 +222,8 @@ async function saveDisks(
     throw failure("the EBS snapshots are still pending");
   } catch (error) {
     if (!isPortError(error)) throw error;
-    // Roles that were made for release 0.4 lack the permission, and have to keep working.
+    // A denial is only a warning: IAM roles that were written for release 0.4 may not take EBS snapshots, and have to
+    // keep working.
     if (error.kind !== "denied") throw failure(error.message);
     print(`Warning: the servers' disks are not saved: ${error.message}`);
   }
@@ -244,8 +250,8 @@ function rowOf({ at, product, bytes }: Snapshot, now: Date): string[] {
   return [formatTime(at), formatDuration(secondsBetween(at, now)), TITLES[product], size];
 }
 
-/** Tells first-start which snapshots the new servers get. */
-async function choose(
+/** Stores the restore point, from which first-start selects the snapshots for the new servers. */
+async function storeRestorePoint(
   { documents, table }: TableConnection,
   chosen: { notAfter: Date; askedAt: Date },
 ): Promise<void> {

@@ -51,7 +51,7 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
   const { summary, does, argument, example } = runbook;
   const command = new Command(commandOf(name)).description(summary);
   for (const { field, text, isList, isRequired, byDefault } of fieldsOf(runbook)) {
-    const about = { nodes: NODES, group: `${text} ${POOL}` }[field] ?? text;
+    const about = { nodes: NODES_HELP, group: `${text} ${POOL_HELP}` }[field] ?? text;
     const shown = byDefault === undefined ? about : `${about} (default: ${byDefault})`;
     if (field === "why") command.option("--reason <text>", shown).addOption(legacyWhyOption());
     else if (field !== argument && isList) {
@@ -94,8 +94,8 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
     });
 }
 
-const NODES = "The ids of the instances, or the ids or names of their Nomad nodes.";
-const POOL = "The name of its node pool works, too.";
+const NODES_HELP = "The ids of the instances, or the ids or names of their Nomad nodes.";
+const POOL_HELP = "The name of its node pool works, too.";
 
 /** The older name of `--reason`. */
 export function legacyWhyOption(): Option {
@@ -115,19 +115,21 @@ export async function startRun(
 ): Promise<void> {
   const { dryRun = false, json = false, journal = false, id = newRunId(name) } = options;
   const bus = deployment.bus();
-  const own = fieldsOf(RUNBOOKS[name]).map(({ field }) => [field, options[field]] as const);
-  const filled = Object.fromEntries(own.filter(([, value]) => value !== undefined));
+  const optionValues = fieldsOf(RUNBOOKS[name]).map(
+    ({ field }) => [field, options[field]] as const,
+  );
+  const givenOptions = Object.fromEntries(optionValues.filter(([, value]) => value !== undefined));
   // Continue Run needs no --reason, since the continued run has its own.
-  const implied = dryRun
+  const defaultReason = dryRun
     ? "a dry run"
     : name === "Continue Run"
       ? "continued by drover run"
       : undefined;
-  const why = options.reason ?? options.why ?? implied;
+  const why = options.reason ?? options.why ?? defaultReason;
   if (why === undefined)
     throw new UserError('pass --reason "…": the history says why a run was started');
   const nodes = Array.isArray(given.nodes) && { nodes: await instanceIds(deployment, given.nodes) };
-  const detail = { ...(dryRun && { dryRun }), ...filled, ...given, ...nodes, why, id };
+  const detail = { ...(dryRun && { dryRun }), ...givenOptions, ...given, ...nodes, why, id };
   const { asked, eventId, runId } = await requestRun(name, detail, bus);
   if (json) print(JSON.stringify({ bus, eventId, run: runId, runbook: name, dryRun }));
   else print(`requested ${name} as run ${runId}`);

@@ -40,7 +40,7 @@ interface Options extends DeploymentOptions {
   readonly journal?: boolean;
 }
 
-/** `drover runs`: what was asked for by runbooks, and what has become of it. */
+/** `drover runs`: the requested runs of runbooks, and their state. */
 export function runsCommand(): Command {
   return new Command("runs")
     .description("list the runs of runbooks: who asked for what, why, and how it ended")
@@ -53,7 +53,7 @@ export function runsCommand(): Command {
     .addHelpText(
       "after",
       `
-The table has the latest ${SHOWN} runs. "by" is what the request says about itself; "drover docs runbooks" describes
+The table has the latest ${MAX_SHOWN} runs. "by" is what the request says about itself; "drover docs runbooks" describes
 how CloudTrail proves it.`,
     )
     .action(runs);
@@ -64,7 +64,7 @@ export function journalOption(): Option {
 }
 
 /** How many runs the table shows. */
-const SHOWN = 20;
+const MAX_SHOWN = 20;
 
 async function runs(id: string | undefined, options: Options): Promise<void> {
   const deployment = await findDeployment(options, "read");
@@ -82,7 +82,7 @@ async function runs(id: string | undefined, options: Options): Promise<void> {
     reason: "reason",
     state: "state",
   };
-  print(formatRows(columns, all.slice(-SHOWN).map(runRow)));
+  print(formatRows(columns, all.slice(-MAX_SHOWN).map(runRow)));
 }
 
 const BAR_COLUMNS = 20;
@@ -94,7 +94,7 @@ function progressBar(run: RunItem): string | undefined {
   return `${filled.padEnd(BAR_COLUMNS, "░")} ${progress.text}`;
 }
 
-/** The verdict, one table, and the repairs. */
+/** Formats a dry run's plan: the verdict, a table of what would move, and how to remove each blocker. */
 export function formatPlan({ verdict, head, rows, repairs }: DryRunPlan): string {
   const table = rows.length > 0 && formatMoves({ head, rows });
   const unblock =
@@ -132,14 +132,14 @@ async function showRun(
 }
 
 /** The request that this command has sent. The stored run differs from it if an earlier request has taken the id. */
-interface Expected {
+interface SentRequest {
   readonly runbook: string;
   readonly asked: Asked;
   readonly eventId: string;
 }
 
-/** How long `drover run` waits for Drover's answer if it does not follow the run. */
-const ANSWER_SECONDS = 20;
+/** How long `drover run` waits for Drover to accept or refuse a request, if it does not follow the run. */
+const ACCEPT_TIMEOUT_SECONDS = 20;
 
 /**
  * Waits until Drover has accepted a request. If the table can't be read, that is only reported, and the request stays valid.
@@ -148,20 +148,20 @@ const ANSWER_SECONDS = 20;
 export async function checkAccepted(
   deployment: Deployment,
   id: RunId,
-  expected: Expected,
+  expected: SentRequest,
 ): Promise<void> {
   const answer = await ask(async () => {
     const connection = await deployment.table();
-    const run = await waitForRun(connection, id, ANSWER_SECONDS, expected);
-    return { run, holds: await describeModeBlocks(deployment, connection, run) };
+    const run = await waitForRun(connection, id, ACCEPT_TIMEOUT_SECONDS, expected);
+    return { run, modeBlocks: await describeModeBlocks(deployment, connection, run) };
   });
   if (answer.kind === "failed")
     printError(`can't tell whether Drover has accepted the request: ${explain(answer.error)}`);
   if (answer.kind !== "said") return;
-  const { run, holds } = answer.value;
-  checkSame(run, expected);
+  const { run, modeBlocks } = answer.value;
+  checkSameRequest(run, expected);
   if (run.finished?.outcome === "refused") throw endedError(run.finished);
-  for (const hold of holds) printError(hold);
+  for (const block of modeBlocks) printError(block);
 }
 
 /**
@@ -175,13 +175,13 @@ export async function followRun(
     json = false,
     journal = false,
     expected,
-  }: Pick<Options, "json" | "journal"> & { readonly expected?: Expected },
+  }: Pick<Options, "json" | "journal"> & { readonly expected?: SentRequest },
 ): Promise<void> {
   const runId = RunId.safeParse(id).data;
   if (!runId) throw new UserError(`there is no run ${id}: drover runs lists them`);
   const connection = await deployment.table();
   const run = await waitForRun(connection, runId, PICK_UP_SECONDS, expected);
-  if (expected) checkSame(run, expected);
+  if (expected) checkSameRequest(run, expected);
   if (run.asked?.dryRun && !json) {
     const ended = await waitForEnd(connection, runId);
     const plan = await readPlan(connection, ended);
@@ -195,20 +195,23 @@ export async function followRun(
     await printUntilEnd(deployment, connection, continued, json, continued.continuedAt);
 }
 
-/** Waits for run-runbook's first pass over a run. @throws {UserError} after `seconds`. */
+/**
+ * Waits until run-runbook has picked a run up, so that the run is waiting or finished.
+ * @throws {UserError} after `seconds`.
+ */
 async function waitForRun(
   connection: TableConnection,
   id: RunId,
   seconds: number,
-  expected: Expected | undefined,
+  expected: SentRequest | undefined,
 ): Promise<RunItem> {
   const endAt = performance.now() + seconds * 1_000;
   for (;;) {
     const run = await readRun(connection, id);
     // A refused request can be corrected under the same id, so ignore a refusal of an earlier event.
-    const isEarlier =
+    const isEarlierRefusal =
       run?.finished?.outcome === "refused" && expected && run.eventId !== expected.eventId;
-    if ((run?.finished || run?.waiting) && !isEarlier) return run;
+    if ((run?.finished || run?.waiting) && !isEarlierRefusal) return run;
     if (performance.now() >= endAt) throw new UserError(describeNotPickedUp(id));
     await sleep(POLL_MILLISECONDS);
   }
@@ -216,7 +219,7 @@ async function waitForRun(
 
 const POLL_MILLISECONDS = 500;
 
-function checkSame({ id, runbook, asked, askedAt }: RunItem, expected: Expected): void {
+function checkSameRequest({ id, runbook, asked, askedAt }: RunItem, expected: SentRequest): void {
   const isSame = isDeepStrictEqual(
     { ...asked, by: undefined },
     { ...expected.asked, by: undefined },
@@ -234,8 +237,8 @@ async function printUntilEnd(
   json: boolean,
   since = new Date(0),
 ): Promise<void> {
-  // The record decides when the run has ended, since the journal of a continued run contains an earlier end. The record is
-  // written after the journal, so a journal that is read after the finished record is complete.
+  // The run's record decides when the run has ended, since the journal of a continued run also contains its earlier end. The
+  // record is written after the journal, so once the record is finished, one more read of the journal gets all entries.
   const journal = runJournal(connection, first.id);
   let run = first;
   let printed: readonly string[] = [];
@@ -243,9 +246,9 @@ async function printUntilEnd(
   const read: Journal["read"] = async () => {
     run = (await readRun(connection, first.id)) ?? run;
     if (!run.finished) watchdog(run);
-    const holds = await describeModeBlocks(deployment, connection, run);
-    for (const hold of holds) if (!printed.includes(hold)) printError(hold);
-    printed = holds;
+    const modeBlocks = await describeModeBlocks(deployment, connection, run);
+    for (const block of modeBlocks) if (!printed.includes(block)) printError(block);
+    printed = modeBlocks;
     return (await journal.read()).filter(({ at }) => at >= since);
   };
   const options = { follow: true, json, statusLine: () => progressBar(run) };
@@ -269,13 +272,13 @@ async function describeModeBlocks(
   const modes = await readModes(deployment, connection).catch(ifUnreadable(undefined));
   if (!modes) return [];
   const now = new Date();
-  const open = nodes.filter(({ isOver }) => !isOver).map(({ group }) => group);
-  const groups = new Set(open.concat(GroupName.safeParse(asked?.group).data ?? []));
+  const unfinishedGroups = nodes.filter(({ isOver }) => !isOver).map(({ group }) => group);
+  const groups = new Set(unfinishedGroups.concat(GroupName.safeParse(asked?.group).data ?? []));
   return [...groups].flatMap((group) => {
     const modeIn = (of?: GroupName): Mode => modeOf(modes.item, of, now, modes.configured ?? "act");
     if (modeIn(group) === "act") return [];
-    const isOwn = modeIn() !== "pause" && modes.item?.groups?.[group] !== undefined;
-    const fix = `drover mode act${isOwn ? ` --group ${quoted(group)}` : ""}`;
+    const isGroupMode = modeIn() !== "pause" && modes.item?.groups?.[group] !== undefined;
+    const fix = `drover mode act${isGroupMode ? ` --group ${quoted(group)}` : ""}`;
     return `the mode blocks the run: ${group} is in ${describeMode(modes, group, now)}. To let the run continue: ${fix}`;
   });
 }

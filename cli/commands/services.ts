@@ -96,14 +96,17 @@ async function services(name: string | undefined, options: Options): Promise<voi
   const ofJob = name === undefined ? inScope : findJob(inScope, name);
   const rows = ofJob.filter(({ problems }) => !options.problems || problems.length > 0);
   const job = name === undefined ? undefined : ofJob[0];
-  const more = job && (await readJobExtras(deployment, job, options.range));
-  if (options.json) return print(JSON.stringify(jsonOf(all, rows, more), null, 2));
+  const extras = job && (await readJobExtras(deployment, job, options.range));
+  if (options.json) return print(JSON.stringify(jsonOf(all, rows, extras), null, 2));
   if (rows.length > 0) printRows(rows);
-  if (job && more) printJob(job, more);
+  if (job && extras) printJob(job, extras);
   else print(summaryOf(inScope));
 }
 
-/** @throws {UserError} for a value that no row has: an empty list would look like a healthy one. */
+/**
+ * Filters the rows by a field.
+ * @throws {UserError} for a value that no row has, since an empty list would suggest that nothing is wrong.
+ */
 function select(
   rows: readonly ServiceRow[],
   field: "namespace" | "nodePool",
@@ -135,7 +138,7 @@ function findJob(rows: readonly ServiceRow[], name: string): readonly ServiceRow
   );
 }
 
-interface More {
+interface JobExtras {
   readonly details: JobDetails | undefined;
   readonly actions: readonly JobAction[] | undefined;
   readonly metrics: JobMetrics | undefined;
@@ -146,7 +149,7 @@ async function readJobExtras(
   { config, table }: Deployment,
   job: JobRef,
   range: Range,
-): Promise<More> {
+): Promise<JobExtras> {
   const [details, metrics] = await Promise.all([
     askJobs(process.env, (http) => readJobDetails(http, job)),
     askJobMetrics({ config, table, variables: process.env }, job, range),
@@ -162,14 +165,14 @@ async function readJobExtras(
   return { details: answered(details), actions: answered(actions), metrics: answered(metrics) };
 }
 
-function jsonOf(all: Services, rows: readonly ServiceRow[], more: More | undefined): object {
+function jsonOf(all: Services, rows: readonly ServiceRow[], extras: JobExtras | undefined): object {
   const { source, at, isCurrent, omitted = 0, hidden = null } = all;
-  const { allocations = null, events = null } = more?.details ?? {};
-  const ofJob = more && {
+  const { allocations = null, events = null } = extras?.details ?? {};
+  const ofJob = extras && {
     allocations,
     events,
-    actions: more.actions ?? null,
-    metrics: more.metrics ?? null,
+    actions: extras.actions ?? null,
+    metrics: extras.metrics ?? null,
   };
   return { source, at, isCurrent, omitted, hidden, services: rows, ...ofJob };
 }
@@ -214,7 +217,7 @@ function printRows(rows: readonly ServiceRow[]): void {
   }
 }
 
-function printJob(job: JobRef, { details, actions, metrics }: More): void {
+function printJob(job: JobRef, { details, actions, metrics }: JobExtras): void {
   const section = (title: string, head: string[], rows: string[][]): void =>
     print(
       `\n${title}${rows.length > 0 ? `\n${formatTable(head, rows, { isCompact: true })}` : ": none"}`,
@@ -267,14 +270,14 @@ function printJob(job: JobRef, { details, actions, metrics }: More): void {
 }
 
 const BARS = "▁▂▃▄▅▆▇█";
-const STEPS_A_BAR = 3;
+const SAMPLES_PER_BAR = 3;
 
-/** Each bar has the highest value of its steps. A full bar is the reservation, or else the highest value of all. */
+/** Each bar shows the highest of its samples. A full bar stands for the chart's highest value or reservation. */
 function sparkline({ values, reserved = [] }: JobChart): string {
   const top = Math.max(...[...values, ...reserved].map(Number)) || 1;
-  const bars = Array.from({ length: Math.ceil(values.length / STEPS_A_BAR) }, (_, bar) => {
+  const bars = Array.from({ length: Math.ceil(values.length / SAMPLES_PER_BAR) }, (_, bar) => {
     const known = values
-      .slice(bar * STEPS_A_BAR, (bar + 1) * STEPS_A_BAR)
+      .slice(bar * SAMPLES_PER_BAR, (bar + 1) * SAMPLES_PER_BAR)
       .filter((value) => value !== null);
     return known.length > 0
       ? BARS[Math.round((Math.max(...known) / top) * (BARS.length - 1))]

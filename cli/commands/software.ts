@@ -32,7 +32,10 @@ release key must also have signed that checksum. The CNI plugins are checked by 
     });
 }
 
-/** Copies the missing archives to the cluster's software bucket, and then sets the parameter that lets its stacks be deployed. */
+/**
+ * Copies the missing archives to the cluster's software bucket. Then it sets the SSM parameter that marks these
+ * versions as copied, without which the stacks with machines can't be deployed.
+ */
 export async function copySoftware(
   path: string,
   archives = archivesOf(readConfigFile(path)),

@@ -81,10 +81,10 @@ async function status(options: Options): Promise<void> {
   if (options.json) return print(JSON.stringify(await readUnfinished(connection), null, 2));
   if (!options.all) return print(formatScreen(await readBlocks(deployment, connection)));
   const records = await readUnfinished(connection);
-  for (const line of await startLines(connection)) print(line);
+  for (const line of await firstStartLines(connection)) print(line);
   const rows = records.map((record) => statusRow(record, new Date()));
   print(rows.length > 0 ? formatRows(COLUMNS, rows) : NO_NODES);
-  for (const { text, command } of await dataItems(
+  for (const { text, command } of await localDataWarnings(
     connection,
     readRuns(connection),
     deployment.config,
@@ -138,18 +138,22 @@ async function readBlocks(
       const [health, sweep, start] = await Promise.all([
         readServerHealth(connection),
         report,
-        startLines(connection),
+        firstStartLines(connection),
       ]);
       if (!health) return [...start, ...sweepLines(sweep, now)];
-      // The servers' problems come first, since the first start and the sweep only wait for the servers.
-      const unread = sweep ? sweepLines({ ...sweep, servers: undefined }, now) : [];
-      return [...serverLines(health, now), ...start, ...unread];
+      // The servers' problems come first: when the servers are down, a waiting first start and a failing sweep are only
+      // symptoms.
+      const ofSweep = sweep ? sweepLines({ ...sweep, servers: undefined }, now) : [];
+      return [...serverLines(health, now), ...start, ...ofSweep];
     }),
     block("Nodes", "drover nodes", async () => {
-      const seen = await services.catch(() => undefined);
+      const serviceList = await services.catch(() => undefined);
       if (!config) return ["Not known: no configuration names the groups. Pass --config."];
       const sites = siteLines(await report.catch(() => undefined), now);
-      return [...sites, ...(await poolLines(config, seen?.isCurrent ? seen.nodes : []))];
+      return [
+        ...sites,
+        ...(await poolLines(config, serviceList?.isCurrent ? serviceList.nodes : [])),
+      ];
     }),
     block("Outdated", "drover run roll-group GROUP --dry-run", async () => {
       const [groups, all] = await Promise.all([config ? readOutdated(config) : [], runs]);
@@ -161,8 +165,8 @@ async function readBlocks(
       ),
     ),
     block("Services", "drover services", async () => {
-      const [seen, open, { problems }] = await Promise.all([services, unfinished, list]);
-      return serviceLines(seen, now, failingNodes(open), problems);
+      const [serviceList, open, { problems }] = await Promise.all([services, unfinished, list]);
+      return serviceLines(serviceList, now, failingNodes(open), problems);
     }),
     block("Problems", "drover doctor", async () => problemItems(await list)),
     block("Unplaced", "drover status --jobs", async () => {
@@ -185,7 +189,7 @@ async function readBlocks(
   ]);
   const isActing = mode.items.join() === "act";
   const nodes = records
-    .toSorted((a, b) => isForced(b) - isForced(a) || +a.deadlineAt - +b.deadlineAt)
+    .toSorted((a, b) => forcedRank(b) - forcedRank(a) || +a.deadlineAt - +b.deadlineAt)
     .map((record) => progressLine(record, now));
   return [
     isActing ? { title: mode.title, items: mode.items } : mode,
@@ -206,7 +210,7 @@ function deploymentLines(record: DeploymentRecord): string[] {
   return [...running, last.isFinished ? when : `Unfinished: ${when}. Still to do: ${left}.`];
 }
 
-async function dataItems(
+async function localDataWarnings(
   connection: TableConnection,
   runs: Promise<readonly RunItem[]>,
   config: Deployment["config"],
@@ -219,7 +223,7 @@ async function dataItems(
   }));
 }
 
-function isForced(record: NodeItem): number {
+function forcedRank(record: NodeItem): number {
   return Number(typeOf(record) === "forced");
 }
 
@@ -254,7 +258,7 @@ async function printJobs(connection: TableConnection, { jobs, json }: Options): 
 }
 
 /** What the first start or a restore of the cluster waits for, if anything. */
-async function startLines({ documents, table }: TableConnection): Promise<string[]> {
+async function firstStartLines({ documents, table }: TableConnection): Promise<string[]> {
   const start = await createFirstStartRecord(documents, table).get("first-start");
   const waiting = start?.waiting;
   if (!waiting || waiting.code === CODES.setUp) return [];

@@ -106,17 +106,17 @@ async function runChecks(run: Verification, report: (found: Finding[]) => void):
     checksOf(run.config),
     run.options.disrupt ? { replacement: checkReplacement } : {},
   ];
-  const needed = ["connection", "placement"];
+  const prerequisites = ["connection", "placement"];
   for (const stage of stages) {
-    const failed = needed.find((about) => run.passed.get(about) === false);
-    const make = async (check: Check): Promise<Result[]> => {
+    const failed = prerequisites.find((about) => run.passed.get(about) === false);
+    const runUnlessSkipped = async (check: Check): Promise<Result[]> => {
       run.signal.throwIfAborted();
       return [
         failed ? unsure(`skipped, since the ${failed} check did not pass`) : await check(run),
       ];
     };
     const started = Object.entries(stage).map(([about, check]) =>
-      runCheck([about, () => make(check)]),
+      runCheck([about, () => runUnlessSkipped(check)]),
     );
     for await (const found of started) {
       for (const { about, state } of found) run.passed.set(about, state === "ok");
@@ -128,23 +128,23 @@ async function runChecks(run: Verification, report: (found: Finding[]) => void):
 }
 
 /**
- * This check needs the platform's namespace and Session Manager, which the others can do without. So if Grafana can't be
- * checked, that affects the exit code only with `--grafana`.
+ * The Grafana check needs access to the platform's namespace and to Session Manager, which the other checks do not. So
+ * if Grafana can't be checked, that affects the exit code only if `--grafana` was passed.
  */
 async function inspectGrafana(run: Verification): Promise<Finding[]> {
   if (!runsGrafana(run.config.platform) || run.signal.aborted) return [];
   const found = await runCheck(["Grafana", async () => [await checkGrafana(run)]]);
-  return run.options.grafana ? found : withoutUnknown(found, () => "Grafana was");
+  return run.options.grafana ? found : warnOfUnchecked(found, () => "Grafana was");
 }
 
 /** The other checks can run without AWS credentials, so a topic that can't be read does not change the exit code. */
 async function checkAlarmSubscribers(config: Config): Promise<Finding[]> {
   const found = (await Promise.all(checkSubscriptions(config).map(runCheck))).flat();
-  return withoutUnknown(found, (about) => `the subscriptions of the ${about} were`);
+  return warnOfUnchecked(found, (about) => `the subscriptions of the ${about} were`);
 }
 
 /** Prints the findings that could not be checked as warnings, and returns the others. */
-function withoutUnknown(found: readonly Finding[], subject: (about: string) => string): Finding[] {
+function warnOfUnchecked(found: readonly Finding[], subject: (about: string) => string): Finding[] {
   for (const { about, text } of found.filter(({ state }) => state === unknown))
     printError(`${subject(about)} not checked: ${text}`);
   return found.filter(({ state }) => state !== unknown);

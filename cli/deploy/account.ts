@@ -30,9 +30,10 @@ export async function checkQuotas(
 }
 
 /**
- * Checks for account settings that would reject what this deployment adds. A setting that can't be read does
- * not block the deployment.
- * @throws {UserError} if instances would not launch, or the keys of jobs could not be published.
+ * Checks for account settings that would reject what this deployment adds. A setting that can't be read does not block
+ * the deployment.
+ * @throws {UserError} if instances would not launch, or if the account blocks the public bucket from which IAM reads
+ * the signing keys of jobs' workload identities.
  */
 export async function checkSettings(
   stacks: { readonly deployed: readonly StackTemplate[]; readonly wanted: readonly Stack[] },
@@ -99,8 +100,8 @@ const VCPU_QUOTAS = [
   { market: "Spot", code: "L-34B43A08" },
 ] as const;
 
-/** The instance families to which these quotas apply. */
-const STANDARD = /^(?!dl|hpc|inf|mac|trn)[acdhimrtz]/;
+/** The instance families to which `VCPU_QUOTAS` apply. */
+const STANDARD_FAMILIES = /^(?!dl|hpc|inf|mac|trn)[acdhimrtz]/;
 
 type Machines = Pick<Pool, "instanceTypes" | "attributes" | "minSize" | "spotPercent">;
 
@@ -125,10 +126,10 @@ async function checkVcpus({ servers, pools }: ClusterConfig, region: string): Pr
     }
     const needed = toStart + Math.max(...using.map(({ vcpus }) => vcpus));
     const command = new GetServiceQuotaCommand({ ServiceCode: "ec2", QuotaCode: code });
-    const answer = await attempt((options) =>
+    const response = await attempt((options) =>
       new ServiceQuotasClient({ region }).send(command, options),
     );
-    const quota = answer?.Quota?.Value ?? needed;
+    const quota = response?.Quota?.Value ?? needed;
     if (quota >= needed) continue;
     const text = `EC2's quota of ${market} vCPUs is ${quota}. The cluster needs ${toStart} to start, and ${needed} to add or replace an instance.`;
     shortages.push({
@@ -139,18 +140,18 @@ async function checkVcpus({ servers, pools }: ClusterConfig, region: string): Pr
   return shortages;
 }
 
-/** The fewest vCPUs that one instance of the group counts against those quotas; 0 if unknown. */
+/** The fewest vCPUs that one instance of the group counts against `VCPU_QUOTAS`; 0 if unknown. */
 async function readVcpus(
   { attributes, instanceTypes = [] }: Machines,
   region: string,
 ): Promise<number> {
   if (attributes) return attributes.cpus[0] ?? 0;
-  if (!instanceTypes.every((type) => STANDARD.test(type))) return 0;
+  if (!instanceTypes.every((type) => STANDARD_FAMILIES.test(type))) return 0;
   const command = new DescribeInstanceTypesCommand({
     InstanceTypes: instanceTypes as _InstanceType[],
   });
-  const answer = await attempt((options) => new EC2Client({ region }).send(command, options));
-  const counts = answer?.InstanceTypes?.map(({ VCpuInfo }) => VCpuInfo?.DefaultVCpus ?? 0) ?? [];
+  const response = await attempt((options) => new EC2Client({ region }).send(command, options));
+  const counts = response?.InstanceTypes?.map(({ VCpuInfo }) => VCpuInfo?.DefaultVCpus ?? 0) ?? [];
   return counts.length > 0 ? Math.min(...counts) : 0;
 }
 

@@ -106,8 +106,8 @@ export function readStacks(assembly: string, { name, account, region }: Config):
     const { data } = StackArtifact.safeParse(artifacts[id]);
     if (!data || stacks.has(id)) return;
     const { stackName, templateFile, ...properties } = data.properties;
-    const isOwn = id !== "Automation" || stackName === `${name}-automation`;
-    if (!isOwn || data.environment !== `aws://${account}/${region}`) {
+    const hasExpectedName = id !== "Automation" || stackName === `${name}-automation`;
+    if (!hasExpectedName || data.environment !== `aws://${account}/${region}`) {
       throw new UserError(
         `${assembly} is for another deployment: ${stackName} in ${data.environment}`,
       );
@@ -132,7 +132,10 @@ export function readStacks(assembly: string, { name, account, region }: Config):
   );
 }
 
-/** Whether a stack has only the placeholder that `finishStack` gives it. */
+/**
+ * Whether a stack has no real resources. `finishStack` adds a WaitConditionHandle to such a stack, so that the CDK does
+ * not delete it.
+ */
 export function isEmpty({ resources }: StackTemplate): boolean {
   return Object.values(resources).every(
     ({ Type }) => Type === "AWS::CloudFormation::WaitConditionHandle",

@@ -14,7 +14,7 @@ import { print, printError } from "../output.ts";
 import { requestRun } from "../runbooks.ts";
 
 /** `signal` is aborted when the command has lost its lease. */
-type Leased = Configured & { readonly signal?: AbortSignal };
+type LeasedDeployment = Configured & { readonly signal?: AbortSignal };
 
 /** The Auto Scaling groups in the order of their rolls. */
 export function groupsOf(config: Config): string[] {
@@ -31,24 +31,27 @@ export async function findOutdatedGroups(groups: readonly string[]): Promise<str
 }
 
 /**
- * Checks the permissions to drain and roll, so that a deployment does not fail halfway. Only a real
- * request tests the bus's policy.
+ * Checks the permissions to drain and roll, so that a deployment does not fail halfway. Only a real event tests the
+ * bus's policy, so this requests a dry run of a runbook, which changes nothing.
  */
 export async function checkRunbookPermissions(deployment: Configured): Promise<void> {
   await Promise.all([
     readRuns(await deployment.table()),
     findOutdatedGroups(groupsOf(deployment.config)),
   ]);
-  const harmless = {
+  const dryRunRequest = {
     function: "run-runbook",
     dryRun: true,
     why: "drover deploy checks its permissions",
   };
-  await requestRun("Redrive Dead Letters", harmless, deployment.bus());
+  await requestRun("Redrive Dead Letters", dryRunRequest, deployment.bus());
 }
 
-/** @throws {UserError} if an outdated instance stays. */
-export async function rollGroup(deployment: Leased, group: string): Promise<void> {
+/**
+ * Replaces a group's outdated instances with the runbook Roll Group. @throws {UserError} if an outdated instance
+ * remains.
+ */
+export async function rollGroup(deployment: LeasedDeployment, group: string): Promise<void> {
   await followUnfinished(deployment, "Roll Group", group);
   if ((await findOutdatedGroups([group])).length === 0) return print("No instance is outdated.");
   await startRun(
@@ -59,8 +62,8 @@ export async function rollGroup(deployment: Leased, group: string): Promise<void
   );
 }
 
-/** @throws {UserError} if an instance stays. */
-export async function emptyGroup(deployment: Leased, group: string): Promise<void> {
+/** Drains and terminates a group's instances with the runbook Empty Group. @throws {UserError} if an instance remains. */
+export async function emptyGroup(deployment: LeasedDeployment, group: string): Promise<void> {
   try {
     await followUnfinished(deployment, "Empty Group", group);
     const [{ DesiredCapacity = 0, Instances = [] } = {}] = await listGroups(
@@ -83,7 +86,11 @@ export async function emptyGroup(deployment: Leased, group: string): Promise<voi
 }
 
 /** Follows a run that an earlier command has started, since a run outlives its command. */
-async function followUnfinished(deployment: Leased, runbook: string, group: string): Promise<void> {
+async function followUnfinished(
+  deployment: LeasedDeployment,
+  runbook: string,
+  group: string,
+): Promise<void> {
   const run = (await readRuns(await deployment.table())).find(
     (each) =>
       each.runbook === runbook &&
@@ -95,13 +102,16 @@ async function followUnfinished(deployment: Leased, runbook: string, group: stri
   deployment.signal?.throwIfAborted();
 }
 
-/** submit-jobs runs every minute. */
-const REMOVAL = { timeoutSeconds: 300, pollSeconds: 5 };
+/** The timeout allows several runs of submit-jobs, the function that removes the jobs. It runs every minute. */
+const JOB_REMOVAL = { timeoutSeconds: 300, pollSeconds: 5 };
 
-/** @throws {UserError} with the reason for each job that stays. */
+/**
+ * Waits until the platform's jobs are removed from Nomad. @throws {UserError} with the reason for each job that
+ * remains.
+ */
 export async function awaitJobsRemoved(
   deployment: Configured,
-  timeoutSeconds = REMOVAL.timeoutSeconds,
+  timeoutSeconds = JOB_REMOVAL.timeoutSeconds,
 ): Promise<void> {
   const { documents, table } = await deployment.table();
   const deadline = Date.now() + timeoutSeconds * 1_000;
@@ -114,6 +124,6 @@ export async function awaitJobsRemoved(
         `these jobs are still in Nomad:${left.map(({ name, detail }) => `\n  ${name}: ${detail}`).join("")}`,
       );
     }
-    await sleep(REMOVAL.pollSeconds * 1_000);
+    await sleep(JOB_REMOVAL.pollSeconds * 1_000);
   }
 }

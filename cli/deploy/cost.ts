@@ -30,14 +30,18 @@ type Line = readonly [what: string, quantity: number, price: number | undefined]
 export function estimateCost(stacks: readonly StackTemplate[], config: Config): CostItem[] {
   const all = (type: string) => resourcesOf(stacks, type);
   const groups = stacks.flatMap(groupsOf);
-  const kept = sum(all("EC2::Volume"), (volume) => Number(property(volume, "Size")));
+  const keptVolumeGigabytes = sum(all("EC2::Volume"), (volume) => Number(property(volume, "Size")));
   const secrets = all("SecretsManager::Secret").length + createdSecrets(config);
   const lines: Record<CostItem["category"], readonly Line[]> = {
     "instances and disks": [
       ...[...Map.groupBy(groups, ({ type }) => type)].map(
         ([type, same]): Line => [type, sum(same, ({ size }) => size), instancePrice(type)],
       ),
-      ["GB of gp3", sum(groups, ({ gigabytes }) => gigabytes) + kept, PRICES.gp3Gigabyte],
+      [
+        "GB of gp3",
+        sum(groups, ({ gigabytes }) => gigabytes) + keptVolumeGigabytes,
+        PRICES.gp3Gigabyte,
+      ],
     ],
     network: networkLines(all),
     "keys and secrets": [
@@ -82,10 +86,10 @@ function groupsOf(stack: StackTemplate) {
     const data = (path: string) =>
       property(stack.resources[String(templateId)], `LaunchTemplateData.${path}`);
     const size = Number(property(group, "MinSize"));
-    // A stopped instance costs only its disks.
+    // Warm-pool instances are stopped, and cost only their disks.
     const stopped = Number(property(attached("AutoScaling::WarmPool"), "MinSize") ?? 0);
     const disks = sum(listOf(data("BlockDeviceMappings")), (each) => Object(each).Ebs.VolumeSize);
-    const reserved = property(
+    const customScalingMetric = property(
       attached("AutoScaling::ScalingPolicy"),
       "TargetTrackingConfiguration.CustomizedMetricSpecification",
     );
@@ -93,7 +97,8 @@ function groupsOf(stack: StackTemplate) {
       type: String(data("InstanceType") ?? "instances chosen by attributes"),
       size,
       gigabytes: (size + stopped) * disks,
-      metrics: (data("Monitoring.Enabled") ? size * DETAILED_METRICS : 0) + (reserved ? 1 : 0),
+      metrics:
+        (data("Monitoring.Enabled") ? size * DETAILED_METRICS : 0) + (customScalingMetric ? 1 : 0),
     };
   });
 }
@@ -104,8 +109,8 @@ function networkLines(all: Finder): Line[] {
   const lengths = (resources: readonly Resource[], path: string) =>
     sum(resources, (each) => listOf(property(each, path)).length);
   const balancers = all("ElasticLoadBalancingV2::LoadBalancer");
-  const facing = balancers.filter((each) => property(each, "Scheme") === "internet-facing");
-  const addresses = all("EC2::EIP").length + lengths(facing, "Subnets");
+  const internetFacing = balancers.filter((each) => property(each, "Scheme") === "internet-facing");
+  const addresses = all("EC2::EIP").length + lengths(internetFacing, "Subnets");
   return [
     ["NAT gateways", all("EC2::NatGateway").length, PRICES.natGateway],
     // Gateway endpoints are free, and have no subnets.

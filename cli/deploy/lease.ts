@@ -6,14 +6,14 @@ import { explain, UserError } from "../../views/errors.ts";
 import { readCaller } from "../caller.ts";
 import { printError } from "../output.ts";
 import { LockedError } from "./lock-timeout.ts";
-import { changeRecord, type DeploymentRecord, type Place, readRecord } from "./record.ts";
+import { changeRecord, type DeploymentRecord, type RecordLocation, readRecord } from "./record.ts";
 import { isDenied } from "./stack-status.ts";
 
 /** After a command crashes, its lease expires within this time. */
 const LEASE_SECONDS = 120;
 const RENEW_SECONDS = 30;
 
-type Held = NonNullable<DeploymentRecord["lease"]>;
+type StoredLease = NonNullable<DeploymentRecord["lease"]>;
 type Progress = Pick<DeploymentRecord, "last">;
 
 /** This command's lease was broken or has expired, and another command may have taken over. */
@@ -29,29 +29,31 @@ export interface Lease {
 }
 
 /**
- * Runs `work` while no other deploy, destroy or restore can run. If the credentials may not take the lease, `work` runs with
- * a warning. In an account that is not bootstrapped, the first renewal after the bootstrap takes the lease.
- * @param isUrgent also runs `work` if S3 fails.
+ * Runs `work` while no other deploy, destroy or restore can run. If the credentials are denied access to the lease,
+ * `work` runs without it, after a warning. The lease is stored in the CDK's bootstrap bucket, so in an account that is
+ * not bootstrapped, the first renewal after the bootstrap acquires it.
+ * @param isUrgent runs `work` without the lease after any S3 error, not only after a denial.
  * @throws {UserError} if another command holds the lease.
  */
 export async function withLease<Result>(
-  place: Place,
+  location: RecordLocation,
   command: string,
   work: (lease: Lease) => Promise<Result>,
   { isUrgent = false } = {},
 ): Promise<Result> {
   const caller = await readCaller().catch(() => "an unknown caller");
-  const own = {
+  const ownLease = {
     id: randomBytes(4).toString("hex"),
     holder: `${caller} on ${hostname()}`,
     command,
     since: new Date(),
   };
   const lost = new AbortController();
+  // "wanted": not acquired yet. "over": released, or the command continues without a lease.
   let state: "wanted" | "held" | "over" = "wanted";
   // Writes are serialized, so that a renewal can't overtake the release.
   let queue = Promise.resolve();
-  const inTurn = (action: () => Promise<void>): Promise<void> => {
+  const serialized = (action: () => Promise<void>): Promise<void> => {
     queue = queue.then(action, action);
     return queue;
   };
@@ -59,22 +61,22 @@ export async function withLease<Result>(
   async function write(progress: Progress): Promise<void> {
     if (state === "over") return;
     try {
-      const isStored = await changeRecord(place, (record) => {
-        if (record.lease?.id !== own.id) {
+      const isStored = await changeRecord(location, (record) => {
+        if (record.lease?.id !== ownLease.id) {
           if (state === "held") throw leaseLostError(record);
-          checkFree(place, record);
+          checkFree(location, record);
         }
         return {
           ...record,
           ...progress,
-          lease: { ...own, expiresAt: addSeconds(new Date(), LEASE_SECONDS) },
+          lease: { ...ownLease, expiresAt: addSeconds(new Date(), LEASE_SECONDS) },
         };
       });
       if (isStored) state = "held";
     } catch (error) {
-      const isTaken = error instanceof LeaseError || error instanceof LockedError;
-      if (isTaken) lost.abort(error);
-      if (isTaken || state === "held" || !(isUrgent || isDenied(error))) throw error;
+      const isConflict = error instanceof LeaseError || error instanceof LockedError;
+      if (isConflict) lost.abort(error);
+      if (isConflict || state === "held" || !(isUrgent || isDenied(error))) throw error;
       state = "over";
       printError(
         `warning: continuing without the lease, so a concurrent deployment is not prevented: ${explain(error as Error)}`,
@@ -85,39 +87,42 @@ export async function withLease<Result>(
     const wasHeld = state === "held";
     state = "over";
     if (!wasHeld) return;
-    await changeRecord(place, (record) =>
-      record.lease?.id === own.id ? { ...record, lease: undefined } : record,
+    await changeRecord(location, (record) =>
+      record.lease?.id === ownLease.id ? { ...record, lease: undefined } : record,
     ).catch((error: Error) =>
       printError(
         `warning: the lease was not released, and expires within ${LEASE_SECONDS} seconds: ${explain(error)}`,
       ),
     );
   }
-  const renew = (progress: Progress = {}): Promise<void> => inTurn(() => write(progress));
+  const renew = (progress: Progress = {}): Promise<void> => serialized(() => write(progress));
 
   await renew();
   // Errors are ignored here: if the failure lasts, the renewal before the next step reports it.
   const timer = setInterval(() => void renew().catch(() => {}), RENEW_SECONDS * 1_000);
-  const stopListening = cleanUpOnSignal(() => inTurn(release));
+  const stopListening = cleanUpOnSignal(() => serialized(release));
   try {
-    return await work({ holder: own.holder, signal: lost.signal, renew });
+    return await work({ holder: ownLease.holder, signal: lost.signal, renew });
   } finally {
     clearInterval(timer);
-    await inTurn(release);
+    await serialized(release);
     stopListening();
   }
 }
 
 /** Fails early, before the user reads a plan and answers its prompts. @throws {UserError} if another command holds the lease. */
-export async function checkNotLeased(place: Place): Promise<void> {
-  checkFree(place, await readRecord(place).catch(() => ({})));
+export async function checkNotLeased(location: RecordLocation): Promise<void> {
+  checkFree(location, await readRecord(location).catch(() => ({})));
 }
 
 /** Breaks a lease. Its holder stops before the next step. @throws {UserError} if a lease with another id is held. */
-export async function breakLease(place: Place, id: string): Promise<Held | undefined> {
-  let broken: Held | undefined;
-  await changeRecord(place, (record) => {
-    if (record.lease?.id !== id) checkFree(place, record);
+export async function breakLease(
+  location: RecordLocation,
+  id: string,
+): Promise<StoredLease | undefined> {
+  let broken: StoredLease | undefined;
+  await changeRecord(location, (record) => {
+    if (record.lease?.id !== id) checkFree(location, record);
     else broken = record.lease;
     return { ...record, lease: undefined };
   });
@@ -125,15 +130,15 @@ export async function breakLease(place: Place, id: string): Promise<Held | undef
 }
 
 /** @returns undefined if the lease has expired. */
-export function currentLease({ lease }: DeploymentRecord): Held | undefined {
+export function currentLease({ lease }: DeploymentRecord): StoredLease | undefined {
   return lease && lease.expiresAt > new Date() ? lease : undefined;
 }
 
-export function describeLease({ holder, command, since }: Held): string {
+export function describeLease({ holder, command, since }: StoredLease): string {
   return oneLine(`drover ${command} by ${holder}, since ${formatTime(since)}`, 300);
 }
 
-function checkFree({ name }: Place, record: DeploymentRecord): void {
+function checkFree({ name }: RecordLocation, record: DeploymentRecord): void {
   const lease = currentLease(record);
   if (!lease) return;
   throw new LockedError(

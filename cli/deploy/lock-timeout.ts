@@ -34,11 +34,11 @@ export async function retryWhileLocked(
     try {
       return await planAndDeploy();
     } catch (error) {
-      const left = endAt - performance.now();
-      if (!(error instanceof LockedError) || left <= 0) throw error;
+      const remainingMilliseconds = endAt - performance.now();
+      if (!(error instanceof LockedError) || remainingMilliseconds <= 0) throw error;
       if (error.reason !== shown) printError(`Waiting to plan again: ${error.reason}.`);
       shown = error.reason;
-      await sleep(Math.min(left, POLL_SECONDS * 1_000));
+      await sleep(Math.min(remainingMilliseconds, POLL_SECONDS * 1_000));
     }
   }
 }

@@ -59,10 +59,11 @@ async function checkOfferings(
     LocationType: "availability-zone",
     Filters: [{ Name: "instance-type", Values: typesOf(all) }],
   });
-  const answer = await attempt((options) => client.send(command, options));
-  if (!answer?.InstanceTypeOfferings || answer.NextToken) return [];
-  const offerings = answer.InstanceTypeOfferings;
-  // The zones of an existing VPC are not checked, since the file uses them only as labels of its subnets.
+  const response = await attempt((options) => client.send(command, options));
+  if (!response?.InstanceTypeOfferings || response.NextToken) return [];
+  const offerings = response.InstanceTypeOfferings;
+  // The zones of an existing VPC are not checked, since the configuration uses their names only to label that VPC's
+  // subnets.
   const zones = cluster.network?.zones.map((letter) => region + letter) ?? [];
   const known = await readZones(client);
   const unknown = zones.filter((zone) => known && !known.includes(zone));
@@ -88,8 +89,8 @@ async function checkOfferings(
 
 async function readZones(client: EC2Client): Promise<string[] | undefined> {
   const command = new DescribeAvailabilityZonesCommand({});
-  const answer = await attempt((options) => client.send(command, options));
-  const zones = answer?.AvailabilityZones?.flatMap(({ ZoneName }) => ZoneName ?? []);
+  const response = await attempt((options) => client.send(command, options));
+  const zones = response?.AvailabilityZones?.flatMap(({ ZoneName }) => ZoneName ?? []);
   return zones?.length ? zones : undefined;
 }
 
@@ -98,8 +99,8 @@ async function checkFreePlan(client: EC2Client, all: readonly Machines[]): Promi
   const command = new DescribeInstanceTypesCommand({
     InstanceTypes: typesOf(all) as _InstanceType[],
   });
-  const answer = await attempt((options) => client.send(command, options));
-  const paid = (answer?.InstanceTypes ?? []).flatMap(({ InstanceType = "", FreeTierEligible }) =>
+  const response = await attempt((options) => client.send(command, options));
+  const paid = (response?.InstanceTypes ?? []).flatMap(({ InstanceType = "", FreeTierEligible }) =>
     FreeTierEligible === false ? [InstanceType as string] : [],
   );
   return all.flatMap(({ path, instanceTypes, minSize }) => {
@@ -114,8 +115,8 @@ async function checkImages(client: EC2Client, all: readonly Machines[]): Promise
     const { path, imageId } = machines;
     if (!imageId?.startsWith("ami-")) return [];
     const command = new DescribeImagesCommand({ ImageIds: [imageId] });
-    const answer = await attempt((options) => client.send(command, options));
-    const actual = answer?.Images?.[0]?.Architecture;
+    const response = await attempt((options) => client.send(command, options));
+    const actual = response?.Images?.[0]?.Architecture;
     const wanted = architectureOf(machines) === "arm64" ? "arm64" : "x86_64";
     return actual && actual !== wanted
       ? [

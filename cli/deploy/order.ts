@@ -13,17 +13,32 @@ import {
   groupsOf,
   rollGroup,
 } from "./cluster.ts";
-import { bootstrap, deployStack, fillBucket, importResources, type Job } from "./stacks.ts";
+import {
+  bootstrap,
+  copySoftwareIfMissing,
+  deployStack,
+  importResources,
+  type Job,
+} from "./stacks.ts";
 import { takeSnapshot } from "./upgrade.ts";
 
-/** The stacks that a deployment goes through, in dependency order. */
+/**
+ * The revisions of the stacks that a deployment passes through: from `deployed` via `first` to `wanted`. Each list is
+ * in dependency order.
+ */
 export interface Route {
   readonly deployed: readonly StackTemplate[];
-  /** The stacks that are deployed first: those of the plan's transition, or without a transition, the wanted stacks. */
+  /**
+   * The stacks that are deployed first. If nodes or jobs have to be removed, these are the stacks of an intermediate
+   * configuration (the plan's `transition`). Otherwise they are the wanted stacks.
+   */
   readonly first: readonly Stack[];
   readonly wanted: readonly Stack[];
-  /** For an upgrade without rolls: the configuration with the versions that the clients keep. */
-  readonly ofPools?: Pick<Job, "config" | "file"> | undefined;
+  /**
+   * Set for an upgrade without `--roll`: a configuration with the old versions, which the pools keep until the servers
+   * are upgraded.
+   */
+  readonly oldVersionsConfig?: Pick<Job, "config" | "file"> | undefined;
 }
 
 /** A step of a deployment. */
@@ -92,7 +107,7 @@ async function prepareAccount(job: Job, { isNew }: Plan, route: Route): Promise<
 function stepsOfStack(
   job: Job,
   plan: Plan,
-  { ofPools }: Route,
+  { oldVersionsConfig }: Route,
   stack: Stack,
 ): (DeployStep | false | undefined)[] {
   const { id, name } = stack;
@@ -110,10 +125,13 @@ function stepsOfStack(
       stack,
     ),
     // Foundation has the bucket, and every stack with machines needs the software.
-    id === "Foundation" && step("Copy the software, if it is missing", () => fillBucket(job)),
     id === "Foundation" &&
-      ofPools &&
-      step("Copy the software that the pools keep, if it is missing", () => fillBucket(ofPools)),
+      step("Copy the software, if it is missing", () => copySoftwareIfMissing(job)),
+    id === "Foundation" &&
+      oldVersionsConfig &&
+      step("Copy the software that the pools keep, if it is missing", () =>
+        copySoftwareIfMissing(oldVersionsConfig),
+      ),
     // Roll the servers before the pools are deployed, so that no new client is newer than the servers.
     id === "Servers" && job.roll && rollStep(job, serversGroup(job.config)),
   ];
@@ -122,7 +140,10 @@ function stepsOfStack(
 /** The outputs of Platform that pools attach: a policy and target groups, which can't be deleted while they are attached. */
 const ATTACHMENT = /^(NodePolicyArn|TargetGroupArn)/;
 
-/** If pools lose an attachment and gain none, deploys Pools before Platform. */
+/**
+ * If the pools lose an attachment and gain none, deploys Pools before Platform, so that the policy or target group is
+ * detached before it is deleted.
+ */
 function withDetachmentsFirst({ deployed, first }: Route): readonly Stack[] {
   const attachmentsOf = (stacks: readonly StackTemplate[]): Set<string> =>
     new Set(stacks.flatMap(({ outputs }) => outputs.filter((output) => ATTACHMENT.test(output))));
@@ -131,7 +152,10 @@ function withDetachmentsFirst({ deployed, first }: Route): readonly Stack[] {
   return first.toSorted((a, b) => Number(a.id === "Platform") - Number(b.id === "Platform"));
 }
 
-/** The stacks that differ from the transition, in reverse order, so that the functions know a group for as long as it exists. */
+/**
+ * The wanted stacks that differ from the transition's, and so need a second deployment. They are in reverse dependency
+ * order, so that a group is deleted before it leaves the functions' configuration.
+ */
 function removalsOf({ first, wanted }: Route): Stack[] {
   return first
     .toReversed()

@@ -30,7 +30,7 @@ export const PRICES = {
 } as const;
 
 /** The hourly price of the size `large` with Linux, by family. The other sizes of these families cost in proportion. */
-const LARGE: Readonly<Record<string, number>> = {
+const LARGE_HOURLY_PRICES: Readonly<Record<string, number>> = {
   ...{ t3: 0.0832, t3a: 0.0752, t4g: 0.0672 },
   ...{ m5: 0.096, m6a: 0.0864, m6g: 0.077, m6i: 0.096, m7a: 0.11592, m7g: 0.0816, m7i: 0.1008 },
   ...{ c5: 0.085, c6a: 0.0765, c6g: 0.068, c6i: 0.085, c7a: 0.10264, c7g: 0.0725, c7i: 0.08925 },
@@ -45,7 +45,7 @@ const SIZES = ["nano", "micro", "small", "medium", "large", "xlarge"];
 /** What an instance costs in a month. @returns undefined for other families, and for bare metal. */
 export function instancePrice(type: string): number | undefined {
   const [, family = "", times = "", size = ""] = /^(\w+\d\w*)\.(\d*)([a-z]+)$/.exec(type) ?? [];
-  const large = LARGE[family];
+  const large = LARGE_HOURLY_PRICES[family];
   if (!large || !SIZES.includes(size)) return undefined;
   const factor = 2 ** (SIZES.indexOf(size) - SIZES.indexOf("large")) * Number(times || 1);
   return large * factor * HOURS_A_MONTH;

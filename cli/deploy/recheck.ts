@@ -6,46 +6,52 @@ import { type Deployed, makePlan, type Plan } from "../plan/plan.ts";
 import { groupNamesIn, type Stack, type StackTemplate } from "./assembly.ts";
 import { LockedError } from "./lock-timeout.ts";
 
-/** A plan, and what it was made from. */
-export interface Agreed {
+/** The plan that the user has approved, with the deployed state and the wanted stacks from which it was made. */
+export interface ApprovedPlan {
   readonly plan: Plan;
   readonly deployed: Deployed;
   readonly stacks: readonly Stack[];
 }
 
 /**
- * A plan is valid only for the state that it was made from, and not every deployment takes the lease.
+ * Detects changes since the plan was made. The lease is not enough for that, since some deployments, such as `drover
+ * cdk deploy`, run without it.
  * @returns the check to run before each stack, which throws a `UserError` if the plan is out of date.
  */
 export function createRecheck(
   deployment: Configured,
-  agreed: Agreed,
+  approved: ApprovedPlan,
 ): (next: Stack) => Promise<void> {
-  let known = agreed.deployed.stacks;
-  let changed: string | undefined;
+  let known = approved.deployed.stacks;
+  /** The stack that this command deployed last. It is expected to differ from `known`. */
+  let previousStackId: string | undefined;
   return async (next) => {
-    if (agreed.deployed.unread) return;
-    const now = await readDeployed(deployment, agreed.stacks);
-    // A first deployment was planned without the permission to read a deployment, so it may continue without it.
-    if (now.unread && !agreed.deployed.config) return;
-    const othersOf = (stacks: readonly StackTemplate[]) =>
-      stacks.filter(({ id }) => id !== changed);
-    const overtaken = now.unread
+    if (approved.deployed.unread) return;
+    const now = await readDeployed(deployment, approved.stacks);
+    // A first deployment needs no permission to read the deployed configuration, so it continues if that read fails
+    // halfway through.
+    if (now.unread && !approved.deployed.config) return;
+    const withoutPrevious = (stacks: readonly StackTemplate[]) =>
+      stacks.filter(({ id }) => id !== previousStackId);
+    const concurrentChange = now.unread
       ? undefined
-      : describeStackChange(othersOf(known), othersOf(now.stacks));
-    if (overtaken && !changed)
-      throw new LockedError(`the plan is out of date, since ${overtaken}`, "Run the command again");
+      : describeStackChange(withoutPrevious(known), withoutPrevious(now.stacks));
+    if (concurrentChange && !previousStackId)
+      throw new LockedError(
+        `the plan is out of date, since ${concurrentChange}`,
+        "Run the command again",
+      );
     const why = now.unread
       ? `the deployment can't be read any more: ${now.unread}`
-      : (overtaken ??
-        describeUnplannedLoss(deployment, agreed, now) ??
+      : (concurrentChange ??
+        describeUnplannedLoss(deployment, approved, now) ??
         describeNonEmptyGroup(next, now));
     if (why) throw new UserError(`the plan is out of date, so ${next.id} is not deployed: ${why}`);
-    [known, changed] = [now.stacks, next.id];
+    [known, previousStackId] = [now.stacks, next.id];
   };
 }
 
-/** A plan is only valid for stacks at rest: an update in progress may still be rolled back. */
+/** Names a stack with an operation in progress. No plan is valid then, since the operation may still be rolled back. */
 export function describeBusyStack(stacks: readonly StackTemplate[]): string | undefined {
   const busy = stacks.find(({ status }) => status?.endsWith("_IN_PROGRESS"));
   return (
@@ -71,7 +77,7 @@ function describeStackChange(
 /** Plans again with the current sizes, services and versions, and names a loss that the confirmed plan did not have. */
 function describeUnplannedLoss(
   { config }: Configured,
-  { plan, deployed, stacks }: Agreed,
+  { plan, deployed, stacks }: ApprovedPlan,
   now: Deployed,
 ): string | undefined {
   if (!deployed.config) return undefined;
@@ -88,14 +94,14 @@ function describeUnplannedLoss(
 }
 
 /** An instance that Drover retains for its data does not count as terminating. */
-const LEAVING = /^Terminat(?!ing:Retained)/;
+const TERMINATING = /^Terminat(?!ing:Retained)/;
 
 /** A group has to be empty before its removal, since CloudFormation deletes its instances without a drain. */
 function describeNonEmptyGroup(next: Stack, { stacks, facts }: Deployed): string | undefined {
   const deployed = groupNamesIn(stacks.filter(({ id }) => id === next.id));
   for (const [name, { desired, instances }] of facts.groups ?? []) {
     if (!deployed.includes(name) || groupNamesIn([next]).includes(name)) continue;
-    if (desired > 0 || instances.some(({ state }) => !LEAVING.test(state)))
+    if (desired > 0 || instances.some(({ state }) => !TERMINATING.test(state)))
       return `${name} would be deleted, and is not empty`;
   }
   return undefined;

@@ -35,7 +35,7 @@ const DeploymentRecord = z.looseObject({
 export type DeploymentRecord = z.output<typeof DeploymentRecord>;
 
 /** The fields that determine where a deployment's record is stored. */
-export type Place = Pick<Config, "name" | "account" | "region">;
+export type RecordLocation = Pick<Config, "name" | "account" | "region">;
 
 /** The CDK's default bootstrap qualifier, which Drover's stacks use. */
 const QUALIFIER = "hnb659fds";
@@ -45,8 +45,8 @@ const CONFLICTS = ["PreconditionFailed", "ConditionalRequestConflict", "NoSuchKe
 const TIMEOUT = { connectionTimeout: 5_000, requestTimeout: 10_000, throwOnRequestTimeout: true };
 
 /** @returns an empty record in an account that is not bootstrapped. */
-export async function readRecord(place: Place): Promise<DeploymentRecord> {
-  return (await withAccess(place, (s3) => read(s3, place)))?.record ?? {};
+export async function readRecord(location: RecordLocation): Promise<DeploymentRecord> {
+  return (await withS3Client(location, (s3) => read(s3, location)))?.record ?? {};
 }
 
 /**
@@ -54,16 +54,16 @@ export async function readRecord(place: Place): Promise<DeploymentRecord> {
  * @returns false in an account that is not bootstrapped.
  */
 export function changeRecord(
-  place: Place,
+  location: RecordLocation,
   change: (record: DeploymentRecord) => DeploymentRecord,
 ): Promise<boolean> {
-  return withAccess(place, async (s3) => {
+  return withS3Client(location, async (s3) => {
     for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-      const current = await read(s3, place);
+      const current = await read(s3, location);
       if (!current) return false;
       const Body = JSON.stringify(change(current.record));
       const object = {
-        ...objectOf(place),
+        ...objectOf(location),
         ...(current.etag ? { IfMatch: current.etag } : { IfNoneMatch: "*" }),
       };
       try {
@@ -75,7 +75,7 @@ export function changeRecord(
       }
     }
     throw new UserError(
-      `other commands keep changing the lease of ${place.name}: run the command again`,
+      `other commands keep changing the lease of ${location.name}: run the command again`,
     );
   });
 }
@@ -84,7 +84,7 @@ export function changeRecord(
  * The record is in the CDK's asset bucket, which exists before the first stack and after the last, and which
  * every deployer can write.
  */
-function objectOf({ name, account, region }: Place): {
+function objectOf({ name, account, region }: RecordLocation): {
   Bucket: string;
   Key: string;
   ExpectedBucketOwner: string;
@@ -100,19 +100,19 @@ function objectOf({ name, account, region }: Place): {
  * Runs `work` with the shell's credentials, or if those are denied, with the CDK's file-publishing role. The role is assumed
  * for each call, since its session would expire during a roll.
  */
-async function withAccess<Result>(
-  place: Place,
+async function withS3Client<Result>(
+  location: RecordLocation,
   work: (s3: S3Client) => Promise<Result>,
 ): Promise<Result> {
-  const { account, region } = place;
+  const { account, region } = location;
   const options = { region, requestHandler: TIMEOUT };
   try {
     return await work(new S3Client(options));
   } catch (error) {
     if (!isDenied(error)) throw error;
-    const role = `arn:${partitionOf(place)}:iam::${account}:role/cdk-${QUALIFIER}-file-publishing-role-${account}-${region}`;
-    const identity = await assumeRole(role, "drover-lease").catch((refusal: unknown) =>
-      Promise.reject(isDenied(refusal) ? error : refusal),
+    const role = `arn:${partitionOf(location)}:iam::${account}:role/cdk-${QUALIFIER}-file-publishing-role-${account}-${region}`;
+    const identity = await assumeRole(role, "drover-lease").catch((assumeError: unknown) =>
+      Promise.reject(isDenied(assumeError) ? error : assumeError),
     );
     return work(new S3Client({ ...options, ...identity }));
   }
@@ -120,20 +120,20 @@ async function withAccess<Result>(
 
 async function read(
   s3: S3Client,
-  place: Place,
+  location: RecordLocation,
 ): Promise<{ record: DeploymentRecord; etag?: string | undefined } | undefined> {
-  const object = objectOf(place);
-  let answer: { text: string; etag: string | undefined };
+  const object = objectOf(location);
+  let stored: { text: string; etag: string | undefined };
   try {
     const { Body, ETag } = await s3.send(new GetObjectCommand(object));
-    answer = { text: (await Body?.transformToString()) ?? "", etag: ETag };
+    stored = { text: (await Body?.transformToString()) ?? "", etag: ETag };
   } catch (error) {
     if ((error as Error).name === "NoSuchBucket") return undefined;
     if ((error as Error).name === "NoSuchKey") return { record: {} };
     throw error;
   }
   try {
-    return { record: DeploymentRecord.parse(JSON.parse(answer.text)), etag: answer.etag };
+    return { record: DeploymentRecord.parse(JSON.parse(stored.text)), etag: stored.etag };
   } catch (cause) {
     throw new UserError(
       `s3://${object.Bucket}/${object.Key} is not a valid deployment record: delete it while no deployment runs`,

@@ -5,7 +5,7 @@ import { counted } from "../../core/contracts/util/text.ts";
 import { STATEFUL } from "../plan/resources.ts";
 import { property, resourcesOf, type Stack } from "./assembly.ts";
 
-/** What stays when the stacks are deleted, as lines for people. */
+/** Describes the resources that remain after the stacks are deleted, as lines to print. */
 export function describeRetained(stacks: readonly Stack[], config: Config): string[] {
   const kinds = stacks
     .flatMap(({ resources }) => Object.values(resources))
@@ -27,7 +27,7 @@ export function describeRetained(stacks: readonly Stack[], config: Config): stri
   return [
     retained.join(", "),
     created.length > 0 ? `created at run time: ${created.join(", ")}` : "",
-    ...locksOf(stacks),
+    ...describeObjectLocks(stacks),
   ].filter(Boolean);
 }
 
@@ -36,7 +36,7 @@ export function createdSecrets({ name, cluster }: Config): number {
   return cluster ? Object.keys(clusterSecrets(name)).length + 2 : 0;
 }
 
-function locksOf(stacks: readonly Stack[]): string[] {
+function describeObjectLocks(stacks: readonly Stack[]): string[] {
   return resourcesOf(stacks, "S3::Bucket").flatMap((bucket) => {
     const retention = property(bucket, "ObjectLockConfiguration.Rule.DefaultRetention");
     if (!retention) return [];

@@ -12,7 +12,10 @@ import type { Job } from "./stacks.ts";
 /** Platform is a client stack, since it has the install scripts of the machines at sites. */
 const CLIENT_STACKS = ["Platform", "Pools"];
 
-/** Synthesizes the intermediate stacks that a deployment needs: those of a transition, and pools that keep their old versions. */
+/**
+ * Synthesizes the intermediate stacks that a deployment needs. These are the stacks of the plan's transition, if it has
+ * one, and for an upgrade without `--roll`, client stacks that keep their old versions.
+ */
 export async function findRoute(
   job: Job,
   plan: Plan,
@@ -20,17 +23,17 @@ export async function findRoute(
 ): Promise<Omit<Route, "deployed">> {
   const { transition, poolsKeep: software } = plan;
   const first = transition
-    ? (await synthesizeAlso(job, "transition", transition.written)).stacks
+    ? (await synthesizeIntermediate(job, "transition", transition.written)).stacks
     : wanted;
   if (!plan.isUpgrade || job.roll || !software) return { first, wanted };
 
   const keepVersions = async (name: string, written: object, stacks: readonly Stack[]) => {
     const cluster = { ...Object(written).cluster, software };
-    const { file, stacks: kept } = await synthesizeAlso(job, name, { ...written, cluster });
-    const ofClients = kept.filter(({ id }) => CLIENT_STACKS.includes(id));
+    const { file, stacks: kept } = await synthesizeIntermediate(job, name, { ...written, cluster });
+    const clientStacks = kept.filter(({ id }) => CLIENT_STACKS.includes(id));
     return {
       file,
-      stacks: stacks.map((stack) => ofClients.find(({ id }) => id === stack.id) ?? stack),
+      stacks: stacks.map((stack) => clientStacks.find(({ id }) => id === stack.id) ?? stack),
     };
   };
   const { file, stacks } = await keepVersions("old-versions", asWritten(job.config), wanted);
@@ -39,11 +42,14 @@ export async function findRoute(
       ? (await keepVersions("transition-old-versions", transition.written, first)).stacks
       : stacks,
     wanted: stacks,
-    ofPools: { file, config: readConfigFile(file) },
+    oldVersionsConfig: { file, config: readConfigFile(file) },
   };
 }
 
-/** Leaves out the empty stacks, except those that may exist and so have to be emptied. */
+/**
+ * Leaves out the stacks without resources. Such a stack is kept if it may exist in AWS, since it has to be deployed to
+ * remove its old resources.
+ */
 export async function neededStacks(stacks: readonly Stack[], isOffline = false): Promise<Stack[]> {
   const needed = await Promise.all(
     stacks.map((stack) => !isEmpty(stack) || (!isOffline && readStatus(stack.name))),
@@ -51,7 +57,7 @@ export async function neededStacks(stacks: readonly Stack[], isOffline = false):
   return stacks.filter((_stack, index) => needed[index]);
 }
 
-async function synthesizeAlso(
+async function synthesizeIntermediate(
   { toolkit, config }: Job,
   name: string,
   written: object,
@@ -61,8 +67,8 @@ async function synthesizeAlso(
     join(toolkit.folder, `${name}.out`),
   ];
   writeFileSync(file, JSON.stringify(written, null, 2));
-  await withToolkit(file, (own) =>
-    synthesize(own, `the intermediate configuration "${name}"`, assembly),
+  await withToolkit(file, (intermediateToolkit) =>
+    synthesize(intermediateToolkit, `the intermediate configuration "${name}"`, assembly),
   );
   return { file, stacks: await neededStacks(readStacks(assembly, config)) };
 }

@@ -16,8 +16,10 @@ import { attempt, type Obstacle } from "./attempt.ts";
 export async function checkPublicBuckets({ account, region }: Config): Promise<Obstacle[]> {
   const command = new GetPublicAccessBlockCommand({ AccountId: account });
   // An account without a public access block also answers with an error, so errors are ignored.
-  const answer = await attempt((options) => new S3ControlClient({ region }).send(command, options));
-  const block = answer?.PublicAccessBlockConfiguration;
+  const response = await attempt((options) =>
+    new S3ControlClient({ region }).send(command, options),
+  );
+  const block = response?.PublicAccessBlockConfiguration;
   const active = (["BlockPublicPolicy", "RestrictPublicBuckets"] as const).filter(
     (setting) => block?.[setting],
   );
@@ -30,7 +32,7 @@ const AUTO_SCALING_ROLE =
   "role/aws-service-role/autoscaling.amazonaws.com/AWSServiceRoleForAutoScaling";
 /** The minimum that a launch needs. AWS's guide grants more. */
 const LAUNCH_ACTIONS = ["kms:CreateGrant", "kms:GenerateDataKeyWithoutPlaintext"];
-const SEE = `See "The default key for EBS" in drover docs account.`;
+const SEE_DOCS = `See "The default key for EBS" in drover docs account.`;
 
 /** Whether Auto Scaling may use the Region's default key, with which EC2 encrypts the machines' disks. */
 export async function checkEbsKey({ account, region }: Config): Promise<Obstacle[]> {
@@ -56,10 +58,10 @@ export async function checkEbsKey({ account, region }: Config): Promise<Obstacle
     ),
   ]);
   const statements = KeyPolicy.safeParse(tryParseJson(policy?.Policy ?? "")).data?.Statement;
-  if (grants?.Grants?.length || (statements && admits(statements, role))) return [];
+  if (grants?.Grants?.length || (statements && allowsLaunch(statements, role))) return [];
   const isFatal = Boolean(statements && grants && !grants.Truncated);
   const finding = isFatal ? "does not admit" : "can't be checked. It has to admit";
-  const text = `${subject} ${finding} ${role}, which launches the instances. ${SEE}`;
+  const text = `${subject} ${finding} ${role}, which launches the instances. ${SEE_DOCS}`;
   return [{ text, isFatal }];
 }
 
@@ -84,7 +86,7 @@ const KeyPolicy = z.object({
  * Whether a key policy lets the role launch instances. Conditions count as met, so that no working key is refused. A
  * statement for the whole account does not count, since the role's own policy grants no access to keys.
  */
-function admits(statements: z.infer<typeof KeyPolicy>["Statement"], role: string): boolean {
+function allowsLaunch(statements: z.infer<typeof KeyPolicy>["Statement"], role: string): boolean {
   const allowed = statements.flatMap(({ Effect, Principal, Action }) =>
     Effect === "Allow" && Principal.some((each) => each === role || each === "*") ? Action : [],
   );

@@ -19,7 +19,8 @@ export async function describeStack(
 }
 
 /**
- * Turns termination protection off, so that the stack can be deleted, as the toolkit does before it creates a failed stack again.
+ * Turns termination protection off, so that the stack can be deleted: by `drover destroy`, or by the CDK's toolkit,
+ * which deletes a failed stack before it creates it again.
  */
 export async function liftProtection(
   StackName: string,
@@ -50,7 +51,10 @@ export function isDenied(error: unknown): error is Error {
   );
 }
 
-/** States of a stack that has never been complete. `UPDATE_FAILED` is left by a second attempt without rollback. */
+/**
+ * States of a stack whose creation has never succeeded. `UPDATE_FAILED` is among them, since a retry of a failed
+ * creation with `--no-rollback` is an update, and ends in that state if it fails.
+ */
 export const UNFINISHED = [
   "REVIEW_IN_PROGRESS",
   "CREATE_IN_PROGRESS",

@@ -41,7 +41,11 @@ export async function bootstrap(job: Job, stack: Stack): Promise<void> {
   await runToolkit(job, stack, "bootstrap", `aws://${account}/${region}`);
 }
 
-export async function fillBucket({ config, file }: Pick<Job, "config" | "file">): Promise<void> {
+/** Copies the configured versions of the software to the cluster's bucket, unless they are there already. */
+export async function copySoftwareIfMissing({
+  config,
+  file,
+}: Pick<Job, "config" | "file">): Promise<void> {
   const { bucket, copied } = softwareParameters(config.name, archivesOf(config));
   const [name, filled] = await Promise.all(
     [bucket, copied].map((parameter) => readParameter(parameter, config.region)),
@@ -97,7 +101,8 @@ export async function deployStack(job: Job, stack: Stack): Promise<void> {
 }
 
 /**
- * Prepares a failed stack, so that the toolkit can delete and create it again. If a call is denied, the toolkit handles the stack.
+ * Prepares a stack whose creation has failed, so that the toolkit can delete it and create it again. If the credentials
+ * may not lift its termination protection, the stack is left to the toolkit as it is.
  */
 async function prepareRetry(job: Job, stack: Stack, status: string | undefined): Promise<void> {
   // Correcting a zone replaces subnets, which needs a rollback first. That is safe: no machine uses a

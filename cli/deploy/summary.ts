@@ -22,7 +22,7 @@ export function summarize(stacks: readonly Stack[], config: Config): string {
 }
 
 /** Resources that are charged only by usage, which the templates can't predict. */
-const BY_USE = {
+const USAGE_PRICED = {
   "APS::Workspace": "managed Prometheus",
   "ImageBuilder::ImagePipeline": "image builds",
 };
@@ -38,7 +38,7 @@ function describeCost(stacks: readonly Stack[], config: Config): string[] {
   );
   const excluded = [
     ...(config.cluster ? ["instances above minSize", "machine logs"] : []),
-    ...Object.entries(BY_USE).flatMap(([type, what]) =>
+    ...Object.entries(USAGE_PRICED).flatMap(([type, what]) =>
       resourcesOf(stacks, type).length > 0 ? what : [],
     ),
     "traffic",

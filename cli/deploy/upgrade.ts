@@ -16,8 +16,9 @@ import { print } from "../output.ts";
 import { REAL, type Surroundings } from "../servers.ts";
 
 /**
- * The running versions, as drain-server last saw them, up to a minute ago.
- * @returns undefined if drain-server has stored none, as up to release 0.4, or if no server has data.
+ * The running versions of Nomad, Consul and Vault, from drain-server's last health check, which runs every minute.
+ * @returns undefined if drain-server has stored no versions (releases up to 0.4 store none), or if no server has been
+ * in service.
  * @throws if the table can't be found or read.
  */
 export async function readRunningVersions(
@@ -47,7 +48,7 @@ export async function takeSnapshot(
   // New snapshots are recognized by version id, since this machine's clock may differ from S3's.
   const before = (await readNewest()).map((each) => each?.versionId);
   const timeoutSeconds = TIMEOUT_SECONDS[await requestSnapshots(config, surroundings)];
-  const askedAt = now();
+  const requestedAt = now();
   for (;;) {
     await pause(POLL_SECONDS);
     const newest = await readNewest();
@@ -60,7 +61,7 @@ export async function takeSnapshot(
         `The snapshots are stored. To return to them: drover restore --at ${at.toISOString()}`,
       );
     }
-    if (secondsBetween(askedAt, now()) < timeoutSeconds) continue;
+    if (secondsBetween(requestedAt, now()) < timeoutSeconds) continue;
     const titles = missing.map((product) => TITLES[product]).join(", ");
     throw new UserError(
       `no snapshot of ${titles} was stored within ${timeoutSeconds / 60} minutes: see "drover docs alarms snapshot-too-old"`,

@@ -13,12 +13,14 @@ import { groupNamesIn, type Stack } from "./assembly.ts";
 import { isDenied } from "./stack-status.ts";
 
 const POLL_SECONDS = 20;
-const LIMITED = { requestHandler: { requestTimeout: 10_000, throwOnRequestTimeout: true } };
+const REQUEST_TIMEOUT_CONFIG = {
+  requestHandler: { requestTimeout: 10_000, throwOnRequestTimeout: true },
+};
 /** A sample is enough, since machines that start together fail for the same reason. */
 const MAX_GROUPS = 5;
 const MAX_CONSOLES = 3;
 /** How long the final progress read may delay the error of a failed stack. */
-const LAST_READING_SECONDS = 10;
+const FINAL_READ_SECONDS = 10;
 
 /**
  * While `deploy` runs, prints what the machines of a stack wait for: the step of the first start, failed launches, and the
@@ -32,7 +34,10 @@ export async function withProgress(
   const groups = groupNamesIn([stack]);
   if (groups.length === 0) return deploy();
   const since = new Date();
-  const [autoScaling, ec2] = [new AutoScalingClient(LIMITED), new EC2Client(LIMITED)];
+  const [autoScaling, ec2] = [
+    new AutoScalingClient(REQUEST_TIMEOUT_CONFIG),
+    new EC2Client(REQUEST_TIMEOUT_CONFIG),
+  ];
   const printed = new Set<string>();
   let hasDeployEnded = false;
   const show = async (source: string, read: () => Promise<string[]>): Promise<void> => {
@@ -46,12 +51,12 @@ export async function withProgress(
   };
   const showAll = (): Promise<unknown> =>
     Promise.all([
-      stack.id === "Servers" && show("the first start", () => readStep(deployment)),
+      stack.id === "Servers" && show("the first start", () => readFirstStartStep(deployment)),
       show("the groups", async () => {
         const all = await listGroups(autoScaling, groups);
         // One group at a time: CloudFormation and the drains share Auto Scaling's quota of requests.
         for (const group of all.filter(isStarting).slice(0, MAX_GROUPS)) {
-          await show("the failed launches", () => readLaunches(autoScaling, group, since));
+          await show("the failed launches", () => readFailedLaunches(autoScaling, group, since));
           await show("the consoles of the machines", () => readConsoles(ec2, group));
         }
         return [];
@@ -66,7 +71,7 @@ export async function withProgress(
   try {
     await deploy();
   } catch (error) {
-    const timeout = AbortSignal.timeout(LAST_READING_SECONDS * 1_000);
+    const timeout = AbortSignal.timeout(FINAL_READ_SECONDS * 1_000);
     await Promise.race([showAll(), new Promise((end) => timeout.addEventListener("abort", end))]);
     throw error;
   } finally {
@@ -75,7 +80,7 @@ export async function withProgress(
   }
 }
 
-async function readStep({ table }: Configured): Promise<string[]> {
+async function readFirstStartStep({ table }: Configured): Promise<string[]> {
   const { waiting } = (await readFirstStart(await table())) ?? {};
   return waiting && waiting.code !== CODES.setUp ? [`first start: ${waiting.why}`] : [];
 }
@@ -87,7 +92,7 @@ function isStarting({ DesiredCapacity = 0, Instances = [] }: AutoScalingGroup): 
   );
 }
 
-async function readLaunches(
+async function readFailedLaunches(
   client: AutoScalingClient,
   { AutoScalingGroupName: name = "" }: AutoScalingGroup,
   since: Date,

@@ -19,8 +19,8 @@ interface Target {
   readonly ExpectedBucketOwner: string;
 }
 
-/** Data that Object Lock still protects from deletion. */
-export class Locked extends UserError {}
+/** Thrown for data that S3 Object Lock still protects from deletion. */
+export class ObjectLockError extends UserError {}
 
 /** Says until when a compliance-mode lock protects the bucket's current objects; undefined if they have no such lock. */
 export async function describeLock(target: Target): Promise<string | undefined> {
@@ -28,7 +28,7 @@ export async function describeLock(target: Target): Promise<string | undefined> 
   if (!(await hasObjectLock(client, target))) return undefined;
   const { Contents = [] } = await client.send(new ListObjectsV2Command(target));
   const objects = Contents.map(({ Key }) => ({ Key }));
-  return lockOf(client, target, objects);
+  return describeComplianceLock(client, target, objects);
 }
 
 /**
@@ -39,7 +39,10 @@ export async function deleteBucket(target: Target): Promise<void> {
   const client = new S3Client(LONG_RETRY_CONFIG);
   // S3 refuses this header for buckets without Object Lock.
   const bypass = (await hasObjectLock(client, target)) && { BypassGovernanceRetention: true };
-  /** S3 lists the versions of a key from the newest to the oldest, and the newest is locked longest. */
+  /**
+   * For each key, the newest version that S3 refused to delete, whose lock lasts longest. S3 lists the newest version
+   * first.
+   */
   const newestRefused = new Map<string | undefined, ObjectIdentifier & { reason?: string }>();
   let refused = 0;
   let page = {};
@@ -65,8 +68,9 @@ export async function deleteBucket(target: Target): Promise<void> {
   }
   const [first] = newestRefused.values();
   if (!first) return void (await client.send(new DeleteBucketCommand(target)));
-  const lock = bypass && (await lockOf(client, target, [...newestRefused.values()]));
-  if (lock) throw new Locked(lock);
+  const lock =
+    bypass && (await describeComplianceLock(client, target, [...newestRefused.values()]));
+  if (lock) throw new ObjectLockError(lock);
   throw new UserError(`${counted(refused, "object")} can't be deleted: ${first.reason}`);
 }
 
@@ -75,7 +79,7 @@ async function hasObjectLock(client: S3Client, target: Target): Promise<boolean>
   return found?.ObjectLockConfiguration?.ObjectLockEnabled === "Enabled";
 }
 
-async function lockOf(
+async function describeComplianceLock(
   client: S3Client,
   target: Target,
   objects: readonly ObjectIdentifier[],

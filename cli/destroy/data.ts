@@ -8,7 +8,7 @@ import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import { print } from "../output.ts";
 import { allOf, LONG_RETRY_CONFIG, unlessGone } from "./aws.ts";
-import { Locked } from "./buckets.ts";
+import { ObjectLockError } from "./buckets.ts";
 import { type Found, KINDS, type Kind } from "./kinds.ts";
 
 /** A resource of a deployment that outlives its stacks. */
@@ -36,7 +36,10 @@ export async function findData(config: Config): Promise<Item[]> {
   return found.flat();
 }
 
-/** Credentials that may still be in use are kept: an attached cluster keeps running with those that Drover has rotated for it. */
+/**
+ * Whether `--delete-data` deletes an item. Credentials that may still be in use are kept: those that are `isUnclaimed`,
+ * and all those of an existing cluster that Drover was attached to, since that cluster keeps running.
+ */
 export function isDeletable({ kind, isUnclaimed }: Item, { cluster }: Config): boolean {
   return !kind.isCredential || (Boolean(cluster) && !isUnclaimed);
 }
@@ -66,7 +69,7 @@ export async function deleteData(
       left.push({
         kind,
         id,
-        ...(error instanceof Locked ? { lock: message } : { error: message }),
+        ...(error instanceof ObjectLockError ? { lock: message } : { error: message }),
       });
     }
   }

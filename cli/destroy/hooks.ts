@@ -15,15 +15,16 @@ import type { Step } from "../steps.ts";
 import { allOf, LONG_RETRY_CONFIG } from "./aws.ts";
 import { listDeployments, type Stacks } from "./stacks.ts";
 
-const isLaunch = (hook: LifecycleHook): boolean =>
+const isLaunchHook = (hook: LifecycleHook): boolean =>
   hook.LifecycleTransition === "autoscaling:EC2_INSTANCE_LAUNCHING";
 
 /**
- * Finds the lifecycle hooks on an attached cluster's groups that nothing would complete once this deployment is gone.
+ * For an existing cluster that Drover was attached to, finds the lifecycle hooks that nothing would complete once this
+ * deployment is gone.
  * @returns a step that deletes each such hook, and notes about the hooks that stay.
  */
 export async function planHooks(
-  { name: own, cluster, groups, mode }: Config,
+  { name: ownName, cluster, groups, mode }: Config,
   { others }: Stacks,
 ): Promise<{ readonly steps: Step[]; readonly notes: string[] }> {
   const client = new AutoScalingClient(LONG_RETRY_CONFIG);
@@ -38,26 +39,27 @@ export async function planHooks(
     const AutoScalingGroupName = group.name;
     if (!existing.some((each) => each.AutoScalingGroupName === group.name)) continue;
     // Another deployment uses the group if the IAM policies in its template name the group.
-    const sharer = [...others].find(([, template]) =>
+    const otherDeployment = [...others].find(([, template]) =>
       template.includes(`autoScalingGroupName/${group.name}"`),
     );
-    if (sharer) {
+    if (otherDeployment) {
       notes.push(
-        `The hooks of ${group.name} stay: the deployment ${sharer[0]} has that group too.`,
+        `The hooks of ${group.name} stay: the deployment ${otherDeployment[0]} has that group too.`,
       );
       continue;
     }
     const describe = new DescribeLifecycleHooksCommand({ AutoScalingGroupName });
     for (const hook of (await client.send(describe)).LifecycleHooks ?? []) {
       const title = `the hook ${hook.LifecycleHookName} of ${group.name}`;
-      if (isOnlyDrovers(hook, group, mode)) {
+      if (isUsedOnlyByDrover(hook, group, mode)) {
         steps.push({ title: `Delete ${title}`, run: () => deleteHook(client, hook) });
       } else notes.push(`Drover leaves ${title}, which may be yours. ${adviceFor(hook)}`);
     }
   }
-  // A deployment that is a construct can't be checked: its stack is unknown, and its template may only reference the groups.
+  // Only warn about a deployment that is a construct in the user's CDK app. Whether it uses the groups can't be
+  // checked: its stack's name is unknown, and its template may have references instead of the groups' names.
   for (const name of steps.length > 0 ? await listDeployments() : []) {
-    if (name === own || others.has(name)) continue;
+    if (name === ownName || others.has(name)) continue;
     notes.push(
       `${name} is deployed by a CDK app of your own, and may need these hooks: remove that deployment's groups from the file first.`,
     );
@@ -65,9 +67,9 @@ export async function planHooks(
   return { steps, notes };
 }
 
-function isOnlyDrovers(hook: LifecycleHook, group: Group, mode: Config["mode"]): boolean {
+function isUsedOnlyByDrover(hook: LifecycleHook, group: Group, mode: Config["mode"]): boolean {
   const name = hook.LifecycleHookName ?? "";
-  const listed = isLaunch(hook) ? group.launchHooks : group.terminateHooks;
+  const listed = isLaunchHook(hook) ? group.launchHooks : group.terminateHooks;
   if (listed && !listed.includes(name)) return false;
   if (name === HOOKS.launch || name === HOOKS.terminate) return true;
   // Every hook sends its events to EventBridge, so any hook may have another consumer. A listed hook counts as Drover's only
@@ -77,7 +79,7 @@ function isOnlyDrovers(hook: LifecycleHook, group: Group, mode: Config["mode"]):
 
 function adviceFor(hook: LifecycleHook): string {
   const effect =
-    isLaunch(hook) && hook.DefaultResult !== "CONTINUE"
+    isLaunchHook(hook) && hook.DefaultResult !== "CONTINUE"
       ? "every new instance is abandoned"
       : "instances wait for its timeout";
   const named = `--auto-scaling-group-name ${hook.AutoScalingGroupName} --lifecycle-hook-name ${hook.LifecycleHookName}`;
@@ -88,7 +90,9 @@ function adviceFor(hook: LifecycleHook): string {
 async function deleteHook(client: AutoScalingClient, hook: LifecycleHook): Promise<void> {
   const { AutoScalingGroupName = "", LifecycleHookName } = hook;
   const named = { AutoScalingGroupName, LifecycleHookName };
-  for (const InstanceId of isLaunch(hook) ? await launching(client, AutoScalingGroupName) : []) {
+  for (const InstanceId of isLaunchHook(hook)
+    ? await listInstancesAtLaunchHook(client, AutoScalingGroupName)
+    : []) {
     const input = { ...named, InstanceId, LifecycleActionResult: "CONTINUE" };
     await client.send(new CompleteLifecycleActionCommand(input)).catch((error: unknown) => {
       if (!isValidationError(error, /No active Lifecycle Action/i)) throw error;
@@ -97,7 +101,7 @@ async function deleteHook(client: AutoScalingClient, hook: LifecycleHook): Promi
   await client.send(new DeleteLifecycleHookCommand(named));
 }
 
-async function launching(
+async function listInstancesAtLaunchHook(
   client: AutoScalingClient,
   AutoScalingGroupName: string,
 ): Promise<string[]> {

@@ -46,7 +46,10 @@ export interface Found {
   readonly id: string;
   /** Why the resource can't be deleted yet. */
   readonly lock?: string | undefined;
-  /** The resource may still be in use: it belongs to a rotation that the file does not have, or encrypts a secret that stays. */
+  /**
+   * The file does not account for the resource, so it may still be in use: it belongs to a rotation that is not in the
+   * file, or it encrypts a secret that is not deleted.
+   */
   readonly isUnclaimed?: boolean;
 }
 
@@ -64,7 +67,10 @@ export interface Kind {
   readonly noun: string;
   /** How AWS charges for it. */
   readonly cost: string;
-  /** Snapshots can't be restored without such a resource, and an attached cluster may use it. */
+  /**
+   * Marks secrets, keys and parameters. They are deleted last, since snapshots can't be restored without them. They are
+   * not deleted for an existing cluster that Drover was attached to, which may still use them.
+   */
   readonly isCredential?: true;
   /** A remark that is printed after the deletion. */
   readonly note?: string;
@@ -131,7 +137,7 @@ export const KINDS: readonly Kind[] = [
     async find({ config }) {
       const pages = paginateDescribeVolumes(
         { client: new EC2Client(LONG_RETRY_CONFIG) },
-        ofJobs(config),
+        jobVolumesFilter(config),
       );
       return allOf(pages, (page) => page.Volumes?.map(({ VolumeId: id = "" }) => ({ id })));
     },
@@ -263,7 +269,7 @@ function deleteVolume(VolumeId: string): Promise<unknown> {
   return new EC2Client(LONG_RETRY_CONFIG).send(new DeleteVolumeCommand({ VolumeId }));
 }
 
-/** The kept volumes of a deployment's pools, also of former ones. @param options of the AWS client. */
+/** The pools' EBS volumes with `keep: true`, including those of removed pools. @param options of the AWS client. */
 export function findKeptVolumes(
   { config: { name } }: Pick<Scope, "config">,
   options: object = LONG_RETRY_CONFIG,
@@ -279,7 +285,7 @@ export function findKeptVolumes(
 }
 
 /** The filter for the volumes that the CSI plugin has created for jobs. */
-function ofJobs({ name }: Config) {
+function jobVolumesFilter({ name }: Config) {
   return { Filters: [{ Name: `tag:${VOLUMES_TAG}`, Values: [name] }] };
 }
 
@@ -311,8 +317,8 @@ async function findSecrets({ config, secrets: all }: Scope): Promise<Found[]> {
     .filter(({ Tags }) => Tags?.some(({ Key, Value }) => Key === DEPLOYMENT_TAG && Value === name))
     .map(({ Name = "" }) => Name);
   const ofFirstStart = cluster ? existing(Object.values(clusterSecrets(name))) : [];
-  // `drover init` gives an attached cluster's token such a name, too. So the tokens count only while first-start's other
-  // secrets exist, and are deleted before those.
+  // The name of a token's secret is no proof, since `drover init` suggests the same name for an existing cluster's token. So
+  // the tokens are included only while first-start's other secrets exist, and come before them in the deletion order.
   const tokens = ofFirstStart.length > 0 ? existing([nomad.tokenSecret, consul?.tokenSecret]) : [];
   const rotated = rotate?.of.filter(isPublished).map(({ secret }) => secret) ?? [];
   return [...new Set([...tagged, ...tokens, ...ofFirstStart])].map((id) => ({
@@ -333,9 +339,9 @@ async function findKeys(scope: Scope): Promise<Found[]> {
     const key = await client.send(new DescribeKeyCommand({ KeyId: id })).catch(unlessGone);
     if (!key?.KeyMetadata || /^Pending(Replica)?Deletion$/.test(key.KeyMetadata.KeyState ?? ""))
       continue;
-    const isOfRotation = key.KeyMetadata.Description?.includes(`${name}-rotate-tokens`) ?? false;
+    const isRotationKey = key.KeyMetadata.Description?.includes(`${name}-rotate-tokens`) ?? false;
     const isNeeded = kept.some(({ KmsKeyId }) => KmsKeyId?.endsWith(id));
-    found.push({ id, isUnclaimed: isNeeded || (isOfRotation && !rotate?.of.some(isPublished)) });
+    found.push({ id, isUnclaimed: isNeeded || (isRotationKey && !rotate?.of.some(isPublished)) });
   }
   return found;
 }

@@ -22,13 +22,13 @@ export async function planNetwork(
 ): Promise<{ readonly steps: Step[]; readonly notes: string[] }> {
   const [vpcId] = stack.idsOf("AWS::EC2::VPC");
   if (!vpcId) return { steps: [], notes: [] };
-  const own = all.flatMap((each) =>
+  const ownIds = all.flatMap((each) =>
     ["VPCEndpoint", "SecurityGroup"].flatMap((type) =>
       each.idsOf(`AWS::EC2::${type}`, { orFailed: true }),
     ),
   );
   const client = new EC2Client(LONG_RETRY_CONFIG);
-  const foreign = await findForeign(client, vpcId, own).catch((error: Error) => {
+  const foreign = await findForeign(client, vpcId, ownIds).catch((error: Error) => {
     if (error.name === "UnauthorizedOperation") return [];
     throw error;
   });
@@ -40,7 +40,7 @@ export async function planNetwork(
   return { steps, notes: others.length > 0 ? [note] : [] };
 }
 
-interface Foreign {
+interface ForeignResource {
   readonly title: string;
   /** Deletes the resource. Set only for GuardDuty's resources. */
   readonly run?: () => Promise<void>;
@@ -49,8 +49,8 @@ interface Foreign {
 async function findForeign(
   client: EC2Client,
   vpcId: string,
-  own: readonly string[],
-): Promise<Foreign[]> {
+  ownIds: readonly string[],
+): Promise<ForeignResource[]> {
   // Each paginator needs its own input object, since it writes its token into the input.
   const inVpc = () => ({ Filters: [{ Name: "vpc-id", Values: [vpcId] }] });
   const [endpoints, groups, interfaces] = await Promise.all([
@@ -58,14 +58,14 @@ async function findForeign(
     allOf(paginateDescribeSecurityGroups({ client }, inVpc()), (page) => page.SecurityGroups),
     allOf(paginateDescribeNetworkInterfaces({ client }, inVpc()), (page) => page.NetworkInterfaces),
   ]);
-  const found: Foreign[] = [];
+  const found: ForeignResource[] = [];
   for (const { VpcEndpointId: id = "", ServiceName, State = "", Tags } of endpoints) {
-    if (own.includes(id) || /^delet/i.test(State)) continue;
+    if (ownIds.includes(id) || /^delet/i.test(State)) continue;
     const run = () => deleteEndpoint(client, id);
     found.push({ title: `endpoint ${id} (${ServiceName})`, ...(isOfGuardDuty(Tags) && { run }) });
   }
   for (const { GroupId: id = "", GroupName, Tags } of groups) {
-    if (own.includes(id) || GroupName === "default") continue;
+    if (ownIds.includes(id) || GroupName === "default") continue;
     const run = () => deleteGroup(client, id);
     found.push({
       title: `security group ${id} (${GroupName})`,
@@ -76,7 +76,7 @@ async function findForeign(
   for (const { NetworkInterfaceId, InterfaceType, Description, Groups = [] } of interfaces) {
     if (
       InterfaceType === "vpc_endpoint" ||
-      Groups.every(({ GroupId = "" }) => own.includes(GroupId))
+      Groups.every(({ GroupId = "" }) => ownIds.includes(GroupId))
     )
       continue;
     found.push({
@@ -91,10 +91,10 @@ function isOfGuardDuty(tags: readonly Tag[] = []): boolean {
 }
 
 async function deleteEndpoint(client: EC2Client, id: string): Promise<void> {
-  const answer = await client
+  const response = await client
     .send(new DeleteVpcEndpointsCommand({ VpcEndpointIds: [id] }))
     .catch(unlessGone);
-  const { Code, Message } = answer?.Unsuccessful?.[0]?.Error ?? {};
+  const { Code, Message } = response?.Unsuccessful?.[0]?.Error ?? {};
   if (Code && !Code.endsWith("NotFound")) throw new UserError(`${id} is not deleted: ${Message}`);
 }
 

@@ -22,7 +22,7 @@ import type { Step } from "../steps.ts";
 import { allOf, LONG_RETRY_CONFIG, unlessGone, waitUntil } from "./aws.ts";
 import type { Stack } from "./stacks.ts";
 
-const ALARMS_A_CALL = 100;
+const ALARMS_PER_CALL = 100;
 
 /** Disables the alarms' actions. The alarms outlive the servers by some minutes, and would page somebody. */
 export function silenceAlarms(stacks: readonly Stack[]): Step[] {
@@ -30,7 +30,7 @@ export function silenceAlarms(stacks: readonly Stack[]): Step[] {
   if (alarms.length === 0) return [];
   const run = async (): Promise<void> => {
     const client = new CloudWatchClient(LONG_RETRY_CONFIG);
-    for (const AlarmNames of chunksOf(alarms, ALARMS_A_CALL)) {
+    for (const AlarmNames of chunksOf(alarms, ALARMS_PER_CALL)) {
       await client.send(new DisableAlarmActionsCommand({ AlarmNames }));
     }
   };
@@ -54,7 +54,7 @@ export async function clearObstacles(
   ];
 }
 
-function isOwn({ Tags = [] }: AutoScalingGroup, deployment: string): boolean {
+function belongsToDeployment({ Tags = [] }: AutoScalingGroup, deployment: string): boolean {
   return Tags.some(({ Key, Value }) => Key === DEPLOYMENT_TAG && Value === deployment);
 }
 
@@ -66,7 +66,9 @@ async function terminateInstances(stack: Stack, deployment: string): Promise<Ste
   const client = new AutoScalingClient(LONG_RETRY_CONFIG);
   // Include groups in CREATE_FAILED: such a group exists if CloudFormation has only timed out waiting for its instances.
   const ids = stack.idsOf("AWS::AutoScaling::AutoScalingGroup", { orFailed: true });
-  const groups = (await listGroups(client, ids)).filter((group) => isOwn(group, deployment));
+  const groups = (await listGroups(client, ids)).filter((group) =>
+    belongsToDeployment(group, deployment),
+  );
   const names = groups.map(({ AutoScalingGroupName = "" }) => AutoScalingGroupName);
   if (groups.length === 0) return [];
   const run = async (): Promise<void> => {
@@ -103,7 +105,7 @@ async function detachTargetGroups(stack: Stack, deployment: string): Promise<Ste
   return (await allOf(pages, (page) => page.AutoScalingGroups)).flatMap((group) => {
     const { AutoScalingGroupName } = group;
     const TargetGroupARNs = arns.filter((arn) => group.TargetGroupARNs?.includes(arn));
-    if (TargetGroupARNs.length === 0 || isOwn(group, deployment)) return [];
+    if (TargetGroupARNs.length === 0 || belongsToDeployment(group, deployment)) return [];
     const input = { AutoScalingGroupName, TargetGroupARNs };
     return {
       title: `Detach the ingress from your group ${AutoScalingGroupName}`,
@@ -131,7 +133,10 @@ async function detachPolicies(stack: Stack, ownRoles: readonly string[]): Promis
   return steps;
 }
 
-/** Cloud Map refuses to delete a service that has instances. The functions that register instances are already deleted. */
+/**
+ * Deregisters the servers from Cloud Map, which refuses to delete a service that has instances. Nothing registers them
+ * again, since Drover's functions are deleted before this step.
+ */
 function deleteRecords(serviceId: string): Step {
   const servers = createServersName(new ServiceDiscoveryClient(LONG_RETRY_CONFIG), serviceId);
   const isEmpty = async (): Promise<boolean> => {

@@ -27,7 +27,8 @@ export interface Stack {
   readonly status: string;
   /**
    * The physical ids of the stack's resources of a type, such as `AWS::IAM::Role`.
-   * @param options `orFailed` adds resources whose creation has failed, possibly because somebody else's resource has the name.
+   * @param options `orFailed` includes resources whose creation has failed. They are left out by default, since the
+   * creation may have failed because somebody else's resource has that name.
    */
   idsOf(type: string, options?: { readonly orFailed: boolean }): string[];
 }
@@ -36,15 +37,15 @@ export interface Stack {
 export interface Stacks {
   /** This deployment's stacks, in deletion order: dependents first. */
   readonly own: readonly Stack[];
-  /** The templates of the other deployments' functions, by the deployment's name. */
+  /** The template of each other deployment's stack Automation, by the deployment's name. */
   readonly others: ReadonlyMap<string, string>;
 }
 
 /** How the descriptions of Drover's stacks and buses begin, in every release. */
-const DESCRIBED = "Drover: ";
+const DESCRIPTION_PREFIX = "Drover: ";
 
-/** The stacks that a deployment for an attached cluster can have. */
-const OF_ATTACHED = ["automation", "platform"];
+/** The stacks that a deployment can have if it is attached to an existing cluster instead of creating one. */
+const ATTACHED_CLUSTER_STACKS = ["automation", "platform"];
 
 /**
  * Finds the stacks by name and description, which includes stacks that the file no longer needs.
@@ -56,7 +57,7 @@ export async function findStacks({ name, cluster }: Config, file: string): Promi
   // `drover init` suggests the same name for attached and created clusters, so check that the file is of the deployed kind. A
   // created cluster keeps its stack Foundation for as long as it has its stack Automation.
   const isAttached = parts.includes("automation") && !parts.includes("foundation");
-  const isCreated = parts.some((part) => !OF_ATTACHED.includes(part));
+  const isCreated = parts.some((part) => !ATTACHED_CLUSTER_STACKS.includes(part));
   if (cluster ? isAttached : isCreated) {
     const kinds = ["attaches to an existing cluster", "has a cluster of its own"];
     const [ofFile, deployed] = cluster ? kinds.toReversed() : kinds;
@@ -91,17 +92,17 @@ export async function findStacks({ name, cluster }: Config, file: string): Promi
   };
 }
 
-interface Listed extends Pick<Stack, "id" | "status"> {
+interface ListedStack extends Pick<Stack, "id" | "status"> {
   readonly deployment: string;
   readonly part: string;
   readonly template: string;
 }
 
 /** All stacks of one deployment, and the stack Automation of every other deployment. */
-async function readStacks(name: string): Promise<Listed[]> {
+async function readStacks(name: string): Promise<ListedStack[]> {
   const client = new CloudFormationClient(LONG_RETRY_CONFIG);
   const stacks = await allOf(paginateDescribeStacks({ client }, {}), (page) => page.Stacks);
-  const listed: Listed[] = [];
+  const listed: ListedStack[] = [];
   for (const { StackName = "", StackId: id = "", StackStatus: status = "" } of stacks) {
     const [, deployment = "", part = ""] = /^(.*)-(\w+)$/.exec(StackName) ?? [];
     const isCandidate = deployment === name ? part in STACKS : part === "automation";
@@ -111,7 +112,8 @@ async function readStacks(name: string): Promise<Listed[]> {
       new GetTemplateCommand({ StackName }),
     );
     // Check the description, since the user's own stack may also be called NAME-network.
-    if (!String(Object(tryParseJson(template)).Description).startsWith(DESCRIBED)) continue;
+    if (!String(Object(tryParseJson(template)).Description).startsWith(DESCRIPTION_PREFIX))
+      continue;
     listed.push({ deployment, part, id, status, template });
   }
   return listed;
@@ -124,12 +126,13 @@ function readResources(StackName: string): Promise<StackResourceSummary[]> {
 }
 
 /**
- * If the deployment's bus exists without the stack Automation, it belongs to a construct in the user's app, whose data is in use.
+ * Refuses to remove a deployment whose bus exists without the stack Automation. Such a deployment is a construct in the
+ * user's own CDK app, and its data is still in use.
  */
 async function refuseConstruct(Name: string): Promise<void> {
   const command = new DescribeEventBusCommand({ Name });
   const bus = await new EventBridgeClient(LONG_RETRY_CONFIG).send(command).catch(unlessGone);
-  if (!bus?.Description?.startsWith(DESCRIBED)) return;
+  if (!bus?.Description?.startsWith(DESCRIPTION_PREFIX)) return;
   throw new UserError(
     `nothing was changed: ${Name} is deployed by a CDK app of your own. Remove it there, and then run this again for its data`,
   );
@@ -140,7 +143,9 @@ export async function listDeployments(NextToken?: string): Promise<string[]> {
   const page = await new EventBridgeClient(LONG_RETRY_CONFIG).send(
     new ListEventBusesCommand({ NextToken }),
   );
-  const buses = (page.EventBuses ?? []).filter((bus) => bus.Description?.startsWith(DESCRIBED));
+  const buses = (page.EventBuses ?? []).filter((bus) =>
+    bus.Description?.startsWith(DESCRIPTION_PREFIX),
+  );
   const rest = page.NextToken ? await listDeployments(page.NextToken) : [];
   return [...buses.flatMap(({ Name }) => Name ?? []), ...rest];
 }

@@ -6,18 +6,19 @@ import { certificatePaths } from "../../core/contracts/stored/certificates.ts";
 import { ok, type Result, unsure } from "./finding.ts";
 
 /**
- * Whether machines get certificates in this account. IAM has to let an instance overwrite the parameter that has its tag, and
- * Parameter Store has to name the instance as the writer. One issued certificate proves both.
+ * Whether machines get certificates in this account. A machine requests one by overwriting an SSM parameter that is
+ * tagged for it. So IAM has to allow that write, and Parameter Store has to record the instance as the writer. One
+ * issued certificate proves both.
  */
 export async function checkCertificates(config: Config): Promise<Result[]> {
   if (!config.cluster) return [];
   const paths = certificatePaths(introductionsPath(config.name));
-  const [issued] = await firstOf(paths.issued);
+  const [issued] = await readFirstPage(paths.issued);
   if (issued) return [ok(`${machineOf(issued)} has requested and received a certificate`)];
-  const requests = await firstOf(paths.requests);
-  const asking = requests.find(({ Value }) => Value?.includes("publicKey"));
-  if (asking) {
-    const text = `no machine has a certificate yet, although ${machineOf(asking)} has requested one`;
+  const requests = await readFirstPage(paths.requests);
+  const submitted = requests.find(({ Value }) => Value?.includes("publicKey"));
+  if (submitted) {
+    const text = `no machine has a certificate yet, although ${machineOf(submitted)} has requested one`;
     return [unsure(text, "if this lasts, see drover docs alarms certificate-request-failed")];
   }
   const [emptyRequest] = requests;
@@ -30,7 +31,7 @@ export async function checkCertificates(config: Config): Promise<Result[]> {
 const machineOf = ({ Name = "" }: Parameter): string => basename(Name);
 
 /** The first non-empty page of the parameters under a path. Earlier pages can be empty. */
-async function firstOf(Path: string): Promise<Parameter[]> {
+async function readFirstPage(Path: string): Promise<Parameter[]> {
   const pages = paginateGetParametersByPath({ client: new SSMClient({}) }, { Path });
   for await (const { Parameters = [] } of pages) if (Parameters.length > 0) return Parameters;
   return [];

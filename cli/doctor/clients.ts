@@ -4,7 +4,7 @@ import { askServer } from "../../views/sources/servers.ts";
 import { ok, type Result, unsure, wrong } from "./finding.ts";
 
 const Retry = z.object({ Attempts: z.number().nullish() }).nullish();
-const Self = z.object({
+const AgentSelf = z.object({
   config: z.object({
     Version: z.object({ Version: z.string() }).nullish(),
     Client: z.object({
@@ -27,14 +27,14 @@ const BLOCKS = {
  * API shows its configuration: the servers do not forward this request.
  */
 export async function checkClient(address: string, variables: Variables): Promise<Result[]> {
-  const said = await askServer(
+  const result = await askServer(
     "nomad",
     { ...variables, NOMAD_ADDR: address },
-    (http) => http.read({ method: "GET", path: "/v1/agent/self" }, Self),
+    (http) => http.read({ method: "GET", path: "/v1/agent/self" }, AgentSelf),
     "agent",
   );
-  if (said.kind === "failed") throw said.error;
-  const { Client: client, Version } = (said.kind === "said" && said.value?.value.config) || {};
+  if (result.kind === "failed") throw result.error;
+  const { Client: client, Version } = (result.kind === "said" && result.value?.value.config) || {};
   if (!client?.Enabled) return [unsure("it is not a Nomad client")];
   const missing = (Object.keys(BLOCKS) as (keyof typeof BLOCKS)[])
     .filter((key) => client.TemplateConfig?.[key]?.Attempts !== 0)

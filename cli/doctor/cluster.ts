@@ -86,8 +86,8 @@ export async function checkServers(
 }
 
 /**
- * The server whose join ended last, if that join was abandoned. Its history has its console output, which its replacement's
- * history does not have yet.
+ * The server whose join ended last, if that join was abandoned. The doctor points to this server's history, which
+ * includes its console output, rather than to its replacement's, which has none yet.
  */
 async function findFailedJoin(
   table: TableConnection,
@@ -134,7 +134,10 @@ async function checkFirstStart(table: TableConnection): Promise<Result[]> {
   return waiting?.code === CODES.setUp ? [ok(waiting.why), ...checkDifferences(record)] : [];
 }
 
-/** Operators may edit and delete what Drover has created. That is a fault only if it blocks an update. */
+/**
+ * Reports the policies and roles that differ from what first-start created. Operators may edit or delete them, so a
+ * difference is a fault only if it blocks an update.
+ */
 export function checkDifferences(record: FirstStartItem | undefined): Result[] {
   return (record?.differences ?? []).map(({ state, reason }) => {
     if (state === "outdated")

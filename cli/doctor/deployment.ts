@@ -32,7 +32,7 @@ import { isStuck } from "../../views/work.ts";
 import { connectTable, tableOfStack, tablesOf, withConfig } from "../deployment.ts";
 import { type Finding, ok, type Result, runCheck, type Subject, unsure, wrong } from "./finding.ts";
 
-interface Found {
+interface TableLookup {
   /** Undefined when Drover is not deployed, or its table can't be read. */
   readonly table?: TableConnection;
   /** The mode of each group. */
@@ -49,8 +49,8 @@ export async function findTable(
   config: Config,
   named: string | undefined,
   file: string,
-): Promise<Found> {
-  const found: { -readonly [Field in "table" | "modeOf"]?: Found[Field] } = {};
+): Promise<TableLookup> {
+  const found: { -readonly [Field in "table" | "modeOf"]?: TableLookup[Field] } = {};
   const findings = await runCheck([
     "deployment",
     async () => {
@@ -69,7 +69,7 @@ export async function findTable(
       const modeIn = (group?: GroupName) => modeOf(item, group, now, config.mode);
       Object.assign(found, { table, modeOf: modeIn });
       const groups = config.groups.filter((group) => modeIn(group.name) !== modeIn());
-      const isSet = Boolean(item?.mode ?? item?.meanwhile);
+      const isSetInTable = Boolean(item?.mode ?? item?.meanwhile);
       return [
         ok(`its table is ${name}`),
         ...names
@@ -80,7 +80,7 @@ export async function findTable(
               `aws dynamodb update-table --table-name ${other} --no-deletion-protection-enabled && aws dynamodb delete-table --table-name ${other}`,
             ),
           ),
-        ...checkMode(modeIn(), isSet ? undefined : file),
+        ...checkMode(modeIn(), isSetInTable ? undefined : file),
         ...groups.flatMap((group) => checkMode(modeIn(group.name), undefined, group.name)),
       ];
     },
@@ -88,7 +88,10 @@ export async function findTable(
   return { ...found, findings };
 }
 
-/** A pause is reported among the problems instead. @param file the configuration file, if the mode comes from there. */
+/**
+ * Reports the modes act and observe. A pause is reported by problems.ts instead.
+ * @param file the configuration file, if the mode comes from there.
+ */
 function checkMode(mode: Mode, file: string | undefined, group?: GroupName): Result[] {
   const what = group ? `the mode of group ${group}` : "the mode";
   if (mode !== "observe") return mode === "act" ? [ok(`${what} is act`)] : [];
@@ -116,14 +119,14 @@ export function checkDeployment(
         async () => judgeSite(name, await readSweepReport(table), new Date()),
       ],
     ),
-    ["work", () => checkWork(table)],
+    ["work", () => checkOperations(table)],
     ["credentials", () => checkCredentials(table, config)],
     ["functions", () => checkFunctions(config)],
     ["events", () => checkEvents(config, bus, file)],
   ];
 }
 
-const NO_SCALING = ok(
+const SCALE_JOB_MISSING = ok(
   `drains work, but the Nomad token lacks scale-job in namespace "*", which task groups with drover_surge need`,
   "drover policies nomad-drover | nomad acl policy apply drover -",
 );
@@ -135,7 +138,7 @@ export function judgeSweep({ name }: Config, report: SweepReport | undefined, no
   if (sweepProblems(report, now).length > 0) return [];
   return [
     ok("the functions reach AWS, Nomad and Consul"),
-    ...(report.mayScale === false ? [NO_SCALING] : []),
+    ...(report.mayScale === false ? [SCALE_JOB_MISSING] : []),
   ];
 }
 
@@ -148,7 +151,10 @@ export function judgeRelease(report: SweepReport | undefined, file: string): Res
   return [ok(`the functions are ${deployed}, and this command is ${RELEASE}`, fix)];
 }
 
-/** The sweep's findings about age. A finding is a fault once it is overdue, which also raises an alarm. */
+/**
+ * The sweep's findings about things that are getting old. One counts as a fault only once it is overdue, which also
+ * raises an alarm.
+ */
 function judgeAge(report: SweepReport | undefined): Result[] {
   const { ageing = [] } = report ?? {};
   return ageing.map(({ text, fix, isOverdue }) => (isOverdue ? wrong : ok)(text, fix));
@@ -167,10 +173,10 @@ export function judgeSite(name: string, report: SweepReport | undefined, now: Da
   return kind === "cut" ? [] : [wrong(text, "drover status --all")];
 }
 
-async function checkWork(table: TableConnection): Promise<Result[]> {
+async function checkOperations(table: TableConnection): Promise<Result[]> {
   const records = await readUnfinished(table);
-  const isWell = !records.some((record) => isStuck(record, new Date()));
-  return isWell ? [ok(`${records.length} nodes in progress, and none of them is stuck`)] : [];
+  const isNoneStuck = !records.some((record) => isStuck(record, new Date()));
+  return isNoneStuck ? [ok(`${records.length} nodes in progress, and none of them is stuck`)] : [];
 }
 
 async function checkCredentials(table: TableConnection, config: Config): Promise<Result[]> {

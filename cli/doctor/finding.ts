@@ -19,13 +19,14 @@ export interface Finding {
 /** A finding as a check returns it. The check's `Subject` supplies `about`. */
 export type Result = Omit<Finding, "about">;
 
-/** @param advice a suggestion that implies no fault. Scripts read it from `fix`. */
+/** @param advice a suggestion that implies no fault. It is stored in the field `fix`, where scripts expect it. */
 export const ok = (text: string, advice?: string): Result => ({
   state: "ok",
   text,
   ...(advice && { fix: advice }),
 });
 export const wrong = (text: string, fix: string): Result => ({ state: "wrong", text, fix });
+/** The result of a check that could not be completed. */
 export const unsure = (text: string, fix?: string): Result => ({
   state: unknown,
   text,

@@ -52,7 +52,7 @@ import { fromStored, UnreadableItem } from "../../core/engine/stored.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
-const MAX_NAMED = 20;
+const MAX_LISTED = 20;
 const FIX = "deploy the version that wrote it, or repair it: drover docs alarms unreadable-item";
 
 /** Reads the whole table, page by page, and names the items that this version can't read. */
@@ -62,7 +62,7 @@ export async function checkItems({ documents, table }: TableConnection): Promise
     problems.push(...Items.flatMap((item) => problemOf(item) ?? []));
   }
   if (problems.length === 0) return [ok("this version can read all items of the table")];
-  const { length: more } = problems.splice(MAX_NAMED);
+  const { length: more } = problems.splice(MAX_LISTED);
   if (more > 0) problems.push(`${more} more can't be read`);
   return problems.map((problem) => wrong(problem, FIX));
 }
@@ -78,7 +78,7 @@ function problemOf(item: Raw): string | undefined {
   }
 }
 
-/** The schema of each kind of item, by its keys up to their first `#`. */
+/** The schema of each kind of item. A kind is identified by the part of each key before its first `#`. */
 const KINDS: readonly (readonly [{ readonly pk: string; readonly sk?: string }, z.ZodType])[] = [
   [{ pk: "node", sk: NODE_RECORD_SORT_KEY }, NodeItem],
   [{ pk: "node", sk: "journal" }, JournalItem],

@@ -29,14 +29,14 @@ export function judgeLogins(
     return [wrong("the cluster does not have the logins of this configuration", fix)];
   }
   const { differences } = compared;
-  const answering = providersOf(logins).filter(
+  const reachable = providersOf(logins).filter(
     ({ provider }) => !differences.some((each) => each.name === provider),
   );
   return [
     ...differences.map(({ state, reason }) =>
       state === "edited" ? ok(reason) : wrong(reason, "see drover docs logins if-it-does-not-work"),
     ),
-    ...answering.map(({ issuer }) => ok(`${issuer} answers`)),
+    ...reachable.map(({ issuer }) => ok(`${issuer} answers`)),
     ...pipelineGrants(logins).map((grant) =>
       ok(`${grant.repository} (${grant.branch}) has the IAM role ${pipelineRole(name, grant)}`),
     ),

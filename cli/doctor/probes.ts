@@ -9,7 +9,8 @@ import { askServer } from "../../views/sources/servers.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 const ACCESS = { rights: "read-job and node:read", sockets: 1 };
-const WITHOUT = "without a probe, Drover never replaces a node for crashes or failing checks";
+const NO_PROBE_EFFECT =
+  "without a probe, Drover never replaces a node for crashes or failing checks";
 
 /**
  * Reports whether healing can probe a group's nodes, and how to add a probe. A missing probe is no fault, since the group
@@ -23,13 +24,13 @@ export async function checkProbe(
 ): Promise<Result[]> {
   const { enabled, probeJob } = group.heal;
   if (!enabled) return [];
-  const ask = async <Value>(read: (http: ApiHttp) => Promise<Value>) => {
-    const said = await askServer("nomad", variables, read, ACCESS);
-    return said.kind === "said" ? said : undefined;
+  const queryNomad = async <Value>(read: (http: ApiHttp) => Promise<Value>) => {
+    const result = await askServer("nomad", variables, read, ACCESS);
+    return result.kind === "said" ? result : undefined;
   };
   if (probeJob) {
     const name = `job ${probeJob.id} in ${probeJob.namespace}`;
-    const found = await ask((http) => readProbeJob(http, probeJob));
+    const found = await queryNomad((http) => readProbeJob(http, probeJob));
     if (!found)
       return [ok(`heal.probeJob names ${name}. Set NOMAD_ADDR to check that the job exists`)];
     return found.value
@@ -42,17 +43,19 @@ export async function checkProbe(
         ];
   }
   if (!isInstalled)
-    return [ok(`its nodes have no probe: ${WITHOUT}`, "set heal.probeJob: see drover docs probe")];
+    return [
+      ok(`its nodes have no probe: ${NO_PROBE_EFFECT}`, "set heal.probeJob: see drover docs probe"),
+    ];
   const advice = group.site
     ? "run drover node update for these machines"
     : `drover run roll-group ${quoted(group.name)}`;
-  const lacking = await ask((http) => countWithoutProbe(http, group.join.nodePool));
+  const lacking = await queryNomad((http) => countWithoutProbe(http, group.join.nodePool));
   if (!lacking)
     return [ok("its machines have a probe, unless Drover 0.6.0 or earlier installed them", advice)];
   if (lacking.value === 0) return [ok("all nodes of its node pool have a probe")];
   return [
     ok(
-      `the probe is missing on ${counted(lacking.value, "node")} of its node pool: ${WITHOUT}`,
+      `the probe is missing on ${counted(lacking.value, "node")} of its node pool: ${NO_PROBE_EFFECT}`,
       advice,
     ),
   ];

@@ -39,12 +39,15 @@ const SOURCES_WITHOUT_OWN_CHECK = [
 /** The problems that `drover status` and the console list, too. The other checks are about the deployment's set-up. */
 export async function checkProblems(cluster: Cluster): Promise<Finding[]> {
   const { problems, unread } = await readProblems(cluster);
-  const missing = unread
+  const unchecked = unread
     .filter(({ title }) => SOURCES_WITHOUT_OWN_CHECK.includes(title))
     .map(({ title, why = "" }) => ({ about: "problems", ...unsure(`${title}: ${why}`) }));
-  const isWell = problems.length === 0 && missing.length === 0;
-  const well = { about: "problems", ...ok("no service, node, alarm or credential needs a person") };
-  return isWell ? [well] : [...problems.map(findingOf), ...missing];
+  const isHealthy = problems.length === 0 && unchecked.length === 0;
+  const allClear = {
+    about: "problems",
+    ...ok("no service, node, alarm or credential needs a person"),
+  };
+  return isHealthy ? [allClear] : [...problems.map(findingOf), ...unchecked];
 }
 
 function findingOf(problem: Problem): Finding {

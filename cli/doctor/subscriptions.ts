@@ -77,13 +77,13 @@ async function listSubscriptions(TopicArn: string): Promise<Subscription[] | und
   const all: Subscription[] = [];
   let NextToken: string | undefined;
   do {
-    const answer = await sendQuery(target, { ...fields, ...(NextToken && { NextToken }) });
-    const { ListSubscriptionsByTopicResponse, ErrorResponse } = parser.parse(await answer.text());
+    const response = await sendQuery(target, { ...fields, ...(NextToken && { NextToken }) });
+    const { ListSubscriptionsByTopicResponse, ErrorResponse } = parser.parse(await response.text());
     const { Code, Message = "" } = ErrorResponse?.Error ?? {};
     if (Code === "NotFound") return undefined;
     const result = ListSubscriptionsByTopicResponse?.ListSubscriptionsByTopicResult;
-    if (!answer.ok || result === undefined)
-      throw new Error(`sns:ListSubscriptionsByTopic: ${answer.status} ${oneLine(Message, 300)}`);
+    if (!response.ok || result === undefined)
+      throw new Error(`sns:ListSubscriptionsByTopic: ${response.status} ${oneLine(Message, 300)}`);
     all.push(...(result.Subscriptions?.member ?? []));
     NextToken = result.NextToken;
   } while (NextToken);

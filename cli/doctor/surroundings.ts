@@ -107,12 +107,12 @@ function checkTerminateHook(
       "list Drover's own in the field groups[].terminateHooks",
     );
   }
-  const { globalTimeoutSeconds: longest } = hook;
-  if (longest < drain.timeoutSeconds) {
+  const { globalTimeoutSeconds: maxHoldSeconds } = hook;
+  if (maxHoldSeconds < drain.timeoutSeconds) {
     // A hook's global timeout is at most 100 times its heartbeat timeout.
     const heartbeat = Math.min(7_200, Math.max(300, Math.ceil(drain.timeoutSeconds / 100)));
     return wrong(
-      `${hook.name} holds an instance for ${formatDuration(longest)} at most, and a drain may take ` +
+      `${hook.name} holds an instance for ${formatDuration(maxHoldSeconds)} at most, and a drain may take ` +
         `${formatDuration(drain.timeoutSeconds)} (drain.timeoutSeconds)`,
       putHookCommand(name, hook.name, heartbeat),
     );
@@ -121,7 +121,7 @@ function checkTerminateHook(
 }
 
 /** While any of these Auto Scaling processes is suspended, Drover replaces nothing. */
-const NEEDED = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];
+const REQUIRED_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];
 /** How long Drover keeps repeating its request for a replacement. */
 const REPLACEMENT_RETRY_SECONDS = 3_600;
 
@@ -134,7 +134,7 @@ function checkSettings({ name, events, heal }: Group, config: Config, found: Aut
   }
   const suspended = (found.SuspendedProcesses ?? [])
     .flatMap(({ ProcessName }) => ProcessName ?? [])
-    .filter((process) => NEEDED.includes(process))
+    .filter((process) => REQUIRED_PROCESSES.includes(process))
     .join(" ");
   if (suspended) {
     const command = `aws autoscaling resume-processes --auto-scaling-group-name ${name} --scaling-processes ${suspended}`;
@@ -154,8 +154,8 @@ function checkSettings({ name, events, heal }: Group, config: Config, found: Aut
       "both Auto Scaling (capacity rebalancing) and Drover replace Spot instances at risk";
     results.push(wrong(text, "set the field groups[].events.rebalance to ignore"));
   }
-  const { MinHealthyPercentage: least = 0 } = found.InstanceMaintenancePolicy ?? {};
-  if (heal.enabled && heal.replace && least < 100) {
+  const { MinHealthyPercentage: minHealthyPercent = 0 } = found.InstanceMaintenancePolicy ?? {};
+  if (heal.enabled && heal.replace && minHealthyPercent < 100) {
     results.push(
       ok(
         "Auto Scaling terminates an unhealthy instance before its replacement is in service. To have it launch first:",
@@ -168,7 +168,7 @@ function checkSettings({ name, events, heal }: Group, config: Config, found: Aut
 }
 
 /** The maximum number of ids in one filter. */
-const IDS_A_CALL = 50;
+const IDS_PER_CALL = 50;
 
 /** Whether Systems Manager reaches the in-service instances, which Drover needs to restart their agents. */
 export async function checkAgents({ name }: Group): Promise<Result[]> {
@@ -177,7 +177,7 @@ export async function checkAgents({ name }: Group): Promise<Result[]> {
     InstanceId && lifecycleOf(LifecycleState).stage === "in-service" ? [InstanceId] : [],
   );
   const online = new Set<string | undefined>();
-  for (const Values of chunksOf(inService, IDS_A_CALL)) {
+  for (const Values of chunksOf(inService, IDS_PER_CALL)) {
     const Filters = [{ Key: "InstanceIds", Values }];
     const pages = paginateDescribeInstanceInformation({ client: new SSMClient({}) }, { Filters });
     for await (const { InstanceInformationList = [] } of pages) {
@@ -213,12 +213,12 @@ export async function checkNetwork(config: Config): Promise<Result[]> {
       const text = `${id} is in ${subnet.AvailabilityZone}, which vpc.availabilityZones lacks`;
       return wrong(text, list);
     }
-    const way = classifySubnetRoute(subnet, tables);
-    if (way === "public") {
+    const routeKind = classifySubnetRoute(subnet, tables);
+    if (routeKind === "public") {
       const text = `${id} is a public subnet, from which functions reach no AWS API`;
       return wrong(text, "name private subnets in the field vpc.privateSubnetIds");
     }
-    const missing = way === "none" ? await missingEndpoints(client, vpc.id, config) : [];
+    const missing = routeKind === "none" ? await missingEndpoints(client, vpc.id, config) : [];
     if (missing.length === 0) return ok(`${id} has a route to the AWS APIs`);
     return wrong(
       `${id} has no route to the internet, and ${vpc.id} no endpoint for ${missing.join(", ")}`,
@@ -244,10 +244,10 @@ export async function readRouteTables(client: EC2Client, vpc: string): Promise<R
 
 /** Classifies a subnet by its default route: `public` for an internet gateway, `private` for any other target, or `none`. */
 export function classifySubnetRoute({ SubnetId }: Subnet, tables: readonly RouteTable[]) {
-  const own = tables.find((table) =>
+  const associated = tables.find((table) =>
     table.Associations?.some((each) => each.SubnetId === SubnetId),
   );
-  const table = own ?? tables.find((each) => each.Associations?.some(({ Main }) => Main));
+  const table = associated ?? tables.find((each) => each.Associations?.some(({ Main }) => Main));
   const route = table?.Routes?.find((each) => each.DestinationCidrBlock === "0.0.0.0/0");
   if (!route || route.State === "blackhole") return "none";
   return route.GatewayId?.startsWith("igw-") ? "public" : "private";

@@ -10,9 +10,9 @@ export type Verdict = (typeof VERDICTS)[number];
 /** What a change does to machines, services and data. */
 export interface Effect {
   readonly verdict: Verdict;
-  /** Whole sentences. A refusal ends with the way that works. */
+  /** The effect in whole sentences. For a refusal, the last sentence says what to do instead. */
   readonly effect: string;
-  /** How many instances Auto Scaling terminates to get down to the new maximum. */
+  /** How many instances Auto Scaling terminates, because the group's new maximum is below its current size. */
   readonly terminates?: number;
 }
 
@@ -46,19 +46,24 @@ export interface RunningGroup {
   readonly isRolled: boolean;
 }
 
-/** What the account says about a deployment. Where a fact is missing, a plan assumes the worst. */
+/** The live state of a deployment, as read from AWS. Where a fact is missing, a plan assumes the worst. */
 export interface Facts {
   /** For each Auto Scaling group that exists: its instances in every state, or its desired capacity if that is more. */
   readonly sizes?: ReadonlyMap<string, number> | undefined;
   readonly groups?: ReadonlyMap<string, RunningGroup> | undefined;
   /** The release of the deployed functions. */
   readonly release?: string | undefined;
+  /** Who deployed last, and which stacks that deployment left undeployed. */
   readonly last?: DeploymentRecord["last"];
   readonly services?: readonly ServiceRow[] | undefined;
+  /** The versions of Nomad, Consul and Vault that are running. */
   readonly running?: RunningVersions | undefined;
   /** The ARNs of all resources with the deployment's tag. */
   readonly tagged?: readonly string[] | undefined;
-  /** The deployment's kept EBS volumes, each with its `keptVolumeKey`. Read only if the file has a kept volume. */
+  /**
+   * The deployment's EBS volumes with `keep: true`, each with its `keptVolumeKey`. Read only if the file has such a
+   * volume.
+   */
   readonly keptVolumes?: readonly { readonly id: string; readonly key: string }[] | undefined;
   /** For a new deployment: the names of the other deployments in its Region. */
   readonly neighbours?: readonly string[] | undefined;

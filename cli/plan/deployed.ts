@@ -46,9 +46,9 @@ export async function readDeployed(
 ): Promise<Deployed> {
   let best: Deployed | undefined;
   let denial = "";
-  for (const openReader of [async () => ({}), () => assumeLookupRole(deployment.config, wanted)]) {
+  for (const getIdentity of [async () => ({}), () => assumeLookupRole(deployment.config, wanted)]) {
     try {
-      best = await read(deployment, wanted, await openReader());
+      best = await read(deployment, wanted, await getIdentity());
       if (!best.config || (best.facts.sizes && best.facts.tagged)) return best;
     } catch (error) {
       if (!isDenied(error)) throw error;
@@ -68,19 +68,19 @@ async function assumeLookupRole(config: Config, [stack]: readonly Stack[]): Prom
 async function read(
   deployment: Configured,
   wanted: readonly Stack[],
-  reader: Identity,
+  identity: Identity,
 ): Promise<Deployed> {
   const { name } = deployment.config;
-  const found = await Promise.all(wanted.map((stack) => readStack(stack, reader)));
+  const found = await Promise.all(wanted.map((stack) => readStack(stack, identity)));
   const stacks = found.flatMap((stack) => stack ?? []);
   if (!stacks.some(({ id }) => id === "Automation"))
-    return { stacks, facts: await readNeighbourFacts(wanted, reader) };
+    return { stacks, facts: await readNeighbourFacts(wanted, identity) };
   try {
-    const config = await readConfig(name, reader);
+    const config = await readConfig(name, identity);
     return {
       config,
       stacks,
-      facts: config ? await readFacts(deployment, config, stacks, reader) : {},
+      facts: config ? await readFacts(deployment, config, stacks, identity) : {},
     };
   } catch (error) {
     // The deployed configuration may be from a later release, with settings that this release does not know.
@@ -95,9 +95,9 @@ const NEVER_CREATED = ["REVIEW_IN_PROGRESS", "ROLLBACK_COMPLETE", "DELETE_COMPLE
 
 async function readStack(
   { id, name: StackName }: Stack,
-  reader: Identity,
+  identity: Identity,
 ): Promise<StackTemplate | undefined> {
-  const client = new CloudFormationClient(reader);
+  const client = new CloudFormationClient(identity);
   const { StackStatus, StackId: arn } = (await describeStack(StackName, client)) ?? {};
   if (!StackStatus || NEVER_CREATED.includes(StackStatus)) return undefined;
   const { TemplateBody = "" } = await client.send(new GetTemplateCommand({ StackName }));
@@ -112,22 +112,24 @@ const DOWNLOAD_SECONDS = 120;
  * Reads the deployed configuration from the code of drain-client: every release has that function, and bundles the file with it.
  * @returns undefined if the function does not exist yet.
  */
-async function readConfig(deployment: string, reader: Identity): Promise<Config | undefined> {
+async function readConfig(deployment: string, identity: Identity): Promise<Config | undefined> {
   const FunctionName = `${deployment}-drain-client`;
-  const found = await new LambdaClient(reader)
+  const found = await new LambdaClient(identity)
     .send(new GetFunctionCommand({ FunctionName }))
     .catch(unlessGone);
   if (!found) return undefined;
-  const answer = await fetch(found.Code?.Location ?? "", {
+  const response = await fetch(found.Code?.Location ?? "", {
     signal: AbortSignal.timeout(DOWNLOAD_SECONDS * 1_000),
   });
   // The policy of an S3 endpoint may exclude the buckets of Lambda.
-  if (answer.status === 403) throw new ConfigError(`the download of ${FunctionName} is denied`);
-  if (!answer.ok)
-    throw new UserError(`the code of ${FunctionName} can't be downloaded: status ${answer.status}`);
-  const file = unzipSync(await answer.bytes(), { filter: ({ name }) => name === CONFIG_FILE_NAME })[
-    CONFIG_FILE_NAME
-  ];
+  if (response.status === 403) throw new ConfigError(`the download of ${FunctionName} is denied`);
+  if (!response.ok)
+    throw new UserError(
+      `the code of ${FunctionName} can't be downloaded: status ${response.status}`,
+    );
+  const file = unzipSync(await response.bytes(), {
+    filter: ({ name }) => name === CONFIG_FILE_NAME,
+  })[CONFIG_FILE_NAME];
   if (!file) throw new ConfigError(`${FunctionName} has no ${CONFIG_FILE_NAME}`);
   const variables = found.Configuration?.Environment?.Variables ?? {};
   return parseConfig(
@@ -144,7 +146,7 @@ async function readFacts(
   deployment: Configured,
   deployed: Config,
   stacks: readonly StackTemplate[],
-  reader: Identity,
+  identity: Identity,
 ): Promise<Facts> {
   const names = new Set([
     serversGroup(deployed),
@@ -154,12 +156,12 @@ async function readFacts(
   ]);
   const [groups, tagged, keptVolumes, list, running, sweep, record] = await Promise.all([
     deployed.cluster
-      ? listGroups(new AutoScalingClient(reader), [...names]).catch(unlessDeniedOrGone)
+      ? listGroups(new AutoScalingClient(identity), [...names]).catch(unlessDeniedOrGone)
       : [],
-    readTagged(deployed, reader).catch(unlessDeniedOrGone),
+    readTagged(deployed, identity).catch(unlessDeniedOrGone),
     // A denial is not ignored here: if a retained volume were overlooked, the job would get an empty volume.
     deployment.config.groups.some(({ keptMounts }) => keptMounts)
-      ? findKeptVolumes({ config: deployed }, reader)
+      ? findKeptVolumes({ config: deployed }, identity)
       : undefined,
     // Ignore the shell's variables, which may point to the Nomad of another cluster.
     openServices(deployment, {})().catch(() => undefined),
@@ -207,11 +209,11 @@ function toRunningGroup(group: AutoScalingGroup): RunningGroup {
   };
 }
 
-/** Log groups are found as `drover destroy` finds them. */
-async function readTagged(config: Config, reader: Identity): Promise<string[]> {
+/** The ARNs of the deployment's tagged resources. Log groups come from `findLogGroups` instead, as in `drover destroy`. */
+async function readTagged(config: Config, identity: Identity): Promise<string[]> {
   const [arns, logGroups] = await Promise.all([
-    listTagged(config, reader),
-    findLogGroups({ config }, reader),
+    listTagged(config, identity),
+    findLogGroups({ config }, identity),
   ]);
   const prefix = `arn:${partitionOf(config)}:logs:${config.region}:${config.account}:log-group:`;
   return [
@@ -224,7 +226,7 @@ async function readTagged(config: Config, reader: Identity): Promise<string[]> {
  * Finds signs that a seemingly new deployment is really an edit of `name` or `region`. Denials are ignored, so a first
  * deployment needs no permission for these calls.
  */
-async function readNeighbourFacts(wanted: readonly Stack[], reader: Identity): Promise<Facts> {
+async function readNeighbourFacts(wanted: readonly Stack[], identity: Identity): Promise<Facts> {
   const automation = wanted.filter(({ id }) => id === "Automation");
   const RoleName = resourcesOf(automation, "IAM::Role")
     .map((role) => property(role, "RoleName"))
@@ -232,11 +234,11 @@ async function readNeighbourFacts(wanted: readonly Stack[], reader: Identity): P
 
   const [stacks = [], role] = await Promise.all([
     allOf(
-      paginateDescribeStacks({ client: new CloudFormationClient(reader) }, {}),
+      paginateDescribeStacks({ client: new CloudFormationClient(identity) }, {}),
       (page) => page.Stacks,
     ).catch(unlessDeniedOrGone),
     RoleName &&
-      new IAMClient(reader).send(new GetRoleCommand({ RoleName })).catch(unlessDeniedOrGone),
+      new IAMClient(identity).send(new GetRoleCommand({ RoleName })).catch(unlessDeniedOrGone),
   ]);
   const neighbours = stacks.flatMap(({ StackName = "", Description, StackStatus = "" }) =>
     Description?.startsWith("Drover") && !NEVER_CREATED.includes(StackStatus)

@@ -4,7 +4,7 @@ import { type Change, type Comparison, type Rules, warning } from "./change.ts";
 import { RULES } from "./rules/index.ts";
 import { describeValues } from "./values.ts";
 
-const UNJUDGED = warning("Drover has no rule for this change, so its effect is unknown.");
+const NO_RULE = warning("Drover has no rule for this change, so its effect is unknown.");
 
 /** The fields in which two configurations differ, each with the verdict of its own rule. */
 export function compareFields(comparison: Comparison, rules: Rules = RULES): Change[] {
@@ -16,36 +16,40 @@ export function compareFields(comparison: Comparison, rules: Rules = RULES): Cha
     entry: string,
   ): Change[] => {
     if (isDeepStrictEqual(from, to)) return [];
-    const hasEntries = below(pattern, "*") in rules;
-    // A missing list is an empty list.
-    const isInBoth =
+    const hasEntries = childPath(pattern, "*") in rules;
+    // Compare field by field if the section exists on both sides. A list always qualifies: a missing one counts as
+    // empty.
+    const comparesChildren =
       hasRulesBelow(pattern, rules) && (hasEntries || (from !== undefined && to !== undefined));
-    const rule = isInBoth ? undefined : (rules[pattern] ?? UNJUDGED);
+    const rule = comparesChildren ? undefined : (rules[pattern] ?? NO_RULE);
     const effect = typeof rule === "function" ? rule({ ...comparison, from, to, entry }) : rule;
-    const own = effect ? [{ path, ...describeValues(path, from, to), ...effect }] : [];
+    const sectionChanges = effect ? [{ path, ...describeValues(path, from, to), ...effect }] : [];
     // The parts of `platform` get their own verdicts even when the whole section is added or removed.
-    if (!isInBoth && pattern !== "platform") return own;
+    if (!comparesChildren && pattern !== "platform") return sectionChanges;
     const [old, wanted] = [entriesOf(from), entriesOf(to)];
     const inner = [...new Set([...wanted.keys(), ...old.keys()])].flatMap((key) =>
       compare(
-        below(pattern, hasEntries ? "*" : key),
-        below(path, key),
+        childPath(pattern, hasEntries ? "*" : key),
+        childPath(path, key),
         old.get(key),
         wanted.get(key),
         hasEntries ? key : entry,
       ),
     );
-    return [...own, ...inner.filter(({ verdict }) => isInBoth || verdict !== "safe")];
+    return [
+      ...sectionChanges,
+      ...inner.filter(({ verdict }) => comparesChildren || verdict !== "safe"),
+    ];
   };
   return compare("", "", asWritten(comparison.before), asWritten(comparison.after), "");
 }
 
 function hasRulesBelow(pattern: string, rules: Rules): boolean {
-  const prefix = below(pattern, "");
+  const prefix = childPath(pattern, "");
   return Object.keys(rules).some((each) => each.startsWith(prefix));
 }
 
-function below(section: string, field: string): string {
+function childPath(section: string, field: string): string {
   return section ? `${section}.${field}` : field;
 }
 
@@ -60,9 +64,9 @@ function entriesOf(value: unknown): Map<string, unknown> {
 
 /** A configuration without its derived sections, as a user would write it. */
 export function asWritten(config: Config): object {
-  const { nomad, consul, vault, nodeNames, introduction, groups, ...ofCluster } = config;
+  const { nomad, consul, vault, nodeNames, introduction, groups, ...withoutDerived } = config;
   const written = config.cluster
-    ? ofCluster
+    ? withoutDerived
     : { ...config, groups: groups.filter(({ site }) => !site) };
   // Drops undefined fields, which would compare as different from missing fields.
   return JSON.parse(JSON.stringify(written));

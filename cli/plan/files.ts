@@ -74,7 +74,10 @@ function synthesize(
   }
 }
 
-/** Up to 0.4.0, a CIDR could be unaligned. The VPC then got the next aligned range. */
+/**
+ * Releases up to 0.4.0 accepted a CIDR that does not start on a boundary of its prefix, and gave the VPC the next
+ * aligned range. This puts that range into the old configuration.
+ */
 function withAlignedCidr(config: Config): Config {
   const { cluster } = config;
   if (!cluster?.network) return config;

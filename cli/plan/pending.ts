@@ -55,14 +55,14 @@ export function explainPending(
       ...effect,
     });
   }
-  const left =
+  const unfinished =
     hasNewFunctions || isEdited ? pending.filter((id) => last?.remaining.includes(id)) : pending;
-  if (left.length > 0) {
+  if (unfinished.length > 0) {
     const whose = last?.remaining.length
       ? `, by ${oneLine(last.by, 200)} at ${formatTime(last.at)},`
       : "";
     const effect = warning(
-      `The last deployment${whose} is unfinished. These stacks remain: ${left.join(", ")}. An edit that has reached the stack Automation is not listed again.`,
+      `The last deployment${whose} is unfinished. These stacks remain: ${unfinished.join(", ")}. An edit that has reached the stack Automation is not listed again.`,
     );
     changes.push({ path: "deployment", edit: "unfinished", ...effect });
   }

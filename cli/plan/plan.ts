@@ -41,7 +41,7 @@ export interface Revision {
   readonly warnings?: readonly string[];
 }
 
-/** What is deployed. A new deployment has no configuration, and after a failure it can have its first stacks. */
+/** What is deployed. A new deployment has no `config`, but can have some `stacks` if its first attempt failed. */
 export interface Deployed {
   readonly config?: Config | undefined;
   readonly stacks: readonly StackTemplate[];
@@ -66,14 +66,14 @@ export interface Plan {
   readonly rolls: readonly string[];
   /** The estimate for an idle month, in US dollars. */
   readonly cost?: { readonly before: number; readonly after: number } | undefined;
-  /** The next roll may bring a version that no server has run. */
+  /** Whether the servers need a snapshot first, since their next roll may install a version that no server has run yet. */
   readonly needsSnapshot?: boolean;
   /** The servers have to be rolled before the pools get their versions. */
   readonly isUpgrade: boolean;
-  /** For an upgrade without rolls: the releases that the pools keep. Undefined if the pools can't keep them. */
+  /** For an upgrade without `--roll`: the old versions that the pools keep. Undefined if the pools can't keep them. */
   readonly poolsKeep?: Software | undefined;
   readonly transition?: Transition | undefined;
-  /** The retained resources that stacks import again. */
+  /** Resources that were retained when a stack dropped them, and that this deployment imports again. */
   readonly retained: readonly Retained[];
 }
 
@@ -83,7 +83,7 @@ export function makePlan(deployed: Deployed, wanted: Revision): Plan {
   const pending = unsynthesized ? [] : findPending(stacks, wanted.stacks);
   const plan = config
     ? compare({ ...deployed, config }, wanted, pending)
-    : withoutConfig(deployed, wanted);
+    : planWithoutDeployedConfig(deployed, wanted);
   return { ...plan, pending, warnings: wanted.warnings ?? [] };
 }
 
@@ -103,8 +103,8 @@ function compare(
   };
   const comparison = { before, after, facts };
   const fields = compareFields(comparison);
-  const moved = fields.filter(({ path }) => ["name", "account", "region"].includes(path));
-  if (moved.length > 0) return { ...planOf(moved), isNew: true };
+  const identityChanges = fields.filter(({ path }) => ["name", "account", "region"].includes(path));
+  if (identityChanges.length > 0) return { ...planOf(identityChanges), isNew: true };
   const changes = withNewWarnings(
     [...fields, ...compareSizes(comparison), ...compareSoftware(comparison)],
     comparison,
@@ -154,7 +154,10 @@ function planOf(changes: readonly Change[]): Verdicts {
   };
 }
 
-function withoutConfig({ stacks, unread, facts }: Deployed, wanted: Revision): Verdicts {
+function planWithoutDeployedConfig(
+  { stacks, unread, facts }: Deployed,
+  wanted: Revision,
+): Verdicts {
   const { neighbours = [], takenRole } = facts;
   const { name, region } = wanted.config;
   // Network may be replaced in a new deployment: it has no machines yet, and a wrong zone may be why the first attempt failed.
