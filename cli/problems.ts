@@ -34,7 +34,7 @@ export function readWithConfig(config: Config, table: TableConnection): Reading 
   return { services, list };
 }
 
-/** Without a configuration, only the problems that the table shows can be found. */
+/** Without a configuration, only the problems that are recorded in the DynamoDB table can be found. */
 export function readFromTable(table: TableConnection, now: Date): Reading {
   const services = openServices({ table: async () => table }, process.env)();
   const list = Promise.all([
@@ -42,8 +42,13 @@ export function readFromTable(table: TableConnection, now: Date): Reading {
     readUnfinished(table),
     readSweep(table),
     readRuns(table).then((runs) => readDataWarnings(table, runs)),
-  ]).then(([seen, open, { short }, data]): ProblemList => {
-    const ofServices = serviceProblems(seen?.services ?? [], failingNodes(open), short, now);
+  ]).then(([serviceList, unfinished, { short }, data]): ProblemList => {
+    const ofServices = serviceProblems(
+      serviceList?.services ?? [],
+      failingNodes(unfinished),
+      short,
+      now,
+    );
     const why = "no configuration names the deployment. Pass --config.";
     return {
       problems: [...ofServices, ...dataProblems(data)],
@@ -53,7 +58,7 @@ export function readFromTable(table: TableConnection, now: Date): Reading {
   return { services, list };
 }
 
-/** Each problem with its command, and one line about the sources that have failed. */
+/** Each problem with the command that addresses it, and one line about the sources that could not be read. */
 export function problemItems({ problems, unread }: ProblemList): Block["items"] {
   const inOneLine = (command: string): string => plain(command).replace(/\s/g, " ");
   const items = problems.map((problem) => ({

@@ -72,7 +72,7 @@ for (const stream of [process.stdout, process.stderr]) {
   });
 }
 
-/** Runs a command as the shell does. Errors are printed as a sentence, and set the exit code. */
+/** Runs `drover` with these command-line arguments. Errors are printed as a sentence, and set the exit code. */
 export async function runDrover(args: readonly string[]): Promise<void> {
   try {
     await refuseRunbookAsCommand(args[0] ?? "");

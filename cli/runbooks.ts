@@ -15,7 +15,7 @@ import { readCaller } from "./caller.ts";
 import { printError } from "./output.ts";
 
 /**
- * Puts the event that starts a runbook, with the caller's ARN as the requester.
+ * Sends the EventBridge event that starts a runbook, with the caller's ARN as the requester.
  * @throws {UserError} when the detail does not fit the runbook, or the bus refuses the event.
  */
 export async function requestRun(

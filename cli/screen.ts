@@ -23,7 +23,7 @@ const COLUMNS = 120;
 const TITLE_COLUMNS = 13;
 /** A longer item is truncated even if the screen has space. */
 const MAX_ITEM_LINES = 6;
-/** The lines for each item with a command: a few problems with their causes and commands help more than many titles. */
+/** The lines reserved for each item with a command. A few problems with cause and command help more than many truncated ones. */
 const ADVICE_LINES = 4;
 
 /**

@@ -22,7 +22,7 @@ export const REAL: Surroundings = {
   pause: (seconds) => setTimeout(seconds * 1_000),
 };
 
-/** The instances with a tag that run, or could run again. @returns their states by id. */
+/** The instances with a tag that are running, or could be started again. @returns their states by id. */
 export async function instancesWithTag(
   client: EC2Client,
   key: string,
@@ -46,7 +46,7 @@ export function membersOfServersGroup(
   return instancesWithTag(client, "aws:autoscaling:groupName", serversGroup(config));
 }
 
-/** @throws {UserError} unless the servers' mode is `act`, in which join-server admits new servers. */
+/** @throws {UserError} unless the servers' mode is `act`. In any other mode, the function join-server admits no new server. */
 export async function requireModeAct(
   config: Pick<Config, "name" | "mode">,
   { documents, table }: TableConnection,

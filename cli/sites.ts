@@ -42,9 +42,9 @@ export function scriptOf(name: "add-node.sh" | "update-node.sh", variables: Vari
 }
 
 /**
- * Updates machines one at a time, with their tasks running.
+ * Updates the agents of the sites' machines in place, one machine at a time. Their tasks keep running.
  * @param only the name of a site, or the id of a machine. @default all
- * @returns the machines that were skipped, since they are off or their link is cut.
+ * @returns the machines that were skipped, since they are powered off or disconnected.
  * @throws {UserError} at the first machine that does not become healthy again.
  */
 export async function updateMachines(
@@ -66,16 +66,16 @@ export async function updateMachines(
     );
     if (machines.length === 0) continue;
     const variables = await readVariables(client, name, site);
-    await requireServersAhead(deployment, variables);
+    await requireCompatibleServers(deployment, variables);
     for (const id of machines.map((each) => each.id).sort()) {
       deployment.signal?.throwIfAborted();
       print(`updating ${id} in ${site}`);
       const isOnline = (await createCommands(client, name).agent(id))?.pingStatus === "Online";
-      const ended =
-        isOnline && (await isFetching(client, id, deployment.signal))
+      const result =
+        isOnline && (await isFetchingCommands(client, id, deployment.signal))
           ? await runScript(client, id, scriptOf("update-node.sh", variables), deployment.signal)
           : undefined;
-      const { code, output } = ended ?? {
+      const { code, output } = result ?? {
         code: UNCHANGED,
         output: "Systems Manager does not reach the machine",
       };
@@ -96,7 +96,7 @@ export function describeSkipped(ids: readonly InstanceId[]): string {
   return `these machines were not reached, and are unchanged: ${listed(ids)}. When they are back, run drover node update`;
 }
 
-async function requireServersAhead(
+async function requireCompatibleServers(
   deployment: Configured,
   { VERSIONS: Value }: Variables,
 ): Promise<void> {
@@ -106,7 +106,7 @@ async function requireServersAhead(
   if (why) throw new UserError(why);
 }
 
-/** The exit status with which update-node.sh reports that the link is cut, and that it has changed nothing. */
+/** The exit status with which update-node.sh reports that the site is disconnected, and that it has changed nothing. */
 const UNCHANGED = 75;
 /** Mostly time for downloads over a slow link. */
 const TIMEOUT_SECONDS = 1_800;
@@ -115,9 +115,9 @@ const POLL_SECONDS = 2;
 
 /**
  * Probes with a short command whether the machine fetches commands. Systems Manager lists a machine as online for minutes
- * after it has gone off. Meanwhile a command stays `InProgress` until its execution timeout, which is long for the update.
+ * after it was powered off. Meanwhile a command stays `InProgress` until its execution timeout, which is long for the update.
  */
-async function isFetching(
+async function isFetchingCommands(
   client: SSMClient,
   id: InstanceId,
   signal: AbortSignal | undefined,

@@ -3,7 +3,7 @@ import { print, printError } from "./output.ts";
 /** One step of a command that changes an account. A step checks what exists, so it can be repeated. */
 export interface Step {
   readonly title: string;
-  /** Identifies the step when plans are compared, without the counts in its title, which can change. @default the title */
+  /** Identifies the step when plans are compared, for a step whose title has counts that can change. @default the title */
   readonly key?: string;
   run(): Promise<void>;
 }

@@ -74,7 +74,7 @@ export function sweepLines(sweep: SweepReport | undefined, now: Date): string[] 
   ].flatMap((line) => line || []);
 }
 
-/** A line for each site, unless the sweep is too old to tell. */
+/** A line for each site, or none if the last sweep is out of date. */
 export function siteLines(sweep: SweepReport | undefined, now: Date): string[] {
   const sites = sweep && !describeOverdueSweep(sweep, now) ? (sweep.sites ?? []) : [];
   return sites.map((site) => `site ${site.name}: ${siteStateOf(site).text}`);
@@ -95,25 +95,25 @@ export async function poolLines(
     const names = groups
       .filter(({ site, join }) => !site && join.nodePool === pool)
       .map(({ name }) => name);
-    const own = found.filter(({ name }) => names.includes(name));
-    const missing = names.filter((name) => !own.some((group) => group.name === name));
-    const members = own.flatMap((group) => group.members);
-    const desired = own.reduce((sum, { desiredCapacity }) => sum + desiredCapacity, 0);
+    const poolGroups = found.filter(({ name }) => names.includes(name));
+    const missing = names.filter((name) => !poolGroups.some((group) => group.name === name));
+    const members = poolGroups.flatMap((group) => group.members);
+    const desired = poolGroups.reduce((sum, { desiredCapacity }) => sum + desiredCapacity, 0);
     const serving = members.filter(isInService).length;
     const others = Map.groupBy(
       members.filter((each) => !isInService(each)),
       ({ lifecycleState }) => stageOf(lifecycleState),
     );
-    const ofAws = [
-      ...(own.length > 0 ? [`${serving} of ${desired} in service`] : []),
+    const awsCounts = [
+      ...(poolGroups.length > 0 ? [`${serving} of ${desired} in service`] : []),
       ...[...others].map(([stage, { length }]) => `${length} ${stage}`),
       ...missing.map((name) => `no Auto Scaling group ${name}`),
     ];
-    const ofNomad = nodes.filter(({ nodePool }) => nodePool === pool);
-    const states = ofNomad.map(({ count, state }) => `${count} ${state}`).join(", ");
-    const text = [ofAws.join(", "), states && `in Nomad ${states}`].filter(Boolean).join("; ");
+    const nomadCounts = nodes.filter(({ nodePool }) => nodePool === pool);
+    const states = nomadCounts.map(({ count, state }) => `${count} ${state}`).join(", ");
+    const text = [awsCounts.join(", "), states && `in Nomad ${states}`].filter(Boolean).join("; ");
     const isShort =
-      serving < desired || missing.length > 0 || ofNomad.some(({ state }) => state !== "ready");
+      serving < desired || missing.length > 0 || nomadCounts.some(({ state }) => state !== "ready");
     return { text: `${pool}: ${text || "no nodes"}`, isShort };
   });
   return lines.sort((a, b) => Number(b.isShort) - Number(a.isShort)).map(({ text }) => text);

@@ -79,16 +79,16 @@ async function run(
   for (const stream of [child.stdout, child.stderr])
     stream?.on("data", (data) => output.push(data));
   // Forward signals and wait for the toolkit to exit, so that it can't keep deploying in the background.
-  const pass = (name: NodeJS.Signals) => child.kill(name);
+  const forwardSignal = (name: NodeJS.Signals) => child.kill(name);
   const abort = () => child.kill();
   signal?.addEventListener("abort", abort);
-  process.on("SIGINT", pass).on("SIGTERM", pass);
+  process.on("SIGINT", forwardSignal).on("SIGTERM", forwardSignal);
   try {
     const [code] = await once(child, "close");
     if (code !== 0) process.stderr.write(Buffer.concat(output));
     return code ?? 1;
   } finally {
-    process.off("SIGINT", pass).off("SIGTERM", pass);
+    process.off("SIGINT", forwardSignal).off("SIGTERM", forwardSignal);
     signal?.removeEventListener("abort", abort);
   }
 }

@@ -2,13 +2,13 @@ import type { FunctionName } from "../core/contracts/functions.ts";
 import type { WorkItem } from "../core/contracts/stored/table.ts";
 import { UserError } from "../views/errors.ts";
 
-/** A tick is due within four minutes, and the function's schedule replaces a lost tick within six more. */
+/** A tick (the delayed message that continues an operation) is due within four minutes. A lost tick is resent within six more. */
 const TIMEOUT_MINUTES = 15;
 
 /**
- * Ends the wait for a function that has died, or that fails in every pass. Progress is measured by the id of the
- * record's tick, which only a complete pass changes. The tick's time would not do: a failure postpones it, and this
- * machine's clock may be wrong.
+ * Keeps a command from waiting forever for a Lambda function that no longer runs, or that fails in every pass. Progress is
+ * measured by the id of the record's tick, which only a complete pass changes. The tick's due time is no sign of progress:
+ * a failed pass also postpones it, and this machine's clock may be wrong.
  * @returns a function to call with each reading of the record. It throws a `UserError` once the tick has
  * stayed the same for too long.
  */

@@ -19,8 +19,9 @@ export function removedPools({ before, after }: Comparison): Pool[] {
 }
 
 /**
- * Takes the pools' limits from the deployed templates. The functions are deployed before the groups, so after a failure
- * between the two, the functions' configuration is ahead of the groups.
+ * The configuration with each pool's `maxSize` and `spotPercent` as the deployed templates have them.
+ * The deployed configuration is read from the Lambda functions, which are updated before the groups. If a deployment failed
+ * between the two, that configuration has values that the groups never got.
  */
 export function withDeployedLimits(config: Config, stacks: readonly StackTemplate[]): Config {
   const groups = resourcesOf(stacks, "AutoScaling::AutoScalingGroup");
@@ -44,7 +45,7 @@ export function withDeployedLimits(config: Config, stacks: readonly StackTemplat
   return config.cluster ? { ...config, cluster: { ...config.cluster, pools } } : config;
 }
 
-/** The pools of a configuration that can take the allocations of a removed pool. */
+/** The pools of a configuration that share this pool's Nomad node pool, so that allocations can move between them. */
 export function replacementsOf(removed: Pool, config: Config): Pool[] {
   return poolsOf(config).filter((pool) => nodePoolOf(pool) === nodePoolOf(removed));
 }
@@ -55,8 +56,6 @@ export function poolNamed(config: Config, name: string): Pool | undefined {
 
 /** A sentence to append that names the volumes lost with each instance; empty if there are none. */
 export function lostVolumesWarning(pool: Pool): string {
-  const lasting = volumesAtRisk(pool).map(({ name, gigabytes }) => `${name} (${gigabytes} GB)`);
-  return lasting.length > 0
-    ? ` Each instance takes its volumes with it: ${lasting.join(", ")}.`
-    : "";
+  const atRisk = volumesAtRisk(pool).map(({ name, gigabytes }) => `${name} (${gigabytes} GB)`);
+  return atRisk.length > 0 ? ` Each instance takes its volumes with it: ${atRisk.join(", ")}.` : "";
 }

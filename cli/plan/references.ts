@@ -5,7 +5,7 @@ import { asWritten } from "./fields.ts";
 import { isRetained } from "./resources.ts";
 
 /** The resource types whose ARN can appear in a configuration, each with its name property and the end of its ARN. */
-const NAMED: Readonly<Record<string, readonly [property: string, arn: string]>> = {
+const ARN_FORMATS: Readonly<Record<string, readonly [property: string, arn: string]>> = {
   "AWS::IAM::ManagedPolicy": ["ManagedPolicyName", "iam::ACCOUNT:policy/NAME"],
   "AWS::IAM::Role": ["RoleName", "iam::ACCOUNT:role/NAME"],
   "AWS::SNS::Topic": ["TopicName", "sns:REGION:ACCOUNT:NAME"],
@@ -27,9 +27,12 @@ export function findDanglingReferences(
           return arn && include(each) ? arn : [];
         }),
     );
-  const [owned, kept] = [arnsOf(before, (each) => !isRetained(each)), arnsOf(after, () => true)];
-  const isDeleted = (arn: string): boolean => owned.has(arn) && !kept.has(arn);
-  return textsOf(asWritten(config), "")
+  const [deletable, kept] = [
+    arnsOf(before, (each) => !isRetained(each)),
+    arnsOf(after, () => true),
+  ];
+  const isDeleted = (arn: string): boolean => deletable.has(arn) && !kept.has(arn);
+  return stringFieldsOf(asWritten(config), "")
     .filter(({ text }) => isDeleted(text.replace(/^arn:[^:]+:/, "")))
     .map(({ path, text }) => ({
       path,
@@ -42,16 +45,16 @@ export function findDanglingReferences(
 
 /** The resource's ARN, without `arn:` and the partition. */
 function arnOf(resource: Resource, { account, region }: Config): string | undefined {
-  const [nameProperty, arn] = NAMED[resource.Type] ?? [];
+  const [nameProperty, arn] = ARN_FORMATS[resource.Type] ?? [];
   const name = nameProperty && property(resource, nameProperty);
   if (!arn || typeof name !== "string") return undefined;
   return arn.replace("REGION", region).replace("ACCOUNT", account).replace("NAME", name);
 }
 
-function textsOf(value: unknown, path: string): { path: string; text: string }[] {
+function stringFieldsOf(value: unknown, path: string): { path: string; text: string }[] {
   if (typeof value === "string") return [{ path, text: value }];
   if (typeof value !== "object" || value === null) return [];
   return Object.entries(value).flatMap(([key, inner]) =>
-    textsOf(inner, path ? `${path}.${key}` : key),
+    stringFieldsOf(inner, path ? `${path}.${key}` : key),
   );
 }

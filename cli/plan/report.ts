@@ -41,14 +41,14 @@ export function checkNotRefused(plan: Plan): void {
 
 /** Prompts for each loss that `--confirm` does not name. @throws {UserError} unless all losses are confirmed. */
 export async function confirmLosses(plan: Plan, confirmed: readonly string[]): Promise<void> {
-  const open = withVerdict(plan, "confirm").filter(({ path }) => !confirmed.includes(path));
-  const unconfirmed = new UserError(
-    `nothing was changed: confirm ${counted(open.length, "change")} with ${confirmFlags(open)}`,
+  const toConfirm = withVerdict(plan, "confirm").filter(({ path }) => !confirmed.includes(path));
+  const unconfirmedError = new UserError(
+    `nothing was changed: confirm ${counted(toConfirm.length, "change")} with ${confirmFlags(toConfirm)}`,
   );
-  for (const { path } of open) {
-    if (!process.stdin.isTTY) throw unconfirmed;
-    if ((await ask(`To confirm its change, type ${path}`, confirmFlags(open))) !== path)
-      throw unconfirmed;
+  for (const { path } of toConfirm) {
+    if (!process.stdin.isTTY) throw unconfirmedError;
+    if ((await ask(`To confirm its change, type ${path}`, confirmFlags(toConfirm))) !== path)
+      throw unconfirmedError;
   }
 }
 

@@ -4,7 +4,7 @@ import { type Change, confirm, type Effect, refused, warning } from "./change.ts
 
 interface Stateful {
   readonly noun: string;
-  /** The properties that CloudFormation can't update in place, the name first. */
+  /** The properties that CloudFormation can't update in place. If the resource has a name property, it comes first. */
   readonly fixed: readonly string[];
   /** Losing such a resource harms no service. */
   readonly isMinor?: true;
@@ -24,7 +24,8 @@ export const STATEFUL: Readonly<Record<string, Stateful>> = {
   "AWS::DynamoDB::Table": { noun: "DynamoDB table", fixed: ["TableName", "KeySchema"] },
   "AWS::EC2::Subnet": { noun: "subnet", fixed: ["CidrBlock", "AvailabilityZone"] },
   "AWS::EC2::VPC": { noun: "VPC", fixed: ["CidrBlock"] },
-  // No fixed properties: a volume's logical id changes with every property that CloudFormation can't update.
+  // No fixed properties: a change that CloudFormation can't make in place also changes the volume's logical id, and so
+  // shows as a removal.
   "AWS::EC2::Volume": { noun: "kept EBS volume", fixed: [] },
   "AWS::ECR::Repository": {
     noun: "ECR repo",
@@ -45,7 +46,7 @@ export const STATEFUL: Readonly<Record<string, Stateful>> = {
 };
 
 /**
- * The stateful resources that would be deleted, left behind or replaced, whether by an edit or by a new release.
+ * The stateful resources that would be deleted, retained outside their stack, or replaced, whether by an edit or by a new release.
  * @param judgedGroups the Auto Scaling groups of removed pools, which have a verdict already.
  */
 export function compareResources(

@@ -18,7 +18,10 @@ interface Importable {
   readonly key: string;
   /** Extracts the identifier's value from an ARN. */
   readonly inArn: RegExp;
-  /** Templates lack the identifier's value, but a deployment has only one resource of this type. */
+  /**
+   * AWS generates the identifier, so no template has it. Any tagged resource of this type matches, since a deployment has
+   * only one.
+   */
   readonly isSingle?: true;
 }
 
@@ -46,7 +49,7 @@ export function findRetained(
 ): Retained[] {
   return after.flatMap(({ id: stack, resources }) => {
     const deployed = before.find(({ id }) => id === stack);
-    // A new stack imports nothing. The leftovers of a destroyed deployment are meant for a restore.
+    // A new stack imports nothing. Resources that a destroyed deployment has retained are left alone, for a later restore.
     if (!deployed) return [];
     return Object.entries(resources).flatMap(([logicalId, resource]) => {
       if (deployed.resources[logicalId]) return [];
@@ -67,7 +70,7 @@ export function findRetained(
   });
 }
 
-/** The identifiers of the existing resources that a resource of the template stands for. */
+/** The identifiers of the existing resources that could be imported as this resource of the template. */
 function candidatesFor(
   resource: Resource,
   deployed: StackTemplate,

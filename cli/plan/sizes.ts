@@ -10,38 +10,42 @@ import { lostVolumesWarning, poolNamed, poolsOf, sizeOf } from "./pools.ts";
  */
 export function compareSizes(comparison: Comparison): Change[] {
   const { before, after, facts } = comparison;
-  const ofPools = poolsOf(after).flatMap((pool) => {
+  const poolChanges = poolsOf(after).flatMap((pool) => {
     const old = poolNamed(before, pool.name);
     if (!old) return [];
     const group = facts.groups?.get(groupName(after.name, pool.name));
     const path = `cluster.pools.${pool.name}`;
-    const lost = old.maxSize === pool.maxSize && aboveMaximum(old, pool.maxSize, comparison);
+    const scaleIn =
+      old.maxSize === pool.maxSize && judgeLowerMaximum(old, pool.maxSize, comparison);
     const { maxSize = sizeOf(old, comparison), minSize = old.minSize } = group ?? {};
     const hasDrifted = (field: "minSize" | "maxSize"): boolean =>
       group !== undefined && group[field] !== old[field] && group[field] !== pool[field];
-    const ofMaximum =
-      lost || (hasDrifted("maxSize") && warning(`The pool grows to at most ${pool.maxSize}.`));
-    const ofMinimum =
+    const maxSizeEffect =
+      scaleIn || (hasDrifted("maxSize") && warning(`The pool grows to at most ${pool.maxSize}.`));
+    const minSizeEffect =
       hasDrifted("minSize") &&
       (pool.scaling && minSize > pool.minSize
-        ? mayScaleIn(old)
+        ? judgeScaleIn(old)
         : warning(`The pool keeps at least ${counted(pool.minSize, "instance")}.`));
     return [
-      ...(ofMaximum ? [reset(`${path}.maxSize`, maxSize, pool.maxSize, ofMaximum)] : []),
-      ...(ofMinimum ? [reset(`${path}.minSize`, minSize, pool.minSize, ofMinimum)] : []),
+      ...(maxSizeEffect ? [reset(`${path}.maxSize`, maxSize, pool.maxSize, maxSizeEffect)] : []),
+      ...(minSizeEffect ? [reset(`${path}.minSize`, minSize, pool.minSize, minSizeEffect)] : []),
     ];
   });
   const count = after.cluster?.servers.count ?? 0;
   const servers = facts.groups?.get(serversGroup(after))?.desired ?? 0;
-  if (servers <= Math.max(count, before.cluster?.servers.count ?? 0)) return ofPools;
-  const leave = warning(
+  if (servers <= Math.max(count, before.cluster?.servers.count ?? 0)) return poolChanges;
+  const serversLeave = warning(
     `Auto Scaling terminates ${counted(servers - count, "server")}, one at a time.`,
   );
   const terminates = servers - count;
-  return [...ofPools, reset("cluster.servers.count", servers, count, { ...leave, terminates })];
+  return [
+    ...poolChanges,
+    reset("cluster.servers.count", servers, count, { ...serversLeave, terminates }),
+  ];
 }
 
-/** Warns if the groups' sizes could not be read. Call it only for a deployment in an account, not for a plan of two files. */
+/** Warns if the groups' sizes could not be read. Don't call it for a plan that only compares two files, which reads no sizes. */
 export function warnOfUnreadSizes({ before, facts }: Comparison): Change[] {
   if (!before.cluster || facts.groups) return [];
   const effect = warning(
@@ -62,8 +66,8 @@ function reset(path: string, from: number, to: number, effect: Effect): Change {
   };
 }
 
-/** @returns undefined if the pool's instances fit below the maximum. */
-export function aboveMaximum(
+/** The effect of setting a pool's maximum below its current size. @returns undefined if no instance has to be terminated. */
+export function judgeLowerMaximum(
   pool: Pool,
   maxSize: number,
   comparison: Comparison,
@@ -80,7 +84,7 @@ export function aboveMaximum(
   return { ...effect, terminates };
 }
 
-export function mayScaleIn(pool: Pool): Effect {
+export function judgeScaleIn(pool: Pool): Effect {
   const loss = lostVolumesWarning(pool);
   return (loss ? confirm : warning)(
     `Target tracking may terminate instances, with forced drains.${loss}`,

@@ -3,8 +3,9 @@ import { jobsPath } from "../../core/contracts/config/platform.ts";
 import { property, resourcesOf, type StackTemplate } from "../deploy/assembly.ts";
 
 /**
- * Takes the CSI plugins from the deployed templates. The functions are deployed before the platform, so after a failure
- * between the two, the functions' configuration is ahead of the plugins that run.
+ * The configuration with the CSI plugins that the deployed templates have. The deployed configuration is read from the Lambda
+ * functions, which are updated before the platform. If a deployment failed between the two, that configuration does not
+ * describe the plugins that run.
  */
 export function withDeployedPlugins(config: Config, stacks: readonly StackTemplate[]): Config {
   const { name, platform } = config;

@@ -4,7 +4,10 @@ import type { Comparison } from "./change.ts";
 import { asWritten } from "./fields.ts";
 import { poolsOf, removedPools, replacementsOf, sizeOf } from "./pools.ts";
 
-/** An intermediate configuration: it has all additions, and keeps whatever the removals still need. */
+/**
+ * An intermediate configuration, deployed before the wanted one. It has all additions, but keeps the removed pools so that
+ * they can be drained, and the function that removes the platform's jobs.
+ */
 export interface Transition {
   /** The configuration as a user would write it. */
   readonly written: object;
@@ -38,7 +41,10 @@ export function planTransition(comparison: Comparison): Transition | undefined {
   return { written, groups: removed.map(({ name }) => groupName(after.name, name)), removesJobs };
 }
 
-/** After a failed deployment, the functions may know a pool whose group does not exist. */
+/**
+ * Whether the pool's Auto Scaling group exists. After a failed deployment, the deployed configuration can have a pool
+ * without one.
+ */
 function hasGroup({ name }: Pool, { before, facts: { sizes } }: Comparison): boolean {
   return (
     sizes?.has(groupName(before.name, name)) ?? poolsOf(before).some((pool) => pool.name === name)
@@ -46,8 +52,8 @@ function hasGroup({ name }: Pool, { before, facts: { sizes } }: Comparison): boo
 }
 
 /**
- * Raises a new pool's `minSize` to the number of instances that it replaces. Its own `minSize` returns after the transition,
- * which terminates no instance.
+ * Raises a new pool's `minSize` to the number of instances that it replaces. The configured `minSize` is restored after the
+ * transition. Lowering a minimum terminates no instance.
  */
 function withCapacityFor(removed: readonly Pool[], pool: Pool, comparison: Comparison): Pool {
   if (hasGroup(pool, comparison) || !comparison.facts.sizes) return pool;
@@ -62,8 +68,8 @@ function withCapacityFor(removed: readonly Pool[], pool: Pool, comparison: Compa
 }
 
 /**
- * A removed pool that can't grow or be patched. It keeps a raised maximum, since the file's maximum would terminate instances
- * before their voluntary drains.
+ * A removed pool as it is deployed during the transition: without scaling, patching or a warm pool. If its group's maximum
+ * has been raised, that maximum stays. Resetting it would make Auto Scaling terminate instances before their voluntary drains.
  */
 function withoutGrowth(old: Pool, comparison: Comparison): Pool {
   const { capacity, scaling, patching, ...pool } = old;

@@ -29,7 +29,7 @@ import {
 import { poolNamed, poolsOf } from "./pools.ts";
 import { describeValues } from "./values.ts";
 
-/** Both configurations name all their versions. A new deployment has no `before`. */
+/** A comparison in which the configurations state all software versions explicitly. A new deployment has no `before`. */
 type Versioned = Omit<Comparison, "before"> & Partial<Comparison>;
 
 const UPGRADE =
@@ -41,7 +41,7 @@ export function compareSoftware(comparison: Versioned): Change[] {
     versionsOf(each?.cluster?.software),
   );
   const findings = checkVersions({ running: runningIn(comparison), wanted: wanted ?? {} });
-  const ofProducts = PRODUCTS.flatMap((product) => {
+  const productChanges = PRODUCTS.flatMap((product) => {
     const [from, to] = [old?.[product], wanted?.[product]];
     const isEdited = from && to && from !== to;
     const change = {
@@ -61,7 +61,7 @@ export function compareSoftware(comparison: Versioned): Change[] {
       ...(hasOlderServers(comparison) ? warning(UPGRADE) : safe("No server has to change.")),
     };
   });
-  return [...ofProducts, ...compareExpectedVersions(comparison)];
+  return [...productChanges, ...compareExpectedVersions(comparison)];
 }
 
 /** An edit of either `join.nomadVersion` or `software` can leave a pool without any instance that may join. */
@@ -88,14 +88,17 @@ export function isUpgrade(comparison: Comparison, deployed: readonly StackTempla
   return hasOlderServers(comparison) && !pools?.parameters.includes(copied);
 }
 
-/** The pools' current releases, if the pools can keep them: no server is older, and each pool's `join.nomadVersion` matches. */
+/**
+ * The software that the pools install now, if they can keep it: no server runs an older version, and each
+ * `join.nomadVersion` matches.
+ */
 export function releasesToKeep(
   comparison: Comparison,
   deployed: readonly StackTemplate[],
 ): Software | undefined {
   const { before, after } = comparison;
   const stored = deployed.find(({ id }) => id === "Pools")?.values?.[RELEASES_OUTPUT];
-  // Up to 0.5.0, only the functions' configuration has the checksums.
+  // Stacks of Drover 0.5.0 and older lack this output. Their versions and checksums are only in the deployed configuration.
   const software =
     typeof stored === "string" ? Software.parse(JSON.parse(stored)) : before.cluster?.software;
   if (!software || !after.cluster) return undefined;
@@ -107,8 +110,8 @@ export function releasesToKeep(
 }
 
 /**
- * Estimates the servers' versions if the table can't be read. While the pools are behind the deployed file, servers that have
- * not been rolled may be behind, too.
+ * Estimates the servers' versions from the stacks, for when the DynamoDB table can't be read. If the servers have been rolled,
+ * they run the versions of their stack. Otherwise each may run the pools' versions, or those of the deployed configuration.
  */
 export function guessRunning(
   before: Config,
@@ -116,14 +119,17 @@ export function guessRunning(
   facts: Facts,
 ): RunningVersions | undefined {
   const isRolled = facts.groups?.get(serversGroup(before))?.isRolled;
-  // After an interruption, the servers' stack may be behind the functions' configuration.
+  // After an interrupted deployment, the servers' stack can have older versions than the deployed configuration.
   const files = stacks.find(({ id }) => id === (isRolled ? "Servers" : "Pools"))?.values?.Software;
   if (typeof files !== "string") return undefined;
   const installed = versionsIn(files.split(" "));
   return { servers: isRolled ? [installed] : [installed, versionsOf(before.cluster?.software)] };
 }
 
-/** Whether a wanted version runs on no server yet. Once a server runs it, a new snapshot would not allow a rollback. */
+/**
+ * Whether all servers run an older version of some product than the wanted one. Only then is a snapshot useful for a
+ * rollback: once a server runs the new version, a new snapshot would not allow one.
+ */
 export function beginsUpgrade(comparison: Comparison): boolean {
   return olderByProduct(comparison).some(
     (areOlder) => areOlder.length > 0 && areOlder.every(Boolean),

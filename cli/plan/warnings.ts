@@ -5,7 +5,8 @@ import { type Change, type Comparison, warning, worstOf } from "./change.ts";
 import { poolsOf } from "./pools.ts";
 
 /**
- * Adds the warnings that are new in the wanted configuration. Each joins the change of its field, or becomes a change of its own.
+ * Adds the warnings that are new in the wanted configuration. Each is appended to the change of its field, or listed
+ * separately if that field has no change.
  */
 export function withNewWarnings(
   changes: readonly Change[],
@@ -27,7 +28,7 @@ export function withNewWarnings(
 }
 
 function warningsOf(config: Config): Pick<Change, "path" | "effect">[] {
-  const ofFields = configWarnings(config).map((text) => {
+  const fieldWarnings = configWarnings(config).map((text) => {
     const [field = "", ...rest] = text.split(": ");
     // A plan identifies a pool by name, since pools can be reordered.
     const path = field.replace(
@@ -40,5 +41,5 @@ function warningsOf(config: Config): Pick<Change, "path" | "effect">[] {
     path,
     effect: text.replace(/\s+/g, " ").trim(),
   }));
-  return [...ofFields, ...missing];
+  return [...fieldWarnings, ...missing];
 }

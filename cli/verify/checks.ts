@@ -79,7 +79,7 @@ async function checkSecret(run: Verification): Promise<Result> {
     success: "a task has read its secret from Vault",
     fix: "check that the nodes reach Vault, and that its login for Nomad's jobs lets them read secret/NAMESPACE/JOB/*",
   });
-  // Remove the secret now: Session Manager would close the idle connection to Vault during a replacement.
+  // Remove the secret now, not in the final clean-up: with --disrupt, Session Manager closes the idle connection to Vault first.
   await run.remove(what);
   return result;
 }
@@ -171,9 +171,11 @@ async function probe(
   const result = await run.until(async () => {
     const [allocation] = await listAllocations(run, job.ID);
     if (!allocation) return wrong(await describeUnplaced(run, job.ID), fix);
-    const said = (await readOutput(run, allocation)).at(-1);
-    if (said === PASSED) return ok(success);
-    const cause = said ? `${oneLine(said, 300)} (on ${allocation.NodeName})` : describe(allocation);
+    const lastLine = (await readOutput(run, allocation)).at(-1);
+    if (lastLine === PASSED) return ok(success);
+    const cause = lastLine
+      ? `${oneLine(lastLine, 300)} (on ${allocation.NodeName})`
+      : describe(allocation);
     return { ...wrong(cause, fix), isFinal: allocation.ClientStatus === "failed" };
   });
   // Remove the probe now, since a batch job would hold up the drain of its node.

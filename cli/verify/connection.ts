@@ -22,12 +22,15 @@ import type { Verification } from "./verification.ts";
 
 type Product = "nomad" | "vault";
 
-/** Connects to Nomad and Vault. The cluster's management tokens never go to an address from the environment. */
+/**
+ * Connects to Nomad and Vault. An address from the environment gets only the token from the environment. The cluster's
+ * management tokens are used only through a Session Manager tunnel to one of its servers.
+ */
 export async function checkConnection(run: Verification): Promise<Result> {
   const { config } = run;
   try {
     const nomad =
-      readServer("nomad", process.env) ?? (config.cluster ? undefined : configured(config));
+      readServer("nomad", process.env) ?? (config.cluster ? undefined : configuredNomad(config));
     const vault = nomad && readServer("vault", process.env);
     if (nomad) open(run, "nomad", nomad);
     if (vault) open(run, "vault", vault);
@@ -41,7 +44,7 @@ export async function checkConnection(run: Verification): Promise<Result> {
 }
 
 /** Nomad at the address that Drover's functions use, with the user's own token. */
-function configured({ nomad: { address, tls } }: Config): RealServer | undefined {
+function configuredNomad({ nomad: { address, tls } }: Config): RealServer | undefined {
   const server = readServer("nomad", { ...process.env, NOMAD_ADDR: address });
   return (
     server && { ...server, tls: server.tls ?? (tls && { ca: tls.ca, serverName: tls.serverName }) }
@@ -68,11 +71,11 @@ function open(run: Verification, product: Product, { address, token, tls }: Real
   run.connections.push(connection);
   run.servers[product] = connection.http;
   if (product !== "nomad") return;
-  const ofPlatform = { query: { ...everywhere.query, namespace: PLATFORM_NAMESPACE } };
-  run.servers.platform = new ApiHttp(api, connection.transport, options, ofPlatform);
+  const inPlatformNamespace = { query: { ...everywhere.query, namespace: PLATFORM_NAMESPACE } };
+  run.servers.platform = new ApiHttp(api, connection.transport, options, inPlatformNamespace);
 }
 
-/** @returns the instance id of the server. */
+/** Connects to Nomad and Vault through Session Manager tunnels to a server. @returns the instance id of that server. */
 async function openThroughServer(run: Verification): Promise<string> {
   const { name, region } = run.config;
   // Another account can have a cluster of the same name.
@@ -102,26 +105,26 @@ export async function forward(run: Verification, server: string, port: number): 
   const args = sessionArguments(server, run.config.region, port, local);
   const session = spawn("aws", args, { detached: true });
   let output = "";
-  let ended: string | undefined;
+  let endReason: string | undefined;
   for (const stream of [session.stdout, session.stderr])
     stream.on("data", (text) => {
       output += text;
     });
   session.on("error", () => {
-    ended = NO_AWS_CLI;
+    endReason = NO_AWS_CLI;
   });
   session.on("close", () => {
-    ended ??= `the session with ${server} has ended: ${oneLine(output, 300)}`;
+    endReason ??= `the session with ${server} has ended: ${oneLine(output, 300)}`;
   });
   run.connections.push({
     close(): void {
-      if (ended || !session.pid) return;
+      if (endReason || !session.pid) return;
       if (process.platform === "win32") session.kill();
       else process.kill(-session.pid);
     },
   });
   const { state, text } = await run.until(async () => {
-    if (ended) throw new UserError(ended);
+    if (endReason) throw new UserError(endReason);
     const isOpen = output.includes(`Port ${local} opened`);
     return isOpen ? ok("") : unsure(`Session Manager has not connected to ${server}`);
   });

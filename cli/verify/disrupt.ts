@@ -11,7 +11,7 @@ import { callerJob, PASSED } from "./jobs.ts";
 import { instanceOf, isHealthy, listAllocations, listNodes, readOutput, submit } from "./nomad.ts";
 import type { Verification } from "./verification.ts";
 
-/** The timeout for the run, and again for the replacement to join. */
+/** The timeout for the Replace Nodes run. The replacement instance then has the same time to join. */
 const REPLACE_SECONDS = 1_800;
 
 /** Has Drover replace a client that runs the service, and counts the requests that fail meanwhile. */
@@ -32,7 +32,7 @@ export async function checkReplacement(run: Verification): Promise<Result> {
     if (!instance) continue;
     const dryRun = await replace(run, table, instance, true);
     if (dryRun.state === "ok") {
-      return underRequests(run, node, async () => {
+      return withTestTraffic(run, node, async () => {
         const result = await replace(run, table, instance, false);
         return result.state === "ok" ? awaitReplacementJoin(run, instance, before) : result;
       });
@@ -44,7 +44,7 @@ export async function checkReplacement(run: Verification): Promise<Result> {
   return unsure(`Drover would replace none of the service's nodes now: ${why}`, fix);
 }
 
-/** Runs Replace Nodes to its end. If the run is still in progress afterwards, the clean-up stops it. */
+/** Starts the runbook Replace Nodes, and waits for its end. After a timeout or an interrupt, the clean-up stops the runbook. */
 async function replace(
   run: Verification,
   table: TableConnection,
@@ -62,7 +62,7 @@ async function replace(
     await run.create(`run ${id}`, request, {
       byHand: `drover run stop-run ${id} --reason "${why}"`,
       async remove(): Promise<void> {
-        // Stop Run refuses a run that has not arrived yet.
+        // Stop Run refuses a run that Drover has not picked up from the event bus yet.
         if (!(await awaitPickUp(table, id))) throw new UserError(describeNotPickedUp(id));
         if ((await readRun(table, id))?.finished) return;
         await requestRun("Stop Run", { run: id, why: `${why} has ended` }, bus);
@@ -117,7 +117,7 @@ function awaitReplacementJoin(
 }
 
 /** Runs `work` while the service gets requests on each path that has passed its check: the Consul name and the ingress. */
-async function underRequests(
+async function withTestTraffic(
   run: Verification,
   node: string,
   work: () => Promise<Result>,

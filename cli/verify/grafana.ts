@@ -21,7 +21,8 @@ const LOGS = `drover logs grafana --namespace ${PLATFORM_NAMESPACE}`;
 const DATA_SOURCES = { prometheus: "Prometheus", cloudwatch: "CloudWatch" };
 
 /**
- * This part of CloudWatch's health check is enough. The check also reads logs, which no dashboard needs and Grafana's role denies.
+ * Grafana's health check of the CloudWatch data source reads metrics and logs. It fails on the logs, which Grafana's role may
+ * not read and no dashboard needs. So the check counts as passed if its message has this text.
  */
 const READS_METRICS = "Successfully queried the CloudWatch metrics API";
 
@@ -61,7 +62,10 @@ async function findNode(nomad: ApiHttp): Promise<string | undefined> {
     ?.nodeName;
 }
 
-/** Never picks the node's private address, since on a laptop's network that address could send the password to somebody else. */
+/**
+ * Grafana's URL. It is never the node's private address: on a laptop's network, that address could belong to another host,
+ * which would get the password.
+ */
 async function findAddress(
   run: Verification,
   node: string,

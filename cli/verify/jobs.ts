@@ -36,7 +36,7 @@ export function serviceJob(run: Verification): Job {
     PortLabel: "http",
     Provider: consul ? "consul" : "nomad",
     Tags: [...(platform?.ingress ? ["traefik.enable=true"] : []), "metrics"],
-    // Prometheus 3 needs a content type, which BusyBox takes from the file's ending.
+    // Prometheus 3 needs a content type, which BusyBox takes from the file extension.
     Meta: { metrics_path: "/metrics.txt" },
     Checks: [{ Type: "http", Path: "/", Interval: 2 * SECOND, Timeout: 5 * SECOND }],
   };

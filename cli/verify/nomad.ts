@@ -59,8 +59,8 @@ export async function listNodes(run: Verification): Promise<string[]> {
 
 /** The instance that a node runs on, if the node reports it. */
 export async function instanceOf(run: Verification, node: string): Promise<string | undefined> {
-  const Whole = z.object({ Name: z.string(), Attributes: z.record(z.string(), z.string()) });
-  const { Name, Attributes } = await get(run, `node/${node}`, Whole);
+  const NodeDetails = z.object({ Name: z.string(), Attributes: z.record(z.string(), z.string()) });
+  const { Name, Attributes } = await get(run, `node/${node}`, NodeDetails);
   return run.config.nodeNames === "instance-id" ? Name : Attributes[INSTANCE_ID_ATTRIBUTE];
 }
 

@@ -80,8 +80,8 @@ export class Verification {
   }
 
   /**
-   * Creates a resource that the clean-up has to remove. It is recorded first, since a request without an
-   * answer may have succeeded.
+   * Creates a resource that the clean-up has to remove. It is recorded first, since a request may
+   * succeed even if its response is lost.
    */
   async create(what: string, make: () => Promise<unknown>, created: Created): Promise<void> {
     this.signal.throwIfAborted();
@@ -92,7 +92,7 @@ export class Verification {
     });
   }
 
-  /** @returns a finding if the removal has failed. The clean-up then tries again. */
+  /** Removes a resource that `create` has recorded. @returns a finding if the removal has failed. The clean-up then tries again. */
   async remove(what: string): Promise<Result | undefined> {
     const created = this.#created.get(what);
     if (!created) return undefined;

@@ -1,7 +1,7 @@
 import DataLoader from "dataloader";
 import type { Clock } from "../engine/ports/index.ts";
 
-/** The cache TTL of results that the ports call "recent". Many waiting nodes repeat the same request. */
+/** The cache TTL of methods such as `recentPool`. They are cached because many waiting nodes poll for the same data. */
 export const RECENT_SECONDS = 15;
 
 /**
@@ -13,16 +13,16 @@ export function cachedFor<A extends readonly (string | undefined)[], T>(
   now: () => number,
   call: (...args: A) => Promise<T>,
 ): (...args: A) => Promise<T> {
-  const callsOf = new Map<string, A>();
-  const remembered = new Remembered({ now: () => new Date(now()) }, seconds, (key) => {
-    const args = callsOf.get(key);
+  const argsByKey = new Map<string, A>();
+  const cache = new Remembered({ now: () => new Date(now()) }, seconds, (key) => {
+    const args = argsByKey.get(key);
     if (!args) throw new Error(`nobody has asked for ${key}`);
     return call(...args);
   });
   return (...args) => {
     const key = JSON.stringify(args);
-    callsOf.set(key, args);
-    return remembered.get(key);
+    argsByKey.set(key, args);
+    return cache.get(key);
   };
 }
 
@@ -112,28 +112,28 @@ export function once<T>(make: () => T | Promise<T>): () => Promise<T> {
   };
 }
 
-/** Passes that start together make their requests at slightly different times. */
-const GATHER_MILLISECONDS = 10;
+/** How long a batch collects lookups. Passes that start together make their requests at slightly different times. */
+const BATCH_WINDOW_MILLISECONDS = 10;
 
 /** Calls `send` when a batch is complete. */
 export type BatchScheduler = (send: () => void) => void;
 
 /**
  * Combines lookups that are made at about the same time into one call.
- * @param most the maximum batch size.
- * @param answer returns one result for each lookup, in the same order.
+ * @param maxSize the maximum batch size.
+ * @param loadBatch returns one result for each lookup, in the same order.
  */
-export function inBatches<Question, Answer>(
-  most: number,
-  answer: (questions: readonly Question[]) => Promise<readonly (Answer | Error)[]>,
+export function inBatches<Key, Value>(
+  maxSize: number,
+  loadBatch: (keys: readonly Key[]) => Promise<readonly (Value | Error)[]>,
   batchScheduler: BatchScheduler = scheduleBatch,
-): (question: Question) => Promise<Answer> {
-  const options = { cache: false, maxBatchSize: most, batchScheduleFn: batchScheduler };
-  const loader = new DataLoader(answer, options);
-  return (question) => loader.load(question);
+): (key: Key) => Promise<Value> {
+  const options = { cache: false, maxBatchSize: maxSize, batchScheduleFn: batchScheduler };
+  const loader = new DataLoader(loadBatch, options);
+  return (key) => loader.load(key);
 }
 
 /** Sends a batch 10 ms after its first lookup. */
 export function scheduleBatch(send: () => void): void {
-  setTimeout(send, GATHER_MILLISECONDS);
+  setTimeout(send, BATCH_WINDOW_MILLISECONDS);
 }

@@ -11,12 +11,12 @@ import {
   ifHigher,
   ifLower,
   ifRemoved,
-  OF_FUNCTIONS,
+  APPLIES_AT_ONCE,
   together,
   under,
 } from "./kinds.ts";
 
-const OF_PROVIDER = warning(
+const MUST_MATCH_PROVIDER = warning(
   "Logins fail unless the value matches the identity provider's settings.",
 );
 const NO_LOGIN = "can no longer log in. Jobs keep running.";
@@ -48,7 +48,7 @@ export const ACCESS: Rules = {
   ),
   runbooks: ({ after: { runbooks } }) => {
     if (!runbooks) return warning("Runs in progress end, and nobody can start a roll.");
-    return runbooks.on.length > 0 ? TRIGGERED : OF_FUNCTIONS;
+    return runbooks.on.length > 0 ? TRIGGERED : APPLIES_AT_ONCE;
   },
   ...under("runbooks", {
     principals: ifDropped((arns) =>
@@ -67,10 +67,10 @@ export const ACCESS: Rules = {
     oidc: ifRemoved(warning(`People ${NO_LOGIN}`)),
     ...under(
       "oidc",
-      each("issuer clientId clientSecretName scopes userClaim groupsClaim ca", OF_PROVIDER),
+      each("issuer clientId clientSecretName scopes userClaim groupsClaim ca", MUST_MATCH_PROVIDER),
     ),
-    ...under("github", each("issuer ca createIamProvider", OF_PROVIDER)),
-    ...under("gitlab", each("issuer ca createIamProvider", OF_PROVIDER)),
+    ...under("github", each("issuer ca createIamProvider", MUST_MATCH_PROVIDER)),
+    ...under("gitlab", each("issuer ca createIamProvider", MUST_MATCH_PROVIDER)),
     administrators: ifDropped(
       (groups) => warning(`The people of ${groups} are no longer administrators.`),
       NEW_ADMINISTRATORS,
@@ -116,7 +116,7 @@ export const ACCESS: Rules = {
 
 /**
  * A sentence to append that names the namespaces whose Nomad services lose their routes; empty if none do. Unless the file
- * lists those namespaces, they follow the teams.
+ * sets `platform.nomadServiceNamespaces`, the routed namespaces are derived from the teams, so removing a team removes routes.
  */
 export function lostRoutesWarning({ before, after }: Comparison): string {
   const lost = dropped(nomadServiceNamespacesOf(before), nomadServiceNamespacesOf(after));

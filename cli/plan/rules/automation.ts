@@ -4,11 +4,11 @@ import type { Group } from "../../../core/contracts/config/groups.ts";
 import { listed } from "../../../core/contracts/util/text.ts";
 import { confirm, type Edit, type Effect, warning } from "../change.ts";
 import { lostVolumesWarning, poolNamed } from "../pools.ts";
-import { dropped, OF_FUNCTIONS } from "./kinds.ts";
+import { dropped, APPLIES_AT_ONCE } from "./kinds.ts";
 
 // The verdicts on settings that let Drover terminate machines or restart services by itself.
 
-type Exception = Group["disruption"]["rules"][number];
+type DisruptionRule = Group["disruption"]["rules"][number];
 
 /** The group or pool to which an edited field belongs. Undefined for the servers. */
 function groupOf({ after, entry }: Edit): Group | undefined {
@@ -16,7 +16,7 @@ function groupOf({ after, entry }: Edit): Group | undefined {
   return after.groups.find((group) => group.name === name);
 }
 
-/** The effect of enabling patching, or of making it sooner. */
+/** The effect of enabling patching, or of lowering its `maxAgeDays`. */
 export function judgeMorePatching(edit: Edit): Effect {
   const group = groupOf(edit);
   const patching = (group ?? edit.after.cluster?.servers)?.patching;
@@ -24,15 +24,15 @@ export function judgeMorePatching(edit: Edit): Effect {
   const rolls = `Drover rolls the machines of ${group?.name ?? serversGroup(edit.after)} before they are ${patching?.maxAgeDays} days old, ${when}.`;
   const restarts = group?.disruption.singleReplica !== "block";
   return group
-    ? withDataLossWarning(rolls + (restarts ? restartsIn(group, edit) : ""), edit)
+    ? withDataLossWarning(rolls + (restarts ? singleReplicaWarning(group, edit) : ""), edit)
     : warning(rolls);
 }
 
 /** The effect of a setting that lets a group shrink further, or sooner. */
 export function judgeMoreShrinking(edit: Edit): Effect {
   const group = groupOf(edit);
-  if (!group?.capacity || group.capacity.shrink === "never") return OF_FUNCTIONS;
-  const restarts = group.capacity.restarts === "never" ? "" : restartsIn(group, edit);
+  if (!group?.capacity || group.capacity.shrink === "never") return APPLIES_AT_ONCE;
+  const restarts = group.capacity.restarts === "never" ? "" : singleReplicaWarning(group, edit);
   return withDataLossWarning(
     `Drover drains and terminates the machines of ${group.name} that its jobs don't need.${restarts}`,
     edit,
@@ -42,7 +42,7 @@ export function judgeMoreShrinking(edit: Edit): Effect {
 /** The effect of switching on `heal.enabled` or `heal.replace`. */
 export function judgeMoreHealing(edit: Edit): Effect {
   const { name, heal } = groupOf(edit) ?? {};
-  if (!heal?.enabled) return OF_FUNCTIONS;
+  if (!heal?.enabled) return APPLIES_AT_ONCE;
   const restarts = `Drover restarts the agents of unhealthy nodes of ${name}, and moves their failing replicas.`;
   if (!heal.replace) return warning(restarts);
   const pool = poolNamed(edit.after, edit.entry);
@@ -58,11 +58,13 @@ export function judgeAddedGroup(edit: Edit): Effect {
     judgeMoreShrinking(edit),
     ...(groupOf(edit)?.patching ? [judgeMorePatching(edit)] : []),
   ].filter(({ verdict }) => verdict !== "safe");
-  return effects.length > 0 ? warning(effects.map(({ effect }) => effect).join(" ")) : OF_FUNCTIONS;
+  return effects.length > 0
+    ? warning(effects.map(({ effect }) => effect).join(" "))
+    : APPLIES_AT_ONCE;
 }
 
 /** A sentence to append about restarts of single-replica services. It names the jobs if the list of services is known. */
-function restartsIn({ join }: Group, { facts }: Edit): string {
+function singleReplicaWarning({ join }: Group, { facts }: Edit): string {
   const single = (facts.services ?? []).filter(
     ({ nodePool, type, desired }) =>
       [join.nodePool, "all"].includes(nodePool) && type === "service" && desired === 1,
@@ -72,34 +74,44 @@ function restartsIn({ join }: Group, { facts }: Edit): string {
 }
 
 /**
- * Adds the loss of local data to an effect that terminates nodes. Local data blocks the termination, unless a rule gives it up.
+ * Adds the loss of local data to an effect that terminates nodes. Local data blocks the termination, unless a disruption
+ * rule accepts its loss.
  */
 function withDataLossWarning(effect: string, edit: Edit): Effect {
-  const jobs = newlyGivenUp([], groupOf(edit)?.disruption.rules ?? []);
+  const jobs = newlyAcceptedLosses([], groupOf(edit)?.disruption.rules ?? []);
   if (!jobs) return warning(effect);
   const pool = poolNamed(edit.after, edit.entry);
   const loss = pool ? lostVolumesWarning(pool) : "";
   return (loss ? confirm : warning)(`${effect} It deletes the local data of ${jobs}.${loss}`);
 }
 
-/** The jobs and paths whose data only the wanted rules give up, as a text. For `leaveData` the first matching rule counts. */
-export function newlyGivenUp(old: readonly Exception[], wanted: readonly Exception[]): string {
-  const jobsOf = ({ namespace, job }: Exception): string => `${namespace}/${job}`;
-  const keptBefore = (rules: readonly Exception[], rule: Exception): string[] =>
+/**
+ * The jobs and paths whose local data the wanted rules allow to be deleted, and the old rules did not, as a text.
+ * For `leaveData` the first matching rule counts, so removing an earlier `leaveData: false` also allows a new loss.
+ */
+export function newlyAcceptedLosses(
+  old: readonly DisruptionRule[],
+  wanted: readonly DisruptionRule[],
+): string {
+  const jobsOf = ({ namespace, job }: DisruptionRule): string => `${namespace}/${job}`;
+  const protectedByEarlierRules = (
+    rules: readonly DisruptionRule[],
+    rule: DisruptionRule,
+  ): string[] =>
     rules
       .slice(0, rules.indexOf(rule))
       .flatMap((each) => (each.leaveData === false ? jobsOf(each) : []));
-  const wasGivenUp = (rule: Exception): boolean =>
+  const wasLossAccepted = (rule: DisruptionRule): boolean =>
     old.some(
       (each) =>
         each.leaveData &&
         jobsOf(each) === jobsOf(rule) &&
-        !dropped(keptBefore(old, each), keptBefore(wanted, rule)),
+        !dropped(protectedByEarlierRules(old, each), protectedByEarlierRules(wanted, rule)),
     );
-  const pathsOf = (rules: readonly Exception[]): string[] =>
+  const pathsOf = (rules: readonly DisruptionRule[]): string[] =>
     rules.flatMap((rule) => (rule.leavePaths ?? []).map((path) => `${jobsOf(rule)} in ${path}`));
   return listed([
-    ...wanted.filter((rule) => rule.leaveData && !wasGivenUp(rule)).map(jobsOf),
+    ...wanted.filter((rule) => rule.leaveData && !wasLossAccepted(rule)).map(jobsOf),
     ...pathsOf(wanted).filter((path) => !pathsOf(old).includes(path)),
   ]);
 }

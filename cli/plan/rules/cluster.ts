@@ -1,7 +1,7 @@
 import { vpcRangeOf } from "../../../core/contracts/config/cidr.ts";
 import { nomadRegion } from "../../../core/contracts/config/cluster.ts";
 import { confirm, type Rules, refused, safe, warning } from "../change.ts";
-import { OF_CONNECTION } from "./connections.ts";
+import { CONNECTION_RISK } from "./connections.ts";
 import {
   ADDED,
   AFTER_ROLL,
@@ -44,10 +44,10 @@ export const CLUSTER: Rules = {
       : after.cluster
         ? ZONE_ADDED
         : dropped(from, to)
-          ? OF_CONNECTION
+          ? CONNECTION_RISK
           : IN_PLACE,
   ),
-  ...each("vpc.cidr vpc.serverSecurityGroupIds", OF_CONNECTION),
+  ...each("vpc.cidr vpc.serverSecurityGroupIds", CONNECTION_RISK),
 
   cluster: refused(
     "Drover neither adopts a cluster nor hands one over. Deploy this file under another name.",
@@ -112,7 +112,7 @@ export const CLUSTER: Rules = {
           `Nobody can delete a new snapshot for ${after.cluster?.backup.retentionDays} days, not even the root user.`,
         )
       : warning("Whoever may change the bucket's policy can delete new snapshots."),
-  // versions.ts judges the versions, also when the file stays the same and the servers run something else.
+  // No verdict here: ../versions.ts judges the versions, since the servers can run other versions even if the file is unchanged.
   "cluster.software": () => undefined,
   ...under(
     "cluster.software",

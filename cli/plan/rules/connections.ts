@@ -5,16 +5,18 @@ import {
   ifHigher,
   ifLower,
   ifRemoved,
-  OF_FUNCTIONS,
+  APPLIES_AT_ONCE,
   together,
   under,
 } from "./kinds.ts";
 
-export const OF_CONNECTION = warning(
+export const CONNECTION_RISK = warning(
   "If the functions can't connect with this setting, they drain and heal nothing. Run drover doctor afterwards.",
 );
-const OF_BOOT = warning("New instances join only if their boot script matches this setting.");
-const OF_ROTATION = warning(
+const MUST_MATCH_BOOT_SCRIPT = warning(
+  "New instances join only if their boot script matches this setting.",
+);
+const AFFECTS_NEXT_ROTATION = warning(
   "It applies from the next rotation on, and the credential's consumers have to support the change.",
 );
 
@@ -22,21 +24,24 @@ const LOGIN = "method role mount serverId stsRegion jwtSecret secret";
 const TOKEN = "tokenSecret tokenFromVault tokenFromVault.mount tokenFromVault.role";
 
 const SERVER: Rules = {
-  ...each("address tls", OF_CONNECTION),
-  ...under("tls", each("ca caFile caParameter clientCertificateSecret serverName", OF_CONNECTION)),
+  ...each("address tls", CONNECTION_RISK),
+  ...under(
+    "tls",
+    each("ca caFile caParameter clientCertificateSecret serverName", CONNECTION_RISK),
+  ),
   requestTimeoutSeconds: ifLower(warning("Slow requests time out sooner.")),
   // Always safe: the schema keeps the sum of all sockets below the server's limit.
-  maxSockets: OF_FUNCTIONS,
+  maxSockets: APPLIES_AT_ONCE,
 };
 
 const VAULT: Rules = {
   ...SERVER,
-  namespace: OF_CONNECTION,
-  ...under("login", each(LOGIN, OF_CONNECTION)),
+  namespace: CONNECTION_RISK,
+  ...under("login", each(LOGIN, CONNECTION_RISK)),
 };
 
 const ROTATION: Rules = {
-  everySeconds: OF_ROTATION,
+  everySeconds: AFFECTS_NEXT_ROTATION,
   ...each(
     "verifySeconds graceSeconds",
     ifLower(warning("Consumers have less time to take over the new credential.")),
@@ -54,22 +59,22 @@ const ROTATION: Rules = {
      window window.cron window.hours nomadVariable nomadVariable.path nomadVariable.namespace
      reload reload.groups reload.units reload.action wrapped wrapped.groups wrapped.path wrapped.ttlSeconds
      agents agents.groups agents.kinds agents.port agents.serverName server`,
-    OF_ROTATION,
+    AFFECTS_NEXT_ROTATION,
   ),
   ...under("server", VAULT),
 };
 
 /** How Drover reaches the servers, and the credentials that it hands out. */
 export const CONNECTIONS: Rules = {
-  ...each("consul vault", OF_CONNECTION),
-  ...under("nomad", { ...SERVER, ...each(`region ${TOKEN}`, OF_CONNECTION) }),
-  ...under("consul", { ...SERVER, ...each(`datacenter ${TOKEN}`, OF_CONNECTION) }),
+  ...each("consul vault", CONNECTION_RISK),
+  ...under("nomad", { ...SERVER, ...each(`region ${TOKEN}`, CONNECTION_RISK) }),
+  ...under("consul", { ...SERVER, ...each(`datacenter ${TOKEN}`, CONNECTION_RISK) }),
   ...under("vault", VAULT),
 
-  ...each("nodeNames introduction", OF_BOOT),
+  ...each("nodeNames introduction", MUST_MATCH_BOOT_SCRIPT),
   ...under("introduction", {
-    ...each("path kmsKeyId consul vault vault.role vault.mount", OF_BOOT),
-    nomad: together("ttlSeconds", OF_BOOT),
+    ...each("path kmsKeyId consul vault vault.role vault.mount", MUST_MATCH_BOOT_SCRIPT),
+    nomad: together("ttlSeconds", MUST_MATCH_BOOT_SCRIPT),
     ...each(
       "expiresAfterSeconds vault.ttlSeconds",
       ifHigher(warning("The credentials of new instances stay valid for longer.")),
@@ -95,16 +100,16 @@ export const CONNECTIONS: Rules = {
     if (after.rotate)
       return names
         ? warning(`Drover starts to replace these credentials: ${names}.`)
-        : OF_FUNCTIONS;
+        : APPLIES_AT_ONCE;
     return warning(
       `Drover no longer rotates credentials, or warns before they expire${names && `: ${names}`}.`,
     );
   },
   ...under("rotate", {
-    ...each("nomad consul vault", OF_CONNECTION),
-    ...under("nomad", each(TOKEN, OF_CONNECTION)),
-    ...under("consul", each(TOKEN, OF_CONNECTION)),
-    ...under("vault.login", each(LOGIN, OF_CONNECTION)),
+    ...each("nomad consul vault", CONNECTION_RISK),
+    ...under("nomad", each(TOKEN, CONNECTION_RISK)),
+    ...under("consul", each(TOKEN, CONNECTION_RISK)),
+    ...under("vault.login", each(LOGIN, CONNECTION_RISK)),
     "of.*": ifRemoved(
       warning("The credential is no longer rotated, and may expire."),
       warning(

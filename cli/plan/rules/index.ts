@@ -13,7 +13,7 @@ import {
   ifRemoved,
   ifReplaced,
   ifSetTo,
-  OF_FUNCTIONS,
+  APPLIES_AT_ONCE,
   retention,
   under,
 } from "./kinds.ts";
@@ -105,7 +105,10 @@ export const RULES: Rules = {
     ),
     ...each(
       "join.nodePool join.datacenter join.nomadVersion",
-      ifRemoved(OF_FUNCTIONS, warning("New instances that don't match this value are abandoned.")),
+      ifRemoved(
+        APPLIES_AT_ONCE,
+        warning("New instances that don't match this value are abandoned."),
+      ),
     ),
   }),
 

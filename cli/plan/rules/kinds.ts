@@ -2,7 +2,9 @@ import { isDeepStrictEqual } from "node:util";
 import { listed } from "../../../core/contracts/util/text.ts";
 import { confirm, type Effect, type Rule, type Rules, safe } from "../change.ts";
 
-export const OF_FUNCTIONS = safe("The functions use the new value at once, and no roll is needed.");
+export const APPLIES_AT_ONCE = safe(
+  "The functions use the new value at once, and no roll is needed.",
+);
 export const IN_PLACE = safe("It is updated in place.");
 export const ADDED = safe("It is added.");
 export const AFTER_ROLL = safe("New machines get it. Running machines need a roll.");
@@ -25,6 +27,7 @@ export function together(fields: string, rule: Effect | Rule): Rule {
   return Object.assign(judge, { fields: fields.split(/\s+/) });
 }
 
+/** For a value or a section whose removal is a risk. */
 export function ifRemoved(removed: Effect, otherwise = ADDED): Rule {
   return ({ to }) => (to === undefined ? removed : otherwise);
 }
@@ -35,21 +38,24 @@ export function ifReplaced(replaced: Effect, otherwise = ADDED): Rule {
 }
 
 /** For a field with one risky value. */
-export function ifSetTo(value: unknown, risk: Effect, otherwise = OF_FUNCTIONS): Rule {
+export function ifSetTo(value: unknown, risk: Effect, otherwise = APPLIES_AT_ONCE): Rule {
   return ({ to }) => (to === value ? risk : otherwise);
 }
 
 /** For a number that is safe to raise. */
-export function ifLower(risk: Effect, otherwise = OF_FUNCTIONS): Rule {
+export function ifLower(risk: Effect, otherwise = APPLIES_AT_ONCE): Rule {
   return ({ from, to }) => (Number(to) >= Number(from) ? otherwise : risk);
 }
 
 /** For a number that is safe to lower. */
-export function ifHigher(risk: Effect, otherwise = OF_FUNCTIONS): Rule {
+export function ifHigher(risk: Effect, otherwise = APPLIES_AT_ONCE): Rule {
   return ({ from, to }) => (Number(to) <= Number(from) ? otherwise : risk);
 }
 
-/** For a list or a map to which entries can be added safely. `judge` gets the lost entries as a text. */
+/**
+ * For a list or a map to which entries can be added safely. `judge` gets the lost entries as a text, and the name of the
+ * pool, team or job that the field belongs to.
+ */
 export function ifDropped(
   judge: (entries: string, entry: string) => Effect,
   otherwise = ADDED,
@@ -73,6 +79,7 @@ export function dropped(from: unknown = [], to: unknown = []): string {
   );
 }
 
+/** For a retention period in days. Lowering it deletes data, and so needs a confirmation. */
 export function retention(what: string): Rule {
   return ({ from, to }) =>
     Number(to) < Number(from) ? confirm(`${what} older than ${to} days are deleted.`) : IN_PLACE;

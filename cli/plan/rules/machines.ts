@@ -55,7 +55,7 @@ interface Shape {
   readonly gigabytes: number;
 }
 
-/** In multiples of `large`, which has two vCPUs. */
+/** The instance sizes, in multiples of `large`, which has two vCPUs. */
 const SIZES: Readonly<Record<string, number>> = {
   nano: 1 / 16,
   micro: 1 / 8,
@@ -67,7 +67,7 @@ const SIZES: Readonly<Record<string, number>> = {
 /** The memory of the size `large`, by the first letter of a family. */
 const GIGABYTES: Readonly<Record<string, number>> = { c: 4, m: 8, t: 8, r: 16 };
 
-/** Derives the sizes from the types' names, since a plan of two files has no credentials to ask EC2. */
+/** Derives the sizes from the types' names, since a plan that only compares two files runs without AWS credentials. */
 function shapesOf({ attributes, instanceTypes = [] }: Machines): Shape[] {
   if (attributes)
     return [

@@ -29,6 +29,7 @@ import { DRAINING } from "./policies.ts";
 const KEEPS_AWSLOGS =
   "Running nodes keep the driver awslogs and lose its permission, so Docker may hang when a task stops: deploy with --roll.";
 
+/** For `returnAfterSeconds`: the delay before replicas that overflowed into AWS move back to their site. */
 export const RETURN_AFTER: Rule = ifLower(
   warning("Replicas in AWS are restarted at the site sooner after its return."),
 );
@@ -144,10 +145,10 @@ export const PLATFORM: Rules = {
       ? warning("The cache fetches no image unless the registry accepts this secret.")
       : ADDED;
   }),
-  "platform.storage": (edit) => (edit.to ? ADDED : withoutPlugins(edit, ["ebs", "efs"])),
-  "platform.storage.pool": (edit) => withoutPlugins(edit, ["ebs", "efs"]),
-  "platform.storage.ebs": (edit) => (edit.to ? ADDED : withoutPlugins(edit, ["ebs"])),
-  "platform.storage.efs": (edit) => (edit.to ? ADDED : withoutPlugins(edit, ["efs"])),
+  "platform.storage": (edit) => (edit.to ? ADDED : judgePluginRemoval(edit, ["ebs", "efs"])),
+  "platform.storage.pool": (edit) => judgePluginRemoval(edit, ["ebs", "efs"]),
+  "platform.storage.ebs": (edit) => (edit.to ? ADDED : judgePluginRemoval(edit, ["ebs"])),
+  "platform.storage.efs": (edit) => (edit.to ? ADDED : judgePluginRemoval(edit, ["efs"])),
   "platform.storage.ebsBackupDays": ({ from = 0, to }) => {
     if (!to) return warning("EBS volumes get no more backups.");
     return Number(to) < Number(from)
@@ -177,8 +178,11 @@ export const PLATFORM: Rules = {
   ...under("platform.sites.*", DRAINING),
 };
 
-/** The list of services has no batch jobs, so the change needs a confirmation even if no listed service claims a volume. */
-function withoutPlugins({ before, facts }: Edit, plugins: readonly string[]): Effect {
+/**
+ * Refuses to remove CSI plugins while a service claims their volumes. Otherwise the removal still needs a confirmation, since
+ * a batch job may claim a volume, and the list of services has no batch jobs.
+ */
+function judgePluginRemoval({ before, facts }: Edit, plugins: readonly string[]): Effect {
   const claiming = (facts.services ?? []).filter(
     ({ nodePool, desired, csiPlugins }) =>
       nodePool === before.platform?.storage?.pool &&

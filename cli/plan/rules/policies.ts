@@ -6,7 +6,7 @@ import {
   judgeMoreHealing,
   judgeMorePatching,
   judgeMoreShrinking,
-  newlyGivenUp,
+  newlyAcceptedLosses,
 } from "./automation.ts";
 import {
   dropped,
@@ -15,43 +15,46 @@ import {
   ifLower,
   ifRemoved,
   ifSetTo,
-  OF_FUNCTIONS,
+  APPLIES_AT_ONCE,
   together,
   under,
 } from "./kinds.ts";
 
-type Exception = DisruptionPolicy["rules"][number];
+type DisruptionRule = DisruptionPolicy["rules"][number];
 
 const SHORTER_DRAIN = warning("Tasks have less time to stop, and can be killed.");
 const HEALS_SOONER = warning("A node that would recover by itself is replaced sooner.");
 const HEALS_MORE = warning("Healing replaces more nodes during an outage before it stops.");
-const JOINS_LONGER = warning("More instances are abandoned before the circuit breaker opens.");
+const ABANDONS_MORE = warning("More instances are abandoned before the circuit breaker opens.");
 const SMOKE_JOB = warning("New instances are abandoned unless this job succeeds on them.");
 const PROBE_JOB = warning("A node on which tasks fail is replaced if this job fails there too.");
 const WINDOWS = together("days from to", warning("Nodes are drained at other times."));
 
-/** For a number of nodes or a percentage. A change from one form to the other can't be compared, and counts as a risk. */
+/**
+ * For a limit that is safe to lower, given as a number of nodes or a percentage. A change from one form to the other can't
+ * be compared, and counts as a risk.
+ */
 function ifLargerShare(risk: Effect): Rule {
   return ({ from, to }) =>
     typeof from === typeof to && Number.parseInt(String(to), 10) < Number.parseInt(String(from), 10)
-      ? OF_FUNCTIONS
+      ? APPLIES_AT_ONCE
       : risk;
 }
 
-const exceptions: Rule = ({ from, to, after, entry }) => {
-  const [old, wanted] = [from as Exception[], to as Exception[]];
-  const jobs = newlyGivenUp(old, wanted);
+const judgeDisruptionRules: Rule = ({ from, to, after, entry }) => {
+  const [old, wanted] = [from as DisruptionRule[], to as DisruptionRule[]];
+  const jobs = newlyAcceptedLosses(old, wanted);
   const pool = poolNamed(after, entry);
   if (jobs)
     return confirm(
       `The next roll, patch window or shrinking deletes the local data of ${jobs}.${pool ? lostVolumesWarning(pool) : ""}`,
     );
-  const ofAvailability = (rules: Exception[]): unknown[] =>
+  const availabilitySettingsOf = (rules: DisruptionRule[]): unknown[] =>
     rules.flatMap(({ leaveData, leavePaths, mayBeDown, ...rule }) =>
       (rule.singleReplica ?? rule.keepNode) === undefined ? [] : rule,
     );
-  return isDeepStrictEqual(ofAvailability(old), ofAvailability(wanted))
-    ? OF_FUNCTIONS
+  return isDeepStrictEqual(availabilitySettingsOf(old), availabilitySettingsOf(wanted))
+    ? APPLIES_AT_ONCE
     : warning("It changes which jobs voluntary drains may restart, and which keep their nodes.");
 };
 
@@ -67,7 +70,7 @@ export const DRAINING: Rules = {
       true,
       warning("System jobs end with their machine, without a signal."),
     ),
-    pollSeconds: OF_FUNCTIONS,
+    pollSeconds: APPLIES_AT_ONCE,
   }),
   ...under(
     "budget",
@@ -76,7 +79,7 @@ export const DRAINING: Rules = {
   ...under("disruption", {
     singleReplica: ifSetTo(
       "block",
-      OF_FUNCTIONS,
+      APPLIES_AT_ONCE,
       warning(
         "Voluntary drains restart a service with one replica, or run a second replica beside it.",
       ),
@@ -87,12 +90,12 @@ export const DRAINING: Rules = {
     ),
     finalSnapshot: ifRemoved(
       warning("Local data gets no final snapshot before its instance is terminated."),
-      OF_FUNCTIONS,
+      APPLIES_AT_ONCE,
     ),
     "finalSnapshot.keepDays": ifLower(warning("New final snapshots are deleted sooner.")),
     rules: together(
       "namespace job singleReplica leaveData leavePaths keepNode mayBeDown",
-      exceptions,
+      judgeDisruptionRules,
     ),
   }),
 };
@@ -119,7 +122,7 @@ export const POLICIES: Rules = {
     warmUpSeconds: ifLower(
       warning("An instance can be stopped before its installation is complete."),
     ),
-    pollSeconds: OF_FUNCTIONS,
+    pollSeconds: APPLIES_AT_ONCE,
     drivers: ({ from, to }) =>
       dropped(to, from)
         ? warning(
@@ -128,8 +131,8 @@ export const POLICIES: Rules = {
         : warning("It changes which failed drivers make a node unhealthy."),
     smokeJob: ifRemoved(warning("New instances join without a test."), SMOKE_JOB),
     ...each("smokeJob.id smokeJob.namespace", SMOKE_JOB),
-    "breaker.abandons": ifHigher(JOINS_LONGER),
-    "breaker.windowSeconds": ifLower(JOINS_LONGER),
+    "breaker.abandons": ifHigher(ABANDONS_MORE),
+    "breaker.windowSeconds": ifLower(ABANDONS_MORE),
   }),
   ...under("events", {
     rebalance: warning("It changes whether a Spot instance is drained before its interruption."),
@@ -166,21 +169,21 @@ export const POLICIES: Rules = {
     "breaker.unhealthy": ifLargerShare(HEALS_MORE),
     "breaker.replacements": ifHigher(HEALS_MORE),
     "breaker.windowSeconds": ifLower(HEALS_MORE),
-    pollSeconds: OF_FUNCTIONS,
+    pollSeconds: APPLIES_AT_ONCE,
   }),
   capacity: (edit) => {
     if (!edit.to) return warning("The group no longer grows for jobs that can't be placed.");
     return judgeMoreShrinking(edit);
   },
   ...under("capacity", {
-    shrink: (edit) => (edit.from === "underused" ? OF_FUNCTIONS : judgeMoreShrinking(edit)),
+    shrink: (edit) => (edit.from === "underused" ? APPLIES_AT_ONCE : judgeMoreShrinking(edit)),
     shrinkAfterSeconds: (edit) =>
-      Number(edit.to) < Number(edit.from) ? judgeMoreShrinking(edit) : OF_FUNCTIONS,
+      Number(edit.to) < Number(edit.from) ? judgeMoreShrinking(edit) : APPLIES_AT_ONCE,
     restarts: ifSetTo("daily", warning("Shrinking restarts services with one replica.")),
     headroomPercent: ifLower(warning("Less capacity stays free for new allocations.")),
     spare: ({ from, to }) =>
       from === undefined || Number.parseInt(String(to), 10) > Number.parseInt(String(from), 10)
-        ? OF_FUNCTIONS
+        ? APPLIES_AT_ONCE
         : warning("The pool can have less spare capacity for the loss of nodes."),
   }),
 };

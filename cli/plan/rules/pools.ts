@@ -15,9 +15,9 @@ import {
   warning,
 } from "../change.ts";
 import { lostVolumesWarning, poolNamed, replacementsOf, sizeOf } from "../pools.ts";
-import { aboveMaximum, mayScaleIn } from "../sizes.ts";
+import { judgeLowerMaximum, judgeScaleIn } from "../sizes.ts";
 import { judgeMoreShrinking } from "./automation.ts";
-import { AFTER_ROLL, dropped, each, ifDropped, OF_FUNCTIONS, together, under } from "./kinds.ts";
+import { AFTER_ROLL, dropped, each, ifDropped, APPLIES_AT_ONCE, together, under } from "./kinds.ts";
 import {
   architectureChangeWarning,
   imageArchitectureWarning,
@@ -35,7 +35,7 @@ const OFFERS_LESS = warning("Jobs that depend on the old value can't be placed o
 
 const addedOrRemoved: Rule = (edit) => {
   const pool = poolNamed(edit.before, edit.entry);
-  if (!pool) return added(edit.to as Pool, edit);
+  if (!pool) return judgeAddedPool(edit.to as Pool, edit);
   const kept = listed(keptVolumesOf(pool).map(({ name }) => name));
   if (kept) {
     return confirm(
@@ -51,8 +51,8 @@ const addedOrRemoved: Rule = (edit) => {
   return (loss || !targets ? confirm : warning)(drain + loss);
 };
 
-/** A new pool has no data yet, but the jobs of its node pool can be placed on it. */
-function added(pool: Pool, edit: Edit): Effect {
+/** A new pool has no data to lose. Its risks come from the existing jobs of its Nomad node pool, which can be placed on it. */
+function judgeAddedPool(pool: Pool, edit: Edit): Effect {
   const { before, after } = edit;
   const peers = replacementsOf(pool, before);
   const replaced = peers.filter(({ name }) => !poolNamed(after, name));
@@ -77,6 +77,7 @@ function added(pool: Pool, edit: Edit): Effect {
   return (text ? warning : safe)(`Its Auto Scaling group is created.${text}`);
 }
 
+/** Whether `pool` has every node class, datacenter, meta value, network, volume and Docker option that jobs can use in `old`. */
 function offersAll(old: Pool, pool: Pool): boolean {
   const offersOf = (each: Pool): unknown[] => [
     each.nodeClass,
@@ -98,7 +99,7 @@ const nodePool = ofPool((old, pool) =>
 );
 
 const maxSize = ofPool(
-  (old, pool, edit) => aboveMaximum(old, pool.maxSize, edit) ?? NO_TERMINATION,
+  (old, pool, edit) => judgeLowerMaximum(old, pool.maxSize, edit) ?? NO_TERMINATION,
 );
 
 const spotPercent = ofPool((old, _pool, edit) =>
@@ -114,12 +115,12 @@ const scaling = ofPool((old, pool) => {
   const { metric, targetPercent = 0 } = old.scaling ?? {};
   return metric === pool.scaling.metric && pool.scaling.targetPercent < targetPercent
     ? NO_TERMINATION
-    : mayScaleIn(old);
+    : judgeScaleIn(old);
 });
 
 const minSize = ofPool((old, pool, edit) => {
   if (pool.minSize > old.minSize) return NO_TERMINATION;
-  if (pool.scaling) return mayScaleIn(old);
+  if (pool.scaling) return judgeScaleIn(old);
   return pool.capacity ? judgeMoreShrinking(edit) : NO_TERMINATION;
 });
 
@@ -131,6 +132,7 @@ const machines = ofPool((old, pool) => {
   return risks ? warning(risks.trim()) : AFTER_ROLL;
 });
 
+/** For a change of the Nomad datacenter, of one pool or of all: warns of jobs that list only the old datacenter. */
 export const datacenter: Rule = ({ before, after, facts, entry }) => {
   const moves = before.groups.flatMap(({ name, join }) => {
     const to = after.groups.find((group) => group.name === name)?.join.datacenter;
@@ -182,7 +184,7 @@ export const POOLS: Rules = {
     // No verdict on a mismatch here: versions.ts refuses a version that the pool does not install.
     "join.nomadVersion": ({ after, to }) =>
       !to || isVersion(after.cluster?.software?.nomad?.version, String(to))
-        ? OF_FUNCTIONS
+        ? APPLIES_AT_ONCE
         : undefined,
   }),
 };

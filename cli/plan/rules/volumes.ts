@@ -18,7 +18,7 @@ import {
 } from "../change.ts";
 import { replacementsOf, sizeOf } from "../pools.ts";
 
-const STAYS = "stays in AWS with its data, gets no more backups, and still costs money";
+const STAYS_IN_AWS = "stays in AWS with its data, gets no more backups, and still costs money";
 
 /** What an edit of a pool's `volumes` does to the data. */
 export function judgeVolumes(old: Pool, pool: Pool, comparison: Comparison): Effect {
@@ -31,7 +31,10 @@ export function judgeVolumes(old: Pool, pool: Pool, comparison: Comparison): Eff
   return effects.length > 0 ? { verdict: worstOf(effects), effect } : safe("No volume changes.");
 }
 
-/** Auto Scaling terminates an instance in a zone that its group no longer has, and an EBS volume can't move to another zone. */
+/**
+ * What an edit of a pool's `zone` does. Auto Scaling terminates an instance in a zone that its group no longer has, and an EBS
+ * volume can't move to another zone.
+ */
 export function judgeZone(old: Pool, pool: Pool, comparison: Comparison): Effect {
   if (!pool.zone) return safe("New instances can launch in any zone.");
   if (!old.zone) {
@@ -43,15 +46,15 @@ export function judgeZone(old: Pool, pool: Pool, comparison: Comparison): Effect
   }
   const sources = keptVolumesOf(pool).map((volume) => describeVolume(pool, volume, comparison));
   return confirm(
-    `Auto Scaling replaces the instance by itself, and its jobs start on ${listed(sources)}. The volume in zone ${old.zone} ${STAYS}.`,
+    `Auto Scaling replaces the instance by itself, and its jobs start on ${listed(sources)}. The volume in zone ${old.zone} ${STAYS_IN_AWS}.`,
   );
 }
 
-function named({ volumes }: Pool, { name }: Volume): Volume | undefined {
+function volumeOfSameName({ volumes }: Pool, { name }: Volume): Volume | undefined {
   return volumes.find((each) => each.name === name);
 }
 
-/** Describes the volume that a pool will get. A deployment imports a former volume with the same name, zone and snapshot. */
+/** Describes the volume that a pool will get: a retained volume with the same name, zone and snapshot, or else a new one. */
 function describeVolume(pool: Pool, volume: Volume, { facts }: Comparison): string {
   const { name, fromSnapshot } = volume;
   const former = facts.keptVolumes?.find(({ key }) => key === keptVolumeKey(pool, volume));
@@ -82,7 +85,7 @@ function judgeInstanceVolumes(old: Pool, pool: Pool): Effect[] {
   const unkept = ({ volumes }: Pool): Volume[] => volumes.filter(({ keep }) => !keep);
   if (JSON.stringify(unkept(old)) === JSON.stringify(unkept(pool))) return [];
   const unprotected = pool.volumes.filter((volume) => {
-    const before = named(old, volume);
+    const before = volumeOfSameName(old, volume);
     return volume.ephemeral && before && !before.ephemeral;
   });
   const names = listed(unprotected.map(({ name }) => name));
@@ -96,14 +99,16 @@ function judgeInstanceVolumes(old: Pool, pool: Pool): Effect[] {
 }
 
 function judgeKeptVolume(old: Volume, pool: Pool, comparison: Comparison): Effect[] {
-  const volume = named(pool, old);
+  const volume = volumeOfSameName(pool, old);
   const { name, gigabytes, backupDays: oldDays = DEFAULT_BACKUP_DAYS } = old;
   if (!volume?.keep)
-    return [confirm(`The next instance does not attach the kept volume ${name}, which ${STAYS}.`)];
+    return [
+      confirm(`The next instance does not attach the kept volume ${name}, which ${STAYS_IN_AWS}.`),
+    ];
   const anyPool = { name: "" };
   if (keptVolumeKey(anyPool, old) !== keptVolumeKey(anyPool, volume)) {
     const next = `With the next replacement of the node, its jobs start on ${describeVolume(pool, volume, comparison)}`;
-    return [confirm(`${next}. The present one ${STAYS}.`)];
+    return [confirm(`${next}. The present one ${STAYS_IN_AWS}.`)];
   }
   const { backupDays: days = DEFAULT_BACKUP_DAYS } = volume;
   return [
@@ -129,7 +134,7 @@ function judgeNewKeptVolume(
   volume: Volume,
   comparison: Comparison,
 ): Effect[] {
-  const present = named(old, volume);
+  const present = volumeOfSameName(old, volume);
   if (present?.keep) return [];
   const text = `The next instance attaches ${describeVolume(pool, volume, comparison)}.`;
   const risk = present

@@ -31,15 +31,15 @@ import { chunksOf, isValidationError, NO_SUCH_GROUP, sdkCall, sdkCallOr } from "
 
 const SYSTEM = "auto-scaling";
 /** The most ids that DescribeAutoScalingInstances takes. */
-const INSTANCES_A_CALL = 50;
+const MAX_INSTANCES_PER_CALL = 50;
 /** The most names that DescribeAutoScalingGroups takes. */
-const GROUPS_A_CALL = 50;
-const HOOKS_REMEMBERED_SECONDS = 60;
+const MAX_GROUPS_PER_CALL = 50;
+const HOOKS_TTL_SECONDS = 60;
 /** Many passes read the same groups, and the account's API rate limit is only a few calls a second. */
-const GROUPS_REMEMBERED_SECONDS = 15;
+const GROUPS_TTL_SECONDS = 15;
 
 const NO_ACTIVE_ACTION = /No active Lifecycle Action found/i;
-/** Matches `Instance Id not found - No managed instance found for instance ID i-…`, and the group's own variant of that error. */
+/** Matches `Instance Id not found - No managed instance found for instance ID i-…`, and the variant that names a group. */
 const NOT_IN_A_GROUP = /Instance Id not found|is not part of Auto Scaling group/i;
 
 /** The Auto Scaling client. Instance and group lookups are batched; hooks and groups are cached. */
@@ -49,26 +49,24 @@ export function createAutoScaling(
   batchScheduler?: BatchScheduler,
 ): AutoScaling {
   const readGroup = inBatches(
-    GROUPS_A_CALL,
+    MAX_GROUPS_PER_CALL,
     (names: readonly string[]) => describeGroups(client, names),
     batchScheduler,
   );
-  const groups = new Remembered(clock, GROUPS_REMEMBERED_SECONDS, readGroup);
+  const groups = new Remembered(clock, GROUPS_TTL_SECONDS, readGroup);
   const refreshes = new Remembered(
     clock,
-    GROUPS_REMEMBERED_SECONDS,
+    GROUPS_TTL_SECONDS,
     async (group) => (await runningRefresh(client, group)) !== undefined,
   );
-  const hooks = new Remembered(clock, HOOKS_REMEMBERED_SECONDS, (group) =>
-    describeHooks(client, group),
-  );
+  const hooks = new Remembered(clock, HOOKS_TTL_SECONDS, (group) => describeHooks(client, group));
   return {
     instance: inBatches(
-      INSTANCES_A_CALL,
+      MAX_INSTANCES_PER_CALL,
       (ids: readonly InstanceId[]) => describeInstances(client, ids),
       batchScheduler,
     ),
-    group: (name, age) => (age ? groups.refresh(name) : groups.get(name)),
+    group: (name, fresh) => (fresh ? groups.refresh(name) : groups.get(name)),
     isRefreshing: (name) => refreshes.get(name),
     async cancelRefresh(AutoScalingGroupName, launchedAt) {
       const refresh = await runningRefresh(client, AutoScalingGroupName);
@@ -81,11 +79,14 @@ export function createAutoScaling(
     },
     hooks: (group) => hooks.get(group),
     heartbeat: (action) =>
-      doneOr("no-active-action", isOver, "autoscaling:RecordLifecycleActionHeartbeat", () =>
-        client.send(new RecordLifecycleActionHeartbeatCommand(referenceOf(action))),
+      doneOr(
+        "no-active-action",
+        isActionInactive,
+        "autoscaling:RecordLifecycleActionHeartbeat",
+        () => client.send(new RecordLifecycleActionHeartbeatCommand(referenceOf(action))),
       ),
     complete: (action, LifecycleActionResult) =>
-      doneOr("no-active-action", isOver, "autoscaling:CompleteLifecycleAction", () => {
+      doneOr("no-active-action", isActionInactive, "autoscaling:CompleteLifecycleAction", () => {
         const input = { ...referenceOf(action), LifecycleActionResult };
         return client.send(new CompleteLifecycleActionCommand(input));
       }),
@@ -109,8 +110,8 @@ export function createAutoScaling(
 }
 
 /**
- * The call has no idempotency token, so a retry after a timeout could lower the desired capacity twice. The SDK's
- * retries get the first attempt's result instead.
+ * Keeps the SDK from sending the request again: each retry gets the result of the first attempt. The call has no idempotency
+ * token, so a real retry after a timeout could lower the desired capacity twice.
  */
 function sendOnlyOnce({ middlewareStack }: TerminateInstanceInAutoScalingGroupCommand): void {
   middlewareStack.add(
@@ -122,24 +123,25 @@ function sendOnlyOnce({ middlewareStack }: TerminateInstanceInAutoScalingGroupCo
   );
 }
 
+/** Runs an SDK call. @returns "done", or `answer` if the call fails with an expected error. */
 function doneOr<Answer>(
   answer: Answer,
-  isAnswer: (error: unknown) => boolean,
+  isExpected: (error: unknown) => boolean,
   action: string,
   call: () => Promise<unknown>,
 ): Promise<"done" | Answer> {
-  return sdkCallOr(SYSTEM, action, isAnswer, answer, async () => {
+  return sdkCallOr(SYSTEM, action, isExpected, answer, async () => {
     await call();
     return "done" as const;
   });
 }
 
 /** Whether the error says that the lifecycle action is no longer active, or that its group no longer exists. */
-function isOver(error: unknown): boolean {
-  return isValidationError(error, NO_ACTIVE_ACTION) || hasNoGroup(error);
+function isActionInactive(error: unknown): boolean {
+  return isValidationError(error, NO_ACTIVE_ACTION) || isGroupNotFound(error);
 }
 
-function hasNoGroup(error: unknown): boolean {
+function isGroupNotFound(error: unknown): boolean {
   return isValidationError(error, NO_SUCH_GROUP);
 }
 
@@ -149,7 +151,7 @@ function isInNoGroup(error: unknown): boolean {
 
 function isNotRefreshing(error: unknown): boolean {
   const { name } = error as Error;
-  return /^ActiveInstanceRefreshNotFound(Fault)?$/.test(name) || hasNoGroup(error);
+  return /^ActiveInstanceRefreshNotFound(Fault)?$/.test(name) || isGroupNotFound(error);
 }
 
 function referenceOf({ group, hook, token, instanceId }: LifecycleAction) {
@@ -177,7 +179,7 @@ async function describeInstances(client: AutoScalingClient, ids: readonly Instan
 
 /** The lifecycle hooks of a group; empty if the group does not exist. @throws {PortError} of system `auto-scaling`. */
 export function describeHooks(client: AutoScalingClient, group: string): Promise<LifecycleHook[]> {
-  return sdkCallOr(SYSTEM, "autoscaling:DescribeLifecycleHooks", hasNoGroup, [], async () => {
+  return sdkCallOr(SYSTEM, "autoscaling:DescribeLifecycleHooks", isGroupNotFound, [], async () => {
     const input = { AutoScalingGroupName: group };
     const { LifecycleHooks = [] } = await client.send(new DescribeLifecycleHooksCommand(input));
     return LifecycleHooks.map(readHook);
@@ -190,7 +192,7 @@ const TRANSITIONS: Record<string, LifecycleHook["transition"]> = {
 };
 
 const DEFAULT_HEARTBEAT_TIMEOUT_SECONDS = 3_600;
-const LONGEST_WAIT_SECONDS = 48 * 3_600;
+const MAX_GLOBAL_TIMEOUT_SECONDS = 48 * 3_600;
 
 /** Converts the SDK's lifecycle hook. @throws {PortError} `invalid` for an unknown transition. */
 function readHook(hook: SdkHook): LifecycleHook {
@@ -205,7 +207,7 @@ function readHook(hook: SdkHook): LifecycleHook {
     transition,
     heartbeatTimeoutSeconds,
     globalTimeoutSeconds:
-      hook.GlobalTimeout ?? Math.min(LONGEST_WAIT_SECONDS, 100 * heartbeatTimeoutSeconds),
+      hook.GlobalTimeout ?? Math.min(MAX_GLOBAL_TIMEOUT_SECONDS, 100 * heartbeatTimeoutSeconds),
   };
 }
 
@@ -221,7 +223,7 @@ export async function listGroups(
   names: readonly string[],
 ): Promise<AutoScalingGroup[]> {
   const found: AutoScalingGroup[] = [];
-  for (const AutoScalingGroupNames of chunksOf([...new Set(names)], GROUPS_A_CALL)) {
+  for (const AutoScalingGroupNames of chunksOf([...new Set(names)], MAX_GROUPS_PER_CALL)) {
     await sdkCall(SYSTEM, "autoscaling:DescribeAutoScalingGroups", async () => {
       const pages = paginateDescribeAutoScalingGroups({ client }, { AutoScalingGroupNames });
       for await (const { AutoScalingGroups = [] } of pages) found.push(...AutoScalingGroups);
@@ -263,7 +265,7 @@ export function hasWeights({
 }
 
 /** The statuses of an unfinished refresh. */
-const UNDER_WAY: ReadonlySet<InstanceRefreshStatus | undefined> = new Set([
+const UNFINISHED_STATUSES: ReadonlySet<InstanceRefreshStatus | undefined> = new Set([
   "Pending",
   "InProgress",
   "Cancelling",
@@ -277,10 +279,10 @@ function runningRefresh(
   group: string,
 ): Promise<InstanceRefresh | undefined> {
   const action = "autoscaling:DescribeInstanceRefreshes";
-  return sdkCallOr(SYSTEM, action, hasNoGroup, undefined, async () => {
+  return sdkCallOr(SYSTEM, action, isGroupNotFound, undefined, async () => {
     const input = { AutoScalingGroupName: group };
     const { InstanceRefreshes } = await client.send(new DescribeInstanceRefreshesCommand(input));
-    return (InstanceRefreshes ?? []).find(({ Status }) => UNDER_WAY.has(Status));
+    return (InstanceRefreshes ?? []).find(({ Status }) => UNFINISHED_STATUSES.has(Status));
   });
 }
 

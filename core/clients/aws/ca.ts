@@ -7,8 +7,8 @@ import { readParameter } from "./parameter-store.ts";
 import { MissingParameter, type OpenClient, sdkCall } from "./sdk.ts";
 
 /**
- * Reads a CA certificate from Parameter Store. If Drover created the cluster, the certificate must match the CA key in KMS,
- * because many roles may write parameters and this parameter outlives the stacks.
+ * Reads a CA certificate from Parameter Store. If Drover created the cluster, the certificate must match the CA key in KMS.
+ * The parameter alone can't be trusted: many roles may write parameters, and it may be left from a destroyed deployment.
  * @throws {MissingParameter} until issue-certificates has stored the matching certificate.
  */
 export async function readCa(

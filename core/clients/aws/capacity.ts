@@ -15,7 +15,7 @@ import type { Clock, Records } from "../../engine/ports/index.ts";
 import { createSharedItems, createVersionedRecords } from "./dynamodb.ts";
 import { createLines, type JournalOptions } from "./records.ts";
 
-/** The record of scale-pools: waiting jobs and unneeded nodes. */
+/** The state of the function scale-pools: the jobs that wait for capacity, and the nodes that could be removed. */
 export function createCapacityRecord(
   client: DynamoDBDocumentClient,
   table: string,
@@ -28,7 +28,7 @@ export function createCapacityRecord(
   });
 }
 
-/** The journal of the history named `capacity`. */
+/** Writes the journal that `drover history capacity` shows. */
 export function createCapacityJournal(
   client: DynamoDBDocumentClient,
   options: JournalOptions,
@@ -42,7 +42,7 @@ export function createCapacityJournal(
 /** A DynamoDB item holds at most 400 KB. The oldest restarts are dropped first. */
 const MAX_RESTARTS = 1_000;
 
-/** The restarts that drain-client has caused, for scale-pools to read. */
+/** The latest restart that a drain has caused for each task group. drain-client writes the log, and scale-pools reads it. */
 export function createRestartLog(
   client: DynamoDBDocumentClient,
   table: string,

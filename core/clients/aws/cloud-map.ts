@@ -12,7 +12,7 @@ const SYSTEM = "cloud-map";
 /** The servers' DNS records, as the instances of a service in AWS Cloud Map. */
 export function createServersName(client: ServiceDiscoveryClient, ServiceId: string): ServersName {
   // Another function has just requested a change to the same record.
-  const isUnderWay = (error: unknown) =>
+  const isConcurrentChange = (error: unknown) =>
     isNamed(error, "DuplicateRequest") || isNamed(error, "InstanceNotFound");
   return {
     list: () =>
@@ -25,13 +25,21 @@ export function createServersName(client: ServiceDiscoveryClient, ServiceId: str
       }),
     async add(InstanceId, address) {
       const input = { ServiceId, InstanceId, Attributes: { AWS_INSTANCE_IPV4: address } };
-      await sdkCallOr(SYSTEM, "servicediscovery:RegisterInstance", isUnderWay, undefined, () =>
-        client.send(new RegisterInstanceCommand(input)),
+      await sdkCallOr(
+        SYSTEM,
+        "servicediscovery:RegisterInstance",
+        isConcurrentChange,
+        undefined,
+        () => client.send(new RegisterInstanceCommand(input)),
       );
     },
     async remove(InstanceId) {
-      await sdkCallOr(SYSTEM, "servicediscovery:DeregisterInstance", isUnderWay, undefined, () =>
-        client.send(new DeregisterInstanceCommand({ ServiceId, InstanceId })),
+      await sdkCallOr(
+        SYSTEM,
+        "servicediscovery:DeregisterInstance",
+        isConcurrentChange,
+        undefined,
+        () => client.send(new DeregisterInstanceCommand({ ServiceId, InstanceId })),
       );
     },
   };

@@ -9,12 +9,16 @@ import { fetchText, jsonIn } from "./secrets-manager.ts";
 
 const Key = z.object({ key: z.string().min(1) });
 
-/** The keys that first-start has stored. Nothing is cached: an agent with a gossip key from before a rotation can't join. */
+/**
+ * The keys that the function first-start has stored. They are never cached, since an agent that gets a rotated-out gossip
+ * key can't join.
+ */
 export function createClusterKeys(client: SecretsManagerClient, deployment: string): ClusterKeys {
   const names = clusterSecrets(deployment);
   const read = async (name: string) =>
     jsonIn(Key, await fetchText(client, name), name, '{"key":"…"}').key;
   const forClient = async () => ({ consulGossipKey: await read(names.consulGossipKey) });
+  // Derived from a secret seed and the server's id, so every call returns the same Consul token for a server.
   const serverToken = async (id: NodeId) => {
     const seed = await read(names.serverTokenSeed);
     return v4({ random: createHmac("sha256", seed).update(id).digest() });

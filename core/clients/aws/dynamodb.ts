@@ -61,9 +61,9 @@ export function createVersionedRecords<Id, Stored extends { readonly version: nu
       } catch (cause) {
         if (!isConditionalCheckFailed(cause)) throw toPortError(SYSTEM, "dynamodb:PutItem", cause);
         // If the response to a write is lost, the SDK retries, and the retry fails on the version that the first attempt
-        // wrote.
-        const now = await get(idOf(record));
-        return now && areEqual(now, stored) ? stored : undefined;
+        // wrote. So the write has succeeded if the stored record equals this one.
+        const current = await get(idOf(record));
+        return current && areEqual(current, stored) ? stored : undefined;
       }
     },
   };
@@ -92,8 +92,8 @@ type ChangeItem<Content> = <Answer>(
 ) => Promise<Answer>;
 
 /** Every write sets a new random revision. A counter would restart after a deletion, and could match an old revision. */
-const Revised = z.object({
-  /** @default an operator has written the item by hand */
+const WithRevision = z.object({
+  /** Missing if an operator has written the item by hand. */
   revision: z.string().optional(),
 });
 
@@ -132,7 +132,10 @@ export function createSharedItems<Content extends object>(
     return sdkCall(SYSTEM, "dynamodb:GetItem", async () => {
       const { Item } = await client.send(command);
       return (
-        Item && { content: fromStored(schema, Item), revision: fromStored(Revised, Item).revision }
+        Item && {
+          content: fromStored(schema, Item),
+          revision: fromStored(WithRevision, Item).revision,
+        }
       );
     });
   }
@@ -177,8 +180,9 @@ function unchangedCondition(
 }
 
 /** Optimistic retries are sufficient: every lost race means that another writer has finished. */
-const RACES = 10;
+const MAX_RACE_RETRIES = 10;
 
+/** A conditional write has failed, because another writer changed the item first. */
 export class LostRace extends PortError {
   constructor(message: string, cause: unknown) {
     super("dynamodb", "throttled", message, { cause });
@@ -192,7 +196,7 @@ export function isConditionalCheckFailed(error: unknown): boolean {
 /** Retries `attempt`, with jitter, while it throws `LostRace`. */
 export function retryOnLostRace<Value>(attempt: () => Promise<Value>): Promise<Value> {
   return pRetry(attempt, {
-    retries: RACES,
+    retries: MAX_RACE_RETRIES,
     minTimeout: 20,
     factor: 1.5,
     randomize: true,

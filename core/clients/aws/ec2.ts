@@ -20,7 +20,7 @@ import { type BatchScheduler, inBatches, Remembered } from "../cache.ts";
 import { isNamed, sdkCall, sdkCallOr, toPortError } from "./sdk.ts";
 
 const SYSTEM = "ec2";
-const VALUES_A_FILTER = 200;
+const MAX_FILTER_VALUES = 200;
 /** Auto Scaling's own tag on the instances it launches. */
 export const GROUP_TAG = "aws:autoscaling:groupName";
 
@@ -43,7 +43,7 @@ export function createCompute(
   clock: Clock,
   batchScheduler?: BatchScheduler,
 ): Compute {
-  const impaired = new Remembered(clock, REMEMBERED_SECONDS, async () => {
+  const impaired = new Remembered(clock, IMPAIRED_TTL_SECONDS, async () => {
     const found = await Promise.all(IMPAIRED.map((filter) => listStatuses(client, filter)));
     return new Set(found.flat().map(({ InstanceId: id }) => InstanceId.parse(id)));
   });
@@ -51,7 +51,7 @@ export function createCompute(
     instance: createInstanceReader(client, batchScheduler),
     consoleOutput: (id) => readConsole(client, id),
     status: inBatches(
-      STATUSES_A_CALL,
+      MAX_STATUSES_PER_CALL,
       (ids: readonly InstanceId[]) => describeStatuses(client, ids),
       batchScheduler,
     ),
@@ -65,7 +65,7 @@ export function createInstanceReader(
   batchScheduler?: BatchScheduler,
 ): Compute["instance"] {
   const describe = (ids: readonly InstanceId[]) => describeInstances(client, ids);
-  return inBatches(VALUES_A_FILTER, describe, batchScheduler);
+  return inBatches(MAX_FILTER_VALUES, describe, batchScheduler);
 }
 
 async function describeInstances(client: EC2Client, ids: readonly InstanceId[]) {
@@ -84,7 +84,7 @@ export async function readImageDates(
   ids: ReadonlySet<string>,
 ): Promise<Map<string, Date>> {
   if (ids.size === 0) return new Map();
-  const Filters = [{ Name: "image-id", Values: [...ids].slice(0, VALUES_A_FILTER) }];
+  const Filters = [{ Name: "image-id", Values: [...ids].slice(0, MAX_FILTER_VALUES) }];
   const { Images = [] } = await sdkCall(SYSTEM, "ec2:DescribeImages", () =>
     ec2.send(new DescribeImagesCommand({ Filters, IncludeDeprecated: true })),
   );
@@ -158,15 +158,15 @@ export function readConsole(
 }
 
 /** The most ids that DescribeInstanceStatus takes. */
-const STATUSES_A_CALL = 100;
+const MAX_STATUSES_PER_CALL = 100;
 
 /** An unknown status does not count as a failure. */
 const Check = z
   .enum(["ok", "impaired", "initializing", "insufficient-data", "not-applicable"])
   .catch("insufficient-data");
 
-/** EC2 lists past events for up to a week. */
-const IS_OVER = /^\[(Completed|Canceled)\]/;
+/** EC2 lists past events for up to a week, with one of these prefixes in their description. */
+const PAST_EVENT = /^\[(Completed|Canceled)\]/;
 
 // One unknown id fails the whole call. In that case the list is split, and each half is requested separately.
 async function describeStatuses(
@@ -207,13 +207,13 @@ export function readStatus(status: SdkStatus): InstanceStatus {
 // Events without a time are ignored.
 function readEvent(event: InstanceStatusEvent): ScheduledEvent[] {
   const { InstanceEventId: id, Code: code, Description: description = "", NotBefore } = event;
-  if (!id || !code || !NotBefore || IS_OVER.test(description)) return [];
+  if (!id || !code || !NotBefore || PAST_EVENT.test(description)) return [];
   return [{ id, code, description, notBefore: NotBefore }];
 }
 
 /** The maximum page size of DescribeInstanceStatus. */
-const STATUSES_A_PAGE = 1_000;
-const REMEMBERED_SECONDS = 15;
+const STATUS_PAGE_SIZE = 1_000;
+const IMPAIRED_TTL_SECONDS = 15;
 
 /** Filters for failed status checks. Each filter needs its own call, because EC2 combines the filters of a call with AND. */
 export const IMPAIRED: readonly Filter[] = [
@@ -226,7 +226,7 @@ export const IMPAIRED: readonly Filter[] = [
 export function listStatuses(client: EC2Client, filter: Filter): Promise<SdkStatus[]> {
   return sdkCall("ec2", "ec2:DescribeInstanceStatus", async () => {
     const pages = paginateDescribeInstanceStatus(
-      { client, pageSize: STATUSES_A_PAGE },
+      { client, pageSize: STATUS_PAGE_SIZE },
       { Filters: [filter] },
     );
     return (await Array.fromAsync(pages)).flatMap(({ InstanceStatuses = [] }) => InstanceStatuses);

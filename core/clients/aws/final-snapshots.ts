@@ -20,7 +20,7 @@ export function createFinalSnapshots(client: EC2Client, deployment: string): Fin
     find: (key) =>
       listSnapshots(client, { [SNAPSHOT_TAGS.deployment]: deployment, [SNAPSHOT_TAGS.key]: key }),
     async create(id, key, expiresAt) {
-      const lasting = await lastingVolumes(client, id);
+      const persistent = await listPersistentVolumes(client, id);
       const Tags = [
         { Key: SNAPSHOT_TAGS.deployment, Value: deployment },
         { Key: SNAPSHOT_TAGS.instance, Value: id },
@@ -31,7 +31,7 @@ export function createFinalSnapshots(client: EC2Client, deployment: string): Fin
         Description: `Final snapshot of ${id}, by Drover deployment ${deployment}`,
         InstanceSpecification: {
           InstanceId: id,
-          ...(lasting.length > 0 && { ExcludeDataVolumeIds: lasting }),
+          ...(persistent.length > 0 && { ExcludeDataVolumeIds: persistent }),
         },
         TagSpecifications: [{ ResourceType: "snapshot", Tags }],
       });
@@ -58,7 +58,7 @@ export function createExpiringSnapshots(client: EC2Client, deployment: string): 
 }
 
 /** The data volumes that outlive the instance, such as CSI volumes. */
-function lastingVolumes(client: EC2Client, id: InstanceId): Promise<string[]> {
+function listPersistentVolumes(client: EC2Client, id: InstanceId): Promise<string[]> {
   return sdkCall(SYSTEM, "ec2:DescribeInstances", async () => {
     const { Reservations } = await client.send(new DescribeInstancesCommand({ InstanceIds: [id] }));
     const { BlockDeviceMappings = [], RootDeviceName } = Reservations?.[0]?.Instances?.[0] ?? {};

@@ -11,7 +11,7 @@ import { hasWeights, listGroups, readScalingGroup } from "./auto-scaling.ts";
 import { chunksOf, sdkCall } from "./sdk.ts";
 
 /** The most ids that SetInstanceProtection takes. */
-const INSTANCES_A_CALL = 50;
+const MAX_INSTANCES_PER_CALL = 50;
 
 /** Reads and sets the sizes of Auto Scaling groups. */
 export function createGroupSizes(client: AutoScalingClient): GroupSizes {
@@ -35,7 +35,7 @@ export function createGroupSizes(client: AutoScalingClient): GroupSizes {
       await sdkCall("auto-scaling", "autoscaling:SetDesiredCapacity", () => client.send(command));
     },
     async protect(AutoScalingGroupName, ids, ProtectedFromScaleIn) {
-      for (const InstanceIds of chunksOf(ids, INSTANCES_A_CALL)) {
+      for (const InstanceIds of chunksOf(ids, MAX_INSTANCES_PER_CALL)) {
         const input = { AutoScalingGroupName, InstanceIds, ProtectedFromScaleIn };
         await sdkCall("auto-scaling", "autoscaling:SetInstanceProtection", () =>
           client.send(new SetInstanceProtectionCommand(input)),

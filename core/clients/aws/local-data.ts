@@ -26,9 +26,9 @@ const FAST = { params: { [constants.BROTLI_PARAM_QUALITY]: 5 } };
 /** The inventory of local data: one item that never expires, and is written only when it changes. */
 export function createDataInventory(client: DynamoDBDocumentClient, table: string): DataInventory {
   const change = createSharedItems(client, table, LocalDataItem, "the inventory of local data");
-  // In a storm, many drains of one invocation read the same item.
+  // The last decoded item is cached: when many nodes drain at once, one invocation reads the same item for each of them.
   let last = { packed: "", text: textOf(EMPTY), inventory: unpack(EMPTY) };
-  const open = (packed = ""): typeof last => {
+  const decode = (packed = ""): typeof last => {
     if (packed === last.packed) return last;
     try {
       const text = packed
@@ -43,10 +43,10 @@ export function createDataInventory(client: DynamoDBDocumentClient, table: strin
     }
   };
   return {
-    read: () => change(LOCAL_DATA_ITEM, (stored) => ({ answer: open(stored?.packed).inventory })),
+    read: () => change(LOCAL_DATA_ITEM, (stored) => ({ answer: decode(stored?.packed).inventory })),
     update: (revise) =>
       change(LOCAL_DATA_ITEM, async (stored) => {
-        const before = open(stored?.packed);
+        const before = decode(stored?.packed);
         const text = textOf(pack(await revise(before.inventory)));
         if (text === before.text) return { answer: undefined };
         return {
@@ -78,11 +78,12 @@ export async function readDataWarnings(
   });
 }
 
-/** Encoding puts the fields into the schema's order. */
+/** The item as JSON. Equal items give equal texts, since encoding puts the fields into the schema's order. */
 function textOf(item: Item): string {
   return JSON.stringify(encode(LocalDataEntries, item));
 }
 
+/** Stores identical entries once, with the ids of all instances that have them. The order is deterministic. */
 function pack(inventory: Inventory): Item {
   const entries = new Map<string, Item["entries"][number]>();
   for (const id of [...inventory.keys()].sort()) {

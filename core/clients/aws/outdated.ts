@@ -26,13 +26,13 @@ export function createGroups(autoScaling: AutoScalingClient, ec2: EC2Client) {
       const outdated = launchedBefore
         ? await findOlder(ec2, name, launchedBefore)
         : await findOutdated(ec2, group);
-      return { ...readScalingGroup(group), outdated, leftOver: ofLaterVersions(group, outdated) };
+      return { ...readScalingGroup(group), outdated, leftOver: leftByEarlierRoll(group, outdated) };
     },
   };
 }
 
-/** The outdated instances whose template version is newer than the oldest in use. The roll to their version was not completed. */
-function ofLaterVersions(
+/** The outdated instances that an unfinished earlier roll has launched: their template version is newer than the oldest in use. */
+function leftByEarlierRoll(
   { Instances = [] }: AutoScalingGroup,
   outdated: ReadonlySet<string>,
 ): InstanceId[] {
@@ -44,7 +44,7 @@ function ofLaterVersions(
     .map((each) => InstanceId.parse(each.InstanceId));
 }
 
-/** Many passes ask about the same group, so results are cached. */
+/** Finds the outdated instances of a group. Results are cached, since the passes of many nodes read the same group. */
 export function createLaunchTemplates(
   autoScaling: AutoScalingClient,
   ec2: EC2Client,
@@ -112,13 +112,14 @@ async function currentTemplates(client: EC2Client, group: AutoScalingGroup) {
     ...Overrides.map((override) => override.LaunchTemplateSpecification),
   ].filter((template) => template !== undefined);
   const names = new Set(templates.map(nameOf));
-  const moving = templates.filter(({ Version = DEFAULT }) => Version.startsWith("$"));
-  const LaunchTemplateIds = [...new Set(moving.flatMap((each) => each.LaunchTemplateId ?? []))];
+  // `$Default` and `$Latest` have to be resolved to version numbers.
+  const aliased = templates.filter(({ Version = DEFAULT }) => Version.startsWith("$"));
+  const LaunchTemplateIds = [...new Set(aliased.flatMap((each) => each.LaunchTemplateId ?? []))];
   if (LaunchTemplateIds.length === 0) return names;
   const { LaunchTemplates = [] } = await sdkCall("ec2", "ec2:DescribeLaunchTemplates", () =>
     client.send(new DescribeLaunchTemplatesCommand({ LaunchTemplateIds })),
   );
-  for (const { LaunchTemplateId, Version = DEFAULT } of moving) {
+  for (const { LaunchTemplateId, Version = DEFAULT } of aliased) {
     const found = LaunchTemplates.find((each) => each.LaunchTemplateId === LaunchTemplateId);
     const number = Version === DEFAULT ? found?.DefaultVersionNumber : found?.LatestVersionNumber;
     names.add(nameOf({ LaunchTemplateId, Version: String(number) }));

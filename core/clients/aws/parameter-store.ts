@@ -30,7 +30,7 @@ import { tryParseJson } from "./secrets-manager.ts";
 
 const SYSTEM = "ssm";
 /** The most names that GetParameters and DeleteParameters take. */
-const NAMES_A_CALL = 10;
+const MAX_NAMES_PER_CALL = 10;
 
 export type IntroductionsConfig = Pick<
   IntroductionConfig,
@@ -48,8 +48,9 @@ export interface IntroductionsOptions {
 
 /**
  * Stores the credentials of new instances in Parameter Store, as expiring SecureStrings (expiry needs the advanced tier).
- * Both parameters of an instance are tagged with the instance's ARN. That tag lets its role read the credentials and
- * overwrite the report. An instance could write anything into its report, so an unreadable report counts as missing.
+ * An instance has two parameters: its credentials, and the report that it writes back. Both are tagged with its ARN.
+ * That tag lets the instance's role read the credentials and overwrite the report.
+ * An instance could write anything into its report, so an unreadable report counts as missing.
  * The report holds no secret and is a plain String, because a value encrypted with an unknown key would fail the call for
  * every instance in the batch.
  */
@@ -62,12 +63,12 @@ export function createIntroductions(
   const { batchScheduler, warn = (text: string) => process.emitWarning(text) } = options;
   const { turn = async () => clock.now() } = options;
   const read = inBatches(
-    NAMES_A_CALL,
+    MAX_NAMES_PER_CALL,
     (names: readonly string[]) => get(client, names),
     batchScheduler,
   );
   const remove = inBatches(
-    NAMES_A_CALL,
+    MAX_NAMES_PER_CALL,
     (names: readonly string[]) => deleteParameters(client, names),
     batchScheduler,
   );
@@ -214,23 +215,23 @@ export async function replaceParameter(client: SSMClient, parameter: Parameter):
 
 const DYNAMODB = "dynamodb";
 /** The burst size: how many slots are free at once after an idle period. AWS accepts about 20 writes in a row. */
-const AT_ONCE = 5;
+const BURST_SIZE = 5;
 
-const Before = z.object({ nextAt: z.number() });
+const PreviousSlot = z.object({ nextAt: z.number() });
 
 /**
- * Rate-limits parameter writes by reserving time slots. The account may write only a few parameters a second, and credentials
- * that can't be written have to be created again.
- * @param secondsEach the interval between slots.
+ * Rate-limits parameter writes by reserving time slots. Parameter Store accepts only a few writes a second for each account,
+ * and after a throttled write the credentials have to be created again.
+ * @param intervalSeconds the interval between slots.
  * @returns a function that reserves the next slot and returns its time, which may be in the past.
  */
 export function createWriteRateLimiter(
   client: DynamoDBDocumentClient,
   table: string,
   clock: Clock,
-  secondsEach: number,
+  intervalSeconds: number,
 ): () => Promise<Date> {
-  const each = Math.round(secondsEach * 1_000);
+  const each = Math.round(intervalSeconds * 1_000);
   const update = (expression: string, condition: string, values: Record<string, number>) =>
     client.send(
       new UpdateCommand({
@@ -243,8 +244,8 @@ export function createWriteRateLimiter(
       }),
     );
 
-  async function take(): Promise<Date> {
-    const first = clock.now().getTime() - AT_ONCE * each;
+  async function reserveSlot(): Promise<Date> {
+    const first = clock.now().getTime() - BURST_SIZE * each;
     try {
       const values = { ":each": each, ":first": first };
       const { Attributes } = await update(
@@ -252,7 +253,7 @@ export function createWriteRateLimiter(
         "nextAt >= :first",
         values,
       );
-      return new Date(Before.parse(Attributes).nextAt);
+      return new Date(PreviousSlot.parse(Attributes).nextAt);
     } catch (cause) {
       if (!isConditionalCheckFailed(cause))
         throw toPortError(DYNAMODB, "dynamodb:UpdateItem", cause);
@@ -271,5 +272,5 @@ export function createWriteRateLimiter(
     }
   }
 
-  return () => retryOnLostRace(take);
+  return () => retryOnLostRace(reserveSlot);
 }

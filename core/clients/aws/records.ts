@@ -63,7 +63,7 @@ export function createNodes(client: DynamoDBDocumentClient, table: string): Node
 }
 
 /** How long a finished record is kept: longer than an event about its node can be delayed. */
-const FINISHED_KEPT_SECONDS = 7 * 86_400;
+const FINISHED_TTL_SECONDS = 7 * 86_400;
 
 /** The record as an item of the table. */
 export function toNodeItem(record: NodeRecord): Record<string, unknown> {
@@ -75,10 +75,10 @@ export function toNodeItem(record: NodeRecord): Record<string, unknown> {
       [TABLE.overdueSortKey]: nextTickAt(record).toISOString(),
     };
   }
-  // No expiry: only this record says that the instance holds data.
+  // The record of an instance in `Terminating:Retained` never expires, since only this record says that the instance holds data.
   if (isRetained(record)) return item;
   const finishedAt = Math.floor(record.finished.at.getTime() / 1_000);
-  return { ...item, [TABLE.expiresAt]: finishedAt + FINISHED_KEPT_SECONDS };
+  return { ...item, [TABLE.expiresAt]: finishedAt + FINISHED_TTL_SECONDS };
 }
 
 /** When the sweep has to resend the tick. That is never before the lease ends, because a pass may still be running. */
@@ -100,7 +100,7 @@ export function createJournal(client: DynamoDBDocumentClient, options: JournalOp
 
 const SYSTEM = "dynamodb";
 /** The most items that BatchWriteItem takes. */
-const ITEMS_A_CALL = 25;
+const MAX_ITEMS_PER_CALL = 25;
 
 export interface JournalOptions {
   readonly table: string;
@@ -129,7 +129,7 @@ export function createLines<Line extends { readonly at: Date }>(
 
   return {
     async write(lines) {
-      for (const items of chunksOf(lines.map(withKey), ITEMS_A_CALL)) {
+      for (const items of chunksOf(lines.map(withKey), MAX_ITEMS_PER_CALL)) {
         await writeBatch(client, table, items);
       }
     },
@@ -178,9 +178,9 @@ export function createBudget(client: DynamoDBDocumentClient, table: string, cloc
         const others = held.filter(({ nodeId }) => nodeId !== holder.nodeId);
         const answer = await whyNot(others);
         const hadSlot = others.length < held.length;
-        if (answer) return { answer, ...(hadSlot && { write: written(others, clock) }) };
+        if (answer) return { answer, ...(hadSlot && { write: budgetWrite(others, clock) }) };
         if (hadSlot) return { answer };
-        return { answer, write: written([...others, { ...holder, until }], clock) };
+        return { answer, write: budgetWrite([...others, { ...holder, until }], clock) };
       }),
     holders: (pool, except) =>
       change(budgetKey(pool), (before) => ({
@@ -191,7 +191,7 @@ export function createBudget(client: DynamoDBDocumentClient, table: string, cloc
         const held = unexpired(before?.holders, clock);
         const others = held.filter(({ nodeId }) => nodeId !== id);
         if (others.length === held.length) return { answer: undefined };
-        return { answer: undefined, write: written(others, clock) };
+        return { answer: undefined, write: budgetWrite(others, clock) };
       }),
   };
 }
@@ -201,8 +201,8 @@ function unexpired(holders: readonly Holder[] = [], clock: Clock): Holder[] {
   return holders.filter(({ until }) => until > now);
 }
 
-/** The item expires with its last slot. */
-function written(holders: Holder[], clock: Clock) {
+/** The content and expiry of a budget's item. The item expires with its last slot. */
+function budgetWrite(holders: Holder[], clock: Clock) {
   const ends = holders.map(({ until }) => until.getTime());
   return { content: { holders }, expiresAt: new Date(Math.max(clock.now().getTime(), ...ends)) };
 }
@@ -213,7 +213,7 @@ function budgetKey(pool: string) {
 
 export const BreakerItem = z.object({ counts: z.array(z.object({ nodeId: NodeId, at: Instant })) });
 
-/** The breakers: one item for each group and kind. */
+/** The circuit breakers: one item for each group and kind. */
 export function createBreaker(
   client: DynamoDBDocumentClient,
   table: string,
@@ -231,7 +231,7 @@ export function createBreaker(
 }
 
 /** Keeps a job's item small. */
-const MAX_FILLED = 5;
+const MAX_FILLED_DISKS = 5;
 
 /** One item for each job that has filled a disk. The items reuse the breaker's schema. */
 export function createFilledDisks(
@@ -248,7 +248,7 @@ export function createFilledDisks(
         const others = (before?.counts ?? []).filter(
           ({ at, nodeId }) => at > since && nodeId !== id,
         );
-        const counts = [...others, { nodeId: id, at: now }].slice(-MAX_FILLED);
+        const counts = [...others, { nodeId: id, at: now }].slice(-MAX_FILLED_DISKS);
         const write = { content: { counts }, expiresAt: addSeconds(now, windowSeconds) };
         return { answer: counts.map(({ nodeId }) => nodeId), write };
       }),
@@ -262,10 +262,10 @@ function breakerKey(kind: BreakerKind, group: GroupName) {
   };
 }
 
-/** How long a change of the mode may go unnoticed. Without the cache each pass would read twice as much. */
-const REMEMBERED_SECONDS = 5;
+/** How long a change of the mode may go unnoticed. Without the cache, each pass would read the mode as well as its record. */
+const MODE_TTL_SECONDS = 5;
 
-/** Reads the requests of runs from the run records. */
+/** Reads what a runbook's run requests for each node, from the run's record. */
 export function createRequests(client: DynamoDBDocumentClient, table: string): Requests {
   async function read(run: string): Promise<RunItem | undefined> {
     const Key = { [TABLE.partitionKey]: RUNS_PARTITION, [TABLE.sortKey]: run };
@@ -279,7 +279,7 @@ export function createRequests(client: DynamoDBDocumentClient, table: string): R
       if (!item) return undefined;
       const { asked, nodes = [], request, stopped, surge } = item;
       const isNamed = Array.isArray(asked?.nodes) && asked.nodes.includes(id);
-      // Some runs choose their nodes themselves.
+      // Some runs, such as rolls, choose their nodes themselves, so a node can be in the record without being named in the request.
       const surplus = surge?.surplus?.find(({ nodeId }) => nodeId === id);
       const node = surplus ?? nodes.find(({ nodeId }) => nodeId === id);
       if (!request || !(isNamed || node)) return undefined;
@@ -313,7 +313,7 @@ export function createControl(
   clock: Clock,
   configured: Mode,
 ): Control {
-  const remembered = new Remembered(clock, REMEMBERED_SECONDS, () =>
+  const cache = new Remembered(clock, MODE_TTL_SECONDS, () =>
     sdkCall("dynamodb", "dynamodb:GetItem", async () => {
       const { Item } = await client.send(new GetCommand({ TableName: table, Key: CONTROL_ITEM }));
       return Item && fromStored(ModeItem, Item);
@@ -322,7 +322,7 @@ export function createControl(
   );
   const change = createSharedItems(client, table, ModeItem, "the mode");
   const modes = async (): Promise<ModeOf> => {
-    const item = await remembered.get("mode");
+    const item = await cache.get("mode");
     return (group) => modeOf(item, group, clock.now(), configured);
   };
   return {
@@ -352,8 +352,8 @@ export function createJobsRecord(
 }
 
 /** The most keys that BatchGetItem takes. */
-const RECORDS_A_CALL = 100;
-const CALLS_AT_ONCE = 5;
+const MAX_KEYS_PER_CALL = 100;
+const MAX_CONCURRENT_CALLS = 5;
 const RETRIES = 5;
 
 /** The records of these nodes. Nodes without a record are omitted. */
@@ -364,7 +364,7 @@ export async function readNodeRecords(
 ): Promise<Map<NodeId, NodeRecord | "unreadable">> {
   const keys = ids.map(nodeKey);
   const found: Raw[] = [];
-  for (const some of chunksOf(chunksOf(keys, RECORDS_A_CALL), CALLS_AT_ONCE)) {
+  for (const some of chunksOf(chunksOf(keys, MAX_KEYS_PER_CALL), MAX_CONCURRENT_CALLS)) {
     const read = await Promise.all(some.map((each) => getAll(client, table, each)));
     found.push(...read.flat());
   }

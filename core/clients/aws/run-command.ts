@@ -19,13 +19,13 @@ import { isNamed, sdkCall, sdkCallOr } from "./sdk.ts";
 
 const SYSTEM = "ssm";
 /** The maximum page size of DescribeInstanceInformation. */
-const MACHINES_A_CALL = 50;
-/** A running SSM agent fetches a command within seconds. */
+const MAX_MACHINES_PER_CALL = 50;
+/** The delivery timeout of a command. It is short, since a running SSM agent fetches a command within seconds. */
 const DELIVERY_SECONDS = 60;
 
 /**
  * The Systems Manager client. Agent lookups are batched.
- * @param deployment whose document restarts the agents.
+ * @param deployment the deployment's name, which determines the SSM document that restarts the agents.
  */
 export function createCommands(
   client: SSMClient,
@@ -34,7 +34,7 @@ export function createCommands(
 ): Commands {
   const DocumentName = restartDocument(deployment);
   const readAgent = inBatches(
-    MACHINES_A_CALL,
+    MAX_MACHINES_PER_CALL,
     (ids: readonly InstanceId[]) => describeAgents(client, ids),
     batchScheduler,
   );
@@ -105,7 +105,7 @@ async function describeAgents(client: SSMClient, ids: readonly InstanceId[]) {
   return sdkCall(SYSTEM, "ssm:DescribeInstanceInformation", async () => {
     const found = new Map<string | undefined, SsmAgent>();
     const pages = paginateDescribeInstanceInformation(
-      { client, pageSize: MACHINES_A_CALL },
+      { client, pageSize: MAX_MACHINES_PER_CALL },
       { Filters },
     );
     for await (const { InstanceInformationList = [] } of pages) {
@@ -136,8 +136,9 @@ async function findLatest(client: SSMClient, document: string, id: NodeId, since
     const found = pages
       .flatMap(({ CommandInvocations = [] }) => CommandInvocations)
       .filter(({ InstanceId }) => InstanceId === id);
-    const orderedAt = ({ RequestedDateTime }: CommandInvocation) => Number(RequestedDateTime ?? 0);
-    return found.sort((a, b) => orderedAt(b) - orderedAt(a))[0]?.CommandId;
+    const requestedAt = ({ RequestedDateTime }: CommandInvocation) =>
+      Number(RequestedDateTime ?? 0);
+    return found.sort((a, b) => requestedAt(b) - requestedAt(a))[0]?.CommandId;
   });
 }
 

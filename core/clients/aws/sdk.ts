@@ -43,7 +43,7 @@ export function toPortError(system: string, action: string, cause: unknown): Por
   if (cause instanceof PortError) return cause;
   const error = cause instanceof Error ? cause : new Error(String(cause), { cause });
   const kind = kindOf(error);
-  const message = `${action} ${OUTCOMES[kind]} (${error.name}: ${error.message})${fix(error, kind, action)}`;
+  const message = `${action} ${OUTCOMES[kind]} (${error.name}: ${error.message})${adviceFor(error, kind, action)}`;
   return new PortError(system, kind, message, { cause });
 }
 
@@ -64,13 +64,13 @@ export async function sdkCall<T>(
 export function sdkCallOr<T, Answer>(
   system: string,
   action: string,
-  isAnswer: (error: unknown) => boolean,
+  isExpected: (error: unknown) => boolean,
   answer: Answer,
   call: () => Promise<T>,
 ): Promise<T | Answer> {
   return sdkCall(system, action, () =>
     call().catch((error: unknown) => {
-      if (isAnswer(error)) return answer;
+      if (isExpected(error)) return answer;
       throw error;
     }),
   );
@@ -103,7 +103,7 @@ function hasSystemCode(error: Error): boolean {
   return "code" in error && typeof error.code === "string" && /^(E[A-Z_]+|CERT_)/.test(error.code);
 }
 
-function fix(error: Error, kind: PortErrorKind, action: string): string {
+function adviceFor(error: Error, kind: PortErrorKind, action: string): string {
   if (NO_CREDENTIALS.has(error.name)) return ": check the credentials and the clock";
   if (kind === "denied") return `: allow ${action} in the function's role`;
   if (kind === "unavailable") return ": check the endpoint and the network path to it";
@@ -129,7 +129,7 @@ interface Sender {
   send(command: object, options?: { readonly abortSignal?: AbortSignal }): Promise<unknown>;
 }
 
-/** Wraps a client so that its calls abort at the deadline, even during the SDK's backoff between attempts. */
+/** Wraps a client so that its calls abort at the invocation's deadline, even during the SDK's backoff between attempts. */
 export function withDeadlineAbort<Client>(client: Client): Client {
   const sender = client as Sender;
   const send: Sender["send"] = (command, options) =>
@@ -137,8 +137,10 @@ export function withDeadlineAbort<Client>(client: Client): Client {
       const giveUp = (): void => reject(new OutOfTime("AWS", "a call"));
       if (secondsLeft() <= 0) return giveUp();
       const abort = new AbortController();
-      const own = options?.abortSignal;
-      const abortSignal = own ? AbortSignal.any([own, abort.signal]) : abort.signal;
+      const callerSignal = options?.abortSignal;
+      const abortSignal = callerSignal
+        ? AbortSignal.any([callerSignal, abort.signal])
+        : abort.signal;
       const cancel = onDeadline(() => {
         giveUp();
         abort.abort();
@@ -148,7 +150,7 @@ export function withDeadlineAbort<Client>(client: Client): Client {
         .then(resolve, reject)
         .finally(cancel);
     });
-  // Paginators check the class of a client.
+  // The wrapper inherits from the client, since the SDK's paginators check a client's class.
   return Object.create(sender, { send: { value: send, writable: true, configurable: true } });
 }
 

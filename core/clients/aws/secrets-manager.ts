@@ -10,7 +10,7 @@ import type { AppRoleCredentials } from "../vault/login.ts";
 import { isNamed, toRedactedPortError } from "./sdk.ts";
 
 const SYSTEM = "secrets-manager";
-const REMEMBERED_SECONDS = 300;
+const CACHE_TTL_SECONDS = 300;
 
 const JsonToken = z.object({ token: z.string().min(1) });
 
@@ -23,7 +23,7 @@ interface Secret {
 }
 
 export function createSecret(client: SecretsManagerClient, id: string, clock: Clock): Secret {
-  const values = new Remembered(clock, REMEMBERED_SECONDS, (name) => fetchText(client, name));
+  const values = new Remembered(clock, CACHE_TTL_SECONDS, (name) => fetchText(client, name));
   return { text: () => values.get(id), refresh: () => values.refresh(id) };
 }
 
@@ -72,7 +72,7 @@ export function secretError(id: string, action: string, cause: unknown): PortErr
   return new PortError(SYSTEM, error.kind, text, { cause: error.cause });
 }
 
-/** For up to 30 days a deleted secret can be neither read nor created again. */
+/** The advice for a secret that is scheduled for deletion. For up to 30 days it can be neither read nor created again. */
 export function deletedSecretFix(id: string): string {
   return `run "aws secretsmanager restore-secret --secret-id ${id}", or, to discard its value, delete-secret with --force-delete-without-recovery`;
 }

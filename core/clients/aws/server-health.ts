@@ -16,7 +16,10 @@ export async function putServerHealth(
   );
 }
 
-/** Undefined for an attached cluster, and before the first check. The result can be a minute old, or older in an outage. */
+/**
+ * Undefined if Drover did not create the cluster, and before the first check. The result can be a minute old, or older in
+ * an outage.
+ */
 export async function getServerHealth(
   client: DynamoDBDocumentClient,
   TableName: string,

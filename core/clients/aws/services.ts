@@ -12,7 +12,10 @@ import {
 import { later } from "../../contracts/util/time.ts";
 import { createVersionedRecords } from "./dynamodb.ts";
 
-/** The stored list of services. `get` returns the unpacked list, with the time at which it was last confirmed. */
+/**
+ * The stored list of services. If the list is unchanged, `update` writes only the time, into a second, small item. `get`
+ * returns the unpacked list with the later of the two items' times.
+ */
 export function createServicesRecord(
   client: DynamoDBDocumentClient,
   table: string,
@@ -50,7 +53,7 @@ export function createServicesRecord(
 
 type StoredList = NonNullable<ServicesItem["list"]>;
 
-/** Encoding puts the fields into the schema's order. */
+/** The list as JSON, without its time. Equal lists give equal texts, since encoding puts the fields into the schema's order. */
 function contentOf(list: StoredList): string {
   return JSON.stringify(encode(ServicesItem, { version: 0, list: { ...list, at: new Date(0) } }));
 }
@@ -58,7 +61,10 @@ function contentOf(list: StoredList): string {
 /** A DynamoDB item holds at most 400 KB. */
 const MAX_BYTES = { plain: 60_000, packed: 300_000 };
 
-/** Rows with problems are sorted first, so they are the last to be compressed or omitted. */
+/**
+ * Fits the list into one item: the first rows stay plain, the next are compressed, and the rest is omitted. Rows with problems
+ * are sorted first, so they are the last to be compressed or omitted.
+ */
 function pack(list: ServiceList): StoredList {
   let size = 0;
   const services = list.services.filter((row) => {

@@ -34,20 +34,20 @@ export function createSites(client: SSMClient, groups: readonly Group[], clock: 
     has: (group) => sites.some(({ name }) => name === group),
     machines: () => all.get("all"),
     async machine(id) {
-      const isIt = (machine: SiteMachine) => machine.id === id;
-      return (await all.get("all")).find(isIt) ?? (await all.refresh("all")).find(isIt);
+      const hasId = (machine: SiteMachine) => machine.id === id;
+      return (await all.get("all")).find(hasId) ?? (await all.refresh("all")).find(hasId);
     },
   };
 }
 
 /** The maximum page size of DescribeInstanceInformation. */
-const MACHINES_A_PAGE = 50;
+const PAGE_SIZE = 50;
 
 function listMachines(client: SSMClient, group: GroupName, cidr: string): Promise<SiteMachine[]> {
   const network = networksOf([cidr]);
   return sdkCall("ssm", "ssm:DescribeInstanceInformation", async () => {
     const pages = paginateDescribeInstanceInformation(
-      { client, pageSize: MACHINES_A_PAGE },
+      { client, pageSize: PAGE_SIZE },
       { Filters: [{ Key: "IamRole", Values: [group] }] },
     );
     const listed = await Array.fromAsync(pages, (page) => page.InstanceInformationList ?? []);
@@ -59,7 +59,8 @@ function listMachines(client: SSMClient, group: GroupName, cidr: string): Promis
         group,
         state: "running",
         lifecycleState: "InService",
-        // Host name and address are self-reported, so a machine could impersonate a server.
+        // A machine reports its own host name and address, and could use them to impersonate a server. So the id stands in for
+        // the host name, and an address outside the site's network is ignored.
         privateDnsName: id,
         privateIpAddress: address && network.has(address) ? address : null,
         zone: "",

@@ -19,7 +19,10 @@ import {
 } from "../../contracts/stored/snapshots.ts";
 import { sdkCall } from "./sdk.ts";
 
-/** The snapshots in S3. Transfers use files, because a snapshot can be larger than memory. Errors are a `PortError`. */
+/**
+ * The snapshots of Nomad, Consul and Vault in S3. Transfers use files, because a snapshot can be larger than memory.
+ * Errors are a `PortError`.
+ */
 export class SnapshotStore {
   readonly #client: S3Client;
   /** While the bucket does not exist, any account can claim its name, so each call sets the expected owner. */
@@ -97,7 +100,7 @@ export class SnapshotStore {
 
 const keyOf = (product: Product) => `${product}.snap`;
 
-/** Replaces the short time limit of Drover's other calls. */
+/** The time limit of an upload or a download, in place of the client's short default. */
 function transferLimit() {
   const requestTimeout = TRANSFER_SECONDS * 1_000;
   return { requestTimeout, abortSignal: AbortSignal.timeout(requestTimeout) };

@@ -22,8 +22,8 @@ import {
 } from "./sdk.ts";
 
 /**
- * The format is a message attribute, because functions of formats 1 and 2 reject unknown fields in the body and still run
- * during a deployment.
+ * The version of the message format. It is an attribute, not a field of the body: older releases (formats 1 and 2) reject
+ * unknown fields in the body, and their functions still receive messages during an upgrade.
  */
 const WITH_FORMAT = {
   MessageAttributes: { format: { DataType: "Number", StringValue: String(FORMAT) } },
@@ -77,8 +77,8 @@ export async function sendDelayed(
 const SYSTEM = "sqs";
 const ACTION = "sqs:SendMessage";
 /** The most messages that SendMessageBatch takes. */
-const MESSAGES_A_CALL = 10;
-const CALLS_AT_ONCE = 5;
+const MAX_MESSAGES_PER_CALL = 10;
+const MAX_CONCURRENT_CALLS = 5;
 
 /** Sends messages with at-least-once delivery. @throws {PortError} of system `sqs`. */
 export async function sendMessages(
@@ -86,7 +86,7 @@ export async function sendMessages(
   queueUrl: string,
   bodies: readonly string[],
 ): Promise<void> {
-  for (const batches of chunksOf(chunksOf(bodies, MESSAGES_A_CALL), CALLS_AT_ONCE)) {
+  for (const batches of chunksOf(chunksOf(bodies, MAX_MESSAGES_PER_CALL), MAX_CONCURRENT_CALLS)) {
     await Promise.all(batches.map((batch) => sendBatch(client, queueUrl, batch)));
   }
 }
@@ -105,11 +105,11 @@ async function sendBatch(
     if (!first) return;
     const ids = new Set(Failed.map(({ Id }) => Id));
     left = left.filter(({ Id }) => ids.has(Id));
-    throw refused(Failed.find(({ SenderFault }) => SenderFault) ?? first);
+    throw errorOfEntry(Failed.find(({ SenderFault }) => SenderFault) ?? first);
   });
 }
 
-function refused({
+function errorOfEntry({
   Code = "NoCode",
   Message = "SQS did not take a message",
   SenderFault,

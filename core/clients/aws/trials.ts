@@ -21,7 +21,10 @@ export const TrialsItem = z.object({
   outage: BreakerState.optional(),
 });
 
-/** The trials of the breakers: one item for each group, which exists only after a trial. */
+/**
+ * The half-open state of the circuit breakers. A trial is the one node that an open breaker lets through as a retry. Each
+ * group has one item, which exists only after its first trial.
+ */
 export function createTrials(client: DynamoDBDocumentClient, table: string, clock: Clock): Trials {
   const change = createSharedItems(
     client,

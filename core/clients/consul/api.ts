@@ -47,7 +47,7 @@ const MEANINGS: readonly MeaningRow[] = [
     text: /Invalid Token: |field is immutable|(Node|Service) identity |Must provide |ExpirationTime cannot|No such ACL /,
     means: "invalid",
   },
-  // Drover is still authenticating with the token to delete. `denied` makes the client fetch its new token.
+  // After a rotation, Drover has tried to delete its old token while still using it. `denied` makes the client fetch the new token.
   { status: 500, text: /Deletion of the request's authorization token/, means: "denied" },
   { status: 500, path: KEYRING_PATH, text: /keyring denied (by|due to) ACLs/, means: "denied" },
   {
@@ -86,10 +86,11 @@ function fixForDenied({ path }: NamedCall, hasToken: boolean): string {
 }
 
 function meaningOf(status: number, body: string, call: NamedCall): Meaning {
-  // Consul 1.8.7 returns "ACL not found" both for the requested token and for the caller's own token.
-  const isOthersToken = call.path.startsWith("/v1/acl/token/") && call.path !== OWN_TOKEN_PATH;
+  // Consul 1.8.7 returns "ACL not found" both if the requested token is unknown and if the caller's token is. `readToken`
+  // tells the two cases apart.
+  const isAnotherToken = call.path.startsWith("/v1/acl/token/") && call.path !== OWN_TOKEN_PATH;
   const isUnknown = status === 403 && /ACL not found$/.test(body.trim());
-  if (isUnknown && isOthersToken && call.method === "GET") return "absent";
+  if (isUnknown && isAnotherToken && call.method === "GET") return "absent";
   return findMeaning(MEANINGS, status, body, call);
 }
 

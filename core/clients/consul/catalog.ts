@@ -25,7 +25,7 @@ export class Catalog {
 
   async entry(name: string): Promise<CatalogEntry | undefined> {
     const call = { method: "GET", path: `/v1/catalog/node/${encodeURIComponent(name)}` } as const;
-    const found = await this.#http.read(call, EntryReading);
+    const found = await this.#http.read(call, EntryResponse);
     const entry = entryIn(found?.value);
     if (!entry) await assertNoneHidden(this.#http, call, found?.answer, name);
     return entry;
@@ -33,7 +33,7 @@ export class Catalog {
 
   async checks(name: string): Promise<CatalogCheck[]> {
     const call = { method: "GET", path: `/v1/health/node/${encodeURIComponent(name)}` } as const;
-    const found = await this.#http.read(call, ChecksReading);
+    const found = await this.#http.read(call, ChecksResponse);
     const checks = found?.value ?? [];
     if (checks.length === 0) await assertNoneHidden(this.#http, call, found?.answer, name);
     return checks;
@@ -79,7 +79,7 @@ const EntryFields = z.object({
 });
 
 /** `GET /v1/catalog/node/:name`: null for an unknown node. */
-const EntryReading = z
+const EntryResponse = z
   .object({ Node: EntryFields.nullish(), Services: z.record(z.string(), Service).nullish() })
   .nullish();
 
@@ -87,7 +87,7 @@ type CatalogEntry = z.infer<typeof EntryFields> & {
   readonly Services: readonly z.infer<typeof Service>[];
 };
 
-function entryIn(answer: z.infer<typeof EntryReading>): CatalogEntry | undefined {
+function entryIn(answer: z.infer<typeof EntryResponse>): CatalogEntry | undefined {
   // For an unknown node, some Consul versions return a node without a name.
   if (!answer?.Node?.Node) return undefined;
   return { ...answer.Node, Services: Object.values(answer.Services ?? {}) };
@@ -122,7 +122,7 @@ const Definition = z
   .nullish();
 
 /** `GET /v1/health/node/:name` */
-const ChecksReading = z.array(
+const ChecksResponse = z.array(
   z.object({
     CheckID: z.string(),
     Name: z.string(),
@@ -133,7 +133,7 @@ const ChecksReading = z.array(
   }),
 );
 
-type CatalogCheck = z.infer<typeof ChecksReading>[number];
+type CatalogCheck = z.infer<typeof ChecksResponse>[number];
 
 export function checkOf(check: CatalogCheck): ConsulCheck {
   return {
@@ -209,10 +209,10 @@ export async function registerExternal(
   }
   for (const ServiceID of services.keys()) await catalog.deregister({ Node, ServiceID });
 
-  await makeCheck(catalog, registration, checks);
+  await syncCheck(catalog, registration, checks);
 }
 
-async function makeCheck(
+async function syncCheck(
   catalog: Catalog,
   { name: Node, check }: ExternalRegistration,
   checks: readonly CatalogCheck[],
@@ -223,7 +223,7 @@ async function makeCheck(
     return;
   }
   const definition = definitionOf(check);
-  if (old && isSame(old.Definition, definition)) return;
+  if (old && isSameDefinition(old.Definition, definition)) return;
   const Check = {
     CheckID: CHECK_ID,
     Name: "Drover's probe of the node",
@@ -261,18 +261,21 @@ function definitionOf({ probe, intervalSeconds, timeoutSeconds }: Probe) {
   };
 }
 
-function isSame(old: CatalogCheck["Definition"], definition: ReturnType<typeof definitionOf>) {
+function isSameDefinition(
+  old: CatalogCheck["Definition"],
+  definition: ReturnType<typeof definitionOf>,
+) {
   const wanted: CatalogCheck["Definition"] = definition;
   return (
     (old?.HTTP ?? "") === (wanted.HTTP ?? "") &&
     (old?.TCP ?? "") === (wanted.TCP ?? "") &&
-    seconds(old?.Interval) === seconds(wanted.Interval) &&
-    seconds(old?.Timeout) === seconds(wanted.Timeout)
+    parseSeconds(old?.Interval) === parseSeconds(wanted.Interval) &&
+    parseSeconds(old?.Timeout) === parseSeconds(wanted.Timeout)
   );
 }
 
 /** Consul returns durations in Go's format: `90s` as `1m30s`. */
-function seconds(duration: string | null | undefined): number {
+function parseSeconds(duration: string | null | undefined): number {
   const parts = /^(?:(\d+)h)?(?:(\d+)m)?(?:([\d.]+)s)?$/.exec(duration ?? "");
   if (!parts) return Number.NaN;
   const [, hours = "0", minutes = "0", rest = "0"] = parts;
@@ -347,13 +350,12 @@ export async function leader(http: ApiHttp): Promise<string | undefined> {
   return found?.value || undefined;
 }
 
-const Verdicts = z.array(z.object({ Allow: z.boolean() }));
+const AuthorizeResponse = z.array(z.object({ Allow: z.boolean() }));
 
 /**
  * Asserts that ACLs did not filter a response. Consul omits what the token may not read, and still returns 200. From 1.11 a
  * header reports the filtering; older versions need a separate authorization request.
- * @param name of the requested node.
- * @default all nodes
+ * @param name of the requested node. @default all nodes
  * @throws {PortError} `denied` if the token may not read the node. Before Consul 1.11, a rule that denies a single node of a
  * list goes unnoticed.
  */
@@ -376,7 +378,7 @@ export function isFiltered(answer: HttpResponse | undefined): boolean {
 async function mayReadNode(http: ApiHttp, name: string): Promise<boolean> {
   const question = [{ Resource: "node", Access: "read", Segment: name }];
   const call = { method: "POST", path: AUTHORIZE_PATH, body: question, repeatable: true } as const;
-  const found = await http.read(call, Verdicts);
+  const found = await http.read(call, AuthorizeResponse);
   // Without a result, either ACLs are disabled, or Consul is so new that the header is sufficient.
   return found?.value.every(({ Allow }) => Allow) ?? true;
 }

@@ -119,8 +119,8 @@ export function createNodeTokens(
     async issueNodeToken(id, nodeName, secret = randomUUID()) {
       const accessor = accessorOf(id);
       const identity = { NodeName: nodeName, Datacenter: await readDatacenter() };
-      // While an attempt is in progress, Consul does not find its accessor id, and 1.8.7 would then keep two tokens. A retry
-      // must therefore send the same secret.
+      // A retry must send the same secret. While the first request is still in progress, Consul does not detect that the
+      // accessor id is taken, and 1.8.7 would store two tokens if their secrets differed.
       const refusal = await createToken(http, {
         AccessorID: accessor,
         SecretID: secret,
@@ -147,7 +147,10 @@ export function createNodeTokens(
 
 const Listed = z.array(z.object({ AccessorID: z.string(), Description: z.string() })).nullable();
 
-/** Consul writes a login's metadata into the token's description. Since 2.0.5, Nomad includes its node id in that metadata. */
+/**
+ * Deletes the Consul tokens that tasks on these Nomad nodes got by logging in. They are found by their description, into which
+ * Consul writes a login's metadata. Since Nomad 2.0.5, that metadata includes the node id.
+ */
 async function revokeTaskTokens(
   http: ApiHttp,
   nomadNodeIds: readonly string[],
@@ -212,8 +215,8 @@ export async function readToken<Schema extends z.ZodType>(
   const call = { method: "GET", path: `${TOKEN_PATH}/${accessor}` } as const;
   const found = await http.read(call, schema);
   if (found) return found.value;
-  // Old Consul versions give the same response if Drover's own token is unknown. In that case the next call either throws or
-  // refreshes Drover's token, and the read is repeated with the new token.
+  // Old Consul versions give the same response if the token that Drover calls with is unknown. In that case the next call
+  // either throws or refreshes Drover's token, and the read is repeated with the new token.
   await http.send({ method: "GET", path: OWN_TOKEN_PATH });
   return (await http.read(call, schema))?.value;
 }

@@ -11,15 +11,16 @@ export async function listServiceChecks(http: ApiHttp): Promise<Map<string, bool
   const all =
     (await http.read({ method: "GET", path: "/v1/health/state/any" }, Checks))?.value ?? [];
   const failing = all.filter(({ Status }) => Status !== "passing" && Status !== "warning");
-  const nodes = new Set(failing.flatMap(({ Node, ServiceID }) => (ServiceID ? [] : Node)));
+  const failingNodes = new Set(failing.flatMap(({ Node, ServiceID }) => (ServiceID ? [] : Node)));
   const passes = new Map<string, boolean>();
+  // The failing checks come second, so that one failing check overrides an allocation's passing checks.
   for (const [checks, isPassing] of [
     [all, true],
     [failing, false],
   ] as const) {
     for (const { Node, ServiceID } of checks) {
       const id = /^_nomad-task-([0-9a-f-]{36})/.exec(ServiceID)?.[1];
-      if (id) passes.set(id, isPassing && !nodes.has(Node));
+      if (id) passes.set(id, isPassing && !failingNodes.has(Node));
     }
   }
   return passes;

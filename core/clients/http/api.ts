@@ -47,11 +47,11 @@ export interface RetryOptions {
   readonly totalMilliseconds: number;
 }
 
-/** Stays below a function's own time limit, with time left for its other work. */
+/** Stays below a Lambda function's timeout, with time left for its other work. */
 const RETRY: RetryOptions = { retries: 4, firstDelayMilliseconds: 200, totalMilliseconds: 6_000 };
 
 /** Sent with every call. */
-interface Everywhere {
+interface CommonParameters {
   readonly query?: Readonly<Record<string, string>>;
   readonly headers?: Readonly<Record<string, string>>;
 }
@@ -60,13 +60,13 @@ interface Everywhere {
 export function openApi(
   api: Api,
   options: ApiClientOptions,
-  everywhere: Everywhere = {},
+  common: CommonParameters = {},
 ): { readonly http: ApiHttp; readonly transport: Transport; close(): void } {
   const { address, tls, requestTimeoutSeconds = 5, maxSockets = 5 } = options;
   const transport =
     options.transport ??
     createNodeTransport({ address, ...(tls && { tls }), requestTimeoutSeconds, maxSockets });
-  const http = new ApiHttp(api, transport, options, everywhere);
+  const http = new ApiHttp(api, transport, options, common);
   return { http, transport, close: () => transport.close() };
 }
 
@@ -95,9 +95,9 @@ export class ApiHttp {
   readonly #connections: Connections;
   readonly #now: () => number;
   readonly #options: ApiClientOptions;
-  readonly #everywhere: Everywhere;
+  readonly #common: CommonParameters;
 
-  constructor(api: Api, transport: Transport, options: ApiClientOptions, everywhere: Everywhere) {
+  constructor(api: Api, transport: Transport, options: ApiClientOptions, common: CommonParameters) {
     this.#api = api;
     const { maxSockets = 5, requestTimeoutSeconds = 5, now = () => performance.now() } = options;
     this.#connections = Connections.of(transport, {
@@ -108,7 +108,7 @@ export class ApiHttp {
     });
     this.#now = now;
     this.#options = options;
-    this.#everywhere = everywhere;
+    this.#common = common;
   }
 
   /**
@@ -191,14 +191,14 @@ export class ApiHttp {
     const meaning = meaningOf(answer.status, answer.body, call);
     if (meaning === "answer") return answer;
     if (meaning === "absent") return undefined;
-    const said = quote(answer.body, secrets);
+    const excerpt = quote(answer.body, secrets);
     const fix = meaning === "denied" ? `. ${fixForDenied(call, Boolean(token))}` : "";
-    const text = `${title} answered ${answer.status}${said && ` (${said})`}${fix}`;
+    const text = `${title} answered ${answer.status}${excerpt && ` (${excerpt})`}${fix}`;
     throw new PortError(system, meaning, `${nameOf(call)}: ${text}`);
   }
 
   #request(call: ApiCall, token: string | undefined): HttpRequest {
-    const query = new URLSearchParams({ ...call.query, ...this.#everywhere.query }).toString();
+    const query = new URLSearchParams({ ...call.query, ...this.#common.query }).toString();
     return {
       method: call.method,
       path: query ? `${call.path}?${query}` : call.path,
@@ -208,7 +208,7 @@ export class ApiHttp {
       ...(call.onText && { onText: call.onText }),
       headers: {
         ...(token && { [this.#api.tokenHeader]: token }),
-        ...this.#everywhere.headers,
+        ...this.#common.headers,
         ...call.headers,
         ...(call.body !== undefined && { "Content-Type": "application/json" }),
       },
@@ -220,7 +220,7 @@ export class ApiHttp {
     try {
       return JSON.parse(body);
     } catch (error) {
-      // Without a cause: JSON.parse's error quotes the text, which may be a secret.
+      // The error is not attached as the cause, since JSON.parse's message quotes the text, which may be a secret.
       if (!(error instanceof SyntaxError)) throw error;
       throw this.#unreadable(call, "it is not JSON");
     }
@@ -256,8 +256,8 @@ const TEXT_LIMIT = 200;
 
 /** Shortens a server's response to one line, and redacts secrets. */
 function quote(text: string, secrets: readonly string[]): string {
-  const named = secrets.reduce((text, secret) => text.replaceAll(secret, "[token]"), text);
-  return oneLine(named, TEXT_LIMIT);
+  const redacted = secrets.reduce((text, secret) => text.replaceAll(secret, "[token]"), text);
+  return oneLine(redacted, TEXT_LIMIT);
 }
 
 /** How one system's HTTP API differs from another's. */

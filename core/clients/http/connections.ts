@@ -16,7 +16,7 @@ interface Options {
 
 /**
  * Queues requests for the connections to one server. A request's timeout starts once it has a connection, so a long queue
- * does not look like an outage. A queued request fails at the deadline, or when the server has stopped responding.
+ * does not look like an outage. A queued request fails at the invocation's deadline, or when the server has stopped responding.
  */
 export class Connections {
   static readonly #all = new WeakMap<Transport, Connections>();
@@ -25,10 +25,10 @@ export class Connections {
   readonly #urgent = new Set<() => void>();
   readonly #others = new Set<() => void>();
   #busy = 0;
-  #answeredAt = Number.NEGATIVE_INFINITY;
+  #respondedAt = Number.NEGATIVE_INFINITY;
   /**
-   * When a request last failed. Requests with a shorter timeout don't count: a healthy server forwards them to Nomad clients,
-   * which may be down.
+   * When a request last failed. Requests with less than the default timeout don't count: the server forwards those to a Nomad
+   * client, so their failure may only mean that this client is down.
    */
   #failedAt = Number.NEGATIVE_INFINITY;
 
@@ -55,7 +55,8 @@ export class Connections {
     if (this.#busy < maxSockets) this.#busy++;
     else await this.#waitForConnection(name);
     try {
-      const since = Math.max(queuedAt, this.#answeredAt);
+      // Fail without sending if, while this request was queued, others have failed and none got a response for a whole timeout.
+      const since = Math.max(queuedAt, this.#respondedAt);
       if (this.#failedAt >= since && now() - since >= requestTimeoutSeconds * 1_000) {
         const why = `no complete response within ${requestTimeoutSeconds} s on any connection`;
         throw new TransportError(`${this.#transport.address}: ${why}`);
@@ -90,7 +91,7 @@ export class Connections {
     try {
       const limit = Math.min(timeout, Math.ceil(secondsLeft() * 1_000));
       const answer = await this.#transport.send(request, limit);
-      this.#answeredAt = now();
+      this.#respondedAt = now();
       return answer;
     } catch (error) {
       const isCutOff = error instanceof TransportError && secondsLeft() < TIMER_SLACK_SECONDS;

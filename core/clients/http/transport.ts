@@ -165,14 +165,15 @@ function createHandler(options: NodeTransportOptions): NodeHttpHandler {
       ...(tls?.serverName && { servername: tls.serverName }),
     }),
     connectionTimeout: milliseconds,
-    // Suppresses the SDK's warning about waiting requests, which have a time limit here.
+    // Suppresses the SDK's warning about waiting requests, since `send` already limits their wait.
     socketAcquisitionWarningTimeout: milliseconds * 10,
   });
 }
 
 function headersOf(request: HttpRequest): Record<string, string> {
   const headers = { ...request.headers };
-  // A snapshot is compressed already, and a server would hold back the lines of a log to compress them.
+  // No gzip for files and streams: a snapshot is compressed already, and a server would hold back the lines of a log to
+  // compress them.
   if (!request.responseFile && !request.onText) headers["accept-encoding"] = "gzip";
   if (request.body !== undefined) headers["content-length"] = `${Buffer.byteLength(request.body)}`;
   return headers;

@@ -10,25 +10,25 @@ const PROBE_NAMESPACE = "drover-read-job-probe";
 /** The cache TTL of the finding that no namespace is hidden. */
 const CACHE_TTL_MILLISECONDS = 300_000;
 
-/** @param now milliseconds on a monotonic clock. */
+/** `findHiddenNamespaces`, cached for each token while it finds none. @param now milliseconds on a monotonic clock. */
 export function createNamespaceCheck(
   http: ApiHttp,
   token: () => Promise<string | undefined>,
   now: () => number,
 ): Nomad["hiddenNamespaces"] {
-  let clear: { token: string | undefined; until: number } | undefined;
+  let lastPassed: { token: string | undefined; until: number } | undefined;
 
   return async () => {
     const used = await token();
-    if (clear && clear.token === used && now() < clear.until) return undefined;
+    if (lastPassed && lastPassed.token === used && now() < lastPassed.until) return undefined;
     const hidden = await findHiddenNamespaces(http);
     // If the token was refreshed during the check, it no longer matches `used`, and the next call checks again.
-    clear = hidden ? undefined : { token: used, until: now() + CACHE_TTL_MILLISECONDS };
+    lastPassed = hidden ? undefined : { token: used, until: now() + CACHE_TTL_MILLISECONDS };
     return hidden;
   };
 }
 
-/** @returns undefined if the token may read the jobs of all namespaces. */
+/** Names the namespaces whose jobs the token may not read, for a message. @returns undefined if it may read all. */
 export async function findHiddenNamespaces(http: ApiHttp): Promise<string | undefined> {
   return (await mayReadAnyNamespace(http)) ? deniedNamespaces(http) : "some namespace";
 }
@@ -67,7 +67,7 @@ const Policy = z.object({ RulesJSON: z.object({ Namespaces: z.array(Rule).nullis
 /** The namespaces whose own ACL rule does not allow `read-job`. Such a rule takes precedence over the rule for `*`. */
 async function deniedNamespaces(http: ApiHttp): Promise<string | undefined> {
   const self = await http.read({ method: "GET", path: OWN_TOKEN_PATH }, Self);
-  // A management token would list all policies, and no policy restricts it.
+  // No policy restricts a management token. For any other token, the list below has only the token's own policies.
   if (!self || self.value.Type === "management") return undefined;
   const listed = await http.read({ method: "GET", path: "/v1/acl/policies" }, Policies);
   const policies = await Promise.all(

@@ -71,7 +71,10 @@ const FINISHED: Specification = {
   stopSeconds: () => 0,
 };
 
-/** A node can have thousands of ended batch runs. Only a run with a replacement may still hand over its disk. */
+/**
+ * Whether this is an ended batch allocation whose job need not be read. A node can have thousands of them. One that has a
+ * replacement does not count, since its disk may still be migrated to that replacement.
+ */
 function isFinishedRun(body: z.infer<typeof Listed>, jobType: Allocation["jobType"]): boolean {
   const hasEnded = body.ClientStatus === "complete" || body.ClientStatus === "failed";
   return jobType.endsWith("batch") && hasEnded && !body.NextAllocation;
@@ -89,7 +92,8 @@ function specificationOf({ Job: job, ...body }: z.infer<typeof WithJob>): Specif
   const ref = { namespace: body.Namespace, jobId: body.JobID };
   const group = job.TaskGroups.find(({ Name }) => Name === body.TaskGroup);
   if (!group) {
-    // A version that removes a task group stops its allocations.
+    // The job's new version has removed the task group, which normally stops the allocation. If it is still meant to run,
+    // assume that it has local data.
     const localData = body.DesiredStatus === "run" ? ["a task group that Drover can't read"] : [];
     return {
       outline: { ...FINISHED.outline, ...ref, name: body.TaskGroup, localData },
@@ -137,34 +141,35 @@ function allocationOf(
 export const MAX_RESPONSE_BYTES = 4_000_000;
 
 /** The time limit for reading the jobs of a large node, so that a forced drain is not held up. The next call reads the rest. */
-const JOBS_SECONDS = 4;
+const JOBS_TIMEOUT_SECONDS = 4;
 
 /**
- * Reads the allocations of a node, each with its specification, or fails. Nomad sends the complete job with each allocation,
- * which can total hundreds of megabytes. If the response is too large, the reader falls back to the list without jobs, which
- * makes Nomad scan all allocations in the cluster, and then reads one allocation for each version of a task group.
+ * Reads the allocations of a node, and throws unless it has the specification of each. Nomad sends the complete job with each
+ * allocation, which can total hundreds of megabytes. If the response is too large, the reader lists the allocations without
+ * their jobs, and then reads one allocation for each version of a task group. That list is only the fallback, since it makes
+ * Nomad scan all allocations in the cluster.
  */
 export function createAllocations(
   http: ApiHttp,
   now: () => number = () => performance.now(),
 ): Nomad["allocations"] {
-  const large = new Set<NomadNodeId>();
-  const specify = createSpecifications(http, now);
+  const largeNodes = new Set<NomadNodeId>();
+  const readSpecifications = createSpecifications(http, now);
 
   async function readLarge(id: NomadNodeId): Promise<Allocation[]> {
     const query = { namespace: "*", filter: `NodeID == "${id}"`, task_states: "false" };
     const found = await http.read({ method: "GET", path: "/v1/allocations", query }, WithoutJobs);
     const listed = found?.value ?? [];
-    const known = await specify(listed);
+    const specificationFor = await readSpecifications(listed);
     return listed.map((body) => {
-      const specification = known(body);
+      const specification = specificationFor(body);
       if (specification) return allocationOf(body, body.JobType, specification);
       throw new PortError("nomad", "unavailable", `job ${body.JobID} has not been read yet`);
     });
   }
 
   return async (id) => {
-    if (large.has(id)) return readLarge(id);
+    if (largeNodes.has(id)) return readLarge(id);
     const path = `/v1/node/${id}/allocations`;
     try {
       const found = await http.read(
@@ -185,7 +190,7 @@ export function createAllocations(
     } catch (error) {
       if (!(error instanceof PortError && error.cause instanceof ResponseTooLargeError))
         throw error;
-      large.add(id);
+      largeNodes.add(id);
       return readLarge(id);
     }
   };
@@ -198,15 +203,15 @@ export function createServiceAllocations(
   http: ApiHttp,
   now: () => number = () => performance.now(),
 ): () => Promise<ServiceAllocations> {
-  const specify = createSpecifications(http, now);
+  const readSpecifications = createSpecifications(http, now);
   const query = { namespace: "*", filter: 'Job.Type == "service"', task_states: "false" };
   return async () => {
     const listed = await listAll(http, "/v1/allocations", query, OnNode);
-    const known = await specify(listed);
+    const specificationFor = await readSpecifications(listed);
     const byNode = new Map<string, Allocation[]>(listed.map(({ NodeID }) => [NodeID, []]));
     const unread = new Set<string>();
     for (const body of listed) {
-      const specification = known(body);
+      const specification = specificationFor(body);
       if (specification)
         byNode.get(body.NodeID)?.push(allocationOf(body, body.JobType, specification));
       else unread.add(body.NodeID);
@@ -224,33 +229,34 @@ function createSpecifications(
 ): (listed: readonly WithoutJob[]) => Promise<SpecificationLookup> {
   // Keyed by allocation, because a job's version numbers restart after a purge.
   const specifications = new IndexedCache<Specification>(now);
-  const known = (body: WithoutJob): Specification | undefined =>
+  const specificationFor = (body: WithoutJob): Specification | undefined =>
     isFinishedRun(body, body.JobType) ? FINISHED : specifications.get(body.ID, body.JobVersion);
 
-  async function readSpecification(alike: readonly WithoutJob[]): Promise<void> {
-    const { ID, Namespace: namespace } = alike[0] as WithoutJob;
+  async function readSpecification(sameVersion: readonly WithoutJob[]): Promise<void> {
+    const { ID, Namespace: namespace } = sameVersion[0] as WithoutJob;
     const path = `/v1/allocation/${ID}`;
     const found = await http.read({ method: "GET", path, query: { namespace } }, WithJob);
     if (!found) return;
     const specification = specificationOf(found.value);
-    for (const each of alike) specifications.set(each.ID, each.JobVersion, specification);
+    for (const each of sameVersion) specifications.set(each.ID, each.JobVersion, specification);
   }
 
   return async (listed) => {
-    // A stopped allocation may belong to a purged job with the same name and version.
+    // Running allocations of the same job version and task group share one read. Any other allocation is read separately, since
+    // it may belong to a purged job with the same name and version.
     const unread = Map.groupBy(
-      listed.filter((body) => !known(body)),
+      listed.filter((body) => !specificationFor(body)),
       (body) =>
         body.DesiredStatus === "run" && body.ClientStatus === "running"
           ? `${body.Namespace} ${body.JobID} ${body.JobVersion} ${body.TaskGroup}`
           : body.ID,
     );
-    await readEach([...unread.values()], readSpecification, lateAfter(JOBS_SECONDS, now));
-    return known;
+    await readEach([...unread.values()], readSpecification, lateAfter(JOBS_TIMEOUT_SECONDS, now));
+    return specificationFor;
   };
 }
 
-/** Also encodes dots, because Nomad's HTTP server redirects paths that contain `..`. */
+/** The API path of a job. Dots are encoded too, because Nomad's HTTP server redirects paths that contain `..`. */
 export function jobPath(id: string): string {
   return `/v1/job/${encodeURIComponent(id).replaceAll(".", "%2E")}`;
 }

@@ -52,7 +52,7 @@ export function createClusterReader(
     if (body) hosts.set(id, modifyIndex, hostOf(body));
   }
 
-  /** @param filter of the allocations. @default none are read */
+  /** @param filter selects the allocations to read with the nodes. @default no allocations are read */
   async function readNodes(stubs: readonly Stub[], filter?: string): Promise<ClusterNode[]> {
     const changed = stubs.filter(({ id, modifyIndex }) => !hosts.get(id, modifyIndex));
     const unread = await readEach(changed, readHost, lateAfter(seconds, now));
@@ -79,10 +79,10 @@ export function createClusterReader(
     },
     async hosts(ids: readonly NomadNodeId[]) {
       if (ids.length === 0) return [];
-      const isAsked = `matches "^(${ids.map((id) => id.slice(0, 8)).join("|")})"`;
-      const listed = await listAll(http, "/v1/nodes", { filter: `ID ${isAsked}` }, Stub);
+      const matchesIds = `matches "^(${ids.map((id) => id.slice(0, 8)).join("|")})"`;
+      const listed = await listAll(http, "/v1/nodes", { filter: `ID ${matchesIds}` }, Stub);
       const stubs = ids.flatMap((id) => listed.find((stub) => stub.id === id) ?? []);
-      return readNodes(stubs, `NodeID ${isAsked} and ${IS_RUNNING}`);
+      return readNodes(stubs, `NodeID ${matchesIds} and ${IS_RUNNING}`);
     },
     jobs: (refs) => readJobs(refs, lateAfter(seconds, now)),
     async blocked() {

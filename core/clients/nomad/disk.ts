@@ -25,7 +25,10 @@ export async function readDisk(http: ApiHttp, id: NomadNodeId): Promise<NodeDisk
   }
 }
 
-/** Nomad's API does not expose a client's GC limits, so the client's `meta` repeats them. Missing values are Nomad's defaults. */
+/**
+ * Nomad's API does not expose a client's GC limits, so they have to be repeated in the client's `meta`. Missing values are
+ * Nomad's defaults.
+ */
 const Limits = z.object({
   Meta: z.preprocess(
     (meta) => meta ?? {},
@@ -38,7 +41,8 @@ const Limits = z.object({
 });
 
 /**
- * Checks a client against the thresholds of its garbage collector (`client/gc.go`). The collector also counts terminal
+ * Checks a client against the thresholds of its garbage collector (`client/gc.go`). Above a threshold, the client deletes an
+ * allocation's disk as soon as the allocation ends, before a replacement can copy it. The collector also counts terminal
  * allocations, but collects them first, so only non-terminal allocations can keep a client above `gc_max_allocs`.
  */
 export function createDiskCollection(

@@ -20,7 +20,8 @@ const Placed = z.object({ NodeID: z.string() });
 
 /**
  * The allocations whose sticky disk is empty, because their task group has never started on the node. A replacement on the
- * same node inherits a sticky disk, so a predecessor that Nomad has garbage-collected may have written to the disk.
+ * same node inherits its predecessor's disk. So if Nomad has garbage-collected the predecessor, the disk may have data, and
+ * does not count as empty.
  * @param all the node's allocations, including terminal allocations.
  */
 export async function findEmptyDisks(
@@ -31,7 +32,7 @@ export async function findEmptyDisks(
 ): Promise<Allocation[]> {
   const startOf = new Map(starts.map((each) => [each.ID, each]));
 
-  async function isFirstHere({ id, namespace }: Allocation): Promise<boolean> {
+  async function hasNoUnlistedPredecessorHere({ id, namespace }: Allocation): Promise<boolean> {
     const previous = startOf.get(id)?.PreviousAllocation;
     if (!previous || startOf.has(previous)) return true;
     const call = { path: `/v1/allocation/${previous}`, query: { namespace } };
@@ -41,10 +42,12 @@ export async function findEmptyDisks(
 
   const sticky = all.filter(({ outline }) => outline.disk === "sticky");
   const groups = Map.groupBy(sticky, (each) => sticky.find((first) => isSameGroup(first, each)));
-  const empty = [...groups].map(async ([first, own]) => {
+  const empty = [...groups].map(async ([first, stickyOfGroup]) => {
     const ofGroup = all.filter((each) => first && isSameGroup(first, each));
     if (ofGroup.some((each) => mayHaveStarted(each, startOf.get(each.id)))) return [];
-    return (await Promise.all(ofGroup.map(isFirstHere))).every(Boolean) ? own : [];
+    return (await Promise.all(ofGroup.map(hasNoUnlistedPredecessorHere))).every(Boolean)
+      ? stickyOfGroup
+      : [];
   });
   return (await Promise.all(empty)).flat();
 }

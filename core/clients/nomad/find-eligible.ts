@@ -5,7 +5,7 @@ import { inBatches } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { allNodes } from "./nodes.ts";
 
-const BATCH = 50;
+const MAX_BATCH_SIZE = 50;
 
 const Stub = z.object({
   ID: NomadNodeId,
@@ -16,19 +16,22 @@ const Stub = z.object({
   CreateIndex: z.number().int(),
 });
 
-/** Concurrent lookups share one list call, and no node is read individually. */
+/**
+ * Finds the ready and eligible node that has this name and address, unless another node has the same name. Concurrent lookups
+ * share one list call, and no node is read individually.
+ */
 export function createFindEligible(http: ApiHttp): Nomad["findEligible"] {
-  const named = inBatches(
-    BATCH,
+  const findByName = inBatches(
+    MAX_BATCH_SIZE,
     async (ids: readonly NodeId[]) => {
       const filter = `Name matches "^(${ids.join("|")})$"`;
-      const stubs = await allNodes(http, Stub, { filter, perPage: 2 * BATCH });
+      const stubs = await allNodes(http, Stub, { filter, perPage: 2 * MAX_BATCH_SIZE });
       return ids.map((id) => stubs.filter(({ Name }) => Name === id));
     },
     (send) => void setImmediate(send),
   );
   return async (id, address) => {
-    const [stub, another] = await named(id);
+    const [stub, another] = await findByName(id);
     if (!stub || another || stub.Address !== address) return undefined;
     if (stub.Status !== "ready" || stub.SchedulingEligibility !== "eligible") return undefined;
     return { id: stub.ID, createIndex: stub.CreateIndex };

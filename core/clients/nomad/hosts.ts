@@ -10,12 +10,12 @@ const ResourcesBody = z.object({
   Memory: z.object({ MemoryMB: z.number() }).nullish(),
   Disk: z.object({ DiskMB: z.number() }).nullish(),
 });
-const amountsOf = (all: z.infer<typeof ResourcesBody> | null | undefined) => ({
+const resourcesOf = (all: z.infer<typeof ResourcesBody> | null | undefined) => ({
   cpu: all?.Cpu?.CpuShares,
   memory: all?.Memory?.MemoryMB,
   disk: all?.Disk?.DiskMB,
 });
-const Amounts = ResourcesBody.nullish().transform(amountsOf);
+const Resources = ResourcesBody.nullish().transform(resourcesOf);
 
 const NodeResources = ResourcesBody.extend({
   NodeNetworks: listOf(
@@ -24,7 +24,7 @@ const NodeResources = ResourcesBody.extend({
 })
   .nullish()
   .transform((all) => ({
-    ...amountsOf(all),
+    ...resourcesOf(all),
     addresses: all?.NodeNetworks.flatMap((each) => each.Addresses) ?? [],
   }));
 
@@ -60,7 +60,7 @@ export const HostBody = z.object({
     }),
   ),
   NodeResources,
-  ReservedResources: Amounts,
+  ReservedResources: Resources,
 });
 
 /** An entry of `GET /v1/allocations?resources=true`. */
@@ -74,7 +74,7 @@ export const Placed = z.object({
   DesiredStatus: z.string().default("run"),
   AllocatedResources: z
     .object({
-      Tasks: entriesOf(Amounts),
+      Tasks: entriesOf(Resources),
       TaskLifecycles: z.record(z.string(), Lifecycle).nullish(),
       Shared: z.object({ DiskMB: z.number(), Ports: listOf(z.object({ Value: z.number() })) }),
     })

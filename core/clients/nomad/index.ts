@@ -199,7 +199,7 @@ const MEANINGS: readonly MeaningRow[] = [
   // Autopilot says 429 when a server is unhealthy. A 429 for too many connections is not JSON.
   { path: AUTOPILOT_PATH, status: 429, text: /^\{/, means: "answer" },
   { status: 429, means: "throttled" },
-  // The job has an active deployment, or has changed or gone since it was read. A forwarding server may turn the status into
+  // The job has an active deployment, or was changed or purged since it was read. A forwarding server may turn the status into
   // 500.
   {
     path: SCALE,
@@ -257,8 +257,8 @@ export const NOMAD: Api = {
   addressSetting: "nomad.address",
   meaningOf,
   fixForDenied(call, hasToken) {
-    const rotates = ROTATION_RULES.find(([start]) => call.path.startsWith(start))?.[1];
-    if (rotates) return forRotation(rotates, hasToken);
+    const rotationNeeds = ROTATION_RULES.find(([start]) => call.path.startsWith(start))?.[1];
+    if (rotationNeeds) return rotationFixForDenied(rotationNeeds, hasToken);
     if (call.path.endsWith("/stop"))
       return "For disruption.rebalance, the Nomad token needs alloc-lifecycle in the job's namespace";
     const write = SCALE.test(call.path) ? "scale-job in the job's namespace" : SMOKE_POLICY;
@@ -270,7 +270,7 @@ export const NOMAD: Api = {
 };
 
 /** Nomad's response when an unknown or expired token reads itself. */
-const DEAD = /(Permission denied|ACL token not found|ACL token expired)$/;
+const INVALID_TOKEN = /(Permission denied|ACL token not found|ACL token expired)$/;
 
 /** Like `NOMAD`, for calls with a token that is not Drover's. The advice after a 403 differs. */
 export const NOMAD_WITH_FOREIGN_TOKEN: Api = {
@@ -279,7 +279,7 @@ export const NOMAD_WITH_FOREIGN_TOKEN: Api = {
   fixForDenied: () => "Nomad does not know the token, or its policies don't allow the call",
 };
 
-function forRotation(needs: string, hasToken: boolean): string {
+function rotationFixForDenied(needs: string, hasToken: boolean): string {
   return hasToken
     ? `The Nomad token (rotate.nomad, or else nomad's own) is unknown, expired or lacks a policy: it needs ${needs}`
     : `No Nomad token was sent: name its source in rotate.nomad; it needs ${needs}`;
@@ -300,6 +300,6 @@ function meaningOf(status: number, body: string, call: NamedCall): Meaning {
  */
 function meaningWithForeignToken(status: number, body: string, call: NamedCall): Meaning {
   const isRefusal = status === 403 || status === 404 || status === 500;
-  if (isRefusal && call.path === OWN_TOKEN_PATH && DEAD.test(body.trim())) return "absent";
+  if (isRefusal && call.path === OWN_TOKEN_PATH && INVALID_TOKEN.test(body.trim())) return "absent";
   return meaningOf(status, body, call);
 }

@@ -72,13 +72,13 @@ function allocationOf(body: WithTasks): JobAllocation {
 }
 
 /** CPU in MHz, memory in MB. */
-type Amounts = Readonly<Record<"cpu" | "memory", number>>;
+type Resources = Readonly<Record<"cpu" | "memory", number>>;
 
 /** Live data from an allocation's Nomad client. A field is undefined if the client does not respond. */
 export interface Vitals {
   /** The checks that Nomad runs, by name: `success`, `failure` or `pending`. */
   readonly checks: readonly { readonly name: string; readonly status: string }[] | undefined;
-  readonly used: Amounts | undefined;
+  readonly used: Resources | undefined;
 }
 
 const Checks = entriesOf(z.object({ Check: z.string().default(""), Status: z.string() })).transform(
@@ -113,7 +113,10 @@ export async function readVitals(
 }
 
 /** What each allocation of a task group reserves, by the group's name. */
-export async function readReservations(http: ApiHttp, job: JobRef): Promise<Map<string, Amounts>> {
+export async function readReservations(
+  http: ApiHttp,
+  job: JobRef,
+): Promise<Map<string, Resources>> {
   const { groups = [] } = (await createWorkloads(http).job(job)) ?? {};
   return new Map(groups.map(({ name, resources: { cpu, memory } }) => [name, { cpu, memory }]));
 }
@@ -126,10 +129,10 @@ export interface LogRef {
   readonly stream: "stdout" | "stderr";
 }
 
-/** About the longest delay that a Node.js timer supports. */
+/** The timeout for following a log: about the longest delay that a Node.js timer supports. */
 const FOLLOW_SECONDS = 24 * 86_400;
 /** A task that never ends its line must not fill the memory. */
-const MAX_LINE = 65_536;
+const MAX_LINE_LENGTH = 65_536;
 
 /**
  * Reads the tail of a log from the allocation's client, line by line. Needs `read-logs`.
@@ -144,17 +147,18 @@ export async function readLog(
 ): Promise<void> {
   const call = { method: "GET", path: `/v1/client/fs/logs/${allocation}` } as const;
   const query = { namespace, task, type, plain: "true", origin: "end", offset: `${bytes}` };
-  // Only the length of the whole response shows whether it starts in the middle of a line.
+  // The tail is read once even when following: only its length shows whether the log is longer than `bytes`, and so
+  // whether the first line may be partial.
   const body = (await http.send({ ...call, query }))?.body ?? "";
-  let isCut = Buffer.byteLength(body) >= bytes && /\n./s.test(body);
+  let isFirstLinePartial = Buffer.byteLength(body) >= bytes && /\n./s.test(body);
   let rest = "";
   const onText = (text: string): void => {
     const lines = `${rest}${text}`.split("\n");
     rest = lines.pop() ?? "";
-    if (rest.length > MAX_LINE) [lines[lines.length], rest] = [rest, ""];
+    if (rest.length > MAX_LINE_LENGTH) [lines[lines.length], rest] = [rest, ""];
     for (const line of lines) {
-      if (!isCut) onLine(line);
-      isCut = false;
+      if (!isFirstLinePartial) onLine(line);
+      isFirstLinePartial = false;
     }
   };
   if (!follow) onText(body);

@@ -29,14 +29,16 @@ export async function readJobHistory(http: ApiHttp, job: JobRef): Promise<Deploy
   ]);
   const newestFirst = (found?.value ?? []).toSorted((a, b) => b.CreateIndex - a.CreateIndex);
   return versions.map((version) => {
-    const own = newestFirst.find((each) => each.JobVersion === version.version);
+    const latest = newestFirst.find((each) => each.JobVersion === version.version);
     // A version stays marked as stable after its deployment is garbage-collected. A version that stops the job has no
     // deployment.
-    const collected =
+    const inferred =
       version.isStable && !version.isStopped
         ? { status: "successful", description: "" }
         : undefined;
-    const deployment = own ? { status: own.Status, description: own.StatusDescription } : collected;
+    const deployment = latest
+      ? { status: latest.Status, description: latest.StatusDescription }
+      : inferred;
     return { ...version, deployment };
   });
 }

@@ -27,8 +27,8 @@ export function createJobReader(
   }
 
   return async (refs, isLate) => {
-    const asked = [...new Map(refs.map((ref) => [jobKey(ref), ref]))];
-    const cached = asked.flatMap(([key, { jobId }]) => (cache.latest(key) ? jobId : []));
+    const requested = [...new Map(refs.map((ref) => [jobKey(ref), ref]))];
+    const cached = requested.flatMap(([key, { jobId }]) => (cache.latest(key) ? jobId : []));
     const jobs = new Map<string, ReturnType<JobLookup>>();
     for (const filter of filtersFor("ID", cached)) {
       for (const listed of await listJobs(http, filter)) {
@@ -36,11 +36,12 @@ export function createJobReader(
         if (job) jobs.set(jobKey(listed), job);
       }
     }
-    const changed = asked.filter(([key]) => !jobs.has(key));
+    const changed = requested.filter(([key]) => !jobs.has(key));
     await readEach(changed, async ([key, ref]) => jobs.set(key, await readJob(ref)), isLate);
     const claiming = [...jobs].flatMap(([key, job]) =>
       typeof job === "object" && job.groups.some(hasCsiVolumes) ? { key, job } : [],
     );
+    // A job with CSI volumes counts as unread until its volumes are read too, in case the time runs out first.
     for (const { key } of claiming) jobs.set(key, "unread");
     await readEach(
       claiming,

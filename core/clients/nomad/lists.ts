@@ -49,7 +49,7 @@ export function filtersFor(field: string, values: readonly string[], suffix = ""
   const parts: string[][] = [];
   let length = Number.POSITIVE_INFINITY;
   for (const value of new Set(values)) {
-    // A wildcard replaces each character that could be special in a regex. Unlike a dot, `[^0]` also matches a line break.
+    // Each character that could be special in a regex is replaced by the wildcard `[^0]`. A dot would not match a line break.
     const pattern = value.replace(/[^\w/-]/gu, "[^0]");
     const added = encodeURIComponent(`${pattern}|`).length;
     if (length + added > MAX_PATTERN_LENGTH) {

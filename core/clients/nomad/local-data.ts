@@ -34,12 +34,12 @@ export const MountConfig = z
 /** What a container writes outside of its allocation, such as "host path /srv/notes" or "Docker volume db". */
 export function writableMounts(driver: string, config: z.infer<typeof MountConfig>): string[] {
   if (!config || (driver !== "docker" && driver !== "podman")) return [];
-  // Without `volume_driver`, Docker's driver takes a bare name for a path in the task's directory.
-  const hasNames = driver === "podman" || config.volume_driver !== "";
+  // Without `volume_driver`, Docker's driver treats a bare name as a path in the task's directory.
+  const hasNamedVolumes = driver === "podman" || config.volume_driver !== "";
   const volumes = config.volumes.map((volume) => {
     if (volume === null) return null;
     const [source = "", , options = ""] = volume.split(":");
-    const isNamed = hasNames && !source.includes("/") && !TASK_DIRECTORIES.includes(source);
+    const isNamed = hasNamedVolumes && !source.includes("/") && !TASK_DIRECTORIES.includes(source);
     return {
       type: isNamed ? "volume" : "bind",
       source,
@@ -66,6 +66,7 @@ function isOffDisk({ volume_options }: z.infer<typeof Mount>): boolean {
 
 const TASK_DIRECTORIES = ["local", "secrets", "alloc", "tmp", "."];
 
+/** Host paths that hold no data of a job. */
 const NO_DATA = [
   // Sockets, and single certificates.
   /\.(sock|socket|pem|crt)$/,
@@ -78,7 +79,10 @@ const NO_DATA = [
 ];
 const IN_THE_ALLOCATION = /^\$\{NOMAD_(ALLOC|TASK|SECRETS)_DIR\}/;
 
-/** A relative path is inside the allocation's directory, unless it starts with `../..`. */
+/**
+ * Whether a bind mount's source may hold data that outlives the allocation. A relative path is inside the allocation's
+ * directory, unless it starts with `../..`.
+ */
 function mayHoldData(path: string): boolean {
   const isSystem = NO_DATA.some((each) => each.test(posix.normalize(path)));
   return /^(\/|\$\{|\.\.\/\.\.)/.test(path) && !isSystem && !IN_THE_ALLOCATION.test(path);

@@ -13,10 +13,10 @@ import { KEPT_MOUNTS_META, parseKeptMounts } from "../../contracts/stored/local-
 import { inBatches } from "../cache.ts";
 import { type ApiHttp, Time } from "../http/api.ts";
 
-const BATCH = 50;
+const MAX_BATCH_SIZE = 50;
 const FOUND_PER_PAGE = 100;
 
-/** The list does not contain the instance id, so each node has to be read. */
+/** An entry of the node list. The list does not contain the instance id, so each node has to be read. */
 const Stub = z.object({ ID: NomadNodeId, Status: z.string().optional() });
 
 type ReadNode = (id: NomadNodeId) => Promise<NomadNode | undefined>;
@@ -27,7 +27,7 @@ type ReadNode = (id: NomadNodeId) => Promise<NomadNode | undefined>;
  */
 export function createFindNodes(http: ApiHttp, readNode: ReadNode): Nomad["findNodes"] {
   const find = inBatches(
-    BATCH,
+    MAX_BATCH_SIZE,
     async (queries: readonly NodeQuery[]) =>
       (await Promise.all(partition(queries).map(findPart))).flat(),
     (send) => void setImmediate(send),
@@ -59,6 +59,7 @@ export function createFindNodes(http: ApiHttp, readNode: ReadNode): Nomad["findN
 interface NodeQuery {
   readonly instanceId: NodeId;
   readonly hostNames: readonly string[];
+  /** A node that the caller has just read. It is not read again, unless its status has changed. */
   readonly justRead: NomadNode | undefined;
 }
 
@@ -66,7 +67,7 @@ interface NodeQuery {
 const PLAIN_NAME = /^[A-Za-z0-9._-]+$/;
 
 /** Proxies and servers commonly accept 8 KB for the request line. */
-const FILTER_CHARACTERS = 6_500;
+const MAX_FILTER_LENGTH = 6_500;
 
 /**
  * The go-bexpr filter that matches the nodes of all these queries, and perhaps a few more. One alternation for each field is
@@ -90,7 +91,7 @@ function partition(queries: readonly NodeQuery[]): NodeQuery[][] {
   const parts: NodeQuery[][] = [];
   for (const query of queries) {
     const last = parts.at(-1);
-    if (last && encodeURIComponent(nodeFilter([...last, query])).length <= FILTER_CHARACTERS) {
+    if (last && encodeURIComponent(nodeFilter([...last, query])).length <= MAX_FILTER_LENGTH) {
       last.push(query);
     } else {
       parts.push([query]);
@@ -235,7 +236,7 @@ const Node = z.object({
     .nullish(),
 });
 
-const NodeReading = Node.transform((node): NomadNode => {
+const NodeResponse = Node.transform((node): NomadNode => {
   const { DrainStrategy: drain, LastDrain: last } = node;
   return {
     id: node.ID,
@@ -272,7 +273,7 @@ const NodeReading = Node.transform((node): NomadNode => {
 });
 
 export async function readNode(http: ApiHttp, id: NomadNodeId): Promise<NomadNode | undefined> {
-  const found = await http.read({ method: "GET", path: `/v1/node/${id}` }, NodeReading);
+  const found = await http.read({ method: "GET", path: `/v1/node/${id}` }, NodeResponse);
   return found?.value;
 }
 
@@ -282,22 +283,24 @@ function instanceIdOf(node: Pick<z.infer<typeof Node>, "Attributes" | "Meta">): 
 }
 
 /** The message in the `Meta` of a drain that a client starts when it stops (`client/drain.go`). */
-const OWN_DRAIN = "shutting down";
+const SHUTDOWN_DRAIN_MESSAGE = "shutting down";
 
 function hasDrainedItself({ LastDrain, Events: events }: z.infer<typeof Node>): boolean {
   const latest = events?.findLast(({ Message }) => ELIGIBILITY_CHANGED.test(Message));
-  return LastDrain?.Meta?.message === OWN_DRAIN && latest?.Message !== MADE_INELIGIBLE;
+  return LastDrain?.Meta?.message === SHUTDOWN_DRAIN_MESSAGE && latest?.Message !== MADE_INELIGIBLE;
 }
 
 function eligibilitySince({ LastDrain, Events: events }: z.infer<typeof Node>): Date {
-  const ownDrain =
-    LastDrain?.Meta?.message === OWN_DRAIN &&
+  const shutdownDrain =
+    LastDrain?.Meta?.message === SHUTDOWN_DRAIN_MESSAGE &&
     events?.findLast(({ Message }) => DRAIN_BEGUN.test(Message));
-  const latest = events?.findLast((each) => each !== ownDrain && isChange(each));
+  const latest = events?.findLast(
+    (each) => each !== shutdownDrain && isDrainOrEligibilityChange(each),
+  );
   return (latest ?? events?.[0])?.Timestamp ?? new Date(0);
 }
 
-function isChange({ Message }: { readonly Message: string }): boolean {
+function isDrainOrEligibilityChange({ Message }: { readonly Message: string }): boolean {
   return DRAIN_BEGUN.test(Message) || ELIGIBILITY_CHANGED.test(Message);
 }
 
@@ -382,13 +385,14 @@ export async function readPlace(http: ApiHttp, id: NomadNodeId): Promise<NodePla
   return found?.value;
 }
 
-// False if the drain has dropped out of the node's last ten events.
+// Whether nobody has changed the node's eligibility since its latest drain. False if that drain is not among the last ten events.
 function isOnlyDrained(events: readonly { readonly Message: string }[]): boolean {
   const latest = (pattern: RegExp) => events.findLastIndex(({ Message }) => pattern.test(Message));
   return latest(DRAIN_BEGUN) > latest(ELIGIBILITY_CHANGED);
 }
 
-// If the registration has dropped out of the node's last ten events, eligibility changes may have dropped out too.
+// Whether nobody has drained the node or changed its eligibility since it registered. False if the registration is not among
+// the last ten events, since such changes may have dropped out too.
 function isAsRegistered(events: readonly { readonly Message: string }[]): boolean {
-  return events[0]?.Message === REGISTERED && !events.some(isChange);
+  return events[0]?.Message === REGISTERED && !events.some(isDrainOrEligibilityChange);
 }

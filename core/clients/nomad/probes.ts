@@ -31,7 +31,7 @@ export function createProbes(
     const node = await readNode(http, nodeId);
     if (!node) return cannotRun("Nomad does not know the node");
     if (!job && !node.hasProbe) return { kind: "no-probe" };
-    const template = job ? await readProbeJob(http, job) : OWN_PROBE;
+    const template = job ? await readProbeJob(http, job) : BUILT_IN_PROBE;
     if (!template) {
       const wanted = "sysbatch or parameterised job with one task group";
       return cannotRun(`heal.probeJob: ${job?.id} in ${job?.namespace} is not a ${wanted}`);
@@ -64,7 +64,7 @@ export function createProbes(
       : { kind: "unplaced", why };
   }
 
-  /** Nomad also reports the other nodes, which the probe's own node constraint filtered out. That reason is dropped. */
+  /** Why Nomad can't place the probe. Omits the constraint that pins the probe to its node, which only excludes the other nodes. */
   async function whyUnplaced(run: ProbeRun, ref: JobRef): Promise<string> {
     if (!(await readNode(http, run.nodeId))?.eligible) return "the node is ineligible";
     const reasons = (await workloads.blockedGroups(ref)).get(groupOf(run))?.split(", ") ?? [];
@@ -115,7 +115,10 @@ function cannotRun(why: string): { readonly kind: "cannot-run"; readonly why: st
   return { kind: "cannot-run", why };
 }
 
-/** A job preempts only jobs whose priority is at least ten lower, so a probe never preempts. A probe registers no services. */
+/**
+ * Adapts a job for use as a probe: it registers no services, and has the lowest priority, so that it never preempts
+ * another job.
+ */
 function asProbe(template: JobTemplate, run: ProbeRun, { nodePool }: NomadNode): JobTemplate {
   return {
     ...template,
@@ -131,23 +134,23 @@ function asProbe(template: JobTemplate, run: ProbeRun, { nodePool }: NomadNode):
 }
 
 /** A probe needs nothing from outside its node, so a healthy node starts it within seconds. */
-const PENDING_SECONDS = 180;
+const MAX_PENDING_SECONDS = 180;
 /** A probe that runs longer is inconclusive, not failed: the job may be written never to exit. */
-const RUNNING_SECONDS = 300;
+const MAX_RUNNING_SECONDS = 300;
 
 function resultOf(body: WithTasks, run: ProbeRun, now: Date): ProbeResult {
   const { state, failure, pending, createdAt } = outcomeOf(body);
   if (state === "finished") return { kind: "passed" };
   if (failure && body.ClientStatus === "failed") return resultOfFailure(failure, run);
   if (state === "ended") return cannotRun("its allocation was stopped or lost before it ended");
-  // Nomad's clock may be behind.
+  // Nomad's clock may be behind Drover's, so use the smaller age: since the probe was requested, or since it was placed.
   const seconds = Math.min(secondsBetween(run.at, now), secondsBetween(createdAt, now));
-  if (pending && !pending.isDependency && seconds >= PENDING_SECONDS) {
-    const why = `its task has stayed pending for ${PENDING_SECONDS / 60} minutes`;
+  if (pending && !pending.isDependency && seconds >= MAX_PENDING_SECONDS) {
+    const why = `its task has stayed pending for ${MAX_PENDING_SECONDS / 60} minutes`;
     return { kind: "failed", why: withMessage(why, pending.message) };
   }
-  if (seconds < RUNNING_SECONDS) return { kind: "running" };
-  const why = `the probe job did not finish within ${RUNNING_SECONDS / 60} minutes`;
+  if (seconds < MAX_RUNNING_SECONDS) return { kind: "running" };
+  const why = `the probe job did not finish within ${MAX_RUNNING_SECONDS / 60} minutes`;
   return cannotRun(withMessage(why, (pending ?? failure)?.message));
 }
 
@@ -168,7 +171,7 @@ function withMessage(clause: string, message: string | undefined): string {
 
 const PORT = 8080;
 
-/** Tries for about half a minute. Nomad would interpolate a variable in braces. */
+/** Tries to connect for about half a minute. The shell variables have no braces, since Nomad would interpolate them. */
 const CONNECT = `for attempt in 1 2 3 4 5 6 7 8 9 10; do
   /usr/bin/timeout 2 /bin/bash -c 'read -r line </dev/tcp/$NOMAD_HOST_IP_probe/$NOMAD_HOST_PORT_probe && [ "$line" = drover ]' && exit
   /bin/sleep 2
@@ -196,7 +199,7 @@ function task(Name: string, Config: object): Record<string, unknown> {
 }
 
 /** The built-in probe: a server in a bridge network, and a client on the host network that connects as a health check would. */
-const OWN_PROBE: JobTemplate = {
+const BUILT_IN_PROBE: JobTemplate = {
   Type: "batch",
   TaskGroups: [
     {

@@ -5,15 +5,18 @@ import type { ApiHttp } from "../http/api.ts";
 import { lateAfter, readEach } from "./lists.ts";
 import { createWorkloads } from "./workloads.ts";
 
-/** Only an allocation's client knows the results of Nomad-native checks, so each allocation costs a request. */
+/**
+ * The most allocations to check in one round. Only an allocation's client knows the results of Nomad-native checks, so
+ * each allocation costs a request.
+ */
 export const MAX_CHECKED = 200;
-/** A request to an unreachable client takes two seconds to time out. */
-const CHECKS_SECONDS = 4;
+/** The time limit for reading checks. A request to an unreachable client takes two seconds to time out. */
+const CHECKS_TIMEOUT_SECONDS = 4;
 /**
  * If no replica of a task group has been checked for this long, the group may be down, so it is rechecked before other
  * replicas.
  */
-const GROUP_MILLISECONDS = 600_000;
+const GROUP_OVERDUE_MILLISECONDS = 600_000;
 
 /** Whether the checks that Consul runs pass, by the id of the allocation. Undefined if they can't be read. */
 export type ConsulChecks = () => Promise<ReadonlyMap<string, boolean> | undefined>;
@@ -45,12 +48,12 @@ export function createCheckReader(now: () => number, rechecks: number): CheckRea
   const passes = ({ id }: AllocationStatus): boolean | undefined => readings.get(id)?.passes;
 
   /** The recheck order: one replica of each overdue group, then all passing replicas. */
-  function inTurn(groups: readonly AllocationStatus[][], passing: AllocationStatus[]) {
+  function recheckOrder(groups: readonly AllocationStatus[][], passing: AllocationStatus[]) {
     const overdue = groups
       .map((replicas) => replicas.filter(passes).sort(byAge))
       .flatMap((sorted) => {
         const [oldest, latest] = [sorted[0], sorted.at(-1)];
-        return oldest && latest && now() - readAt(latest) >= GROUP_MILLISECONDS
+        return oldest && latest && now() - readAt(latest) >= GROUP_OVERDUE_MILLISECONDS
           ? { oldest, latest }
           : [];
       })
@@ -71,12 +74,12 @@ export function createCheckReader(now: () => number, rechecks: number): CheckRea
     const changes = new Map(started.map(({ id, changedAt }) => [id, changedAt.getTime()]));
     for (const [id, { changedAt }] of readings)
       if (changes.get(id) !== changedAt) readings.delete(id);
-    const { passing = [], open = [] } = Object.groupBy(started.sort(byAge), (each) =>
+    const { passing = [], open: notPassing = [] } = Object.groupBy(started.sort(byAge), (each) =>
       passes(each) ? "passing" : "open",
     );
-    const rechecked = inTurn(groups, passing).slice(0, rechecks);
-    const due = [...open, ...rechecked].sort(byAge).slice(0, MAX_CHECKED);
-    const isLate = lateAfter(CHECKS_SECONDS, now);
+    const rechecked = recheckOrder(groups, passing).slice(0, rechecks);
+    const due = [...notPassing, ...rechecked].sort(byAge).slice(0, MAX_CHECKED);
+    const isLate = lateAfter(CHECKS_TIMEOUT_SECONDS, now);
     await readEach(due, read, isLate);
     const failing = rechecked.filter((each) => passes(each) === false);
     const siblings = groups
@@ -96,7 +99,8 @@ export function createCheckReader(now: () => number, rechecks: number): CheckRea
       inConsul.length > 0 ? consulChecks?.() : undefined,
       addNomadChecks(http, startedOf("nomad")),
     ]);
-    // Nomad never revises an unhealthy verdict. For a group without checks, only a late start can override that verdict.
+    // Nomad never revises an allocation's unhealthy verdict, so Drover lets passing checks override it. In a group without checks,
+    // an allocation passes only if its tasks started without a failure, but after `healthy_deadline`.
     for (const each of startedOf(undefined).flat()) each.passesChecks = each.hasStartedLate;
     for (const each of inConsul) each.passesChecks = results?.get(each.id);
   };

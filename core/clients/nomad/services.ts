@@ -19,7 +19,7 @@ import { findHiddenNamespaces } from "./access.ts";
 import type { JobType } from "./allocations.ts";
 import { createClusterCache, createClusterReader } from "./cluster.ts";
 import { readJobHistory } from "./failed-deployments.ts";
-import { allocationOf as placedOf } from "./hosts.ts";
+import { allocationOf as runningAllocationOf } from "./hosts.ts";
 import { listJobs } from "./jobs.ts";
 import { lateAfter, listAll, readEach } from "./lists.ts";
 import { listPages } from "./nodes.ts";
@@ -92,7 +92,7 @@ export function createServiceLister(
 }
 
 /** What the lists of allocations, evaluations and deployments show about a job. */
-interface Seen extends JobRef {
+interface ListedJob extends JobRef {
   type: z.infer<typeof JobType>;
   readonly allocations: Omit<AllocationStatus, "outline">[];
   evaluation?: BlockedEvaluation;
@@ -102,7 +102,7 @@ interface Seen extends JobRef {
 const ALLOCATIONS = {
   namespace: "*",
   resources: "true",
-  // Batch jobs only count for the capacity that they take.
+  // Batch allocations are listed only while pending or running, since they matter only for the capacity that they use.
   filter: 'Job.Type matches "^(service|system)$" or ClientStatus matches "^(pending|running)$"',
 };
 
@@ -117,9 +117,9 @@ const UNLISTED_JOBS_FILTER =
 async function findJobs(
   http: ApiHttp,
   reader: ClusterReader,
-): Promise<{ jobs: Seen[]; placed: Map<string, RunningAllocation[]> }> {
-  const jobs = new Map<string, Seen>();
-  const jobOf = (namespace: string, jobId: string, type?: Seen["type"]): Seen => {
+): Promise<{ jobs: ListedJob[]; placed: Map<string, RunningAllocation[]> }> {
+  const jobs = new Map<string, ListedJob>();
+  const jobOf = (namespace: string, jobId: string, type?: ListedJob["type"]): ListedJob => {
     const key = jobKey({ namespace, jobId });
     const known = jobs.get(key);
     if (known) return type && type !== known.type ? Object.assign(known, { type }) : known;
@@ -139,7 +139,7 @@ async function findJobs(
       jobOf(body.Namespace, body.JobID, body.JobType).allocations.push(statusOf(body));
       if (body.ClientStatus !== "pending" && body.ClientStatus !== "running") continue;
       if (!placed.has(body.NodeID)) placed.set(body.NodeID, []);
-      placed.get(body.NodeID)?.push(placedOf(body));
+      placed.get(body.NodeID)?.push(runningAllocationOf(body));
     }
   }
   for (const each of evaluations) {
@@ -153,7 +153,7 @@ async function findJobs(
 }
 
 /** Skips the failure analysis for the common case: a running allocation that has never failed and is not marked unhealthy. */
-function statusOf(body: WithTasks): Seen["allocations"][number] {
+function statusOf(body: WithTasks): ListedJob["allocations"][number] {
   const status = summarize(body);
   const { clientStatus, healthy, exits } = status;
   if (clientStatus === "running" && healthy !== false && exits.length === 0) return status;
@@ -172,7 +172,7 @@ function statusOf(body: WithTasks): Seen["allocations"][number] {
  */
 const LOST = { clientStatus: "lost", cause: "its node is down or gone" } as const;
 
-function groupsOf(seen: Seen, job: Job, upNodes: ReadonlySet<string>): ServiceStatus[] {
+function groupsOf(seen: ListedJob, job: Job, upNodes: ReadonlySet<string>): ServiceStatus[] {
   const { type, evaluation } = seen;
   const deployment = seen.deployment?.JobVersion === job.version ? seen.deployment : undefined;
   const byGroup = Map.groupBy(seen.allocations, ({ group }) => group);
@@ -200,12 +200,12 @@ function stuckDeploymentReason(
   const { Status, StatusDescription, JobVersion, TaskGroups } = deployment;
   const state = TaskGroups.find(([name]) => name === group)?.[1];
   if (!state) return undefined;
-  const it = `the deployment of version ${JobVersion}`;
-  if (Status === "failed") return `${it} has failed (${StatusDescription})`;
-  if (Status === "paused") return `${it} is paused`;
+  const subject = `the deployment of version ${JobVersion}`;
+  if (Status === "failed") return `${subject} has failed (${StatusDescription})`;
+  if (Status === "paused") return `${subject} is paused`;
   if (Status !== "running") return undefined;
-  if (state.UnhealthyAllocs > 0) return `${it} has unhealthy allocations`;
-  return awaitsPromotion(deployment, group) ? `${it} awaits nomad job promote` : undefined;
+  if (state.UnhealthyAllocs > 0) return `${subject} has unhealthy allocations`;
+  return awaitsPromotion(deployment, group) ? `${subject} awaits nomad job promote` : undefined;
 }
 
 function awaitsPromotion(
@@ -219,7 +219,7 @@ function awaitsPromotion(
 
 /** The reader returns the same job object until the job changes, so each history is read only once. */
 const histories = new WeakMap<object, JobHistory>();
-const HISTORIES_SECONDS = 3;
+const HISTORIES_TIMEOUT_SECONDS = 3;
 
 async function addHistories(http: ApiHttp, groups: readonly ServiceStatus[]): Promise<void> {
   const failed = groups.filter(({ type, deployment, unplaced, allocations, group }) => {
@@ -234,7 +234,7 @@ async function addHistories(http: ApiHttp, groups: readonly ServiceStatus[]): Pr
   await readEach(
     [...unread].filter(([job]) => !histories.has(job)),
     read,
-    lateAfter(HISTORIES_SECONDS, () => performance.now()),
+    lateAfter(HISTORIES_TIMEOUT_SECONDS, () => performance.now()),
   );
   for (const each of failed) each.history = histories.get(each.job);
 }
