@@ -32,10 +32,13 @@ interface Change {
   readonly role?: "servers" | "clients";
 }
 
-/** The agents' configuration needs Consul's DNS token and Nomad's client introductions. Vault's minimum is as old as Consul's. */
+/**
+ * The agents' configuration needs Consul's DNS token and Nomad's client introductions. Vault's minimum is the release from the
+ * same time as Consul's.
+ */
 const MINIMUM = { consul: "1.17.0", vault: "1.15.0", nomad: "1.11.0" } as const;
 
-/** The last release line of each major version that has ended: Nomad 1.11 is followed by 2.0. */
+/** The last release line (major.minor) of each major version that has ended. For example, Nomad 1.11 is followed by 2.0. */
 const LAST_LINES: Readonly<Record<Product, readonly string[]>> = {
   consul: ["0.9", "1.22"],
   vault: ["0.11", "1.21"],
@@ -177,7 +180,7 @@ export function distinctVersions(machines: readonly Versions[], product: Product
   return [...new Set(machines.flatMap((each) => each[product] || []))].sort(compareVersions);
 }
 
-/** The versions in `cluster.software`. `withSoftware` adds those that a file leaves out. */
+/** The versions in `cluster.software`. `withSoftware` fills in the versions that the configuration omits. */
 export function versionsOf(software: Software | undefined): Versions {
   return Object.fromEntries(PRODUCTS.map((product) => [product, software?.[product]?.version]));
 }
@@ -193,7 +196,7 @@ export function formatVersionsTag(versions: Versions): string {
   return PRODUCTS.flatMap((each) => (versions[each] ? `${each}=${versions[each]}` : [])).join(" ");
 }
 
-/** Undefined in an attached cluster, and for groups and instances from before release 0.5. */
+/** Parses `VERSIONS_TAG`. Undefined in an attached cluster, and for groups and instances from before release 0.5. */
 export function readVersionsTag(
   tags: readonly { readonly Key?: string | undefined; readonly Value?: string | undefined }[] = [],
 ): Versions | undefined {

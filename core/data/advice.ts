@@ -14,7 +14,7 @@ export function describeData(held: readonly HeldData[]): string {
 
 export interface DataWarning {
   readonly why: string;
-  /** Deletes the data with the instance. */
+  /** The CLI command that replaces the instance, and so deletes the data. */
   readonly command?: string;
 }
 
@@ -77,13 +77,13 @@ export function withoutAcceptedLoss(
   const accepted = runs.flatMap(({ runbook, asked, nodes, finished }) => {
     const node = nodes?.find(({ nodeId }) => nodeId === id);
     const isReplaced = node && !node.hasFailed && (node.isOver || !finished);
-    const isFollowed = runbook === "Replace Nodes" && !asked?.dryRun && isReplaced;
-    return isFollowed ? ((asked?.acceptDowntime ?? []) as string[]) : [];
+    const isAcceptanceValid = runbook === "Replace Nodes" && !asked?.dryRun && isReplaced;
+    return isAcceptanceValid ? ((asked?.acceptDowntime ?? []) as string[]) : [];
   });
   return held.filter((each) => !isAmong(each, accepted));
 }
 
-/** A job's author chooses its name, and an operator pastes it into a shell. */
+/** Quotes job names for a shell. Any job author can choose a name, and an operator pastes the command that contains it. */
 function shellWord(name: string): string {
   return /^[\w.,/-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
 }

@@ -9,7 +9,8 @@ import { hasData } from "./task-group.ts";
  * The data that an instance holds, from the stored inventory and from its allocations, including terminal ones. Host paths
  * and volumes outlive their allocations. An ephemeral disk does not, because the client garbage-collects it.
  * @param isDown the instance's Nomad client is down or missing, so lost allocations may still run.
- * @param withEnded also counts the ephemeral disks of terminal allocations, because a drain has just stopped them.
+ * @param withEnded also counts the ephemeral disks of terminal allocations, for a caller whose drain has just stopped those
+ * allocations.
  */
 export function heldData(
   known: readonly HeldData[],
@@ -27,17 +28,17 @@ export function heldData(
   const refs = new Map([...known, ...services].map((each) => [groupKey(each), each]));
   return [...refs].flatMap(([key, { namespace, jobId, group }]): HeldData | [] => {
     const before = stored.get(key);
-    const own = (byGroup.get(key) ?? []).sort(
+    const groupAllocations = (byGroup.get(key) ?? []).sort(
       (a, b) => b.changedAt.getTime() - a.changedAt.getTime(),
     );
-    const present = own.filter(
+    const present = groupAllocations.filter(
       (each) => withEnded || isRunning(each) || (isDown && each.clientStatus === "lost"),
     );
     const isUnreachable = isDown && before?.state === "in-use";
     const isInUse = present.some(writesData) || isUnreachable;
     const written = new Set([
       ...(before?.localData ?? []),
-      ...own.flatMap(({ outline }) => outline.localData),
+      ...groupAllocations.flatMap(({ outline }) => outline.localData),
     ]);
     if (!isUnreachable && !present.some(({ outline }) => outline.disk === "sticky"))
       written.delete(STICKY_DISK);
@@ -46,7 +47,7 @@ export function heldData(
       (isUnreachable && before.hasMigratingDisk);
     if (written.size === 0 && !hasMigratingDisk) return [];
     // The inventory may have seen a newer version of the job than a terminal allocation has, so the stored values win.
-    const outline = (present[0] ?? (before ? undefined : own[0]))?.outline;
+    const outline = (present[0] ?? (before ? undefined : groupAllocations[0]))?.outline;
     return {
       namespace,
       jobId,

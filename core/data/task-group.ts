@@ -4,7 +4,7 @@ import type { GroupOutline, JobRef } from "../cluster/ports/workloads.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import { encodeMount, mountSourceOf } from "../contracts/stored/local-data.ts";
 
-type Writer = JobRef & Pick<GroupOutline, "overrides" | "localData">;
+type DataWriter = JobRef & Pick<GroupOutline, "overrides" | "localData">;
 
 /**
  * Whether an allocation of the task group has data on its node: local data, data on a kept volume, or a disk that has to
@@ -12,7 +12,7 @@ type Writer = JobRef & Pick<GroupOutline, "overrides" | "localData">;
  * @param policy may accept the loss of local data. Without a policy, all data counts.
  */
 export function hasData(
-  group: Writer & Pick<GroupOutline, "disk">,
+  group: DataWriter & Pick<GroupOutline, "disk">,
   policy?: DisruptionPolicy,
 ): boolean {
   if (group.localData.length === 0) return group.disk === "migrate";
@@ -21,15 +21,18 @@ export function hasData(
 
 /** Like `hasData`, but ignores data on kept volumes, which survives the instance. */
 export function hasDataAtStake(
-  group: Writer & Pick<GroupOutline, "disk">,
+  group: DataWriter & Pick<GroupOutline, "disk">,
   policy?: DisruptionPolicy,
 ): boolean {
   return group.disk === "migrate" || localDataOf(group, policy).length > 0;
 }
 
-/** Whether the task group writes to a kept volume of the node, so that it has to wait for the node's replacement. */
+/**
+ * Whether the task group writes to a kept volume of the node: a volume that outlives the instance, and that its replacement
+ * attaches. After a drain, such a task group has to wait for the replacement.
+ */
 export function hasKeptData(
-  { localData }: Pick<Writer, "localData">,
+  { localData }: Pick<DataWriter, "localData">,
   policy: DisruptionPolicy | undefined,
 ): boolean {
   return policy?.keptMounts !== undefined && localData.some((data) => isKept(data, policy));
@@ -44,7 +47,8 @@ export function withoutKeptData(
 }
 
 /**
- * The policy for one node. The pool's configuration does not prove that data is kept, because the node may predate it.
+ * The policy for one node. The pool's configuration does not prove that data is kept, because the node may have been launched
+ * before the volume was configured.
  * @param mounts the mounts that the node itself reports as being on kept volumes.
  */
 export function policyForNode(
@@ -64,7 +68,7 @@ function isKept(data: string, { keptMounts = [] }: DisruptionPolicy): boolean {
 }
 
 /** The task group's data that a replacement does not get, and whose loss neither the policy nor the job's `meta` accepts. */
-export function localDataOf(group: Writer, policy?: DisruptionPolicy): readonly string[] {
+export function localDataOf(group: DataWriter, policy?: DisruptionPolicy): readonly string[] {
   if (group.localData.length === 0 || !policy) return group.localData;
   const unkept = withoutKeptData(group.localData, policy);
   if (group.overrides.leaveData === false) return unkept;

@@ -8,25 +8,26 @@ import { hostNetworksOf, whyInfeasible } from "./placement.ts";
  * @returns undefined if the task group lacks only capacity, or something that only Nomad can judge.
  */
 export function describeAlternatives(group: TaskGroup, nodes: readonly Host[]): string | undefined {
-  const fitting = (hosts: readonly Host[], asked: Partial<TaskGroup>): Host[] =>
+  const fitting = (hosts: readonly Host[], fields: Partial<TaskGroup>): Host[] =>
     hosts.filter(
-      (host) => !whyInfeasible({ name: "[0]", group: { ...group, ...ANY, ...asked } }, host),
+      (host) =>
+        !whyInfeasible({ name: "[0]", group: { ...group, ...NO_REQUIREMENTS, ...fields } }, host),
     );
-  let left = fitting(nodes, { nodePool: group.nodePool });
-  if (left.length === 0) return undefined;
-  for (const { asked, description, has } of requirementsOf(group)) {
-    const fit = fitting(left, asked);
+  let candidates = fitting(nodes, { nodePool: group.nodePool });
+  if (candidates.length === 0) return undefined;
+  for (const { fields, description, valuesOf } of requirementsOf(group)) {
+    const fit = fitting(candidates, fields);
     if (fit.length === 0) {
-      const values = [...new Set(left.flatMap(has))].sort();
+      const values = [...new Set(candidates.flatMap(valuesOf))].sort();
       return `it asks for ${description}, and the nodes have ${listed(values) || "none"}`;
     }
-    left = fit;
+    candidates = fit;
   }
   return undefined;
 }
 
-/** Requirements that every node meets. */
-const ANY: Partial<TaskGroup> = {
+/** Overrides that remove all requirements from a task group, so that each requirement can be tested alone. */
+const NO_REQUIREMENTS: Partial<TaskGroup> = {
   nodePool: "all",
   datacenters: ["*"],
   drivers: [],
@@ -39,10 +40,11 @@ const ANY: Partial<TaskGroup> = {
 };
 
 interface Requirement {
-  readonly asked: Partial<TaskGroup>;
+  /** The task group's fields that state this requirement. */
+  readonly fields: Partial<TaskGroup>;
   readonly description: string;
   /** The node's values for this requirement. */
-  readonly has: (host: Host) => readonly string[];
+  readonly valuesOf: (host: Host) => readonly string[];
 }
 
 function requirementsOf({
@@ -55,32 +57,32 @@ function requirementsOf({
   const property = (name: string) => (host: Host) => [host.properties.get(name) || []].flat();
   return [
     {
-      asked: { datacenters },
+      fields: { datacenters },
       description: `datacenter ${datacenters.join(" or ")}`,
-      has: property("node.datacenter"),
+      valuesOf: property("node.datacenter"),
     },
     ...drivers.map((driver) => ({
-      asked: { drivers: [driver] },
+      fields: { drivers: [driver] },
       description: `driver ${driver}`,
-      has: (host: Host) => host.drivers,
+      valuesOf: (host: Host) => host.drivers,
     })),
     ...hostNetworks.map((name) => ({
-      asked: { hostNetworks: [name] },
+      fields: { hostNetworks: [name] },
       description: `host network ${name}`,
-      has: (host: Host) => hostNetworksOf(host) ?? [],
+      valuesOf: (host: Host) => hostNetworksOf(host) ?? [],
     })),
     ...constraints.map((constraint) => {
       const { attribute, operator, value } = constraint;
       const name = (attribute.startsWith("${") ? attribute : value).slice(2, -1);
       const description = `${attribute} ${operator} ${value}`.trim();
-      return { asked: { constraints: [constraint] }, description, has: property(name) };
+      return { fields: { constraints: [constraint] }, description, valuesOf: property(name) };
     }),
     ...volumes
       .filter(({ perAlloc, sticky }) => !perAlloc && !sticky)
       .map((volume) => ({
-        asked: { volumes: [volume] },
+        fields: { volumes: [volume] },
         description: `host volume ${volume.source}`,
-        has: (host: Host) =>
+        valuesOf: (host: Host) =>
           host.volumes.map(({ name, readOnly }) => (readOnly ? `${name} (read-only)` : name)),
       })),
   ];

@@ -8,7 +8,7 @@ import { isSound } from "../health/conditions.ts";
 /**
  * How many nodes of a pool, or of its part in a zone, count against the disruption budget: nodes that are draining or about
  * to drain, are gone without a replacement in service, are down, or are cordoned.
- * @param held the nodes that are about to be drained.
+ * @param held the holders of slots in the budget: nodes that are about to be drained.
  * @param self the node that asks for a slot, which is left out.
  * @param surge the number of instances that the node's roll has added. That many may be launching without counting.
  */
@@ -25,12 +25,15 @@ export function countUnavailable(
   // A down node with scale-in protection can't be replaced, and its allocations have moved. Counting it would use up the
   // budget for ever.
   const members = roster.groups.flatMap((group) => group.members);
-  const kept = members.filter((each) => each.protectedFromScaleIn).map((each) => each.instanceId);
-  const isWrittenOff = (node: PooledNode): boolean =>
-    node.status === "down" && kept.some((id) => id === roster.instanceOf(node));
-  const isOff = (node: PooledNode): boolean =>
-    (!isSound({ nomad: node.status }) || !node.eligible) && !isWrittenOff(node);
-  // A retained instance would also use up the budget for ever. Its replacement counts instead, until it is in service.
+  const protectedIds = members
+    .filter((each) => each.protectedFromScaleIn)
+    .map((each) => each.instanceId);
+  const isDownAndProtected = (node: PooledNode): boolean =>
+    node.status === "down" && protectedIds.some((id) => id === roster.instanceOf(node));
+  const isDownOrCordoned = (node: PooledNode): boolean =>
+    (!isSound({ nomad: node.status }) || !node.eligible) && !isDownAndProtected(node);
+  // An instance that Auto Scaling retains instead of terminating it would also use up the budget for ever. Its replacement
+  // counts instead, until it is in service.
   const retained = members.filter((each) => lifecycleOf(each.lifecycleState).hooks === "retained");
   const isRetired = (node: PooledNode): boolean =>
     !node.draining && retained.some(({ instanceId }) => instanceId === roster.instanceOf(node));
@@ -38,23 +41,28 @@ export function countUnavailable(
     (node) =>
       !(self && isNodeOf(node, self)) &&
       !isRetired(node) &&
-      (isTaken(node, held) || (countsDown && isOff(node))),
+      (isDrainedOrHoldsSlot(node, held) || (countsDown && isDownOrCordoned(node))),
   );
-  const passing = unavailable.filter(isInTransition).length;
+  const inTransition = unavailable.filter(isInTransition).length;
   const unlisted = held.filter((holder) => !nodes.some((node) => isNodeOf(node, holder)));
   const unlistedServing = unlisted.filter(({ nodeId }) => serving.has(nodeId)).length;
-  const unlistedPassing = unlisted.filter(({ nodeId }) =>
+  const unlistedInTransition = unlisted.filter(({ nodeId }) =>
     zone ? others.has(nodeId) : !serving.has(nodeId),
   ).length;
   const absent = countsDown ? Math.max(roster.absent, unlistedServing) : unlistedServing;
   const awaited = roster.groups.map((group) => countAwaited(group, self?.nodeId, zone));
   const replacements = awaited.reduce((sum, each) => sum + each, -surge);
   // A leaving node and its replacement are one missing node, not two.
-  return unavailable.length - passing + absent + Math.max(replacements, passing + unlistedPassing);
+  return (
+    unavailable.length -
+    inTransition +
+    absent +
+    Math.max(replacements, inTransition + unlistedInTransition)
+  );
 }
 
-/** Whether the node drains, was drained, or is about to be. */
-export function isTaken(node: PooledNode, held: readonly SlotHolder[]): boolean {
+/** Whether the node drains, was drained, or holds a slot and so is about to be drained. */
+export function isDrainedOrHoldsSlot(node: PooledNode, held: readonly SlotHolder[]): boolean {
   return node.draining || node.drained || held.some((holder) => isNodeOf(node, holder));
 }
 

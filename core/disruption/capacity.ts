@@ -23,12 +23,13 @@ import {
 import type { Neighbours } from "./usage.ts";
 import { hasCsiVolumes } from "./volumes.ts";
 
-/** Each node costs a request, so they are read a few at a time until everything fits. */
+/** Each node costs a request, so nodes are read a few at a time until everything fits. */
 const HOSTS_AT_ONCE = 25;
 
 /**
  * Predicts the placement of a node's allocations on the other eligible nodes.
- * @param accepted allocations that may stay unplaced. Nomad moves them too, so they may take the capacity first.
+ * @param accepted allocations whose downtime is accepted, so they need not fit. Nomad moves them too, so they may take the
+ * capacity first.
  */
 export async function readPlacement(
   subject: Subject,
@@ -45,12 +46,12 @@ export async function readPlacement(
   const draining = others.map(({ id }) => id).filter((id) => leaving.has(id));
   const readPage = (from: number): Promise<Host[]> =>
     readHosts(subject, ids.slice(from, from + HOSTS_AT_ONCE));
-  const [promised, [origin], firstPage] = await Promise.all([
+  const [competing, [origin], firstPage] = await Promise.all([
     readDemands(subject, draining, known, accepted),
     readHosts(subject, [node.id]),
     readPage(0),
   ]);
-  const reserved = promised.map((demand) => ({ ...demand, isReserved: true }));
+  const reserved = competing.map((demand) => ({ ...demand, isReserved: true }));
   const needsAll = needsAllHosts(demands);
   const hosts: Host[] = [];
   while (hosts.length < ids.length && (needsAll || placement.unplaced.length > 0)) {
@@ -137,7 +138,8 @@ export async function checkRunningDrains(
     readDemands(subject, draining, known),
     readHosts(subject, [node.id]),
   ]);
-  // A drain that was just admitted has not cordoned its node yet. Its allocations are the demands, so none is reserved.
+  // The draining nodes are passed as leaving, because a drain that was just admitted has not cordoned its node yet. Their
+  // allocations are already the demands, so the cache lists none, or they would be counted twice.
   const allocations = new Map(draining.map((id) => [id, Promise.resolve([])]));
   const { unplaced } = await readPlacement(subject, node, demands, new Set(draining), [], {
     allocations,

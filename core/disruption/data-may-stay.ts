@@ -4,7 +4,7 @@ import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import { encodeMount, mountSourceOf } from "../contracts/stored/local-data.ts";
 import { listed } from "../contracts/util/text.ts";
 import { hasKeptData, localDataOf } from "../data/task-group.ts";
-import { couldTake } from "./kept-volumes.ts";
+import { couldPlaceOn } from "./kept-volumes.ts";
 
 /**
  * Warns that Nomad could start a service on a node that lacks its data, at a deployment or after a failure. Cordoned nodes
@@ -32,7 +32,7 @@ export function describeDataLossRisk(
     (node) =>
       node.status === "ready" &&
       !used.has(node.id) &&
-      names.some((name) => couldTake(node, name, group)),
+      names.some((name) => couldPlaceOn(node, name, group)),
   );
   if (!other) return undefined;
   const cause = group.disk === "plain" ? "a deployment or the loss" : "the loss";
@@ -42,5 +42,5 @@ export function describeDataLossRisk(
   return `${cause} of its node can start it on another node, without its data in ${listed(mounts)}. ${advice}: drover docs database`;
 }
 
-/** Only `per_alloc` volumes make replicas differ, and a few of them show the problem. */
+/** How many replicas are checked. Replicas differ only in their `per_alloc` volumes, so a few are enough to show the risk. */
 const MAX_REPLICAS = 3;

@@ -75,9 +75,9 @@ export function forecastDrains(
     const guarded = allocations.filter((one) =>
       isGuarded(one, (poolSizes.get(one.nodeId) ?? 0) <= 1),
     );
-    const seenFrom = guarded.length > 0 && serviceOf(each);
+    const snapshotOn = guarded.length > 0 && serviceSnapshotBuilder(each);
     for (const [id, own] of Map.groupBy(guarded, ({ nodeId }) => nodeId)) {
-      if (seenFrom) onNode.get(id)?.push(seenFrom(id, own));
+      if (snapshotOn) onNode.get(id)?.push(snapshotOn(id, own));
     }
   }
 
@@ -101,11 +101,11 @@ export function forecastDrains(
           return fewer ? placed(fewer) : { services, placement };
         };
         const { services, placement } = placed(own);
-        const strayDemands = keptVolumeDemandsOf(own, policy);
+        const keptVolumeDemands = keptVolumeDemandsOf(own, policy);
         const isOther = (each: ClusterNode): boolean => each !== node && each.status === "ready";
-        const others = strayDemands.length > 0 ? members.filter(isOther) : [];
-        const strays = placeableElsewhere(strayDemands, others, configured);
-        const snapshot = { ...ALONE, nodeId: node.id, services, placement, strays };
+        const others = keptVolumeDemands.length > 0 ? members.filter(isOther) : [];
+        const strays = placeableElsewhere(keptVolumeDemands, others, configured);
+        const snapshot = { ...SNAPSHOT_DEFAULTS, nodeId: node.id, services, placement, strays };
         for (const move of movesOf(snapshot, policy)) {
           if (move.how === "migrate") continue;
           const { group } = own[services.findIndex((each) => each.group === move.group)] ?? move;
@@ -133,7 +133,7 @@ export function forecastMove(
   const replicas: Replica[] = Array(replicasOnNode).fill(LOCAL_REPLICA);
   if (group.count > replicasOnNode) replicas.push(REMOTE_REPLICA);
   const service: ServiceSnapshot = {
-    ...UNHINDERED,
+    ...SERVICE_DEFAULTS,
     job: { version: 0, index: 0, isStable: true, groups: [group] },
     group,
     replicas,
@@ -144,7 +144,7 @@ export function forecastMove(
   };
   const placement = { unplaced: [], unverified: [] };
   return movesOf(
-    { ...ALONE, nodeId: LOCAL_REPLICA.nodeId, services: [service], placement },
+    { ...SNAPSHOT_DEFAULTS, nodeId: LOCAL_REPLICA.nodeId, services: [service], placement },
     policy,
   )[0] as Move;
 }
@@ -154,9 +154,9 @@ const LOCAL_REPLICA = { nodeId: "local", version: 0, healthy: true } as Replica;
 const REMOTE_REPLICA = { ...LOCAL_REPLICA, nodeId: "remote" } as Replica;
 
 /** Sets `isBroken`, so that a degraded service is no blocker: a real drain waits for such a service only for a while. */
-const UNHINDERED = { siblings: [], isSurgedByOther: false, mayScale: true, isBroken: true };
+const SERVICE_DEFAULTS = { siblings: [], isSurgedByOther: false, mayScale: true, isBroken: true };
 
-/** For blockers that no rule of the policy lifts. */
+/** What the user can do about the blockers that no rule of the policy lifts. */
 const REPAIRS: Readonly<Partial<Record<Blocker, string>>> = {
   "no-capacity": "add a node on which it fits, or free capacity",
   deployment: "finish the deployment, or revert the job",
@@ -165,7 +165,8 @@ const REPAIRS: Readonly<Partial<Record<Blocker, string>>> = {
   "last-replica": "run a healthy replica on another node",
 };
 
-const ALONE = {
+/** The snapshot's fields for a healthy node that gets a replacement, while no other node drains and no server fails. */
+const SNAPSHOT_DEFAULTS = {
   getsReplacement: true,
   strays: [],
   isFailing: false,
@@ -196,7 +197,7 @@ function policiesForNode(node: ClusterNode, all: readonly DisruptionPolicy[]): D
  * Builds a service's snapshot for each node. The disruption check is quadratic in the number of replicas. One healthy replica
  * elsewhere gives the same result as all of them, so the snapshot has only that replica and those on the node.
  */
-function serviceOf({
+function serviceSnapshotBuilder({
   group,
   job,
   type,
@@ -228,14 +229,14 @@ function serviceOf({
       checks: health.checks,
       own,
       deployment: isAdvancing ? undefined : deployment?.status,
-      ...UNHINDERED,
+      ...SERVICE_DEFAULTS,
     };
   };
 }
 
 type Hosts = ReadonlyMap<string, readonly ClusterNode[]>;
 
-/** The nodes that take allocations, by node pool. */
+/** The schedulable nodes by node pool, those with the most free memory first. */
 function emptiestFirst(nodes: readonly ClusterNode[]): Hosts {
   const all = nodes
     .filter(isSchedulable)
@@ -245,8 +246,11 @@ function emptiestFirst(nodes: readonly ClusterNode[]): Hosts {
   return Map.groupBy(all, ({ nodePool }) => nodePool).set("all", all);
 }
 
-/** Trying all hosts for each node would take quadratic time, and mostly a few are enough. */
-const FIRST_TRIES = [3, 25];
+/**
+ * How many hosts are tried before all of them. Trying all hosts for each node would take quadratic time, and a few are usually
+ * enough.
+ */
+const SAMPLE_SIZES = [3, 25];
 
 /** Like a drain, this leaves the placement to Nomad where there are too many hosts to try. */
 function place(
@@ -257,7 +261,7 @@ function place(
   const lists = poolsOf(demands).map((pool) => byPool.get(pool) ?? []);
   const first = (count: number): ClusterNode[] =>
     lists.flatMap((list) => list.slice(0, count)).filter((host) => host !== origin);
-  for (const count of needsAllHosts(demands) ? [] : FIRST_TRIES) {
+  for (const count of needsAllHosts(demands) ? [] : SAMPLE_SIZES) {
     const placement = simulatePlacement(demands, first(count), { origin });
     if (placement.unplaced.length === 0) return placement;
   }

@@ -9,10 +9,11 @@ import { pinOf } from "./pinning.ts";
 import { type Demand, simulatePlacement, whyInfeasible } from "./placement.ts";
 import type { Blocked } from "./strategy.ts";
 
-// Nomad can't hold an allocation back for its data. A job returns to its kept volume only if no other node fits it, and if
-// Nomad still wants to place it when the replacement joins.
+// A kept volume outlives its instance, and the replacement attaches it. Nomad can't be told to keep an allocation pending until
+// then. So a job returns to its kept volume only if no other node is feasible for the job, and if Nomad still wants to place
+// the job when the replacement joins.
 
-/** What a dry run announces. The replacement has to launch, boot, attach the volume and join. */
+/** The downtime that a dry run announces. The replacement has to launch, boot, attach the volume and join. */
 export const KEPT_DOWNTIME = "down for about 5 minutes, until the replacement has its kept volume";
 
 /** Whether the service's replicas on the node wait for the node's replacement. */
@@ -21,16 +22,16 @@ export function isKeptService({ group, own }: Service, policy: DisruptionPolicy)
 }
 
 /**
- * A demand that needs no resources. Capacity is ignored, because Nomad places a waiting replica once any feasible node has
- * some.
+ * A demand that needs no resources. Capacity is ignored, because Nomad places a waiting replica as soon as any feasible node has
+ * free capacity.
  */
-function weightless(name: string, group: TaskGroup): Demand {
+function withoutResources(name: string, group: TaskGroup): Demand {
   return { name, group: { ...group, resources: { cpu: 0, memory: 0, disk: 0 } } };
 }
 
 /** Whether Nomad could place the replica on the host, now or when the host has capacity. */
-export function couldTake(host: Host, name: string, group: TaskGroup): boolean {
-  return whyInfeasible(weightless(name, group), host) === undefined;
+export function couldPlaceOn(host: Host, name: string, group: TaskGroup): boolean {
+  return whyInfeasible(withoutResources(name, group), host) === undefined;
 }
 
 /** The demands of the services with kept data. No other node may be feasible for them. */
@@ -40,7 +41,7 @@ export function keptVolumeDemandsOf(
 ): Demand[] {
   return services
     .filter((service) => isKeptService(service, policy))
-    .flatMap(({ group, own }) => own.map(({ name }) => weightless(name, group)));
+    .flatMap(({ group, own }) => own.map(({ name }) => withoutResources(name, group)));
 }
 
 /**
@@ -67,27 +68,27 @@ export function placeableElsewhere(
 
 function isUnconstrained({ constraints, volumes }: TaskGroup): boolean {
   return (
-    constraints.every(({ attribute }) => IMPLIED.test(attribute)) &&
+    constraints.every(({ attribute }) => IMPLICIT_CONSTRAINT_ATTRIBUTES.test(attribute)) &&
     !volumes.some(({ type }) => type === "host")
   );
 }
 
 /** Nomad adds constraints on these by itself, and every node meets them. */
-const IMPLIED = /attr\.(consul|vault|nomad|plugins|os\.signals)/;
+const IMPLICIT_CONSTRAINT_ATTRIBUTES = /attr\.(consul|vault|nomad|plugins|os\.signals)/;
 
 /** What the disruption check needs to decide whether a service would return to its kept volume. */
 export interface KeptVolumeContext {
   readonly nodeId: NomadNodeId;
   /** Auto Scaling is going to launch an instance in the node's place. */
   readonly getsReplacement: boolean;
-  /** The result of `placeableElsewhere`. */
+  /** The task groups that Nomad could place on another node, without their data: the result of `placeableElsewhere`. */
   readonly strays: readonly TaskGroup[];
 }
 
 /**
  * Why a service with kept data would not return to its volume after a drain.
  * @param deployment the status of the deployment of the job's latest version.
- * @param isServing whether one of its replicas on the node serves.
+ * @param isServing whether one of the service's replicas on the node may be serving requests.
  */
 export function returnBlocker(
   { nodeId, getsReplacement, strays }: KeptVolumeContext,
@@ -117,7 +118,7 @@ export function returnBlocker(
   // After a failed deployment, Nomad replaces a stopped replica at once or never. A running deployment would fail at its
   // deadline.
   if (!deployment || deployment === "successful" || deployment === "cancelled") return undefined;
-  // A service that is down already may need the replacement, such as for a larger or restored volume.
+  // A service that is down already may need the node's replacement, for example to get a larger or restored volume.
   if (deployment === "failed" && !isServing) return undefined;
   return blocked("deployment", `version ${job.version}, whose deployment is ${deployment}`);
 }

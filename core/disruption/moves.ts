@@ -43,9 +43,12 @@ export interface Snapshot extends KeptVolumeContext {
   readonly leaving: ReadonlySet<NomadNodeId>;
   /** The simulated placement of the services' demands on the remaining nodes. */
   readonly placement: Pick<Placement, "unplaced" | "unverified">;
-  /** A roll keeps other nodes cordoned. It uncordons them too late for a migrating disk whose replacement is blocked. */
+  /**
+   * A roll keeps other nodes cordoned. If a replacement allocation can't be placed, the roll uncordons them, but too late for a
+   * migrating disk to be copied.
+   */
   readonly isRolling: boolean;
-  /** The configured servers that fail. */
+  /** Which of Consul and Vault are failing, among those that the node's services need. */
   readonly failing: TaskGroup["needs"];
   /** Why the client would destroy a disk before it has migrated. */
   readonly diskCollection: string | undefined;
@@ -81,7 +84,8 @@ export function movesOf(snapshot: Snapshot, policy: DisruptionPolicy): Move[] {
     const { group } = service;
     const isKept = isKeptService(service, policy);
     const strategy = (isKept ? keptStrategy : strategyOn)(snapshot, service, policy);
-    // A replica with a kept volume stays down for minutes, so the drain keeps waiting for other missing replicas.
+    // A replica with a kept volume stays down for minutes. So its drain keeps waiting for the service's missing replicas,
+    // however long the service has been degraded.
     const isBroken = service.isBroken && !(isKept && servesOn(snapshot.nodeId, service));
     const blockers = [
       lostData(snapshot, service, policy),
@@ -129,7 +133,8 @@ export function leftDataOf(
 export function isGuarded(allocation: Allocation, isOnlyNode: boolean): boolean {
   const { jobType, clientStatus, desiredStatus, nextId, outline } = allocation;
   if (desiredStatus !== "run") return false;
-  // A new node joins even if the ingress can't start on it, so a roll could stop every replica of the ingress.
+  // Of the system jobs, only an ingress is protected. A new node joins even if the ingress can't start on it, so a roll could
+  // otherwise stop every replica of the ingress.
   if (jobType === "system")
     return isIngress(allocation, outline.staticPorts) && !isOnlyNode && isLive(allocation);
   // A failed replica still has its data here until Nomad has replaced it. A replica that was only disconnected can resume
@@ -154,8 +159,8 @@ function strategyOn(
   policy: DisruptionPolicy,
 ): Strategy {
   const { group } = service;
-  // Applies even if the replica has failed: restoring the count makes Nomad judge it again, and it may then be the only
-  // replica.
+  // Applies even if the replica on this node has failed. When the other drain restores the count, Nomad judges that replica's
+  // health again, and it may then be the only replica.
   if (service.isSurgedByOther) {
     return blocked("last-replica", "its second replica is there for the drain of another node");
   }
@@ -170,7 +175,10 @@ function strategyOn(
   return service.mayScale ? strategy : blocked("last-replica", lacking);
 }
 
-/** Nomad's pacing keeps no replica up, since all replicas on the node wait for its replacement. */
+/**
+ * The strategy for a service with kept data. Nomad's `migrate.max_parallel` keeps no replica up here, since all replicas on the
+ * node have to wait for the node's replacement.
+ */
 function keptStrategy(
   { nodeId, leaving }: Snapshot,
   service: ServiceSnapshot,
@@ -194,26 +202,30 @@ function survives({ nodeId, leaving }: Snapshot, service: Service): boolean {
   const elsewhere = healthy.filter((replica) => replica.nodeId !== nodeId);
   if (elsewhere.length > 0) return elsewhere.some((replica) => !leaving.has(replica.nodeId));
   if (service.own.some(isStoppedLast)) return false;
-  // Nomad paces a drain by the replicas that have a verdict, even canaries and unhealthy ones.
+  // When Nomad decides how many replicas a drain may stop, it counts every replica that has a health status, even canaries and
+  // unhealthy ones. Each such replica above the count lets Nomad stop one more.
   const surplus = replicas.filter((replica) => replica.healthy !== undefined).length - group.count;
   return healthy.length > group.maxParallel + Math.max(0, surplus);
 }
 
 /**
- * The healthy replicas, plus replicas without a verdict or with unreadable checks: those are no survivors, but may be
- * serving.
+ * The healthy replicas, plus replicas without a health status or with unreadable checks. The latter can't be relied on to keep
+ * the service up, but may be serving requests.
  */
 export function mayServe({ replicas, healthy, checks }: Service): Replica[] {
-  const isUnjudged = ({ healthy, isPending, isCanary }: Replica): boolean =>
+  const hasUnknownHealth = ({ healthy, isPending, isCanary }: Replica): boolean =>
     (healthy === undefined || checks === "failed") && !isPending && !isCanary;
-  return replicas.filter((replica) => healthy.includes(replica) || isUnjudged(replica));
+  return replicas.filter((replica) => healthy.includes(replica) || hasUnknownHealth(replica));
 }
 
 export function serves(service: Service, { id }: Allocation): boolean {
   return mayServe(service).some((replica) => replica.id === id);
 }
 
-/** Nomad starts the replacement with an empty disk, or with whatever a volume of the same name holds on its node. */
+/**
+ * The blocker for data that a move would lose. Nomad starts the replacement with an empty disk, or with whatever a volume of
+ * the same name holds on its node.
+ */
 function lostData(
   { nodeId, isFailing, diskCollection }: Snapshot,
   { group, healthy, own }: Service,
@@ -252,12 +264,12 @@ function missingCapacity(
     return { ...blocked("no-capacity", `${some}: ${why}${surge}`), needsZone };
   }
   // A replacement that is placed late, or in another node pool, does not get its disk.
-  const doubt = placement.unverified.find((demand) => demand.group === group);
-  if (!doubt || group.disk !== "migrate") return undefined;
+  const unverified = placement.unverified.find((demand) => demand.group === group);
+  if (!unverified || group.disk !== "migrate") return undefined;
   if (isRolling)
     return blocked("no-capacity", "its migrating disk, unless the roll uncordons other nodes");
   if (group.nodePool !== "all") return undefined;
-  return blocked("unknown", `its disk may not reach the replacement (${doubt.what})`);
+  return blocked("unknown", `its disk may not reach the replacement (${unverified.what})`);
 }
 
 function failingDependency({ failing }: Snapshot, { group, own }: Service): Blocked | undefined {
@@ -291,8 +303,8 @@ function degraded(
   // A failing node is itself the likely cause of unreadable checks, and must be drained eventually.
   if (service.checks !== "failed" || isFailing)
     return service.isBroken ? undefined : blocked("degraded");
-  const isNamed = strategy.how === "blocked" && strategy.blocker === "unknown";
-  return isNamed ? undefined : unreadChecks(service);
+  const isAlreadyReported = strategy.how === "blocked" && strategy.blocker === "unknown";
+  return isAlreadyReported ? undefined : unreadChecks(service);
 }
 
 function unreadChecks({ checksError }: Service): Blocked {
@@ -304,11 +316,11 @@ function unreadChecks({ checksError }: Service): Blocked {
 
 /** Whether the service lacks healthy replicas and would lose another with the node. A failed replica is no loss. */
 export function isDegraded(nodeId: NomadNodeId, { group, replicas, healthy }: Service): boolean {
-  const matters = (replica: Replica): boolean =>
+  const isLostWithNode = (replica: Replica): boolean =>
     replica.nodeId === nodeId &&
     !replica.isCanary &&
     (healthy.includes(replica) || replica.healthy !== false);
-  return healthy.length < group.count && replicas.some(matters);
+  return healthy.length < group.count && replicas.some(isLostWithNode);
 }
 
 /** The placements that a service needs elsewhere. A replica that does not serve needs a placement only if it has data. */
@@ -326,7 +338,10 @@ export function demandOf(name: string, group: TaskGroup, policy: DisruptionPolic
   return { name, group, count: singleReplicaStrategy(group, policy).how === "surge" ? 2 : 1 };
 }
 
-/** If `auto` would surge the service, returns a version that `auto` restarts instead. Otherwise returns the service itself. */
+/**
+ * If the policy `singleReplica: auto` would surge the service, returns a copy that this policy restarts instead. Otherwise
+ * returns the service itself.
+ */
 export function withoutSurge<Kind extends Service>(service: Kind, policy: DisruptionPolicy): Kind {
   const group = { ...service.group, hasCanary: false };
   const how = (each: TaskGroup): string => singleReplicaStrategy(each, policy).how;
@@ -334,8 +349,8 @@ export function withoutSurge<Kind extends Service>(service: Kind, policy: Disrup
 }
 
 /**
- * Saves capacity by turning the surges of `auto` into restarts: the surges that do not fit, or all surges if something else
- * does not fit.
+ * Saves capacity by turning the surges of `singleReplica: auto` into restarts: the surges that do not fit, or all surges if
+ * something else does not fit.
  * @returns undefined if everything fits, or there is no such surge.
  */
 export function withFewerSurges<Kind extends Service>(

@@ -54,7 +54,7 @@ export interface Obstacle {
   readonly why: string;
   /** Details that change from pass to pass. */
   readonly detail?: string;
-  /** The code of the wait, set if other programs have to recognize this obstacle. */
+  /** The machine-readable code of the resulting wait. Set if other parts of Drover have to recognize this obstacle. */
   readonly code?: string;
   /** The network or the servers are the cause, not this node. */
   readonly isOutage?: true;

@@ -28,7 +28,7 @@ import { hasCsiVolumes } from "./volumes.ts";
 /** Restarts and out-of-memory kills are counted for this long. */
 const COUNTED_SECONDS = 3_600;
 /** A crash or an out-of-memory kill is reported as a problem for this long. */
-const ACUTE_MINUTES = 10;
+const RECENT_CRASH_MINUTES = 10;
 /** Nomad's default `healthy_deadline`. */
 const STARTING_SECONDS = 300;
 
@@ -39,7 +39,8 @@ export function overviewOf(picture: Picture, policies: readonly Group[]): Servic
   const { at, groups } = picture;
   const nodes: Nodes = new Map(picture.nodes.map((node) => [node.id, node]));
   const drains = forecastDrains(picture, policies);
-  // A system job may have a task group for each kind of node, of which a cluster has only some.
+  // A system job may have a task group for each kind of node, and a cluster may lack some kinds. So a task group without nodes
+  // counts as unplaced only if its whole job runs nowhere.
   const running = new Set(
     groups.flatMap(({ job, allocations }) => (allocations.some(isLive) ? job : [])),
   );
@@ -47,7 +48,7 @@ export function overviewOf(picture: Picture, policies: readonly Group[]): Servic
     .map((each) =>
       each.type === "system" &&
       !running.has(each.job) &&
-      nodesWanting(each.allocations, nodes) === 0
+      countDesiredNodes(each.allocations, nodes) === 0
         ? { ...each, unplaced: each.unplaced ?? whyNoNode(each, picture.nodes) }
         : each,
     )
@@ -62,11 +63,11 @@ export function overviewOf(picture: Picture, policies: readonly Group[]): Servic
     const node = allocation && nodes.get(allocation.nodeId);
     return node && InstanceId.safeParse(instanceOf(node)).data;
   };
-  const alike = Map.groupBy(picture.nodes, (node) => `${stateOf(node)} ${node.nodePool}`);
+  const byStateAndPool = Map.groupBy(picture.nodes, (node) => `${stateOf(node)} ${node.nodePool}`);
   return {
     at,
     services,
-    nodes: [...alike.values()].flatMap(([first, ...others]) =>
+    nodes: [...byStateAndPool.values()].flatMap(([first, ...others]) =>
       first ? { nodePool: first.nodePool, state: stateOf(first), count: others.length + 1 } : [],
     ),
     grafana: instanceWith("grafana"),
@@ -74,13 +75,16 @@ export function overviewOf(picture: Picture, policies: readonly Group[]): Servic
   };
 }
 
-/** `ready` only if the node takes allocations. */
+/** The node's state for display. `ready` only if the node is also eligible. */
 function stateOf({ status, eligible, draining }: ClusterNode): string {
   if (status !== "ready" || eligible) return status;
   return draining ? "draining" : "ineligible";
 }
 
-/** Nomad keeps no reason for a system job that no node takes. Undefined if the job is scaled to zero. */
+/**
+ * Why a system job runs on no node. Nomad stores no reason for that, so it is derived here. Undefined if the job is scaled to
+ * zero.
+ */
 function whyNoNode({ group }: ServiceStatus, nodes: readonly ClusterNode[]): string | undefined {
   if (group.count === 0) return undefined;
   const hosts = nodes.filter(
@@ -110,7 +114,7 @@ function rowOf(
   const live = allocations.filter(isLive);
   const started = live.filter(({ isPending, isCanary }) => !isPending && !isCanary);
   const healthy = started.filter((each) => each.passesChecks ?? each.healthy !== false);
-  const desired = type === "system" ? nodesWanting(allocations, nodes) : group.count;
+  const desired = type === "system" ? countDesiredNodes(allocations, nodes) : group.count;
   const nodeIds = new Set(healthy.map(({ nodeId }) => nodeId));
   const zones = new Set([...nodeIds].map((id) => nodes.get(id)?.zone));
   const isZoneUnknown = zones.delete(undefined) && nodeIds.size > 1;
@@ -119,19 +123,22 @@ function rowOf(
   const isUnread = group.checkedBy && started.some((each) => each.passesChecks === undefined);
   const since = addSeconds(now, -COUNTED_SECONDS);
   const replicas = `${healthy.length} of ${desired} replicas are healthy`;
-  const lacking = allocations.filter((each) => !healthy.includes(each));
-  const cause = healthy.length < desired ? causeOf(lacking, service.job.version) : "";
-  const starting = lacking.filter((each) => isStarting(each, now)).length;
+  const unhealthy = allocations.filter((each) => !healthy.includes(each));
+  const cause = healthy.length < desired ? causeOf(unhealthy, service.job.version) : "";
+  const starting = unhealthy.filter((each) => isStarting(each, now)).length;
   const mayBeDown =
     healthy.length < desired &&
     policiesOf(group.nodePool, policies).some((policy) => rulesFor(group, policy).mayBeDown);
   const ofPool = group.localData.length > 0 ? policiesOf(group.nodePool, policies) : [];
-  // A blocked evaluation keeps naming a group that has been placed meanwhile. Canaries come on top of the count.
+  // A blocked evaluation keeps naming a task group that has been placed meanwhile, so it counts only while allocations may be
+  // missing. During a deployment they may be missing even at the full count, because canaries come on top of the count.
   const isWaiting = live.length < desired || type === "system" || !service.job.isStable;
   const found: Partial<Record<(typeof PROBLEMS)[number], string | false | undefined>> = {
     down: desired > 0 && healthy.length === 0 && `no replica is healthy${cause}`,
     ...crashesOf(service, now),
-    unplaced: unplaced ? isWaiting && `Nomad can't place it: ${unplaced}` : whyGivenUp(service),
+    unplaced: unplaced
+      ? isWaiting && `Nomad can't place it: ${unplaced}`
+      : whyPlacementAbandoned(service),
     deployment: stuck,
     degraded: healthy.length > 0 && healthy.length < desired && replicas + cause,
     "service-name":
@@ -187,8 +194,8 @@ function isStarting(allocation: AllocationStatus, now: Date): boolean {
  * Why replicas are not healthy, in brackets: the latest reason that Nomad gives. Allocations of a replaced version do not
  * count. Empty if Nomad gives none.
  */
-function causeOf(lacking: readonly AllocationStatus[], version: number): string {
-  const causes = lacking
+function causeOf(unhealthy: readonly AllocationStatus[], version: number): string {
+  const causes = unhealthy
     .filter((each) => each.version === version || each.desiredStatus === "run")
     .sort((a, b) => b.createdAt.getTime() - a.createdAt.getTime())
     .map((each) => {
@@ -201,7 +208,7 @@ function causeOf(lacking: readonly AllocationStatus[], version: number): string 
 }
 
 /** At its progress deadline a deployment loses its blocked evaluation, so only the job's history shows unplaced replicas. */
-function whyGivenUp({ group, allocations, history }: ServiceStatus): string | undefined {
+function whyPlacementAbandoned({ group, allocations, history }: ServiceStatus): string | undefined {
   const reason = history?.placementFailures.get(group.name);
   if (!reason) return undefined;
   const placed = allocations.filter((each) => each.desiredStatus === "run" && !each.isCanary);
@@ -222,7 +229,7 @@ function sum<Item>(items: readonly Item[], count: (item: Item) => number): numbe
 }
 
 /** A system job has no count. It should run on each node that is up, and on which Nomad has not stopped it. */
-function nodesWanting(allocations: readonly AllocationStatus[], nodes: Nodes): number {
+function countDesiredNodes(allocations: readonly AllocationStatus[], nodes: Nodes): number {
   const isReady = (node?: ClusterNode): boolean => node !== undefined && isSchedulable(node);
   const wanted = allocations.filter(
     (each) =>
@@ -239,7 +246,7 @@ function crashesOf(
   { allocations, job, type }: ServiceStatus,
   now: Date,
 ): { "crash-loop"?: string | false; "out-of-memory"?: string | false } {
-  const since = addSeconds(now, -60 * ACUTE_MINUTES);
+  const since = addSeconds(now, -60 * RECENT_CRASH_MINUTES);
   const exits = allocations
     .filter((each) => each.exits.length > 0 && (each.version === job.version || isLive(each)))
     .flatMap(({ exits, name, nodeId }) =>
@@ -254,6 +261,6 @@ function crashesOf(
     "crash-loop": isLoop && `crash loop (${last})`,
     "out-of-memory":
       exits.some(({ isOutOfMemory }) => isOutOfMemory) &&
-      `killed for lack of memory in the last ${ACUTE_MINUTES} min: raise resources.memory`,
+      `killed for lack of memory in the last ${RECENT_CRASH_MINUTES} min: raise resources.memory`,
   };
 }

@@ -17,12 +17,18 @@ export interface Demand {
   readonly group: TaskGroup;
   /** @default 1 */
   readonly count?: number;
-  /** The demand's capacity is already promised: it is placed first, and is never reported as unplaced or unverified. */
+  /**
+   * The demand competes for capacity, but is not under test: it is placed first, and is never reported as unplaced or
+   * unverified.
+   */
   readonly isReserved?: boolean;
 }
 
 export interface PlacementOptions {
-  /** The node that the allocations leave. A host with the same value of a property meets every constraint on that property. */
+  /**
+   * The node that the allocations leave. The origin meets the task group's constraints, so a host with the same value of a
+   * property meets the constraints on that property too.
+   */
   readonly origin?: Host | undefined;
   /**
    * All nodes besides the hosts and the origin. Nothing is placed on them, but their allocations count for
@@ -31,7 +37,7 @@ export interface PlacementOptions {
   readonly otherNodes?: readonly Host[];
 }
 
-interface LeftOver {
+interface Unplaced {
   readonly count: number;
   readonly why: string;
   /** A host was ruled out because a CSI volume is in another zone. */
@@ -42,7 +48,7 @@ export interface Placement {
   /** The hosts in their original order, with the new allocations. An unchanged host is the same object as before. */
   readonly hosts: readonly Host[];
   /** The demands that fit nowhere, each with the unplaced count and the hosts' reasons. */
-  readonly unplaced: readonly (Demand & LeftOver)[];
+  readonly unplaced: readonly (Demand & Unplaced)[];
   /** The demands that were placed although only Nomad can judge `what`. */
   readonly unverified: readonly (Demand & { readonly what: string })[];
 }
@@ -62,7 +68,7 @@ export function simulatePlacement(
   options: PlacementOptions = {},
 ): Placement {
   if (!options.origin) return fill(demands, hosts, options, "packed");
-  const singles = oneByOne(demands);
+  const singles = splitIntoSingles(demands);
   const packed = fill(singles, hosts, options, "packed");
   if (singles.length < 2 || packed.unplaced.length > 0) return packed;
   for (const order of ["to-fullest", "to-emptiest"] as const) {
@@ -76,7 +82,7 @@ export function simulatePlacement(
  * Splits and sorts the demands, so that the result does not depend on how they are listed. Otherwise a drain could find no
  * capacity while scale-pools finds enough, and would wait for ever.
  */
-function oneByOne(demands: readonly Demand[]): Demand[] {
+function splitIntoSingles(demands: readonly Demand[]): Demand[] {
   const keyOf = ({ group, name }: Demand): string => `${group.namespace}/${name}`;
   return demands
     .flatMap((demand) => Array<Demand>(demand.count ?? 1).fill({ ...demand, count: 1 }))
@@ -85,11 +91,11 @@ function oneByOne(demands: readonly Demand[]): Demand[] {
 
 const compare = (a = "", b = ""): number => (a < b ? -1 : Number(a > b));
 
-/** With more nodes to try, the placement is left to Nomad. */
+/** With more candidate nodes than this, the placement is not simulated, and is reported as unverified. */
 export const MAX_HOSTS = 200;
 export const TOO_MANY_HOSTS = `there are more than ${MAX_HOSTS} nodes`;
 
-/** The node pools in which Nomad may place these. */
+/** The node pools in which Nomad may place these demands. */
 export function poolsOf(demands: readonly Demand[]): string[] {
   const pools = new Set(demands.map(({ group }) => group.nodePool));
   return pools.has("all") ? ["all"] : [...pools];
@@ -142,19 +148,19 @@ function withoutGroupFirst(bins: readonly Bin[], group: TaskGroup): Bin[] {
 }
 
 /** Counting stops here: with this many feasible hosts, a demand's position in the order hardly matters. */
-const MANY_CHOICES = 50;
+const MAX_COUNTED_HOSTS = 50;
 
 function inOrder(demands: readonly Demand[], hosts: readonly Host[], order: Order): Demand[] {
-  const choicesOf = (demand: Demand): number => {
+  const countFeasibleHosts = (demand: Demand): number => {
     let count = 0;
-    hosts.some((host) => !whyInfeasible(demand, host) && ++count >= MANY_CHOICES);
+    hosts.some((host) => !whyInfeasible(demand, host) && ++count >= MAX_COUNTED_HOSTS);
     return count;
   };
   return demands
     .map((demand) => ({
       demand,
       turn: demand.isReserved ? 0 : 1,
-      rank: order === "packed" ? choicesOf(demand) : demand.group.resources.memory,
+      rank: order === "packed" ? countFeasibleHosts(demand) : demand.group.resources.memory,
       size: demand.group.resources.memory,
     }))
     .sort((a, b) => a.turn - b.turn || a.rank - b.rank || b.size - a.size)
@@ -166,7 +172,7 @@ function place(
   demand: Demand,
   bins: readonly Bin[],
   options: PlacementOptions,
-): { readonly left?: LeftOver; readonly doubts: readonly string[] } {
+): { readonly left?: Unplaced; readonly doubts: readonly string[] } {
   const { group, count = 1 } = demand;
   const { namespace, jobId, resources } = group;
   const allocation = { namespace, jobId, resources, group: group.name, ports: group.staticPorts };
@@ -196,7 +202,10 @@ function place(
   return { left: { count: left, why, ...(needsZone && { needsZone }) }, doubts: [...doubts] };
 }
 
-/** A client may not read a node of another pool. The scheduler does not know that, and may pick any feasible node. */
+/**
+ * Whether a migrating disk could not reach the host. A Nomad client may not read from a node of another node pool. The
+ * scheduler does not know that, and may pick any feasible node.
+ */
 function strandsDisk({ disk }: TaskGroup, host: Host, origin: Host | undefined): boolean {
   const poolOf = ({ properties }: Host): string | undefined => properties.get("node.pool");
   return disk === "migrate" && origin !== undefined && poolOf(origin) !== poolOf(host);
@@ -224,7 +233,7 @@ function isSibling(other: PlacedAllocation, group: TaskGroup, scope: "job" | "gr
   return isSameJob && (scope === "job" || other.group === group.name);
 }
 
-/** Why the host can't take one more allocation, as far as the host alone tells; undefined if it can. */
+/** Why the host can't take one more allocation, ignoring constraints that span hosts; undefined if it can. */
 export function whyInfeasible(demand: Demand, host: Host): string | undefined {
   const { group } = demand;
   return whyUnfit(group, host) ?? missingVolume(demand, host)?.why ?? whyFull(group, host);
@@ -255,7 +264,7 @@ export function allowsDatacenter({ datacenters }: TaskGroup, datacenter: string)
   );
 }
 
-/** @returns undefined if they are unknown. */
+/** The names of the node's host networks; undefined if they are unknown. */
 export function hostNetworksOf({ properties }: Host): string[] | undefined {
   return properties.get(HOST_NETWORKS)?.split(",");
 }
@@ -327,7 +336,10 @@ export function keepsSpread({ spreadOver = [] }: TaskGroup, host: Host, origin: 
   return spreadOver.every((attribute) => resolve(attribute, host) === resolve(attribute, origin));
 }
 
-/** @returns undefined if only Nomad can tell. That includes most regular expressions, which could backtrack catastrophically. */
+/**
+ * Whether the host meets the constraint; undefined if only Nomad can tell. That includes most regular expressions, which could
+ * backtrack catastrophically.
+ */
 function meets({ attribute, operator, value }: Constraint, host: Host): boolean | undefined {
   const [left, right] = [resolve(attribute, host), resolve(value, host)];
   if (operator === "!=" || operator === "not") return left !== right;

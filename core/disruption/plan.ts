@@ -28,7 +28,7 @@ export interface Plan {
   readonly startAfter?: Date | undefined;
   /** An operator has asked to keep the node cordoned until then. */
   readonly holdUntil?: Date | undefined;
-  /** When the same intents give a stronger plan. */
+  /** When the plan becomes `maintenance` without any new intent, because a scheduled change is near. */
   readonly escalatesAt?: Date | undefined;
 }
 
@@ -50,12 +50,15 @@ export function planOf(intents: readonly Intent[], circumstances: Circumstances)
   const wanted = intents.filter((intent) => !isIgnored(intent, policies));
   if (wanted.length === 0) return plan("voluntary", "ignore", intents);
   if (isEnding || hasForcedReason({ intents: wanted })) {
-    return { ...plan("forced", "drain", wanted), endsAt: firstOf(wanted.filter(hasFixedDeadline)) };
+    return {
+      ...plan("forced", "drain", wanted),
+      endsAt: earliestDeadlineIfAny(wanted.filter(hasFixedDeadline)),
+    };
   }
   const scheduled = wanted.filter(({ reason }) => reason === "health");
   const requested = requestedPlan(wanted, circumstances);
   const chosen = requested ?? planByPolicy(wanted, circumstances);
-  const endsAt = firstOf(scheduled);
+  const endsAt = earliestDeadlineIfAny(scheduled);
   if (!endsAt) return chosen;
   if (!scheduled.some((intent) => isDue(intent, circumstances))) {
     return { ...chosen, escalatesAt: addSeconds(endsAt, -policies.drain.timeoutSeconds) };
@@ -69,7 +72,7 @@ function plan(kind: Plan["class"], action: Plan["action"], intents: readonly Int
   return { class: kind, action, intents, deadlineAt: earliestDeadline(intents) };
 }
 
-/** An operator's request counts more than the policies. */
+/** The plan for an operator's request, which takes precedence over the policies. */
 function requestedPlan(wanted: readonly Intent[], { now }: Circumstances): Plan | undefined {
   const request = wanted.find(({ asked }) => asked);
   if (!request?.asked) return undefined;
@@ -99,7 +102,10 @@ function planByPolicy(wanted: readonly Intent[], circumstances: Circumstances): 
   return plan(due.some(isRepair) ? "repair" : "voluntary", action ?? "ignore", due);
 }
 
-/** Only scheduled changes wait for a maintenance window, and not beyond their last moment. */
+/**
+ * When Drover may act on the intent. Only changes that AWS has scheduled wait for a maintenance window, and only as long as a
+ * full drain still fits before the change.
+ */
 function opensAt({ reason, deadlineAt }: Intent, circumstances: Circumstances): Date {
   const { policies, now, cordonedAt = now } = circumstances;
   const { windows } = policies.events.health;
@@ -114,7 +120,10 @@ function actionOf({ reason }: Intent, { events }: Policies): NodeAction {
   return reason === "left-over" && events.leftOver === "report" ? "ignore" : "replace";
 }
 
-/** Whether the group's policy ignores the intent. A node that is left over is at least reported. */
+/**
+ * Whether the group's policy ignores the intent. The reason `left-over` (a drained instance that is still in service) is never
+ * ignored, since it is at least reported.
+ */
 export function isIgnored(intent: Intent, policies: Policies): boolean {
   return intent.reason !== "left-over" && actionOf(intent, policies) === "ignore";
 }
@@ -133,16 +142,18 @@ function hasFixedDeadline({ reason }: Intent): boolean {
   return ["spot-interruption", "capacity-interruption", "state-change", "health"].includes(reason);
 }
 
-function firstOf(intents: readonly Intent[]): Date | undefined {
+function earliestDeadlineIfAny(intents: readonly Intent[]): Date | undefined {
   return intents.length > 0 ? earliestDeadline(intents) : undefined;
 }
 
 /** Whether the drain has to begin now to have its full time before the intent's deadline. */
 export function isLastMoment(intent: Intent, { policies, now }: Circumstances): boolean {
   const { drain, events } = policies;
-  // With less patience than a drain takes, no voluntary work could ever begin.
-  const isImpatient = intent.reason !== "health" && events.patienceSeconds <= drain.timeoutSeconds;
-  return now >= addSeconds(intent.deadlineAt, isImpatient ? 0 : -drain.timeoutSeconds);
+  // If `patienceSeconds` is no longer than the drain's timeout, subtracting that timeout would put every voluntary operation at
+  // its last moment from the start.
+  const isPatienceTooShort =
+    intent.reason !== "health" && events.patienceSeconds <= drain.timeoutSeconds;
+  return now >= addSeconds(intent.deadlineAt, isPatienceTooShort ? 0 : -drain.timeoutSeconds);
 }
 
 /** Whether AWS is about to make a scheduled change, so that the drain can wait no longer. */
@@ -160,13 +171,17 @@ export function canWait(plan: Plan): boolean {
   return plan.class === "voluntary" || plan.class === "repair";
 }
 
-/** When the current wait of a plan ends. Each part of the work that has begun has `timeoutSeconds`. */
+/**
+ * When the current wait of a plan ends. The preparation after the admission, such as a surge, and the drain itself each get
+ * `timeoutSeconds`.
+ */
 export function deadlineOf(plan: Plan, progress: Progress, timeoutSeconds: number): Date {
   const { drain, admittedAt, extendedUntil, keptUntil } = progress;
   if (plan.holdUntil && keptUntil) return plan.holdUntil;
-  const ofSurge = canWait(plan) && admittedAt ? addSeconds(admittedAt, timeoutSeconds) : undefined;
+  const surgeDeadline =
+    canWait(plan) && admittedAt ? addSeconds(admittedAt, timeoutSeconds) : undefined;
   const usual =
-    (drain && deadlineOfDrain(plan, drain, timeoutSeconds)) ?? ofSurge ?? plan.deadlineAt;
+    (drain && deadlineOfDrain(plan, drain, timeoutSeconds)) ?? surgeDeadline ?? plan.deadlineAt;
   const extended = later(usual, extendedUntil ?? usual);
   return earlier(extended, plan.endsAt ?? extended);
 }
@@ -184,19 +199,22 @@ function deadlineOfDrain(
     : earlier(forDeadlineAt, plan.deadlineAt);
 }
 
-/** Whether a drain has lost most of its time before it begins. It may then outlast the plan's deadline. */
+/** Whether less than half of the drain's timeout is left at `at`. A drain that begins so late may outlast the plan's deadline. */
 export function beginsLate(at: Date, { deadlineAt }: Plan, timeoutSeconds: number): boolean {
   return at > addSeconds(deadlineAt, -timeoutSeconds / 2);
 }
 
-/** The earliest deadline of the intents. */
+/** The earliest deadline of the intents. Soft deadlines count only if there are no others. */
 export function earliestDeadline(intents: readonly Intent[]): Date {
-  const ends = intents.filter((intent) => !isSoftDeadline(intent));
-  return (ends.length > 0 ? ends : intents).map(({ deadlineAt }) => deadlineAt).reduce(earlier);
+  const hard = intents.filter((intent) => !isSoftDeadline(intent));
+  return (hard.length > 0 ? hard : intents).map(({ deadlineAt }) => deadlineAt).reduce(earlier);
 }
 
-/** Whether the deadline is only Drover's patience: it does not count when somebody else ends the instance. */
+/**
+ * Whether the deadline only limits how long Drover itself waits. Such a deadline is ignored once another intent has a hard one,
+ * set by whoever ends the instance.
+ */
 export function isSoftDeadline({ reason }: Intent): boolean {
-  const isLeft = reason === "gone" || reason === "retained";
-  return isLeft || (VOLUNTARY_REASONS.has(reason) && reason !== "health");
+  const isLeftBehind = reason === "gone" || reason === "retained";
+  return isLeftBehind || (VOLUNTARY_REASONS.has(reason) && reason !== "health");
 }

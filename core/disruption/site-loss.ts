@@ -15,7 +15,7 @@ export interface SiteLoss {
   readonly advice: string | undefined;
 }
 
-const KEEP = `disconnect { lost_after = "24h", replace = false }`;
+const SUGGESTED_DISCONNECT_BLOCK = `disconnect { lost_after = "24h", replace = false }`;
 
 /** @returns undefined for a system job, and for a service that runs at no site. */
 export function siteLossOf(
@@ -38,7 +38,10 @@ export function siteLossOf(
   const why = !mayMove
     ? `its tasks keep running during ${cut}, and Nomad restarts them afterwards`
     : hasData(group, site.disruption) && `during ${cut}, Nomad starts it again without its data`;
-  return { outcome, advice: why && !group.hasDisconnect ? `${why}: add ${KEEP}` : undefined };
+  return {
+    outcome,
+    advice: why && !group.hasDisconnect ? `${why}: add ${SUGGESTED_DISCONNECT_BLOCK}` : undefined,
+  };
 }
 
 /** An AWS group may have no node to test the job against, so only settings that certainly bind the job to its site count. */
@@ -47,11 +50,11 @@ function mayRunInAws(group: TaskGroup, groups: readonly Group[]): boolean {
     group.isNeverReplaced ||
     group.volumes.some(({ type }) => type === "host") ||
     group.constraints.some(({ attribute, operator }) => isUnique(attribute) && operator === "=");
-  const takes = ({ site, join: { nodePool, datacenter } }: Group): boolean =>
+  const canRunJob = ({ site, join: { nodePool, datacenter } }: Group): boolean =>
     !site &&
     ["all", nodePool].includes(group.nodePool) &&
     (datacenter ? allows(group, datacenter) : !isOnlyAtSites(group, groups));
-  return !isBound && groups.some(takes);
+  return !isBound && groups.some(canRunJob);
 }
 
 /** Whether the task group's `datacenters` and its constraints allow the datacenter. */

@@ -23,7 +23,7 @@ import type { Placement } from "./placement.ts";
 import { singleReplicaStrategy } from "./strategy.ts";
 import type { Neighbours } from "./usage.ts";
 
-/** The drain that the disruption check is asked about. */
+/** The proposed drain that the disruption check evaluates. */
 export interface Candidate {
   readonly node: NomadNode;
   readonly allocations: readonly Allocation[];
@@ -32,7 +32,7 @@ export interface Candidate {
   readonly isFailing: boolean;
   /** The node gets no replacement. */
   readonly isRemoved: boolean;
-  /** Its instance outlives the drain. */
+  /** The node's instance keeps running after the drain. */
   readonly keepsInstance: boolean;
   /** A dry run names every blocker, so it reads every check. */
   readonly isDryRun: boolean;
@@ -57,7 +57,10 @@ interface Guarded {
   readonly broken: readonly Service[];
 }
 
-/** The first half of a snapshot. The caller stores `degraded` even if the second half can't be read. */
+/**
+ * Reads the services that the drain has to keep up. This is separate from `takeSnapshot`, so that the caller can store
+ * `degraded` even if `takeSnapshot` fails.
+ */
 export async function readGuardedServices(
   subject: Subject,
   candidate: Candidate,
@@ -69,11 +72,14 @@ export async function readGuardedServices(
   );
   known.services ??= await readGuarded(subject, candidate, guarded);
   const found = known.services;
-  const judged = found.filter(({ checks }) => isFailing || checks !== "failed");
-  return { found, ...findDegraded(subject, candidate, judged, leaving) };
+  const withKnownHealth = found.filter(({ checks }) => isFailing || checks !== "failed");
+  return { found, ...findDegraded(subject, candidate, withKnownHealth, leaving) };
 }
 
-/** Reads the rest of what `movesOf` needs. `unsurged` has the task groups that `auto` restarts, since they can't surge. */
+/**
+ * Reads the rest of what `movesOf` needs. `unsurged` lists the task groups that `singleReplica: auto` restarts because they
+ * can't surge.
+ */
 export async function takeSnapshot(
   subject: Subject,
   { node, allocations, drainId, isAccepted, isFailing, isRemoved, keepsInstance }: Candidate,
@@ -147,8 +153,8 @@ async function mayGrow({ config, ports }: Subject, { nodePool }: NomadNode): Pro
 }
 
 /**
- * If Nomad's verdicts already show a degraded service, the drain is blocked whatever the other replicas' checks say, so those
- * checks are not read. During a roll, a degraded service is the usual reason to wait.
+ * If the health status in Nomad's allocations already shows a degraded service, the drain is blocked whatever the other
+ * replicas' checks say, so those checks are not read. During a roll, a degraded service is the usual reason to wait.
  */
 async function readGuarded(
   subject: Subject,
@@ -159,15 +165,15 @@ async function readGuarded(
     ({ since }) => secondsBetween(since, subject.now) >= subject.policies.drain.timeoutSeconds / 2,
   );
   const checked = guarded.filter(({ outline }) => outline.checkedBy);
-  if (checked.length >= MANY_CHECKED && !mayBeBroken && !isFailing && !isDryRun) {
+  if (checked.length >= MIN_ALLOCATIONS_FOR_PRECHECK && !mayBeBroken && !isFailing && !isDryRun) {
     const services = await readServices(subject, guarded, ({ healthy }) => healthy === false);
     if (services.some((service) => isDegraded(node.id, service))) return services;
   }
   return readServices(subject, guarded);
 }
 
-/** With fewer allocations, reading the services twice costs more than their checks. */
-const MANY_CHECKED = 5;
+/** With fewer allocations that have health checks, reading the services twice costs more requests than reading those checks. */
+const MIN_ALLOCATIONS_FOR_PRECHECK = 5;
 
 function findDegraded(
   subject: Subject,
@@ -176,10 +182,10 @@ function findDegraded(
   leaving: ReadonlySet<NomadNodeId>,
 ): Omit<Guarded, "found"> {
   const sinceOf = ({ group, replicas }: Service): Date => {
-    const noted = before.find(({ job }) => job === jobName(group));
+    const earlier = before.find(({ job }) => job === jobName(group));
     // A service that another drain is moving is not broken, so its timer restarts.
-    if (!noted || replicas.some((replica) => leaving.has(replica.nodeId))) return subject.now;
-    return addSeconds(noted.since, blindSeconds());
+    if (!earlier || replicas.some((replica) => leaving.has(replica.nodeId))) return subject.now;
+    return addSeconds(earlier.since, blindSeconds());
   };
   const degraded = services
     .filter((service) => isDegraded(node.id, service))
@@ -221,12 +227,12 @@ async function findFailing(
   servers: ReadonlySet<"consul" | "vault">,
 ): Promise<TaskGroup["needs"]> {
   const { consul, pingVault } = subject.ports;
-  const ask = async (server: "consul" | "vault"): Promise<"answered"> => {
+  const ping = async (server: "consul" | "vault"): Promise<"answered"> => {
     await (server === "consul" ? consul?.checks(node.name) : pingVault?.());
     return "answered";
   };
   const failing = [...servers].map(async (each) =>
-    (await orUnread(subject, ask(each))) ? [] : [each],
+    (await orUnread(subject, ping(each))) ? [] : [each],
   );
   return (await Promise.all(failing)).flat();
 }

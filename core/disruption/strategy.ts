@@ -21,7 +21,7 @@ export type Blocker =
 export interface Blocked {
   readonly how: "blocked";
   readonly blocker: Blocker;
-  /** The particulars, as a clause. */
+  /** The details, as a clause for the blocker's message. */
   readonly cause?: string | undefined;
   /** A rule of the disruption policy would lift the blocker. */
   readonly isByPolicy?: boolean;
@@ -50,7 +50,8 @@ export function singleReplicaStrategy(group: TaskGroup, policy: DisruptionPolicy
   const cause = checkCanSurge(group);
   switch (rulesFor(group, policy).singleReplica) {
     case "auto":
-      // An autoscaler would remove the second replica just when the drain begins, and `canary_tags` ask for one live replica.
+      // No surge: an autoscaler would remove the second replica just when the drain begins, and `canary_tags` suggest that only
+      // one replica may be live at a time.
       if (group.isAutoscaled || group.hasCanaryTags) return { how: "restart" };
       return { how: group.hasCanary && !cause && !group.localData.length ? "surge" : "restart" };
     case "surge":
@@ -69,6 +70,7 @@ export function keptRestartStrategy(group: TaskGroup, policy: DisruptionPolicy):
   return byPolicy("last-replica", "it would be down until the replacement has its kept volume");
 }
 
+/** @returns why the task group can't run a second replica; undefined if it can. */
 function checkCanSurge({ volumes, disk, maxCount }: TaskGroup): string | undefined {
   const volume = volumes.find(({ isExclusive }) => isExclusive);
   if (volume) return `a second replica can't share its volume ${volume.source}`;

@@ -4,15 +4,15 @@ import type { NomadNodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 
 /*
- * Nomad evaluates a pool's system jobs whenever one of its nodes joins or becomes eligible. Each evaluation takes an update
- * to further eligible nodes, also after the deployment has failed, and before 1.11 without waiting for the previous ones
- * (`evictAndPlace` in Nomad's system scheduler).
+ * Nomad evaluates a pool's system jobs whenever one of its nodes joins or becomes eligible. Each evaluation rolls a pending
+ * update out to more eligible nodes, even after the deployment has failed. Before 1.11, it does not wait for the previously
+ * updated nodes either (`evictAndPlace` in Nomad's system scheduler).
  *
  * Since 1.11 an update also stops the job on all cordoned nodes at once (`computeForNode`). Earlier versions leave it running.
  */
 
-/** The update of a system job that an evaluation must not advance now. */
-export interface Hold {
+/** A reason to postpone cordons and launches: they would trigger an evaluation that advances a system job's unfinished update. */
+export interface UpdateHold {
   readonly why: string;
   /** Only an operator or `auto_revert` ends the hold. */
   readonly hasFailed: boolean;
@@ -28,10 +28,10 @@ export function isPartlyUpdated({ outdated }: SystemJob): boolean {
 }
 
 /** The update that a voluntary disruption has to wait for, because the disruption would launch or cordon a node. */
-export function holdOnDisruption(jobs: readonly SystemJob[], now: Date): Hold | undefined {
+export function holdOnDisruption(jobs: readonly SystemJob[], now: Date): UpdateHold | undefined {
   const holds = jobs.filter(isPartlyUpdated).flatMap((job) => {
     const hold = holdOf(job, now);
-    return hold && (hold.hasFailed || isExposed(job)) ? hold : [];
+    return hold && (hold.hasFailed || hasOutdatedEligibleNode(job)) ? hold : [];
   });
   return holds.find(({ hasFailed }) => hasFailed) ?? holds[0];
 }
@@ -45,7 +45,7 @@ export function nodesToUncordon(
   cordoned: readonly NomadNodeId[],
   jobs: readonly SystemJob[],
   now: Date,
-): { readonly nodes: readonly NomadNodeId[]; readonly hold?: Hold } {
+): { readonly nodes: readonly NomadNodeId[]; readonly hold?: UpdateHold } {
   const affected = jobs.filter((job) => cordoned.some((id) => hasToWait(id, job, now)));
   const { free = [], paced = [] } = Object.groupBy(cordoned, (id) =>
     affected.some((job) => hasToWait(id, job, now)) ? "paced" : "free",
@@ -57,42 +57,48 @@ export function nodesToUncordon(
   return { nodes, ...(job && paced.length > 1 && { hold: inProgress(job) }) };
 }
 
-/** If Nomad has stopped the job on a node, the node is uncordoned at once to get the job back, unless the new version fails. */
+/**
+ * Whether the node has to stay cordoned because of the job's update. A node on which Nomad has already stopped the job is
+ * uncordoned at once to get the job back, unless the new version fails.
+ */
 function hasToWait(id: NomadNodeId, job: SystemJob, now: Date): boolean {
   if (job.outdated.some(({ nodeId }) => nodeId === id)) return true;
-  return isExposed(job) && holdOf(job, now)?.hasFailed === true;
+  return hasOutdatedEligibleNode(job) && holdOf(job, now)?.hasFailed === true;
 }
 
 /** Whether any evaluation would update a node. */
-function isExposed({ outdated }: SystemJob): boolean {
+function hasOutdatedEligibleNode({ outdated }: SystemJob): boolean {
   return outdated.some(({ eligible }) => eligible);
 }
 
-/** Nomad's default `healthy_deadline`. An allocation without a verdict by then never gets a verdict. */
-const VERDICT_SECONDS = 300;
+/** Nomad's default `healthy_deadline`. An allocation without a health status by then never gets one. */
+const HEALTHY_DEADLINE_SECONDS = 300;
 /** Canaries that are not promoted after this time are assumed to need an operator. */
 const PROMOTION_SECONDS = 3_600;
 
-function holdOf(job: SystemJob, now: Date): Hold | undefined {
+function holdOf(job: SystemJob, now: Date): UpdateHold | undefined {
   const { current, isHalted } = job;
   // A deployment may also have failed at its progress deadline because only cordoned nodes were left.
-  if (current.some(({ healthy }) => healthy === false) || (isHalted && isExposed(job))) {
+  if (
+    current.some(({ healthy }) => healthy === false) ||
+    (isHalted && hasOutdatedEligibleNode(job))
+  ) {
     const why = `the update of system job ${jobName(job)} has failed or is paused: revert or correct the job`;
     return { why, hasFailed: true };
   }
-  const isLate = ({ isCanary, createdAt }: SystemJob["current"][number]): boolean =>
+  const isPromotionOverdue = ({ isCanary, createdAt }: SystemJob["current"][number]): boolean =>
     isCanary === true && secondsBetween(createdAt, now) >= PROMOTION_SECONDS;
-  if (current.some(isLate))
+  if (current.some(isPromotionOverdue))
     return { why: `the canaries of system job ${jobName(job)} await promotion`, hasFailed: true };
-  const isOpen = current.some(
+  const isInProgress = current.some(
     ({ isPending, isCanary, healthy, createdAt }) =>
       isPending ||
       isCanary ||
-      (healthy === undefined && secondsBetween(createdAt, now) < VERDICT_SECONDS),
+      (healthy === undefined && secondsBetween(createdAt, now) < HEALTHY_DEADLINE_SECONDS),
   );
-  return isOpen ? inProgress(job) : undefined;
+  return isInProgress ? inProgress(job) : undefined;
 }
 
-function inProgress(job: SystemJob): Hold {
+function inProgress(job: SystemJob): UpdateHold {
   return { why: `system job ${jobName(job)} is being updated`, hasFailed: false };
 }

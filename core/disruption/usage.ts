@@ -9,11 +9,11 @@ import type { Request } from "../contracts/events/messages.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
-import { countUnavailable, isNodeOf, isTaken } from "./budget.ts";
+import { countUnavailable, isDrainedOrHoldsSlot, isNodeOf } from "./budget.ts";
 import type { Obstacle } from "./obstacles.ts";
 import { hasForcedReason } from "./plan.ts";
 
-/** The other nodes of the pool at the moment when a slot is given. */
+/** The other nodes of the pool at the moment when a node gets its slot in the disruption budget. */
 export interface Neighbours {
   /** The nodes whose allocations are about to be moved or stopped. */
   readonly leaving: ReadonlySet<NomadNodeId>;
@@ -44,7 +44,7 @@ interface Usage {
   neighbours(held: readonly SlotHolder[]): Promise<Neighbours>;
 }
 
-/** Reads how much of a pool's disruption budget is in use. @param isRecentEnough cached answers will do. */
+/** Reads how much of a pool's disruption budget is in use. @param isRecentEnough whether cached responses may be used. */
 export async function readUsage(
   subject: Subject,
   { nomadNodeId, request, isBroken }: Applicant,
@@ -56,16 +56,16 @@ export async function readUsage(
   const cordoned = run ? await subject.ports.requests.cordonedBy(run) : [];
   const { emptied = [], surge = 0 } =
     run && request?.terminate ? await subject.ports.requests.progressOf(run) : {};
-  const own = group && (await subject.ports.autoScaling.group(group));
-  const member = own?.members.find(({ instanceId }) => instanceId === nodeId);
+  const ownGroup = group && (await subject.ports.autoScaling.group(group));
+  const member = ownGroup?.members.find(({ instanceId }) => instanceId === nodeId);
   const zone = member?.zone ?? (await subject.ports.compute.instance(subject.instanceId))?.zone;
   const read = (where?: string): Promise<Roster> =>
     readRoster(subject, pool, isRecentEnough, where);
   // Read in parallel, here and in the disruption check, because an admission has to fit into one pass even if Nomad is slow.
-  const [whole, there] = await Promise.all([read(), zone ? read(zone) : undefined]);
-  const roster = stillServing(cordoned, whole);
+  const [whole, inZone] = await Promise.all([read(), zone ? read(zone) : undefined]);
+  const roster = ignoringRollCordons(cordoned, whole);
   const location = locationIn(whole, pool, subject);
-  if (!own || !roster.groups.some(({ name }) => name === own.name))
+  if (!ownGroup || !roster.groups.some(({ name }) => name === ownGroup.name))
     throw new PortError("auto-scaling", "unavailable", "the node's group can't be read");
   const self = { nodeId, nomadNodeId, isReady: subject.node?.status === "ready" && !isBroken };
   const known = { allocations: new Map() };
@@ -79,14 +79,14 @@ export async function readUsage(
       );
       const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined => {
         // Auto Scaling spreads a surge over the zones.
-        const spare = Math.ceil((surge * part.size) / Math.max(1, location.roster.size));
-        const serving = without(gone, stillServing(cordoned, part));
-        const away = countUnavailable(serving, held, self, spare);
-        return whyFull(where, away, part.size, share);
+        const surgeShare = Math.ceil((surge * part.size) / Math.max(1, location.roster.size));
+        const serving = without(gone, ignoringRollCordons(cordoned, part));
+        const unavailable = countUnavailable(serving, held, self, surgeShare);
+        return whyFull(where, unavailable, part.size, share);
       };
       return (
         whyFullIn(location.name, location.roster, policies.budget.pool) ??
-        (there && whyFullIn(`zone ${zone}`, there, policies.budget.zone))
+        (inZone && whyFullIn(`zone ${zone}`, inZone, policies.budget.zone))
       );
     },
     async neighbours(held) {
@@ -120,7 +120,7 @@ async function findDraining(
 }
 
 /** Each cordoned node costs a request. */
-const MAX_CORDONED = 50;
+const MAX_CORDONED_READS = 50;
 
 /** The other nodes of a pool whose allocations are about to be moved or stopped. */
 export async function findLeaving(
@@ -130,21 +130,24 @@ export async function findLeaving(
   held: readonly SlotHolder[],
 ): Promise<Set<NomadNodeId>> {
   const others = listed.filter(({ id }) => id !== self);
-  const isGoing = (node: PooledNode): boolean =>
-    isTaken(node, held) || node.status !== "ready" || isInTransition(node);
+  const isLeaving = (node: PooledNode): boolean =>
+    isDrainedOrHoldsSlot(node, held) || node.status !== "ready" || isInTransition(node);
   // Between the cordon and the drain, only the node's record shows that EC2 is reclaiming the instance.
-  const cordoned = others.filter((node) => !node.eligible && !isGoing(node));
-  const forced = cordoned.slice(0, MAX_CORDONED).map(async (node) => {
+  const cordoned = others.filter((node) => !node.eligible && !isLeaving(node));
+  const forced = cordoned.slice(0, MAX_CORDONED_READS).map(async (node) => {
     const id = instanceOf(node);
     const work = id && (await ports.nodes.get(id).catch(ifUnreadable(undefined)));
     return work?.flow === "drain-client" && !work.finished && hasForcedReason(work) ? [node] : [];
   });
-  const leaving = [...others.filter(isGoing), ...(await Promise.all(forced)).flat()];
+  const leaving = [...others.filter(isLeaving), ...(await Promise.all(forced)).flat()];
   return new Set(leaving.map(({ id }) => id));
 }
 
-/** The nodes that a roll has cordoned, so that allocations move only once, do not count against that roll. */
-function stillServing(cordoned: readonly NomadNodeId[], roster: Roster): Roster {
+/**
+ * Treats the nodes that a roll has cordoned as eligible. The roll cordons them only so that allocations move once, so they do
+ * not count against that roll's budget.
+ */
+function ignoringRollCordons(cordoned: readonly NomadNodeId[], roster: Roster): Roster {
   const restore = (node: PooledNode): PooledNode =>
     cordoned.includes(node.id) && !node.draining
       ? { ...node, eligible: true, drained: false }
@@ -157,9 +160,14 @@ function without(gone: readonly SlotHolder[], roster: Roster): Roster {
   return { ...roster, nodes };
 }
 
-function whyFull(where: string, away: number, size: number, share: Share): Obstacle | undefined {
-  const most = nodesOf(share, size);
-  if (away < most) return undefined;
-  const detail = `${away} of ${size} nodes are unavailable, and at most ${most} may be`;
+function whyFull(
+  where: string,
+  unavailable: number,
+  size: number,
+  share: Share,
+): Obstacle | undefined {
+  const limit = nodesOf(share, size);
+  if (unavailable < limit) return undefined;
+  const detail = `${unavailable} of ${size} nodes are unavailable, and at most ${limit} may be`;
   return { why: `the disruption budget of ${where} is used up`, detail };
 }

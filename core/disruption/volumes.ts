@@ -51,7 +51,7 @@ export function missingVolume(claimant: Claimant, host: Host): MissingVolume | u
   }
   for (const { source } of volumesOf(claimant, "csi")) {
     const volume = claimant.group.csiVolumes?.get(source);
-    const missing = volume && inaccessible(volume, host);
+    const missing = volume && whyInaccessible(volume, host);
     if (missing) return { ...missing, why: `CSI volume ${source} ${missing.why}` };
   }
   return undefined;
@@ -68,13 +68,13 @@ export function needsVolumeZone(blocker: {
   return blocker.needsZone ?? LEGACY_VOLUME_ZONE.test(blocker.why);
 }
 
-/** The volumes of which only Nomad can tell whether the host can mount them. */
+/** The volumes for which only Nomad can decide whether the host can mount them. */
 export function unverifiableVolumes(claimant: Claimant, host: Host): string[] {
   return [
     ...volumesOf(claimant, "csi")
       .filter(({ source }) => !host.csiPlugins || !claimant.group.csiVolumes?.has(source))
       .map(({ source }) => `CSI volume ${source}`),
-    // A node does not tell to which namespace such a volume belongs.
+    // Nomad's node data does not show to which namespace a dynamic host volume belongs.
     ...volumesOf(claimant, "host")
       .filter(({ source }) => host.volumes.some((each) => each.name === source && each.isDynamic))
       .map(({ source }) => `dynamic host volume ${source}`),
@@ -82,7 +82,7 @@ export function unverifiableVolumes(claimant: Claimant, host: Host): string[] {
 }
 
 /** Follows Nomad's `CSIVolumeChecker`. A host whose plugins are yet to start is judged by its zone alone. */
-function inaccessible(volume: CsiVolume | "missing", host: Host): MissingVolume | undefined {
+function whyInaccessible(volume: CsiVolume | "missing", host: Host): MissingVolume | undefined {
   if (volume === "missing") return { why: "is not registered" };
   const { pluginId, topologies, isSchedulable } = volume;
   const plugin = host.csiPlugins?.get(pluginId);

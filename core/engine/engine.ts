@@ -20,7 +20,7 @@ import { type Clock, PortError } from "./ports/index.ts";
 /** The fields that all kinds of record share. */
 export type WorkRecord = Readonly<WorkItem>;
 
-/** The result of a step. A step throws only when something is broken. */
+/** The result of a step. A step throws only on an unexpected error. */
 export type Result<Outcome extends string> =
   /** The step's goal is reached, by this pass or an earlier one. */
   | { readonly kind: "next" }
@@ -127,7 +127,7 @@ export abstract class WorkPass<Stored extends WorkRecord> {
       return;
     }
     const isNew = waiting?.why !== result.why;
-    // A run logs its own progress, even while waiting for something else.
+    // A wait with the code `progress` is not logged, because a run writes its own progress lines, whatever it waits for.
     const isNoise = result.why === PERSIST_BEFORE_ACTING || result.code === CODES.progress;
     if (isNew && !isNoise) this.saw(`waits: ${result.why}`, result.code);
   }
@@ -165,7 +165,7 @@ const STORE_SECONDS = 2;
 const UPKEEP_SECONDS = 2;
 /** Minimum time left to start a step. A request and its retries have to fit, or the step could not detect an outage. */
 const STEP_SECONDS = 7;
-/** A non-urgent pass starts no step after this time, since a forced intent may be waiting for the record's lease. */
+/** A non-urgent pass starts no step after this time, since a forced drain may be waiting for the record's lease. */
 const YIELD_SECONDS = 10;
 /** The code of the wait after a pass that has run out of time. */
 export const OUT_OF_TIME = "out-of-time";
@@ -232,19 +232,21 @@ export interface Work<
    * @param free the record without its lease, with the next tick if the pass waits.
    */
   conclude(pass: Pass, end: PassEnd<Outcome>, free: Stored): Stored;
-  /** Sends the message that continues the work, once the record is written. */
+  /** Sends the message that continues the operation, once the record is written. */
   goOn(record: Stored, pass: Pass, end: PassEnd<Outcome>): Promise<void>;
   /** Merges the pass's changes into the stored record, which another writer has changed during the pass. */
   merge(stored: Stored, worked: Stored): Stored;
-  /** Runs when the pass has failed, for upkeep that can't be skipped. @default nothing */
+  /** Runs when the pass has failed, for tasks that can't be skipped, such as hook heartbeats. @default nothing */
   readonly whenFailed?: (pass: Pass) => Promise<void>;
 }
 
 /** What to do about a record when a message about it has arrived. */
 export type Decision<Stored> =
+  /** Take the lease, and run a pass. */
   | { readonly kind: "take"; readonly record: Stored }
   /** Another pass or flow owns the record: store the change without taking the lease. */
   | { readonly kind: "leave"; readonly record: Stored; readonly afterwards?: () => Promise<void> }
+  /** Discard the message without changing the record. */
   | { readonly kind: "drop"; readonly why: string; readonly isBusy?: boolean };
 
 /** The leased record, or why there is nothing to do. */
@@ -257,7 +259,7 @@ type Access<Stored extends WorkRecord> = Pick<
   "subject" | "clock" | "newId" | "get" | "put"
 >;
 
-/** Attempts against concurrent writers of a record, before the message is left for redelivery. */
+/** How often a write that conflicts with another writer is tried, before the message is left for redelivery. */
 const MAX_ATTEMPTS = 10;
 
 /**
@@ -280,7 +282,7 @@ export async function takeLease<Stored extends WorkRecord>(
     const record = await access.put(leased(decision.record, access));
     if (record) return { record };
   }
-  throw contended(access.subject);
+  throw contentionError(access.subject);
 }
 
 /** Whether the record has an unexpired lease. */
@@ -312,7 +314,7 @@ export class LeaseLost extends Error {
 
 /**
  * Runs a pass over a leased record, writes journal and record, and sends the next tick. The pass runs again if
- * somebody has changed the record meanwhile.
+ * another writer has changed the record meanwhile.
  * @param followed the tick that started the pass.
  * @returns how the pass ended; undefined when another function has taken the record over.
  * @throws what a step threw. The lease is then released, and SQS redelivers the message.
@@ -329,13 +331,13 @@ export async function runPass<
   let record = taken;
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const pass = await work.open(record);
-    const end = await inTime(pass, () => work.run(pass)).catch((error: unknown) =>
-      fail(error, pass, work),
+    const end = await withPassDeadline(pass, () => work.run(pass)).catch((error: unknown) =>
+      handleUnexpectedError(error, pass, work),
     );
     if (!end) return undefined;
     pass.noteEnd(end);
     await work.writeJournal(pass);
-    const after = work.conclude(pass, end, freed(pass, end, followed, work.newId));
+    const after = work.conclude(pass, end, recordAfterPass(pass, end, followed, work.newId));
     if (await work.put(after)) {
       await work.goOn(after, pass, end);
       return end;
@@ -344,11 +346,11 @@ export async function runPass<
     if (!stored || stored.lease?.owner !== taken.lease?.owner) return undefined;
     record = work.merge(stored, pass.record);
   }
-  throw contended(work.subject);
+  throw contentionError(work.subject);
 }
 
 /** Times out the pass's requests early enough to store its progress. Outside Lambda, the lease sets the deadline. */
-function inTime<Value>(pass: WorkPass<WorkRecord>, run: () => Value): Value {
+function withPassDeadline<Value>(pass: WorkPass<WorkRecord>, run: () => Value): Value {
   const work = (): Value => reserving(STORE_SECONDS, run);
   return Number.isFinite(secondsLeft()) ? work() : withDeadline(() => leasedSeconds(pass), work);
 }
@@ -359,7 +361,7 @@ function leasedSeconds({ now, record }: WorkPass<WorkRecord>): number {
   return secondsBetween(now, record.lease?.until ?? now) - margin;
 }
 
-function freed<Stored extends WorkRecord, Outcome extends string>(
+function recordAfterPass<Stored extends WorkRecord, Outcome extends string>(
   { record, now }: WorkPass<Stored>,
   { step, stepId, result }: PassEnd<Outcome>,
   followed: TickId | undefined,
@@ -393,7 +395,7 @@ function freed<Stored extends WorkRecord, Outcome extends string>(
 const REDELIVERY_SECONDS = TIMINGS.visibilityTimeoutSeconds * TIMINGS.maxReceiveCount;
 
 // After an unexpected error: stores the progress and the error, releases the lease, and rethrows so that the message fails.
-async function fail<Stored extends WorkRecord, Pass extends WorkPass<Stored>>(
+async function handleUnexpectedError<Stored extends WorkRecord, Pass extends WorkPass<Stored>>(
   error: unknown,
   pass: Pass,
   work: Work<Stored, Pass, string>,
@@ -413,7 +415,7 @@ async function fail<Stored extends WorkRecord, Pass extends WorkPass<Stored>>(
   throw new AggregateError([error, ...failed], String(error));
 }
 
-function contended(subject: string): PortError {
+function contentionError(subject: string): PortError {
   return new PortError(
     "dynamodb",
     "unavailable",

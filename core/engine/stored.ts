@@ -14,7 +14,11 @@ import { PortError } from "./ports/index.ts";
 export function fromStored<Content>(schema: z.ZodType<Content>, item: Raw): Content {
   const migrated = migrateItem(item);
   try {
-    return attachUnknown(compiled(schema).parse(migrated), migrated, OF_THE_TABLE) as Content;
+    return attachUnknown(
+      compiled(schema).parse(migrated),
+      migrated,
+      RECOMPUTED_ATTRIBUTES,
+    ) as Content;
   } catch (cause) {
     if (!(cause instanceof z.ZodError)) throw cause;
     const error = new UnreadableItem(item, cause);
@@ -78,7 +82,7 @@ export function reportingUnreadable<Result>(report: Listener, work: () => Result
 const UNKNOWN = Symbol("unknown fields");
 
 /** Attributes that each write recomputes. A stale value would keep a finished record in an index, or expire a new record. */
-const OF_THE_TABLE: readonly string[] = [
+const RECOMPUTED_ATTRIBUTES: readonly string[] = [
   TABLE.partitionKey,
   TABLE.sortKey,
   TABLE.format,

@@ -2,8 +2,8 @@ import type { BreakerLimit, TrialKind } from "../cluster/ports/index.ts";
 import type { NodeId } from "../contracts/ids.ts";
 import { addSeconds, later, secondsBetween } from "../contracts/util/time.ts";
 
-// The rules for a group's circuit breakers: when a breaker opens, and when it allows a trial. The rules are pure, and the
-// clients store the state that the rules return.
+// The rules for a group's circuit breakers: when a breaker opens, and when it allows a trial (one node that is let through to
+// test whether the fault is over). The rules are pure, and the clients store the state that the rules return.
 
 /** A rule's answer, and the state to store if it has changed. */
 interface Ruling<State, Answer> {
@@ -16,7 +16,10 @@ interface Counts {
   readonly counts: { readonly nodeId: NodeId; readonly at: Date }[];
 }
 
-/** Counts a node until the window has passed, as `Breaker.ask` describes. An open breaker stores nothing. */
+/**
+ * Counts a node against the breaker's limit for the length of the window, as `Breaker.ask` describes. If the limit is already
+ * reached, the breaker is open, and the node is not counted.
+ */
 export function countNode(
   stored: Counts | undefined,
   id: NodeId,
@@ -142,7 +145,10 @@ export function closeBreakers(
   return { answer: undefined, write: { content, expiresAt: addSeconds(now, TTL_SECONDS) } };
 }
 
-/** Longer than the pauses between `launch` trials: a replacement is the cheaper trial, where the policy allows it. */
+/**
+ * The pause before a scale-up is tried as a trial. Longer than the pauses between `launch` trials, since replacing a failed
+ * instance is the cheaper trial, where the policy allows that.
+ */
 const SCALE_UP_PAUSE_SECONDS = 3_600;
 /** Maximum number of failures above the limit. Failed trial instances stay in the group, and must not fill it. */
 const MAX_EXCESS = 2;
@@ -174,7 +180,7 @@ export function scaleUpBreaker(
 /** For how long other groups are preferred after EC2 has had insufficient capacity for a group. */
 const NO_CAPACITY_BACKOFF_SECONDS = 1_800;
 
-/** What is left of that backoff. */
+/** The seconds left of `NO_CAPACITY_BACKOFF_SECONDS`. */
 export function backoffSecondsLeft(noCapacityAt: Date | undefined, now: Date): number {
   if (!noCapacityAt) return 0;
   return Math.max(0, NO_CAPACITY_BACKOFF_SECONDS - secondsBetween(noCapacityAt, now));

@@ -2,8 +2,9 @@ import { listed } from "../contracts/util/text.ts";
 import { NO_SIGNS, type Signs } from "./signs.ts";
 
 /**
- * The severity of a condition. `hard` and `soft` lead to a replacement; `soft` has a longer tolerance, since the node still
- * works or may recover by itself. `reported`: only reported. `open`: no diagnosis. `others`: another flow is responsible.
+ * The severity of a condition. `well`: the node is healthy. `hard` and `soft` lead to a replacement; `soft` has a longer
+ * tolerance, since the node still works or may recover by itself. `reported`: only reported. `open`: no diagnosis. `others`:
+ * another flow is responsible.
  */
 export type Weight = "well" | "reported" | "soft" | "hard" | "open" | "others";
 
@@ -21,7 +22,7 @@ interface Row {
   /** A restart of the node's agents may help. */
   readonly restartHelps?: true;
   /**
-   * The node is cordoned immediately, since Nomad would keep placing tasks there. With `some`, at most half of a pool is
+   * If set, the node is cordoned immediately, since Nomad would keep placing tasks there. With `some`, at most half of a pool is
    * cordoned, and no node during an outage: if so many nodes fail, the cause may lie elsewhere.
    * @default the node is cordoned when drained
    */
@@ -263,7 +264,7 @@ export function conditionsOf(seen: Partial<Signs>): Condition[] {
   return CONDITIONS.filter((each: Row) => each.holds(signs));
 }
 
-/** The row of a stored verdict; undefined for a verdict from a later release. */
+/** The condition that a stored verdict names; undefined for a verdict from a later release. */
 export function conditionNamed(name: string | undefined): Condition | undefined {
   return CONDITIONS.find((each) => each.name === name);
 }
@@ -283,10 +284,10 @@ export function findingsOf(seen: Partial<Signs>): { readonly key: string; readon
 export interface Verdict extends Pick<Condition, "name" | "weight" | "cordons" | "isProvisional"> {
   /** Whether a restart of the node's agents may help, and Systems Manager can run the restart. */
   readonly isRestartable: boolean;
-  /** EC2 and Consul's gossip have both lost the machine, and its Nomad client does not answer. */
+  /** An EC2 status check fails, Consul's gossip reports the agent as failed, and the Nomad client does not respond. */
   readonly isDead: boolean;
   readonly why: string;
-  /** Whether Systems Manager can restart anything on the machine, where that matters. */
+  /** A sentence that says whether Systems Manager can restart the agents. Set only if a restart may help. */
   readonly reach: string | undefined;
 }
 

@@ -15,7 +15,7 @@ export const SAME_TIME_SECONDS = 120;
 /**
  * The allocations on new nodes that count against the image, including those that Nomad has since rescheduled.
  * @param newNodes the nodes that have the image.
- * @param all as `readOutcomes` gives them for some of the new nodes.
+ * @param all the result of `readOutcomes` for some of the new nodes.
  * @param since earlier allocations are no evidence.
  */
 export function failuresOfImage(
@@ -36,7 +36,7 @@ export function failuresOfImage(
     if (onNew.some((each) => works(each, now))) return false;
     if (failed.jobType.endsWith("batch") && onNew.filter(failsToStart).length < BATCH_FAILURES)
       return false;
-    return isWellOn(
+    return arePeersHealthy(
       peers.filter((each) => !isNew(each)),
       failed.createdAt,
       now,
@@ -60,7 +60,7 @@ export function establishedNodes(
  * Whether any of these allocations has worked, and every failure from around `at` onward was followed by a working
  * allocation.
  */
-function isWellOn(peers: readonly TaskOutcome[], at: Date, now: Date): boolean {
+function arePeersHealthy(peers: readonly TaskOutcome[], at: Date, now: Date): boolean {
   const working = peers.filter((each) => works(each, now) || isHealthy(each));
   const failsToo = peers.some(
     ({ failure }) =>
@@ -89,10 +89,11 @@ export function awaitedSystemJobs(
   const oldNodes = new Set(live.map(({ nodeId }) => nodeId));
   const expected = onOld.filter((each) => each.jobType === "system" && hasStarted(each));
   const awaited = expected.filter((old) => {
-    const own = onNew.filter((each) => isSameTask(each, old));
+    const onNewNode = onNew.filter((each) => isSameTask(each, old));
     // A new version may fail anywhere, so the old nodes say nothing about it.
-    if (own.some(({ version }) => version !== old.version)) return false;
-    if (own.length > 0) return !own.some(old.healthy ? isHealthy : hasStarted) && isWanted(own);
+    if (onNewNode.some(({ version }) => version !== old.version)) return false;
+    if (onNewNode.length > 0)
+      return !onNewNode.some(old.healthy ? isHealthy : hasStarted) && isWanted(onNewNode);
     const hosts = live.filter((each) => isSameTask(each, old) && hasStarted(each));
     return !isAmong(old, mayBeMissing) && hosts.length > 0 && hosts.length >= oldNodes.size;
   });
@@ -103,9 +104,9 @@ function hasStarted({ startedAt, failure }: TaskOutcome): boolean {
   return startedAt !== undefined && !failure;
 }
 
-/** False once the job of these allocations has been stopped. */
-function isWanted(own: readonly TaskOutcome[]): boolean {
-  return own.some(({ state, failure }) => state === "live" || failure);
+/** Whether Nomad still wants these allocations to run. False once their job has been stopped. */
+function isWanted(allocations: readonly TaskOutcome[]): boolean {
+  return allocations.some(({ state, failure }) => state === "live" || failure);
 }
 
 /** Whether services or batch jobs have been placed on the new nodes, and none of them has proved to work yet. */

@@ -23,7 +23,7 @@ export interface Outage {
   readonly inferred?: {
     /** The zone of the unhealthy nodes, if all are in one. */
     readonly zone: string | undefined;
-    /** A new instance of the node's group that has not joined. */
+    /** A new instance of the node's group that has not joined yet. Its join can test the network in place of a replacement. */
     readonly probe: InstanceId | undefined;
   };
 }
@@ -63,13 +63,13 @@ async function poolOutage(subject: Subject): Promise<Outage | undefined> {
       conditionsOf(signsOf(node)).some((each) => each.countsForBreaker),
   );
   const all = unhealthy.length + roster.absent;
-  const most = nodesOf(subject.policies.heal.breaker.unhealthy, roster.size);
-  const unjoined = all > most ? await findUnjoined(subject, roster, unhealthy) : [];
+  const limit = nodesOf(subject.policies.heal.breaker.unhealthy, roster.size);
+  const unjoined = all > limit ? await findUnjoined(subject, roster, unhealthy) : [];
   const count = all - unjoined.length;
   const others = roster.nodes.filter((node) => !unhealthy.includes(node));
   // If no node works and new nodes don't join, a replacement would only stop the last running tasks.
   const isCutOff = count > 0 && unjoined.length > 0 && others.every(roster.isInTransition);
-  if (count <= most && !isCutOff) return undefined;
+  if (count <= limit && !isCutOff) return undefined;
   const healthy = others.map(roster.instanceOf);
   const members = roster.groups.flatMap((group) => group.members);
   const failed = members.filter(
@@ -81,7 +81,7 @@ async function poolOutage(subject: Subject): Promise<Outage | undefined> {
     ?.members.find((each) => isLaunching(each) || unjoined.includes(each.instanceId));
   return {
     why: `too much of ${where} is unhealthy at once: the network or the servers are the likely cause`,
-    detail: `${count > most ? count : all} of ${roster.size} nodes; the limit is ${most}`,
+    detail: `${count > limit ? count : all} of ${roster.size} nodes; the limit is ${limit}`,
     isOutage: true,
     inferred: { zone: otherZones.length === 0 ? zone : undefined, probe: probe?.instanceId },
   };
@@ -100,11 +100,12 @@ async function readSigns(
   const critical =
     (consul && checks.length > 0 && (await orUnread(subject, consul.critical()))) || [];
   const checksOf = new Map([...critical].map(([name, all]) => [withoutDomain(name), all]));
-  const failing = await impaired(subject, roster);
+  const failing = await readImpairedNames(subject, roster);
   return (node) => {
     // Nodes have the same name in Consul and Nomad.
     const name = withoutDomain(node.name);
-    // Another group of the pool may do without a driver that Nomad does not detect.
+    // Only the drivers that Nomad detects on the node are checked: the node may belong to another group of the pool, which does
+    // not need the others.
     const needed = subject.policies.join.drivers?.filter((driver) => driver in node.drivers);
     return {
       ...signsInNomad(node, needed),
@@ -115,7 +116,7 @@ async function readSigns(
   };
 }
 
-/** Each instance costs a request. */
+/** How many instances' records are read at most, since each costs a request. */
 const MAX_UNJOINED = 50;
 
 /** Finds the instances that never joined. They have their own breaker, and are no evidence about the nodes that did join. */
@@ -137,7 +138,10 @@ async function findUnjoined(
 }
 
 // Node names of the instances in service with a failing status check.
-async function impaired(subject: Subject, { serving }: Roster): Promise<readonly string[]> {
+async function readImpairedNames(
+  subject: Subject,
+  { serving }: Roster,
+): Promise<readonly string[]> {
   const failing = await subject.ports.compute.impaired();
   const names = await agentNames(
     subject,

@@ -3,7 +3,10 @@ import type { FailureKind, TaskOutcome, TaskOutcomes } from "../cluster/ports/ta
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 
-/** A task that has run for this long has started well. Nomad's verdict comes after 10 s, before most crashes. */
+/**
+ * A task that has run for this long has started successfully. Nomad's own health status is not enough: it is set after 10 s,
+ * before most crashes.
+ */
 const STABLE_SECONDS = 120;
 
 /** Whether the allocation's tasks run stably, or ran until they finished or Nomad stopped them. */
@@ -46,14 +49,14 @@ export async function readOutcomes(
   since: Date,
   hasFailed: (outcome: TaskOutcome) => boolean = failsToStart,
 ): Promise<TaskOutcome[]> {
-  const own = await nomad.outcomesOn(nodes);
-  const failed = own.filter((each) => hasFailed(each) && each.createdAt >= since);
+  const onNodes = await nomad.outcomesOn(nodes);
+  const failed = onNodes.filter((each) => hasFailed(each) && each.createdAt >= since);
   const jobs = failed.map(({ namespace, jobId }) => ({ namespace, jobId: parentOf(jobId) }));
   const ofJobs = await nomad.outcomesOf(jobs);
   const others = ofJobs.flatMap(({ failure, nodeId }) =>
     failure && !nodes.includes(nodeId) ? nodeId : [],
   );
-  const all = [...own, ...ofJobs, ...(await nomad.outcomesOn(others))];
+  const all = [...onNodes, ...ofJobs, ...(await nomad.outcomesOn(others))];
   return [...new Map(all.map((each) => [each.id, each])).values()];
 }
 

@@ -29,7 +29,7 @@ export function isProbeDue(
  * Judges a node without a probe. Only failures of Nomad's own setup or of the task driver count, since no job code has run
  * at that point. Several jobs have to fail in that way, each in a version that has worked before and has no such failure
  * elsewhere.
- * @param all as `readOutcomes` gives them.
+ * @param all the result of `readOutcomes` for the node.
  * @param since earlier allocations are no evidence.
  * @returns the jobs that show the node to be at fault; empty if the evidence is insufficient.
  */

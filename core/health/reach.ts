@@ -7,10 +7,14 @@ import { networksOf } from "../contracts/events/event-schemas.ts";
 import { isHybrid } from "../contracts/ids.ts";
 
 /*
- * Whether the VPC reaches a machine outside AWS. Its heartbeats can't show that: the machine opens their connection itself.
+ * Whether the VPC reaches a machine outside AWS. Heartbeats can't show that, because they use a connection that the machine
+ * opens.
  */
 
-/** The first of a machine's addresses that is within its site. The machine reports them itself, so no other address is probed. */
+/**
+ * The first of a machine's addresses that is within its site. The machine reports its addresses itself, so an address outside
+ * the site is not trusted, and never probed.
+ */
 export function addressAt(
   group: Pick<Group, "site"> | undefined,
   claimed: readonly (string | null | undefined)[],
@@ -30,7 +34,7 @@ export async function isUnreachable(probe: Probe, address: string): Promise<bool
   return results.every((result) => result === "blocked");
 }
 
-/** The ports as a firewall has to open them. */
+/** The ports and port ranges that a firewall has to allow, as text for messages. */
 export const PORT_NAMES: Readonly<Record<keyof typeof SITE_PORTS, string>> = {
   nomad: `${SITE_PORTS.nomad} (Nomad)`,
   consul: `${SITE_PORTS.consul} (Consul)`,
@@ -39,7 +43,7 @@ export const PORT_NAMES: Readonly<Record<keyof typeof SITE_PORTS, string>> = {
 
 /**
  * The names of the ports that don't answer.
- * @param agentsListen the agents are known to run on their usual ports, so only a firewall would refuse those.
+ * @param agentsListen the agents are known to run on their usual ports, so a refused connection on those ports means a firewall.
  */
 export async function blockedPorts(
   probe: Probe,

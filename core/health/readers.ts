@@ -54,7 +54,7 @@ export function recoversTooOften(history: History, now: Date): boolean {
   return recentRecoveries(history, now).length >= MAX_RECOVERIES;
 }
 
-/** What one source says: as signs, and in words for the journal. */
+/** The result of reading one source: as `signs` for the conditions, and as a text for the journal (`said`). */
 export interface Reading<Part extends Partial<Signs>> {
   readonly signs: Part;
   readonly said: string;
@@ -118,7 +118,7 @@ export async function readConsulAgent(
   }
   const ofNode = (await consul.checks(name)).filter(({ serviceId }) => serviceId === null);
   const serf = ofNode.find(({ id }) => id === SERF_HEALTH);
-  if (!serf) return absent(agent, name);
+  if (!serf) return readingWithoutAgent(agent, name);
   const shown = ofNode.filter((each) => each === serf || each.status !== "passing");
   const said = shown.map(({ id, status }) => `${id} ${status}`).join(", ");
   const critical = ofNode.filter((each) => each !== serf && each.status === "critical");
@@ -132,7 +132,7 @@ export async function readConsulAgent(
 }
 
 // The agent counts as missing only if it was in the catalog before.
-function absent({ wasThere }: ConsulAgent, name: string): ConsulReading {
+function readingWithoutAgent({ wasThere }: ConsulAgent, name: string): ConsulReading {
   const said = wasThere ? `no longer knows node ${name}` : `has no agent of node ${name}`;
   return { signs: { consul: wasThere ? "missing" : "none", ...NO_CHECKS }, said };
 }

@@ -12,7 +12,10 @@ export interface Signs {
   readonly system: CheckStatus | Unknown;
   readonly instance: CheckStatus | Unknown;
   readonly attachedEbs: CheckStatus | Unknown;
-  /** Whether Systems Manager reaches the machine; `none`: its agent has never reported. */
+  /**
+   * Whether Systems Manager reaches the machine. `silent`: its agent has stopped reporting. `none`: its agent has never
+   * reported.
+   */
   readonly ssm: "online" | "silent" | "none" | Unknown;
   /** The machine is outside AWS, and the VPC reaches none of its ports. */
   readonly isUnreachable: boolean;

@@ -9,7 +9,7 @@ import { describeFailure, failsToStart, familyOf } from "./outcomes.ts";
 export const SYMPTOM_SECONDS = 900;
 /** A task that waits for nothing outside its node starts within this time. */
 export const PENDING_SECONDS = 180;
-/** Nomad's default `healthy_deadline`. Until then a replica without a verdict may still be starting. */
+/** Nomad's default `healthy_deadline`. Until then a replica without a health status may still be starting. */
 const STARTING_SECONDS = 300;
 
 /** An allocation that does not work, perhaps because of its node. */
@@ -44,7 +44,8 @@ export function symptomsOf(
       const cause = pending.message && ` (${pending.message})`;
       return { ...of, kind: "pending", why: `${job} stays pending${cause}` };
     }
-    // The replacement waits for this allocation, and would otherwise look like a symptom of its own node.
+    // The allocation does not stop, and its replacement waits for it. That is a symptom of this node, not of the replacement's
+    // node.
     if (each.isStopPending && secondsBetween(changedAt, now) >= PENDING_SECONDS)
       return { ...of, kind: "pending", why: `${job} stays pending, and can't be stopped` };
     if (failing.has(id) && (healthy !== undefined || age >= STARTING_SECONDS))
@@ -58,7 +59,7 @@ export function symptomsOf(
   });
 }
 
-/** A record has to stay small. */
+/** How many jobs with symptoms are stored, since a record has to stay small. */
 export const MAX_JOBS = 20;
 
 export function jobsOf(symptoms: readonly Symptom[]): string[] {

@@ -59,7 +59,8 @@ export async function checkAvailability(
     if (obstacle) return obstacle;
   }
   const isDown = !node || isDownOrDisconnected(node);
-  // A down node may only be rebooting. If the node is failing, healing has already allowed time for a reboot.
+  // A down node may only be rebooting, so its data is checked below. That is unnecessary if the instance is kept, or if the
+  // node is failing: healing has then already allowed time for a reboot.
   if (isDown && (isFailing || keepsInstance)) return void noteCheckPassed(pass);
   const stake = await readDataAtRiskAfterDrain(pass);
   if (stake.kind === "unreadable") return { why: stake.why };
@@ -163,7 +164,7 @@ export function checkFailingNode(
   const review = (moves: readonly Move[]): readonly Move[] => {
     if (moves.some((move) => endangersKeptData(move, policy))) return moves;
     const blockers = moves.flatMap((move) => (move.how === "blocked" ? move.blocker : []));
-    // A deployment endangers no data, and its promotion may never come.
+    // A `deployment` blocker always expires: it endangers no data, and the canaries may never be promoted.
     const mayExpire = !moves.some(mustWait) || blockers.every((each) => each === "deployment");
     return blockers.length > 0 && mayExpire && beginDelay() <= pass.now ? [] : moves;
   };
@@ -198,7 +199,7 @@ async function checkDisconnectedData(pass: Pass, node: NomadNode): Promise<Obsta
 /** Stores the jobs that were broken before the drain, and writes what the check could not verify to the journal. */
 function notePassed(pass: Pass, snapshot: Snapshot, moves: readonly Move[]): void {
   const { nodeId, services, placement } = snapshot;
-  const doubts = new Set([
+  const unverified = new Set([
     ...placement.unverified.map(({ group, what }) => `${groupName(group)} can be placed (${what})`),
     ...services
       .filter(({ checks }) => checks !== "read")
@@ -209,15 +210,15 @@ function notePassed(pass: Pass, snapshot: Snapshot, moves: readonly Move[]): voi
     .map(({ group }) => groupName(group));
   if (!pass.record.progress.checkedAt) {
     if (restarts.length > 0) pass.saw(`restarts ${restarts.join(", ")}`, CODES.restarts);
-    const why = redact(`Drover can't tell whether ${listed([...doubts], ", or whether ")}`);
-    if (doubts.size > 0) pass.saw(why, CODES.unverified, { why });
+    const why = redact(`Drover can't tell whether ${listed([...unverified], ", or whether ")}`);
+    if (unverified.size > 0) pass.saw(why, CODES.unverified, { why });
   }
-  const unwell = services.flatMap((each) => each.own.filter((own) => !serves(each, own)));
+  const notServing = services.flatMap((each) => each.own.filter((own) => !serves(each, own)));
   const degraded = services.filter((each) => isDegraded(nodeId, each)).map(({ group }) => group);
-  const broken = [...unwell.filter(({ isCanary }) => !isCanary), ...degraded];
+  const broken = [...notServing.filter(({ isCanary }) => !isCanary), ...degraded];
   // A replica may have recovered since an earlier check.
   const own = services.flatMap((each) => each.own.map(shortId));
   const settled = pass.record.progress.settled?.filter((id) => !own.includes(id));
   noteCheckPassed(pass, { brokenJobs: [...new Set(broken.map(jobName))], settled });
-  settle(pass, [...unwell, ...disconnectReplacementsOf(pass.allocations ?? [])]);
+  settle(pass, [...notServing, ...disconnectReplacementsOf(pass.allocations ?? [])]);
 }

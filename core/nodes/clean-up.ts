@@ -17,7 +17,10 @@ const NAME = "clean up";
 
 /** How long Drover tries to remove what is left of a terminated instance. */
 const REMOVAL_SECONDS = 3_600;
-/** The limit during an outage, which is temporary. Nothing else would revoke the credentials. The alarm is raised earlier. */
+/**
+ * The longer limit while a system is unavailable: outages end, and nothing else would revoke the credentials. The alarm is
+ * still raised after `REMOVAL_SECONDS`.
+ */
 const OUTAGE_SECONDS = 86_400;
 
 /**
@@ -91,7 +94,7 @@ const removeFromConsul: Step = {
     if (!consul) return next;
     const node = await findInConsul(pass, consul);
     if (!node) return confirmDeregistration(pass);
-    const owner = anotherOwner(pass, node);
+    const owner = findOtherOwner(pass, node);
     if (owner) {
       pass.saw(`Consul's node ${node.name} now belongs to ${owner}: it is not removed`);
       return next;
@@ -143,8 +146,9 @@ async function deregister(pass: Pass, consul: Consul, node: ConsulNode): Promise
 function confirmDeregistration(pass: Pass): StepResult {
   const { consulLeft } = pass.record.progress;
   if (!consulLeft) return next;
-  const away = secondsBetween(consulLeft.at, pass.now);
-  const left = DEREGISTRATION_CHECK_SECONDS[consulLeft.alive ? "alive" : "failed"] - away;
+  const secondsSinceRemoval = secondsBetween(consulLeft.at, pass.now);
+  const left =
+    DEREGISTRATION_CHECK_SECONDS[consulLeft.alive ? "alive" : "failed"] - secondsSinceRemoval;
   if (left <= 0) return next;
   return again(
     left,
@@ -153,14 +157,17 @@ function confirmDeregistration(pass: Pass): StepResult {
 }
 
 // Another instance may have reused the host name. If nodes are named after their instance ids, the name proves the identity.
-function anotherOwner({ record, config }: Pass, { id, meta }: ConsulNode): string | undefined {
+function findOtherOwner({ record, config }: Pass, { id, meta }: ConsulNode): string | undefined {
   if (meta.instance_id === record.nodeId || config.nodeNames === "instance-id") return undefined;
   if (meta.instance_id) return meta.instance_id;
   const known = record.consulNode?.id;
   return known && id && id !== known ? `agent ${id}` : undefined;
 }
 
-/** Revokes the credentials of a running instance. Its report is kept, since the instance may still be writing it. */
+/**
+ * Revokes the credentials of a running instance. The instance's report in Parameter Store is kept, since the instance may still
+ * be writing it.
+ */
 const withdrawIntroduction: Step = {
   name: "withdraw the introduction",
   async run(pass) {
@@ -214,7 +221,7 @@ export async function revokeVault(pass: Pass): Promise<void> {
   const { vault } = pass.ports;
   const { nodeId } = pass.record;
   if (!vault || !pass.config.introduction?.vault) return;
-  for (const accessor of await accessors(pass)) {
+  for (const accessor of await readVaultAccessors(pass)) {
     const revoked = await pass.act("revoked its Vault token", () =>
       vault.revokeToken(nodeId, accessor),
     );
@@ -231,7 +238,7 @@ export async function revokeVault(pass: Pass): Promise<void> {
 }
 
 // The accessor that was reported at the join counts even if the report has changed since.
-async function accessors({ ports, record }: Pass): Promise<Set<string>> {
+async function readVaultAccessors({ ports, record }: Pass): Promise<Set<string>> {
   const report = await ports.introductions?.report(record.nodeId);
   const reported = report && "vaultTokenAccessor" in report ? [report.vaultTokenAccessor] : [];
   const known = record.vaultTokenAccessor ? [record.vaultTokenAccessor] : [];
@@ -290,10 +297,10 @@ const purgeNodes: Step = {
 /** Longer than Nomad needs to detect a missed heartbeat in a small cluster. After a leader change, Nomad needs five minutes. */
 const HEARTBEAT_SECONDS = 30;
 
-/** The instance is gone, and no agent on another machine answers for its node. */
+/** Whether the instance has been gone for `HEARTBEAT_SECONDS`, and no agent, on any machine, responds for its Nomad node. */
 async function isDead({ record, now, ports }: Pass, { id }: NomadNode): Promise<boolean> {
-  const isLate = secondsBetween(record.progress.goneAt ?? now, now) >= HEARTBEAT_SECONDS;
-  return isLate && !(await ports.nomad.disk(id));
+  const isPastHeartbeat = secondsBetween(record.progress.goneAt ?? now, now) >= HEARTBEAT_SECONDS;
+  return isPastHeartbeat && !(await ports.nomad.disk(id));
 }
 
 /**

@@ -6,7 +6,7 @@ import type { Pass } from "./pass.ts";
 /** How much of the end of the console output is kept. */
 const LINES = 15;
 const MAX_CHARACTERS = 2_000;
-const MAX_OWN_CHARACTERS = 700;
+const MAX_SCRIPT_LINE_CHARACTERS = 700;
 
 /**
  * The end of an instance's console output, with secrets redacted, to explain a failed boot. Includes the last lines of
@@ -18,7 +18,7 @@ export async function describeConsole({ ports, instanceId }: Pass): Promise<stri
   if (end === "") return "its console has no output";
   const earlier = scriptLinesOf(output)
     .filter((line) => !end.includes(line))
-    .map((line) => line.slice(0, MAX_OWN_CHARACTERS));
+    .map((line) => line.slice(0, MAX_SCRIPT_LINE_CHARACTERS));
   const before = earlier.length > 0 ? ["its scripts wrote:", ...earlier] : [];
   return [...before, "its console ends with:", end].join("\n");
 }

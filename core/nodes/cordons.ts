@@ -4,7 +4,7 @@ import type { NodeId, NomadNodeId } from "../contracts/ids.ts";
 import { METRICS } from "../contracts/names.ts";
 import type { Progress } from "../contracts/stored/node-item.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
-import { type Hold, nodesToUncordon, systemJobsIn } from "../disruption/system-updates.ts";
+import { nodesToUncordon, systemJobsIn, type UpdateHold } from "../disruption/system-updates.ts";
 import { again, isLeased } from "../engine/engine.ts";
 import { awaitAllSettled, PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
@@ -62,7 +62,10 @@ export function claimCordon(pass: Pass): void {
   write(pass, pass.record.flow === "join-client" ? { joinCordon: {} } : { cordoned: true });
 }
 
-/** Reopens healing's claim before Drover briefly lifts the cordon. Otherwise the lift would look like an operator's. */
+/**
+ * Reopens healing's claim before Drover briefly lifts the cordon. Otherwise it would look as if an operator had changed the
+ * node's eligibility.
+ */
 export function reopenClaim(pass: Pass): void {
   write(pass, { cordoned: true, heal: { cordon: {} } });
 }
@@ -116,15 +119,23 @@ export async function isCordonedByRoll({ request, ports, record }: Pass): Promis
   return cordoned.some((id) => id === record.nomadNodeId);
 }
 
-type Done = Promise<"done" | "held back" | undefined>;
+type ActionResult = Promise<"done" | "held back" | undefined>;
 
-/** Cordons the pass's node. @returns undefined if the node has just left Nomad, as do `admitNode` and `uncordon`. */
-export function cordonNode(pass: Pass, id: NomadNodeId, text = "marked the node ineligible"): Done {
+/** Cordons the pass's node. @returns undefined if Nomad no longer knows the node. `admitNode` and `uncordon` do the same. */
+export function cordonNode(
+  pass: Pass,
+  id: NomadNodeId,
+  text = "marked the node ineligible",
+): ActionResult {
   return pass.act(text, () => pass.ports.nomad.setEligibility(id, false));
 }
 
 /** Makes a joining node eligible. Does not wait for system job updates, since the group needs the node. */
-export function admitNode(pass: Pass, id: NomadNodeId, text = "made the node eligible"): Done {
+export function admitNode(
+  pass: Pass,
+  id: NomadNodeId,
+  text = "made the node eligible",
+): ActionResult {
   return pass.act(text, () => pass.ports.nomad.setEligibility(id, true));
 }
 
@@ -133,10 +144,15 @@ export const HOLD_POLL_SECONDS = 30;
 
 /**
  * Makes the node of a pass eligible again, and ends its drain if it has one.
- * @param cause `needed`: an operator has asked for it, or jobs need the node. Only `choice` waits for system jobs.
+ * @param cause `needed`: an operator has asked for it, or jobs need the node. `choice`: Drover lifts the cordon on its own
+ * initiative, and waits for system job updates.
  * @throws {Suspended} while the node has to stay cordoned.
  */
-export async function uncordon(pass: Pass, node: NomadNode, cause: "choice" | "needed"): Done {
+export async function uncordon(
+  pass: Pass,
+  node: NomadNode,
+  cause: "choice" | "needed",
+): ActionResult {
   const { nomad } = pass.ports;
   const { id, drain, nodePool } = node;
   const mayWait = cause === "choice" && !pass.isDryRun;
@@ -175,15 +191,15 @@ export async function cordonNodes(
   await awaitAllSettled(nodes.map(({ nomadNodeId }) => nomad.setEligibility(nomadNodeId, false)));
 }
 
-export interface Lifted<Node> {
+export interface LiftResult<Node> {
   /** The nodes whose cordons have to be retried later. `hold` says why. */
   readonly left: readonly Node[];
-  readonly hold?: Hold | undefined;
+  readonly hold?: UpdateHold | undefined;
   /** The nodes that stay cordoned, since somebody else has drained them. */
   readonly drained: readonly NodeId[];
 }
 
-interface Terms<Node> {
+interface CordonDetails<Node> {
   readonly nodePool: string;
   /** When the cordon was set. */
   readonly at: Date;
@@ -200,10 +216,10 @@ interface Terms<Node> {
  */
 export async function liftCordons<Node extends Steered>(
   batches: readonly (readonly Node[])[],
-  { nodePool, at, sinceOf = () => at }: Terms<Node>,
+  { nodePool, at, sinceOf = () => at }: CordonDetails<Node>,
   ports: CordonPorts,
   now: Date,
-): Promise<Lifted<Node>> {
+): Promise<LiftResult<Node>> {
   const ids = batches.flat().map(({ nomadNodeId }) => nomadNodeId);
   const { nodes, hold } = await readLiftable(ids, nodePool, ports, now);
   const isNeeded =
@@ -222,7 +238,10 @@ export async function liftCordons<Node extends Steered>(
   return { left, hold: left.length > 0 ? hold : undefined, drained };
 }
 
-/** A failed system job update needs an operator, so this function raises the alarm `work-held-off`. */
+/**
+ * Reads which cordons may be lifted now. Also raises the alarm `work-held-off` if a system job's update has failed, since that
+ * needs an operator.
+ */
 async function readLiftable(
   ids: readonly NomadNodeId[],
   nodePool: string,

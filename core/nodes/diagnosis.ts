@@ -19,11 +19,11 @@ import { noteTokenLost } from "./state.ts";
 
 /** Rechecks a node that healing has given up on. If any source does not respond, the node counts as unhealthy. */
 export async function recheckHealth(pass: Pass): Promise<"recovered" | "unhealthy"> {
-  const no = "unknown" as const;
+  const unread = "unknown" as const;
   const readings = await Promise.all([
-    readSource(pass, readChecks, { system: no, instance: no, attachedEbs: no }),
-    readSource(pass, readClient, { nomad: no }),
-    readSource(pass, readConsul, { consul: no, checks: [], requiredChecks: [] }),
+    readSource(pass, readChecks, { system: unread, instance: unread, attachedEbs: unread }),
+    readSource(pass, readClient, { nomad: unread }),
+    readSource(pass, readConsul, { consul: unread, checks: [], requiredChecks: [] }),
   ]);
   const signs = Object.assign({}, ...readings.map((each) => each.signs));
   const isUnstable = recoversTooOften(historyOf(pass), pass.now);
@@ -36,7 +36,7 @@ async function readClient(pass: Pass): Promise<Reading<Partial<Signs>>> {
   const nomad = node?.status ?? "missing";
   const history = historyOf(pass);
   const disk = await readDiskSpace(pass, node, history);
-  // Only healing probes, so its verdict stands during the drain.
+  // Only heal-node runs probes, so the drain reuses the stored result.
   const tasks = signsOfTasks(history.tasks);
   const drivers = node ? driversToHeal(pass, node, history) : [];
   return { signs: { nomad, drivers, ...disk.signs, ...tasks }, said: nomad };
@@ -51,7 +51,10 @@ export function readConsul(pass: Pass): Promise<ConsulReading> {
   });
 }
 
-/** Only the sweep knows whether Drover ever issued a token to the node, so the check needs the sweep's report. */
+/**
+ * Checks whether the node's Consul token is gone. Only the sweep knows whether Drover ever issued a token to the node, so the
+ * check runs only after the sweep has reported the loss.
+ */
 async function checkToken(pass: Pass): Promise<"lost" | undefined> {
   const { ports, record, config } = pass;
   const isReported = record.intents.some(({ key }) => key.includes(`/${LOST_TOKEN}/`));

@@ -7,7 +7,7 @@ import { attempt, type Flow, type Pass } from "./pass.ts";
 import { type Intent, mergeIntent, type NodeRecord, type Outcome } from "./record.ts";
 
 /** The last line of a node's dry run. */
-const DRY_RUN_ENDS = "this was a dry run: nothing was changed";
+const DRY_RUN_LAST_LINE = "this was a dry run: nothing was changed";
 
 /** A request whose effect on one node is to be shown. */
 export interface DryRun {
@@ -22,7 +22,7 @@ export interface DryRun {
  * Runs a flow's steps for a node without side effects, on a record that is never stored. Stops if the operation could not
  * begin. At any later wait, logs what the flow would wait for, and continues as if the wait were over.
  */
-export async function playDryRun(
+export async function performDryRun(
   { nodeId, intent, run }: DryRun,
   { flow, ports, config }: { readonly flow: Flow; readonly ports: Ports; readonly config: Config },
 ): Promise<void> {
@@ -51,7 +51,7 @@ export async function playDryRun(
       ...verdictOf(busy ?? first, pass),
     });
   }
-  pass.saw(DRY_RUN_ENDS, CODES.dryRunFinished);
+  pass.saw(DRY_RUN_LAST_LINE, CODES.dryRunFinished);
   await ports.journal.write(pass.journal.map((line) => ({ ...line, run })));
 }
 

@@ -33,13 +33,16 @@ export function hasUnacceptedHarm({ harm = [] }: Progress): boolean {
   return harm.some(({ accepted }) => !accepted);
 }
 
-/** Whether the job may be harmed. */
+/** Whether downtime and data loss are accepted for the job, by a request or because it is a platform job that may go down. */
 export function isAccepted({ record }: { readonly record: NodeRecord }, job: JobRef): boolean {
   const accepted = record.intents.flatMap(({ acceptDowntime = [] }) => acceptDowntime);
   return isDowntimeTolerated(job) || isAmong(job, accepted);
 }
 
-/** An allocation id's prefix. The record is written in every pass, and a node can have hundreds of allocations. */
+/**
+ * An allocation id's prefix, which keeps the record small. The record is written in every pass, and a node can have hundreds of
+ * allocations.
+ */
 export function shortId({ id }: { readonly id: string }): string {
   return id.slice(0, 8);
 }

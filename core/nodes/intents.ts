@@ -17,15 +17,18 @@ import { VOLUNTARY_REASONS } from "../contracts/stored/node-item.ts";
 import { addSeconds, earlier, later } from "../contracts/util/time.ts";
 import type { Intent } from "./record.ts";
 
-/** What a message asks of one node. */
-export interface Ask {
+/** The part of a message that concerns one node, and may trigger a pass for that node. */
+export interface MessageTrigger {
   readonly nodeId: NodeId;
   /**
    * Builds the intent. If the message names no group, the policies of `group` apply. A message without an intent only
    * triggers another pass of an operation in progress.
    */
   readonly intent?: (group: GroupName | undefined) => Intent;
-  /** The message does not name the instance's group, so AWS is queried before a record is created. */
+  /**
+   * The message does not name the instance's group, so AWS is asked whether Drover manages the instance before a record is
+   * created.
+   */
   readonly isUnowned?: true;
   /** Set for an operator's request. The record of the run holds the details. */
   readonly request?: { readonly run: RunId | undefined; readonly dryRun: boolean };
@@ -39,11 +42,11 @@ interface Context {
   readonly isReplay?: boolean;
 }
 
-/** What an event asks for: one ask a node. */
+/** Translates an event into one trigger for each node that it concerns. */
 type Reader<Kind extends NodeEventKind> = (
   event: EventOf[Kind],
   context: Context,
-) => readonly Ask[];
+) => readonly MessageTrigger[];
 
 /** A reader for each kind of node event in the table of `contracts/events/events.ts`. */
 const READERS: { readonly [Kind in NodeEventKind]: Reader<Kind> } = {
@@ -79,35 +82,39 @@ const READERS: { readonly [Kind in NodeEventKind]: Reader<Kind> } = {
     deadlineAt: addSeconds(occurredAt, ENDING_SECONDS),
     found: `EC2 says ${detail.state}`,
   })),
-  health: healthAsks,
-  "status-alarm": alarmAsks,
+  health: healthTriggers,
+  "status-alarm": alarmTriggers,
   "command-result": ({ detail }) => [{ nodeId: detail["instance-id"] }],
   "node-announcement": (event, context) => [
     { nodeId: event.detail.nodeId, intent: () => announcementIntent(event, context) },
   ],
 };
 
-/** What a message asks for, one ask a node. Only a Health event can be about several nodes. */
-export function asksOf(message: NodeMessage, config: Config, receivedAt: Date): readonly Ask[] {
+/** Translates a message into one trigger for each node. Only a Health event can be about several nodes. */
+export function triggersOf(
+  message: NodeMessage,
+  config: Config,
+  receivedAt: Date,
+): readonly MessageTrigger[] {
   const context = { config, receivedAt };
   if (message.kind !== "hint") {
     return readEvent(message, { ...context, isReplay: message.isReplay });
   }
   const { hint } = message;
-  // EC2 may have forgotten an instance that is gone.
+  // The ownership check is skipped for an instance that is gone, since EC2 may no longer know it.
   const isUnowned = hint.hint.reason !== "gone";
   const intent = (group: GroupName | undefined) => hintIntent(hint, group, context);
   const { nodeId } = hint;
   const { reason, run, scaleIn, dryRun = false } = hint.hint;
-  const isAsked = (reason === "asked" && !scaleIn) || reason === "asked-to-heal";
-  const request = isAsked && { run, dryRun };
+  const isOperatorRequest = (reason === "asked" && !scaleIn) || reason === "asked-to-heal";
+  const request = isOperatorRequest && { run, dryRun };
   return [{ nodeId, intent, ...(isUnowned && { isUnowned }), ...(request && { request }) }];
 }
 
 function readEvent<Kind extends NodeEventKind>(
   { kind, event }: { readonly kind: Kind; readonly event: EventOf[Kind] },
   context: Context,
-): readonly Ask[] {
+): readonly MessageTrigger[] {
   return READERS[kind](event, context);
 }
 
@@ -138,7 +145,7 @@ function aboutInstance<
     policies: Policies,
   ) => Pick<Intent, "reason" | "deadlineAt" | "found">,
 ) {
-  return (event: Event, context: Context): readonly Ask[] => {
+  return (event: Event, context: Context): readonly MessageTrigger[] => {
     const common = eventIntent(event, context);
     const intent = (group: GroupName | undefined) => ({
       ...common,
@@ -159,24 +166,24 @@ export function healthHints(event: HealthEvent): Hint[] {
 }
 
 // A closed event is finished or cancelled, so it only triggers a pass. Remaining changes are read from EC2 in any case.
-function healthAsks(event: HealthEvent, context: Context): Ask[] {
+function healthTriggers(event: HealthEvent, context: Context): MessageTrigger[] {
   if (event.detail.statusCode === "closed") {
     return affectedInstances(event).map((nodeId) => ({ nodeId }));
   }
-  return healthHints(event).map((hint) => askOf(hint, event, context));
+  return healthHints(event).map((hint) => triggerOf(hint, event, context));
 }
 
 // An alarm that has cleared only triggers a pass. An alarm on several instances is ignored: it does not say which is unhealthy.
-function alarmAsks(event: StatusAlarmEvent, context: Context): Ask[] {
+function alarmTriggers(event: StatusAlarmEvent, context: Context): MessageTrigger[] {
   const { alarmName, state } = event.detail;
   const nodeId = instanceOf(event);
   if (!nodeId) return [];
   if (state.value !== "ALARM") return [{ nodeId }];
-  return [askOf(hintOf(nodeId, "unhealthy", `alarm ${alarmName}`, event), event, context)];
+  return [triggerOf(hintOf(nodeId, "unhealthy", `alarm ${alarmName}`, event), event, context)];
 }
 
-/** The ask for a hint that was derived from an event. Keeps the event's account, which may be a foreign one. */
-function askOf(hint: Hint, { account }: EventEnvelope, context: Context): Ask {
+/** The trigger for a hint that was derived from an event. Keeps the event's account, which may be a foreign one. */
+function triggerOf(hint: Hint, { account }: EventEnvelope, context: Context): MessageTrigger {
   const intent = (group: GroupName | undefined) => ({
     ...hintIntent(hint, group, context),
     account,

@@ -40,15 +40,16 @@ export async function takeKeptSlot(
   if (!sharesSlot(pass) || pass.request?.action === "cordon") return undefined;
   if ((await readKeptReplicas(pass)).length === 0) return undefined;
   const { budget } = pass.ports;
-  const whyNot = async ([other]: readonly SlotHolder[]): Promise<Obstacle | undefined> =>
+  const findObstacle = async ([other]: readonly SlotHolder[]): Promise<Obstacle | undefined> =>
     other
       ? { why: "another node with a kept volume is being replaced", detail: other.nodeId }
       : checkOtherServices(pass);
-  // The drain may first wait for batch jobs, and a held slot is not renewed.
+  // The slot lasts longer than the drain's timeout, since the drain may first wait for batch jobs, and a held slot is not
+  // renewed.
   const expiry = addSeconds(until, pass.policies.events.patienceSeconds);
   return pass.isDryRun
-    ? whyNot(await budget.holders(KEPT_BUDGET, holder.nodeId))
-    : budget.take(KEPT_BUDGET, holder, expiry, whyNot);
+    ? findObstacle(await budget.holders(KEPT_BUDGET, holder.nodeId))
+    : budget.take(KEPT_BUDGET, holder, expiry, findObstacle);
 }
 
 export async function releaseKeptSlot(pass: Pass): Promise<void> {
@@ -66,7 +67,7 @@ function sharesSlot({ config, group }: Pass): boolean {
  */
 async function checkOtherServices(pass: Pass): Promise<Obstacle | undefined> {
   const { ports, now, node } = pass;
-  // A service that has failed on this node may need the replacement.
+  // Services on this node do not block its drain, since a service that has failed here may need the node's replacement.
   const replicas = node ? await readAllocations(pass, node.id) : [];
   const { list } = (await ports.services?.get("services").catch(ifUnreadable(undefined))) ?? {};
   if (!list || secondsBetween(list.at, now) > SERVICES_VALID_SECONDS)

@@ -35,7 +35,7 @@ import { forgetLifecycle, noteHookEnd } from "./state.ts";
 export const SETTLE_SECONDS = 60;
 
 /** How long a lifecycle state is cached. */
-const REREAD_SECONDS = 15;
+const LIFECYCLE_CACHE_SECONDS = 15;
 
 /** Explains the rejection if all events of the record come from other accounts; otherwise undefined. */
 export function explainForeignAccount({ record, config }: Pass): string | undefined {
@@ -56,7 +56,7 @@ export function explainForeignGroup(
 
 /**
  * The lifecycle state that an earlier pass has cached, if still fresh. An instance waits for minutes, and the whole account
- * shares a rate limit of a few calls a second.
+ * shares Auto Scaling's rate limit of a few calls a second.
  */
 export function recentLifecycle(pass: Pass): Lifecycle | undefined {
   const remembered = pass.record.progress.lifecycle;
@@ -66,7 +66,7 @@ export function recentLifecycle(pass: Pass): Lifecycle | undefined {
 
 function isFresh({ state, at }: { state: string; at: Date }, pass: Pass): boolean {
   const age = secondsBetween(at, pass.now);
-  if (age >= REREAD_SECONDS || hasNewerIntent(pass, at)) return false;
+  if (age >= LIFECYCLE_CACHE_SECONDS || hasNewerIntent(pass, at)) return false;
   // An instance in service has no hook yet. Its state is read again as soon as a hook is known.
   const lifecycle = lifecycleOf(state);
   const isServing = lifecycle.stage === "in-service" && pass.openHooks.length === 0;
@@ -109,14 +109,16 @@ function rememberName(pass: Pass, { privateDnsName }: Partial<Host>): void {
   pass.record = { ...pass.record, nodeName: withoutDomain(privateDnsName) };
 }
 
-const HOST_SECONDS = 5;
+const HOST_READ_TIMEOUT_SECONDS = 5;
 
 // If EC2 does not respond or the instance is gone, falls back to the name that was stored at the join.
 async function hostOf(pass: Pass): Promise<Partial<Host>> {
   const noted = { privateDnsName: pass.record.nodeName ?? null };
   if (pass.instanceGone) return noted;
   const { clock, compute } = pass.ports;
-  const reading = limitedTo(HOST_SECONDS, clock, () => compute.instance(pass.instanceId));
+  const reading = limitedTo(HOST_READ_TIMEOUT_SECONDS, clock, () =>
+    compute.instance(pass.instanceId),
+  );
   const instance = await orUnread(pass, reading);
   return instance?.privateIpAddress ? instance : noted;
 }
@@ -133,7 +135,7 @@ export async function readCurrentNode(pass: Pass): Promise<NomadNode | undefined
   return found ?? known;
 }
 
-/** The allocations of the node and of the clients that are drained with it, read once in a pass. */
+/** The allocations of the node and of the instance's other Nomad nodes, which are drained with it, read once in a pass. */
 export async function readAllocations(pass: Pass, id: NomadNodeId): Promise<readonly Allocation[]> {
   const ids = [id, ...(pass.record.progress.otherNodes ?? [])];
   const lists = (): Promise<Allocation[]>[] =>
@@ -149,11 +151,11 @@ export function isOwnDrain({ record }: Pass, { lastDrain }: NomadNode): boolean 
 
 /** Whether this is a late join: the instance is in service without having passed a launch hook's checks. */
 export function isLate({ record, lifecycle }: Pass): boolean {
-  const isAsked = record.intents.some(({ reason }) => reason === "late-join");
-  return isAsked && lifecycle?.stage === "in-service";
+  const isLateJoinRequested = record.intents.some(({ reason }) => reason === "late-join");
+  return isLateJoinRequested && lifecycle?.stage === "in-service";
 }
 
-/** Whether the node is named after its instance, or need not be. */
+/** Whether the Nomad node's name is its instance id. Always true if the configuration does not name nodes that way. */
 export function hasOwnName({ config, record }: Pass, { name }: NomadNode): boolean {
   return config.nodeNames !== "instance-id" || name === record.nodeId;
 }
@@ -192,8 +194,8 @@ async function complete(pass: Pass, hook: HookIntent): Promise<StepResult> {
   const action = { group, hook: name, token, instanceId };
   const verdict = pass.record.progress.join?.verdict;
   // If there is no verdict, as in observe mode, a join that has timed out is abandoned.
-  const isBad = verdict ? verdict.abandon : pass.record.progress.gaveUp !== undefined;
-  const isAbandoned = isJoinFlow(pass.record.flow) && isBad;
+  const hasJoinFailed = verdict ? verdict.abandon : pass.record.progress.gaveUp !== undefined;
+  const isAbandoned = isJoinFlow(pass.record.flow) && hasJoinFailed;
   const result = isAbandoned ? "ABANDON" : "CONTINUE";
   const done = await pass.act(`completed hook ${name} with ${result}`, () =>
     pass.ports.autoScaling.complete(action, result),
@@ -248,7 +250,7 @@ function markHookEnded(pass: Pass, hook: HookIntent, state: string): StepResult 
   return next;
 }
 
-/** The heartbeat period if the hook's timeout can't be read. Few hooks have a timeout of less than three periods. */
+/** The heartbeat period if the hook's timeout can't be read. It suits any timeout of 90 s or more, which most hooks have. */
 const UNKNOWN_PERIOD_SECONDS = 30;
 
 /** Sends each hook a heartbeat after a third of its timeout, so that two heartbeats may be lost. */
@@ -270,8 +272,8 @@ export const heartbeatHooks: Step = {
   },
 };
 
-// The cached state, for a pass in which Auto Scaling has not responded. A state from before the event, or from just before
-// the instance began to wait, is ignored, since an unnecessary heartbeat is harmless.
+// The cached state, for a pass in which Auto Scaling has not responded. A state from before the event, or from just before the
+// instance began to wait, is ignored, so the heartbeat is sent. An unnecessary heartbeat is harmless.
 function lastState(pass: Pass): Lifecycle | undefined {
   const { lifecycle } = pass.record.progress;
   if (!lifecycle || hasNewerIntent(pass, lifecycle.at)) return undefined;
@@ -282,10 +284,10 @@ function lastState(pass: Pass): Lifecycle | undefined {
 // The hook of a paused or abandoned drain may time out, since the instance was going to terminate anyway. A launch hook
 // must not time out: Auto Scaling would replace the instance, which nobody has decided.
 function needsHeartbeats({ mode, record }: Pass): boolean {
-  return isAlwaysHeld(record.flow) || (mode !== "pause" && !record.progress.gaveUp);
+  return mustHookStayAlive(record.flow) || (mode !== "pause" && !record.progress.gaveUp);
 }
 
-function isAlwaysHeld(flow: FlowName): boolean {
+function mustHookStayAlive(flow: FlowName): boolean {
   return isJoinFlow(flow) || isServerFlow(flow);
 }
 
@@ -311,9 +313,9 @@ async function heartbeat(pass: Pass, hook: HookIntent): Promise<void> {
   const send = () => pass.ports.autoScaling.heartbeat({ group, hook: name, instanceId });
   // An operation that Drover has begun must not time out while an operator pauses it or switches to observe mode. Neither
   // must a launch, or Auto Scaling would replace instances in a loop.
-  const isWaiting = isAlwaysHeld(pass.record.flow) || pass.hasBegun;
-  const isHeld = pass.mode === "pause" || (pass.mode === "observe" && isWaiting);
-  const done = await (isHeld ? send() : pass.act(`sent a heartbeat to hook ${name}`, send));
+  const isWaiting = mustHookStayAlive(pass.record.flow) || pass.hasBegun;
+  const bypassesMode = pass.mode === "pause" || (pass.mode === "observe" && isWaiting);
+  const done = await (bypassesMode ? send() : pass.act(`sent a heartbeat to hook ${name}`, send));
   if (done === "done") pass.hook(hook, { heartbeatAt: pass.now, refusedSince: undefined });
   if (done !== "no-active-action" || !pass.lifecycle) return;
   if (noteRefusal(pass, hook) < REFUSED_SECONDS) return;

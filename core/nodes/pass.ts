@@ -120,13 +120,13 @@ export class Pass extends WorkPass<NodeRecord> implements Subject {
     this.setDeadline(later(this.record.deadlineAt, addSeconds(this.now, seconds)));
   }
 
-  /** Seconds since the first event about this work occurred. */
+  /** Seconds since the first event about this operation occurred. */
   get secondsSinceEvent(): number {
     const occurred = this.record.intents.map(({ occurredAt }) => occurredAt);
     return secondsBetween(occurred.reduce(earlier), this.now);
   }
 
-  /** Seconds since the latest message about this work arrived. */
+  /** Seconds since the latest message about this operation arrived. */
   get secondsSinceMessage(): number {
     return Math.min(
       ...this.record.intents.map(({ receivedAt }) => secondsBetween(receivedAt, this.now)),
@@ -166,7 +166,7 @@ export class Pass extends WorkPass<NodeRecord> implements Subject {
     return "held back";
   }
 
-  /** With slow servers a pass takes many seconds, and an operator may have stopped Drover meanwhile. */
+  /** Rereads the mode. With slow servers a pass takes many seconds, and an operator may have paused Drover meanwhile. */
   async #confirmMode(): Promise<void> {
     if (secondsBetween(this.#modeReadAt, this.now) < 1) return;
     this.#modeOf = await this.ports.control.modes();
@@ -176,8 +176,8 @@ export class Pass extends WorkPass<NodeRecord> implements Subject {
 
   /** Like `act`, for reverting one of Drover's own changes. Neither `pause` nor `observe` blocks the revert. */
   undo<T>(text: string, action: () => Promise<"done" | T>): Promise<"done" | "held back" | T> {
-    const isOwn = this.isPaused() || (this.hasBegun && !this.isDryRun);
-    return isOwn ? this.#do(text, action) : this.act(text, action);
+    const isRevertAllowed = this.isPaused() || (this.hasBegun && !this.isDryRun);
+    return isRevertAllowed ? this.#do(text, action) : this.act(text, action);
   }
 
   /** Whether Drover has cordoned or drained the node, has scaled a job for it, or has begun to introduce its instance. */
@@ -205,6 +205,7 @@ export class Pass extends WorkPass<NodeRecord> implements Subject {
     this.record = { ...this.record, intents };
   }
 
+  /** Updates the stored state of a lifecycle hook in the record. */
   hook(hook: HookIntent, change: Partial<HookIntent>): void {
     const intents = this.record.intents.map((intent) =>
       intent.hook && intent.hook.token === hook.token && intent.hook.name === hook.name
@@ -280,29 +281,32 @@ export async function runFlow(flow: Flow, pass: Pass): Promise<PassEnd<Outcome>>
   const isGivenUp = pass.record.progress.gaveUp !== undefined && pass.pastDeadline;
   if (flow.deadlineMetric && isGivenUp && !wasGivenUp) metrics.count(flow.deadlineMetric);
   if (result.kind === "finish") return { step, result };
-  // No call has failed, so nothing else would raise an alarm.
+  // Passes keep running out of time because the servers are slow. No call has failed, so nothing else would raise an alarm.
   if (result.code === OUT_OF_TIME && pass.isStuck) metrics.count(METRICS.nomadUnavailable);
-  if (isTooLong(pass, step)) {
+  if (hasWaitedTooLong(pass, step)) {
     metrics.count(METRICS.heldOff);
     return { step, result: finish("gave-up", `Drover has waited for too long: ${result.why}`) };
   }
-  return { ...end, result: { ...result, afterSeconds: await pause(result, flow, pass) } };
+  return { ...end, result: { ...result, afterSeconds: await nextPassDelay(result, flow, pass) } };
 }
 
 /** Maximum wait of a step that is past the deadline. No hook can hold an instance for this long. */
 const LONGEST_WAIT_SECONDS = 50 * 3_600;
 
-function isTooLong({ record: { waiting }, mode, pastDeadline, now }: Pass, step: string): boolean {
+function hasWaitedTooLong(
+  { record: { waiting }, mode, pastDeadline, now }: Pass,
+  step: string,
+): boolean {
   if (mode !== "act" || !pastDeadline || waiting?.step !== step) return false;
   return secondsBetween(waiting.since, now) > LONGEST_WAIT_SECONDS;
 }
 
-const LONGEST_PAUSE_SECONDS = 300;
+const MAX_BACKOFF_SECONDS = 300;
 
 // The delay until the next pass: never past the deadline or the next `whileWaiting`. After the deadline, the delay backs off.
-async function pause(result: Again, flow: Flow, pass: Pass): Promise<number> {
+async function nextPassDelay(result: Again, flow: Flow, pass: Pass): Promise<number> {
   const left = secondsBetween(pass.now, pass.record.deadlineAt);
-  const wanted = Math.max(result.afterSeconds, Math.min(LONGEST_PAUSE_SECONDS, -left / 20));
+  const wanted = Math.max(result.afterSeconds, Math.min(MAX_BACKOFF_SECONDS, -left / 20));
   const seconds = Math.min(wanted, await upkeep(flow, pass));
   return left > 0 ? Math.min(seconds, left) : seconds;
 }
@@ -349,7 +353,7 @@ async function handleFailure(error: PortError, step: Step, pass: Pass): Promise<
   return waitFor(FAILED_CALL, retrySeconds(pass), error.message);
 }
 
-/** Notes, once, that Drover stops waiting, unless the node is evacuated or its hook is over. */
+/** Records, once, that Drover stops waiting, unless the node is evacuated, or its hooks are completed or have timed out. */
 export function giveUp(pass: Pass, why: string): void {
   const { gaveUp, arrivedAt } = pass.record.progress;
   if (gaveUp || arrivedAt || pass.hookCompleted) return;

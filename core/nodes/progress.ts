@@ -86,7 +86,7 @@ export const CLIENT_WRITERS = {
   ],
 } as const satisfies Record<string, readonly Field[]>;
 
-/** A server's record has the same schema, but there the following file writes these fields. */
+/** A server's record has the same schema, but different writers. This table lists them. */
 export const SERVER_WRITERS = {
   "core/servers/state.ts": [
     "replacedAt",

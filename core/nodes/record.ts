@@ -24,7 +24,7 @@ export type JoinProgress = Readonly<NonNullable<Progress["join"]>>;
 export type HealProgress = Readonly<NonNullable<Progress["heal"]>>;
 export type Outcome = NonNullable<NodeRecord["finished"]>["outcome"];
 
-interface Asked extends Beginning {
+interface MergeContext extends OperationContext {
   /** Whether the group's policy is to ignore this intent. @default nothing is ignored */
   readonly isIgnored?: (intent: Intent) => boolean;
   /** The instance has returned from the warm pool, and has to join although its drain is not finished. */
@@ -51,7 +51,7 @@ export const RANK: Readonly<Record<FlowName, number>> = {
 export function mergeIntent(
   record: NodeRecord | undefined,
   intent: Intent,
-  asked: Asked,
+  asked: MergeContext,
 ): NodeRecord | undefined {
   if (!isHandedOver(record, intent)) return undefined;
   if (!record) return beginRecord(intent, asked);
@@ -62,7 +62,7 @@ export function mergeIntent(
       : beginRecord(intent, asked, record);
   }
   if (record.flow !== asked.flow) return mergeForOtherFlow(record, intent, asked);
-  if (known || isExpectedEnd(record, intent)) return record;
+  if (known || isExpectedStateChange(record, intent)) return record;
   if (asked.isIgnored?.(intent)) return rememberKey(record, intent);
   if (asked.isIgnored && record.intents.every(asked.isIgnored)) {
     return addIntent({ ...record, intents: [], heard: keysOf(record) }, intent);
@@ -119,7 +119,7 @@ export function isObsoleteIntent(record: NodeRecord, intent: Intent): boolean {
     case "asked":
     case "asked-to-heal":
       return keysOf(record).includes(intent.key);
-    // A hook that Drover left to an operator.
+    // A hint (it has no token) about a hook that the finished operation left open for an operator.
     default:
       return (
         hook !== undefined &&
@@ -133,7 +133,7 @@ export function isObsoleteIntent(record: NodeRecord, intent: Intent): boolean {
 function mergeForOtherFlow(
   record: NodeRecord,
   intent: Intent,
-  asked: Asked,
+  asked: MergeContext,
 ): NodeRecord | undefined {
   if (preemptsPendingDrain(asked.flow, record)) {
     return hasSeen(record, intent.key) ? undefined : beginRecord(intent, asked, record);
@@ -149,14 +149,14 @@ function rememberKey(record: NodeRecord, intent: Intent): NodeRecord {
   return { ...record, heard: keysOf({ heard: record.heard, intents: [intent] }) };
 }
 
-// Once all hooks are over, EC2's state change is expected and adds nothing.
-function isExpectedEnd({ intents }: NodeRecord, { reason }: Intent): boolean {
+// Once all hooks are completed or have timed out, EC2's state change is expected and adds nothing.
+function isExpectedStateChange({ intents }: NodeRecord, { reason }: Intent): boolean {
   const hooks = intents.flatMap(({ hook }) => hook ?? []);
   return reason === "state-change" && hooks.length > 0 && hooks.every(({ over }) => over);
 }
 
 // Whether the intent preempts the record's flow. An older event does not, nor does an event that announces no termination.
-function outranks(record: NodeRecord, intent: Intent, { flow, isBack }: Asked): boolean {
+function outranks(record: NodeRecord, intent: Intent, { flow, isBack }: MergeContext): boolean {
   // drain-client itself hands the instance over with this reason.
   if (intent.reason === "new-root-volume") return true;
   // join-server detects a termination itself, and has to complete its hook first. drain-server finds the server afterwards.
@@ -169,7 +169,7 @@ function outranks(record: NodeRecord, intent: Intent, { flow, isBack }: Asked): 
   return isNewest && (isBack === true || RANK[flow] > RANK[record.flow]);
 }
 
-interface Beginning {
+interface OperationContext {
   readonly nodeId: NodeId;
   readonly flow: FlowName;
   readonly now: Date;
@@ -181,10 +181,10 @@ interface Beginning {
  * @param before the record of the previous operation, finished or preempted. The new record inherits the identities of the
  *   instance's Nomad and Consul nodes.
  */
-function beginRecord(intent: Intent, beginning: Beginning, before?: NodeRecord): NodeRecord {
-  const { nodeId, flow, now, newId } = beginning;
+function beginRecord(intent: Intent, operation: OperationContext, before?: NodeRecord): NodeRecord {
+  const { nodeId, flow, now, newId } = operation;
   const group = intent.group ?? before?.group;
-  const later = before && remaining(before, intent);
+  const later = before && deferredIntents(before, intent);
   const finished = before?.finished;
   return {
     nodeId,
@@ -210,7 +210,7 @@ function inherited(before: NodeRecord, intent: Intent, flow: FlowName): Progress
   const { slot, heal, cordoned, joinCordon, incomplete } = before.progress;
   const isRetry = before.intents.some(({ asked }) => asked && asked.run === intent.asked?.run);
   const isNewMachine = intent.reason === "launch-hook" || intent.reason === "new-root-volume";
-  const join = joinOf(before, intent, flow);
+  const join = inheritedJoinProgress(before, intent, flow);
   return {
     ...(join && { join }),
     // A joining instance needs no slot in the disruption budget.
@@ -221,7 +221,7 @@ function inherited(before: NodeRecord, intent: Intent, flow: FlowName): Progress
     ...leftOnRetained(before),
     // A roll retries a blocked node in short attempts. The time for which a job has been broken accumulates across the attempts.
     ...(isRetry && incomplete && { incomplete }),
-    ...(heal && { heal: rememberedOf(heal, flow, isContinuedByNext(before)) }),
+    ...(heal && { heal: inheritedHealProgress(heal, flow, isContinuedByNext(before)) }),
   };
 }
 
@@ -234,8 +234,8 @@ function isContinuedByNext({ finished }: NodeRecord): boolean {
 }
 
 /**
- * The progress that an interrupted drain needs when it resumes: the outcome has to name the harm to jobs, and a probe must
- * not restart the drain's wait for a broken job.
+ * The progress that an interrupted drain needs when it resumes: the outcome has to name the harm to jobs, and an interruption
+ * by healing's probe must not restart the drain's wait for a broken job.
  */
 function unreported({ flow, finished, progress }: NodeRecord): Progress {
   if (flow === "drain-client" && finished) return {};
@@ -255,7 +255,11 @@ function leftOnRetained(record: NodeRecord): Progress {
 
 // The healing state that the next operation inherits. The limits on restarts and replacements, and the count of recoveries,
 // span operations.
-function rememberedOf(heal: HealProgress, flow: FlowName, isContinued: boolean): HealProgress {
+function inheritedHealProgress(
+  heal: HealProgress,
+  flow: FlowName,
+  isContinued: boolean,
+): HealProgress {
   const { restart, recoveries, replacementFailedAt, drivers, isLetThrough, isTokenLost } = heal;
   return {
     ...(restart && { restart }),
@@ -274,7 +278,11 @@ function rememberedOf(heal: HealProgress, flow: FlowName, isContinued: boolean):
 
 // drain-client reports an interrupted join and removes its smoke run. When the drain is cancelled, the join
 // continues.
-function joinOf({ flow: former, progress, finished }: NodeRecord, intent: Intent, flow: FlowName) {
+function inheritedJoinProgress(
+  { flow: former, progress, finished }: NodeRecord,
+  intent: Intent,
+  flow: FlowName,
+) {
   const { join } = progress;
   if (!join || intent.reason === "new-root-volume") return undefined;
   if (flow !== "join-client") return finished ? undefined : join;
@@ -283,14 +291,17 @@ function joinOf({ flow: former, progress, finished }: NodeRecord, intent: Intent
 
 // The intents that are deferred past the new operation: those of an interrupted voluntary drain, and those from before a
 // root volume replacement, unless the new volume has resolved them.
-function remaining(before: NodeRecord, intent: Intent): readonly Intent[] {
-  const isRenewed = intent.reason === "new-root-volume";
-  if (before.finished && !(isRenewed && before.finished.outcome === "root-volume-replaced")) {
+function deferredIntents(before: NodeRecord, intent: Intent): readonly Intent[] {
+  const hasNewRootVolume = intent.reason === "new-root-volume";
+  if (
+    before.finished &&
+    !(hasNewRootVolume && before.finished.outcome === "root-volume-replaced")
+  ) {
     return [];
   }
-  const own = before.intents.filter(({ reason }) => DEFERRABLE_REASONS.has(reason));
-  return [...(before.later ?? []), ...own].filter(
-    ({ key, reason }) => key !== intent.key && !(isRenewed && reason === "left-over"),
+  const deferrable = before.intents.filter(({ reason }) => DEFERRABLE_REASONS.has(reason));
+  return [...(before.later ?? []), ...deferrable].filter(
+    ({ key, reason }) => key !== intent.key && !(hasNewRootVolume && reason === "left-over"),
   );
 }
 
@@ -318,8 +329,8 @@ export function preemptsPendingDrain(flow: FlowName, record: NodeRecord): boolea
   if (!PREEMPTING_FLOWS.has(flow) || cordoned || hasReached(record.progress, "cordoned"))
     return false;
   // heal-node does not interrupt a replacement that heal-node itself has requested.
-  const isPutOff = flow === "join-client" ? VOLUNTARY_REASONS : DEFERRABLE_REASONS;
-  return record.intents.every(({ reason }) => isPutOff.has(reason));
+  const yieldingReasons = flow === "join-client" ? VOLUNTARY_REASONS : DEFERRABLE_REASONS;
+  return record.intents.every(({ reason }) => yieldingReasons.has(reason));
 }
 
 /**
@@ -329,14 +340,14 @@ export function preemptsPendingDrain(flow: FlowName, record: NodeRecord): boolea
 export function resumeDeferredDrain(
   { later = [], ...before }: NodeRecord,
   isStillWanted: (intent: Intent) => boolean,
-  { nodeId, now, newId }: Omit<Beginning, "flow">,
+  { nodeId, now, newId }: Omit<OperationContext, "flow">,
 ): NodeRecord | undefined {
   // `receivedAt` is reset, so that Auto Scaling gets time to show the instance as in service.
   const intents = later.filter(isStillWanted).map((intent) => ({ ...intent, receivedAt: now }));
   const [first, ...more] = intents;
   if (!first) return undefined;
-  const beginning = { nodeId, flow: "drain-client", now, newId } as const;
-  const record = more.reduce(addIntent, beginRecord(first, beginning, before));
+  const operation = { nodeId, flow: "drain-client", now, newId } as const;
+  const record = more.reduce(addIntent, beginRecord(first, operation, before));
   return {
     ...record,
     progress: { ...record.progress, ...unreported(before) },
@@ -368,14 +379,14 @@ const MAX_SEEN_KEYS = 20;
 /** Adds an intent to an unfinished operation, replacing an equivalent intent if there is one. */
 export function addIntent(record: NodeRecord, intent: Intent): NodeRecord {
   const intents = withIntent(record.intents, intent);
-  const heard = { ...record, intents: [...record.intents, intent] };
-  // The check and the hold of an earlier request do not apply to a new request.
+  const withAllIntents = { ...record, intents: [...record.intents, intent] };
+  // The disruption check and the cordon period of an earlier request do not apply to a new request.
   const isNewRequest = intent.asked && intents.some(({ key }) => key === intent.key);
   return {
     ...record,
     ...(!record.group && intent.group && { group: intent.group }),
     intents,
-    ...(intents.length <= record.intents.length && { heard: keysOf(heard, intents) }),
+    ...(intents.length <= record.intents.length && { heard: keysOf(withAllIntents, intents) }),
     ...(isNewRequest && {
       progress: { ...record.progress, keptUntil: undefined, checkedAt: undefined },
     }),
@@ -387,8 +398,8 @@ export function addIntent(record: NodeRecord, intent: Intent): NodeRecord {
 function deadlineWith(record: NodeRecord, intents: readonly Intent[]): Date {
   if (record.progress.drain) return record.deadlineAt;
   const earliest = earliestDeadline(intents);
-  const wasPatience = record.intents.every(isSoftDeadline) && !intents.every(isSoftDeadline);
-  return wasPatience || record.intents.length === 0
+  const becomesHard = record.intents.every(isSoftDeadline) && !intents.every(isSoftDeadline);
+  return becomesHard || record.intents.length === 0
     ? earliest
     : earlier(record.deadlineAt, earliest);
 }
@@ -403,12 +414,12 @@ function withIntent(intents: readonly Intent[], intent: Intent): readonly Intent
   return intents.map((each) => (each === same ? newer : each));
 }
 
-/** The most recent keys that the record has merged, except those of the intents in `still`. */
+/** The most recent keys that the record has merged, except those of the intents in `active`. */
 export function keysOf(
   { heard = [], intents }: Pick<NodeRecord, "heard" | "intents">,
-  still: readonly Intent[] = [],
+  active: readonly Intent[] = [],
 ): readonly string[] {
-  const named = new Set(still.map(({ key }) => key));
+  const named = new Set(active.map(({ key }) => key));
   const all = [...heard, ...intents.map(({ key }) => key)];
   return [...new Set(all)].filter((key) => !named.has(key)).slice(-MAX_SEEN_KEYS);
 }
@@ -445,8 +456,8 @@ function withHook(
 // Above the limit, drops the oldest intent that shares its reason with another intent.
 function dropOldestDuplicate(intents: readonly Intent[]): readonly Intent[] {
   if (intents.length <= MAX_INTENTS) return intents;
-  const isSpare = (each: Intent) =>
+  const isDuplicate = (each: Intent) =>
     !each.hook && intents.filter(({ reason }) => reason === each.reason).length > 1;
-  const oldest = intents.find(isSpare);
+  const oldest = intents.find(isDuplicate);
   return oldest ? intents.filter((each) => each !== oldest) : intents;
 }

@@ -47,7 +47,7 @@ export async function takeSlot(pass: Pass, condition?: Condition): Promise<Obsta
     const unmet = await condition?.(await usage.neighbours(held));
     return usage.whyFull(held) ?? unmet ?? takeKeptSlot(pass, holder, until);
   }
-  const answer = await pass.act(
+  const result = await pass.act(
     `reserved a slot in the disruption budget of pool ${pool}`,
     async () => {
       const obstacle =
@@ -58,12 +58,12 @@ export async function takeSlot(pass: Pass, condition?: Condition): Promise<Obsta
       return obstacle ?? (takenAt ? "kept" : "done");
     },
   );
-  return typeof answer === "object" ? answer : undefined;
+  return typeof result === "object" ? result : undefined;
 }
 
 /**
- * The condition costs many requests, so the budget's compare-and-swap only counts the slots. If other nodes have taken
- * slots in the meantime, the condition is evaluated again while the slot is held.
+ * Evaluating the condition costs many requests, so that happens before the budget's compare-and-swap, which only counts the
+ * slots. If other nodes have taken slots in the meantime, the condition is evaluated again while the slot is held.
  */
 async function reserve(
   pass: Pass,
@@ -83,7 +83,7 @@ async function reserve(
   if (obstacle) return obstacle;
   let held = before;
   const refusal = await budget.take(pool, holder, until, async (others) => {
-    // A holder that has finished meanwhile still counts: the roster is too old to show what became of its node.
+    // A holder that has finished meanwhile still counts: `usage` was read earlier, and does not show what became of that node.
     held = [...new Map([...before, ...others].map((each) => [each.nodeId, each])).values()];
     return usage.whyFull(held);
   });

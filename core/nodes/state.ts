@@ -45,7 +45,7 @@ export function forgetAttempt(pass: RecordHolder): void {
   write(pass, { checkedAt: undefined, gaveUp: undefined });
 }
 
-/** Notes an action that observe mode has held back, so that the journal has it only once. */
+/** Notes an action that observe mode has skipped, so that the journal has it only once. */
 export function noteHeldBack(pass: RecordHolder, text: string): void {
   write(pass, { would: [...(pass.record.progress.would ?? []), text] });
 }

@@ -10,7 +10,7 @@ import { FAILING_TASKS } from "../health/conditions.ts";
 
 /**
  * What Drover is doing with a node. `cordoned`: a drain keeps the node ineligible for as long as an operator has asked.
- * `other`: the flow of a server, or a registration. `none`: the work has finished.
+ * `other`: the flow of a server, or a registration. `none`: the operation has finished.
  */
 export type Activity = "joining" | "healing" | "draining" | "cordoned" | "other" | "none";
 
@@ -29,7 +29,7 @@ export interface NodeStatus extends DrainStatus, Effects, HealthStatus {
   readonly holdsSlot: boolean;
   /** The machine no longer exists. */
   readonly isGone: boolean;
-  /** Observe mode has held back an action. */
+  /** Observe mode has skipped an action. */
   readonly wasHeldBack: boolean;
   /** How the latest request has ended, if the operation continues for other intents. */
   readonly concluded: Progress["concluded"];
@@ -46,7 +46,10 @@ interface DrainStatus {
   readonly hasBegun: boolean;
   /** The phase is `empty` or later. */
   readonly isEmpty: boolean;
-  /** The drain is forced; or it has passed its check or cordoned the node, and is not merely holding a requested cordon. */
+  /**
+   * The node is going to be drained: either the drain is forced, or it has passed the disruption check or cordoned the node. A
+   * cordon that is only kept on an operator's request does not count.
+   */
   readonly isCommitted: boolean;
   /** Auto Scaling was told to replace the instance, in whatever phase. */
   readonly isTerminationOrdered: boolean;
@@ -66,7 +69,10 @@ interface DrainStatus {
   readonly isBlocked: boolean;
   /** At least one blocker can't be resolved by adding nodes. */
   readonly isBlockedForGood: boolean;
-  /** More nodes may end the wait. Applies to a blocked drain that is not only a scale-in, and to a drain with a deadline. */
+  /**
+   * More nodes may end the wait. Applies to a blocked drain that is not only a scale-in, and to a non-voluntary drain that
+   * waits for capacity or a second replica.
+   */
   readonly needsCapacity: boolean;
 }
 

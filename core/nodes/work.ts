@@ -30,8 +30,8 @@ import {
 import { limitedTo, urgently } from "../engine/ports/deadline.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable, UnreadableItem } from "../engine/stored.ts";
-import { playDryRun } from "./dry-run.ts";
-import { type Ask, asksOf, healthHints } from "./intents.ts";
+import { performDryRun } from "./dry-run.ts";
+import { healthHints, type MessageTrigger, triggersOf } from "./intents.ts";
 import { attempt, type Flow, type Pass, retrySeconds, runFlow, upkeep } from "./pass.ts";
 import {
   addIntent,
@@ -51,7 +51,7 @@ import {
  * the record and sends the next tick. A message is dropped if another pass holds the lease, the operation is finished, or a
  * newer tick exists. A message about several nodes is split into one message for each node.
  * @param isCrowded many more messages are probably queued.
- * @throws if something is broken. SQS then redelivers the message.
+ * @throws on an unexpected error. SQS then redelivers the message.
  */
 export async function work(message: Message, worker: Worker, isCrowded = false): Promise<void> {
   const { flow, ports, config } = worker;
@@ -68,21 +68,25 @@ export async function work(message: Message, worker: Worker, isCrowded = false):
     const why = "an EventBridge rule sends it to the wrong function, or the message is forged";
     throw new Error(`${flow.name} does not handle this ${message.kind}: ${why}`);
   }
-  const asks = asksOf(message, config, ports.clock.now());
-  const isRecheckOnly = asks.every(({ intent }) => !intent);
-  if (message.kind === "health" && asks.length !== 1 && !(isRecheckOnly && asks.length > 0)) {
-    await split(message, worker);
+  const triggers = triggersOf(message, config, ports.clock.now());
+  const isRecheckOnly = triggers.every(({ intent }) => !intent);
+  if (
+    message.kind === "health" &&
+    triggers.length !== 1 &&
+    !(isRecheckOnly && triggers.length > 0)
+  ) {
+    await splitHealthEvent(message, worker);
     return;
   }
-  for (const ask of asks) {
-    if (isForOtherNodeRole(ask, worker)) continue;
+  for (const trigger of triggers) {
+    if (isForOtherNodeRole(trigger, worker)) continue;
     try {
-      await runNodePass(ask, worker, isCrowded);
+      await runNodePass(trigger, worker, isCrowded);
     } catch (error) {
       if (!(error instanceof UnreadableItem)) throw error;
-      await holdAtHook(ask, worker);
+      await holdAtHook(trigger, worker);
       // An event comes only once, so the dead-letter queue has to keep it.
-      if (ask.intent && message.kind !== "hint") throw error;
+      if (trigger.intent && message.kind !== "hint") throw error;
     }
   }
 }
@@ -91,15 +95,15 @@ export async function work(message: Message, worker: Worker, isCrowded = false):
  * Sends a heartbeat for an instance whose record is unreadable. Nothing can be decided without the record, and a hook
  * timeout would terminate the instance. A hint about the hook arrives every minute.
  */
-async function holdAtHook({ nodeId, intent }: Ask, { ports }: Worker): Promise<void> {
+async function holdAtHook({ nodeId, intent }: MessageTrigger, { ports }: Worker): Promise<void> {
   const hook = intent?.(undefined).hook;
   if (!hook) return;
   const { group, name } = hook;
   await ports.autoScaling.heartbeat({ group, hook: name, instanceId: InstanceId.parse(nodeId) });
 }
 
-/** Whether the ask is about a server in a client flow, or the reverse. Both kinds of flow get the events of all groups. */
-function isForOtherNodeRole({ intent }: Ask, { flow, config }: Worker): boolean {
+/** Whether the message is about a server in a client flow, or the reverse. Both kinds of flow get the events of all groups. */
+function isForOtherNodeRole({ intent }: MessageTrigger, { flow, config }: Worker): boolean {
   const group = intent?.(undefined).group;
   return group !== undefined && isServersGroup(config, group) !== isServerFlow(flow.name);
 }
@@ -109,7 +113,7 @@ function isStartedBy({ name, startedBy }: Flow, message: Message): message is No
   return startedBy.some((kind) => kind === message.kind);
 }
 
-async function split(
+async function splitHealthEvent(
   { event }: Extract<Message, { kind: "health" }>,
   { flow, ports, config }: Worker,
 ): Promise<void> {
@@ -127,8 +131,8 @@ async function split(
   });
 }
 
-async function runNodePass(occasion: Occasion, worker: Worker, isCrowded: boolean): Promise<void> {
-  const asked = await readRequest(occasion, worker);
+async function runNodePass(trigger: Trigger, worker: Worker, isCrowded: boolean): Promise<void> {
+  const asked = await readRequest(trigger, worker);
   if (!asked) return;
   const work = defineOperation(asked.nodeId, worker, isCrowded);
   const { record } = await takeLease(work, (stored) => decide(asked, stored, worker));
@@ -139,18 +143,19 @@ async function runNodePass(occasion: Occasion, worker: Worker, isCrowded: boolea
  * Reads an operator's request from the record of its run, since the content of a message can't be trusted.
  * @returns undefined if there is nothing to do: no run has made the request, or the request was a dry run.
  */
-async function readRequest(occasion: Occasion, worker: Worker): Promise<Occasion | undefined> {
-  if (occasion.tick || !occasion.request || !occasion.intent) return occasion;
-  const { nodeId, request, intent } = occasion;
+async function readRequest(trigger: Trigger, worker: Worker): Promise<Trigger | undefined> {
+  if (trigger.tick || !trigger.request || !trigger.intent) return trigger;
+  const { nodeId, request, intent } = trigger;
   const { run, dryRun } = request;
   const asked = run && (await worker.ports.requests.of(run, nodeId));
   if (!asked) return void worker.ports.metrics.count(METRICS.notOurs);
-  // `acceptDowntime` is stored beside `asked`, since after a rollback format 2 would reject the field inside `asked`.
+  // `acceptDowntime` is stored beside `asked`, since after a rollback a release with item format 2 would reject the field
+  // inside `asked`.
   const { acceptDowntime, ...plain } = asked.asked;
   const stored = { key: asked.key, asked: plain, ...(acceptDowntime && { acceptDowntime }) };
-  const whole = (group: GroupName | undefined) => ({ ...intent(group), ...stored });
-  if (!dryRun) return { ...occasion, intent: whole };
-  await playDryRun({ nodeId, run, intent: whole(undefined) }, worker);
+  const fullIntent = (group: GroupName | undefined) => ({ ...intent(group), ...stored });
+  if (!dryRun) return { ...trigger, intent: fullIntent };
+  await performDryRun({ nodeId, run, intent: fullIntent(undefined) }, worker);
   return undefined;
 }
 
@@ -193,8 +198,8 @@ function mergeRecords(fresh: NodeRecord, worked: NodeRecord): NodeRecord {
   const { group, nomadNodeId, consulNode, nodeName, vaultTokenAccessor } = worked;
   const known = new Set([...(worked.heard ?? []), ...worked.intents.map(({ key }) => key)]);
   // The pass may have dropped an intent and its deadline, so only the intents that arrived during the pass are added.
-  const news = fresh.intents.filter(({ key }) => !known.has(key));
-  const { intents, deadlineAt, progress } = news.reduce(addIntent, worked);
+  const arrived = fresh.intents.filter(({ key }) => !known.has(key));
+  const { intents, deadlineAt, progress } = arrived.reduce(addIntent, worked);
   const heard = [...(fresh.heard ?? []), ...(worked.heard ?? [])];
   return {
     ...fresh,
@@ -217,17 +222,17 @@ export interface Worker {
 }
 
 /** Why a pass is to run: a tick was due, or a message has a new intent. */
-type Occasion =
+type Trigger =
   | { readonly nodeId: NodeId; readonly tick: Tick }
-  | ({ readonly tick?: undefined } & Ask);
+  | ({ readonly tick?: undefined } & MessageTrigger);
 
 /** Merges the message into the node's record, and decides whether a pass runs now. */
 async function decide(
-  occasion: Occasion,
+  trigger: Trigger,
   stored: NodeRecord | undefined,
   worker: Worker,
 ): Promise<Decision<NodeRecord>> {
-  const merged = await merge(occasion, stored, worker);
+  const merged = await merge(trigger, stored, worker);
   if (!merged || (merged === stored && merged.flow !== worker.flow.name)) {
     return { kind: "drop", why: "it is finished, another flow's, or continued by a newer tick" };
   }
@@ -255,7 +260,8 @@ function isForcedDrain(record: NodeRecord): boolean {
   return record.flow === "drain-client" && hasForcedReason(record);
 }
 
-// heal-node is exempt: none of its actions does harm if it comes just after the new flow has started.
+// Whether another flow takes over the record, and has to wait for the running pass. heal-node is exempt: none of its actions
+// does harm if it comes just after the new flow has started.
 function isInterrupted(stored: NodeRecord, merged: NodeRecord): boolean {
   return merged.flow !== stored.flow && stored.flow !== "heal-node";
 }
@@ -270,16 +276,16 @@ function takeOverLater(record: NodeRecord, at: Date, { ports }: Worker): Decisio
 }
 
 async function merge(
-  occasion: Occasion,
+  trigger: Trigger,
   stored: NodeRecord | undefined,
   worker: Worker,
 ): Promise<NodeRecord | undefined> {
   const { ports, flow, config } = worker;
-  if (occasion.tick) {
-    const isLive = stored && !stored.finished && followsTick(stored, occasion.tick.tickId);
+  if (trigger.tick) {
+    const isLive = stored && !stored.finished && followsTick(stored, trigger.tick.tickId);
     return isLive ? stored : undefined;
   }
-  const { nodeId, intent, isUnowned } = occasion;
+  const { nodeId, intent, isUnowned } = trigger;
   // The message only triggers another pass of an unfinished operation.
   if (!intent) return stored && !stored.finished && stored.flow === flow.name ? stored : undefined;
   const isNew = !stored || stored.finished || stored.flow !== flow.name;
@@ -291,13 +297,13 @@ async function merge(
     flow: flow.name,
     now: ports.clock.now(),
     newId: ports.newId,
-    isBack: await isBack(stored, asked, ports),
+    isBack: await isBackAtLaunchHook(stored, asked, ports),
     isIgnored: (each) => isIgnored(each, policiesOf(config, each.group ?? stored?.group)),
   });
 }
 
 /** Whether an instance with an unfinished drain is back at its launch hook. */
-async function isBack(
+async function isBackAtLaunchHook(
   stored: NodeRecord | undefined,
   { reason }: Intent,
   ports: Ports,
@@ -311,7 +317,7 @@ async function isBack(
 const OWNER_SECONDS = 5;
 
 /** What Auto Scaling and EC2 know about an instance. */
-interface Seen {
+interface InstanceViews {
   readonly member: GroupInstance | undefined;
   readonly instance: Instance | undefined;
 }
@@ -342,7 +348,7 @@ async function checkOwner(
 }
 
 // Whether the instance is stopped only because it is entering the warm pool or is already there.
-function isStoppedForWarmPool({ member, instance }: Seen): boolean {
+function isStoppedForWarmPool({ member, instance }: InstanceViews): boolean {
   const isStopped = instance?.state === "stopping" || instance?.state === "stopped";
   const { stage, isWarmed } = lifecycleOf(member?.lifecycleState);
   return isStopped && (isWarmed || stage === "terminating" || stage === "launching");
@@ -352,12 +358,12 @@ async function readOwner(
   nodeId: NodeId,
   reason: Intent["reason"],
   { autoScaling, compute }: Ports,
-): Promise<Seen | "unknown"> {
+): Promise<InstanceViews | "unknown"> {
   const id = InstanceId.parse(nodeId);
   try {
     const member = await autoScaling.instance(id);
-    const isAsked = !member || reason === "state-change";
-    return { member, instance: isAsked ? await compute.instance(id) : undefined };
+    const needsEc2 = !member || reason === "state-change";
+    return { member, instance: needsEc2 ? await compute.instance(id) : undefined };
   } catch (error) {
     if (!(error instanceof PortError)) throw error;
     return "unknown";
@@ -372,9 +378,9 @@ function conclude(pass: Pass, { result }: PassEnd<Outcome>, free: NodeRecord): N
     // An instance with a new root volume has to join before anything else.
     return (outcome !== "root-volume-replaced" && continueDrain(finished, pass)) || finished;
   }
-  const isTooLate = free.flow === "heal-node" && free.later?.some((each) => isDue(each, pass));
+  const isDrainDue = free.flow === "heal-node" && free.later?.some((each) => isDue(each, pass));
   return (
-    (isTooLate && continueDrain({ ...free, waiting: undefined, tick: undefined }, pass)) || free
+    (isDrainDue && continueDrain({ ...free, waiting: undefined, tick: undefined }, pass)) || free
   );
 }
 

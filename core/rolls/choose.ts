@@ -18,9 +18,9 @@ import { inProgress } from "./window.ts";
 export function choose(roll: Roll, left: readonly GroupMember[], count: number): GroupMember[] {
   const attempts = left.map(({ instanceId }) => roll.node(instanceId)?.attempt?.number ?? 0);
   const fewest = Math.min(...attempts);
-  const due = left.filter((_member, index) => attempts[index] === fewest);
-  const records = roll.readEach("record", instanceIdsOf(due));
-  const { well = [], unwell = [] } = Object.groupBy(due, (_member, index) =>
+  const leastTried = left.filter((_member, index) => attempts[index] === fewest);
+  const records = roll.readEach("record", instanceIdsOf(leastTried));
+  const { well = [], unwell = [] } = Object.groupBy(leastTried, (_member, index) =>
     healthOf(records[index], roll.now) === "well" ? "well" : "unwell",
   );
   if (roll.isServers) return [...unwell, ...leadersLast(roll, well)].slice(0, count);
@@ -30,9 +30,13 @@ export function choose(roll: Roll, left: readonly GroupMember[], count: number):
   const others = well.filter((each) => !first.includes(each));
   const zones = [...Map.groupBy(others, ({ zone }) => zone).values()];
   const open = idsOf(inProgress(roll));
-  const mayCollide = due.length > count && open.length + count > 1 && !roll.asked.dryRun;
-  const servicesOn = readServices(roll, mayCollide ? [...open, ...instanceIdsOf(due)] : []);
-  while (chosen.length < Math.min(count, due.length)) {
+  const mayShareServices =
+    leastTried.length > count && open.length + count > 1 && !roll.asked.dryRun;
+  const servicesOn = readServices(
+    roll,
+    mayShareServices ? [...open, ...instanceIdsOf(leastTried)] : [],
+  );
+  while (chosen.length < Math.min(count, leastTried.length)) {
     const moving = new Set([...open, ...instanceIdsOf(chosen)].flatMap(servicesOn));
     const [zone = []] = zones.sort((a, b) => b.length - a.length);
     const shared = zone.map(
@@ -54,8 +58,8 @@ function leadersLast(roll: Roll, servers: readonly GroupMember[]): GroupMember[]
 }
 
 /**
- * The services only decide the order. So they are not read without a cordon, which names the Nomad nodes, and a failed read is
- * ignored.
+ * Reads the services on each node. They only decide the order, so they are optional: a failed read is ignored, and nothing is
+ * read unless the roll has a cordon, which supplies the Nomad node ids.
  */
 function readServices(roll: Roll, ids: readonly NodeId[]): (id: NodeId) => readonly string[] {
   const lists = roll.record.cordon ? orError(() => roll.readEach("services", ids)) : [];

@@ -30,10 +30,10 @@ import {
 
 /**
  * Nomad could place the allocations of a drained node on other outdated nodes, from where they would have to move again. So a
- * roll cordons the outdated nodes, as long as it advances and no job lacks capacity. If Nomad is unavailable, the roll goes on
+ * roll cordons the outdated nodes, as long as it advances and no job lacks capacity. If Nomad is unavailable, the roll continues
  * without a cordon. The cordon includes the nodes that are about to drain, until their drains take it over.
  *
- * The cordon is brief, and lasts only while allocations move:
+ * In these cases the cordon is "brief", which means that it lasts only while allocations move:
  * - during the trial of the first replacement, and at the roll's end;
  * - while another operation waits for the disruption budget;
  * - in a pool with an ingress, since an update of that job would stop it on all cordoned nodes.
@@ -81,8 +81,8 @@ function findCordon(roll: Roll, ids: readonly NodeId[]): Cordon | undefined {
   const records = roll.readEach("record", ids);
   const nodes = roll.readEach("nomadNode", ids).flatMap((node, index) => {
     const record = records[index];
-    const isFree = typeof record !== "object" || statusOf(record).activity === "none";
-    if (node?.status !== "ready" || !node.eligible || !isFree) return [];
+    const isIdle = typeof record !== "object" || statusOf(record).activity === "none";
+    if (node?.status !== "ready" || !node.eligible || !isIdle) return [];
     const lastDrainAt = node.lastDrain?.startedAt ?? new Date(0);
     return { nodeId: ids[index] as NodeId, nomadNodeId: node.id, lastDrainAt };
   });
@@ -90,7 +90,10 @@ function findCordon(roll: Roll, ids: readonly NodeId[]): Cordon | undefined {
   return { at: roll.now, nodes, blockedJobs, systemJobs: jobs.map(versionOf), hasIngress };
 }
 
-/** While a long drain waits for its batch jobs, the other outdated nodes must not take new ones. */
+/**
+ * While a long drain waits for its batch jobs, the other outdated nodes must not get new batch jobs. So a lifted cordon is set
+ * again.
+ */
 export function renewCordon(roll: Roll): undefined {
   const { cordon, uncordonedAt } = roll.record;
   if (cordon || !inProgress(roll).some(({ phase }) => phase === "moving")) return;
@@ -141,7 +144,7 @@ function uncordonReason(roll: Roll, cordon: Cordon): string | undefined {
   if (brief && secondsSinceAdvance(roll) >= BRIEF_SECONDS)
     return "the drains take longer than the cordon's time limit";
   if (!isMoving(roll) && (brief || !isBetweenMoves(roll))) return "no allocations are moving";
-  // A job that waited before the cordon may need more capacity by now.
+  // Jobs that were already blocked before the cordon are ignored, but only at first: they may need more capacity later.
   const known = secondsBetween(cordon.at, roll.now) < BRIEF_SECONDS ? cordon.blockedJobs : [];
   const job = roll
     .read("blocked")
@@ -164,7 +167,7 @@ function versionOf(job: SystemJob): string {
   return `${jobName(job)} ${job.index}`;
 }
 
-/** Records of earlier releases hold this format, so it must not change. */
+/** A job's name in `blockedJobs`. Records of earlier releases hold this format, so it must not change. */
 function nameOf({ namespace, jobId }: BlockedEvaluation): string {
   return `${namespace}/${jobId}`;
 }
@@ -199,15 +202,18 @@ function isBetweenMoves(roll: Roll): boolean {
 function isAboutToMove(node: RunNode, roll: Roll): boolean {
   const { phase = "waiting", blockers } = node;
   if (phase === "moving" || phase === "empty") return phase === "moving";
-  const isByNeighbours = blockers?.every(({ blocker }) =>
+  const isBlockedByOtherDrains = blockers?.every(({ blocker }) =>
     ["degraded", "last-replica"].includes(blocker),
   );
-  if (blockers) return isByNeighbours === true && !hasLastingBlocker(node);
+  if (blockers) return isBlockedByOtherDrains === true && !hasLastingBlocker(node);
   const isNext = inProgress(roll).some((each) => each.phase === "empty");
   return isNext || secondsSinceAdvance(roll) < BEGIN_SECONDS;
 }
 
-/** A surplus node that lacks capacity gets the outdated nodes uncordoned only if the group is above its owner's maximum. */
+/**
+ * Whether the removal of a surplus node still needs the cordon. If that node's allocations lack capacity, the cordon is given
+ * up only if the roll has raised the group's MaxSize.
+ */
 function surplusNeedsCordon(node: RunNode, { surge }: Roll): boolean {
   if (node.isOver || node.phase === "empty" || hasLastingBlocker(node)) return false;
   return !(lacksCapacity(node) && surge.maximum);
@@ -225,8 +231,8 @@ function awaitsGrowth({ isBatch, createdAt }: BlockedEvaluation, roll: Roll): bo
 }
 
 /**
- * An instance of the pool that drains for another reason than the roll. Waiting for a blocked evaluation would be too
- * late: an allocation that is placed late gets no migrating disk.
+ * An instance of the pool that drains for another reason than the roll. The cordon is lifted for such a drain at once. Waiting
+ * for a blocked evaluation would be too late: an allocation that is placed late gets no migrating disk.
  */
 function findLeaving(roll: Roll): NodeId | undefined {
   const ending = roll

@@ -34,13 +34,14 @@ export function followed(
     const isOver = isPickedUp || secondsBetween(withdrawnAt, now) >= PICKUP_TIMEOUT_SECONDS;
     return isOver ? { ...node, isOver, hasFailed: true } : node;
   }
-  const { state: _state, phase: _phase, blockers: _blockers, ...kept } = node;
-  if (isPickedUp) return { ...kept, ...stateOf(record, key, asks), ...movesOf(record, key, asks) };
-  if (!isPickupOverdue(run, now)) return kept;
+  const { state: _state, phase: _phase, blockers: _blockers, ...unchanged } = node;
+  if (isPickedUp)
+    return { ...unchanged, ...stateOf(record, key, asks), ...movesOf(record, key, asks) };
+  if (!isPickupOverdue(run, now)) return unchanged;
   const isHandled = record && statusOf(record).activity !== "none";
   const others = isHandled ? `, since ${record.flow} is handling the node` : "";
   const state = `not begun: ${flow} has not picked up the request${others}`;
-  return { ...kept, state, isOver: true, hasFailed: true };
+  return { ...unchanged, state, isOver: true, hasFailed: true };
 }
 
 /** Whether the run has waited so long that the flow is no longer expected to pick up its request. */
@@ -66,16 +67,16 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
   if (isInProgress && later.some((intent) => intent.key === key)) {
     return { state: `waits for ${flow} to finish`, phase: "blocked" };
   }
-  if (!isAbout(record, key)) {
+  if (!belongsToRequest(record, key)) {
     return { state: "was taken over by another request or event", isOver: true, hasFailed: true };
   }
   const { keptUntil, whyGivenUp } = status;
-  // A release is not responsible for harm that the preceding drain has done.
+  // A request to release the node is not responsible for harm that the preceding drain has done.
   const harm = action === "release" ? undefined : describeHarm({ harm: status.harm });
   const isUnaccepted = harm !== undefined && hasUnacceptedHarm({ harm: status.harm });
   // The tasks of a node that was down were lost before the run reached it.
   const hasHarmed = status.harm.some(({ kind, accepted }) => !accepted && kind !== "agent-silent");
-  const over = (state: string, hasFailed: boolean): State => ({
+  const ended = (state: string, hasFailed: boolean): State => ({
     state,
     isOver: true,
     hasFailed: hasFailed || isUnaccepted,
@@ -83,11 +84,11 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
   });
   if (finished) {
     const { outcome, why } = finished;
-    const isUndone = outcome === "released" && action !== "release" && !keptUntil;
-    if (isUndone) return over(`not begun: ${why}`, true);
+    const wasNeverBegun = outcome === "released" && action !== "release" && !keptUntil;
+    if (wasNeverBegun) return ended(`not begun: ${why}`, true);
     if (status.wasHeldBack && FULFILLED.has(outcome))
-      return over("not done: Drover changes nothing in observe mode", true);
-    return over(`${outcome}: ${why}`, !FULFILLED.has(outcome));
+      return ended("not done: Drover changes nothing in observe mode", true);
+    return ended(`${outcome}: ${why}`, !FULFILLED.has(outcome));
   }
   // Removing the node from Consul and Nomad takes another minute, and can't change the outcome.
   const isEnded = status.isInDrain && status.hasSucceeded;
@@ -96,17 +97,20 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
   const isComplete = status.isGone && !status.awaitsKeptJobs;
   if (isEnded && action === "replace" && (isComplete || stopsRoll)) {
     const effects = describeHarm({ harm: status.harm, restarts: status.restarts });
-    return over(["drained: the instance is terminated", effects].filter(Boolean).join("; "), false);
+    return ended(
+      ["drained: the instance is terminated", effects].filter(Boolean).join("; "),
+      false,
+    );
   }
   if (!keptUntil) return { state: record.waiting?.why ?? "begun", phase: runPhaseOf(status) };
   const until = `cordoned until ${formatTime(keptUntil)}`;
   const hasGivenUp = whyGivenUp !== undefined;
   const state = hasGivenUp ? `${until}, but tasks may still run: ${whyGivenUp}` : until;
-  return over(harm ? `${state}; ${harm}` : state, hasGivenUp);
+  return ended(harm ? `${state}; ${harm}` : state, hasGivenUp);
 }
 
 /** Whether the node's record belongs to the request with this key. */
-function isAbout(record: NodeRecord, key: string): boolean {
+function belongsToRequest(record: NodeRecord, key: string): boolean {
   return (
     statusOf(record).concluded?.key === key || record.intents.some((intent) => intent.key === key)
   );
@@ -115,9 +119,12 @@ function isAbout(record: NodeRecord, key: string): boolean {
 /** Limits the blockers stored for one node, since a run's record has to stay small. */
 const MAX_BLOCKERS = 10;
 
-/** The restarts and the blockers of the requested drain. A release reports neither, since they belong to the drain before it. */
+/**
+ * The restarts and the blockers of the requested drain. A request to release the node reports neither, since they belong to the
+ * drain before it.
+ */
 export function movesOf(record: NodeRecord, key: string, { action }: Asks): State {
-  if (action === "release" || !isAbout(record, key)) return {};
+  if (action === "release" || !belongsToRequest(record, key)) return {};
   const { restarts, blockers } = statusOf(record);
   return {
     ...(restarts.length > 0 && { restarts: restarts.map(({ stoppedAt: _at, ...each }) => each) }),

@@ -2,8 +2,8 @@ import * as z from "zod";
 import { Instant } from "../util/time.ts";
 import { WorkItem } from "./table.ts";
 
-/** Something that happened to one node, credential or run, or to a group. */
-const Happening = z.object({ name: z.string(), why: z.string() });
+/** One event in a message: the name of the node, credential, run or group that it concerns, and the reason. */
+const EventSummary = z.object({ name: z.string(), why: z.string() });
 
 /** What a message is about, and a command to copy that shows more. */
 const Subject = z.object({ what: z.string(), command: z.string() });
@@ -20,14 +20,16 @@ export const NotificationItem = WorkItem.extend({
   /** The subject for a single event (`one`), and for more than one event (`several`). */
   one: Subject,
   several: Subject,
+  /** What happened. The text follows the subject's name and a colon. */
   says: z.string(),
+  /** What Drover does meanwhile, as a sentence. */
   meanwhile: z.string(),
   /** When the message's first and latest events were received. */
   beganAt: Instant,
   latestAt: Instant,
   count: z.number(),
   /** The first few events. */
-  first: z.array(Happening).readonly(),
+  first: z.array(EventSummary).readonly(),
   /** The message as it was last sent. */
   sent: z
     .object({

@@ -22,7 +22,9 @@ const CredentialItem = z.object({
 /** Who can start an attempt. */
 export const ROTATION_INITIATORS = ["schedule", "operator", "secrets-manager"] as const;
 
-/** Agents that a command reloads, Consul agents that get a token, and machines that get a wrapped value. */
+/**
+ * The kinds of consumer: agents that a command reloads, Consul agents that get a token, and machines that get a wrapped value.
+ */
 const ROTATION_CONSUMERS = ["reload", "agents", "wrapped"] as const;
 
 /** A machine that was given the current credential, or told to read it. */
@@ -45,7 +47,7 @@ const AttemptItem = z.object({
   id: AttemptId,
   startedAt: Instant,
   by: z.enum(ROTATION_INITIATORS),
-  /** Kind, secret and place of the credential, as configured when the attempt began. */
+  /** What the attempt rotates, as configured when it began. `place` identifies where in Vault the credential is issued. */
   of: z
     .object({ kind: z.string(), secret: z.string().optional(), place: z.string().optional() })
     .optional(),
@@ -53,14 +55,18 @@ const AttemptItem = z.object({
   subject: z.string().optional(),
   /** Since when a server that the attempt needs has been unavailable. */
   awaySince: Instant.optional(),
-  /** The last step that Secrets Manager has asked for. */
+  /** The attempt runs only up to this step, because Secrets Manager has not requested the later steps yet. */
   upTo: z.enum(["mint", "test"]).optional(),
-  /** How often Drover began to create a credential. Incremented beforehand, so that a crash does not hide a credential. */
+  /**
+   * How often Drover began to create a credential. Incremented before each creation, so that after a crash the record shows
+   * that a credential may exist.
+   */
   mints: z.number(),
+  /** The new credential. */
   minted: CredentialItem.optional(),
   /** The start of the latest test that may have crashed and left a login behind. */
   brokenTestAt: Instant.optional(),
-  /** Only format 1 writes it, instead of `brokenTestAt`. */
+  /** Records in item format 1 have this field instead of `brokenTestAt`. */
   tests: z.object({ begunAt: Instant.optional(), brokeOffAt: Instant.optional() }).optional(),
   testedAt: Instant.optional(),
   /** The former credential. */
@@ -127,7 +133,7 @@ export const RotationItem = WorkItem.extend({
   unreferenced: z
     .object({ foundAt: Instant, accessors: z.array(z.string()).readonly() })
     .optional(),
-  /** The machines that got the current version outside an attempt, such as new ones. */
+  /** The machines that got the current version outside an attempt, such as newly launched machines. */
   delivered: z
     .object({
       version: z.string(),
@@ -180,13 +186,14 @@ export function rotationRequestRefusal(
 export const RotationLine = LineItem.extend({ rotation: RotationName });
 export type RotationLine = z.output<typeof RotationLine>;
 
-/** The state of a credential that nobody rotates. */
+/** The state of a watched credential: Drover checks its validity, but does not rotate it. */
 const WatchedItem = z.object({
   /** The configuration field that names the credential. */
   name: z.string(),
   kind: z.enum(WATCHED_KINDS),
   secret: z.string().optional(),
   state: z.enum([
+    /** The credential is valid. */
     "lives",
     "expiring",
     /** The credential has expired, or its server does not know it. */

@@ -20,7 +20,7 @@ export const RUN_OUTCOMES = [
 /** A new instance that a roll waits for. */
 const Replacement = z.object({
   id: InstanceId.optional(),
-  /** `not-needed`: the group has shrunk, or the instance has served and left. */
+  /** `not-needed`: the group has shrunk, or the replacement was in service and has since left the group. */
   state: z.enum(["awaited", "healthy", "not-needed"]),
   since: Instant,
 });
@@ -62,7 +62,9 @@ const RunNode = z.object({
         group: z.string().optional(),
         blocker: z.string(),
         why: z.string(),
+        /** Only a change of the job or of the disruption policy lifts the blocker. See `needsChange`. */
         isLasting: z.boolean().optional(),
+        /** Only a node in the zone of the job's CSI volume lifts the blocker. */
         needsZone: z.boolean().optional(),
       }),
     )
@@ -120,7 +122,7 @@ export const RunItem = WorkItem.extend({
   id: RunId,
   /** The detail-type of its event. */
   runbook: z.string(),
-  /** The event's detail. @default the detail is invalid for the runbook */
+  /** The request's parameters: the event's detail. Missing if the detail is invalid for the runbook. */
   asked: z.record(z.string(), z.unknown()).optional(),
   /** What a flow is to do with each of the nodes. */
   request: Request.omit({ run: true }).optional(),
@@ -134,8 +136,8 @@ export const RunItem = WorkItem.extend({
   /** How many instances a roll has replaced or has yet to replace, as of the last read of its group. */
   total: z.number().optional(),
   /**
-   * The instances of the rolled group when the latest nodes were chosen, so their replacements are not included. Replace
-   * Nodes sets this field only if it follows the steps of a roll.
+   * The group's instances when the roll last chose nodes. An instance that is not listed is newer, and may be a replacement.
+   * Replace Nodes sets this field only if it follows the steps of a roll.
    */
   known: z.array(InstanceId).readonly().optional(),
   /** The outdated nodes that a roll keeps cordoned while allocations move. Stored before the nodes are cordoned. */
@@ -157,6 +159,7 @@ export const RunItem = WorkItem.extend({
       /** The pool's system jobs with their versions at that time, and whether one of them is an ingress. */
       systemJobs: z.array(z.string()).readonly().optional(),
       hasIngress: z.boolean().optional(),
+      /** The nodes have been cordoned in Nomad. */
       isSet: z.boolean().optional(),
       /** Why the cordon is being lifted. `nodes` then lists the nodes that are still cordoned. */
       endedBy: z.string().optional(),
@@ -178,8 +181,8 @@ export const RunItem = WorkItem.extend({
       /** The desired capacity that is about to be set. Stored before the change. */
       raiseTo: z.number().optional(),
       /**
-       * The group's original maximum, the highest maximum that the roll has set, and the deployed maximum then. Stored before
-       * the change.
+       * The group's MaxSize: its original value, the highest value that the roll has set, and the deployed value at that time.
+       * Stored before the change.
        */
       maximum: z
         .object({ from: z.number(), to: z.number(), deployed: z.number().optional() })
@@ -206,11 +209,11 @@ export const RunItem = WorkItem.extend({
     .object({
       /** Instances launched and images built before this time are too old. Without a limit, the run only rolls back an image. */
       limit: Instant.optional(),
-      /** When the run's turn came. */
+      /** When the run stopped waiting for its turn and began. */
       beganAt: Instant.optional(),
       /** The image that the group is to launch, if Drover may change it. */
       image: z.string().optional(),
-      /** What the group launched when the run began. */
+      /** The image that the group launched when the run began. */
       found: z.string().optional(),
       /** The previous image, if `image` is new to the group. */
       previous: z.string().optional(),

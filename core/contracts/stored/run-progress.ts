@@ -1,11 +1,11 @@
 import { runbookOf } from "../events/runbooks.ts";
 import { isBlocked, type RunItem, type RunNode } from "./run-item.ts";
 
-/** How far a run on nodes has come. */
+/** The progress of a run that operates on nodes. */
 export interface RunProgress {
   readonly done: number;
   readonly total: number;
-  /** Such as "2 of 5 replaced, 1 draining, 1 blocked". The others wait for their turn. */
+  /** Such as "2 of 5 replaced, 1 draining, 1 blocked". Nodes that are waiting for their turn are not mentioned. */
   readonly text: string;
 }
 

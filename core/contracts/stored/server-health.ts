@@ -12,6 +12,7 @@ const AgentHealth = z.object({
   role: z.enum(["leader", "voter", "non-voter"]).optional(),
   /** Why the agent is not a healthy voter, such as `its Vault does not answer`. */
   problem: z.string().optional(),
+  /** The agent's API responds. */
   answers: z.boolean().optional(),
   version: z.string().optional(),
 });

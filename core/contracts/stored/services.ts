@@ -22,8 +22,8 @@ export type ServicesSeenItem = z.output<typeof ServicesSeenItem>;
 export const SERVICES_VALID_SECONDS = 180;
 
 /**
- * The current faults that a task group can have, worst first. A crash loop is only intermittently down, and ranks first so
- * that its position stays stable.
+ * The current faults that a task group can have, worst first. A task group in a crash loop is only intermittently `down`. So
+ * `crash-loop` ranks first, which keeps the row's position in the list stable.
  */
 export const FAULTS = [
   "crash-loop",
@@ -76,7 +76,10 @@ const ServiceRow = z.object({
   mayBeDown: z.boolean().optional(),
   /** The task group writes to a kept volume of its node pool. */
   hasKeptVolume: z.boolean().optional(),
-  /** `missing`: some checks could not be read, so those replicas are judged by Nomad's health verdict from their start. */
+  /**
+   * `missing`: some checks could not be read, so those replicas are judged by the health status that Nomad gave them when they
+   * started.
+   */
   checks: z.enum(["read", "missing"]),
   /** Within the last hour. */
   restarts: z.number(),
@@ -87,7 +90,10 @@ const ServiceRow = z.object({
   survivesZoneLoss: z.boolean().nullable(),
   /** If the task group runs at a site, the effect of losing the site or its link: `survives`, `moves` to AWS, or `down`. */
   siteLoss: z.string().optional(),
-  /** `migrate`, `surge`, `restart`, `await-node` or `blocked`, and `stop` for a system job; null if it is on no node. */
+  /**
+   * What a drain would do to the task group: `migrate`, `surge`, `restart`, `await-node` or `blocked`, and `stop` for a system
+   * job. Null if the task group runs on no node.
+   */
   drain: z.string().nullable(),
   /** The worst first. */
   problems: z.array(Problem),
@@ -118,7 +124,7 @@ export const ServicesItem = z.object({
   version: z.number(),
   /** The latest list that could be read. */
   list: ServiceList.extend({
-    /** Rows that `omitted` counts, as gzipped JSON in base64. Release 0.4 shows the list without these rows. */
+    /** The rows that were left out of `services`, as gzipped JSON in base64. Release 0.4 shows the list without these rows. */
     packed: z.string().optional(),
   }).optional(),
   /** Why a newer list could not be read. */

@@ -63,6 +63,6 @@ export function snapshotAgeWarning(snapshots: readonly Snapshot[]): string | und
   const [oldest, newest] = [sorted.at(0), sorted.at(-1)];
   const seconds = oldest && newest ? secondsBetween(oldest.at, newest.at) : 0;
   if (!oldest || !newest || seconds <= SAME_RUN_SECONDS) return undefined;
-  const [old, other] = [TITLES[oldest.product], TITLES[newest.product]];
-  return `the snapshots differ in age: that of ${old} is ${Math.round(seconds / 60)} minutes older than that of ${other}, so ${old} lacks the changes of that time`;
+  const [olderProduct, newerProduct] = [TITLES[oldest.product], TITLES[newest.product]];
+  return `the snapshots differ in age: that of ${olderProduct} is ${Math.round(seconds / 60)} minutes older than that of ${newerProduct}, so ${olderProduct} lacks the changes of that time`;
 }

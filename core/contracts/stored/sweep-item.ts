@@ -38,7 +38,7 @@ const KnownPool = z.object({
   nodePool: z.string(),
   /** The group's former node pools, in which it still has nodes. */
   former: z.array(z.string()).readonly(),
-  /** The instances in another pool that have already been reported in the history. */
+  /** The instances whose node is in another node pool than the configured one, and that the history already mentions. */
   reported: z.array(InstanceId).readonly(),
 });
 export type KnownPool = z.output<typeof KnownPool>;
@@ -49,9 +49,9 @@ export const SweepMemory = z.object({
   consulLeader: KnownLeader.optional(),
   /** Instances in service that have no Nomad node, and since when. */
   absences: Absences,
-  /** Machines outside AWS that run and are reachable, but have no Nomad node or no Consul agent. */
+  /** Machines outside AWS that run and are reachable, but have no Nomad node or no Consul agent, and since when. */
   strays: Absences.optional(),
-  /** Voting Nomad servers whose address no running instance has, since when, and whether they were reported. */
+  /** Nomad's Raft voters whose address belongs to no running instance, and since when. `told`: the voter was reported. */
   loneVoters: z
     .array(z.object({ address: z.string(), since: Instant.optional(), told: z.boolean() }))
     .readonly(),

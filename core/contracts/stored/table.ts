@@ -55,9 +55,9 @@ const SiteReport = z.object({
   machines: z.number(),
   /** Ready, eligible and reachable. */
   inService: z.number(),
-  /** The VPC reaches none of their ports. */
+  /** The machines on which no port can be reached from the VPC. */
   unreachable: z.number(),
-  /** Systems Manager does not reach them. */
+  /** The machines that Systems Manager does not reach. */
   offline: z.number(),
 });
 export type SiteReport = z.output<typeof SiteReport>;
@@ -92,7 +92,7 @@ export const SweepReport = z.object({
 });
 export type SweepReport = z.output<typeof SweepReport>;
 
-/** The item with the state of the credentials that nobody rotates. */
+/** The item with the state of the watched credentials, which Drover checks but does not rotate. */
 export const WATCH_ITEM = { pk: "control", sk: "watch" } as const;
 
 /** The item that limits how fast parameters are written. Its attribute `nextAt` is in milliseconds. */
@@ -116,7 +116,7 @@ export function filledDisksKey(job: string): { readonly pk: string; readonly sk:
   return { pk: "filled-disks", sk: job };
 }
 
-/** The sort key of the trials of a group's open breakers. */
+/** The sort key of the item with a group's breaker trials: the single nodes that an open breaker lets through as a retry. */
 export const TRIALS_SORT_KEY = "breaker-trials";
 
 /** The partition of a node pool. */
@@ -185,7 +185,7 @@ export const WorkItem = z.object({
       at: Instant,
     })
     .optional(),
-  /** What the last pass ended with: the step that waits, and for what. */
+  /** Set if the last pass ended with a wait: the step that waits, and what it waits for. */
   waiting: z
     .object({
       step: z.string(),
@@ -220,7 +220,7 @@ export const CODES = {
   move: "move",
   /** What the disruption check could not judge. The line has a `why`. */
   unverified: "unverified",
-  /** The line of a run that says how many of its nodes are done, and its wait for the others. */
+  /** Marks a run's line that says how many of its nodes are done, and the run's wait for the remaining nodes. */
   progress: "progress",
   /** A voluntary drain waits for one of the node's jobs. */
   blockedByJob: "blocked-by-job",
@@ -228,7 +228,7 @@ export const CODES = {
   preparing: "preparing",
   /** The line that names the services which a drain is going to restart. */
   restarts: "restarts",
-  /** first-start has nothing to do. */
+  /** The function first-start has nothing to do, because the cluster is set up. */
   setUp: "set-up",
   /** A roll waits until the replaced instances have healthy replacements. */
   replacements: "successors",
@@ -262,7 +262,7 @@ export const JournalItem = z.object({
   at: Instant,
   flow: z.enum(ALL_FLOWS),
   step: z.string(),
-  /** `saw`: what was found. `did`: what was changed. `would`: what observe mode held back. */
+  /** `saw`: what was found. `did`: what was changed. `would`: an action that observe mode skipped. */
   kind: z.enum(["saw", "did", "would"]),
   text: z.string(),
   /** The line's machine-readable code. The line that begins a wait has the wait's code. */
@@ -278,7 +278,7 @@ export const JournalItem = z.object({
 });
 export type JournalItem = z.output<typeof JournalItem>;
 
-/** What the lines of all journals have. */
+/** The fields shared by the lines of all journals. */
 export const LineItem = JournalItem.pick({
   at: true,
   step: true,

@@ -13,7 +13,7 @@ const TYPES: Readonly<Record<string, string>> = {
 };
 
 /** Rewords zod's messages for the author of a file. The messages never quote a value, because it may be a secret. */
-function inPlainWords(issue: z.core.$ZodRawIssue): string | undefined {
+function rewordIssue(issue: z.core.$ZodRawIssue): string | undefined {
   if (issue.input === undefined && issue.code.startsWith("invalid")) return "is missing";
   switch (issue.code) {
     case "invalid_type": {
@@ -43,9 +43,10 @@ function inPlainWords(issue: z.core.$ZodRawIssue): string | undefined {
       return `must be ${issue.values.map((value) => JSON.stringify(value)).join(" or ")}`;
     case "unrecognized_keys": {
       const known = issue.inst instanceof z.ZodObject ? Object.keys(issue.inst.shape) : [];
-      const meant = issue.keys.slice(0, MAX_KEYS).flatMap((key) => nearest(key, known) ?? []);
-      const hint = meant.length > 0 ? `did you mean ${meant.join(", ")}?` : "check the spelling";
-      return `there is no field ${firstOf(
+      const suggestions = issue.keys.slice(0, MAX_KEYS).flatMap((key) => nearest(key, known) ?? []);
+      const hint =
+        suggestions.length > 0 ? `did you mean ${suggestions.join(", ")}?` : "check the spelling";
+      return `there is no field ${truncateList(
         issue.keys.map((key) => `"${shorten(key)}"`),
         MAX_KEYS,
       ).join(", ")}: ${hint}`;
@@ -67,7 +68,7 @@ function inPlainWords(issue: z.core.$ZodRawIssue): string | undefined {
       return undefined;
   }
 }
-z.config({ customError: inPlainWords });
+z.config({ customError: rewordIssue });
 
 /** Suggests the correct syntax when the user wrote a scalar where a section belongs. */
 function howToWrite(key: string, { shape }: z.ZodObject, value: unknown): string {
@@ -84,7 +85,7 @@ function howToWrite(key: string, { shape }: z.ZodObject, value: unknown): string
 const MAX_KEYS = 5;
 const MAX_ISSUES = 30;
 
-function firstOf(items: readonly string[], limit: number): readonly string[] {
+function truncateList(items: readonly string[], limit: number): readonly string[] {
   return items.length > limit
     ? [...items.slice(0, limit), `and ${items.length - limit} more`]
     : items;
@@ -101,5 +102,5 @@ export function describeIssues(error: z.ZodError, separator = "; "): string {
   const lines = error.issues.map(
     ({ path, message }) => `${path.map((key) => shorten(key)).join(".") || "(whole)"}: ${message}`,
   );
-  return firstOf(lines, MAX_ISSUES).join(separator);
+  return truncateList(lines, MAX_ISSUES).join(separator);
 }

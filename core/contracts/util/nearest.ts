@@ -1,11 +1,11 @@
 /** The known word that the user probably meant, ignoring case, dashes and underscores; undefined if no word is close. */
 export function nearest(word: string, known: Iterable<string>): string | undefined {
-  const bare = (text: string) => text.toLowerCase().replace(/[_-]/g, "");
+  const normalize = (text: string) => text.toLowerCase().replace(/[_-]/g, "");
   let best: string | undefined;
   let limit = Math.min(3, Math.ceil(word.length / 3));
   for (const each of known) {
-    if (Math.abs(bare(each).length - bare(word).length) > limit) continue;
-    const distance = editDistance(bare(word), bare(each));
+    if (Math.abs(normalize(each).length - normalize(word).length) > limit) continue;
+    const distance = editDistance(normalize(word), normalize(each));
     if (distance > limit) continue;
     best = each;
     limit = distance - 1;

@@ -20,7 +20,7 @@ export function readTextFile(path: string): string {
     if (path !== "-") file = openSync(path, "r");
     // Reads up to the limit instead of checking the file's size, because a pipe has no size and may never end.
     for (let read = 1; read > 0 && length < bytes.length; length += read) {
-      read = readWaiting(file, bytes.subarray(length));
+      read = readBlocking(file, bytes.subarray(length));
     }
   } catch (cause) {
     throw new ConfigError(
@@ -34,7 +34,7 @@ export function readTextFile(path: string): string {
 }
 
 /** Once Node has accessed standard input, it is non-blocking, so reading a pipe that is still empty fails with EAGAIN. */
-function readWaiting(file: number, into: Uint8Array): number {
+function readBlocking(file: number, into: Uint8Array): number {
   for (;;) {
     try {
       return readSync(file, into);
@@ -68,7 +68,7 @@ function encodingOf(bytes: Uint8Array): string {
   return isUtf8(bytes) ? "utf-8" : "windows-1252";
 }
 
-/** Parses YAML, with merge keys, or JSON. @throws {ConfigError} also beyond `FILE_LIMITS`. */
+/** Parses YAML, with merge keys, or JSON. @throws {ConfigError} if the text is invalid, or exceeds `FILE_LIMITS`. */
 export function parseYaml(text: string, name: string): unknown {
   checkTokens(text, name);
   let value: unknown;
@@ -93,7 +93,7 @@ function parseQuickly(text: string): unknown {
     throw new Error(`${message} at line ${line}, column ${col}`);
   };
   const options = { merge: true, prettyErrors: false, uniqueKeys: false, lineCounter };
-  const document = parseDocument(withoutEmptyEnd(text), options);
+  const document = parseDocument(withoutTrailingSeparator(text), options);
   const [error] = document.errors;
   if (error)
     refuse(
@@ -113,7 +113,7 @@ function parseQuickly(text: string): unknown {
 }
 
 /** Drops a trailing `---`, which some users write to close a document but which YAML reads as the start of a second document. */
-function withoutEmptyEnd(text: string): string {
+function withoutTrailingSeparator(text: string): string {
   const lines = text.split("\n");
   const last = lines.findLastIndex((line) => !/^(---|\.\.\.)?\s*(#.*)?$/.test(line));
   const end = lines.findIndex((line, index) => index > last && line.startsWith("---"));
@@ -121,8 +121,8 @@ function withoutEmptyEnd(text: string): string {
 }
 
 /**
- * Estimates the limits from the tokens before parsing, because the parser recurses for each level and builds an error for
- * each stray word.
+ * Estimates the depth and the number of values from the tokens, and rejects a file beyond the limits before it is parsed. The
+ * parser itself would recurse for each level, and build an error for each stray word.
  */
 function checkTokens(text: string, name: string): void {
   const marks = new Map<string, number>();
@@ -134,7 +134,7 @@ function checkTokens(text: string, name: string): void {
     if (token === "-" || token === "?") dashesInLine++;
     if (token.includes("\n")) dashesInLine = 0;
     if (/^[-:,?[\]{}]$/.test(token)) marks.set(token, (marks.get(token) ?? 0) + 1);
-    // A value can have a key, and both can be plain, quoted, anchored or tagged.
+    // Each of these tokens counts as half a value, because a value and its key can both be plain, quoted, anchored or tagged.
     const [kind] = token === CST.SCALAR ? [token] : (/^["'&!*]/.exec(token) ?? []);
     if (kind) marks.set(kind, (marks.get(kind) ?? 0) + 0.5);
     checkLimits(brackets + dashesInLine, marks.get(kind ?? token) ?? 0, name);

@@ -27,14 +27,14 @@ export const TIMINGS = {
   batchSize: 10,
 } as const;
 
-/** For the functions that move snapshots. */
+/** The longer timings of the functions that transfer snapshots. */
 const LONG_TIMINGS = {
   functionTimeoutSeconds: 300,
   leaseSeconds: 310,
   visibilityTimeoutSeconds: 330,
 };
 
-/** The times that differ between functions. */
+/** The function timeout, lease and visibility timeout of one function. */
 export function timingsOf(name: FunctionName): typeof LONG_TIMINGS {
   return FUNCTIONS[name].load === "snapshots" ? LONG_TIMINGS : TIMINGS;
 }
@@ -85,13 +85,13 @@ export function secondsOf(duration: string): number {
   return Math.round(seconds * 1_000) / 1_000;
 }
 
-/** A duration that people write, within limits. */
-export const Duration = (least: string, most: string) =>
+/** The schema of a duration in user input, such as `90m`, from `min` to `max`. */
+export const Duration = (min: string, max: string) =>
   z
     .string()
     .refine(
-      (text) => secondsOf(text) >= secondsOf(least) && secondsOf(text) <= secondsOf(most),
-      `must be a duration from ${least} to ${most}, such as 90m, 4h or 2d`,
+      (text) => secondsOf(text) >= secondsOf(min) && secondsOf(text) <= secondsOf(max),
+      `must be a duration from ${min} to ${max}, such as 90m, 4h or 2d`,
     );
 
 export function earlier(one: Date, other: Date): Date {

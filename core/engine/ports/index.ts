@@ -3,7 +3,7 @@ import type { MetricName } from "../../contracts/names.ts";
 import type { JournalItem } from "../../contracts/stored/table.ts";
 import { redact } from "../../contracts/util/text.ts";
 
-/** The stored records of one kind of work. */
+/** The stored records of one kind of operation. */
 export interface Records<Id, Stored> {
   get(id: Id): Promise<Stored | undefined>;
   /**
