@@ -25,9 +25,12 @@ export function planOf(run: RunItem, journal: readonly RunLine[]): DryRunPlan | 
   const moves = journal.flatMap(({ move, nodeId = "" }) => (move ? { ...move, nodeId } : []));
   const blocked = moves.filter(({ how }) => how === "blocked");
   const blocking = Map.groupBy(blocked, nameOf);
-  // A node with a lasting blocker is not drained, so hide its other moves. Other blockers may clear, or a roll adds the capacity.
-  const kept = new Set(blocked.filter(isLasting).map(({ nodeId }) => nodeId));
-  const others = moves.filter((move) => !blocking.has(nameOf(move)) && !kept.has(move.nodeId));
+  // A node with a permanent blocker is never drained, so its other moves are hidden. Moves stay visible on nodes with
+  // other blockers, since those may clear, or a roll may add the missing capacity.
+  const undrainable = new Set(blocked.filter(isLasting).map(({ nodeId }) => nodeId));
+  const others = moves.filter(
+    (move) => !blocking.has(nameOf(move)) && !undrainable.has(move.nodeId),
+  );
   const rest = total > nodes.length ? `; ${total - nodes.length} more were not checked` : "";
   return {
     verdict: `${finished.why}${rest}`,

@@ -69,7 +69,7 @@ const FIXES: readonly (readonly [pattern: RegExp, fix: string | (() => string)])
 ];
 
 /** Errors whose message is enough. */
-const PLAIN = [
+const SELF_EXPLANATORY = [
   "UserError",
   "StoryError",
   "ConfigError",
@@ -80,7 +80,7 @@ const PLAIN = [
 
 /** An error as a sentence that says what to do. Only unexpected errors are shown with their stack trace. */
 export function explain(error: Error): string {
-  if (PLAIN.includes(error.name)) return error.message;
+  if (SELF_EXPLANATORY.includes(error.name)) return error.message;
   const code = "code" in error ? String(error.code) : error.name;
   const message = /^(UnknownError)?$/.test(error.message) ? code : error.message.trim();
   const [, fix] = FIXES.find(([pattern]) => pattern.test(`${code} ${error.name} ${message}`)) ?? [];

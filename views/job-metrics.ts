@@ -82,8 +82,8 @@ async function readJobMetrics(
   job: JobRef,
   range: Range,
 ): Promise<JobMetrics> {
-  const ofNomad = await askJobs(variables, (http) => readJobVersions(http, job));
-  const versions = answered(ofNomad) ?? [];
+  const nomadAnswer = await askJobs(variables, (http) => readJobVersions(http, job));
+  const versions = answered(nomadAnswer) ?? [];
   const measured = { namespace: job.namespace, name: versions[0]?.name ?? job.jobId };
   const { stepSeconds, count } = RANGES[range];
   // Ignore job versions that were replaced before the range: their service names may belong to another job by now.
@@ -122,10 +122,10 @@ async function readJobMetrics(
   const notes = [
     series.every(([, values]) => values.every((value) => value === null)) &&
       `Prometheus has no metrics of the job from the last ${range}.`,
-    ofNomad.kind === "said"
+    nomadAnswer.kind === "said"
       ? routed.length === 0 &&
         "Requests are not shown: no service of the job has the tag traefik.enable=true."
-      : `Requests and deployments are not shown. ${describeMissingAnswer("Nomad", ofNomad)}`,
+      : `Requests and deployments are not shown. ${describeMissingAnswer("Nomad", nomadAnswer)}`,
     drains.kind !== "said" &&
       `Drains are not shown. ${describeMissingAnswer("Drover's table", drains)}`,
   ].flatMap((note) => note || []);

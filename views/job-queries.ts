@@ -29,8 +29,8 @@ export function resourceQueries(job: MeasuredJob, stepSeconds: number) {
 export function requestQueries(services: readonly string[], stepSeconds: number) {
   const seconds = Math.max(stepSeconds, MIN_WINDOW_SECONDS);
   const names = `service=~${literal(services.join("|"))}`;
-  // A counter first appears with a value above zero, which `rate` ignores. That could hide a whole burst of
-  // errors, so add new counters.
+  // A counter first appears with a value above zero, and `rate` ignores that initial increase. That could hide a whole
+  // burst of errors, so a counter that is new in the window counts with its full value.
   const rate = (counter: string): string => {
     const isNew = `unless ${counter} offset ${seconds}s and on (instance) up offset ${seconds}s == 1`;
     return `(${counter} ${isNew}) / ${seconds} or rate(${counter}[${seconds}s])`;

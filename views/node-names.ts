@@ -16,38 +16,38 @@ const SHORT_ID_LENGTH = 8;
  * @throws {UserError} unless exactly one node matches.
  */
 export async function instanceIdOf(
-  word: string,
+  idOrName: string,
   variables: Variables,
   table: () => Promise<TableConnection>,
 ): Promise<string> {
-  if (InstanceId.safeParse(word).success) return word;
-  const isId = (id = ""): boolean => word.length >= SHORT_ID_LENGTH && id.startsWith(word);
-  const said = await askServer("nomad", variables, (http) =>
-    readNomad(http, new Set(), ({ id, name }) => name === word || isId(id)),
+  if (InstanceId.safeParse(idOrName).success) return idOrName;
+  const isId = (id = ""): boolean => idOrName.length >= SHORT_ID_LENGTH && id.startsWith(idOrName);
+  const answer = await askServer("nomad", variables, (http) =>
+    readNomad(http, new Set(), ({ id, name }) => name === idOrName || isId(id)),
   );
-  const all = answered(said) ?? [];
+  const all = answered(answer) ?? [];
   // Prefer nodes that are not down: host names are reused, so a terminated node can still have the name.
-  const living = all.filter(({ name, status }) => name !== word || status !== "down");
-  const nodes = living.length > 0 ? living : all;
+  const notDown = all.filter(({ name, status }) => name !== idOrName || status !== "down");
+  const nodes = notDown.length > 0 ? notDown : all;
   const reported = nodes.map((node) => instanceOf(node));
   const found = new Set<string>(reported.flatMap((id) => id ?? []));
   const needsRecords =
-    said.kind === "said" ? reported.includes(undefined) : /^[\da-f-]+$/.test(word);
+    answer.kind === "said" ? reported.includes(undefined) : /^[\da-f-]+$/.test(idOrName);
   for (const { nodeId, nomadNodeId } of needsRecords ? await readRecords(await table()) : []) {
     if (isId(nomadNodeId) || nodes.some(({ id }) => id === nomadNodeId)) found.add(nodeId);
   }
   const [id, ...others] = found;
   if (others.length > 0 || (nodes.length > 1 && reported.includes(undefined))) {
     throw new UserError(
-      `${word} stands for several nodes: name the instance (${[...found].join(", ")})`,
+      `${idOrName} stands for several nodes: name the instance (${[...found].join(", ")})`,
     );
   }
   if (id) return id;
   const why =
-    said.kind === "said"
+    answer.kind === "said"
       ? nodes.length > 0
         ? "its Nomad node reports no instance id"
         : "no Nomad node has this id or name"
-      : `Nomad can't say which node it is: ${said.kind === "failed" ? explain(said.error) : said.because}`;
-  throw new UserError(`${word} is no instance id such as i-0123456789abcdef0, and ${why}`);
+      : `Nomad can't say which node it is: ${answer.kind === "failed" ? explain(answer.error) : answer.because}`;
+  throw new UserError(`${idOrName} is no instance id such as i-0123456789abcdef0, and ${why}`);
 }

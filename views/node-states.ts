@@ -24,25 +24,25 @@ export function describeNodes(cluster: Cluster): DescribedNode[] {
     );
   const zones = new Map<string, string>(members.map(({ instanceId, zone }) => [instanceId, zone]));
   const names: string[] = (groups.value ?? []).flatMap((group) => group.AutoScalingGroupName ?? []);
-  const compare = (age: "value" | "fresh") => {
+  const compare = (field: "value" | "fresh") => {
     const sources = {
-      autoScaling: said(groups[age] && members),
-      nomad: said(nomad[age]),
-      consul: said(consul[age]),
-      records: said(work[age] && [...cluster.records.values()]),
+      autoScaling: toAnswer(groups[field] && members),
+      nomad: toAnswer(nomad[field]),
+      consul: toAnswer(consul[field]),
+      records: toAnswer(work[field] && [...cluster.records.values()]),
     };
     return compareNodes(sources, { isAllOurs: true }).nodes;
   };
   const all = compare("value");
   const isStale = [groups, nomad, consul, work].some(({ value, fresh }) => value !== fresh);
-  const proven = new Map(
+  const freshDisagreements = new Map(
     (isStale ? compare("fresh") : all).map((row) => [row.node, row.disagreements]),
   );
   return all.map((row) => {
     const { node: id, group, record } = row;
     // Other groups and warm pools are not read, so a missing instance is no disagreement for their nodes.
     const isListed = names.includes(group ?? "") && record?.finished?.outcome !== "warmed";
-    const disagreements = (proven.get(id) ?? []).filter(
+    const disagreements = (freshDisagreements.get(id) ?? []).filter(
       ({ kind }) => isListed || !kind.endsWith("-without-instance"),
     );
     const view = {
@@ -60,13 +60,13 @@ export function describeNodes(cluster: Cluster): DescribedNode[] {
   });
 }
 
-function said<Value>(value: Value | undefined): Answer<Value> {
+function toAnswer<Value>(value: Value | undefined): Answer<Value> {
   return value ? { kind: "said", value } : { kind: "not-asked", because: "it has not answered" };
 }
 
 /**
- * Drover's records come first, since they are read more often than Nomad, and also where Nomad is unreachable. Only Nomad's
- * answer makes a node `ready`.
+ * Drover's record takes precedence over Nomad, since it is polled more often and is available even if Nomad is
+ * unreachable. But only Nomad's response makes a node `ready`.
  */
 function stateOf({ instance, nomad, record }: ComparedNode, isNomadLive: boolean): NodeState {
   const node = isNomadLive ? nomad[0] : undefined;
@@ -87,8 +87,8 @@ function stateOf({ instance, nomad, record }: ComparedNode, isNomadLive: boolean
 }
 
 /**
- * The node pools, each with its unavailable nodes and its disruption budget. This is only for display: the functions count
- * for themselves, from current data.
+ * The node pools, each with its unavailable nodes and its disruption budget. This is only for display: Drover's Lambda
+ * functions compute the budget themselves, from current data.
  */
 export function poolsOf({ config, sources }: Cluster, nodes: readonly DescribedNode[]): Pool[] {
   const found = sources.groups.value?.map(readScalingGroup);
@@ -100,14 +100,16 @@ export function poolsOf({ config, sources }: Cluster, nodes: readonly DescribedN
     const size = found
       .filter((group) => groups.includes(group.name))
       .reduce((sum, group) => sum + group.desiredCapacity, 0);
-    const own = nodes.filter(({ group = "", instance }) => instance && groups.includes(group));
-    const inService = own.filter(({ instance }) => instance && isInService(instance));
-    const off = inService.filter(
+    const poolNodes = nodes.filter(
+      ({ group = "", instance }) => instance && groups.includes(group),
+    );
+    const inService = poolNodes.filter(({ instance }) => instance && isInService(instance));
+    const unavailable = inService.filter(
       ({ view, record }) => view.state !== serving || (record && statusOf(record).holdsSlot),
     );
-    const leaving = own.filter(({ instance }) => instance && isTerminating(instance));
+    const leaving = poolNodes.filter(({ instance }) => instance && isTerminating(instance));
     // A terminating node and its launching replacement count as one unavailable node.
-    const away = off.length + Math.max(leaving.length, size - inService.length);
+    const away = unavailable.length + Math.max(leaving.length, size - inService.length);
     const mayBeAway = Math.min(
       ...configured.map(({ budget }) => nodesOf(budget.pool, inService.length + leaving.length)),
     );

@@ -9,7 +9,7 @@ import type { ConsulView, GroupInstance, NomadView, Sources } from "./sources/no
 interface Selection {
   /** Only nodes of these groups. @default all groups with a node that Nomad, Consul or Drover knows */
   readonly groups?: readonly string[];
-  /** Auto Scaling was only asked for Drover's groups, so none is left out. */
+  /** Only Drover's groups were read from Auto Scaling, so no group is left out as unrelated. */
   readonly isAllOurs?: boolean;
   readonly onlyDisagreements?: boolean;
 }
@@ -44,7 +44,7 @@ export function compareNodes(sources: Sources, selection: Selection = {}): Compa
   const wanted = rows
     .filter(isWanted)
     .map((row): ComparedNode => ({ ...row, disagreements: disagreements(row, context) }))
-    .filter((node) => isThere(node) || node.disagreements.length > 0);
+    .filter((node) => isPresent(node) || node.disagreements.length > 0);
   return {
     nodes: wanted.filter(({ disagreements }) => !onlyDisagreements || disagreements.length > 0),
     compared: wanted.length,
@@ -65,7 +65,7 @@ function groupsOf(rows: readonly NodeRow[]): Set<string> {
   return new Set(rows.flatMap(({ group }) => (group === undefined ? [] : [group])));
 }
 
-function isThere({ instance, nomad, consul, record }: NodeRow): boolean {
+function isPresent({ instance, nomad, consul, record }: NodeRow): boolean {
   return (
     instance !== undefined || nomad.length > 0 || consul.length > 0 || hasActiveOperation(record)
   );
@@ -116,7 +116,8 @@ const RULES = {
     newest.status !== "ready" &&
     `in service, but Nomad says ${newest.status}`,
   "several-nomad-nodes": ({ nomad }) =>
-    nomad.length > 1 && `Nomad has ${nomad.length} nodes for it: ${nomad.map(named).join(", ")}`,
+    nomad.length > 1 &&
+    `Nomad has ${nomad.length} nodes for it: ${nomad.map(describeNomadNode).join(", ")}`,
   "nomad-node-without-instance": (row, { sources }) =>
     row.nomad[0] && isLeftOver(row, sources) && `Nomad says ${row.nomad[0].status}, ${NO_INSTANCE}`,
   "in-service-without-consul-node": (row, { sources, consulGroups }) =>
@@ -212,7 +213,7 @@ export function hasActiveOperation(record: NodeItem | undefined): boolean {
   return record !== undefined && statusOf(record).activity !== "none";
 }
 
-function named({ id, status }: NomadView): string {
+function describeNomadNode({ id, status }: NomadView): string {
   return `${id.slice(0, 8)} ${status}`;
 }
 

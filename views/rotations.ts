@@ -59,7 +59,7 @@ function currentSince({ rotatedAt, current }: RotationItem): Date | undefined {
   return rotatedAt ?? current?.createdAt;
 }
 
-/** An older check means that two consecutive checks were missed. */
+/** If the last check is older than this, two consecutive checks were missed. */
 const CHECK_IS_FRESH_SECONDS = 900;
 
 /** The row of a credential that is watched but not rotated, with the same columns. */

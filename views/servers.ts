@@ -29,7 +29,7 @@ export async function readServerHealth({
   return Item && fromStored(ServerHealth, Item);
 }
 
-/** An older result means that three checks were missed. */
+/** If the stored health is older than this, three checks were missed. */
 const STALE_SECONDS = 210;
 
 /** A message if the last check is too old to describe the servers now; otherwise undefined. */
@@ -44,7 +44,7 @@ export function problemsOf({ problem, agents }: ServerHealth["servers"][number])
   return [...new Set(all.filter((each) => each !== undefined))];
 }
 
-/** A message if too few servers are left ever to elect a leader; otherwise undefined. */
+/** A message if so few servers with data are left that they can never elect a leader; otherwise undefined. */
 export function describeLostQuorum({
   servers,
   products,

@@ -57,7 +57,10 @@ export async function readJobDetails(http: ApiHttp, job: JobRef): Promise<JobDet
   return { allocations: await Promise.all(allocations), all, events };
 }
 
-/** The results of an allocation's checks, or else Nomad's verdict after its start. */
+/**
+ * The results of an allocation's health checks. Without any, the health that Nomad determined when the allocation
+ * started.
+ */
 export function checksOf({ checks = [], healthy, status }: ShownAllocation): string {
   if (status !== "running") return "-";
   const failing = checks.filter((check) => check.status !== "success");
@@ -126,11 +129,11 @@ function* actionsIn(
 ): Iterable<JobAction> {
   const { nodeId: node, intents, waiting, finished, createdAt } = record;
   const { activity, started, surges, restarts, harm, blockers } = statusOf(record);
-  const isOwn = ({ namespace, jobId }: JobRef): boolean =>
+  const isThisJob = ({ namespace, jobId }: JobRef): boolean =>
     namespace === job.namespace && jobId === job.jobId;
-  const isNamed = (each: { job: string }): boolean => each.job === jobName(job);
+  const namesThisJob = (each: { job: string }): boolean => each.job === jobName(job);
   const at = started?.at ?? createdAt;
-  for (const { group } of surges.filter(isOwn)) {
+  for (const { group } of surges.filter(isThisJob)) {
     yield { at, node, text: `Added a second replica of group ${group} for the drain.` };
   }
   const moved = allocations.filter(({ isMigrated, nodeName }) => isMigrated && nodeName === node);
@@ -138,14 +141,14 @@ function* actionsIn(
     const ids = moved.map(({ id }) => id.slice(0, 8)).join(", ");
     yield { at, node, text: `Drained the node (${reasonsOf({ intents })}), which stopped ${ids}.` };
   }
-  for (const { group, stoppedAt, gapSeconds } of restarts.filter(isNamed)) {
+  for (const { group, stoppedAt, gapSeconds } of restarts.filter(namesThisJob)) {
     const gap = gapSeconds === undefined ? "" : ` It was down for ${gapSeconds} s.`;
     yield { at: stoppedAt, node, text: `Restarted group ${group} on another node.${gap}` };
   }
-  for (const kind of harm.filter(isNamed).map(harmKindOf)) {
+  for (const kind of harm.filter(namesThisJob).map(harmKindOf)) {
     yield { at: finished?.at ?? at, node, text: `The drain harmed the job: ${kind}.` };
   }
-  for (const { why } of activity === "none" ? [] : blockers.filter(isOwn)) {
+  for (const { why } of activity === "none" ? [] : blockers.filter(isThisJob)) {
     yield { at: waiting?.since ?? at, node, text: `Waiting to drain the node: ${why}.` };
   }
 }

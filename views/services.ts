@@ -63,18 +63,22 @@ export function openServices(
     }
     const stored = await askTable();
     const { list, failure } = answered(stored) ?? {};
-    const notLive = describeMissingAnswer("Nomad", live);
-    const notLater = failure ? [`Drover's functions can't read the services: ${failure}.`] : [];
+    const liveFailureNote = describeMissingAnswer("Nomad", live);
+    const storedFailureNotes = failure
+      ? [`Drover's functions can't read the services: ${failure}.`]
+      : [];
     if (!list) {
       const none =
         stored.kind === "said"
           ? "Drover has stored no list yet."
           : describeMissingAnswer("The table", stored);
-      throw new UserError(["There is no list of services.", notLive, none, ...notLater].join(" "));
+      throw new UserError(
+        ["There is no list of services.", liveFailureNote, none, ...storedFailureNotes].join(" "),
+      );
     }
     const age = secondsBetween(list.at, new Date());
     const asOf = `This is what Drover's functions saw ${formatDuration(age)} ago.`;
-    const notes = [asOf, ...notLater, notLive, ...gapsOf(list)];
+    const notes = [asOf, ...storedFailureNotes, liveFailureNote, ...gapsOf(list)];
     return { ...list, source: "stored", isCurrent: age <= SERVICES_VALID_SECONDS, notes };
   };
 }

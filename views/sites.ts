@@ -4,7 +4,7 @@ import { counted } from "../core/contracts/util/text.ts";
 
 /** What the sweep has seen of a site. */
 export interface SiteState {
-  /** `cut`: the VPC reaches none of its machines. `degraded`: some are not in service. */
+  /** `well`: healthy. `degraded`: some machines are offline or not in service. `cut`: the VPC reaches none of them. */
   readonly kind: "well" | "degraded" | "cut";
   readonly text: string;
 }

@@ -2,7 +2,7 @@ import type { SweepReport } from "../core/contracts/stored/table.ts";
 import { secondsBetween } from "../core/contracts/util/time.ts";
 import { formatDuration } from "./format.ts";
 
-/** A sweep begins every minute. */
+/** A report older than this means that several sweeps were missed, since one begins every minute. */
 const OVERDUE_SECONDS = 300;
 
 /** A message if the last sweep is too old to describe the present; otherwise undefined. */

@@ -32,6 +32,7 @@ export interface NodeView {
   readonly work?: Work;
 }
 
+/** The progress of the operation on a node. */
 export interface Work {
   readonly phases: readonly string[];
   /** How many of the phases the operation has reached. */
@@ -48,6 +49,8 @@ export interface Pool {
   readonly name: string;
   readonly groups: readonly string[];
   readonly size: number;
+  /** How many nodes are unavailable. */
   readonly away: number;
+  /** How many nodes the disruption budget allows to be unavailable. */
   readonly mayBeAway: number;
 }

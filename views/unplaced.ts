@@ -48,11 +48,11 @@ export function unplacedJobs(item: CapacityItem | undefined, now: Date): Unplace
   const age = (time: Date): string => formatDuration(secondsBetween(time, now));
   const isCurrent =
     checkedAt !== undefined && secondsBetween(checkedAt, now) <= CAPACITY_VALID_SECONDS;
-  const asked = checkedAt
+  const lastRead = checkedAt
     ? `last read Nomad's jobs ${age(checkedAt)} ago`
     : "has not read Nomad's jobs";
   const notes = [
-    !isCurrent && `Drover ${asked}${waiting ? `: ${waiting.why}` : ""}.`,
+    !isCurrent && `Drover ${lastRead}${waiting ? `: ${waiting.why}` : ""}.`,
     moreJobs && `${moreJobs} more jobs wait.`,
   ];
   return {
@@ -101,7 +101,7 @@ async function readUnplacedSystemJobs(
   });
 }
 
-/** The record of scale-pools, with those system jobs among its waiting jobs. */
+/** The record of scale-pools, with the system jobs that fit on no node added to its waiting jobs. */
 export async function readAllUnplaced(
   connection: TableConnection,
   now: Date,

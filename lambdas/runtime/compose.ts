@@ -34,7 +34,9 @@ import type { Flow } from "../../core/nodes/pass.ts";
 import type { Worker } from "../../core/nodes/work.ts";
 import { type Observability, within } from "./handler.ts";
 
-/** The systems that a flow works with. A port that is left out throws when the flow calls it. */
+/**
+ * The clients (ports) of the systems that a flow uses. Most optional ports default to a stub that throws when called.
+ */
 export type Connections = Pick<
   Ports,
   | "nomad"
@@ -68,7 +70,7 @@ export type Connections = Pick<
 /**
  * Creates the clients that a flow runs with.
  * @param connect creates the clients that not every flow needs.
- * @param surroundings what the clients reach. @default AWS and the network
+ * @param surroundings the systems that the clients call. @default AWS and the network
  * @throws naming the environment variable, configuration field or secret that is wrong.
  */
 export async function composeWorker(
@@ -124,8 +126,8 @@ export function notUsed<Port extends object>(port: string, by: FunctionName): Po
   });
 }
 
-/** A variable with a JSON object. */
-const Json = z
+/** An environment variable that contains a JSON object. */
+const JsonVariable = z
   .string()
   .default("{}")
   .transform((text, context): unknown => {
@@ -143,8 +145,8 @@ const Environment = z.object({
   [ENVIRONMENT.table]: z.string().min(3),
   [ENVIRONMENT.queueUrl]: z.url(),
   [ENVIRONMENT.bus]: z.string().min(1),
-  [ENVIRONMENT.hintQueues]: Json.pipe(z.partialRecord(z.enum(RECEIVERS), z.url())),
-  [ENVIRONMENT.deadLetters]: Json.pipe(z.partialRecord(z.enum(FUNCTION_NAMES), z.string())),
+  [ENVIRONMENT.hintQueues]: JsonVariable.pipe(z.partialRecord(z.enum(RECEIVERS), z.url())),
+  [ENVIRONMENT.deadLetters]: JsonVariable.pipe(z.partialRecord(z.enum(FUNCTION_NAMES), z.string())),
   [ENVIRONMENT.serversService]: z.string().optional(),
   LAMBDA_TASK_ROOT: z.string().optional(),
   AWS_EXECUTION_ENV: z.string().optional(),
@@ -191,7 +193,7 @@ export interface Surroundings {
   readonly probe: Probe;
   /** How a server is reached. @default over the network */
   readonly transportTo?: (server: ServerKind | "consul-agent", address: string) => Transport;
-  /** How calls through `transportTo` are repeated. @default never, since the pauses would pass in real time */
+  /** How calls through `transportTo` are retried. @default no retries, since their backoff would wait in real time */
   readonly retry?: Partial<RetryOptions>;
 }
 
@@ -206,13 +208,13 @@ export const DEPLOYED: Surroundings = {
   probe: probeTcp,
 };
 
-/** What the connections of a function are made from. */
+/** The configuration and shared clients from which a function builds its other clients. */
 export interface Wiring extends Surroundings {
   readonly config: Config;
   readonly secrets: SecretsManagerClient;
   readonly documents: DynamoDBDocumentClient;
   readonly table: string;
-  /** Set only for join-server and drain-server. */
+  /** The Cloud Map service with the servers' DNS records. Set only for join-server and drain-server. */
   readonly serversService?: string | undefined;
 }
 

@@ -29,7 +29,7 @@ import {
   serverOptions,
 } from "./connect.ts";
 
-/** What join-server and drain-server both work with. */
+/** Creates the clients that join-server and drain-server share. */
 export async function connectServerFlow(wiring: Wiring): Promise<Connections> {
   const { config, openClient, serversService } = wiring;
   if (!serversService) throw new Error(`environment: ${ENVIRONMENT.serversService} is missing`);
@@ -83,6 +83,6 @@ async function openAgent(
   const [api, server] = product === "consul" ? [CONSUL, consul] : [NOMAD, nomad];
   const options = await serverOptions(product, serverAt(server, address), undefined, wiring);
   const { http, transport } = openApi(api, options);
-  const nobody = { address, transport, token: async () => undefined };
-  return { http, anonymous: openApi(api, nobody).http };
+  const withoutToken = { address, transport, token: async () => undefined };
+  return { http, anonymous: openApi(api, withoutToken).http };
 }

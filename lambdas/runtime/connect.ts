@@ -126,7 +126,7 @@ export async function serverOptions(
   const options = {
     address,
     ...(tls && { tls }),
-    ...reach(name, address, wiring),
+    ...transportOptions(name, address, wiring),
     requestTimeoutSeconds,
     maxSockets,
   };
@@ -166,7 +166,7 @@ export async function openVaultAt(
     ...(namespace && { namespace }),
     ...(tls && { tls }),
     login: vaultLogin(login, wiring),
-    ...reach("vault", address, wiring),
+    ...transportOptions("vault", address, wiring),
     clock: wiring.clock,
     requestTimeoutSeconds,
     maxSockets,
@@ -174,8 +174,8 @@ export async function openVaultAt(
 }
 
 /**
- * The configuration for one server behind the configured name. TLS verifies that name, which is in every server's
- * certificate.
+ * The configuration for calling one specific server instead of the cluster's DNS name. TLS still verifies the cluster's
+ * name, which is in every server's certificate.
  */
 export function serverAt<Server extends ServerConfig>(server: Server, hostname: string): Server {
   const url = new URL(server.address);
@@ -183,8 +183,13 @@ export function serverAt<Server extends ServerConfig>(server: Server, hostname: 
   return { ...server, tls, address: Object.assign(url, { hostname }).origin };
 }
 
-function reach(server: ServerKind, address: string, { config, transportTo, clock, retry }: Wiring) {
-  // For a cluster that Drover has created, the configuration has no addresses to check, so the advice differs.
+function transportOptions(
+  server: ServerKind,
+  address: string,
+  { config, transportTo, clock, retry }: Wiring,
+) {
+  // The default advice is to check the configured address. In a cluster that Drover has created, the user has
+  // configured none.
   const advice = config.cluster && {
     unreachableAdvice: "drover doctor names the servers that are not up",
   };
@@ -225,8 +230,11 @@ export function connectSystemsManager({ openClient }: Wiring): SSMClient {
 }
 
 /** The part of the configured write rate that Drover uses; the rest is left to others. */
-const SHARE = 0.9;
-/** Parameter writes for one instance: Drover's two and the instance's report, which only Vault needs. */
+const WRITE_RATE_SHARE = 0.9;
+/**
+ * Parameter Store writes per new instance. With Vault, Drover writes twice and the instance writes its report. A
+ * certificate takes three more writes.
+ */
 const WRITES = { withVault: 3, withoutVault: 1, forCertificate: 3 };
 
 /** The parameters that hand new instances their credentials, if `introduction` is configured. */
@@ -240,10 +248,10 @@ function connectIntroductions(
   const writes =
     (introduction.vault ? WRITES.withVault : WRITES.withoutVault) +
     (hasCertificates ? WRITES.forCertificate : 0);
-  const secondsEach = writes / (SHARE * introduction.writesPerSecond);
-  const turn = createWriteRateLimiter(documents, table, clock, secondsEach);
-  const place = { ...introduction, account, region, hasCertificates };
-  return createIntroductions(client, place, clock, { turn, batchScheduler });
+  const secondsPerInstance = writes / (WRITE_RATE_SHARE * introduction.writesPerSecond);
+  const turn = createWriteRateLimiter(documents, table, clock, secondsPerInstance);
+  const location = { ...introduction, account, region, hasCertificates };
+  return createIntroductions(client, location, clock, { turn, batchScheduler });
 }
 
 /** The configured way to log in to Vault. Its credentials are fetched at the login. */
@@ -298,7 +306,7 @@ function readSecret<Value>(
     try {
       return parse(text, id);
     } catch {
-      // The cache may hold what was there before first-start or an operator stored the value.
+      // The cached text may date from before first-start or an operator stored the real value.
       return refresh();
     }
   }

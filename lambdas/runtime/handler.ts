@@ -22,7 +22,7 @@ import { type Worker, work } from "../../core/nodes/work.ts";
 
 /**
  * Makes the Lambda handler of a flow's queue.
- * @param compose makes the worker, at the first message; it is tried again if it fails.
+ * @param compose creates the worker. It is called for the first message, and again for the next if it has failed.
  */
 export function queueHandler(
   compose: (observability: Observability) => Worker | Promise<Worker>,
@@ -52,7 +52,7 @@ export function messageHandler(
   observability: Observability,
   work: (delivery: Delivery) => Promise<void>,
 ): QueueHandler {
-  const report = ({ message }: UnreadableItem) => {
+  const reportUnreadable = ({ message }: UnreadableItem) => {
     observability.metrics.count(METRICS.unreadableItem);
     observability.logger.error(message);
   };
@@ -61,7 +61,9 @@ export function messageHandler(
     return processPartialResponse(
       event,
       (record: SQSRecord) =>
-        reportingUnreadable(report, () => handleRecord(record, isCrowded, work, observability)),
+        reportingUnreadable(reportUnreadable, () =>
+          handleRecord(record, isCrowded, work, observability),
+        ),
       new BatchProcessor(EventType.SQS),
       { context, throwOnFullBatchFailure: false },
     );
@@ -70,23 +72,23 @@ export function messageHandler(
 }
 
 /** Time reserved for flushing the metrics and returning to Lambda. */
-const ANSWER_SECONDS = 1;
+const RETURN_RESERVE_SECONDS = 1;
 
 /** Adds what every handler has: the logger's context, the metrics, and the deadline for its requests. */
-export function lambdaHandler<Event, Answer>(
+export function lambdaHandler<Event, Result>(
   { logger, powertoolsMetrics }: Observability,
-  handler: (event: Event, context: Context) => Promise<Answer>,
-): (event: Event, context: Context) => Promise<Answer> {
-  const invoke = (event: Event, context: Context): Promise<Answer> => {
-    // Outside Lambda, nothing ends an invocation.
+  handler: (event: Event, context: Context) => Promise<Result>,
+): (event: Event, context: Context) => Promise<Result> {
+  const invoke = (event: Event, context: Context): Promise<Result> => {
+    // Outside Lambda, an invocation has no time limit.
     const remaining = (): number =>
       context.getRemainingTimeInMillis?.() ?? Number.POSITIVE_INFINITY;
     return asInvocation(
-      () => remaining() / 1_000 - ANSWER_SECONDS,
+      () => remaining() / 1_000 - RETURN_RESERVE_SECONDS,
       () => handler(event, context),
     );
   };
-  return middy<Event, Answer>()
+  return middy<Event, Result>()
     .use(injectLambdaContext(logger))
     .use(logMetrics(powertoolsMetrics))
     .handler(invoke) as typeof invoke;
@@ -129,6 +131,7 @@ export interface Observability {
   readonly metrics: Metrics;
 }
 
+/** Creates a function's logger and metrics. */
 export function observe(): Observability {
   const logger = new Logger({ jsonReplacerFn: redactIn });
   const powertoolsMetrics = new PowertoolsMetrics({ namespace: METRICS_NAMESPACE, logger });
@@ -142,14 +145,15 @@ export function observe(): Observability {
   };
 }
 
+/** Waits for a promise for at most `seconds`, then rejects with a `PortError`. The promise is not cancelled. */
 export const within: Within = async (work, seconds) => {
-  const { promise: tooLate, reject } = Promise.withResolvers<never>();
+  const { promise: timeout, reject } = Promise.withResolvers<never>();
   const timer = setTimeout(
     () => reject(new PortError("time", "unavailable", `timed out after ${seconds} s`)),
     seconds * 1_000,
   );
   try {
-    return await Promise.race([work, tooLate]);
+    return await Promise.race([work, timeout]);
   } finally {
     clearTimeout(timer);
   }

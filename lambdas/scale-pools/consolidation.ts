@@ -49,9 +49,9 @@ export class Consolidation {
     const nodes = survey.nodes.filter((each) => each.nodePool === nodePool && isSchedulable(each));
     for (const node of nodes) {
       this.#plan(node, node);
-      for (const what of DIMENSIONS) {
-        this.#total[what] += allocatable(node, what);
-        this.#used[what] += allocatable(node, what) - free(node, what);
+      for (const dimension of DIMENSIONS) {
+        this.#total[dimension] += allocatable(node, dimension);
+        this.#used[dimension] += allocatable(node, dimension) - free(node, dimension);
       }
     }
   }
@@ -65,13 +65,13 @@ export class Consolidation {
     const { headroomPercent } = nodeGroup.config.capacity as CapacityPolicy;
     if (this.#hosts.get(node) !== node) return "needed for the services of a node that is drained";
     if (this.#unread) return `Drover has not read job ${jobName(this.#unread)} yet`;
-    const short = DIMENSIONS.find(
-      (what) =>
-        this.#used[what] * 100 >
-        (this.#total[what] - allocatable(node, what)) * (100 - headroomPercent),
+    const scarce = DIMENSIONS.find(
+      (dimension) =>
+        this.#used[dimension] * 100 >
+        (this.#total[dimension] - allocatable(node, dimension)) * (100 - headroomPercent),
     );
-    if (short) return `less than ${headroomPercent}% of the pool's ${short} would be free`;
-    if (this.#isSpare(node, headroomPercent)) return "needed for capacity.spare";
+    if (scarce) return `less than ${headroomPercent}% of the pool's ${scarce} would be free`;
+    if (this.#isNeededForSpare(node, headroomPercent)) return "needed for capacity.spare";
     const ingress = this.#lastIngressOn(node);
     if (ingress) return `it has the last replica of ingress ${jobName(ingress)}`;
     if (!isEmpty(node)) {
@@ -88,7 +88,7 @@ export class Consolidation {
     }
     this.#hosts.delete(node);
     this.#spare.count(node, -1);
-    for (const what of DIMENSIONS) this.#total[what] -= allocatable(node, what);
+    for (const dimension of DIMENSIONS) this.#total[dimension] -= allocatable(node, dimension);
     return undefined;
   }
 
@@ -111,19 +111,23 @@ export class Consolidation {
     );
     return node.allocations
       .filter((each) => isSystem(each) && isIngress(each, each.ports))
-      .find((own) => !others.some((each) => each.allocations.some((it) => isSameGroup(it, own))));
+      .find(
+        (replica) =>
+          !others.some((each) => each.allocations.some((it) => isSameGroup(it, replica))),
+      );
   }
 
   /**
    * Whether, without the node, some group of the pool would grow again for `capacity.spare`: now, or once jobs use the
    * headroom.
    */
-  #isSpare(node: ClusterNode, headroomPercent: number): boolean {
+  #isNeededForSpare(node: ClusterNode, headroomPercent: number): boolean {
     this.#spare.count(node, -1);
     const isNeeded = this.#survey.nodeGroups.some((each) => {
       const spare = each.config.join.nodePool === node.nodePool && spareOf(each);
       return (
-        spare && DIMENSIONS.some((what) => this.#spare.shortfall(spare, what, headroomPercent) > 0)
+        spare &&
+        DIMENSIONS.some((dimension) => this.#spare.shortfall(spare, dimension, headroomPercent) > 0)
       );
     });
     this.#spare.count(node, 1);
@@ -131,14 +135,16 @@ export class Consolidation {
   }
 
   /**
-   * Keeps a node whose replica alone gives a service its second zone, unless that replica fits outside the first zone. Nomad
-   * ignores zones, so the service must also not have had its daily move: rebalancing may have to correct the placement.
+   * Protects a service whose replicas on other nodes are all in one other zone. This node stays unless its replica fits
+   * outside that zone. Nomad ignores zones and may place the replica there anyway, and rebalancing then has to move it.
+   * So the node also stays if the service has used its one rebalancing move of the day.
+   * @returns why the node has to stay.
    */
   #checkZoneSpread(node: ClusterNode, nodeGroup: NodeGroup): string | undefined {
     if (!nodeGroup.config.disruption.rebalance) return undefined;
     const staying = [...this.#hosts].filter(([each]) => each !== node);
     const demand = demandsOn(node, nodeGroup, this.#survey).find((each) => {
-      const nodes = this.#nodesOf.get(serviceOf(each.group, each.group.name));
+      const nodes = this.#nodesOf.get(serviceKey(each.group, each.group.name));
       const zones = new Set(
         staying.flatMap(([other]) => (nodes?.has(other) ? [this.#zones.get(other)] : [])),
       );
@@ -155,9 +161,10 @@ export class Consolidation {
   }
 
   /**
-   * Nomad chooses the placement, so a current node stays while any outdated node could take one of its services. An outdated
-   * node stays if its single-replica service fits on both current and outdated nodes: on an outdated node, the service would
-   * restart again in the next roll.
+   * Avoids moving a service to an outdated node, where the next roll would move it again. Nomad chooses the placement,
+   * so an up-to-date node stays while any outdated node could take one of its services. An outdated node stays only if
+   * it has a single-replica service that fits on both up-to-date and outdated nodes.
+   * @returns why the node has to stay.
    */
   #checkMoveToOutdated(node: ClusterNode, nodeGroup: NodeGroup): string | undefined {
     const { outdated } = this.#survey;
@@ -184,11 +191,11 @@ export class Consolidation {
     const otherNodes = this.#survey.nodes.filter(
       (each) => each !== node && !this.#hosts.has(each) && !this.#removed.has(each),
     );
-    // The survey has the nodes of some pools only.
-    const seesAll = demands.every(({ group }) => group.nodePool !== "all");
-    const options = { origin: node, ...(seesAll && { otherNodes }) };
+    // A job in node pool `all` may also run on nodes that the survey lacks, since it covers only some pools.
+    const isSurveyComplete = demands.every(({ group }) => group.nodePool !== "all");
+    const options = { origin: node, ...(isSurveyComplete && { otherNodes }) };
     const placement = simulatePlacement(this.#keptApart(demands, node), hosts, options);
-    const why = whyNot(placement);
+    const why = describePlacementFailure(placement);
     if (why) return why;
     for (const [index, [target, host]] of targets.entries()) {
       const after = placement.hosts[index] as Host;
@@ -210,14 +217,14 @@ export class Consolidation {
   #plan(node: ClusterNode, host: Host): void {
     this.#hosts.set(node, host);
     for (const each of host.allocations) {
-      const service = serviceOf(each, each.group);
+      const service = serviceKey(each, each.group);
       this.#nodesOf.set(service, (this.#nodesOf.get(service) ?? new Set()).add(node));
     }
   }
 
   /** If a service's other replicas are all on one node, one of the moving replicas has to be placed on a different node. */
   #keptApart(demands: readonly Demand[], origin: ClusterNode): Demand[] {
-    const services = Map.groupBy(demands, ({ group }) => serviceOf(group, group.name));
+    const services = Map.groupBy(demands, ({ group }) => serviceKey(group, group.name));
     return [...services].flatMap(([service, all]) => {
       const nodes = [...(this.#nodesOf.get(service) ?? [])];
       const others = nodes.filter((each) => each !== origin && this.#hosts.has(each));
@@ -230,11 +237,14 @@ export class Consolidation {
   }
 }
 
-function serviceOf({ namespace, jobId }: JobRef, group: string): string {
+function serviceKey({ namespace, jobId }: JobRef, group: string): string {
   return `${namespace} ${group} ${jobId}`;
 }
 
-function whyNot({ unplaced: [unplaced], unverified: [unverified] }: Placement): string | undefined {
+function describePlacementFailure({
+  unplaced: [unplaced],
+  unverified: [unverified],
+}: Placement): string | undefined {
   if (unplaced) {
     const job = `job ${jobName(unplaced.group)}`;
     return "keepsApart" in unplaced

@@ -16,7 +16,10 @@ import { type NodeGroup, zonesOf } from "./node-group.ts";
 import type { SharingSite } from "./sites.ts";
 import type { Survey } from "./survey.ts";
 
-/** A service whose replicas would all be lost with one zone or one node, or that has overflowed from a site. */
+/**
+ * A candidate for rebalancing: a service with all replicas in one zone or on one node, or a service that runs in AWS
+ * although its node pool has a site to which it could return.
+ */
 export interface Crowded {
   /** The replica to move, its node, and that node's group. */
   readonly allocation: RunningAllocation;
@@ -31,7 +34,10 @@ export interface Crowded {
   readonly site?: SharingSite;
 }
 
-/** Finds the crowded services on the nodes of these groups. A service on a single node is listed for its zone, then its node. */
+/**
+ * Finds the services on these groups' nodes whose replicas are all in one zone or on one node. A service on one node
+ * can be listed twice: first for the zone, then for the node.
+ */
 export function findCrowded(nodeGroups: readonly NodeGroup[], survey: Survey): Crowded[] {
   const zones = zonesOf(survey.nodeGroups);
   const groups = groupsByNode(nodeGroups);
@@ -88,14 +94,14 @@ export function steadyServices({ nodes }: Survey): Pick<Crowded, "allocation" | 
 export function canMove(crowded: Crowded, group: TaskGroup, survey: Survey): boolean {
   const { allocation, node, nodeGroup, count, targets } = crowded;
   const policy = disruptionOf(nodeGroup.config);
-  const isBound =
+  const isPinned =
     group.maxParallel === 0 ||
     group.disk !== "plain" ||
     group.volumes.some(({ isExclusive }) => isExclusive) ||
     hasData(group, policy) ||
     rulesFor(group, policy).keepNode;
-  // The survey has the nodes of some pools only.
-  if (isBound || group.count !== count || group.nodePool === "all") return false;
+  // Jobs in node pool `all` are not moved: they may also run on nodes that the survey lacks.
+  if (isPinned || group.count !== count || group.nodePool === "all") return false;
   const hosts = new Set([node, ...targets]);
   const otherNodes = survey.nodes.filter((each) => !hosts.has(each));
   const { unplaced, unverified } = simulatePlacement([{ name: allocation.name, group }], targets, {
@@ -105,11 +111,11 @@ export function canMove(crowded: Crowded, group: TaskGroup, survey: Survey): boo
   return unplaced.length + unverified.length === 0;
 }
 
-const INTERVAL_SECONDS = 86_400;
+const MOVE_INTERVAL_SECONDS = 86_400;
 
 /** The moves of the last 24 hours, oldest first. A service is rebalanced at most once a day. */
 export function recentMoves({ before, now }: Survey): Rebalancing["moved"] {
   return (before.rebalancing?.moved ?? []).filter(
-    ({ at }) => secondsBetween(at, now) < INTERVAL_SECONDS,
+    ({ at }) => secondsBetween(at, now) < MOVE_INTERVAL_SECONDS,
   );
 }

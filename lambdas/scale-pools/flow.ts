@@ -33,12 +33,13 @@ const CHECK_SECONDS = 10;
 const PASS_SECONDS = 60;
 /** The interval between passes while rebalancing moves a replica. */
 const MOVE_CHECK_SECONDS = 2;
-/** The time that is reserved for the rest of the pass after the jobs are read. */
-const SHRINK_SECONDS = 2;
+/** Invocation time that the slow reads for shrinking and rebalancing must leave for the rest of the pass. */
+const RESERVED_SECONDS = 2;
 
 /**
- * Runs a pass for each scheduled message. The checks in between cost one request to Nomad, and run a pass only if the blocked
- * evaluations have changed or the last pass has asked for one.
+ * Runs a pass for each scheduled message, once a minute, and queues capacity checks for the time in between. A check
+ * costs one request to Nomad. It runs a pass only if Nomad's blocked evaluations have changed, or if the time that the
+ * last pass set for the next one has come.
  * @throws when something is broken; SQS then redelivers the message.
  */
 export async function scalePools({ kind }: Pick<Message, "kind">, scaler: Scaler): Promise<void> {
@@ -97,7 +98,8 @@ function defineOperation(
     },
     writeJournal: ({ lines }) => journal.write(lines),
     conclude: (_pass, _end, free) => free,
-    // No tick is sent, since the schedule triggers the next pass.
+    // Unlike other flows, this one sends no delayed message (tick) for its next pass: the schedule and its checks start
+    // it.
     async goOn(_record, pass) {
       await hints.send("drain-client", pass.hints);
       if (isMoving(pass)) await scaler.ports.checkIn(MOVE_CHECK_SECONDS);
@@ -116,7 +118,7 @@ async function run(
   pass.begin("rebalance");
   const noteFailure = (error: unknown): void =>
     pass.saw(`rebalancing waits: ${asPortError(error).message}`);
-  // Skip the pass while a move's nodes are cordoned: the cordons would look like a lack of capacity.
+  // Skip the pass while rebalancing has nodes cordoned: the cordons would look like a lack of capacity.
   if ((await uncordon(pass).catch(noteFailure)) === false)
     return { step: "watch", result: again(1, WATCHING) };
   const survey = markFailedReturns(pass, await readSurvey(scaler, pass.record, blocked));
@@ -124,21 +126,24 @@ async function run(
   for (const { memory } of survey.nodeGroups) memory.would = undefined;
   const growth = planGrowth(survey);
   reportJobs(pass, growth.jobs);
-  const doubt = managed.length > 0 ? await describeSurveyGap(survey, scaler) : undefined;
+  const surveyGap = managed.length > 0 ? await describeSurveyGap(survey, scaler) : undefined;
   pass.begin("grow");
   const scaleUps = growth.scaleUps.filter(({ nodeGroup }) => nodeGroup.config.capacity);
-  for (const scaleUp of scaleUps) await resize(pass, scaleUp, !doubt);
+  for (const scaleUp of scaleUps) await resize(pass, scaleUp, !surveyGap);
   pass.begin("shrink");
   // A failure of these reads must not end the pass, since the record has to keep the scale-ups made above.
-  const whole = await reserving(SHRINK_SECONDS, () => readForShrinking(survey, scaler.ports)).catch(
-    asPortError,
-  );
-  if (whole instanceof PortError) pass.countRefusal(whole);
-  const [cause, known]: [string | undefined, ShrinkSurvey] =
-    whole instanceof PortError
-      ? [whole.message, { ...survey, outdated: new Set(), restarts: [], inventory: new Map() }]
-      : [doubt, whole];
-  const { unneeded, kept, restarted } = await scaleIn(pass, scaleUps, cause, known);
+  const shrinkReads = await reserving(RESERVED_SECONDS, () =>
+    readForShrinking(survey, scaler.ports),
+  ).catch(asPortError);
+  if (shrinkReads instanceof PortError) pass.countRefusal(shrinkReads);
+  const [noShrinkReason, shrinkSurvey]: [string | undefined, ShrinkSurvey] =
+    shrinkReads instanceof PortError
+      ? [
+          shrinkReads.message,
+          { ...survey, outdated: new Set(), restarts: [], inventory: new Map() },
+        ]
+      : [surveyGap, shrinkReads];
+  const { unneeded, kept, restarted } = await scaleIn(pass, scaleUps, noShrinkReason, shrinkSurvey);
   pass.record = {
     ...pass.record,
     checkedAt: survey.now,
@@ -159,24 +164,25 @@ async function run(
       since,
       isEmpty,
       askedAt,
-      // The record has to stay small.
+      // Stored only once the removal is requested, to keep the record small.
       restarts: askedAt && restarts,
     })),
     kept,
     restarted,
   };
   pass.begin("rebalance");
-  await reserving(SHRINK_SECONDS, () => rebalance(pass, survey)).catch(noteFailure);
-  const why = cause ? `no pool shrinks: ${cause}` : WATCHING;
+  await reserving(RESERVED_SECONDS, () => rebalance(pass, survey)).catch(noteFailure);
+  const why = noShrinkReason ? `no pool shrinks: ${noShrinkReason}` : WATCHING;
   return {
     step: "watch",
     result: again(
-      isMoving(pass) || isReturning(pass) ? 1 : pauseSeconds(growth, unneeded, survey.now),
+      isMoving(pass) || isReturning(pass) ? 1 : nextPassDelaySeconds(growth, unneeded, survey.now),
       why,
     ),
   };
 }
 
+/** Why the survey may lack jobs that wait for capacity. No pool may shrink then. */
 async function describeSurveyGap(
   { moreJobs }: Survey,
   { ports }: Scaler,
@@ -187,7 +193,11 @@ async function describeSurveyGap(
 }
 
 /** The delay before the next pass is due. While nodes are being added or removed, every check runs a pass. */
-function pauseSeconds({ scaleUps }: Growth, unneeded: readonly Candidate[], now: Date): number {
+function nextPassDelaySeconds(
+  { scaleUps }: Growth,
+  unneeded: readonly Candidate[],
+  now: Date,
+): number {
   const isGrowing = scaleUps.some(
     ({ nodeGroup, added, isWanted }) =>
       nodeGroup.mode === "act" &&

@@ -46,7 +46,7 @@ export interface Growth {
   readonly drains: NonNullable<CapacityItem["drains"]>;
 }
 
-/** Texts quote the constraints of jobs, and the record has to stay small. */
+/** Limits a job's reason and detail. They can quote long constraints, and the record has to stay small. */
 const MAX_TEXT_LENGTH = 300;
 
 /** Decides how many nodes each group has to add for the waiting jobs and the drains that lack capacity. */
@@ -59,15 +59,17 @@ export function planGrowth(survey: Survey): Growth {
     return { nodeGroup, planned, added: 0, reasons: new Set(), isWanted: false, isNeeded: false };
   });
   // Nodes that shrinking has cordoned count as capacity, since they become eligible again when allocations wait.
-  const asked = new Set<unknown>(
+  const removalRequested = new Set<unknown>(
     survey.before.unneeded.flatMap(({ instanceId, askedAt }) => (askedAt ? instanceId : [])),
   );
-  const returning = survey.nodeGroups.flatMap(({ nodes }) =>
-    [...nodes.values()].filter((node) => asked.has(node.instanceId) && !isSchedulable(node)),
+  const cordonedForRemoval = survey.nodeGroups.flatMap(({ nodes }) =>
+    [...nodes.values()].filter(
+      (node) => removalRequested.has(node.instanceId) && !isSchedulable(node),
+    ),
   );
-  const usable = new Set<Host>([...survey.nodes.filter(isSchedulable), ...returning]);
+  const usable = new Set<Host>([...survey.nodes.filter(isSchedulable), ...cordonedForRemoval]);
   const present = {
-    hosts: [...usable].map(assumingPlugins),
+    hosts: [...usable].map(ignoringCsiPlugins),
     otherNodes: survey.nodes.filter((each) => !usable.has(each)),
   };
   const largestFirst = survey.queue.toSorted(
@@ -88,8 +90,8 @@ export function planGrowth(survey: Survey): Growth {
   return { scaleUps, drains, jobs: jobs.sort((a, b) => a.since.getTime() - b.since.getTime()) };
 }
 
-/** Ignores CSI plugins. A new node is ready before its plugins are, which is no reason to add another node or reject this one. */
-function assumingPlugins(host: Host): Host {
+/** A new node is ready before its CSI plugins are. That is no reason to add another node or to reject this one. */
+function ignoringCsiPlugins(host: Host): Host {
   return { ...host, csiPlugins: undefined };
 }
 
@@ -99,12 +101,12 @@ function assumingPlugins(host: Host): Host {
  */
 const PLACEMENT_SECONDS = 30;
 /** The same for a job with CSI volumes or devices, whose plugins and drivers may have to start first. */
-const LATE_PLACEMENT_SECONDS = 600;
+const PLUGIN_PLACEMENT_SECONDS = 600;
 /**
  * If a group's new node lacked a job's device, the group is tried again after this time, or once the job's wait has doubled if
  * that is later.
  */
-const RETRY_SECONDS = 3_600;
+const DEVICE_RETRY_SECONDS = 3_600;
 
 function planJob(
   queued: Queued,
@@ -114,7 +116,7 @@ function planJob(
 ): WaitingJob {
   const { evaluation, group, count } = queued;
   const failure = evaluation.failures.get(group.name);
-  const job = rememberedOf(queued, failure, survey);
+  const job = waitingJobOf(queued, failure, survey);
   if (evaluation.isSystem) {
     return {
       ...job,
@@ -132,27 +134,30 @@ function planJob(
   const isManaged = ofPool.some(({ nodeGroup }) => nodeGroup.config.capacity);
   const fits = isManaged && place(demand, 1, [...present.hosts], present.otherNodes) > 0;
   job.fitsSince = fits ? (job.fitsSince ?? survey.now) : undefined;
+  // The job has seemed to fit on an existing node for some time, and Nomad still has not placed it.
   const isUnexplained =
     secondsBetween(job.fitsSince ?? survey.now, survey.now) >=
-    (hasCsiVolumes(group) || group.hasOtherResources ? LATE_PLACEMENT_SECONDS : PLACEMENT_SECONDS);
+    (hasCsiVolumes(group) || group.hasOtherResources
+      ? PLUGIN_PLACEMENT_SECONDS
+      : PLACEMENT_SECONDS);
   for (const { nodeGroup } of ofPool) {
-    const isOpen = job.tried.includes(nodeGroup.name) && !job.refusedBy.includes(nodeGroup.name);
-    if (!isOpen || !newNodesDoNotHelp(nodeGroup, demand, survey, isUnexplained)) continue;
+    const isOnTrial = job.tried.includes(nodeGroup.name) && !job.refusedBy.includes(nodeGroup.name);
+    if (!isOnTrial || !newNodesDoNotHelp(nodeGroup, demand, survey, isUnexplained)) continue;
     job.refusedBy.push(nodeGroup.name);
     job.refusedAt = survey.now;
   }
 
-  const judged = ofPool.map((scaleUp) => ({
+  const assessed = ofPool.map((scaleUp) => ({
     scaleUp,
-    ...judge(scaleUp.nodeGroup, demand, survey, failure),
+    ...assessNewNode(scaleUp.nodeGroup, demand, survey, failure),
   }));
-  const options = judged.flatMap(({ scaleUp, refusal, isCertain }) =>
+  const options = assessed.flatMap(({ scaleUp, refusal, isCertain }) =>
     refusal || job.refusedBy.includes(scaleUp.nodeGroup.name)
       ? []
       : { scaleUp, isCertain: isCertain && !isUnexplained },
   );
   if (options.length === 0) {
-    const refusals = judged.map(
+    const refusals = assessed.map(
       ({
         scaleUp,
         refusal = "Nomad placed none of these allocations on the group's newest node",
@@ -171,7 +176,7 @@ function planJob(
   if (placed === count || (placed > 0 && !isCertain)) {
     return { ...job, nodeHelps, detail: "a node has capacity for it" };
   }
-  const { used, detail } = provide(demand, count - placed, options, `job ${jobName(job)}`);
+  const { used, detail } = planOnNewNodes(demand, count - placed, options, `job ${jobName(job)}`);
   const tried = used.filter(({ mode }) => mode === "act").map(({ name }) => name);
   return { ...job, nodeHelps, detail, tried: [...new Set([...job.tried, ...tried])] };
 }
@@ -189,8 +194,11 @@ function missingReplicaOf(group: TaskGroup, { nodes }: Survey): string {
   return nameOf(index);
 }
 
-/** The job's entry for the record. Its earlier tries and refusals are forgotten if the job has changed or was partly placed. */
-function rememberedOf(
+/**
+ * The job's entry for the record. It remembers which groups have grown for the job (`tried`), and whose new nodes did
+ * not help (`refusedBy`). Both are reset if the job has changed or was partly placed, or if a retry is due.
+ */
+function waitingJobOf(
   { evaluation, group, version, count }: Queued,
   failure: Failure | undefined,
   { before, nodeGroups, now }: Survey,
@@ -200,7 +208,8 @@ function rememberedOf(
   );
   const isSame = known?.version === version && count >= known.count;
   const same = isSame && !(group.hasOtherResources && isRetryDue(known, now)) ? known : undefined;
-  const launchesTheSame = (name: string): boolean =>
+  // A change of the group's launch settings drops its template. The refusal goes with it, since new nodes may differ.
+  const hasTemplate = (name: string): boolean =>
     nodeGroups.some((nodeGroup) => nodeGroup.name === name && nodeGroup.memory.template);
   return {
     namespace: group.namespace,
@@ -215,13 +224,13 @@ function rememberedOf(
     version,
     fitsSince: same?.fitsSince,
     tried: same?.tried ?? [],
-    refusedBy: same?.refusedBy.filter(launchesTheSame) ?? [],
+    refusedBy: same?.refusedBy.filter(hasTemplate) ?? [],
     refusedAt: same?.refusedAt,
   };
 }
 
 function isRetryDue({ since, refusedBy, refusedAt = since }: WaitingJob, now: Date): boolean {
-  const seconds = Math.max(RETRY_SECONDS, secondsBetween(since, refusedAt));
+  const seconds = Math.max(DEVICE_RETRY_SECONDS, secondsBetween(since, refusedAt));
   return refusedBy.length > 0 && secondsBetween(refusedAt, now) >= seconds;
 }
 
@@ -241,22 +250,23 @@ function newNodesDoNotHelp(
     .sort((a, b) => b.index - a.index);
   const [newest] = nodes;
   if (!newest || nodeGroup.coming > 0 || runsOn(newest, demand)) return false;
-  // The newest node seems to fit. Unless it is empty, another job may have taken its devices.
-  if (!whyNot(demand, newest, survey)) {
+  // The demand seems to fit on the newest node, but does not run there. For a job with devices, that proves something
+  // only if the node is empty: otherwise another job may have taken the devices.
+  if (!whyNoFit(demand, newest, survey)) {
     return isUnexplained && (isEmpty(newest) || !demand.group.hasOtherResources);
   }
   // Auto Scaling launches in the emptiest zone, so each other zone may get two nodes before the required zone gets one.
   const { template } = nodeGroup.memory;
   const zone = newest.properties.get(ZONE);
-  const isInWrongZone = template && zone && whyNot(demand, newHost(template, zone), survey);
+  const isInWrongZone = template && zone && whyNoFit(demand, newHost(template, zone), survey);
   const tries = isInWrongZone ? 2 * nodeGroup.zones.length - 1 : 1;
   return nodes.length >= tries && nodes.slice(0, tries).every(isEmpty);
 }
 
 /** Why the host, which may be a new one, can't take one more allocation of the demand. */
-function whyNot(demand: Demand, host: Host, { nodes }: Survey): string | undefined {
+function whyNoFit(demand: Demand, host: Host, { nodes }: Survey): string | undefined {
   const otherNodes = nodes.filter((each) => each !== host);
-  return simulatePlacement([demand], [assumingPlugins(host)], { otherNodes }).unplaced[0]?.why;
+  return simulatePlacement([demand], [ignoringCsiPlugins(host)], { otherNodes }).unplaced[0]?.why;
 }
 
 function runsOn({ allocations }: ClusterNode, { group }: Demand): boolean {
@@ -264,8 +274,11 @@ function runsOn({ allocations }: ClusterNode, { group }: Demand): boolean {
   return allocations.some((each) => each.group === group.name && familyOf(each) === family);
 }
 
-/** Whether a new node of the group would take the demand. `isCertain` is false if only Nomad can tell, or the zone decides. */
-function judge(
+/**
+ * Whether a new node of the group would take the demand. `refusal` says why not. `isCertain` is false if Drover can't
+ * evaluate all constraints, or if the answer depends on the zone in which the node launches.
+ */
+function assessNewNode(
   nodeGroup: NodeGroup,
   demand: Demand,
   survey: Survey,
@@ -281,21 +294,22 @@ function judge(
   const inZones = host.properties.has(ZONE)
     ? nodeGroup.zones.map((zone) => newHost(template, zone))
     : [];
-  const whys = [host, ...inZones].map((each) => whyNot(demand, each, survey));
-  if (!whys.includes(undefined)) {
-    return { refusal: `a new node could not run the job (${whys[0]})`, isCertain: false };
+  const refusalsByZone = [host, ...inZones].map((each) => whyNoFit(demand, each, survey));
+  if (!refusalsByZone.includes(undefined)) {
+    return { refusal: `a new node could not run the job (${refusalsByZone[0]})`, isCertain: false };
   }
-  const isAnywhere = whys.every((why) => !why);
-  // Each new node may use up its value of the property.
+  const fitsInEveryZone = refusalsByZone.every((why) => !why);
+  // With `distinct_property`, a new node helps only if its value of the property is not used up, and that value is
+  // unknown.
   if (demand.group.distinctProperties.length > 0) return { isCertain: false };
-  if (unverifiable(demand, host).length === 0) return { isCertain: isAnywhere };
+  if (unverifiable(demand, host).length === 0) return { isCertain: fitsInEveryZone };
   const nodes = [...nodeGroup.nodes.values()].filter(isSchedulable);
   const isProven = nodes.some((node) => runsOn(node, demand));
   const isFiltered = failure?.kind === "filtered" && !demand.group.hasOtherResources;
-  if (isFiltered && isAnywhere && !isProven && nodes.length > 0) {
+  if (isFiltered && fitsInEveryZone && !isProven && nodes.length > 0) {
     return { refusal: "Nomad's constraint checks exclude the group's nodes", isCertain: false };
   }
-  return { isCertain: isAnywhere && (isProven || failure?.kind === "full") };
+  return { isCertain: fitsInEveryZone && (isProven || failure?.kind === "full") };
 }
 
 interface Option {
@@ -307,7 +321,7 @@ interface Option {
  * Plans the allocations on nodes that are launching, and adds nodes for the rest. If it is uncertain that a new node takes the
  * demand, only one node is added at a time.
  */
-function provide(
+function planOnNewNodes(
   demand: Demand,
   count: number,
   options: readonly Option[],
@@ -417,7 +431,10 @@ function planUrgentDrains(
   });
 }
 
-/** Adds capacity for one blocked drain in each node pool. The drained node's replacement provides capacity for the next. */
+/**
+ * Adds capacity for one blocked drain per node pool. The drained node's replacement then provides capacity for the next
+ * drain.
+ */
 function planBlockedDrains(scaleUps: readonly ScaleUp[], survey: Survey): void {
   const byPool = Map.groupBy(
     survey.drains.filter(isBlockedForCapacity),
@@ -428,7 +445,7 @@ function planBlockedDrains(scaleUps: readonly ScaleUp[], survey: Survey): void {
       const { node, nodeGroup } = drain;
       const others = survey.nodes
         .filter((each) => each !== node && isSchedulable(each))
-        .map(assumingPlugins);
+        .map(ignoringCsiPlugins);
       const { unplaced } = simulatePlacement(demandsOn(node, nodeGroup, survey), others, {
         origin: node,
       });
@@ -455,16 +472,16 @@ function planNodesForDrain(
   for (const scaleUp of ofPool) scaleUp.isWanted = true;
   return unplaced.flatMap((demand) => {
     const options = ofPool.flatMap((scaleUp) => {
-      const { refusal, isCertain } = judge(scaleUp.nodeGroup, demand, survey);
+      const { refusal, isCertain } = assessNewNode(scaleUp.nodeGroup, demand, survey);
       return refusal || newNodesDoNotHelp(scaleUp.nodeGroup, demand, survey, false)
         ? []
         : { scaleUp, isCertain };
     });
-    return provide(demand, 1, options, `the drain of ${record.nodeId}`).used;
+    return planOnNewNodes(demand, 1, options, `the drain of ${record.nodeId}`).used;
   });
 }
 
-/** The placements that the services of a node need elsewhere, one by one. */
+/** The placements that a node's services need on other nodes: one demand per allocation to place. */
 export function demandsOn(
   { allocations }: ClusterNode,
   { config }: Pick<NodeGroup, "config">,
@@ -478,17 +495,23 @@ export function demandsOn(
   });
 }
 
-const NOTHING = { cpu: 0, memory: 0, disk: 0 };
-const hosts = new WeakMap<NodeTemplate, Host>();
+const NO_RESOURCES = { cpu: 0, memory: 0, disk: 0 };
+const hostsByTemplate = new WeakMap<NodeTemplate, Host>();
 
 /** @param zone @default that of the node from which the template was learned */
 function newHost(template: NodeTemplate, zone?: string): Host {
-  const system = { namespace: "", jobId: "", group: "", resources: NOTHING, ports: template.ports };
-  const host = hosts.get(template) ?? {
+  const system = {
+    namespace: "",
+    jobId: "",
+    group: "",
+    resources: NO_RESOURCES,
+    ports: template.ports,
+  };
+  const host = hostsByTemplate.get(template) ?? {
     ...template,
     properties: new Map(template.properties),
     allocations: [system],
   };
-  hosts.set(template, host);
+  hostsByTemplate.set(template, host);
   return zone ? { ...host, properties: new Map(host.properties).set(ZONE, zone) } : host;
 }

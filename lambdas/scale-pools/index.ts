@@ -64,7 +64,7 @@ export function scalePoolsHandler(
 
 /**
  * Reads the environment and creates the clients of scale-pools.
- * @param surroundings what the clients reach. @default AWS and the network
+ * @param surroundings the systems that the clients call. @default AWS and the network
  * @throws naming the environment variable, configuration field or secret that is wrong.
  */
 export async function composeScaler(
@@ -107,7 +107,8 @@ export async function composeScaler(
   const consul = once(async () =>
     connectConsul(wiring, vault ?? (await openVaultForTokens(wiring))),
   );
-  // If Consul's checks can't be read, Nomad's verdicts count, and the sweep raises its alarm about Consul.
+  // If Consul's checks can't be read, the list uses only Nomad's view of health. The sweep raises the alarm about
+  // Consul.
   const consulChecks = () =>
     limitedTo(CONSUL_SECONDS, clock, async () => (await consul())?.serviceChecks()).catch(
       ignorePortError,

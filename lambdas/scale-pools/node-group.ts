@@ -28,6 +28,7 @@ export interface NodeGroup extends SizedGroup {
   readonly mode: Mode;
   /** The nodes of the instances that count toward the group's size, by instance id. */
   readonly nodes: ReadonlyMap<string, ClusterNode>;
+  /** The group's state that the record keeps between passes. A pass updates it in place. */
   readonly memory: GroupMemory;
   /** How many more nodes are expected to join. */
   readonly coming: number;
@@ -58,7 +59,9 @@ export function isSystem({ jobType }: RunningAllocation): boolean {
   return jobType === "system";
 }
 
-/** The zones of the groups' nodes, according to Auto Scaling: a client need not have EC2's fingerprint. */
+/**
+ * The zones of the groups' nodes, according to Auto Scaling: a Nomad client without EC2's fingerprint reports no zone.
+ */
 export function zonesOf(nodeGroups: readonly NodeGroup[]): Map<ClusterNode, string> {
   return new Map(
     nodeGroups.flatMap(({ members, nodes }) =>
@@ -70,7 +73,10 @@ export function zonesOf(nodeGroups: readonly NodeGroup[]): Map<ClusterNode, stri
   );
 }
 
-/** Auto Scaling launches within seconds if EC2 has capacity. */
+/**
+ * An instance that is missing for this long counts as a failed launch. Auto Scaling needs only seconds if EC2 has
+ * capacity.
+ */
 const LAUNCH_SECONDS = 120;
 
 /** Matches a group with its nodes, and works out how many more are to be expected. */
@@ -86,7 +92,7 @@ export function nodeGroupOf(
     return record && statusOf(record);
   };
   const nodes = new Map<string, ClusterNode>();
-  const arrived = new Map<InstanceId, ClusterNode>();
+  const joined = new Map<InstanceId, ClusterNode>();
   for (const member of staying) {
     const all = byInstance.get(member.instanceId) ?? [];
     const node =
@@ -97,42 +103,49 @@ export function nodeGroupOf(
       !isInService(member) ||
       node.status === "initializing" ||
       statusOn(member.instanceId)?.activity === "joining";
-    if (isSchedulable(node) || !isJoining) arrived.set(member.instanceId, node);
+    if (isSchedulable(node) || !isJoining) joined.set(member.instanceId, node);
   }
 
-  const known = before.groups.find((each) => each.name === name);
-  const newest = Math.max(0, ...[...arrived.values()].map(({ index }) => index));
-  const absent = staying.flatMap((each) =>
-    isInService(each) && !arrived.has(each.instanceId) ? each.instanceId : [],
+  const previous = before.groups.find((each) => each.name === name);
+  const newestIndex = Math.max(0, ...[...joined.values()].map(({ index }) => index));
+  const inServiceUnjoined = staying.flatMap((each) =>
+    isInService(each) && !joined.has(each.instanceId) ? each.instanceId : [],
   );
-  const watched = absent.filter((id) => statusOn(id)?.isFailedJoin);
-  const failed = absent.filter((id) => watched.includes(id) || known?.unjoined?.ids.includes(id));
-  const pending = staying.filter(({ instanceId }) => !arrived.has(instanceId));
-  const waitedSeconds = known?.lacks?.count ? secondsBetween(known.lacks.since, now) : 0;
+  const failedJoins = inServiceUnjoined.filter((id) => statusOn(id)?.isFailedJoin);
+  const failed = inServiceUnjoined.filter(
+    (id) => failedJoins.includes(id) || previous?.unjoined?.ids.includes(id),
+  );
+  const pending = staying.filter(({ instanceId }) => !joined.has(instanceId));
+  const waitedSeconds = previous?.lacks?.count ? secondsBetween(previous.lacks.since, now) : 0;
   const late = pending.filter(
     ({ instanceId }) => waitedSeconds >= config.join.timeoutSeconds || failed.includes(instanceId),
   );
   // Once the group has all its nodes, forget the failed zone: it may work again by the next launch.
-  const suspect = arrived.size < desiredCapacity ? known?.failedZone : undefined;
-  const failedZone = failedZoneOf(staying, arrived, late, suspect);
-  const stranded = pending.flatMap(({ instanceId, zone }) =>
+  const suspect = joined.size < desiredCapacity ? previous?.failedZone : undefined;
+  const failedZone = failedZoneOf(staying, joined, late, suspect);
+  const inFailedZone = pending.flatMap(({ instanceId, zone }) =>
     zone === failedZone ? instanceId : [],
   );
-  const failedElsewhere = failed.filter((id) => !stranded.includes(id)).length;
-  const useless = stranded.length + failedElsewhere;
-  const count = group.hasWeights ? 0 : Math.max(0, desiredCapacity - arrived.size - useless);
-  const lacks = known?.lacks?.count === count ? known.lacks : { count, since: now };
+  const failedElsewhere = failed.filter((id) => !inFailedZone.includes(id)).length;
+  const notExpected = inFailedZone.length + failedElsewhere;
+  const count = group.hasWeights ? 0 : Math.max(0, desiredCapacity - joined.size - notExpected);
+  const lacks = previous?.lacks?.count === count ? previous.lacks : { count, since: now };
   const seconds = count > 0 ? secondsBetween(lacks.since, now) : 0;
   const missing = group.hasWeights ? 0 : desiredCapacity - staying.length;
-  const launching = missing > 0 ? launchingOf(group, known, now) : undefined;
+  const launching = missing > 0 ? launchingOf(group, previous, now) : undefined;
   const unlaunched = secondsBetween(launching?.since ?? now, now) >= LAUNCH_SECONDS ? missing : 0;
-  const noCapacityAt = unlaunched > 0 ? now : known?.noCapacityAt;
+  const noCapacityAt = unlaunched > 0 ? now : previous?.noCapacityAt;
   const isOverdue = seconds >= config.join.timeoutSeconds;
-  const unjoined = unjoinedOf(isOverdue ? absent : failed, known?.unjoined, newest, now);
-  // If a node has joined since the failures, the fault is over. Instances in `watched` still count: they are about to be
-  // replaced.
-  const isRefuted = unjoined && newest > unjoined.index && watched.length === 0;
-  const failures = (isRefuted ? 0 : failedElsewhere) + (isOverdue ? count : 0);
+  const unjoined = unjoinedOf(
+    isOverdue ? inServiceUnjoined : failed,
+    previous?.unjoined,
+    newestIndex,
+    now,
+  );
+  // If a node has joined since the failures, the fault is over and they stop counting, unless there are still
+  // `failedJoins`: those instances are about to be replaced.
+  const hasJoinedSince = unjoined && newestIndex > unjoined.index && failedJoins.length === 0;
+  const failures = (hasJoinedSince ? 0 : failedElsewhere) + (isOverdue ? count : 0);
   const limit = nodesOf(config.heal.breaker.unhealthy, desiredCapacity);
   const breaker = scaleUpBreaker({ failures, limit, awaited: count, since: unjoined?.since }, now);
   const addsOneAtATime = breaker !== "closed";
@@ -141,16 +154,16 @@ export function nodeGroupOf(
   if (group.suspendedProcesses.includes("Launch")) stalled = "its Launch process is suspended";
   if (group.hasWeights) stalled = "its size counts weighted units, not instances";
 
-  const isChanged = known !== undefined && known.launch !== launch;
-  const outdatedIndex = isChanged
+  const isLaunchChanged = previous !== undefined && previous.launch !== launch;
+  const outdatedIndex = isLaunchChanged
     ? [...nodes.values()].reduce((max, { index }) => Math.max(max, index), 0)
-    : (known?.outdatedIndex ?? 0);
+    : (previous?.outdatedIndex ?? 0);
   const current = [...nodes.values()].filter(
     (each) => isSchedulable(each) && each.index > outdatedIndex,
   );
-  const template = templateOf(current) ?? (isChanged ? undefined : known?.template);
+  const template = templateOf(current) ?? (isLaunchChanged ? undefined : previous?.template);
   const memory = {
-    ...known,
+    ...previous,
     name,
     launch,
     outdatedIndex,
@@ -169,33 +182,34 @@ export function nodeGroupOf(
 /** Each further instance that fails to join restarts the breaker's cooldown. */
 function unjoinedOf(
   ids: InstanceId[],
-  known: GroupMemory["unjoined"],
+  previous: GroupMemory["unjoined"],
   index: number,
   now: Date,
 ): GroupMemory["unjoined"] {
   if (ids.length === 0) return undefined;
-  return known && ids.every((id) => known.ids.includes(id))
-    ? { ...known, ids }
+  return previous && ids.every((id) => previous.ids.includes(id))
+    ? { ...previous, ids }
     : { ids, since: now, index };
 }
 
 /** Auto Scaling launches a large step in batches, so the wait begins anew with each new member. */
 function launchingOf(
   { desiredCapacity, members }: SizedGroup,
-  known: GroupMemory | undefined,
+  previous: GroupMemory | undefined,
   now: Date,
 ): GroupMemory["launching"] {
   const ids = members.filter(countsTowardsSize).map(({ instanceId }) => instanceId);
   const digest = hash("sha1", `${desiredCapacity} ${ids.sort()}`);
-  return known?.launching?.digest === digest ? known.launching : { digest, since: now };
+  return previous?.launching?.digest === digest ? previous.launching : { digest, since: now };
 }
 
-/** Clients choose their own metadata, and the record has to stay small. */
+/** Limits a template's properties: a Nomad client can have any amount of metadata, and the record has to stay small. */
 const MAX_PROPERTIES = 200;
 const MAX_PROPERTY_LENGTH = 200;
 
 /**
- * The template for new nodes is the largest node. Ties go to the node with the most system jobs, since those start one by one.
+ * Models the group's future nodes on its largest node. Ties go to the node with the most system jobs, since a node that
+ * has just joined may not run all of them yet.
  */
 function templateOf(nodes: readonly ClusterNode[]): NodeTemplate | undefined {
   const [largest] = nodes
@@ -205,7 +219,7 @@ function templateOf(nodes: readonly ClusterNode[]): NodeTemplate | undefined {
         b.capacity.memory - a.capacity.memory || b.allocations.length - a.allocations.length,
     );
   if (!largest) return undefined;
-  const left = (what: keyof NodeTemplate["capacity"]): number => free(largest, what);
+  const left = (dimension: keyof NodeTemplate["capacity"]): number => free(largest, dimension);
   const properties = [...largest.properties].filter(
     ([key, value]) => !key.includes(".unique.") && key.length + value.length <= MAX_PROPERTY_LENGTH,
   );

@@ -9,7 +9,10 @@ import type { ScalePorts } from "./ports.ts";
 /** One pass over all pools. */
 export class ScalePass extends WorkPass<CapacityItem> {
   readonly ports: ScalePorts;
-  /** The hints are sent after the record is stored, since drain-client checks them against the record. */
+  /**
+   * Removal requests for drain-client. They are sent after the record is stored, since drain-client checks them against
+   * it.
+   */
   readonly hints: Hint[] = [];
 
   readonly #before: CapacityItem;
@@ -24,7 +27,7 @@ export class ScalePass extends WorkPass<CapacityItem> {
     this.note("did", text);
   }
 
-  /** Writes a line about a group, unless it is the same as the last one. */
+  /** Writes a journal line about a group, unless the previous pass has recorded the same text for that group. */
   logOnce({ memory }: NodeGroup, kind: "saw" | "would", text: string): void {
     if (this.#before.groups.every(({ name, would }) => name !== memory.name || would !== text)) {
       this.note(kind, text);

@@ -11,7 +11,7 @@ import type { Line } from "../../core/engine/engine.ts";
 import type { Records } from "../../core/engine/ports/index.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
 
-/** What scale-pools works with. */
+/** The configuration and clients of scale-pools. */
 export interface Scaler {
   readonly config: Config;
   readonly ports: ScalePorts;
@@ -39,9 +39,9 @@ export interface ScalePorts
   readonly journal: { write(lines: readonly Line[]): Promise<void> };
   /** The unfinished records of these nodes: those on which a flow is working. */
   readOperations(ids: ReadonlySet<NodeId>): Promise<NodeRecord[]>;
-  /** The groups that a run is rolling. */
+  /** The names of the groups with a roll in progress. */
   rolling(): Promise<ReadonlySet<unknown>>;
-  /** Sends scale-pools a check that arrives after this time. */
+  /** Queues a capacity check for scale-pools, delayed by `seconds`. */
   checkIn(seconds: number): Promise<void>;
 }
 

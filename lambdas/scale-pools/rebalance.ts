@@ -92,8 +92,8 @@ export async function rebalance(pass: ScalePass, survey: Survey): Promise<void> 
 }
 
 /**
- * Uncordons the nodes of a move that has ended, in every mode. Nodes that must stay cordoned for a system job stay in the
- * record.
+ * Uncordons the nodes of a move that has ended, in every mode. If uncordoning a node has to wait because of a system
+ * job, the node stays in the record for a later pass.
  * @returns false while Nomad may still be placing the replica.
  */
 export async function uncordon(pass: ScalePass): Promise<boolean> {
@@ -118,13 +118,16 @@ export async function uncordon(pass: ScalePass): Promise<boolean> {
   return true;
 }
 
-/** How long a stored plan is valid. A lease lasts longer, so a crashed pass can't have acted on a plan that is still valid. */
-const MOVE_SECONDS = 25;
+/**
+ * How long a stored plan is valid. It is shorter than a lease: if a pass crashes while it carries out a plan, the plan
+ * has expired by the time the next pass gets the lease, so it is not carried out twice.
+ */
+const PLAN_TTL_SECONDS = 25;
 
-/** Whether the next pass has to follow at once. */
+/** Whether a move was planned moments ago, so that the next pass has to follow at once. */
 export function isMoving({ record, now }: ScalePass): boolean {
   const { cordon } = record.rebalancing ?? {};
-  return cordon !== undefined && secondsBetween(cordon.at, now) < MOVE_SECONDS;
+  return cordon !== undefined && secondsBetween(cordon.at, now) < PLAN_TTL_SECONDS;
 }
 
 function update(pass: ScalePass, change: Partial<Rebalancing>): void {
@@ -141,12 +144,12 @@ async function findMove(
   recent: Rebalancing["moved"],
   planned: GroupRef | undefined,
 ): Promise<Move | undefined> {
-  const calm = (isWanted: (config: Group) => unknown): NodeGroup[] =>
+  const quietGroups = (isWanted: (config: Group) => unknown): NodeGroup[] =>
     survey.nodeGroups.filter(
       (each) => isWanted(each.config) && each.mode !== "pause" && isPoolQuiet(each, pass, survey),
     );
-  const shared = calm(({ join }) => sitesIn(join.nodePool, survey.sites).length);
-  const balanced = calm(({ disruption }) => disruption.rebalance);
+  const shared = quietGroups(({ join }) => sitesIn(join.nodePool, survey.sites).length);
+  const balanced = quietGroups(({ disruption }) => disruption.rebalance);
   const found = [
     ...(shared.length > 0 ? findReturning(shared, survey) : []),
     ...(balanced.length > 0 ? findCrowded(balanced, survey) : []),
@@ -161,21 +164,22 @@ async function findMove(
   const services = [...Map.groupBy(movable, ({ allocation }) => allocation).values()].flatMap(
     ([first]) => first ?? [],
   );
-  const turn = pass.record.version % services.length;
-  for (const crowded of [...services.slice(turn), ...services.slice(0, turn)].slice(
+  const offset = pass.record.version % services.length;
+  for (const crowded of [...services.slice(offset), ...services.slice(0, offset)].slice(
     0,
     MAX_EXAMINED,
   )) {
-    const service = await read(crowded.allocation, pass);
+    const service = await readServiceOf(crowded.allocation, pass);
     const replica = service?.replicas.find(
       ({ name, nodeId }) => name === crowded.allocation.name && nodeId === crowded.node.id,
     );
     if (!service || !replica || !isHealthy(service)) continue;
-    // These calls throw if Consul or Vault is unavailable, where the replacement needs them to start.
+    // If the replacement needs Consul or Vault to start, check that it responds. A failed call throws, which prevents
+    // the move.
     const { nomad, consul, pingVault } = await pass.ports.servers();
     if (service.group.needs.includes("consul")) await consul?.checks(crowded.node.name);
     if (service.group.needs.includes("vault")) await pingVault?.();
-    const nodes = toCordon(crowded, survey);
+    const nodes = nodesToCordon(crowded, survey);
     const jobs = systemJobsIn(crowded.node.nodePool, await nomad.systemJobs());
     if (!nodes || jobs.some(isPartlyUpdated)) continue;
     return { service, crowded, allocationId: replica.id, nodes };
@@ -217,18 +221,18 @@ async function onlyMovable(
     ports.rolling(),
     readOutdated(groups, ports),
   ]);
-  const rolled = groups.flatMap(({ name, config }) =>
+  const rollingPools = groups.flatMap(({ name, config }) =>
     rolling.has(name) ? config.join.nodePool : [],
   );
   return found.flatMap((each) => {
     const group = taskGroupsIn(jobOf)(each.allocation);
-    if (typeof group === "string" || rolled.includes(each.node.nodePool)) return [];
+    if (typeof group === "string" || rollingPools.includes(each.node.nodePool)) return [];
     if (each.site && !mayReturn(each, group, survey)) return [];
     const targets = each.targets
       .filter((node) => outdated.has(each.node) || !outdated.has(node))
       .filter((node) => isAsPreferred(group, node, each.node));
     const crowded = { ...each, targets };
-    return toCordon(crowded, survey) && canMove(crowded, group, survey) ? crowded : [];
+    return nodesToCordon(crowded, survey) && canMove(crowded, group, survey) ? crowded : [];
   });
 }
 
@@ -236,22 +240,24 @@ async function onlyMovable(
  * The nodes to cordon so that only the targets stay eligible.
  * @returns undefined if there are too many, or if some are in no group or in a group with another mode.
  */
-function toCordon(
+function nodesToCordon(
   { node, nodeGroup, targets }: Crowded,
   survey: Survey,
 ): Cordon["nodes"] | undefined {
-  const open = new Set(targets);
-  const closed = new Set(
+  const targetSet = new Set(targets);
+  const nonTargets = new Set(
     survey.nodes.filter(
-      (each) => each.nodePool === node.nodePool && isSchedulable(each) && !open.has(each),
+      (each) => each.nodePool === node.nodePool && isSchedulable(each) && !targetSet.has(each),
     ),
   );
-  const own = [...survey.nodeGroups, ...survey.sites]
+  const cordonable = [...survey.nodeGroups, ...survey.sites]
     .filter(({ mode }) => mode === nodeGroup.mode)
     .flatMap(({ nodes }) => [...nodes])
-    .filter(([, found]) => closed.has(found))
+    .filter(([, found]) => nonTargets.has(found))
     .map(([id, found]) => ({ nodeId: NodeId.parse(id), nomadNodeId: found.id }));
-  return own.length === closed.size && own.length <= MAX_CORDONED ? own : undefined;
+  return cordonable.length === nonTargets.size && cordonable.length <= MAX_CORDONED
+    ? cordonable
+    : undefined;
 }
 
 async function isRecovering(
@@ -259,11 +265,11 @@ async function isRecovering(
   pass: ScalePass,
 ): Promise<boolean> {
   if (!last || secondsBetween(last.at, pass.now) >= RECOVERY_SECONDS) return false;
-  const service = await read(last, pass);
+  const service = await readServiceOf(last, pass);
   return service !== undefined && !isHealthy(service);
 }
 
-async function read(ref: GroupRef, { ports }: ScalePass): Promise<Service | undefined> {
+async function readServiceOf(ref: GroupRef, { ports }: ScalePass): Promise<Service | undefined> {
   return readService({ ports: { ...(await ports.servers()), metrics: ports.metrics } }, ref);
 }
 

@@ -45,11 +45,15 @@ async function hasUnneededLaunches(
   const { name, unlaunched, config, desiredCapacity, minSize } = nodeGroup;
   const mayShrink = config.capacity?.shrink !== "never" && desiredCapacity > minSize;
   if (unlaunched === 0 || isNeeded || !mayShrink) return false;
-  // After a lower size, a roll would conclude that its missing replacement is not needed, and terminate the next node.
+  // Not during a roll: it would conclude from the lower size that its missing replacement is not needed, and terminate
+  // the next node.
   return !(await ports.rolling()).has(name);
 }
 
-/** Drover's scale-in protection is cleared in every mode. */
+/**
+ * Lowers the size by the instances that could not be launched. `lowerSize` protects the running instances from scale-in
+ * meanwhile. That protection is removed again in every mode, even if `isWanted` is false.
+ */
 async function lower(pass: ScalePass, nodeGroup: NodeGroup, isWanted: boolean): Promise<void> {
   const { name, desiredCapacity: from, minSize, unlaunched, mode, memory } = nodeGroup;
   const to = Math.max(minSize, from - unlaunched);

@@ -16,11 +16,11 @@ import type { Survey } from "./survey.ts";
 export function findReturning(nodeGroups: readonly NodeGroup[], survey: Survey): Crowded[] {
   const groups = groupsByNode(nodeGroups);
   return steadyServices(survey).flatMap((all) => {
-    const away = all.find(({ node }) => groups.has(node));
-    const nodeGroup = away && groups.get(away.node);
+    const replicaInAws = all.find(({ node }) => groups.has(node));
+    const nodeGroup = replicaInAws && groups.get(replicaInAws.node);
     if (!nodeGroup) return [];
-    return sitesIn(away.node.nodePool, survey.sites).map((site) => ({
-      ...away,
+    return sitesIn(replicaInAws.node.nodePool, survey.sites).map((site) => ({
+      ...replicaInAws,
       nodeGroup,
       site,
       count: all.length,
@@ -46,7 +46,9 @@ export function mayReturn(crowded: Crowded, group: TaskGroup, survey: Survey): b
   );
 }
 
-/** Most replicas are healthy within this time. */
+/**
+ * How long passes run frequently after a replica has returned to its site. Most replicas are healthy within this time.
+ */
 const FOLLOW_SECONDS = 120;
 
 /** Whether a replica has just returned, so that the next one may follow soon. */
@@ -55,7 +57,9 @@ export function isReturning({ record, now }: ScalePass): boolean {
   return last?.returned !== undefined && secondsBetween(last.at, now) < FOLLOW_SECONDS;
 }
 
-/** Longer than Nomad needs to give up a replica that does not start, and to reschedule it. */
+/**
+ * How long a returned replica is watched. Longer than Nomad needs to fail and reschedule a replica that does not start.
+ */
 const RETURN_WATCH_SECONDS = 900;
 
 /** Marks the moves whose replica was soon back in AWS. That service then stays in AWS for a day, so that it does not flap. */
@@ -74,7 +78,8 @@ export function markFailedReturns(pass: ScalePass, survey: Survey): Survey {
       ({ allocation }) =>
         isWatched && allocation.name === move.returned && isSameGroup(allocation, move),
     );
-    // If the site has changed since the move, as in a network partition, the replica was not the cause.
+    // If the site has been unstable since the move, as in a network partition, the service is not to blame and is not
+    // marked.
     const sites = back ? sitesIn(back.nodePool, survey.sites) : [];
     if (!back || sites.some(({ memory }) => memory.since > move.at)) return move;
     pass.saw(`${move.returned} is in AWS again, so ${jobName(move)} stays there for a day`);

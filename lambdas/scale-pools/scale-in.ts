@@ -11,7 +11,7 @@ import type { ShrinkSurvey, Survey } from "./survey.ts";
 /**
  * Asks drain-client to remove the nodes that are due, and says in the journal why the others stay.
  * @param scaleUps one for each group with `capacity`.
- * @param incomplete why Nomad's answer may be incomplete.
+ * @param incomplete why the survey may be incomplete. If it is set, no group shrinks.
  */
 export async function scaleIn(
   pass: ScalePass,
@@ -19,23 +19,29 @@ export async function scaleIn(
   incomplete: string | undefined,
   survey: ShrinkSurvey,
 ): Promise<Pick<Shrinking, "unneeded" | "kept"> & Pick<CapacityItem, "restarted">> {
-  const held = new Map(scaleUps.map((each) => [each.nodeGroup, incomplete ?? whyHeld(each)]));
-  const free = [...held].flatMap(([nodeGroup, why]) => (why ? [] : nodeGroup));
-  const plan = planShrinking(free, survey);
-  logCancelled(pass, plan, held, survey);
-  // A roll watches its new nodes, which may well be empty.
+  const blockedGroups = new Map(
+    scaleUps.map((each) => [each.nodeGroup, incomplete ?? whyShrinkingIsBlocked(each)]),
+  );
+  const shrinkable = [...blockedGroups].flatMap(([nodeGroup, why]) => (why ? [] : nodeGroup));
+  const plan = planShrinking(shrinkable, survey);
+  logCancelled(pass, plan, blockedGroups, survey);
+  // No node is removed during a roll of its pool: the roll's new nodes may well be empty, and it still has to check
+  // them.
   const rolling = plan.due.length > 0 ? await pass.ports.rolling() : new Set();
-  const rolled = survey.nodeGroups.filter(({ name }) => rolling.has(name));
+  const rollingGroups = survey.nodeGroups.filter(({ name }) => rolling.has(name));
   const changed = new Map<Candidate, Candidate>();
   for (const candidate of plan.due) {
-    const isRolled = rolled.some(({ config }) => config.join.nodePool === candidate.node.nodePool);
-    if (isRolled) held.set(candidate.nodeGroup, "a roll of its node pool is in progress");
-    const since = isRolled ? survey.now : await unneededSince(candidate, pass);
+    const isPoolRolling = rollingGroups.some(
+      ({ config }) => config.join.nodePool === candidate.node.nodePool,
+    );
+    if (isPoolRolling)
+      blockedGroups.set(candidate.nodeGroup, "a roll of its node pool is in progress");
+    const since = isPoolRolling ? survey.now : await unneededSince(candidate, pass);
     const checked = { ...candidate, since };
-    changed.set(candidate, dueAt(checked) > survey.now ? checked : remove(pass, checked));
+    changed.set(candidate, dueAt(checked) > survey.now ? checked : requestRemoval(pass, checked));
   }
-  for (const [nodeGroup, why] of held)
-    logWhyNot(pass, nodeGroup, why ?? whyNot(nodeGroup, plan, survey.now));
+  for (const [nodeGroup, why] of blockedGroups)
+    logWhyNot(pass, nodeGroup, why ?? whyNoNodeLeaves(nodeGroup, plan, survey.now));
   const restarts = [...changed.values()].flatMap(({ askedAt: at, restarts = [] }) =>
     at ? restarts.map((service) => ({ ...service, at })) : [],
   );
@@ -47,7 +53,7 @@ export async function scaleIn(
 }
 
 /** Why the group may not shrink now, whatever runs on its nodes. */
-function whyHeld({ nodeGroup, isWanted }: ScaleUp): string | undefined {
+function whyShrinkingIsBlocked({ nodeGroup, isWanted }: ScaleUp): string | undefined {
   if (nodeGroup.config.capacity?.shrink === "never") return "capacity.shrink is never";
   if (nodeGroup.hasWeights) return "its size counts weighted units, not instances";
   if (nodeGroup.mode === "pause") return "Drover is paused";
@@ -57,20 +63,20 @@ function whyHeld({ nodeGroup, isWanted }: ScaleUp): string | undefined {
 function logCancelled(
   pass: ScalePass,
   { unneeded, blockers }: Shrinking,
-  held: ReadonlyMap<NodeGroup, string | undefined>,
+  blockedGroups: ReadonlyMap<NodeGroup, string | undefined>,
   { before }: Survey,
 ): void {
-  const still = new Set(unneeded.map(({ instanceId }) => instanceId));
+  const stillUnneeded = new Set(unneeded.map(({ instanceId }) => instanceId));
   for (const { instanceId, askedAt } of before.unneeded) {
-    if (!askedAt || still.has(instanceId)) continue;
+    if (!askedAt || stillUnneeded.has(instanceId)) continue;
     const [, why = blockers.get(instanceId)] =
-      [...held].find(([{ nodes }]) => nodes.has(instanceId)) ?? [];
+      [...blockedGroups].find(([{ nodes }]) => nodes.has(instanceId)) ?? [];
     pass.saw(why ? `${instanceId} stays: ${why}` : `${instanceId} has left its group`);
   }
 }
 
 /** Why the group does not shrink; undefined while one of its nodes is unneeded and on its way to removal. */
-function whyNot(nodeGroup: NodeGroup, plan: Shrinking, now: Date): string | undefined {
+function whyNoNodeLeaves(nodeGroup: NodeGroup, plan: Shrinking, now: Date): string | undefined {
   const { members, desiredCapacity, minSize } = nodeGroup;
   if (desiredCapacity <= minSize) return `it is at its minimum of ${minSize}`;
   const unneeded = plan.unneeded.filter((each) => each.nodeGroup === nodeGroup);
@@ -86,7 +92,10 @@ function whyNot(nodeGroup: NodeGroup, plan: Shrinking, now: Date): string | unde
   return listed(reasons, "; ");
 }
 
-/** How often a reason is logged. A busy pool's reasons change all the time. An unchanged one is repeated, since lines expire. */
+/**
+ * The minimum interval between journal lines about why a group does not shrink. It limits changed reasons, which a busy
+ * pool has all the time. An unchanged reason is repeated daily, since journal lines expire.
+ */
 const LOG_SECONDS = { changed: 300, same: 86_400 };
 const MAX_TEXT_LENGTH = 1_500;
 
@@ -113,7 +122,7 @@ async function unneededSince({ node, since }: Candidate, { ports }: ScalePass): 
   return new Date(Math.min(ports.clock.now().getTime(), Math.max(since.getTime(), ...times)));
 }
 
-function remove(pass: ScalePass, candidate: Candidate): Candidate {
+function requestRemoval(pass: ScalePass, candidate: Candidate): Candidate {
   const { instanceId: nodeId, nodeGroup, isEmpty, load, since, restarts = [] } = candidate;
   const restarting = restarts.length > 0 ? `; that restarts ${listed(restarts.map(jobName))}` : "";
   const text = `asked drain-client to remove ${nodeId} from group ${nodeGroup.name}`;

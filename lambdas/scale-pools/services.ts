@@ -4,6 +4,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { asPortError } from "./pass.ts";
 import type { ServicesPorts } from "./ports.ts";
 
+/** Invocation time that the read must leave for storing its result. */
 const WRITE_SECONDS = 2;
 
 /**

@@ -71,11 +71,11 @@ export function planShrinking(nodeGroups: readonly NodeGroup[], survey: ShrinkSu
     consolidation.reserve([...otherDrains(pool, survey), ...found]);
     for (const tier of TIERS) {
       for (const [nodeGroup, candidates] of all) {
-        const open = candidates.filter(
+        const inTier = candidates.filter(
           (each) => each.isOutdated === tier.isOutdated && each.isEmpty === tier.isEmpty,
         );
         const whyNeeded = ({ node }: Candidate) => consolidation.remove(node, nodeGroup);
-        found.push(...pick(nodeGroup, open, found, whyNeeded, blockers));
+        found.push(...pick(nodeGroup, inTier, found, whyNeeded, blockers));
       }
     }
     unneeded.push(...found);
@@ -95,9 +95,9 @@ function otherDrains(pool: string, { drains }: Survey): Survey["drains"] {
 }
 
 function keptOf(unneeded: readonly Candidate[], { before, now }: Survey): CapacityItem["kept"] {
-  const still = new Set(unneeded.map(({ instanceId }) => instanceId));
+  const stillUnneeded = new Set(unneeded.map(({ instanceId }) => instanceId));
   const ended = before.unneeded.filter(
-    ({ instanceId, askedAt, isEmpty }) => askedAt && !isEmpty && !still.has(instanceId),
+    ({ instanceId, askedAt, isEmpty }) => askedAt && !isEmpty && !stillUnneeded.has(instanceId),
   );
   const until = addSeconds(now, KEPT_SECONDS);
   const earlier = before.kept.filter((each) => each.until > now);
@@ -126,7 +126,7 @@ const HINT_SECONDS = 60;
 /** @returns the candidate, or why the member stays whatever capacity the other nodes have. */
 function candidateOf(
   { instanceId, zone, protectedFromScaleIn }: GroupMember,
-  marked: UnneededNode | undefined,
+  previous: UnneededNode | undefined,
   nodeGroup: NodeGroup,
   survey: ShrinkSurvey,
 ): Candidate | string {
@@ -138,13 +138,13 @@ function candidateOf(
   const isOutdated = survey.outdated.has(node);
   const found = { instanceId, zone, nodeGroup, node, isOutdated, load: loadOf(node) };
   const empty = isEmpty(node);
-  if (marked?.askedAt) {
+  if (previous?.askedAt) {
     if (record?.waiting && statusOf(record).isBlocked) return record.waiting.why;
-    if (marked.isEmpty && !empty) return "new allocations have arrived";
+    if (previous.isEmpty && !empty) return "new allocations have arrived";
     const isUnderWay = record
       ? record.intents.some(({ scaleIn }) => scaleIn)
-      : secondsBetween(marked.askedAt, now) < HINT_SECONDS;
-    return isUnderWay ? { ...marked, ...found } : "the drain was cancelled";
+      : secondsBetween(previous.askedAt, now) < HINT_SECONDS;
+    return isUnderWay ? { ...previous, ...found } : "the drain was cancelled";
   }
   if (record) return `${record.flow} is in progress`;
   if (!node.eligible) return "cordoned";
@@ -161,7 +161,7 @@ function candidateOf(
   return {
     ...found,
     isEmpty: empty,
-    since: marked?.isEmpty === empty ? marked.since : now,
+    since: previous?.isEmpty === empty ? previous.since : now,
     restarts,
   };
 }
@@ -177,7 +177,9 @@ function byRemovalPriority(a: Candidate, b: Candidate): number {
 }
 
 function loadOf(node: ClusterNode): number {
-  const shares = (["cpu", "memory"] as const).map((what) => free(node, what) / node.capacity[what]);
+  const shares = (["cpu", "memory"] as const).map(
+    (dimension) => free(node, dimension) / node.capacity[dimension],
+  );
   return 1 - Math.min(...shares);
 }
 
@@ -223,19 +225,19 @@ const MAX_UNNEEDED = 300;
 /**
  * Picks candidates in their order, down to the group's minimum, and only from its fullest zones: otherwise Auto Scaling would
  * restore the balance by terminating an instance of its own choice.
- * @param gone the candidates that were picked before, of any group.
+ * @param alreadyPicked the candidates that were picked before, of any group.
  * @param blockers gets the reason for each candidate that is not picked.
  */
 function pick(
   nodeGroup: NodeGroup,
   candidates: readonly Candidate[],
-  gone: readonly Candidate[],
+  alreadyPicked: readonly Candidate[],
   whyNeeded: (candidate: Candidate) => string | undefined = () => undefined,
   blockers = new Map<InstanceId, string>(),
 ): Candidate[] {
   const { members, desiredCapacity, minSize } = nodeGroup;
   const leaving = new Set(
-    gone.flatMap((each) => (each.nodeGroup === nodeGroup ? each.instanceId : [])),
+    alreadyPicked.flatMap((each) => (each.nodeGroup === nodeGroup ? each.instanceId : [])),
   );
   const staying = members.filter(
     (each) => countsTowardsSize(each) && !leaving.has(each.instanceId),
@@ -244,9 +246,9 @@ function pick(
     size: length,
     queue: candidates.filter(({ zone }) => zone === name).reverse(),
   }));
-  const spare = Math.min(desiredCapacity - leaving.size, staying.length) - minSize;
+  const aboveMinimum = Math.min(desiredCapacity - leaving.size, staying.length) - minSize;
   const picked: Candidate[] = [];
-  while (picked.length < Math.min(spare, MAX_UNNEEDED)) {
+  while (picked.length < Math.min(aboveMinimum, MAX_UNNEEDED)) {
     const fullest = Math.max(...zones.map(({ size }) => size));
     const [next] = zones
       .flatMap((zone) => {
@@ -264,12 +266,17 @@ function pick(
     }
   }
   const why =
-    picked.length < spare ? "another zone has more instances" : `the group's minimum is ${minSize}`;
+    picked.length < aboveMinimum
+      ? "another zone has more instances"
+      : `the group's minimum is ${minSize}`;
   for (const { instanceId } of zones.flatMap(({ queue }) => queue)) blockers.set(instanceId, why);
   return picked;
 }
 
-/** Asks for no more removals than the disruption budget has slots, less the nodes that are unavailable anyway. */
+/**
+ * The candidates to remove now: at most as many as the disruption budget allows, minus the nodes that are already
+ * unavailable.
+ */
 function dueOf(nodePool: string, unneeded: readonly Candidate[], survey: Survey): Candidate[] {
   const { now } = survey;
   const nodeGroups = survey.nodeGroups.filter(({ config }) => config.join.nodePool === nodePool);
@@ -280,16 +287,19 @@ function dueOf(nodePool: string, unneeded: readonly Candidate[], survey: Survey)
     isHybrid(node.name) ? [] : { ...node, drivers: {} },
   );
   const roster = rosterOf(nodes, nodeGroups, new Map(names));
-  const asked = unneeded.filter(({ askedAt }) => askedAt);
-  const held = asked.map(({ instanceId, node }) => ({ nodeId: instanceId, nomadNodeId: node.id }));
+  const requested = unneeded.filter(({ askedAt }) => askedAt);
+  const held = requested.map(({ instanceId, node }) => ({
+    nodeId: instanceId,
+    nomadNodeId: node.id,
+  }));
   const unavailable = countUnavailable(roster, held);
   const due: Candidate[] = [];
   for (const nodeGroup of nodeGroups) {
     const slots = nodesOf(nodeGroup.config.budget.pool, roster.size) - unavailable - due.length;
-    const ripe = unneeded.filter(
+    const pastDue = unneeded.filter(
       (each) => each.nodeGroup === nodeGroup && !each.askedAt && dueAt(each) <= now,
     );
-    due.push(...pick(nodeGroup, ripe, asked).slice(0, Math.max(0, slots)));
+    due.push(...pick(nodeGroup, pastDue, requested).slice(0, Math.max(0, slots)));
   }
   return due;
 }

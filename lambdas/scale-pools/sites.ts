@@ -18,6 +18,7 @@ export interface SharingSite {
   readonly mode: Mode;
   /** Its ready nodes, by the ids of their machines. */
   readonly nodes: ReadonlyMap<string, ClusterNode>;
+  /** The state that the record keeps between passes: a digest of the ready nodes, and since when the site is stable. */
   readonly memory: NonNullable<CapacityItem["sites"]>[number];
   /**
    * The site has ready nodes, but is paused or has not been stable for long enough. Tasks may not last there, so Drover moves
@@ -26,7 +27,7 @@ export interface SharingSite {
   readonly isUnsettled: boolean;
 }
 
-interface Known {
+interface SiteInputs {
   readonly nodes: readonly ClusterNode[];
   readonly before: CapacityItem;
   readonly now: Date;
@@ -35,7 +36,7 @@ interface Known {
 /** A site is stable while the same nodes are ready, and the VPC reaches the tasks on its eligible nodes. */
 export async function readSites(
   { config: { groups }, ports }: Scaler,
-  { nodes: all, before, now }: Known,
+  { nodes: all, before, now }: SiteInputs,
 ): Promise<SharingSite[]> {
   const read = async (config: Group): Promise<SharingSite> => {
     const { name, site, join } = config;
@@ -47,13 +48,16 @@ export async function readSites(
     const addresses = hasOverflow
       ? nodes.flatMap((node) => (node.eligible && addressAt(config, [node.address])) || [])
       : [];
-    const cut = await Promise.all(addresses.map((each) => areTasksBlocked(ports.probe, each)));
+    const unreachable = await Promise.all(
+      addresses.map((each) => areTasksBlocked(ports.probe, each)),
+    );
     const digest = hash("sha1", `${nodes.map(({ id }) => id).sort()}`);
     const known = before.sites?.find((each) => each.name === name && each.nodes === digest);
-    const memory = known && !cut.includes(true) ? known : { name, nodes: digest, since: now };
+    const memory =
+      known && !unreachable.includes(true) ? known : { name, nodes: digest, since: now };
     const mode = (await ports.control.modes())(name);
-    const isWell = now >= addSeconds(memory.since, site?.returnAfterSeconds ?? 0);
-    const isUnsettled = nodes.length > 0 && (!isWell || mode === "pause");
+    const isStable = now >= addSeconds(memory.since, site?.returnAfterSeconds ?? 0);
+    const isUnsettled = nodes.length > 0 && (!isStable || mode === "pause");
     return {
       config,
       mode,
@@ -77,7 +81,7 @@ export function staysInAws(
   group: TaskGroup,
   origin: ClusterNode,
   { nodes, memory }: SharingSite,
-  { before }: Pick<Known, "before">,
+  { before }: Pick<SiteInputs, "before">,
 ): boolean {
   const hasFailed = before.rebalancing?.moved.some(
     (move) => move.isBack && move.at >= memory.since && isSameGroup(move, refOf(group)),

@@ -8,8 +8,8 @@ export const DIMENSIONS = ["cpu", "memory"] as const;
 type Dimension = (typeof DIMENSIONS)[number];
 
 /** A node's capacity, minus what its system jobs reserve. */
-export function allocatable(node: ClusterNode, what: Dimension): number {
-  return free({ ...node, allocations: node.allocations.filter(isSystem) }, what);
+export function allocatable(node: ClusterNode, dimension: Dimension): number {
+  return free({ ...node, allocations: node.allocations.filter(isSystem) }, dimension);
 }
 
 /** The calculation of `capacity.spare`. Growing and shrinking share it, so that neither undoes the other. */
@@ -18,7 +18,10 @@ export class SpareCapacity {
   readonly #byZone = new Map<string | undefined, Record<Dimension, number>>();
   readonly #used = { cpu: 0, memory: 0 };
 
-  /** A group's cordoned node counts: cordons are temporary, and a drained node is replaced unless shrinking found it unneeded. */
+  /**
+   * A group's cordoned nodes count as capacity: cordons are temporary, and a drained node is replaced unless shrinking
+   * found it unneeded.
+   */
   constructor({ nodes, nodeGroups }: Survey, nodePool: string) {
     this.#zones = zonesOf(nodeGroups);
     for (const node of nodes.filter(
@@ -28,7 +31,7 @@ export class SpareCapacity {
       for (const { resources } of node.allocations.filter(
         (each) => !isSystem(each) && !each.isStopping,
       ))
-        for (const what of DIMENSIONS) this.#used[what] += resources[what];
+        for (const dimension of DIMENSIONS) this.#used[dimension] += resources[dimension];
     }
   }
 
@@ -36,7 +39,7 @@ export class SpareCapacity {
   count(node: ClusterNode, sign: 1 | -1): void {
     const zone = this.#zones.get(node);
     const total = this.#byZone.get(zone) ?? { cpu: 0, memory: 0 };
-    for (const what of DIMENSIONS) total[what] += sign * allocatable(node, what);
+    for (const dimension of DIMENSIONS) total[dimension] += sign * allocatable(node, dimension);
     this.#byZone.set(zone, total);
   }
 
@@ -46,18 +49,21 @@ export class SpareCapacity {
    */
   shortfall(
     spare: NonNullable<CapacityPolicy["spare"]>,
-    what: Dimension,
+    dimension: Dimension,
     headroomPercent = 0,
   ): number {
-    const used = (this.#used[what] * 100) / (100 - headroomPercent);
-    const zones = [...this.#byZone.values()].map((each) => each[what]);
+    const used = (this.#used[dimension] * 100) / (100 - headroomPercent);
+    const zones = [...this.#byZone.values()].map((each) => each[dimension]);
     const total = zones.reduce((sum, each) => sum + each, 0);
     if (spare === "zone") return used - (total - Math.max(0, ...zones));
     return (used * 100) / (100 - Number.parseInt(spare, 10)) - total;
   }
 }
 
-/** A group in a single zone can't make up for the loss of a zone. */
+/**
+ * The group's `capacity.spare`. The value `zone` is ignored for a group in a single zone, which can't make up for its
+ * loss.
+ */
 export function spareOf({ config, zones }: NodeGroup): CapacityPolicy["spare"] {
   const { spare } = config.capacity ?? {};
   return spare === "zone" && zones.length < 2 ? undefined : spare;
@@ -69,15 +75,16 @@ export function missingNodes(nodeGroup: NodeGroup, survey: Survey): number {
   const spare = spareOf(nodeGroup);
   const { template } = memory;
   if (!spare || !template) return 0;
-  // While nodes come up in one zone only, no number of nodes is enough.
+  // If one zone is well ahead of the others, new nodes probably come up only there. No number of them covers that
+  // zone's loss.
   const ready = members.filter(({ instanceId }) => nodes.get(instanceId)?.status === "ready");
   const sizes = zones.map((zone) => ready.filter((each) => each.zone === zone).length);
   const [largest = 0, second = 0] = sizes.sort((a, b) => b - a);
   if (spare === "zone" && largest > second + 1) return 0;
   const capacity = new SpareCapacity(survey, config.join.nodePool);
-  const counts = DIMENSIONS.map((what) =>
-    template.capacity[what] > 0
-      ? Math.ceil(capacity.shortfall(spare, what) / template.capacity[what])
+  const counts = DIMENSIONS.map((dimension) =>
+    template.capacity[dimension] > 0
+      ? Math.ceil(capacity.shortfall(spare, dimension) / template.capacity[dimension])
       : 0,
   );
   return Math.max(0, ...counts);

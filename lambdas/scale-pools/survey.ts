@@ -17,7 +17,7 @@ import { type NodeGroup, nodeGroupOf } from "./node-group.ts";
 import type { PoolsNomad, ScalePorts, Scaler } from "./ports.ts";
 import { readSites, type SharingSite } from "./sites.ts";
 
-/** All that a decision is made from. */
+/** The state of the groups, nodes and waiting jobs, from which a pass makes its decisions. */
 export interface Survey {
   readonly now: Date;
   /** What the last pass has stored. */
@@ -30,10 +30,13 @@ export interface Survey {
   readonly sites: readonly SharingSite[];
   /** All nodes of the groups' pools, including nodes that belong to no group. */
   readonly nodes: readonly ClusterNode[];
-  /** The unfinished work on the machines of pools with `capacity`, `disruption.rebalance` or a site. */
+  /** The records of unfinished operations, by node id, in pools with `capacity`, `disruption.rebalance` or a site. */
   readonly work: ReadonlyMap<string, NodeRecord>;
   readonly drains: readonly Drain[];
-  /** `stopped` also stands for a task group that was removed from its job. */
+  /**
+   * The specification of an allocation's task group; `unread` if its job has not been fetched, and `stopped` if the job
+   * is stopped or the task group was removed from it.
+   */
   taskGroupOf(allocation: RunningAllocation): TaskGroup | "stopped" | "unread";
 }
 
@@ -61,7 +64,7 @@ export interface Queued {
   readonly count: number;
 }
 
-/** The record has to stay small, and each job costs two requests. */
+/** Limits the waiting jobs that one pass examines: each costs two requests, and the record has to stay small. */
 const MAX_JOBS = 200;
 
 /**
@@ -76,14 +79,14 @@ export async function readSurvey(
   const { nomad } = ports;
   const now = ports.clock.now();
   const families = [...Map.groupBy(blocked, familyOf).values()];
-  const looked = families.slice(0, MAX_JOBS);
+  const examined = families.slice(0, MAX_JOBS);
   const managedPools = [
     ...config.groups.filter(({ capacity, disruption }) => capacity || disruption.rebalance),
     ...sharingSites(config.groups),
   ].map(({ join }) => join.nodePool);
   const isManaged = managedPools.length > 0;
   const configured = config.groups.filter(
-    ({ site, join }) => !site && (looked.length > 0 || managedPools.includes(join.nodePool)),
+    ({ site, join }) => !site && (examined.length > 0 || managedPools.includes(join.nodePool)),
   );
   const groups = await ports.groups.read(configured.map(({ name }) => name));
   const pools = new Set(configured.map(({ join }) => join.nodePool));
@@ -102,11 +105,11 @@ export async function readSurvey(
     return (isInDrain || isBlocked) && node ? { record, node } : [];
   });
   const leaving = drains.map(({ node }) => node);
-  const waiting = looked.flatMap(([first]) => first ?? []);
+  const waiting = examined.flatMap(([first]) => first ?? []);
   const jobOf = await nomad.jobs([...waiting, ...servicesOn(leaving)]);
   const unread = waiting.filter((each) => jobOf(each) === "unread").length;
-  const queue = (await Promise.all(looked.map((each) => readQueued(each, jobOf, nomad)))).flat();
-  const moreJobs = families.length - looked.length + unread + queue.splice(MAX_JOBS).length;
+  const queue = (await Promise.all(examined.map((each) => readQueued(each, jobOf, nomad)))).flat();
+  const moreJobs = families.length - examined.length + unread + queue.splice(MAX_JOBS).length;
 
   const modeOf = await ports.control.modes();
   const nodeGroups = configured.flatMap((each) => {
@@ -187,7 +190,10 @@ export function taskGroupsIn(jobOf: JobLookup): Survey["taskGroupOf"] {
   };
 }
 
-/** @param family the blocked evaluations of a job, or of all its runs. All runs are assumed to be like the oldest. */
+/**
+ * @param family the blocked evaluations of one job, or of all child jobs (runs) of a periodic or parameterized job. All
+ * runs are assumed to need the same as the oldest.
+ */
 async function readQueued(
   family: readonly BlockedEvaluation[],
   jobOf: JobLookup,
@@ -201,9 +207,9 @@ async function readQueued(
   return job.groups.flatMap((group) => {
     const others = evaluation.failures.has(group.name) ? (runs - 1) * group.count : 0;
     const count = (queued.get(group.name) ?? 0) + others;
-    const alike = runs > 1 ? { ...group, distinctHosts: undefined } : group;
+    const adjustedGroup = runs > 1 ? { ...group, distinctHosts: undefined } : group;
     return count > 0
-      ? { evaluation, group: withUniqueAsDistinctHosts(alike), version: job.version, count }
+      ? { evaluation, group: withUniqueAsDistinctHosts(adjustedGroup), version: job.version, count }
       : [];
   });
 }
@@ -220,6 +226,7 @@ function withUniqueAsDistinctHosts(group: TaskGroup): TaskGroup {
   return { ...group, distinctHosts, distinctProperties: shared ?? [] };
 }
 
+/** A key that a periodic or parameterized job shares with all its child jobs. */
 export function familyOf({
   namespace,
   jobId,

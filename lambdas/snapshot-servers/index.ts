@@ -41,12 +41,15 @@ export const handler = messageHandler(observability, async ({ message }) => {
       `snapshot-servers does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
     );
   }
-  const asked = message.kind === "snapshots" ? message.message : undefined;
-  const failures = await takeSnapshots(await deployed(), observability, asked);
+  const request = message.kind === "snapshots" ? message.message : undefined;
+  const failures = await takeSnapshots(await deployed(), observability, request);
   for (const failure of failures) observability.logger.error(failure);
 });
 
-/** After a change of its peers, raft refuses snapshots until the next entry. Nomad's leader writes one every minute. */
+/**
+ * After a change of its peers, raft refuses snapshots until the next log entry. Nomad's leader writes an entry every
+ * minute.
+ */
 const RETRY_SECONDS = 60;
 /** After the last retry, the next scheduled run takes over. */
 const MAX_RETRIES = 5;
@@ -56,13 +59,14 @@ const MAX_RETRIES = 5;
  * message to `queueUrl`. The metric is written only when all snapshots are stored, and the alarm `snapshot-too-old` fires on
  * its absence.
  *
- * Empty servers can't displace a good snapshot: they do not know this function's credentials until they are restored.
+ * A snapshot of servers that have lost their data can't become the newest one: until they are restored, they reject this
+ * function's credentials.
  * @returns a sentence for each product that has failed.
  */
 export async function takeSnapshots(
   wiring: Wiring & { readonly queueUrl?: string },
   { metrics, logger }: Pick<Observability, "metrics"> & Partial<Pick<Observability, "logger">>,
-  asked: SnapshotsMessage = { snapshots: PRODUCTS, failures: 0 },
+  request: SnapshotsMessage = { snapshots: PRODUCTS, failures: 0 },
 ): Promise<readonly string[]> {
   const { clock, config, openClient, queueUrl } = wiring;
   const beganAt = clock.now();
@@ -92,14 +96,14 @@ export async function takeSnapshots(
       if (!(error instanceof PortError)) throw error;
       failures.set(product, `no snapshot of ${TITLES[product]}: ${error.message}`);
     });
-  await Promise.all(asked.snapshots.map(take));
+  await Promise.all(request.snapshots.map(take));
   const sentences = [...failures.values()].sort();
   if (failures.size === 0) {
     metrics.seconds(METRICS.snapshotSeconds, secondsBetween(beganAt, clock.now()));
-  } else if (queueUrl && asked.failures < MAX_RETRIES) {
+  } else if (queueUrl && request.failures < MAX_RETRIES) {
     const retry: SnapshotsMessage = {
       snapshots: [...failures.keys()],
-      failures: asked.failures + 1,
+      failures: request.failures + 1,
     };
     await sendDelayed(openClient(SQSClient), queueUrl, retry, RETRY_SECONDS).catch(
       (cause: unknown) => {

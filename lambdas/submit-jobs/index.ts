@@ -26,7 +26,7 @@ export const handler = messageHandler(observability, async ({ message }) => {
 
 /**
  * Reads the environment and creates the clients of submit-jobs.
- * @param surroundings what the clients reach. @default AWS and the network
+ * @param surroundings the systems that the clients call. @default AWS and the network
  */
 export async function composeSubmitter(
   { metrics, logger }: Pick<Observability, "metrics" | "logger">,

@@ -36,7 +36,7 @@ export interface NomadJobs {
   remove(name: string): Promise<void>;
 }
 
-/** What submit-jobs works with. */
+/** The clients of submit-jobs. */
 export interface Submitter {
   /** The jobs that should run, by name. */
   readonly wanted: () => Promise<ReadonlyMap<string, JobSource>>;
@@ -53,7 +53,7 @@ export interface Submitter {
 type Finding = Pick<JobReport, "state" | "detail" | "change">;
 
 /** How long a state may last before the alarm. Nomad itself fails a deployment that makes no progress. */
-const PATIENCE_SECONDS: Partial<Record<JobReport["state"], number>> = {
+const ALARM_AFTER_SECONDS: Partial<Record<JobReport["state"], number>> = {
   failing: 900,
   deploying: 7_200,
 };
@@ -90,7 +90,8 @@ export async function reconcileJobs(submitter: Submitter): Promise<void> {
       return report(name, found, before, submitter);
     }),
   );
-  // If the CLI or another pass has written meanwhile, the next pass records the state.
+  // The write is conditional. If the CLI or another pass has written meanwhile, it is dropped, and the next pass
+  // records the state.
   await record.put({ ...stored, version, checkedAt: clock.now(), jobs });
 }
 
@@ -107,7 +108,8 @@ async function reconcile(
 
   const index = job?.index ?? 0;
   const { change, wasSubmitted } = before ?? {};
-  // A job that was purged, or stopped and then garbage-collected, counts as changed, so that Drover does not start it again.
+  // "Changed" means changed by someone other than Drover. That includes a job that has disappeared (purged, or stopped
+  // and then garbage-collected), so that Drover does not start it again.
   const isChanged = job ? !job.digest : wasSubmitted || change !== undefined;
   if (isChanged && !(change?.mayOverwrite && change.index === index)) {
     return {
@@ -146,11 +148,11 @@ function report(
   const { state, detail, change } = found;
   if (detail !== before?.detail) log(`job ${name} is ${state}: ${detail}`);
   // Counts once for the operator's change, and once more for each update that the change blocks.
-  const isNews = !before?.change || before.change.wanted !== change?.wanted;
-  if (state === "changed" && isNews) metrics.count(METRICS.jobChanged);
+  const isNewChange = !before?.change || before.change.wanted !== change?.wanted;
+  if (state === "changed" && isNewChange) metrics.count(METRICS.jobChanged);
   const since = before?.state === state ? before.since : now;
-  const patience = PATIENCE_SECONDS[state] ?? Number.POSITIVE_INFINITY;
-  if (secondsBetween(since, now) >= patience) metrics.count(METRICS.jobFailing);
+  const alarmAfterSeconds = ALARM_AFTER_SECONDS[state] ?? Number.POSITIVE_INFINITY;
+  if (secondsBetween(since, now) >= alarmAfterSeconds) metrics.count(METRICS.jobFailing);
   const wasSubmitted = before?.wasSubmitted || state === "deploying" || state === "running";
   return { name, ...found, since, wasSubmitted };
 }

@@ -13,12 +13,12 @@ import type { Ageing } from "../../core/contracts/stored/table.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Look, Sweeper } from "./sweeper.ts";
 
-/** Ages in days. `named`: `drover status` and the doctor list the item. `alarm`: the item raises an alarm. */
+/** Ages in days. `listed`: `drover status` and the doctor list the item. `alarm`: the item raises an alarm. */
 const LIMITS = {
-  image: { named: 60, alarm: 90 },
-  release: { named: 180, alarm: 365 },
-  // Negative, because these days count from the end of support.
-  support: { named: -180, alarm: -90 },
+  image: { listed: 60, alarm: 90 },
+  release: { listed: 180, alarm: 365 },
+  // Negative, because they count from the end of support: -90 is 90 days before it.
+  support: { listed: -180, alarm: -90 },
 };
 
 /** An image, release or runtime that only an operator updates, and the date from which its age counts. */
@@ -32,27 +32,27 @@ interface Dated {
 const UPGRADE = 'install a newer Drover, and run "drover deploy --roll"';
 
 /** Finds the images, programs and runtimes that are getting old, and counts those that raise an alarm. */
-export async function findAgeing(sweeper: Sweeper, look: Look): Promise<Ageing[]> {
+export async function findAgeing(sweeper: Sweeper, tryCall: Look): Promise<Ageing[]> {
   const { ports, config, runtime } = sweeper;
   const now = ports.clock.now();
-  const images = await readImages(sweeper, look);
+  const images = await readImages(sweeper, tryCall);
   const all = [...images, ...releasesOf(config), ...endsOfSupport(config, runtime)];
   const found = all.flatMap(({ kind, date, text, fix }) => {
     const days = secondsBetween(date, now) / 86_400;
     const isOverdue = days >= LIMITS[kind].alarm;
     if (isOverdue)
       ports.metrics.count(METRICS[kind === "image" ? "imageTooOld" : "softwareTooOld"]);
-    return days >= LIMITS[kind].named ? { text, fix, isOverdue } : [];
+    return days >= LIMITS[kind].listed ? { text, fix, isOverdue } : [];
   });
   return found.sort((a, b) => Number(b.isOverdue) - Number(a.isOverdue));
 }
 
-/** The oldest image in each group that has no `patching`. run-runbook watches the other groups. */
-async function readImages({ ports, config }: Sweeper, look: Look): Promise<Dated[]> {
-  const groups = machinesOf(config).filter(({ patching }) => !patching);
+/** The oldest image in each group that has no `patching`. run-runbook watches the images of groups with `patching`. */
+async function readImages({ ports, config }: Sweeper, tryCall: Look): Promise<Dated[]> {
+  const groups = clusterGroupsOf(config).filter(({ patching }) => !patching);
   const images = groups.map(async ({ name, imageId }): Promise<Dated[]> => {
     const group = GroupName.parse(groupName(config.name, name));
-    const oldest = await look(`the images of ${group}`, () => ports.images.oldestIn(group));
+    const oldest = await tryCall(`the images of ${group}`, () => ports.images.oldestIn(group));
     if (!oldest) return [];
     const { id, date } = oldest;
     const text = `${group} has no patching, and runs the image ${id} of ${date.toISOString().slice(0, 10)}`;
@@ -64,7 +64,7 @@ async function readImages({ ports, config }: Sweeper, look: Look): Promise<Dated
   return (await Promise.all(images)).flat();
 }
 
-function machinesOf({ cluster }: Config) {
+function clusterGroupsOf({ cluster }: Config) {
   return cluster ? [{ ...cluster.servers, name: "servers" }, ...cluster.pools] : [];
 }
 
@@ -90,9 +90,9 @@ function releasesOf({ cluster, platform }: Config): Dated[] {
   );
   const images = PLATFORM_IMAGES.flatMap(({ title, job, variable = "image", version, isUsed }) => {
     if (!platform || !isUsed(platform)) return [];
-    const own = platform.variables[job]?.[variable];
+    const override = platform.variables[job]?.[variable];
     return dated(
-      `${title} ${own ? /:v?(\d+\.\d+\.\d+)/.exec(String(own))?.[1] : version}`,
+      `${title} ${override ? /:v?(\d+\.\d+\.\d+)/.exec(String(override))?.[1] : version}`,
       `set a newer platform.variables.${job}.${variable} or install a newer Drover, and run "drover deploy"`,
     );
   });
@@ -101,7 +101,7 @@ function releasesOf({ cluster, platform }: Config): Dated[] {
 }
 
 function endsOfSupport(config: Config, runtime: string | undefined): Dated[] {
-  const hasAmazonLinux = machinesOf(config).some(({ imageId }) => !imageId);
+  const hasAmazonLinux = clusterGroupsOf(config).some(({ imageId }) => !imageId);
   const used = [`Lambda's runtime ${runtime}`, ...(hasAmazonLinux ? ["Amazon Linux 2023"] : [])];
   return used.flatMap((name) => {
     const day = SUPPORTED_UNTIL[name];

@@ -4,13 +4,13 @@ import { addSeconds } from "../../core/contracts/util/time.ts";
 import { isFull } from "../../core/health/signs.ts";
 import type { SweepPorts } from "./ports.ts";
 import { isReady, type Survey } from "./survey.ts";
-import { inTurn, type Look } from "./sweeper.ts";
+import { type Look, rotatingSlice } from "./sweeper.ts";
 
 /** Nomad's node list has no disk usage, so each client has to be asked. In larger clusters, each sweep asks a rotating subset. */
-const ASKED = { min: 10, max: 25 };
+const SAMPLE_SIZE = { min: 10, max: 25 };
 /** Within those limits, every client is asked once in this many sweeps. */
 const SWEEPS_PER_ROUND = 10;
-const AT_ONCE = 5;
+const CONCURRENCY = 5;
 /** Slow clients must not delay the sweep's other findings. */
 const MAX_SECONDS = 2;
 
@@ -18,24 +18,24 @@ const MAX_SECONDS = 2;
 export async function findFullDisks(
   { members, nodes }: Pick<Survey, "members" | "nodes">,
   { nomad, clock }: Pick<SweepPorts, "nomad" | "clock">,
-  look: Look,
+  tryCall: Look,
 ): Promise<InstanceId[]> {
   const serving = [...(nodes ?? [])].flatMap(([id, all]) =>
     lifecycleOf(members?.get(id)?.lifecycleState).stage === "in-service" ? all.filter(isReady) : [],
   );
-  const share = Math.max(ASKED.min, Math.ceil(serving.length / SWEEPS_PER_ROUND));
-  const turn = [...inTurn(serving, Math.min(share, ASKED.max), clock.now())];
+  const share = Math.max(SAMPLE_SIZE.min, Math.ceil(serving.length / SWEEPS_PER_ROUND));
+  const sample = [...rotatingSlice(serving, Math.min(share, SAMPLE_SIZE.max), clock.now())];
   const until = addSeconds(clock.now(), MAX_SECONDS);
   const full: InstanceId[] = [];
-  async function askInTurn(): Promise<void> {
-    for (let node = turn.pop(); node && clock.now() < until; node = turn.pop()) {
+  async function readDisks(): Promise<void> {
+    for (let node = sample.pop(); node && clock.now() < until; node = sample.pop()) {
       const disk = await nomad.disk(node.id);
       if (disk && isFull(disk)) full.push(node.instanceId);
     }
   }
-  if (turn.length > 0) {
-    await look("the disks of Nomad's clients", () =>
-      Promise.all(Array.from({ length: AT_ONCE }, askInTurn)),
+  if (sample.length > 0) {
+    await tryCall("the disks of Nomad's clients", () =>
+      Promise.all(Array.from({ length: CONCURRENCY }, readDisks)),
     );
   }
   return full;

@@ -1,21 +1,21 @@
 import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
-import { inTurn, type Look, type Sweeper } from "./sweeper.ts";
+import { type Look, rotatingSlice, type Sweeper } from "./sweeper.ts";
 
 const EVERY_MINUTES = 5;
 /** The limit for one sweep, because EC2 throttles bursts of writes. */
 const MAX_DELETED = 20;
 
 /** Deletes the final snapshots that have expired. A snapshot whose tag has no valid date is kept. */
-export async function expireSnapshots({ ports, config }: Sweeper, look: Look): Promise<void> {
+export async function expireSnapshots({ ports, config }: Sweeper, tryCall: Look): Promise<void> {
   const { snapshots, control, clock, log } = ports;
   const now = clock.now();
   if (!hasFinalSnapshots(config) || now.getUTCMinutes() % EVERY_MINUTES !== 0) return;
-  await look("the final snapshots", async () => {
+  await tryCall("the final snapshots", async () => {
     const expired = (await snapshots.list()).filter(
       ({ expiresAt }) => expiresAt && expiresAt <= now,
     );
     if (expired.length === 0 || (await control.mode()) !== "act") return;
-    const deletions = inTurn(expired, MAX_DELETED, now).map(async ({ id }) => {
+    const deletions = rotatingSlice(expired, MAX_DELETED, now).map(async ({ id }) => {
       if (await snapshots.delete(id)) log.info("an expired final snapshot was deleted", { id });
     });
     await Promise.all(deletions);

@@ -13,13 +13,13 @@ import {
 } from "../../core/health/symptoms.ts";
 import type { SweepPorts } from "./ports.ts";
 import { type Finding, inService, isReady, runs, type Survey } from "./survey.ts";
-import { inTurn, type Look } from "./sweeper.ts";
+import { type Look, rotatingSlice } from "./sweeper.ts";
 
-/** The signs of ill health that one source reports for an instance. */
-type Seen = readonly [InstanceId, Partial<Signs>];
+/** The health signals that one source reports for an instance. */
+type InstanceSigns = readonly [InstanceId, Partial<Signs>];
 
 /** Each reader extracts signs from the survey. An instance gets one hint, whose key names all of its findings. */
-const READERS: readonly ((survey: Survey) => Seen[])[] = [
+const READERS: readonly ((survey: Survey) => InstanceSigns[])[] = [
   ({ lostTokens, isConsulSettled }) =>
     isConsulSettled ? lostTokens.map((id) => [id, { consul: "tokenless" }]) : [],
   ({ sites }) => sites.unreachable.map((id) => [id, { isUnreachable: true }]),
@@ -44,12 +44,14 @@ const READERS: readonly ((survey: Survey) => Seen[])[] = [
   ({ silent = [] }) => silent.map((id) => [id, { ssm: "silent" }]),
 ];
 
-/** The instances in service for which a condition holds. heal-node finds out what is wrong. */
+/**
+ * The in-service instances that match an unhealthy condition of health/conditions.ts. heal-node makes the diagnosis.
+ */
 export function unhealthyNodes(survey: Survey): Finding[] {
   return READERS.flatMap((read) => read(survey)).flatMap((seen) => unhealthy(survey, seen));
 }
 
-function unhealthy(survey: Survey, [instanceId, signs]: Seen): Finding[] {
+function unhealthy(survey: Survey, [instanceId, signs]: InstanceSigns): Finding[] {
   const group = inService(survey, instanceId)?.group;
   if (!group) return [];
   return findingsOf(signs).map(({ key, why }) => {
@@ -65,19 +67,19 @@ function unhealthy(survey: Survey, [instanceId, signs]: Seen): Finding[] {
   });
 }
 
-function inNomad(survey: Survey): Seen[] {
+function inNomad(survey: Survey): InstanceSigns[] {
   return [...(survey.nodes ?? [])].flatMap(([id, nodes]) => {
     const { drivers } = policiesOf(survey.config, inService(survey, id)?.group).join;
     // An agent that lost its state registers as a new node and leaves the old node down, so ready nodes take precedence.
     const ready = nodes.filter(isReady);
-    const silent = survey.isNomadSettled && runs(survey, id) ? nodes.slice(0, 1) : [];
-    return (ready.length > 0 ? ready : silent).map(
-      (node): Seen => [id, signsInNomad(node, drivers)],
+    const down = survey.isNomadSettled && runs(survey, id) ? nodes.slice(0, 1) : [];
+    return (ready.length > 0 ? ready : down).map(
+      (node): InstanceSigns => [id, signsInNomad(node, drivers)],
     );
   });
 }
 
-function failedInConsul(survey: Survey): Seen[] {
+function failedInConsul(survey: Survey): InstanceSigns[] {
   const entries = survey.isConsulSettled ? (survey.entries ?? []) : [];
   // If the instance has a live agent, the failed entry is the same agent under an old name.
   const alive = entries.filter(({ hasAgent, failed }) => hasAgent && !failed);
@@ -87,8 +89,8 @@ function failedInConsul(survey: Survey): Seen[] {
   );
 }
 
-/** A bad job fails on every node, so each sweep examines only a rotating subset of the nodes. */
-const MAX_JUDGED = 25;
+/** Limits the nodes whose task events one sweep reads, since a broken job fails on every node. The subset rotates. */
+const MAX_EXAMINED = 25;
 
 /**
  * The instances in service on which tasks fail, so that heal-node probes them. Task events are read only for nodes with a
@@ -98,14 +100,14 @@ export async function findFailingTasks(
   survey: Survey,
   services: ServiceAllocations,
   ports: Pick<SweepPorts, "nomad" | "consul" | "clock">,
-  look: Look,
+  tryCall: Look,
 ): Promise<Finding[]> {
   const { nomad, clock } = ports;
   const now = clock.now();
   const nodes = [...(survey.nodes?.values() ?? [])]
     .flat()
     .filter((node) => isReady(node) && node.eligible && inService(survey, node.instanceId));
-  const findings = await look("Nomad's failed tasks", async () => {
+  const findings = await tryCall("Nomad's failed tasks", async () => {
     const replicas = nodes.flatMap(({ id }) => checkedOn(id, services.byNode.get(id) ?? []));
     const [unsettled, checks] = await Promise.all([
       nomad.failedOrPending(),
@@ -120,15 +122,15 @@ export async function findFailingTasks(
       ...checks.filter((each) => each.checks.kind === "failing"),
     ];
     const ids = new Set(troubled.map(({ nodeId }) => nodeId));
-    const judged = inTurn(
+    const examined = rotatingSlice(
       nodes.filter(({ id }) => ids.has(id)),
-      MAX_JUDGED,
+      MAX_EXAMINED,
       now,
     );
-    const outcomes = await nomad.outcomesOn(judged.map(({ id }) => id));
-    return judged.flatMap(({ id, instanceId }) => {
-      const own = outcomes.filter(({ nodeId }) => nodeId === id);
-      const jobs = jobsOf(symptomsOf(own, checks, now));
+    const outcomes = await nomad.outcomesOn(examined.map(({ id }) => id));
+    return examined.flatMap(({ id, instanceId }) => {
+      const nodeOutcomes = outcomes.filter(({ nodeId }) => nodeId === id);
+      const jobs = jobsOf(symptomsOf(nodeOutcomes, checks, now));
       if (jobs.length === 0) return [];
       const found = unhealthy(survey, [instanceId, { tasks: "suspect", failingJobs: jobs }]);
       return found.map((each) => ({ ...each, jobs }));

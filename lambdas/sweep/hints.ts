@@ -9,52 +9,58 @@ import { hasSeen, type NodeRecord, preemptsPendingDrain, RANK } from "../../core
 import { statusOf } from "../../core/nodes/status.ts";
 import type { SweepPorts } from "./ports.ts";
 import { type Finding, isConfigured } from "./survey.ts";
-import { allDone, type Look, type RecentHints, type Sweeper } from "./sweeper.ts";
+import { awaitAll, type Look, type RecentHints, type Sweeper } from "./sweeper.ts";
 
-/** Sends each problem to the flow that handles it, unless the flow knows it already. */
+/** Sends a hint for each finding to the flow that handles it, unless that flow already knows of the finding. */
 export async function sendHints(
   findings: readonly Finding[],
-  { ports, config, told }: Sweeper,
-  look: Look,
+  { ports, config, recentHints }: Sweeper,
+  tryCall: Look,
 ): Promise<void> {
   const { hints, metrics, log, clock } = ports;
-  const news = await selectNewHints(joinFindings(findings), told, ports, config, look);
-  for (const { flow, hint } of news) {
+  const newHints = await selectNewHints(
+    mergeFindings(findings),
+    recentHints,
+    ports,
+    config,
+    tryCall,
+  );
+  for (const { flow, hint } of newHints) {
     const { key, reason, why } = hint.hint;
     metrics.count(METRICS.found);
     log.info(`found: ${why}`, { nodeId: hint.nodeId, reason, key, flow });
   }
-  const byFlow = Map.groupBy(news, ({ flow }) => flow);
-  await allDone(
+  const byFlow = Map.groupBy(newHints, ({ flow }) => flow);
+  await awaitAll(
     [...byFlow].map(async ([flow, all]) => {
       const some = all.map(({ hint }) => hint);
       await hints.send(flow, some);
-      told.add(flow, some, clock.now());
+      recentHints.add(flow, some, clock.now());
     }),
   );
 }
 
-/** Several problems of one instance with one of these reasons make one hint. */
-const JOINED = ["unhealthy", "gone"] as const;
+/** For these reasons, all findings about one instance are merged into one hint. */
+const MERGED_REASONS = ["unhealthy", "gone"] as const;
 
-function joinFindings(findings: readonly Finding[]): Finding[] {
-  const isJoined = ({ reason }: Finding) => JOINED.some((each) => each === reason);
+function mergeFindings(findings: readonly Finding[]): Finding[] {
+  const isMerged = ({ reason }: Finding) => MERGED_REASONS.some((each) => each === reason);
   const byInstance = Map.groupBy(
-    findings.filter(isJoined),
+    findings.filter(isMerged),
     ({ instanceId, reason }) => `${instanceId}/${reason}`,
   );
-  const joined = [...byInstance.values()].flatMap((all) => {
+  const merged = [...byInstance.values()].flatMap((all) => {
     const kinds = [...new Set(all.flatMap((each) => each.kinds ?? []))];
     return all[0] ? { ...all[0], kinds, why: all.map(({ why }) => why).join("; ") } : [];
   });
-  return [...findings.filter((finding) => !isJoined(finding)), ...joined];
+  return [...findings.filter((finding) => !isMerged(finding)), ...merged];
 }
 
-/** Hints sent in one sweep; the next sweep finds the others. */
+/** Limits the hints of one sweep. The next sweep finds the remaining problems again. */
 const MAX_NEW_HINTS = 1_000;
 const FINDINGS_AT_ONCE = 500;
 
-const UNCLAIMED =
+const UNKNOWN_OWNER_WARNING =
   "Drover can't tell whose nodes these were: purge them if they belonged to this account";
 const MAX_NAMED = 10;
 
@@ -69,43 +75,45 @@ interface NewHint {
  */
 export async function selectNewHints(
   findings: readonly Finding[],
-  told: RecentHints,
+  recentHints: RecentHints,
   { records, log, clock }: Pick<SweepPorts, "records" | "log" | "clock">,
   config: Config,
-  look: Look,
+  tryCall: Look,
 ): Promise<NewHint[]> {
-  const news: NewHint[] = [];
-  const unclaimed: Finding[] = [];
-  const open = [...findings];
-  while (open.length > 0 && news.length < MAX_NEW_HINTS) {
-    const some = open.splice(0, FINDINGS_AT_ONCE);
+  const newHints: NewHint[] = [];
+  const ofUnknownOwner: Finding[] = [];
+  const remaining = [...findings];
+  while (remaining.length > 0 && newHints.length < MAX_NEW_HINTS) {
+    const some = remaining.splice(0, FINDINGS_AT_ONCE);
     const ids = [...new Set(some.map(({ instanceId }) => instanceId))];
     // Without the records, every finding would be sent again every minute.
-    const known = await look("the node records", () => records.records(ids));
+    const known = await tryCall("the node records", () => records.records(ids));
     if (!known) break;
     const now = clock.now();
     for (const finding of some) {
       const { flow } = finding;
       const record = known.get(finding.instanceId);
       if (record === "unreadable") {
-        // With an unreadable record, the flow can only hold the hook, and sends one heartbeat for each hint.
+        // If the record is unreadable, all that the flow can do is keep a lifecycle hook from timing out. It sends one
+        // heartbeat per hint, so the hint is repeated in every sweep.
         const hint = finding.hook && hintFor(finding, undefined, config, now);
-        if (hint) news.push({ flow, hint });
+        if (hint) newHints.push({ flow, hint });
         continue;
       }
       const hint = hintFor(finding, record, config, now);
-      if (finding.warnsIfUnowned && !isConfigured(config, record?.group)) unclaimed.push(finding);
-      if (hint && !told.has(flow, hint, now)) news.push({ flow, hint });
+      if (finding.warnsIfUnowned && !isConfigured(config, record?.group))
+        ofUnknownOwner.push(finding);
+      if (hint && !recentHints.has(flow, hint, now)) newHints.push({ flow, hint });
     }
   }
-  if (unclaimed.length > 0) {
-    const some = unclaimed.slice(0, MAX_NAMED);
+  if (ofUnknownOwner.length > 0) {
+    const some = ofUnknownOwner.slice(0, MAX_NAMED);
     const found = some.map(({ instanceId, why }) => `${instanceId}: ${why}`);
-    log.warn(UNCLAIMED, { count: unclaimed.length, found });
+    log.warn(UNKNOWN_OWNER_WARNING, { count: ofUnknownOwner.length, found });
   }
-  const left = news.length - MAX_NEW_HINTS + open.length;
+  const left = newHints.length - MAX_NEW_HINTS + remaining.length;
   if (left > 0) log.warn("too many problems for one sweep: the next one continues", { left });
-  return news.slice(0, MAX_NEW_HINTS);
+  return newHints.slice(0, MAX_NEW_HINTS);
 }
 
 /** Reasons that are sent even if the flow is already handling the node. */
@@ -115,10 +123,10 @@ const URGENT: ReadonlySet<HintReason> = new Set<HintReason>([
   "health",
 ]);
 
-/** When the work has ended but the problem persists, the hint is sent again after this time. */
-const PAUSE_SECONDS = 3_600;
-/** The shorter pause that applies when heal-node found nothing wrong. */
-const DISAGREED_SECONDS = 300;
+/** If the operation has ended but the problem persists, the hint is sent again after this time. */
+const RESEND_SECONDS = 3_600;
+/** The shorter delay that applies if heal-node did not confirm the problem. */
+const UNCONFIRMED_RESEND_SECONDS = 300;
 
 /**
  * Makes the hint for a finding.
@@ -136,7 +144,7 @@ function hintFor(
   const { cordonOwner, lastProbe } = record ? statusOf(record) : {};
   if (finding.jobs && !isProbeDue(lastProbe, finding.jobs, now)) return undefined;
   if (finding.needsJoinCordon && cordonOwner !== "join") return undefined;
-  const before = record && workBefore(record, finding);
+  const before = record && recordToCompare(record, finding);
   const key = keyOf(finding, before);
   if (before && isKnown(finding, key, before, config, now)) return undefined;
   return {
@@ -153,8 +161,9 @@ function hintFor(
   };
 }
 
-// A waiting voluntary drain yields to other flows, so the finding is compared with the flow that ran before that drain.
-function workBefore(record: NodeRecord, { flow }: Finding): NodeRecord | undefined {
+// The record with which a finding is compared. A voluntary drain that is still waiting yields to other flows, so it is
+// ignored, and the record is presented as the previous flow left it.
+function recordToCompare(record: NodeRecord, { flow }: Finding): NodeRecord | undefined {
   if (!preemptsPendingDrain(flow, record)) return record;
   const { after, ...rest } = record;
   if (!after) return undefined;
@@ -162,7 +171,8 @@ function workBefore(record: NodeRecord, { flow }: Finding): NodeRecord | undefin
   return { ...rest, flow: after.flow, finished: { outcome, at, why: "" } };
 }
 
-// The key changes only when a flow on the node has finished, so that a repeated hint is recognised.
+// The hint's deduplication key. It stays the same until a flow on the node finishes, so that a repeated hint is
+// recognised.
 function keyOf(finding: Finding, record: NodeRecord | undefined): string {
   const { once, reason, kinds = [] } = finding;
   const about = [finding.about, ...kinds].join("/");
@@ -184,18 +194,19 @@ function isKnown(
   if (hasSeen(record, key)) return true;
   if (finding.hook) return knowsHook(finding, record, now);
   return statusOf(record).activity === "none"
-    ? wasDone(finding, record, config, now)
+    ? wasHandled(finding, record, config, now)
     : isBeingHandled(finding, record);
 }
 
-// Another tool's hook may still hold the instance after Drover has completed its own.
+// Whether the flow already knows that the instance waits at this hook. A hook that Drover has recently completed counts
+// as known, since another tool's hook may still hold the instance.
 function knowsHook({ hook, flow }: Finding, record: NodeRecord, now: Date): boolean {
   const isInProgress = statusOf(record).activity !== "none";
   if (isInProgress && RANK[record.flow] > RANK[flow]) return true;
   const known = record.intents.filter((intent) => intent.hook?.name === hook?.name);
   if (isInProgress) return known.length > 0;
   return known.some(
-    (intent) => !intent.hook?.over || isRecent(intent.hook.over.at, PAUSE_SECONDS, now),
+    (intent) => !intent.hook?.over || isRecent(intent.hook.over.at, RESEND_SECONDS, now),
   );
 }
 
@@ -203,11 +214,11 @@ function isBeingHandled({ reason, flow }: Finding, record: NodeRecord): boolean 
   if (URGENT.has(reason) && record.flow === flow) {
     return record.intents.some((intent) => intent.reason === reason);
   }
-  // A drained node is only left over if no flow works on it.
+  // A drained node counts as left over only if no operation on it is in progress.
   return reason === "left-over" || RANK[record.flow] >= RANK[flow];
 }
 
-function wasDone(
+function wasHandled(
   { reason, kinds = [] }: Finding,
   record: NodeRecord,
   config: Config,
@@ -217,31 +228,33 @@ function wasDone(
   if (URGENT.has(reason)) return statusOf(record).isGone;
   if (!finished) return false;
   if (reason === "unhealthy") {
-    const isPaused = isRecent(finished.at, healingPause(record, config), now);
-    return isPaused && kinds.every((kind) => wasAbout(record, kind));
+    const isWithinDelay = isRecent(finished.at, resendDelayAfterHealing(record, config), now);
+    return isWithinDelay && kinds.every((kind) => healingCovered(record, kind));
   }
   const isSame = reason === "gone" && intents.some((intent) => intent.reason === reason);
-  return isSame && isRecent(finished.at, PAUSE_SECONDS, now);
+  return isSame && isRecent(finished.at, RESEND_SECONDS, now);
 }
 
-/** Whether the last healing dealt with this kind of finding. Any other kind is sent without waiting for the pause to end. */
-function wasAbout(record: NodeRecord, kind: string): boolean {
+/** Whether the last healing dealt with this kind of finding. Any other kind is sent without the resend delay. */
+function healingCovered(record: NodeRecord, kind: string): boolean {
   const { intents, heard = [] } = record;
-  // If a drain was waiting for the healing, the record keeps only the keys of the healing's intents.
+  // If a drain was waiting for the healing, the record has lost the healing's intents, and has only their keys, in
+  // `heard`.
   const isHealing = intents.some(({ reason }) => reason === "unhealthy");
   const keys = isHealing ? intents.map(({ key }) => key) : heard;
   const verdict = conditionNamed(statusOf(record).condition?.verdict);
   return verdict?.finding?.key === kind || keys.some((key) => key.includes(`/${kind}/`));
 }
 
-// A problem that heal-node can't solve or does not see is not sent every minute.
-function healingPause(record: NodeRecord, config: Config): number {
+// Seconds before a finding is sent again, so that a problem that heal-node can't solve or confirm is not sent every
+// minute.
+function resendDelayAfterHealing(record: NodeRecord, config: Config): number {
   const { flow, finished, group } = record;
   if (flow !== "heal-node") return 0;
   const { condition, isOnlySuspected } = statusOf(record);
-  if (isOnlySuspected) return DISAGREED_SECONDS;
+  if (isOnlySuspected) return UNCONFIRMED_RESEND_SECONDS;
   if (finished?.outcome === "reported") return policiesOf(config, group).heal.restartWindowSeconds;
-  return finished?.outcome === "recovered" && !condition ? DISAGREED_SECONDS : 0;
+  return finished?.outcome === "recovered" && !condition ? UNCONFIRMED_RESEND_SECONDS : 0;
 }
 
 function isRecent(at: Date, seconds: number, now: Date): boolean {

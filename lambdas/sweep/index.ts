@@ -54,7 +54,7 @@ export function sweepHandler(
 
 /**
  * Reads the environment and creates the clients of the sweep.
- * @param surroundings what the clients reach. @default AWS and the network
+ * @param surroundings the systems that the clients call. @default AWS and the network
  * @throws naming the environment variable, configuration field or secret that is wrong.
  */
 export async function composeSweep(
@@ -101,5 +101,5 @@ export async function composeSweep(
     within,
     newId,
   };
-  return { ports, config, runtime, told: new RecentHints(), hosts: new KnownHosts() };
+  return { ports, config, runtime, recentHints: new RecentHints(), hosts: new KnownHosts() };
 }

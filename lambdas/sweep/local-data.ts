@@ -12,17 +12,17 @@ import type { SweepPorts } from "./ports.ts";
 import { isReady, type Survey } from "./survey.ts";
 import type { Look } from "./sweeper.ts";
 
-/** Records which instances hold local data, before Nomad collects the allocations that show it. */
+/** Records which instances hold local data, before Nomad garbage-collects the allocations that show it. */
 export async function takeInventory(
   survey: Survey,
   allocations: ServiceAllocations,
   ports: SweepPorts,
-  look: Look,
+  tryCall: Look,
 ): Promise<void> {
-  await look("the inventory of local data", () =>
+  await tryCall("the inventory of local data", () =>
     ports.inventory.update(async (before) => {
       const after = inventoryOf(before, allocations, survey);
-      await warn(before, after, survey, ports, look);
+      await reportDataAtRisk(before, after, survey, ports, tryCall);
       return after;
     }),
   );
@@ -38,40 +38,45 @@ function inventoryOf(
     troubled && new Map(troubled.map(({ id, scheduled }) => [id, scheduled[0]?.notBefore]));
   const after = new Map<InstanceId, readonly HeldData[]>();
   for (const id of new Set([...(members?.keys() ?? []), ...before.keys()])) {
-    const own = nodes?.get(id) ?? [];
+    const instanceNodes = nodes?.get(id) ?? [];
     // An entry is dropped only when Auto Scaling and Nomad agree that the instance is gone.
-    if (!members?.has(id) && own.length === 0) continue;
-    const allocations = own.flatMap((node) => byNode.get(node.id) ?? []);
-    const isBlind = !own.some(isReady) || own.some((node) => unread.has(node.id));
-    // Moves off a draining node are not marked, because the drain's own outcome reports them.
-    const isServing = !isBlind && own.some((node) => isReady(node) && node.eligible);
-    const held = heldData(before.get(id) ?? [], allocations, isBlind).map((data): HeldData => {
-      const [elsewhere] = data.state === "in-use" ? [] : (live.get(groupKey(data)) ?? []);
-      // A job that has switched to EBS or EFS no longer needs its local data.
-      const isMissed = elsewhere !== undefined && elsewhere.outline.localData.length > 0;
-      return {
-        ...data,
-        instanceGroup: members?.get(id)?.group ?? before.get(id)?.[0]?.instanceGroup,
-        ...(elsewhere && { leaveData: elsewhere.outline.overrides.leaveData ?? data.leaveData }),
-        ...(isMissed && isServing && { state: "moved" }),
-        ...(events && { scheduledAt: events.get(id) }),
-      };
-    });
+    if (!members?.has(id) && instanceNodes.length === 0) continue;
+    const allocations = instanceNodes.flatMap((node) => byNode.get(node.id) ?? []);
+    const areAllocationsUnknown =
+      !instanceNodes.some(isReady) || instanceNodes.some((node) => unread.has(node.id));
+    // Data is marked `moved` (its service now runs elsewhere without it) only on an eligible node. On a draining node,
+    // the drain's outcome reports that.
+    const isServing =
+      !areAllocationsUnknown && instanceNodes.some((node) => isReady(node) && node.eligible);
+    const held = heldData(before.get(id) ?? [], allocations, areAllocationsUnknown).map(
+      (data): HeldData => {
+        const [elsewhere] = data.state === "in-use" ? [] : (live.get(groupKey(data)) ?? []);
+        // A job that has switched to EBS or EFS no longer needs its local data.
+        const isStillNeeded = elsewhere !== undefined && elsewhere.outline.localData.length > 0;
+        return {
+          ...data,
+          instanceGroup: members?.get(id)?.group ?? before.get(id)?.[0]?.instanceGroup,
+          ...(elsewhere && { leaveData: elsewhere.outline.overrides.leaveData ?? data.leaveData }),
+          ...(isStillNeeded && isServing && { state: "moved" }),
+          ...(events && { scheduledAt: events.get(id) }),
+        };
+      },
+    );
     if (held.length > 0) after.set(id, held);
   }
   return after;
 }
 
 /**
- * Reports each move and each scheduled event once. If the report fails, clears the mark in `after`, so the next sweep
- * retries.
+ * Warns once about local data whose service has moved away, and once about each EC2 event scheduled for an instance
+ * with local data. If the warning can't be sent, resets those fields in `after`, so that the next sweep retries.
  */
-async function warn(
+async function reportDataAtRisk(
   before: Inventory,
   after: Map<InstanceId, readonly HeldData[]>,
   { members, config }: Survey,
   { outcomes, clock }: SweepPorts,
-  look: Look,
+  tryCall: Look,
 ): Promise<void> {
   const reports = [...after].map(async ([nodeId, held]) => {
     const member = members?.get(nodeId);
@@ -85,7 +90,7 @@ async function warn(
     const warning = isNew && dataWarning(nodeId, held, disruption);
     if (!warning) return;
     const outcome = { nodeId, group, flow: "heal-node", outcome: "reported", seen: [] } as const;
-    const isSent = await look("Drover's bus", async () => {
+    const isSent = await tryCall("Drover's bus", async () => {
       await outcomes.tell({ ...outcome, why: redact(warningText(warning)), at: clock.now() });
       return true;
     });

@@ -9,41 +9,47 @@ import type { SweepPorts } from "./ports.ts";
 import { isReady, type PlacedNode, type Survey } from "./survey.ts";
 import type { Look } from "./sweeper.ts";
 
-/** The limit for each group, because a client can invent any number of pool names. */
+/**
+ * Limits the pool names and instance ids stored for each group, because a client can invent any number of pool names.
+ */
 const MAX_REMEMBERED = 20;
 
 /**
- * Cordons the nodes that have left their group's node pool, and raises an alarm. Nomad binds a client to a pool only when it
- * first registers, so root on a node can get the jobs of any pool, and with them their secrets.
- * @returns what the next sweep needs to know.
+ * Cordons the nodes that have left their group's node pool, and raises an alarm. Nomad checks a client's pool only when it
+ * first registers. So someone with root on a node can switch it to any pool, and get that pool's jobs and their secrets.
+ * @returns the state for the next sweep.
  */
 export async function checkNodePools(
   survey: Survey,
   before: readonly KnownPool[],
   ports: SweepPorts,
-  look: Look,
+  tryCall: Look,
 ): Promise<readonly KnownPool[]> {
   const { config, members, nodes } = survey;
   if (!members || !nodes) return before;
   const byGroup = Map.groupBy([...members.values()].filter(isInService), ({ group }) => group);
   const checked = config.groups
-    .filter((group) => namesItsPool(config, group))
+    .filter((group) => hasExplicitPool(config, group))
     .map((group) => {
-      const own = (byGroup.get(group.name) ?? []).map(({ instanceId }) => nodes.get(instanceId));
+      const memberNodes = (byGroup.get(group.name) ?? []).map(({ instanceId }) =>
+        nodes.get(instanceId),
+      );
       const known = before.find((each) => each.group === group.name);
       // A site has no members while Systems Manager does not answer.
-      const isComplete = own.length > 0 && own.every(Boolean);
-      const seen = { nodes: own.flatMap((each) => each ?? []), isComplete };
-      return known || own.length > 0 ? checkGroup(group, seen, known, ports, look) : undefined;
+      const isComplete = memberNodes.length > 0 && memberNodes.every(Boolean);
+      const seen = { nodes: memberNodes.flatMap((each) => each ?? []), isComplete };
+      return known || memberNodes.length > 0
+        ? checkGroup(group, seen, known, ports, tryCall)
+        : undefined;
     });
   return (await Promise.all(checked)).flatMap((each) => each ?? []);
 }
 
 /**
- * Whether the group's node pool is explicit. `default` may just mean that an attached group names no pool, unless
- * introductions enforce the pool at the join.
+ * Whether the group's nodes are known to belong in its configured pool. `default` may just mean that the configuration
+ * of an attached group omits the pool. With introductions or at a site, even `default` is binding.
  */
-function namesItsPool({ introduction }: Config, { join, site }: Group): boolean {
+function hasExplicitPool({ introduction }: Config, { join, site }: Group): boolean {
   return Boolean(introduction ?? site) || join.nodePool !== "default";
 }
 
@@ -52,10 +58,10 @@ async function checkGroup(
   { nodes, isComplete }: { readonly nodes: readonly PlacedNode[]; readonly isComplete: boolean },
   known: KnownPool | undefined,
   { nomad, control, journal, metrics, clock }: SweepPorts,
-  look: Look,
+  tryCall: Look,
 ): Promise<KnownPool> {
   const write = (text: string): Promise<boolean | undefined> =>
-    look("the history", async () => {
+    tryCall("the history", async () => {
       const line = { at: clock.now(), step: "watch node pools", kind: "saw" } as const;
       await journal.write([{ ...line, text: oneLine(text, 1_000) }]);
       return true;
@@ -78,7 +84,7 @@ async function checkGroup(
   if (moved.length === 0) return { group, nodePool, former, reported: [] };
 
   metrics.count(METRICS.nodeLeftPool);
-  const isCordoned = await look("the cordon of a node in a wrong pool", async () => {
+  const isCordoned = await tryCall("the cordon of a node in a wrong pool", async () => {
     if ((await control.modes())(group) !== "act") return false;
     const eligible = moved.filter((node) => node.eligible);
     await cordonNodes(

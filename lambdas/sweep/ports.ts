@@ -51,7 +51,7 @@ export interface GroupSurvey {
   whyNotLaunched(group: GroupName, since: Date): Promise<string>;
 }
 
-/** A Spot instance that EC2 is about to take back. */
+/** A Spot instance that EC2 has marked for interruption. */
 export interface MarkedInstance {
   readonly id: InstanceId;
   readonly requestId: string;
@@ -68,6 +68,7 @@ export interface InstanceSurvey {
   addressesInUse(addresses: readonly string[]): Promise<ReadonlySet<string>>;
   /** The account's instances with a failing check or a scheduled event. */
   troubled(): Promise<InstanceStatus[]>;
+  /** The account's Spot instances that are marked for interruption. */
   marked(): Promise<MarkedInstance[]>;
 }
 
@@ -79,7 +80,9 @@ export interface FailedDeployment extends JobRef {
   readonly version: number;
 }
 
-/** A task that waits for its restart is `pending`, too. Times are by Nomad's clock. */
+/**
+ * A failed or pending allocation. It is also `pending` while a task waits for its restart. Times are by Nomad's clock.
+ */
 export interface UnsettledAllocation {
   readonly nodeId: string;
   readonly clientStatus: "failed" | "pending";
@@ -131,7 +134,7 @@ export interface SurveyedEntry {
 export interface ConsulSurvey
   extends Pick<Consul, "checks" | "hasNodeToken" | "critical" | "serviceChecks"> {
   entries(): Promise<SurveyedEntry[]>;
-  /** The names of the nodes whose agent Serf calls failed. */
+  /** The names of the nodes whose agent Serf reports as failed. */
   failed(): Promise<ReadonlySet<string>>;
   /** The leader's address; undefined when there is none. */
   leader(): Promise<string | undefined>;
@@ -147,7 +150,7 @@ export interface OverdueTick {
 /** Node records. Errors are a `PortError` of system `dynamodb`. */
 export interface RecordSurvey {
   /** Ticks that were due before a time, the most overdue first. */
-  overdue(before: Date, most: number): Promise<OverdueTick[]>;
+  overdue(before: Date, limit: number): Promise<OverdueTick[]>;
   /** The records of these nodes, as far as they have one. */
   records(ids: readonly NodeId[]): Promise<ReadonlyMap<NodeId, NodeRecord | "unreadable">>;
 }
@@ -164,13 +167,13 @@ export interface SweepRuns {
   end(owner: string, memory: SweepMemory): Promise<void>;
 }
 
-/** The function's log: the journal is only about nodes. */
+/** The function's CloudWatch log. It takes the messages that belong in no journal. */
 export interface SweepLog {
   info(text: string, details?: Readonly<Record<string, unknown>>): void;
   warn(text: string, details?: Readonly<Record<string, unknown>>): void;
 }
 
-/** What the sweep works with. */
+/** The clients of the sweep. */
 export interface SweepPorts {
   readonly groups: GroupSurvey;
   readonly instances: InstanceSurvey;
@@ -185,7 +188,7 @@ export interface SweepPorts {
   /** Undefined when no Consul is configured. */
   readonly consul: ConsulSurvey | undefined;
   readonly records: RecordSurvey;
-  /** The history `capacity`, which the sweep shares with scale-pools. */
+  /** The journal that `drover history capacity` shows. The sweep shares it with scale-pools. */
   readonly journal: { write(lines: readonly LineItem[]): Promise<void> };
   /** The list that scale-pools stores. */
   readonly services: Pick<ServicesRecord, "get">;

@@ -12,17 +12,17 @@ import { SPOT_SECONDS } from "../../core/nodes/intents.ts";
 import { unhealthyNodes } from "./health.ts";
 import { removedFromSites, straysAtSites } from "./sites.ts";
 import {
-  describedGroup,
-  droverDrain,
-  endedOf,
+  completedDroverDrainId,
   type Finding,
+  groupInConsul,
   inService,
   isConfigured,
   type PlacedNode,
   type Survey,
+  terminationOf,
 } from "./survey.ts";
 
-const ENDS: ReadonlySet<InstanceState> = new Set<InstanceState>([
+const ENDING_STATES: ReadonlySet<InstanceState> = new Set<InstanceState>([
   "shutting-down",
   "stopping",
   "stopped",
@@ -71,7 +71,7 @@ function spotMarked({ marked, members }: Survey): Finding[] {
   return (marked ?? []).flatMap(({ id, requestId, markedAt }) => {
     const member = members?.get(id);
     if (!member) return [];
-    return leaving(member, {
+    return drainFinding(member, {
       reason: "spot-interruption",
       about: `spot/${requestId}/${markedAt.toISOString()}`,
       once: true,
@@ -81,12 +81,14 @@ function spotMarked({ marked, members }: Survey): Finding[] {
   });
 }
 
-/** Instances that end or have ended although their group still has them in service. */
+/**
+ * Instances that are stopping, stopped, shutting down or terminated, although their group still has them in service.
+ */
 function instanceEnds(survey: Survey): Finding[] {
   return [...(survey.instances ?? [])].flatMap(([id, instance]) => {
     const member = inService(survey, id);
-    if (!member || !instance || !ENDS.has(instance.state)) return [];
-    return leaving(member, {
+    if (!member || !instance || !ENDING_STATES.has(instance.state)) return [];
+    return drainFinding(member, {
       reason: "state-change",
       about: `state-change/${instance.state}`,
       why: `EC2 says ${instance.state}, but Auto Scaling still lists the instance as in service`,
@@ -95,7 +97,7 @@ function instanceEnds(survey: Survey): Finding[] {
 }
 
 /** A finding for drain-client. */
-function leaving(
+function drainFinding(
   { instanceId, group }: GroupInstance,
   found: Pick<Finding, "reason" | "about" | "once" | "deadlineAt" | "why">,
 ): Finding {
@@ -121,11 +123,11 @@ function waitingAtHook(survey: Survey): Finding[] {
         ({ name, transition }) =>
           transition === waiting.transition && isOurHook(group, transition, name),
       )
-      .map(({ name }) => found(member, waiting, name));
+      .map(({ name }) => hookFinding(member, waiting, name));
   });
 }
 
-function found(
+function hookFinding(
   { instanceId, group, lifecycleState }: GroupInstance,
   { flow, reason }: Waiting,
   name: string,
@@ -160,10 +162,12 @@ function unjoined(survey: Survey): Finding[] {
       ? "the machine has registered with Systems Manager and has not joined yet"
       : "it is in service and does not seem to have passed a launch hook";
     const reason = "late-join";
-    // A client that loses its data registers as another node each time.
+    // A client that loses its data registers as a new node, which needs a new join. So the node's id is part of the
+    // key.
     const node = survey.nodes?.get(instanceId)?.find(({ isUndecided }) => isUndecided);
     if (node && !mayPassChecks(survey, node, group.name)) return [];
-    // A machine outside AWS keeps its node id after Nomad garbage-collects the node, so the key also includes the hour.
+    // A machine outside AWS re-registers with the same node id after Nomad has garbage-collected its node, and needs a
+    // new join then. So its key also includes the hour.
     const hour = group.site ? `/${survey.at.toISOString().slice(0, 13)}` : "";
     const about = node ? `${reason}/${node.id}${hour}` : reason;
     return [{ instanceId, flow, reason, group: group.name, about, once: true, why }];
@@ -196,8 +200,11 @@ function mayPassChecks(survey: Survey, node: PlacedNode, group: GroupName): bool
   const { drivers } = policiesOf(config, group).join;
   if (conditionsOf(signsInNomad(node, drivers)).length > 0) return false;
   if (!entries) return !config.consul;
-  const own = entries.filter(({ instanceId }) => instanceId === node.instanceId);
-  return own.length === 0 || own.some(({ failed, critical }) => !failed && critical.length === 0);
+  const instanceEntries = entries.filter(({ instanceId }) => instanceId === node.instanceId);
+  return (
+    instanceEntries.length === 0 ||
+    instanceEntries.some(({ failed, critical }) => !failed && critical.length === 0)
+  );
 }
 
 /** Instances in service for which EC2 has scheduled a retirement, a reboot or a maintenance. */
@@ -206,7 +213,7 @@ function scheduledChange(survey: Survey): Finding[] {
     const member = inService(survey, id);
     // Only the earliest event is sent. The sweep finds the next event once this one is over.
     if (!first || !member) return [];
-    return leaving(member, {
+    return drainFinding(member, {
       reason: "health",
       about: `ec2-event/${first.id}`,
       once: true,
@@ -222,7 +229,7 @@ function retained({ members }: Survey): Finding[] {
     const { lifecycleState: state } = member;
     if (lifecycleOf(state).hooks !== "retained") return [];
     const why = `Auto Scaling retains the instance in ${state}`;
-    return leaving(member, { reason: "retained", about: "retained", once: true, why });
+    return drainFinding(member, { reason: "retained", about: "retained", once: true, why });
   });
 }
 
@@ -232,11 +239,11 @@ function retained({ members }: Survey): Finding[] {
  */
 function leftOver(survey: Survey): Finding[] {
   return [...(survey.nodes?.values() ?? [])].flat().flatMap((node) => {
-    const drainId = node.isOnlyDrained && droverDrain(node);
+    const drainId = node.isOnlyDrained && completedDroverDrainId(node);
     const member = drainId && inService(survey, node.instanceId);
     if (!member) return [];
     const why = "Drover has drained the node, but the instance is still in service";
-    return leaving(member, {
+    return drainFinding(member, {
       reason: "left-over",
       about: `left-over/${drainId}`,
       once: true,
@@ -251,7 +258,7 @@ function nodeGone(survey: Survey): Finding[] {
   return [...(survey.nodes ?? [])].flatMap(([instanceId, nodes]) => {
     const [node] = nodes;
     if (!node || !nodes.every(isDownOrDisconnected)) return [];
-    const finding = gone(survey, instanceId, describedGroup(survey, instanceId), {
+    const finding = goneFinding(survey, instanceId, groupInConsul(survey, instanceId), {
       about: `gone/nomad/${node.id}`,
       why: `its instance has ended, but Nomad still has its node ${node.name} (${node.id})`,
     });
@@ -267,7 +274,7 @@ function consulGone(survey: Survey): Finding[] {
   if (!survey.isConsulSettled || !survey.members) return [];
   return (survey.entries ?? []).flatMap(({ instanceId, name, group, hasAgent, failed }) => {
     if (hasAgent && !failed) return [];
-    return gone(survey, instanceId, group, {
+    return goneFinding(survey, instanceId, group, {
       about: `gone/consul/${name}`,
       why: `its instance has ended, but Consul's catalog still has node ${name}`,
     });
@@ -277,18 +284,18 @@ function consulGone(survey: Survey): Finding[] {
 /**
  * The finding for the leftovers of a terminated instance. Only EC2, the node's record and Drover's metadata in Consul can
  * tell who owned the instance: nodes of other accounts may be in the same cluster, with the same zones and pools.
- * @param described the group in Consul's metadata.
+ * @param groupFromConsul the group in Consul's metadata.
  */
-function gone(
+function goneFinding(
   survey: Survey,
   instanceId: InstanceId,
-  described: GroupName | undefined,
+  groupFromConsul: GroupName | undefined,
   found: Pick<Finding, "about" | "why">,
 ): Finding[] {
-  const ended = endedOf(survey, instanceId);
+  const ended = terminationOf(survey, instanceId);
   // An ended instance that is still in service is found by `instanceEnds`.
   if (!ended || inService(survey, instanceId)) return [];
-  const group = ended.group ?? described;
+  const group = ended.group ?? groupFromConsul;
   if (group && !isConfigured(survey.config, group)) return [];
   const owner = group ? { group } : { isUnowned: true as const };
   return [{ instanceId, flow: "drain-client", reason: "gone", ...owner, ...found }];

@@ -3,22 +3,22 @@ import type { ModeOf } from "../../core/cluster/ports/index.ts";
 import type { TaskGroup } from "../../core/cluster/ports/workloads.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { FailedDeployment, SweepPorts } from "./ports.ts";
-import { inTurn, type Look, type Sweeper } from "./sweeper.ts";
+import { type Look, rotatingSlice, type Sweeper } from "./sweeper.ts";
 
-/** Each attempt adds a version to the job's history. */
+/** Runs only this often, since each attempt adds a version to the job's history. */
 const EVERY_MINUTES = 5;
 const MAX_EXAMINED = 5;
 
 /**
- * Redeploys a job if the deployment that ended its surge has failed. Scaling a job starts a deployment, and Nomad replaces no
- * allocation of a failed deployment, so the job would stay down until its owner resubmits it. Scaling to the same count
- * starts a new deployment.
+ * Redeploys a job if the deployment has failed that scaled it back after a surge (a temporary second replica during a
+ * drain). Nomad replaces no allocation of a failed deployment, so the job would stay down until its owner resubmits it.
+ * Scaling to the same count starts a new deployment.
  */
-export async function redeployScaledJobs({ ports, config }: Sweeper, look: Look): Promise<void> {
+export async function redeployScaledJobs({ ports, config }: Sweeper, tryCall: Look): Promise<void> {
   const now = ports.clock.now();
   if (now.getUTCMinutes() % EVERY_MINUTES !== 0) return;
-  await look("Nomad's failed deployments", async () => {
-    const failed = inTurn(await ports.nomad.failedDeployments(), MAX_EXAMINED, now);
+  await tryCall("Nomad's failed deployments", async () => {
+    const failed = rotatingSlice(await ports.nomad.failedDeployments(), MAX_EXAMINED, now);
     await Promise.all(failed.map((each) => redeploy(each, ports, config)));
   });
 }
@@ -36,14 +36,14 @@ async function redeploy(
   const short = job.groups.find(
     ({ name, count }) => replicas.filter(({ group }) => group === name).length < count,
   );
-  if (!short || !isHealed(short, config, modeOf) || !(await nomad.mayScale())) return;
+  if (!short || !isHealingActive(short, config, modeOf) || !(await nomad.mayScale())) return;
   if (await nomad.scale(failed, { ...last, index: job.index }))
     log.info("a job is deployed again, since the deployment of its surge has failed", {
       job: jobName(failed),
     });
 }
 
-function isHealed({ nodePool }: TaskGroup, { groups }: Config, modeOf: ModeOf): boolean {
+function isHealingActive({ nodePool }: TaskGroup, { groups }: Config, modeOf: ModeOf): boolean {
   return groups.some(
     ({ name, join, heal }) =>
       [join.nodePool, "all"].includes(nodePool) && heal.enabled && modeOf(name) === "act",

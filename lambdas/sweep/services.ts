@@ -22,30 +22,30 @@ import type { Look } from "./sweeper.ts";
 const TOLERATED_SECONDS = { down: 900, short: 3_600 } as const;
 type State = keyof typeof TOLERATED_SECONDS;
 
-/** A shorter recovery does not end a state: a replica in a crash loop looks healthy at times. */
+/** A task group counts as recovered only after this long, since a replica in a crash loop looks healthy at times. */
 const RECOVERED_SECONDS = 150;
 /** A job keeps the alarm on only this long, so that an abandoned job does not mask the next outage. */
 const ALARM_SECONDS = 3_600;
 /** After an outage of the servers, Nomad gets this long to replace what was lost. */
 const GRACE_SECONDS = 180;
 /** If more jobs than this are affected, they probably have a common cause, and share one message. */
-const MAX_OWN_MESSAGES = 3;
-const MAX_REPORTS_A_SWEEP = 25;
+const MAX_SEPARATE_MESSAGES = 3;
+const MAX_REPORTS_PER_SWEEP = 25;
 const MAX_REMEMBERED = 500;
 
 /**
  * Raises the alarm `service-down` for jobs that stay down or short of replicas, and reports each of them once. It reads
  * the list that scale-pools stores, and changes no job.
- * @returns what the next sweep needs to know.
+ * @returns the state for the next sweep.
  */
 export async function checkServices(
   survey: Survey,
   memory: SweepMemory,
   ports: SweepPorts,
-  look: Look,
+  tryCall: Look,
 ): Promise<readonly ShortService[]> {
   const before = memory.shortServices ?? [];
-  const list = await look("the list of services", () => readList(survey, memory, ports));
+  const list = await tryCall("the list of services", () => readList(survey, memory, ports));
   const now = ports.clock.now();
   if (!list) {
     if (before.some((each) => isAlarming(each, now))) ports.metrics.count(METRICS.servicesDown);
@@ -55,7 +55,7 @@ export async function checkServices(
   const rows = new Map(lacking.map((row) => [rowKey(row), row]));
   const known = new Map(before.map((each) => [rowKey(each), each]));
   const groups = [...new Set([...known.keys(), ...rows.keys()])]
-    .flatMap((key) => followed(known.get(key), rows.get(key), list.at) ?? [])
+    .flatMap((key) => updatePeriods(known.get(key), rows.get(key), list.at) ?? [])
     .sort((a, b) => Number(isReported(a)) - Number(isReported(b)))
     .slice(0, MAX_REMEMBERED);
 
@@ -64,8 +64,8 @@ export async function checkServices(
   );
   const jobs = new Set(alarming.map(jobKey));
   for (const _ of jobs) ports.metrics.count(METRICS.servicesDown);
-  const isAlone = jobs.size <= MAX_OWN_MESSAGES;
-  const due = alarming.flatMap((each): Found | [] => {
+  const isSeparate = jobs.size <= MAX_SEPARATE_MESSAGES;
+  const due = alarming.flatMap((each): DueReport | [] => {
     const state = dueState(each, list.at);
     const [period, row] = [state && each[state], rows.get(rowKey(each))];
     return state && period && row ? { state, period, row } : [];
@@ -73,10 +73,10 @@ export async function checkServices(
   // The task groups of a job that are due together share one report, about the worst of them.
   const dueByJob = [...Map.groupBy(due, ({ row }) => jobKey(row)).values()];
   await Promise.all(
-    dueByJob.slice(0, MAX_REPORTS_A_SWEEP).map((found) =>
-      look("Drover's bus", async () => {
+    dueByJob.slice(0, MAX_REPORTS_PER_SWEEP).map((found) =>
+      tryCall("Drover's bus", async () => {
         const worst = found.find(({ state }) => state === "down") ?? found[0];
-        if (worst) await report(worst, isAlone, ports);
+        if (worst) await report(worst, isSeparate, ports);
         for (const { period } of found) period.reportedAt = now;
       }),
     ),
@@ -107,20 +107,24 @@ async function readList(
 
 type Period = NonNullable<ShortService[State]>;
 
-/** @param row the task group, if it lacks replicas. @returns undefined once it has recovered. */
-function followed(
+/**
+ * Updates since when a task group has been down, and since when short of replicas.
+ * @param row the task group, if it lacks replicas.
+ * @returns undefined once it has recovered.
+ */
+function updatePeriods(
   known: ShortService | undefined,
   row: ServiceRow | undefined,
   at: Date,
 ): ShortService | undefined {
-  const follow = (period: Period | undefined, holds: boolean): Period | undefined => {
+  const updatePeriod = (period: Period | undefined, holds: boolean): Period | undefined => {
     if (holds) return { since: at, ...period, seenAt: at };
     return period && secondsBetween(period.seenAt, at) < RECOVERED_SECONDS ? period : undefined;
   };
-  const down = follow(known?.down, row !== undefined && isDown(row));
+  const down = updatePeriod(known?.down, row !== undefined && isDown(row));
   // After a reported outage, the task group gets the full tolerance to make all replicas healthy.
-  const hasReturned = known?.down?.reportedAt && !down;
-  const short = follow(hasReturned ? undefined : known?.short, row !== undefined);
+  const hasRecoveredFromOutage = known?.down?.reportedAt && !down;
+  const short = updatePeriod(hasRecoveredFromOutage ? undefined : known?.short, row !== undefined);
   const of = known ?? row;
   return of && short && { namespace: of.namespace, jobId: of.jobId, group: of.group, short, down };
 }
@@ -157,29 +161,29 @@ function postponed(group: ShortService, now: Date): ShortService {
   };
 }
 
-interface Found {
+interface DueReport {
   readonly state: State;
   readonly period: Period;
   readonly row: ServiceRow;
 }
 
-/** @param isAlone the job gets a message of its own. */
+/** @param isSeparate the job gets its own notification, instead of sharing one with many other jobs. */
 async function report(
-  { state, period: { since }, row }: Found,
-  isAlone: boolean,
+  { state, period: { since }, row }: DueReport,
+  isSeparate: boolean,
   { outcomes, log, clock }: SweepPorts,
 ): Promise<void> {
   const job = jobName(row);
   const lack = state === "down" ? "down" : "short of replicas";
   const cause = `${job} has been ${lack} since ${formatTime(since)}. Group ${row.group}: ${faultsOf(row)}`;
-  const why = `${oneLine(cause, 1_000)}.${isAlone && row.repair ? ` ${row.repair.advice}` : ""}`;
+  const why = `${oneLine(cause, 1_000)}.${isSeparate && row.repair ? ` ${row.repair.advice}` : ""}`;
   log.warn(why, { job });
   await outcomes.report({
     finding: state === "down" ? "service-down" : "service-degraded",
     why,
     job,
     command: row.repair?.command,
-    ...(!isAlone && { isOneOfMany: true }),
+    ...(!isSeparate && { isOneOfMany: true }),
     at: clock.now(),
   });
 }

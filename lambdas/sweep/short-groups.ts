@@ -5,7 +5,7 @@ import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { SurveyedGroup } from "./ports.ts";
 import type { Look, Sweeper } from "./sweeper.ts";
 
-/** A group has its `join.timeoutSeconds` and this long to put a new instance into service. */
+/** A group may take its `join.timeoutSeconds` plus this long to put a new instance into service. */
 const LAUNCH_SECONDS = 300;
 
 /**
@@ -18,11 +18,11 @@ export async function checkShortGroups(
   groups: readonly SurveyedGroup[] | undefined,
   before: readonly ShortGroup[],
   sweeper: Sweeper,
-  look: Look,
+  tryCall: Look,
 ): Promise<readonly ShortGroup[]> {
   const checked = groups?.map((group) => {
     const known = before.find((each) => each.group === group.name);
-    return check(group, known, sweeper, look);
+    return check(group, known, sweeper, tryCall);
   });
   return checked ? (await Promise.all(checked)).flatMap((each) => each ?? []) : before;
 }
@@ -31,11 +31,11 @@ async function check(
   { name: group, desired, serving }: SurveyedGroup,
   known: ShortGroup | undefined,
   { ports, config }: Sweeper,
-  look: Look,
+  tryCall: Look,
 ): Promise<ShortGroup | undefined> {
   const now = ports.clock.now();
   const write = (text: string) =>
-    look("the history", async () => {
+    tryCall("the history", async () => {
       await ports.journal.write([{ at: now, step: "watch groups", kind: "saw", text }]);
       return true;
     });
@@ -45,10 +45,10 @@ async function check(
   }
   if (!known || serving > known.serving) return { ...known, group, serving, since: now };
   const short = { ...known, serving };
-  const patience = policiesOf(config, group).join.timeoutSeconds + LAUNCH_SECONDS;
-  if (secondsBetween(known.since, now) < patience) return short;
+  const toleratedSeconds = policiesOf(config, group).join.timeoutSeconds + LAUNCH_SECONDS;
+  if (secondsBetween(known.since, now) < toleratedSeconds) return short;
   ports.metrics.count(METRICS.groupShort);
-  const why = await look(`the scaling activities of ${group}`, () =>
+  const why = await tryCall(`the scaling activities of ${group}`, () =>
     ports.groups.whyNotLaunched(group, known.since),
   );
   // Strips words with digits before comparing, because each failed launch names another zone, instance or request.

@@ -10,9 +10,9 @@ import {
   isUnreachable,
 } from "../../core/health/reach.ts";
 import { type Finding, inService, isReady, type SitesSurvey, type Survey } from "./survey.ts";
-import { inTurn, type Look, type Sweeper } from "./sweeper.ts";
+import { type Look, rotatingSlice, type Sweeper } from "./sweeper.ts";
 
-type Seen = Pick<Survey, "at" | "nodes" | "entries" | "silent">;
+type SiteInputs = Pick<Survey, "at" | "nodes" | "entries" | "silent">;
 
 /** Each probed machine uses up to three sockets at once. */
 const MAX_PROBED = 250;
@@ -20,10 +20,10 @@ const MAX_PROBED = 250;
 /** Probes the machines of all sites from the VPC. */
 export async function surveySites(
   machines: readonly Instance[] | undefined,
-  seen: Seen,
+  seen: SiteInputs,
   { strays: before = [], absences }: SweepMemory,
   { config, ports: { probe } }: Pick<Sweeper, "config" | "ports">,
-  look: Look,
+  tryCall: Look,
 ): Promise<SitesSurvey> {
   const unreachable: InstanceId[] = [];
   const firewalled: InstanceId[] = [];
@@ -40,8 +40,8 @@ export async function surveySites(
   };
   const probed =
     machines?.length &&
-    (await look("the links to the sites", () =>
-      Promise.all(inTurn(machines, MAX_PROBED, seen.at).map(check)),
+    (await tryCall("the links to the sites", () =>
+      Promise.all(rotatingSlice(machines, MAX_PROBED, seen.at).map(check)),
     ));
   const removed = absences
     .map(({ instanceId }) => instanceId)
@@ -60,13 +60,14 @@ export async function surveySites(
     const ids = machines.filter((each) => each.group === group).map(({ id }) => id);
     const isWorking = (id: InstanceId) =>
       seen.nodes?.get(id)?.some((n) => isReady(n) && n.eligible);
-    const cut = ids.filter((id) => unreachable.includes(id));
+    const unreachableIds = ids.filter((id) => unreachable.includes(id));
     return {
       name: join.datacenter ?? group,
       machines: ids.length,
-      inService: ids.filter((id) => isWorking(id) && !cut.includes(id) && !firewalled.includes(id))
-        .length,
-      unreachable: cut.length,
+      inService: ids.filter(
+        (id) => isWorking(id) && !unreachableIds.includes(id) && !firewalled.includes(id),
+      ).length,
+      unreachable: unreachableIds.length,
       offline: ids.filter((id) => seen.silent?.includes(id)).length,
     };
   });
@@ -80,22 +81,28 @@ export async function surveySites(
 }
 
 /**
- * A missing Consul agent counts only in a cluster that Drover has created, because only there Drover hands out the gossip
- * key.
+ * Whether a machine that Systems Manager reaches has no Nomad node, or no live Consul agent. A missing Consul agent
+ * counts only in a cluster that Drover has created, because only there does Drover hand out the gossip key.
  */
-function isStray(id: InstanceId, { nodes, entries, silent }: Seen, isOwnCluster: boolean): boolean {
+function isStray(
+  id: InstanceId,
+  { nodes, entries, silent }: SiteInputs,
+  isCreatedByDrover: boolean,
+): boolean {
   if (silent?.includes(id)) return false;
-  const own = nodes?.get(id);
-  if (!own) return true;
+  const machineNodes = nodes?.get(id);
+  if (!machineNodes) return true;
   const isAlive = entries?.some((each) => each.instanceId === id && each.hasAgent && !each.failed);
-  return isOwnCluster && own.some(isReady) && isAlive === false;
+  return isCreatedByDrover && machineNodes.some(isReady) && isAlive === false;
 }
 
 /** After a link outage, Consul's agents need up to a minute to find each other. */
 const CONSUL_SECONDS = 150;
 const RETRY_SECONDS = 3_600;
 
-/** The machines that need an introduction: once for each absence, and again every hour. */
+/**
+ * The machines at sites that need an introduction (new credentials). Reported once per absence, and again every hour.
+ */
 export function straysAtSites(survey: Survey): Finding[] {
   return survey.sites.strays.flatMap(({ instanceId, since }) => {
     const seconds = secondsBetween(since, survey.at);

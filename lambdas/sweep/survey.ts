@@ -51,12 +51,14 @@ export interface Survey {
   readonly hooks: ReadonlyMap<GroupName, readonly LifecycleHook[]>;
   /** Instances that do not run or were looked up; null: EC2 does not know the instance. */
   readonly instances: ReadonlyMap<InstanceId, Instance | null> | undefined;
+  /** Instances with a failing status check or a scheduled event. */
   readonly troubled: readonly InstanceStatus[] | undefined;
+  /** Spot instances that are marked for interruption. */
   readonly marked: readonly MarkedInstance[] | undefined;
   /** Instances whose SSM agent no longer reports. */
   readonly silent: readonly InstanceId[] | undefined;
   readonly nodes: ReadonlyMap<InstanceId, readonly PlacedNode[]> | undefined;
-  /** Whether Nomad's leader has led long enough to know which nodes are missing. */
+  /** Whether Nomad's leader has been in office long enough for its view of down and missing nodes to be reliable. */
   readonly isNomadSettled: boolean;
   /** Instances in service that have had no Nomad node for some time. */
   readonly absent: readonly InstanceId[];
@@ -66,7 +68,9 @@ export interface Survey {
   readonly fullDisks: readonly InstanceId[];
   /** Instances in service whose Consul token is gone. Each sweep checks only a sample. */
   readonly lostTokens: readonly InstanceId[];
+  /** The nodes in Consul's catalog. */
   readonly entries: readonly PlacedEntry[] | undefined;
+  /** Whether Consul's leader has led long enough for its data to be current. */
   readonly isConsulSettled: boolean;
   readonly sites: SitesSurvey;
 }
@@ -104,7 +108,7 @@ export function runs({ instances }: Survey, id: InstanceId): boolean {
  * @returns the group from the instance's tag, which is null if EC2 has forgotten the instance; undefined if the instance is
  *   not terminated, or EC2 could not be read.
  */
-export function endedOf(
+export function terminationOf(
   { instances }: Survey,
   id: InstanceId,
 ): { readonly group: GroupName | null } | undefined {
@@ -114,7 +118,7 @@ export function endedOf(
 }
 
 /** The instance's group from the metadata that Drover wrote to Consul. */
-export function describedGroup({ entries }: Survey, id: InstanceId): GroupName | undefined {
+export function groupInConsul({ entries }: Survey, id: InstanceId): GroupName | undefined {
   return entries?.find(({ instanceId, group }) => instanceId === id && group)?.group;
 }
 
@@ -125,7 +129,7 @@ export function isConfigured({ groups }: Config, group: GroupName | null | undef
 
 /** A problem with one instance, and the flow that has to handle it. */
 export interface Finding {
-  /** With `unhealthy`: the keys of its findings in health/conditions.ts. */
+  /** With the reason `unhealthy`: the keys of the matching findings in health/conditions.ts. */
   readonly kinds?: readonly string[];
   /** The jobs whose tasks fail on the node. */
   readonly jobs?: readonly string[];
@@ -140,7 +144,7 @@ export interface Finding {
   readonly group?: GroupName | undefined;
   readonly hook?: { readonly group: GroupName; readonly name: string };
   readonly deadlineAt?: Date;
-  /** Only the node's record can show whether the instance was in one of Drover's groups. */
+  /** The instance's group is unknown. The finding applies only if the node's record names one of Drover's groups. */
   readonly isUnowned?: true;
   /** The finding applies only if the node's record shows that join-client cordoned the node. */
   readonly needsJoinCordon?: true;
@@ -149,7 +153,7 @@ export interface Finding {
 }
 
 /** The id of the node's latest drain, if Drover started that drain, it is complete, and the node is up and ineligible. */
-export function droverDrain(node: SurveyedNode): string | undefined {
+export function completedDroverDrainId(node: SurveyedNode): string | undefined {
   const { eligible, lastDrain } = node;
   if (eligible || isDownOrDisconnected(node) || lastDrain?.status !== "complete") return undefined;
   return lastDrain.meta[DRAIN_META_KEY];

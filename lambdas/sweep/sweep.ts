@@ -24,7 +24,7 @@ import { redeployScaledJobs } from "./scaled-jobs.ts";
 import { checkServices } from "./services.ts";
 import { checkShortGroups } from "./short-groups.ts";
 import { isConfigured, type Survey } from "./survey.ts";
-import { allDone, type Look, looking, type Sweeper } from "./sweeper.ts";
+import { awaitAll, type Look, looking, type Sweeper } from "./sweeper.ts";
 import { rescheduleSystemJobs } from "./system-jobs.ts";
 import { takeSurvey } from "./take-survey.ts";
 
@@ -32,18 +32,18 @@ import { takeSurvey } from "./take-survey.ts";
  * An older message is dropped, since the next sweep has already started: after a backlog, sweeps must not run
  * back to back.
  */
-const OLD_SECONDS = 60;
+const MAX_MESSAGE_AGE_SECONDS = 60;
 
 /**
  * Handles a message of the sweep's queue: the one-minute schedule, or an instance refresh event.
- * @param isAgain the message has been delivered before, and failed.
+ * @param isRedelivery the message has been delivered before, and failed.
  * @throws on an unexpected error. A failed sweep is not repeated once the next sweep is due, but its message still goes to
  *   the DLQ, so that an operator notices.
  */
 export async function startSweep(
   message: Message,
   sweeper: Sweeper,
-  isAgain: boolean,
+  isRedelivery: boolean,
 ): Promise<void> {
   const { ports, config } = sweeper;
   switch (message.kind) {
@@ -51,8 +51,8 @@ export async function startSweep(
       return;
     case "scheduled": {
       const seconds = secondsBetween(new Date(message.event.time), ports.clock.now());
-      if (seconds <= OLD_SECONDS) return sweep(sweeper);
-      if (isAgain)
+      if (seconds <= MAX_MESSAGE_AGE_SECONDS) return sweep(sweeper);
+      if (isRedelivery)
         throw new Error(
           "this sweep failed or its function crashed; it is not retried, since a later sweep is due",
         );
@@ -70,7 +70,10 @@ export async function startSweep(
   }
 }
 
-/** How long before its deadline a sweep stops reading the sources, and the node records. */
+/**
+ * How long before its deadline a sweep stops reading the sources, and how long before it stops reading the node
+ * records.
+ */
 const AFTER_SOURCES_SECONDS = 14;
 const AFTER_RECORDS_SECONDS = 6;
 
@@ -89,48 +92,49 @@ async function sweep(sweeper: Sweeper): Promise<void> {
   const memory = await runs.begin(owner, after(TIMINGS.leaseSeconds));
   if (!memory) return log.info("another sweep is running");
   const report = { at: begunAt, unread: [], mode: sweeper.config.mode, release: RELEASE };
-  const look = looking(ports, after(seconds - AFTER_SOURCES_SECONDS), report.unread);
-  const lookAtRecords = looking(ports, after(seconds - AFTER_RECORDS_SECONDS));
-  const ageing = findAgeing(sweeper, look);
-  await allDone([
+  const tryCall = looking(ports, after(seconds - AFTER_SOURCES_SECONDS), report.unread);
+  const tryRecordsCall = looking(ports, after(seconds - AFTER_RECORDS_SECONDS));
+  const ageing = findAgeing(sweeper, tryCall);
+  await awaitAll([
     ageing,
-    resendTicks(ports, lookAtRecords),
-    expireSnapshots(sweeper, look),
-    findProblems(sweeper, memory, { look, lookAtRecords }, async (then, seen) =>
-      runs.end(owner, { ...then, report: { ...report, ...seen, ageing: await ageing } }),
+    resendTicks(ports, tryRecordsCall),
+    expireSnapshots(sweeper, tryCall),
+    findProblems(sweeper, memory, { tryCall, tryRecordsCall }, async (nextMemory, seen) =>
+      runs.end(owner, { ...nextMemory, report: { ...report, ...seen, ageing: await ageing } }),
     ),
   ]);
   metrics.seconds(METRICS.sweepSeconds, secondsBetween(begunAt, clock.now()));
 }
 
-type Looks = Readonly<Record<"look" | "lookAtRecords", Look>>;
+/** Calls to the node records have a later deadline than calls to the other sources. */
+type Callers = { readonly tryCall: Look; readonly tryRecordsCall: Look };
 
 async function findProblems(
   sweeper: Sweeper,
   before: SweepMemory,
-  { look, lookAtRecords }: Looks,
+  { tryCall, tryRecordsCall }: Callers,
   remember: (memory: SweepMemory, seen: Partial<SweepReport>) => Promise<void>,
 ): Promise<void> {
   const { ports } = sweeper;
-  const { survey, groups, servers, memory } = await takeSurvey(sweeper, before, look);
-  const loneVoters = await checkVoters(servers, before.loneVoters, ports, look);
+  const { survey, groups, servers, memory } = await takeSurvey(sweeper, before, tryCall);
+  const loneVoters = await checkVoters(servers, before.loneVoters, ports, tryCall);
   const mayScale =
-    servers && (await look("Nomad's permission to scale jobs", () => ports.nomad.mayScale()));
+    servers && (await tryCall("Nomad's permission to scale jobs", () => ports.nomad.mayScale()));
   const findings = RULES.flatMap((rule) => rule(survey));
   let after = { ...memory, loneVoters };
-  await allDone([
-    checkShortGroups(groups, before.shortGroups ?? [], sweeper, look).then((short) => {
+  await awaitAll([
+    checkShortGroups(groups, before.shortGroups ?? [], sweeper, tryCall).then((short) => {
       after = { ...after, shortGroups: short.length > 0 ? short : undefined };
     }),
-    checkNodePools(survey, before.nodePools ?? [], ports, look).then((known) => {
+    checkNodePools(survey, before.nodePools ?? [], ports, tryCall).then((known) => {
       after = { ...after, nodePools: known.length > 0 ? known : undefined };
     }),
-    checkServices(survey, before, ports, look).then((short) => {
+    checkServices(survey, before, ports, tryCall).then((short) => {
       after = { ...after, shortServices: short.length > 0 ? short : undefined };
     }),
-    sendHints(findings, sweeper, lookAtRecords),
-    checkAllocations(survey, sweeper, { look, lookAtRecords }),
-    rescheduleSystemJobs(survey, ports, look),
+    sendHints(findings, sweeper, tryRecordsCall),
+    checkAllocations(survey, sweeper, { tryCall, tryRecordsCall }),
+    rescheduleSystemJobs(survey, ports, tryCall),
   ]).finally(() =>
     remember(after, { ...(servers && { servers, mayScale }), sites: survey.sites.report }),
   );
@@ -140,17 +144,17 @@ async function findProblems(
 async function checkAllocations(
   survey: Survey,
   sweeper: Sweeper,
-  { look, lookAtRecords }: Looks,
+  { tryCall, tryRecordsCall }: Callers,
 ): Promise<void> {
   const { ports } = sweeper;
   if (!survey.members || !survey.nodes) return;
-  const allocations = await look("Nomad's allocations", () => ports.nomad.serviceAllocations());
+  const allocations = await tryCall("Nomad's allocations", () => ports.nomad.serviceAllocations());
   if (!allocations) return;
-  await allDone([
-    takeInventory(survey, allocations, ports, look),
-    redeployScaledJobs(sweeper, look),
-    findFailingTasks(survey, allocations, ports, look).then((findings) =>
-      sendHints(findings, sweeper, lookAtRecords),
+  await awaitAll([
+    takeInventory(survey, allocations, ports, tryCall),
+    redeployScaledJobs(sweeper, tryCall),
+    findFailingTasks(survey, allocations, ports, tryCall).then((findings) =>
+      sendHints(findings, sweeper, tryRecordsCall),
     ),
   ]);
 }
@@ -180,36 +184,35 @@ async function reportRefresh(
     metrics.count(METRICS.notOurs);
     return false;
   }
-  const told = REPORTED[stageOf(event)];
-  if (!told) return true;
-  if (told.bad) metrics.count(METRICS.refreshFailed);
-  const why = `instance refresh ${id} of group ${group} ${told.is}`;
+  const stage = REPORTED[stageOf(event)];
+  if (!stage) return true;
+  if (stage.bad) metrics.count(METRICS.refreshFailed);
+  const why = `instance refresh ${id} of group ${group} ${stage.is}`;
   log.warn(why, { group });
   await outcomes.report({ finding: "instance-refresh", group, why, at: clock.now() });
   return true;
 }
 
-/** Ticks read and sent in one sweep. */
+/** Limits the overdue ticks that one sweep reads and resends. */
 const MAX_READ = 5_000;
 const MAX_SENT = 1_000;
-/** The longest pause between two attempts. */
-const LONGEST_PAUSE_MINUTES = 16;
+const MAX_RESEND_INTERVAL_MINUTES = 16;
 
 type TickPorts = Pick<SweepPorts, "ticks" | "metrics" | "log" | "clock"> & {
   readonly records: Pick<RecordSurvey, "overdue">;
 };
 
 /**
- * Resends ticks that are overdue by a minute, which were lost because a function crashed. A crash between two steps therefore
- * loses nothing.
+ * Resends ticks (delayed messages that continue an operation) that are overdue by a minute. A function that crashes
+ * between two steps never sends its next tick, and the operation would otherwise stall.
  */
 export async function resendTicks(
   { records, ticks, metrics, log, clock }: TickPorts,
-  look: Look,
+  tryCall: Look,
 ): Promise<void> {
   const now = clock.now();
   const before = addSeconds(now, -60);
-  const overdue = (await look("overdue ticks", () => records.overdue(before, MAX_READ))) ?? [];
+  const overdue = (await tryCall("overdue ticks", () => records.overdue(before, MAX_READ))) ?? [];
   const due = overdue.filter((each) => isDue(each, now)).slice(0, MAX_SENT);
   for (const { tick, flow } of due) {
     metrics.count(METRICS.tickOverdue);
@@ -217,18 +220,18 @@ export async function resendTicks(
   }
   const byFlow = Map.groupBy(due, ({ flow }) => flow);
   const ticksOf = (all: readonly OverdueTick[]) => all.map(({ tick }) => tick);
-  await allDone([...byFlow].map(([flow, all]) => ticks.resend(flow, ticksOf(all))));
+  await awaitAll([...byFlow].map(([flow, all]) => ticks.resend(flow, ticksOf(all))));
 }
 
 // A tick is resent after 1, 2, 4, 8 and 16 minutes, and then every 16. The usual cause is a flow that can't keep up, whose
 // queue must not fill with duplicates.
 function isDue({ at }: OverdueTick, now: Date): boolean {
   const minutes = Math.floor(secondsBetween(at, now) / 60);
-  return (minutes & (minutes - 1)) === 0 || minutes % LONGEST_PAUSE_MINUTES === 0;
+  return (minutes & (minutes - 1)) === 0 || minutes % MAX_RESEND_INTERVAL_MINUTES === 0;
 }
 
 /** Autopilot needs up to 41 s to remove a dead server. */
-const LONE_SECONDS = 50;
+const DEAD_VOTER_SECONDS = 50;
 
 /**
  * Finds voting Nomad servers whose address belongs to no running instance, and reports each once if that lasts.
@@ -238,15 +241,15 @@ async function checkVoters(
   servers: readonly NomadServer[] | undefined,
   before: SweepMemory["loneVoters"],
   ports: SweepPorts,
-  look: Look,
+  tryCall: Look,
 ): Promise<SweepMemory["loneVoters"]> {
   if (!servers) return before;
   const addresses = [...new Set(servers.map(addressOf))];
-  const inUse = await look("the servers' instances", () =>
+  const inUse = await tryCall("the servers' instances", () =>
     ports.instances.addressesInUse(addresses),
   );
   if (!inUse) return before;
-  const now: SweepMemory["loneVoters"][number][] = [];
+  const loneVoters: SweepMemory["loneVoters"][number][] = [];
   // If EC2 knows none of the servers, they run outside EC2, and nothing is reported.
   const voters = inUse.size > 0 ? servers.filter(({ voter }) => voter) : [];
   for (const server of voters.filter((each) => !inUse.has(addressOf(each)))) {
@@ -254,13 +257,14 @@ async function checkVoters(
     const known = before.find((each) => each.address === address);
     const at = ports.clock.now();
     const since = known?.since ?? at;
-    const isLasting = secondsBetween(since, at) >= LONE_SECONDS;
+    const isLasting = secondsBetween(since, at) >= DEAD_VOTER_SECONDS;
     if (isLasting) ports.metrics.count(METRICS.voterWithoutInstance);
-    const isTold =
-      known?.told || (isLasting && (await look("Drover's bus", () => reportVoter(server, ports))));
-    now.push({ address, since, told: isTold === true });
+    const isReported =
+      known?.told ||
+      (isLasting && (await tryCall("Drover's bus", () => reportVoter(server, ports))));
+    loneVoters.push({ address, since, told: isReported === true });
   }
-  return now;
+  return loneVoters;
 }
 
 async function reportVoter({ name, address }: NomadServer, { outcomes, log, clock }: SweepPorts) {

@@ -15,41 +15,43 @@ export interface Sweeper {
   readonly config: Config;
   /** Such as `nodejs24.x`. Undefined outside Lambda. */
   readonly runtime?: string | undefined;
-  readonly told: RecentHints;
+  readonly recentHints: RecentHints;
   readonly hosts: KnownHosts;
 }
 
-/** Host names read in one sweep: EC2's answer has 5 KB for each instance. */
+/** Limits the host names that one sweep reads, since EC2's response has 5 KB per instance. */
 const MAX_NAMES = 2_000;
 
 export type Host = Pick<Instance, "id" | "privateDnsName" | "privateIpAddress">;
 
 /**
- * The host names of instances, for clusters whose agents join under them. They never change, so each is read
- * once and kept as long as the function instance lives.
+ * The host names of instances, for clusters whose nodes are named after their hosts. A name never changes, so it is
+ * read once and cached for the life of the Lambda execution environment.
  */
 export class KnownHosts {
   readonly #hosts = new Map<InstanceId, Host>();
 
-  /** Reads names that are not known yet, a part of them in each sweep. @returns those known by now. */
+  /** Reads the names that are not cached yet, up to a limit per sweep. @returns all cached hosts. */
   async of(
     members: readonly InstanceId[],
     { instances, clock }: Pick<SweepPorts, "instances" | "clock">,
-    look: Look,
+    tryCall: Look,
   ): Promise<ReadonlyMap<InstanceId, Host>> {
     const current = new Set(members);
     for (const id of this.#hosts.keys()) if (!current.has(id)) this.#hosts.delete(id);
     const unknown = members.filter((id) => !this.#hosts.has(id));
-    const ids = inTurn(unknown, MAX_NAMES, clock.now());
+    const ids = rotatingSlice(unknown, MAX_NAMES, clock.now());
     const found =
-      ids.length > 0 ? await look("the names of EC2's instances", () => instances.byId(ids)) : [];
+      ids.length > 0
+        ? await tryCall("the names of EC2's instances", () => instances.byId(ids))
+        : [];
     for (const host of found ?? []) if (host.privateDnsName) this.#hosts.set(host.id, host);
     return this.#hosts;
   }
 }
 
 /** How long a hint may wait in its queue before it is sent again. */
-const PAUSE_SECONDS = 180;
+const RESEND_SECONDS = 180;
 
 /**
  * Hints that were sent recently. As long as the flow has not read a hint, the node's record does not show it,
@@ -75,7 +77,7 @@ function nameOf(flow: FlowName, { nodeId, hint }: Hint): string {
 }
 
 function isExpired(at: number, now: Date): boolean {
-  return now.getTime() - at >= PAUSE_SECONDS * 1_000;
+  return now.getTime() - at >= RESEND_SECONDS * 1_000;
 }
 
 /** The time limit for all pages of one source. */
@@ -84,13 +86,19 @@ const SOURCE_SECONDS = 10;
 /** The maximum number of unreadable sources in a sweep's report. */
 const MAX_UNREAD = 20;
 
-/** Reads one source. Undefined means that it could not be read, never that nothing is there. */
-export type Look = <Seen>(source: string, read: () => Promise<Seen>) => Promise<Seen | undefined>;
+/**
+ * Makes a call to one source, with a time limit. If the source fails, the failure is logged and the result is
+ * undefined. Undefined never means that nothing is there.
+ */
+export type Look = <Result>(
+  source: string,
+  read: () => Promise<Result>,
+) => Promise<Result | undefined>;
 
 /**
- * Makes the reader of the sources. If a source fails, the failure is logged, and only the rules that need that source are
+ * Creates the function through which a sweep calls its sources. If a source fails, only the rules that need it are
  * skipped.
- * @param until the deadline for all reads, so that one slow source can't use up the time of the others.
+ * @param until the deadline for all calls, so that one slow source can't use up the time of the others.
  * @param unread collects the sources that fail, at most 20 of them.
  */
 export function looking(
@@ -117,15 +125,19 @@ export function looking(
 const MINUTE = 60_000;
 
 /** The slice of a long list that this sweep handles. The slice advances every minute. */
-export function inTurn<Item>(items: readonly Item[], most: number, now: Date): readonly Item[] {
-  if (items.length <= most) return items;
-  const from = (Math.floor(now.getTime() / MINUTE) * most) % items.length;
-  return [...items.slice(from), ...items.slice(0, from)].slice(0, most);
+export function rotatingSlice<Item>(
+  items: readonly Item[],
+  size: number,
+  now: Date,
+): readonly Item[] {
+  if (items.length <= size) return items;
+  const from = (Math.floor(now.getTime() / MINUTE) * size) % items.length;
+  return [...items.slice(from), ...items.slice(0, from)].slice(0, size);
 }
 
 /** Waits for all promises, even if some reject. @throws an `AggregateError` with all errors. */
-export async function allDone(works: readonly Promise<unknown>[]): Promise<void> {
-  const results = await Promise.allSettled(works);
+export async function awaitAll(promises: readonly Promise<unknown>[]): Promise<void> {
+  const results = await Promise.allSettled(promises);
   const errors = results.flatMap((each) => (each.status === "rejected" ? [each.reason] : []));
   if (errors.length > 0) throw new AggregateError(errors, errors.map(String).join("; "));
 }

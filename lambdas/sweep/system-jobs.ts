@@ -6,9 +6,9 @@ import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { holdOnDisruption, systemJobsIn } from "../../core/disruption/system-updates.ts";
 import type { SweepPorts } from "./ports.ts";
 import { inService, isReady, type PlacedNode, type Survey } from "./survey.ts";
-import { inTurn, type Look } from "./sweeper.ts";
+import { type Look, rotatingSlice } from "./sweeper.ts";
 
-/** The backoff doubles with each failure that Nomad has not collected yet. */
+/** The backoff doubles with each failed allocation that Nomad has not garbage-collected yet. */
 const BACKOFF_SECONDS = 15;
 const MAX_BACKOFF_SECONDS = 900;
 
@@ -19,16 +19,18 @@ const MAX_BACKOFF_SECONDS = 900;
 export async function rescheduleSystemJobs(
   survey: Survey,
   { nomad, control, clock, log }: SweepPorts,
-  look: Look,
+  tryCall: Look,
 ): Promise<void> {
   if (!survey.members || !survey.nodes) return;
-  await look("Nomad's system jobs", async () => {
+  await tryCall("Nomad's system jobs", async () => {
     const due = pastBackoff(await nomad.systemAllocations("failed"), clock.now());
     if (due.length === 0) return;
     const byNode = Map.groupBy(due, ({ nodeId }) => nodeId);
-    const nodes = healedNodes(survey, await control.modes()).filter(({ id }) => byNode.has(id));
-    // An evaluation reconciles a system job on all of its nodes.
-    const [node] = inTurn(nodes, 1, clock.now());
+    const nodes = nodesWithHealing(survey, await control.modes()).filter(({ id }) =>
+      byNode.has(id),
+    );
+    // One node per sweep is enough: evaluating it reconciles its system jobs on all of their nodes.
+    const [node] = rotatingSlice(nodes, 1, clock.now());
     if (!node) return;
     const details = { nodeId: node.instanceId, jobs: byNode.get(node.id)?.map(jobKey) };
     const pool = policiesOf(survey.config, inService(survey, node.instanceId)?.group).join.nodePool;
@@ -49,8 +51,8 @@ function pastBackoff(failed: readonly SystemAllocation[], now: Date): SystemAllo
   });
 }
 
-/** The eligible nodes of the groups that Drover heals now. */
-function healedNodes(survey: Survey, modeOf: ModeOf): PlacedNode[] {
+/** The ready, eligible nodes of the groups that have healing enabled and are in mode `act`. */
+function nodesWithHealing(survey: Survey, modeOf: ModeOf): PlacedNode[] {
   return [...(survey.nodes?.values() ?? [])].flat().filter((node) => {
     const group = inService(survey, node.instanceId)?.group;
     if (!group || !isReady(node) || !node.eligible) return false;

@@ -27,54 +27,76 @@ import type {
 } from "./ports.ts";
 import { WAITING } from "./rules.ts";
 import { surveySites } from "./sites.ts";
-import { droverDrain, isReady, type PlacedEntry, type PlacedNode, type Survey } from "./survey.ts";
-import { type Host, inTurn, type Look, type Sweeper } from "./sweeper.ts";
+import {
+  completedDroverDrainId,
+  isReady,
+  type PlacedEntry,
+  type PlacedNode,
+  type Survey,
+} from "./survey.ts";
+import { type Host, type Look, rotatingSlice, type Sweeper } from "./sweeper.ts";
 import { findLostTokens } from "./tokens.ts";
 
 /**
  * Reads every source once, all at the same time, and then the details of single nodes.
- * @returns what it has read, and what the next sweep needs of it.
+ * @returns the survey, and the state for the next sweep.
  */
 export async function takeSurvey(
   { ports, config, hosts: known }: Sweeper,
   memory: SweepMemory,
-  look: Look,
+  tryCall: Look,
 ) {
   const now = ports.clock.now();
-  const seen = await readSources(ports, config, look);
+  const seen = await readSources(ports, config, tryCall);
   const outside = seen.outside ?? [];
   const inside = seen.groups?.flatMap((group) => group.members);
   const members = inside && new Map([...inside, ...outside].map((each) => [each.instanceId, each]));
   // Started first: instances that wait at a hook have the least time.
   const waiting = [...(members?.values() ?? [])].filter((each) => WAITING[each.lifecycleState]);
-  const hooks = readHooks(waiting, ports, look);
+  const hooks = readHooks(waiting, ports, tryCall);
   const listed = new Map([...(seen.notRunning ?? []), ...outside].map((each) => [each.id, each]));
   const isByHost = config.nodeNames === "host-name";
   const ids = isByHost ? inside?.map(({ instanceId }) => instanceId) : undefined;
-  const hosts = ids && (await known.of(ids, ports, look));
+  const hosts = ids && (await known.of(ids, ports, tryCall));
   const byHost = indexHosts(new Map([...listed, ...(hosts ?? [])]).values());
   const isKnown = (id: InstanceId) => members?.has(id) === true || listed.has(id);
-  const placing = { config, byHost, isKnown, now };
-  const nodes = seen.nodes && (await placeNodes(seen.nodes, placing, ports, look));
+  const matching = { config, byHost, isKnown, now };
+  const nodes = seen.nodes && (await placeNodes(seen.nodes, matching, ports, tryCall));
   const { failed, critical } = seen;
   const entries =
-    seen.entries && failed && placeEntries(seen.entries, { failed, critical }, byHost);
+    seen.entries && failed && matchEntriesToInstances(seen.entries, { failed, critical }, byHost);
   const seenNodes = { members, nodes };
-  const { absent, absences } = await findAbsences(seenNodes, memory.absences, hosts, ports, look);
-  // Without introductions an instance needs nothing of Drover to register its node.
-  const isAwaited = nodes && config.introduction;
-  const unintroduced = isAwaited ? absences.filter(({ since }) => since < now) : [];
-  const undecided = [...(nodes ?? [])].filter(([, all]) => {
-    const living = all.filter((node) => !isDownOrDisconnected(node));
-    return living.length > 0 && living.every((node) => node.isUndecided);
+  const { absent, absences } = await findAbsences(
+    seenNodes,
+    memory.absences,
+    hosts,
+    ports,
+    tryCall,
+  );
+  // Without introductions, an instance registers its node without Drover's help, so a missing node is no reason for a
+  // join.
+  const needsIntroduction = nodes && config.introduction;
+  const unintroduced = needsIntroduction ? absences.filter(({ since }) => since < now) : [];
+  const neverEligible = [...(nodes ?? [])].filter(([, all]) => {
+    const upNodes = all.filter((node) => !isDownOrDisconnected(node));
+    return upNodes.length > 0 && upNodes.every((node) => node.isUndecided);
   });
-  const unjoined = [...unintroduced.map((each) => each.instanceId), ...undecided.map(([id]) => id)];
+  const unjoined = [
+    ...unintroduced.map((each) => each.instanceId),
+    ...neverEligible.map(([id]) => id),
+  ];
   const late = unjoined.filter((id) => !isHybrid(id)).flatMap((id) => members?.get(id) ?? []);
   const instances =
     seen.notRunning &&
-    (await lookUp({ nodes, entries, absent }, listed, seen.outside !== undefined, ports, look));
-  // If the servers can't be read, the stored Nomad leader is kept: its term will show whether it still leads. Consul reports
-  // no term.
+    (await lookUpInstances(
+      { nodes, entries, absent },
+      listed,
+      seen.outside !== undefined,
+      ports,
+      tryCall,
+    ));
+  // If Nomad's servers can't be read, the stored leader is kept: its raft term will show later whether it has led
+  // throughout. Consul reports no term, so its leader is forgotten in that case.
   const nomadLeader = seen.servers
     ? rememberLeader(memory.nomadLeader, leaderAndTermOf(seen.servers), now)
     : memory.nomadLeader;
@@ -85,11 +107,11 @@ export async function takeSurvey(
       { at: now, nodes, entries, silent: seen.silent },
       memory,
       { config, ports },
-      look,
+      tryCall,
     ),
-    readHooks(late, ports, look),
-    findFullDisks(seenNodes, ports, look),
-    findLostTokens({ members, entries }, memory, { config, ports }, look),
+    readHooks(late, ports, tryCall),
+    findFullDisks(seenNodes, ports, tryCall),
+    findLostTokens({ members, entries }, memory, { config, ports }, tryCall),
   ]);
   const survey: Survey = {
     at: now,
@@ -115,37 +137,37 @@ export async function takeSurvey(
   return { survey, groups: seen.groups, servers: seen.servers, memory: after };
 }
 
-async function readSources(ports: SweepPorts, config: Config, look: Look) {
+async function readSources(ports: SweepPorts, config: Config, tryCall: Look) {
   const { instances, agents, nomad, consul } = ports;
   const names = config.groups.filter(({ site }) => !site).map(({ name }) => name);
   return allOf({
-    groups: look("the Auto Scaling groups", () => askForGroups(names, ports)),
-    notRunning: look("EC2's instances", () => instances.notRunning(names)),
-    outside: look("the machines outside AWS", () => ports.sites.machines()),
-    troubled: look("EC2's status checks", () => instances.troubled()),
-    marked: look("EC2's Spot requests", () => instances.marked()),
-    silent: look("Systems Manager's agents", () => agents.silent()),
-    nodes: look("Nomad's nodes", () => nomad.nodes()),
-    servers: look("Nomad's servers", () => nomad.servers()),
-    access: look("Nomad's permission to drain nodes", () => nomad.checkWriteAccess()),
-    entries: consul && look("Consul's catalog", () => consul.entries()),
-    failed: consul && look("Consul's failed nodes", () => consul.failed()),
-    critical: consul && look("Consul's critical nodes", () => consul.critical()),
-    consulLeader: consul && look("Consul's leader", () => consul.leader()),
+    groups: tryCall("the Auto Scaling groups", () => readGroups(names, ports)),
+    notRunning: tryCall("EC2's instances", () => instances.notRunning(names)),
+    outside: tryCall("the machines outside AWS", () => ports.sites.machines()),
+    troubled: tryCall("EC2's status checks", () => instances.troubled()),
+    marked: tryCall("EC2's Spot requests", () => instances.marked()),
+    silent: tryCall("Systems Manager's agents", () => agents.silent()),
+    nodes: tryCall("Nomad's nodes", () => nomad.nodes()),
+    servers: tryCall("Nomad's servers", () => nomad.servers()),
+    access: tryCall("Nomad's permission to drain nodes", () => nomad.checkWriteAccess()),
+    entries: consul && tryCall("Consul's catalog", () => consul.entries()),
+    failed: consul && tryCall("Consul's failed nodes", () => consul.failed()),
+    critical: consul && tryCall("Consul's critical nodes", () => consul.critical()),
+    consulLeader: consul && tryCall("Consul's leader", () => consul.leader()),
   });
 }
 
 /** Like `Promise.all`, for an object of promises. */
-async function allOf<Asked extends Readonly<Record<string, unknown>>>(asked: Asked) {
-  const answers = Object.entries(asked).map(async ([name, answer]) => [name, await answer]);
+async function allOf<Promises extends Readonly<Record<string, unknown>>>(promises: Promises) {
+  const answers = Object.entries(promises).map(async ([name, answer]) => [name, await answer]);
   return Object.fromEntries(await Promise.all(answers)) as {
-    [Name in keyof Asked]: Awaited<Asked[Name]>;
+    [Name in keyof Promises]: Awaited<Promises[Name]>;
   };
 }
 
 // If Auto Scaling knows none of the groups, the account or Region is wrong: that is an error, not an empty
 // answer.
-async function askForGroups(
+async function readGroups(
   names: readonly GroupName[],
   { groups, log }: Pick<SweepPorts, "groups" | "log">,
 ): Promise<SurveyedGroup[]> {
@@ -162,12 +184,12 @@ async function askForGroups(
 async function readHooks(
   members: readonly GroupInstance[],
   { groups }: Pick<SweepPorts, "groups">,
-  look: Look,
+  tryCall: Look,
 ): Promise<ReadonlyMap<GroupName, readonly LifecycleHook[]>> {
   const names = [...new Set(members.map(({ group }) => group))];
   const found = await Promise.all(
     names.map(async (name) => {
-      const hooks = await look(`the hooks of group ${name}`, () => groups.hooks(name));
+      const hooks = await tryCall(`the hooks of group ${name}`, () => groups.hooks(name));
       return hooks ? [[name, hooks] as const] : [];
     }),
   );
@@ -176,12 +198,12 @@ async function readHooks(
 
 /** How many nodes' details are read in one sweep, and how many of them concurrently. */
 const MAX_READ = 100;
-const AT_ONCE = 5;
+const CONCURRENCY = 5;
 /** If Nomad is slow, the nodes not read within this time are left to the next sweep. */
-const PLACING_SECONDS = 4;
+const DETAILS_SECONDS = 4;
 
-/** What tells which instance a node is on. */
-interface Placing {
+/** The data by which a node is matched to its instance. */
+interface MatchingContext {
   readonly config: Config;
   readonly byHost: HostIndex;
   /** Whether Auto Scaling or EC2 has an instance of that id. */
@@ -196,17 +218,17 @@ interface Placing {
  */
 export async function placeNodes(
   nodes: readonly SurveyedNode[],
-  placing: Placing,
+  matching: MatchingContext,
   { nomad, clock }: Pick<SweepPorts, "clock"> & { readonly nomad: Pick<NomadSurvey, "place"> },
-  look: Look,
+  tryCall: Look,
 ): Promise<Map<InstanceId, PlacedNode[]>> {
-  const unclear = nodes.filter((node) => needsNodeDetails(node, placing));
+  const needingDetails = nodes.filter((node) => needsNodeDetails(node, matching));
   const places = new Map<NomadNodeId, NodePlace>();
-  const turn = [...inTurn(unclear, MAX_READ, placing.now)];
-  const until = addSeconds(clock.now(), PLACING_SECONDS);
-  while (turn.length > 0 && clock.now() < until) {
-    const some = turn.splice(0, AT_ONCE);
-    const read = await look("a Nomad node", () =>
+  const queue = [...rotatingSlice(needingDetails, MAX_READ, matching.now)];
+  const until = addSeconds(clock.now(), DETAILS_SECONDS);
+  while (queue.length > 0 && clock.now() < until) {
+    const some = queue.splice(0, CONCURRENCY);
+    const read = await tryCall("a Nomad node", () =>
       Promise.all(some.map(({ id }) => nomad.place(id))),
     );
     for (const [index, { id }] of some.entries()) {
@@ -225,17 +247,17 @@ export async function placeNodes(
       place,
     };
     // Each sweep reads the details of different nodes. If the list identifies a node, its details must not change the result.
-    if (isDownOrDisconnected(node) ? instanceNamed(name) : instanceOf(listed, placing.byHost))
+    if (isDownOrDisconnected(node) ? instanceNamed(name) : instanceOf(listed, matching.byHost))
       return listed;
     return place ? { ...listed, instanceId: place.instanceId } : [];
   });
   const placed = new Map<InstanceId, PlacedNode[]>();
-  for (const [id, own] of nodesByInstance(identities, placing.byHost)) {
+  for (const [id, instanceNodes] of nodesByInstance(identities, matching.byHost)) {
     const instanceId = InstanceId.parse(id);
-    const described = own.map(({ node, place }) => ({
+    const described = instanceNodes.map(({ node, place }) => ({
       ...node,
       instanceId,
-      mayBeOurs: place !== undefined && matchesOurRegionAndPool(node, place, placing.config),
+      mayBeOurs: place !== undefined && matchesOurRegionAndPool(node, place, matching.config),
       isOnlyDrained: place?.isOnlyDrained === true,
       isUndecided: isIneligibleWithoutDrain(node) && place?.isAsRegistered === true,
     }));
@@ -244,10 +266,9 @@ export async function placeNodes(
   return placed;
 }
 
-// Whether the node's details are needed.
-function needsNodeDetails(node: SurveyedNode, { isKnown }: Placing): boolean {
+function needsNodeDetails(node: SurveyedNode, { isKnown }: MatchingContext): boolean {
   if (!isDownOrDisconnected(node))
-    return isIneligibleWithoutDrain(node) || droverDrain(node) !== undefined;
+    return isIneligibleWithoutDrain(node) || completedDroverDrainId(node) !== undefined;
   const named = instanceNamed(node.name);
   return !named || !isKnown(named);
 }
@@ -271,7 +292,7 @@ function matchesOurRegionAndPool(
  * host. External nodes are left to whoever registered them.
  * @param names the nodes whose agent has failed, and the other critical checks by node.
  */
-function placeEntries(
+function matchEntriesToInstances(
   entries: readonly SurveyedEntry[],
   names: {
     readonly failed: ReadonlySet<string>;
@@ -292,7 +313,7 @@ function placeEntries(
 
 type Hosts = ReadonlyMap<InstanceId, Host>;
 
-/** How long an instance in service must be without a Nomad node. */
+/** How long an in-service instance must be without a Nomad node to count as absent. */
 const ABSENT_SECONDS = 600;
 /**
  * If more instances have no node, the nodes are not the problem: the servers lost their state, or the node
@@ -306,7 +327,7 @@ async function findAbsences(
   before: SweepMemory["absences"],
   hosts: Hosts | undefined,
   { instances, nomad, metrics, log, clock }: SweepPorts,
-  look: Look,
+  tryCall: Look,
 ): Promise<Pick<Survey, "absent"> & Pick<SweepMemory, "absences">> {
   if (!members || !nodes) return { absent: [], absences: before };
   const now = clock.now();
@@ -335,7 +356,7 @@ async function findAbsences(
     .filter((each) => secondsBetween(each.since, now) >= ABSENT_SECONDS)
     .map(({ instanceId }) => instanceId);
   // The node may have an unexpected name, and say in another field which instance it is on.
-  const found = await look("Nomad's nodes of some instances", async () => {
+  const found = await tryCall("Nomad's nodes of some instances", async () => {
     const named = hosts?.values() ?? (due.length > 0 ? await instances.byId(due) : []);
     const byId = new Map([...named].map((host) => [host.id, host]));
     return Promise.all(due.map((id) => nomad.hasNodeOn(id, hostNamesOf(byId.get(id)))));
@@ -343,7 +364,7 @@ async function findAbsences(
   const present = new Set(due.filter((_, index) => found?.[index]));
   return {
     absent: found ? due.filter((id) => !present.has(id)) : [],
-    // Checked again after another ten minutes.
+    // If Nomad does have a node on the instance, the timer restarts, so that it is checked again in ten minutes.
     absences: [...lasting, ...unsure].map((each) =>
       present.has(each.instanceId) ? { ...each, since: now } : each,
     ),
@@ -355,29 +376,29 @@ const MAX_LOOKED_UP = 1_000;
 /**
  * Asks EC2 about the instances of all nodes that look unhealthy: the list of instances does not show those
  * that are gone, and can be a moment old.
- * @returns all that EC2 has said; null for an instance that it does not know.
+ * @returns the listed and the looked-up instances; null for an instance that it does not know.
  */
-async function lookUp(
+async function lookUpInstances(
   { nodes, entries, absent }: Pick<Survey, "nodes" | "entries" | "absent">,
   listed: ReadonlyMap<InstanceId, Instance>,
   areSitesListed: boolean,
   { instances, clock }: Pick<SweepPorts, "instances" | "clock">,
-  look: Look,
+  tryCall: Look,
 ): Promise<ReadonlyMap<InstanceId, Instance | null>> {
   const unready = [...(nodes ?? [])].flatMap(([id, all]) => (all.some(isReady) ? [] : [id]));
   const failed = (entries ?? []).flatMap(({ instanceId, failed: isFailed, hasAgent }) =>
     isFailed || !hasAgent ? [instanceId] : [],
   );
-  const open = [...new Set([...unready, ...failed, ...absent])].filter((id) => !listed.has(id));
-  const ids = inTurn(
-    open.filter((id) => !isHybrid(id)),
+  const unlisted = [...new Set([...unready, ...failed, ...absent])].filter((id) => !listed.has(id));
+  const ids = rotatingSlice(
+    unlisted.filter((id) => !isHybrid(id)),
     MAX_LOOKED_UP,
     clock.now(),
   );
   const found =
-    ids.length > 0 ? await look("some of EC2's instances", () => instances.byId(ids)) : [];
+    ids.length > 0 ? await tryCall("some of EC2's instances", () => instances.byId(ids)) : [];
   const byId = new Map<InstanceId, Instance | null>(listed);
-  if (areSitesListed) for (const id of open.filter(isHybrid)) byId.set(id, null);
+  if (areSitesListed) for (const id of unlisted.filter(isHybrid)) byId.set(id, null);
   if (!found) return byId;
   for (const id of ids) byId.set(id, null);
   for (const instance of found) byId.set(instance.id, instance);
@@ -400,7 +421,7 @@ function rememberLeader(
   return before?.who === who ? before : { who, since: now };
 }
 
-/** Whether the leader has led long enough to know which nodes are missing. */
+/** Whether the leader has been in office long enough for its view of the nodes to be reliable. */
 function isSettled(leader: KnownLeader | undefined, now: Date): boolean {
   return leader !== undefined && secondsBetween(leader.since, now) > SETTLE_SECONDS;
 }

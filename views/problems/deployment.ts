@@ -53,7 +53,7 @@ export function* deploymentProblems(cluster: Cluster, now: Date): Iterable<Probl
     };
   }
   yield* sweepReportProblems(cluster, now);
-  yield* pauses(cluster, now);
+  yield* pauseProblems(cluster, now);
 }
 
 function* sweepReportProblems({ config, sources }: Cluster, now: Date): Iterable<Problem> {
@@ -85,7 +85,7 @@ function* sweepReportProblems({ config, sources }: Cluster, now: Date): Iterable
   }
 }
 
-function* pauses({ config, sources, groupNames }: Cluster, now: Date): Iterable<Problem> {
+function* pauseProblems({ config, sources, groupNames }: Cluster, now: Date): Iterable<Problem> {
   const control = sources.control.fresh;
   const paused = [undefined, ...groupNames].filter(
     (group) => control && modeOf(control.mode, group, now, config.mode) === "pause",

@@ -9,7 +9,7 @@ import { URGENT } from "../services.ts";
 import type { Problem } from "./problem.ts";
 
 /** Faults that do not clear by themselves, although the service still answers. */
-const LASTING: Readonly<Record<string, string>> = {
+const PERSISTENT_FAULTS: Readonly<Record<string, string>> = {
   "out-of-memory": "runs out of memory",
   deployment: "has a stalled deployment",
 };
@@ -43,19 +43,19 @@ export function* serviceProblems(
     const known = remembered.get(rowKey(row));
     const isShort = row.healthy < row.desired;
     const since = isShort ? ((row.healthy === 0 && known?.down) || known?.short)?.since : undefined;
-    const saysOf = (table: typeof URGENT) =>
+    const phraseIn = (table: typeof URGENT) =>
       row.problems.map(({ code }) => table[code]).find(Boolean);
-    const urgent = saysOf(URGENT);
+    const urgent = phraseIn(URGENT);
     const isLong = since && secondsBetween(since, now) >= SHORT_SECONDS;
-    const says = urgent ?? (isLong ? "is short of replicas" : saysOf(LASTING));
-    if (!says || causeOf(row, failing)) continue;
+    const phrase = urgent ?? (isLong ? "is short of replicas" : phraseIn(PERSISTENT_FAULTS));
+    if (!phrase || causeOf(row, failing)) continue;
     const id = `${row.namespace}/${row.jobId}`;
     // A list that an earlier release has stored has no `repair`.
     const { advice = "", command = `drover services ${quoted(id)}` } = row.repair ?? {};
     yield {
       code: "service",
       tone: urgent && !row.mayBeDown ? "bad" : "warn",
-      title: `Service ${jobName(row)} ${says}`,
+      title: `Service ${jobName(row)} ${phrase}`,
       why: `Group ${row.group}: ${faultsOf(row)}. ${advice}`.trim(),
       command,
       since,

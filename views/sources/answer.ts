@@ -1,17 +1,20 @@
 import { explain } from "../errors.ts";
 
-/** The answer of a source, or why there is none. */
+/**
+ * The result of querying a data source: `said` has its data, `not-asked` means that the query was skipped, for example
+ * because the source is not configured, and `failed` has the error.
+ */
 export type Answer<Value> =
   | { readonly kind: "said"; readonly value: Value }
   | { readonly kind: "not-asked"; readonly because: string }
   | { readonly kind: "failed"; readonly error: Error };
 
-/** The answer of a source; undefined if there is none. */
-export function answered<Value>(said: Answer<Value>): Value | undefined {
-  return said.kind === "said" ? said.value : undefined;
+/** The data in an answer; undefined if the query failed or was skipped. */
+export function answered<Value>(answer: Answer<Value>): Value | undefined {
+  return answer.kind === "said" ? answer.value : undefined;
 }
 
-/** Asks a source. A failure is returned, so that the other sources are still shown. */
+/** Queries a source. A failure is returned instead of thrown, so that the other sources can still be shown. */
 export async function ask<Value>(read: () => Promise<Value>): Promise<Answer<Value>> {
   try {
     return { kind: "said", value: await read() };
@@ -28,9 +31,9 @@ export function notAsked(variable: string): Answer<never> {
 /** Why a source has given no answer, as a sentence. */
 export function describeMissingAnswer(
   title: string,
-  said: Exclude<Answer<unknown>, { kind: "said" }>,
+  answer: Exclude<Answer<unknown>, { kind: "said" }>,
 ): string {
-  return said.kind === "failed"
-    ? `${title} can't be read: ${explain(said.error)}.`
-    : `${title} was not asked, because ${said.because}.`;
+  return answer.kind === "failed"
+    ? `${title} can't be read: ${explain(answer.error)}.`
+    : `${title} was not asked, because ${answer.because}.`;
 }

@@ -50,7 +50,10 @@ const DRY_RUN_STEP = "rehearse";
 /** The step of the single journal line that says why a requested rotation was refused. */
 export const REFUSED_STEP = "start";
 
-/** A rotation's journal. @param until whether following ends with the attempt or with the dry run. */
+/**
+ * A rotation's journal.
+ * @param until whether `isOver` waits for the end of a rotation attempt, or for the result of a dry run.
+ */
 export function rotationJournal(
   connection: TableConnection,
   name: RotationName,

@@ -75,7 +75,7 @@ export async function readInstances(): Promise<GroupInstance[]> {
 const PER_PAGE = 500;
 
 /** Parallel requests. Nomad accepts 100 connections from one address. */
-const AT_ONCE = 8;
+const CONCURRENCY = 8;
 
 /** A node as `GET /v1/nodes` lists it, which leaves out its attributes and so its instance id. */
 const Stub = z
@@ -110,11 +110,11 @@ export async function readNomad(
   isWanted: (node: NomadView) => boolean = () => true,
 ): Promise<NomadView[]> {
   const nodes: NomadView[] = (await allNodes(http, Stub, { perPage: PER_PAGE })).filter(isWanted);
-  const unclear = nodes.filter(
+  const unidentified = nodes.filter(
     ({ id, name }) => !InstanceId.safeParse(name).success && !known.has(id),
   );
-  while (unclear.length > 0) {
-    const reads = unclear.splice(0, AT_ONCE).map(async (node) => {
+  while (unidentified.length > 0) {
+    const reads = unidentified.splice(0, CONCURRENCY).map(async (node) => {
       const place = await readPlace(http, NomadNodeId.parse(node.id));
       if (place?.instanceId) node.instanceId = place.instanceId;
     });

@@ -21,7 +21,7 @@ export async function askPrometheus<Value>(
   const managed = config?.platform?.metrics?.storage === "managed" ? config : undefined;
   if (!address && !managed) return { kind: "not-asked", because: describePrometheusSetup(config) };
   return ask(async () => {
-    const server = managed && !address ? await findWorkspace(managed) : checked(address);
+    const server = managed && !address ? await findWorkspace(managed) : parseAddress(address);
     const options = { address: server.address, requestTimeoutSeconds: 20, maxSockets: 5 };
     const transport = createNodeTransport(options);
     return read(createRangeQuery(transport, server.sign)).finally(() => transport.close());
@@ -36,7 +36,7 @@ function describePrometheusSetup(config: Config | undefined): string {
     : `PROMETHEUS_ADDR is not set: set it to http://HOST:${PROMETHEUS_PORT}, with the node of the job prometheus`;
 }
 
-function checked(address = ""): Server {
+function parseAddress(address = ""): Server {
   if (/^https?:\/\//i.test(address) && URL.canParse(address)) return { address };
   throw new UserError(`PROMETHEUS_ADDR must be a URL such as http://localhost:${PROMETHEUS_PORT}`);
 }

@@ -18,7 +18,7 @@ export class Source<Value> {
   readonly #title: string;
   readonly #everySeconds: number;
   readonly #read: () => Promise<Answer<Value>>;
-  #said: Answer<Value> | undefined;
+  #answer: Answer<Value> | undefined;
   #answeredAt: number | undefined;
   #dueAt = 0;
   #reading: Promise<void> | undefined;
@@ -37,26 +37,27 @@ export class Source<Value> {
 
   /** Makes the next read due now. */
   expire(): void {
-    if (this.#said?.kind === "said") this.#dueAt = 0;
+    if (this.#answer?.kind === "said") this.#dueAt = 0;
   }
 
   /** The last answer, unless it is stale. */
   get fresh(): Value | undefined {
     const seconds = (Date.now() - (this.#answeredAt ?? 0)) / 1_000;
-    return this.#said && seconds <= this.#everySeconds + LATE_SECONDS
-      ? answered(this.#said)
+    return this.#answer && seconds <= this.#everySeconds + LATE_SECONDS
+      ? answered(this.#answer)
       : undefined;
   }
 
   /** Whether the server has not answered at all, not even with a refusal. */
   get isUnreachable(): boolean {
-    return this.#said?.kind === "failed" && this.#said.error.cause instanceof TransportError;
+    return this.#answer?.kind === "failed" && this.#answer.error.cause instanceof TransportError;
   }
 
   get state(): SourceState {
-    const [title, said, asOf] = [this.#title, this.#said, this.#answeredAt];
-    if (said?.kind === "not-asked") return { title, state: "not-asked", why: said.because };
-    if (said?.kind === "failed") return { title, state: "failed", why: describe(said.error), asOf };
+    const [title, answer, asOf] = [this.#title, this.#answer, this.#answeredAt];
+    if (answer?.kind === "not-asked") return { title, state: "not-asked", why: answer.because };
+    if (answer?.kind === "failed")
+      return { title, state: "failed", why: describe(answer.error), asOf };
     return this.fresh === undefined ? { title, state: "reading", asOf } : { title, state: "live" };
   }
 
@@ -65,10 +66,11 @@ export class Source<Value> {
     const timeout = sleep(TIMEOUT_SECONDS * 1_000, { kind: "failed", error } as const, {
       ref: false,
     });
-    const said = await Promise.race([this.#read(), timeout]);
-    if (said.kind === "said") [this.value, this.#answeredAt] = [said.value, Date.now()];
-    this.#said = said;
-    this.#dueAt = Date.now() + (said.kind === "failed" ? LATE_SECONDS : this.#everySeconds) * 1_000;
+    const answer = await Promise.race([this.#read(), timeout]);
+    if (answer.kind === "said") [this.value, this.#answeredAt] = [answer.value, Date.now()];
+    this.#answer = answer;
+    this.#dueAt =
+      Date.now() + (answer.kind === "failed" ? LATE_SECONDS : this.#everySeconds) * 1_000;
     this.#reading = undefined;
   }
 }

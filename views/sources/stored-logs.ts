@@ -26,7 +26,7 @@ const StoredLine = z.looseObject({
 });
 export type StoredLine = z.infer<typeof StoredLine>;
 
-/** The stored lines of a job and its runs, whether Docker or Vector has shipped them. */
+/** The stored lines of a job and its periodic or dispatched child jobs, whether Docker or Vector has shipped them. */
 export interface StoredLogs {
   /**
    * Reads the lines since a time, oldest first. From S3, they begin at the start of that hour.

@@ -45,7 +45,10 @@ export interface TableConnection {
   readonly warn?: (text: string) => void;
 }
 
-/** A journal line is stored when its pass ends, up to one lease after its timestamp. The rest allows for clock skew. */
+/**
+ * A journal line is stored when its pass ends, up to one lease duration after its timestamp. Doubling that allows for
+ * clock skew.
+ */
 const OVERLAP_SECONDS = 2 * TIMINGS.leaseSeconds;
 
 /** Opens a journal. @returns a function that reads the entries since its last call, and all entries on its first call. */
@@ -72,9 +75,9 @@ export function openJournal<Line>(
     if (latestAt) {
       from = `${JOURNAL_SORT_KEY_PREFIX}${addSeconds(latestAt, -OVERLAP_SECONDS).toISOString()}`;
     }
-    const news = items.filter((item) => !seen.has(item[TABLE.sortKey]));
-    for (const item of news) seen.add(item[TABLE.sortKey]);
-    return readable(connection, schema, news);
+    const newItems = items.filter((item) => !seen.has(item[TABLE.sortKey]));
+    for (const item of newItems) seen.add(item[TABLE.sortKey]);
+    return readable(connection, schema, newItems);
   };
 }
 
@@ -125,11 +128,11 @@ export async function readRotations(connection: TableConnection): Promise<Rotati
 export async function readRuns(connection: TableConnection): Promise<RunItem[]> {
   const items = await readPartition(connection, RUNS_PARTITION);
   return readable(connection, RunItem, items)
-    .map(withSafeReason)
+    .map(withRedactedReasons)
     .sort((a, b) => a.askedAt.getTime() - b.askedAt.getTime());
 }
 
-/** The record of a run; undefined until run-runbook has taken it up. */
+/** The record of a run; undefined until run-runbook has picked up the request. */
 export async function readRun(
   connection: TableConnection,
   id: string,
@@ -138,11 +141,11 @@ export async function readRun(
     [TABLE.partitionKey]: RUNS_PARTITION,
     [TABLE.sortKey]: id,
   });
-  return item && withSafeReason(fromStored(RunItem, item));
+  return item && withRedactedReasons(fromStored(RunItem, item));
 }
 
 /** Redacts the reasons, since older releases stored them unredacted. */
-function withSafeReason(run: RunItem): RunItem {
+function withRedactedReasons(run: RunItem): RunItem {
   const { asked, stopped } = run;
   return {
     ...run,
@@ -169,7 +172,7 @@ function readPartition(connection: TableConnection, partition: string) {
   });
 }
 
-/** The last check of the credentials that are watched but not rotated; undefined before the first check. */
+/** The last check of the credentials that Drover monitors but does not rotate; undefined before the first check. */
 export async function readWatch(connection: TableConnection): Promise<WatchItem | undefined> {
   const item = await readItem(connection, WATCH_ITEM);
   return item && fromStored(WatchItem, item);
@@ -196,12 +199,12 @@ export async function readSweepReport(
   return (await readSweep(connection)).sweep;
 }
 
-const Swept = SweepMemory.pick({ report: true, shortServices: true });
+const SweepSummary = SweepMemory.pick({ report: true, shortServices: true });
 
 /** The last sweep's report, and the task groups that the sweep has seen short of replicas. */
 export async function readSweep(connection: TableConnection) {
   const item = await readItem(connection, SWEEP_ITEM);
-  const { report: sweep, shortServices: short = [] } = item ? fromStored(Swept, item) : {};
+  const { report: sweep, shortServices: short = [] } = item ? fromStored(SweepSummary, item) : {};
   return { sweep, short };
 }
 

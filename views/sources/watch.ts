@@ -56,10 +56,13 @@ export interface Deployment {
   readonly mayAct: boolean;
 }
 
-/** A deployment with all that is known about it. All browsers share it. */
+/** A deployment with its polled data sources. All browser sessions of a console share one. */
 export type Cluster = ReturnType<typeof watchCluster>;
 
-/** Polls the readers that the commands use. The sources fail independently, since a user may lack a single permission or route. */
+/**
+ * Wraps the CLI's readers in sources that can be polled. They fail independently, since a user may lack a single
+ * permission or route.
+ */
 export function watchCluster(deployment: Deployment) {
   const { config, table, variables } = deployment;
   const [autoScaling, ec2, cloudWatch, sqs] = [
@@ -84,14 +87,14 @@ export function watchCluster(deployment: Deployment) {
   const nomad: Source<NomadView[]> = new Source("Nomad", 10, () =>
     askServer("nomad", variables, async (http) => {
       // A node never changes its instance, so each node's instance is looked up only once.
-      const places = new Map(nomad.value?.map(({ id, instanceId }) => [id, instanceId]));
-      const nodes = await readNomad(http, new Set(places.keys()));
-      return nodes.map((node) => ({ instanceId: places.get(node.id), ...node }));
+      const instanceIds = new Map(nomad.value?.map(({ id, instanceId }) => [id, instanceId]));
+      const nodes = await readNomad(http, new Set(instanceIds.keys()));
+      return nodes.map((node) => ({ instanceId: instanceIds.get(node.id), ...node }));
     }),
   );
   let queues: FunctionQueue[] = [];
 
-  async function readWork() {
+  async function readActiveOperations() {
     const open = await readUnfinished(table);
     const ids = new Set(open.map(({ nodeId }) => nodeId));
     const ended = [...records.values()].filter(
@@ -115,7 +118,8 @@ export function watchCluster(deployment: Deployment) {
     throw new UserError(groups.state.why);
   }
 
-  // Reads the records by key. Scanning the whole table every minute, as `drover nodes` does once, would cost too much.
+  // Reads the records of all current nodes, for their last outcomes. It reads by key: `drover nodes` scans the whole
+  // table once, but doing that every minute would cost too much.
   async function readOutcomes() {
     const members = (await lastGroups()).flatMap(({ Instances = [] }) => Instances);
     const agents = [...(nomad.value ?? []), ...(consul.value ?? [])];
@@ -173,7 +177,7 @@ export function watchCluster(deployment: Deployment) {
     nomad,
     consul,
     services: polled("Services", 15, openServices({ config, table: async () => table }, variables)),
-    work: polled("Nodes in progress", 2, readWork),
+    work: polled("Nodes in progress", 2, readActiveOperations),
     runs,
     control: polled("Drover's state", 5, async () => ({
       mode: await readMode(table),

@@ -61,9 +61,9 @@ export function createTablePorts(
       const items = await Promise.all(
         UNFINISHED_PARTITIONS.map((each) => query(unfinishedPartitionKey, each, overdueIndex)),
       );
-      const open = allReadable(Indexed, items.flat()).map(({ nodeId }) => nodeId);
-      const ours = [...new Set(open)].filter((id) => ids.has(id));
-      const records = [...(await readNodeRecords(client, table, ours)).values()];
+      const unfinishedIds = allReadable(IndexEntry, items.flat()).map(({ nodeId }) => nodeId);
+      const relevant = [...new Set(unfinishedIds)].filter((id) => ids.has(id));
+      const records = [...(await readNodeRecords(client, table, relevant)).values()];
       return records.filter((each) => each !== "unreadable").filter(({ finished }) => !finished);
     },
     async rolling() {
@@ -77,4 +77,4 @@ export function createTablePorts(
   };
 }
 
-const Indexed = NodeItem.pick({ nodeId: true });
+const IndexEntry = NodeItem.pick({ nodeId: true });

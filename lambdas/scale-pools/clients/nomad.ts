@@ -9,10 +9,10 @@ import type { PoolsNomad } from "../ports.ts";
 
 /** The time limit of each read. An invocation has 30 s for growing, shrinking and the list of services. */
 const READ_SECONDS = 4;
-/** Each CSI volume costs a request, and a drain reads it again before it begins. */
+/** How long CSI volumes are cached. Each costs a request. A stale one does no harm, since a drain re-reads it first. */
 const VOLUME_TTL_SECONDS = 300;
 /** Limits repeated reads of health checks: the list is built every minute, and each read costs a request. */
-const RECHECKS = 10;
+const MAX_RECHECKS = 10;
 
 /** Growing, shrinking and the list of services share one reader, and so its cached nodes and jobs. */
 export function createPoolsNomad(
@@ -27,6 +27,6 @@ export function createPoolsNomad(
   return {
     ...reader,
     allocations: createAllocations(http, now),
-    services: createServiceLister(http, reader, createCheckReader(now, RECHECKS)),
+    services: createServiceLister(http, reader, createCheckReader(now, MAX_RECHECKS)),
   };
 }

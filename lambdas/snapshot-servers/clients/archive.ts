@@ -10,7 +10,7 @@ const SUMS = "SHA256SUMS";
 
 /**
  * Verifies a snapshot without holding it in memory. All three products write a gzipped tar archive with their data and its
- * checksums. They send status 200 first, so only the archive shows a failure halfway through.
+ * checksums. They send status 200 before the data, so a failure halfway through shows only as a damaged archive.
  * @returns the SHA-256 of the file, in base64.
  * @throws {PortError} saying what is wrong with the archive.
  */

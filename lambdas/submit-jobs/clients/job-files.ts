@@ -9,9 +9,9 @@ import { jobsPath } from "../../../core/contracts/config/platform.ts";
 import type { Wiring } from "../../runtime/compose.ts";
 import type { JobSource } from "../reconcile.ts";
 
-/** In the working directory, which is where Lambda has the function's code. */
+/** Relative to the working directory, which in Lambda is the root of the function's code. */
 const FOLDER = "jobs";
-const ENDING = ".nomad.hcl";
+const EXTENSION = ".nomad.hcl";
 const Variables = z.record(z.string(), z.unknown());
 
 /**
@@ -26,8 +26,8 @@ export async function readWantedJobs(
 ): Promise<Map<string, JobSource>> {
   const { config } = wiring;
   const wanted = new Map<string, JobSource>();
-  for (const entry of readdirSync(FOLDER).filter((each) => each.endsWith(ENDING))) {
-    const name = entry.slice(0, -ENDING.length);
+  for (const entry of readdirSync(FOLDER).filter((each) => each.endsWith(EXTENSION))) {
+    const name = entry.slice(0, -EXTENSION.length);
     const stored = await findParameter(client, `${jobsPath(config.name)}/${name}`);
     if (stored === undefined) continue;
     const file = readFileSync(join(FOLDER, entry), "utf8");

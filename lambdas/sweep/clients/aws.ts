@@ -76,7 +76,7 @@ async function readGroup(
 ): Promise<SurveyedGroup> {
   const name = GroupName.parse(AutoScalingGroupName);
   const pooled = warmPool ? await readWarmPool(client, name) : [];
-  // An instance that moves between pool and group can be in both lists.
+  // An instance that is moving between the warm pool and the group can be in both lists.
   const members = new Map(
     [...pooled, ...Instances].map((each) => {
       const member = readMember(name, each);
@@ -104,11 +104,11 @@ function readMember(
 }
 
 /** Image ages are measured in days, so the result can be cached. */
-const IMAGES_REMEMBERED_SECONDS = 900;
+const IMAGES_TTL_SECONDS = 900;
 
 /** The images of instances. For a deleted image, the instance's launch time serves as the date, since the image is no newer. */
 export function createImageSurvey(client: EC2Client, clock: Clock): SweepPorts["images"] {
-  const oldest = new Remembered(clock, IMAGES_REMEMBERED_SECONDS, async (group) => {
+  const oldest = new Remembered(clock, IMAGES_TTL_SECONDS, async (group) => {
     const states = [{ Name: "instance-state-name", Values: UP }];
     const instances = await listInstances(client, `tag:${GROUP_TAG}`, [group], states, (it) => it);
     const dates = await readImageDates(
@@ -124,10 +124,10 @@ export function createImageSurvey(client: EC2Client, clock: Clock): SweepPorts["
   return { oldestIn: (group) => oldest.get(group) };
 }
 
-/** A call takes 200 filter values in all, including those for the states. */
-const VALUES_A_CALL = 190;
-/** The most that DescribeInstances returns at once. */
-const INSTANCES_A_PAGE = 1_000;
+/** DescribeInstances accepts 200 filter values in total. The remainder is left for the filter on states. */
+const VALUES_PER_CALL = 190;
+/** The maximum page size of DescribeInstances. */
+const INSTANCES_PER_PAGE = 1_000;
 const NOT_RUNNING = ["shutting-down", "terminated", "stopping", "stopped"];
 const UP = ["pending", "running"];
 
@@ -148,11 +148,11 @@ export function createInstanceSurvey(client: EC2Client): InstanceSurvey {
         states,
         readAddresses,
       );
-      const asked = new Set(addresses);
-      return new Set(found.flat().filter((address) => asked.has(address)));
+      const requested = new Set(addresses);
+      return new Set(found.flat().filter((address) => requested.has(address)));
     },
     async troubled() {
-      const found = await Promise.all(TROUBLES.map((filter) => listStatuses(client, filter)));
+      const found = await Promise.all(STATUS_FILTERS.map((filter) => listStatuses(client, filter)));
       const all = new Map(found.flat().map((each) => [each.InstanceId, each]));
       return [...all.values()].map(readStatus);
     },
@@ -168,10 +168,13 @@ async function listInstances<Read>(
   read: (instance: SdkInstance) => Read,
 ): Promise<Read[]> {
   const found: SdkInstance[] = [];
-  for (const Values of chunksOf(values, VALUES_A_CALL)) {
+  for (const Values of chunksOf(values, VALUES_PER_CALL)) {
     const Filters = [{ Name: name, Values }, ...more];
     await sdkCall("ec2", "ec2:DescribeInstances", async () => {
-      const pages = paginateDescribeInstances({ client, pageSize: INSTANCES_A_PAGE }, { Filters });
+      const pages = paginateDescribeInstances(
+        { client, pageSize: INSTANCES_PER_PAGE },
+        { Filters },
+      );
       for await (const { Reservations = [] } of pages) {
         found.push(...Reservations.flatMap(({ Instances = [] }) => Instances));
       }
@@ -204,7 +207,7 @@ function listMarked(client: EC2Client): Promise<MarkedInstance[]> {
 }
 
 /** Failing status checks and scheduled events. */
-const TROUBLES: readonly Filter[] = [
+const STATUS_FILTERS: readonly Filter[] = [
   ...IMPAIRED,
   {
     Name: "event.code",
@@ -218,8 +221,8 @@ const TROUBLES: readonly Filter[] = [
   },
 ];
 
-/** The most that DescribeInstanceInformation returns at once. */
-const MACHINES_A_PAGE = 50;
+/** The maximum page size of DescribeInstanceInformation. */
+const MACHINES_PER_PAGE = 50;
 /** Machines that no longer exist can be listed for weeks, so the list may be long. */
 const MAX_PAGES = 40;
 
@@ -231,7 +234,7 @@ export function createAgentSurvey(client: SSMClient): SweepPorts["agents"] {
         const found: InstanceId[] = [];
         const Filters = [{ Key: "PingStatus", Values: ["ConnectionLost"] }];
         const pages = paginateDescribeInstanceInformation(
-          { client, pageSize: MACHINES_A_PAGE },
+          { client, pageSize: MACHINES_PER_PAGE },
           { Filters },
         );
         let read = 0;

@@ -33,12 +33,12 @@ import { jobKey } from "../../../core/cluster/services.ts";
 import { isProbeJob } from "../../../core/contracts/probe.ts";
 import type { ConsulSurvey, NomadSurvey } from "../ports.ts";
 
-const UNSETTLED = {
+const FAILED_OR_PENDING_QUERY = {
   namespace: "*",
   filter: 'ClientStatus == "failed" or ClientStatus == "pending"',
   task_states: "false",
 };
-const Unsettled = z.object({
+const FailedOrPendingAllocation = z.object({
   JobID: z.string(),
   NodeID: z.string(),
   ClientStatus: z.enum(["failed", "pending"]),
@@ -54,8 +54,10 @@ const FailedDeployment = z
     version: body.JobVersion,
   }));
 
-const NODES_A_PAGE = 1_000;
-/** No node has this id. Nomad checks the token before it looks for the node. */
+const NODES_PER_PAGE = 1_000;
+/**
+ * An id that no node has, so that a write to it tests the token without effect: Nomad checks the token before the node.
+ */
 const NO_NODE = "00000000-0000-0000-0000-000000000000";
 
 /** What the sweep reads from Nomad. @returns the port, and `close` for its connections. */
@@ -72,7 +74,7 @@ export function createNomadSurvey(options: NomadOptions): NomadSurvey & { close(
       all.sort((a, b) => a.version - b.version);
       return [...new Map(all.map((each) => [jobKey(each), each])).values()];
     },
-    nodes: () => allNodes(http, NodeStub, { perPage: NODES_A_PAGE }),
+    nodes: () => allNodes(http, NodeStub, { perPage: NODES_PER_PAGE }),
     place: (id) => readPlace(http, id),
     disk: (id) => readDisk(http, id),
     hasNodeOn: async (id, hostNames) =>
@@ -81,7 +83,12 @@ export function createNomadSurvey(options: NomadOptions): NomadSurvey & { close(
     ...createSystemJobs(http, workloads),
     ...createTaskOutcomes(http),
     async failedOrPending() {
-      const all = await listAll(http, "/v1/allocations", UNSETTLED, Unsettled);
+      const all = await listAll(
+        http,
+        "/v1/allocations",
+        FAILED_OR_PENDING_QUERY,
+        FailedOrPendingAllocation,
+      );
       return all
         .filter(({ JobID }) => !isProbeJob(JobID))
         .map((body) => ({

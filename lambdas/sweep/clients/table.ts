@@ -20,7 +20,7 @@ import type { OverdueTick, RecordSurvey, SweepPorts, SweepRuns } from "../ports.
 /** Node records in DynamoDB, many at once. */
 export function createRecordSurvey(client: DynamoDBDocumentClient, table: string): RecordSurvey {
   return {
-    overdue: (before, most) => findOverdueTicks(client, table, before, most),
+    overdue: (before, limit) => findOverdueTicks(client, table, before, limit),
     records: (ids) => readNodeRecords(client, table, ids),
   };
 }
@@ -37,22 +37,22 @@ interface Cursor {
 }
 
 /**
- * The ticks that were due before a time, most overdue first across all partitions. However many exist, reads at most about
- * twice the requested number.
+ * The ticks (delayed messages that continue an operation) that were due before a time, most overdue first across all
+ * partitions. However many exist, this reads at most about twice `limit`.
  */
 async function findOverdueTicks(
   client: DynamoDBDocumentClient,
   table: string,
   before: Date,
-  most: number,
+  limit: number,
 ): Promise<OverdueTick[]> {
-  const pageSize = Math.ceil(most / UNFINISHED_PARTITIONS.length);
+  const pageSize = Math.ceil(limit / UNFINISHED_PARTITIONS.length);
   const ticks = UNFINISHED_PARTITIONS.map((partition) =>
     readPartition(client, queryOf(table, partition, before, pageSize)),
   );
   let cursors = (await Promise.all(ticks.map(advance))).flat();
   const found: OverdueTick[] = [];
-  while (found.length < most && cursors.length > 0) {
+  while (found.length < limit && cursors.length > 0) {
     const cursor = cursors.reduce((a, b) => (b.first.at < a.first.at ? b : a));
     found.push(cursor.first);
     const left = await advance(cursor.rest);
@@ -100,7 +100,7 @@ function queryOf(table: string, partition: string, before: Date, pageSize: numbe
 }
 
 /** The stored findings expire after this TTL, since they are stale by then. */
-const KEPT_SECONDS = 86_400;
+const TTL_SECONDS = 86_400;
 
 /**
  * The sweep's item in DynamoDB: the lease, and the state that one sweep passes to the next. If the item is unreadable, sweeps
@@ -113,7 +113,7 @@ export function createSweepRuns(
 ): SweepRuns {
   const change = createSharedItems(client, table, SweepItem, "the sweep's item");
   const write = (content: z.output<typeof SweepItem>) => {
-    const expiresAt = addSeconds(clock.now(), KEPT_SECONDS);
+    const expiresAt = addSeconds(clock.now(), TTL_SECONDS);
     return { content, expiresAt };
   };
   return {
@@ -121,9 +121,9 @@ export function createSweepRuns(
       change<SweepMemory | undefined>(SWEEP_ITEM, (before) => {
         const held = before?.lease;
         if (held && held.owner !== owner && held.until > clock.now()) return { answer: undefined };
-        const { lease: _over, ...memory } = before ?? { ...NOTHING, lease: undefined };
+        const { lease: _expired, ...memory } = before ?? { ...EMPTY_MEMORY, lease: undefined };
         return { answer: memory, write: write({ ...memory, lease: { owner, until } }) };
-      }).catch(ifUnreadable(NOTHING)),
+      }).catch(ifUnreadable(EMPTY_MEMORY)),
     end: (owner, memory) =>
       change<undefined>(SWEEP_ITEM, (before) => {
         if (before?.lease?.owner !== owner) return { answer: undefined };
@@ -132,7 +132,7 @@ export function createSweepRuns(
   };
 }
 
-const NOTHING: SweepMemory = { absences: [], loneVoters: [] };
+const EMPTY_MEMORY: SweepMemory = { absences: [], loneVoters: [] };
 
 /** Ticks as messages of the flows' SQS queues. */
 export function createFlowTicks(client: SQSClient, queues: HintQueues): SweepPorts["ticks"] {
