@@ -212,7 +212,7 @@ function restartsOn(
   return restarts;
 }
 
-/** The restarts that shrinking has asked for within the last day. */
+/** The restarts of single-replica services that shrinking or rebalancing has caused within the last day. */
 export function recentRestarts({ before, now }: Survey): NonNullable<CapacityItem["restarted"]> {
   return (before.restarted ?? []).filter(
     ({ at }) => secondsBetween(at, now) < RESTART_INTERVAL_SECONDS,
