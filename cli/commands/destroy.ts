@@ -14,7 +14,7 @@ import {
 } from "../destroy/data.ts";
 import { planHooks } from "../destroy/hooks.ts";
 import { planNetwork } from "../destroy/network.ts";
-import { clearObstacles, silenceAlarms } from "../destroy/obstacles.ts";
+import { planDeletionPrerequisites, silenceAlarms } from "../destroy/obstacles.ts";
 import { deleteStack, findStacks } from "../destroy/stacks.ts";
 import { ask } from "../input.ts";
 import { print } from "../output.ts";
@@ -119,7 +119,7 @@ async function plan(config: Config, file: string): Promise<{ steps: Step[]; note
   for (const stack of own) {
     const network = await planNetwork(stack, own);
     notes.push(...network.notes);
-    steps.push(...(await clearObstacles(stack, own, config.name)), ...network.steps, {
+    steps.push(...(await planDeletionPrerequisites(stack, own, config.name)), ...network.steps, {
       title: `Delete the stack ${stack.name}`,
       run: () => deleteStack(stack),
     });

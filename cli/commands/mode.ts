@@ -1,6 +1,9 @@
 import { Argument, Command } from "commander";
 import { createControl } from "../../core/clients/aws/records.ts";
-import { type AskedBy, parseRunbookRequest } from "../../core/contracts/events/runbooks.ts";
+import {
+  parseRunbookRequest,
+  type RunbookRequestOf,
+} from "../../core/contracts/events/runbooks.ts";
 import { GroupName } from "../../core/contracts/ids.ts";
 import { DEFAULT_PAUSE, MODES, modeOf } from "../../core/contracts/stored/mode.ts";
 import { addSeconds, secondsOf } from "../../core/contracts/util/time.ts";
@@ -110,7 +113,7 @@ async function setInTable(deployment: Deployment, wanted: string, options: Optio
     mode,
     group,
     for: duration = mode === "pause" ? DEFAULT_PAUSE : undefined,
-  } = read.asked as AskedBy<"Set Mode">;
+  } = read.asked as RunbookRequestOf<"Set Mode">;
   if (group) await checkGroup(deployment, group);
   const { documents, table } = await deployment.table();
   const clock = { now: () => new Date() };

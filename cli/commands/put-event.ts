@@ -2,7 +2,7 @@ import { randomUUID } from "node:crypto";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { Command } from "commander";
-import { pastedCharacter } from "../../core/contracts/config/locate.ts";
+import { typographicCharacterHint } from "../../core/contracts/config/locate.ts";
 import { EVENT_ENTRIES, EVENTS, type EventEntry } from "../../core/contracts/events/events.ts";
 import {
   type EventMessage,
@@ -70,7 +70,7 @@ export function readEvent(file: string): Record<string, unknown> {
     throw new Error("it is not an object");
   } catch (cause) {
     throw new UserError(
-      `${nameOf(file)} holds no event: ${(cause as Error).message}${pastedCharacter(text)}`,
+      `${nameOf(file)} holds no event: ${(cause as Error).message}${typographicCharacterHint(text)}`,
       { cause },
     );
   }

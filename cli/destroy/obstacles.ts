@@ -14,7 +14,7 @@ import {
 } from "@aws-sdk/client-iam";
 import { ServiceDiscoveryClient } from "@aws-sdk/client-servicediscovery";
 import { describeHooks, listGroups } from "../../core/clients/aws/auto-scaling.ts";
-import { createServersName } from "../../core/clients/aws/cloud-map.ts";
+import { createServerDnsRecords } from "../../core/clients/aws/cloud-map.ts";
 import { chunksOf, isNamed } from "../../core/clients/aws/sdk.ts";
 import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
 import { counted } from "../../core/contracts/util/text.ts";
@@ -40,7 +40,7 @@ export function silenceAlarms(stacks: readonly Stack[]): Step[] {
 /**
  * The steps that prepare a stack's deletion. Without them, CloudFormation would fail, wait for drains, or break a user's group.
  */
-export async function clearObstacles(
+export async function planDeletionPrerequisites(
   stack: Stack,
   all: readonly Stack[],
   deployment: string,
@@ -138,7 +138,7 @@ async function detachPolicies(stack: Stack, ownRoles: readonly string[]): Promis
  * again, since Drover's functions are deleted before this step.
  */
 function deleteRecords(serviceId: string): Step {
-  const servers = createServersName(new ServiceDiscoveryClient(LONG_RETRY_CONFIG), serviceId);
+  const servers = createServerDnsRecords(new ServiceDiscoveryClient(LONG_RETRY_CONFIG), serviceId);
   const isEmpty = async (): Promise<boolean> => {
     const records = await servers.list().catch((error: Error) => {
       if (isNamed(error.cause, "ServiceNotFound")) return new Map<string, unknown>();

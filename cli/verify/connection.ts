@@ -3,7 +3,7 @@ import { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import * as z from "zod";
 import { fetchText, jsonIn, tokenIn } from "../../core/clients/aws/secrets-manager.ts";
 import { ApiHttp, openApi } from "../../core/clients/http/api.ts";
-import { type RealServer, readServer } from "../../core/clients/http/variables.ts";
+import { readServer, type ServerConnection } from "../../core/clients/http/variables.ts";
 import { NOMAD } from "../../core/clients/nomad/index.ts";
 import { VAULT } from "../../core/clients/vault/session.ts";
 import { API_PORTS } from "../../core/contracts/config/cluster.ts";
@@ -44,14 +44,18 @@ export async function checkConnection(run: Verification): Promise<Result> {
 }
 
 /** Nomad at the address that Drover's functions use, with the user's own token. */
-function configuredNomad({ nomad: { address, tls } }: Config): RealServer | undefined {
+function configuredNomad({ nomad: { address, tls } }: Config): ServerConnection | undefined {
   const server = readServer("nomad", { ...process.env, NOMAD_ADDR: address });
   return (
     server && { ...server, tls: server.tls ?? (tls && { ca: tls.ca, serverName: tls.serverName }) }
   );
 }
 
-function open(run: Verification, product: Product, { address, token, tls }: RealServer): void {
+function open(
+  run: Verification,
+  product: Product,
+  { address, token, tls }: ServerConnection,
+): void {
   const { namespace } = run.options;
   const { region } = run.config.nomad;
   const vaultNamespace = run.config.vault?.namespace;

@@ -14,7 +14,7 @@ export function cachedFor<A extends readonly (string | undefined)[], T>(
   call: (...args: A) => Promise<T>,
 ): (...args: A) => Promise<T> {
   const argsByKey = new Map<string, A>();
-  const cache = new Remembered({ now: () => new Date(now()) }, seconds, (key) => {
+  const cache = new TtlCache({ now: () => new Date(now()) }, seconds, (key) => {
     const args = argsByKey.get(key);
     if (!args) throw new Error(`nobody has asked for ${key}`);
     return call(...args);
@@ -32,7 +32,7 @@ interface Entry<T> {
 }
 
 /** A TTL cache by name. An expired value is fetched again. */
-export class Remembered<T> {
+export class TtlCache<T> {
   readonly #entries = new Map<string, Entry<T>>();
   readonly #clock: Clock;
   readonly #seconds: number;

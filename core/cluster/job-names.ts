@@ -37,7 +37,7 @@ export function groupName(group: JobRef & Pick<TaskGroup, "name">): string {
 }
 
 /** Whether a user's list includes the job. A periodic or parameterized job matches its child jobs, and `*` matches all. */
-export function isAmong(job: JobRef, list: readonly string[]): boolean {
+export function isJobListed(job: JobRef, list: readonly string[]): boolean {
   const names = [job.jobId, parentOf(job.jobId)].flatMap((jobId) => [
     jobName({ ...job, jobId }),
     `${job.namespace}/${jobId}`,

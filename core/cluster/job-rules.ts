@@ -26,7 +26,7 @@ export function rulesFor(
 }
 
 /** Whether this host path or volume may be deleted with its node, because it matches `leavePaths` in a rule for the job. */
-export function isLeftPath(job: JobRef, source: string, policy: DisruptionPolicy): boolean {
+export function isDisposablePath(job: JobRef, source: string, policy: DisruptionPolicy): boolean {
   const patterns = matchingRules(job, policy).flatMap(({ leavePaths = [] }) => leavePaths);
   return patterns.some((pattern) => matches(pattern, source));
 }

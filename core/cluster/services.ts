@@ -71,7 +71,7 @@ export function isStoppedLast({ jobType, isPlugin = false }: Allocation): boolea
  * if that version has failed.
  * @returns why scaling is unsafe, or undefined if it is safe.
  */
-export function checkScalingIsSafe({ job, replicas, siblings }: Service): string | undefined {
+export function findScalingHazard({ job, replicas, siblings }: Service): string | undefined {
   const all = [...replicas, ...siblings];
   if (all.some(({ isCanary }) => isCanary)) return "its deployment has not ended";
   return all.some(({ version }) => version < job.version)

@@ -1,4 +1,4 @@
-import { isAmong, jobName } from "../cluster/job-names.ts";
+import { isJobListed, jobName } from "../cluster/job-names.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { HeldData } from "../contracts/stored/local-data.ts";
 import type { RunItem } from "../contracts/stored/run-item.ts";
@@ -80,7 +80,7 @@ export function withoutAcceptedLoss(
     const isAcceptanceValid = runbook === "Replace Nodes" && !asked?.dryRun && isReplaced;
     return isAcceptanceValid ? ((asked?.acceptDowntime ?? []) as string[]) : [];
   });
-  return held.filter((each) => !isAmong(each, accepted));
+  return held.filter((each) => !isJobListed(each, accepted));
 }
 
 /** Quotes job names for a shell. Any job author can choose a name, and an operator pastes the command that contains it. */

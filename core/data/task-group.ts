@@ -1,5 +1,5 @@
 import { posix } from "node:path";
-import { isLeftPath, rulesFor } from "../cluster/job-rules.ts";
+import { isDisposablePath, rulesFor } from "../cluster/job-rules.ts";
 import type { GroupOutline, JobRef } from "../cluster/ports/workloads.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import { encodeMount, mountSourceOf } from "../contracts/stored/local-data.ts";
@@ -75,6 +75,6 @@ export function localDataOf(group: DataWriter, policy?: DisruptionPolicy): reado
   if (rulesFor(group, policy).leaveData) return [];
   return unkept.filter((data) => {
     const source = mountSourceOf(data);
-    return !source || !isLeftPath(group, source, policy);
+    return !source || !isDisposablePath(group, source, policy);
   });
 }

@@ -2,7 +2,7 @@ import { groupName, isIngress, jobName } from "../cluster/job-names.ts";
 import type { Allocation } from "../cluster/ports/cluster.ts";
 import type { JobRef, Replica, TaskGroup } from "../cluster/ports/workloads.ts";
 import {
-  checkScalingIsSafe,
+  findScalingHazard,
   isLive,
   isSameGroup,
   isStoppedLast,
@@ -108,7 +108,7 @@ export function movesOf(snapshot: Snapshot, policy: DisruptionPolicy): Move[] {
  * Blockers for data that no running allocation accounts for. Like the moves, they keep the instance from being terminated.
  * @param kept the instance's data whose loss nobody has accepted.
  */
-export function leftDataOf(
+export function leftDataBlockersOf(
   kept: readonly HeldData[],
   { services, isFailing }: Pick<Snapshot, "services" | "isFailing">,
 ): NamedMove[] {
@@ -169,7 +169,7 @@ function strategyOn(
   if (group.count !== 1 || service.own[0]?.jobType !== "service") return blocked("last-replica");
   const strategy = singleReplicaStrategy(group, policy);
   if (strategy.how !== "surge") return strategy;
-  const cause = checkScalingIsSafe(service);
+  const cause = findScalingHazard(service);
   if (cause) return blocked("last-replica", cause);
   const lacking = `the Nomad token lacks scale-job in namespace ${group.namespace}`;
   return service.mayScale ? strategy : blocked("last-replica", lacking);

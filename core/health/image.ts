@@ -1,8 +1,8 @@
-import { isAmong } from "../cluster/job-names.ts";
+import { isJobListed } from "../cluster/job-names.ts";
 import type { TaskOutcome } from "../cluster/ports/tasks.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
-import { failsToStart, familyOf, isSameTask, works } from "./outcomes.ts";
+import { failsToStart, familyOf, isSameTaskGroup, works } from "./outcomes.ts";
 
 // An image is good if what was healthy on the old nodes is healthy on the new ones. docs/tasks/patching.md has the rules
 // for users.
@@ -31,7 +31,9 @@ export function failuresOfImage(
       isNew(each) && !established.has(each.nodeId) && failsToStart(each) && each.createdAt >= since,
   );
   return failures.filter((failed) => {
-    const peers = all.filter((each) => isSameTask(each, failed) && each.version === failed.version);
+    const peers = all.filter(
+      (each) => isSameTaskGroup(each, failed) && each.version === failed.version,
+    );
     const onNew = peers.filter(isNew);
     if (onNew.some((each) => works(each, now))) return false;
     if (failed.jobType.endsWith("batch") && onNew.filter(failsToStart).length < BATCH_FAILURES)
@@ -89,13 +91,13 @@ export function awaitedSystemJobs(
   const oldNodes = new Set(live.map(({ nodeId }) => nodeId));
   const expected = onOld.filter((each) => each.jobType === "system" && hasStarted(each));
   const awaited = expected.filter((old) => {
-    const onNewNode = onNew.filter((each) => isSameTask(each, old));
+    const onNewNode = onNew.filter((each) => isSameTaskGroup(each, old));
     // A new version may fail anywhere, so the old nodes say nothing about it.
     if (onNewNode.some(({ version }) => version !== old.version)) return false;
     if (onNewNode.length > 0)
       return !onNewNode.some(old.healthy ? isHealthy : hasStarted) && isWanted(onNewNode);
-    const hosts = live.filter((each) => isSameTask(each, old) && hasStarted(each));
-    return !isAmong(old, mayBeMissing) && hosts.length > 0 && hosts.length >= oldNodes.size;
+    const hosts = live.filter((each) => isSameTaskGroup(each, old) && hasStarted(each));
+    return !isJobListed(old, mayBeMissing) && hosts.length > 0 && hosts.length >= oldNodes.size;
   });
   return [...new Set(awaited.map(familyOf))];
 }

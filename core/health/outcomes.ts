@@ -33,7 +33,7 @@ export function familyOf({ namespace, jobId }: TaskOutcome): string {
 }
 
 /** Whether both belong to the same task group of the same job. */
-export function isSameTask(one: TaskOutcome, other: TaskOutcome): boolean {
+export function isSameTaskGroup(one: TaskOutcome, other: TaskOutcome): boolean {
   return one.group === other.group && familyOf(one) === familyOf(other);
 }
 

@@ -1,7 +1,7 @@
 import type { TaskOutcome } from "../cluster/ports/tasks.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
-import { failsToStart, familyOf, isSameTask, works } from "./outcomes.ts";
+import { failsToStart, familyOf, isSameTaskGroup, works } from "./outcomes.ts";
 import { MAX_JOBS } from "./symptoms.ts";
 
 // When a node is probed, and how a node that can't run a probe is judged instead.
@@ -45,7 +45,7 @@ export function jobsThatCannotStart(
     .filter((each) => each.nodeId === nodeId && each.createdAt >= since && isNotStarted(each))
     .filter((failed) => {
       const peers = all.filter(
-        (each) => isSameTask(each, failed) && each.version === failed.version,
+        (each) => isSameTaskGroup(each, failed) && each.version === failed.version,
       );
       const working = peers.filter((each) => works(each, now));
       const hasRecovered = working.some(

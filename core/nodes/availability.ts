@@ -17,7 +17,7 @@ import { KEPT_DOWNTIME } from "../disruption/kept-volumes.ts";
 import {
   describeBlocker,
   isDegraded,
-  leftDataOf,
+  leftDataBlockersOf,
   type Move,
   movesOf,
   type NamedMove,
@@ -66,12 +66,12 @@ export async function checkAvailability(
   if (stake.kind === "unreadable") return { why: stake.why };
   const kept = keepsInstance ? [] : stake.items;
   if (isDown) {
-    const left = leftDataOf(kept, { services: [], isFailing });
+    const left = leftDataBlockersOf(kept, { services: [], isFailing });
     return left.length > 0 ? noteBlockers(pass, left) : void noteCheckPassed(pass);
   }
   const snapshot = await readSnapshot(pass, node, neighbours, { isFailing, keepsInstance });
   const moves = review(movesOf(snapshot, pass.policies.disruption));
-  const obstacle = noteBlockers(pass, [...moves, ...leftDataOf(kept, snapshot)]);
+  const obstacle = noteBlockers(pass, [...moves, ...leftDataBlockersOf(kept, snapshot)]);
   if (!obstacle) notePassed(pass, snapshot, moves);
   return obstacle;
 }

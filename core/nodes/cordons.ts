@@ -8,7 +8,7 @@ import { nodesToUncordon, systemJobsIn, type UpdateHold } from "../disruption/sy
 import { again, isLeased } from "../engine/engine.ts";
 import { awaitAllSettled, PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
-import { isLate, isOwnDrain } from "./node.ts";
+import { isDrainStartedByOperation, isLate } from "./node.ts";
 import { type Pass, Suspended } from "./pass.ts";
 import type { Writer } from "./progress.ts";
 import { writeProgress } from "./progress.ts";
@@ -39,7 +39,9 @@ export function ownsCordon(pass: Pass, node: NomadNode): boolean {
       );
     default:
       return (
-        claim !== "none" && mayBeCordoned(pass, node) && (!node.drain || isOwnDrain(pass, node))
+        claim !== "none" &&
+        mayBeCordoned(pass, node) &&
+        (!node.drain || isDrainStartedByOperation(pass, node))
       );
   }
 }

@@ -1,4 +1,4 @@
-import { isAmong, isDowntimeTolerated } from "../cluster/job-names.ts";
+import { isDowntimeTolerated, isJobListed } from "../cluster/job-names.ts";
 import type { JobRef } from "../cluster/ports/workloads.ts";
 import type { NodeRecord, Progress } from "./record.ts";
 import { type HarmKind, harmKindOf } from "./status.ts";
@@ -36,7 +36,7 @@ export function hasUnacceptedHarm({ harm = [] }: Progress): boolean {
 /** Whether downtime and data loss are accepted for the job, by a request or because it is a platform job that may go down. */
 export function isAccepted({ record }: { readonly record: NodeRecord }, job: JobRef): boolean {
   const accepted = record.intents.flatMap(({ acceptDowntime = [] }) => acceptDowntime);
-  return isDowntimeTolerated(job) || isAmong(job, accepted);
+  return isDowntimeTolerated(job) || isJobListed(job, accepted);
 }
 
 /**

@@ -145,7 +145,7 @@ export async function readAllocations(pass: Pass, id: NomadNodeId): Promise<read
 }
 
 /** Whether this operation has started the node's latest drain. */
-export function isOwnDrain({ record }: Pass, { lastDrain }: NomadNode): boolean {
+export function isDrainStartedByOperation({ record }: Pass, { lastDrain }: NomadNode): boolean {
   return lastDrain?.meta[DRAIN_META_KEY] === record.drainId;
 }
 
@@ -156,7 +156,7 @@ export function isLate({ record, lifecycle }: Pass): boolean {
 }
 
 /** Whether the Nomad node's name is its instance id. Always true if the configuration does not name nodes that way. */
-export function hasOwnName({ config, record }: Pass, { name }: NomadNode): boolean {
+export function hasExpectedNodeName({ config, record }: Pass, { name }: NomadNode): boolean {
   return config.nodeNames !== "instance-id" || name === record.nodeId;
 }
 

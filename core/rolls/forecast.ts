@@ -1,4 +1,4 @@
-import { isAmong, isDowntimeTolerated } from "../cluster/job-names.ts";
+import { isDowntimeTolerated, isJobListed } from "../cluster/job-names.ts";
 import type { JobRef } from "../cluster/ports/workloads.ts";
 import { isLive, isSameGroup } from "../cluster/services.ts";
 import type { InstanceId } from "../contracts/ids.ts";
@@ -17,7 +17,7 @@ export function forecastOf(roll: Roll, id: InstanceId): "blocked" | "idle" | "mo
   const forecast = orError(() => {
     const { disruption: policy } = roll.policies;
     const isAccepted = (job: JobRef): boolean =>
-      isDowntimeTolerated(job) || isAmong(job, roll.asked.acceptDowntime ?? []);
+      isDowntimeTolerated(job) || isJobListed(job, roll.asked.acceptDowntime ?? []);
     const localData = roll.read("inventory").get(id) ?? [];
     if (stakeOf(localData, { policy, isAccepted, isDrained: true }).kind === "data")
       return "blocked";

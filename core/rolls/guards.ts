@@ -1,4 +1,4 @@
-import { isAmong } from "../cluster/job-names.ts";
+import { isJobListed } from "../cluster/job-names.ts";
 import type { SystemJob } from "../cluster/ports/system-jobs.ts";
 import { groupOfRun, isReplaced } from "../contracts/stored/run-item.ts";
 import { CODES } from "../contracts/stored/table.ts";
@@ -155,7 +155,9 @@ export function describeModeHold(roll: Roll): string | undefined {
  */
 export function awaitSystemUpdates(roll: Roll): RunResult | undefined {
   if (roll.asked.dryRun) return undefined;
-  const jobs = systemJobsOf(roll).filter((each) => !isAmong(each, roll.asked.acceptDowntime ?? []));
+  const jobs = systemJobsOf(roll).filter(
+    (each) => !isJobListed(each, roll.asked.acceptDowntime ?? []),
+  );
   const hold = holdOnDisruption(jobs, roll.now);
   return hold && (hold.hasFailed ? roll.stop(hold.why) : again(WATCH_SECONDS, hold.why));
 }

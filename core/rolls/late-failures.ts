@@ -2,7 +2,7 @@ import type { TaskOutcome } from "../cluster/ports/tasks.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { establishedNodes, SAME_TIME_SECONDS } from "../health/image.ts";
-import { failsToStart, familyOf, isSameTask, works } from "../health/outcomes.ts";
+import { failsToStart, familyOf, isSameTaskGroup, works } from "../health/outcomes.ts";
 import { PENDING_SECONDS } from "../health/symptoms.ts";
 
 // An image can also fail a task that has started well. docs/tasks/patching.md has the rules for users.
@@ -46,7 +46,7 @@ export function lateFailuresOf(
     .filter((each) => !(each.pending && moved.has(each.id)))
     .flatMap((each) => incidentsOf(each, now));
   return incidents.filter((incident) => {
-    const peers = all.filter((each) => isSameTask(each, incident.of));
+    const peers = all.filter((each) => isSameTaskGroup(each, incident.of));
     const { onNew = [], onOld = [] } = Object.groupBy(peers, (each) =>
       isNew(each) ? "onNew" : "onOld",
     );

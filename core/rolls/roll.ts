@@ -1,7 +1,7 @@
 import { isServersGroup } from "../contracts/config/cluster.ts";
 import { type Policies, policiesOf } from "../contracts/config/groups.ts";
 import type { Config } from "../contracts/config/index.ts";
-import type { AskedBy } from "../contracts/events/runbooks.ts";
+import type { RunbookRequestOf } from "../contracts/events/runbooks.ts";
 import type { GroupName, InstanceId, NodeId } from "../contracts/ids.ts";
 import { groupOfRun, type RunNode } from "../contracts/stored/run-item.ts";
 import { again, type Result } from "../engine/engine.ts";
@@ -80,7 +80,7 @@ export class Roll {
   }
 
   /** The run's request. Those of Empty Group and Replace Nodes have only some of these fields. */
-  get asked(): Partial<AskedBy<"Roll Group">> {
+  get asked(): Partial<RunbookRequestOf<"Roll Group">> {
     return this.record.asked ?? {};
   }
 

@@ -1,6 +1,11 @@
 import type { GroupMember, Instance, ScalingGroup } from "../cluster/ports/aws.ts";
 import type { Ports } from "../cluster/ports/index.ts";
-import type { AgentState, RaftPeer, ServerAgent, ServersName } from "../cluster/ports/servers.ts";
+import type {
+  AgentState,
+  RaftPeer,
+  ServerAgent,
+  ServerDnsRecords,
+} from "../cluster/ports/servers.ts";
 import type { Config } from "../contracts/config/index.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { isLaunching, isTerminating, lifecycleOf } from "../contracts/lifecycle.ts";
@@ -247,7 +252,7 @@ interface DnsRecordChange {
 /** The record changes that make the servers' DNS name resolve to the working servers. */
 export async function dnsRecordChanges(
   quorum: Quorum,
-  name: ServersName,
+  name: ServerDnsRecords,
 ): Promise<DnsRecordChange[]> {
   const wanted = serversForDns(quorum);
   const listed = [...(await name.list()).keys()];

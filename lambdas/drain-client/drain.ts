@@ -14,7 +14,11 @@ import { addSeconds, earlier, formatTime, secondsBetween } from "../../core/cont
 import { beginsLate, canWait } from "../../core/disruption/plan.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { carryJoinClaim } from "../../core/nodes/cordons.ts";
-import { findInstanceNodes, isOwnDrain, readAllocations } from "../../core/nodes/node.ts";
+import {
+  findInstanceNodes,
+  isDrainStartedByOperation,
+  readAllocations,
+} from "../../core/nodes/node.ts";
 import type { Pass, StepResult } from "../../core/nodes/pass.ts";
 import { readmit } from "./admit.ts";
 import {
@@ -46,7 +50,8 @@ async function ensureDrain(pass: DrainPass, node: NomadNode): Promise<StepResult
   if (drain) noteMovingSince(pass, node.lastDrain?.startedAt);
   if (node.drain) return pass.mode === "act" ? adoptRunningDrain(pass, node, node.drain) : next;
   // `movingSince` without `drain` means that Drover has cancelled its previous drain.
-  if (drain ?? (!movingSince && isOwnDrain(pass, node))) return handleEndedDrain(pass, node);
+  if (drain ?? (!movingSince && isDrainStartedByOperation(pass, node)))
+    return handleEndedDrain(pass, node);
   if (!canWait(pass.plan)) return startDrain(pass, node, "drained the node");
   if (isIn(pass, "failed", "evacuated")) return next;
   return (await readmit(pass)) ?? startDrain(pass, node, "drained the node");
@@ -65,7 +70,7 @@ async function adoptRunningDrain(
   // If an operator extends the drain without passing metadata, Nomad keeps Drover's drain id.
   const isProlonged =
     known?.forceAt && (!forceAt || secondsBetween(known.forceAt, forceAt) > EARLIER_BY_SECONDS);
-  const by = isOwnDrain(pass, node) && !isProlonged ? "drover" : "operator";
+  const by = isDrainStartedByOperation(pass, node) && !isProlonged ? "drover" : "operator";
   if (by === "operator" && known?.by !== by) {
     const end = forceAt ? `until ${formatTime(forceAt)}` : "without a deadline";
     pass.saw(`an operator is already draining the node ${end}: Drover waits for that drain`);
@@ -184,7 +189,7 @@ async function startDrain(
   if (!pass.node) return again(1, "the node has just left Nomad");
   const { drain, lastDrain } = pass.node;
   if (drain?.forceAt) advance(pass, { drain: { ...started, forceAt: drain.forceAt } });
-  if (isOwnDrain(pass, pass.node)) {
+  if (isDrainStartedByOperation(pass, pass.node)) {
     noteMovingSince(pass, lastDrain?.startedAt);
     carryJoinClaim(pass, node, pass.node);
   }

@@ -11,7 +11,7 @@ import {
   ownsCordon,
   uncordon,
 } from "../../core/nodes/cordons.ts";
-import { isOwnDrain, PAUSED, readCurrentNode } from "../../core/nodes/node.ts";
+import { isDrainStartedByOperation, PAUSED, readCurrentNode } from "../../core/nodes/node.ts";
 import {
   FAILED_CALL,
   type Pass,
@@ -235,7 +235,7 @@ export async function cancelOwnDrain(pass: Pass): Promise<void> {
   const { nomadNodeId, progress } = pass.record;
   for (const id of nomadNodeId ? [nomadNodeId, ...(progress.otherNodes ?? [])] : []) {
     const node = await nomad.node(id);
-    if (!node || !isOwnDrain(pass, node)) continue;
+    if (!node || !isDrainStartedByOperation(pass, node)) continue;
     correctMovingSince(pass, node.lastDrain?.startedAt);
     if (!node.drain) continue;
     await pass.undo("cancelled the drain; the node stays ineligible", () => nomad.cancelDrain(id));

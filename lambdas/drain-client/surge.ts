@@ -3,8 +3,8 @@ import { rulesFor } from "../../core/cluster/job-rules.ts";
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
 import type { JobRef, Replica } from "../../core/cluster/ports/workloads.ts";
 import {
-  checkScalingIsSafe,
   confirmed,
+  findScalingHazard,
   type GroupRef,
   isRunning,
   isSameGroup,
@@ -78,7 +78,7 @@ async function raise(
       return `the health checks of ${name} can't be read (${service.checksError})`;
     if (replicas.some(isUnjudged)) return `${name} is not known to be healthy yet`;
     if (healthy.length === 0) return undefined;
-    const deploying = checkScalingIsSafe(service);
+    const deploying = findScalingHazard(service);
     // The deployment may finish in time, so a drain with a deadline also waits.
     if (deploying && !isAccepted(pass, group))
       return `${name} gets no second replica yet: ${deploying}`;

@@ -14,7 +14,7 @@ import { evacuate, moveOnce } from "./move.ts";
 import { probe } from "./probe.ts";
 import { confirmReplacement } from "./probe-breaker.ts";
 import { conclude, confirm, releaseUnlessHandedOver, replace, waitForRecovery } from "./replace.ts";
-import { followRestart, restartAgents, restartAsAsked, verify } from "./restart.ts";
+import { followRestart, restartAgents, restartOnRequest, verify } from "./restart.ts";
 import type { HealStep } from "./state.ts";
 import { HealPass } from "./state.ts";
 
@@ -58,7 +58,7 @@ export const healNode: Flow<HealPass> = {
       abortIfStuck,
       diagnose,
       followRestart,
-      restartAsAsked,
+      restartOnRequest,
       probe,
       moveOnce,
       conclude,

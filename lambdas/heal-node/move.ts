@@ -1,6 +1,6 @@
 import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts";
 import type { Service } from "../../core/cluster/services.ts";
-import { checkScalingIsSafe, isLive, readService } from "../../core/cluster/services.ts";
+import { findScalingHazard, isLive, readService } from "../../core/cluster/services.ts";
 import { CODES, PERSIST_BEFORE_ACTING } from "../../core/contracts/stored/table.ts";
 import { addSeconds, formatTime, later, secondsBetween } from "../../core/contracts/util/time.ts";
 import { hasData } from "../../core/data/task-group.ts";
@@ -182,7 +182,7 @@ function failsOnlyHere(service: Service, { id }: NomadNode): boolean {
   return (
     checks === "read" &&
     elsewhere.every((each) => responding.includes(each)) &&
-    !checkScalingIsSafe(service)
+    !findScalingHazard(service)
   );
 }
 

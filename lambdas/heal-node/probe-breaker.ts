@@ -8,7 +8,7 @@ import { ifUnreadable } from "../../core/engine/stored.ts";
 import { FAILED_PROBES, findFailedReplacement } from "../../core/health/breaker.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import { endOfTolerance, POLL_SECONDS } from "./probe.ts";
-import { leaveSlot } from "./replace.ts";
+import { releaseSlotWhileBlocked } from "./replace.ts";
 import type { HealPass, HealStep } from "./state.ts";
 
 const PAUSE_SECONDS = 60;
@@ -30,7 +30,7 @@ export const confirmReplacement: HealStep = {
     const why = await findProbeBreakerBlock(pass, group);
     if (!why) return next;
     ports.metrics.count(METRICS.healBreakerOpen);
-    return (await leaveSlot(pass)) ?? again(PAUSE_SECONDS, why);
+    return (await releaseSlotWhileBlocked(pass)) ?? again(PAUSE_SECONDS, why);
   },
 };
 

@@ -100,7 +100,7 @@ export const replace: HealStep = {
   name: "replace",
   async run(pass) {
     const obstacle = await obstacleToReplacement(pass);
-    if (obstacle) return (await leaveSlot(pass)) ?? waitForObstacle(pass, obstacle);
+    if (obstacle) return (await releaseSlotWhileBlocked(pass)) ?? waitForObstacle(pass, obstacle);
     const breakerReason = await checkCircuitBreaker(pass);
     if (breakerReason) return again(BREAKER_PAUSE_SECONDS, breakerReason);
     if (planSlot(pass)) return again(1, PERSIST_BEFORE_ACTING);
@@ -132,7 +132,7 @@ export const replace: HealStep = {
  * between the two writes.
  * @returns a wait if the record has to be stored now.
  */
-export async function leaveSlot(pass: HealPass): Promise<StepResult | undefined> {
+export async function releaseSlotWhileBlocked(pass: HealPass): Promise<StepResult | undefined> {
   const { slot } = pass.record.progress;
   if (slot?.takenAt) {
     noteSlot(pass, slot.pool);

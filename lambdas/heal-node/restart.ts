@@ -42,7 +42,7 @@ export const restartAgents: HealStep = {
 };
 
 /** Restarts the agents because an operator has asked for it, once for each request, whatever the diagnosis is. */
-export const restartAsAsked: HealStep = {
+export const restartOnRequest: HealStep = {
   name: RESTART,
   async run(pass) {
     const request = pass.record.intents.findLast(({ asked }) => asked?.action === "restart");

@@ -17,7 +17,7 @@ import { admitNode, confirmClaim, ownsCordon } from "../../core/nodes/cordons.ts
 import {
   explainForeignAccount,
   explainForeignGroup,
-  hasOwnName,
+  hasExpectedNodeName,
   isLate,
   nodeName,
   noteGroup,
@@ -181,7 +181,7 @@ export const OTHERS_CORDON =
 
 function problemInNomad(pass: JoinPass, node: NomadNode): string | undefined {
   const { nodePool, datacenter, nomadVersion, drivers } = pass.joinPolicy;
-  if (pass.config.introduction && !hasOwnName(pass, node)) {
+  if (pass.config.introduction && !hasExpectedNodeName(pass, node)) {
     const { nodeId } = pass.record;
     return `Nomad node ${node.name} claims to be on this instance, but it should be named ${nodeId}`;
   }

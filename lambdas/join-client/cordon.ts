@@ -6,7 +6,7 @@ import {
   cordonNode,
   ownsCordon,
 } from "../../core/nodes/cordons.ts";
-import { findInstanceNodes, hasOwnName, isLate } from "../../core/nodes/node.ts";
+import { findInstanceNodes, hasExpectedNodeName, isLate } from "../../core/nodes/node.ts";
 import { PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
 import type { JoinPass } from "./state.ts";
 
@@ -14,7 +14,7 @@ import type { JoinPass } from "./state.ts";
  * Cordons the node of an instance that has failed the checks, and records that the cordon is Drover's and not an operator's.
  */
 export async function cordon(pass: JoinPass): Promise<StepResult> {
-  const [node] = (await findInstanceNodes(pass)).filter((each) => hasOwnName(pass, each));
+  const [node] = (await findInstanceNodes(pass)).filter((each) => hasExpectedNodeName(pass, each));
   pass.node = node;
   if (!node) return next;
   if (!node.eligible) {

@@ -37,7 +37,7 @@ export class Rotating<Of extends Rotation = Rotation> extends CheckpointedPass<R
   constructor(rotation: Of, record: RotationRecord, ports: RotationPorts, mode: Mode) {
     super(record, ports.clock);
     this.rotation = rotation;
-    this.ports = { ...ports, secrets: readOnce(ports.secrets) };
+    this.ports = { ...ports, secrets: withPassCache(ports.secrets) };
     this.mode = mode;
   }
 
@@ -108,7 +108,7 @@ export class Rotating<Of extends Rotation = Rotation> extends CheckpointedPass<R
  * Caches the reads of secrets for one pass. A version's value never changes, so it stays cached. The staging labels change with
  * this pass's own writes, so they are dropped before each write: even a write whose response is lost may have succeeded.
  */
-export function readOnce(secrets: SecretVersions): SecretVersions {
+export function withPassCache(secrets: SecretVersions): SecretVersions {
   const versions = new Map<string, Versions>();
   const values = new Map<string, Value>();
   const invalidatingCache =

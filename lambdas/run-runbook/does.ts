@@ -1,6 +1,10 @@
 import { isServersGroup } from "../../core/contracts/config/cluster.ts";
 import { functionsOf } from "../../core/contracts/config/index.ts";
-import { type AskedBy, type OwnRunbook, runbookOf } from "../../core/contracts/events/runbooks.ts";
+import {
+  type FlowlessRunbook,
+  type RunbookRequestOf,
+  runbookOf,
+} from "../../core/contracts/events/runbooks.ts";
 import { TickId } from "../../core/contracts/ids.ts";
 import { DEFAULT_PAUSE } from "../../core/contracts/stored/mode.ts";
 import { addSeconds, formatTime, secondsOf } from "../../core/contracts/util/time.ts";
@@ -15,14 +19,17 @@ export async function runAction(pass: RunPass): Promise<RunResult> {
   const { runbook } = pass.record;
   if (runbookOf(runbook)?.asks) return workOnNodes(pass);
   if (pass.record.stopped) return finish("stopped", pass.record.stopped.why);
-  const name = runbook as OwnRunbook;
+  const name = runbook as FlowlessRunbook;
   // TypeScript can't see that the request belongs to the runbook.
   return RUNBOOK_ACTIONS[name](pass, pass.asked as never);
 }
 
 /** The runbooks that run-runbook carries out itself, without sending a request to drain-client or another node flow. */
 const RUNBOOK_ACTIONS: {
-  readonly [Name in OwnRunbook]: (pass: RunPass, asked: AskedBy<Name>) => Promise<RunResult>;
+  readonly [Name in FlowlessRunbook]: (
+    pass: RunPass,
+    asked: RunbookRequestOf<Name>,
+  ) => Promise<RunResult>;
 } = {
   "Set Mode": setMode,
   "Redrive Dead Letters": redrive,
@@ -31,7 +38,7 @@ const RUNBOOK_ACTIONS: {
   "Continue Run": continueRun,
 };
 
-async function setMode(pass: RunPass, asked: AskedBy<"Set Mode">): Promise<RunResult> {
+async function setMode(pass: RunPass, asked: RunbookRequestOf<"Set Mode">): Promise<RunResult> {
   const { mode, group, for: duration = mode === "pause" ? DEFAULT_PAUSE : undefined } = asked;
   const isClientGroup = pass.config.groups.some(({ name }) => name === group);
   if (group && !isClientGroup && !isServersGroup(pass.config, group)) {
@@ -48,7 +55,10 @@ async function setMode(pass: RunPass, asked: AskedBy<"Set Mode">): Promise<RunRe
   return finish("done", `${subject} ${asked.dryRun ? "would be" : "is"} ${state}${till(end)}`);
 }
 
-async function redrive(pass: RunPass, asked: AskedBy<"Redrive Dead Letters">): Promise<RunResult> {
+async function redrive(
+  pass: RunPass,
+  asked: RunbookRequestOf<"Redrive Dead Letters">,
+): Promise<RunResult> {
   const { function: name } = asked;
   if (!functionsOf(pass.config).includes(name)) return finish("refused", `${name} is not deployed`);
   const action = `had SQS move the dead letters of ${name} back to its queue`;
@@ -56,7 +66,10 @@ async function redrive(pass: RunPass, asked: AskedBy<"Redrive Dead Letters">): P
   return finish("done", `${name} will receive its dead-letter messages again`);
 }
 
-async function rotate(pass: RunPass, { name, dryRun }: AskedBy<"Rotate">): Promise<RunResult> {
+async function rotate(
+  pass: RunPass,
+  { name, dryRun }: RunbookRequestOf<"Rotate">,
+): Promise<RunResult> {
   const rotations = pass.config.rotate?.of ?? [];
   if (!rotations.some((rotation) => rotation.name === name)) {
     return finish("refused", `no rotation is called ${name}`);
@@ -67,7 +80,10 @@ async function rotate(pass: RunPass, { name, dryRun }: AskedBy<"Rotate">): Promi
   return finish("done", `requested ${what}: drover history ${name} shows it`);
 }
 
-async function stopRun(pass: RunPass, { run: id, why }: AskedBy<"Stop Run">): Promise<RunResult> {
+async function stopRun(
+  pass: RunPass,
+  { run: id, why }: RunbookRequestOf<"Stop Run">,
+): Promise<RunResult> {
   return changeRun(pass, id, `stopped run ${id}`, (run) => {
     if (run.finished) return "has ended";
     return { ...run, stopped: { why, at: pass.now } };
@@ -76,7 +92,7 @@ async function stopRun(pass: RunPass, { run: id, why }: AskedBy<"Stop Run">): Pr
 
 async function continueRun(
   pass: RunPass,
-  { run: id }: AskedBy<"Continue Run">,
+  { run: id }: RunbookRequestOf<"Continue Run">,
 ): Promise<RunResult> {
   return changeRun(pass, id, `continued run ${id}`, ({ finished, stopped, nodes: all, ...run }) => {
     if (finished?.outcome !== "stopped") return "was not stopped";

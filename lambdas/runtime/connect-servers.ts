@@ -3,7 +3,7 @@ import { EC2Client } from "@aws-sdk/client-ec2";
 import { S3Client } from "@aws-sdk/client-s3";
 import { ServiceDiscoveryClient } from "@aws-sdk/client-servicediscovery";
 import { listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
-import { createServersName } from "../../core/clients/aws/cloud-map.ts";
+import { createServerDnsRecords } from "../../core/clients/aws/cloud-map.ts";
 import { terminateInstances } from "../../core/clients/aws/ec2.ts";
 import { sendCommand } from "../../core/clients/aws/run-command.ts";
 import { putServerHealth } from "../../core/clients/aws/server-health.ts";
@@ -59,7 +59,7 @@ export async function connectServerFlow(wiring: Wiring): Promise<Connections> {
     },
     terminate: (id) => terminateInstances(ec2, [id]).then(() => "done"),
     newestSnapshot: (product) => snapshots.newest(product),
-    name: createServersName(openClient(ServiceDiscoveryClient), serversService),
+    name: createServerDnsRecords(openClient(ServiceDiscoveryClient), serversService),
     report: (health) => putServerHealth(wiring.documents, wiring.table, health),
   };
   return {

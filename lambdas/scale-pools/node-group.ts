@@ -12,8 +12,8 @@ import type { InstanceId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import type {
   CapacityItem,
-  GroupMemory,
   NodeTemplate,
+  ScalingGroupState,
 } from "../../core/contracts/stored/capacity.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { free } from "../../core/disruption/placement.ts";
@@ -29,7 +29,7 @@ export interface NodeGroup extends SizedGroup {
   /** The nodes of the instances that count toward the group's size, by instance id. */
   readonly nodes: ReadonlyMap<string, ClusterNode>;
   /** The group's state that the record keeps between passes. A pass updates it in place. */
-  readonly memory: GroupMemory;
+  readonly memory: ScalingGroupState;
   /** How many more nodes are expected to join. */
   readonly coming: number;
   /** How many instances Auto Scaling has been unable to launch. */
@@ -182,10 +182,10 @@ export function nodeGroupOf(
 /** Each further instance that fails to join restarts the breaker's cooldown. */
 function unjoinedOf(
   ids: InstanceId[],
-  previous: GroupMemory["unjoined"],
+  previous: ScalingGroupState["unjoined"],
   index: number,
   now: Date,
-): GroupMemory["unjoined"] {
+): ScalingGroupState["unjoined"] {
   if (ids.length === 0) return undefined;
   return previous && ids.every((id) => previous.ids.includes(id))
     ? { ...previous, ids }
@@ -195,9 +195,9 @@ function unjoinedOf(
 /** Auto Scaling launches a large step in batches, so the wait begins anew with each new member. */
 function launchingOf(
   { desiredCapacity, members }: SizedGroup,
-  previous: GroupMemory | undefined,
+  previous: ScalingGroupState | undefined,
   now: Date,
-): GroupMemory["launching"] {
+): ScalingGroupState["launching"] {
   const ids = members.filter(countsTowardsSize).map(({ instanceId }) => instanceId);
   const digest = hash("sha1", `${desiredCapacity} ${ids.sort()}`);
   return previous?.launching?.digest === digest ? previous.launching : { digest, since: now };

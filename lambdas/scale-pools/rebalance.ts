@@ -1,7 +1,7 @@
 import { groupName } from "../../core/cluster/job-names.ts";
 import { isSchedulable } from "../../core/cluster/picture.ts";
 import {
-  checkScalingIsSafe,
+  findScalingHazard,
   type GroupRef,
   isSameGroup,
   readService,
@@ -274,5 +274,5 @@ async function readServiceOf(ref: GroupRef, { ports }: ScalePass): Promise<Servi
 }
 
 function isHealthy(service: Service): boolean {
-  return service.healthy.length >= service.group.count && !checkScalingIsSafe(service);
+  return service.healthy.length >= service.group.count && !findScalingHazard(service);
 }

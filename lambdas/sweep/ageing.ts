@@ -11,7 +11,7 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { PRODUCTS, TITLES } from "../../core/contracts/stored/snapshots.ts";
 import type { Ageing } from "../../core/contracts/stored/table.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import type { Look, Sweeper } from "./sweeper.ts";
+import type { Sweeper, TryCall } from "./sweeper.ts";
 
 /** Ages in days. `listed`: `drover status` and the doctor list the item. `alarm`: the item raises an alarm. */
 const LIMITS = {
@@ -32,7 +32,7 @@ interface Dated {
 const UPGRADE = 'install a newer Drover, and run "drover deploy --roll"';
 
 /** Finds the images, programs and runtimes that are getting old, and counts those that raise an alarm. */
-export async function findAgeing(sweeper: Sweeper, tryCall: Look): Promise<Ageing[]> {
+export async function findAgeing(sweeper: Sweeper, tryCall: TryCall): Promise<Ageing[]> {
   const { ports, config, runtime } = sweeper;
   const now = ports.clock.now();
   const images = await readImages(sweeper, tryCall);
@@ -48,7 +48,7 @@ export async function findAgeing(sweeper: Sweeper, tryCall: Look): Promise<Agein
 }
 
 /** The oldest image in each group that has no `patching`. run-runbook watches the images of groups with `patching`. */
-async function readImages({ ports, config }: Sweeper, tryCall: Look): Promise<Dated[]> {
+async function readImages({ ports, config }: Sweeper, tryCall: TryCall): Promise<Dated[]> {
   const groups = clusterGroupsOf(config).filter(({ patching }) => !patching);
   const images = groups.map(async ({ name, imageId }): Promise<Dated[]> => {
     const group = GroupName.parse(groupName(config.name, name));

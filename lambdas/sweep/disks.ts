@@ -4,7 +4,7 @@ import { addSeconds } from "../../core/contracts/util/time.ts";
 import { isFull } from "../../core/health/signs.ts";
 import type { SweepPorts } from "./ports.ts";
 import { isReady, type Survey } from "./survey.ts";
-import { type Look, rotatingSlice } from "./sweeper.ts";
+import { rotatingSlice, type TryCall } from "./sweeper.ts";
 
 /** Nomad's node list has no disk usage, so each client has to be asked. In larger clusters, each sweep asks a rotating subset. */
 const SAMPLE_SIZE = { min: 10, max: 25 };
@@ -18,7 +18,7 @@ const MAX_SECONDS = 2;
 export async function findFullDisks(
   { members, nodes }: Pick<Survey, "members" | "nodes">,
   { nomad, clock }: Pick<SweepPorts, "nomad" | "clock">,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<InstanceId[]> {
   const serving = [...(nodes ?? [])].flatMap(([id, all]) =>
     lifecycleOf(members?.get(id)?.lifecycleState).stage === "in-service" ? all.filter(isReady) : [],

@@ -1,12 +1,12 @@
 import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
-import { type Look, rotatingSlice, type Sweeper } from "./sweeper.ts";
+import { rotatingSlice, type Sweeper, type TryCall } from "./sweeper.ts";
 
 const EVERY_MINUTES = 5;
 /** The limit for one sweep, because EC2 throttles bursts of writes. */
 const MAX_DELETED = 20;
 
 /** Deletes the final snapshots that have expired. A snapshot whose tag has no valid date is kept. */
-export async function expireSnapshots({ ports, config }: Sweeper, tryCall: Look): Promise<void> {
+export async function expireSnapshots({ ports, config }: Sweeper, tryCall: TryCall): Promise<void> {
   const { snapshots, control, clock, log } = ports;
   const now = clock.now();
   if (!hasFinalSnapshots(config) || now.getUTCMinutes() % EVERY_MINUTES !== 0) return;

@@ -13,7 +13,7 @@ import {
 } from "../../core/health/symptoms.ts";
 import type { SweepPorts } from "./ports.ts";
 import { type Finding, inService, isReady, runs, type Survey } from "./survey.ts";
-import { type Look, rotatingSlice } from "./sweeper.ts";
+import { rotatingSlice, type TryCall } from "./sweeper.ts";
 
 /** The health signals that one source reports for an instance. */
 type InstanceSigns = readonly [InstanceId, Partial<Signs>];
@@ -100,7 +100,7 @@ export async function findFailingTasks(
   survey: Survey,
   services: ServiceAllocations,
   ports: Pick<SweepPorts, "nomad" | "consul" | "clock">,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<Finding[]> {
   const { nomad, clock } = ports;
   const now = clock.now();

@@ -9,13 +9,13 @@ import { hasSeen, type NodeRecord, preemptsPendingDrain, RANK } from "../../core
 import { statusOf } from "../../core/nodes/status.ts";
 import type { SweepPorts } from "./ports.ts";
 import { type Finding, isConfigured } from "./survey.ts";
-import { awaitAll, type Look, type RecentHints, type Sweeper } from "./sweeper.ts";
+import { awaitAll, type RecentHints, type Sweeper, type TryCall } from "./sweeper.ts";
 
 /** Sends a hint for each finding to the flow that handles it, unless that flow already knows of the finding. */
 export async function sendHints(
   findings: readonly Finding[],
   { ports, config, recentHints }: Sweeper,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<void> {
   const { hints, metrics, log, clock } = ports;
   const newHints = await selectNewHints(
@@ -78,7 +78,7 @@ export async function selectNewHints(
   recentHints: RecentHints,
   { records, log, clock }: Pick<SweepPorts, "records" | "log" | "clock">,
   config: Config,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<NewHint[]> {
   const newHints: NewHint[] = [];
   const ofUnknownOwner: Finding[] = [];

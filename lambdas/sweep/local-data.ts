@@ -10,14 +10,14 @@ import { groupKey, heldData } from "../../core/data/inventory.ts";
 import { strandedData } from "../../core/data/stake.ts";
 import type { SweepPorts } from "./ports.ts";
 import { isReady, type Survey } from "./survey.ts";
-import type { Look } from "./sweeper.ts";
+import type { TryCall } from "./sweeper.ts";
 
 /** Records which instances hold local data, before Nomad garbage-collects the allocations that show it. */
 export async function takeInventory(
   survey: Survey,
   allocations: ServiceAllocations,
   ports: SweepPorts,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<void> {
   await tryCall("the inventory of local data", () =>
     ports.inventory.update(async (before) => {
@@ -76,7 +76,7 @@ async function reportDataAtRisk(
   after: Map<InstanceId, readonly HeldData[]>,
   { members, config }: Survey,
   { outcomes, clock }: SweepPorts,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<void> {
   const reports = [...after].map(async ([nodeId, held]) => {
     const member = members?.get(nodeId);

@@ -7,7 +7,7 @@ import { listed, oneLine } from "../../core/contracts/util/text.ts";
 import { cordonNodes } from "../../core/nodes/cordons.ts";
 import type { SweepPorts } from "./ports.ts";
 import { isReady, type PlacedNode, type Survey } from "./survey.ts";
-import type { Look } from "./sweeper.ts";
+import type { TryCall } from "./sweeper.ts";
 
 /**
  * Limits the pool names and instance ids stored for each group, because a client can invent any number of pool names.
@@ -23,7 +23,7 @@ export async function checkNodePools(
   survey: Survey,
   before: readonly KnownPool[],
   ports: SweepPorts,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<readonly KnownPool[]> {
   const { config, members, nodes } = survey;
   if (!members || !nodes) return before;
@@ -58,7 +58,7 @@ async function checkGroup(
   { nodes, isComplete }: { readonly nodes: readonly PlacedNode[]; readonly isComplete: boolean },
   known: KnownPool | undefined,
   { nomad, control, journal, metrics, clock }: SweepPorts,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<KnownPool> {
   const write = (text: string): Promise<boolean | undefined> =>
     tryCall("the history", async () => {

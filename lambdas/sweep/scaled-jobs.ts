@@ -3,7 +3,7 @@ import type { ModeOf } from "../../core/cluster/ports/index.ts";
 import type { TaskGroup } from "../../core/cluster/ports/workloads.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { FailedDeployment, SweepPorts } from "./ports.ts";
-import { type Look, rotatingSlice, type Sweeper } from "./sweeper.ts";
+import { rotatingSlice, type Sweeper, type TryCall } from "./sweeper.ts";
 
 /** Runs only this often, since each attempt adds a version to the job's history. */
 const EVERY_MINUTES = 5;
@@ -14,7 +14,10 @@ const MAX_EXAMINED = 5;
  * drain). Nomad replaces no allocation of a failed deployment, so the job would stay down until its owner resubmits it.
  * Scaling to the same count starts a new deployment.
  */
-export async function redeployScaledJobs({ ports, config }: Sweeper, tryCall: Look): Promise<void> {
+export async function redeployScaledJobs(
+  { ports, config }: Sweeper,
+  tryCall: TryCall,
+): Promise<void> {
   const now = ports.clock.now();
   if (now.getUTCMinutes() % EVERY_MINUTES !== 0) return;
   await tryCall("Nomad's failed deployments", async () => {

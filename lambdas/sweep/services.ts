@@ -16,7 +16,7 @@ import { addSeconds, formatTime, later, secondsBetween } from "../../core/contra
 import { PortError } from "../../core/engine/ports/index.ts";
 import type { SweepPorts } from "./ports.ts";
 import type { Survey } from "./survey.ts";
-import type { Look } from "./sweeper.ts";
+import type { TryCall } from "./sweeper.ts";
 
 /** For how long a task group may have no healthy replica, or too few, before it is reported. */
 const TOLERATED_SECONDS = { down: 900, short: 3_600 } as const;
@@ -42,7 +42,7 @@ export async function checkServices(
   survey: Survey,
   memory: SweepMemory,
   ports: SweepPorts,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<readonly ShortService[]> {
   const before = memory.shortServices ?? [];
   const list = await tryCall("the list of services", () => readList(survey, memory, ports));

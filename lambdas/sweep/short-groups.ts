@@ -3,7 +3,7 @@ import { METRICS } from "../../core/contracts/names.ts";
 import type { ShortGroup } from "../../core/contracts/stored/sweep-item.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { SurveyedGroup } from "./ports.ts";
-import type { Look, Sweeper } from "./sweeper.ts";
+import type { Sweeper, TryCall } from "./sweeper.ts";
 
 /** A group may take its `join.timeoutSeconds` plus this long to put a new instance into service. */
 const LAUNCH_SECONDS = 300;
@@ -18,7 +18,7 @@ export async function checkShortGroups(
   groups: readonly SurveyedGroup[] | undefined,
   before: readonly ShortGroup[],
   sweeper: Sweeper,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<readonly ShortGroup[]> {
   const checked = groups?.map((group) => {
     const known = before.find((each) => each.group === group.name);
@@ -31,7 +31,7 @@ async function check(
   { name: group, desired, serving }: SurveyedGroup,
   known: ShortGroup | undefined,
   { ports, config }: Sweeper,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<ShortGroup | undefined> {
   const now = ports.clock.now();
   const write = (text: string) =>

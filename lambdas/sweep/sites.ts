@@ -10,7 +10,7 @@ import {
   isUnreachable,
 } from "../../core/health/reach.ts";
 import { type Finding, inService, isReady, type SitesSurvey, type Survey } from "./survey.ts";
-import { type Look, rotatingSlice, type Sweeper } from "./sweeper.ts";
+import { rotatingSlice, type Sweeper, type TryCall } from "./sweeper.ts";
 
 type SiteInputs = Pick<Survey, "at" | "nodes" | "entries" | "silent">;
 
@@ -23,7 +23,7 @@ export async function surveySites(
   seen: SiteInputs,
   { strays: before = [], absences }: SweepMemory,
   { config, ports: { probe } }: Pick<Sweeper, "config" | "ports">,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<SitesSurvey> {
   const unreachable: InstanceId[] = [];
   const firewalled: InstanceId[] = [];

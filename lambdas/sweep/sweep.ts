@@ -24,7 +24,7 @@ import { redeployScaledJobs } from "./scaled-jobs.ts";
 import { checkServices } from "./services.ts";
 import { checkShortGroups } from "./short-groups.ts";
 import { isConfigured, type Survey } from "./survey.ts";
-import { awaitAll, type Look, looking, type Sweeper } from "./sweeper.ts";
+import { awaitAll, createTryCall, type Sweeper, type TryCall } from "./sweeper.ts";
 import { rescheduleSystemJobs } from "./system-jobs.ts";
 import { takeSurvey } from "./take-survey.ts";
 
@@ -92,8 +92,8 @@ async function sweep(sweeper: Sweeper): Promise<void> {
   const memory = await runs.begin(owner, after(TIMINGS.leaseSeconds));
   if (!memory) return log.info("another sweep is running");
   const report = { at: begunAt, unread: [], mode: sweeper.config.mode, release: RELEASE };
-  const tryCall = looking(ports, after(seconds - AFTER_SOURCES_SECONDS), report.unread);
-  const tryRecordsCall = looking(ports, after(seconds - AFTER_RECORDS_SECONDS));
+  const tryCall = createTryCall(ports, after(seconds - AFTER_SOURCES_SECONDS), report.unread);
+  const tryRecordsCall = createTryCall(ports, after(seconds - AFTER_RECORDS_SECONDS));
   const ageing = findAgeing(sweeper, tryCall);
   await awaitAll([
     ageing,
@@ -107,7 +107,7 @@ async function sweep(sweeper: Sweeper): Promise<void> {
 }
 
 /** Calls to the node records have a later deadline than calls to the other sources. */
-type Callers = { readonly tryCall: Look; readonly tryRecordsCall: Look };
+type Callers = { readonly tryCall: TryCall; readonly tryRecordsCall: TryCall };
 
 async function findProblems(
   sweeper: Sweeper,
@@ -208,7 +208,7 @@ type TickPorts = Pick<SweepPorts, "ticks" | "metrics" | "log" | "clock"> & {
  */
 export async function resendTicks(
   { records, ticks, metrics, log, clock }: TickPorts,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<void> {
   const now = clock.now();
   const before = addSeconds(now, -60);
@@ -241,7 +241,7 @@ async function checkVoters(
   servers: readonly NomadServer[] | undefined,
   before: SweepMemory["loneVoters"],
   ports: SweepPorts,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<SweepMemory["loneVoters"]> {
   if (!servers) return before;
   const addresses = [...new Set(servers.map(addressOf))];

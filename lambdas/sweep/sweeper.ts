@@ -35,7 +35,7 @@ export class KnownHosts {
   async of(
     members: readonly InstanceId[],
     { instances, clock }: Pick<SweepPorts, "instances" | "clock">,
-    tryCall: Look,
+    tryCall: TryCall,
   ): Promise<ReadonlyMap<InstanceId, Host>> {
     const current = new Set(members);
     for (const id of this.#hosts.keys()) if (!current.has(id)) this.#hosts.delete(id);
@@ -90,7 +90,7 @@ const MAX_UNREAD = 20;
  * Makes a call to one source, with a time limit. If the source fails, the failure is logged and the result is
  * undefined. Undefined never means that nothing is there.
  */
-export type Look = <Result>(
+export type TryCall = <Result>(
   source: string,
   read: () => Promise<Result>,
 ) => Promise<Result | undefined>;
@@ -101,11 +101,11 @@ export type Look = <Result>(
  * @param until the deadline for all calls, so that one slow source can't use up the time of the others.
  * @param unread collects the sources that fail, at most 20 of them.
  */
-export function looking(
+export function createTryCall(
   { metrics, log, clock, within }: Pick<SweepPorts, "metrics" | "log" | "clock" | "within">,
   until: Date,
   unread: SweepReport["unread"][number][] = [],
-): Look {
+): TryCall {
   return async (source, read) => {
     try {
       const left = secondsBetween(clock.now(), until);

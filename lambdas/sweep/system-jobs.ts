@@ -6,7 +6,7 @@ import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { holdOnDisruption, systemJobsIn } from "../../core/disruption/system-updates.ts";
 import type { SweepPorts } from "./ports.ts";
 import { inService, isReady, type PlacedNode, type Survey } from "./survey.ts";
-import { type Look, rotatingSlice } from "./sweeper.ts";
+import { rotatingSlice, type TryCall } from "./sweeper.ts";
 
 /** The backoff doubles with each failed allocation that Nomad has not garbage-collected yet. */
 const BACKOFF_SECONDS = 15;
@@ -19,7 +19,7 @@ const MAX_BACKOFF_SECONDS = 900;
 export async function rescheduleSystemJobs(
   survey: Survey,
   { nomad, control, clock, log }: SweepPorts,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<void> {
   if (!survey.members || !survey.nodes) return;
   await tryCall("Nomad's system jobs", async () => {

@@ -34,7 +34,7 @@ import {
   type PlacedNode,
   type Survey,
 } from "./survey.ts";
-import { type Host, type Look, rotatingSlice, type Sweeper } from "./sweeper.ts";
+import { type Host, rotatingSlice, type Sweeper, type TryCall } from "./sweeper.ts";
 import { findLostTokens } from "./tokens.ts";
 
 /**
@@ -44,7 +44,7 @@ import { findLostTokens } from "./tokens.ts";
 export async function takeSurvey(
   { ports, config, hosts: known }: Sweeper,
   memory: SweepMemory,
-  tryCall: Look,
+  tryCall: TryCall,
 ) {
   const now = ports.clock.now();
   const seen = await readSources(ports, config, tryCall);
@@ -137,7 +137,7 @@ export async function takeSurvey(
   return { survey, groups: seen.groups, servers: seen.servers, memory: after };
 }
 
-async function readSources(ports: SweepPorts, config: Config, tryCall: Look) {
+async function readSources(ports: SweepPorts, config: Config, tryCall: TryCall) {
   const { instances, agents, nomad, consul } = ports;
   const names = config.groups.filter(({ site }) => !site).map(({ name }) => name);
   return allOf({
@@ -184,7 +184,7 @@ async function readGroups(
 async function readHooks(
   members: readonly GroupInstance[],
   { groups }: Pick<SweepPorts, "groups">,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<ReadonlyMap<GroupName, readonly LifecycleHook[]>> {
   const names = [...new Set(members.map(({ group }) => group))];
   const found = await Promise.all(
@@ -220,7 +220,7 @@ export async function placeNodes(
   nodes: readonly SurveyedNode[],
   matching: MatchingContext,
   { nomad, clock }: Pick<SweepPorts, "clock"> & { readonly nomad: Pick<NomadSurvey, "place"> },
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<Map<InstanceId, PlacedNode[]>> {
   const needingDetails = nodes.filter((node) => needsNodeDetails(node, matching));
   const places = new Map<NomadNodeId, NodePlace>();
@@ -327,7 +327,7 @@ async function findAbsences(
   before: SweepMemory["absences"],
   hosts: Hosts | undefined,
   { instances, nomad, metrics, log, clock }: SweepPorts,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<Pick<Survey, "absent"> & Pick<SweepMemory, "absences">> {
   if (!members || !nodes) return { absent: [], absences: before };
   const now = clock.now();
@@ -383,7 +383,7 @@ async function lookUpInstances(
   listed: ReadonlyMap<InstanceId, Instance>,
   areSitesListed: boolean,
   { instances, clock }: Pick<SweepPorts, "instances" | "clock">,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<ReadonlyMap<InstanceId, Instance | null>> {
   const unready = [...(nodes ?? [])].flatMap(([id, all]) => (all.some(isReady) ? [] : [id]));
   const failed = (entries ?? []).flatMap(({ instanceId, failed: isFailed, hasAgent }) =>

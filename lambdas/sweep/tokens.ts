@@ -2,7 +2,7 @@ import type { InstanceId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import type { Survey } from "./survey.ts";
-import { type Look, rotatingSlice, type Sweeper } from "./sweeper.ts";
+import { rotatingSlice, type Sweeper, type TryCall } from "./sweeper.ts";
 
 /** Consul's token list has an entry for every task, so node tokens are read one by one, a rotating subset in each sweep. */
 const SAMPLE_SIZE = { min: 2, max: 25 };
@@ -20,7 +20,7 @@ export async function findLostTokens(
   { members, entries }: Pick<Survey, "members" | "entries">,
   { tokenHolders }: SweepMemory,
   { config, ports: { consul, clock } }: Pick<Sweeper, "config" | "ports">,
-  tryCall: Look,
+  tryCall: TryCall,
 ): Promise<Pick<Survey, "lostTokens"> & Pick<SweepMemory, "tokenHolders">> {
   if (!consul || !config.introduction?.consul) return { lostTokens: [], tokenHolders: undefined };
   if (!members || !entries) return { lostTokens: [], tokenHolders };

@@ -1,6 +1,6 @@
 import {
-  type RealServer,
   readServer,
+  type ServerConnection,
   type ServerKind,
   VARIABLES,
   type Variables,
@@ -9,12 +9,12 @@ import { ConfigError } from "../../core/contracts/config/index.ts";
 
 /** The servers to use instead of the models. */
 export interface RealServers {
-  readonly nomad?: RealServer & { readonly region: string | undefined };
-  readonly consul?: RealServer & {
+  readonly nomad?: ServerConnection & { readonly region: string | undefined };
+  readonly consul?: ServerConnection & {
     /** A `consul`, to run a client agent with for each machine. @default agents are stood in for */
     readonly agentBinary: string | undefined;
   };
-  readonly vault?: RealServer & {
+  readonly vault?: ServerConnection & {
     /** An operator's, that may set up AppRole. */
     readonly token: string;
     readonly namespace: string | undefined;
@@ -61,7 +61,7 @@ export function tokenSecret(kind: Exclude<ServerKind, "vault">): string {
 /** Where the functions reach a server: what is not secret of it, and the names of what is. */
 export function serverConfig(
   kind: ServerKind,
-  { address, tls }: Pick<RealServer, "address" | "tls">,
+  { address, tls }: Pick<ServerConnection, "address" | "tls">,
   secrets: OwnSecrets,
 ) {
   const { ca, serverName, certificate, privateKey } = tls ?? {};
@@ -81,7 +81,7 @@ export function serverConfig(
 /** As `serverConfig`, with the token in its secret. */
 export function tokenServerConfig(
   kind: Exclude<ServerKind, "vault">,
-  server: RealServer,
+  server: ServerConnection,
   secrets: OwnSecrets,
 ) {
   if (server.token) secrets.set(tokenSecret(kind), server.token);

@@ -5,7 +5,7 @@ import {
   type Transport,
   TransportError,
 } from "../../core/clients/http/transport.ts";
-import type { RealServer, ServerKind } from "../../core/clients/http/variables.ts";
+import type { ServerConnection, ServerKind } from "../../core/clients/http/variables.ts";
 import type { AppRoleCredentials } from "../../core/clients/vault/login.ts";
 import { ConfigError } from "../../core/contracts/config/index.ts";
 import { serverOf } from "../../core/contracts/config/minting.ts";
@@ -273,7 +273,7 @@ async function connectVault(
   };
 }
 
-function connect({ address, tls }: RealServer): Transport {
+function connect({ address, tls }: ServerConnection): Transport {
   return createNodeTransport({
     address,
     ...(tls && { tls }),

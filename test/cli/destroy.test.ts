@@ -9,7 +9,7 @@ import { beforeEach, describe, expect, it, vi } from "vitest";
 import { deleteData } from "../../cli/destroy/data.ts";
 import { planHooks } from "../../cli/destroy/hooks.ts";
 import { planNetwork } from "../../cli/destroy/network.ts";
-import { clearObstacles, silenceAlarms } from "../../cli/destroy/obstacles.ts";
+import { planDeletionPrerequisites, silenceAlarms } from "../../cli/destroy/obstacles.ts";
 import { deleteStack } from "../../cli/destroy/stacks.ts";
 import { testConfig } from "../helpers/samples.ts";
 
@@ -58,7 +58,7 @@ async function clear(stack, groups) {
     }),
     DeleteAutoScalingGroup: ({ AutoScalingGroupName }) => existing.delete(AutoScalingGroupName),
   });
-  for (const { run } of await clearObstacles(stack, [stack], "trial")) await run();
+  for (const { run } of await planDeletionPrerequisites(stack, [stack], "trial")) await run();
   return changes;
 }
 
@@ -83,7 +83,7 @@ it("shows how many instances end, and only another group outdates that step", as
     }));
     answer(AutoScalingClient, { DescribeAutoScalingGroups: () => ({ AutoScalingGroups }) });
     const stack = stackWith("AutoScaling::AutoScalingGroup", Object.keys(sizes));
-    return (await clearObstacles(stack, [stack], "trial"))[0];
+    return (await planDeletionPrerequisites(stack, [stack], "trial"))[0];
   }
   const { title, key } = await stepFor({ web: 3, batch: 1 });
   expect(title).toBe("Terminate web (3 instances), batch (1 instance), without a drain");

@@ -2,7 +2,12 @@ import { describe, expect, it } from "vitest";
 import { rulesFor } from "../../core/cluster/job-rules.ts";
 import { DisruptionPolicy } from "../../core/contracts/config/disruption.ts";
 import { forecastMove } from "../../core/disruption/forecast.ts";
-import { demandsOf, describeBlocker, leftDataOf, movesOf } from "../../core/disruption/moves.ts";
+import {
+  demandsOf,
+  describeBlocker,
+  leftDataBlockersOf,
+  movesOf,
+} from "../../core/disruption/moves.ts";
 import { ruleThatAllows } from "../../core/disruption/strategy.ts";
 
 const GROUP = {
@@ -526,6 +531,6 @@ it.each([
   "left data (failing node: %s, replicated: %s, %s) has %i blockers",
   (isFailing, isReplicated, state, count) => {
     const data = { jobId: "db", localData: ["host path /srv"], isReplicated, state };
-    expect(leftDataOf([data], { services: [], isFailing })).toHaveLength(count);
+    expect(leftDataBlockersOf([data], { services: [], isFailing })).toHaveLength(count);
   },
 );

@@ -9,7 +9,7 @@ import type {
   Value,
   Watched,
 } from "../../lambdas/rotate-tokens/ports.ts";
-import { readOnce } from "../../lambdas/rotate-tokens/step.ts";
+import { withPassCache } from "../../lambdas/rotate-tokens/step.ts";
 import { runScheduledCheck } from "../../lambdas/rotate-tokens/watch.ts";
 import { AwsModel } from "../../local/aws/model.ts";
 import { VirtualClock } from "../../local/clock.ts";
@@ -162,7 +162,7 @@ class OneSecret implements SecretVersions {
 
 it("asks once for what can't have changed", async () => {
   const secret = new OneSecret();
-  const once = readOnce(secret);
+  const once = withPassCache(secret);
   for (const _time of ["first", "second"]) {
     expect(await once.versions(SECRET)).toEqual({ current: "old", pending: undefined });
     expect(await once.value(SECRET, "old")).toBe(OLD);
@@ -174,7 +174,7 @@ it("asks once for what can't have changed", async () => {
 
 it("asks again for a value that was not there", async () => {
   const secret = new OneSecret();
-  const once = readOnce(secret);
+  const once = withPassCache(secret);
   expect(await once.value(SECRET, "new")).toBeUndefined();
   secret.values.set("new", NEW);
   expect(await once.value(SECRET, "new")).toBe(NEW);
@@ -184,7 +184,7 @@ it.each(["putNothing", "putPending", "promote", "dropPending"] as const)(
   "asks again which version is what after %s, also when its answer got lost",
   async (change) => {
     const secret = new OneSecret();
-    const once = readOnce(secret);
+    const once = withPassCache(secret);
     const act = () => once[change](SECRET, "new", NEW);
     await once.versions(SECRET);
     await act();
@@ -205,7 +205,7 @@ it.each(["putNothing", "putPending", "promote", "dropPending"] as const)(
 
 it("takes no value for stored whose storing failed", async () => {
   const secret = new OneSecret();
-  const once = readOnce(secret);
+  const once = withPassCache(secret);
   secret.losesAnswer = true;
   await expect(once.putPending(SECRET, "new", NEW)).rejects.toThrow("no answer");
   secret.values.delete("new");

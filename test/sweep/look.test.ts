@@ -14,7 +14,12 @@ import type {
 } from "../../lambdas/sweep/ports.ts";
 import type { Finding } from "../../lambdas/sweep/survey.ts";
 import { resendTicks } from "../../lambdas/sweep/sweep.ts";
-import { KnownHosts, type Look, looking, RecentHints } from "../../lambdas/sweep/sweeper.ts";
+import {
+  createTryCall,
+  KnownHosts,
+  RecentHints,
+  type TryCall,
+} from "../../lambdas/sweep/sweeper.ts";
 import { placeNodes } from "../../lambdas/sweep/take-survey.ts";
 import { inProcessClients } from "../../local/aws/clients.ts";
 import { AwsModel } from "../../local/aws/model.ts";
@@ -40,7 +45,13 @@ function sixteenSeconds() {
       warn: (text: string, details = {}) => void warned.push(`${text} ${JSON.stringify(details)}`),
     },
   };
-  return { clock, given, counted, warned, look: looking(ports, plusSeconds(clock.now(), 16)) };
+  return {
+    clock,
+    given,
+    counted,
+    warned,
+    look: createTryCall(ports, plusSeconds(clock.now(), 16)),
+  };
 }
 
 it("a source has ten seconds, and no more than is left for all of them", async () => {
@@ -98,7 +109,7 @@ it("a Nomad that answers slowly does not use up the time of the others", async (
   expect(placed.get(InstanceId.parse("i-0a0a0a0a"))).toHaveLength(10);
 });
 
-const look: Look = async (_, read) => read();
+const look: TryCall = async (_, read) => read();
 const ids = Array.from({ length: 4_500 }, (_, n) =>
   InstanceId.parse(`i-${n.toString(16).padStart(17, "0")}`),
 );

@@ -4,6 +4,7 @@ import type { JobRole } from "../../../core/contracts/config/platform-parts.ts";
 import { type Comparison, type Rule, type Rules, warning } from "../change.ts";
 import {
   ADDED,
+  APPLIES_AT_ONCE,
   dropped,
   each,
   IN_PLACE,
@@ -11,7 +12,6 @@ import {
   ifHigher,
   ifLower,
   ifRemoved,
-  APPLIES_AT_ONCE,
   together,
   under,
 } from "./kinds.ts";

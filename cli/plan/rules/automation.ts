@@ -4,7 +4,7 @@ import type { Group } from "../../../core/contracts/config/groups.ts";
 import { listed } from "../../../core/contracts/util/text.ts";
 import { confirm, type Edit, type Effect, warning } from "../change.ts";
 import { lostVolumesWarning, poolNamed } from "../pools.ts";
-import { dropped, APPLIES_AT_ONCE } from "./kinds.ts";
+import { APPLIES_AT_ONCE, dropped } from "./kinds.ts";
 
 // The verdicts on settings that let Drover terminate machines or restart services by itself.
 

@@ -1,11 +1,11 @@
 import { type Rules, warning } from "../change.ts";
 import {
+  APPLIES_AT_ONCE,
   each,
   ifDropped,
   ifHigher,
   ifLower,
   ifRemoved,
-  APPLIES_AT_ONCE,
   together,
   under,
 } from "./kinds.ts";

@@ -6,6 +6,7 @@ import { CLUSTER, NEW_CLUSTER } from "./cluster.ts";
 import { CONNECTIONS } from "./connections.ts";
 import {
   ADDED,
+  APPLIES_AT_ONCE,
   each,
   IN_PLACE,
   ifDropped,
@@ -13,7 +14,6 @@ import {
   ifRemoved,
   ifReplaced,
   ifSetTo,
-  APPLIES_AT_ONCE,
   retention,
   under,
 } from "./kinds.ts";

@@ -9,13 +9,13 @@ import {
   newlyAcceptedLosses,
 } from "./automation.ts";
 import {
+  APPLIES_AT_ONCE,
   dropped,
   each,
   ifHigher,
   ifLower,
   ifRemoved,
   ifSetTo,
-  APPLIES_AT_ONCE,
   together,
   under,
 } from "./kinds.ts";

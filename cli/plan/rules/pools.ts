@@ -17,7 +17,7 @@ import {
 import { lostVolumesWarning, poolNamed, replacementsOf, sizeOf } from "../pools.ts";
 import { judgeLowerMaximum, judgeScaleIn } from "../sizes.ts";
 import { judgeMoreShrinking } from "./automation.ts";
-import { AFTER_ROLL, dropped, each, ifDropped, APPLIES_AT_ONCE, together, under } from "./kinds.ts";
+import { AFTER_ROLL, APPLIES_AT_ONCE, dropped, each, ifDropped, together, under } from "./kinds.ts";
 import {
   architectureChangeWarning,
   imageArchitectureWarning,

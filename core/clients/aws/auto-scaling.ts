@@ -26,7 +26,7 @@ import { GroupName, InstanceId } from "../../contracts/ids.ts";
 import { oneLine } from "../../contracts/util/text.ts";
 import { readVersionsTag } from "../../contracts/versions.ts";
 import { type Clock, PortError } from "../../engine/ports/index.ts";
-import { type BatchScheduler, inBatches, Remembered } from "../cache.ts";
+import { type BatchScheduler, inBatches, TtlCache } from "../cache.ts";
 import { chunksOf, isValidationError, NO_SUCH_GROUP, sdkCall, sdkCallOr } from "./sdk.ts";
 
 const SYSTEM = "auto-scaling";
@@ -53,13 +53,13 @@ export function createAutoScaling(
     (names: readonly string[]) => describeGroups(client, names),
     batchScheduler,
   );
-  const groups = new Remembered(clock, GROUPS_TTL_SECONDS, readGroup);
-  const refreshes = new Remembered(
+  const groups = new TtlCache(clock, GROUPS_TTL_SECONDS, readGroup);
+  const refreshes = new TtlCache(
     clock,
     GROUPS_TTL_SECONDS,
     async (group) => (await runningRefresh(client, group)) !== undefined,
   );
-  const hooks = new Remembered(clock, HOOKS_TTL_SECONDS, (group) => describeHooks(client, group));
+  const hooks = new TtlCache(clock, HOOKS_TTL_SECONDS, (group) => describeHooks(client, group));
   return {
     instance: inBatches(
       MAX_INSTANCES_PER_CALL,

@@ -13,7 +13,7 @@ import { LineItem, TABLE } from "../../contracts/stored/table.ts";
 import { addSeconds, secondsBetween } from "../../contracts/util/time.ts";
 import type { Clock, Records } from "../../engine/ports/index.ts";
 import { createSharedItems, createVersionedRecords } from "./dynamodb.ts";
-import { createLines, type JournalOptions } from "./records.ts";
+import { createJournalWriter, type JournalOptions } from "./records.ts";
 
 /** The state of the function scale-pools: the jobs that wait for capacity, and the nodes that could be removed. */
 export function createCapacityRecord(
@@ -32,8 +32,8 @@ export function createCapacityRecord(
 export function createCapacityJournal(
   client: DynamoDBDocumentClient,
   options: JournalOptions,
-): ReturnType<typeof createLines<LineItem>> {
-  return createLines(client, options, (line) => ({
+): ReturnType<typeof createJournalWriter<LineItem>> {
+  return createJournalWriter(client, options, (line) => ({
     ...encode(LineItem, line),
     [TABLE.partitionKey]: CAPACITY_ITEM.pk,
   }));

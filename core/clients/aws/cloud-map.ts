@@ -4,13 +4,16 @@ import {
   RegisterInstanceCommand,
   type ServiceDiscoveryClient,
 } from "@aws-sdk/client-servicediscovery";
-import type { ServersName } from "../../cluster/ports/servers.ts";
+import type { ServerDnsRecords } from "../../cluster/ports/servers.ts";
 import { isNamed, sdkCall, sdkCallOr } from "./sdk.ts";
 
 const SYSTEM = "cloud-map";
 
 /** The servers' DNS records, as the instances of a service in AWS Cloud Map. */
-export function createServersName(client: ServiceDiscoveryClient, ServiceId: string): ServersName {
+export function createServerDnsRecords(
+  client: ServiceDiscoveryClient,
+  ServiceId: string,
+): ServerDnsRecords {
   // Another function has just requested a change to the same record.
   const isConcurrentChange = (error: unknown) =>
     isNamed(error, "DuplicateRequest") || isNamed(error, "InstanceNotFound");

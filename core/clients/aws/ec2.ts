@@ -16,7 +16,7 @@ import type { Compute, Instance, InstanceStatus, ScheduledEvent } from "../../cl
 import { GroupName, InstanceId } from "../../contracts/ids.ts";
 import { readVersionsTag } from "../../contracts/versions.ts";
 import type { Clock } from "../../engine/ports/index.ts";
-import { type BatchScheduler, inBatches, Remembered } from "../cache.ts";
+import { type BatchScheduler, inBatches, TtlCache } from "../cache.ts";
 import { isNamed, sdkCall, sdkCallOr, toPortError } from "./sdk.ts";
 
 const SYSTEM = "ec2";
@@ -43,7 +43,7 @@ export function createCompute(
   clock: Clock,
   batchScheduler?: BatchScheduler,
 ): Compute {
-  const impaired = new Remembered(clock, IMPAIRED_TTL_SECONDS, async () => {
+  const impaired = new TtlCache(clock, IMPAIRED_TTL_SECONDS, async () => {
     const found = await Promise.all(IMPAIRED.map((filter) => listStatuses(client, filter)));
     return new Set(found.flat().map(({ InstanceId: id }) => InstanceId.parse(id)));
   });

@@ -47,7 +47,7 @@ import type { Clock, Journal, Records } from "../../engine/ports/index.ts";
 import { allReadable, fromStored, ifUnreadable, toStored } from "../../engine/stored.ts";
 import { countedWithin, countNode } from "../../health/breaker.ts";
 import type { NodeRecord } from "../../nodes/record.ts";
-import { Remembered } from "../cache.ts";
+import { TtlCache } from "../cache.ts";
 import { createSharedItems, createVersionedRecords } from "./dynamodb.ts";
 import { chunksOf, PartialBatchError, retryPartialBatch, sdkCall } from "./sdk.ts";
 import { getServerHealth } from "./server-health.ts";
@@ -92,7 +92,7 @@ export function nodeKey(id: NodeRecord["nodeId"]) {
 }
 
 export function createJournal(client: DynamoDBDocumentClient, options: JournalOptions): Journal {
-  return createLines(client, options, (entry) => ({
+  return createJournalWriter(client, options, (entry) => ({
     [TABLE.partitionKey]: entry.run ? runPartition(entry.run) : nodePartition(entry.nodeId),
     ...encode(JournalItem, entry),
   }));
@@ -110,7 +110,7 @@ export interface JournalOptions {
 }
 
 /** A journal, whose lines are written in order. They expire after the retention. */
-export function createLines<Line extends { readonly at: Date }>(
+export function createJournalWriter<Line extends { readonly at: Date }>(
   client: DynamoDBDocumentClient,
   { table, retentionDays, writerId }: JournalOptions,
   toItem: (line: Line) => Record<string, unknown>,
@@ -313,7 +313,7 @@ export function createControl(
   clock: Clock,
   configured: Mode,
 ): Control {
-  const cache = new Remembered(clock, MODE_TTL_SECONDS, () =>
+  const cache = new TtlCache(clock, MODE_TTL_SECONDS, () =>
     sdkCall("dynamodb", "dynamodb:GetItem", async () => {
       const { Item } = await client.send(new GetCommand({ TableName: table, Key: CONTROL_ITEM }));
       return Item && fromStored(ModeItem, Item);

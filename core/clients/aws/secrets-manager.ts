@@ -5,7 +5,7 @@ import {
 } from "@aws-sdk/client-secrets-manager";
 import * as z from "zod";
 import { type Clock, PortError } from "../../engine/ports/index.ts";
-import { Remembered } from "../cache.ts";
+import { TtlCache } from "../cache.ts";
 import type { AppRoleCredentials } from "../vault/login.ts";
 import { isNamed, toRedactedPortError } from "./sdk.ts";
 
@@ -23,7 +23,7 @@ interface Secret {
 }
 
 export function createSecret(client: SecretsManagerClient, id: string, clock: Clock): Secret {
-  const values = new Remembered(clock, CACHE_TTL_SECONDS, (name) => fetchText(client, name));
+  const values = new TtlCache(clock, CACHE_TTL_SECONDS, (name) => fetchText(client, name));
   return { text: () => values.get(id), refresh: () => values.refresh(id) };
 }
 

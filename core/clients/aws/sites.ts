@@ -4,7 +4,7 @@ import type { Group } from "../../contracts/config/groups.ts";
 import { networksOf } from "../../contracts/events/event-schemas.ts";
 import { type GroupName, InstanceId, isHybrid } from "../../contracts/ids.ts";
 import { type Clock, PortError } from "../../engine/ports/index.ts";
-import { RECENT_SECONDS, Remembered } from "../cache.ts";
+import { RECENT_SECONDS, TtlCache } from "../cache.ts";
 import { sdkCall } from "./sdk.ts";
 
 /** A machine outside AWS. It counts as running and in service for as long as it is registered with Systems Manager. */
@@ -25,7 +25,7 @@ export interface Sites {
  */
 export function createSites(client: SSMClient, groups: readonly Group[], clock: Clock): Sites {
   const sites = groups.flatMap(({ name, site }) => (site ? [{ name, cidr: site.cidr }] : []));
-  const all = new Remembered(clock, RECENT_SECONDS, async () => {
+  const all = new TtlCache(clock, RECENT_SECONDS, async () => {
     const found: SiteMachine[] = [];
     for (const { name, cidr } of sites) found.push(...(await listMachines(client, name, cidr)));
     return found;

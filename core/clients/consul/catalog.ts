@@ -323,7 +323,7 @@ export async function listCatalogNodes(
 }
 
 /** The names of the nodes whose agent has failed according to Serf. @throws as `listCritical`. */
-export async function listFailing(http: ApiHttp): Promise<Set<string>> {
+export async function listFailedAgents(http: ApiHttp): Promise<Set<string>> {
   return new Set((await listCritical(http, SERF_CHECK)).keys());
 }
 

@@ -14,7 +14,7 @@ import {
   EXTERNAL_NODE,
   listCatalogNodes,
   listCritical,
-  listFailing,
+  listFailedAgents,
   nodeOf,
   registerExternal,
 } from "./catalog.ts";
@@ -43,7 +43,7 @@ export function createConsul(options: ConsulOptions): Consul & { close(): void }
       const checks = await catalog.checks(name);
       return checks.map(checkOf);
     },
-    failed: cachedFor(RECENT_SECONDS, now, () => listFailing(http)),
+    failed: cachedFor(RECENT_SECONDS, now, () => listFailedAgents(http)),
     critical: cachedFor(RECENT_SECONDS, now, () => listCritical(http)),
     serviceChecks: cachedFor(RECENT_SECONDS, now, () => listServiceChecks(http)),
     async node(name) {

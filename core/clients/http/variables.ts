@@ -3,7 +3,7 @@ import { readTextFile } from "../../contracts/util/text-file.ts";
 import type { TlsOptions } from "./transport.ts";
 
 /** How to connect to Nomad, Consul or Vault, according to the environment variables of the product's own CLI. */
-export interface RealServer {
+export interface ServerConnection {
   readonly address: string;
   readonly token: string | undefined;
   readonly tls: TlsOptions | undefined;
@@ -23,7 +23,7 @@ export const VARIABLES = {
  * @returns undefined if the address variable is not set.
  * @throws {ConfigError} naming the variable that is not a URL, or whose file can't be read.
  */
-export function readServer(kind: ServerKind, variables: Variables): RealServer | undefined {
+export function readServer(kind: ServerKind, variables: Variables): ServerConnection | undefined {
   const { prefix, ...names } = VARIABLES[kind];
   const address = variables[names.address];
   if (!address) return undefined;

@@ -8,7 +8,7 @@ import { FailureBody } from "./cluster.ts";
 import { entriesOf, listOf } from "./task-groups.ts";
 
 /** Reads what is needed to explain and repair a job whose deployment has failed. Makes two requests. */
-export async function readJobHistory(
+export async function readDeploymentFailures(
   http: ApiHttp,
   ref: JobRef,
   job: Pick<Job, "version" | "index">,

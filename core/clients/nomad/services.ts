@@ -18,7 +18,7 @@ import type { ApiHttp } from "../http/api.ts";
 import { findHiddenNamespaces } from "./access.ts";
 import type { JobType } from "./allocations.ts";
 import { createClusterCache, createClusterReader } from "./cluster.ts";
-import { readJobHistory } from "./failed-deployments.ts";
+import { readDeploymentFailures } from "./failed-deployments.ts";
 import { allocationOf as runningAllocationOf } from "./hosts.ts";
 import { listJobs } from "./jobs.ts";
 import { lateAfter, listAll, readEach } from "./lists.ts";
@@ -228,7 +228,7 @@ async function addHistories(http: ApiHttp, groups: readonly ServiceStatus[]): Pr
   });
   const unread = new Map(failed.map(({ job, group }) => [job, group]));
   const read = async ([job, ref]: [ServiceStatus["job"], JobRef]): Promise<void> => {
-    const history = await readJobHistory(http, ref, job).catch(ignorePortError);
+    const history = await readDeploymentFailures(http, ref, job).catch(ignorePortError);
     if (history) histories.set(job, history);
   };
   await readEach(

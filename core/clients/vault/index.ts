@@ -110,7 +110,7 @@ export async function listKeys(http: ApiHttp, path: `${string}/`): Promise<reado
 const MAX_CONCURRENT_CALLS = 4;
 
 /** Filters with an async predicate, a few items at a time, to limit the load on the server. */
-export async function those(
+export async function filterAsync(
   all: readonly string[],
   predicate: (each: string) => Promise<boolean>,
 ): Promise<string[]> {
@@ -159,7 +159,10 @@ function createSecretIdRemoval(http: ApiHttp, path: string): Vault["destroySecre
   return async (id) => {
     const accessors = await listKeys(http, `${path}/secret-id/`);
     for (const known of nodes.keys()) if (!accessors.includes(known)) nodes.delete(known);
-    const ofNode = await those(accessors, async (accessor) => (await nodeOf(accessor)) === id);
+    const ofNode = await filterAsync(
+      accessors,
+      async (accessor) => (await nodeOf(accessor)) === id,
+    );
     const calls = ofNode.map((accessor) => http.send(secretIdCall(path, "destroy", accessor)));
     const destroyed = await Promise.all(calls);
     return destroyed.filter((response) => response !== undefined).length;

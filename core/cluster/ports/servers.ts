@@ -72,13 +72,13 @@ export interface Servers {
   terminate(id: InstanceId): Promise<"done">;
   /** The snapshot that a restore would use. Allowed only for drain-server in a single-server cluster. */
   newestSnapshot(product: Product): Promise<Snapshot | undefined>;
-  readonly name: ServersName;
+  readonly name: ServerDnsRecords;
   /** Replaces the stored health of the servers. */
   report(health: ServerHealth): Promise<void>;
 }
 
 /** The DNS records of `servers.<name>.internal`. Changes take some seconds, and can be repeated. */
-export interface ServersName {
+export interface ServerDnsRecords {
   /** The address in each record, by instance id. */
   list(): Promise<ReadonlyMap<string, string | undefined>>;
   add(id: string, address: string): Promise<void>;

@@ -20,7 +20,7 @@ export function checkYaml<Value>(
   } catch (cause) {
     if (!(cause instanceof ConfigError)) throw cause;
     const message = written ? withLines(cause.message, text) : cause.message;
-    throw new ConfigError(message + pastedCharacter(text), { cause });
+    throw new ConfigError(message + typographicCharacterHint(text), { cause });
   }
 }
 
@@ -54,7 +54,7 @@ function offsetOf(node: unknown, [key, ...rest]: readonly string[]): number | un
  * An extra line for the error about an invalid file, naming the first typographic character outside comments. Empty if there
  * is none.
  */
-export function pastedCharacter(text: string): string {
+export function typographicCharacterHint(text: string): string {
   for (const [index, line] of text.split("\n").entries()) {
     const code = line.replace(/(^|[ \t])#.*/, "");
     const what = findTypographicCharacter(code);

@@ -239,14 +239,14 @@ export const RUNBOOKS = {
 export type RunbookName = keyof typeof RUNBOOKS;
 type Table = typeof RUNBOOKS;
 /** The runbooks that run-runbook carries out itself, without a flow. */
-export type OwnRunbook = {
+export type FlowlessRunbook = {
   [Name in RunbookName]: Table[Name] extends { readonly asks: object } ? never : Name;
 }[RunbookName];
 /** The parsed request of a particular runbook. */
-export type AskedBy<Name extends RunbookName> = Table[Name]["fields"] extends infer Fields extends
-  z.ZodRawShape
-  ? z.output<z.ZodObject<Fields & typeof COMMON_FIELDS>>
-  : never;
+export type RunbookRequestOf<Name extends RunbookName> =
+  Table[Name]["fields"] extends infer Fields extends z.ZodRawShape
+    ? z.output<z.ZodObject<Fields & typeof COMMON_FIELDS>>
+    : never;
 export const RUNBOOK_NAMES = Object.keys(RUNBOOKS) as readonly RunbookName[];
 
 /** The runbook of a detail-type; undefined if there is none. */

@@ -77,7 +77,7 @@ const Service = z.object({ namespace: z.string(), jobId: z.string(), group: z.st
 export type Service = z.output<typeof Service>;
 
 /** What scale-pools remembers about an Auto Scaling group between passes. */
-const GroupMemory = z.object({
+const ScalingGroupState = z.object({
   name: GroupName,
   /** A digest of the group's launch template and instance types. */
   launch: z.string(),
@@ -104,7 +104,7 @@ const GroupMemory = z.object({
   /** The action that Drover would have taken, as last journalled in observe mode. */
   would: z.string().optional(),
 });
-export type GroupMemory = z.output<typeof GroupMemory>;
+export type ScalingGroupState = z.output<typeof ScalingGroupState>;
 
 /** A node that its pool does not need. */
 const UnneededNode = z.object({
@@ -154,7 +154,7 @@ export const CapacityItem = WorkItem.extend({
   moreJobs: z.number().optional(),
   /** A digest of Nomad's blocked evaluations. */
   evaluations: z.string().optional(),
-  groups: z.array(GroupMemory),
+  groups: z.array(ScalingGroupState),
   /** The drains with a deadline that are waiting to begin, and whether additional nodes are being launched for each. */
   drains: z.array(z.object({ nodeId: NodeId, getsCapacity: z.boolean() })).optional(),
   unneeded: z.array(UnneededNode),

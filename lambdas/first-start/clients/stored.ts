@@ -7,7 +7,7 @@ import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
 import * as z from "zod";
 import {
   createFirstStartRecord,
-  createLines,
+  createJournalWriter,
   type JournalOptions,
 } from "../../../core/clients/aws/records.ts";
 import { isNamed } from "../../../core/clients/aws/sdk.ts";
@@ -25,7 +25,7 @@ export function createRecord(
 ): Pick<FirstStartPorts, "record" | "journal"> {
   return {
     record: createFirstStartRecord(client, options.table),
-    journal: createLines<FirstStartLine>(client, options, (line) => ({
+    journal: createJournalWriter<FirstStartLine>(client, options, (line) => ({
       ...encode(FirstStartLine, line),
       [TABLE.partitionKey]: FIRST_START_ITEM.pk,
     })),

@@ -3,7 +3,7 @@ import type { SQSClient } from "@aws-sdk/client-sqs";
 import { type DynamoDBDocumentClient, PutCommand, paginateQuery } from "@aws-sdk/lib-dynamodb";
 import { createVersionedRecords } from "../../../core/clients/aws/dynamodb.ts";
 import { putEvent } from "../../../core/clients/aws/event-bridge.ts";
-import { createLines, type JournalOptions } from "../../../core/clients/aws/records.ts";
+import { createJournalWriter, type JournalOptions } from "../../../core/clients/aws/records.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { sendDelayed } from "../../../core/clients/aws/sqs.ts";
 import { RotationName } from "../../../core/contracts/config/rotation.ts";
@@ -62,7 +62,7 @@ export function createRotationJournal(
   client: DynamoDBDocumentClient,
   options: JournalOptions,
 ): RotationPorts["journal"] {
-  return createLines(client, options, (line) => ({
+  return createJournalWriter(client, options, (line) => ({
     [TABLE.partitionKey]: rotationPartition(line.rotation),
     ...encode(RotationLine, line),
   }));

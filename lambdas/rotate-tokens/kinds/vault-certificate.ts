@@ -1,7 +1,7 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import * as z from "zod";
 import type { ApiHttp } from "../../../core/clients/http/api.ts";
-import { listKeys, those } from "../../../core/clients/vault/index.ts";
+import { filterAsync, listKeys } from "../../../core/clients/vault/index.ts";
 import type { VaultSession } from "../../../core/clients/vault/session.ts";
 import type { Rotation } from "../../../core/contracts/config/rotation.ts";
 import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts";
@@ -100,7 +100,7 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
     async madeFor(attempt) {
       const all = await listKeys(http, `/v1/${mount}/certs/`);
       const mark = `URI:${markFor(attempt ?? "")}`;
-      return those(all, async (serial) => {
+      return filterAsync(all, async (serial) => {
         const names = (await readValidCertificate(serial))?.subjectAltName?.split(", ") ?? [];
         return names.some((name) => name.startsWith(mark));
       });

@@ -2,10 +2,10 @@ import { randomBytes } from "node:crypto";
 import * as z from "zod";
 import { type ApiCall, type ApiHttp, Time } from "../../../core/clients/http/api.ts";
 import {
+  filterAsync,
   listKeys,
   RoleIdReading,
   secretIdCall,
-  those,
   tokenCall,
   WrappingReading,
 } from "../../../core/clients/vault/index.ts";
@@ -99,7 +99,7 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
 
     async madeFor(attempt) {
       const all = await listKeys(http, `${rolePath}/secret-id/`);
-      return those(all, async (each) =>
+      return filterAsync(all, async (each) =>
         isMadeFor(maker, attempt, (await byAccessor(each))?.metadata),
       );
     },

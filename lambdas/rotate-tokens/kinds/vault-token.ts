@@ -1,6 +1,6 @@
 import * as z from "zod";
 import { type ApiHttp, Time } from "../../../core/clients/http/api.ts";
-import { listKeys, those, tokenCall } from "../../../core/clients/vault/index.ts";
+import { filterAsync, listKeys, tokenCall } from "../../../core/clients/vault/index.ts";
 import type { VaultSession } from "../../../core/clients/vault/session.ts";
 import type { Rotation, RotationName } from "../../../core/contracts/config/rotation.ts";
 import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts";
@@ -219,7 +219,7 @@ export async function tokensMadeFor(
   const before = METADATA.get(session);
   const known = new Map(all.map((accessor) => [accessor, before?.get(accessor)]));
   METADATA.set(session, known);
-  return those(all, async (accessor) => {
+  return filterAsync(all, async (accessor) => {
     const metadata = known.get(accessor) ?? (await lookUpToken(http, accessor))?.meta ?? {};
     known.set(accessor, metadata);
     return isMadeFor(maker, attempt, metadata);

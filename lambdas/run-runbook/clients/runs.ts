@@ -1,6 +1,6 @@
 import { type DynamoDBDocumentClient, QueryCommand } from "@aws-sdk/lib-dynamodb";
 import { createVersionedRecords } from "../../../core/clients/aws/dynamodb.ts";
-import { createLines, type JournalOptions } from "../../../core/clients/aws/records.ts";
+import { createJournalWriter, type JournalOptions } from "../../../core/clients/aws/records.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import type { RunId } from "../../../core/contracts/ids.ts";
 import { encode } from "../../../core/contracts/stored/codec.ts";
@@ -39,7 +39,7 @@ export function createRuns(client: DynamoDBDocumentClient, options: JournalOptio
     }),
     schema: RunItem,
   });
-  const { write } = createLines<RunLine>(client, options, (line) => ({
+  const { write } = createJournalWriter<RunLine>(client, options, (line) => ({
     ...encode(RunLine, line),
     [TABLE.partitionKey]: runPartition(line.run),
   }));

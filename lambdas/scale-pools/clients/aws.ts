@@ -5,7 +5,7 @@ import {
 } from "@aws-sdk/lib-dynamodb";
 import { createCapacityRecord } from "../../../core/clients/aws/capacity.ts";
 import {
-  createLines,
+  createJournalWriter,
   type JournalOptions,
   readNodeRecords,
 } from "../../../core/clients/aws/records.ts";
@@ -52,7 +52,7 @@ export function createTablePorts(
 
   return {
     record: createCapacityRecord(client, table),
-    journal: createLines<LineItem>(client, options, (line) => ({
+    journal: createJournalWriter<LineItem>(client, options, (line) => ({
       ...encode(LineItem, line),
       [TABLE.partitionKey]: CAPACITY_ITEM.pk,
     })),

@@ -26,7 +26,7 @@ import {
   readStatus,
 } from "../../../core/clients/aws/ec2.ts";
 import { chunksOf, sdkCall } from "../../../core/clients/aws/sdk.ts";
-import { Remembered } from "../../../core/clients/cache.ts";
+import { TtlCache } from "../../../core/clients/cache.ts";
 import type { GroupInstance } from "../../../core/cluster/ports/aws.ts";
 import { GroupName, InstanceId } from "../../../core/contracts/ids.ts";
 import { isInService } from "../../../core/contracts/lifecycle.ts";
@@ -108,7 +108,7 @@ const IMAGES_TTL_SECONDS = 900;
 
 /** The images of instances. For a deleted image, the instance's launch time serves as the date, since the image is no newer. */
 export function createImageSurvey(client: EC2Client, clock: Clock): SweepPorts["images"] {
-  const oldest = new Remembered(clock, IMAGES_TTL_SECONDS, async (group) => {
+  const oldest = new TtlCache(clock, IMAGES_TTL_SECONDS, async (group) => {
     const states = [{ Name: "instance-state-name", Values: UP }];
     const instances = await listInstances(client, `tag:${GROUP_TAG}`, [group], states, (it) => it);
     const dates = await readImageDates(

@@ -7,7 +7,7 @@ import {
   leader,
   listCatalogNodes,
   listCritical,
-  listFailing,
+  listFailedAgents,
 } from "../../../core/clients/consul/catalog.ts";
 import { type ConsulOptions, createNodeTokens } from "../../../core/clients/consul/index.ts";
 import { listServiceChecks } from "../../../core/clients/consul/service-checks.ts";
@@ -128,7 +128,7 @@ export function createConsulSurvey(options: ConsulOptions): ConsulSurvey & { clo
       });
     },
     checks: async (name) => (await new Catalog(http, datacenter).checks(name)).map(checkOf),
-    failed: () => listFailing(http),
+    failed: () => listFailedAgents(http),
     critical: () => listCritical(http),
     serviceChecks: () => listServiceChecks(http),
     leader: () => leader(http),
