@@ -107,7 +107,7 @@ it("the doctor says how far the first certificate has come, and names a deleted 
   }
   expect(await findingsAfter("certificate-requests", {})).toContain("are denied ssm:PutParameter");
   expect(await findingsAfter("certificate-requests", { publicKey: "key" })).toContain(
-    "although i-0123456789abcdef0 has asked",
+    "although i-0123456789abcdef0 has requested one",
   );
   secrets.create("small/nomad-token", "token").deletedAt = new Date();
   const findings = await findingsAfter("certificates", { certificate: "issued", ca: "" });

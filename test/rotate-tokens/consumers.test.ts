@@ -94,7 +94,7 @@ describe("machines that are told to", () => {
     expect(JSON.parse(aws.parameters.get(PARAMETER).value)).toEqual({ token: world.thing.first });
     expect(orders.filter(({ isNew }) => isNew)).toHaveLength(1);
     expect((await world.record())?.last?.why).toMatch(
-      /^i-00000000000000000 failed to load the credential \(failed\) nomad is failed; command /,
+      /^i-00000000000000000 failed to load the credential \(failed\): nomad is failed; command /,
     );
   });
 });

@@ -121,7 +121,7 @@ async function expectRotatedOnce(world: Rotating): Promise<void> {
 
 /** Systems Manager does not know the machine whose agent should read the new value. */
 const MACHINE = "i-00000000000000001";
-const UNKNOWN = `${MACHINE} did not load the credential within 11 s Systems Manager does not know the machine`;
+const UNKNOWN = `${MACHINE} did not load the credential within 11 s: Systems Manager does not know the machine`;
 function onUnknownMachine(kind: "nomad-gossip-key" | "vault-secret-id"): MakeThing {
   return (clock, around, aws) => {
     aws.autoScaling.createGroup({ name: "agents", instances: [{ id: MACHINE }] });

@@ -37,7 +37,7 @@ describe("a machine whose parameter can't be written", () => {
     await world.start();
     expect(await world.ended(2 * HOUR)).toBe("taken-back");
     expect((await world.record())?.last?.why).toMatch(
-      new RegExp(`^${refused} did not load the credential within 600 s .*AccessDenied`),
+      new RegExp(`^${refused} did not load the credential within 600 s: .*AccessDenied`),
     );
     expect(world.thing.living()).toEqual([world.first]);
     expect(world.problems).toEqual([]);

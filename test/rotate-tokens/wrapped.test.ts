@@ -79,7 +79,7 @@ describe("a machine", () => {
     await world.start();
     await world.ended();
     expect((await world.record())?.last?.why).toBe(
-      `${lazy} did not load the credential within 600 s the machine has not unwrapped its secret id`,
+      `${lazy} did not load the credential within 600 s: the machine has not unwrapped its secret id`,
     );
     await expectAllUse(world.first, world, "taken-back");
   });
@@ -103,7 +103,9 @@ describe("a machine", () => {
     await world.start();
     await world.ended();
     expect((await world.record())?.last?.why).toMatch(
-      new RegExp(`^${robbed} failed to load the credential \\(failed\\) proxy is failed; command `),
+      new RegExp(
+        `^${robbed} failed to load the credential \\(failed\\): proxy is failed; command `,
+      ),
     );
     await expectAllUse(world.first, world, "taken-back");
   });

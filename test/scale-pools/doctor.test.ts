@@ -42,7 +42,7 @@ it("the doctor finds what else sets the size of a group with capacity", async ()
   ]);
   aws.autoScaling.group("batch").desiredCapacityType = "vcpu";
   expect(await checkScaling(group)).toMatchObject([
-    { text: expect.stringContaining("not a number") },
+    { text: expect.stringContaining("weighted units") },
   ]);
   expect(await checkScaling(Group.parse({ name: "batch" }))).toEqual([]);
 });

@@ -197,9 +197,7 @@ describe("what goes wrong with a secret", () => {
     const again = port.putPending(SECRET, NEXT, { token: "s3cr3t-other" });
     await expect(again).rejects.toMatchObject({
       kind: "invalid",
-      message: expect.stringMatching(
-        /secret nomad\/vault-token .* already exists with another value/,
-      ),
+      message: expect.stringMatching(/secret nomad\/vault-token already exists with another value/),
     });
     await expect(again).rejects.not.toThrow(/s3cr3t/);
     expect(await port.value(SECRET, NEXT)).toEqual(VALUE);
