@@ -12,8 +12,8 @@ const PATH_OPTION = /^(-o|-O|--output|--outputs-file|--template|--ca-bundle-path
 /** `drover cdk`: runs the CDK's toolkit on Drover's app, for what `drover deploy` does not do. */
 export function cdkCommand(): Command {
   return new Command("cdk")
-    .description("run a command of the CDK's toolkit on Drover's stacks")
-    .argument("<arguments...>", "the toolkit's command, stacks and options")
+    .description("run a CDK CLI command on Drover's stacks")
+    .argument("<arguments...>", "the CDK command, stacks and options")
     .addOption(configOption())
     .allowUnknownOption()
     .addHelpText(

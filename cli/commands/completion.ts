@@ -29,7 +29,7 @@ export function completionCommand(
   return new Command("completion")
     .description("print the script that completes commands and options in your shell")
     .addArgument(new Argument("<shell>", "your shell").choices(Object.keys(SCRIPTS)))
-    .argument("[words...]", "for the script: print what the last of these words can become")
+    .argument("[words...]", "used by the script: print the completions of the last word")
     .addHelpText(
       "after",
       `

@@ -40,7 +40,7 @@ export function connectCommand(): Command {
     .option("--server <instance>", "the server to connect to (default: a healthy one)")
     .option(
       "--root",
-      "also reach Consul, and show how to get the root credentials although there are logins",
+      "also reach Consul, and show how to get the root credentials even if OIDC logins are configured",
     )
     .addHelpText(
       "after",
@@ -63,7 +63,10 @@ async function connect(configPath: string | undefined, options: Options): Promis
   const { config, file: path } = deployment;
   const { name, region, cluster } = config;
   await checkAccount(config, path);
-  if (!cluster) throw new UserError(`${path} has no section cluster: Drover knows no servers`);
+  if (!cluster)
+    throw new UserError(
+      `${path} has no section cluster: drover connect reaches only servers that Drover creates`,
+    );
   const server = options.server ?? (await findServer(name, region));
   const ca = await readParameter(caParameter(name), region);
   if (!server || !ca) {
@@ -126,7 +129,7 @@ async function findInstance(
   const instance = NodeId.safeParse(answered(result)?.list?.[job]).data;
   const why =
     result.kind === "said"
-      ? "Drover has not seen its job running: see drover jobs."
+      ? "Drover has not seen the ${job} job running: see drover jobs."
       : describeMissingAnswer("Drover's table", result);
   if (!instance) printError(`${title} is not forwarded. ${why}`);
   return instance;

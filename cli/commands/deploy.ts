@@ -48,14 +48,14 @@ export function deployCommand(): Command {
     .option("-y, --yes", "do not ask before bootstrapping, or before changes to permissions")
     .option(
       "--confirm <change>",
-      "accept the loss of a change that the plan names; can be repeated",
+      "accept the loss that this change of the plan causes; can be repeated",
       (change: string, others: string[] = []) => [...others, change],
     )
     .option("--roll", "also replace outdated machines, the servers first, and follow the rolls")
     .addOption(
       new Option(
         "--lock-timeout <duration>",
-        "wait this long for another deployment, such as 30m, and then plan again",
+        "wait up to this long, such as 30m, for another deploy to finish, and then plan again",
       )
         .argParser(readLockTimeout)
         .default(0, "0s"),
@@ -121,7 +121,7 @@ async function planAndDeploy(
   }
   if (plan.isUpgrade && !job.roll && !route.oldVersionsConfig) {
     throw new UserError(
-      "nothing was changed: the pools can't keep their versions until the servers are upgraded, since join.nomadVersion excludes them or an interrupted deployment has replaced their checksums. Pass --roll",
+      "nothing was changed: the pools can't keep their versions until the servers are upgraded, since join.nomadVersion excludes them or an interrupted deployment has replaced their checksums. Pass --roll to upgrade the servers and then the pools",
     );
   }
   await confirmLosses(plan, confirm);
@@ -179,7 +179,7 @@ async function executePlan(
 function printDueUpgrade({ config, file }: Job): void {
   const [servers, ...pools] = groupsOf(config);
   print(
-    `The pools keep their versions until all servers run the new ones. These rolls are due: ${servers}, and then ${pools.join(", ")}. To take a snapshot and run them: ${withConfig("drover deploy --roll", file)}`,
+    `The pools keep their versions until all servers run the new ones. These groups still need a roll: ${servers}, and then ${pools.join(", ")}. To take a snapshot and roll them: ${withConfig("drover deploy --roll", file)}`,
   );
 }
 

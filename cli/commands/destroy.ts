@@ -29,7 +29,7 @@ interface Options {
 }
 
 const OBJECT_LOCK_NOTICE =
-  "Until the lock ends, that bucket stays, and so do the secrets, keys and parameters.";
+  "Until its Object Lock ends, the locked bucket stays, and so do the secrets, keys and parameters.";
 
 /** `drover destroy`: removes a deployment, and on request its data. */
 export function destroyCommand(): Command {
@@ -61,7 +61,7 @@ async function destroy(path: string | undefined, options: Options): Promise<void
   const { name, account, region } = config;
   if (!(await checkAccount(config, file))) {
     throw new UserError(
-      `nothing was changed: STS does not confirm that this is account ${account}`,
+      `nothing was changed: STS does not confirm that this is account ${account}. Check your AWS credentials, and try again`,
     );
   }
   if (!options.dryRun) await checkNotLeased(config);
@@ -106,7 +106,9 @@ async function destroy(path: string | undefined, options: Options): Promise<void
   print(`\n${name} is removed.`);
   printRemainingData(left, config, file);
   if (left.some(({ error }) => error)) {
-    throw new UserError("some data is not deleted: correct the cause, and run the command again");
+    throw new UserError(
+      "some data is not deleted: correct the errors listed above, and run the command again",
+    );
   }
 }
 
@@ -139,7 +141,9 @@ async function checkPlanUnchanged(
   const keysOf = (steps: readonly Step[]): string =>
     steps.map(({ key, title }) => key ?? title).join("\n");
   if (keysOf((await plan(config, file)).steps) === keysOf(approved)) return;
-  throw new UserError("nothing was changed: the plan is out of date. Run the command again");
+  throw new UserError(
+    "nothing was changed: the plan is out of date, since resources changed while the prompt was open. Run the command again",
+  );
 }
 
 function consequences({ cluster, platform, introduction, rotate, groups }: Config): string[] {
@@ -159,7 +163,7 @@ function consequences({ cluster, platform, introduction, rotate, groups }: Confi
   return [
     "Your cluster keeps running. Drains in progress are not awaited, and cordoned nodes stay ineligible.",
     ...(losses.length > 0 ? [`Its jobs lose ${losses.join(", ")}.`] : []),
-    ...(introduction ? ["New instances get no credentials any more."] : []),
+    ...(introduction ? ["New instances no longer get credentials from Drover."] : []),
     ...(rotate ? ["Nothing rotates your credentials any more, so they will expire."] : []),
   ];
 }
@@ -195,7 +199,7 @@ function printRemainingData(items: readonly Item[], config: Config, file: string
           items.some(({ lock }) => lock)
             ? `${OBJECT_LOCK_NOTICE} Then run: ${command}`
             : `To delete it, run: ${command}`,
-          `Until then, give a new deployment another name than ${config.name}.`,
+          `Until the data is deleted, do not name a new deployment ${config.name}.`,
         ]
       : []),
     ...describeNeverDeleted(config),

@@ -31,7 +31,7 @@ export function docsCommand(): Command {
     .argument("[section]", "only this section, such as exit-codes")
     .option(
       "--search <word>",
-      "list the sections that have this phrase or else its words, also within one page",
+      "list the sections with this phrase, or else with all its words; name a page to search only there",
     )
     .action((page: string | undefined, section: string | undefined, { search }: Options) => {
       if (search !== undefined) return print(searchManual(search, page));

@@ -49,7 +49,7 @@ Exit codes:
 }
 
 const CLIENTS_UNCHECKED =
-  "Whether tasks outlast an outage of the servers depends on the clients' settings. Check one of each group with --client URL.";
+  "Whether tasks outlast an outage of the servers depends on the clients' settings. Check one client of each group with --client URL.";
 
 async function doctor(options: Options): Promise<void> {
   const deployment = await findConfigured(options, "read");

@@ -38,7 +38,7 @@ async function history(name: string, options: Options): Promise<void> {
   );
   if (hasEntries) return;
   throw new UserError(
-    `there is no history of ${name}: check the name, and the deployment (old entries are deleted)`,
+    `there is no history of ${name}: check the name, and that --config names the right deployment (old entries are deleted)`,
   );
 }
 

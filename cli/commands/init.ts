@@ -234,7 +234,7 @@ async function chooseGroups(
     print("This account and Region have no Auto Scaling group, so this is a new cluster.");
     return [];
   }
-  const question = `Groups of Nomad clients, separated by blanks (${known.join(", ")}), or "new" for a new cluster`;
+  const question = `Groups of Nomad clients, separated by spaces (${known.join(", ")}), or "new" for a new cluster`;
   const names = requested ?? (await ask(question, "--group or --new")).split(/[\s,]+/);
   if (!requested && names.join() === "new") return [];
   const unknownName = names.find((name) => !known.includes(name));
@@ -256,7 +256,7 @@ async function readNetwork(
   const [id = ""] = vpcs;
   if (vpcs.size !== 1) {
     throw new UserError(
-      "the groups must be in one VPC: make a deployment for each (--group, --name)",
+      "the groups must be in one VPC: run drover init once for each VPC, with --group and --name",
     );
   }
   const tables = await readRouteTables(client, id);

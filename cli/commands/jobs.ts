@@ -46,7 +46,7 @@ async function list(options: Options): Promise<void> {
   if (options.json) return print(JSON.stringify(item ?? { jobs: [] }, null, 2));
   if (!item)
     return print(
-      "Drover has not checked any jobs yet. They need the section platform (drover docs platform).",
+      "Drover has not checked any jobs yet. Platform jobs need the section platform in the configuration (drover docs platform).",
     );
   const age = (time: Date) => formatDuration(secondsBetween(time, new Date()));
   const rows = item.jobs.map(({ name, state, since, detail }) => [name, state, age(since), detail]);
@@ -64,7 +64,9 @@ async function reset(name: string, options: Options): Promise<void> {
   if (!item || !job)
     throw new UserError(`the platform has no job ${name}: "drover jobs" lists them`);
   if (!job.change)
-    throw new UserError(`Drover has seen no change of job ${name}: it is ${job.state}`);
+    throw new UserError(
+      `Drover has seen no change of job ${name}: it is ${job.state}, so there is nothing to reset`,
+    );
   job.change.mayOverwrite = true;
   if (!(await record.put(item)))
     throw new UserError("Drover updated the jobs' record at the same moment: try again");

@@ -155,7 +155,7 @@ async function printFromNomad(job: string, options: Options, file: string): Prom
   if (result.kind === "failed") throw result.error;
   if (result.kind === "said") return;
   throw new UserError(
-    `${file} collects no logs, and ${result.because}: set it (drover connect prints it), or add platform.logs and deploy`,
+    `${file} collects no logs, and ${result.because}: set NOMAD_ADDR (drover connect prints it), or add platform.logs and deploy`,
   );
 }
 
@@ -197,7 +197,7 @@ async function readFromNomad(
       `namespace ${namespace}`,
     ];
     printError(
-      `Nomad has no task that has run since ${formatTime(since)}: ${where.filter(Boolean).join(", ")}`,
+      `Nomad has no task that has run since ${formatTime(since)} for ${where.filter(Boolean).join(", ")}`,
     );
   }
   const skipped = first.splice(MAX_LOGS);

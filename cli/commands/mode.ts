@@ -39,7 +39,10 @@ export function modeCommand(): Command {
       "--for <duration>",
       "return to the previous mode after this time (default for pause: 1h)",
     )
-    .option("--group <name>", "only for this Auto Scaling group, or that of this node pool")
+    .option(
+      "--group <name>",
+      "only for this Auto Scaling group; the name of its node pool works, too",
+    )
     .option("--reason <text>", "why, for the history")
     .addOption(legacyWhyOption())
     .option("--direct", "write the mode into the table, without a runbook")

@@ -47,7 +47,7 @@ It updates one machine at a time, and stops at the first that is not healthy aga
     .argument("<node>", "its id, such as mi-0123456789abcdef0")
     .option(
       "--force",
-      "for a lost or stolen machine: do not drain it, and do not insist that its agents stop",
+      "for a lost or stolen machine: do not drain it, and continue even if its agents can't be stopped",
     )
     .addOption(configOption())
     .action(removeNode);
@@ -117,7 +117,7 @@ async function removeNode(node: string, options: Options): Promise<void> {
   if (!force) {
     if (!runbooks) {
       throw new UserError(
-        "a drain needs runbooks.principals: set it, or drain the node with Nomad and pass --force",
+        "a drain needs runbooks.principals: set it and deploy, or drain the node with Nomad and pass --force",
       );
     }
     await startRun(

@@ -92,7 +92,9 @@ function printComparison(comparison: Comparison, sources: Sources): void {
     if (result.kind === "not-asked") print(`${title}: not asked, because ${result.because}`);
   }
   if (leftOut.length > 0) {
-    print(`not shown, since only Auto Scaling knows them: ${leftOut.join(", ")} (use --group)`);
+    print(
+      `groups not shown, since only Auto Scaling knows them: ${leftOut.join(", ")} (use --group)`,
+    );
   }
 }
 

@@ -56,7 +56,7 @@ async function outcomes(options: Options): Promise<void> {
   // Validate the name only if nothing was found, since a removed group still has its history.
   if (group && finished.length + poolGroups.length === 0) await checkGroup(deployment, group);
   if (json) return print(JSON.stringify(finished, null, 2));
-  if (finished.length === 0) return print(`nothing has ended since ${formatTime(from)}`);
+  if (finished.length === 0) return print(`no operation has ended since ${formatTime(from)}`);
   print(countTable(finished));
   const listed = latestOf(all ? finished : finished.filter(needsYou));
   if (listed.length === 0) return print("none of these outcomes needs you");

@@ -72,7 +72,7 @@ function copyModule(folder: string): void {
     const text = withChecksum(readFileSync(join(MODULE, name), "utf8"));
     if (existsSync(path) && isEdited(readFileSync(path, "utf8"))) {
       writeFileSync(`${path}.new`, text);
-      print(`warning: ${path} was edited, and stays. Compare it with ${path}.new.`);
+      print(`warning: ${path} was edited, so it was not overwritten. Compare it with ${path}.new.`);
     } else {
       writeFileSync(path, text);
       print(`  ${path}`);

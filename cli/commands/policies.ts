@@ -64,7 +64,7 @@ async function printServiceControlPolicy(options: DeploymentOptions): Promise<vo
   const statements = serviceControlStatements(config);
   if (statements.length === 0) {
     throw new UserError(
-      `with ${file} Drover stores no parameters for machines or jobs, so it needs no such policy`,
+      `with ${file} Drover stores no SSM parameters for machines or jobs, so it needs no service control policy`,
     );
   }
   // One statement per line, without indentation: AWS counts white space against the policy's size limit.

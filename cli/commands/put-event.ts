@@ -26,7 +26,7 @@ const collect = (value: string, before: readonly string[]) => [...before, value]
 /** `drover put-event`: puts an event on Drover's bus. */
 export function putEventCommand(): Command {
   return new Command("put-event")
-    .description("send an event to Drover: replay one of AWS, or announce a node of your own")
+    .description("send an event to Drover: replay an AWS event, or announce a node of your own")
     .argument(
       "<file>",
       "a JSON file with the complete EventBridge event, - for standard input, or a sample",
@@ -148,7 +148,8 @@ function requireActionableEvent(event: Record<string, unknown>, name: string, at
     );
   }
   const message = parseAsDelivered(event, name);
-  if (!("event" in message)) throw new UserError(`${name} is no event, but a message of a queue`);
+  if (!("event" in message))
+    throw new UserError(`${name} is an internal queue message, not an EventBridge event`);
   if (message.kind === "scheduled") {
     throw new UserError(
       `${name}: a scheduled event can't be replayed: each function's own schedule sends it`,

@@ -68,7 +68,7 @@ export async function recover(
   const health = await readServerHealth(table);
   const stale = health
     ? describeStaleHealth(health, now())
-    : "drain-server has not checked the servers yet";
+    : "Drover has not checked the servers' health yet. Try again in a minute";
   if (!health || stale) throw refusal(`${stale}`);
   const ec2 = openClient(EC2Client);
   const instances = await instancesWithTag(ec2, SERVERS_TAG, config.name);
@@ -111,10 +111,12 @@ function planRecovery(
 ): { readonly survivors: InstanceId[]; readonly products: Product[] } {
   const products = health.products.flatMap(({ product, why }) => (why ? product : []));
   if (products.length === 0)
-    throw refusal("Consul, Nomad and Vault had their leaders at the last check");
+    throw refusal(
+      "Consul, Nomad and Vault had their leaders at the last check, so no recovery is needed",
+    );
   if (servers.some(({ hasData }) => hasData === undefined))
     throw refusal(
-      "the last check does not say which servers have data: deploy this release, or wait until AWS answers",
+      "the last health check does not say which servers have data. Try again in a minute, or run drover deploy if an older release is deployed",
     );
   for (const [id, state] of instances) {
     const server = servers.find(({ instanceId }) => instanceId === id);

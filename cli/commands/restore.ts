@@ -62,7 +62,7 @@ export function restoreCommand(): Command {
     )
     .option(
       "--at <time>",
-      'leave out later snapshots: such as 2h (ago) or "2026-03-01 14:30" (UTC)',
+      'use no snapshot newer than this, such as 2h (ago) or "2026-03-01 14:30" (UTC)',
     )
     .option("--replace-servers", "terminate all servers, and restore the snapshots on new ones")
     .option("--no-save", "do not first take EBS snapshots of the servers' disks")
@@ -219,7 +219,9 @@ async function saveDisks(
       if (failed) throw failure(`${failed.id} has failed`);
       if (completed.length >= ids.length) return;
     }
-    throw failure("the EBS snapshots are still pending");
+    throw failure(
+      `the EBS snapshots are still pending after ${formatDuration(DISK_SNAPSHOT.timeoutSeconds)}`,
+    );
   } catch (error) {
     if (!isPortError(error)) throw error;
     // A denial is only a warning: IAM roles that were written for release 0.4 may not take EBS snapshots, and have to
@@ -258,6 +260,6 @@ async function storeRestorePoint(
   const records = createFirstStartRecord(documents, table);
   if (await records.put({ version: 0, ...(await records.get("first-start")), chosen })) return;
   throw new UserError(
-    "first-start wrote its record at the same moment, and nothing was changed: run the command again",
+    "no server was terminated, since Drover updated the restore's record at the same moment: run the command again",
   );
 }

@@ -57,5 +57,5 @@ async function rotations(options: Options): Promise<void> {
     state: "state",
     waitsFor: "waits for",
   };
-  print(rows.length > 0 ? formatRows(columns, rows) : "nothing is rotated or watched");
+  print(rows.length > 0 ? formatRows(columns, rows) : "Drover rotates and monitors no credentials");
 }

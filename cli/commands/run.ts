@@ -65,7 +65,10 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
       );
   }
   return command
-    .option("--dry-run", "change nothing: show what would move how, and what blocks")
+    .option(
+      "--dry-run",
+      "change nothing: show which allocations would move, and what would block the run",
+    )
     .addOption(journalOption())
     .option("-f, --follow", "show what happens until the run has ended")
     .addOption(configOption())
@@ -127,7 +130,7 @@ export async function startRun(
       : undefined;
   const why = options.reason ?? options.why ?? defaultReason;
   if (why === undefined)
-    throw new UserError('pass --reason "…": the history says why a run was started');
+    throw new UserError('pass --reason "…": Drover records why each run was started');
   const nodes = Array.isArray(given.nodes) && { nodes: await instanceIds(deployment, given.nodes) };
   const detail = { ...(dryRun && { dryRun }), ...givenOptions, ...given, ...nodes, why, id };
   const { asked, eventId, runId } = await requestRun(name, detail, bus);
@@ -143,7 +146,7 @@ async function instanceIds({ table }: Deployment, words: readonly string[]): Pro
   const ids: string[] = [];
   for (const word of words) {
     const id = await instanceIdOf(word, process.env, table);
-    if (id !== word) printError(`${word} is ${id}`);
+    if (id !== word) printError(`${word} is instance ${id}`);
     ids.push(id);
   }
   return ids;

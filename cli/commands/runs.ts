@@ -226,7 +226,7 @@ function checkSameRequest({ id, runbook, asked, askedAt }: RunItem, expected: Se
   );
   if (!asked || (isSame && runbook === expected.runbook)) return;
   throw new UserError(
-    `the id ${id} belongs to another request, of ${formatTime(askedAt)}: nothing was done. Choose another --id`,
+    `the id ${id} belongs to another request, made at ${formatTime(askedAt)}: nothing was done. Choose another --id`,
   );
 }
 
@@ -258,7 +258,7 @@ async function printUntilEnd(
 }
 
 function endedError({ outcome, why }: NonNullable<RunItem["finished"]>): UserError {
-  return new UserError(`the run has ended ${outcome}: ${why}`);
+  return new UserError(`the run has ended with the outcome ${outcome}: ${why}`);
 }
 
 /** A sentence for each group whose mode keeps Drover from working on the run's nodes. */

@@ -133,7 +133,7 @@ function findJob(rows: readonly ServiceRow[], name: string): readonly ServiceRow
   if (namespaces.length === 1) return found;
   throw new UserError(
     namespaces.length === 0
-      ? `the list has no service or system job ${name}: drover services shows the list`
+      ? `found no service or system job ${name}: drover services lists them`
       : `there is a job ${name} in ${listed(namespaces)}: pass --namespace`,
   );
 }

@@ -60,7 +60,7 @@ export async function copySoftware(
         if (!(error instanceof NotFound)) throw error;
       });
     if (stored?.ChecksumSHA256 === ChecksumSHA256) {
-      print(`${archive.file}: is in the bucket already`);
+      print(`${archive.file}: already in the bucket`);
       continue;
     }
     print(`${archive.file}: downloading`);

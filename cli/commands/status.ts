@@ -103,7 +103,7 @@ const COLUMNS: Columns<StatusRow> = {
   deadline: "deadline",
   waitsFor: "waits for",
 };
-const NO_NODES = "No node is in progress.";
+const NO_NODES = "No node operation is in progress.";
 
 /**
  * Reads the blocks of the status screen. A block that can't be read says so, and the others are still shown. Only a failure
@@ -173,7 +173,7 @@ async function readBlocks(
       const { rows, note } = unplacedJobs(await readCapacity(connection), now);
       const lines = rows.map(
         ({ job, group, pool, count, age, why }) =>
-          `${job}, group ${group}: ${count} in pool ${pool} for ${age}: ${why}`,
+          `${job}, group ${group}: ${count} unplaced in pool ${pool} for ${age}: ${why}`,
       );
       return note && lines.length > 0 ? [note, ...lines] : lines;
     }),

@@ -7,7 +7,10 @@ import { print } from "../output.ts";
 export function unlockCommand(): Command {
   return new Command("unlock")
     .description("break the lease of a deploy, destroy or restore")
-    .argument("<id>", "the lease, as drover status and a refused command name it")
+    .argument(
+      "<id>",
+      "the lease's id, as shown by drover status or by the command that was refused",
+    )
     .addOption(configOption())
     .addHelpText(
       "after",

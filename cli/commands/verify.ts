@@ -38,8 +38,11 @@ export function verifyCommand(): Command {
     .addOption(configOption())
     .addOption(tableOption())
     .addOption(busOption())
-    .option("--node-pool <name>", "where it runs (default: default, or else the first pool)")
-    .option("--namespace <name>", "its Nomad namespace", "default")
+    .option(
+      "--node-pool <name>",
+      "the test service's node pool (default: default, or else the first pool)",
+    )
+    .option("--namespace <name>", "the test service's Nomad namespace", "default")
     .option("--image <name>", "a BusyBox image", "public.ecr.aws/docker/library/busybox:1.37")
     .option("--ingress <url>", "where to send requests (default: the service's own URL)", readUrl)
     .option(
@@ -75,7 +78,7 @@ async function verify(given: Omit<Options, "config"> & DeploymentOptions): Promi
 
   const interruption = new AbortController();
   const interrupt = (): void => {
-    printError("removing what drover verify has created");
+    printError("interrupted: removing what drover verify has created");
     interruption.abort(new UserError("interrupted"));
   };
   const run = new Verification(config, options, pool, interruption.signal);
@@ -134,19 +137,19 @@ async function runChecks(run: Verification, report: (found: Finding[]) => void):
 async function inspectGrafana(run: Verification): Promise<Finding[]> {
   if (!runsGrafana(run.config.platform) || run.signal.aborted) return [];
   const found = await runCheck(["Grafana", async () => [await checkGrafana(run)]]);
-  return run.options.grafana ? found : warnOfUnchecked(found, () => "Grafana was");
+  return run.options.grafana ? found : warnOfUnchecked(found, () => "Grafana");
 }
 
 /** The other checks can run without AWS credentials, so a topic that can't be read does not change the exit code. */
 async function checkAlarmSubscribers(config: Config): Promise<Finding[]> {
   const found = (await Promise.all(checkSubscriptions(config).map(runCheck))).flat();
-  return warnOfUnchecked(found, (about) => `the subscriptions of the ${about} were`);
+  return warnOfUnchecked(found, (about) => `the subscriptions of the ${about}`);
 }
 
 /** Prints the findings that could not be checked as warnings, and returns the others. */
 function warnOfUnchecked(found: readonly Finding[], subject: (about: string) => string): Finding[] {
   for (const { about, text } of found.filter(({ state }) => state === unknown))
-    printError(`${subject(about)} not checked: ${text}`);
+    printError(`could not check ${subject(about)}: ${text}`);
   return found.filter(({ state }) => state !== unknown);
 }
 

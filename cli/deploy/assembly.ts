@@ -128,7 +128,7 @@ export function readStacks(assembly: string, { name, account, region }: Config):
   Object.keys(artifacts).forEach(add);
   if (stacks.has("Automation")) return [...stacks.values()];
   throw new UserError(
-    `${assembly} has no stacks of Drover's: drover deploy --dry-run --out writes them`,
+    `${assembly} contains no Drover stacks: drover deploy --dry-run --out writes them`,
   );
 }
 

@@ -79,7 +79,7 @@ export async function emptyGroup(deployment: LeasedDeployment, group: string): P
     );
   } catch (error) {
     printError(
-      `${group} stays. If a job blocks it, move or stop the job, or accept the loss: drover run empty-group ${group} --accept-downtime JOB --reason "…"`,
+      `${group} is not removed, since emptying it did not finish. If a job blocks the drain, move or stop the job, or accept the loss: drover run empty-group ${group} --accept-downtime JOB --reason "…"`,
     );
     throw error;
   }
