@@ -54,7 +54,6 @@ async function writeFiles(path: string | undefined, options: Options): Promise<v
   copyModule(module);
   // The suggested `-var package=../` is relative to the folder of -chdir. It is not absolute, since Terraform would
   // report a change whenever the files' absolute path differs from that of the last apply.
-  // path would differ between machines, and Terraform would report that as a change.
   const terraform = `terraform -chdir=${quoted(module)}`;
   print(`
 Terraform keeps its state in ${module}, unless you add a file with a backend there. Don't delete that folder.

@@ -82,6 +82,7 @@ async function followRotation(
     // Leave out the connection's `warn`, which would repeat its warning in each poll.
     if (lines.length === 0) watchdog(await findRotation(name, { table, documents }));
     const last = lines.at(-1);
+    // "taken-back" is the stored outcome of a rotation that was rolled back.
     if (last?.step === REFUSED_STEP || last?.outcome === "taken-back") failure = last.text;
     return lines;
   };
