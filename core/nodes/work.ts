@@ -234,7 +234,10 @@ async function decide(
 ): Promise<Decision<NodeRecord>> {
   const merged = await merge(trigger, stored, worker);
   if (!merged || (merged === stored && merged.flow !== worker.flow.name)) {
-    return { kind: "drop", why: "it is finished, another flow's, or continued by a newer tick" };
+    return {
+      kind: "drop",
+      why: "the operation has finished, belongs to another flow, or has a newer tick",
+    };
   }
   if (merged.flow !== worker.flow.name) return { kind: "leave", record: merged };
   const { clock } = worker.ports;

@@ -135,7 +135,7 @@ function lift(roll: Roll, why: string): void {
 
 function uncordonReason(roll: Roll, cordon: Cordon): string | undefined {
   const { stopped } = roll.record;
-  if (stopped && stopped.at >= cordon.at) return "the run stops";
+  if (stopped && stopped.at >= cordon.at) return "the run is stopping";
   const mode = roll.read("mode");
   if (mode !== "act") return `the mode of the group is ${mode}`;
   const leaving = findLeaving(roll);

@@ -33,7 +33,7 @@ function whyNotEmptiable(
   if (harmed) return `${harmed.nodeId} ${harmed.state}`;
   if (!configured) return `${groupName} is not a group of clients in the configuration`;
   if (asked.dryRun) return undefined;
-  if (minSize > 0) return `the group has a minimum of ${minSize}: set it to 0`;
+  if (minSize > 0) return `the group has a minimum size of ${minSize}: set it to 0`;
   return (
     configured.capacity &&
     "the group would grow again: remove its capacity section from the configuration"
@@ -67,6 +67,7 @@ export function concludeEmptying(roll: Roll): RunResult {
   if (members.length === 0 && desiredCapacity === 0)
     return finish("done", `${removed}, and the group is empty${effects}`);
   const left =
-    describeSkipped(roll) || `a size of ${desiredCapacity} without instances: set the size to 0`;
+    describeSkipped(roll) ||
+    `a desired capacity of ${desiredCapacity} without instances: set it to 0`;
   return finish("incomplete", `${removed}; left: ${left}${effects}`);
 }

@@ -107,7 +107,7 @@ export class PatchState {
   /** Why the group has to be rolled, if it has to. @param limit machines launched and images built before this are too old. */
   patchReason(limit: Date): string | undefined {
     const { serving, wanted, fleet } = this;
-    const tooOld = `would be older than ${this.group.maxAgeDays} days at the next window`;
+    const tooOld = `would be older than ${this.group.maxAgeDays} days at the next maintenance window`;
     const oldest = serving.at(-1);
     if (oldest && oldest.launchedAt < limit) return `${oldest.id} ${tooOld}`;
     if (!wanted) return undefined;

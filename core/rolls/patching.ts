@@ -85,7 +85,7 @@ function describeRunAhead(
     );
   };
   const ahead = roll.read("runs").find(isAhead);
-  return ahead && `run ${ahead.id} goes first`;
+  return ahead && `run ${ahead.id} has to finish first`;
 }
 
 /** How long Auto Scaling may still return the previous version of the launch template. */

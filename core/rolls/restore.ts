@@ -97,7 +97,7 @@ function waitIfDraining(roll: Roll): RunResult | undefined {
     .readEach("record", idsOf(roll.nodes.filter(({ isOver }) => !isOver)))
     .filter((record) => typeof record === "object")
     .find((record) => statusOf(record).isInDrain);
-  return busy && again(POLL_SECONDS, "the drains that have begun have to end", busy.nodeId);
+  return busy && again(POLL_SECONDS, "the drains in progress have to finish first", busy.nodeId);
 }
 
 /**
@@ -186,7 +186,9 @@ function removeSurplus(roll: Roll): RunResult | undefined {
   };
   roll.updateSurge({ surplus: [...surplus, node] });
   roll.update({ waiting: undefined });
-  const purpose = isEvacuated ? "so that its services return to old nodes" : "to restore the size";
+  const purpose = isEvacuated
+    ? "so that its services return to old nodes"
+    : "to restore the group's original size";
   roll.notes.push(`${nodeId} is removed, ${purpose}`);
   repeatRequests(roll, [node]);
   return again(2, PERSIST_BEFORE_ACTING);

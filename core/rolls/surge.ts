@@ -112,7 +112,9 @@ export function raiseSize(roll: Roll, wanted: number, needed = 0): RunResult | u
   const to = Math.max(Math.min(maxSize, size + wanted - count), size + needed - count);
   if (to <= size) {
     if (roll.nodes.length === 0)
-      roll.notes.push(`the group is at its maximum of ${maxSize}, so old nodes drain first`);
+      roll.notes.push(
+        `the group is at its maximum size of ${maxSize}, so old nodes drain before their replacements launch`,
+      );
     return undefined;
   }
   roll.update({ known: instanceIdsOf(group.members) });

@@ -156,7 +156,7 @@ export function pendingMembers(roll: Roll): GroupMember[] {
 function skipReason(member: GroupMember, roll: Roll): string | undefined {
   const { instanceId, lifecycleState, protectedFromScaleIn } = member;
   const tried = roll.node(instanceId);
-  if (tried && !isTriedAgain(tried, roll)) return describe(tried) ?? "is still there";
+  if (tried && !isTriedAgain(tried, roll)) return describe(tried) ?? "is still in the group";
   if (protectedFromScaleIn) return "is protected from scale-in";
   return isInService(member) ? undefined : `is ${lifecycleState}`;
 }

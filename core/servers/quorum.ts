@@ -170,7 +170,7 @@ export function checkHealthyVoter(server: Server, rafts: readonly Raft[]): strin
     const title = TITLES[raft.product];
     const peer = peerOf(raft, server.instanceId);
     if (!peer && server.agents[raft.product] !== "silent")
-      return `its ${title} has not joined the others`;
+      return `its ${title} has not joined the raft cluster`;
     const why = checkAgentServing(server, raft.product);
     if (why || !peer) return why;
     if (!peer.voter) return `it is not a voter in ${title} yet`;

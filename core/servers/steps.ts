@@ -103,8 +103,8 @@ export const updateDnsRecords: ServerStep = {
       if (id !== pass.instanceId && isAdded && pass.mode === "act") await make();
       if (id !== pass.instanceId) continue;
       const description = isAdded
-        ? `added the server to ${host}`
-        : `removed the server from ${host}`;
+        ? `added the server to DNS name ${host}`
+        : `removed the server from DNS name ${host}`;
       await pass.act(description, () => make().then(() => "done"));
     }
     return next;
@@ -152,7 +152,7 @@ export async function leaveRaft(pass: ServerPass): Promise<StepResult> {
     const [peer] = blockingVaultPeers(quorum, instanceId);
     if (peer) await removeBlockingPeer(pass, peer);
     return {
-      ...wait(pass, `the server has to stay: ${needed}`),
+      ...wait(pass, `the server can't leave yet: ${needed}`),
       ...(peer && { code: FAILED_PEER }),
     };
   }
@@ -160,12 +160,19 @@ export async function leaveRaft(pass: ServerPass): Promise<StepResult> {
   if (rafts.length === 0 && retiredAt && stopped.length === LEAVING.length) return next;
   await removeFromVault(pass);
   if (isLate && !whyNeeded(quorum, instanceId, "dies")) {
-    pass.saw("its agents have not left, but the other servers are a majority without it");
+    pass.saw(
+      "the server's agents have not left raft, but the other servers keep the quorum without them",
+    );
     return next;
   }
   if (!retiredAt || isLate)
-    await sendAgentCommand(pass, "stop", LEAVING, "told its agents to leave and stop");
-  return wait(pass, "its agents have not left raft yet");
+    await sendAgentCommand(
+      pass,
+      "stop",
+      LEAVING,
+      "told the server's agents to leave raft and stop",
+    );
+  return wait(pass, "the server's agents have not left raft yet");
 }
 
 /** Vault never adds a removed peer again. */

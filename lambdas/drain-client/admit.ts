@@ -153,7 +153,7 @@ async function whyNeeded(pass: DrainPass): Promise<string | undefined> {
     if (isEmpty || jobType !== "service")
       return `Nomad has placed job ${name} on the node meanwhile`;
     if (rulesFor(outline, policies.disruption).keepNode) {
-      return `job ${name} keeps its node, by ${KEEP_NODE_META_KEY} or a rule`;
+      return `job ${name} protects the node from scale-in, through ${KEEP_NODE_META_KEY} or a disruption rule`;
     }
   }
   return undefined;

@@ -120,7 +120,11 @@ async function observe(pass: DrainPass): Promise<Observation | StepResult> {
   if (foreign) return finish("not-ours", foreign);
   const disagree = member ? !instance : instance?.state === "running" && !pass.hookCompleted;
   if (disagree && pass.secondsWaitedFor(DISAGREEMENT) === 0) {
-    return waitFor(DISAGREEMENT, 2, "only one of Auto Scaling and EC2 knows the instance");
+    return waitFor(
+      DISAGREEMENT,
+      2,
+      "Auto Scaling and EC2 disagree on whether the instance exists: Drover asks again",
+    );
   }
   if (!instance || instance.state === "terminated") return instanceIsGone(pass, member);
   pass.instanceEnds = instance.state === "shutting-down";
@@ -271,7 +275,7 @@ async function apply(pass: DrainPass, seen: Observation): Promise<StepResult> {
     (kept.length > 0 ? kept : withoutEvent(pass)).map((each) => confirm(pass, each)),
   );
   if (seen.scheduledAt && plan.escalatesAt?.getTime() !== pass.plan.escalatesAt?.getTime()) {
-    pass.saw(`EC2 has scheduled the change for ${formatTime(seen.scheduledAt)}`);
+    pass.saw(`EC2 has scheduled maintenance of the instance for ${formatTime(seen.scheduledAt)}`);
   }
   // While the plan was forced, the sources of the remaining intents were not read.
   if (plan.class === "forced" && pass.plan.class !== "forced") {
@@ -291,7 +295,7 @@ async function handleRefutedIntents(
   lifecycle: Lifecycle,
 ): Promise<StepResult | undefined> {
   if (!dropped[0]) return undefined;
-  const why = `${dropped[0].why}, and Auto Scaling says ${lifecycle.name}`;
+  const why = `${dropped[0].why}, and the instance's lifecycle state is ${lifecycle.name}`;
   const isUnsettled = dropped.some(
     ({ intent }) =>
       secondsBetween(intent.receivedAt, pass.now) < SETTLE_SECONDS &&

@@ -175,7 +175,7 @@ function checkLastSeen(pass: DrainPass, allocations: readonly Allocation[]): Ste
 
 function recordEndedTooEarly(pass: DrainPass, why: string): StepResult {
   advance(pass, { cutShort: { at: pass.now, why } });
-  pass.saw(`the instance ends before its node was known to be empty: ${why}`);
+  pass.saw(`the instance is shutting down before its node was known to be empty: ${why}`);
   return next;
 }
 
@@ -189,7 +189,7 @@ function describeOperatorOverride(pass: DrainPass): string | undefined {
   const undone = node.eligible ? "has made the node eligible again" : "is draining the node";
   const override = isCancelled ? "has cancelled the drain" : undone;
   const end = formatTime(record.deadlineAt);
-  return `an operator ${override}, but the instance ends at ${end}: Drover stops the remaining tasks shortly before then`;
+  return `an operator ${override}, but the instance terminates at ${end}: Drover stops the remaining tasks shortly before then`;
 }
 
 /** A drain counts as stuck this long after its last task has stopped. Drover then resends the drain, every `REPEAT_SECONDS`. */

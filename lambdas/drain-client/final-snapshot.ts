@@ -43,7 +43,8 @@ export const snapshotInTime: Step = {
     const isAhead = progress.planClass === "forced" && !progress.arrivedAt && !pass.hookCompleted;
     if (!isAhead) return next;
     const seconds = secondsBetween(pass.now, deadlineAt) - LAST_CHANCE_SECONDS;
-    if (seconds > 0) return again(seconds, "the final snapshot is due");
+    if (seconds > 0)
+      return again(seconds, "the final snapshot will be taken shortly before the deadline");
     await ensureSnapshot(pass);
     return next;
   },
@@ -120,7 +121,10 @@ async function request(pass: Pass, snapshot: FinalSnapshot): Promise<FinalSnapsh
   if (state === "pending" && found.length < snapshot.ids.length) return snapshot;
   if (found.length === 0) {
     if (pass.instanceEnds)
-      return { ...snapshot, failure: snapshot.failure ?? "the instance ended first" };
+      return {
+        ...snapshot,
+        failure: snapshot.failure ?? "the instance shut down before a snapshot could start",
+      };
     const expiresAt = addSeconds(
       pass.now,
       (policies.disruption.finalSnapshot?.keepDays ?? 0) * 86_400,

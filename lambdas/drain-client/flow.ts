@@ -94,7 +94,7 @@ const abortIfStuck: DrainStep = {
   name: "check the progress",
   async run(pass) {
     return pass.pastDeadline && pass.isStuck && canWait(pass.plan) && !hasReachedGoal(pass)
-      ? abort(pass, "the servers answer too slowly")
+      ? abort(pass, "the cluster's servers responded too slowly to finish before the deadline")
       : next;
   },
 };
@@ -276,13 +276,18 @@ function forcedEnding(pass: Pass): Finish<Outcome> {
   const { record, lifecycle, mode } = pass;
   const verdict = record.progress.join?.verdict;
   const { gaveUp, cutShort, neverJoined, ineligibleAt, emptyAt } = record.progress;
-  if (gaveUp) return finish("gave-up", `Drover completed the hook at the deadline: ${gaveUp.why}`);
-  if (cutShort) return finish("cut-short", `the instance ended too early: ${cutShort.why}`);
+  if (gaveUp)
+    return finish("gave-up", `Drover completed the lifecycle hook at the deadline: ${gaveUp.why}`);
+  if (cutShort)
+    return finish(
+      "cut-short",
+      `the instance shut down before the drain was known to be complete: ${cutShort.why}`,
+    );
   if (lifecycle?.stage === "stopped") return finish("warmed", IN_THE_POOL);
   if (verdict?.abandon) return finish("abandoned", verdict.why);
   const hasActed = ineligibleAt || record.intents.some(({ hook }) => hook?.over?.by === "drover");
   if (hasActed && !emptyAt && !neverJoined) {
-    return finish("cut-short", "the instance ended before its node was known to be empty");
+    return finish("cut-short", "the instance shut down before its node was known to be empty");
   }
   const outcome = neverJoined ? "never-joined" : hasActed ? "drained" : "instance-gone";
   const how = mode === "observe" ? "nothing was changed" : "Drover has cleaned up after it";

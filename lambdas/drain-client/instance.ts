@@ -103,10 +103,13 @@ async function handToJoinClient(pass: Pass): Promise<StepResult> {
     why: "its root volume was replaced",
     ...(group && { group }),
   } as const;
-  const done = await pass.act("handed the instance to join-client", async () => {
-    await pass.ports.hints.send("join-client", [{ nodeId, hint }]);
-    return "done";
-  });
+  const done = await pass.act(
+    "asked join-client to rejoin the instance to the cluster",
+    async () => {
+      await pass.ports.hints.send("join-client", [{ nodeId, hint }]);
+      return "done";
+    },
+  );
   const why = "the instance has a new root volume, and its former Nomad node is removed";
   return finish("root-volume-replaced", done === "held back" ? "nothing was changed" : why);
 }

@@ -93,7 +93,7 @@ export const stopKeptReplicas: DrainStep = {
     );
     return hasOtherAllocations
       ? next
-      : forceDrain(pass, node, "stopped the remaining replicas with kept data");
+      : forceDrain(pass, node, "stopped the remaining replicas, whose data is on kept volumes");
   },
 };
 

@@ -113,7 +113,10 @@ async function awaitCapacity(
   );
   // Other leaving nodes may take the capacity that is free now, and Drover can't evaluate every constraint.
   if (hasCordoned && hasDisk && secondsSpent(pass) < UNCORDON_SECONDS) {
-    return [1, "a cordoned node may bring capacity for a migrating disk"];
+    return [
+      1,
+      "a cordoned node may become eligible again, and take an allocation with a migrating disk",
+    ];
   }
   if (!mayGrow && !hasCordoned && (joined >= desired || !mayWaitLong)) return undefined;
   // Nomad moves all jobs at once, so the other jobs may take the capacity first.
@@ -132,7 +135,7 @@ async function awaitCapacity(
   const { unplaced } = await readPlacement(pass, node, demands, reserving);
   if (unplaced.length === 0) return undefined;
   const lacking = new Set(unplaced.map(({ group, why }) => `${groupName(group)}: ${why}`));
-  const why = `a new or cordoned node may bring capacity for ${listed([...lacking], "; ")}`;
+  const why = `a node may soon join or be uncordoned, and provide capacity for ${listed([...lacking], "; ")}`;
   return [mayWaitLong ? CAPACITY_PAUSE_SECONDS : pass.policy.pollSeconds, why];
 }
 

@@ -70,7 +70,10 @@ export const suspend: DrainStep = {
  * In observe mode, an operation that has begun waits instead of finishing. Otherwise the cordon or the credentials would
  * remain.
  */
-const OBSERVING = again(30, "the mode is observe: Drover continues with this node when it may act");
+const OBSERVING = again(
+  30,
+  "the mode is observe: Drover continues with this node once the mode is act",
+);
 
 /** @returns a wait if the mode blocks the operation. An operator can still release a node during a pause. */
 export function waitForMode(pass: DrainPass): StepResult | undefined {

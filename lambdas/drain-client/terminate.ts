@@ -34,7 +34,11 @@ export const finishAction: DrainStep = {
     }
     if (state.phase === "evacuated") return terminate(pass, state);
     // Only a mode that changes nothing gets here without proof of the evacuation.
-    if (pass.mode === "act") return again(pass.policy.pollSeconds, "the node is not evacuated yet");
+    if (pass.mode === "act")
+      return again(
+        pass.policy.pollSeconds,
+        "the node's allocations have to stop, and their replacements have to run",
+      );
     await pass.act(plan.action === "scale-in" ? SCALED_IN : REPLACED, async () => "done");
     return finish("drained", "nothing was changed");
   },

@@ -93,12 +93,13 @@ function refuteEc2Intent(intent: Intent, seen: Observation, context: Context): s
   const isServing = lifecycle.stage === "in-service" && instance.state === "running";
   if (intent.reason === "spot-interruption" || intent.reason === "capacity-interruption") {
     // EC2 can't confirm its warnings in time. The sweep finds a real interruption within a minute.
-    if (intent.replayed && isEnding(lifecycle)) return "the warning was replayed";
+    if (intent.replayed && isEnding(lifecycle))
+      return "the interruption warning was replayed, and did not come directly from EC2";
     return refuteInterruptionWarning(intent, instance, isServing, context);
   }
   if (!intent.confirmed) {
     const isUp = instance.state === "pending" || instance.state === "running";
-    return isUp ? `EC2 says ${instance.state}` : undefined;
+    return isUp ? `EC2 reports the instance as ${instance.state}` : undefined;
   }
   const isSettled = secondsBetween(intent.receivedAt, context.now) >= SETTLE_SECONDS;
   return isServing && isSettled ? "the instance was stopped, and is running again" : undefined;
@@ -128,7 +129,7 @@ function refuteInterruptionWarning(
   }
   if (late < LATE_SECONDS) return undefined;
   return isSpot
-    ? "the two minutes of the Spot warning have passed"
+    ? "the Spot interruption warning has expired"
     : "the capacity reservation's interruption warning has expired";
 }
 

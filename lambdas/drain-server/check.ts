@@ -141,7 +141,15 @@ const WAITS: Readonly<Record<string, Pick<Finding, "flow" | "reason" | "hook">>>
 function findWaitingAtHooks({ members }: Quorum): Finding[] {
   return members.flatMap(({ instanceId: nodeId, lifecycleState }) => {
     const wait = WAITS[lifecycleState];
-    return wait ? [{ ...wait, nodeId, why: `it is ${lifecycleState}, but no event arrived` }] : [];
+    return wait
+      ? [
+          {
+            ...wait,
+            nodeId,
+            why: `the server is in ${lifecycleState}, but no lifecycle event arrived`,
+          },
+        ]
+      : [];
   });
 }
 
@@ -154,7 +162,7 @@ async function findDeadPeers({ rafts, servers }: Quorum, { ports }: Checker): Pr
     const instance = await ports.compute.instance(nodeId);
     // If EC2 does not know the instance, its peers count as dead only if autopilot also reports them unhealthy.
     if (instance ? !isGone(instance, undefined) : peers.some(({ healthy }) => healthy)) continue;
-    const why = "it is a raft peer, and its instance is gone";
+    const why = "the server is still a raft peer, but its instance is gone";
     found.push({ nodeId, flow: "drain-server", reason: "gone", why });
   }
   return found;

@@ -47,10 +47,12 @@ export async function replaceFailedHost(pass: ServerPass): Promise<StepResult> {
       `${why}; Drover gives the only server ${TOLERANCE_SECONDS / 60} min to recover`,
     );
   const obstacle =
-    (server.protectedFromScaleIn ? "it is protected from scale-in" : undefined) ??
+    (server.protectedFromScaleIn
+      ? "it is protected from scale-in: remove the protection"
+      : undefined) ??
     (await checkRecentSnapshots(pass, since)) ??
     (await checkCircuitBreaker(pass));
-  if (obstacle) return again(POLL_SECONDS, `${why}; it is not replaced while ${obstacle}`);
+  if (obstacle) return again(POLL_SECONDS, `${why}; the server is not replaced while ${obstacle}`);
   if (!known?.savedAs) return saveDisk(pass, since);
   await pass.act(
     "terminated the instance, so that its replacement can restore the raft snapshots",
@@ -77,7 +79,7 @@ async function checkRecentSnapshots(
     const snapshot = await ports.servers.newestSnapshot(product);
     if (!snapshot) return `there is no snapshot of ${TITLES[product]}`;
     if (secondsBetween(snapshot.at, failedAt) > MAX_SNAPSHOT_AGE_SECONDS)
-      return `the newest snapshot of ${TITLES[product]} is from ${formatTime(snapshot.at)}`;
+      return `the newest snapshot of ${TITLES[product]} is too old to restore automatically (from ${formatTime(snapshot.at)})`;
   }
   return undefined;
 }
@@ -97,9 +99,10 @@ async function saveDisk(pass: ServerPass, since: Date): Promise<StepResult> {
   }
   const idsIn = (state: string) => found.flatMap((each) => (each.state === state ? each.id : []));
   const [failed] = idsIn("error");
-  if (failed) return again(POLL_SECONDS, `its disk can't be saved: snapshot ${failed} has failed`);
+  if (failed)
+    return again(POLL_SECONDS, `the server's disk can't be saved: snapshot ${failed} has failed`);
   if (found.length === 0 || idsIn("pending").length > 0)
-    return again(POLL_SECONDS, "the snapshot of its disk is not complete");
+    return again(POLL_SECONDS, "the snapshot of the server's disk is not complete");
   noteServerFaults(pass, { hostFailure: { since, seenAt: pass.now, savedAs: idsIn("completed") } });
   return again(1, PERSIST_BEFORE_ACTING);
 }

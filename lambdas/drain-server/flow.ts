@@ -67,7 +67,7 @@ export const drainServer: Flow<ServerPass> = {
 function endingOf({ record }: Pass): Finish<Outcome> {
   const savedAs = record.progress.heal?.hostFailure?.savedAs?.join(", ");
   if (savedAs) {
-    const why = `the only server's host has failed, and the cluster returns to its last snapshots; later changes are only in ${savedAs}`;
+    const why = `the only server's host has failed, and the cluster returns to its last snapshots; later changes are only in EBS snapshot ${savedAs}`;
     return finish("instance-gone", why);
   }
   return record.progress.retiredAt
@@ -115,7 +115,7 @@ async function waitForTurn(pass: ServerPass): Promise<StepResult> {
   if (retiredAt) return next;
   const quorum = quorumOf(pass);
   const { wanted, unread } = quorum;
-  if (unread) return wait(pass, `the server has to stay: ${unread}`);
+  if (unread) return wait(pass, `the server can't leave yet: ${unread}`);
   const { length } = healthyServers(quorum).filter(({ instanceId }) => instanceId !== nodeId);
   const why =
     length < wanted
@@ -197,7 +197,7 @@ async function waitUntilRemoved(pass: ServerPass): Promise<StepResult> {
   if (!pass.instanceEnds) return again(2, "EC2 has not terminated the instance yet");
   const { rafts, unread, wanted } = quorumOf(pass);
   const raft = rafts.find((each) => peerOf(each, instanceId));
-  const why = raft ? `${TITLES[raft.product]} still lists its peer` : unread;
+  const why = raft ? `${TITLES[raft.product]} still lists the server as a raft peer` : unread;
   const waited = secondsBetween(waitingSince, now);
   if (!why || wanted === 0 || pass.record.progress.goneAt || waited > REMOVE_SECONDS) return next;
   return again(waited < 60 ? 2 : 15, why);

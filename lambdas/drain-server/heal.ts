@@ -51,7 +51,7 @@ export async function heal(pass: ServerPass, server: Server): Promise<StepResult
       ? awaitReplacement(pass)
       : waitOrReport(pass, "Auto Scaling is replacing the server");
   }
-  if (!fault) return waitOrReport(pass, `there is no diagnosis: ${unread}`);
+  if (!fault) return waitOrReport(pass, `Drover can't diagnose the server: ${unread}`);
   if (secondsBetween(since, now) < TOLERANCE_SECONDS[fault.verdict])
     return again(POLL_SECONDS, `${fault.why}; Drover waits for the server to recover`);
   return replace(pass, server, fault);
@@ -65,14 +65,17 @@ function instabilityOf(pass: ServerPass): Fault | undefined {
   const isRelapse =
     pass.record.progress.replacedAt && recentRecoveries(pass.healing, pass.now).length > 0;
   if (!isRelapse && !recoversTooOften(pass.healing, pass.now)) return undefined;
-  return { verdict: "unstable", why: "it has failed and recovered repeatedly within a day" };
+  return {
+    verdict: "unstable",
+    why: "the server has failed and recovered repeatedly within a day",
+  };
 }
 
 async function finishAsRecovered(pass: ServerPass): Promise<StepResult> {
   const { replacedAt } = pass.record.progress;
   if (replacedAt) await cancelReplacement(pass);
   if (replacedAt || pass.healing.condition) noteServerRecovery(pass);
-  return finish("recovered", "it is a healthy voter in Consul, Nomad and Vault");
+  return finish("recovered", "the server is a healthy voter in Consul, Nomad and Vault");
 }
 
 /** @returns the start of the server's current unbroken period of faults. An outage of all servers resets it. */
@@ -93,7 +96,7 @@ async function replace(pass: ServerPass, server: Server, { why }: Fault): Promis
     (await checkVersionsMayJoin(quorum, quorum.launches)) ??
     (await checkCircuitBreaker(pass)) ??
     (await takeRepairSlot(pass));
-  if (obstacle) return waitOrReport(pass, `${why}; it is not replaced while ${obstacle}`);
+  if (obstacle) return waitOrReport(pass, `${why}; the server is not replaced while ${obstacle}`);
   if (pass.record.progress.replacedAt) return requestReplacement(pass);
   // Stored first, because only the record distinguishes Drover's unhealthy mark from an operator's.
   noteReplacementOrder(pass, pass.now);
@@ -107,10 +110,10 @@ async function replace(pass: ServerPass, server: Server, { why }: Fault): Promis
  */
 function checkMayReplace(pass: ServerPass, { protectedFromScaleIn }: Server): string | undefined {
   const { replacementFailedAt: failedAt } = pass.healing;
-  if (protectedFromScaleIn) return "it is protected from scale-in";
+  if (protectedFromScaleIn) return "it is protected from scale-in: remove the protection";
   if (failedAt && secondsBetween(failedAt, pass.now) < BREAKER_SECONDS) {
     const until = formatTime(addSeconds(failedAt, BREAKER_SECONDS));
-    return `Drover pauses until ${until}, since its last replacement has failed`;
+    return `replacements are paused until ${until}, since the last attempt failed`;
   }
   return quorumOf(pass).unread;
 }
@@ -140,7 +143,7 @@ export async function checkCircuitBreaker(pass: ServerPass): Promise<string | un
   const answer = await ports.breaker.ask("replace", serversGroup(config), instanceId, limit);
   if (answer !== "open") return undefined;
   ports.metrics.count(METRICS.healBreakerOpen);
-  return `the breaker is open (${limit.most} replaced within ${BREAKER_SECONDS / 3_600} hours)`;
+  return `the circuit breaker is open (${limit.most} replaced within ${BREAKER_SECONDS / 3_600} hours)`;
 }
 
 /**

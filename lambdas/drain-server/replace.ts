@@ -58,7 +58,7 @@ export function isMarkedUnhealthy(pass: ServerPass): boolean {
   );
 }
 
-const NO_REPLACEMENT = "its replacement is not in service";
+const NO_REPLACEMENT = "the replacement server is not in service";
 
 export async function requestReplacement(pass: ServerPass): Promise<StepResult> {
   const { instanceId, ports, now } = pass;

@@ -95,7 +95,8 @@ function decide(
   const now = clock.now();
   if (!stored) return { kind: "take", record: { version: 0 } };
   if (isLeased(stored, now)) return { kind: "drop", why: "another pass is in progress" };
-  if (stored.tick && stored.tick.at > now) return { kind: "drop", why: "it is not time yet" };
+  if (stored.tick && stored.tick.at > now)
+    return { kind: "drop", why: "the next pass is not due yet" };
   return { kind: "take", record: stored };
 }
 

@@ -84,7 +84,7 @@ export async function composeStarter(
   const { nomad, consul, vault } = config;
   if (!nomad.tokenSecret || !consul?.tokenSecret || !vault) {
     throw new Error(
-      "first-start needs nomad.tokenSecret, consul.tokenSecret and the section vault",
+      "first-start needs nomad.tokenSecret, consul.tokenSecret and the vault section in its configuration",
     );
   }
   const names = {

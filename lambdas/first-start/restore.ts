@@ -97,7 +97,8 @@ export async function restoreVault(pass: Start): Promise<Result<never>> {
   if (token && (await active.knows(token))) {
     // A server that joins after the restore may get a TLS key that the leader does not use yet (hashicorp/vault#31742).
     const late = servers.find(({ isSealed }) => isSealed);
-    if (late) return again(NEXT_MINUTE, `Vault at ${late.address} has not joined the others yet`);
+    if (late)
+      return again(NEXT_MINUTE, `Vault at ${late.address} has not joined the raft cluster yet`);
     // After a restore, a raft entry tells the followers to load the snapshot's keys. A leader that is the only voter commits
     // that entry at once, so a follower can miss it, and then can't decrypt anything (seen with Vault 2.0.1).
     const { voters } = await active.countVoters(token);
@@ -185,7 +186,7 @@ export async function replaceEndedAllocations(pass: Start): Promise<void> {
   if (!check || secondsBetween(check.since, now) < CLIENT_SECONDS.min) return;
   if (secondsBetween(check.since, now) >= CLIENT_SECONDS.max) {
     pass.saw(
-      "not all clients were compared with the restored allocations: some may be listed as running without a task",
+      "Drover could not check the restored allocations on every client: Nomad may list some as running although their tasks have ended",
     );
     return pass.save({ allocationCheck: undefined, waiting: undefined });
   }

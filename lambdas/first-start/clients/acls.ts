@@ -77,7 +77,7 @@ export async function sendSnapshot(
   const path = SNAPSHOT_PATHS[product];
   if (await http.send({ method: "PUT", path, bodyFile, onceWithinSeconds: TRANSFER_SECONDS }))
     return;
-  throw new PortError(product, "invalid", `PUT ${path}: the server does not know this call`);
+  throw new PortError(product, "invalid", `PUT ${path}: the server has no such API endpoint`);
 }
 
 const Named = z.array(z.object({ Name: z.string(), ID: z.string().optional() }));

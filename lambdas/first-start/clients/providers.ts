@@ -43,7 +43,7 @@ export function createProviders(
       const { http, close } = openApi(PROVIDER, { ...options, retry: { retries: 1 } });
       const own = (await http.read(DISCOVERY, Discovered).finally(close))?.value.issuer ?? "";
       if (own === issuer) return;
-      const text = `the provider reports its issuer as ${oneLine(own, 200)}: configure exactly that value`;
+      const text = `the provider reports its issuer as ${oneLine(own, 200)}: set the issuer in cluster.logins to exactly that value`;
       throw new PortError(PROVIDER.system, "invalid", text);
     },
   };
