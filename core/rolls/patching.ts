@@ -40,7 +40,7 @@ export function chooseImage(roll: Roll): RunResult | undefined {
   if (state.isRejected(fleet.newest))
     roll.notes.push(`the newest image, ${fleet.newest}, was rejected`);
   if (!state.patchReason(limit)) return finish("done", "there is nothing to replace");
-  roll.updatePatch({ beganAt: roll.now });
+  roll.updateImagePatching({ beganAt: roll.now });
   if (!image) return again(1, PERSIST_BEFORE_ACTING);
   const { launched: found } = fleet;
   const running = serving.map((each) => each.image);
@@ -48,7 +48,7 @@ export function chooseImage(roll: Roll): RunResult | undefined {
   // An image is on trial only if there is another to go back to.
   const usable = [found, ...running].filter((each) => state.isUsable(each));
   const previous = [...usable, state.fallback].find((each) => each && each !== image);
-  roll.updatePatch({
+  roll.updateImagePatching({
     image,
     found,
     ...(isNew && previous && { previous }),
@@ -130,7 +130,7 @@ function judgeImage(roll: Roll, { fleet }: PatchState): string | undefined {
     findJoinFailure(roll, verdict ? [] : tried.slice(-MAX_JUDGED)) ?? (hasStopped && stopped?.why);
   if (!cause) return undefined;
   const why = `image ${image} is rejected, since ${cause}`;
-  roll.updatePatch({ verdict: "rejected" });
+  roll.updateImagePatching({ verdict: "rejected" });
   roll.notes.push(why);
   return why;
 }

@@ -82,7 +82,7 @@ export function awaitTrial(roll: Roll): RunResult | undefined {
   if (roll.record.watched?.isUndecided && !hasSettled(roll, group, UNDECIDED_SECONDS))
     return wait("no task on the new nodes has been shown to work yet");
   if (isOnTrial(roll)) {
-    roll.updatePatch({ verdict: "passed" });
+    roll.updateImagePatching({ verdict: "passed" });
     roll.notes.push(`image ${roll.record.patch?.image} has passed its trial on ${first.id}`);
   }
   return undefined;

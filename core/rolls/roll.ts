@@ -14,7 +14,7 @@ export type Surge = NonNullable<RunRecord["surge"]>;
 
 /** A change that a pass makes. Each is idempotent, and the next pass repeats it if it had no effect. */
 export type RollAction =
-  /** Sends the nodes' flow the request that the record now holds for them. */
+  /** Sends each node's request, as stored in the run record, to the flow that handles the node. */
   | { readonly kind: "ask"; readonly nodes: readonly RunNode[] }
   /** Cordons the nodes that the record's `cordon` lists. */
   | { readonly kind: "cordon" }
@@ -79,7 +79,7 @@ export class Roll {
     return ids.map((id) => known?.get(id) as NodeParts[Name]);
   }
 
-  /** The run's request. Those of Empty Group and Replace Nodes have only some of these fields. */
+  /** The run's request. Requests for the runbooks Empty Group and Replace Nodes have only some of these fields. */
   get asked(): Partial<RunbookRequestOf<"Roll Group">> {
     return this.record.asked ?? {};
   }
@@ -116,7 +116,7 @@ export class Roll {
     this.update({ surge: { ...this.surge, ...change } });
   }
 
-  updatePatch(change: NonNullable<RunRecord["patch"]>): void {
+  updateImagePatching(change: NonNullable<RunRecord["patch"]>): void {
     this.update({ patch: { ...this.record.patch, ...change } });
   }
 

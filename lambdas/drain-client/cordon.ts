@@ -46,7 +46,7 @@ export const findNode: DrainStep = {
  * `findNode` for a terminating instance. If an operator has made the empty node eligible, the node is drained again, so
  * that new tasks also stop gracefully.
  */
-export const findEndingNode: DrainStep = {
+export const findTerminatingNode: DrainStep = {
   ...findNode,
   async run(pass) {
     const result = await findNode.run(pass);
@@ -82,6 +82,7 @@ const UNKNOWN_NODE =
 // Tasks may still run on a missing node: somebody may have purged the node, or restored the servers from a snapshot.
 async function nodeIsMissing(pass: DrainPass): Promise<StepResult> {
   const { nomadNodeId, progress } = pass.record;
+  // `arrivedAt` is when the node was evacuated.
   if (progress.neverJoined || progress.arrivedAt) return next;
   if (!nomadNodeId) {
     if (
@@ -144,8 +145,8 @@ export const cordonInBulk: DrainStep = {
 
 /**
  * Cordons the node, and cancels the operation if an operator lifts the cordon. The record is stored before each change to
- * the node. Otherwise, if the pass crashed or lost its record to a join or a repair, the cordon would look like an
- * operator's.
+ * the node. Otherwise, if the pass crashed, or a join or repair operation took over the node's record, the cordon would
+ * look like an operator's.
  */
 export const cordon: DrainStep = {
   name: "make ineligible",
@@ -156,7 +157,7 @@ export const cordon: DrainStep = {
 };
 
 /** Cordons the node of an instance that terminates anyway. There is no time to store the record first. */
-export const cordonEndingNode: DrainStep = {
+export const cordonTerminatingNode: DrainStep = {
   ...cordon,
   run: async (pass) => (await ensureCordon(pass, WITHOUT_STORING)) ?? next,
 };
@@ -218,9 +219,10 @@ async function markIneligible(
     claimCordon(pass);
     if (storesFirst) return again(0, PERSIST_BEFORE_ACTING);
   }
-  const done = await cordonNode(pass, id);
-  if (done === "held back") return next;
-  if (!done) return again(1, "the node has just left Nomad");
+  const result = await cordonNode(pass, id);
+  // Observe mode has skipped the call.
+  if (result === "held back") return next;
+  if (!result) return again(1, "the node has just left Nomad");
   advance(pass, { ineligibleAt: pass.now });
   pass.ports.metrics.seconds(METRICS.ineligibleAfterSeconds, pass.secondsSinceEvent);
   pass.node &&= { ...pass.node, eligible: false, isAsRegistered: false };
@@ -236,13 +238,13 @@ async function markIneligible(
  */
 const DEFAULT_PAUSE = { maxSeconds: 3, share: 1 / 40 };
 /** With thousands of nodes, the last is cordoned after about ten seconds (`npm run bench -- interruptions`). */
-const CROWD_PAUSE = { maxSeconds: 12, share: 1 / 9 };
+const MASS_TERMINATION_PAUSE = { maxSeconds: 12, share: 1 / 9 };
 const OTHERS_FIRST =
   "delaying the drain a few seconds, so that other terminating nodes are cordoned first";
 
 /** The pause is at least a second, and no more than a share of the time until the deadline. */
 function pauseSeconds({ record, isCrowded }: Pass, since: Date): number {
-  const { maxSeconds, share } = isCrowded ? CROWD_PAUSE : DEFAULT_PAUSE;
+  const { maxSeconds, share } = isCrowded ? MASS_TERMINATION_PAUSE : DEFAULT_PAUSE;
   const seconds = Math.floor(secondsBetween(since, record.deadlineAt) * share);
   return Math.min(maxSeconds, Math.max(1, seconds));
 }

@@ -20,7 +20,13 @@ import {
 import type { Outcome } from "../../core/nodes/record.ts";
 import { releaseSlot } from "../../core/nodes/slots.ts";
 import { admit } from "./admit.ts";
-import { cordon, cordonEndingNode, cordonInBulk, findEndingNode, findNode } from "./cordon.ts";
+import {
+  cordon,
+  cordonTerminatingNode,
+  cordonInBulk,
+  findTerminatingNode,
+  findNode,
+} from "./cordon.ts";
 import { decide } from "./decide.ts";
 import { drain } from "./drain.ts";
 import { awaitEmpty } from "./empty.ts";
@@ -109,8 +115,8 @@ const DECIDE = [suspend, decide, reconcile, abortIfStuck];
 
 const FORCED = [
   cordonInBulk,
-  findEndingNode,
-  cordonEndingNode,
+  findTerminatingNode,
+  cordonTerminatingNode,
   capDeadlineAtHookTimeout,
   prepare,
   drain,

@@ -6,7 +6,7 @@ import { connectServerFlow } from "../runtime/connect-servers.ts";
 import { queueHandler } from "../runtime/handler.ts";
 import { drainServer } from "./flow.ts";
 
-/** Repairs and releases servers one at a time without losing a quorum, and cleans up after terminated servers. */
+/** Repairs servers and lets them terminate, one at a time and without losing a quorum. Then cleans up after them. */
 export const handler = queueHandler((observability) =>
   composeWorker(drainServer, observability, connectDrainServer),
 );
