@@ -81,7 +81,7 @@ export async function updateMachines(
       };
       if (code !== 0 && code !== UNCHANGED) {
         throw new UserError(
-          `${output}\n${id} was not updated, or is not healthy again, so the machines after it are unchanged. Correct that, and run drover node update again`,
+          `${output}\n${id} was not updated, or is not healthy again, so the remaining machines are unchanged. Fix that machine, and run drover node update again`,
         );
       }
       if (code === UNCHANGED) skipped.push(id);

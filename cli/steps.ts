@@ -18,7 +18,7 @@ export async function runSteps(steps: readonly Step[]): Promise<void> {
     print(`\n[${index + 1}/${steps.length}] ${title}`);
     await run().catch((error: unknown) => {
       printError(
-        `\nStep ${index + 1} did not finish. What is done stays, and you can run the command again.`,
+        `\nStep ${index + 1} did not finish. Changes made so far are kept, and you can run the command again.`,
       );
       throw error;
     });

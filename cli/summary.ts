@@ -141,9 +141,9 @@ export function serviceLines(
   const unread = services.filter(({ checks }) => checks === "missing").length;
   const remarks = [
     source === "stored" && `as of ${formatDuration(secondsBetween(at, now))} ago`,
-    omitted && `${omitted} more are not listed`,
-    unread && `the health checks of ${unread} were not read`,
-    hidden && `${hidden} is hidden from the token`,
+    omitted && `${omitted} more task groups are not listed`,
+    unread && `the health checks of ${counted(unread, "task group")} were not read`,
+    hidden && `the Nomad token lacks read-job in ${hidden}`,
   ].filter(Boolean);
   const remark = remarks.length > 0 ? ` (${remarks.join("; ")})` : "";
   return [

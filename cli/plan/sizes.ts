@@ -49,13 +49,13 @@ export function compareSizes(comparison: Comparison): Change[] {
 export function warnOfUnreadSizes({ before, facts }: Comparison): Change[] {
   if (!before.cluster || facts.groups) return [];
   const effect = warning(
-    "These credentials may not describe the Auto Scaling groups. If a group has been raised, the deployment sets it back.",
+    "These credentials are not allowed to describe the Auto Scaling groups. If a group's size has been raised, the deployment sets it back.",
   );
   return [{ path: "sizes", edit: "unknown", ...effect }];
 }
 
 function reset(path: string, from: number, to: number, effect: Effect): Change {
-  const cause = `The group has been ${from > to ? "raised" : "lowered"} to ${from}, and a deployment sets it back. To keep that size, put it into the file.`;
+  const cause = `The group's size has been ${from > to ? "raised" : "lowered"} to ${from}, and a deployment sets it back. To keep that size, put it into the configuration.`;
   return {
     path,
     edit: `${from} → ${to}`,

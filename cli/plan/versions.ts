@@ -72,7 +72,7 @@ function compareExpectedVersions({ before, after }: Versioned): Change[] {
     const from = before && poolNamed(before, name)?.join.nomadVersion;
     const isDeployed = from === to && installedBy(before) === installedBy(after);
     const path = `cluster.pools.${name}.join.nomadVersion`;
-    const effect = `The pool installs Nomad ${installedBy(after)}, so no instance can join. Name that version, or leave the field out.`;
+    const effect = `The pool installs Nomad ${installedBy(after)}, but this field requires another version, so no instance can join. Set it to the installed version, or remove it.`;
     return { path, ...describeValues(path, from, to), ...(isDeployed ? warning : refused)(effect) };
   });
 }

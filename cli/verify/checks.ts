@@ -73,7 +73,7 @@ async function checkSecret(run: Verification): Promise<Result> {
     },
   );
   const text = `{{ with secret "secret/data/${key}" }}{{ .Data.data.value }}{{ end }}`;
-  const script = `grep -q ${value} /secrets/value || { echo "the secret has another value"; false; }`;
+  const script = `grep -q ${value} /secrets/value || { echo "the task read a wrong value from Vault"; false; }`;
   const fields = { Vault: {}, Templates: [template("secrets/value", text)] };
   const result = await probe(run, probeJob(run, "secret", script, fields), {
     success: "a task has read its secret from Vault",
@@ -100,7 +100,7 @@ timeout 5 nslookup -type=a "$SERVICE.service.consul." | grep -q ^Name: || { echo
   return probe(run, probeJob(run, "name", script), {
     success: `a container has called ${run.id}.service.consul`,
     fix: run.config.cluster?.pools.some((pool) => nodePoolOf(pool) === run.pool)
-      ? "roll the pool if its nodes are outdated; otherwise look at systemctl status drover-dns on that node"
+      ? "roll the pool if its nodes are outdated; otherwise look at systemctl status drover-dns on the node that ran the check"
       : "have the containers' resolver forward the domain consul to the Consul agent, and open Nomad's dynamic ports between the nodes",
   });
 }
@@ -118,14 +118,17 @@ export async function requestIngress({ id, config, options }: Verification): Pro
     const text = `${address} answered ${status} (${oneLine(body, 100)})`;
     return wrong(
       text,
-      "drover jobs shows whether Traefik runs; with 404 it has no route from Consul",
+      "drover jobs shows whether Traefik runs; a 404 means that Traefik has no route to the service from Consul",
     );
   } catch (error) {
     if (!(error instanceof TransportError)) throw error;
     const text = `no answer from ${error.message}`;
     return internal || !allowFrom?.includes("0.0.0.0/0")
       ? unsure(text, "run this from a network that may reach the load balancer, or pass --ingress")
-      : wrong(text, `check that *.${domain} leads to the load balancer, and its certificate`);
+      : wrong(
+          text,
+          `check that *.${domain} resolves to the load balancer, and that its certificate is valid`,
+        );
   } finally {
     transport.close();
   }
@@ -138,7 +141,7 @@ answer=$(timeout 5 wget -qO- "http://$address/api/v1/query?query=drover_verify")
 echo "$answer" | grep -q "$SERVICE" || { echo "Prometheus has not scraped the service"; exit 1; }`;
   return probe(run, probeJob(run, "metrics", script, withAddresses("prometheus")), {
     success: "Prometheus has the service's metric",
-    fix: "drover jobs shows whether Prometheus runs, and its page /targets why a scrape fails",
+    fix: "drover jobs shows whether Prometheus runs, and Prometheus's /targets page shows why a scrape fails",
   });
 }
 
@@ -151,7 +154,7 @@ function checkLogs(run: Verification): Promise<Result> {
   return run.until(async () => {
     const lines = await Array.fromAsync(stored.read(since));
     if (lines.length > 0) return ok("drover logs finds what the service has written");
-    return wrong("no line of the service has arrived", fix);
+    return wrong("no log line of the service has arrived", fix);
   });
 }
 

@@ -118,7 +118,7 @@ export async function forward(run: Verification, server: string, port: number): 
     endReason = NO_AWS_CLI;
   });
   session.on("close", () => {
-    endReason ??= `the session with ${server} has ended: ${oneLine(output, 300)}`;
+    endReason ??= `the Session Manager tunnel to ${server} has ended: ${oneLine(output, 300)}`;
   });
   run.connections.push({
     close(): void {

@@ -21,7 +21,7 @@ export async function checkReplacement(run: Verification): Promise<Result> {
     return unsure("no request reaches the service, so no client was replaced");
   }
   const before = await listNodes(run);
-  if (before.length < 2) return unsure(`pool ${run.pool} needs two nodes for this`);
+  if (before.length < 2) return unsure(`pool ${run.pool} needs two eligible nodes for --disrupt`);
   const { table, findings } = await findTable(config, options.table, options.config);
   if (!table) return unsure(findings.map(({ text }) => text).join("; "), findings[0]?.fix);
 
@@ -130,7 +130,7 @@ async function withTestTraffic(
   const isCalling = async (): Promise<Result> =>
     !caller || (await readCalls()).length > 0
       ? ok("")
-      : unsure("the task that sends the requests does not run");
+      : unsure("the task that sends the test requests is not running");
   if (caller) await submit(run, caller);
   const calling = await run.until(isCalling);
   if (calling.state !== "ok") return calling;

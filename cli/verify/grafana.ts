@@ -46,7 +46,11 @@ export async function checkGrafana(run: Verification): Promise<Result> {
   );
   const password = variable?.value.Items.GF_SECURITY_ADMIN_PASSWORD;
   const node = await findNode(nomad);
-  if (!password || !node) return wrong("Grafana does not run", "drover jobs says why");
+  if (!password || !node)
+    return wrong(
+      "Grafana is not running, or its Nomad variable has no password",
+      "drover jobs says why",
+    );
   const { address, host } = await findAddress(run, node);
   const tls = host ? { serverName: host } : undefined;
   const transport = createNodeTransport({ address, tls, requestTimeoutSeconds: 30, maxSockets: 1 });
@@ -81,7 +85,9 @@ async function findAddress(
     return { address: options.ingress ?? `https://${host}`, host };
   }
   if (!InstanceId.safeParse(node).success)
-    throw new UserError(`its node ${node} is not named after an instance: pass --grafana URL`);
+    throw new UserError(
+      `Grafana's node ${node} is not named after an instance id, so Session Manager can't reach it: pass --grafana URL`,
+    );
   return { address: `http://localhost:${await forward(run, node, GRAFANA_PORT)}` };
 }
 
@@ -111,5 +117,7 @@ async function inspect(get: Get): Promise<Attempt> {
       LOGS,
     );
   }
-  return ok(`it has ${shipped.length} dashboards of Drover's, and reads Prometheus and CloudWatch`);
+  return ok(
+    `Drover's ${shipped.length} dashboards are installed, and can read Prometheus and CloudWatch`,
+  );
 }

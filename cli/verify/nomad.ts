@@ -95,7 +95,7 @@ export async function describeUnplaced(run: Verification, job: string): Promise<
     ...Object.keys(failed.DimensionExhausted ?? {}).map((what) => `not enough ${what}`),
     ...Object.keys(failed.ConstraintFiltered ?? {}),
   ];
-  return `no node of pool ${run.pool} can run it: ${causes.join("; ") || "none is eligible"}`;
+  return `no node of pool ${run.pool} can run the job: ${causes.join("; ") || "none is eligible"}`;
 }
 
 /** An allocation's last task events. The clean-up purges the job, so the user can't look them up later. */
@@ -111,6 +111,6 @@ async function get<Schema extends z.ZodType>(
   schema: Schema,
 ): Promise<z.output<Schema>> {
   const found = await run.nomad.read({ method: "GET", path: `/v1/${path}` }, schema);
-  if (!found) throw new UserError(`Nomad no longer has ${path}`);
+  if (!found) throw new UserError(`Nomad no longer finds /v1/${path}`);
   return found.value;
 }

@@ -99,7 +99,7 @@ export class Verification {
     try {
       await created.remove();
     } catch (error) {
-      return wrong(`${what} is left: ${explain(error as Error)}`, created.byHand);
+      return wrong(`${what} could not be removed: ${explain(error as Error)}`, created.byHand);
     }
     this.#created.delete(what);
     this.#removed++;
@@ -115,7 +115,9 @@ export class Verification {
     }
     for (const connection of this.connections) connection.close();
     if (left.length > 0) return left;
-    return [ok(this.#removed > 0 ? `removed everything of ${this.id}` : "nothing was created")];
+    return [
+      ok(this.#removed > 0 ? `removed everything that ${this.id} created` : "nothing was created"),
+    ];
   }
 }
 

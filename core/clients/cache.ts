@@ -16,7 +16,7 @@ export function cachedFor<A extends readonly (string | undefined)[], T>(
   const argsByKey = new Map<string, A>();
   const cache = new TtlCache({ now: () => new Date(now()) }, seconds, (key) => {
     const args = argsByKey.get(key);
-    if (!args) throw new Error(`nobody has asked for ${key}`);
+    if (!args) throw new Error(`the cache has no arguments for the key ${key}`);
     return call(...args);
   });
   return (...args) => {

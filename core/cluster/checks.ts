@@ -138,11 +138,14 @@ async function read(
   }));
 }
 
-const NOT_READ: CheckState = { kind: "unknown", why: "its checks were not read this time" };
+const NOT_READ: CheckState = {
+  kind: "unknown",
+  why: "Drover did not read its health checks this time",
+};
 const NO_CONSUL: CheckState = { kind: "unknown", why: "Drover's configuration has no Consul" };
 
 function stateOf(passes: boolean | undefined): CheckState {
-  if (passes === undefined) return { kind: "unknown", why: "its checks have no results" };
+  if (passes === undefined) return { kind: "unknown", why: "its health checks have no results" };
   return { kind: passes ? "passing" : "failing" };
 }
 

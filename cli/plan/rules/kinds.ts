@@ -3,7 +3,7 @@ import { listed } from "../../../core/contracts/util/text.ts";
 import { confirm, type Effect, type Rule, type Rules, safe } from "../change.ts";
 
 export const APPLIES_AT_ONCE = safe(
-  "The functions use the new value at once, and no roll is needed.",
+  "Drover's functions use the new value at once, and no roll is needed.",
 );
 export const IN_PLACE = safe("It is updated in place.");
 export const ADDED = safe("It is added.");

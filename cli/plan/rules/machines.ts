@@ -12,7 +12,7 @@ export const MACHINES: Rules = {
   ),
   imageId: ifReplaced(
     AFTER_ROLL,
-    warning("Neither deployments nor patching bring a newer image any more."),
+    warning("The AMI is pinned: deployments and patching no longer update it."),
   ),
 };
 
@@ -20,7 +20,7 @@ export const MACHINES: Rules = {
 export function architectureChangeWarning(old: Machines, wanted: Machines): string {
   return architectureOf(old) === architectureOf(wanted)
     ? ""
-    : ` From the next launch on, machines are ${architectureOf(wanted)}. Images that exist only for ${architectureOf(old)} fail on them.`;
+    : ` From the next launch on, machines are ${architectureOf(wanted)}. Container images that exist only for ${architectureOf(old)} fail on them.`;
 }
 
 /** A sentence to append if the architecture changes while a pinned AMI stays the same; otherwise empty. */

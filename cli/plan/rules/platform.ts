@@ -27,17 +27,17 @@ import {
 import { DRAINING } from "./policies.ts";
 
 const KEEPS_AWSLOGS =
-  "Running nodes keep the driver awslogs and lose its permission, so Docker may hang when a task stops: deploy with --roll.";
+  "Running nodes keep the awslogs log driver but lose its IAM permission, so Docker may hang when a task stops: deploy with --roll.";
 
 /** For `returnAfterSeconds`: the delay before replicas that overflowed into AWS move back to their site. */
 export const RETURN_AFTER: Rule = ifLower(
-  warning("Replicas in AWS are restarted at the site sooner after its return."),
+  warning("After an outage of the site, replicas move back from AWS sooner, which restarts them."),
 );
 
 /** The services on top of the cluster. The roles of jobs are in access.ts. */
 export const PLATFORM: Rules = {
   platform: ifRemoved(
-    confirm("The platform's jobs are removed from Nomad, and then its resources."),
+    confirm("The platform's jobs are removed from Nomad, and then its AWS resources are deleted."),
     safe("Drover submits the platform's jobs."),
   ),
   "platform.nomadTokenSecret": ({ before, after }) =>
@@ -56,7 +56,7 @@ export const PLATFORM: Rules = {
         )
       : before.platform &&
         after.platform &&
-        warning(`Nomad restarts ${entry} with the new values, which are not checked.`),
+        warning(`Nomad restarts ${entry} with the new values, which Drover does not validate.`),
   "platform.nomadServiceNamespaces": (edit) =>
     lostRoutesWarning(edit) ? warning(lostRoutesWarning(edit).trim()) : IN_PLACE,
   "platform.ingress": ifRemoved(
@@ -70,14 +70,14 @@ export const PLATFORM: Rules = {
   ...each("platform.ingress.domain platform.ingress.hostedZoneId", ({ from, before }) => {
     if (from === undefined)
       return warning(
-        "Drover creates the DNS record. The deployment fails if the zone has one for the domain already.",
+        "Drover creates the DNS record. The deployment fails if the hosted zone already has a record for the domain.",
       );
     return before.platform?.ingress?.hostedZoneId
       ? confirm("The old DNS record is deleted, and requests that use it fail.")
       : confirm("Requests for the old domain are no longer routed.");
   }),
   "platform.ingress.internal": refused(
-    "A second load balancer can't take over the target group. Deploy without the ingress, and then with the new value.",
+    "This needs a new load balancer, which can't take over the old one's target group. Deploy without the ingress, and then with the new value.",
   ),
   ...each(
     "platform.ingress.certificateArn platform.ingress.waf platform.ingress.allowFrom platform.ingress.publicSubnetIds",
@@ -85,8 +85,10 @@ export const PLATFORM: Rules = {
   ),
   "platform.ingress.retry": ifSetTo(
     true,
-    warning("Read the manual on retries first if a router uses buffering or forwardBody."),
-    warning("A request fails if its replica refuses the connection."),
+    warning(
+      "If a Traefik router uses buffering or forwardBody, a retried request can lose its body: see drover docs outages routes.",
+    ),
+    warning("A request fails if its replica refuses the connection: Traefik tries no other."),
   ),
   "platform.metrics": ({ to, before }) => {
     if (to) return ADDED;
@@ -115,7 +117,7 @@ export const PLATFORM: Rules = {
   },
   "platform.logs.driver": ({ before, after }) =>
     usesAwslogs(before.platform) === usesAwslogs(after.platform)
-      ? safe("Vector is the default.")
+      ? safe("Nothing changes: Vector is the default.")
       : usesAwslogs(before.platform)
         ? confirm(KEEPS_AWSLOGS)
         : warning(
@@ -142,7 +144,7 @@ export const PLATFORM: Rules = {
   ...each("platform.images.dockerHubSecret platform.images.githubSecret", ({ from, to }) => {
     if (!to) return confirm("Jobs with images from this cache can't start on another node.");
     return from
-      ? warning("The cache fetches no image unless the registry accepts this secret.")
+      ? warning("The pull-through cache fetches no image unless the registry accepts this secret.")
       : ADDED;
   }),
   "platform.storage": (edit) => (edit.to ? ADDED : judgePluginRemoval(edit, ["ebs", "efs"])),
@@ -170,7 +172,7 @@ export const PLATFORM: Rules = {
   ),
   "platform.sites.*.nodePool": ({ entry, from = entry, to = entry }) =>
     from === to
-      ? warning("It decides whether the pool's services overflow into AWS and return.")
+      ? warning("It changes whether the site's services overflow into AWS and move back later.")
       : confirm(
           `Its machines belong in node pool ${to}. Run drover node remove for each first, and add them again afterwards.`,
         ),

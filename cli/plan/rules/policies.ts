@@ -47,7 +47,7 @@ const judgeDisruptionRules: Rule = ({ from, to, after, entry }) => {
   const pool = poolNamed(after, entry);
   if (jobs)
     return confirm(
-      `The next roll, patch window or shrinking deletes the local data of ${jobs}.${pool ? lostVolumesWarning(pool) : ""}`,
+      `The next roll, patch window or scale-in deletes the local data of ${jobs}.${pool ? lostVolumesWarning(pool) : ""}`,
     );
   const availabilitySettingsOf = (rules: DisruptionRule[]): unknown[] =>
     rules.flatMap(({ leaveData, leavePaths, mayBeDown, ...rule }) =>
@@ -55,7 +55,9 @@ const judgeDisruptionRules: Rule = ({ from, to, after, entry }) => {
     );
   return isDeepStrictEqual(availabilitySettingsOf(old), availabilitySettingsOf(wanted))
     ? APPLIES_AT_ONCE
-    : warning("It changes which jobs voluntary drains may restart, and which keep their nodes.");
+    : warning(
+        "It changes which jobs voluntary drains may restart, and which keep their nodes from being removed.",
+      );
 };
 
 /** The policies that groups, pools and sites have in common. */
@@ -68,7 +70,7 @@ export const DRAINING: Rules = {
     ),
     ignoreSystemJobs: ifSetTo(
       true,
-      warning("System jobs end with their machine, without a signal."),
+      warning("System jobs get no shutdown signal: they run until their machine is terminated."),
     ),
     pollSeconds: APPLIES_AT_ONCE,
   }),
@@ -108,7 +110,7 @@ export const PATCHING: Rules = {
       Number(edit.to) > Number(edit.from)
         ? warning("Machines stay unpatched for longer.")
         : judgeMorePatching(edit),
-    maxImageAgeDays: ifHigher(warning("It changes when an old image raises the alarm.")),
+    maxImageAgeDays: ifHigher(warning("An AMI can get older before it raises the alarm.")),
     windows: WINDOWS,
   }),
 };
@@ -126,10 +128,10 @@ export const POLICIES: Rules = {
     drivers: ({ from, to }) =>
       dropped(to, from)
         ? warning(
-            `A node without ${dropped(to, from)} is unhealthy: running nodes are replaced, and new ones don't join.`,
+            `A node without the task driver ${dropped(to, from)} is unhealthy: running nodes are replaced, and new ones don't join.`,
           )
-        : warning("It changes which failed drivers make a node unhealthy."),
-    smokeJob: ifRemoved(warning("New instances join without a test."), SMOKE_JOB),
+        : warning("It changes which failed task drivers make a node unhealthy."),
+    smokeJob: ifRemoved(warning("New instances join without a smoke job."), SMOKE_JOB),
     ...each("smokeJob.id smokeJob.namespace", SMOKE_JOB),
     "breaker.abandons": ifHigher(ABANDONS_MORE),
     "breaker.windowSeconds": ifLower(ABANDONS_MORE),
@@ -142,7 +144,7 @@ export const POLICIES: Rules = {
     "health.windows": WINDOWS,
     retained: ifSetTo(
       "terminate",
-      warning("Retained instances are terminated once they are evacuated."),
+      warning("Instances that Auto Scaling has retained are terminated once they are evacuated."),
     ),
     leftOver: ifSetTo(
       "replace",
@@ -152,12 +154,14 @@ export const POLICIES: Rules = {
   }),
   ...under("heal", {
     ...each("enabled replace", (edit) =>
-      edit.to ? judgeMoreHealing(edit) : warning("Unhealthy nodes are reported, and stay."),
+      edit.to ? judgeMoreHealing(edit) : warning("Unhealthy nodes are reported, but not replaced."),
     ),
     ...each("toleranceSeconds softToleranceSeconds verifySeconds", ifLower(HEALS_SOONER)),
     respectGracePeriod: ifSetTo(false, HEALS_SOONER),
     restartWindowSeconds: ifHigher(HEALS_SOONER),
-    units: warning("A restart fails unless the machines have these units."),
+    units: warning(
+      "Drover can restart a node's agents only if the machine has these systemd units.",
+    ),
     checks: ({ from, to }) =>
       warning(
         dropped(to, from)
@@ -179,7 +183,7 @@ export const POLICIES: Rules = {
     shrink: (edit) => (edit.from === "underused" ? APPLIES_AT_ONCE : judgeMoreShrinking(edit)),
     shrinkAfterSeconds: (edit) =>
       Number(edit.to) < Number(edit.from) ? judgeMoreShrinking(edit) : APPLIES_AT_ONCE,
-    restarts: ifSetTo("daily", warning("Shrinking restarts services with one replica.")),
+    restarts: ifSetTo("daily", warning("Scale-in can restart services with one replica.")),
     headroomPercent: ifLower(warning("Less capacity stays free for new allocations.")),
     spare: ({ from, to }) =>
       from === undefined || Number.parseInt(String(to), 10) > Number.parseInt(String(from), 10)

@@ -27,7 +27,7 @@ import {
 import { POLICIES } from "./policies.ts";
 import { judgeVolumes, judgeZone, sharedNameRisk } from "./volumes.ts";
 
-const NO_TERMINATION = safe("Auto Scaling terminates no instance for it.");
+const NO_TERMINATION = safe("Auto Scaling terminates no instance for this change.");
 const SMALLER =
   " New machines can be smaller, or lack hardware that the old ones have, so a job may fit on none.";
 const ROOT_ACCESS = " Whoever may submit a job to this pool gets root access to its machines.";
@@ -61,11 +61,13 @@ function judgeAddedPool(pool: Pool, edit: Edit): Effect {
     ...peers.map((peer) => architectureChangeWarning(peer, pool)),
     ...replaced.map((peer) => (isAsLarge(peer, pool) ? "" : SMALLER)),
     ...replaced.map((peer) =>
-      offersAll(peer, pool) ? "" : ` It does not offer jobs all that ${peer.name} does.`,
+      offersAll(peer, pool)
+        ? ""
+        : ` It lacks a node class, datacenter, meta value, host network, volume or Docker option of ${peer.name}, which jobs may need.`,
     ),
     pool.docker.privileged || pool.docker.hostPaths ? ROOT_ACCESS : "",
     dropped(drivers, ["docker"]) &&
-      ` Its instances join only with ${dropped(drivers, ["docker"])}.`,
+      ` Its instances join only if these task drivers are healthy: ${dropped(drivers, ["docker"])}.`,
     smokeJob ? ` Its instances join only if the job ${smokeJob.id} succeeds.` : "",
     pool.disruption.rules.some(({ leaveData, leavePaths }) => leaveData || leavePaths)
       ? " Its disruption rules allow local data to be deleted."
@@ -106,7 +108,7 @@ const spotPercent = ofPool((old, _pool, edit) =>
   sizeOf(old, edit) === 0
     ? NO_TERMINATION
     : confirm(
-        `Auto Scaling replaces instances by itself to reach that share, with forced drains.${lostVolumesWarning(old)} Rename the pool as well to have voluntary drains.`,
+        `Auto Scaling replaces instances by itself to reach that Spot share, with forced drains.${lostVolumesWarning(old)} To get voluntary drains instead, also rename the pool.`,
       ),
 );
 
@@ -150,7 +152,7 @@ export const datacenter: Rule = ({ before, after, facts, entry }) => {
   );
   const jobs = listed([...new Set(stranded.map(jobName))]);
   return warning(
-    `New machines take no job that names only ${moves[0].datacenter}${jobs && `: ${jobs}`}. Add ${moves[0].to} to such jobs first.`,
+    `New machines can't run jobs whose only datacenter is ${moves[0].datacenter}${jobs && `: ${jobs}`}. Add ${moves[0].to} to such jobs first.`,
   );
 };
 
@@ -166,7 +168,7 @@ export const POOLS: Rules = {
     maxSize,
     spotPercent,
     scaling: together("metric targetPercent", scaling),
-    warmPool: safe("Only stopped instances are added or removed."),
+    warmPool: safe("Only the warm pool's stopped instances are added or removed."),
     instanceTypes: machines,
     attributes: together("architecture cpus memoryGigabytes", machines),
     volumes: together(

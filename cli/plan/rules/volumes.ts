@@ -58,7 +58,8 @@ function volumeOfSameName({ volumes }: Pool, { name }: Volume): Volume | undefin
 function describeVolume(pool: Pool, volume: Volume, { facts }: Comparison): string {
   const { name, fromSnapshot } = volume;
   const former = facts.keptVolumes?.find(({ key }) => key === keptVolumeKey(pool, volume));
-  if (former) return `the former volume ${name} (${former.id}), with the data that it had then`;
+  if (former)
+    return `the former volume ${name} (${former.id}), with the data that it had when last attached`;
   const content = fromSnapshot ? `with the data of ${fromSnapshot}` : "without any data";
   const unless = facts.keptVolumes
     ? ""
@@ -91,7 +92,9 @@ function judgeInstanceVolumes(old: Pool, pool: Pool): Effect[] {
   const names = listed(unprotected.map(({ name }) => name));
   return [
     names
-      ? confirm(`Drover may delete ${names} with a node on which no job uses it.`)
+      ? confirm(
+          `The data in ${names} becomes ephemeral: if no job on a node uses it, Drover may terminate the node, which deletes the data.`,
+        )
       : warning(
           "New machines get these volumes, empty. A volume's data is deleted with its machine.",
         ),
@@ -108,14 +111,16 @@ function judgeKeptVolume(old: Volume, pool: Pool, comparison: Comparison): Effec
   const anyPool = { name: "" };
   if (keptVolumeKey(anyPool, old) !== keptVolumeKey(anyPool, volume)) {
     const next = `With the next replacement of the node, its jobs start on ${describeVolume(pool, volume, comparison)}`;
-    return [confirm(`${next}. The present one ${STAYS_IN_AWS}.`)];
+    return [confirm(`${next}. The current volume ${STAYS_IN_AWS}.`)];
   }
   const { backupDays: days = DEFAULT_BACKUP_DAYS } = volume;
   return [
     volume.gigabytes < gigabytes &&
       refused(`EBS can't shrink ${name}. Keep ${gigabytes} GB, or copy the data to a new volume.`),
     volume.gigabytes > gigabytes &&
-      warning(`${name} grows in place, and its file system with the next replacement of the node.`),
+      warning(
+        `${name} grows in place, but its file system grows only when the node is next replaced.`,
+      ),
     volumePath(volume) !== volumePath(old) &&
       confirm(
         `The next instance mounts ${name} at ${volumePath(volume)}. A job that names ${volumePath(old)} would start on an empty directory.`,
@@ -138,7 +143,7 @@ function judgeNewKeptVolume(
   if (present?.keep) return [];
   const text = `The next instance attaches ${describeVolume(pool, volume, comparison)}.`;
   const risk = present
-    ? " Nothing copies the present volume of that name."
+    ? " The data of the current volume of that name is not copied."
     : sharedNameRisk(pool, [volume], comparison);
   return [(risk ? confirm : warning)(text + risk)];
 }

@@ -198,7 +198,7 @@ const MAX_GLOBAL_TIMEOUT_SECONDS = 48 * 3_600;
 function readHook(hook: SdkHook): LifecycleHook {
   const transition = TRANSITIONS[hook.LifecycleTransition ?? ""];
   if (!transition || !hook.LifecycleHookName) {
-    const text = `autoscaling:DescribeLifecycleHooks: hook ${hook.LifecycleHookName} has the transition ${hook.LifecycleTransition}`;
+    const text = `autoscaling:DescribeLifecycleHooks: hook ${hook.LifecycleHookName} has the unknown transition ${hook.LifecycleTransition}`;
     throw new PortError(SYSTEM, "invalid", text);
   }
   const heartbeatTimeoutSeconds = hook.HeartbeatTimeout ?? DEFAULT_HEARTBEAT_TIMEOUT_SECONDS;

@@ -19,7 +19,7 @@ export async function readCa(
   if (!config.cluster || name !== caParameter(config.name)) return text;
   const ca = caOf(await readCaKey(openClient(KMSClient), config.name), text);
   if (ca) return `${ca}`;
-  const why = `${name} is not the certificate of ${caKeyAlias(config.name)}; issue-certificates replaces it within a minute`;
+  const why = `${name} does not hold the CA certificate for the KMS key ${caKeyAlias(config.name)}; the function issue-certificates replaces it within a minute`;
   throw new MissingParameter("ssm", "invalid", why);
 }
 

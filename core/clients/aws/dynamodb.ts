@@ -122,7 +122,7 @@ export function createSharedItems<Content extends object>(
     });
     await client.send(command).catch((cause: unknown) => {
       throw isConditionalCheckFailed(cause)
-        ? new LostRace(`dynamodb:PutItem: ${what} changes too often`, cause)
+        ? new LostRace(`dynamodb:PutItem: too many concurrent updates of ${what}`, cause)
         : toPortError(SYSTEM, "dynamodb:PutItem", cause);
     });
   }

@@ -239,7 +239,12 @@ export function createFilledDisks(
   table: string,
   clock: Clock,
 ): FilledDisks {
-  const change = createSharedItems(client, table, BreakerItem, "the disks that a job has filled");
+  const change = createSharedItems(
+    client,
+    table,
+    BreakerItem,
+    "the list of disks that a job has filled",
+  );
   return {
     add: (job, id, windowSeconds) =>
       change(filledDisksKey(job), (before) => {
@@ -391,7 +396,7 @@ async function getAll(
       found.push(...(answer.Responses?.[table] ?? []));
       left = answer.UnprocessedKeys;
       if (Object.keys(left ?? {}).length > 0) {
-        const text = "dynamodb:BatchGetItem left records unread";
+        const text = "dynamodb:BatchGetItem was throttled, and left records unread";
         throw new PartialBatchError(SYSTEM, "throttled", text);
       }
     });

@@ -165,7 +165,7 @@ export const NO_SUCH_GROUP = /AutoScalingGroup name not found/i;
 /** Like `toPortError`, for calls with a secret value, which AWS may quote in its error. */
 export function toRedactedPortError(system: string, action: string, cause: unknown): PortError {
   if (cause instanceof Error && cause.name === "ValidationException") {
-    const text = `${action} failed (${cause.name}; its text may hold the value and is left out)`;
+    const text = `${action} failed (${cause.name}; AWS's message is omitted, since it may quote the secret)`;
     return new PortError(system, "invalid", text);
   }
   return toPortError(system, action, cause);

@@ -54,7 +54,7 @@ export type HintQueues = Readonly<Partial<Record<Receiver, string>>>;
 export function queueOf(flow: Receiver, queues: HintQueues): string {
   const url = queues[flow];
   if (url) return url;
-  const text = `sqs:SendMessage: ${ENVIRONMENT.hintQueues} names no queue of ${flow}`;
+  const text = `sqs:SendMessage: the environment variable ${ENVIRONMENT.hintQueues} names no queue for ${flow}`;
   throw new PortError("sqs", "invalid", text);
 }
 
@@ -111,7 +111,7 @@ async function sendBatch(
 
 function errorOfEntry({
   Code = "NoCode",
-  Message = "SQS did not take a message",
+  Message = "SQS did not accept a message",
   SenderFault,
 }: BatchResultErrorEntry) {
   const cause = new FailedEntry(Code, Message);

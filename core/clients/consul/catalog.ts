@@ -366,7 +366,7 @@ export async function assertNoneHidden(
   name = "",
 ): Promise<void> {
   if (!isFiltered(answer) && (await mayReadNode(http, name))) return;
-  const text = 'it needs node_prefix "" and service_prefix "" { policy = "read" }';
+  const text = 'the token needs node_prefix "" and service_prefix "" { policy = "read" }';
   const message = `${method} ${path}: Consul leaves nodes out that the token may not read: ${text}`;
   throw new PortError("consul", "denied", message);
 }

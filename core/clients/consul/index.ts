@@ -112,7 +112,12 @@ export function createNodeTokens(
     if (datacenter) return datacenter;
     const path = "/v1/agent/self";
     const self = await http.read({ method: "GET", path }, Self);
-    if (!self) throw new PortError("consul", "invalid", `GET ${path}: Consul has no agent`);
+    if (!self)
+      throw new PortError(
+        "consul",
+        "invalid",
+        `GET ${path}: Consul did not describe its agent, so the datacenter is unknown`,
+      );
     return self.value.Config.Datacenter;
   });
   return {
@@ -132,7 +137,14 @@ export function createNodeTokens(
       // Read again: Consul may tell two callers at once that each has created the token.
       const token = await readToken(http, accessor, Token);
       if (token) return secretOf(token, identity);
-      throw refusal ?? new PortError("consul", "invalid", `PUT ${TOKEN_PATH}: no token was made`);
+      throw (
+        refusal ??
+        new PortError(
+          "consul",
+          "invalid",
+          `PUT ${TOKEN_PATH}: the node's new token was not found after its creation`,
+        )
+      );
     },
     hasNodeToken: async (id) => (await readToken(http, accessorOf(id), Token)) !== undefined,
     async revokeNodeToken(id) {

@@ -164,7 +164,11 @@ export function createAllocations(
     return listed.map((body) => {
       const specification = specificationFor(body);
       if (specification) return allocationOf(body, body.JobType, specification);
-      throw new PortError("nomad", "unavailable", `job ${body.JobID} has not been read yet`);
+      throw new PortError(
+        "nomad",
+        "unavailable",
+        `Drover has not read job ${body.JobID} from Nomad yet`,
+      );
     });
   }
 

@@ -55,7 +55,12 @@ export function createDiskCollection(
       readStats(http, id),
       allocations(id),
     ]);
-    if (!node || !disk) throw new PortError("nomad", "unavailable", `node ${id} is not known`);
+    if (!node || !disk)
+      throw new PortError(
+        "nomad",
+        "unavailable",
+        `Nomad does not know node ${id}, or has no disk statistics for it`,
+      );
     const live = all.filter(({ clientStatus }) => !ENDED.includes(clientStatus)).length;
     const { UsedPercent: used, InodesUsedPercent: inodes } = disk;
     const usage = [

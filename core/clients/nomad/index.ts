@@ -170,7 +170,10 @@ const ROTATION_RULES: readonly (readonly [pathStart: string, needs: string])[] =
     "/v1/acl/token",
     "to be a management token, since only management tokens may read and create other tokens",
   ],
-  ["/v1/acl/policy/drover-grants-", "to be a management token, to keep the grants of a rotation"],
+  [
+    "/v1/acl/policy/drover-grants-",
+    "to be a management token, to maintain a rotation's drover-grants policy",
+  ],
   [
     VARIABLE_PATH,
     `variables { path "…" { capabilities = ["read", "write"] } } in the variable's namespace`,
@@ -281,7 +284,7 @@ export const NOMAD_WITH_FOREIGN_TOKEN: Api = {
 
 function rotationFixForDenied(needs: string, hasToken: boolean): string {
   return hasToken
-    ? `The Nomad token (rotate.nomad, or else nomad's own) is unknown, expired or lacks a policy: it needs ${needs}`
+    ? `The Nomad token (from rotate.nomad, or else from the section nomad) is unknown, expired or lacks a policy: it needs ${needs}`
     : `No Nomad token was sent: name its source in rotate.nomad; it needs ${needs}`;
 }
 

@@ -142,7 +142,8 @@ function resultOf(body: WithTasks, run: ProbeRun, now: Date): ProbeResult {
   const { state, failure, pending, createdAt } = outcomeOf(body);
   if (state === "finished") return { kind: "passed" };
   if (failure && body.ClientStatus === "failed") return resultOfFailure(failure, run);
-  if (state === "ended") return cannotRun("its allocation was stopped or lost before it ended");
+  if (state === "ended")
+    return cannotRun("its allocation was stopped or lost before the probe finished");
   // Nomad's clock may be behind Drover's, so use the smaller age: since the probe was requested, or since it was placed.
   const seconds = Math.min(secondsBetween(run.at, now), secondsBetween(createdAt, now));
   if (pending && !pending.isDependency && seconds >= MAX_PENDING_SECONDS) {

@@ -76,7 +76,7 @@ export function createVault(options: VaultOptions): Vault & { close(): void } {
       const found = await http.read({ ...creation, headers }, WrappingReading);
       const wrapping = (found ?? throwRoleMissing(`POST ${creation.path}`)).value.wrap_info;
       if (wrapping.creation_path !== creationPath) {
-        const text = `POST ${creation.path}: the wrapping has another creation path, ${wrapping.creation_path}`;
+        const text = `POST ${creation.path}: the wrapping token's creation path is ${wrapping.creation_path}, not ${creationPath}`;
         throw new PortError("vault", "invalid", text);
       }
       return {

@@ -179,7 +179,7 @@ function vaultApi(section: string): Api {
     meaningOf,
     fixForDenied(call) {
       if (call.path.endsWith("/login")) {
-        return `Vault refuses the login: check ${section}.login (mount, role and secret) and that role's bounds`;
+        return `Vault refuses the login: check ${section}.login (mount, role and secret) and that role's restrictions (bound_*)`;
       }
       return `The role that ${section}.login names needs a policy with ${ruleFor(call)}`;
     },
@@ -191,7 +191,7 @@ const WITH_FOREIGN_TOKEN: Pick<Api, "meaningOf" | "fixForDenied"> = {
   meaningOf: meaningWithForeignToken,
   fixForDenied(call, hasToken) {
     if (!hasToken) {
-      return "Vault refuses the login: check the bounds of that role and of its secret ids";
+      return "Vault refuses the login: check the restrictions (such as bound CIDRs) of the role and of its secret ids";
     }
     return `Vault does not know the token, or its policies lack ${ruleFor(call)}`;
   },
