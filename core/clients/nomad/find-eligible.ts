@@ -17,21 +17,21 @@ const Stub = z.object({
 });
 
 /**
- * Finds the ready and eligible node that has this name and address, unless another node has the same name. Concurrent lookups
- * share one list call, and no node is read individually.
+ * Finds the ready and eligible node that has this name and address, unless another node has the same name. The name is the
+ * instance id; the returned `id` is Nomad's own node id. Concurrent lookups share one list call, and no node is read individually.
  */
 export function createFindEligible(http: ApiHttp): Nomad["findEligible"] {
   const findByName = inBatches(
     MAX_BATCH_SIZE,
-    async (ids: readonly NodeId[]) => {
-      const filter = `Name matches "^(${ids.join("|")})$"`;
+    async (names: readonly NodeId[]) => {
+      const filter = `Name matches "^(${names.join("|")})$"`;
       const stubs = await allNodes(http, Stub, { filter, perPage: 2 * MAX_BATCH_SIZE });
-      return ids.map((id) => stubs.filter(({ Name }) => Name === id));
+      return names.map((name) => stubs.filter(({ Name }) => Name === name));
     },
     (send) => void setImmediate(send),
   );
-  return async (id, address) => {
-    const [stub, another] = await findByName(id);
+  return async (name, address) => {
+    const [stub, another] = await findByName(name);
     if (!stub || another || stub.Address !== address) return undefined;
     if (stub.Status !== "ready" || stub.SchedulingEligibility !== "eligible") return undefined;
     return { id: stub.ID, createIndex: stub.CreateIndex };
