@@ -126,7 +126,7 @@ async function readNomad(pass: HealPass): Promise<NomadReading> {
   const { changedAt } = pass.healing.leader ?? {};
   const hasNewLeader =
     changedAt !== undefined && secondsBetween(changedAt, pass.now) < NEW_LEADER_SECONDS;
-  const after = hasNewLeader ? "; its leader is new" : "";
+  const after = hasNewLeader ? "; Nomad's leader has just changed" : "";
   pass.node = node;
   if (!node && (await mayHaveUnknownNode(pass))) {
     const said =

@@ -27,7 +27,7 @@ export const failOver: HealStep = {
     const purged = await pass.act(text, () => nomad.purge(node.id));
     if (purged !== "done") return next;
     noteFailOver(pass, node);
-    return again(1, "Nomad replaces its allocations");
+    return again(1, "Nomad is replacing the purged node's allocations");
   },
 };
 

@@ -26,7 +26,10 @@ const checkInstance: HealStep = {
     if (foreign) return finish("not-ours", foreign);
     const { nodeId } = pass.record;
     if (!InstanceId.safeParse(nodeId).success) {
-      return finish("not-ours", "the node is outside Auto Scaling, which could not replace it");
+      return finish(
+        "not-ours",
+        "the node is not in an Auto Scaling group, so Drover can't replace it",
+      );
     }
     if (pass.isPaused()) return PAUSED;
     const result = await readLifecycle(pass);
@@ -85,6 +88,6 @@ async function readLifecycle(pass: HealPass): Promise<StepResult> {
   if (pass.record.group !== member.group) pass.record = { ...pass.record, group: member.group };
   if (isInService(member)) return next;
   pass.instanceEnds = isTerminating(member);
-  const why = `Auto Scaling says ${member.lifecycleState}: another flow is responsible`;
+  const why = `Auto Scaling says ${member.lifecycleState}: only instances in service are healed`;
   return finish("not-in-service", why);
 }

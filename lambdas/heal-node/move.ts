@@ -150,7 +150,7 @@ async function examine(
     addSeconds(replica.createdAt, group.healthyDeadlineSeconds),
   );
   if (now < dueAt) {
-    const why = `${name} fails its health checks, and is moved at ${formatTime(dueAt)} unless it recovers`;
+    const why = `${name} fails its health checks, and will be moved at ${formatTime(dueAt)} unless it recovers`;
     return again(Math.min(policies.heal.pollSeconds, secondsBetween(now, dueAt)), why);
   }
   const [unplaced] = (await readPlacement(pass, node, [{ name, group }])).unplaced;

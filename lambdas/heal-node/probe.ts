@@ -49,7 +49,7 @@ export const probe: HealStep = {
     if (result.kind === "again") return result;
     if (result.kind !== "running") return applyResult(pass, node, result);
     // If the cordon was lifted for this probe, the step `cordon` sets it again.
-    return isSuspect ? again(POLL_SECONDS, "a probe runs on the node") : next;
+    return isSuspect ? again(POLL_SECONDS, "a probe is running on the node") : next;
   },
 };
 
@@ -98,7 +98,7 @@ async function runProbe(
       const started = await ports.nomad.startProbe(run);
       return started.kind === "started" ? "done" : started;
     });
-    if (start === "done") return again(PLACEMENT_SECONDS, "a probe runs on the node");
+    if (start === "done") return again(PLACEMENT_SECONDS, "a probe is running on the node");
     if (start === "held back") return { kind: "skipped", why: `the mode is ${pass.mode}` };
     return start.kind === "no-probe" ? NO_PROBE : start;
   }
@@ -135,7 +135,7 @@ async function awaitPlacement(
   noteProbeLift(pass);
   // A blocked evaluation keeps its first reason, the cordon. Resubmitting the job creates a new evaluation with the real reason.
   await pass.ports.nomad.startProbe(run);
-  return again(PLACEMENT_SECONDS, "the node is eligible until its probe is placed");
+  return again(PLACEMENT_SECONDS, "the cordon is lifted until Nomad has placed the probe");
 }
 
 /** Stores the probe's result, and completes the diagnosis of this pass. */

@@ -208,7 +208,10 @@ export const conclude: HealStep = {
       default:
         // A roll that has stopped for this node replaces it immediately, so the node's services need not wait for the tolerance.
         return verdict.cordons && pass.isReplacedOnRequest
-          ? finish("to-be-replaced", `${findings(pass)}; a run has asked for its replacement`)
+          ? finish(
+              "to-be-replaced",
+              `${findings(pass)}; a runbook run has requested the node's replacement`,
+            )
           : next;
     }
   },

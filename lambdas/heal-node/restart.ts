@@ -49,7 +49,8 @@ export const restartOnRequest: HealStep = {
     const { restart: last } = pass.healing;
     const isDone = last?.endedAt && request && last.plannedAt >= request.receivedAt;
     if (!request || isDone) return next;
-    if (pass.pastDeadline) return finish("gave-up", "its agents could not be restarted in time");
+    if (pass.pastDeadline)
+      return finish("gave-up", "the node's agents could not be restarted before the deadline");
     return restart(pass);
   },
 };
@@ -171,7 +172,7 @@ function noteEnd(
 ): void {
   advanceRestart(pass, { plannedAt, commandId, result: status, endedAt: pass.now });
   const end = quote(output, OUTPUT_CHARACTERS);
-  const wrote = end === "" ? "" : `; it wrote:\n${end}`;
+  const wrote = end === "" ? "" : `; output:\n${end}`;
   pass.saw(`the restart of its agents ${STATUS_TEXTS[status]} (command ${commandId})${wrote}`);
 }
 
@@ -188,7 +189,7 @@ export const verify: HealStep = {
     if (left <= 0) return next;
     return again(
       Math.min(left, pollSeconds),
-      "its agents were restarted and have time to come back",
+      "waiting for the node to recover after the restart of its agents",
     );
   },
 };

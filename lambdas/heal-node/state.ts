@@ -27,7 +27,7 @@ export class HealPass extends Pass {
 
   /** @throws before the diagnosis. */
   get verdict(): Verdict {
-    if (!this.signs) throw new Error("there is no diagnosis in this pass yet");
+    if (!this.signs) throw new Error("bug: the verdict was read before the diagnosis");
     return verdictOf(this.signs);
   }
 

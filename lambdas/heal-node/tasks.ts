@@ -44,7 +44,8 @@ export async function readTasks(
 ): Promise<TasksReading> {
   const { node } = pass;
   const noFailures = signsOfTasks(undefined);
-  if (node?.status !== "ready") return { signs: noFailures, said: "its Nomad node is not ready" };
+  if (node?.status !== "ready")
+    return { signs: noFailures, said: "not checked: the Nomad node is not ready" };
   pass.symptoms = await readSymptoms(pass, node, prefetched);
   const { tasks, probe } = pass.healing;
   const said = listed([...new Set(pass.symptoms.map(({ why }) => why))], "; ");

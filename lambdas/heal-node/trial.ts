@@ -46,7 +46,10 @@ export async function obstacleToReplacement(pass: HealPass): Promise<Obstacle | 
 
 function describeDataAtRisk(stake: Stake): string | undefined {
   if (stake.kind === "unreadable") return stake.why;
-  return stake.items[0] && `the node may come back with the data of ${jobName(stake.items[0])}`;
+  return (
+    stake.items[0] &&
+    `the node holds local data of ${jobName(stake.items[0])}, and may still recover`
+  );
 }
 
 /** Whether a new or restarted node has worked since this node became unhealthy. */

@@ -64,7 +64,7 @@ async function checkAll(issuer: Issuer): Promise<void> {
   // One after the other: Parameter Store accepts few writes a second.
   for (const machine of machines) {
     const report = (error: unknown) =>
-      reportFailure(`the request of ${machine.id} failed: ${error}`, issuer);
+      reportFailure(`the certificate request of ${machine.id} failed: ${error}`, issuer);
     await checkExpiry(machine, issuer).catch(report);
     await issueIfNeeded(machine, authority, issuer).catch(report);
   }
@@ -110,7 +110,9 @@ async function checkLostRequests(requests: readonly Request[], issuer: Issuer): 
     for (const instance of await Promise.all(unknown.map((id) => issuer.instance(id)))) {
       if (instance?.state !== "running") continue;
       metrics.count(METRICS.certificateExpiring);
-      log.warn(`${instance.id} can't renew its certificate: it has no request parameter`);
+      log.warn(
+        `${instance.id} can't renew its certificate: its certificate request is missing from Parameter Store`,
+      );
     }
   }
 }
@@ -136,7 +138,10 @@ async function issueIfNeeded(
   }
   const writer = (await parameters.writerOf(machine)) ?? "an unknown caller";
   if (!isMachineItself(writer, id, machine.instance?.group, config)) {
-    return reportFailure(`${id} gets no certificate: its request was written by ${writer}`, issuer);
+    return reportFailure(
+      `${id} gets no certificate: its request was written by ${writer}, not by the machine itself`,
+      issuer,
+    );
   }
   await parameters.deliver(id, await authority.issue(key, subject));
   log.info(

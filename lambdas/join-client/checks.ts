@@ -79,7 +79,7 @@ async function startLateJoinIfAllowed(pass: JoinPass): Promise<StepResult> {
   const whyNot = lateSince ? undefined : await checkLateJoin(pass, await readCurrentNode(pass));
   if (whyNot) return finish("not-pending", whyNot);
   if (pass.mode !== "act") {
-    return again(MODE_SECONDS, `the mode is ${pass.mode}: the instance joins when Drover may act`);
+    return again(MODE_SECONDS, `the mode is ${pass.mode}: the instance joins once the mode is act`);
   }
   if (lateSince) return next;
   beginLateJoin(pass);
@@ -91,7 +91,8 @@ async function startLateJoinIfAllowed(pass: JoinPass): Promise<StepResult> {
 async function checkLateJoin(pass: JoinPass, node?: NomadNode): Promise<string | undefined> {
   const { record, ports } = pass;
   const report = await ports.introductions?.report(record.nodeId);
-  if (report && "intercepted" in report) return "somebody else may have used its secret id";
+  if (report && "intercepted" in report)
+    return "somebody else may have used the instance's Vault secret id";
   if (ports.introductions && (await isStray(pass, node))) return undefined;
   const hasJoined = node
     ? node.eligible || node.status !== "ready" || !ownsCordon(pass, node)
@@ -177,7 +178,7 @@ export const nomadReady: JoinStep = {
 
 /** The reason for ending a join when the node's cordon is not Drover's. */
 export const OTHERS_CORDON =
-  "somebody else has cordoned or drained its node, and Drover does not undo that";
+  "somebody else has cordoned or drained the node, and Drover does not undo that";
 
 function problemInNomad(pass: JoinPass, node: NomadNode): string | undefined {
   const { nodePool, datacenter, nomadVersion, drivers } = pass.joinPolicy;
@@ -186,13 +187,13 @@ function problemInNomad(pass: JoinPass, node: NomadNode): string | undefined {
     return `Nomad node ${node.name} claims to be on this instance, but it should be named ${nodeId}`;
   }
   if (node.nodePool !== nodePool) {
-    return `the Nomad node is in pool ${node.nodePool} and has to be in ${nodePool}`;
+    return `the Nomad node is in pool ${node.nodePool} but must be in ${nodePool}`;
   }
   if (datacenter && node.datacenter !== datacenter) {
-    return `the Nomad node is in datacenter ${node.datacenter} and has to be in ${datacenter}`;
+    return `the Nomad node is in datacenter ${node.datacenter} but must be in ${datacenter}`;
   }
   if (nomadVersion && !isVersion(node.version, nomadVersion)) {
-    return `the Nomad agent is ${node.version ?? "of no known version"} and has to be ${nomadVersion}`;
+    return `the Nomad agent's version is ${node.version ?? "unknown"} but must be ${nomadVersion}`;
   }
   return findingsOf(signsInNomad(node, drivers))[0]?.why;
 }
@@ -308,7 +309,7 @@ export const smokeCheck: JoinStep = {
     if (!node.eligible) {
       const done = await admitNode(pass, node.id, "made the node eligible for its smoke job");
       if (done === "held back") return next;
-      return waitOrGiveUp(pass, "the node has to be eligible for its smoke job");
+      return waitOrGiveUp(pass, "waiting for the node to become eligible for its smoke job");
     }
     return joining.smokeRun
       ? checkSmokeRun(pass, node, smokeJob, joining.smokeRun)
@@ -326,11 +327,11 @@ async function startSmokeRun(pass: JoinPass, node: NomadNode, job: SmokeJob): Pr
   if (!run) {
     return waitOrGiveUp(
       pass,
-      `there is no sysbatch or parameterised job ${job.id} in ${job.namespace}`,
+      `there is no sysbatch or parameterised job ${job.id} in namespace ${job.namespace}`,
     );
   }
   noteSmokeRun(pass, run);
-  return again(pass.joinPolicy.pollSeconds, "the smoke job runs");
+  return again(pass.joinPolicy.pollSeconds, "the smoke job is running");
 }
 
 async function checkSmokeRun(

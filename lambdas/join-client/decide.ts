@@ -91,13 +91,13 @@ async function decideWithBreaker(pass: JoinPass, why: string): Promise<boolean> 
   if (abandon) {
     ports.metrics.count(METRICS.joinAbandoned);
     pass.saw(
-      `the instance is abandoned, as number ${breakerAnswer} of group ${group} (limit: ${limitText})`,
+      `the instance is abandoned, as failed launch ${breakerAnswer} of group ${group} (breaker limit: ${limitText})`,
     );
     if (breakerAnswer < most) return true;
   }
   ports.metrics.count(METRICS.joinBreakerOpen);
   pass.saw(
-    `the breaker of group ${group} is open (${limitText}): instances that fail to join go into service, but stay ineligible`,
+    `the breaker of group ${group} is open (limit of abandoned instances: ${limitText}): instances that fail to join go into service, but stay ineligible`,
   );
   await cancelRefresh(pass);
   return true;
@@ -121,7 +121,7 @@ async function cancelRefresh(pass: JoinPass): Promise<StepResult> {
     if (!(error instanceof PortError)) throw error;
     countFailure(error, pass);
     ports.metrics.count(METRICS.joinBreakerOpen);
-    const why = `the instance stays at its hook, since an instance refresh of group ${group} can't be cancelled`;
+    const why = `the instance stays at its launch hook, since an instance refresh of group ${group} can't be cancelled`;
     return again(CANCEL_RETRY_SECONDS, why, error.message);
   }
 }
@@ -173,7 +173,7 @@ export const conclude: JoinStep = {
     if (pass.mode === "observe" && pass.joining.introduced && !pass.node?.eligible) {
       return again(
         MODE_SECONDS,
-        "the mode is observe: the node becomes eligible when Drover may act",
+        "the mode is observe: the node becomes eligible once the mode is act",
       );
     }
     return finishAsJoined(pass);

@@ -63,7 +63,7 @@ export const wake: JoinStep = {
     if (!isHybrid(instanceId) || !joining.introduced || joining.isWoken) return next;
     const left = UNWRAP_SECONDS - secondsBetween(joining.introduced.at, now);
     if (config.introduction?.vault && left > 0)
-      return again(left, "the machine may fetch its introduction by itself");
+      return again(left, "giving the machine time to fetch its credentials by itself");
     const done = await pass.act(
       "ordered a restart of drover-join through Systems Manager",
       async () =>
@@ -227,6 +227,6 @@ function giveUpAsIntercepted(pass: JoinPass, said: string): StepResult {
   pass.saw(
     `INTERCEPTED: somebody else may have used the instance's secret id, which it could not unwrap: ${said}`,
   );
-  giveUp(pass, "somebody else unwrapped its secret id");
+  giveUp(pass, "somebody else unwrapped the instance's Vault secret id");
   return next;
 }

@@ -15,7 +15,7 @@ import { noteVerdict } from "./state.ts";
 /** The polling interval for an instance that went into service without joining. */
 export const WATCH_PAUSE_SECONDS = 30;
 export const WATCHING =
-  "the instance is in service, and becomes eligible if it still passes all checks";
+  "the instance is in service, and becomes eligible once it passes the join checks";
 
 /**
  * Replaces an instance that went into service without joining: at once if its group has a new launch template, and otherwise
@@ -32,7 +32,7 @@ export async function retryLaunch(
   const wait = (detail: string): StepResult => again(WATCH_PAUSE_SECONDS, WATCHING, detail);
   const obstacle =
     pass.mode === "act" ? (await obstacleInGroup(pass))?.why : `the mode is ${pass.mode}`;
-  if (obstacle) return wait(`it is not replaced while ${obstacle}`);
+  if (obstacle) return wait(`the instance is not replaced while ${obstacle}`);
   const { instanceId } = pass;
   const isOutdated = (await ports.templates.outdated(group)).has(instanceId);
   const dueAt = isOutdated
@@ -47,7 +47,7 @@ export async function retryLaunch(
   if (done !== "done") return wait("Auto Scaling has not terminated the instance");
   noteVerdict(pass, { ...verdict, abandon: true });
   ports.metrics.count(METRICS.joinAbandoned);
-  return again(2, "Auto Scaling terminates the instance");
+  return again(2, "Auto Scaling is terminating the instance");
 }
 
 /** Whether the policy allows a replacement, no job depends on the instance, and no operator has protected or cordoned it. */

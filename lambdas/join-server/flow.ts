@@ -27,7 +27,7 @@ import {
 } from "../../core/servers/steps.ts";
 import { checkVersionsMayJoin, versionsOn } from "../../core/servers/versions.ts";
 
-/** Completes the launch hook of a new server when it is a healthy voter in Consul, Nomad and Vault. */
+/** Completes the launch hook of a new server when the server is a healthy voter in Consul, Nomad and Vault. */
 export const joinServer: Flow<ServerPass> = {
   name: "join-server",
   startedBy: eventsOf("join-server"),
@@ -78,7 +78,7 @@ async function checkInstance(pass: ServerPass): Promise<StepResult> {
     // Unless the hook is abandoned, Auto Scaling launches no other instance until the hook times out.
     const why = pass.instanceEnds
       ? "EC2 has terminated the instance"
-      : "Auto Scaling has cancelled its launch";
+      : "Auto Scaling has cancelled the instance's launch";
     giveUp(pass, why);
     noteAbandoned(pass, why, []);
     return next;
@@ -186,14 +186,14 @@ function checkCanBootstrap({ agents }: Server, pass: ServerPass): string | undef
   if (unreachable) return `its ${TITLES[unreachable]} does not answer`;
   // An agent that has seen a cluster never bootstraps a new one.
   const isStranded = pass.joining.isSuccessor && [agents.consul, agents.nomad].includes("waits");
-  return isStranded ? "the servers that it was meant to join are gone" : undefined;
+  return isStranded ? "the servers that this server was meant to join are gone" : undefined;
 }
 
 /** Creates the Consul token whose secret the server's agents have had since the introduction. */
 async function createConsulToken(pass: ServerPass): Promise<StepResult> {
   const { instanceId } = pass;
   const { consul, clusterKeys } = pass.ports;
-  await pass.act("created its Consul token", async () => {
+  await pass.act("created the server's Consul token", async () => {
     await consul?.issueNodeToken(
       instanceId,
       instanceId,
@@ -227,9 +227,10 @@ async function conclude(pass: ServerPass): Promise<StepResult> {
     return finish("abandoned", verdict.why);
   }
   // Waits, because the pass that sees the server in service adds its DNS record.
-  if (pass.lifecycle?.stage === "launching") return again(2, "it is not in service yet");
+  if (pass.lifecycle?.stage === "launching")
+    return again(2, "Auto Scaling does not show the server as InService yet");
   await pass.act("deleted the parameter with its credentials", async () =>
     (await pass.ports.introductions?.withdraw(pass.instanceId)) ? "done" : "none",
   );
-  return finish("joined", "it is a healthy voter in Consul, Nomad and Vault");
+  return finish("joined", "the server is a healthy voter in Consul, Nomad and Vault");
 }

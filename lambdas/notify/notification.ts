@@ -92,7 +92,7 @@ function describe(event: DroverEvent): Omit<NotificationEvent, "says" | "meanwhi
         // The id includes the time, because a run can be stopped and continued several times.
         id: `${name} ${at.toISOString()}`,
         name,
-        why: `${runbook}, for ${by}: ${why}`,
+        why: `${runbook}, requested by ${by}: ${why}`,
         one: about,
         several: about,
       };

@@ -91,7 +91,7 @@ export async function storeEvents(
   ): Decision<NotificationRecord> {
     const now = clock.now();
     const record = withNotificationEvents(stored, eventsOfKind, { id, messageId: newId() }, now);
-    if (!record) return { kind: "drop", why: "there is nothing to tell" };
+    if (!record) return { kind: "drop", why: "there are no events to send" };
     // An overdue tick was lost: the function crashed before sending it.
     const isTickPending = stored?.tick && stored.tick.at > now;
     if (isTickPending || isAllSent(record)) return { kind: "leave", record };
@@ -121,8 +121,10 @@ export async function sendIfDue(
   if (!receiver) return;
   const work = defineOperation(id, receiver, notifier);
   const { record } = await takeLease(work, (stored) => {
-    if (!stored || !followsTick(stored, tickId)) return { kind: "drop", why: "it is sent" };
-    if (isLeased(stored, notifier.clock.now())) return { kind: "drop", why: "it is being sent" };
+    if (!stored || !followsTick(stored, tickId))
+      return { kind: "drop", why: "the notification was sent, or has a newer tick" };
+    if (isLeased(stored, notifier.clock.now()))
+      return { kind: "drop", why: "another invocation is sending the notification" };
     return { kind: "take", record: stored };
   });
   if (record) await runPass(work, record, tickId);
@@ -175,7 +177,8 @@ async function send(
 ): Promise<PassEnd<Outcome>> {
   const { record, now } = pass;
   const { sent, count } = record;
-  if (isAllSent(record)) return { step: SEND, result: finish("sent", "there is nothing new") };
+  if (isAllSent(record))
+    return { step: SEND, result: finish("sent", "all events were already sent") };
   const left = sent ? pauseSeconds - secondsBetween(sent.at, now) : 0;
   if (left > 0)
     return { step: SEND, result: pause(left, "collecting further events before the next message") };

@@ -35,7 +35,7 @@ const register: Step = {
     const { address, provider, nodeId, name = nodeId } = announced;
     const networks = pass.config.externalNodes.networks[provider] ?? [];
     if (!networksOf(networks).has(address)) {
-      const why = `${address} is in no network of ${provider}: see externalNodes.networks`;
+      const why = `${address} is outside the allowed networks of provider ${provider}: see externalNodes.networks`;
       return finish("reported", `the node is not registered: ${why}`);
     }
     const consul = consulOf(pass);

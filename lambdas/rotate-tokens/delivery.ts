@@ -99,7 +99,7 @@ function describeMissing(
 ): string | undefined {
   if (pending.length === 0 && !failed.some((each) => blocksAttempt(each, attempt)))
     return undefined;
-  const waits = pending.length > 0 && `waits for ${namesOf(pending)}`;
+  const waits = pending.length > 0 && `waiting for ${namesOf(pending)} to load ${names.target}`;
   return [describe(failed, `failed to load ${names.target}`), waits].filter(Boolean).join("; ");
 }
 

@@ -83,7 +83,7 @@ function stepHandler(
     const parsed = SecretsManagerStep.safeParse(event);
     if (!parsed.success) {
       metrics.count(METRICS.unparsable);
-      const text = `neither a batch of SQS nor a step of Secrets Manager: ${describeIssues(parsed.error)}`;
+      const text = `the event is neither an SQS batch nor a Secrets Manager rotation step: ${describeIssues(parsed.error)}`;
       logger.error("event can't be parsed", { reason: text });
       throw new UnparsableMessage(text);
     }

@@ -40,7 +40,7 @@ async function awaitTrust(pass: Publishing, issuing: Issuing): Promise<RotationR
     const why = `consumers have until ${formatTime(readBy)} to read the new CA`;
     return again(secondsBetween(pass.now, readBy), why);
   }
-  const waitReason = "the new CA does not issue yet";
+  const waitReason = "the new CA is not the default issuer yet";
   const missing = await deliverToRemaining(pass);
   if (missing) return waitWithAlarm(pass, `${waitReason}: ${missing}`);
   const ca = await pendingValue(pass);
@@ -70,7 +70,9 @@ export const reissue: RotationStep = {
     if (!issuing || !issuesAt) return next;
     const issuer = await issuing.current();
     if (issuer !== minted?.accessor) {
-      return pass.rollBack(`somebody has made ${issuer ?? "none"} the default issuer`);
+      return pass.rollBack(
+        `somebody has ${issuer ? `made ${issuer}` : "unset"} the default issuer`,
+      );
     }
     const ca = await pendingValue(pass);
     const waitReason = "the old CA is still needed";
@@ -115,7 +117,7 @@ async function awaitRotated(
     isLate ||= pass.hasElapsed(since, everySeconds + verifySeconds + graceSeconds + LATE_SECONDS);
   }
   if (names.length === 0) return next;
-  const why = `${waitReason}: waits for the next rotation of ${names.join(", ")}`;
+  const why = `${waitReason}: waiting for the next rotation of ${names.join(", ")}`;
   return isLate ? waitWithAlarm(pass, why) : again(POLL_SECONDS, why);
 }
 

@@ -79,7 +79,7 @@ export const grace: RotationStep = {
     const renewedAt = recentRenewal(pass, status);
     if (!renewedAt) return next;
     ports.metrics.count(METRICS.rotationStillUsed);
-    const why = `somebody still renews ${names.retired}, last at ${formatTime(renewedAt)}: it is not revoked`;
+    const why = `somebody still renews ${names.retired}, last at ${formatTime(renewedAt)}: it is not revoked until the renewals stop`;
     return again(Math.min(LONG_POLL_SECONDS, rotation.graceSeconds), why);
   },
 };

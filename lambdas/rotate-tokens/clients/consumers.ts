@@ -41,8 +41,10 @@ export function createConsumersOf(clients: ConsumerClients): RotationPorts["cons
     const agents = "agents" in rotation ? rotation.agents : undefined;
     const wrapped = "wrapped" in rotation ? rotation.wrapped : undefined;
     const wrappings = wrapped && wrappingsOf(rotation);
-    if (agents && !agentTokens) throw new Error(`${name}: agents: there is no Consul`);
-    if (wrapped && !wrappings) throw new Error(`${name}: wrapped: there is no Vault`);
+    if (agents && !agentTokens)
+      throw new Error(`${name}: agents: needs Consul, which is not configured`);
+    if (wrapped && !wrappings)
+      throw new Error(`${name}: wrapped: needs Vault, which is not configured`);
     const mount = "mount" in rotation ? rotation.mount : "";
     return [
       ...(wrapped && wrappings ? [wrappingConsumers(wrapped, mount, wrappings, clients)] : []),

@@ -27,7 +27,8 @@ export function createMirrorsOf(to: {
 }): RotationPorts["mirrorsOf"] {
   const { parameters, variables } = to;
   return ({ name, parameter, nomadVariable }) => {
-    if (nomadVariable && !variables) throw new Error(`${name}: nomadVariable: there is no Nomad`);
+    if (nomadVariable && !variables)
+      throw new Error(`${name}: nomadVariable: needs Nomad, which is not configured`);
     const mirrors: Mirror[] = [];
     if (parameter) {
       const put = (value: Value) => parameters.put(parameter, value);

@@ -44,7 +44,11 @@ export function consulGossipKey({ forKeyring: http }: AclSession, clock: Clock):
     async pools() {
       const found = await http.read({ method: "GET", path: KEYRING_PATH }, ConsulKeyrings);
       if (found) return found.value.map(poolOf);
-      throw new PortError("consul", "invalid", `GET ${KEYRING_PATH}: there is no keyring`);
+      throw new PortError(
+        "consul",
+        "invalid",
+        `GET ${KEYRING_PATH}: the server returned no gossip keyring`,
+      );
     },
     async change(what, Key) {
       const method = CONSUL_METHODS[what];
@@ -74,7 +78,11 @@ export function nomadGossipKey({ forKeyring: http }: AclSession, clock: Clock): 
     async pools() {
       const found = await http.read(GOSSIP_KEYS, NomadKeyring);
       if (!found) {
-        throw new PortError("nomad", "invalid", `GET ${GOSSIP_KEYS.path}: there is no keyring`);
+        throw new PortError(
+          "nomad",
+          "invalid",
+          `GET ${GOSSIP_KEYS.path}: the server returned no gossip keyring`,
+        );
       }
       const { Keys: keys, NumNodes } = found.value;
       return [{ name: "Nomad's servers", members: NumNodes, keys, primaries: undefined }];
@@ -123,7 +131,12 @@ export function vaultBarrierKey({ http }: VaultSession): ClusterManagedKey {
   return {
     async newest() {
       const found = await http.read(STATUS, StatusReading);
-      if (!found) throw new PortError("vault", "invalid", `GET ${STATUS.path}: Vault knows no key`);
+      if (!found)
+        throw new PortError(
+          "vault",
+          "invalid",
+          `GET ${STATUS.path}: Vault returned no encryption key status`,
+        );
       const { term, install_time } = found.value.data;
       return { id: String(term), createdAt: install_time };
     },

@@ -44,7 +44,7 @@ export function createAgentTokens(options: AgentTokensOptions): AgentTokens {
     async set(id, agents, value) {
       const token = tokenOf(value, "consul");
       const host = await options.addressOf(id);
-      if (host === undefined) return { output: "its machine has no private address" };
+      if (host === undefined) return { output: "the machine has no private IP address" };
       const { protocol } = new URL(options.consul.address);
       const port = agentPort(options.consul.address, agents);
       const agent = openAgent(options, `${protocol}//${host}:${port}`, agents, token);

@@ -32,7 +32,7 @@ export function gossipKind(keyring: Keyring, clock: Clock): Kind {
       const old = fingerprintOf(keyOf(before, system));
       // A first value that no member has may belong to another cluster.
       if (!wasValid && !(await lookUp(old))) {
-        const text = `no member has key ${old}, which the secret holds: store the key that is in use in the secret`;
+        const text = `no cluster member has gossip key ${old}, which the secret holds: store the key that is in use in the secret`;
         throw new PortError(system, "invalid", text);
       }
       const key = keyOf(chosen, system);

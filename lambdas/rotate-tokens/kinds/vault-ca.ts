@@ -76,7 +76,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
     const path = `/v1/${mount}/config/issuers`;
     const data = (await http.read({ method: "GET", path }, Default))?.value.data;
     const defect = data?.default_follows_latest_issuer
-      ? `${mount}/config/issuers: a new CA would issue before anybody trusts it: set default_follows_latest_issuer to false`
+      ? `${mount}/config/issuers: a new CA would issue certificates before clients trust it: set default_follows_latest_issuer to false`
       : undefined;
     return { id: data?.default || undefined, defect };
   }
@@ -108,7 +108,7 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
       const keyName = `${keyNameFor(attempt)}.${randomBytes(4).toString("hex")}`;
       const id = await createCa(http, rotation, keyName, uriFor(attempt));
       const made = id && (await readIssuer(http, mount, id));
-      if (!made) throw invalid(`${mount}: the new CA is not among its issuers`);
+      if (!made) throw invalid(`${mount}: Vault does not list the newly created CA as an issuer`);
       const ca = bundleOf([made.certificate, ...made.chain, ...others]);
       return { ...issuerStatus(made), value: { ca, accessor: made.id } };
     },

@@ -81,12 +81,18 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
         ...(ttlSeconds !== undefined && { ttl: `${ttlSeconds}s` }),
       };
       const found = await http.read({ method: "POST", path, body }, IssueReading);
-      if (!found) throw new PortError("vault", "invalid", `POST ${path}: nothing was issued`);
+      if (!found)
+        throw new PortError("vault", "invalid", `POST ${path}: Vault issued no certificate`);
       const { certificate, private_key, issuing_ca, ca_chain } = found.value.data;
       const chain = (ca_chain ?? [issuing_ca]).flatMap(readCertificates);
       const between = chain.filter((each) => !each.checkIssued(each));
       const [own] = readCertificates(certificate);
-      if (!own) throw new PortError("vault", "invalid", `POST ${path}: there is no certificate`);
+      if (!own)
+        throw new PortError(
+          "vault",
+          "invalid",
+          `POST ${path}: there is no certificate in the answer`,
+        );
       const accessor = serialOf(own);
       const value = {
         certificate: bundleOf([own, ...between]),

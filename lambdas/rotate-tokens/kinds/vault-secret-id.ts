@@ -249,7 +249,12 @@ export function vaultWrappings({ http }: Pick<VaultSession, "http">) {
         },
         WrappingReading,
       );
-      if (!found) throw new PortError("vault", "invalid", `POST ${WRAP.path}: nothing was wrapped`);
+      if (!found)
+        throw new PortError(
+          "vault",
+          "invalid",
+          `POST ${WRAP.path}: Vault returned no wrapping token`,
+        );
       const { token, accessor, creation_path: creationPath } = found.value.wrap_info;
       return { token, accessor, creationPath };
     },

@@ -76,7 +76,12 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
       const meta = metadataFor(maker, attempt);
       const body = { meta, ...(policies.length > 0 && { policies }) };
       const found = await http.read({ method: "POST", path, body }, MintReading);
-      if (!found) throw new PortError("vault", "invalid", `POST ${path}: there is no such role`);
+      if (!found)
+        throw new PortError(
+          "vault",
+          "invalid",
+          `POST ${path}: the token role does not exist: create it`,
+        );
       const { client_token: token, accessor, lease_duration } = found.value.auth;
       const status = credentialStatus(
         accessor,
@@ -154,7 +159,7 @@ function defectOf(
   if (short) return `${short}: set token_explicit_max_ttl to 0, or longer`;
   const missing = (rotation.policies ?? []).filter((policy) => !token.policies.includes(policy));
   if (missing.length === 0) return undefined;
-  return `the token lacks ${missing.join(", ")}: set allowed_policies`;
+  return `the token lacks the policies ${missing.join(", ")}: add them to allowed_policies`;
 }
 
 /** The response to any kind of token lookup. */
