@@ -106,7 +106,9 @@ async function checkLostRequests(requests: readonly Request[], issuer: Issuer): 
   const pools = config.groups.filter(({ site }) => !site).map(({ name }) => name);
   const time = addSeconds(clock.now(), -MAX_JOIN_SECONDS);
   for (const group of [serversGroup(config), ...pools]) {
-    const unknown = [...(await issuer.launchedBefore(group, time))].filter((id) => !known.has(id));
+    const unknown = [...(await issuer.findInstancesLaunchedBefore(group, time))].filter(
+      (id) => !known.has(id),
+    );
     for (const instance of await Promise.all(unknown.map((id) => issuer.instance(id)))) {
       if (instance?.state !== "running") continue;
       metrics.count(METRICS.certificateExpiring);
@@ -183,7 +185,10 @@ export interface Issuer {
   readonly authority: () => Promise<Authority>;
   readonly parameters: CertificateParameters;
   readonly instance: Compute["instance"];
-  readonly launchedBefore: (group: GroupName, time: Date) => Promise<ReadonlySet<InstanceId>>;
+  readonly findInstancesLaunchedBefore: (
+    group: GroupName,
+    time: Date,
+  ) => Promise<ReadonlySet<InstanceId>>;
   readonly metrics: Metrics;
   readonly log: Readonly<Record<"info" | "warn", (text: string) => void>>;
   readonly clock: Clock;

@@ -44,7 +44,7 @@ export function composeIssuer(
       }),
     parameters: createCertificateParameters(systemsManager, config),
     instance: createInstanceReader(ec2, batchScheduler),
-    launchedBefore: (group, time) => findOlder(ec2, group, time),
+    findInstancesLaunchedBefore: (group, time) => findOlder(ec2, group, time),
     metrics,
     log,
     clock,
