@@ -84,7 +84,7 @@ export async function findDeployment(
   if (!config || (await findMismatches(options, config, access)).length > 0) return open(named);
   const conflict = await conflictOf(fromEnvironment, config, file, access, process.env);
   if (!conflict) return openConfigured(config, file, named, access);
-  printError(`warning: ${conflict}. This shows the deployment of the variables.`);
+  printError(`warning: ${conflict}. Showing the deployment that the environment variables name.`);
   return open(named);
 }
 
@@ -271,7 +271,7 @@ function open(
 ): Deployment {
   const throwUnnamed = (kind: keyof Names): never => {
     throw new UserError(
-      `no configuration names the ${kind}: run this beside ${DEFAULT_FILE} or pass --config, or pass --${kind} or set ${ENVIRONMENT[kind]}`,
+      `no configuration names the ${kind}: run this in the folder of ${DEFAULT_FILE} or pass --config, or pass --${kind} or set ${ENVIRONMENT[kind]}`,
     );
   };
   return {
@@ -299,7 +299,7 @@ async function onlyTableOf(name: string): Promise<string> {
   throw new UserError(
     table
       ? `several deployments had the name ${name}: pass --table (${[table, ...others].join(", ")})`
-      : `${name} is not deployed in this account and Region: run drover deploy (--table names a table in a stack of your own)`,
+      : `${name} is not deployed in this account and Region: run drover deploy (if your own CDK app deploys Drover, pass --table)`,
   );
 }
 

@@ -75,7 +75,9 @@ async function downloadKey(fingerprint: string): Promise<Key> {
       failures.push((error as Error).message);
     }
   }
-  throw new UserError(`can't get the release key ${fingerprint}:\n  ${failures.join("\n  ")}`);
+  throw new UserError(
+    `can't get HashiCorp's release key ${fingerprint}:\n  ${failures.join("\n  ")}`,
+  );
 }
 
 async function downloadSigned(url: string, { fingerprint, read }: ReleaseKey): Promise<string> {

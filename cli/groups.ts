@@ -32,7 +32,7 @@ export async function findGroup(
     throw new UserError(
       `node pool ${name} has several groups: choose from ${[group, ...others].join(", ")}`,
     );
-  if (group && group !== name) printError(`${name} is the group ${group}`);
+  if (group && group !== name) printError(`using the group ${group} for ${name}`);
   if (!group && !json && config && (await isUnknownInAws(name))) throw noSuchGroup(config, name);
   return group ?? name;
 }

@@ -101,7 +101,7 @@ async function fillInFromAws(given: NewCluster): Promise<NewCluster> {
   const found = (await findRegion()) ?? process.env.AWS_DEFAULT_REGION;
   const base = readExample(given.production);
   const region = found ?? String(base.get("region"));
-  if (!found) printError(`No Region is set, so the file names ${region}.`);
+  if (!found) printError(`No AWS Region is set, so the file uses ${region}.`);
   process.env.AWS_REGION = region;
   const caller = await readCaller().catch(() => undefined);
   const account = caller?.split(":")[4];
@@ -124,7 +124,7 @@ function describeWrittenFile({ production, region }: NewCluster, output: string)
 
 /** Says what the user still has to fill in. */
 function printMissingFields(given: NewCluster): void {
-  if (!given.account) printError("Put your AWS account into the file before you deploy it.");
+  if (!given.account) printError("Put your AWS account ID into the file before you deploy it.");
   if (!alarmsOf(given))
     printError("Alarms reach nobody: put an address into alarms.emails, or pass --alarm-email.");
   if (given.production) printError("Put your domain and its hosted zone into platform.ingress.");
@@ -188,7 +188,7 @@ export function describe(given: NewCluster): string {
     pools.comment = DATABASE_POOL_COMMENT.replace("ZONE", zone);
   }
   file.setIn(["runbooks", "principals"], orPlaceholder(operator, String(file.get("account"))));
-  const config = withSoftware(parseWritten(file.toJS(), "what drover init was told"));
+  const config = withSoftware(parseWritten(file.toJS(), "the options of drover init"));
   const software = file.createNode(config.cluster?.software);
   software.commentBefore = " Pinned, so that another release of Drover changes none of them.";
   file.setIn(["cluster", "software"], software);
@@ -207,7 +207,7 @@ function addPolicies(file: Document): void {
     file,
     [...pool, "disruption", "rebalance"],
     true,
-    "moves a replica when all of a service's are on one node or in one zone",
+    "moves a replica when all replicas of a service are on one node or in one zone",
   );
   const patching = production.getIn(["cluster", "servers", "patching"]) as YAMLMap;
   file.setIn(["cluster", "servers", "patching"], patching);

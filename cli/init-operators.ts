@@ -18,7 +18,7 @@ export async function findOperator(caller = ""): Promise<string | undefined> {
   const [, partition = "", role] = SESSION.exec(caller) ?? [];
   if (!role) return IDENTITY.test(caller) ? caller : undefined;
   return readRoleArn(partition, role).catch((error: Error) => {
-    printError(`iam:GetRole does not give the ARN of your role ${role}: ${error.message}`);
+    printError(`can't look up the ARN of your role ${role} with iam:GetRole: ${error.message}`);
     return undefined;
   });
 }

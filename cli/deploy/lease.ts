@@ -79,7 +79,7 @@ export async function withLease<Result>(
       if (isConflict || state === "held" || !(isUrgent || isDenied(error))) throw error;
       state = "over";
       printError(
-        `warning: continuing without the lease, so a concurrent deployment is not prevented: ${explain(error as Error)}`,
+        `warning: continuing without the deployment's lease (its lock), so a concurrent deployment is not prevented: ${explain(error as Error)}`,
       );
     }
   }
@@ -91,7 +91,7 @@ export async function withLease<Result>(
       record.lease?.id === ownLease.id ? { ...record, lease: undefined } : record,
     ).catch((error: Error) =>
       printError(
-        `warning: the lease was not released, and expires within ${LEASE_SECONDS} seconds: ${explain(error)}`,
+        `warning: the deployment's lease (its lock) was not released, and expires within ${LEASE_SECONDS} seconds: ${explain(error)}`,
       ),
     );
   }
@@ -149,7 +149,9 @@ function checkFree({ name }: RecordLocation, record: DeploymentRecord): void {
 
 function leaseLostError({ lease }: DeploymentRecord): LeaseError {
   const next = lease ? `, and is now held for ${describeLease(lease)}` : "";
-  return new LeaseError(`this command has lost its lease, which was broken or has expired${next}`);
+  return new LeaseError(
+    `this command has lost its lease on the deployment, which was broken or has expired${next}`,
+  );
 }
 
 /**

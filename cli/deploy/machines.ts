@@ -105,7 +105,7 @@ async function checkFreePlan(client: EC2Client, all: readonly Machines[]): Promi
   );
   return all.flatMap(({ path, instanceTypes, minSize }) => {
     if (!instanceTypes?.every((type) => paid.includes(type))) return [];
-    const text = `${path}: this account is on AWS's Free plan, which launches no ${listed(instanceTypes)}. Upgrade it to the Paid plan in the Billing console.`;
+    const text = `${path}: this account is on AWS's Free plan, which can't launch ${listed(instanceTypes)}. Upgrade it to the Paid plan in the Billing console.`;
     return { text, isFatal: minSize > 0 };
   });
 }
@@ -121,7 +121,7 @@ async function checkImages(client: EC2Client, all: readonly Machines[]): Promise
     return actual && actual !== wanted
       ? [
           {
-            text: `${path}.imageId: ${imageId} is for ${actual}, and the instances are ${wanted}.`,
+            text: `${path}.imageId: ${imageId} is for ${actual}, and the instances are ${wanted}. Choose an ${wanted} AMI.`,
             isFatal: machines.minSize > 0,
           },
         ]

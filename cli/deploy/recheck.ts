@@ -102,7 +102,7 @@ function describeNonEmptyGroup(next: Stack, { stacks, facts }: Deployed): string
   for (const [name, { desired, instances }] of facts.groups ?? []) {
     if (!deployed.includes(name) || groupNamesIn([next]).includes(name)) continue;
     if (desired > 0 || instances.some(({ state }) => !TERMINATING.test(state)))
-      return `${name} would be deleted, and is not empty`;
+      return `the group ${name} would be deleted, and is not empty`;
   }
   return undefined;
 }

@@ -24,7 +24,7 @@ export async function checkPublicBuckets({ account, region }: Config): Promise<O
     (setting) => block?.[setting],
   );
   if (active.length === 0) return [];
-  const text = `The account blocks public buckets (${active.join(", ")}), but IAM reads the keys of jobs with a role from a public bucket. Set platform.issuer: see "Without a public bucket" in drover docs job-roles.`;
+  const text = `The account blocks public buckets (${active.join(", ")}), but job roles need one, from which IAM reads Nomad's public signing keys. Set platform.issuer: see "Without a public bucket" in drover docs job-roles.`;
   return [{ text, isFatal: true }];
 }
 
@@ -60,7 +60,9 @@ export async function checkEbsKey({ account, region }: Config): Promise<Obstacle
   const statements = KeyPolicy.safeParse(tryParseJson(policy?.Policy ?? "")).data?.Statement;
   if (grants?.Grants?.length || (statements && allowsLaunch(statements, role))) return [];
   const isFatal = Boolean(statements && grants && !grants.Truncated);
-  const finding = isFatal ? "does not admit" : "can't be checked. It has to admit";
+  const finding = isFatal
+    ? "does not grant access to"
+    : "can't be checked. It has to grant access to";
   const text = `${subject} ${finding} ${role}, which launches the instances. ${SEE_DOCS}`;
   return [{ text, isFatal }];
 }

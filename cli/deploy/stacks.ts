@@ -29,9 +29,9 @@ export async function bootstrap(job: Job, stack: Stack): Promise<void> {
   const version = await readParameter(stack.bootstrapParameter, region).catch(unlessDenied);
   if (version === DENIED)
     return print(
-      "These credentials may not read the bootstrap version. The CDK's toolkit checks it.",
+      "These credentials may not read the bootstrap version. The CDK's toolkit checks it instead.",
     );
-  if (version) return print("It is bootstrapped.");
+  if (version) return print("The account is already bootstrapped.");
   print(
     "The CDK needs the stack CDKToolkit: a bucket, an image repository and roles, of which one is an administrator.",
   );
@@ -50,7 +50,7 @@ export async function copySoftwareIfMissing({
   const [name, filled] = await Promise.all(
     [bucket, copied].map((parameter) => readParameter(parameter, config.region)),
   );
-  if (name && name === filled) print("The bucket has these versions.");
+  if (name && name === filled) print("The cluster's bucket already has the configured versions.");
   else await copySoftware(file);
 }
 
@@ -74,7 +74,9 @@ export async function deployStack(job: Job, stack: Stack): Promise<void> {
   const { id, name } = stack;
   const status = await readStatus(name);
   if (status === DENIED) {
-    printError(`warning: these credentials may not describe ${name}, so a failure rolls it back`);
+    printError(
+      `warning: these credentials may not describe ${name}, so Drover can't tell whether the stack is new, and a failure rolls it back`,
+    );
   }
   // A new stack gets no rollback, which would delete half-configured servers, and leave retained resources
   // that block the next attempt.

@@ -12,7 +12,7 @@ export function summarize(stacks: readonly Stack[], config: Config): string {
   return [
     ...describeCost(stacks, config),
     "",
-    "These outlive the stacks:",
+    "These resources outlive the stacks:",
     ...describeRetained(stacks, config).map((line) => `  ${line}`),
     ...(protectedStacks > 0
       ? [`Termination protection is on for ${counted(protectedStacks, "stack")}.`]

@@ -58,7 +58,7 @@ export async function takeSnapshot(
     if (missing.length === 0) {
       const at = new Date(Math.max(...newest.map((each) => Number(each?.at))));
       return print(
-        `The snapshots are stored. To return to them: drover restore --at ${at.toISOString()}`,
+        `The snapshots are stored. To restore them: drover restore --at ${at.toISOString()}`,
       );
     }
     if (secondsBetween(requestedAt, now()) < timeoutSeconds) continue;
@@ -78,13 +78,13 @@ async function requestSnapshots(
     const [queue] = await findQueues(config, ["snapshot-servers"], openClient(LambdaClient));
     const sqs = openSqs();
     const url = queue && (await queueUrl(sqs, queue.arn));
-    if (!url) throw new UserError("snapshot-servers has no queue");
+    if (!url) throw new UserError("the SQS queue of the function snapshot-servers was not found");
     const message: SnapshotsMessage = { snapshots: PRODUCTS, failures: 0 };
     await sendDelayed(sqs, url, message, 0);
     return "requested";
   } catch (error) {
     print(
-      `Waiting up to 15 minutes for the scheduled snapshots, since the request has failed: ${explain(error as Error)}`,
+      `Waiting up to 15 minutes for the scheduled snapshots, since the request for immediate snapshots has failed: ${explain(error as Error)}`,
     );
     return "scheduled";
   }

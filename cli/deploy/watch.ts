@@ -51,13 +51,14 @@ export async function withProgress(
   };
   const showAll = (): Promise<unknown> =>
     Promise.all([
-      stack.id === "Servers" && show("the first start", () => readFirstStartStep(deployment)),
-      show("the groups", async () => {
+      stack.id === "Servers" &&
+        show("the progress of the first start", () => readFirstStartStep(deployment)),
+      show("the Auto Scaling groups", async () => {
         const all = await listGroups(autoScaling, groups);
         // One group at a time: CloudFormation and the drains share Auto Scaling's quota of requests.
         for (const group of all.filter(isStarting).slice(0, MAX_GROUPS)) {
           await show("the failed launches", () => readFailedLaunches(autoScaling, group, since));
-          await show("the consoles of the machines", () => readConsoles(ec2, group));
+          await show("the console output of the machines", () => readConsoles(ec2, group));
         }
         return [];
       }),

@@ -44,7 +44,7 @@ export async function planHooks(
     );
     if (otherDeployment) {
       notes.push(
-        `The hooks of ${group.name} stay: the deployment ${otherDeployment[0]} has that group too.`,
+        `The hooks of ${group.name} stay: the deployment ${otherDeployment[0]} also manages that group.`,
       );
       continue;
     }
@@ -53,7 +53,7 @@ export async function planHooks(
       const title = `the hook ${hook.LifecycleHookName} of ${group.name}`;
       if (isUsedOnlyByDrover(hook, group, mode)) {
         steps.push({ title: `Delete ${title}`, run: () => deleteHook(client, hook) });
-      } else notes.push(`Drover leaves ${title}, which may be yours. ${adviceFor(hook)}`);
+      } else notes.push(`Drover leaves ${title}, which another tool may use. ${adviceFor(hook)}`);
     }
   }
   // Only warn about a deployment that is a construct in the user's CDK app. Whether it uses the groups can't be

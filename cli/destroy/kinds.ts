@@ -151,7 +151,11 @@ export const KINDS: readonly Kind[] = [
     delete: deleteVolume,
   },
   snapshotKind("EBS snapshot", VOLUMES_TAG, BY_SIZE),
-  snapshotKind("final snapshot", SNAPSHOT_TAGS.deployment, `${BY_SIZE}, and no longer expiring`),
+  snapshotKind(
+    "final snapshot",
+    SNAPSHOT_TAGS.deployment,
+    `${BY_SIZE}, and no longer deleted automatically`,
+  ),
   {
     noun: "AMI",
     cost: BY_SIZE,

@@ -73,7 +73,7 @@ export async function findStacks({ name, cluster }: Config, file: string): Promi
     const stack = `${name}-${part}`;
     if (/^(UPDATE|IMPORT|ROLLBACK)_.*IN_PROGRESS$/.test(status)) {
       throw new UserError(
-        `nothing was changed: ${stack} is in ${status}. Wait until that has ended`,
+        `nothing was changed: ${stack} is in ${status}. Run the command again when that operation has ended`,
       );
     }
     const resources = await readResources(id);
@@ -134,7 +134,7 @@ async function refuseConstruct(Name: string): Promise<void> {
   const bus = await new EventBridgeClient(LONG_RETRY_CONFIG).send(command).catch(unlessGone);
   if (!bus?.Description?.startsWith(DESCRIPTION_PREFIX)) return;
   throw new UserError(
-    `nothing was changed: ${Name} is deployed by a CDK app of your own. Remove it there, and then run this again for its data`,
+    `nothing was changed: ${Name} is deployed by a CDK app of your own. Remove it there, and then run this command again for the data that remains`,
   );
 }
 

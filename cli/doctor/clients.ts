@@ -35,7 +35,7 @@ export async function checkClient(address: string, variables: Variables): Promis
   );
   if (result.kind === "failed") throw result.error;
   const { Client: client, Version } = (result.kind === "said" && result.value?.value.config) || {};
-  if (!client?.Enabled) return [unsure("it is not a Nomad client")];
+  if (!client?.Enabled) return [unsure("the agent at this address is not a Nomad client")];
   const missing = (Object.keys(BLOCKS) as (keyof typeof BLOCKS)[])
     .filter((key) => client.TemplateConfig?.[key]?.Attempts !== 0)
     .map((key) => BLOCKS[key]);
@@ -52,7 +52,10 @@ export async function checkClient(address: string, variables: Variables): Promis
 }
 
 const NOMAD_FAULTS: ReadonlyMap<string | undefined, string> = new Map([
-  ["1.11.2", "does not place system jobs again on a client that returns (hashicorp/nomad#27499)"],
+  [
+    "1.11.2",
+    "does not place system jobs again on a client that reconnects (hashicorp/nomad#27499)",
+  ],
   [
     "2.0.5",
     "restarts each task with a vault block when it renews the task's token (hashicorp/nomad#28407)",

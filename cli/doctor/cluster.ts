@@ -49,12 +49,15 @@ async function checkSoftware(
   const { bucket, copied } = softwareParameters(name, archivesOf({ name, cluster }));
   const bucketName = await readParameter(bucket, region);
   if (!bucketName) {
-    return wrong("there is no bucket yet", withConfig("drover deploy", file));
+    return wrong(
+      "the S3 bucket for Nomad, Consul and Vault binaries does not exist yet",
+      withConfig("drover deploy", file),
+    );
   }
   return (await readParameter(copied, region)) === bucketName
     ? ok("the pinned versions have been copied to the bucket")
     : wrong(
-        "the pinned versions are not known to be in the bucket",
+        "no copy of the pinned versions to the bucket is recorded",
         withConfig("drover deploy", file),
       );
 }
@@ -109,7 +112,7 @@ export async function checkServerHealth(
   const health = await readServerHealth(table);
   const stale = health
     ? describeStaleHealth(health, now)
-    : "drain-server has not checked the servers yet";
+    : "the function drain-server has not checked the servers yet";
   if (!health || stale) return [unsure(`${stale}`, errorsOf(`${name}-drain-server`))];
   const products = health.products.map(({ product, healthy, voters, leader, why }) => {
     if (why) return wrong(why, "see drover docs alarms servers-without-leader");
@@ -145,7 +148,7 @@ export function checkDifferences(record: FirstStartItem | undefined): Result[] {
     if (state === "failed")
       return wrong(
         reason,
-        "check that server and its root credential; Drover tries again every minute",
+        "check the server named above and its root token; Drover tries again every minute",
       );
     return ok(reason);
   });

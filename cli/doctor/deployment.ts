@@ -145,10 +145,11 @@ export function judgeSweep({ name }: Config, report: SweepReport | undefined, no
 /** A deployed release that differs from this command's is no fault, since users also run the doctor before an upgrade. */
 export function judgeRelease(report: SweepReport | undefined, file: string): Result[] {
   if (!report) return [];
-  if (report.release === RELEASE) return [ok(`the functions and this command are ${RELEASE}`)];
+  if (report.release === RELEASE)
+    return [ok(`the Lambda functions and this command are release ${RELEASE}`)];
   const deployed = report.release ?? "0.3.0 or older";
   const fix = `to deploy ${RELEASE}, read drover docs upgrading, and run ${withConfig("drover deploy", file)}`;
-  return [ok(`the functions are ${deployed}, and this command is ${RELEASE}`, fix)];
+  return [ok(`the Lambda functions are release ${deployed}, and this command is ${RELEASE}`, fix)];
 }
 
 /**
@@ -166,7 +167,10 @@ export function judgeSite(name: string, report: SweepReport | undefined, now: Da
     report &&
     !describeOverdueSweep(report, now) &&
     report.sites?.find((each) => each.name === name);
-  if (!site) return [unsure("no recent sweep has probed it")];
+  if (!site)
+    return [
+      unsure("no recent sweep (Drover's periodic check) has tested the connection to this site"),
+    ];
   const { kind, text } = siteStateOf(site);
   if (kind === "well")
     return [ok(text, site.machines === 0 ? `drover node add ${name}` : undefined)];
@@ -183,7 +187,10 @@ async function checkCredentials(table: TableConnection, config: Config): Promise
   const watch = await readWatch(table);
   if (!watch && config.rotate) {
     return [
-      unsure("rotate-tokens has not checked the credentials yet", "it runs every five minutes"),
+      unsure(
+        "the function rotate-tokens has not checked the credentials yet",
+        "it runs every five minutes",
+      ),
     ];
   }
   if (!watch) {
@@ -221,7 +228,7 @@ async function checkFunctions(config: Config): Promise<Result[]> {
     const quota = "--service-code lambda --quota-code L-B99A9384 --desired-value 1000";
     found.push(wrong(text, `aws service-quotas request-service-quota-increase ${quota}`));
   }
-  const text = `triggers are enabled, and the concurrency quota of ${limit} is sufficient for up to ${needed} instances`;
+  const text = `triggers are enabled, and the concurrency quota of ${limit} is sufficient for up to ${needed} concurrent executions`;
   return found.length > 0 ? found : [ok(text)];
 }
 
@@ -256,7 +263,7 @@ async function checkEvents(config: Config, bus: string, file: string): Promise<R
 
 function disabledRule(name: string): Result {
   return wrong(
-    "a rule that starts a function is disabled",
+    "an EventBridge rule that starts a function is disabled",
     `aws events enable-rule --name ${name}`,
   );
 }

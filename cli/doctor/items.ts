@@ -53,7 +53,8 @@ import type { TableConnection } from "../../views/sources/table.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 const MAX_LISTED = 20;
-const FIX = "deploy the version that wrote it, or repair it: drover docs alarms unreadable-item";
+const FIX =
+  "deploy the version of Drover that wrote the item, or repair the item: drover docs alarms unreadable-item";
 
 /** Reads the whole table, page by page, and names the items that this version can't read. */
 export async function checkItems({ documents, table }: TableConnection): Promise<Result[]> {
@@ -63,7 +64,7 @@ export async function checkItems({ documents, table }: TableConnection): Promise
   }
   if (problems.length === 0) return [ok("this version can read all items of the table")];
   const { length: more } = problems.splice(MAX_LISTED);
-  if (more > 0) problems.push(`${more} more can't be read`);
+  if (more > 0) problems.push(`${more} more items can't be read`);
   return problems.map((problem) => wrong(problem, FIX));
 }
 

@@ -26,7 +26,9 @@ export function judgeLogins(
   if (compared?.version !== loginsVersion(logins)) {
     const fix =
       'drover deploy; the logins are updated within a minute once the cluster is set up and "drover mode" says act';
-    return [wrong("the cluster does not have the logins of this configuration", fix)];
+    return [
+      wrong("the login settings of this configuration have not been applied to the cluster", fix),
+    ];
   }
   const { differences } = compared;
   const reachable = providersOf(logins).filter(

@@ -37,7 +37,7 @@ export async function checkProbe(
       ? [ok(`${name} probes a node on which tasks fail`)]
       : [
           wrong(
-            `${name} is no sysbatch or parameterised job with one task group`,
+            `${name} is not a sysbatch or parameterised job with one task group`,
             "see drover docs probe",
           ),
         ];

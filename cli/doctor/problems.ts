@@ -45,7 +45,7 @@ export async function checkProblems(cluster: Cluster): Promise<Finding[]> {
   const isHealthy = problems.length === 0 && unchecked.length === 0;
   const allClear = {
     about: "problems",
-    ...ok("no service, node, alarm or credential needs a person"),
+    ...ok("no service, node, alarm or credential needs attention"),
   };
   return isHealthy ? [allClear] : [...problems.map(findingOf), ...unchecked];
 }

@@ -23,7 +23,7 @@ export async function checkRestoreTest(deployment: string, now: Date): Promise<R
   }
   return [
     ok(
-      `no test has run in the last two days. It runs daily, but ${cause}. This has to print 1 or more:`,
+      `no test has run in the last two days. It runs daily, but ${cause}. Check that the quota is at least 1:`,
       `aws service-quotas get-service-quota ${QUOTA} --query Quota.Value`,
     ),
   ];

@@ -17,7 +17,7 @@ export async function checkScaling({ name, capacity }: Group): Promise<Result[]>
     return [
       wrong(
         text,
-        "remove its instance weights and its DesiredCapacityType, or the setting capacity",
+        "remove its instance weights and its DesiredCapacityType, or remove the group's capacity setting from Drover's configuration",
       ),
     ];
   }
@@ -28,7 +28,7 @@ export async function checkScaling({ name, capacity }: Group): Promise<Result[]>
   );
   const conflict = (what: "policy" | "scheduled-action", id = ""): Result =>
     wrong(
-      `its ${what.replace("-", " ")} ${id} sets the size, and so does capacity: each undoes what the other does`,
+      `its ${what.replace("-", " ")} ${id} sets the size, and so does Drover's capacity setting: each undoes what the other does`,
       `aws autoscaling delete-${what} --auto-scaling-group-name ${quoted(name)} --${what}-name ${quoted(id)}`,
     );
   const results = [
@@ -38,5 +38,7 @@ export async function checkScaling({ name, capacity }: Group): Promise<Result[]>
       .filter(({ DesiredCapacity }) => DesiredCapacity !== undefined)
       .map(({ ScheduledActionName }) => conflict("scheduled-action", ScheduledActionName)),
   ];
-  return results.length > 0 ? results : [ok("no scaling policy competes with capacity")];
+  return results.length > 0
+    ? results
+    : [ok("no scaling policy competes with Drover's capacity setting")];
 }

@@ -57,10 +57,10 @@ async function checkTopic(
     return unreached.map((email) =>
       has(pending, email)
         ? wrong(
-            `${email} has not confirmed its subscription, and gets nothing`,
+            `${email} has not confirmed its subscription, and gets no alarms`,
             `open the link in the mail from AWS Notifications, or have it sent again: ${subscribe(email)}`,
           )
-        : wrong(`${email} is not subscribed any more, and gets nothing`, subscribe(email)),
+        : wrong(`${email} is not subscribed any more, and gets no alarms`, subscribe(email)),
     );
   }
   const unconfirmed = pending.length > 0 ? `, and ${pending.length} unconfirmed` : "";

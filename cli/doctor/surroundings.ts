@@ -48,7 +48,13 @@ export async function checkGroup(
 ): Promise<Result[]> {
   const client = new AutoScalingClient({});
   const [found] = await listGroups(client, [group.name]);
-  if (!found && config.cluster) return [wrong("it does not exist yet", "deploy the stack Pools")];
+  if (!found && config.cluster)
+    return [
+      wrong(
+        "the Auto Scaling group does not exist yet",
+        "deploy the stack Pools with drover deploy",
+      ),
+    ];
   if (!found) {
     const list = "aws autoscaling describe-auto-scaling-groups";
     const query = "--query 'AutoScalingGroups[].AutoScalingGroupName'";
@@ -70,7 +76,7 @@ export async function checkGroup(
     ...(launching.length > 0 && mode === "observe"
       ? [
           wrong(
-            `the launch hook ${launching[0]?.name} exists in the mode observe: new instances get no credentials and no allocations`,
+            `the launch hook ${launching[0]?.name} exists, but Drover is in the mode observe: new instances get no credentials and no allocations`,
             `aws autoscaling delete-lifecycle-hook --auto-scaling-group-name ${group.name} --lifecycle-hook-name ${launching[0]?.name}`,
           ),
         ]
@@ -84,7 +90,9 @@ export async function checkGroup(
         ]
       : []),
     ...checkSettings(group, config, found),
-    ...(isRefreshing ? [ok("an instance refresh runs: voluntary drains wait for its end")] : []),
+    ...(isRefreshing
+      ? [ok("an instance refresh is in progress: voluntary drains wait until it ends")]
+      : []),
   ];
 }
 
@@ -104,7 +112,7 @@ function checkTerminateHook(
     const names = hooks.map((each) => each.name).join(", ");
     return wrong(
       `Drover completes all of the terminate hooks ${names}, also those of other tools`,
-      "list Drover's own in the field groups[].terminateHooks",
+      "list only Drover's hooks in the field groups[].terminateHooks",
     );
   }
   const { globalTimeoutSeconds: maxHoldSeconds } = hook;
@@ -129,7 +137,7 @@ function checkSettings({ name, events, heal }: Group, config: Config, found: Aut
   const results: Result[] = [];
   const [, , , , account] = (found.AutoScalingGroupARN ?? "").split(":");
   if (account !== config.account) {
-    const text = `belongs to account ${account}, and Drover ignores its events: account is ${config.account}`;
+    const text = `the group belongs to account ${account}, and Drover ignores its events: the configured account is ${config.account}`;
     results.push(wrong(text, `set the field account to "${account}"`));
   }
   const suspended = (found.SuspendedProcesses ?? [])
@@ -138,13 +146,18 @@ function checkSettings({ name, events, heal }: Group, config: Config, found: Aut
     .join(" ");
   if (suspended) {
     const command = `aws autoscaling resume-processes --auto-scaling-group-name ${name} --scaling-processes ${suspended}`;
-    results.push(wrong(`${suspended} suspended: Drover replaces nothing here`, command));
+    results.push(
+      wrong(
+        `Drover can't replace instances while these Auto Scaling processes are suspended: ${suspended}`,
+        command,
+      ),
+    );
   }
   const { HealthCheckGracePeriod: grace = 0 } = found;
   if (grace > REPLACEMENT_RETRY_SECONDS && heal.respectGracePeriod) {
     results.push(
       wrong(
-        `for ${formatDuration(grace)} after a launch Auto Scaling ignores Drover's requests for a replacement`,
+        `for ${formatDuration(grace)} after a launch Auto Scaling ignores Drover's requests for a replacement, because of the health check grace period`,
         `aws autoscaling update-auto-scaling-group --auto-scaling-group-name ${name} --health-check-grace-period 300`,
       ),
     );
@@ -210,7 +223,7 @@ export async function checkNetwork(config: Config): Promise<Result[]> {
     const list = `aws ec2 describe-subnets --filters Name=vpc-id,Values=${vpc.id}`;
     if (subnet?.VpcId !== vpc.id) return wrong(`there is no subnet ${id} in ${vpc.id}`, list);
     if (!vpc.availabilityZones.includes(subnet.AvailabilityZone ?? "")) {
-      const text = `${id} is in ${subnet.AvailabilityZone}, which vpc.availabilityZones lacks`;
+      const text = `${id} is in ${subnet.AvailabilityZone}, which is not listed in vpc.availabilityZones`;
       return wrong(text, list);
     }
     const routeKind = classifySubnetRoute(subnet, tables);
@@ -221,7 +234,7 @@ export async function checkNetwork(config: Config): Promise<Result[]> {
     const missing = routeKind === "none" ? await missingEndpoints(client, vpc.id, config) : [];
     if (missing.length === 0) return ok(`${id} has a route to the AWS APIs`);
     return wrong(
-      `${id} has no route to the internet, and ${vpc.id} no endpoint for ${missing.join(", ")}`,
+      `${id} has no route to the internet, and ${vpc.id} has no endpoint for ${missing.join(", ")}`,
       `aws ec2 create-vpc-endpoint --vpc-id ${vpc.id} --vpc-endpoint-type Interface --subnet-ids ${id} ` +
         `--service-name com.amazonaws.${region}.${missing[0]}`,
     );

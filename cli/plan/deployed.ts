@@ -122,7 +122,8 @@ async function readConfig(deployment: string, identity: Identity): Promise<Confi
     signal: AbortSignal.timeout(DOWNLOAD_SECONDS * 1_000),
   });
   // The policy of an S3 endpoint may exclude the buckets of Lambda.
-  if (response.status === 403) throw new ConfigError(`the download of ${FunctionName} is denied`);
+  if (response.status === 403)
+    throw new ConfigError(`the download of the code of ${FunctionName} is denied`);
   if (!response.ok)
     throw new UserError(
       `the code of ${FunctionName} can't be downloaded: status ${response.status}`,
@@ -130,7 +131,7 @@ async function readConfig(deployment: string, identity: Identity): Promise<Confi
   const file = unzipSync(await response.bytes(), {
     filter: ({ name }) => name === CONFIG_FILE_NAME,
   })[CONFIG_FILE_NAME];
-  if (!file) throw new ConfigError(`${FunctionName} has no ${CONFIG_FILE_NAME}`);
+  if (!file) throw new ConfigError(`the code of ${FunctionName} has no ${CONFIG_FILE_NAME}`);
   const variables = found.Configuration?.Environment?.Variables ?? {};
   return parseConfig(
     parseDeployed(strFromU8(file), variables),

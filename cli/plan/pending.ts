@@ -62,7 +62,7 @@ export function explainPending(
       ? `, by ${oneLine(last.by, 200)} at ${formatTime(last.at)},`
       : "";
     const effect = warning(
-      `The last deployment${whose} is unfinished. These stacks remain: ${unfinished.join(", ")}. An edit that has reached the stack Automation is not listed again.`,
+      `The last deployment${whose} is unfinished. These stacks remain: ${unfinished.join(", ")}. This plan omits edits that are already deployed to the stack Automation. Run drover deploy to finish.`,
     );
     changes.push({ path: "deployment", edit: "unfinished", ...effect });
   }

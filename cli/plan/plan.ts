@@ -113,7 +113,7 @@ function compare(
   if (worstOf(changes) === "refused") return planOf(changes);
   if (unsynthesized) {
     const effect = warning(
-      `Resources, rolls and cost are not compared, since today's rules refuse the old file: ${unsynthesized}`,
+      `Resources, rolls and cost are not compared, since this release can't synthesize the old file: ${unsynthesized}`,
     );
     changes.push({ path: "deployment", edit: "unknown", ...effect });
   }

@@ -57,5 +57,7 @@ export function poolNamed(config: Config, name: string): Pool | undefined {
 /** A sentence to append that names the volumes lost with each instance; empty if there are none. */
 export function lostVolumesWarning(pool: Pool): string {
   const atRisk = volumesAtRisk(pool).map(({ name, gigabytes }) => `${name} (${gigabytes} GB)`);
-  return atRisk.length > 0 ? ` Each instance takes its volumes with it: ${atRisk.join(", ")}.` : "";
+  return atRisk.length > 0
+    ? ` These volumes are deleted with each instance: ${atRisk.join(", ")}.`
+    : "";
 }

@@ -21,7 +21,7 @@ const MUST_MATCH_PROVIDER = warning(
 );
 const NO_LOGIN = "can no longer log in. Jobs keep running.";
 const NEW_ADMINISTRATORS = warning("The administrators may do everything in Nomad and Vault.");
-const TRIGGERED = warning("Matching events start the runbook without a person.");
+const TRIGGERED = warning("Matching events start the runbook automatically.");
 
 const pipelines: Rule = ({ from, to }) => {
   const namesOf = (list: unknown): string[] =>
@@ -38,7 +38,7 @@ const allow: Rule = ({ from, to, entry }) => {
       actions.flatMap((action) => resources.map((resource) => `${action} on ${resource}`)),
     );
   const lost = dropped(grantsOf(from), grantsOf(to));
-  return lost ? warning(`The job ${entry} loses at once: ${lost}.`) : IN_PLACE;
+  return lost ? warning(`The job ${entry} loses these permissions at once: ${lost}.`) : IN_PLACE;
 };
 
 /** Who may do what: people, pipelines and jobs. */
@@ -72,13 +72,13 @@ export const ACCESS: Rules = {
     ...under("github", each("issuer ca createIamProvider", MUST_MATCH_PROVIDER)),
     ...under("gitlab", each("issuer ca createIamProvider", MUST_MATCH_PROVIDER)),
     administrators: ifDropped(
-      (groups) => warning(`The people of ${groups} are no longer administrators.`),
+      (groups) => warning(`The members of ${groups} are no longer administrators.`),
       NEW_ADMINISTRATORS,
     ),
-    readers: ifDropped((groups) => warning(`The people of ${groups} are no longer readers.`)),
+    readers: ifDropped((groups) => warning(`The members of ${groups} are no longer readers.`)),
     maxTokenSeconds: ifHigher(
-      warning("A user who is removed from a group keeps its access for longer."),
-      warning("A deployment that takes longer than a login lasts fails."),
+      warning("A user who is removed from a group keeps that group's access for longer."),
+      warning("Login tokens expire sooner. A job deployment fails if its token expires first."),
     ),
     "teams.*": (edit) =>
       edit.to
@@ -88,7 +88,7 @@ export const ACCESS: Rules = {
           ),
     ...under("teams.*", {
       groups: ifDropped((groups, team) =>
-        warning(`The people of ${groups} lose their access to ${team}.`),
+        warning(`The members of ${groups} lose their access to ${team}.`),
       ),
       pipelines: together("provider repository branch", pipelines),
       images: ifDropped((names, team) =>
@@ -108,7 +108,7 @@ export const ACCESS: Rules = {
     ),
     allow: together("actions resources", allow),
     policyArns: ifDropped(
-      (arns, job) => warning(`The job ${job} loses at once: ${arns}.`),
+      (arns, job) => warning(`The job ${job} loses these policies at once: ${arns}.`),
       IN_PLACE,
     ),
   }),

@@ -39,7 +39,7 @@ export const CLUSTER: Rules = {
   ...each("vpc.availabilityZones vpc.privateSubnetIds", ({ from, to, after }) =>
     dropped(from, to) && (after.cluster || after.platform?.storage)
       ? confirm(
-          `Machines and volumes lose ${dropped(from, to)}: Auto Scaling replaces its instances with forced drains.`,
+          `Machines and volumes can no longer use ${dropped(from, to)}: Auto Scaling replaces the instances there with forced drains.`,
         )
       : after.cluster
         ? ZONE_ADDED
@@ -50,7 +50,7 @@ export const CLUSTER: Rules = {
   ...each("vpc.cidr vpc.serverSecurityGroupIds", CONNECTION_RISK),
 
   cluster: refused(
-    "Drover neither adopts a cluster nor hands one over. Deploy this file under another name.",
+    "A deployment can't switch between a cluster that Drover creates and an existing cluster. Deploy this file under another name.",
   ),
   "cluster.network": NEW_NETWORK,
   "cluster.network.cidr": ({ from, to }) =>
@@ -66,10 +66,10 @@ export const CLUSTER: Rules = {
   "cluster.network.nat": ({ from, to }) => {
     if (to === "none")
       return warning(
-        "Machines lose the internet. Jobs with public images, including the platform's, can't start on a new node.",
+        "Machines lose internet access. Jobs with public images, including the platform's, can't start on a new node.",
       );
     if (from === "none") return IN_PLACE;
-    const risk = to === "one" ? " All zones then depend on the first." : "";
+    const risk = to === "one" ? " All zones then depend on the first zone's NAT gateway." : "";
     return warning(
       `Open connections to the internet break, and the public addresses change.${risk}`,
     );
@@ -90,7 +90,9 @@ export const CLUSTER: Rules = {
       : refused(`KMS can't convert a key, and Vault's data needs the deployed key. ${NEW_CLUSTER}`),
   "cluster.servers.count": ({ from, to }) => {
     if (Number(to) > Number(from))
-      return safe("The new servers join the quorum, and autopilot follows.");
+      return safe(
+        "The new servers join the quorum, and autopilot's minimum quorum is raised to match.",
+      );
     const tolerated = to === 1 ? "no failure of a server any more" : "only one failed server";
     return warning(`Servers leave one at a time. The cluster then tolerates ${tolerated}.`);
   },
@@ -121,7 +123,7 @@ export const CLUSTER: Rules = {
       together("version sha256", ({ from, to }) =>
         Object(from).version === Object(to).version
           ? warning(
-              "The version has another checksum. New machines install only an archive that has it.",
+              "The checksum changes, but the version does not. New machines install only an archive with the new checksum.",
             )
           : undefined,
       ),

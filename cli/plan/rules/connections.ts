@@ -11,13 +11,13 @@ import {
 } from "./kinds.ts";
 
 export const CONNECTION_RISK = warning(
-  "If the functions can't connect with this setting, they drain and heal nothing. Run drover doctor afterwards.",
+  "If Drover's Lambda functions can't connect with this setting, they can't drain or heal nodes. Run drover doctor afterwards.",
 );
 const MUST_MATCH_BOOT_SCRIPT = warning(
   "New instances join only if their boot script matches this setting.",
 );
 const AFFECTS_NEXT_ROTATION = warning(
-  "It applies from the next rotation on, and the credential's consumers have to support the change.",
+  "The setting applies from the next rotation on, and the credential's consumers have to support the change.",
 );
 
 const LOGIN = "method role mount serverId stsRegion jwtSecret secret";
@@ -44,7 +44,7 @@ const ROTATION: Rules = {
   everySeconds: AFFECTS_NEXT_ROTATION,
   ...each(
     "verifySeconds graceSeconds",
-    ifLower(warning("Consumers have less time to take over the new credential.")),
+    ifLower(warning("Consumers have less time to switch to the new credential.")),
   ),
   ...each(
     "make.readers make.operators",

@@ -44,7 +44,9 @@ export const RULES: Rules = {
       ? warning(
           `Unless an operator has set the mode, Drover starts to drain, restart and terminate the nodes of ${listed(after.groups.map(({ name }) => name))}.`,
         )
-      : warning("Unless an operator has set the mode, Drover drains, admits and heals nothing."),
+      : warning(
+          "Unless an operator has set the mode, Drover stops draining and healing nodes, and admitting new instances.",
+        ),
   tags: ifDropped(
     (keys) =>
       warning(`Policies and cost reports that depend on the old value of ${keys} stop matching.`),
@@ -90,13 +92,15 @@ export const RULES: Rules = {
     edit.to
       ? judgeAddedGroup(edit)
       : warning(
-          "Drover no longer drains, heals or admits its instances. Remove its lifecycle hooks, or they time out.",
+          "Drover no longer drains, heals or admits the group's instances. Remove the group's lifecycle hooks, or they time out.",
         ),
   ...under("groups.*", {
     ...POLICIES,
     ...each("site site.cidr", warning("Drover admits only machines with these addresses.")),
     "site.returnAfterSeconds": RETURN_AFTER,
-    keptMounts: refused("Only a pool's `keep` sets it: leave it out."),
+    keptMounts: refused(
+      "Drover derives this field from a pool's volumes with `keep: true`. Remove it from the file.",
+    ),
     ...each(
       "terminateHooks launchHooks",
       warning(
@@ -107,7 +111,7 @@ export const RULES: Rules = {
       "join.nodePool join.datacenter join.nomadVersion",
       ifRemoved(
         APPLIES_AT_ONCE,
-        warning("New instances that don't match this value are abandoned."),
+        warning("New instances that don't match this value fail to join, and are replaced."),
       ),
     ),
   }),
