@@ -39,7 +39,10 @@ const FIXES: readonly (readonly [pattern: RegExp, fix: string | (() => string)])
     /Throttl|TooManyRequests|ThroughputExceeded|RequestLimit/,
     "AWS throttles the requests: try again later",
   ],
-  [/ResourceNotFound/, "there is no such table or bus: check its name, the account and the Region"],
+  [
+    /ResourceNotFound/,
+    "there is no such DynamoDB table or event bus: check its name, the account and the Region",
+  ],
   [
     /ValidationException/,
     "that is not Drover's table or bus: check the name against the stack's outputs",

@@ -39,7 +39,7 @@ export async function instanceIdOf(
   const [id, ...others] = found;
   if (others.length > 0 || (nodes.length > 1 && reported.includes(undefined))) {
     throw new UserError(
-      `${idOrName} stands for several nodes: name the instance (${[...found].join(", ")})`,
+      `${idOrName} matches several nodes: name the instance (${[...found].join(", ")})`,
     );
   }
   if (id) return id;
@@ -49,5 +49,5 @@ export async function instanceIdOf(
         ? "its Nomad node reports no instance id"
         : "no Nomad node has this id or name"
       : `Nomad can't say which node it is: ${answer.kind === "failed" ? explain(answer.error) : answer.because}`;
-  throw new UserError(`${idOrName} is no instance id such as i-0123456789abcdef0, and ${why}`);
+  throw new UserError(`${idOrName} is not an instance id such as i-0123456789abcdef0, and ${why}`);
 }

@@ -48,5 +48,7 @@ function describeWhyNotRolled(id: string, roll: RunItem | undefined): string {
       blockers.map(({ why }) => why),
       "; ",
     );
-  return roll.finished ? `left by roll ${roll.id}: ${roll.finished.why}` : "a roll is in progress";
+  return roll.finished
+    ? `not replaced by roll ${roll.id}: ${roll.finished.why}`
+    : "a roll is in progress";
 }

@@ -42,7 +42,10 @@ export function openServices(
 
   async function askNomad(): Promise<Answer<ServiceList>> {
     if (!config)
-      return { kind: "not-asked", because: "no configuration has the disruption policy" };
+      return {
+        kind: "not-asked",
+        because: "Drover's configuration, which has the disruption policy, is not loaded",
+      };
     return askJobs(variables, async (http) => {
       const consulChecks = async () =>
         answered(await askServer("consul", variables, listServiceChecks));

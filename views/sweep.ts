@@ -16,6 +16,6 @@ export function sweepProblems(report: SweepReport, now: Date): string[] {
   const overdue = describeOverdueSweep(report, now);
   if (overdue) return [overdue];
   return report.unread.map(
-    ({ source, why }) => `the functions have no access to ${source}: ${why}`,
+    ({ source, why }) => `Drover's Lambda functions can't check ${source}: ${why}`,
   );
 }

@@ -53,7 +53,7 @@ export function unplacedJobs(item: CapacityItem | undefined, now: Date): Unplace
     : "has not read Nomad's jobs";
   const notes = [
     !isCurrent && `Drover ${lastRead}${waiting ? `: ${waiting.why}` : ""}.`,
-    moreJobs && `${moreJobs} more jobs wait.`,
+    moreJobs && `${moreJobs} more jobs wait for capacity.`,
   ];
   return {
     rows: jobs.map(({ namespace, jobId, taskGroup, nodePool, count, since, reason, detail }) => ({

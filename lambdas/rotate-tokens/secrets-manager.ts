@@ -38,7 +38,8 @@ export async function runSecretsManagerStep(
     throw new Error(`ClientRequestToken: ${rotation.name} has no such attempt under way`);
   }
   const mode = await ports.control.mode();
-  if (!attempt && mode !== "act") throw new Error(`${rotation.name}: the mode is ${mode}`);
+  if (!attempt && mode !== "act")
+    throw new Error(`${rotation.name}: the mode is ${mode}, and Drover rotates only in mode act`);
   if (attempt?.promotedAt && !attempt.takenBack) return;
   const start = { kind: "start", by: "secrets-manager", attemptId: ClientRequestToken } as const;
   const { end, why } = await runRotationPass(rotation, start, ports, LAST_STEP_FOR[Step]);

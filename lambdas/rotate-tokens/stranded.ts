@@ -44,7 +44,7 @@ export function describeConfigMismatch(
 ): string | undefined {
   const { id, of, subject } = attempt;
   const fix = "restore the former configuration until the attempt has ended";
-  if (!rotation) return `attempt ${id} is of a rotation that is no longer configured: ${fix}`;
+  if (!rotation) return `attempt ${id} belongs to a rotation that is no longer configured: ${fix}`;
   const configured = subjectOf(rotation);
   const [before, now] = of
     ? [describe(of), describe(configured.of)]

@@ -114,7 +114,7 @@ async function begin(rotation: Rotation, ask: Start, ports: RotationPorts): Prom
   const why = await startBlocker(rotation, ask, ports);
   if (!why) return runPassOrRequeue(rotation, ask, ports);
   if (ask.by !== "operator") return;
-  const text = `not rotated again: an operator has asked for it, and ${why}`;
+  const text = `refused an operator's request to rotate: ${why}`;
   const line = { step: "start", kind: "saw", text } as const;
   await ports.journal.write([{ ...line, rotation: rotation.name, at: ports.clock.now() }]);
 }
@@ -449,7 +449,7 @@ async function rotateClusterKey(pass: Rotating, key: ClusterManagedKey): Promise
   const since = pass.waitingSince ?? pass.now;
   const isUnchanged = newest.id === before?.accessor;
   if (isUnchanged && pass.hasElapsed(since, KEY_TIMEOUT_SECONDS)) {
-    const why = `key ${newest.id} is still in use, although a new key was requested ${mints} times`;
+    const why = `the cluster activated no new key within an hour (${mints} requests), so key ${newest.id} is still in use: check the servers' logs`;
     return finish("taken-back", why);
   }
   if (isUnchanged && pass.hasElapsed(since, KEY_RETRY_SECONDS * (2 ** mints - 1))) {
@@ -459,7 +459,8 @@ async function rotateClusterKey(pass: Rotating, key: ClusterManagedKey): Promise
     newest = await key.newest();
   }
   const { id, createdAt } = newest;
-  if (id === before?.accessor) return again(5, `key ${id} is still in use`);
+  if (id === before?.accessor)
+    return again(5, `the cluster has not activated a new key yet: key ${id} is still in use`);
   await pass.save({ current: { version: id, accessor: id, createdAt } });
   return finish("rotated", `key ${id} is now active; older keys still decrypt existing data`);
 }

@@ -54,12 +54,13 @@ export async function carryOut(
       return uncordon(pass, group, action.why);
     case "raise-maximum":
       return pass.act(
-        `raised the maximum from ${action.from} to ${action.to}, since the pool is full`,
+        `raised the group's maximum size from ${action.from} to ${action.to}, since the pool is full`,
         () => sizes.setMaximum(group, action.to),
       );
     case "lower-maximum":
-      return pass.act(`lowered the maximum from ${action.from} to ${action.to} again`, () =>
-        sizes.setMaximum(group, action.to),
+      return pass.act(
+        `lowered the group's maximum size from ${action.from} to ${action.to} again`,
+        () => sizes.setMaximum(group, action.to),
       );
     case "raise-size":
       return raiseSize(pass, group, action);
@@ -154,8 +155,9 @@ async function raiseSize(
   if (fresh && fresh.desiredCapacity >= to) return;
   if (fresh?.desiredCapacity !== from)
     return pass.update({ surge: surge && { ...surge, raiseTo: undefined } });
-  await pass.act(`raised the size from ${from} to ${to}, so that new nodes join first`, () =>
-    sizes.setSize(group, to),
+  await pass.act(
+    `raised the desired capacity from ${from} to ${to}, so that new nodes join first`,
+    () => sizes.setSize(group, to),
   );
 }
 
@@ -173,5 +175,6 @@ async function lowerGroupSize(
     pass.now,
   );
   pass.update({ surge: surge && { ...surge, protection } });
-  if (isLowered) pass.did(`lowered the size from ${group.desiredCapacity} to ${to} again`);
+  if (isLowered)
+    pass.did(`lowered the desired capacity from ${group.desiredCapacity} to ${to} again`);
 }

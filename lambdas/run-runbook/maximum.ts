@@ -24,7 +24,7 @@ export async function restoreRaisedMaximums(
     const to = group && lowerMaximumTo(surge.maximum, group);
     if (to) {
       await ports.sizes.setMaximum(name, to);
-      const text = `lowered the maximum from ${group.maxSize} to ${to} again`;
+      const text = `lowered the group's maximum size from ${group.maxSize} to ${to} again`;
       await ports.runs.write([
         { run: id, at: ports.clock.now(), step: run.runbook, kind: "did", text },
       ]);

@@ -72,7 +72,7 @@ async function findNodes({ ports, config, asked }: RunPass): Promise<readonly Ru
   const isOurs = (group: string | undefined) => config.groups.some(({ name }) => name === group);
   const unknown = ids.filter((_id, index) => !isOurs(found[index]?.group));
   if (unknown.length > 0) {
-    return `no configured group has ${unknown.join(", ")}, so nothing was done for any node`;
+    return `no configured group contains ${unknown.join(", ")}, so nothing was done for any node`;
   }
   return found.flatMap((member) =>
     member ? [{ nodeId: member.instanceId, group: member.group }] : [],

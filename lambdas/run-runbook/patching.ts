@@ -77,7 +77,7 @@ async function dueRun(state: PatchState, { ports }: Runner): Promise<RunRecord |
   const last = state.ownRuns.toSorted((a, b) => a.askedAt.getTime() - b.askedAt.getTime()).at(-1);
   if (last?.patch?.setAt && last.finished?.outcome === "incomplete" && state.beforeTrial(last)) {
     const { limit: _limit, ...trial } = last.patch;
-    const why = `run ${last.id} has ended during the trial of ${trial.image}`;
+    const why = `run ${last.id} ended before image ${trial.image} had passed its trial`;
     return runOf({ group, why, id: idOf("revert", group, now) }, trial, now);
   }
   const periods = periodsOf(windows.length > 0 ? windows : EVERY_DAY, now);

@@ -221,8 +221,8 @@ function waitOutOutage(error: unknown, pass: RunPass): PassEnd<RunOutcome> {
   const leftovers = [
     cordon &&
       `these nodes may still be ineligible: ${cordon.nodes.map(({ nodeId }) => nodeId).join(" ")}`,
-    surge?.count && `the size may still be raised by ${surge.count}`,
-    surge?.maximum && `the maximum may still be above ${surge.maximum.from}`,
+    surge?.count && `the group's desired capacity may still be raised by ${surge.count}`,
+    surge?.maximum && `the group's maximum size may still be above ${surge.maximum.from}`,
     surge?.protection && "instances may still be protected from scale-in",
   ].filter(Boolean);
   const timeoutSeconds =

@@ -191,7 +191,7 @@ function transportOptions(
   // The default advice is to check the configured address. In a cluster that Drover has created, the user has
   // configured none.
   const advice = config.cluster && {
-    unreachableAdvice: "drover doctor names the servers that are not up",
+    unreachableAdvice: "run drover doctor to see which servers are down",
   };
   if (!transportTo) return { ...advice };
   const transport = transportTo(server, address);

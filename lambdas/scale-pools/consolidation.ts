@@ -63,7 +63,8 @@ export class Consolidation {
    */
   remove(node: ClusterNode, nodeGroup: NodeGroup): string | undefined {
     const { headroomPercent } = nodeGroup.config.capacity as CapacityPolicy;
-    if (this.#hosts.get(node) !== node) return "needed for the services of a node that is drained";
+    if (this.#hosts.get(node) !== node)
+      return "needed for the services of another node that is being removed";
     if (this.#unread) return `Drover has not read job ${jobName(this.#unread)} yet`;
     const scarce = DIMENSIONS.find(
       (dimension) =>
@@ -79,7 +80,7 @@ export class Consolidation {
       if (site)
         return `its services could move to ${site}, which is paused or has not been stable for long enough`;
       if (this.#attempts++ >= MAX_ATTEMPTS)
-        return `Drover tries the ${MAX_ATTEMPTS} emptiest nodes only`;
+        return `Drover considers only the ${MAX_ATTEMPTS} emptiest nodes for removal`;
       const why =
         this.#checkMoveToOutdated(node, nodeGroup) ??
         this.#checkZoneSpread(node, nodeGroup) ??
@@ -157,7 +158,7 @@ export class Consolidation {
       );
       return wasMoved || simulatePlacement([each], hosts).unplaced.length > 0;
     });
-    return demand && `all replicas of job ${jobName(demand.group)} could be in one zone`;
+    return demand && `all replicas of job ${jobName(demand.group)} could end up in one zone`;
   }
 
   /**

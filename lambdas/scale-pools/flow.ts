@@ -93,7 +93,7 @@ function defineOperation(
       pass.countRefusal(end);
       return {
         step: "survey",
-        result: again(CHECK_SECONDS, `no pool grows or shrinks: ${end.message}`),
+        result: again(CHECK_SECONDS, `Drover can't scale any pool: ${end.message}`),
       };
     },
     writeJournal: ({ lines }) => journal.write(lines),

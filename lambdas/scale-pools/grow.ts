@@ -128,7 +128,7 @@ function planJob(
   const ofPool = scaleUps.filter(({ nodeGroup }) => isInPool(nodeGroup, group));
   if (ofPool.length === 0) {
     const pools = [...new Set(scaleUps.map(({ nodeGroup }) => nodeGroup.config.join.nodePool))];
-    const detail = `no Auto Scaling group of Drover has node pool ${group.nodePool}, only ${listed(pools)}`;
+    const detail = `none of Drover's Auto Scaling groups joins node pool ${group.nodePool}; they join ${listed(pools)}`;
     return { ...job, detail };
   }
   const isManaged = ofPool.some(({ nodeGroup }) => nodeGroup.config.capacity);
@@ -288,7 +288,10 @@ function assessNewNode(
   if (!template) {
     const { datacenter } = nodeGroup.config.join;
     if (!datacenter || allowsDatacenter(demand.group, datacenter)) return { isCertain: false };
-    return { refusal: `its nodes join datacenter ${datacenter}`, isCertain: false };
+    return {
+      refusal: `its nodes join datacenter ${datacenter}, which the job does not allow`,
+      isCertain: false,
+    };
   }
   const host = newHost(template);
   const inZones = host.properties.has(ZONE)

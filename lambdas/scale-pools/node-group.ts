@@ -152,7 +152,7 @@ export function nodeGroupOf(
   let stalled = breaker === "open" ? NOT_JOINING : undefined;
   if (unlaunched > 0) stalled = "Auto Scaling can't launch the group's instances";
   if (group.suspendedProcesses.includes("Launch")) stalled = "its Launch process is suspended";
-  if (group.hasWeights) stalled = "its size counts weighted units, not instances";
+  if (group.hasWeights) stalled = "it uses instance weights, which Drover can't scale";
 
   const isLaunchChanged = previous !== undefined && previous.launch !== launch;
   const outdatedIndex = isLaunchChanged

@@ -62,7 +62,7 @@ export async function rebalance(pass: ScalePass, survey: Survey): Promise<void> 
   const { site, count, where, allocation } = crowded;
   const why = site
     ? ` from AWS to ${site.config.join.datacenter}`
-    : `, since all ${count} were ${where}`;
+    : `, since all ${count} replicas were ${where}`;
   const text = `moved a replica of ${groupName(service.group)}${why}`;
   if (crowded.nodeGroup.mode !== "act") {
     if (!crowded.nodeGroup.memory.would)

@@ -5,7 +5,7 @@ import type { NodeGroup } from "./node-group.ts";
 import { asPortError, type ScalePass } from "./pass.ts";
 
 /**
- * Adds the nodes of a scale-up. If Auto Scaling can't launch instances and no job needs them, lowers the size again: the
+ * Adds the nodes of a scale-up. If Auto Scaling can't launch instances and no job needs the missing instances, lowers the size again: the
  * disruption budget counts missing instances as unavailable.
  * @param isComplete whether Drover has seen all waiting jobs.
  */
@@ -57,7 +57,7 @@ async function hasUnneededLaunches(
 async function lower(pass: ScalePass, nodeGroup: NodeGroup, isWanted: boolean): Promise<void> {
   const { name, desiredCapacity: from, minSize, unlaunched, mode, memory } = nodeGroup;
   const to = Math.max(minSize, from - unlaunched);
-  const text = `lowered the size of group ${name} from ${from} to ${to}: ${nodeGroup.stalled}, and no job needs them`;
+  const text = `lowered the size of group ${name} from ${from} to ${to}: ${nodeGroup.stalled}, and no job needs the missing instances`;
   if (isWanted && mode === "observe") pass.logOnce(nodeGroup, "would", `would have ${text}`);
   const isDue = isWanted && mode === "act";
   if (!isDue && !memory.protection) return;

@@ -82,7 +82,9 @@ export function markFailedReturns(pass: ScalePass, survey: Survey): Survey {
     // marked.
     const sites = back ? sitesIn(back.nodePool, survey.sites) : [];
     if (!back || sites.some(({ memory }) => memory.since > move.at)) return move;
-    pass.saw(`${move.returned} is in AWS again, so ${jobName(move)} stays there for a day`);
+    pass.saw(
+      `${move.returned} is in AWS again after its move to a site, so Drover leaves ${jobName(move)} in AWS for a day`,
+    );
     return { ...move, isBack: true };
   });
   pass.record = { ...pass.record, rebalancing: { ...rebalancing, moved } };

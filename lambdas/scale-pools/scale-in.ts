@@ -55,7 +55,7 @@ export async function scaleIn(
 /** Why the group may not shrink now, whatever runs on its nodes. */
 function whyShrinkingIsBlocked({ nodeGroup, isWanted }: ScaleUp): string | undefined {
   if (nodeGroup.config.capacity?.shrink === "never") return "capacity.shrink is never";
-  if (nodeGroup.hasWeights) return "its size counts weighted units, not instances";
+  if (nodeGroup.hasWeights) return "it uses instance weights, which Drover can't scale";
   if (nodeGroup.mode === "pause") return "Drover is paused";
   return isWanted ? "a job or a drain waits for capacity" : undefined;
 }

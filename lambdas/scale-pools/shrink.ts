@@ -132,7 +132,7 @@ function candidateOf(
 ): Candidate | string {
   const { before, now, work } = survey;
   const node = nodeGroup.nodes.get(instanceId);
-  if (node?.status !== "ready") return "no Nomad node is ready";
+  if (node?.status !== "ready") return "the instance has no ready Nomad node";
   if (protectedFromScaleIn) return "protected from scale-in";
   const record = work.get(instanceId);
   const isOutdated = survey.outdated.has(node);
@@ -267,7 +267,7 @@ function pick(
   }
   const why =
     picked.length < aboveMinimum
-      ? "another zone has more instances"
+      ? "another zone has more instances and has to shrink first"
       : `the group's minimum is ${minSize}`;
   for (const { instanceId } of zones.flatMap(({ queue }) => queue)) blockers.set(instanceId, why);
   return picked;

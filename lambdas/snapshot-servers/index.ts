@@ -73,9 +73,12 @@ export async function takeSnapshots(
   const store = new SnapshotStore(openClient(S3Client), config);
   // A snapshot without a version is better than none.
   const health = await getServerHealth(wiring.documents, wiring.table).catch((error: unknown) =>
-    logger?.warn("the snapshots get no version: the servers' health can't be read", {
-      reason: String(error),
-    }),
+    logger?.warn(
+      "the snapshots are stored without the servers' software version: their health record can't be read",
+      {
+        reason: String(error),
+      },
+    ),
   );
   const servers = health ? runningVersions(health).servers : [];
   const failures = new Map<Product, string>();
@@ -118,7 +121,8 @@ export async function takeSnapshots(
 async function connect(product: Product, wiring: Wiring): Promise<ApiHttp> {
   if (product === "vault") return connectActiveVault(wiring);
   const { name, [product]: server } = wiring.config;
-  if (!server) throw new Error(`snapshot-servers needs the section ${product}`);
+  if (!server)
+    throw new Error(`snapshot-servers needs the section ${product} in the configuration`);
   const tokenSecret = clusterSecrets(name)[`${product}SnapshotToken`];
   const options = await serverOptions(product, { ...server, tokenSecret }, undefined, wiring);
   return openApi(

@@ -68,7 +68,9 @@ export async function reconcileJobs(submitter: Submitter): Promise<void> {
   // In every mode: without current keys, running jobs would lose their access to AWS.
   await submitter.publishKeys?.().catch((error: unknown) => {
     if (!(error instanceof PortError)) throw error;
-    submitter.log(`Nomad's signing keys were not published: ${error.message}`);
+    submitter.log(
+      `Nomad's signing keys were not published, so jobs may lose their access to AWS: ${error.message}`,
+    );
     submitter.metrics.count(METRICS.keysNotPublished);
   });
   const stored = await record.get("jobs");

@@ -55,7 +55,7 @@ async function readImages({ ports, config }: Sweeper, tryCall: TryCall): Promise
     const oldest = await tryCall(`the images of ${group}`, () => ports.images.oldestIn(group));
     if (!oldest) return [];
     const { id, date } = oldest;
-    const text = `${group} has no patching, and runs the image ${id} of ${date.toISOString().slice(0, 10)}`;
+    const text = `${group} has no patching, and runs the image ${id} from ${date.toISOString().slice(0, 10)}`;
     const fix = imageId
       ? 'set a newer imageId, and run "drover deploy --roll"'
       : 'run "drover deploy --roll", or configure patching for the group';

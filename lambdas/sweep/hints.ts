@@ -61,7 +61,7 @@ const MAX_NEW_HINTS = 1_000;
 const FINDINGS_AT_ONCE = 500;
 
 const UNKNOWN_OWNER_WARNING =
-  "Drover can't tell whose nodes these were: purge them if they belonged to this account";
+  "Drover can't tell which AWS account these dead nodes belonged to: purge them if it was this account";
 const MAX_NAMED = 10;
 
 interface NewHint {

@@ -139,7 +139,7 @@ function hookFinding(
     group,
     hook: { group, name },
     about: `hook/${name}/${lifecycleState}`,
-    why: `it is ${lifecycleState} and waits at hook ${name}, but its event did not arrive`,
+    why: `the instance is ${lifecycleState} at lifecycle hook ${name}, but the hook's event did not arrive`,
   };
 }
 
@@ -160,7 +160,7 @@ function unjoined(survey: Survey): Finding[] {
     if (!group || !(hasHook || group.site) || isStray) return [];
     const why = group.site
       ? "the machine has registered with Systems Manager and has not joined yet"
-      : "it is in service and does not seem to have passed a launch hook";
+      : "the instance is in service, but does not seem to have passed a launch hook";
     const reason = "late-join";
     // A client that loses its data registers as a new node, which needs a new join. So the node's id is part of the
     // key.

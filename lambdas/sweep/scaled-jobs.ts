@@ -41,9 +41,12 @@ async function redeploy(
   );
   if (!short || !isHealingActive(short, config, modeOf) || !(await nomad.mayScale())) return;
   if (await nomad.scale(failed, { ...last, index: job.index }))
-    log.info("a job is deployed again, since the deployment of its surge has failed", {
-      job: jobName(failed),
-    });
+    log.info(
+      "started a new deployment of a job, since the one that Drover's scaling for a drain caused has failed",
+      {
+        job: jobName(failed),
+      },
+    );
 }
 
 function isHealingActive({ nodePool }: TaskGroup, { groups }: Config, modeOf: ModeOf): boolean {

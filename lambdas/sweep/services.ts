@@ -101,7 +101,7 @@ async function readList(
   throw new PortError(
     "sweep",
     "unavailable",
-    failure ?? "scale-pools has stopped updating the list",
+    failure ?? "the function scale-pools has stopped updating the list: check its log",
   );
 }
 

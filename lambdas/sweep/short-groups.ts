@@ -55,6 +55,6 @@ async function check(
   const cause = why?.replace(/\S*\d\S*/g, "").slice(0, 60);
   if (!cause || cause === known.cause) return short;
   const since = formatTime(known.since);
-  const text = `${group} has had ${serving} of its desired capacity of ${desired} in service since ${since}: ${why}`;
+  const text = `${group} has been below its desired capacity since ${since} (${serving} of ${desired} in service): ${why}`;
   return (await write(text)) ? { ...short, cause } : short;
 }

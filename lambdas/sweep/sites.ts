@@ -119,7 +119,7 @@ export function straysAtSites(survey: Survey): Finding[] {
       once: true,
       why: hasNode
         ? "the machine is ready in Nomad, but not alive in Consul: its gossip key may be outdated"
-        : "the machine is registered with Systems Manager, and Nomad has no node of it",
+        : "the machine is registered with Systems Manager, but has no Nomad node",
     };
   });
 }

@@ -344,7 +344,8 @@ async function findAbsences(
   }));
   if (missing.length > MAX_ABSENT) {
     metrics.count(METRICS.sweepBlind);
-    const text = "Nomad has no node for so many instances that the nodes can't be the cause";
+    const text =
+      "too many instances have no Nomad node, so Drover replaces none of them for that: check that it reads the right Nomad cluster";
     log.warn(text, { instances: missing.length });
     return { absent: [], absences: lasting };
   }
@@ -356,7 +357,7 @@ async function findAbsences(
     .filter((each) => secondsBetween(each.since, now) >= ABSENT_SECONDS)
     .map(({ instanceId }) => instanceId);
   // The node may have an unexpected name, and say in another field which instance it is on.
-  const found = await tryCall("Nomad's nodes of some instances", async () => {
+  const found = await tryCall("the Nomad nodes of unmatched instances", async () => {
     const named = hosts?.values() ?? (due.length > 0 ? await instances.byId(due) : []);
     const byId = new Map([...named].map((host) => [host.id, host]));
     return Promise.all(due.map((id) => nomad.hasNodeOn(id, hostNamesOf(byId.get(id)))));

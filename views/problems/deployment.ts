@@ -64,7 +64,7 @@ function* sweepReportProblems({ config, sources }: Cluster, now: Date): Iterable
     yield {
       code: "sweep",
       tone: "bad",
-      title: "Drover can't check the whole cluster",
+      title: "Drover's periodic cluster check is incomplete",
       why: `${text}.`,
       command: isOverdue
         ? errorsOf(`${config.name}-sweep`)
@@ -133,7 +133,7 @@ export function* credentialProblems({ sources }: Cluster, now: Date): Iterable<P
     yield {
       code: "credential",
       tone: state === "dead" ? "bad" : "warn",
-      title: `Credential ${name} is ${state}`,
+      title: `Credential ${name} is ${state === "dead" ? "no longer valid" : state}`,
       why,
       command: "drover docs alarms credential-expiring",
       subject: { kind: "rotations" },

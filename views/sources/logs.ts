@@ -67,8 +67,8 @@ export function isDenied(error: Error): boolean {
 /** Explains Nomad's error if the allocation's node is gone or down. */
 export function whyUnread({ message }: Error): string | undefined {
   if (message.includes("Unknown node"))
-    return "its node is gone, and its logs with it. platform.logs keeps them (drover docs logs)";
+    return "its node is gone, and its logs with it. Configure platform.logs to keep future logs (drover docs logs)";
   return message.includes("No path to node")
-    ? "its node is down or disconnected, and the logs are only there. platform.logs stores them in AWS (drover docs logs)"
+    ? "its node is down or disconnected, and the logs are only there. Configure platform.logs to store future logs in AWS (drover docs logs)"
     : undefined;
 }

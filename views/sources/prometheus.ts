@@ -33,7 +33,7 @@ function describePrometheusSetup(config: Config | undefined): string {
     return "the cluster has no Prometheus: add platform.metrics and deploy, or set PROMETHEUS_ADDR to your own";
   return config?.cluster
     ? "PROMETHEUS_ADDR is not set: drover connect forwards Prometheus, and prints the variable"
-    : `PROMETHEUS_ADDR is not set: set it to http://HOST:${PROMETHEUS_PORT}, with the node of the job prometheus`;
+    : `PROMETHEUS_ADDR is not set: set it to http://HOST:${PROMETHEUS_PORT}, where HOST is the node that runs the job prometheus`;
 }
 
 function parseAddress(address = ""): Server {
@@ -56,7 +56,9 @@ async function findWorkspace({ name, region }: Config): Promise<Server> {
   const found = workspaceId && (await client.send(new DescribeWorkspaceCommand({ workspaceId })));
   const url = found && URL.parse(found.workspace?.prometheusEndpoint ?? "");
   if (!url)
-    throw new UserError(`there is no workspace ${name}: check the account, and run drover deploy`);
+    throw new UserError(
+      `there is no Prometheus workspace ${name}: check the account, and run drover deploy`,
+    );
   const address = url.href.replace(/\/$/, "");
   const [credentials, clock] = [await client.config.credentials(), { now: () => new Date() }];
   const sign: Signer = async (path, body) => {
