@@ -22,7 +22,7 @@ export function repairOf(service: ServiceStatus, healthy: number): Repair {
   if (history?.revertTo !== undefined && (isVersionBroken || healthy === 0)) {
     const prevention = group.autoRevert
       ? ""
-      : " With auto_revert in its update block, Nomad does that by itself.";
+      : " With auto_revert in its update block, Nomad reverts automatically.";
     const capacity = history.placementFailures.has(group.name)
       ? " Add capacity if that version does not fit either."
       : "";
@@ -34,7 +34,7 @@ export function repairOf(service: ServiceStatus, healthy: number): Repair {
   if (hasFailed && type !== "system") {
     const first = isVersionBroken ? "Correct the cause" : "Add capacity";
     return {
-      advice: `Nomad does not replace the allocations of a failed deployment. ${first}, then submit the job again. Scaling to the same count does that without a change.`,
+      advice: `Nomad does not replace the allocations of a failed deployment. ${first}, then submit the job again. Scaling to the same count resubmits it unchanged.`,
       command: nomad("job scale", group.jobId, group.name, group.count),
     };
   }
@@ -66,7 +66,7 @@ export function repairOf(service: ServiceStatus, healthy: number): Repair {
     };
   }
   return {
-    advice: "Correct the cause. To see the job's allocations, checks and task events:",
+    advice: "Find the cause in the job's allocations, checks and task events:",
     command: `drover services ${quoted(`${group.namespace}/${group.jobId}`)}`,
   };
 }

@@ -73,7 +73,8 @@ export function isStoppedLast({ jobType, isPlugin = false }: Allocation): boolea
  */
 export function findScalingHazard({ job, replicas, siblings }: Service): string | undefined {
   const all = [...replicas, ...siblings];
-  if (all.some(({ isCanary }) => isCanary)) return "its deployment has not ended";
+  if (all.some(({ isCanary }) => isCanary))
+    return "its deployment has canaries that are not promoted";
   return all.some(({ version }) => version < job.version)
     ? `scaling would deploy version ${job.version}, whose deployment has not succeeded: wait for it, or revert the job`
     : undefined;
@@ -144,7 +145,9 @@ export async function readService(
   const replicas = all.filter((replica) => replica.group === ref.group);
   if (!job || !group) {
     if (replicas.length === 0) return undefined;
-    throw contradiction(`job ${ref.jobId} is stopped, and its allocations are not`);
+    throw contradiction(
+      `job ${ref.jobId} is stopped, but its allocations are still running or pending`,
+    );
   }
   // The caller's own allocations are sorted first, so that the sample includes them.
   const isRequested = (replica: Replica): number =>

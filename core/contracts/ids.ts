@@ -8,7 +8,7 @@ export const NodeId = z
   .string()
   .regex(
     /^[A-Za-z0-9]([A-Za-z0-9.-]{0,61}[A-Za-z0-9])?$/,
-    "must be an instance id, or a name of letters, digits, dots and hyphens, at most 63",
+    "must be an instance id, or a name of letters, digits, dots and hyphens, at most 63 characters",
   )
   .brand<"NodeId">();
 export type NodeId = z.infer<typeof NodeId>;
@@ -46,7 +46,7 @@ export const RunId = z
   .string()
   .regex(
     /^[A-Za-z0-9][A-Za-z0-9._:-]{0,99}$/,
-    "must be letters, digits, dots, hyphens, colons and underscores, at most 100",
+    "must be letters, digits, dots, hyphens, colons and underscores, at most 100 characters",
   )
   .brand<"RunId">();
 export type RunId = z.infer<typeof RunId>;

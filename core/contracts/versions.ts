@@ -80,7 +80,7 @@ export function restoreVersionRefusal(
   const running = { servers: [{ [product]: takenBy }] };
   if (!takenBy || !versionChangeRefusal({ running, wanted: { [product]: wanted[product] } }))
     return undefined;
-  return `the snapshot is of ${TITLES[product]} ${takenBy}, and new servers get ${wanted[product]}: deploy cluster.software.${product} at ${takenBy} or choose another snapshot with --at, and run "drover restore --replace-servers"`;
+  return `the snapshot was taken by ${TITLES[product]} ${takenBy}, but new servers get ${wanted[product]}: deploy cluster.software.${product} at ${takenBy} or choose another snapshot with --at, and run "drover restore --replace-servers"`;
 }
 
 type Finding = Omit<VersionFinding, "product">;

@@ -30,7 +30,7 @@ export function stakeOf(held: readonly HeldData[], terms: Terms, hidden?: string
     .filter((each) => each.localData.length > 0 || (each.hasMigratingDisk && !isDrained))
     .filter((each) => !isAccepted(each));
   if (!hidden) return { kind: items.length > 0 ? "data" : "none", items };
-  const why = `the Nomad token lacks read-job in ${hidden}: services on the node may be hidden`;
+  const why = `the Nomad token lacks read-job in ${hidden}: Drover may not see all services on the node`;
   return { kind: "unreadable", items, why };
 }
 

@@ -95,7 +95,8 @@ async function readOthers(
 
 async function readHosts({ ports }: Subject, ids: readonly NomadNodeId[]): Promise<Host[]> {
   const hosts = await ports.nomad.hosts(ids);
-  if (hosts.length < ids.length) throw contradiction("it lists a node that it does not know");
+  if (hosts.length < ids.length)
+    throw contradiction("a node in its node list can't be found by id");
   return hosts;
 }
 

@@ -14,7 +14,8 @@ import type { Blocked } from "./strategy.ts";
 // the job when the replacement joins.
 
 /** The downtime that a dry run announces. The replacement has to launch, boot, attach the volume and join. */
-export const KEPT_DOWNTIME = "down for about 5 minutes, until the replacement has its kept volume";
+export const KEPT_DOWNTIME =
+  "down for about 5 minutes, until the new instance has attached the kept volume";
 
 /** Whether the service's replicas on the node wait for the node's replacement. */
 export function isKeptService({ group, own }: Service, policy: DisruptionPolicy): boolean {

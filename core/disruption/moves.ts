@@ -259,7 +259,7 @@ function missingCapacity(
     if (pin) return blocked("pinned", `constraint ${pin.attribute} ${pin.operator} ${pin.value}`);
     const count = unplaced.reduce((sum, demand) => sum + demand.count, 0);
     const some = count === 1 ? "1 allocation" : `${count} allocations`;
-    const surge = how === "surge" ? "; its surge needs capacity for two" : "";
+    const surge = how === "surge" ? "; a temporary second replica (surge) needs capacity too" : "";
     const { why, needsZone } = unplaced[0];
     return { ...blocked("no-capacity", `${some}: ${why}${surge}`), needsZone };
   }
@@ -269,7 +269,10 @@ function missingCapacity(
   if (isRolling)
     return blocked("no-capacity", "its migrating disk, unless the roll uncordons other nodes");
   if (group.nodePool !== "all") return undefined;
-  return blocked("unknown", `its disk may not reach the replacement (${unverified.what})`);
+  return blocked(
+    "unknown",
+    `Drover can't verify that its migrating disk would reach the new allocation (${unverified.what})`,
+  );
 }
 
 function failingDependency({ failing }: Snapshot, { group, own }: Service): Blocked | undefined {

@@ -26,7 +26,9 @@ export async function obstacleInGroup(subject: Subject): Promise<Obstacle | unde
   if (!group) return { why: "Auto Scaling does not know the node's group" };
   const suspended = group.suspendedProcesses.filter((name) => NEEDED_PROCESSES.includes(name));
   if (suspended.length > 0) {
-    return { why: `group ${group.name} has suspended ${suspended.join(", ")}` };
+    return {
+      why: `group ${group.name} has suspended Auto Scaling processes: ${suspended.join(", ")}`,
+    };
   }
   if (await ports.autoScaling.isRefreshing(group.name)) {
     return { why: `an instance refresh of group ${group.name} is in progress` };

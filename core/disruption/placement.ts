@@ -93,7 +93,7 @@ const compare = (a = "", b = ""): number => (a < b ? -1 : Number(a > b));
 
 /** With more candidate nodes than this, the placement is not simulated, and is reported as unverified. */
 export const MAX_HOSTS = 200;
-export const TOO_MANY_HOSTS = `there are more than ${MAX_HOSTS} nodes`;
+export const TOO_MANY_HOSTS = `Drover simulates placement on at most ${MAX_HOSTS} nodes`;
 
 /** The node pools in which Nomad may place these demands. */
 export function poolsOf(demands: readonly Demand[]): string[] {

@@ -34,7 +34,7 @@ export function siteLossOf(
   const survives = [...sites].every((lost) => healthy.some((each) => siteAt(each) !== lost));
   const mayMove = mayRunInAws(group, groups);
   const outcome = survives ? "survives" : mayMove ? "moves" : "down";
-  const cut = `a cut link to ${site.join.datacenter}`;
+  const cut = `an outage of the link to ${site.join.datacenter}`;
   const why = !mayMove
     ? `its tasks keep running during ${cut}, and Nomad restarts them afterwards`
     : hasData(group, site.disruption) && `during ${cut}, Nomad starts it again without its data`;

@@ -67,7 +67,10 @@ export function singleReplicaStrategy(group: TaskGroup, policy: DisruptionPolicy
 export function keptRestartStrategy(group: TaskGroup, policy: DisruptionPolicy): Strategy {
   const { singleReplica } = rulesFor(group, policy);
   if (singleReplica === "auto" || singleReplica === "restart") return { how: "await-node" };
-  return byPolicy("last-replica", "it would be down until the replacement has its kept volume");
+  return byPolicy(
+    "last-replica",
+    "it would be down until the new instance has attached the kept volume",
+  );
 }
 
 /** @returns why the task group can't run a second replica; undefined if it can. */

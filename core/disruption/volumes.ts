@@ -96,8 +96,8 @@ function whyInaccessible(volume: CsiVolume | "missing", host: Host): MissingVolu
     return { why: `is in ${zones.join(" or ")}`, isElsewhere: true };
   }
   if (!host.csiPlugins) return undefined;
-  if (!plugin) return { why: `needs a healthy node plugin ${pluginId}` };
-  return isSchedulable ? undefined : { why: `needs a healthy controller ${pluginId}` };
+  if (!plugin) return { why: `needs a healthy CSI node plugin ${pluginId}` };
+  return isSchedulable ? undefined : { why: `needs a healthy CSI controller plugin ${pluginId}` };
 }
 
 /** The keys under which the EBS driver reports an availability zone. */

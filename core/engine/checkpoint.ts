@@ -8,7 +8,7 @@ export abstract class CheckpointedPass<Stored extends WorkRecord> extends WorkPa
   /** Stores the record immediately. @throws {LeaseLost} if another writer has changed the record meanwhile. */
   async save(change: Partial<Stored>): Promise<void> {
     const stored = await this.put({ ...this.record, ...change });
-    if (!stored) throw new LeaseLost("another pass has written the record");
+    if (!stored) throw new LeaseLost("another invocation has changed the record");
     this.record = stored;
   }
 

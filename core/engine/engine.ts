@@ -277,7 +277,7 @@ export async function takeLease<Stored extends WorkRecord>(
     if (decision.kind === "leave") {
       if (!(await access.put(decision.record))) continue;
       await decision.afterwards?.();
-      return { why: `another pass holds the lease of ${access.subject}`, isBusy: true };
+      return { why: `another invocation holds the lease of ${access.subject}`, isBusy: true };
     }
     const record = await access.put(leased(decision.record, access));
     if (record) return { record };

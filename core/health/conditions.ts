@@ -64,7 +64,7 @@ const CONDITIONS = [
     weight: "others",
     holds: ({ machine }) =>
       ["stopping", "stopped", "shutting-down", "terminated", "gone"].includes(machine),
-    why: "its instance does not run",
+    why: "the instance is not running",
   },
   {
     name: "system-impaired",
@@ -86,7 +86,7 @@ const CONDITIONS = [
     name: "ebs-impaired",
     weight: "hard",
     holds: ({ attachedEbs }) => attachedEbs === "impaired",
-    why: "EC2's check of the attached volumes fails",
+    why: "EC2's status check of the attached EBS volumes fails",
     finding: STATUS_CHECKS,
     countsForBreaker: true,
   },
@@ -114,7 +114,7 @@ const CONDITIONS = [
         ? "the VPC does not reach the machine, although Nomad gets its heartbeats: check its firewall and the route to its site"
         : ssm === "online"
           ? "the VPC does not reach the machine, although Systems Manager does: the link to its site is cut"
-          : "neither the VPC nor Systems Manager reaches it: it is off, or its site is cut off",
+          : "neither the VPC nor Systems Manager reaches the machine: it is off, or its site is cut off",
     finding: { key: "unreachable", why: "the VPC reaches none of its ports" },
     isProvisional: true,
   },
@@ -181,7 +181,7 @@ const CONDITIONS = [
     name: "consul-failed",
     weight: "soft",
     holds: ({ consul }) => consul === "failed" || consul === "missing",
-    why: "other Consul agents do not reach its agent",
+    why: "the node's Consul agent is unreachable, or missing from the catalog",
     finding: { key: "consul-failed", why: "its Consul agent has failed" },
     restartHelps: true,
     countsForBreaker: true,
@@ -201,7 +201,7 @@ const CONDITIONS = [
       `Nomad places no tasks on it that need ${drivers.join(", ")}: the task driver is not healthy`,
     finding: {
       key: "driver",
-      why: ({ drivers }) => `Nomad's task driver ${drivers.join(", ")} is not healthy there`,
+      why: ({ drivers }) => `Nomad's task driver ${drivers.join(", ")} is not healthy on the node`,
     },
     restartHelps: true,
     countsForBreaker: true,
@@ -221,7 +221,7 @@ const CONDITIONS = [
     weight: "reported",
     holds: ({ tasks }) => tasks === "suspect",
     why: ({ failingJobs }) =>
-      `tasks of ${listed(failingJobs)} fail on it: a probe has to show whether the node is the cause`,
+      `tasks of ${listed(failingJobs)} fail on it: a test task (probe) has to show whether the node is the cause`,
     finding: TASKS,
     isProvisional: true,
   },
@@ -229,7 +229,7 @@ const CONDITIONS = [
     name: "unknowable",
     weight: "open",
     holds: (signs) => Object.values(signs).includes("unknown"),
-    why: "nothing is known to be wrong, but not every source could be read",
+    why: "no fault was found, but some of the node's health data could not be read",
   },
   {
     name: "consul-critical",
@@ -251,7 +251,7 @@ const HEALTHY = {
   name: "healthy",
   weight: "well",
   holds: () => true,
-  why: "every source says that it is healthy",
+  why: "no health check of the node finds a fault",
 } as const satisfies Row;
 
 export interface Condition extends Row {

@@ -40,12 +40,15 @@ export async function serverOutage({ ports }: Subject): Promise<Outage | undefin
   const voters = servers.filter(({ voter }) => voter);
   const healthy = voters.filter((server) => server.healthy).length;
   if (!servers.some(({ leader }) => leader)) {
-    return { why: "Nomad has no leader: Drover replaces nothing voluntarily", isOutage: true };
+    return {
+      why: "Nomad has no leader: Drover postpones voluntary node replacements",
+      isOutage: true,
+    };
   }
   if (healthy * 2 > voters.length) return undefined;
   const detail = `${healthy} of ${voters.length} voters are healthy`;
   return {
-    why: "Nomad's servers have no quorum: Drover replaces nothing voluntarily",
+    why: "Nomad's servers have no quorum: Drover postpones voluntary node replacements",
     detail,
     isOutage: true,
   };
@@ -80,7 +83,7 @@ async function poolOutage(subject: Subject): Promise<Outage | undefined> {
     .find(({ name }) => name === subject.group)
     ?.members.find((each) => isLaunching(each) || unjoined.includes(each.instanceId));
   return {
-    why: `too much of ${where} is unhealthy at once: the network or the servers are the likely cause`,
+    why: `too many nodes of ${where} are unhealthy at once: the network or the servers are the likely cause`,
     detail: `${count > limit ? count : all} of ${roster.size} nodes; the limit is ${limit}`,
     isOutage: true,
     inferred: { zone: otherZones.length === 0 ? zone : undefined, probe: probe?.instanceId },

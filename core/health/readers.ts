@@ -90,7 +90,10 @@ export async function readChecks(
   const none = "not-applicable";
   const { system = none, instance = none, attachedEbs = none } = status ?? {};
   const said = `system ${system}, instance ${instance}, attached EBS ${attachedEbs}`;
-  return { signs: { system, instance, attachedEbs }, said: status ? said : "EC2 has none" };
+  return {
+    signs: { system, instance, attachedEbs },
+    said: status ? said : "EC2 reports no status checks",
+  };
 }
 
 export type ConsulReading = Reading<Pick<Signs, "consul" | "checks" | "requiredChecks">>;

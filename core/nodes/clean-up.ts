@@ -66,7 +66,7 @@ export function cleanUp(
       if (seconds <= REMOVAL_SECONDS) return first;
       pass.ports.metrics.count(METRICS.leftBehind);
       if (isOutage && seconds <= OUTAGE_SECONDS) return first;
-      const left = `Drover could not remove everything: ${first.why}`;
+      const left = `Drover could not remove everything that belonged to the node: ${first.why}`;
       return finish(end.outcome, `${end.why}; ${left}`);
     },
   };
@@ -174,7 +174,7 @@ const withdrawIntroduction: Step = {
     const { introductions } = pass.ports;
     if (!introductions) return next;
     await revokeVault(pass);
-    await pass.act("deleted the parameter with its credentials", async () =>
+    await pass.act("deleted the instance's credentials from Parameter Store", async () =>
       (await introductions.withdraw(pass.record.nodeId)) ? "done" : "none",
     );
     return next;
@@ -189,7 +189,7 @@ const forgetIntroduction: Step = {
     if (!introductions || pass.record.progress.forgottenAt) return next;
     await revokeVault(pass);
     // Last, since the report names the Vault token.
-    await pass.act("deleted its parameters", async () =>
+    await pass.act("deleted the instance's SSM parameters", async () =>
       (await introductions.remove(pass.record.nodeId)) > 0 ? "done" : "none",
     );
     if (pass.mode === "act") noteCleanedUp(pass, { forgottenAt: pass.now });
@@ -232,7 +232,7 @@ export async function revokeVault(pass: Pass): Promise<void> {
     }
   }
   pass.record = { ...pass.record, vaultTokenAccessor: undefined };
-  await pass.act("destroyed its unused secret id", async () =>
+  await pass.act("destroyed its unused Vault AppRole secret id", async () =>
     (await vault.destroySecretIds(nodeId)) > 0 ? "done" : "none",
   );
 }

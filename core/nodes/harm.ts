@@ -5,13 +5,13 @@ import { type HarmKind, harmKindOf } from "./status.ts";
 
 export const HARM_TEXTS: Readonly<Record<HarmKind, string>> = {
   "batch-stopped": "a batch job was stopped before it had finished",
-  "agent-silent": "the agent was down, so tasks could not be stopped gracefully",
+  "agent-silent": "the Nomad agent was down, so tasks could not be stopped gracefully",
   unplaced: "an allocation could not be placed",
   unhealthy: "a moved allocation did not become healthy",
   "disk-lost": "a host volume or disk was not copied",
   downtime: "the only replica of a service was stopped before the next one started",
-  "count-left": "a count that Drover had raised to 2 could not be restored",
-  "stop-hung": "a task had not stopped long after its kill timeout",
+  "count-left": "Drover scaled a task group to 2 for the drain, and could not scale it back to 1",
+  "stop-hung": "a task was still running long after its kill timeout",
 };
 
 /** Names the jobs that were harmed or restarted, and how. @returns undefined if none was. */

@@ -72,7 +72,7 @@ async function checkOtherServices(pass: Pass): Promise<Obstacle | undefined> {
   const { list } = (await ports.services?.get("services").catch(ifUnreadable(undefined))) ?? {};
   if (!list || secondsBetween(list.at, now) > SERVICES_VALID_SECONDS)
     return {
-      why: "Drover can't check the other services with kept volumes: scale-pools has not stored a current list of services",
+      why: "Drover can't check the other services with kept volumes: the function scale-pools has not stored a current list of services",
     };
   const { own = [], others = [] } = Object.groupBy(
     list.services.filter(({ hasKeptVolume }) => hasKeptVolume),

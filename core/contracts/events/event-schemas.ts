@@ -295,7 +295,7 @@ const Announcement = AnnouncedNode.superRefine(({ nodeId, name, address, check }
   }
   const host = isIP(address) && hostOf(`http://${isIPv6(address) ? `[${address}]` : address}`);
   if (!host || UNREACHABLE.has(address)) {
-    return refuse("address", "must be an IP address at which others reach the node");
+    return refuse("address", "must be an IP address at which other nodes can reach this node");
   }
   if (check && hostOf("http" in check ? check.http : `http://${check.tcp}`) !== host) {
     refuse("check", "must be a check of the node's own address");

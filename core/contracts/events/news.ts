@@ -50,10 +50,10 @@ export const NEWS = {
       meanwhile: "Nomad starts lost tasks elsewhere if there is capacity.",
       needsYou: true,
     },
-    "never-joined": { says: "ended without ever having had a Nomad node", meanwhile: FINISHED },
+    "never-joined": { says: "ended without ever registering with Nomad", meanwhile: FINISHED },
     "instance-gone": { says: "gone before Drover could do anything", meanwhile: FINISHED },
     cancelled: { says: "the operation is no longer needed", meanwhile: STAYS },
-    "not-ours": { says: "not part of the configuration", meanwhile: "Drover ignores it." },
+    "not-ours": { says: "not in Drover's configuration", meanwhile: "Drover ignores it." },
     joined: { says: "joined the cluster", meanwhile: FINISHED },
     abandoned: {
       says: "failed to join the cluster",
@@ -64,7 +64,7 @@ export const NEWS = {
     "let-in-unproven": {
       says: "failed to join the cluster, as earlier instances did",
       meanwhile:
-        "The instance stays, and its node is ineligible. Drover has stopped abandoning the group's launches.",
+        "The instance stays, and its node is ineligible. Drover has stopped replacing this group's instances that fail to join.",
       needsYou: true,
     },
     "not-pending": { says: "no longer waits at a launch hook", meanwhile: FINISHED },
@@ -83,7 +83,7 @@ export const NEWS = {
       needsYou: true,
     },
     "held-off": {
-      says: "not replaced, since it was blocked for too long",
+      says: "not replaced, since the operation was blocked for too long",
       meanwhile: STAYS,
       needsYou: true,
     },
@@ -131,8 +131,8 @@ export const NEWS = {
   Rotation: {
     rotated: { says: "rotated", meanwhile: FINISHED },
     "taken-back": {
-      says: "the new credential could not be used",
-      meanwhile: "The previous credential is current again. Drover retries the rotation later.",
+      says: "the rotation failed",
+      meanwhile: "The previous credential stays current. Drover retries the rotation later.",
       needsYou: true,
     },
     expiring: {

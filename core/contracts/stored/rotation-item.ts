@@ -171,13 +171,13 @@ export function rotationRequestRefusal(
   { attempt, requestedAt, failures }: Readonly<RotationItem>,
   now: Date,
 ): string | undefined {
-  if (attempt) return `it has been rotating since ${formatTime(attempt.startedAt)}`;
+  if (attempt) return `a rotation has been in progress since ${formatTime(attempt.startedAt)}`;
   const next = requestedAt && addSeconds(requestedAt, REQUEST_SECONDS);
   const isRetry = failures !== undefined && failures.times < MAX_FAILURES;
   if (!next || next <= now || isRetry) return undefined;
   // Rounded up, so that a request at that second is accepted.
   return (
-    `it was rotated on request at ${formatTime(requestedAt)}: ask again after ${formatTime(addSeconds(next, 0.999))}. If the new ` +
+    `a rotation was already requested at ${formatTime(requestedAt)}: ask again after ${formatTime(addSeconds(next, 0.999))}. If the new ` +
     "credential has leaked, too, revoke it on the server that issued it: Drover then creates another one within minutes"
   );
 }

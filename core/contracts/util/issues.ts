@@ -58,7 +58,7 @@ function rewordIssue(issue: z.core.$ZodRawIssue): string | undefined {
       return `must ${issue.origin === "array" ? "have" : "be"} ${issue.minimum} or more`;
     case "too_big":
       return issue.origin === "string"
-        ? `is too long: it may have ${issue.maximum} characters`
+        ? `is too long: it may have at most ${issue.maximum} characters`
         : `must be ${issue.maximum} or less`;
     case "invalid_format":
       return issue.format === "datetime"
