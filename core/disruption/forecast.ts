@@ -104,8 +104,14 @@ export function forecastDrains(
         const keptVolumeDemands = keptVolumeDemandsOf(own, policy);
         const isOther = (each: ClusterNode): boolean => each !== node && each.status === "ready";
         const others = keptVolumeDemands.length > 0 ? members.filter(isOther) : [];
-        const strays = placeableElsewhere(keptVolumeDemands, others, configured);
-        const snapshot = { ...SNAPSHOT_DEFAULTS, nodeId: node.id, services, placement, strays };
+        const placeableWithoutData = placeableElsewhere(keptVolumeDemands, others, configured);
+        const snapshot = {
+          ...SNAPSHOT_DEFAULTS,
+          nodeId: node.id,
+          services,
+          placement,
+          placeableWithoutData,
+        };
         for (const move of movesOf(snapshot, policy)) {
           if (move.how === "migrate") continue;
           const { group } = own[services.findIndex((each) => each.group === move.group)] ?? move;
@@ -168,7 +174,7 @@ const REPAIRS: Readonly<Partial<Record<Blocker, string>>> = {
 /** The snapshot's fields for a healthy node that gets a replacement, while no other node drains and no server fails. */
 const SNAPSHOT_DEFAULTS = {
   getsReplacement: true,
-  strays: [],
+  placeableWithoutData: [],
   isFailing: false,
   isRolling: false,
   leaving: new Set<NomadNodeId>(),

@@ -83,7 +83,7 @@ export interface KeptVolumeContext {
   /** Auto Scaling is going to launch an instance in the node's place. */
   readonly getsReplacement: boolean;
   /** The task groups that Nomad could place on another node, without their data: the result of `placeableElsewhere`. */
-  readonly strays: readonly TaskGroup[];
+  readonly placeableWithoutData: readonly TaskGroup[];
 }
 
 /**
@@ -92,7 +92,7 @@ export interface KeptVolumeContext {
  * @param isServing whether one of the service's replicas on the node may be serving requests.
  */
 export function returnBlocker(
-  { nodeId, getsReplacement, strays }: KeptVolumeContext,
+  { nodeId, getsReplacement, placeableWithoutData }: KeptVolumeContext,
   { job, group, replicas }: Service,
   deployment: string | undefined,
   isServing: boolean,
@@ -107,7 +107,7 @@ export function returnBlocker(
     replicas.find((each) => each.nodeId === nodeId),
   );
   if (pin) return blocked("pinned", `constraint ${pin.attribute} ${pin.operator} ${pin.value}`);
-  if (strays.some((each) => isSameGroup(refOf(each), refOf(group))))
+  if (placeableWithoutData.some((each) => isSameGroup(refOf(each), refOf(group))))
     return blocked(
       "kept-volume",
       "Nomad could place it on another node: constrain the job to the volume's pool",

@@ -41,7 +41,7 @@ export interface Candidate {
   /** Since when jobs have been degraded, according to earlier checks. */
   readonly degraded: readonly Degraded[];
   /** How long the disruption check has been unable to read the cluster. That time does not count for `degraded`. */
-  readonly blindSeconds: () => number;
+  readonly clusterUnreadableSeconds: () => number;
 }
 
 interface Degraded {
@@ -50,7 +50,7 @@ interface Degraded {
 }
 
 /** The services that a drain has to keep up. */
-interface Guarded {
+interface GuardedServices {
   readonly found: readonly Service[];
   readonly degraded: readonly Degraded[];
   /** The services that have been degraded for longer than a drain may take. */
@@ -65,12 +65,12 @@ export async function readGuardedServices(
   subject: Subject,
   candidate: Candidate,
   { leaving, poolSize, known }: Neighbours,
-): Promise<Guarded> {
+): Promise<GuardedServices> {
   const { allocations, isAccepted, isRemoved, isFailing } = candidate;
-  const guarded = allocations.filter(
+  const guardedAllocations = allocations.filter(
     (each) => !isAccepted(each) && isGuarded(each, poolSize <= 1 && !isRemoved),
   );
-  known.services ??= await readGuarded(subject, candidate, guarded);
+  known.services ??= await readServicesWithPrecheck(subject, candidate, guardedAllocations);
   const found = known.services;
   const withKnownHealth = found.filter(({ checks }) => isFailing || checks !== "failed");
   return { found, ...findDegraded(subject, candidate, withKnownHealth, leaving) };
@@ -84,7 +84,7 @@ export async function takeSnapshot(
   subject: Subject,
   { node, allocations, drainId, isAccepted, isFailing, isRemoved, keepsInstance }: Candidate,
   { leaving, draining, isRolling, known }: Neighbours,
-  { found, broken }: Guarded,
+  { found, broken }: GuardedServices,
 ): Promise<Snapshot & { readonly unsurged: readonly GroupRef[] }> {
   const { nomad } = subject.ports;
   const policy = subject.policies.disruption;
@@ -102,34 +102,35 @@ export async function takeSnapshot(
     const latest = await nomad.latestDeployment(group);
     return latest?.version === job.version ? latest.status : undefined;
   };
-  const [checked, [placed, placement], failing, diskCollection, strays] = await Promise.all([
-    Promise.all(
-      found.map(async (service) => ({
-        ...service,
-        isBroken: broken.includes(service),
-        isSurgedByOther: await isSurgedByOther(subject, drainId, service, leaving),
-        mayScale: surges(service) && (await nomad.mayScale(service.group.namespace)),
-        ...(isKeptService(service, policy) && { deployment: await readDeployment(service) }),
-      })),
-    ),
-    Promise.all(
-      found.map(async (each) =>
-        surges(each) && !(await nomad.mayScale(each.group.namespace))
-          ? withoutSurge(each, policy)
-          : each,
+  const [checked, [placed, placement], failing, diskCollection, placeableWithoutData] =
+    await Promise.all([
+      Promise.all(
+        found.map(async (service) => ({
+          ...service,
+          isBroken: broken.includes(service),
+          isSurgedByOther: await isSurgedByOther(subject, drainId, service, leaving),
+          mayScale: surges(service) && (await nomad.mayScale(service.group.namespace)),
+          ...(isKeptService(service, policy) && { deployment: await readDeployment(service) }),
+        })),
       ),
-    ).then(place),
-    findFailing(subject, node, new Set(found.flatMap(({ group }) => group.needs))),
-    hasDisk ? nomad.diskCollection(node.id) : undefined,
-    readPlaceableElsewhere(subject, node, keptVolumeDemandsOf(found, policy)),
-  ]);
+      Promise.all(
+        found.map(async (each) =>
+          surges(each) && !(await nomad.mayScale(each.group.namespace))
+            ? withoutSurge(each, policy)
+            : each,
+        ),
+      ).then(place),
+      findFailing(subject, node, new Set(found.flatMap(({ group }) => group.needs))),
+      hasDisk ? nomad.diskCollection(node.id) : undefined,
+      readPlaceableElsewhere(subject, node, keptVolumeDemandsOf(found, policy)),
+    ]);
   const services = checked.map((each, index) => ({ ...each, ...placed[index] }));
   const unsurged = placed.filter((each) => !found.includes(each)).map(({ group }) => refOf(group));
   const nodeId = node.id;
   return {
     nodeId,
     getsReplacement: !isRemoved && !keepsInstance,
-    strays,
+    placeableWithoutData,
     isFailing,
     services,
     leaving,
@@ -156,20 +157,24 @@ async function mayGrow({ config, ports }: Subject, { nodePool }: NomadNode): Pro
  * If the health status in Nomad's allocations already shows a degraded service, the drain is blocked whatever the other
  * replicas' checks say, so those checks are not read. During a roll, a degraded service is the usual reason to wait.
  */
-async function readGuarded(
+async function readServicesWithPrecheck(
   subject: Subject,
   { node, degraded, isFailing, isDryRun }: Candidate,
-  guarded: readonly Allocation[],
+  guardedAllocations: readonly Allocation[],
 ): Promise<Service[]> {
   const mayBeBroken = degraded.some(
     ({ since }) => secondsBetween(since, subject.now) >= subject.policies.drain.timeoutSeconds / 2,
   );
-  const checked = guarded.filter(({ outline }) => outline.checkedBy);
+  const checked = guardedAllocations.filter(({ outline }) => outline.checkedBy);
   if (checked.length >= MIN_ALLOCATIONS_FOR_PRECHECK && !mayBeBroken && !isFailing && !isDryRun) {
-    const services = await readServices(subject, guarded, ({ healthy }) => healthy === false);
+    const services = await readServices(
+      subject,
+      guardedAllocations,
+      ({ healthy }) => healthy === false,
+    );
     if (services.some((service) => isDegraded(node.id, service))) return services;
   }
-  return readServices(subject, guarded);
+  return readServices(subject, guardedAllocations);
 }
 
 /** With fewer allocations that have health checks, reading the services twice costs more requests than reading those checks. */
@@ -177,15 +182,15 @@ const MIN_ALLOCATIONS_FOR_PRECHECK = 5;
 
 function findDegraded(
   subject: Subject,
-  { node, degraded: before, blindSeconds }: Candidate,
+  { node, degraded: before, clusterUnreadableSeconds }: Candidate,
   services: readonly Service[],
   leaving: ReadonlySet<NomadNodeId>,
-): Omit<Guarded, "found"> {
+): Omit<GuardedServices, "found"> {
   const sinceOf = ({ group, replicas }: Service): Date => {
     const earlier = before.find(({ job }) => job === jobName(group));
     // A service that another drain is moving is not broken, so its timer restarts.
     if (!earlier || replicas.some((replica) => leaving.has(replica.nodeId))) return subject.now;
-    return addSeconds(earlier.since, blindSeconds());
+    return addSeconds(earlier.since, clusterUnreadableSeconds());
   };
   const degraded = services
     .filter((service) => isDegraded(node.id, service))

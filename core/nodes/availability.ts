@@ -92,7 +92,7 @@ async function readSnapshot(
     isDryRun: pass.isDryRun,
     isAccepted: (job) => isAccepted(pass, job),
     degraded: progress.incomplete ?? [],
-    blindSeconds: () => pass.secondsWaitedFor(FAILED_CALL),
+    clusterUnreadableSeconds: () => pass.secondsWaitedFor(FAILED_CALL),
   };
   const guarded = await readGuardedServices(pass, candidate, neighbours);
   noteCheckFindings(pass, { incomplete: guarded.degraded });
