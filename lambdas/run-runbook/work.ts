@@ -90,15 +90,21 @@ function newRunRecord(event: RunbookEvent, { ports: { clock }, config }: Runner)
   const id = runIdOf(asked, eventId);
   const maxNodes = config.runbooks?.maxNodes ?? 0;
   const count = Array.isArray(asked.nodes) ? asked.nodes.length : 0;
-  const wrong =
+  const validationError =
     secondsBetween(askedAt, now) > MAX_REQUEST_AGE_SECONDS
       ? `the request was sent at ${formatTime(askedAt)}, more than an hour ago: send it again`
       : count > maxNodes &&
         `${count} nodes are more than one request may name (runbooks.maxNodes: ${maxNodes})`;
   const action = runbookOf(runbook)?.asks?.action;
   const until = typeof asked.for === "string" && addSeconds(askedAt, secondsOf(asked.for));
-  const request = action && { action, ...(until && { until }) };
-  return { ...record, id, asked, ...(request && { request }), ...(wrong && { wrong }) };
+  const nodeRequest = action && { action, ...(until && { until }) };
+  return {
+    ...record,
+    id,
+    asked,
+    ...(nodeRequest && { request: nodeRequest }),
+    ...(validationError && { wrong: validationError }),
+  };
 }
 
 /**
@@ -145,13 +151,13 @@ async function runRunbookPass(
   decide: (stored: RunRecord | undefined) => Decision<RunRecord>,
   runner: Runner,
 ): Promise<void> {
-  const work = defineOperation(id, runner);
+  const work = defineRun(id, runner);
   const { record } = await takeLease(work, decide);
   if (record) await runPass(work, record, record.tick?.id);
 }
 
 /** Describes a run to the engine: how to load, run and store it, and how to schedule its next tick. */
-function defineOperation(id: RunId, runner: Runner): Work<RunRecord, RunPass, RunOutcome> {
+function defineRun(id: RunId, runner: Runner): Work<RunRecord, RunPass, RunOutcome> {
   const { runs, news, ticks, clock, newId, metrics } = runner.ports;
   return {
     subject: `run ${id}`,
@@ -181,7 +187,7 @@ function defineOperation(id: RunId, runner: Runner): Work<RunRecord, RunPass, Ru
     async goOn({ tick }, { now }) {
       if (tick) await ticks.send({ run: id, tickId: tick.id }, secondsBetween(now, tick.at));
     },
-    // Other writers only stop a run, so the pass's progress is merged into their record.
+    // A concurrent write can only stop the run. Keep that change, and add this pass's progress.
     merge: (stored, { nodes, total, known, cordon, uncordonedAt, surge, patch }) => ({
       ...stored,
       ...(nodes && { nodes }),
@@ -196,8 +202,8 @@ function defineOperation(id: RunId, runner: Runner): Work<RunRecord, RunPass, Ru
 }
 
 async function advanceRun(pass: RunPass) {
-  const { wrong } = pass.record;
-  if (wrong) return finish("refused", wrong);
+  const { wrong: validationError } = pass.record;
+  if (validationError) return finish("refused", validationError);
   const before = runProgress(pass.record)?.text;
   const result = await runAction(pass);
   if (result.kind === "finish") return result;

@@ -63,7 +63,7 @@ export class Consolidation {
    */
   remove(node: ClusterNode, nodeGroup: NodeGroup): string | undefined {
     const { headroomPercent } = nodeGroup.config.capacity as CapacityPolicy;
-    if (this.#hosts.get(node) !== node)
+    if (this.#isUnavailableOrPlannedOnto(node))
       return "needed for the services of another node that is being removed";
     if (this.#unread) return `Drover has not read job ${jobName(this.#unread)} yet`;
     const scarce = DIMENSIONS.find(
@@ -106,6 +106,11 @@ export class Consolidation {
       this.#evacuate(node, nodeGroup);
   }
 
+  /** Planning an allocation onto a node replaces its `Host` object. A leaving or unschedulable node has none. */
+  #isUnavailableOrPlannedOnto(node: ClusterNode): boolean {
+    return this.#hosts.get(node) !== node;
+  }
+
   #lastIngressOn(node: ClusterNode): JobRef | undefined {
     const others = this.#survey.nodes.filter(
       (each) => each !== node && (this.#hosts.has(each) || each.nodePool !== node.nodePool),
@@ -136,8 +141,9 @@ export class Consolidation {
   }
 
   /**
-   * Protects a service whose replicas on other nodes are all in one other zone. This node stays unless its replica fits
-   * outside that zone. Nomad ignores zones and may place the replica there anyway, and rebalancing then has to move it.
+   * Keeps the node if removing it could leave all replicas of a service in one zone: the other replicas share a zone, and
+   * this node's replica does not fit outside it.
+   * Nomad ignores zones and may place the replica there anyway, and rebalancing then has to move it.
    * So the node also stays if the service has used its one rebalancing move of the day.
    * @returns why the node has to stay.
    */
@@ -164,7 +170,8 @@ export class Consolidation {
   /**
    * Avoids moving a service to an outdated node, where the next roll would move it again. Nomad chooses the placement,
    * so an up-to-date node stays while any outdated node could take one of its services. An outdated node stays only if
-   * it has a single-replica service that fits on both up-to-date and outdated nodes.
+   * it has a single-replica service that fits on both up-to-date and outdated nodes, since that service could be
+   * restarted twice.
    * @returns why the node has to stay.
    */
   #checkMoveToOutdated(node: ClusterNode, nodeGroup: NodeGroup): string | undefined {

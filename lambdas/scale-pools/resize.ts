@@ -5,7 +5,7 @@ import type { NodeGroup } from "./node-group.ts";
 import { asPortError, type ScalePass } from "./pass.ts";
 
 /**
- * Adds the nodes of a scale-up. If Auto Scaling can't launch instances and no job needs the missing instances, lowers the size again: the
+ * Adds the nodes of a scale-up. If Auto Scaling can't launch instances and no job needs them, lowers the size again: the
  * disruption budget counts missing instances as unavailable.
  * @param isComplete whether Drover has seen all waiting jobs.
  */

@@ -67,9 +67,9 @@ export interface InstanceSurvey {
   /** The private addresses that belong to a running or starting instance. */
   addressesInUse(addresses: readonly string[]): Promise<ReadonlySet<string>>;
   /** The account's instances with a failing check or a scheduled event. */
-  troubled(): Promise<InstanceStatus[]>;
+  impairedOrScheduled(): Promise<InstanceStatus[]>;
   /** The account's Spot instances that are marked for interruption. */
-  marked(): Promise<MarkedInstance[]>;
+  markedForInterruption(): Promise<MarkedInstance[]>;
 }
 
 /** A Nomad client as the list of nodes shows it. */
@@ -190,7 +190,7 @@ export interface SweepPorts {
   readonly records: RecordSurvey;
   /** The journal that `drover history capacity` shows. The sweep shares it with scale-pools. */
   readonly journal: { write(lines: readonly LineItem[]): Promise<void> };
-  /** The list that scale-pools stores. */
+  /** The list of services with their replicas and problems, which scale-pools stores. */
   readonly services: Pick<ServicesRecord, "get">;
   readonly inventory: DataInventory;
   readonly snapshots: ExpiringSnapshots;
@@ -198,11 +198,13 @@ export interface SweepPorts {
   readonly runs: SweepRuns;
   /** The queues of all flows. Errors are a `PortError` of system `sqs`. */
   readonly ticks: { resend(flow: FlowName, ticks: readonly Tick[]): Promise<void> };
+  /** Asks another function to look at a node. */
   readonly hints: Hints;
   readonly outcomes: Outcomes;
   readonly metrics: Metrics;
   readonly log: SweepLog;
   readonly clock: Clock;
+  /** Waits for a promise with a timeout. */
   readonly within: Within;
   /** A new unique id. */
   readonly newId: () => string;

@@ -151,12 +151,12 @@ export function createInstanceSurvey(client: EC2Client): InstanceSurvey {
       const requested = new Set(addresses);
       return new Set(found.flat().filter((address) => requested.has(address)));
     },
-    async troubled() {
+    async impairedOrScheduled() {
       const found = await Promise.all(STATUS_FILTERS.map((filter) => listStatuses(client, filter)));
       const all = new Map(found.flat().map((each) => [each.InstanceId, each]));
       return [...all.values()].map(readStatus);
     },
-    marked: () => listMarked(client),
+    markedForInterruption: () => listMarked(client),
   };
 }
 
