@@ -29,8 +29,8 @@ import {
   createAgentTokens,
 } from "../lambdas/rotate-tokens/kinds/consul-agent-tokens.ts";
 import type { Surroundings } from "../lambdas/runtime/compose.ts";
-import { createConsulSurvey } from "../lambdas/sweep/clients/cluster.ts";
-import type { ConsulSurvey } from "../lambdas/sweep/ports.ts";
+import { createSweepConsulClient } from "../lambdas/sweep/clients/cluster.ts";
+import type { SweepConsulClient } from "../lambdas/sweep/ports.ts";
 import { inProcessClients } from "./aws/clients.ts";
 import type { AwsModel } from "./aws/model.ts";
 import type { ApiName } from "./aws/operations.ts";
@@ -63,8 +63,11 @@ export function modelConsulPort(model: ConsulModel, token = model.managementToke
 }
 
 /** What the sweep reads of Consul, in the same way. */
-export function modelConsulSurvey(model: ConsulModel, token = model.managementToken): ConsulSurvey {
-  return createConsulSurvey(optionsFor(inProcessConsul(model), token, model));
+export function modelConsulSurvey(
+  model: ConsulModel,
+  token = model.managementToken,
+): SweepConsulClient {
+  return createSweepConsulClient(optionsFor(inProcessConsul(model), token, model));
 }
 
 /** The calls that rotations make to Consul, in the same way. */

@@ -199,7 +199,7 @@ async function attach(
       because: "drover init was given no address and no SNS topic: name one to get alarms.",
     },
   } satisfies ConfigInput;
-  const checked = parseConfig(config, "what drover init was told");
+  const checked = parseConfig(config, "the options of drover init");
   const [mistake] = [...mistakesIn(checked), ...tokensAsNames(checked)];
   if (mistake) throw new UserError(mistake);
   for (const text of addressWarnings(checked)) printError(`warning: ${text}`);

@@ -84,7 +84,7 @@ async function requestSnapshots(
     return "requested";
   } catch (error) {
     print(
-      `Waiting up to 15 minutes for the scheduled snapshots, since the request for immediate snapshots has failed: ${explain(error as Error)}`,
+      `Waiting for the scheduled snapshots, which are taken every 15 minutes, since the request for immediate snapshots has failed: ${explain(error as Error)}`,
     );
     return "scheduled";
   }

@@ -33,7 +33,7 @@ export async function describeLock(target: Target): Promise<string | undefined> 
 
 /**
  * Deletes a bucket with all object versions, including those that are locked in governance mode.
- * @throws {Locked} if compliance-mode locks remain, after everything else is deleted.
+ * @throws {ObjectLockError} if compliance-mode locks remain, after everything else is deleted.
  */
 export async function deleteBucket(target: Target): Promise<void> {
   const client = new S3Client(LONG_RETRY_CONFIG);

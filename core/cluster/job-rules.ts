@@ -1,5 +1,5 @@
 import type { DisruptionPolicy, SingleReplica } from "../contracts/config/disruption.ts";
-import type { GroupOutline, JobRef } from "./ports/workloads.ts";
+import type { JobRef, TaskGroupOutline } from "./ports/workloads.ts";
 
 /** What the disruption policy and the job's `meta` together say about a task group. */
 export interface Rules {
@@ -11,7 +11,7 @@ export interface Rules {
 
 /** Precedence for each setting: the `meta` of the task group or job, then the first rule that sets it, then the policy. */
 export function rulesFor(
-  { namespace, jobId, overrides }: JobRef & Pick<GroupOutline, "overrides">,
+  { namespace, jobId, overrides }: JobRef & Pick<TaskGroupOutline, "overrides">,
   policy: DisruptionPolicy,
 ): Rules {
   const sources = [overrides, ...matchingRules({ namespace, jobId }, policy)];

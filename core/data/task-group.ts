@@ -1,10 +1,10 @@
 import { posix } from "node:path";
 import { isDisposablePath, rulesFor } from "../cluster/job-rules.ts";
-import type { GroupOutline, JobRef } from "../cluster/ports/workloads.ts";
+import type { JobRef, TaskGroupOutline } from "../cluster/ports/workloads.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import { encodeMount, mountSourceOf } from "../contracts/stored/local-data.ts";
 
-type DataWriter = JobRef & Pick<GroupOutline, "overrides" | "localData">;
+type DataWriter = JobRef & Pick<TaskGroupOutline, "overrides" | "localData">;
 
 /**
  * Whether an allocation of the task group has data on its node: local data, data on a kept volume, or a disk that has to
@@ -12,7 +12,7 @@ type DataWriter = JobRef & Pick<GroupOutline, "overrides" | "localData">;
  * @param policy may accept the loss of local data. Without a policy, all data counts.
  */
 export function hasData(
-  group: DataWriter & Pick<GroupOutline, "disk">,
+  group: DataWriter & Pick<TaskGroupOutline, "disk">,
   policy?: DisruptionPolicy,
 ): boolean {
   if (group.localData.length === 0) return group.disk === "migrate";
@@ -21,7 +21,7 @@ export function hasData(
 
 /** Like `hasData`, but ignores data on kept volumes, which survives the instance. */
 export function hasDataAtStake(
-  group: DataWriter & Pick<GroupOutline, "disk">,
+  group: DataWriter & Pick<TaskGroupOutline, "disk">,
   policy?: DisruptionPolicy,
 ): boolean {
   return group.disk === "migrate" || localDataOf(group, policy).length > 0;

@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import * as z from "zod";
 import { compiled } from "../contracts/stored/codec.ts";
-import { FORMAT, isRaw, migrateItem, type Raw } from "../contracts/stored/formats.ts";
+import { FORMAT, isPlainObject, migrateItem, type Raw } from "../contracts/stored/formats.ts";
 import { TABLE } from "../contracts/stored/table.ts";
 import { describeIssues } from "../contracts/util/issues.ts";
 import { PortError } from "./ports/index.ts";
@@ -98,7 +98,7 @@ function unknownOf(content: unknown): Raw | undefined {
 
 function attachUnknown(parsed: unknown, raw: unknown, except: readonly string[] = []): unknown {
   const content = mapWith(parsed, raw, attachUnknown);
-  if (!isRaw(content) || !isRaw(raw)) return content;
+  if (!isPlainObject(content) || !isPlainObject(raw)) return content;
   const names = Object.keys(raw).filter((name) => !(name in content || except.includes(name)));
   if (names.length === 0) return content;
   return { ...content, [UNKNOWN]: Object.fromEntries(names.map((name) => [name, raw[name]])) };
@@ -107,7 +107,7 @@ function attachUnknown(parsed: unknown, raw: unknown, except: readonly string[] 
 function restoreUnknown(encoded: unknown, content: unknown): unknown {
   const item = mapWith(encoded, content, restoreUnknown);
   const unknown = unknownOf(content);
-  return unknown && isRaw(item) ? { ...unknown, ...item } : item;
+  return unknown && isPlainObject(item) ? { ...unknown, ...item } : item;
 }
 
 /** Maps the entries of a list or an object, each together with its counterpart in `other`. It copies only what changes. */
@@ -121,7 +121,7 @@ function mapWith(
     const entries = value.map((entry, index) => map(entry, other[index]));
     return entries.some((entry, index) => entry !== value[index]) ? entries : value;
   }
-  if (!isRaw(value) || !isRaw(other)) return value;
+  if (!isPlainObject(value) || !isPlainObject(other)) return value;
   let mapped = value;
   for (const name of Object.keys(value)) {
     if (typeof value[name] !== "object") continue;

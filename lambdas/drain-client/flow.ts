@@ -22,10 +22,10 @@ import { releaseSlot } from "../../core/nodes/slots.ts";
 import { admit } from "./admit.ts";
 import {
   cordon,
-  cordonTerminatingNode,
   cordonInBulk,
-  findTerminatingNode,
+  cordonTerminatingNode,
   findNode,
+  findTerminatingNode,
 } from "./cordon.ts";
 import { decide } from "./decide.ts";
 import { drain } from "./drain.ts";

@@ -228,7 +228,7 @@ async function isChainBroken(
 ): Promise<boolean> {
   if (!nextId || replicas.some(({ id }) => id === nextId)) return false;
   const isScaledIn = replicas.length >= group.count && !replicas.some((each) => each.name === name);
-  return !isScaledIn && (await ports.nomad.endedUnjudged(group)).includes(nextId);
+  return !isScaledIn && (await ports.nomad.stoppedBeforeHealthWasSet(group)).includes(nextId);
 }
 
 /** Time to store the decision and cancel the drain, in addition to the polling interval. */

@@ -2,7 +2,7 @@ import { EC2Client } from "@aws-sdk/client-ec2";
 import { KMSClient } from "@aws-sdk/client-kms";
 import { SSMClient } from "@aws-sdk/client-ssm";
 import { createInstanceReader } from "../../core/clients/aws/ec2.ts";
-import { findOlder } from "../../core/clients/aws/outdated.ts";
+import { findLaunchedBefore } from "../../core/clients/aws/outdated.ts";
 import { once } from "../../core/clients/cache.ts";
 import { DEPLOYED, readEnvironment } from "../runtime/compose.ts";
 import { messageHandler, observe } from "../runtime/handler.ts";
@@ -44,7 +44,7 @@ export function composeIssuer(
       }),
     parameters: createCertificateParameters(systemsManager, config),
     instance: createInstanceReader(ec2, batchScheduler),
-    findInstancesLaunchedBefore: (group, time) => findOlder(ec2, group, time),
+    findInstancesLaunchedBefore: (group, time) => findLaunchedBefore(ec2, group, time),
     metrics,
     log,
     clock,

@@ -26,12 +26,12 @@ import {
 } from "../runtime/handler.ts";
 import {
   createAgentSurvey,
-  createGroupSurvey,
   createImageSurvey,
-  createInstanceSurvey,
+  createSweepGroupsClient,
+  createSweepInstancesClient,
 } from "./clients/aws.ts";
-import { createConsulSurvey, createNomadSurvey } from "./clients/cluster.ts";
-import { createFlowTicks, createRecordSurvey, createSweepRuns } from "./clients/table.ts";
+import { createSweepConsulClient, createSweepNomadClient } from "./clients/cluster.ts";
+import { createFlowTicks, createSweepRecordsClient, createSweepRuns } from "./clients/table.ts";
 import { startSweep } from "./sweep.ts";
 import { KnownHosts, RecentHints, type Sweeper } from "./sweeper.ts";
 
@@ -70,17 +70,17 @@ export async function composeSweep(
   const vault = await openVaultForTokens(wiring);
   const consul = await consulOptions(wiring, vault);
   const ports = {
-    nomad: createNomadSurvey(await nomadOptions(wiring, vault)),
-    consul: consul && createConsulSurvey(consul),
-    groups: createGroupSurvey(openClient(AutoScalingClient)),
-    instances: createInstanceSurvey(ec2),
+    nomad: createSweepNomadClient(await nomadOptions(wiring, vault)),
+    consul: consul && createSweepConsulClient(consul),
+    groups: createSweepGroupsClient(openClient(AutoScalingClient)),
+    instances: createSweepInstancesClient(ec2),
     images: createImageSurvey(ec2, clock),
     snapshots: createExpiringSnapshots(ec2, config.name),
     control: createControl(documents, table, clock, config.mode),
     sites: createSites(connectSystemsManager(wiring), config.groups, clock),
     probe: wiring.probe,
     agents: createAgentSurvey(connectSystemsManager(wiring)),
-    records: createRecordSurvey(documents, table),
+    records: createSweepRecordsClient(documents, table),
     journal: createCapacityJournal(documents, {
       table,
       retentionDays: config.journal.retentionDays,

@@ -42,7 +42,7 @@ export interface SurveyedGroup {
 }
 
 /** Auto Scaling. Errors are a `PortError` of system `auto-scaling`. */
-export interface GroupSurvey {
+export interface SweepGroupsClient {
   /** The named groups that exist. */
   groups(names: readonly GroupName[]): Promise<SurveyedGroup[]>;
   /** The hooks of a group; empty when it is gone. */
@@ -59,7 +59,7 @@ export interface MarkedInstance {
 }
 
 /** EC2. Errors are a `PortError` of system `ec2`. */
-export interface InstanceSurvey {
+export interface SweepInstancesClient {
   /** The instances of these groups that do not run. */
   notRunning(groups: readonly GroupName[]): Promise<Instance[]>;
   /** The instances that EC2 still knows. */
@@ -91,7 +91,7 @@ export interface UnsettledAllocation {
 }
 
 /** Nomad's servers. Errors are a `PortError` of system `nomad`. */
-export interface NomadSurvey
+export interface SweepNomadClient
   extends Pick<
       Nomad,
       | "copies"
@@ -131,7 +131,7 @@ export interface SurveyedEntry {
 }
 
 /** Consul's servers. Errors are a `PortError` of system `consul`. */
-export interface ConsulSurvey
+export interface SweepConsulClient
   extends Pick<Consul, "checks" | "hasNodeToken" | "critical" | "serviceChecks"> {
   entries(): Promise<SurveyedEntry[]>;
   /** The names of the nodes whose agent Serf reports as failed. */
@@ -148,7 +148,7 @@ export interface OverdueTick {
 }
 
 /** Node records. Errors are a `PortError` of system `dynamodb`. */
-export interface RecordSurvey {
+export interface SweepRecordsClient {
   /** Ticks that were due before a time, the most overdue first. */
   overdue(before: Date, limit: number): Promise<OverdueTick[]>;
   /** The records of these nodes, as far as they have one. */
@@ -175,8 +175,8 @@ export interface SweepLog {
 
 /** The clients of the sweep. */
 export interface SweepPorts {
-  readonly groups: GroupSurvey;
-  readonly instances: InstanceSurvey;
+  readonly groups: SweepGroupsClient;
+  readonly instances: SweepInstancesClient;
   /** The oldest image that a group's instances run. Errors are a `PortError` of system `ec2`. */
   readonly images: { oldestIn(group: GroupName): Promise<{ id: string; date: Date } | undefined> };
   /** The machines outside AWS. Errors are a `PortError` of system `ssm`. */
@@ -184,10 +184,10 @@ export interface SweepPorts {
   readonly probe: Probe;
   /** The machines whose SSM agent no longer reports. Errors are a `PortError` of system `ssm`. */
   readonly agents: { silent(): Promise<InstanceId[]> };
-  readonly nomad: NomadSurvey;
+  readonly nomad: SweepNomadClient;
   /** Undefined when no Consul is configured. */
-  readonly consul: ConsulSurvey | undefined;
-  readonly records: RecordSurvey;
+  readonly consul: SweepConsulClient | undefined;
+  readonly records: SweepRecordsClient;
   /** The journal that `drover history capacity` shows. The sweep shares it with scale-pools. */
   readonly journal: { write(lines: readonly LineItem[]): Promise<void> };
   /** The list of services with their replicas and problems, which scale-pools stores. */

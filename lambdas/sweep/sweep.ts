@@ -18,7 +18,7 @@ import { findFailingTasks } from "./health.ts";
 import { sendHints } from "./hints.ts";
 import { takeInventory } from "./local-data.ts";
 import { checkNodePools } from "./node-pools.ts";
-import type { OverdueTick, RecordSurvey, SweepPorts } from "./ports.ts";
+import type { OverdueTick, SweepPorts, SweepRecordsClient } from "./ports.ts";
 import { RULES } from "./rules.ts";
 import { redeployScaledJobs } from "./scaled-jobs.ts";
 import { checkServices } from "./services.ts";
@@ -199,7 +199,7 @@ const MAX_SENT = 1_000;
 const MAX_RESEND_INTERVAL_MINUTES = 16;
 
 type TickPorts = Pick<SweepPorts, "ticks" | "metrics" | "log" | "clock"> & {
-  readonly records: Pick<RecordSurvey, "overdue">;
+  readonly records: Pick<SweepRecordsClient, "overdue">;
 };
 
 /**

@@ -19,10 +19,10 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { leaderAndTermOf } from "../../core/health/readers.ts";
 import { findFullDisks } from "./disks.ts";
 import type {
-  NomadSurvey,
   SurveyedEntry,
   SurveyedGroup,
   SurveyedNode,
+  SweepNomadClient,
   SweepPorts,
 } from "./ports.ts";
 import { WAITING } from "./rules.ts";
@@ -219,7 +219,7 @@ interface MatchingContext {
 export async function placeNodes(
   nodes: readonly SurveyedNode[],
   matching: MatchingContext,
-  { nomad, clock }: Pick<SweepPorts, "clock"> & { readonly nomad: Pick<NomadSurvey, "place"> },
+  { nomad, clock }: Pick<SweepPorts, "clock"> & { readonly nomad: Pick<SweepNomadClient, "place"> },
   tryCall: TryCall,
 ): Promise<Map<InstanceId, PlacedNode[]>> {
   const needingDetails = nodes.filter((node) => needsNodeDetails(node, matching));

@@ -6,7 +6,7 @@ import type { Worker } from "../../core/nodes/work.ts";
 import { drainClient } from "../../lambdas/drain-client/flow.ts";
 import { connectDrainClient } from "../../lambdas/drain-client/index.ts";
 import { composeWorker, DEPLOYED, type Surroundings } from "../../lambdas/runtime/compose.ts";
-import { createNomadSurvey } from "../../lambdas/sweep/clients/cluster.ts";
+import { createSweepNomadClient } from "../../lambdas/sweep/clients/cluster.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";
 import { startAwsFace } from "../../local/aws/http.ts";
 import { MemoryTable } from "../../local/aws/table.ts";
@@ -84,7 +84,7 @@ export async function stage(count: number): Promise<Stage> {
 }
 
 async function realNodes({ address, token }: Server, count: number) {
-  const nomad = createNomadSurvey({ address, token: async () => token });
+  const nomad = createSweepNomadClient({ address, token: async () => token });
   const usable = (await nomad.nodes()).filter(
     ({ status, eligible }) => status === "ready" && eligible,
   );

@@ -44,7 +44,7 @@ const OWN_KEY = {
 };
 const USE = allow({ AWS: [ROLE] }, ["kms:Decrypt", "kms:GenerateDataKey*"]);
 const GRANT = allow({ AWS: ROLE }, "kms:CreateGrant");
-const REFUSED = /^error: .*key\/1, does not admit .*AWSServiceRoleForAutoScaling/;
+const REFUSED = /^error: .*key\/1, does not grant access to .*AWSServiceRoleForAutoScaling/;
 const UNKNOWN = /^warning: .*can't be checked/;
 
 it.each([

@@ -34,9 +34,9 @@ AWS_ENDPOINT_URL= AWS_REGION=eu-centrall-1 status  →  check AWS_REGION
 AWS_REGION=eu·central status  →  AWS_REGION must be a Region such as eu-central-1
 AWS_REGION= status  →  set AWS_REGION, such as eu-central-1
 DROVER_TABLE= DROVER_BUS= status  →  pass --config, or pass --table or set DROVER_TABLE
-status --table nope  →  there is no such table or bus: check its name, the account and the Region
+status --table nope  →  there is no such DynamoDB table or event bus: check its name, the account and the Region
 status --table a·b  →  that is not Drover's table or bus: check the name
-rotations --table nope  →  there is no such table or bus
+rotations --table nope  →  there is no such DynamoDB table or event bus
 drain i-1  →  did you mean "drover run drain-nodes"?
 DROVER_TABLE= DROVER_BUS= status --config examples/small.yaml --region eu-west-1  →  is for eu-central-1, not eu-west-1
 status --region eu·central  →  AWS_REGION must be a Region such as eu-central-1
@@ -78,7 +78,7 @@ put-event package.json  →  package.json is no event: it needs source, detail-t
 put-event file:{"source":"aws.ec2","detail-type":"x","account":123456789012}  →  account: must be text: put it in quotes
 put-event examples/terminate-event.json  →  add --now to give it the present time
 put-event examples/events/capacity-interruption.json --now  →  set a later time with --set
-put-event examples/terminate-event.json --set detail-type=Termination  →  nothing here handles
+put-event examples/terminate-event.json --set detail-type=Termination  →  this function does not handle
 put-event examples/terminate-event.json --set detail.EC2InstanceId=web-1  →  detail.EC2InstanceId: must be an EC2
 put-event test/fixtures/events/alarm-cpu.json --now  →  detail.configuration.metrics: 
 put-event test/fixtures/events/instance-terminate-successful.json --now  →  (--no-check sends the event anyway)

@@ -372,7 +372,7 @@ describe("drover deploy", () => {
 
   it.each([
     ["other", "is for another deployment"],
-    ["empty", "has no stacks"],
+    ["empty", "contains no Drover stacks"],
   ])("refuses the %s folder as --app", async (app, message) => {
     writeAssembly(join(folder, "other"), `${name}-eu`);
     const result = await deploy(["--yes", "--app", join(folder, app)]);

@@ -135,7 +135,7 @@ it("verify does not reach for the cluster of another account", async () => {
 it("a command that reads says which of the two it shows", async () => {
   expect(await run("mode", OF_GREEN)).toMatchObject({
     stdout: expect.stringMatching(GREEN),
-    stderr: expect.stringContaining("shows the deployment of the variables"),
+    stderr: expect.stringContaining("Showing the deployment that the environment variables name"),
   });
   expect(await run("mode --config drover.yaml", OF_GREEN)).toMatchObject({
     stdout: expect.stringMatching(BLUE),

@@ -112,10 +112,12 @@ it("tells the deployed release from its own, which is that of --version", async 
   const version = (await runCli(["--version"], {})).stdout.trim();
   const { findings } = await examine();
   expect(findings.find(({ about }) => about === "release").text).toBe(
-    `the functions and this command are ${version}`,
+    `the Lambda functions and this command are release ${version}`,
   );
   const [older] = judgeRelease({ at: new Date(), unread: [] }, "drover.yaml");
-  expect(older.text).toBe(`the functions are 0.3.0 or older, and this command is ${version}`);
+  expect(older.text).toBe(
+    `the Lambda functions are release 0.3.0 or older, and this command is ${version}`,
+  );
 });
 
 it("names what is getting old with its command, as status does", async () => {
@@ -194,7 +196,7 @@ const FAULTS: readonly (readonly [
   [
     "a suspended process",
     () => aws().autoScaling.suspendProcesses(GROUP, ["Launch"]),
-    /Launch suspended/,
+    /processes are suspended: Launch/,
     /resume-processes .* Launch$/,
     () => aws().autoScaling.resumeProcesses(GROUP),
   ],
@@ -223,14 +225,14 @@ const FAULTS: readonly (readonly [
   [
     "missing VPC endpoints",
     () => configure(({ vpc }) => Object.assign(vpc, { privateSubnetIds: [ISOLATED_SUBNET] })),
-    /no route to the internet, and vpc-00000000 no endpoint for autoscaling, ec2, sqs, events, ssm, secretsmanager$/,
+    /no route to the internet, and vpc-00000000 has no endpoint for autoscaling, ec2, sqs, events, ssm, secretsmanager$/,
     /create-vpc-endpoint .*\.autoscaling$/,
     () => undefined,
   ],
   [
     "a launch hook in the mode observe",
     () => configure((config) => Object.assign(config, { mode: "observe" })),
-    /launch hook drover-launch exists in the mode observe/,
+    /launch hook drover-launch exists, but Drover is in the mode observe/,
     /delete-lifecycle-hook/,
     () => undefined,
   ],
@@ -303,14 +305,14 @@ const FAULTS: readonly (readonly [
   [
     "a token that may read nodes, but not drain them",
     () => narrowToken(true),
-    /have no access to Nomad's permission to drain nodes: /,
+    /can't check Nomad's permission to drain nodes: /,
     /sweep-source-unread/,
     () => narrowToken(false),
   ],
   [
     "a disabled rule",
     () => disable(true),
-    /a rule that starts a function is disabled/,
+    /an EventBridge rule that starts a function is disabled/,
     /enable-rule --name drain-client-/,
     () => disable(false),
   ],
@@ -322,7 +324,7 @@ const FAULTS: readonly (readonly [
       for (const [id, { secretId }] of tokens) if (secretId === secret) tokens.delete(id);
       return sweep();
     },
-    /the functions have no access to Nomad's nodes: /,
+    /Drover's Lambda functions can't check Nomad's nodes: /,
     /sweep-source-unread/,
     () => undefined,
   ],

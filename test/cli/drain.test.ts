@@ -23,7 +23,7 @@ const run = (...command: Parameters<typeof drover>[0]) => drover(command, stack.
 
 describe("a scale-in on the local stack, seen through the CLI", () => {
   it("begins with nothing in work", async () => {
-    expect((await run("status", "--all")).stdout).toBe("No node is in progress.\n");
+    expect((await run("status", "--all")).stdout).toBe("No node operation is in progress.\n");
     expect((await run("status", "--json")).stdout).toBe("[]\n");
   });
 
@@ -54,7 +54,7 @@ describe("a scale-in on the local stack, seen through the CLI", () => {
     expect(deeds).toEqual(["make ineligible", "drain", "complete the hook", ...cleanUps]);
     expect(stack.cluster.killed).toEqual([]);
     expect(stack.cluster.aws.ec2.find(LEAVING)?.state).toBe("terminated");
-    expect((await run("status", "--all")).stdout).toBe("No node is in progress.\n");
+    expect((await run("status", "--all")).stdout).toBe("No node operation is in progress.\n");
   });
 
   it("is shown as a timeline, plain when it is no terminal", async () => {
@@ -72,7 +72,9 @@ describe("put-event", () => {
     expect(code).toBe(0);
     await expect
       .poll(async () => (await run("history", SAMPLE)).stdout, { interval: 300 })
-      .toContain("the instance is not terminating, and Auto Scaling says InService");
+      .toContain(
+        "the instance is not terminating, and the instance's lifecycle state is InService",
+      );
     const node = stack.cluster.nomad.node(stack.cluster.nodeId(SAMPLE));
     expect(node).toMatchObject({ eligible: true, drain: null });
   });

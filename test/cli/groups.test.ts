@@ -39,8 +39,11 @@ it.each([
 
 // Without --reason, the command stops after it has found the group.
 it.each([
-  ["run roll-group default", /default is the group small-default\n.*pass --reason/],
-  ["run set-mode act --group default", /default is the group small-default\n.*pass --reason/],
+  ["run roll-group default", /using the group small-default for default\n.*pass --reason/],
+  [
+    "run set-mode act --group default",
+    /using the group small-default for default\n.*pass --reason/,
+  ],
   ["run empty-group small-removed", /^drover: pass --reason/],
   ["run roll-group web", /several groups: choose from small-blue, small-green/],
   [

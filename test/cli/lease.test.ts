@@ -110,7 +110,7 @@ it.each([
   const warn = vi.spyOn(console, "error").mockReturnValue();
   errorFor = () => name;
   expect(await another(options)).toBe("done");
-  expect(warn).toHaveBeenCalledWith(expect.stringContaining("without the lease"));
+  expect(warn).toHaveBeenCalledWith(expect.stringContaining("without the deployment's lease"));
 });
 
 it("is not taken for free if S3 fails, or if the record can't be read", async () => {

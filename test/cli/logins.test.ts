@@ -62,7 +62,9 @@ it("the doctor knows whether the file's logins are applied, and names a provider
     expect.stringMatching(/^ok a.b \(main\) has the IAM role small-pipeline-\w{12}$/),
   ]);
   const without = readConfigFile("examples/small.yaml");
-  const notApplied = [expect.stringMatching(/^wrong the cluster does not have/)];
+  const notApplied = [
+    expect.stringMatching(/^wrong the login settings of this configuration have not been applied/),
+  ];
   expect(lines(config, undefined)).toEqual(notApplied);
   expect(lines(without, { version, differences: [] })).toEqual(notApplied);
   expect(lines(without, undefined)).toEqual([]);

@@ -150,7 +150,7 @@ it.each([
     "Online",
     1,
     1,
-    /fine\nmi-\w+0 was not updated.*the machines after it are unchanged/,
+    /fine\nmi-\w+0 was not updated.*the remaining machines are unchanged/,
   ],
   ["Failed", 75, "Online", 1, 2, /skipped: fine.*were not reached/s],
   ["Undeliverable", -1, "Online", 1, 2, /skipped: Systems Manager does not reach the machine/],
@@ -253,7 +253,7 @@ it("a machine that is lost during its update stops the others' update", async ()
   Object.defineProperty(answers, "GetCommandInvocation", {
     get: () => ({ Status: statuses.shift() ?? "Undeliverable" }),
   });
-  expect((await node("update")).stderr).toContain("the machines after it are unchanged");
+  expect((await node("update")).stderr).toContain("the remaining machines are unchanged");
   expect(actions.filter((each) => each === "SendCommand")).toHaveLength(2);
 });
 
@@ -311,7 +311,7 @@ it("node remove stops and deregisters a machine only after Drover has drained it
   const { code, stdout, stderr } = await node("remove", ID);
   expect([code, stdout + stderr]).toEqual([
     1,
-    expect.stringContaining(`no configured group has ${ID}`),
+    expect.stringContaining(`no configured group contains ${ID}`),
   ]);
   expect([...asked.keys()]).toEqual(["DescribeInstanceInformation"]);
 

@@ -93,7 +93,7 @@ describe("what Consul says", () => {
     });
     expect(stderr).toBe(
       "drover: Consul: GET /v1/catalog/nodes: Consul leaves nodes out that the token may not read: " +
-        'it needs node_prefix "" and service_prefix "" { policy = "read" }\n',
+        'the token needs node_prefix "" and service_prefix "" { policy = "read" }\n',
     );
     expect(stdout).toMatch(/abc002 .* ready, eligible, default │ no answer │/);
     expect(stdout).toContain("3 nodes, 0 with disagreements");

@@ -55,7 +55,7 @@ describe("what each source says of every node", () => {
     expect(stdout).toContain("4 nodes, 3 with disagreements\n");
     expect(stdout).toContain("Consul: not asked, because CONSUL_HTTP_ADDR is not set\n");
     expect(stdout).toContain(
-      "not shown, since only Auto Scaling knows them: databases (use --group)\n",
+      "groups not shown, since only Auto Scaling knows them: databases (use --group)\n",
     );
     expect(code).toBe(0);
   });
@@ -128,7 +128,7 @@ describe("a source that fails is named, and the others are shown", () => {
       { CONSUL_HTTP_ADDR: "127.0.0.1:1" },
       "drover: Consul: GET /v1/catalog/nodes: no answer from http://127.0.0.1:1: connect ECONNREFUSED",
     ],
-    ["another table", { DROVER_TABLE: "nope" }, "there is no such table or bus"],
+    ["another table", { DROVER_TABLE: "nope" }, "there is no such DynamoDB table or event bus"],
   ])("%s", async (_, environment, message) => {
     const { code, stdout, stderr } = await nodes([], environment);
     expect(stderr).toContain(message);
@@ -179,5 +179,5 @@ it("a Nomad node's name stands for its instance, unless another node has it too"
   const find = () => instanceIdOf("ip-10-0-0-2", world.environment, () => Promise.reject());
   expect(await find()).toBe(HOSTED);
   world.cluster.nomad.addNode({ instanceId: "i-0aaaaaaaaaaaaaaa1", name: "ip-10-0-0-2" });
-  await expect(find()).rejects.toThrow("stands for several nodes");
+  await expect(find()).rejects.toThrow("matches several nodes");
 });

@@ -79,7 +79,7 @@ it("looks back as far as it is told, at a group, and lists everything on request
   const all = await outcomes("--since", "12m", "--all");
   expect(all).toContain(`|${utc(10)}|${ID}|joined|it works again|`);
   expect(await outcomes("--since", "12m")).toContain("none of these outcomes needs you");
-  expect(await outcomes("--since", "2m")).toMatch(/^nothing has ended since .* UTC\n$/);
+  expect(await outcomes("--since", "2m")).toMatch(/^no operation has ended since .* UTC\n$/);
 });
 
 it("prints each end as JSON", async () => {

@@ -60,7 +60,7 @@ it("status, the doctor and the console list the same problems, each with its cau
       expect.stringMatching(/^drover run redrive-dead-letters drain-client /),
     ],
     ["Service it's $(web) is down", "drover services 'default/it'\\''s $(web)'"],
-    ["Credential nomad.tokenSecret is dead", "drover docs alarms credential-expiring"],
+    ["Credential nomad.tokenSecret is no longer valid", "drover docs alarms credential-expiring"],
     ["Alarm local-sweep-service-down is firing", "drover docs alarms service-down"],
   ]);
   expect(needs[1].why).toMatch(/Missing: nomad\.var\.block\(/);

@@ -144,7 +144,7 @@ describe("rotations in the table", () => {
       ],
       [
         BUSY,
-        /^drover: consul-token: it has been rotating since 2026-01-01 00:00:00 UTC \(drover history/,
+        /^drover: consul-token: a rotation has been in progress since 2026-01-01 00:00:00 UTC \(drover history/,
       ],
     ])("puts nothing for %s, and says why", async (name, reason) => {
       expect(await run("rotate", name)).toMatch(reason);
@@ -199,8 +199,8 @@ describe("what is watched", () => {
 
   const run = (...args: readonly string[]) => printed(["rotations", ...args], world.environment);
 
-  it("without a look, nothing is rotated or watched", async () => {
-    expect(await run()).toBe("nothing is rotated or watched");
+  it("without a look, Drover rotates and monitors no credentials", async () => {
+    expect(await run()).toBe("Drover rotates and monitors no credentials");
     expect(await run("--json")).toBe("[]");
   });
 

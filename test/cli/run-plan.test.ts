@@ -78,7 +78,7 @@ describe("the plan of a dry run", () => {
 
   it.each([
     [
-      "suspended Launch",
+      "suspended Auto Scaling processes: Launch",
       ({ cluster }) => cluster.aws.autoScaling.suspendProcesses(GROUP, ["Launch"]),
     ],
     [

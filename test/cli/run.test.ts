@@ -114,10 +114,12 @@ describe("runbooks on the local stack, from the command line", () => {
     const id = stack.cluster.nodeId(FIRST);
     expect(await diagnose(id.slice(0, 8))).toMatchObject({
       code: 0,
-      stderr: `${id.slice(0, 8)} is ${FIRST}\n`,
+      stderr: `${id.slice(0, 8)} is instance ${FIRST}\n`,
     });
     // Drover has drained it before.
-    expect((await diagnose(id, { NOMAD_ADDR: undefined })).stderr).toBe(`${id} is ${FIRST}\n`);
+    expect((await diagnose(id, { NOMAD_ADDR: undefined })).stderr).toBe(
+      `${id} is instance ${FIRST}\n`,
+    );
     expect((await diagnose(id.slice(0, 4))).code).toBe(1);
   });
 

@@ -135,7 +135,9 @@ describe("drover services", () => {
       NOMAD_ADDR: proxy.address,
       CONSUL_HTTP_ADDR: undefined,
     });
-    expect(status.stdout.replace(/\s+/g, " ")).toContain("the health checks of 1 were not read");
+    expect(status.stdout.replace(/\s+/g, " ")).toContain(
+      "the health checks of 1 task group were not read",
+    );
   });
 
   it("shows a job's allocations, events, and what Drover did to it", async () => {

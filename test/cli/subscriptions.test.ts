@@ -60,7 +60,7 @@ it("verify notices an unconfirmed subscription, and only warns if it may not loo
   world.cluster.aws.faults.deny("sns:ListSubscriptionsByTopic");
   expect(await run("verify", EMAILS, subscriptions)).toEqual({
     text: "",
-    stderr: expect.stringContaining("were not checked"),
+    stderr: expect.stringContaining("could not check the subscriptions"),
   });
   expect((await run("doctor", EMAILS, subscriptions)).text).toMatch(/^could not check alarms/);
 });

@@ -132,7 +132,7 @@ it("removes the jobs and the secret after Ctrl-C", async () => {
 
 it("says how to remove what it could not, and removes the rest", async () => {
   const { code, lines, left } = await verify({ "DELETE /v1/secret": [403, ""] });
-  expect(lines).toMatch(/wrong clean-up: .* is left.* → vault kv metadata delete/);
+  expect(lines).toMatch(/wrong clean-up: .* could not be removed.* → vault kv metadata delete/);
   expect([code, left]).toEqual([1, [expect.stringContaining("/v1/secret/")]]);
 });
 
@@ -143,7 +143,7 @@ it("reports an ingress without a route, and logs that do not arrive", async () =
   });
   const args = ["--config", "examples/production.yaml", "--ingress", traefik.address];
   const { lines } = await verify({}, args, { AWS_ENDPOINT_URL: traefik.address });
-  expect(lines).toMatch(/wrong ingress: .*answered 404.*\nok metrics.*\nwrong logs: no line/);
+  expect(lines).toMatch(/wrong ingress: .*answered 404.*\nok metrics.*\nwrong logs: no log line/);
 });
 
 it("finds the service's lines in CloudWatch Logs", async () => {
@@ -199,7 +199,7 @@ writeFileSync(
 );
 
 it.each([
-  ["its dashboards and data sources", {}, 0, /ok Grafana: it has 4 dashboards/],
+  ["its dashboards and data sources", {}, 0, /ok Grafana: Drover's 4 dashboards are installed/],
   [
     "a missing dashboard",
     { search: [200, GRAFANA.search[1].slice(1)] },
@@ -244,7 +244,7 @@ it("passes with a token that may not read Grafana's password, and says what it h
   const { address, heard } = await startServers({ "var/": [403, "Permission denied"] });
   const environment = { NOMAD_ADDR: address, VAULT_ADDR: address };
   const { code, stderr } = await drover(["verify", "--config", WITH_METRICS], environment);
-  expect([code, stderr]).toEqual([0, expect.stringMatching(/Grafana was not checked: .*403/)]);
+  expect([code, stderr]).toEqual([0, expect.stringMatching(/could not check Grafana: .*403/)]);
   const asked = heard.find(({ url }) => url.pathname.includes("/var/"));
   expect(asked.url.searchParams.get("namespace")).toBe("platform");
 });

@@ -18,7 +18,7 @@ it.each([
   [where("meta.tier", "web"), /^it asks for \S+meta.tier. = web, and the nodes have none;/],
   [where(ZONE, "us-east-1a"), /= us-east-1a, and the nodes have eu-central-1a;/],
   [{ hostVolume: "data" }, /^it asks for host volume data, and the nodes have none;/],
-  [{ nodePool: "batch" }, /has node pool batch, only default$/],
+  [{ nodePool: "batch" }, /joins node pool batch; they join default$/],
 ])("a job with %j is told what the cluster has instead", async (job, detail) => {
   expect(await detailOf(job)).toMatch(detail);
 });

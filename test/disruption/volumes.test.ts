@@ -25,8 +25,8 @@ const node = (zone, plugin = "ebs") => ({
 test.each([
   ["is in a", EBS, node("b")],
   ["is in a", EBS, planned("b")],
-  ["needs a healthy node plugin ebs", EBS, node("a", "efs")],
-  ["needs a healthy controller ebs", { ...EBS, isSchedulable: false }, node("a")],
+  ["needs a healthy CSI node plugin ebs", EBS, node("a", "efs")],
+  ["needs a healthy CSI controller plugin ebs", { ...EBS, isSchedulable: false }, node("a")],
   ["is not registered", "missing", planned("a")],
 ])("a host can't mount a volume that %s", (why, volume, host) => {
   expect(missingVolume(claimant(volume), host)).toEqual({

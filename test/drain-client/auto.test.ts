@@ -36,7 +36,7 @@ it.each([
 ])("a surge waits for its capacity if %s", async (_, policies) => {
   const world = await Services.atWork({ ...TWO, policies }, { ...SHOP, ...PORT });
   expect(await planned(world)).toMatchObject([
-    { blocker: "no-capacity", cause: expect.stringContaining("surge needs capacity for two") },
+    { blocker: "no-capacity", cause: expect.stringContaining("(surge) needs capacity too") },
   ]);
 });
 

@@ -245,7 +245,7 @@ it("stops tasks in time that came after the drain, since an operator made the no
 async function expectToldEnd(scenario: Scenario, wish: string): Promise<void> {
   const end = formatTime((await scenario.record()).deadlineAt);
   expect((await scenario.history()).join("\n")).toContain(
-    `${wish}, but the instance ends at ${end}`,
+    `${wish}, but the instance terminates at ${end}`,
   );
 }
 

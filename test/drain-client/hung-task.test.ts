@@ -5,7 +5,7 @@ import { createAllocations } from "../../core/clients/nomad/allocations.ts";
 import { isHung } from "../../lambdas/drain-client/empty.ts";
 import { Services } from "../helpers/services.ts";
 
-const NAMED = "a task had not stopped long after its kill timeout: web";
+const NAMED = "a task was still running long after its kill timeout: web";
 const WEB = { id: "web", count: 1, check: true };
 
 async function withHangingTask(job = {}) {

@@ -260,7 +260,7 @@ describe("a job that changes during its surge", () => {
     const { outcome, why } = await world.ended(run);
     expect([outcome, why]).toEqual([
       "incomplete",
-      expect.stringContaining("could not be restored: shop"),
+      expect.stringContaining("could not scale it back to 1: shop"),
     ]);
   });
 });

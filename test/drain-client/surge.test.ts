@@ -126,7 +126,7 @@ describe("a service with one copy that opts in", () => {
     const { world, fewest, run } = await raised();
     await world.until(() => world.node().drain !== null);
     world.failNewCopies();
-    expect((await world.ended(run)).why).toContain("could not be restored: shop");
+    expect((await world.ended(run)).why).toContain("could not scale it back to 1: shop");
     expect(fewest()).toBe(1);
   });
 
@@ -164,7 +164,7 @@ describe("a service with one copy that opts in", () => {
       failing.push(copy);
       world.nomad.setFailing(copy);
     });
-    expect((await world.ended(run)).why).toContain("could not be restored: shop");
+    expect((await world.ended(run)).why).toContain("could not scale it back to 1: shop");
     end();
     for (const copy of failing) world.nomad.setFailing(copy, false);
     await world.ended(world.askFor("Release"));

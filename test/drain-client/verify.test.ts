@@ -104,12 +104,12 @@ it.each([
   ],
 
   ["a stop", [stop()], STOPPED, undefined],
-  ["a stop that EC2 does not show", [stop()], {}, "EC2 says running"],
+  ["a stop that EC2 does not show", [stop()], {}, "EC2 reports the instance as running"],
   [
     "a stop of an instance that starts",
     [stop()],
     { instance: { ...RUNS, state: "pending" } },
-    "EC2 says pending",
+    "EC2 reports the instance as pending",
   ],
   ["a stop that lasts", [stop(CONFIRMED)], STOPPED, undefined],
   ["a stop that is over", [stop({ ...CONFIRMED, receivedAt: at(-60) })], {}, "is running again"],

@@ -80,7 +80,7 @@ describe("replacements and what stands in their way", () => {
       async (process) => {
         autoScaling().suspendProcesses(GROUP, [process]);
         recommend();
-        await waitsFor(`has suspended ${process}`);
+        await waitsFor(`has suspended Auto Scaling processes: ${process}`);
         expect(scenario.node()?.eligible).toBe(true);
         autoScaling().resumeProcesses(GROUP, [process]);
         expect(await scenario.finished()).toBe("drained");
@@ -227,7 +227,7 @@ describe("replacements and what stands in their way", () => {
   it("is forced when EC2 takes the instance while it waits", async () => {
     autoScaling().suspendProcesses(GROUP, ["Launch"]);
     recommend();
-    await waitsFor("has suspended Launch");
+    await waitsFor("has suspended Auto Scaling processes: Launch");
     scenario.cluster.aws.ec2.interruptSpot(scenario.first);
     await scenario.until(() => scenario.running().length === 0, 100);
     expect(scenario.cluster.killed).toEqual([]);
@@ -298,7 +298,9 @@ describe("a recommendation and a scheduled change of one node", () => {
     expectAtWork();
     expect(scenario.metric(METRICS.heldOff)).toBe(1);
     expect(await scenario.history()).toContainEqual(
-      expect.stringMatching(/^rebalance is over, held-off: .*suspended Launch/),
+      expect.stringMatching(
+        /^rebalance is over, held-off: .*suspended Auto Scaling processes: Launch/,
+      ),
     );
 
     autoScaling.resumeProcesses(GROUP, ["Launch"]);

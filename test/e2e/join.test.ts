@@ -210,7 +210,7 @@ describe("instances that a group launches", () => {
         `removed node ${leaving} from Consul`,
         "revoked its Vault token",
         "revoked its Consul token",
-        "deleted its parameters",
+        "deleted the instance's SSM parameters",
         expect.stringMatching(/^purged Nomad node/),
       ]),
     );

@@ -81,7 +81,9 @@ describe("drover put-event", () => {
       stdout: expect.stringMatching(/^put EC2 Instance-terminate Lifecycle Action on drover-e2e/),
     });
     const told = await wholeHistory(STAYING);
-    expect(told[0]).toMatch(/the instance is not terminating, and Auto Scaling says InService/);
+    expect(told[0]).toMatch(
+      /the instance is not terminating, and the instance's lifecycle state is InService/,
+    );
     expect(told.at(-1)).toMatch(/^finished, cancelled: the instance is not terminating/);
     expect(world.cluster.nomad.node(nodeId)).toMatchObject({ eligible: true, status: "ready" });
   });

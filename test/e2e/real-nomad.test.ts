@@ -65,7 +65,7 @@ describe("the agent of a real Nomad client dies", () => {
     await historyUntil(SICK, verdict, FOUND_WITHIN_SECONDS);
     await world.terminate(LEAVING);
     await historyUntil(LEAVING, /^drained the node, until/);
-    await historyUntil(SICK, /^waits: too much of pool default is unhealthy at once/);
+    await historyUntil(SICK, /^waits: too many nodes of pool default are unhealthy at once/);
     expect(aws.runCommand.list()).toEqual([]);
 
     await agents.start(BRIEF);
@@ -81,7 +81,7 @@ describe("the agent of a real Nomad client dies", () => {
     console.info((await drover(["history", SICK])).stdout);
 
     const at = await times(SICK, {
-      held: /too much of pool default/,
+      held: /too many nodes of pool default/,
       restarted: /^ordered a restart of nomad/,
       full: /the disruption budget of pool default is used up/,
       replaced: /^handed the node to drain-client to be replaced/,

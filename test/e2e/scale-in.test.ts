@@ -194,7 +194,7 @@ describe("an instance at a hook whose event got lost", () => {
           {
             reason: "terminate-hook",
             found:
-              "it is Terminating:Wait and waits at hook drover-terminate, but its event did not arrive",
+              "the instance is Terminating:Wait at lifecycle hook drover-terminate, but the hook's event did not arrive",
           },
         ],
       },

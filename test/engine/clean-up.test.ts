@@ -77,7 +77,7 @@ describe("a node that is gone", () => {
     scenario.cluster.vault.faults.set("sealed");
     expect(await scenario.left(id, 90_000)).toBe("drained");
     expect((await scenario.record(id))?.finished?.why).toMatch(
-      /Drover could not remove everything: .*Vault/,
+      /Drover could not remove everything that belonged to the node: .*Vault/,
     );
     expect(scenario.metric(METRICS.leftBehind)).toBeGreaterThan(0);
     const told = scenario.ports.told.at(-1);

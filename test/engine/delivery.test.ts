@@ -96,7 +96,7 @@ it("leaves an instance in service alone, whatever a replayed event says", async 
   expect(scenario.cluster.running(scenario.first)).toEqual(before);
   expect(scenario.lifecycleState()).toBe("InService");
   expect(await scenario.history()).toContainEqual(
-    expect.stringContaining("Auto Scaling says InService"),
+    expect.stringContaining("the instance's lifecycle state is InService"),
   );
   expectQueuesEmpty(scenario);
 });

@@ -386,7 +386,7 @@ describe("drover restore", () => {
     storeServerVersions(start.table, { vault: "2.0.1" });
     await pause(900);
     deployVersions(start.aws.autoScaling.group("test-servers"), { vault: "1.21.4" });
-    const why = "the snapshot is of Vault 2.0.1, and new servers get 1.21.4";
+    const why = "the snapshot was taken by Vault 2.0.1, but new servers get 1.21.4";
     await expect(drover({ replaceServers: true })).rejects.toThrow(why);
     expect(states()).toEqual(["running", "running"]);
 

@@ -28,7 +28,7 @@ it("restarts a dead Nomad agent, and tells what each source said, what was done 
     / {2}Nomad +down since .*, pool default/,
     / {2}Consul +serfHealth passing/,
     /ordered a restart of consul, nomad through Systems Manager/,
-    /succeeded \(command .*\); it wrote:\n== consul is active\n== nomad is active/,
+    /succeeded \(command .*\); output:\n== consul is active\n== nomad is active/,
     /finished, recovered: nomad-down since .*: recovered after a restart/,
   ]) {
     expect(history).toMatch(text);
@@ -212,7 +212,7 @@ describe("a node that does not heal is replaced when its tolerance is over", () 
     expect(history).toMatch(/to-be-replaced: .* and a restart of its agents has not helped/);
     expect(history.match(/reserved a slot/g)).toHaveLength(1);
     expect(history).toMatch(
-      /the restart of its agents failed \(command .*\); it wrote:\n== consul, nomad: failed/,
+      /the restart of its agents failed \(command .*\); output:\n== consul, nomad: failed/,
     );
     expect(history).not.toContain("s.0123456789abcdefghijklmn");
   });

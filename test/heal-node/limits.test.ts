@@ -32,7 +32,7 @@ describe("too many are unhealthy at once: it is not the nodes", () => {
     expectUntouched(world);
     expect(world.metric(METRICS.healBreakerOpen)).toBeGreaterThan(0);
     expect((await world.record(zone[0]))?.waiting).toMatchObject({
-      why: "too much of pool default is unhealthy at once: the network or the servers are the likely cause",
+      why: "too many nodes of pool default are unhealthy at once: the network or the servers are the likely cause",
       detail: untilTrial("3 of 9 nodes; the limit is 1"),
     });
     for (const id of zone) world.start(id, "nomad", "consul");

@@ -183,7 +183,7 @@ it.each(["find", "history", "put"])(
     });
     await world.check();
     expectIssued(other, otherKey);
-    expect(world.logged.join()).toContain(`the request of ${failing} failed`);
+    expect(world.logged.join()).toContain(`the certificate request of ${failing} failed`);
     expect(world.counted.has(METRICS.certificateRequestFailed)).toBe(true);
     broken.mockRestore();
     await world.check();
@@ -266,7 +266,9 @@ describe("the CA", () => {
     const id = await world.launch("test-servers");
     await ask(id);
     await change(id);
-    await expect(trusted()).rejects.toThrow("is not the certificate of alias/test-ca");
+    await expect(trusted()).rejects.toThrow(
+      "does not hold the CA certificate for the KMS key alias/test-ca",
+    );
     await world.check();
     expect(world.logged.join()).toContain(`replaced ${name}`);
     expect(issuedTo(id)?.verify(new X509Certificate(await trusted()).publicKey)).toBe(true);

@@ -32,12 +32,12 @@ describe("an instance is abandoned, and replaced by one that works, when", () =>
     {
       name: "it is in the wrong pool",
       failure: { kind: "wrong-pool", nodePool: "elsewhere" },
-      why: "the Nomad node is in pool elsewhere and has to be in default",
+      why: "the Nomad node is in pool elsewhere but must be in default",
     },
     {
       name: "its agent has the wrong version",
       failure: { kind: "wrong-version", version: "1.9.7" },
-      why: "the Nomad agent is 1.9.7 and has to be 2.0",
+      why: "the Nomad agent's version is 1.9.7 but must be 2.0",
       join: { nomadVersion: "2.0" },
     },
     {
@@ -173,7 +173,7 @@ it("credentials that somebody else has fetched raise the alarm, are revoked at o
   const scenario = new Launches({ image, join });
   const { id, outcome, why } = await abandonedFor(scenario);
   expect(outcome).toBe("abandoned");
-  expect(why).toContain("somebody else unwrapped its secret id");
+  expect(why).toContain("somebody else unwrapped the instance's Vault secret id");
   expect(scenario.metric(METRICS.introductionIntercepted)).toBe(1);
   expect(scenario.traces(id)).toEqual([]);
   const record = await scenario.record(id);
@@ -227,7 +227,7 @@ it("says which smoke job is missing", async () => {
   const id = scenario.launchOne();
   expect(await scenario.finished(id, 3_600)).toBe("abandoned");
   expect((await scenario.record(id))?.finished?.why).toContain(
-    "there is no sysbatch or parameterised job smoke in platform",
+    "there is no sysbatch or parameterised job smoke in namespace platform",
   );
 });
 

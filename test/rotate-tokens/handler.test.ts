@@ -121,6 +121,6 @@ it.each([
   ],
 ])("an event that is %s is refused, and the field named", async (_, event, field) => {
   await expect(world().call(event)).rejects.toThrow(
-    `neither a batch of SQS nor a step of Secrets Manager: ${field}`,
+    `the event is neither an SQS batch nor a Secrets Manager rotation step: ${field}`,
   );
 });

@@ -155,7 +155,7 @@ describe.each(["observe", "pause"] as const)("in mode %s", (mode) => {
   it("an operator who asks is told in the journal that nothing is begun", async () => {
     const world = inMode();
     await world.start();
-    expect(world.history()).toMatch(new RegExp(`asked for it, and the mode is ${mode}`));
+    expect(world.history()).toMatch(new RegExp(`request to rotate: the mode is ${mode}`));
     expect(await world.record()).toBeUndefined();
   });
 

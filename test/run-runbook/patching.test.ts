@@ -20,7 +20,10 @@ it("replaces the servers and then the clients from the newest image, inside the 
   const servers = await world.ended("servers");
   expect(servers).toMatchObject({
     id: "patch:local-servers:2026-01-01T00:10",
-    asked: { by: "patching", why: `image ${OLD} would be older than 21 days at the next window` },
+    asked: {
+      by: "patching",
+      why: `image ${OLD} would be older than 21 days at the next maintenance window`,
+    },
     finished: { outcome: "done" },
   });
   expect(world.imagesOf("servers")).toEqual([NEW, NEW, NEW]);
@@ -30,7 +33,7 @@ it("replaces the servers and then the clients from the newest image, inside the 
   expect(clients.finished?.why).toBe("2 instances were replaced, and none is outdated");
   expect(world.said(clients.id)).toMatch(
     new RegExp(
-      `run ${servers.id} goes first.*launch ${NEW} instead of ${OLD}.*passed its trial`,
+      `run ${servers.id} has to finish first.*launch ${NEW} instead of ${OLD}.*passed its trial`,
       "s",
     ),
   );

@@ -52,7 +52,10 @@ it("a roll that can replace nothing changes nothing", async () => {
   await world.ended(id);
 
   const count = (text: string) => world.said(id).filter((line) => line.includes(text)).length;
-  expect({ launches: count("raised the size"), cordons: count("nodes ineligible") }).toEqual({
+  expect({
+    launches: count("raised the desired capacity"),
+    cordons: count("nodes ineligible"),
+  }).toEqual({
     launches: 0,
     cordons: 0,
   });

@@ -86,7 +86,7 @@ test.each([
     sizes: () => ({ read: failing(system, kind) }),
   });
   expect(pass).toMatchObject({ counted, asked: [], sizes: [] });
-  expect(pass.record.waiting.why).toBe("no pool grows or shrinks: it failed");
+  expect(pass.record.waiting.why).toBe("Drover can't scale any pool: it failed");
 });
 
 test("the journal says once that a job waits, and when it no longer does", async () => {

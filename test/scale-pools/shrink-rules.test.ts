@@ -37,8 +37,8 @@ const restarted = (seconds, more) => ({ restarted: [{ ...WIKI, at: ago(seconds),
 const pair = (first, more, second = [pin]) => ({ nodes: [first, second], ...more });
 
 test.each([
-  ["no Nomad node is ready", pair({ status: "down" })],
-  ["no Nomad node is ready", pair({ isMissing: true })],
+  ["the instance has no ready Nomad node", pair({ status: "down" })],
+  ["the instance has no ready Nomad node", pair({ isMissing: true })],
   ["protected from scale-in", pair({ member: { protectedFromScaleIn: true } })],
   ["heal-node is in progress", pair([], { work: { 0: { flow: "heal-node" } } })],
   ["cordoned", pair({ eligible: false })],
@@ -146,11 +146,11 @@ test.each([
     pair({ jobs: [where("distinct_property", "1", { NodePool: "all" })], rack: "r2" }),
   ],
   [
-    "another zone has more instances",
+    "another zone has more instances and has to shrink first",
     { nodes: [[], { jobs: [pin], zone: "b" }, { jobs: [pin], zone: "b" }] },
   ],
   [
-    "another zone has more instances",
+    "another zone has more instances and has to shrink first",
     {
       nodes: [[], { jobs: [pin], zone: "b" }, { zone: "b", member: { lifecycleState: "Pending" } }],
     },
@@ -159,7 +159,7 @@ test.each([
   ["it is at its minimum of 2", pair([], { group: { minSize: 2 } })],
   ["it is at its minimum of 1", pair([], { group: { minSize: 1, desiredCapacity: 1 } })],
   ["capacity.shrink is never", pair([], { policies: capacity({ shrink: "never" }) })],
-  ["weighted units, not instances", pair([], { group: { hasWeights: true } })],
+  ["it uses instance weights", pair([], { group: { hasWeights: true } })],
   ["Drover is paused", pair([], { mode: "pause" })],
   ["waits for capacity", pair([], { waiting: [job("new", { Count: 20 })] })],
   ["lacks read-job in ops", pair([], { nomad: { hiddenNamespaces: async () => "ops" } })],

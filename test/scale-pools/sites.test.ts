@@ -112,7 +112,9 @@ describe("a service stays in AWS", () => {
     });
     await world.clock.advance(3 * 3_600);
     expect([world.places(), moves(world).length, world.launched]).toEqual([[0, 2], 1, 1]);
-    expect(world.decisions().join()).toContain("is in AWS again, so web stays there for a day");
+    expect(world.decisions().join()).toContain(
+      "is in AWS again after its move to a site, so Drover leaves web in AWS for a day",
+    );
   });
 });
 

@@ -119,7 +119,7 @@ const DISBELIEVED: readonly [string, HealOptions, string | undefined, RegExp][] 
   ["spot-interruption.json", {}, "cancelled", /the instance is not a Spot instance/],
   ["rebalance.json", REPLACING, "cancelled", /the instance is not a Spot instance/],
   ["rebalance.json", SPOT, "ignored", /the group's policy is to ignore that/],
-  ["state-change.json", {}, "cancelled", /Auto Scaling says InService/],
+  ["state-change.json", {}, "cancelled", /the instance's lifecycle state is InService/],
   ["health.json", {}, "cancelled", /EC2 has no scheduled event for the instance/],
   ["status-alarm.json", {}, "recovered", /nothing is wrong with the node/],
   ["command-result.json", {}, undefined, /^$/],

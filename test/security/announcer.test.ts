@@ -19,8 +19,12 @@ describe("an address", () => {
   it("outside the provider's networks gets no entry, so no service either", async () => {
     const scenario = new Announcements();
     const why = await refused(scenario, { ...ATTACKER, provider: EDGE.provider });
-    expect(why).toContain("198.51.100.66 is in no network of datacenter-frankfurt");
-    expect(await refused(scenario, { ...ATTACKER, provider: "nobody" })).toContain("no network");
+    expect(why).toContain(
+      "198.51.100.66 is outside the allowed networks of provider datacenter-frankfurt",
+    );
+    expect(await refused(scenario, { ...ATTACKER, provider: "nobody" })).toContain(
+      "outside the allowed networks",
+    );
     expect(scenario.cluster.consul.nodes()).toEqual([]);
   });
 

@@ -64,7 +64,8 @@ describe("An operator whose token has leaked", () => {
     request(world);
     await world.clock.advance(900);
     expect(finished(world)).toHaveLength(1);
-    const [, time = ""] = /not rotated again: .* after (\S+ \S+ UTC)/.exec(world.history()) ?? [];
+    const [, time = ""] =
+      /refused an operator's request to rotate: .* after (\S+ \S+ UTC)/.exec(world.history()) ?? [];
     await world.clock.advance((Date.parse(time) - world.clock.now().getTime()) / 1_000);
     request(world);
     expect(await world.ended(900)).toBe("rotated");

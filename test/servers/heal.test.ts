@@ -364,7 +364,7 @@ describe("the limits of healing", () => {
     retire(world, second);
     await world.clock.advance(600);
     expect(world.members()).toEqual([second]);
-    expect(world.record(second)?.waiting?.why).toContain("the breaker is open");
+    expect(world.record(second)?.waiting?.why).toContain("the circuit breaker is open");
     expect(world.counted).toContain(METRICS.healBreakerOpen);
   });
 
@@ -375,7 +375,7 @@ describe("the limits of healing", () => {
     retire(world, old[0]);
     await world.clock.advance(2_700);
     expect(world.members()).toEqual(old);
-    expect(world.record(old[0])?.waiting?.why).toContain("its last replacement has failed");
+    expect(world.record(old[0])?.waiting?.why).toContain("since the last attempt failed");
     expect(world.counted).toContain(METRICS.heldOff);
     await world.clock.advance(3 * 3_600);
     expect(orders(world)).toHaveLength(1);

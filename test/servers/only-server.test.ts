@@ -112,7 +112,7 @@ describe("the host of the only server", () => {
   it.each([
     ["there is no snapshot of Consul", ({ aws }) => aws.objects.splice(0)],
     [
-      "the newest snapshot of Consul is from",
+      "the newest snapshot of Consul is too old to restore automatically (from",
       ({ servers, clock }) => {
         servers.takesSnapshots = false;
         return clock.advance(HOUR);
@@ -124,11 +124,11 @@ describe("the host of the only server", () => {
     ],
     ["ec2:CreateSnapshots", ({ aws }) => aws.faults.deny("ec2:CreateSnapshots")],
     [
-      "the snapshot of its disk is not complete",
+      "the snapshot of the server's disk is not complete",
       ({ aws }) => Object.assign(aws.ec2.snapshots, { takesSeconds: HOUR }),
     ],
     [
-      "its disk can't be saved",
+      "the server's disk can't be saved",
       ({ aws, clock }, id) =>
         clock.in(700, () => Object.assign(aws.ec2.snapshots.of(id)[0], { State: "error" })),
     ],
@@ -148,7 +148,7 @@ describe("the host of the only server", () => {
     const second = world.leader;
     failHost(world, second);
     await world.clock.advance(20 * 60);
-    expect(world.record(second)?.waiting?.why).toContain("the breaker is open");
+    expect(world.record(second)?.waiting?.why).toContain("the circuit breaker is open");
   });
 
   it("is replaced wherever the functions die", async () => {

@@ -201,7 +201,9 @@ describe("a server that dies", () => {
     await world.clock.until(() => world.servers.rafts.nomad.peers.size === 2, 600);
     world.aws.ec2.terminate(id);
     await world.settle();
-    expect(world.history().join()).toContain("the servers that it was meant to join are gone");
+    expect(world.history().join()).toContain(
+      "the servers that this server was meant to join are gone",
+    );
   });
 });
 
@@ -227,7 +229,8 @@ describe("a server that Auto Scaling ends", () => {
     for (const id of world.members()) release(world, id);
     await world.settle();
     const order = world.journal.filter(
-      ({ flow, text }) => flow === "drain-server" && /^(told its agents|completed hook)/.test(text),
+      ({ flow, text }) =>
+        flow === "drain-server" && /^(told the server's agents|completed hook)/.test(text),
     );
     expect(order.map(({ text }) => text.split(" ")[0]).join()).toBe(
       "told,completed,told,completed,told,completed",
@@ -396,7 +399,7 @@ describe("Roll Group", () => {
     const old = world.members();
     world.servers.broken = ["consul"];
     world.roll({ id: "roll" });
-    const why = expect.stringContaining("its replacement is not in service");
+    const why = expect.stringContaining("the replacement server is not in service");
     expect(await untilEnded(world)).toMatchObject({ outcome: "stopped", why });
     await world.settle();
     expect(world.members()).toEqual(old);

@@ -4,13 +4,13 @@ import { InstanceId, NomadNodeId, TickId } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { PortError, type Within } from "../../core/engine/ports/index.ts";
 import { within } from "../../lambdas/runtime/handler.ts";
-import { createInstanceSurvey } from "../../lambdas/sweep/clients/aws.ts";
+import { createSweepInstancesClient } from "../../lambdas/sweep/clients/aws.ts";
 import { selectNewHints } from "../../lambdas/sweep/hints.ts";
 import type {
-  InstanceSurvey,
-  NomadSurvey,
-  RecordSurvey,
   SurveyedNode,
+  SweepInstancesClient,
+  SweepNomadClient,
+  SweepRecordsClient,
 } from "../../lambdas/sweep/ports.ts";
 import type { Finding } from "../../lambdas/sweep/survey.ts";
 import { resendTicks } from "../../lambdas/sweep/sweep.ts";
@@ -87,7 +87,7 @@ it("a Nomad that answers slowly does not use up the time of the others", async (
     return { id, name: `host-${n}`, status: "down", drivers: {}, ...rest };
   });
   let read = 0;
-  const place: NomadSurvey["place"] = async () => {
+  const place: SweepNomadClient["place"] = async () => {
     // Five are read at the same time, and together take three seconds.
     if (read++ % 5 === 0) await clock.advance(3);
     return {
@@ -117,7 +117,7 @@ const ids = Array.from({ length: 4_500 }, (_, n) =>
 /** An EC2 that knows every instance, and what it was asked. */
 function everybody() {
   const asked: number[] = [];
-  const byId: InstanceSurvey["byId"] = async (some) => {
+  const byId: SweepInstancesClient["byId"] = async (some) => {
     asked.push(some.length);
     return some.map((id) => ({
       id,
@@ -130,7 +130,7 @@ function everybody() {
     }));
   };
   const model = new AwsModel({ clock: new VirtualClock() });
-  const instances = createInstanceSurvey(inProcessClients(model)(EC2Client));
+  const instances = createSweepInstancesClient(inProcessClients(model)(EC2Client));
   return { asked, instances: { ...instances, byId } };
 }
 
@@ -174,7 +174,7 @@ class Backlog {
   readonly clock = new VirtualClock();
   readonly asked: number[] = [];
   readonly #told = new RecentHints();
-  readonly #records: RecordSurvey = {
+  readonly #records: SweepRecordsClient = {
     overdue: async () => [],
     records: async (ids) => {
       this.asked.push(ids.length);

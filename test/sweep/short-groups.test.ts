@@ -26,7 +26,9 @@ it("a group that stays short raises the alarm, and the history has AWS's reason 
   expect([world.members().length, world.waiting]).toEqual([1, []]);
   expect(counted()).toBeGreaterThan(90);
   expect(history()).toEqual([
-    expect.stringMatching(/1 of its desired capacity of 3 .*do not have sufficient capacity/),
+    expect.stringMatching(
+      /below its desired capacity .*\(1 of 3 in service\).*do not have sufficient capacity/,
+    ),
   ]);
 
   autoScaling.setLacksCapacity(GROUP, false);

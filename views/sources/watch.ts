@@ -4,7 +4,7 @@ import { EC2Client } from "@aws-sdk/client-ec2";
 import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
 import { createCompute } from "../../core/clients/aws/ec2.ts";
 import { readDataWarnings } from "../../core/clients/aws/local-data.ts";
-import { findOlder, findOutdated } from "../../core/clients/aws/outdated.ts";
+import { findLaunchedBefore, findOutdated } from "../../core/clients/aws/outdated.ts";
 import {
   createFirstStartRecord,
   createJobsRecord,
@@ -143,7 +143,9 @@ export function watchCluster(deployment: Deployment) {
       const rollOfAll = runs.value?.find(
         ({ finished, asked }) => !finished && asked?.group === name && asked.instances === "all",
       );
-      return rollOfAll ? findOlder(ec2, name, rollOfAll.askedAt) : findOutdated(ec2, group);
+      return rollOfAll
+        ? findLaunchedBefore(ec2, name, rollOfAll.askedAt)
+        : findOutdated(ec2, group);
     });
     return new Set<string>((await Promise.all(found)).flatMap((ids) => [...ids]));
   }

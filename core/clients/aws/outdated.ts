@@ -24,7 +24,7 @@ export function createGroups(autoScaling: AutoScalingClient, ec2: EC2Client) {
       const [group] = await listGroups(autoScaling, [name]);
       if (!group) return undefined;
       const outdated = launchedBefore
-        ? await findOlder(ec2, name, launchedBefore)
+        ? await findLaunchedBefore(ec2, name, launchedBefore)
         : await findOutdated(ec2, group);
       return { ...readScalingGroup(group), outdated, leftOver: leftByEarlierRoll(group, outdated) };
     },
@@ -58,7 +58,7 @@ export function createLaunchTemplates(
 }
 
 /** The instances of a group that were launched before a time. */
-export async function findOlder(client: EC2Client, group: GroupName, than: Date) {
+export async function findLaunchedBefore(client: EC2Client, group: GroupName, than: Date) {
   const all = await listInstances(client, group);
   const older = all.filter(({ LaunchTime }) => LaunchTime && LaunchTime < than);
   return new Set(older.map((instance) => InstanceId.parse(instance.InstanceId)));

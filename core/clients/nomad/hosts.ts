@@ -1,7 +1,7 @@
 import * as z from "zod";
 import type { RunningAllocation } from "../../cluster/picture.ts";
 import { HOST_NETWORKS, type Host, type Topology } from "../../cluster/ports/hosts.ts";
-import { isRaw } from "../../contracts/stored/formats.ts";
+import { isPlainObject } from "../../contracts/stored/formats.ts";
 import { JobType } from "./allocations.ts";
 import { entriesOf, Lifecycle, listOf, peak } from "./task-groups.ts";
 
@@ -31,7 +31,7 @@ const NodeResources = ResourcesBody.extend({
 /** Avoids `z.record`, which is several times slower on a node's hundred attributes. */
 const TextEntries = z
   .custom<Record<string, string>>(
-    (all) => isRaw(all) && Object.values(all).every((value) => typeof value === "string"),
+    (all) => isPlainObject(all) && Object.values(all).every((value) => typeof value === "string"),
   )
   .nullish()
   .transform((all) => Object.entries(all ?? {}));

@@ -1,6 +1,6 @@
 import * as z from "zod";
 import type { Constraint, DistinctProperty, Preference } from "../../cluster/ports/hosts.ts";
-import type { GroupOutline, Job, JobRef, TaskGroup } from "../../cluster/ports/workloads.ts";
+import type { Job, JobRef, TaskGroup, TaskGroupOutline } from "../../cluster/ports/workloads.ts";
 import {
   KEEP_NODE_META_KEY,
   LEAVE_DATA_META_KEY,
@@ -115,7 +115,7 @@ const OutlineBody = z.object({
 function outlineOf(
   { Count, Meta, Tasks, EphemeralDisk: disk, Volumes }: z.infer<typeof OutlineBody>,
   jobMeta: z.infer<typeof Texts>,
-): GroupOutline {
+): TaskGroupOutline {
   const mounts = Map.groupBy(
     Tasks.flatMap((task) => task.VolumeMounts),
     ({ Volume }) => Volume,

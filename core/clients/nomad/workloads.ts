@@ -82,7 +82,8 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
     copies: inBatches(LISTED_JOBS.max, readReplicas, process.nextTick),
     replicasNamed: async (namespace, names) =>
       replicasOf(await readStubs(namespace, filtersFor("Name", names))),
-    endedUnjudged: async (job) => (await read(job, "/allocations", EndedWithoutVerdict)) ?? [],
+    stoppedBeforeHealthWasSet: async (job) =>
+      (await read(job, "/allocations", EndedWithoutVerdict)) ?? [],
     startedLate: async (job) => (await read(job, "/allocations", StartedLate)) ?? [],
     async latestDeployment(job) {
       const found = await read(job, "/deployment", Deployment);

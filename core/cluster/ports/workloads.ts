@@ -52,7 +52,7 @@ export interface CsiVolume {
 }
 
 /** The part of a task group that the disruption policy is about. */
-export interface GroupOutline {
+export interface TaskGroupOutline {
   readonly count: number;
   readonly disk: "plain" | "sticky" | "migrate";
   /** The data that the task group writes and that a replacement does not get, such as "host volume db". */
@@ -67,7 +67,7 @@ export interface GroupOutline {
 }
 
 /** A task group, with what it inherits from its job and what its tasks add. */
-export interface TaskGroup extends JobRef, GroupOutline {
+export interface TaskGroup extends JobRef, TaskGroupOutline {
   readonly name: string;
   /** The maximum of its `scaling` block, or infinity. */
   readonly maxCount: number;
@@ -178,7 +178,7 @@ export interface Workloads {
   /** The replicas with these names, such as `web.main[3]`, and perhaps a few more. */
   replicasNamed(namespace: string, names: readonly string[]): Promise<Replica[]>;
   /** The ids of its allocations that were lost or told to stop before Nomad had judged their health. */
-  endedUnjudged(job: JobRef): Promise<string[]>;
+  stoppedBeforeHealthWasSet(job: JobRef): Promise<string[]>;
   /** The ids of the allocations whose tasks started only after Nomad had marked them unhealthy, and have run since. */
   startedLate(job: JobRef): Promise<string[]>;
   /** The job's latest deployment, with its status in Nomad's words. Undefined if it has none, or Nomad has collected it. */

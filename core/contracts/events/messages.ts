@@ -3,7 +3,7 @@ import { RotationName } from "../config/rotation.ts";
 import { GroupName, NodeId, RunId, TickId } from "../ids.ts";
 import { type FlowName, REPLAY_SOURCE } from "../names.ts";
 import { compiled } from "../stored/codec.ts";
-import { isRaw, migrateMessage } from "../stored/formats.ts";
+import { isPlainObject, migrateMessage } from "../stored/formats.ts";
 import { AttemptId, ROTATION_INITIATORS } from "../stored/rotation-item.ts";
 import { PRODUCTS } from "../stored/snapshots.ts";
 import { describeIssues } from "../util/issues.ts";
@@ -59,7 +59,7 @@ export class UnparsableMessage extends Error {
  */
 export function parseMessage(text: string, format?: string): Message {
   const json = parseJson(text);
-  let body = isRaw(json) ? migrateMessage(json, format) : json;
+  let body = isPlainObject(json) ? migrateMessage(json, format) : json;
   if (typeof body === "object" && body !== null) {
     if ("run" in body) return { kind: "run", message: parse(RunMessage, body) };
     if ("notification" in body) {
@@ -79,7 +79,8 @@ export function parseMessage(text: string, format?: string): Message {
     }
     if ("LifecycleTransition" in body) body = parse(HookNotification, body);
   }
-  const replay = isRaw(body) && body.source === REPLAY_SOURCE ? Replay.safeParse(body) : undefined;
+  const replay =
+    isPlainObject(body) && body.source === REPLAY_SOURCE ? Replay.safeParse(body) : undefined;
   if (replay?.success) body = replay.data.detail.event;
   const envelope = parse(EventEnvelope, body);
   const type = typeOf(envelope.source, envelope["detail-type"]);

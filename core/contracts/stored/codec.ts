@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { isRaw } from "./formats.ts";
+import { isPlainObject } from "./formats.ts";
 
 /** Each schema used so far, mapped to its compiled form from its second use on. */
 const parsers = new WeakMap<z.ZodType, z.ZodType | undefined>();
@@ -35,7 +35,7 @@ function withTimesAsText(value: unknown): unknown {
   // An invalid date is left unchanged, so that the schema's error names its field.
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? value : value.toISOString();
   if (Array.isArray(value)) return value.map(withTimesAsText);
-  if (!isRaw(value)) return value;
+  if (!isPlainObject(value)) return value;
   const copy = { ...value };
   for (const name of Object.keys(copy)) {
     if (typeof copy[name] === "object") copy[name] = withTimesAsText(copy[name]);

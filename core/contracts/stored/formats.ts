@@ -50,13 +50,14 @@ function migrateWith(migrations: readonly Migration[], raw: Raw, format: unknown
 }
 
 /** Whether a value is an object with fields, as opposed to a list or a date. */
-export function isRaw(value: unknown): value is Raw {
+export function isPlainObject(value: unknown): value is Raw {
   return Object.prototype.toString.call(value) === "[object Object]";
 }
 
 function addBrokenTestAt(item: Raw): Raw {
   const { attempt, [TABLE.partitionKey]: partition } = item;
-  if (partition !== ROTATIONS_PARTITION || !isRaw(attempt) || !isRaw(attempt.tests)) return item;
+  if (partition !== ROTATIONS_PARTITION || !isPlainObject(attempt) || !isPlainObject(attempt.tests))
+    return item;
   const brokenTestAt = attempt.tests.begunAt ?? attempt.tests.brokeOffAt;
   return { ...item, attempt: { brokenTestAt, ...attempt } };
 }
@@ -64,15 +65,17 @@ function addBrokenTestAt(item: Raw): Raw {
 /** join-client takes over an instance with a new root volume only if the intent is `confirmed`. */
 function confirmNewRootVolume(item: Raw): Raw {
   const { intents, finished } = item;
-  const isReplaced = isRaw(finished) && finished.outcome === "root-volume-replaced";
+  const isReplaced = isPlainObject(finished) && finished.outcome === "root-volume-replaced";
   if (!isReplaced || !Array.isArray(intents)) return item;
   const confirm = (intent: unknown) =>
-    isRaw(intent) && intent.reason === "root-volume-hook" ? { ...intent, confirmed: true } : intent;
+    isPlainObject(intent) && intent.reason === "root-volume-hook"
+      ? { ...intent, confirmed: true }
+      : intent;
   return { ...item, intents: intents.map(confirm) };
 }
 
 function renameTidy(body: Raw): Raw {
-  const isTidy = isRaw(body.ask) && body.ask.kind === "tidy";
+  const isTidy = isPlainObject(body.ask) && body.ask.kind === "tidy";
   return isTidy ? { ...body, ask: { kind: "remove-orphans" } } : body;
 }
 
@@ -90,7 +93,7 @@ export const FINISHED_WITHOUT_CODE = "finished, ";
 
 function addCodeToWait(item: Raw): Raw {
   const { waiting } = item;
-  if (!isRaw(waiting) || !SENTENCES.has(waiting.why)) return item;
+  if (!isPlainObject(waiting) || !SENTENCES.has(waiting.why)) return item;
   return { ...item, waiting: { code: SENTENCES.get(waiting.why), ...waiting } };
 }
 

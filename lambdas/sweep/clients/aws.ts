@@ -32,15 +32,15 @@ import { GroupName, InstanceId } from "../../../core/contracts/ids.ts";
 import { isInService } from "../../../core/contracts/lifecycle.ts";
 import type { Clock } from "../../../core/engine/ports/index.ts";
 import type {
-  GroupSurvey,
-  InstanceSurvey,
   MarkedInstance,
   SurveyedGroup,
+  SweepGroupsClient,
+  SweepInstancesClient,
   SweepPorts,
 } from "../ports.ts";
 
 /** Auto Scaling's groups with all their instances. */
-export function createGroupSurvey(client: AutoScalingClient): GroupSurvey {
+export function createSweepGroupsClient(client: AutoScalingClient): SweepGroupsClient {
   return {
     async groups(names) {
       const groups: SurveyedGroup[] = [];
@@ -132,7 +132,7 @@ const NOT_RUNNING = ["shutting-down", "terminated", "stopping", "stopped"];
 const UP = ["pending", "running"];
 
 /** EC2's instances. */
-export function createInstanceSurvey(client: EC2Client): InstanceSurvey {
+export function createSweepInstancesClient(client: EC2Client): SweepInstancesClient {
   return {
     notRunning(groups) {
       const states = [{ Name: "instance-state-name", Values: NOT_RUNNING }];

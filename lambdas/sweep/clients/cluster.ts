@@ -31,7 +31,7 @@ import { createWorkloads } from "../../../core/clients/nomad/workloads.ts";
 import { isDownOrDisconnected } from "../../../core/cluster/identity.ts";
 import { jobKey } from "../../../core/cluster/services.ts";
 import { isProbeJob } from "../../../core/contracts/probe.ts";
-import type { ConsulSurvey, NomadSurvey } from "../ports.ts";
+import type { SweepConsulClient, SweepNomadClient } from "../ports.ts";
 
 const FAILED_OR_PENDING_QUERY = {
   namespace: "*",
@@ -61,7 +61,9 @@ const NODES_PER_PAGE = 1_000;
 const NO_NODE = "00000000-0000-0000-0000-000000000000";
 
 /** What the sweep reads from Nomad. @returns the port, and `close` for its connections. */
-export function createNomadSurvey(options: NomadOptions): NomadSurvey & { close(): void } {
+export function createSweepNomadClient(
+  options: NomadOptions,
+): SweepNomadClient & { close(): void } {
   const { region } = options;
   const { http, close } = openApi(NOMAD, options, { ...(region && { query: { region } }) });
   const findNodes = createFindNodes(http, (id) => readNode(http, id));
@@ -115,7 +117,9 @@ export function createNomadSurvey(options: NomadOptions): NomadSurvey & { close(
 }
 
 /** What the sweep reads from Consul. @returns the port, and `close` for its connections. */
-export function createConsulSurvey(options: ConsulOptions): ConsulSurvey & { close(): void } {
+export function createSweepConsulClient(
+  options: ConsulOptions,
+): SweepConsulClient & { close(): void } {
   const { datacenter } = options;
   const { http, close } = openApi(CONSUL, options, {
     ...(datacenter && { query: { dc: datacenter } }),

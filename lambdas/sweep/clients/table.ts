@@ -15,10 +15,13 @@ import { SWEEP_ITEM, TABLE, UNFINISHED_PARTITIONS } from "../../../core/contract
 import { addSeconds, Instant } from "../../../core/contracts/util/time.ts";
 import type { Clock } from "../../../core/engine/ports/index.ts";
 import { allReadable, ifUnreadable } from "../../../core/engine/stored.ts";
-import type { OverdueTick, RecordSurvey, SweepPorts, SweepRuns } from "../ports.ts";
+import type { OverdueTick, SweepPorts, SweepRecordsClient, SweepRuns } from "../ports.ts";
 
 /** Node records in DynamoDB, many at once. */
-export function createRecordSurvey(client: DynamoDBDocumentClient, table: string): RecordSurvey {
+export function createSweepRecordsClient(
+  client: DynamoDBDocumentClient,
+  table: string,
+): SweepRecordsClient {
   return {
     overdue: (before, limit) => findOverdueTicks(client, table, before, limit),
     records: (ids) => readNodeRecords(client, table, ids),

@@ -54,13 +54,17 @@ it.each([
     "shop-db before they are 7 days old, at any hour. That can restart",
   ],
   [{ "cluster.backup.retentionDays": 3650 }, "confirm", "3650 days"],
-  [{ [`${DEFAULT}.join.drivers`]: ["docker", "podman"] }, "warning", "without podman"],
+  [
+    { [`${DEFAULT}.join.drivers`]: ["docker", "podman"] },
+    "warning",
+    "without the task driver podman",
+  ],
   [{ [`${DEFAULT}.join.nomadVersion`]: "2.0" }, "refused", "no instance can join"],
   [{ "platform.variables.efs-node.image": "efs-csi-driver:v3.4.1" }, "confirm", "EFS mounts"],
   [
     { "platform.jobRoles.0.allow": READ_ONLY },
     "warning",
-    "default/uploads loses at once: s3:PutObject",
+    "default/uploads loses these permissions at once: s3:PutObject",
   ],
   [
     { "cluster.servers": { instanceType: "t4g.nano", volumeGigabytes: 20 } },

@@ -56,7 +56,9 @@ it("without --roll only new servers get the versions, however often it runs, unt
   for (const _ of ["first", "again"]) {
     expect(await account.drover("deploy")).toMatchObject({
       code: 0,
-      stdout: expect.stringContaining(`These rolls are due: ${SERVERS}, and then ${POOL}.`),
+      stdout: expect.stringContaining(
+        `These groups still need a roll: ${SERVERS}, and then ${POOL}.`,
+      ),
     });
     expect([SERVERS, POOL].map(launchedBy)).toEqual([formatVersionsTag(NEW), ofPool]);
     expect(account.bucket.record.last).toMatchObject({ isFinished: false, remaining: ["Pools"] });

@@ -23,7 +23,7 @@ it.each([
   ["cluster.network.nat", "none", "warning", "public images"],
   ["cluster.multiRegionSealKey", true, "refused", "under another name"],
   ["cluster.nomadRegion", "europe", "refused", "under another name"],
-  ["cluster.nomadDatacenter", "fra", "warning", "names only dc1"],
+  ["cluster.nomadDatacenter", "fra", "warning", "only datacenter is dc1"],
   ["cluster.servers.count", 1, "warning", "no failure"],
   ["cluster.servers.count", 5, "safe", "autopilot"],
   ["cluster.backup.objectLock", "compliance", "confirm", "not even the root user"],
@@ -46,7 +46,7 @@ it.each([
   ["cluster.pools.default.meta", { tier: "web" }, "safe", "need a roll"],
   ["cluster.pools.default.heal.replace", false, "warning", "stay"],
   ["cluster.pools.default.heal.toleranceSeconds", 900, "safe", "no roll"],
-  ["mode", "observe", "warning", "heals nothing"],
+  ["mode", "observe", "warning", "stops draining and healing nodes"],
   ["platform.ingress.internal", true, "refused", "without the ingress"],
   ["platform.ingress", undefined, "confirm", "load balancer"],
   ["platform.ingress.pool", "default", "confirm", "requests fail"],
@@ -105,7 +105,7 @@ it("keep is refused for a volume that an instance already has", () => {
   const { changes } = compare(shop(set(UNKEPT)), shop(set(withKept())));
   expect(changes).toMatchObject([
     { path: "cluster.pools.orders.zone", verdict: "refused" },
-    { verdict: "confirm", effect: expect.stringContaining("Nothing copies") },
+    { verdict: "confirm", effect: expect.stringContaining("is not copied") },
   ]);
 });
 

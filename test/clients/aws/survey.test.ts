@@ -7,10 +7,13 @@ import {
   UNFINISHED_PARTITIONS,
   unfinishedPartition,
 } from "../../../core/contracts/stored/table.ts";
-import { createGroupSurvey, createInstanceSurvey } from "../../../lambdas/sweep/clients/aws.ts";
+import {
+  createSweepGroupsClient,
+  createSweepInstancesClient,
+} from "../../../lambdas/sweep/clients/aws.ts";
 import {
   createFlowTicks,
-  createRecordSurvey,
+  createSweepRecordsClient,
   createSweepRuns,
 } from "../../../lambdas/sweep/clients/table.ts";
 import { plusSeconds, VirtualClock } from "../../../local/clock.ts";
@@ -59,7 +62,7 @@ it.each(TABLES)(
     const nodes = createNodes(documents, TABLE);
     const there = Array.from({ length: 230 }, (_, n) => instanceId(n));
     await Promise.all(there.map((id) => nodes.put(newRecord(id))));
-    const found = await createRecordSurvey(documents, TABLE).records([
+    const found = await createSweepRecordsClient(documents, TABLE).records([
       ...there,
       NodeId.parse("never-seen"),
     ]);
@@ -73,7 +76,7 @@ describe("AWS's lists", () => {
     const { model, autoScaling } = await startFaceWorld("in-process");
     const names = Array.from({ length: 60 }, (_, n) => GroupName.parse(`group-${n}`));
     for (const name of names) model.autoScaling.createGroup({ name, hooks: [], instances: [{}] });
-    const survey = createGroupSurvey(autoScaling);
+    const survey = createSweepGroupsClient(autoScaling);
     const found = await survey.groups([...names, GroupName.parse("none")]);
     expect(found.map(({ name }) => name).sort()).toEqual([...names].sort());
     expect(found.flatMap(({ members }) => members)).toHaveLength(60);
@@ -82,7 +85,7 @@ describe("AWS's lists", () => {
   it("instances: by id, of all pages; what EC2 does not know is left out", async () => {
     const { model, ec2 } = await startFaceWorld("in-process");
     const ids = Array.from({ length: 250 }, () => InstanceId.parse(model.ec2.run().id));
-    const survey = createInstanceSurvey(ec2);
+    const survey = createSweepInstancesClient(ec2);
     const found = await survey.byId([...ids, instanceId(999_999)]);
     expect(found.map(({ id }) => id).sort()).toEqual([...ids].sort());
     expect(found[0]).toMatchObject({ state: "pending", group: null });
@@ -123,7 +126,7 @@ describe.each(TABLES)("overdue ticks in %s", (_, openTable) => {
     const { documents } = await openTable();
     return {
       nodes: createNodes(documents, TABLE),
-      survey: createRecordSurvey(documents, TABLE),
+      survey: createSweepRecordsClient(documents, TABLE),
     };
   }
 
@@ -158,7 +161,7 @@ it("no more records are read than twice as many as are asked for", async () => {
     read += (answer.output as { Items?: readonly unknown[] }).Items?.length ?? 0;
     return answer;
   });
-  expect(await createRecordSurvey(documents, TABLE).overdue(at(999), 32)).toHaveLength(32);
+  expect(await createSweepRecordsClient(documents, TABLE).overdue(at(999), 32)).toHaveLength(32);
   expect(read).toBeLessThanOrEqual(2 * 32);
 });
 

@@ -172,7 +172,7 @@ describe("answers", () => {
       const send = () => void response.write(" ".repeat(1_000_000), (error) => error || send());
       send();
     });
-    await expect(nomad.allocations(NODE_ID)).rejects.toThrow("job web has not been read");
+    await expect(nomad.allocations(NODE_ID)).rejects.toThrow("Drover has not read job web");
     expect(await nomad.allocations(NODE_ID)).toMatchObject([
       { name: "web.g[0]", outline: { disk: "migrate" } },
     ]);

@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import { createNomad } from "../../../core/clients/nomad/index.ts";
 import type { Nomad } from "../../../core/cluster/ports/cluster.ts";
 import { NomadNodeId } from "../../../core/contracts/ids.ts";
-import { createNomadSurvey } from "../../../lambdas/sweep/clients/cluster.ts";
+import { createSweepNomadClient } from "../../../lambdas/sweep/clients/cluster.ts";
 import { VirtualClock } from "../../../local/clock.ts";
 import { answerNomad } from "../../../local/nomad/http.ts";
 import { NomadModel } from "../../../local/nomad/model.ts";
@@ -74,7 +74,7 @@ describe("what a real Nomad answered", () => {
   ])("whether a node's eligibility is what it registered with: %s, %s", async (file, name, is) => {
     const transport = replay(exchange(file, name));
     const options = { address: "recording:", token: async () => "a-token", transport };
-    expect(await createNomadSurvey(options).place(ID)).toMatchObject({ isAsRegistered: is });
+    expect(await createSweepNomadClient(options).place(ID)).toMatchObject({ isAsRegistered: is });
   });
 
   test("allocations, with how long each may take to stop", async () => {

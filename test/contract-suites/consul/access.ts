@@ -284,7 +284,7 @@ export function consulAgentTokenContract(cluster: () => ConsulCluster): void {
         addressOf: async () => undefined,
       });
       const lost = await nowhere.set(AGENT_ID, to, { token: good });
-      expect(lost).toEqual({ output: "its machine has no private address" });
+      expect(lost).toEqual({ output: "the machine has no private IP address" });
       await consulOf(cluster()).forceLeave(NAME);
       await cluster().until(async () => (await consulOf(cluster()).node(NAME)) === undefined, 30);
     });

@@ -1,8 +1,8 @@
 import { afterEach, beforeAll, describe, expect, test } from "vitest";
 import type { ExternalRegistration } from "../../../core/cluster/ports/cluster.ts";
 import { NodeId } from "../../../core/contracts/ids.ts";
-import { createConsulSurvey } from "../../../lambdas/sweep/clients/cluster.ts";
-import type { ConsulSurvey } from "../../../lambdas/sweep/ports.ts";
+import { createSweepConsulClient } from "../../../lambdas/sweep/clients/cluster.ts";
+import type { SweepConsulClient } from "../../../lambdas/sweep/ports.ts";
 import {
   type ConsulCluster,
   type ConsulTokenKind,
@@ -327,7 +327,7 @@ export function consulExternalContract(cluster: () => ConsulCluster): void {
 }
 
 const denied = { name: "PortError", system: "consul", kind: "denied" };
-const READS: Record<string, (survey: ConsulSurvey) => Promise<unknown>> = {
+const READS: Record<string, (survey: SweepConsulClient) => Promise<unknown>> = {
   entries: (survey) => survey.entries(),
   failed: (survey) => survey.failed(),
   critical: (survey) => survey.critical(),
@@ -341,9 +341,9 @@ export function consulSurveyContract(cluster: () => ConsulCluster): void {
       for (const close of closers.splice(0)) close();
     });
 
-    function surveyOf(token = cluster().managementToken): ConsulSurvey {
+    function surveyOf(token = cluster().managementToken): SweepConsulClient {
       const { address } = cluster();
-      const survey = createConsulSurvey({
+      const survey = createSweepConsulClient({
         address,
         token: async () => token || undefined,
         retry: { retries: 0 },

@@ -5,7 +5,7 @@ import { createNomad, NOMAD } from "../../../core/clients/nomad/index.ts";
 import { NodeStub, nodePages } from "../../../core/clients/nomad/nodes.ts";
 import type { Allocation } from "../../../core/cluster/ports/cluster.ts";
 import { InstanceId, NomadNodeId } from "../../../core/contracts/ids.ts";
-import { createNomadSurvey } from "../../../lambdas/sweep/clients/cluster.ts";
+import { createSweepNomadClient } from "../../../lambdas/sweep/clients/cluster.ts";
 import { tailOf } from "../../../views/sources/logs.ts";
 import { allocationsOf, type Cluster, operator } from "./clusters.ts";
 import { clientOf, jobBody, jobsIn, runOn, tidyUp } from "./jobs.ts";
@@ -176,7 +176,7 @@ export function surveyContract(cluster: () => Cluster): void {
     test("tell whether a token may drain them, without a change to any", async () => {
       const check = async (kind: "drover" | "looking") => {
         const token = await cluster().createToken(kind);
-        const survey = createNomadSurvey({ ...options(cluster()), token: async () => token });
+        const survey = createSweepNomadClient({ ...options(cluster()), token: async () => token });
         closers.push(survey.close);
         return survey.checkWriteAccess();
       };
@@ -185,7 +185,7 @@ export function surveyContract(cluster: () => Cluster): void {
     });
 
     test("for the sweep tell each node, its place and its last drain, and who is on an instance", async () => {
-      const survey = createNomadSurvey(options(cluster()));
+      const survey = createSweepNomadClient(options(cluster()));
       closers.push(survey.close);
       const [a] = cluster().nodes;
       await clientOf(cluster()).drain(a.id, FORCED);

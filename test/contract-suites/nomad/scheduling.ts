@@ -232,7 +232,7 @@ export function schedulingContract(cluster: () => Cluster): void {
         { ClientStatus: "complete", NextAllocation: successor?.id },
       ]);
       await until(async () => (await job.copies())[0]?.healthy === true);
-      expect(await nomad().endedUnjudged(job.ref)).toEqual([]);
+      expect(await nomad().stoppedBeforeHealthWasSet(job.ref)).toEqual([]);
     });
 
     test("a drain goes on to the next copy after a verdict of unhealthy, too", async () => {

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, onTestFinished, test } from "vitest";
-import { createNomadSurvey } from "../../../lambdas/sweep/clients/cluster.ts";
+import { createSweepNomadClient } from "../../../lambdas/sweep/clients/cluster.ts";
 import type { Cluster } from "./clusters.ts";
 import { jobsIn } from "./jobs.ts";
 
@@ -12,7 +12,7 @@ export function systemJobsContract(cluster: () => Cluster): void {
 
   async function systemJob(id: string) {
     const token = await cluster().createToken("everywhere");
-    const survey = createNomadSurvey({ address: cluster().address, token: async () => token });
+    const survey = createSweepNomadClient({ address: cluster().address, token: async () => token });
     onTestFinished(survey.close);
     const list = async (status) =>
       (await survey.systemAllocations(status)).filter(({ jobId }) => jobId === id);

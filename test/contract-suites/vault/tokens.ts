@@ -312,7 +312,7 @@ export function vaultTokenTestContract(server: () => VaultServer): void {
       const minted = await mint(tokenKind(server()));
       const more = tokenKind(server(), { policies: ["user", "more"] });
       expect(await more.test(minted.value)).toMatchObject({
-        why: expect.stringContaining("the token lacks more"),
+        why: expect.stringContaining("the token lacks the policies more"),
       });
       expect(await tokenKind(server(), { role: "gone" }, session).test(minted.value)).toMatchObject(
         {

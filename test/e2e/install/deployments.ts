@@ -146,7 +146,10 @@ async function expectOneAtATime({ start, drover }) {
 async function expectUpgradeWithoutRolls({ drover, root }) {
   await markSoftwareCopied(join(root, "upgrade.yaml"));
   expect(await drover("deploy upgrade.yaml --yes")).toEqual(
-    exit(0, /These rolls are due: shop-servers, and then shop-default, shop-db, shop-queue/),
+    exit(
+      0,
+      /These groups still need a roll: shop-servers, and then shop-default, shop-db, shop-queue/,
+    ),
   );
   const hasNewVersion = async (StackName) => {
     const { Stacks } = await new CloudFormation({}).describeStacks({ StackName });

@@ -51,7 +51,9 @@ export function itCanBeUndone(bin: string, root: string, PATH: string): void {
       "run-drover-software-first",
     );
     await other.fillBucket();
-    expect(await other.deploy()).toMatch(/It is bootstrapped.*Next: drover verify/s);
+    expect(await other.deploy()).toMatch(
+      /The account is already bootstrapped.*Next: drover verify/s,
+    );
     await completeBuckets("trial-2");
     await storeData("trial-2");
     const before = await inventory();

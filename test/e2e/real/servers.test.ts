@@ -50,7 +50,7 @@ async function expectHandover(group: ServerGroup, id: string, { expect }: TestCo
   // An election while an agent leaves costs two minutes, and a busy machine has them at any time.
   await group.until("release", async () => group.aws.ec2.get(id).state === "terminated", 7);
   expect(deeds()).toContain("transferred the leadership of Nomad");
-  expect(deeds().join()).not.toContain("but the other servers are a majority");
+  expect(deeds().join()).not.toContain("but the other servers keep the quorum");
   expect([...group.aws.cloudMap.records.keys()].sort()).toEqual(group.inService);
   for (const peers of await group.until("peers", () => readPeers(group))) {
     expect(peers.map((peer) => peer.votes && peer.id).sort()).toEqual(group.inService);

@@ -81,7 +81,7 @@ it("packaging again updates the Terraform module, but keeps the state and what w
     "--out",
     folder,
   ]);
-  expect(again.stdout).toContain("main.tf was edited, and stays");
+  expect(again.stdout).toContain("main.tf was edited, so it was not overwritten");
   expect(Object.fromEntries(read(module))).toEqual({
     ...Object.fromEntries(before),
     "main.tf": Buffer.from(edited),
