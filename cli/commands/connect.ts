@@ -129,7 +129,7 @@ async function findInstance(
   const instance = NodeId.safeParse(answered(result)?.list?.[job]).data;
   const why =
     result.kind === "said"
-      ? "Drover has not seen the ${job} job running: see drover jobs."
+      ? `Drover has not seen the ${job} job running: see drover jobs.`
       : describeMissingAnswer("Drover's table", result);
   if (!instance) printError(`${title} is not forwarded. ${why}`);
   return instance;

@@ -152,7 +152,7 @@ export function healthOf(
       vault: agentOf(server, "vault"),
       nomad: agentOf(server, "nomad"),
     };
-    const problem = address ? ofMachine : "its instance does not run";
+    const problem = address ? ofMachine : "the instance is not running";
     return {
       instanceId,
       lifecycleState,

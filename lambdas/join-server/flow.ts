@@ -221,7 +221,7 @@ async function abandon(pass: ServerPass): Promise<StepResult> {
 async function conclude(pass: ServerPass): Promise<StepResult> {
   const { verdict } = pass.joining;
   if (verdict) {
-    await pass.act("deleted its parameters", async () =>
+    await pass.act("deleted the instance's SSM parameters", async () =>
       (await pass.ports.introductions?.remove(pass.instanceId)) ? "done" : "none",
     );
     return finish("abandoned", verdict.why);
