@@ -55,7 +55,7 @@ async function rotations(options: Options): Promise<void> {
     age: "age",
     next: "next",
     state: "state",
-    waitsFor: "waits for",
+    waitsFor: "details",
   };
   print(rows.length > 0 ? formatRows(columns, rows) : "Drover rotates and monitors no credentials");
 }

@@ -240,7 +240,7 @@ const DEFAULT_PAUSE = { maxSeconds: 3, share: 1 / 40 };
 /** With thousands of nodes, the last is cordoned after about ten seconds (`npm run bench -- interruptions`). */
 const MASS_TERMINATION_PAUSE = { maxSeconds: 12, share: 1 / 9 };
 const OTHERS_FIRST =
-  "delaying the drain a few seconds, so that other terminating nodes are cordoned first";
+  "delaying the drain a few seconds, so that other nodes that are about to drain are cordoned first";
 
 /** The pause is at least a second, and no more than a share of the time until the deadline. */
 function pauseSeconds({ record, isCrowded }: Pass, since: Date): number {

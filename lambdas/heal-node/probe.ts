@@ -99,7 +99,12 @@ async function runProbe(
       return started.kind === "started" ? "done" : started;
     });
     if (start === "done") return again(PLACEMENT_SECONDS, "a probe is running on the node");
-    if (start === "held back") return { kind: "skipped", why: `the mode is ${pass.mode}` };
+    if (start === "held back") {
+      const why = pass.isDryRun
+        ? "a diagnosis or dry run starts no job"
+        : `the mode is ${pass.mode}`;
+      return { kind: "skipped", why };
+    }
     return start.kind === "no-probe" ? NO_PROBE : start;
   }
   if (result.kind === "running") return result;

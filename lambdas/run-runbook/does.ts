@@ -84,7 +84,7 @@ async function stopRun(
   pass: RunPass,
   { run: id, why }: RunbookRequestOf<"Stop Run">,
 ): Promise<RunResult> {
-  return changeRun(pass, id, `stopped run ${id}`, (run) => {
+  return changeRun(pass, id, `asked run ${id} to stop`, (run) => {
     if (run.finished) return "has ended";
     return { ...run, stopped: { why, at: pass.now } };
   });
@@ -95,6 +95,7 @@ async function continueRun(
   { run: id }: RunbookRequestOf<"Continue Run">,
 ): Promise<RunResult> {
   return changeRun(pass, id, `continued run ${id}`, ({ finished, stopped, nodes: all, ...run }) => {
+    if (stopped && !finished) return "is still stopping: continue it once it has ended";
     if (finished?.outcome !== "stopped") return "was not stopped";
     // A run that chooses its own nodes chooses them again. Named nodes are kept.
     const nodes = (run.asked?.nodes ? all : undefined)?.map(({ nodeId, group, isOver, ...node }) =>

@@ -33,7 +33,7 @@ it("replaces the servers and then the clients from the newest image, inside the 
   expect(clients.finished?.why).toBe("2 instances were replaced, and none is outdated");
   expect(world.said(clients.id)).toMatch(
     new RegExp(
-      `run ${servers.id} has to finish first.*launch ${NEW} instead of ${OLD}.*passed its trial`,
+      `run ${servers.id} has to finish first.*image to ${NEW} instead of ${OLD}.*passed its trial`,
       "s",
     ),
   );
@@ -56,7 +56,7 @@ describe("a bad image", () => {
     const run = await world.ended();
     expect(run.finished?.outcome).toBe("stopped");
     expect(run.finished?.why).toContain(`image ${BAD} is rejected, since i-`);
-    expect(world.said(run.id)).toContain(`launch ${OLD} again, since ${BAD} was rejected`);
+    expect(world.said(run.id)).toContain(`image to ${OLD} again, since ${BAD} was rejected`);
 
     const { autoScaling } = world.aws;
     const healthy = [...world.groupOf("default").members.values()].find((each) => each.healthy);
@@ -106,7 +106,7 @@ describe("a bad image", () => {
     expect(world.launches()).toBe(BAD);
     world.turn("act");
     const run = await world.ended("default", 2, 120);
-    expect(world.said(run.id)).toMatch(/mode of the group is pause.*launch ami-\w+ again/s);
+    expect(world.said(run.id)).toMatch(/mode of the group is pause.*image to ami-\w+ again/s);
     expect(world.launches()).toBe(OLD);
   });
 

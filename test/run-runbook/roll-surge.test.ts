@@ -270,6 +270,18 @@ it("says so if no new node can be removed", async () => {
   expect(world.witness.drainsBegun.size).toBe(1);
 });
 
+it("can't be continued while it still removes its surge, and says so", async () => {
+  const world = await outdated();
+  const id = world.roll({ settle: "1h" });
+  await world.until(() => world.run(id)?.nodes?.[0]?.successor?.state === "healthy");
+  world.ask("Stop Run", { run: id });
+  await world.until(() => world.run(id)?.stopped !== undefined);
+  expect(await world.runToEnd("Continue Run", { run: id })).toMatchObject({
+    outcome: "refused",
+    why: expect.stringContaining("is still stopping"),
+  });
+});
+
 it("changes no size during a pause, and goes on afterwards", async () => {
   const world = await outdated();
   const id = world.roll();
