@@ -109,9 +109,25 @@ const volume = block(
   { type: z.enum(["host", "csi"]), source: text },
 );
 
+/** Nomad's servers accept any `policy`. Only the autoscaler would find a mistake in it. */
+const targetValue = block({ max_scale_down: number }, { target: number });
+const scalingCheck = block(
+  { source: z.literal("nomad-apm") },
+  {
+    query: z.string().regex(/^(avg|min|max|sum)_(cpu|memory)(-allocated)?$/),
+    strategy: z.strictObject({ "target-value": targetValue }),
+  },
+);
+const scalingPolicy = block(
+  { evaluation_interval: duration, cooldown: duration, cooldown_on_scale_up: duration },
+  { check: labelled(scalingCheck) },
+);
+
 const group = block(
   {
     count: number,
+    scaling: block({ enabled: flag, min: number, policy: scalingPolicy }, { max: number }),
+    meta: map,
     shutdown_delay: duration,
     constraint,
     update,

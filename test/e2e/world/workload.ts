@@ -29,6 +29,13 @@ interface Job {
 
 const PROBE_MILLISECONDS = 100;
 
+/** Has Nomad turn a job file into the body of its API. @param path within the repository */
+export async function parseJob(nomad: RealNomad, path: string, Variables = ""): Promise<Job> {
+  const JobHCL = await readFile(new URL(`../../../${path}`, import.meta.url), "utf8");
+  const body = { JobHCL, Variables, Canonicalize: true };
+  return (await operator(nomad, "POST", "/v1/jobs/parse", body)) as Job;
+}
+
 /** A job of `test/fixtures/jobs` on a real Nomad, as its users see it. Nothing here asks Drover. */
 export class Workload {
   readonly #nomad: RealNomad;
@@ -42,15 +49,11 @@ export class Workload {
     file: string,
     Variables = "",
   ): Promise<Workload> {
-    const JobHCL = await readFile(
-      new URL(`../../fixtures/jobs/${file}.nomad.hcl`, import.meta.url),
-      "utf8",
-    );
-    const job = (await operator(nomad, "POST", "/v1/jobs/parse", {
-      JobHCL,
-      Variables,
-      Canonicalize: true,
-    })) as Job;
+    const job = await parseJob(nomad, `test/fixtures/jobs/${file}.nomad.hcl`, Variables);
+    return Workload.submitParsed(nomad, pool, job);
+  }
+
+  static async submitParsed(nomad: RealNomad, pool: string, job: Job): Promise<Workload> {
     await operator(nomad, "POST", "/v1/jobs", { Job: { ...job, Namespace: pool, NodePool: pool } });
     return new Workload(nomad, pool, job);
   }
@@ -83,12 +86,12 @@ export class Workload {
     return (await this.running()).map(({ NodeName }) => NodeName).sort();
   }
 
-  /** Waits until it runs as often as its file says; a service healthy, and with its deployment over. */
-  settled(): Promise<void> {
-    const { ID, Type, TaskGroups } = this.#job;
+  /** Waits until it runs as often as its file or `count` says; a service healthy, and with its deployment over. */
+  settled(count = this.#job.TaskGroups[0].Count): Promise<void> {
+    const { ID, Type } = this.#job;
     return until(async () => {
       const running = await this.running();
-      if (running.length !== TaskGroups[0].Count) return false;
+      if (running.length !== count) return false;
       if (Type !== "service") return true;
       // A successful deployment has the ModifyTime 0, so Nomad collects it soon after its allocations have moved.
       const { Status = "successful" } =
