@@ -23,7 +23,7 @@ it("the only server's host fails, and the cluster is restored from its snapshots
   expect(figures).toMatchObject({ days: 1, faults: 1, neededPerson: 0, falseAlarms: 0 });
   expect(story).toContainEqual(expect.stringContaining("the servers are empty"));
   expect(story).toContainEqual(
-    expect.stringMatching(/notification: .*later changes are only in snap-/),
+    expect.stringMatching(/notification: .*later changes are only in EBS snapshot snap-/),
   );
 });
 
