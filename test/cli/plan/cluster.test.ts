@@ -47,7 +47,7 @@ it("a deployment rolls only what is outdated, follows a roll that runs already, 
 
 it("a deployment stops at a group that is not emptied", async () => {
   stack.cluster.aws.autoScaling.updateGroup(GROUP, { min: 1 });
-  await expect(emptyGroup(await open(), GROUP)).rejects.toThrow("minimum of 1");
+  await expect(emptyGroup(await open(), GROUP)).rejects.toThrow("minimum size of 1");
 });
 
 it("a deployment waits for the removal of the platform's jobs", async () => {
