@@ -54,4 +54,4 @@ export const PICK_UP_SECONDS = 60;
 
 /** The error message after that timeout. */
 export const describeNotPickedUp = (id: string) =>
-  `Drover has not picked up run ${id}: is the function run-runbook deployed (runbooks.principals), and does it work?`;
+  `Drover has not picked up run ${id} within ${PICK_UP_SECONDS} s: check that runbooks.principals is set and deployed, then run drover doctor`;

@@ -21,7 +21,7 @@ export function historyCommand(): Command {
     .description("show what Drover saw and did about a node or a rotation")
     .argument(
       "<name>",
-      "an instance id such as i-0123456789abcdef0, an announced node, a rotation, capacity, or first-start",
+      "an instance id such as i-0123456789abcdef0, the name of an external node or of a rotation, or the word capacity or first-start",
     )
     .addOption(configOption())
     .addOption(tableOption())

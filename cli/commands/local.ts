@@ -70,7 +70,7 @@ What Drover would tell people in Slack is printed here.
         graceSeconds: 10
 
   runbooks:                             # optional
-    on: []                              # as in Drover's configuration (drover docs runbooks)
+    on: []                              # as in Drover's configuration (drover docs runbook-triggers)
 
 A failure is one of never-boots, no-nomad, wrong-pool, wrong-version, no-consul, consul-critical,
 introduction-intercepted.

@@ -140,7 +140,7 @@ async function read(
 
 const NOT_READ: CheckState = {
   kind: "unknown",
-  why: "Drover did not read its health checks this time",
+  why: "the allocation's health checks were not read: Drover limits the time and requests per pass",
 };
 const NO_CONSUL: CheckState = { kind: "unknown", why: "Drover's configuration has no Consul" };
 

@@ -227,7 +227,7 @@ async function checkSnapshotVersions(pass: Start): Promise<string | undefined> {
 function withoutSnapshot(product: Product, pass: Start): Result<never> {
   if (!pass.record.completedAt && !pass.record.chosen) return next;
   const why = `${TITLES[product]} does not have its data, and there is no snapshot to restore`;
-  return pass.stop(`${why}: see "Begin with an empty cluster" in docs/tasks/backup.md`);
+  return pass.stop(`${why}: see "Begin with an empty cluster" in docs/tasks/first-start.md`);
 }
 
 async function restore(

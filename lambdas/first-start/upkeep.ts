@@ -102,7 +102,7 @@ export async function activeVault({
   if (other) throw notNow(`Vault is active at both ${active.address} and ${other.address}`);
   if (record.wasVaultEmpty && !record.restoring) {
     throw notNow(
-      "Vault was empty for a while: if it has your data, repeat the set-up (docs/tasks/backup.md)",
+      "Vault was empty (uninitialised), so Drover stopped configuring it. If its data is back, repeat the set-up (drover docs first-start repeat-the-set-up); otherwise restore it (drover docs backup restore)",
     );
   }
   return { active, rootToken };

@@ -23,7 +23,7 @@ import {
 import { isProbeRunning } from "./tasks.ts";
 
 // Failing tasks only make a node suspect. Whether the node is at fault is decided by Drover's own probe task.
-// docs/tasks/heal.md has the rules for users.
+// docs/tasks/probe.md has the rules for users.
 
 export const POLL_SECONDS = 5;
 /** Drover skips a probe that Nomad has not placed within this time. */

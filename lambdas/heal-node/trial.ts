@@ -30,7 +30,7 @@ export async function obstacleToReplacement(pass: HealPass): Promise<Obstacle | 
   const joiningInstance = isBreakerOpen && obstacle.inferred.probe;
   // An instance that is already trying to join tests the network just as well, without terminating a node that runs tasks.
   const joinWaitReason = joiningInstance
-    ? `the breaker waits for the new instance ${joiningInstance} to join`
+    ? `the circuit breaker is open: replacement is paused until the new instance ${joiningInstance} joins`
     : undefined;
   const refuse = (why: string): Obstacle => ({ ...obstacle, detail: `${obstacle.detail}; ${why}` });
   // A node that is blocked for its own reasons leaves the trial to the other nodes.
@@ -39,7 +39,9 @@ export async function obstacleToReplacement(pass: HealPass): Promise<Obstacle | 
   const refusal = await askForTrial(pass, obstacle);
   if (refusal) return refusal;
   if (isBreakerOpen && (await isBelowDesiredCapacity(pass)))
-    return refuse("the breaker waits for the group's next instance to join");
+    return refuse(
+      "the circuit breaker is open: replacement is paused until the group's next new instance joins",
+    );
   noteLetThrough(pass);
   return undefined;
 }

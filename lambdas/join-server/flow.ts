@@ -154,7 +154,9 @@ function checkMayStartAgents(pass: ServerPass): string | undefined {
   // A second, empty cluster could overwrite the data of stopped servers when they return.
   const canBeJoined = ({ hasData, agents }: Server) =>
     hasData && agents.consul === "works" && agents.nomad === "works";
-  return servers.some(canBeJoined) ? undefined : "the cluster can't accept a new server now";
+  return servers.some(canBeJoined)
+    ? undefined
+    : "the cluster can't accept a new server now: no existing server has a leader in both Consul and Nomad";
 }
 
 function hasServerWithData(pass: ServerPass): boolean {

@@ -329,7 +329,7 @@ describe("snapshots", () => {
   test.for([
     ["changed data", { "state.bin": "other" }, undefined, "state.bin is missing or does not match"],
     ["no checksums", { SHA256SUMS: undefined }, undefined, "does not match"],
-    ["no seal", { "SHA256SUMS.sealed": undefined }, undefined, "has not sealed"],
+    ["no seal", { "SHA256SUMS.sealed": undefined }, undefined, "SHA256SUMS.sealed is missing"],
     ["no end", {}, -6, "unexpected end of file"],
     ["no content", {}, 0, "damaged"],
   ] as const)("with %s are refused", ([, changed, end, why]) =>

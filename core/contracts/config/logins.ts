@@ -32,7 +32,9 @@ const Oidc = z.strictObject({
   scopes: z
     .array(z.string().min(1))
     .default(["email", "groups"])
-    .describe("The scopes that bring the two claims, besides `openid`."),
+    .describe(
+      "Scopes to request besides `openid`. They must provide `userClaim` and `groupsClaim`.",
+    ),
   userClaim: Claim.default("email").describe(
     "The claim that names a person. It has to be unique, and people must not be able to choose it.",
   ),
@@ -80,7 +82,7 @@ const Team = z.strictObject({
     .regex(/^[a-z][a-z0-9-]{0,30}$/, "must be lower case letters, digits and hyphens, at most 31")
     .refine((name) => name !== "platform", "is the namespace of Drover's own jobs: choose another")
     .describe("The name of its namespace in Nomad, and of its path below `secret/` in Vault."),
-  groups: Groups.describe("The provider's groups whose people are its members."),
+  groups: Groups.describe("OIDC groups whose members belong to this team."),
   pipelines: z.array(Pipeline).default([]).describe("The pipelines that deploy its jobs."),
   images: z
     .array(z.string())
@@ -104,8 +106,8 @@ export type Team = z.infer<typeof Team>;
 export const Logins = z
   .strictObject({
     oidc: Oidc.optional().describe("The OIDC provider at which people log in."),
-    administrators: Groups.describe("Its groups whose people may do everything."),
-    readers: Groups.describe("Its groups whose people may see all jobs, and change nothing."),
+    administrators: Groups.describe("OIDC groups whose members have full access."),
+    readers: Groups.describe("OIDC groups whose members may see all jobs, and change nothing."),
     teams: z
       .array(Team)
       .refine((teams) => new Set(teams.map(({ name }) => name)).size === teams.length, {
@@ -115,7 +117,9 @@ export const Logins = z
       .describe("Each gets a namespace in Nomad and a path in Vault."),
     maxTokenSeconds: seconds(300, 86_400)
       .default(3_600)
-      .describe("How long a login lasts. A pipeline's has to outlast its deployment."),
+      .describe(
+        "How long a login lasts. A pipeline's token must stay valid until its job deployment ends.",
+      ),
     github: ciProvider(GITHUB_ISSUER).describe("GitHub Actions, if a pipeline runs there."),
     gitlab: ciProvider("https://gitlab.com").describe("GitLab, if a pipeline runs there."),
   })

@@ -159,7 +159,7 @@ export const Site = z.strictObject({
       "The public address of its router, to which Drover creates a Site-to-Site VPN from `cluster.network`. Without it, you [connect the networks](../reference/site-rules.md#the-network).",
     ),
   nodePool: Text.optional().describe(
-    "A node pool in AWS that it [shares](../reference/site-rules.md#there-first-and-in-aws-when-needed). The pool's jobs fill the site first, and overflow into AWS.",
+    "An AWS node pool that the site's machines [also join](../reference/site-rules.md#there-first-and-in-aws-when-needed). The pool's jobs fill the site first, and overflow into AWS.",
   ),
   returnAfterSeconds: Group.shape.site.unwrap().shape.returnAfterSeconds,
   budget: Group.shape.budget,

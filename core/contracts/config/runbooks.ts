@@ -16,7 +16,7 @@ const Trigger = z.strictObject({
     .record(z.string(), z.unknown())
     .refine((pattern) => "source" in pattern, "must name a source")
     .describe("EventBridge's pattern for the event. It has to name a `source`."),
-  run: Text.describe("The [runbook](../tasks/runbooks.md), such as `Replace Nodes`."),
+  run: Text.describe("The [runbook](../reference/runbook-list.md), such as `Replace Nodes`."),
   // `triggerErrors` validates these fields before a deployment.
   with: z
     .record(z.string(), z.unknown())

@@ -10,7 +10,7 @@ import { findTypographicCharacter, redact } from "../util/text.ts";
 import { Duration } from "../util/time.ts";
 import type { AskedAction } from "./messages.ts";
 
-/** One runbook. This is the single source for the code, the CLI and docs/tasks/runbooks.md. */
+/** One runbook. This is the single source for the code, the CLI and docs/reference/runbook-list.md. */
 export interface Runbook {
   /** One line for lists. */
   readonly summary: string;

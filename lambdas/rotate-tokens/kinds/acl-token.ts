@@ -125,7 +125,8 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
           const own = await readOwn(value);
           if (!own) return `GET ${TOKEN_PATH}/self: ${title} does not know the token`;
           const short = describeShortLifetime(rotation, aclTokenStatus(own).lifeSeconds);
-          if (short) return `${short}: ${title} has granted less than ttlSeconds`;
+          if (short)
+            return `${short}: ${title} has granted less than ttlSeconds. Raise the server's maximum token TTL, or lower everySeconds`;
           if (!testPath) return undefined;
           const answer = await session.as(token).send({ method: "GET", path: testPath });
           if (!answer) return `GET ${testPath}: not found: correct testPath`;

@@ -25,7 +25,7 @@ export async function verifyArchive(product: Product, file: string): Promise<str
     throw damaged(`${name} is missing or does not match its checksum`);
   }
   if (product === "vault" && !digests.has(`${SUMS}.sealed`)) {
-    throw damaged("Vault has not sealed its checksums: check that it can use its KMS key");
+    throw damaged(`${SUMS}.sealed is missing: check that Vault can use its auto-unseal KMS key`);
   }
   return sha256;
 }
