@@ -9,13 +9,13 @@ import { explain, UserError } from "../../views/errors.ts";
 import { answered, ask } from "../../views/sources/answer.ts";
 import {
   askLogs,
+  explainLogError,
   findLogs,
   isDenied,
   MAX_LOGS,
   type TaskLog,
   tailOf,
   titleOf,
-  whyUnread,
 } from "../../views/sources/logs.ts";
 import { openStoredLogs, type StoredLine, sourceOf } from "../../views/sources/stored-logs.ts";
 import { checkAccount, configOption, findConfigured } from "../deployment.ts";
@@ -183,7 +183,7 @@ async function readFromNomad(
   const report = (log: TaskLog, error: Error): void => {
     if (isDenied(error)) throw error;
     process.exitCode = 1;
-    printError(`drover: ${titleOf(log)}: ${whyUnread(error) ?? explain(error)}`);
+    printError(`drover: ${titleOf(log)}: ${explainLogError(error) ?? explain(error)}`);
   };
 
   const first = await find();

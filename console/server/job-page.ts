@@ -25,11 +25,11 @@ import { askJobs } from "../../views/services.ts";
 import { type Answer, answered, ask } from "../../views/sources/answer.ts";
 import {
   askLogs,
+  explainLogError,
   findLogs,
   isDenied,
   tailOf,
   titleOf,
-  whyUnread,
 } from "../../views/sources/logs.ts";
 import { describe, polled, Source } from "../../views/sources/source.ts";
 import { openStoredLogs, sourceOf } from "../../views/sources/stored-logs.ts";
@@ -247,7 +247,11 @@ async function readFromNomad(http: ApiHttp, job: JobRef): Promise<NonNullable<Se
       return { title, text: lines.join("\n"), shown };
     } catch (error) {
       if (!(error instanceof Error) || isDenied(error)) throw error;
-      return { title: `${title} can't be read`, text: whyUnread(error) ?? describe(error), shown };
+      return {
+        title: `${title} can't be read`,
+        text: explainLogError(error) ?? describe(error),
+        shown,
+      };
     }
   });
   return (await Promise.all(tails)).filter(({ text }) => text);

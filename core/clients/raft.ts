@@ -32,7 +32,7 @@ export function createServerAgent(
     async disk() {
       const { http } = await open();
       const path = "/v1/agent/host";
-      const call = { method: "GET", path, onceWithinSeconds: TIMEOUT_SECONDS } as const;
+      const call = { method: "GET", path, singleTryTimeoutSeconds: TIMEOUT_SECONDS } as const;
       return (await http.read(call, Host))?.value;
     },
     async clientVersions() {
@@ -40,7 +40,7 @@ export function createServerAgent(
       const { http } = await open();
       const [path, schema] = CLIENTS[product];
       const found = await http.read(
-        { method: "GET", path, onceWithinSeconds: TIMEOUT_SECONDS },
+        { method: "GET", path, singleTryTimeoutSeconds: TIMEOUT_SECONDS },
         schema,
       );
       return [...new Set(found?.value.flat())];
@@ -50,7 +50,7 @@ export function createServerAgent(
       const { http } = await open();
       const call = {
         path: "/v1/operator/autopilot/configuration",
-        onceWithinSeconds: TIMEOUT_SECONDS,
+        singleTryTimeoutSeconds: TIMEOUT_SECONDS,
       };
       const found = (await http.read({ ...call, method: "GET" }, Autopilot))?.value;
       if (!found || found.MinQuorum === MinQuorum) return;
@@ -122,7 +122,7 @@ const Host = z
 const VAULT_PROBE = "/v1/sys/internal/ui/mounts";
 
 async function readState(product: Product, http: ApiHttp): Promise<AgentState> {
-  const call = { method: "GET", onceWithinSeconds: TIMEOUT_SECONDS } as const;
+  const call = { method: "GET", singleTryTimeoutSeconds: TIMEOUT_SECONDS } as const;
   try {
     if (product === "vault")
       return await http.send({ ...call, path: VAULT_PROBE }).then(() => "works");
@@ -148,7 +148,7 @@ async function readHaMode(http: ApiHttp): ReturnType<ServerAgent["haMode"]> {
   const call = {
     method: "GET",
     path: "/v1/sys/leader",
-    onceWithinSeconds: TIMEOUT_SECONDS,
+    singleTryTimeoutSeconds: TIMEOUT_SECONDS,
   } as const;
   try {
     return (await http.read(call, HaMode))?.value;
@@ -165,13 +165,14 @@ async function readHaMode(http: ApiHttp): ReturnType<ServerAgent["haMode"]> {
 export async function readRaft(
   product: Product,
   http: ApiHttp,
-  onceWithinSeconds?: number,
+  singleTryTimeoutSeconds?: number,
 ): Promise<RaftPeer[]> {
   const [path, schema] =
     product === "vault"
       ? ["/v1/sys/storage/raft/autopilot/state", VaultState]
       : ["/v1/operator/autopilot/health", Health];
-  const peers = (await http.read({ method: "GET", path, onceWithinSeconds }, schema))?.value ?? [];
+  const peers =
+    (await http.read({ method: "GET", path, singleTryTimeoutSeconds }, schema))?.value ?? [];
   if (!peers.some(({ leader }) => leader)) {
     throw new PortError(product, "unavailable", `GET ${path}: autopilot shows no leader yet`);
   }

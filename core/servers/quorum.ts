@@ -44,8 +44,8 @@ export interface Quorum {
   readonly servers: readonly Server[];
   readonly rafts: readonly Raft[];
   /** Why a product is missing from `rafts`. */
-  readonly whyUnread: Readonly<Partial<Record<Product, string>>>;
-  /** The first reason in `whyUnread`. */
+  readonly readErrors: Readonly<Partial<Record<Product, string>>>;
+  /** The first reason in `readErrors`. */
   readonly unread: string | undefined;
 }
 
@@ -73,7 +73,7 @@ export async function readQuorum(
     members,
     servers,
     rafts: read.filter((each) => typeof each !== "string"),
-    whyUnread: Object.fromEntries(
+    readErrors: Object.fromEntries(
       read.flatMap((each, index) => (typeof each === "string" ? [[PRODUCTS[index], each]] : [])),
     ),
     unread: read.find((each) => typeof each === "string"),

@@ -23,11 +23,11 @@ export async function checkVersionsMayJoin(
   const isNew = (product: Product): boolean =>
     Boolean(wanted[product]) && servers.some((each) => each[product] !== wanted[product]);
   if (!PRODUCTS.some(isNew)) return undefined;
-  const unread = PRODUCTS.find(
+  const unreadable = PRODUCTS.find(
     (product) =>
-      wanted[product] && quorum.whyUnread[product] && !servers.some((each) => each[product]),
+      wanted[product] && quorum.readErrors[product] && !servers.some((each) => each[product]),
   );
-  if (unread) return `the servers' versions can't be read: ${quorum.whyUnread[unread]}`;
+  if (unreadable) return `the servers' versions can't be read: ${quorum.readErrors[unreadable]}`;
   const clients = [...(await readClientVersions(quorum))].flatMap(([product, versions = []]) =>
     versions.map((version) => ({ [product]: version })),
   );

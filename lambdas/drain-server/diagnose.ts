@@ -169,7 +169,7 @@ export function healthOf(
       healthy: servers.filter(({ agents: { [product]: own } }) => own.role && !own.problem).length,
       voters: peers.filter(({ voter }) => voter).length,
       leader: peers.find(({ leader }) => leader)?.name,
-      why: quorum.whyUnread[product],
+      why: quorum.readErrors[product],
       clientVersions: clients.get(product),
     };
   });

@@ -26,7 +26,7 @@ export interface Part {
   /** Such as `Nomad policy drover`. The record identifies the part by this name, so it must not change. */
   readonly name: string;
   /** What the journal says when it is created. @default "created <name>" */
-  readonly deed?: string;
+  readonly journalMessage?: string;
   /**
    * The fields that Drover keeps up to date, in the form in which `read` returns them. To unset a field, give it an empty
    * value. @default the part only has to exist

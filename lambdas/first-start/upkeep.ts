@@ -133,7 +133,7 @@ export async function apply(
   );
   if (!found || differing.length > edited.length) {
     await part.write({ ...found, ...ours }, Boolean(found));
-    pass.did(found ? `updated ${name}` : (part.deed ?? `created ${name}`));
+    pass.did(found ? `updated ${name}` : (part.journalMessage ?? `created ${name}`));
   }
   // Drover does not adopt an existing part of the same name that someone else created with other values.
   if (known || edited.length === 0) {

@@ -49,7 +49,7 @@ async function awaitTrust(pass: Publishing, issuing: Issuing): Promise<RotationR
     const text = `secret ${secret}: version ${before?.version} with the old CA no longer exists`;
     throw new PortError("secrets-manager", "invalid", text);
   }
-  const fields = await issuing.fieldsLacking(ca, old);
+  const fields = await issuing.configFieldsNotTrustingNewCa(ca, old);
   if (fields.length > 0) {
     const fix = `add the new CA from secret ${secret} there, and deploy`;
     return waitWithAlarm(

@@ -83,7 +83,7 @@ export const mint: RotationStep = {
     const known = stored && (await kind.identify(stored));
     // The server does not know the stored value. If Drover generated that value, it may just not be registered yet. If the
     // server generated it, it has expired or was revoked.
-    if (stored && !known && !kind.choose)
+    if (stored && !known && !kind.generateValue)
       return pass.rollBack("the new credential has expired or was revoked");
     if (attempt.mints >= MAX_MINTS) {
       return pass.rollBack(`creating or storing a new credential failed ${MAX_MINTS} times`);
@@ -109,31 +109,31 @@ function secondsToNextMint({ attempt, waitingSince, now }: Publishing): number {
   return pauses - (now.getTime() - waitingSince.getTime()) / 1_000;
 }
 
-/** @param stored the value that an earlier pass has chosen and stored. */
+/** @param stored the value that an earlier pass has generated and stored. */
 async function mintAndStore(
   pass: Publishing,
   kind: Kind,
   stored: Value | undefined,
 ): Promise<Minted> {
   const { rotation, ports, attempt } = pass;
-  // A chosen value is stored before it is registered, so it can't get lost.
-  if (!kind.choose && attempt.mints > 0) await revokeUnstoredCredentials(pass, kind);
-  const { value: held = {} } = await readCurrentSecret(rotation.secret, ports.secrets);
-  const chosen = stored ?? (await kind.choose?.(attempt.id));
-  const others = userFields(rotation, held);
+  // A generated value is stored before it is registered, so it can't get lost.
+  if (!kind.generateValue && attempt.mints > 0) await revokeUnstoredCredentials(pass, kind);
+  const { value: currentValue = {} } = await readCurrentSecret(rotation.secret, ports.secrets);
+  const generated = stored ?? (await kind.generateValue?.(attempt.id));
+  const others = userFields(rotation, currentValue);
   const store = (value: Value) =>
     ports.secrets.putPending(rotation.secret, attempt.id, { ...others, ...value });
   const issuer = kind.issuing && { formerIssuer: (await kind.issuing.current()) ?? "" };
   await pass.saveAttempt({ mints: attempt.mints + 1, ...issuer });
-  if (chosen && !stored) await store(chosen);
+  if (generated && !stored) await store(generated);
   const wasValid = Boolean(attempt.before?.accessor);
   const minted = await kind.mint(
     attempt.id,
-    await permissionSourceFor(pass, kind, held),
-    chosen,
+    await permissionSourceFor(pass, kind, currentValue),
+    generated,
     wasValid,
   );
-  if (!chosen) await store(minted.value);
+  if (!generated) await store(minted.value);
   return minted;
 }
 
@@ -144,10 +144,11 @@ async function mintAndStore(
 async function permissionSourceFor(
   { record: { current }, rotation: { secret }, ports: { secrets } }: Publishing,
   kind: Kind,
-  held: Value,
+  currentValue: Value,
 ): Promise<Value> {
-  if (kind.canCreateFirstCredential || !current || (await kind.identify(held))) return held;
-  return (await secrets.value(secret, current.version)) ?? held;
+  if (kind.canCreateFirstCredential || !current || (await kind.identify(currentValue)))
+    return currentValue;
+  return (await secrets.value(secret, current.version)) ?? currentValue;
 }
 
 /** Revokes the credentials that were created for the attempt and never stored. @param keptAccessor the accessor to keep. */
@@ -173,8 +174,8 @@ export const testNew: RotationStep = {
     const { attempt, waitingSince } = pass;
     if (attempt.testedAt) return next;
     const value = await pendingValue(pass);
-    const notYet = await kind.introduce?.(value);
-    if (notYet) return pass.waitOrRollBack(notYet);
+    const waitReason = await kind.distribute?.(value);
+    if (waitReason) return pass.waitOrRollBack(waitReason);
     const result = await runTest(pass, kind, value);
     if (!result.works) {
       return pass.hasElapsed(waitingSince, TEST_RETRY_SECONDS)

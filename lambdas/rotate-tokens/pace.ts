@@ -23,10 +23,11 @@ export async function nextBatch(
   group: Group,
 ): Promise<Delivery[]> {
   const { queue, deliveries } = group;
-  if (pace === "together") return queue.slice(0, BATCH_SIZE);
-  if (pace === "few") return queue.slice(0, PARAMETER_BATCH_SIZE);
+  if (pace === "batches") return queue.slice(0, BATCH_SIZE);
+  if (pace === "small-batches") return queue.slice(0, PARAMETER_BATCH_SIZE);
   const isBusy = deliveries.some(({ result }) => !result);
   if (pace === "one-by-one") return isBusy || queue.length === 0 ? [] : nextRestart(pass, group);
+  // The remaining pace is `one-first`: one canary, then batches.
   const failing = stillFailing(pass.record, group);
   const retries = queue.filter(({ nodeId }) => failing.includes(nodeId));
   if (retries.length > 0) return retries.slice(0, BATCH_SIZE);
@@ -37,8 +38,8 @@ export async function nextBatch(
 }
 
 /**
- * Whether a consumer's failure stops the reloads of the others. It does unless the consumer has failed with both credentials,
- * or the others have no valid credential to lose.
+ * Whether a consumer's failure stops the reloads of the others. A failure halts the rollout, except if the consumer also
+ * fails with the old credential, or the old one is already invalid.
  */
 export function stopsReloads(nodeId: string, { rejectedBy, isOldInvalid }: Attempt): boolean {
   return !isOldInvalid && !rejectedBy?.includes(nodeId);

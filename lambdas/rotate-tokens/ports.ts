@@ -79,10 +79,10 @@ export interface Consumers {
   /** `wrapped`: they get a wrapping, which they open when they start or reload. */
   readonly name: Delivery["consumers"];
   /**
-   * How many deliveries run at once. `few`: limited by Parameter Store's write rate. `one-first`: the others follow once a
+   * How many deliveries run at once. `small-batches`: limited by Parameter Store's write rate. `one-first`: the others follow once a
    * canary has succeeded. `one-by-one`: each delivery interrupts the machine's service.
    */
-  readonly pace: "together" | "few" | "one-first" | "one-by-one";
+  readonly pace: "batches" | "small-batches" | "one-first" | "one-by-one";
   /** The action, for the journal, as in "had nomad reload on …". */
   readonly what: string;
   /** The current machines, launching ones first. @param which `booted` leaves the launching machines out. */
@@ -164,14 +164,14 @@ export interface Kind {
   /** Whether a first credential can be made for an empty secret, without an old one to copy permissions from. @default false */
   readonly canCreateFirstCredential?: boolean;
   /** Generates the value, so that it is stored before the server knows it and can't get lost. @default the server generates it */
-  readonly choose?: (attempt: AttemptId) => Promise<Value>;
+  readonly generateValue?: (attempt: AttemptId) => Promise<Value>;
   /**
    * Creates a credential for an attempt.
    * @param before the old value, whose permissions the new credential gets; `{}` if there is none.
-   * @param chosen the result of `choose`, which makes this call idempotent.
+   * @param generated the result of `generateValue`, which makes this call idempotent.
    * @param wasValid whether Drover has ever found a valid credential in this secret.
    */
-  mint(attempt: AttemptId, before: Value, chosen?: Value, wasValid?: boolean): Promise<Minted>;
+  mint(attempt: AttemptId, before: Value, generated?: Value, wasValid?: boolean): Promise<Minted>;
   /**
    * Saves the grants of a valid credential, so that `mint` can replace it after its loss. @default the grants are configured
    * @throws {PortError} `invalid` if no operator has approved the grants.
@@ -194,7 +194,7 @@ export interface Kind {
    */
   readonly endTests?: (attempt: AttemptId) => Promise<void>;
   /** Prepares the servers for a value before consumers get it. @returns why that is not done yet. @default nothing */
-  readonly introduce?: (value: Value) => Promise<string | undefined>;
+  readonly distribute?: (value: Value) => Promise<string | undefined>;
   /** Switches the servers to a value that they use themselves. @returns why they don't use it yet. @default nothing */
   readonly use?: (value: Value) => Promise<string | undefined>;
   /** Revokes a credential. One that is already invalid is not an error. */
@@ -212,10 +212,10 @@ export interface Issuing {
   /** The accessor of the default issuer, if there is one. */
   current(): Promise<string | undefined>;
   makeDefault(accessor: string): Promise<void>;
-  isTrustedBy(ca: Value, held: Value): boolean;
-  hasIssued(ca: Value, held: Value): boolean;
+  isTrustedBy(ca: Value, consumerValue: Value): boolean;
+  hasIssued(ca: Value, consumerValue: Value): boolean;
   /** The fields of the configuration by which Drover itself trusts the old CA, but not the new one. */
-  fieldsLacking(ca: Value, old: Value): Promise<readonly string[]>;
+  configFieldsNotTrustingNewCa(ca: Value, old: Value): Promise<readonly string[]>;
 }
 
 /** A kind of key that a cluster makes and keeps by itself. */

@@ -27,8 +27,13 @@ export const promote: RotationStep = {
     if (!promotingAt) {
       await pass.saveAttempt({ promotingAt: pass.now, untouched: await listConsumers(pass) });
     }
-    const notYet = await publish(pass, kind, { ...minted, ...target }, { promotedAt: pass.now });
-    return notYet ? pass.waitOrRollBack(notYet) : next;
+    const waitReason = await publish(
+      pass,
+      kind,
+      { ...minted, ...target },
+      { promotedAt: pass.now },
+    );
+    return waitReason ? pass.waitOrRollBack(waitReason) : next;
   },
 };
 
@@ -51,8 +56,8 @@ export const restore: RotationStep = {
     const target =
       (!isNew && held) || (before && (await validCredential(pass, kind, before.version)));
     if (target) {
-      const notYet = await publish(pass, kind, target, { restoredAt: pass.now });
-      return notYet ? again(5, notYet) : next;
+      const waitReason = await publish(pass, kind, target, { restoredAt: pass.now });
+      return waitReason ? again(5, waitReason) : next;
     }
     if (isNew || (await validCredential(pass, kind, id))) {
       const old =
@@ -120,8 +125,8 @@ async function publish(
       `secret ${secret}: version ${target.version} no longer exists`,
     );
   }
-  const notYet = await kind.use?.(value);
-  if (notYet) return notYet;
+  const waitReason = await kind.use?.(value);
+  if (waitReason) return waitReason;
   await writeMirrors(pass, await makeCurrent(pass, target.version, value));
   const isChange = !isSame(target, pass.record.current);
   const { attempt, failing } = isChange

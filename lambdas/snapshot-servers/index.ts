@@ -90,7 +90,7 @@ export async function takeSnapshots(
         method: "GET",
         path,
         responseFile: file,
-        onceWithinSeconds: TRANSFER_SECONDS,
+        singleTryTimeoutSeconds: TRANSFER_SECONDS,
       });
       // During an upgrade the newest version is recorded, because any server may have been the leader.
       const version = distinctVersions(servers, product).at(-1);

@@ -32,7 +32,7 @@ interface Dated {
 const UPGRADE = 'install a newer Drover, and run "drover deploy --roll"';
 
 /** Finds the images, programs and runtimes that are getting old, and counts those that raise an alarm. */
-export async function findAgeing(sweeper: Sweeper, tryCall: TryCall): Promise<Ageing[]> {
+export async function findAgeingSoftware(sweeper: Sweeper, tryCall: TryCall): Promise<Ageing[]> {
   const { ports, config, runtime } = sweeper;
   const now = ports.clock.now();
   const images = await readImages(sweeper, tryCall);

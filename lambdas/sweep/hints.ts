@@ -161,14 +161,14 @@ function hintFor(
   };
 }
 
-// The record with which a finding is compared. A voluntary drain that is still waiting yields to other flows, so it is
-// ignored, and the record is presented as the previous flow left it.
+// The record with which a finding is compared. If the finding would preempt a pending voluntary drain, it is compared
+// with the operation before that drain, which the stored field `after` holds.
 function recordToCompare(record: NodeRecord, { flow }: Finding): NodeRecord | undefined {
   if (!preemptsPendingDrain(flow, record)) return record;
-  const { after, ...rest } = record;
-  if (!after) return undefined;
-  const { outcome, at } = after;
-  return { ...rest, flow: after.flow, finished: { outcome, at, why: "" } };
+  const { after: previousOperation, ...rest } = record;
+  if (!previousOperation) return undefined;
+  const { outcome, at } = previousOperation;
+  return { ...rest, flow: previousOperation.flow, finished: { outcome, at, why: "" } };
 }
 
 // The hint's deduplication key. It stays the same until a flow on the node finishes, so that a repeated hint is
@@ -238,8 +238,7 @@ function wasHandled(
 /** Whether the last healing dealt with this kind of finding. Any other kind is sent without the resend delay. */
 function healingCovered(record: NodeRecord, kind: string): boolean {
   const { intents, heard = [] } = record;
-  // If a drain was waiting for the healing, the record has lost the healing's intents, and has only their keys, in
-  // `heard`.
+  // A queued drain replaces the repair's intents. Only their deduplication keys remain, in `heard`.
   const isHealing = intents.some(({ reason }) => reason === "unhealthy");
   const keys = isHealing ? intents.map(({ key }) => key) : heard;
   const verdict = conditionNamed(statusOf(record).condition?.verdict);

@@ -143,7 +143,7 @@ export interface SweepConsulClient
 export interface OverdueTick {
   readonly flow: FlowName;
   readonly tick: Tick;
-  /** When the tick was due, or when the pass that should have sent the next tick had to finish. */
+  /** When the tick was due, or, if an invocation died before it sent the next tick, that invocation's deadline. */
   readonly at: Date;
 }
 
@@ -181,6 +181,7 @@ export interface SweepPorts {
   readonly images: { oldestIn(group: GroupName): Promise<{ id: string; date: Date } | undefined> };
   /** The machines outside AWS. Errors are a `PortError` of system `ssm`. */
   readonly sites: { machines(): Promise<(Instance & GroupInstance)[]> };
+  /** Tests TCP connections. Not the probe task that healing runs on a node. */
   readonly probe: Probe;
   /** The machines whose SSM agent no longer reports. Errors are a `PortError` of system `ssm`. */
   readonly agents: { silent(): Promise<InstanceId[]> };

@@ -132,6 +132,7 @@ export function removedFromSites({ sites }: Survey): Finding[] {
       instanceId,
       flow: "drain-client",
       reason: "gone",
+      // The machine's group is unknown now, so the node's record has to confirm that it is Drover's.
       isUnowned: true,
       about: "gone/site",
       why,

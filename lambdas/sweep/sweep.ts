@@ -12,7 +12,7 @@ import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import type { SweepReport } from "../../core/contracts/stored/table.ts";
 import { addSeconds, secondsBetween, TIMINGS } from "../../core/contracts/util/time.ts";
 import { secondsLeft } from "../../core/engine/ports/deadline.ts";
-import { findAgeing } from "./ageing.ts";
+import { findAgeingSoftware } from "./ageing.ts";
 import { expireSnapshots } from "./final-snapshots.ts";
 import { findFailingTasks } from "./health.ts";
 import { sendHints } from "./hints.ts";
@@ -74,8 +74,8 @@ export async function startSweep(
  * How long before its deadline a sweep stops reading the sources, and how long before it stops reading the node
  * records.
  */
-const AFTER_SOURCES_SECONDS = 14;
-const AFTER_RECORDS_SECONDS = 6;
+const SOURCES_DEADLINE_MARGIN_SECONDS = 14;
+const RECORDS_DEADLINE_MARGIN_SECONDS = 6;
 
 /**
  * Reads every source once and sends the flows hints about problems that no event has reported. Changes no node, except to
@@ -92,9 +92,13 @@ async function sweep(sweeper: Sweeper): Promise<void> {
   const memory = await runs.begin(owner, after(TIMINGS.leaseSeconds));
   if (!memory) return log.info("another sweep is running");
   const report = { at: begunAt, unread: [], mode: sweeper.config.mode, release: RELEASE };
-  const tryCall = createTryCall(ports, after(seconds - AFTER_SOURCES_SECONDS), report.unread);
-  const tryRecordsCall = createTryCall(ports, after(seconds - AFTER_RECORDS_SECONDS));
-  const ageing = findAgeing(sweeper, tryCall);
+  const tryCall = createTryCall(
+    ports,
+    after(seconds - SOURCES_DEADLINE_MARGIN_SECONDS),
+    report.unread,
+  );
+  const tryRecordsCall = createTryCall(ports, after(seconds - RECORDS_DEADLINE_MARGIN_SECONDS));
+  const ageing = findAgeingSoftware(sweeper, tryCall);
   await awaitAll([
     ageing,
     resendTicks(ports, tryRecordsCall),

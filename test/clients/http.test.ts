@@ -81,7 +81,7 @@ describe("requests that share one connection", () => {
 
   it("are still sent after requests for clients that are down", async () => {
     const { get } = serverThatTakes(3_000);
-    const checks = ["a", "b", "c"].map((path) => get(path, { onceWithinSeconds: 2 }));
+    const checks = ["a", "b", "c"].map((path) => get(path, { singleTryTimeoutSeconds: 2 }));
     const all = Promise.all([...checks, get("d")]);
     await vi.runAllTimersAsync();
     expect((await all).at(-1)).toBe(200);

@@ -92,7 +92,7 @@ export class RotatingFleet extends Rotating {
   async storeAnother() {
     const { kind } = this.thing;
     const id = "20000000-0000-4000-8000-000000000001";
-    this.store((await kind.mint(id, this.valueAt(), await kind.choose?.(id))).value);
+    this.store((await kind.mint(id, this.valueAt(), await kind.generateValue?.(id))).value);
   }
 
   async revokeByHand(stage?: string) {

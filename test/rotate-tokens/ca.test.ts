@@ -31,7 +31,7 @@ function setUp() {
     },
     isTrustedBy: (ca, held) => held.ca.includes(ca.accessor),
     hasIssued: (ca, held) => held.by === ca.accessor,
-    fieldsLacking: async () => engine.lacking,
+    configFieldsNotTrustingNewCa: async () => engine.lacking,
   };
   const kinds = { ca: { ...kind("ca"), issuing }, leaf: kind("leaf") };
   const cas = () => [...engine.living].filter((each) => each.startsWith("ca"));

@@ -131,7 +131,7 @@ describe("the gossip key", () => {
       scripted(() => ({ body })),
       new VirtualClock(),
     );
-    const said = await kind.introduce?.({ key: KEY }).catch(String);
+    const said = await kind.distribute?.({ key: KEY }).catch(String);
     expect(said).toContain(text);
     expect(said).not.toContain(KEY);
   });
@@ -145,8 +145,8 @@ describe("the gossip key", () => {
     await clock.advance(5);
     model.stopAgent("away");
     await clock.advance(30);
-    const { value } = await kind.mint(ATTEMPT, { key: KEY }, await kind.choose?.(ATTEMPT));
-    expect(await kind.introduce?.(value)).toBeUndefined();
+    const { value } = await kind.mint(ATTEMPT, { key: KEY }, await kind.generateValue?.(ATTEMPT));
+    expect(await kind.distribute?.(value)).toBeUndefined();
     model.startAgent({ name: "late", gossipKey: KEY });
     await clock.advance(5);
     expect(await kind.test(value)).toMatchObject({
@@ -174,11 +174,11 @@ test("a dead server holds the gossip key up until the others know it, and a new 
   const clock = new VirtualClock();
   const model = new NomadModel(clock, { gossipKey: KEY, servers: 3 });
   const gossip = nomadGossipKey(modelNomadSession(model), clock);
-  const { value } = await gossip.mint(ATTEMPT, { key: KEY }, await gossip.choose?.(ATTEMPT));
+  const { value } = await gossip.mint(ATTEMPT, { key: KEY }, await gossip.generateValue?.(ATTEMPT));
   model.servers.kill("server-2.global");
-  expect(await gossip.introduce?.(value)).toContain("2/3 nodes reported success");
+  expect(await gossip.distribute?.(value)).toContain("2/3 nodes reported success");
   await clock.advance(45);
-  expect(await gossip.introduce?.(value)).toBeUndefined();
+  expect(await gossip.distribute?.(value)).toBeUndefined();
   expect(await gossip.use?.(value)).toBeUndefined();
   model.servers.start("server-2.global");
   expect(await gossip.test(value)).toEqual({ works: true });
@@ -193,5 +193,5 @@ test("a gossip key can't be had of servers that don't encrypt", async () => {
     kind: "unavailable",
     message: expect.stringContaining("1/1 nodes reported failure"),
   });
-  expect(await gossip.introduce?.({ key: KEY })).toContain("1/1 nodes reported failure");
+  expect(await gossip.distribute?.({ key: KEY })).toContain("1/1 nodes reported failure");
 });

@@ -56,7 +56,7 @@ describe.each(KINDS)("a %s", (kind) => {
     await clock.advance(5);
     const current = first.startsWith("{") ? JSON.parse(first) : { token: first };
     const { accessor } = (await its.identify(current)) ?? expect.fail();
-    const chosen = await its.choose?.(ATTEMPT);
+    const generated = await its.generateValue?.(ATTEMPT);
     const before = living();
     for (const trouble of ["away", "throttled"] as const) {
       const failure = { kind: trouble === "away" ? "unavailable" : "throttled" };
@@ -64,7 +64,7 @@ describe.each(KINDS)("a %s", (kind) => {
       await expect(its.identify(current)).rejects.toMatchObject(failure);
       await expect(its.lookUp(accessor)).rejects.toMatchObject(failure);
       await expect(its.test(current)).rejects.toMatchObject(failure);
-      await expect(its.mint(ATTEMPT, current, chosen)).rejects.toMatchObject(failure);
+      await expect(its.mint(ATTEMPT, current, generated)).rejects.toMatchObject(failure);
       await expect(its.revoke(accessor)).rejects.toMatchObject(failure);
     }
     fail(undefined);

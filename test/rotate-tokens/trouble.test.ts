@@ -239,7 +239,7 @@ describe.each(["consul-token", "nomad-token"] as const)(
       });
       const { kind, first } = world.thing;
       const attempt = AttemptId.parse("20000000-0000-4000-8000-000000000001");
-      const late = await kind.mint(attempt, { token: first }, await kind.choose?.(attempt));
+      const late = await kind.mint(attempt, { token: first }, await kind.generateValue?.(attempt));
       await world.start();
       expect(await world.ended(3_600)).toBe("rotated");
       expect(world.thing.living()).toContain(late.value.token);

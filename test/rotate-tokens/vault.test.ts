@@ -29,7 +29,8 @@ import {
 import { rotationOf } from "../helpers/rotated-things.ts";
 
 const mintToken = (kind: Kind) => kind.mint(ATTEMPT, {});
-const mintSecretId = async (kind: Kind) => kind.mint(ATTEMPT, {}, await kind.choose?.(ATTEMPT));
+const mintSecretId = async (kind: Kind) =>
+  kind.mint(ATTEMPT, {}, await kind.generateValue?.(ATTEMPT));
 
 test("a test path where there is nothing shows nothing", async () => {
   const { model, tokens } = rotationWorld();

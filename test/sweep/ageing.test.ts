@@ -5,7 +5,7 @@ import { parseWritten } from "../../core/contracts/config/index.ts";
 import { PLATFORM_IMAGES, RELEASED_BY } from "../../core/contracts/dates.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { archivesOf, withSoftware } from "../../infra/machines/software.ts";
-import { findAgeing } from "../../lambdas/sweep/ageing.ts";
+import { findAgeingSoftware } from "../../lambdas/sweep/ageing.ts";
 import { DEFAULT_IMAGE } from "../../local/aws/ec2/launch-template.ts";
 import { LOCAL_TABLE } from "../../local/stack/stack.ts";
 import { readSweepReport } from "../../views/sources/table.ts";
@@ -65,7 +65,9 @@ async function reportOn(day: string | number, { cluster = {}, variables = {} } =
     images: { oldestIn: async () => undefined },
     metrics: { count: (name) => counted.add(name) },
   };
-  const found = await findAgeing({ ports, config, runtime: "nodejs24.x" }, (_, read) => read());
+  const found = await findAgeingSoftware({ ports, config, runtime: "nodejs24.x" }, (_, read) =>
+    read(),
+  );
   const lines = found.map(({ text, fix, isOverdue }) => `${isOverdue ? "!" : ""}${text}: ${fix}`);
   return { text: lines.join("\n"), counted: [...counted], config };
 }

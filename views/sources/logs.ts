@@ -65,7 +65,7 @@ export function isDenied(error: Error): boolean {
 }
 
 /** Explains Nomad's error if the allocation's node is gone or down. */
-export function whyUnread({ message }: Error): string | undefined {
+export function explainLogError({ message }: Error): string | undefined {
   if (message.includes("Unknown node"))
     return "its node is gone, and its logs with it. Configure platform.logs to keep future logs (drover docs logs)";
   return message.includes("No path to node")

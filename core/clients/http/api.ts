@@ -81,7 +81,7 @@ export interface ApiCall
   /** Whether the call is idempotent, and so may be retried. GETs are always retried. */
   readonly repeatable?: boolean;
   /** Makes one attempt with this time limit. @default the client's limits and retries */
-  readonly onceWithinSeconds?: number | undefined;
+  readonly singleTryTimeoutSeconds?: number | undefined;
   /** Secrets in the path, headers or body that no message may show. The token is never shown. */
   readonly secrets?: readonly string[];
 }
@@ -116,7 +116,8 @@ export class ApiHttp {
    * @throws {PortError} for any other response, unless it is a 2xx or the API's `meaningOf` treats it as a success.
    */
   async send(call: ApiCall): Promise<HttpResponse | undefined> {
-    if (call.onceWithinSeconds) return this.#sendWithToken(call, call.onceWithinSeconds * 1_000);
+    if (call.singleTryTimeoutSeconds)
+      return this.#sendWithToken(call, call.singleTryTimeoutSeconds * 1_000);
     const { requestTimeoutSeconds = 5, retry } = this.#options;
     const milliseconds = requestTimeoutSeconds * 1_000;
     // A call that can't be retried gets one attempt with the full request timeout.

@@ -92,6 +92,6 @@ async function readStats(
   http: ApiHttp,
   id: NomadNodeId,
 ): Promise<z.infer<typeof Stats>["AllocDirStats"] | undefined> {
-  const call = { path: "/v1/client/stats", query: { node_id: id }, onceWithinSeconds: 2 };
+  const call = { path: "/v1/client/stats", query: { node_id: id }, singleTryTimeoutSeconds: 2 };
   return (await http.read({ method: "GET", ...call }, Stats))?.value.AllocDirStats;
 }

@@ -37,6 +37,6 @@ const Stats = z
  * @returns undefined if the servers do not know the client, or have no connection to it.
  */
 export async function readHostUsage(http: ApiHttp, nodeId: string): Promise<HostUsage | undefined> {
-  const call = { path: "/v1/client/stats", query: { node_id: nodeId }, onceWithinSeconds: 3 };
+  const call = { path: "/v1/client/stats", query: { node_id: nodeId }, singleTryTimeoutSeconds: 3 };
   return (await http.read({ method: "GET", ...call }, Stats))?.value;
 }

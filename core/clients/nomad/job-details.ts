@@ -105,7 +105,7 @@ export async function readVitals(
 ): Promise<Vitals> {
   const read = async <Value>(part: string, schema: z.ZodType<Value>) => {
     const call = { path: `/v1/client/allocation/${id}/${part}`, query: { namespace } };
-    const found = http.read({ method: "GET", ...call, onceWithinSeconds: 3 }, schema);
+    const found = http.read({ method: "GET", ...call, singleTryTimeoutSeconds: 3 }, schema);
     return (await found.catch(ignorePortError))?.value;
   };
   const [checks, used] = await Promise.all([read("checks", Checks), read("stats", Usage)]);
@@ -163,7 +163,10 @@ export async function readLog(
   };
   if (!follow) onText(body);
   else {
-    const endless = { query: { ...query, follow: "true" }, onceWithinSeconds: FOLLOW_SECONDS };
+    const endless = {
+      query: { ...query, follow: "true" },
+      singleTryTimeoutSeconds: FOLLOW_SECONDS,
+    };
     await http.send({ ...call, ...endless, onText });
   }
   if (rest) onText("\n");

@@ -91,7 +91,7 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
     },
     async passesChecks({ namespace }, id) {
       const path = `/v1/client/allocation/${id}/checks`;
-      const call = { path, query: { namespace }, onceWithinSeconds: CLIENT_TIMEOUT_SECONDS };
+      const call = { path, query: { namespace }, singleTryTimeoutSeconds: CLIENT_TIMEOUT_SECONDS };
       const checks = (await http.read({ method: "GET", ...call }, Checks))?.value ?? [];
       return checks.length > 0 ? checks.every(([, { Status }]) => Status === "success") : undefined;
     },
@@ -103,7 +103,7 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
         query: { index: `${index}`, wait: `${Math.ceil(seconds * 1_000)}ms` },
         maxResponseBytes: MAX_RESPONSE_BYTES,
         // Nomad adds up to a sixteenth to the wait.
-        onceWithinSeconds: Math.ceil(seconds) + 1,
+        singleTryTimeoutSeconds: Math.ceil(seconds) + 1,
       });
     },
     hosts,

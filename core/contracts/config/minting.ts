@@ -41,7 +41,7 @@ interface Section<Of> {
   readonly server: Of;
 }
 
-/** The Vaults other than that of the section `vault`: those that rotations name in their `server` field. */
+/** Additional Vault clusters, named in a rotation's `server` field. */
 export function otherVaults({
   rotate,
 }: Cluster): readonly (Section<VaultConfig> & { readonly rotation: RotationName })[] {
@@ -69,8 +69,8 @@ function separateVaultOf(rotation: Rotation): VaultConfig | undefined {
 /** The configured servers on which a rotation creates its credentials, or to which it writes them. */
 function serversOf(rotation: Rotation): readonly Server[] {
   const writesVariable = "nomadVariable" in rotation && rotation.nomadVariable !== undefined;
-  const minting = separateVaultOf(rotation) ? [] : [serverOf(rotation.kind)];
-  return [...minting, ...(writesVariable ? (["nomad"] as const) : [])];
+  const issuers = separateVaultOf(rotation) ? [] : [serverOf(rotation.kind)];
+  return [...issuers, ...(writesVariable ? (["nomad"] as const) : [])];
 }
 
 /** The servers that rotate-tokens calls. Includes Vault if Vault issues the tokens for Nomad or Consul. */
@@ -107,7 +107,7 @@ export function checkMinting(config: Cluster, context: z.RefinementCtx): void {
 /** Replaces the server's own token source with the token source in `rotate`, if there is one. */
 function withToken<Of extends Nomad | ConsulConfig>(
   { tokenSecret, tokenFromVault, ...server }: Of,
-  minting: RotateConfig["nomad"],
+  tokenSource: RotateConfig["nomad"],
 ): Of {
-  return { ...server, ...(minting ?? { tokenSecret, tokenFromVault }) } as Of;
+  return { ...server, ...(tokenSource ?? { tokenSecret, tokenFromVault }) } as Of;
 }

@@ -229,7 +229,10 @@ export function checkStorage(config: CheckedSections, context: z.RefinementCtx):
   }
 }
 
-/** A site needs introductions, a CIDR that does not overlap the VPC, and a node pool whose jobs are meant to leave AWS. */
+/**
+ * A site needs the `introduction` section (bootstrap credentials), a CIDR that does not overlap the VPC, and a node pool whose
+ * jobs may run outside AWS.
+ */
 export function checkSites(config: CheckedSections, context: z.RefinementCtx): void {
   const { platform, cluster, introduction, vpc = cluster?.network } = config;
   for (const [index, { name, cidr, vpn, nodePool }] of (platform?.sites ?? []).entries()) {

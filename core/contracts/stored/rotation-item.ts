@@ -64,7 +64,7 @@ const AttemptItem = z.object({
   mints: z.number(),
   /** The new credential. */
   minted: CredentialItem.optional(),
-  /** The start of the latest test that may have crashed and left a login behind. */
+  /** The start of the latest unfinished test, which may have leaked a login. Set before a test, and restored after it. */
   brokenTestAt: Instant.optional(),
   /** Records in item format 1 have this field instead of `brokenTestAt`. */
   tests: z.object({ begunAt: Instant.optional(), brokeOffAt: Instant.optional() }).optional(),

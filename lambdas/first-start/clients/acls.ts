@@ -75,7 +75,7 @@ export async function sendSnapshot(
   bodyFile: string,
 ): Promise<void> {
   const path = SNAPSHOT_PATHS[product];
-  if (await http.send({ method: "PUT", path, bodyFile, onceWithinSeconds: TRANSFER_SECONDS }))
+  if (await http.send({ method: "PUT", path, bodyFile, singleTryTimeoutSeconds: TRANSFER_SECONDS }))
     return;
   throw new PortError(product, "invalid", `PUT ${path}: the server has no such API endpoint`);
 }

@@ -126,7 +126,7 @@ async function tokenOfAgent(
   const accessor = accessorOf(NodeName);
   return {
     name: "Consul token of a server",
-    deed: `gave server ${NodeName} its Consul token`,
+    journalMessage: `gave server ${NodeName} its Consul token`,
     read: () => readToken(http, accessor, z.object({})),
     async write() {
       const tokens = createNodeTokens(http, {
@@ -215,7 +215,7 @@ function bindingRule(http: ApiHttp, rule: z.infer<typeof Rule>): Part {
   const query = { authmethod: METHOD };
   return {
     name: `Consul binding rule ${rule.BindName} for ${rule.Selector}`,
-    deed: `created Consul binding rule ${rule.BindName}`,
+    journalMessage: `created Consul binding rule ${rule.BindName}`,
     async read() {
       const call = { method: "GET", path: "/v1/acl/binding-rules", query } as const;
       const found = await http.read(call, z.array(Rule));

@@ -34,7 +34,7 @@ export async function stopEndedAllocations(
         method: "GET",
         path,
         query: { namespace },
-        onceWithinSeconds: CLIENT_SECONDS,
+        singleTryTimeoutSeconds: CLIENT_SECONDS,
       });
       if (hasEnded && (await stopAllocation(allocation, id))) stopped.push(name);
     }

@@ -144,7 +144,7 @@ function providerPart(http: ApiHttp, oidc: Oidc, logins: LoginPorts): LoginPart 
       const { value } = await logins.clientSecret();
       const body = { ...settings, oidc_client_secret: value };
       const call = { method: "POST", path: `/v1/${name}`, body, secrets: [value] } as const;
-      await http.send({ ...call, onceWithinSeconds: DISCOVERY_SECONDS });
+      await http.send({ ...call, singleTryTimeoutSeconds: DISCOVERY_SECONDS });
     },
   };
 }

@@ -19,7 +19,7 @@ export function mount(http: ApiHttp, kind: Mounted, path: string, body: object):
   const call = { method: "POST", path: `/v1/sys/${kind}/${path}`, body } as const;
   return {
     name: `${kind}/${path} in Vault`,
-    deed: `enabled ${kind}/${path} in Vault`,
+    journalMessage: `enabled ${kind}/${path} in Vault`,
     read: async () => (await mounts(http, kind))[`${path}/`],
     write: () => http.send(call),
   };
@@ -36,7 +36,7 @@ export function stored(http: ApiHttp, name: string, wanted: Settings, update?: "
   const path = `/v1/${name}`;
   return {
     name: `${name} in Vault`,
-    deed: `wrote ${name} in Vault`,
+    journalMessage: `wrote ${name} in Vault`,
     wanted,
     read: async () => (await http.read({ method: "GET", path }, Stored))?.value.data,
     write(settings) {

@@ -92,7 +92,7 @@ function agentTokenConsumers(
   const set = (id: NodeId, value: Value) => agentTokens.set(id, agents, value);
   return {
     name: "agents",
-    pace: "together",
+    pace: "batches",
     what: `consul's agent given its token (${agents.kinds.join(", ")})`,
     members: (which) => reloads.members(agents.groups, which),
     tell: set,
@@ -116,7 +116,7 @@ function wrappingConsumers(
 ): Consumers {
   return {
     name: "wrapped",
-    pace: "few",
+    pace: "small-batches",
     what: `a wrapped secret id ready under ${path}`,
     members: (which) => reloads.members(groups, which),
     async tell(id, value): Promise<Answer> {

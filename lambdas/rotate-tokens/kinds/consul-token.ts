@@ -36,11 +36,11 @@ export function consulTokenKind({ session, rotation, deployment }: ConsulTokenOp
   return {
     ...kind,
 
-    choose: async () => ({ token: randomUUID(), accessor: randomUUID() }),
+    generateValue: async () => ({ token: randomUUID(), accessor: randomUUID() }),
 
-    async mint(attempt, before, chosen = {}) {
-      const token = tokenOf(chosen, "consul");
-      const { accessor = "" } = chosen;
+    async mint(attempt, before, generated = {}) {
+      const token = tokenOf(generated, "consul");
+      const { accessor = "" } = generated;
       const old = await readOwnToken(session, before);
       if (old && !rotation.catalogOnly)
         await refuseIfTokenWritesServices(session.as(tokenOf(before, "consul")));
@@ -54,12 +54,12 @@ export function consulTokenKind({ session, rotation, deployment }: ConsulTokenOp
         });
         // If Consul refused because a token with this accessor and secret exists, an earlier try has created it. The
         // description proves that: a writer of the secret can choose the accessor and the secret, but not the description.
-        const found = await readOwnToken(session, chosen);
+        const found = await readOwnToken(session, generated);
         if (found?.AccessorID === accessor && found.Description === labelFor(attempt)) return found;
         const text = `PUT ${TOKEN_PATH}: the server that answers does not know the new token yet`;
         throw refusal ?? new PortError("consul", "unavailable", text);
       });
-      return { ...aclTokenStatus(made), value: chosen };
+      return { ...aclTokenStatus(made), value: generated };
     },
 
     async lookUp(accessor) {

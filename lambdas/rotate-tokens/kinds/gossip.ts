@@ -26,16 +26,16 @@ export function gossipKind(keyring: Keyring, clock: Clock): Kind {
   return {
     isRenewed: false,
 
-    choose: async () => ({ key: randomBytes(KEY_BYTES).toString("base64") }),
+    generateValue: async () => ({ key: randomBytes(KEY_BYTES).toString("base64") }),
 
-    async mint(_attempt, before, chosen = {}, wasValid = false) {
+    async mint(_attempt, before, generated = {}, wasValid = false) {
       const old = fingerprintOf(keyOf(before, system));
       // A first value that no member has may belong to another cluster.
       if (!wasValid && !(await lookUp(old))) {
         const text = `no cluster member has gossip key ${old}, which the secret holds: store the key that is in use in the secret`;
         throw new PortError(system, "invalid", text);
       }
-      const key = keyOf(chosen, system);
+      const key = keyOf(generated, system);
       return { value: { key }, accessor: fingerprintOf(key), createdAt: clock.now() };
     },
 
@@ -51,7 +51,7 @@ export function gossipKind(keyring: Keyring, clock: Clock): Kind {
       return why === undefined ? { works: true } : { works: false, why };
     },
 
-    introduce: (value) => installKey(keyOf(value, system)),
+    distribute: (value) => installKey(keyOf(value, system)),
 
     async use(value) {
       const key = keyOf(value, system);

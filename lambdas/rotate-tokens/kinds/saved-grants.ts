@@ -4,15 +4,15 @@ import type { ApiHttp } from "../../../core/clients/http/api.ts";
 
 /**
  * A server forgets a token's grants together with the token. So Drover saves them as a comment in an ACL policy that grants
- * nothing. Whoever can write a policy can already create any token. The table and the secret would be unsafe places: their
- * writers could make Drover create a management token.
+ * nothing. That is safe, because whoever can write a policy can already create any token. DynamoDB or the secret would not be
+ * safe: their writers could make Drover create a management token.
  */
 
 /** The policies, roles and identities of a token, as its server takes them for a new token. */
 export type Grants = Readonly<Record<string, unknown>>;
 
 /** The grants that a rotation's tokens get. */
-export interface Approval {
+export interface StoredGrants {
   readonly grants: Grants;
   /** The rotation's latest tokens, the newest first. Only an operator can change their grants. */
   readonly accessors: readonly string[];
@@ -22,8 +22,8 @@ export interface Approval {
 export interface SavedGrants {
   readonly policyName: string;
   /** @returns undefined when no grants are saved for this rotation and secret. */
-  read(): Promise<Approval | undefined>;
-  save(approval: Approval): Promise<void>;
+  read(): Promise<StoredGrants | undefined>;
+  save(stored: StoredGrants): Promise<void>;
 }
 
 interface Owner {
@@ -52,7 +52,10 @@ export function savedGrants(
   const Name = `drover-grants-${deployment}--${rotation}`;
   const owner = `${deployment} ${rotation} ${secret}`;
 
-  /** Nomad addresses a policy by its name. Consul takes its id, and refuses an unknown name as it does an unknown token. */
+  /**
+   * Nomad addresses a policy by its name. Consul returns the same error for an unknown policy name as for a bad token, so the
+   * id is looked up in the list.
+   */
   async function findKey(): Promise<string | undefined> {
     if (system === "nomad") return Name;
     const listed = await http.read({ method: "GET", path: "/v1/acl/policies" }, Listed);

@@ -11,11 +11,11 @@ import {
   bundleOf,
   certificateStatus,
   certificatesOf,
+  chainsTo,
   hasIssued,
   type Issuer,
   isTrusted,
-  leadsTo,
-  lives,
+  isValidAt,
   readCertificates,
   readField,
   readIssuer,
@@ -167,9 +167,9 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
       certificates,
       current: async () => (await readDefault()).id,
       makeDefault: async (id) => void (await send(`${mount}/config/issuers`, { default: id })),
-      isTrustedBy: (ca, held) => includes(readField("ca", held.ca), firstCa(ca)),
-      hasIssued: (ca, held) => hasIssued(firstCa(ca), certificatesOf(held).own),
-      fieldsLacking: async (ca, old) =>
+      isTrustedBy: (ca, consumerValue) => includes(readField("ca", consumerValue.ca), firstCa(ca)),
+      hasIssued: (ca, consumerValue) => hasIssued(firstCa(ca), certificatesOf(consumerValue).own),
+      configFieldsNotTrustingNewCa: async (ca, old) =>
         (await ownTrust())
           .filter(({ pem }) => trustsOnlyOld(readCertificates(pem), ca, old, clock.now()))
           .flatMap(({ fields }) => fields),
@@ -267,7 +267,7 @@ function trustsOnlyOld(bundle: X509Certificate[], ca: Value, old: Value, at: Dat
   // Servers present the chain up to the root, and only a root in the bundle is a trust anchor.
   const intermediates = [...bundle, ...readField("ca", ca.ca)].filter((each) => !isRoot(each));
   const accepts = (one: X509Certificate) =>
-    lives(one, at) && leadsTo(one, intermediates, bundle.filter(isRoot), at);
+    isValidAt(one, at) && chainsTo(one, intermediates, bundle.filter(isRoot), at);
   const [before, after] = [firstCa(old), firstCa(ca)];
   // A client may have the old intermediate in its bundle because its servers don't present it. It then needs the new one too.
   const isMissing = !isRoot(before) && includes(bundle, before) && !includes(bundle, after);

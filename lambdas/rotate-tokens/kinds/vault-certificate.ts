@@ -140,7 +140,7 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
     },
 
     // A Vault whose clock is ahead issues certificates that are not valid yet.
-    async introduce(value) {
+    async distribute(value) {
       const { validFromDate } = certificatesOf(value).own;
       if (validFromDate <= clock.now()) return undefined;
       return `the certificate is not valid before ${formatTime(validFromDate)}: Vault's clock is ahead`;
@@ -218,7 +218,7 @@ export function certificateDefect(
 ): string | undefined {
   if (!matchesPrivateKey(own, value.privateKey))
     return "the private key does not match the certificate";
-  if (!leadsTo(own, between, trusted, at)) return "the certificate does not chain to a trusted CA";
+  if (!chainsTo(own, between, trusted, at)) return "the certificate does not chain to a trusted CA";
   const missing = missingNames(own, wanted);
   if (missing.length > 0) return `the certificate does not cover ${missing.join(", ")}`;
   const short = describeShortLifetime(wanted, certificateStatus(own).lifeSeconds);
@@ -226,17 +226,17 @@ export function certificateDefect(
 }
 
 /** Whether a certificate chains to a CA in `trusted`, directly or through the intermediates in `between`. */
-export function leadsTo(
+export function chainsTo(
   certificate: X509Certificate,
   between: readonly X509Certificate[],
   trusted: readonly X509Certificate[],
   at: Date,
 ): boolean {
-  const isItsCa = (ca: X509Certificate) => lives(ca, at) && hasIssued(ca, certificate);
+  const isItsCa = (ca: X509Certificate) => isValidAt(ca, at) && hasIssued(ca, certificate);
   if (trusted.some(isItsCa)) return true;
   const next = between.find(isItsCa);
   const others = between.filter((each) => each !== next);
-  return next !== undefined && leadsTo(next, others, trusted, at);
+  return next !== undefined && chainsTo(next, others, trusted, at);
 }
 
 export function hasIssued(ca: X509Certificate, certificate: X509Certificate): boolean {
@@ -343,7 +343,7 @@ export function serialOf({ serialNumber }: X509Certificate): string {
 }
 
 /** Whether a time is within the certificate's validity period. */
-export function lives({ validFromDate, validToDate }: X509Certificate, at: Date): boolean {
+export function isValidAt({ validFromDate, validToDate }: X509Certificate, at: Date): boolean {
   return validFromDate <= at && at < validToDate;
 }
 

@@ -63,7 +63,7 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
     canCreateFirstCredential: true,
     isRenewed: false,
 
-    async choose() {
+    async generateValue() {
       const call = { method: "GET", path: `${rolePath}/role-id` } as const;
       const found = await http.read(call, RoleIdReading);
       if (!found) throw noRole(call);
@@ -72,8 +72,8 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
     },
 
     // Repeatable: a secret id that is registered already was made by an earlier try.
-    async mint(attempt, before, chosen = {}) {
-      const { roleId, secretId } = partsOf(chosen);
+    async mint(attempt, before, generated = {}) {
+      const { roleId, secretId } = partsOf(generated);
       if (before.roleId && before.roleId !== roleId) {
         const text = `the secret is for another AppRole role than ${role} under ${mount}`;
         throw new PortError("vault", "invalid", `${text}: correct the rotation, or the secret`);

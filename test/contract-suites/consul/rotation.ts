@@ -42,7 +42,7 @@ export function consulAclTokenContract(cluster: () => ConsulCluster): void {
         tokenKind(sessionOf(cluster(), cluster().managementToken), { name: "lost", secret });
       const own = kindFor("own");
       const mint = async (by: Kind, before) =>
-        by.mint(newAttempt(), before, await by.choose?.(newAttempt()));
+        by.mint(newAttempt(), before, await by.generateValue?.(newAttempt()));
       const lost = await mint(own, { token: current });
       const { Type, Policies, Roles } = await asOperator(lost.accessor);
       const borrowed = { token: await cluster().createToken("reader") };
@@ -61,7 +61,7 @@ export function consulAclTokenContract(cluster: () => ConsulCluster): void {
 
     test("is what was chosen, and has all that the current one has", async () => {
       const attempt = newAttempt();
-      const chosen = await kind.choose?.(attempt);
+      const chosen = await kind.generateValue?.(attempt);
       const before = await kind.identify({ token: current });
       const { value, accessor, createdAt, expiresAt } = await kind.mint(
         attempt,
@@ -103,7 +103,7 @@ export function consulAclTokenContract(cluster: () => ConsulCluster): void {
     test("is made once by an attempt, and found by it", async () => {
       const attempt = newAttempt();
       expect(await kind.madeFor(attempt)).toEqual([]);
-      const chosen = await kind.choose?.(attempt);
+      const chosen = await kind.generateValue?.(attempt);
       const { accessor } = await kind.mint(attempt, { token: current }, chosen);
       expect(await kind.mint(attempt, { token: current }, chosen)).toMatchObject({
         accessor,
@@ -134,7 +134,9 @@ export function consulAclTokenContract(cluster: () => ConsulCluster): void {
         message: expect.stringContaining("store a valid token in the secret"),
       });
       const attempt = newAttempt();
-      await expect(kind.mint(attempt, {}, await kind.choose?.(attempt))).rejects.toMatchObject({
+      await expect(
+        kind.mint(attempt, {}, await kind.generateValue?.(attempt)),
+      ).rejects.toMatchObject({
         kind: "invalid",
         message: expect.stringContaining("no field token"),
       });
@@ -233,7 +235,7 @@ export function consulGossipContract(cluster: () => ConsulCluster): void {
     }
 
     async function choose(): Promise<Value & { readonly key: string }> {
-      const chosen = await kind.choose?.(newAttempt());
+      const chosen = await kind.generateValue?.(newAttempt());
       return { ...chosen, key: chosen?.key ?? "" };
     }
 
@@ -260,8 +262,8 @@ export function consulGossipContract(cluster: () => ConsulCluster): void {
         why: expect.stringContaining("members of the LAN of dc1 lack the key"),
       });
 
-      await done(() => kind.introduce?.(value));
-      await done(() => kind.introduce?.(value));
+      await done(() => kind.distribute?.(value));
+      await done(() => kind.distribute?.(value));
       expect(await kind.test(value)).toEqual({ works: true });
       expect(await kind.identify(value)).toEqual({ accessor });
 
@@ -288,7 +290,7 @@ export function consulGossipContract(cluster: () => ConsulCluster): void {
     test("is taken back: the one before is used again, and the new one goes", async () => {
       const chosen = await choose();
       const { value, accessor } = await kind.mint(newAttempt(), current, chosen);
-      await done(() => kind.introduce?.(value));
+      await done(() => kind.distribute?.(value));
       await done(() => kind.use?.(value));
       await done(() => kind.use?.(current));
       await kind.revoke(accessor);
@@ -300,7 +302,7 @@ export function consulGossipContract(cluster: () => ConsulCluster): void {
       "is introduced to a member that joined in between, before it is used",
       async () => {
         const { value } = await kind.mint(newAttempt(), current, await choose());
-        await done(() => kind.introduce?.(value));
+        await done(() => kind.distribute?.(value));
         await cluster().startAgent({ name: "gossip-3", gossipKey: current.key ?? "" });
         await cluster().until(
           async () => (await serfHealth(cluster(), "gossip-3")) === "passing",
@@ -330,7 +332,7 @@ export function consulGossipContract(cluster: () => ConsulCluster): void {
         message: expect.stringContaining('keyring = "write"'),
       };
       await expect(reader.identify(current)).rejects.toMatchObject(denied);
-      await expect(reader.introduce?.(await choose())).rejects.toMatchObject(denied);
+      await expect(reader.distribute?.(await choose())).rejects.toMatchObject(denied);
       await expect(reader.use?.(current)).rejects.toMatchObject(denied);
       await expect(reader.revoke("0")).rejects.toMatchObject(denied);
     });
@@ -340,8 +342,8 @@ export function consulGossipContract(cluster: () => ConsulCluster): void {
       async () => {
         const { value } = await kind.mint(newAttempt(), current, await choose());
         await cluster().killAgent("gossip-2");
-        expect(await kind.introduce?.(value)).toContain("nodes reported success");
-        await cluster().until(async () => (await kind.introduce?.(value)) === undefined, 60);
+        expect(await kind.distribute?.(value)).toContain("nodes reported success");
+        await cluster().until(async () => (await kind.distribute?.(value)) === undefined, 60);
         expect(await kind.test(value)).toEqual({ works: true });
       },
       PATIENCE_MILLISECONDS,
@@ -379,5 +381,5 @@ async function gossipKind(
 
 /** Makes one as a step of a rotation does, after that which is current. */
 async function mintAfter(kind: Kind, current: string, attempt = newAttempt()): Promise<Minted> {
-  return kind.mint(attempt, { token: current }, await kind.choose?.(attempt));
+  return kind.mint(attempt, { token: current }, await kind.generateValue?.(attempt));
 }

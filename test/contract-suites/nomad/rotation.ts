@@ -40,7 +40,7 @@ export function nomadAclTokenContract(cluster: () => Cluster): void {
       const kindFor = (secret: string) => tokenKind(cluster(), { name: "lost", secret });
       const own = kindFor("own");
       const mint = async (by: Kind, before) =>
-        by.mint(newAttempt(), before, await by.choose?.(newAttempt()));
+        by.mint(newAttempt(), before, await by.generateValue?.(newAttempt()));
       const lost = await mint(own, { token: current });
       const { Type, Policies, Roles } = await asOperator(lost.accessor);
       const borrowed = { token: cluster().managementToken };
@@ -175,7 +175,7 @@ export function nomadKeysContract(cluster: () => Cluster): void {
     });
 
     async function choose(kind: Kind) {
-      const { key = "" } = (await kind.choose?.(newAttempt())) ?? {};
+      const { key = "" } = (await kind.generateValue?.(newAttempt())) ?? {};
       return { key };
     }
 
@@ -193,8 +193,8 @@ export function nomadKeysContract(cluster: () => Cluster): void {
         why: expect.stringContaining("1 of 1 members of Nomad's servers lack the key"),
       });
 
-      expect(await kind.introduce?.(value)).toBeUndefined();
-      expect(await kind.introduce?.(value)).toBeUndefined();
+      expect(await kind.distribute?.(value)).toBeUndefined();
+      expect(await kind.distribute?.(value)).toBeUndefined();
       expect(await kind.test(value)).toEqual({ works: true });
       expect(await kind.identify(value)).toEqual({ accessor });
 
@@ -213,7 +213,7 @@ export function nomadKeysContract(cluster: () => Cluster): void {
       expect(await kind.test(value)).toEqual({ works: true });
 
       const next = await kind.mint(newAttempt(), value, await choose(kind));
-      await kind.introduce?.(next.value);
+      await kind.distribute?.(next.value);
       await kind.use?.(next.value);
       // Taken back.
       expect(await kind.use?.(value)).toBeUndefined();
@@ -229,7 +229,7 @@ export function nomadKeysContract(cluster: () => Cluster): void {
       const kind = gossipKind(cluster(), await cluster().createToken("everywhere"));
       const missing = { ...denied, message: expect.stringContaining('agent { policy = "write" }') };
       await expect(kind.lookUp("0")).rejects.toMatchObject(missing);
-      await expect(kind.introduce?.(await choose(kind))).rejects.toMatchObject(missing);
+      await expect(kind.distribute?.(await choose(kind))).rejects.toMatchObject(missing);
       await expect(kind.revoke("0")).rejects.toMatchObject(missing);
     });
 

@@ -15,7 +15,7 @@ const denied = { name: "PortError", system: "vault", kind: "denied" };
 /** What the rotation of secret ids relies on. */
 export function vaultSecretIdRotationContract(server: () => VaultServer): void {
   const choose = async (kind = secretIdKind(server()), attempt = newAttempt()) =>
-    (await kind.choose?.(attempt)) ?? {};
+    (await kind.generateValue?.(attempt)) ?? {};
   const make = async (kind = secretIdKind(server()), attempt = newAttempt()) =>
     kind.mint(attempt, {}, await choose(kind, attempt));
   const logIn = ({ roleId, secretId }: Value) => {
